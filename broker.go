@@ -477,27 +477,6 @@ func (b *Broker) DeleteIf(ctx context.Context, only DeleteOnly, declarations ...
 	return nil
 }
 
-// Purge removes all ready and delayed messages of a queue for good, and returns how many there were. Unacked messages
-// stay. Purge returns when that is durable.
-func (b *Broker) Purge(ctx context.Context, queue string) (int, error) {
-	def, shard, err := b.find(ctx, queue, 0)
-	if err != nil {
-		return 0, errorf("purge %.255q: %w", queue, err)
-	}
-	a, err := shard.call(ctx, freeing, func(dst []byte, at instant) []byte { return machine.AppendPurge(dst, at, def.ID) })
-	if err == nil && a.Code == machine.AnswerGone {
-		err = ErrNotFound
-	}
-	if err != nil {
-		return 0, errorf("purge %.255q: %w", queue, err)
-	}
-	beside, err := b.placement.purgeTransientPart(ctx, def.ID)
-	if err != nil {
-		return 0, errorf("purge %.255q: %w", queue, err)
-	}
-	return int(a.Code-machine.AnswerNumber) + beside, nil
-}
-
 // Shutdown drains the broker and closes it. Each Work takes no more deliveries and lets its handlers finish within its
 // Grace; then everything is closed as by Close. If ctx ends first the broker is closed at once, which ends the ctx of
 // handlers that still run, and the error matches ctx.Err().

@@ -162,10 +162,14 @@ const MaxRate = 1_000_000_000
 //   - Rate: at once. It starts with the deliveries that the old rate still allowed, in whole numbers, or with a full
 //     Burst if there was no rate.
 //   - DeadLetter: from the next death.
-//   - MaxMessages, MaxBytes and Overflow: from the next publish, so lower limits alone evict nothing.
+//   - MaxMessages, MaxBytes and Overflow: from the next publish, so lower limits alone evict nothing. If thousands of
+//     messages are too many, that publish starts the eviction and does not wait for its end.
 //   - Dedup.Window: at once, counted from the arrival of each remembered message. A change between Window and
 //     UntilDone forgets what was remembered.
 //   - Inbox.Window: at once, counted from when each message was done.
+//
+// Update may take seconds for a million messages, and for that time up to as much memory again as they take. In a single
+// process the queue and all others go on meanwhile.
 //
 // A schedule keeps its totals. If Cron, Every and TimeZone are as before it next fires when it would have; else at the
 // first of the new times that is to come. Fires that were due before the change and have not happened, because no
@@ -201,8 +205,18 @@ func (b *Broker) update(ctx context.Context, d Declaration) error {
 		err = b.checkSchedules(ds)
 	}
 	before := b.topology.Load()
+	inSteps := false
+	if def, ok := before.Queue(q.Name); err == nil && ok {
+		def.Settings, _ = ds[0].(machine.Settings) // d is a Queue
+		var end func()
+		end, err = b.placement.prepareUpdate(ctx, def)
+		defer end()
+		inSteps = b.placement.first.evictsMany(def)
+	}
 	if err == nil {
-		err = b.change(ctx, durably, func(dst []byte, at instant) []byte { return machine.AppendUpdate(dst, at, b.session(), ds[0]) })
+		err = b.change(ctx, durably, func(dst []byte, at instant) []byte {
+			return machine.AppendEvictInSteps(machine.AppendUpdate(dst, at, b.session(), ds[0]), inSteps)
+		})
 	}
 	if err != nil || !isQueue {
 		return err
@@ -219,6 +233,27 @@ func (b *Broker) update(ctx context.Context, d Declaration) error {
 	return nil
 }
 
+// prepareUpdate prepares a queue, and its transient messages, for the settings of def. The results are those of shard.prepare.
+func (p *placement) prepareUpdate(ctx context.Context, def machine.QueueDef) (end func(), err error) {
+	prepare := func(s *shard, to machine.QueueDef) (func(), error) {
+		return s.prepare(ctx, to.ID, func(m *machine.Machine) bool { return m.PrepareUpdate(to.ID, to.Settings, p.b.now()) })
+	}
+	def.Settings = def.WithDefaults()
+	endQueue, err := prepare(p.of(def.ID), def)
+	if err != nil {
+		return endQueue, err
+	}
+	endPart, err := prepare(p.transientPart(def.ID), transientSettings(def))
+	return func() { endPart(); endQueue() }, err
+}
+
+// evictsMany reports whether an update to def should make the queue evict in steps.
+func (s *shard) evictsMany(def machine.QueueDef) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.alone() && s.m.EvictsMany(def.ID, def.Settings)
+}
+
 // tell sends the current definition of a queue to the queue's shard, if that is led here, and waits for the answer.
 func (p *placement) tell(ctx context.Context, name string) (code uint64, err error) {
 	t := p.b.topology.Load()
@@ -227,9 +262,8 @@ func (p *placement) tell(ctx context.Context, name string) (code uint64, err err
 	if !ok || s == nil {
 		return machine.AnswerGone, nil // deleted meanwhile
 	}
-	a, err := s.call(ctx, durably, func(dst []byte, at instant) []byte {
-		return machine.AppendQueueUpdate(dst, at, def, t.Revision(def.ID))
-	})
+	u := queueUpdate{p: p, def: def, revision: t.Revision(def.ID), inSteps: s.evictsMany(def)}
+	a, err := s.call(ctx, durably, func(dst []byte, _ instant) []byte { return u.AppendTo(dst) })
 	if errors.Is(err, ErrNotLeader) {
 		return machine.AnswerOK, nil // its leader follows
 	}
@@ -242,7 +276,7 @@ func (p *placement) tell(ctx context.Context, name string) (code uint64, err err
 func (p *placement) tellAll(t *machine.Topology) {
 	for def, revision := range t.Changes {
 		if s := p.of(def.ID); s != nil && s.behind(revision) {
-			a := &queueUpdate{p: p, def: def, revision: revision}
+			a := &queueUpdate{p: p, def: def, revision: revision, inSteps: s.evictsMany(def)}
 			if err := s.log.Propose(a); err != nil {
 				a.Done(Answer{}, err)
 			}
@@ -262,11 +296,12 @@ type queueUpdate struct {
 	p        *placement
 	def      machine.QueueDef
 	revision uint64
+	inSteps  bool
 }
 
 // AppendTo implements Proposal.
 func (a *queueUpdate) AppendTo(dst []byte) []byte {
-	return machine.AppendQueueUpdate(dst, a.p.b.now(), a.def, a.revision)
+	return machine.AppendEvictInSteps(machine.AppendQueueUpdate(dst, a.p.b.now(), a.def, a.revision), a.inSteps)
 }
 
 // Durable implements Proposal.
@@ -279,6 +314,37 @@ func (a *queueUpdate) Done(_ Answer, err error) {
 	if err != nil && !errors.Is(err, ErrNotLeader) && !errors.Is(err, ErrClosed) {
 		a.p.b.clock.AfterFunc(retryOpen, a.p.wake)
 	}
+}
+
+// Purge removes all ready and delayed messages of a queue for good, and returns how many there were. Unacked messages
+// stay. Purge returns when that is durable.
+func (b *Broker) Purge(ctx context.Context, queue string) (int, error) {
+	def, shard, err := b.find(ctx, queue, 0)
+	if err != nil {
+		return 0, errorf("purge %.255q: %w", queue, err)
+	}
+	a, err := shard.purge(ctx, def.ID)
+	if err == nil && a.Code == machine.AnswerGone {
+		err = ErrNotFound
+	}
+	if err != nil {
+		return 0, errorf("purge %.255q: %w", queue, err)
+	}
+	beside, err := b.placement.purgeTransientPart(ctx, def.ID)
+	if err != nil {
+		return 0, errorf("purge %.255q: %w", queue, err)
+	}
+	return int(a.Code-machine.AnswerNumber) + beside, nil
+}
+
+// purge empties a queue of s.
+func (s *shard) purge(ctx context.Context, id queueID) (Answer, error) {
+	end, err := s.prepare(ctx, id, func(m *machine.Machine) bool { return m.PreparePurge(id) })
+	defer end()
+	if err != nil {
+		return Answer{}, err
+	}
+	return s.call(ctx, freeing, func(dst []byte, at instant) []byte { return machine.AppendPurge(dst, at, id) })
 }
 
 // Pause stops the deliveries of a queue to subscriptions and to Get, which returns ErrHeldBack. Publishing goes on.

@@ -445,3 +445,76 @@ func TestShortcutsFollowTheTopology(t *testing.T) {
 		}
 	}
 }
+
+// Calls that go over a long queue do that before their command, so that the log is not held up. A replay comes to the same state.
+func TestLongQueueIsPrepared(t *testing.T) {
+	const n = 4500
+	for _, where := range []string{"durable", "transient queue", "transient messages"} {
+		t.Run(where, func(t *testing.T) {
+			ctx, fs := context.Background(), &storage.MemFS{}
+			clock := NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))
+			start := func(fs storage.FS) *Broker {
+				e, err := NewLocalEngine("data", LocalOptions{FS: fs, SegmentBytes: 1 << 20})
+				require.NoError(t, err)
+				b, err := NewBroker(ctx, Options{Engine: e, Clock: clock})
+				require.NoError(t, err)
+				t.Cleanup(func() { require.NoError(t, b.Close()) })
+				return b
+			}
+			b := start(fs)
+			q := Queue{Name: "q", Priorities: 4, Transient: where == "transient queue"}
+			require.NoError(t, b.Declare(ctx, q))
+			ms := make([]Message, n)
+			for i := range ms {
+				ms[i] = Message{RoutingKey: "q", Priority: uint8(i % 4), Transient: where == "transient messages"}
+				if i%3 == 0 {
+					ms[i].DeliverAt = clock.Now().Add(time.Hour)
+				}
+			}
+			require.NoError(t, b.PublishBatch(ctx, ms))
+			def, _ := b.topology.Load().Queue("q")
+			expect := func(b *Broker, ready, delayed int64) {
+				t.Helper()
+				clock.Advance(0)
+				is, _ := b.QueueStats("q")
+				require.EqualValues(t, ready, is.Ready)
+				require.EqualValues(t, delayed, is.Delayed)
+			}
+
+			q.Priorities, q.TTL = 2, 24*time.Hour
+			over, cancel := context.WithCancel(ctx)
+			cancel()
+			require.ErrorIs(t, b.Update(over, q), context.Canceled)
+			require.NoError(t, b.Update(ctx, q))
+			expect(b, n-n/3, n/3)
+			clock.Set(clock.Now().Add(2 * time.Hour))
+			expect(b, n, 0)
+			missed := 0
+			for _, s := range b.placement.all() {
+				s.mu.Lock()
+				if q := s.m.Queues[def.ID]; q != nil {
+					missed += q.Unprepared()
+				}
+				s.mu.Unlock()
+			}
+			require.Zero(t, missed, "commands went over so many messages")
+			if where == "transient messages" {
+				return // limits do not count them
+			}
+
+			q.MaxMessages, q.Overflow = 10, DropHead
+			require.NoError(t, b.Update(ctx, q))
+			s := b.placement.of(def.ID)
+			s.mu.Lock()
+			version := s.m.AppendTo(nil)[0]
+			s.mu.Unlock()
+			require.NotZero(t, version&8, "the queue does not evict in steps")
+			expect(b, n, 0)
+			require.NoError(t, b.Publish(ctx, Message{RoutingKey: "q", Priority: 1}))
+			expect(b, 10, 0)
+			if where == "durable" {
+				expect(start(fs.Crash(storage.CrashKept, func(int) int { return 0 })), 10, 0)
+			}
+		})
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,6 +34,8 @@ type shard struct {
 	ahead   atomic.Int64    // m.Ahead, likewise
 	offset  atomic.Int64    // m.Offset, likewise
 	syncing invariant.Mutex // held by syncTransientPart
+
+	preparing chan struct{} // capacity 1: full from the preparation of an update or a purge until its answer
 
 	mu         invariant.Mutex // guards below; taken before Subscription.mu, never around a proposal
 	m          *machine.Machine
@@ -65,7 +68,7 @@ func newShard(b *Broker, number uint64, m *machine.Machine) *shard {
 	return &shard{
 		b: b, number: number, lost: local, m: m, subs: make(map[machine.ConsumerID]*Subscription),
 		fullQueues: make(map[queueID]*fullQueue), draining: make(map[*Subscription]chan struct{}),
-		serving: errNoSession, turned: make(chan struct{}), alarms: btree.NewG(16, byAlarm),
+		serving: errNoSession, turned: make(chan struct{}), alarms: btree.NewG(16, byAlarm), preparing: make(chan struct{}, 1),
 	}
 }
 
@@ -230,7 +233,7 @@ func (s *shard) ring(at instant) {
 	}
 	at = max(at, s.b.now())
 	s.looked = at
-	offset, late := s.m.Behind(set)
+	_, late := s.m.Behind(set)
 	late = late && s.leading
 	due := s.wake != 0 && s.wake <= at
 	if due {
@@ -245,24 +248,70 @@ func (s *shard) ring(at instant) {
 		s.tick(at, back)
 	}
 	if late { // after the recalls, which must not be delayed
-		s.wind(at, offset)
+		s.wind(at)
 	}
 }
 
-// wind tells the machine the time on the wall clock. That is also a tick.
-func (s *shard) wind(at, offset instant) {
-	err := s.post(func(dst []byte, now instant) []byte { return machine.AppendWallTick(dst, max(now, at), offset) })
-	if errors.Is(err, ErrDiskFull) {
-		s.b.clock.AfterFunc(retryRing, func() { s.wind(at, offset) })
+// wind tells the machine the time on the wall clock. That is also a tick. Where many messages move by it, it prepares that first, and
+// concurrent calls share the work.
+func (s *shard) wind(at instant) {
+	var offset, since instant
+	for done := false; !done; runtime.Gosched() {
+		set := s.b.lookAtClock()
+		s.mu.Lock()
+		offset, _ = s.m.Behind(set)
+		if done = s.over || !s.alone(); !done {
+			since, done = s.m.PrepareWall(offset, s.b.now())
+		}
+		s.mu.Unlock()
 	}
+	err := s.post(func(dst []byte, now instant) []byte {
+		return machine.AppendWallTickSince(dst, max(now, at), offset, since)
+	})
+	if errors.Is(err, ErrDiskFull) {
+		s.b.clock.AfterFunc(retryRing, func() { s.wind(at) })
+	}
+}
+
+// alone reports whether the shard has no replicas. They would gain nothing by what is prepared here, and may be of a release that does
+// not know the commands for it.
+func (s *shard) alone() bool {
+	_, local := s.b.engine.(*localEngine)
+	return local || s.inMemory
+}
+
+// prepare calls step until the machine has prepared a command that goes over a long queue. Other commands are applied in between. The
+// caller must call end after the answer to the command, or after an error. s may be nil.
+func (s *shard) prepare(ctx context.Context, id queueID, step func(*machine.Machine) (done bool)) (end func(), err error) {
+	ask := func(f func(*machine.Machine) bool) bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.over || f(s.m)
+	}
+	if s == nil || !s.alone() || ask(func(m *machine.Machine) bool { return !m.IsLong(id) }) {
+		return func() {}, nil
+	}
+	ctx = s.b.shield(ctx)
+	select {
+	case s.preparing <- struct{}{}:
+	case <-ctx.Done():
+		return func() {}, ctx.Err()
+	}
+	for ctx.Err() == nil && !ask(step) {
+		runtime.Gosched() // or this goroutine would have mu again before one that waits for it runs
+	}
+	return func() {
+		ask(func(m *machine.Machine) bool { m.Unprepare(id); return true })
+		<-s.preparing
+	}, ctx.Err()
 }
 
 // keepTime makes sure that the machine knows the time on the wall clock before it gets the next proposal.
 func (s *shard) keepTime() {
 	set := s.b.lookAtClock()
 	if now := (machine.Clock{Ahead: instant(s.ahead.Load()), Offset: instant(s.offset.Load())}); s.leads.Load() {
-		if offset, late := now.Behind(set); late {
-			s.wind(0, offset)
+		if _, late := now.Behind(set); late {
+			s.wind(0)
 		}
 	}
 }

@@ -439,7 +439,7 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	{"a moved message keeps its TTL", "deadletter.go", "death.TTL, p.message.TTL = p.message.TTL, 0", "death.TTL = p.message.TTL"},
 	{"a new leader orders no moves", "internal/machine/queue.go", "\tif q.dying != nil {\n\t\tq.dying.Ascend(func(d dying) bool {\n\t\t\tout", "\tif q.dying != nil && q.dying.Len() < 0 {\n\t\tq.dying.Ascend(func(d dying) bool {\n\t\t\tout"},
 	{"a body is freed while its message is dead", "internal/machine/queue.go", "\tq.dyingBytes += int64(e.Size)\n\treturn append(out, q.forwardEffect(d))", "\tq.dyingBytes += int64(e.Size)\n\treturn append(out, q.forwardEffect(d), Effect{Kind: EffectFree, Ref: e.Ref})"},
-	{"purged bodies are kept", "internal/machine/queue.go", "\t\tq.delayedBytes -= int64(d.Size)\n\t\tout = q.gone(d.Entry, out)", "\t\tq.delayedBytes -= int64(d.Size)\n\t\tq.gone(d.Entry, nil)"},
+	{"purged bodies are kept", "internal/machine/queue.go", "\t\tq.undelayed(&d)\n\t\tout = q.gone(d.Entry, out)", "\t\tq.undelayed(&d)\n\t\tq.gone(d.Entry, nil)"},
 	{"a purge takes what is on loan", "internal/machine/queue.go", "\tn := uint64(0)\n\tfor q.ready.n > 0 {", "\tn := uint64(0)\n\tfor q.ledger.n > 0 {\n\t\tout = q.gone(q.ledger.end(q.ledger.oldest), out)\n\t\tn++\n\t}\n\tfor q.ready.n > 0 {"},
 	{"a message for several queues is in the first", "internal/machine/machine.go", "\t\tres.Kept += kept\n\t\tout = m.touch(q, out)\n", "\t\tres.Kept += kept\n\t\tout = m.touch(q, out)\n\t\tbreak\n"},
 	{"a session does not end for its last consumer", "internal/machine/nodes.go", "; gone(id) {\n", "; gone(id) && len(q.roster.all) > 1 {\n"},

@@ -211,7 +211,7 @@ func (p *placement) purgeTransientPart(ctx context.Context, id queueID) (int, er
 	if s == nil {
 		return 0, nil
 	}
-	a, err := s.call(ctx, lazily, func(dst []byte, at instant) []byte { return machine.AppendPurge(dst, at, id) })
+	a, err := s.purge(ctx, id)
 	if err != nil {
 		return 0, err
 	}

@@ -17,6 +17,8 @@ type BTreeG[T any] struct {
 	descending btree.BTreeG[T]
 	outside    func(T) int // nil: elements have no memory outside of the tree
 	bytes      int64       // the sum of outside over all elements
+	after      func(a, b T) bool
+	walks      []*walk[T] // they are told of each change
 }
 
 // New returns an empty tree. after reports whether a comes after b. (If it said what comes before, there would have to be another function
@@ -26,7 +28,7 @@ func New[T any](after func(a, b T) bool) *BTreeG[T] { return NewSized(after, nil
 // NewSized is New for elements that have memory outside of the tree, such as strings. outside returns how many bytes that is.
 func NewSized[T any](after func(a, b T) bool, outside func(T) int) *BTreeG[T] {
 	// Removed nodes are not kept to be used again, since most of them have the memory of a full one.
-	return &BTreeG[T]{descending: *btree.NewWithFreeListG(degree, after, btree.NewFreeListG[T](0)), outside: outside}
+	return &BTreeG[T]{descending: *btree.NewWithFreeListG(degree, after, btree.NewFreeListG[T](0)), outside: outside, after: after}
 }
 
 // degree is half of how many elements a node has room for. ElementBytes is right for that.
@@ -52,10 +54,10 @@ func (t *BTreeG[T]) Len() int { return t.descending.Len() }
 
 // Clone returns a copy that shares its nodes with t until one of them changes.
 func (t *BTreeG[T]) Clone() *BTreeG[T] {
-	return &BTreeG[T]{descending: *t.descending.Clone(), outside: t.outside, bytes: t.bytes}
+	return &BTreeG[T]{descending: *t.descending.Clone(), outside: t.outside, bytes: t.bytes, after: t.after}
 }
 
-// Clear removes all elements.
+// Clear removes all elements. There must be no Walk of t.
 func (t *BTreeG[T]) Clear() {
 	t.descending.Clear(false)
 	t.bytes = 0
@@ -78,7 +80,11 @@ func (t *BTreeG[T]) ReplaceOrInsert(x T) (T, bool) {
 	if t.outside != nil {
 		t.bytes += int64(t.outside(x))
 	}
-	return t.removed(t.descending.ReplaceOrInsert(x))
+	had, was := t.removed(t.descending.ReplaceOrInsert(x))
+	if len(t.walks) > 0 {
+		t.tell(x, true)
+	}
+	return had, was
 }
 
 // Delete removes the element that is equal to x, and returns it and whether there was one.
@@ -94,6 +100,9 @@ func (t *BTreeG[T]) DeleteMax() (T, bool) { return t.removed(t.descending.Delete
 func (t *BTreeG[T]) removed(x T, was bool) (T, bool) {
 	if was && t.outside != nil {
 		t.bytes -= int64(t.outside(x))
+	}
+	if was && len(t.walks) > 0 {
+		t.tell(x, false)
 	}
 	return x, was
 }

@@ -210,7 +210,7 @@ func (m *Machine) transaction(ref engine.Ref, x *transaction, out []Effect) (res
 	for i, q := range touched {
 		out = m.touch(q, out)
 		if messages, bytes := q.Length(); q.Def.evicts() && q.Def.exceeds(messages, bytes) {
-			out = q.evict(messages-q.waitingFrom(first[i]), first[i], out)
+			out = m.evict(q, messages-q.waitingFrom(first[i]), first[i], out)
 		}
 	}
 	return res, out

@@ -47,8 +47,7 @@ func (p Position) Number() uint64 {
 	return p.Seq
 }
 
-// Locate finds the message that was seen at p: there, or wherever it is now. If it has moved, that costs a walk over all that is unacked
-// and all that is delayed, and over the optional attributes if Backoff.AtTail has moved messages.
+// Locate finds the message that was seen at p: there, or wherever it is now. If it has moved, that costs a walk over all that is unacked.
 func (q *Queue) Locate(p Position) (Position, Entry, bool) {
 	number := p.Number()
 	if e, ok := q.entryAt(p); ok && q.number(e) == number {
@@ -79,16 +78,9 @@ func (q *Queue) search(seq uint64) (Position, Entry, bool) {
 			return Position{Seq: seq, State: StateUnacked, slot: SlotID(s)}, ln.Entry, true
 		}
 	}
-	var found delayed
-	if q.delayed != nil {
-		q.delayed.Ascend(func(d delayed) bool {
-			if d.Seq == seq {
-				found = d
-			}
-			return found.Seq == 0
-		})
-	}
-	return Position{Seq: seq, State: StateDelayed, at: found.at}, found.Entry, found.Seq != 0
+	p := Position{Seq: seq, State: StateDelayed, at: q.delayOf(seq)}
+	e, ok := q.entryAt(p)
+	return p, e, ok
 }
 
 // entryAt returns the message that is at p, if it still is.

@@ -100,8 +100,9 @@ func (m *Machine) onMachineTime(a *attributes) {
 	}
 }
 
-// setWall takes the new offset of the clock on the wall, and moves what waits for a time of day.
-func (m *Machine) setWall(offset Instant, out []Effect) []Effect {
+// setWall takes the new offset of the clock on the wall, and moves what waits for a time of day. since is when the clock was set.
+func (m *Machine) setWall(offset, since Instant, out []Effect) []Effect {
+	defer m.unprepareWall()
 	by := offset - m.Offset
 	if by == 0 {
 		return out
@@ -110,7 +111,7 @@ func (m *Machine) setWall(offset Instant, out []Effect) []Effect {
 	for _, q := range m.Order {
 		if q.timed > 0 {
 			q = m.at(q.Def.ID)
-			q.setWall(by)
+			q.setWall(by, since)
 			m.arm(q)
 		}
 	}
@@ -127,28 +128,41 @@ func (m *Machine) Review() {
 }
 
 // setWall moves the messages that wait for a time of day, since the clock on the wall was set forward by so much. A message whose time
-// has passed by that is ready now, and its TTL starts now.
-func (q *Queue) setWall(by Instant) {
-	var all []delayed
-	if q.delayed != nil {
-		q.delayed.Ascend(func(d delayed) bool {
-			if d.hasOptional && d.Deliveries == 0 && q.optionalOf(d.Entry).timed {
-				all = append(all, d)
-			}
-			return true
+// has passed by that is ready since then, and its TTL starts then.
+func (q *Queue) setWall(by, since Instant) { q.swapIn(q.prepareWall(by, since)) }
+
+// prepareWall returns the preparation for setWall. It begins one if none fits.
+func (q *Queue) prepareWall(by, since Instant) *preparation {
+	if p := q.prepared.wall; p != nil && p.by == by && p.since == since {
+		return p
+	}
+	abandon(&q.prepared.wall)
+	p := &preparation{by: by, since: since}
+	q.prepared.wall = p
+	moved := func(at Instant, timed bool) Instant {
+		if timed {
+			return max(at-by, since)
+		}
+		return at
+	}
+	convert(p, &q.delayed, func(d delayed) delayed {
+		d.at = moved(d.at, d.Deliveries == 0 && q.optionalOf(d.Entry).timed)
+		return d
+	})
+	convert(p, &q.optionals, func(x optional) optional { x.start = moved(x.start, x.timed && !q.IsDying(x.seq)); return x })
+	follow(p, q.dying, func(d dying) {
+		if x := q.optionalOf(d.Entry); x.timed {
+			q.setOptional(x) // it may have been moved before it died
+		}
+	}, func(dying) {})
+	if q.Def.Dedup.OnDuplicate != IgnoreDuplicate {
+		convert(p, &q.ids.inOrder, func(id remembered) remembered {
+			x, _ := q.optionals.Get(optional{seq: id.seq})
+			id.rests = moved(id.rests, x.timed)
+			return id
 		})
 	}
-	for _, d := range all {
-		q.delayed.Delete(d)
-	}
-	for _, d := range all {
-		d.at = max(d.at-by, q.now)
-		x := q.optionalOf(d.Entry)
-		x.start = d.at
-		q.setOptional(x)
-		q.delayed.ReplaceOrInsert(d)
-		q.rests(&d.Entry, d.at)
-	}
+	return p
 }
 
 // setWall takes the new offset of the clock on the wall. If the clock was set back, the next time of a schedule with Cron may be earlier

@@ -324,6 +324,15 @@ func AppendWallTick(dst []byte, at, offset Instant) []byte {
 	return wire.AppendUint64(AppendTick(dst, at), uint64(offset))
 }
 
+// AppendWallTickSince is AppendWallTick for a correction that counts from an earlier time of the machine, see Machine.PrepareWall.
+// With 0 it is AppendWallTick.
+func AppendWallTickSince(dst []byte, at, offset, since Instant) []byte {
+	if dst = AppendWallTick(dst, at, offset); since != 0 {
+		dst = wire.AppendUint64(dst, uint64(since))
+	}
+	return dst
+}
+
 // Recall takes back the deliveries of a consumer with the tag From or higher, see Queue.recall.
 type Recall struct {
 	Queue    QueueID

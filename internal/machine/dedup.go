@@ -220,8 +220,23 @@ func (x *idIndex) add(id remembered, limit int) (forgotten uint64) {
 		x.byKey, x.inOrder = newIDKeys(), newIDs()
 	}
 	forgotten = x.trim(limit - 1)
+	x.put(id)
+	return forgotten
+}
+
+// put inserts an id into both trees, which must be there.
+func (x *idIndex) put(id remembered) {
 	x.byKey.ReplaceOrInsert(keyed{id.key, id.seq})
 	x.inOrder.ReplaceOrInsert(id)
+}
+
+// trim forgets the oldest ids until there are at most limit, and returns how many it forgot.
+func (x *idIndex) trim(limit int) (forgotten uint64) {
+	for x.len() > limit {
+		oldest, _ := x.oldest()
+		x.remove(oldest.seq)
+		forgotten++
+	}
 	return forgotten
 }
 
@@ -381,12 +396,27 @@ func (q *Queue) idsDue(at Instant) Instant {
 
 // rests notes, with the id of a delayed message, when the message is ready. A duplicate finds the message by that.
 func (q *Queue) rests(e *Entry, at Instant) {
-	if q.Def.Dedup.OnDuplicate == IgnoreDuplicate {
+	if q.Def.Dedup.OnDuplicate != IgnoreDuplicate {
+		q.ids.noteDelay(q.number(*e), at)
+	}
+}
+
+// noteDelay sets rests of the id with a number, if that is there.
+func (x *idIndex) noteDelay(number uint64, at Instant) {
+	if id, ok := x.at(number); ok {
+		id.rests = at
+		x.inOrder.ReplaceOrInsert(id)
+	}
+}
+
+// noteSeq sets now of the id of a message, if that is there and the message has another seq than its number.
+func (x *idIndex) noteSeq(of optional) {
+	if of.first == 0 {
 		return
 	}
-	if id, ok := q.ids.at(q.number(*e)); ok {
-		id.rests = at
-		q.ids.inOrder.ReplaceOrInsert(id)
+	if id, ok := x.at(of.first); ok {
+		id.now = of.seq
+		x.inOrder.ReplaceOrInsert(id)
 	}
 }
 

@@ -132,7 +132,7 @@ func (q *Queue) replayed(e Entry, out []Effect) []Effect {
 func (q *Queue) takeOut(p Position) Entry {
 	if p.State == StateDelayed {
 		d, _ := q.delayed.Delete(delayed{p.at, Entry{Seq: p.Seq}})
-		q.delayedBytes -= int64(d.Size)
+		q.undelayed(&d)
 		return d.Entry
 	}
 	e, _ := q.takeReady(p.level, p.Seq)

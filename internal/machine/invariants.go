@@ -125,6 +125,7 @@ func (q *Queue) checkExpiry(once map[uint64]bool, optionals int) {
 			if x.first != 0 {
 				tailed++
 				invariant.Check(x.first < x.seq && !once[x.first], "queue 18: message %d has the number %d", x.seq, x.first)
+				invariant.Check(q.seqOf(x.first) == x.seq, "queue 19: message %d is not found by its number", x.seq)
 				once[x.first] = true
 				id, ok := q.ids.at(x.first)
 				invariant.Check(!ok || q.Def.Dedup.OnDuplicate == IgnoreDuplicate || id.now == x.seq,
@@ -135,11 +136,14 @@ func (q *Queue) checkExpiry(once map[uint64]bool, optionals int) {
 	}
 	invariant.Check(timed == q.timed, "queue 6: %d messages wait for a time of day, counted %d", timed, q.timed)
 	invariant.Check(tailed == q.tailed, "queue 18: %d messages have another number, counted %d", tailed, q.tailed)
+	invariant.Check(tailed == treeLen(q.numbers), "queue 19: %d numbers, want %d", treeLen(q.numbers), tailed)
 	listed := 0
 	list := func(e Entry) bool {
 		if x := (expiring{q.expiry(e), e.Seq, e.Level}); x.at != 0 {
 			listed++
-			invariant.Check(q.expiring != nil && q.expiring.Has(x), "queue 7: message %d is not listed", e.Seq)
+			invariant.Check(q.expiring != nil, "queue 7: message %d is not listed", e.Seq)
+			is, _ := q.expiring.Get(x)
+			invariant.Check(is == x, "queue 7: message %d is listed as %+v, not %+v", e.Seq, is, x)
 		}
 		return true
 	}
@@ -171,7 +175,8 @@ func (q *Queue) checkGroups(updated bool) {
 			members++
 			g := q.groupOf(e)
 			invariant.Check(name != "" && g != nil && !e.counted, "groups 1: message %d is ready in %q", e.Seq, name)
-			invariant.Check(q.groups.members.Has(member{g.number, e.Seq, e.Level}), "groups 2: message %d is no member", e.Seq)
+			is, _ := q.groups.members.Get(member{group: g.number, seq: e.Seq})
+			invariant.Check(is == member{g.number, e.Seq, e.Level}, "groups 2: message %d is no member", e.Seq)
 			return true
 		})
 	}
@@ -219,12 +224,12 @@ func (q *Queue) checkGroups(updated bool) {
 		invariant.Check(s.byName[g.name] == g, "groups 1: group %q is another", g.name)
 		invariant.Check(c.ready == g.ready && c.counted == g.counted, "groups 1: group %q has %d ready and %d counted, not %d and %d",
 			g.name, c.ready, c.counted, g.ready, g.counted)
-		invariant.Check(c.lent <= q.groupLimit() || updated, "groups 4: group %q has %d on loan", g.name, c.lent)
+		invariant.Check(c.lent <= q.Def.groupLimit() || updated, "groups 4: group %q has %d on loan", g.name, c.lent)
 		level := held
-		if g.ready > 0 && g.counted < q.groupLimit() {
+		if g.ready > 0 && g.counted < q.Def.groupLimit() {
 			level = int(s.first(g).level)
 		}
-		invariant.Check(at.level == level && g.level == level && at.turn == g.turn, "groups 3: group %q at level %d, want %d",
+		invariant.Check(at.level == level && at.turn == g.turn, "groups 3: group %q at level %d, want %d",
 			g.name, at.level, level)
 		invariant.Check(g.turn > 0 && g.turn <= s.turn && !turns[g.turn], "groups 3: turn %d of group %q", g.turn, g.name)
 		turns[g.turn] = true
@@ -269,8 +274,15 @@ func (q *Queue) check(updated bool) {
 	q.ledger.check(&q.roster, once)
 	q.roster.check()
 	if q.delayed != nil {
-		bytes := int64(0)
-		q.delayed.Ascend(func(d delayed) bool { once(d.Entry, false); bytes += int64(d.Size); return true })
+		bytes, pausing := int64(0), 0
+		q.delayed.Ascend(func(d delayed) bool {
+			once(d.Entry, false)
+			bytes += int64(d.Size)
+			pausing += int(bit(d.Deliveries > 0))
+			invariant.Check(d.Deliveries == 0 || q.delayOf(d.Seq) == d.at, "queue 19: message %d is not found in its pause", d.Seq)
+			return true
+		})
+		invariant.Check(pausing == treeLen(q.pausing), "queue 19: %d messages pause, %d are listed", pausing, treeLen(q.pausing))
 		invariant.Check(bytes == q.delayedBytes, "queue 1: delayed bytes")
 	}
 	if q.dying != nil {

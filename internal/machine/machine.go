@@ -42,7 +42,8 @@ type Machine struct {
 	remnants  []*remnant // what is left of purged and deleted queues; no part of the state
 	step      int        // how many messages a command frees at once; 0: stepLimit
 
-	uninspected int // commands since the last Check, see inspect
+	correction  correction // no part of the state
+	uninspected int        // commands since the last Check, see inspect
 }
 
 // timer says when a queue must be looked at. That may be earlier than needed.
@@ -175,9 +176,12 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		res.Answer, out = m.take(c, out)
 	case CmdTick:
 		if r.Len() > 0 {
-			offset := decodeDifference(&r)
+			offset, since := decodeDifference(&r), m.Now
+			if r.Len() > 0 {
+				since = min(max(Instant(r.Uint64()), 1), m.Now)
+			}
 			mustDecode(kind, r.Done())
-			out = m.setWall(offset, out)
+			out = m.setWall(offset, since, out)
 		}
 		mustDecode(kind, r.Done())
 		out = m.tick(out)
@@ -190,7 +194,7 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		if r.Len() > 0 {
 			c := decodeClock(&r)
 			mustDecode(kind, r.Done())
-			out = m.setWall(c.Offset, out)
+			out = m.setWall(c.Offset, m.Now, out)
 		}
 		mustDecode(kind, r.Done())
 		out = m.open(lost, out)
@@ -249,18 +253,18 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		mustDecode(kind, r.Done())
 		res, out = m.transaction(ref, &g, out)
 	case CmdUpdate:
-		session, d := SessionID(r.Uint64()), decodeUpdated(&r)
+		session, d, how := SessionID(r.Uint64()), decodeUpdated(&r), decodeEviction(&r)
 		mustDecode(kind, r.Done())
 		switch d := d.(type) {
 		case Settings:
-			res.Answer, out = m.update(session, d, out)
+			res.Answer, out = m.update(session, d, how, out)
 		case Schedule:
 			res.Answer, out = m.updateSchedule(d, out)
 		}
 	case CmdQueueUpdate:
-		id, revision, d := QueueID(r.Uvarint()), r.Uvarint(), decodeOneQueue(&r)
+		id, revision, d, how := QueueID(r.Uvarint()), r.Uvarint(), decodeOneQueue(&r), decodeEviction(&r)
 		mustDecode(kind, r.Done())
-		res.Answer, out = m.updateQueue(id, revision, d, out)
+		res.Answer, out = m.updateQueue(id, revision, d, how, out)
 	case CmdRetire:
 		res.Answer, out = m.retireNamed(&r, out)
 	case CmdFire:
@@ -383,7 +387,7 @@ func (m *Machine) tick(out []Effect) []Effect {
 			m.arm(q) // The timer was too early. That happens on some replicas only, so nothing else may happen here.
 			continue
 		}
-		out = m.touch(q, out)
+		out = m.touch(q, q.evictMore(out))
 	}
 	return m.schedules.ask(m.Now, out)
 }

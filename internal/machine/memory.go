@@ -68,7 +68,7 @@ func (x *idIndex) memory() int64 { return x.byKey.Bytes() + x.inOrder.Bytes() }
 func (q *Queue) Weight() Weight {
 	w := Weight{
 		Messages: q.ready.memory() + q.ledger.memory() + q.delayed.Bytes() + q.dying.Bytes() +
-			q.optionals.Bytes() + q.expiring.Bytes() + q.groups.memory(),
+			q.optionals.Bytes() + q.expiring.Bytes() + q.groups.memory() + q.pausing.Bytes() + q.numbers.Bytes(),
 		IDs: q.ids.memory() + q.inbox.memory(),
 	}
 	if !q.Def.Transient {

@@ -29,8 +29,12 @@ func (q *Queue) setOptional(x optional) {
 	if q.optionals == nil {
 		q.optionals = newOptionals()
 	}
-	if had, _ := q.optionals.ReplaceOrInsert(x); had.timed != x.timed {
-		q.timed += 1 - 2*int(bit(had.timed))
+	had, _ := q.optionals.ReplaceOrInsert(x)
+	q.timed += int(bit(x.timed)) - int(bit(had.timed))
+	if x.first != 0 && had.first == 0 {
+		q.tailed++
+		makeTree(&q.numbers, newNumbers)
+		q.numbers.ReplaceOrInsert(renumbered{x.first, x.seq})
 	}
 }
 
@@ -40,6 +44,7 @@ func (q *Queue) forget(e Entry) {
 		x, _ := q.optionals.Delete(optional{seq: e.Seq})
 		if x.first != 0 {
 			q.tailed--
+			q.numbers.Delete(renumbered{number: x.first})
 		}
 		if x.timed {
 			q.timed--

@@ -42,7 +42,7 @@ type group struct {
 	name    string
 	number  uint64 // unique while the group lives; not part of the state
 	turn    uint64 // when it was served last; of a new group: when it came
-	level   int    // of its seat
+	level   int    // of its seat, when it took that; an update of the queue may have moved the seat
 	ready   int
 	counted int
 }
@@ -100,11 +100,11 @@ func (q *Queue) groupOf(e Entry) *group {
 }
 
 // groupLimit is how many messages of a group may be unacked, or pause after a failure.
-func (q *Queue) groupLimit() int {
-	if q.Def.GroupConcurrency == NoLimit {
+func (d *Settings) groupLimit() int {
+	if d.GroupConcurrency == NoLimit {
 		return maxInt
 	}
-	return q.Def.GroupConcurrency
+	return d.GroupConcurrency
 }
 
 const maxInt = int(^uint(0) >> 1)
@@ -120,7 +120,7 @@ func (q *Queue) insertGrouped(e Entry, name string) {
 		s.turn++
 		g = s.add(name, s.turn)
 	} else {
-		s.seats.Delete(seat{level: g.level, turn: g.turn})
+		q.unseat(g)
 	}
 	if e.counted {
 		e.counted = false
@@ -155,11 +155,24 @@ func (q *Queue) sit(g *group) {
 		}
 		return
 	}
-	g.level = held
-	if g.ready > 0 && g.counted < q.groupLimit() {
-		g.level = int(s.first(g).level)
-	}
+	g.level = s.levelUnder(&q.Def.Settings, g)
 	s.seats.ReplaceOrInsert(seat{g.level, g.turn, g})
+}
+
+// unseat takes the seat of g away. That comes before any change of g or of its members.
+func (q *Queue) unseat(g *group) {
+	s := q.groups
+	if _, ok := s.seats.Delete(seat{level: g.level, turn: g.turn}); !ok {
+		s.seats.Delete(seat{level: s.levelUnder(&q.Def.Settings, g), turn: g.turn})
+	}
+}
+
+// levelUnder returns the level of the seat of g in a queue with the settings d.
+func (s *groups) levelUnder(d *Settings, g *group) int {
+	if g.ready == 0 || g.counted >= d.groupLimit() {
+		return held
+	}
+	return min(int(s.first(g).level), d.Priorities-1)
 }
 
 // first returns the first ready message of g, which must have one.
@@ -228,7 +241,7 @@ func (q *Queue) popNext(e *Entry) {
 	}
 	m := s.first(g)
 	*e, _ = q.ready.removeGrouped(m.level, m.seq)
-	s.seats.Delete(seat{level: g.level, turn: g.turn})
+	q.unseat(g)
 	g.turn = s.turn
 	q.engage(g, e)
 }
@@ -267,46 +280,9 @@ func (q *Queue) uncount(e *Entry) {
 	}
 	e.counted = false
 	g := q.groupOf(*e)
-	q.groups.seats.Delete(seat{level: g.level, turn: g.turn})
+	q.unseat(g)
 	g.counted--
 	q.sit(g)
-}
-
-// regroup adapts the groups after the limit or the levels of the queue have changed.
-func (q *Queue) regroup() {
-	s, top := q.groups, q.Def.Priorities-1
-	if s == nil {
-		return
-	}
-	var above []Entry
-	if top < MaxPriorities-1 && q.ready.grouped != nil {
-		q.ready.grouped.AscendGreaterOrEqual(Entry{Level: uint8(top + 1)}, func(e Entry) bool {
-			above = append(above, e)
-			return true
-		})
-	}
-	for _, e := range above {
-		q.ready.removeGrouped(e.Level, e.Seq)
-		e.Level = uint8(top)
-		q.ready.insertGrouped(e)
-		s.members.ReplaceOrInsert(member{q.groupOf(e).number, e.Seq, e.Level})
-	}
-	for l := len(s.loose) - 1; l > top; l-- {
-		s.loose[top] = max(s.loose[top], s.loose[l])
-	}
-	if more := top + 1 - len(s.loose); more > 0 {
-		s.loose = append(s.loose, make([]uint64, more)...)
-	}
-	s.loose = s.loose[:top+1]
-	var all []*group
-	s.seats.Ascend(func(at seat) bool {
-		all = append(all, at.group)
-		return true
-	})
-	s.seats = newSeats()
-	for _, g := range all {
-		q.sit(g)
-	}
 }
 
 // head appends what comes before the groups in a snapshot: their number and, if there are any, the last turn and, by level, the last

@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// This file is what a queue does at its length limits: which messages come in, which are evicted, and which publishers wait.
+// This file is what a queue does at its length limits: which messages come in, and which publishers wait.
 
 // Overflow says what happens at Settings.MaxMessages or Settings.MaxBytes.
 type Overflow uint8
@@ -247,28 +247,9 @@ func (m *Machine) admit(q *Queue, ref engine.Ref, size uint32, a *attributes, r 
 	kept, out = q.accept(ref, size, a, r, out)
 	out = m.touch(q, out)
 	if q.Def.evicts() && first < q.NextSeq {
-		out = q.evict(before, first, out)
+		out = m.evict(q, before, first, out)
 	}
 	return kept, out
-}
-
-// evict makes room for new messages, which have numbers from first on. before is how many messages waited when they came. It ends when
-// the rest fits or no new message is left: a new message that went to a consumer at once needs no room. A last message stays, even if it
-// does not fit alone.
-func (q *Queue) evict(before int64, first uint64, out []Effect) []Effect {
-	if q.spares {
-		return out
-	}
-	messages, bytes := q.Length()
-	for left := messages - before; left > 0 && messages > 1 && q.Def.exceeds(messages, bytes); messages, bytes = q.Length() {
-		e := q.victim()
-		if q.number(e) >= first {
-			left--
-		}
-		q.Count.Evicted++
-		out = q.kill(e, DeadLength, "", out)
-	}
-	return out
 }
 
 // waitingFrom counts the messages with numbers from first on that are ready or delayed. It costs by the number of messages that arrived
@@ -342,18 +323,6 @@ func (m *Machine) transactionRefused(x *transaction, out []Effect) ([]Refusal, [
 		})
 	}
 	return refused, out
-}
-
-// victim removes and returns the message to evict: the oldest ready one of the lowest level. If none is ready, it is the delayed one that
-// is due last, whatever its level, since that would be served last.
-func (q *Queue) victim() Entry {
-	if q.ready.n > 0 {
-		e := q.ready.lowest()
-		return q.takeOut(Position{State: StateReady, level: e.Level, Seq: e.Seq})
-	}
-	d, _ := q.delayed.DeleteMax()
-	q.delayedBytes -= int64(d.Size)
-	return d.Entry
 }
 
 // enter is an enqueue to one queue, of a publish that was told to wait there. first marks the first of the publishes that are proposed

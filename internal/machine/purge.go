@@ -55,41 +55,44 @@ func (m *Machine) drop(q *Queue, out []Effect) []Effect {
 	for _, c := range q.roster.all {
 		out = append(out, Effect{Kind: EffectGone, Queue: q.Def.ID, Consumer: c.id})
 	}
+	q.unprepare()
 	m.remnants = append(m.remnants, &remnant{
 		ready: q.ready, delayed: q.delayed, dying: q.dying, ledger: q.ledger, durable: !q.Def.Transient, since: m.Now,
 	})
 	return out
 }
 
-// clear leaves q as if each message that was ready or delayed had gone by itself. It costs by the number of messages that stay.
+// clear leaves q as if each message that was ready or delayed had gone by itself. It costs by the number of unacked messages, and
+// by that of the dying ones unless it was prepared.
 func (q *Queue) clear() {
+	q.swapIn(q.preparePurge())
 	q.Count.bytesGone += uint64(q.ready.bytes + q.delayedBytes)
 	q.ready = newReadySet(1)
-	q.delayed, q.delayedBytes, q.expiring = nil, 0, nil
-	q.clearOptionals()
+	q.delayed, q.pausing, q.delayedBytes, q.expiring = nil, nil, 0, nil
 	q.clearGroups()
 	q.clearIDs()
 }
 
-// clearOptionals keeps the optional attributes of the messages that are unacked or dying.
-func (q *Queue) clearOptionals() {
-	had := q.optionals
-	if treeLen(had) == 0 {
-		return
+// preparePurge returns the preparation that keeps the optional attributes of the messages that are unacked or dying. It begins one if
+// there is none.
+func (q *Queue) preparePurge() *preparation {
+	if q.prepared.purge != nil {
+		return q.prepared.purge
 	}
-	q.optionals, q.tailed, q.timed = nil, 0, 0
+	p, kept := new(preparation), new(Queue)
+	q.prepared.purge = p
 	keep := func(e Entry) bool {
 		if e.hasOptional {
-			x, _ := had.Get(optional{seq: e.Seq})
-			q.setOptional(x)
-			q.tailed += int(bit(x.first != 0))
+			kept.setOptional(q.optionalOf(e))
 		}
 		return true
 	}
-	q.ledger.each(keep)
-	if q.dying != nil {
-		q.dying.Ascend(func(d dying) bool { return keep(d.Entry) })
-	}
+	follow(p, q.dying, func(d dying) { keep(d.Entry) }, func(d dying) { kept.forget(d.Entry) })
+	p.swaps = append(p.swaps, func() {
+		q.ledger.each(keep)
+		q.optionals, q.numbers, q.tailed, q.timed = kept.optionals, kept.numbers, kept.tailed, kept.timed
+	})
+	return p
 }
 
 // clearGroups keeps the groups that have unacked messages.
@@ -130,8 +133,7 @@ func (q *Queue) clearIDs() {
 	q.ids = idIndex{byKey: newIDKeys(), inOrder: newIDs()}
 	q.ledger.each(func(e Entry) bool {
 		if id, ok := had.at(q.number(e)); ok {
-			q.ids.byKey.ReplaceOrInsert(keyed{id.key, id.seq})
-			q.ids.inOrder.ReplaceOrInsert(id)
+			q.ids.put(id)
 		}
 		return true
 	})

@@ -37,6 +37,7 @@ type Instant int64
 //  16. A queue has a lifetime if it expires, except for one with a shard of its own before its first session.
 //  17. Only a queue with a shard of its own is ending, and then only consumers of Get are left.
 //  18. No message has the number or the seq of another as its number. A number that is not the seq is lower; tailed counts those.
+//  19. numbers lists these messages, and pausing the delayed ones that were delivered before.
 type Queue struct {
 	Def     QueueDef
 	now     Instant
@@ -46,14 +47,16 @@ type Queue struct {
 	ledger    ledger
 	roster    roster
 	throttle  throttle
-	delayed   *btree.BTreeG[delayed]  // nil until a message waits for a time
-	dying     *btree.BTreeG[dying]    // nil until a message dies
-	optionals *btree.BTreeG[optional] // nil until a message has one
-	tailed    int                     // of optionals, how many have first set
-	timed     int                     // of optionals, how many have timed set
-	expiring  *btree.BTreeG[expiring] // of the ready messages; nil until one must be listed
-	groups    *groups                 // nil until a message has a group
-	lapsing   []expiring              // messages that came with this command and must not wait; empty between commands
+	delayed   *btree.BTreeG[delayed]    // nil until a message waits for a time
+	dying     *btree.BTreeG[dying]      // nil until a message dies
+	optionals *btree.BTreeG[optional]   // nil until a message has one
+	tailed    int                       // of optionals, how many have first set
+	pausing   *btree.BTreeG[pausing]    // of delayed, those that were delivered before; nil until there is one
+	numbers   *btree.BTreeG[renumbered] // of optionals, those that have first set; nil until there is one
+	timed     int                       // of optionals, how many have timed set
+	expiring  *btree.BTreeG[expiring]   // of the ready messages; nil until one must be listed
+	groups    *groups                   // nil until a message has a group
+	lapsing   []expiring                // messages that came with this command and must not wait; empty between commands
 
 	delayedBytes, dyingBytes int64
 	ids                      idIndex // remembered for Settings.Dedup
@@ -65,6 +68,8 @@ type Queue struct {
 	Count                    Counters
 	spares                   bool // no message dies of time, failures or limits, see Salvager
 	scaled                   scaled
+	eviction                 eviction
+	prepared                 preparations // no part of the state
 }
 
 // Counters are totals since the queue was declared. They are part of the state.
@@ -92,14 +97,6 @@ type Counters struct {
 	bytesIn   uint64 // size of all messages that arrived
 	bytesGone uint64 // size of all messages that are gone
 }
-
-// delayed is a message that is not ready before a time.
-type delayed struct {
-	at Instant
-	Entry
-}
-
-func byTime(a, b delayed) bool { return a.at < b.at || a.at == b.at && a.Seq < b.Seq }
 
 // dying is a dead message that stays here until its dead-letter queues have it.
 type dying struct {
@@ -304,30 +301,6 @@ func (q *Queue) rest(e Entry, pause time.Duration) {
 	q.delay(e, q.now+Instant(pause))
 }
 
-// delay makes e ready at a time.
-func (q *Queue) delay(e Entry, at Instant) {
-	if q.delayed == nil {
-		q.delayed = newDelayed()
-	}
-	q.delayed.ReplaceOrInsert(delayed{at, e})
-	q.delayedBytes += int64(e.Size)
-	q.rests(&e, at)
-}
-
-// rested makes a message ready whose delay is over. If it must not wait (NoWait), its chance is now, even if the tick comes late.
-func (q *Queue) rested(e Entry) {
-	if x := q.optionalOf(e); e.Deliveries == 0 && x.start != 0 {
-		if late := q.noWait(e); late || x.timed {
-			if late {
-				x.start = q.now
-			}
-			x.timed = false
-			q.setOptional(x)
-		}
-	}
-	q.insertReady(e)
-}
-
 // kill ends the life of e in this queue. Unless the queue drops dead messages, e stays as dying until it has been moved.
 func (q *Queue) kill(e Entry, reason DeathReason, note string, out []Effect) []Effect {
 	q.uncount(&e)
@@ -491,15 +464,18 @@ func (q *Queue) expire(out []Effect) []Effect {
 			break
 		}
 		q.delayed.DeleteMin()
-		q.delayedBytes -= int64(d.Size)
+		q.undelayed(&d)
 		q.rested(q.toTail(d.Entry))
 	}
 	q.expireIDs()
 	return q.expireReady(out)
 }
 
-// due returns when expire next has something to do; 0: never.
+// due returns when a tick next has something to do; 0: never.
 func (q *Queue) due() Instant {
+	if q.eviction == evictUnderWay {
+		return q.now
+	}
 	at := Instant(0)
 	if s := q.ledger.nextDeadline(); s != noSlot {
 		at = q.ledger.slots[s].deadline
@@ -529,7 +505,7 @@ func (q *Queue) purge(out []Effect) (uint64, []Effect) {
 	}
 	for q.delayed != nil && q.delayed.Len() > 0 {
 		d, _ := q.delayed.DeleteMin()
-		q.delayedBytes -= int64(d.Size)
+		q.undelayed(&d)
 		out = q.gone(d.Entry, out)
 		n++
 	}

@@ -1,12 +1,9 @@
 package machine
 
 import (
-	"cmp"
 	"fmt"
-	"slices"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -174,7 +171,7 @@ func (m *Machine) updateSchedule(d Schedule, out []Effect) (engine.Answer, []Eff
 }
 
 // update changes a queue in the catalogue, and the queue itself if it is here.
-func (m *Machine) update(session SessionID, d Settings, out []Effect) (engine.Answer, []Effect) {
+func (m *Machine) update(session SessionID, d Settings, how eviction, out []Effect) (engine.Answer, []Effect) {
 	out = m.sweep(out)
 	if err := m.Topology.AnyLockedFor(session, []Declaration{d}); err != nil {
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
@@ -189,13 +186,14 @@ func (m *Machine) update(session SessionID, d Settings, out []Effect) (engine.An
 	m.Topology = next
 	if q := m.at(def.ID); q != nil {
 		q.update(def.Settings)
+		q.eviction = how
 		out = m.touch(q, out)
 	}
 	return engine.Answer{Code: AnswerOK}, append(out, Effect{Kind: EffectTopology})
 }
 
 // updateQueue brings a change of the catalogue into the shard of the queue. One that is not newer than the last does nothing.
-func (m *Machine) updateQueue(id QueueID, revision uint64, d Settings, out []Effect) (engine.Answer, []Effect) {
+func (m *Machine) updateQueue(id QueueID, revision uint64, d Settings, how eviction, out []Effect) (engine.Answer, []Effect) {
 	q := m.at(id)
 	if q == nil || q.lifetime.ending == EndsLeft {
 		return engine.Answer{Code: AnswerGone}, out
@@ -209,6 +207,7 @@ func (m *Machine) updateQueue(id QueueID, revision uint64, d Settings, out []Eff
 	}
 	m.Revision = revision
 	q.update(d.WithDefaults())
+	q.eviction = how
 	m.Topology = topologyOf(q.Def)
 	return engine.Answer{Code: AnswerOK}, m.touch(q, out)
 }
@@ -232,168 +231,25 @@ func (m *Machine) updatedHere(q *Queue) bool {
 //     takes the place of UntilDone or the other way round. The inbox is likewise, from when a message was done.
 //   - The lifetime starts anew.
 //
-// It costs time in the number of ready messages if there are fewer priorities or the TTL becomes NoWait. If the TTL changes, it costs
-// time in the number of those that came back or have optional attributes; if the limit of groups changes, in the number of groups.
+// If it was prepared (prepare.go), it does not go over the messages that wait.
 func (q *Queue) update(d Settings) {
 	had := q.Def.Settings
+	q.swapIn(q.prepareUpdate(d, q.now))
 	q.Def.Settings = d
 	q.renew()
-	switch top := d.Priorities - 1; {
-	case d.TTL == NoWait && had.TTL != NoWait:
-		q.refill(0)
-	case top < had.Priorities-1:
-		q.refill(top)
-	}
+	q.rerate(had.Rate)
 	if d.Priorities < had.Priorities {
-		q.clampOthers()
-	}
-	if d.GroupConcurrency != had.GroupConcurrency || d.Priorities != had.Priorities {
-		q.regroup()
+		for _, ln := range q.ledger.slots {
+			if ln != nil {
+				ln.Entry = d.clamp(ln.Entry)
+			}
+		}
 	}
 	if d.TTL != had.TTL || d.Priorities < had.Priorities {
-		q.relist()
-	}
-	q.rerate(had.Rate)
-	if d.Dedup != had.Dedup {
-		q.updateDedup(&had.Dedup)
-	}
-	if d.Inbox != had.Inbox {
-		q.updateInbox(&had.Inbox)
-	}
-}
-
-// updateDedup adapts the remembered ids after Settings.Dedup has changed.
-func (q *Queue) updateDedup(had *Dedup) {
-	d := &q.Def.Dedup
-	if (d.Window != 0) != (had.Window != 0) || d.UntilDone != had.UntilDone {
-		q.ids = idIndex{}
-		return
-	}
-	q.ids.shift(q.now, Instant(d.Window-had.Window))
-	q.Count.Forgotten += q.ids.trim(d.MaxIDs)
-	if q.delayed != nil {
-		q.delayed.Ascend(func(m delayed) bool {
-			q.rests(&m.Entry, m.at)
-			return true
-		})
-	}
-	q.nameAll()
-}
-
-// updateInbox is updateDedup for the inbox.
-func (q *Queue) updateInbox(had *InboxMemory) {
-	d := &q.Def.Inbox
-	if d.Window == 0 {
-		q.inbox = idIndex{}
-		return
-	}
-	q.inbox.shift(q.now, Instant(d.Window-had.Window))
-	q.Count.Forgotten += q.inbox.trim(d.MaxIDs)
-}
-
-// trim forgets the oldest ids until there are at most limit, and returns how many it forgot.
-func (x *idIndex) trim(limit int) (forgotten uint64) {
-	for x.len() > limit {
-		oldest, _ := x.oldest()
-		x.remove(oldest.seq)
-		forgotten++
-	}
-	return forgotten
-}
-
-// shift makes all ids expire later by so much, or sooner, and forgets those that have expired before or after that.
-func (x *idIndex) shift(now, by Instant) {
-	if x.inOrder == nil {
-		return
-	}
-	ids := make([]remembered, 0, x.inOrder.Len())
-	x.inOrder.Ascend(func(id remembered) bool {
-		ids = append(ids, id)
-		return true
-	})
-	for _, id := range ids {
-		switch {
-		case id.until == 0: // with its message
-		case id.until <= now || id.until+by <= now:
-			x.remove(id.seq)
-		default:
-			id.until += by
-			x.inOrder.ReplaceOrInsert(id)
-		}
-	}
-}
-
-// refill removes all messages from the levels from one upwards, and adds them again at levels that exist.
-func (q *Queue) refill(from int) {
-	r := &q.ready
-	from = min(from, len(r.lines))
-	upper := readySet{lines: r.lines[from:]}
-	var moved []Entry
-	upper.each(func(e Entry) bool {
-		moved = append(moved, e)
-		return true
-	})
-	r.weight -= weightOf(upper.lines)
-	clear(r.lines[from:])
-	for l := from; l < len(r.lines); l++ {
-		r.occupied[l/64] &^= 1 << (l % 64)
-	}
-	r.lines = slices.Clone(r.lines[:min(len(r.lines), q.Def.Priorities)])
-	slices.SortFunc(moved, func(a, b Entry) int { return cmp.Compare(a.Seq, b.Seq) })
-	for _, e := range moved {
-		r.n--
-		r.bytes -= int64(e.Size)
-		e.Level = q.clamped(e)
-		q.pushReady(&e)
-	}
-}
-
-// clamped returns the level of e, or the highest one if that is lower.
-func (q *Queue) clamped(e Entry) uint8 { return min(e.Level, uint8(q.Def.Priorities-1)) }
-
-// clampOthers gives existing levels to messages that are not ready.
-func (q *Queue) clampOthers() {
-	for s := range q.ledger.slots {
-		if ln := q.ledger.slots[s]; ln != nil {
-			ln.Level = q.clamped(ln.Entry)
-		}
-	}
-	clampTree(q, q.delayed, func(d *delayed) *Entry { return &d.Entry })
-	clampTree(q, q.dying, func(d *dying) *Entry { return &d.Entry })
-}
-
-func clampTree[T any](q *Queue, tree *btree.BTreeG[T], of func(*T) *Entry) {
-	var changed []T
-	if tree == nil {
-		return
-	}
-	tree.Ascend(func(x T) bool {
-		if e := of(&x); e.Level != q.clamped(*e) {
-			e.Level = q.clamped(*e)
-			changed = append(changed, x)
-		}
-		return true
-	})
-	for _, x := range changed {
-		tree.ReplaceOrInsert(x)
-	}
-}
-
-// relist builds expiring anew.
-func (q *Queue) relist() {
-	q.expiring = nil
-	for i := range q.ready.lines {
-		if back := q.ready.lines[i].returned; back != nil {
-			back.Ascend(func(e Entry) bool {
-				q.list(e)
-				return true
-			})
-		}
-	}
-	if q.ready.grouped != nil {
-		q.ready.grouped.Ascend(func(e Entry) bool {
-			q.list(e)
-			return true
+		q.expiring.AscendGreaterOrEqual(expiring{at: q.now + 1}, func(x expiring) bool {
+			e, _ := q.ready.find(x.level, x.seq)
+			q.mayLapse(x, e)
+			return x.at == q.now+1
 		})
 	}
 }

@@ -196,7 +196,6 @@ func (q *Queue) toTail(e Entry) Entry {
 	e.Seq, e.hasOptional = q.NextSeq, true
 	x.seq = e.Seq
 	q.NextSeq++
-	q.tailed++
 	q.setOptional(x)
 	q.names(x)
 	return e
@@ -213,18 +212,17 @@ func (q *Queue) number(e Entry) uint64 {
 	return e.Seq
 }
 
-// seqOf returns the seq that a message with a number would have. It may cost a walk over the optional attributes.
+// renumbered is a message whose seq is not its number.
+type renumbered struct{ number, seq uint64 }
+
+// seqOf returns the seq that a message with a number would have.
 func (q *Queue) seqOf(number uint64) uint64 {
-	seq := number
 	if q.tailed > 0 {
-		q.optionals.Ascend(func(x optional) bool {
-			if x.first == number {
-				seq = x.seq
-			}
-			return seq == number
-		})
+		if r, ok := q.numbers.Get(renumbered{number: number}); ok {
+			return r.seq
+		}
 	}
-	return seq
+	return number
 }
 
 // nameAll calls names for all messages.
@@ -240,11 +238,7 @@ func (q *Queue) nameAll() {
 
 // names notes, with the id of a message, the seq that the message has now. A duplicate finds the message by that.
 func (q *Queue) names(x optional) {
-	if x.first == 0 || q.Def.Dedup.OnDuplicate == IgnoreDuplicate {
-		return
-	}
-	if id, ok := q.ids.at(x.first); ok {
-		id.now = x.seq
-		q.ids.inOrder.ReplaceOrInsert(id)
+	if q.Def.Dedup.OnDuplicate != IgnoreDuplicate {
+		q.ids.noteSeq(x)
 	}
 }

@@ -15,7 +15,7 @@ import (
 
 // A snapshot of a machine:
 //
-//	version   1 byte: 1, without the parts in brackets; 3; or 7, which has members too
+//	version   1 byte: 1, without the parts in brackets; 3; or 7, which has members too. 8 is added while a queue evicts in steps
 //	role      1 byte
 //	now       varint
 //	session   uvarint
@@ -37,6 +37,7 @@ import (
 //	          slots     length, count of loans in the order of their deadlines, those in the
 //	                    list first: slot, index of the consumer, tag, deadline, extended, entry
 //	          free      slots, the top of the stack last
+//	          eviction  1 byte; only if 8 is added to the version
 //
 // Timers, sums and lists by consumer follow from this. Equal states give equal bytes, and bytes that are not in the order in which a
 // machine writes them do not decode.
@@ -44,6 +45,7 @@ const (
 	snapshotVersion = 1
 	snapshotTimed   = snapshotVersion | 2 // for a state in which times of day matter
 	snapshotShared  = snapshotTimed | 4   // for a shard to which all nodes propose
+	snapshotEvicts  = 8                   // added to any of them
 )
 
 // timed reports whether the snapshot must hold the clock, and which messages wait for a time of day. Without that, older releases can
@@ -52,6 +54,11 @@ func (m *Machine) timed() bool {
 	return m.Shared || m.Clock != Clock{} ||
 		slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.timed > 0 }) ||
 		slices.ContainsFunc(m.schedules.all, func(a *ScheduleState) bool { return a.Back })
+}
+
+// evictsInSteps reports whether the snapshot must say how each queue evicts.
+func (m *Machine) evictsInSteps() bool {
+	return slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.eviction != evictAtOnce })
 }
 
 func appendEntry(dst []byte, e *Entry) []byte {
@@ -148,6 +155,12 @@ func (m *Machine) View() *View {
 	}
 	for _, q := range m.Order {
 		v.queues = append(v.queues, q.view())
+	}
+	if m.evictsInSteps() {
+		v.head[0] |= snapshotEvicts
+		for i, q := range m.Order {
+			v.queues[i].tail = append(v.queues[i].tail, byte(q.eviction))
+		}
 	}
 	return v
 }
@@ -329,15 +342,16 @@ func DecodeMachine(b []byte, keep func(engine.Ref)) (*Machine, error) {
 	return ReadMachine(wire.NewReader(b), keep)
 }
 
-// readHead reads what comes before the queues.
-func readHead(r *wire.Reader) (m *Machine, version byte, err error) {
-	version = r.Byte()
+// readHead reads what comes before the queues. It returns the first byte too.
+func readHead(r *wire.Reader) (m *Machine, first byte, err error) {
+	first = r.Byte()
+	version := first &^ snapshotEvicts
 	switch {
 	case r.Err() != nil:
 		return nil, 0, errtext.Errorf("snapshot: %w", r.Err())
 	case version != snapshotVersion && version != snapshotTimed && version != snapshotShared:
 		return nil, 0, errtext.Errorf("%w: snapshot of version %d, this binary reads %d, %d and %d",
-			engine.ErrForeignDir, version, snapshotVersion, snapshotTimed, snapshotShared)
+			engine.ErrForeignDir, first, snapshotVersion, snapshotTimed, snapshotShared)
 	}
 	m = &Machine{Role: Role(r.Byte()), Queues: make(map[QueueID]*Queue), timers: newTimers()}
 	if m.Role > RoleQueue {
@@ -367,26 +381,30 @@ func readHead(r *wire.Reader) (m *Machine, version byte, err error) {
 		m.Topology = topology
 		m.schedules = decodeScheduleStates(r, topology, m.Offset, version != snapshotVersion)
 	}
-	return m, version, nil
+	return m, first, nil
 }
 
 // ReadMachine is DecodeMachine for the rest of r.
 func ReadMachine(r wire.Reader, keep func(engine.Ref)) (*Machine, error) {
-	m, version, err := readHead(&r)
+	m, first, err := readHead(&r)
 	if err != nil {
 		return nil, err
 	}
+	version, evicts := first&^snapshotEvicts, first&snapshotEvicts != 0
 	m.populate()
 	for _, q := range m.Order {
 		q.decode(&r, m.Role == RoleQueue, version != snapshotVersion, keep)
+		if evicts {
+			q.restoreEviction(&r, m.Now)
+		}
 		if r.Err() != nil {
 			return nil, errtext.Errorf("snapshot: queue %q: %w", q.Def.Name, r.Err())
 		}
 		m.arm(q)
 		m.weighLater(q)
 	}
-	if version == snapshotTimed && !m.timed() {
-		r.Fail() // a machine would have written version 1
+	if version == snapshotTimed && !m.timed() || evicts != m.evictsInSteps() {
+		r.Fail() // a machine would have written another version
 	}
 	if err := r.Done(); err != nil {
 		return nil, errtext.Errorf("snapshot: %w", err)
@@ -432,7 +450,6 @@ func (q *Queue) decode(r *wire.Reader, own, timed bool, keep func(engine.Ref)) {
 		return
 	}
 	if n := r.Count(smallestEntry); n > 0 {
-		q.delayed = newDelayed()
 		last := delayed{}
 		for i := range n {
 			d := delayed{at: Instant(r.Varint()), Entry: take()}
@@ -440,9 +457,7 @@ func (q *Queue) decode(r *wire.Reader, own, timed bool, keep func(engine.Ref)) {
 				r.Fail()
 				return
 			}
-			q.delayed.ReplaceOrInsert(d)
-			q.delayedBytes += int64(d.Size)
-			q.rests(&d.Entry, d.at)
+			q.delay(d.Entry, d.at)
 			last = d
 		}
 	}
@@ -508,9 +523,6 @@ func (q *Queue) decodeOptionals(r *wire.Reader, timed bool) {
 			return
 		}
 		q.setOptional(x)
-		if x.first != 0 {
-			q.tailed++
-		}
 		last = x.seq
 	}
 }

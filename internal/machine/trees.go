@@ -16,6 +16,14 @@ func newDelayed() *btree.BTreeG[delayed] {
 	return btree.New(func(a, b delayed) bool { return byTime(b, a) })
 }
 
+func newPausing() *btree.BTreeG[pausing] {
+	return btree.New(func(a, b pausing) bool { return b.seq < a.seq })
+}
+
+func newNumbers() *btree.BTreeG[renumbered] {
+	return btree.New(func(a, b renumbered) bool { return b.number < a.number })
+}
+
 func newDying() *btree.BTreeG[dying] {
 	return btree.NewSized(func(a, b dying) bool { return bySeqDying(b, a) }, func(d dying) int { return len(d.note) })
 }

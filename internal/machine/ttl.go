@@ -25,8 +25,11 @@ func byExpiry(a, b expiring) bool { return a.at < b.at || a.at == b.at && a.seq 
 func (q *Queue) noWait(e Entry) bool { return q.Def.TTL == NoWait || q.optionalOf(e).ttl == NoWait }
 
 // expiry returns when e expires, if it is ready until then; 0: never.
-func (q *Queue) expiry(e Entry) Instant {
-	ttl, start := q.Def.TTL, e.Arrived
+func (q *Queue) expiry(e Entry) Instant { return q.expiryUnder(q.Def.TTL, e) }
+
+// expiryUnder is expiry if the queue has that TTL.
+func (q *Queue) expiryUnder(ttl time.Duration, e Entry) Instant {
+	start := e.Arrived
 	if e.hasOptional {
 		x := q.optionalOf(e)
 		if x.ttl != 0 && (ttl == 0 || x.ttl < ttl) {
@@ -76,9 +79,14 @@ func (q *Queue) list(e Entry) {
 		}
 		x := expiring{at, e.Seq, e.Level}
 		q.expiring.ReplaceOrInsert(x)
-		if at == q.now+1 && e.Deliveries == 0 && q.noWait(e) {
-			q.lapsing = append(q.lapsing, x)
-		}
+		q.mayLapse(x, e)
+	}
+}
+
+// mayLapse notes e, which is listed as x, for lapse if it became ready just now and must not wait.
+func (q *Queue) mayLapse(x expiring, e Entry) {
+	if x.at == q.now+1 && e.Deliveries == 0 && q.noWait(e) {
+		q.lapsing = append(q.lapsing, x)
 	}
 }
 
@@ -104,15 +112,18 @@ func (q *Queue) takeReady(level uint8, seq uint64) (Entry, bool) {
 		return e, false
 	}
 	if g := q.groupOf(e); g != nil {
-		q.groups.seats.Delete(seat{level: g.level, turn: g.turn})
+		q.unseat(g)
 		q.engage(g, &e)
 	}
 	q.unlist(&e)
 	return e, true
 }
 
-// unlist removes e, which is not ready any more, from expiring.
+// unlist removes e, which is not ready any more, from expiring and from what is prepared.
 func (q *Queue) unlist(e *Entry) {
+	if p := q.prepared.update; p != nil && p.left != nil {
+		p.left(*e)
+	}
 	if q.expiring != nil && q.expiring.Len() > 0 {
 		q.expiring.Delete(expiring{q.expiry(*e), e.Seq, e.Level})
 	}

@@ -1,0 +1,61 @@
+package machine
+
+// delayed is a message that is not ready before a time.
+type delayed struct {
+	at Instant
+	Entry
+}
+
+func byTime(a, b delayed) bool { return a.at < b.at || a.at == b.at && a.Seq < b.Seq }
+
+// pausing says where a message that was delivered before is among the delayed ones. For the others optional.start says that.
+type pausing struct {
+	seq uint64
+	at  Instant
+}
+
+// delay makes e ready at a time.
+func (q *Queue) delay(e Entry, at Instant) {
+	if q.delayed == nil {
+		q.delayed = newDelayed()
+	}
+	q.delayed.ReplaceOrInsert(delayed{at, e})
+	q.delayedBytes += int64(e.Size)
+	q.rests(&e, at)
+	if e.Deliveries > 0 {
+		makeTree(&q.pausing, newPausing)
+		q.pausing.ReplaceOrInsert(pausing{e.Seq, at})
+	}
+}
+
+// undelayed notes that d was removed from the delayed messages.
+func (q *Queue) undelayed(d *delayed) {
+	q.delayedBytes -= int64(d.Size)
+	if d.Deliveries > 0 {
+		q.pausing.Delete(pausing{seq: d.Seq})
+	}
+}
+
+// delayOf returns until when the message with a seq is delayed, if it is.
+func (q *Queue) delayOf(seq uint64) Instant {
+	if q.pausing != nil {
+		if p, ok := q.pausing.Get(pausing{seq: seq}); ok {
+			return p.at
+		}
+	}
+	return q.optionalOf(Entry{Seq: seq, hasOptional: q.optionals != nil}).start
+}
+
+// rested makes a message ready whose delay is over. If it must not wait (NoWait), its chance is now, even if the tick comes late.
+func (q *Queue) rested(e Entry) {
+	if x := q.optionalOf(e); e.Deliveries == 0 && x.start != 0 {
+		if late := q.noWait(e); late || x.timed {
+			if late {
+				x.start = q.now
+			}
+			x.timed = false
+			q.setOptional(x)
+		}
+	}
+	q.insertReady(e)
+}

@@ -1,0 +1,182 @@
+package machine
+
+import (
+	"math"
+
+	"github.com/boursemq/bourse/internal/btree"
+)
+
+// Some commands go over all messages of a queue: an update of its settings, a correction of the clock, and a purge, for the dead that stay.
+// That takes seconds for a million. So the broker has the new trees and lines built before it proposes the command, bit by bit and beside
+// the ones in use. They follow what other commands do meanwhile, and the command only swaps them in.
+//
+// A preparation is no part of the state. A command that finds none, as in a replay, makes it at once, with the same result.
+
+// preparations are those of a queue, each for a command that is to come, or nil.
+type preparations struct {
+	update, wall, purge *preparation
+	missed              int // see Queue.Unprepared
+}
+
+// preparation is what is built for one command in one queue.
+type preparation struct {
+	walks []btree.Walk
+	swaps []func() // put what was built in place, in this order
+
+	settings  *Settings     // update: the new ones
+	now       Instant       // update: the time of the last step; the preparation is of no use to an earlier command
+	left      func(e Entry) // update: is told of each message that is not ready any more; may be nil
+	by, since Instant       // wall: see Queue.setWall
+}
+
+// prepareStep is how many messages or ids one call prepares. A queue with no more than that needs no preparation.
+const prepareStep = 1024
+
+// IsLong reports whether updates and purges of a queue are worth preparing.
+func (m *Machine) IsLong(id QueueID) bool {
+	q := m.Queues[id]
+	return q != nil && q.elements() > m.prepareAtOnce()
+}
+
+// PrepareUpdate does a part of the work for a command that gives a queue the valid settings d, at that time of the broker or later.
+// It reports whether all is done. What was prepared for other settings is dropped.
+func (m *Machine) PrepareUpdate(id QueueID, d Settings, at Instant) (done bool) {
+	q, n := m.Queues[id], m.prepareAtOnce()
+	if q == nil {
+		return true
+	}
+	q.makeTrees()
+	return q.prepareUpdate(d.WithDefaults(), max(m.Now, at+m.Ahead)).step(n) < n
+}
+
+// PreparePurge is PrepareUpdate for a purge.
+func (m *Machine) PreparePurge(id QueueID) (done bool) {
+	q, n := m.Queues[id], m.prepareAtOnce()
+	return q == nil || q.dying == nil || q.preparePurge().step(n) < n
+}
+
+// Unprepare drops what was prepared for an update or a purge of a queue that has not come.
+func (m *Machine) Unprepare(id QueueID) {
+	if q := m.Queues[id]; q != nil {
+		abandon(&q.prepared.update, &q.prepared.purge)
+	}
+}
+
+// PrepareWall is PrepareUpdate for a tick that sets Clock.Offset. since is for AppendWallTickSince: the time of the first call for that
+// offset, or 0 if too few messages wait for the preparation to be worth it.
+func (m *Machine) PrepareWall(offset, at Instant) (since Instant, done bool) {
+	left := m.prepareAtOnce()
+	if m.correction.since == 0 || m.correction.offset != offset {
+		m.unprepareWall()
+		n := 0
+		for _, q := range m.Order {
+			n += min(q.timed, 1) * q.elements()
+		}
+		if n <= left || offset == m.Offset {
+			return 0, true
+		}
+		m.correction = correction{offset, max(m.Now, at+m.Ahead)}
+	}
+	for _, q := range m.Order {
+		if q.timed > 0 && left > 0 {
+			q.makeTrees()
+			left -= q.prepareWall(offset-m.Offset, m.correction.since).step(left)
+		}
+	}
+	return m.correction.since, left > 0
+}
+
+// correction is the one of the clock that is being prepared; since is 0 if there is none.
+type correction struct{ offset, since Instant }
+
+func (m *Machine) unprepareWall() {
+	m.correction = correction{}
+	for _, q := range m.Order {
+		abandon(&q.prepared.wall)
+	}
+}
+
+// Unprepared returns how many messages and ids of q commands have gone over themselves, since that had not been prepared.
+func (q *Queue) Unprepared() int { return q.prepared.missed }
+
+func (q *Queue) elements() int { return q.Size() + q.ids.len() + q.inbox.len() }
+
+func (m *Machine) prepareAtOnce() int { return min(m.atOnce(), prepareStep) }
+
+// makeTrees makes the trees that q would make when it needs them, so that a preparation can follow them.
+func (q *Queue) makeTrees() {
+	r := &q.ready
+	r.reach(uint8(q.Def.Priorities - 1))
+	for i := range r.lines {
+		makeTree(&r.lines[i].returned, newReturned)
+	}
+	if r.grouped == nil {
+		r.grouped, r.perLevel = newGrouped(), make([]int, MaxPriorities)
+	}
+	if q.groups == nil {
+		q.groups = newGroups(q.Def.Priorities)
+	}
+	makeTree(&q.delayed, newDelayed)
+	makeTree(&q.dying, newDying)
+	makeTree(&q.optionals, newOptionals)
+	for _, x := range []*idIndex{&q.ids, &q.inbox} {
+		makeTree(&x.byKey, newIDKeys)
+		makeTree(&x.inOrder, newIDs)
+	}
+}
+
+func makeTree[T any](tree **btree.BTreeG[T], empty func() *btree.BTreeG[T]) {
+	if *tree == nil {
+		*tree = empty()
+	}
+}
+
+// step does about n units of the work, and returns how many. Fewer than n: all is done.
+func (p *preparation) step(n int) (did int) {
+	for _, w := range p.walks {
+		if did < n {
+			did += w.Step(n - did)
+		}
+	}
+	return did
+}
+
+// swapIn completes p, and puts what it has built in place.
+func (q *Queue) swapIn(p *preparation) {
+	q.prepared.missed += p.step(math.MaxInt)
+	q.unprepare()
+	for _, swap := range p.swaps {
+		swap()
+	}
+}
+
+// unprepare ends all preparations. It must be called before a tree of q is replaced, or its settings change.
+func (q *Queue) unprepare() { abandon(&q.prepared.update, &q.prepared.wall, &q.prepared.purge) }
+
+// abandon ends preparations, and sets them to nil.
+func abandon(all ...**preparation) {
+	for _, p := range all {
+		if *p != nil {
+			for _, w := range (*p).walks {
+				w.Stop()
+			}
+			*p = nil
+		}
+	}
+}
+
+// follow tells add and remove what a tree holds, see btree.BTreeG.Follow.
+func follow[T any](p *preparation, tree *btree.BTreeG[T], add, remove func(T)) {
+	if tree != nil {
+		p.walks = append(p.walks, tree.Follow(add, remove))
+	}
+}
+
+// convert prepares to replace each element of a tree by what f makes of it, see btree.Map.
+func convert[T comparable](p *preparation, tree **btree.BTreeG[T], f func(T) T) {
+	if *tree != nil {
+		next, w := btree.Map(*tree, f)
+		p.walks = append(p.walks, w)
+		p.swaps = append(p.swaps, func() { *tree = next })
+	}
+}

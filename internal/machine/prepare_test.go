@@ -1,0 +1,197 @@
+package machine
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// Goal: a command that was prepared has the same result as one that was not, whatever happened in between, and goes over no message
+// itself. Method: the logs of random walks go to two machines, one of which looks ahead; long queues, by the count of what was left to do.
+
+// prepareFor does one step for a command that will be applied at the time now of the machine.
+func prepareFor(m *Machine, cmd []byte, now Instant) {
+	r := wire.NewReader(cmd[CommandHeader:])
+	switch kind := CommandKind(cmd[0]); {
+	case kind == CmdUpdate:
+		r.Uint64()
+		if d, ok := decodeUpdated(&r).(Settings); ok && d.Validate() == nil {
+			def, _ := m.Topology.Queue(d.Name)
+			m.PrepareUpdate(def.ID, d, m.Now-m.Ahead)
+		}
+	case kind == CmdPurge:
+		m.PreparePurge(QueueID(r.Uvarint()))
+	case kind == CmdTick && r.Len() > 0:
+		m.PrepareWall(decodeDifference(&r), now-m.Ahead)
+	}
+}
+
+func TestMachinePreparedLikeAtOnce(t *testing.T) {
+	var missed [2]int
+	for seed := range uint64(max(*commandsFlag/2000, 8)) {
+		w := newWalker(t, seed)
+		w.open(false)
+		w.declare()
+		for i := range 600 {
+			if w.step(); i%20 == 0 {
+				w.update()
+			}
+		}
+		var times []Instant
+		plain := NewMachine(RoleAll, NewTopology(TopologyLimits{}))
+		for _, l := range w.log {
+			plain.Apply(l.ref, l.cmd, nil)
+			times = append(times, plain.Now)
+		}
+		plain = NewMachine(RoleAll, NewTopology(TopologyLimits{}))
+		early := NewMachine(RoleAll, NewTopology(TopologyLimits{}))
+		plain.step, early.step = 2, 2
+		rng := rand.New(rand.NewPCG(seed, 1))
+		for i, l := range w.log {
+			seen := map[[2]byte]bool{} // only the next command of each kind is prepared
+			for j := i; j < min(i+30, len(w.log)); j++ {
+				cmd := w.log[j].cmd
+				kind := [2]byte{cmd[0], byte(bit(len(cmd) > CommandHeader))}
+				for n := rng.IntN(int(2 + seed%8)); n > 0 && !seen[kind]; n-- {
+					prepareFor(early, cmd, times[j])
+				}
+				seen[kind] = true
+			}
+			want, wantEffects := plain.Apply(l.ref, l.cmd, nil)
+			got, effects := early.Apply(l.ref, l.cmd, nil)
+			require.Equal(t, want, got, "seed %d, command %d", seed, i)
+			require.Equal(t, wantEffects, effects, "seed %d, command %d", seed, i)
+			if kind := CommandKind(l.cmd[0]); kind == CmdUpdate || kind == CmdTick || kind == CmdPurge {
+				early.Check()
+				require.True(t, bytes.Equal(plain.AppendTo(nil), early.AppendTo(nil)), "seed %d, command %d: another state", seed, i)
+			}
+		}
+		for i, m := range []*Machine{plain, early} {
+			for _, q := range m.Order {
+				missed[i] += q.Unprepared()
+			}
+		}
+	}
+	require.Less(t, missed[1], missed[0]/2, "hardly anything was prepared")
+}
+
+func (s *single) publish(m Message) {
+	s.apply(AppendMessage(AppendTargets(AppendHeader(nil, CmdEnqueue, s.now), []QueueID{s.q.Def.ID}), &m, MessageID{}, nil))
+}
+
+func TestMachinePreparesInSteps(t *testing.T) {
+	const n, step = 200, 8
+	base := Settings{Name: "q", Priorities: 4, Dedup: Dedup{Window: time.Hour}, Inbox: InboxMemory{Window: time.Hour}}
+	update := func(change func(*Settings)) func(*single) ([]byte, bool) {
+		return func(s *single) ([]byte, bool) {
+			d := base
+			change(&d)
+			return AppendUpdate(nil, s.now, 0, d), s.m.PrepareUpdate(s.q.Def.ID, d, s.now)
+		}
+	}
+	wall := func(by time.Duration) func(*single) ([]byte, bool) {
+		return func(s *single) ([]byte, bool) {
+			since, done := s.m.PrepareWall(Instant(by), s.now)
+			return AppendWallTickSince(nil, s.now, Instant(by), since), done
+		}
+	}
+	for name, prepare := range map[string]func(*single) (cmd []byte, done bool){
+		"fewer levels":  update(func(d *Settings) { d.Priorities = 2 }),
+		"ttl":           update(func(d *Settings) { d.TTL = time.Minute }),
+		"no wait":       update(func(d *Settings) { d.TTL = NoWait }),
+		"groups":        update(func(d *Settings) { d.GroupConcurrency = 3 }),
+		"window":        update(func(d *Settings) { d.Dedup.Window = time.Second }),
+		"fewer ids":     update(func(d *Settings) { d.Dedup.MaxIDs = 5 }),
+		"on duplicate":  update(func(d *Settings) { d.Dedup.OnDuplicate = BumpWaiting }),
+		"inbox":         update(func(d *Settings) { d.Inbox.Window = time.Minute }),
+		"clock back":    wall(-time.Minute),
+		"clock forward": wall(2 * time.Hour),
+		"purge": func(s *single) ([]byte, bool) {
+			return AppendPurge(nil, s.now, s.q.Def.ID), s.m.PreparePurge(s.q.Def.ID)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSingle(t, base)
+			s.m.step = step
+			for i := range n {
+				s.publish(Message{TTL: time.Hour})
+				s.publish(Message{})
+				s.attach(1, 2)
+				for _, verdict := range []Verdict{VerdictReject, VerdictDone} {
+					slot := s.q.ledger.oldest
+					c := Settle{Queue: s.q.Def.ID, Consumer: s.consumer(1), Tag: s.q.ledger.slots[slot].tag, Slot: slot, Verdict: verdict}
+					c.Key = KeyOf([]byte{byte(i)})
+					s.apply(c.AppendTo(nil, s.now))
+				}
+			}
+			for i := range n {
+				level := uint8(i % 4)
+				s.publish(Message{Priority: level, ID: fmt.Sprint(i)})
+				s.publish(Message{Priority: level, TTL: time.Hour})
+				s.publish(Message{Priority: level, GroupID: fmt.Sprint(i)})
+				s.publish(Message{Priority: level, ID: fmt.Sprint("day", i), DeliverAt: time.Unix(0, int64(s.now)).Add(time.Hour)})
+			}
+			replica, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+			require.NoError(t, err)
+			replica.step = step
+			var cmd []byte
+			steps := 0
+			for done := false; !done; steps++ {
+				s.now += Instant(30 * time.Millisecond)
+				cmd, done = prepare(s)
+			}
+			s.apply(cmd)
+			s.m.Check()
+			replica.Apply(s.ref, cmd, nil)
+			work := replica.Order[1].Unprepared()
+			require.GreaterOrEqual(t, work, n-2, "there is nothing to prepare")
+			require.GreaterOrEqual(t, steps, work/(3*step), "a step does too much")
+			require.Zero(t, s.q.Unprepared())
+			require.Zero(t, s.q.prepared)
+			require.Equal(t, replica.AppendTo(nil), s.m.AppendTo(nil))
+		})
+	}
+}
+
+// Lower limits evict in steps if the update says so, also over a snapshot. Logs of earlier releases do not say so.
+func TestMachineEvictsInSteps(t *testing.T) {
+	const n = 2*stepLimit + 100
+	lower := Settings{Name: "q", MaxMessages: 10, Overflow: DropHead}
+	run := func(inSteps bool) (state []byte, most int) {
+		s := newSingle(t, Settings{})
+		require.False(t, s.m.EvictsMany(s.q.Def.ID, lower))
+		for range n {
+			s.enqueue(0)
+		}
+		require.True(t, s.m.EvictsMany(s.q.Def.ID, lower))
+		restart := func() {
+			most = max(most, len(s.effects(EffectFree)))
+			s.m.Check()
+			m, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+			require.NoError(t, err)
+			s.m, s.q, s.out = m, m.Order[1], m.Lead(nil)
+		}
+		s.apply(AppendEvictInSteps(AppendUpdate(nil, s.now, 0, lower), inSteps))
+		s.apply(AppendTick(nil, s.now))
+		restart()
+		require.Equal(t, n, s.q.Size(), "lower limits alone evict nothing")
+		s.enqueue(0)
+		for restart(); s.q.Size() > 10; restart() {
+			require.Equal(t, s.now, s.m.woken, "no tick is ordered")
+			s.apply(AppendTick(nil, s.now))
+		}
+		return s.m.AppendTo(nil), most
+	}
+	want, most := run(false)
+	require.Equal(t, n+1-10, most)
+	got, most := run(true)
+	require.Equal(t, stepLimit, most)
+	require.Equal(t, want, got)
+}

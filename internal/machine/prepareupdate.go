@@ -1,0 +1,266 @@
+package machine
+
+import (
+	"math"
+	"slices"
+
+	"github.com/boursemq/bourse/internal/btree"
+)
+
+// This file is what has to be built anew when the settings of a queue change. prepare.go says when that happens.
+
+// prepareUpdate returns the preparation for the settings d and a command at now or later. It begins one if none fits.
+func (q *Queue) prepareUpdate(d Settings, now Instant) *preparation {
+	if p := q.prepared.update; p != nil && p.now <= now && p.settings.Equal(d) {
+		p.now = now
+		return p
+	}
+	abandon(&q.prepared.update)
+	p, had := &preparation{settings: &d, now: now}, &q.Def.Settings
+	q.prepared.update = p
+	fewer := d.Priorities < had.Priorities
+	if fewer || d.TTL != had.TTL {
+		q.prepareReady(p)
+	}
+	if fewer {
+		convert(p, &q.delayed, func(m delayed) delayed { m.Entry = d.clamp(m.Entry); return m })
+		convert(p, &q.dying, func(m dying) dying { m.Entry = d.clamp(m.Entry); return m })
+	}
+	if q.groups != nil {
+		q.prepareGroups(p)
+	}
+	if d.Dedup != had.Dedup {
+		q.prepareDedup(p)
+	}
+	switch {
+	case d.Inbox == had.Inbox:
+	case d.Inbox.Window == 0:
+		p.swaps = append(p.swaps, func() { q.inbox = idIndex{} })
+	default:
+		q.prepareIDs(p, &q.inbox, Instant(d.Inbox.Window-had.Inbox.Window), d.Inbox.MaxIDs)
+	}
+	return p
+}
+
+// clamp returns e at the highest level, if it is above that.
+func (d *Settings) clamp(e Entry) Entry {
+	e.Level = min(e.Level, uint8(d.Priorities-1))
+	return e
+}
+
+// nextReady is the ready messages under new settings: the lines that change, and when messages expire. As a walk it goes over the blocks
+// of those lines, all together in the order of arrival.
+type nextReady struct {
+	q        *Queue
+	p        *preparation
+	from     int      // the lowest level whose line changes
+	ready    readySet // those lines
+	expiring *btree.BTreeG[expiring]
+	seq      uint64  // the walk has passed what is below
+	window   []Entry // memory of Step
+}
+
+func (q *Queue) prepareReady(p *preparation) {
+	d, lines := p.settings, q.ready.lines
+	n := &nextReady{q: q, p: p, from: len(lines), ready: newReadySet(min(len(lines), d.Priorities)), expiring: newExpiring()}
+	switch {
+	case d.TTL == NoWait && q.Def.TTL != NoWait:
+		n.from = 0
+	case d.Priorities < len(lines):
+		n.from = d.Priorities - 1
+	}
+	for level := range lines {
+		if level < n.from {
+			follow(p, lines[level].returned, n.list, n.unlist)
+		} else {
+			follow(p, lines[level].returned, n.insert, func(Entry) {}) // left hears of it
+		}
+	}
+	follow(p, q.ready.grouped, n.list, n.unlist)
+	p.walks, p.swaps, p.left = append(p.walks, n), append(p.swaps, n.swap), n.left
+}
+
+func (n *nextReady) expiry(e Entry) expiring {
+	return expiring{n.q.expiryUnder(n.p.settings.TTL, e), e.Seq, n.p.settings.clamp(e).Level}
+}
+
+func (n *nextReady) list(e Entry) {
+	if x := n.expiry(e); x.at != 0 {
+		n.expiring.ReplaceOrInsert(x)
+	}
+}
+
+func (n *nextReady) unlist(e Entry) { n.expiring.Delete(n.expiry(e)) }
+
+func (n *nextReady) insert(e Entry) {
+	n.ready.insert(n.p.settings.clamp(e))
+	n.list(e)
+}
+
+// push adds a message that was in a block. Blocks must be in the order of expiry, and hold nothing that the command lets lapse.
+func (n *nextReady) push(e Entry) {
+	if n.p.settings.TTL == NoWait && (e.Deliveries > 0 || e.Arrived >= n.p.now) {
+		n.insert(e)
+		return
+	}
+	e = n.p.settings.clamp(e)
+	n.ready.push(&e)
+}
+
+func (n *nextReady) left(e Entry) {
+	if _, ok := n.ready.remove(n.p.settings.clamp(e).Level, e.Seq); ok {
+		n.unlist(e)
+	}
+}
+
+// Step implements btree.Walk. It takes the messages of a range of seqs from all lines, and each finds its place by its seq.
+func (n *nextReady) Step(most int) (did int) {
+	for did < most {
+		first := uint64(math.MaxUint64)
+		n.inBlocks(func(e Entry) bool {
+			first = min(first, e.Seq)
+			did++
+			return false
+		})
+		if first == math.MaxUint64 {
+			break
+		}
+		end := min(first+uint64(min(most, prepareStep)), n.q.NextSeq)
+		n.window = append(n.window[:0], make([]Entry, end-first)...)
+		n.inBlocks(func(e Entry) bool {
+			if e.Seq < end {
+				n.window[e.Seq-first] = e
+			}
+			return e.Seq < end
+		})
+		for _, e := range n.window {
+			if e.Seq != 0 {
+				n.push(e)
+				did++
+			}
+		}
+		n.seq = end
+	}
+	return did
+}
+
+// inBlocks yields, for each line that changes, the messages in its blocks that the walk has not passed, until yield returns false.
+func (n *nextReady) inBlocks(yield func(Entry) bool) {
+	for _, l := range n.q.ready.lines[n.from:] {
+		l.returned = nil // in this copy
+		l.from(n.seq, yield)
+	}
+}
+
+// Stop implements btree.Walk.
+func (n *nextReady) Stop() {}
+
+func (n *nextReady) swap() {
+	q, r := n.q, &n.q.ready
+	r.weight += n.ready.weight - weightOf(r.lines[n.from:])
+	r.lines = slices.Concat(r.lines[:n.from], n.ready.lines[n.from:])
+	clear(r.occupied[:])
+	for level := range r.lines {
+		r.occupied[level/64] |= bit(r.lines[level].n > 0) << (level % 64)
+	}
+	q.expiring = n.expiring
+}
+
+func (q *Queue) prepareGroups(p *preparation) {
+	d, s := p.settings, q.groups
+	top := d.Priorities - 1
+	fewer := d.Priorities < q.Def.Priorities
+	if fewer {
+		convert(p, &q.ready.grouped, d.clamp)
+		convert(p, &s.members, func(m member) member { m.level = min(m.level, uint8(top)); return m })
+	}
+	if fewer || d.GroupConcurrency != q.Def.GroupConcurrency {
+		convert(p, &s.seats, func(at seat) seat { at.level = s.levelUnder(d, at.group); return at })
+	}
+	p.swaps = append(p.swaps, func() {
+		for l, per := top+1, q.ready.perLevel; l < len(per); l++ {
+			per[top], per[l] = per[top]+per[l], 0
+		}
+		loose := make([]uint64, top+1)
+		for l, turn := range s.loose {
+			loose[min(l, top)] = max(loose[min(l, top)], turn)
+		}
+		s.loose = loose
+	})
+}
+
+func (q *Queue) prepareDedup(p *preparation) {
+	d, had := &p.settings.Dedup, &q.Def.Dedup
+	if (d.Window != 0) != (had.Window != 0) || d.UntilDone != had.UntilDone {
+		p.swaps = append(p.swaps, func() { q.ids = idIndex{} })
+		return
+	}
+	if had.OnDuplicate == IgnoreDuplicate && d.OnDuplicate != IgnoreDuplicate {
+		// These notes go to the ids in use, where nothing reads them yet.
+		follow(p, q.delayed, func(m delayed) { q.ids.noteDelay(q.number(m.Entry), m.at) }, func(delayed) {})
+		follow(p, q.optionals, q.ids.noteSeq, func(optional) {})
+	}
+	q.prepareIDs(p, &q.ids, Instant(d.Window-had.Window), d.MaxIDs)
+}
+
+// nextIDs is remembered ids under a new window and limit. As a walk it drops those that have expired since they were added.
+type nextIDs struct {
+	p     *preparation
+	by    Instant // how much longer the window is
+	limit int
+	kept  idIndex
+	over  *btree.BTreeG[remembered] // the oldest, beyond the limit; they move up if others go before the command comes
+}
+
+func (q *Queue) prepareIDs(p *preparation, x *idIndex, by Instant, limit int) {
+	n := &nextIDs{p: p, by: by, limit: limit, kept: idIndex{newIDKeys(), newIDs()}, over: newIDs()}
+	follow(p, x.inOrder, n.add, n.remove)
+	p.walks = append(p.walks, n)
+	p.swaps = append(p.swaps, func() {
+		*x = n.kept
+		q.Count.Forgotten += uint64(n.over.Len())
+	})
+}
+
+// expired reports whether an id that lasts until then by the new window has expired, by that or by the old one.
+func (n *nextIDs) expired(until Instant) bool { return min(until, until-n.by) <= n.p.now }
+
+func (n *nextIDs) add(id remembered) {
+	if id.until != 0 {
+		if id.until += n.by; n.expired(id.until) {
+			return
+		}
+	}
+	if n.kept.put(id); n.kept.len() > n.limit {
+		oldest, _ := n.kept.oldest()
+		n.kept.remove(oldest.seq)
+		n.over.ReplaceOrInsert(oldest)
+	}
+}
+
+func (n *nextIDs) remove(id remembered) {
+	n.over.Delete(id)
+	if n.kept.remove(id.seq); n.kept.len() < n.limit {
+		if newest, ok := n.over.DeleteMax(); ok {
+			n.kept.put(newest)
+		}
+	}
+}
+
+// Step implements btree.Walk.
+func (n *nextIDs) Step(most int) (did int) {
+	for ; did < most; did++ {
+		id, ok := n.over.Min()
+		if !ok {
+			id, ok = n.kept.oldest()
+		}
+		if !ok || id.until == 0 || !n.expired(id.until) {
+			break
+		}
+		n.remove(id)
+	}
+	return did
+}
+
+// Stop implements btree.Walk.
+func (n *nextIDs) Stop() {}
