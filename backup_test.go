@@ -17,6 +17,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -136,7 +137,7 @@ func TestBackupOfDamage(t *testing.T) {
 		require.NoError(t, err)
 		size, err := f.Size()
 		require.NoError(t, err)
-		for i := int64(0); i < min(size, 2048); i += 5 {
+		for i := int64(0); i < min(size, 2048); i += int64(patience.Size(23, 5)) {
 			var one [1]byte
 			_, err := f.ReadAt(one[:], i)
 			require.NoError(t, err)

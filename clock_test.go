@@ -22,6 +22,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/patience"
 )
 
 // wallClock is a handClock that can be corrected.
@@ -122,7 +123,7 @@ var corrections = []time.Duration{
 func TestClockCorrected(t *testing.T) {
 	for i, by := range corrections {
 		for j, end := range []string{"open", "closed before", "closed after", "each in its log"} {
-			if !invariant.Costly && (i+j)%4 > 0 {
+			if !invariant.Costly && (i+j)%patience.Size(8, 4) > 0 {
 				continue // all are tried where there is more time
 			}
 			t.Run(fmt.Sprint(by, " ", end), func(t *testing.T) {
@@ -226,6 +227,7 @@ func (c *farClock) Now() time.Time {
 
 // A clock may show any year, while a broker is open or when it is opened. Then it is wrong, and all goes on when it is right again.
 func TestClockFarOff(t *testing.T) {
+	patience.OnlyLong(t)
 	clock := &farClock{wallClock: newWallClock()}
 	opts := bourse.Options{Dir: t.TempDir(), Clock: clock}
 	b := open(t, opts, bourse.Queue{Name: "delay"}, bourse.Queue{Name: "cron"},

@@ -26,10 +26,11 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/storage"
 )
 
-var sequences = flag.Int("sequences", 150, "random sequences of calls in TestModelAPI")
+var sequences = flag.Int("sequences", patience.Size(50, 150), "random sequences of calls in TestModelAPI")
 
 func TestModelAPI(t *testing.T) {
 	noLeaks(t)

@@ -26,11 +26,12 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/storage"
 )
 
 var (
-	repairs    = flag.Int("repair.count", 150, "damaged directories that TestRepairDrawn repairs")
+	repairs    = flag.Int("repair.count", patience.Size(40, 150), "damaged directories that TestRepairDrawn repairs")
 	repairSeed = flag.Uint64("repair.seed", 0, "first seed of TestRepairDrawn; 0: a new one each time")
 )
 

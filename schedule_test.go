@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -121,7 +122,7 @@ func TestTimetableOverAYear(t *testing.T) {
 		"0 5 * * 7", "0 5 * * 5-7", "0 5 * 7 2,7", "0 5 7 * 1-7/3", "0 5 7 * */2",
 	}
 	total := 0
-	for _, c := range zonesAndYears {
+	for _, c := range zonesAndYears[:patience.Size(2, len(zonesAndYears))] {
 		loc, err := time.LoadLocation(c.zone)
 		require.NoError(t, err)
 		from, to := time.Date(c.year, 1, 1, 0, 0, 0, 0, loc), time.Date(c.year+1, 1, 1, 0, 0, 0, 0, loc)

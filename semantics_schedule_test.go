@@ -21,6 +21,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/patience"
 )
 
 // fires are the ids of all messages in queue, which is emptied.
@@ -197,6 +198,7 @@ func TestSemanticsScheduleAfterAJump(t *testing.T) {
 
 // A year is missed by a schedule that makes up for all: the latest thousand come, and the rest is counted as far as it is.
 func TestSemanticsScheduleCatchesUpToALimit(t *testing.T) {
+	patience.OnlyLong(t)
 	clock, dir := newHandClock(), t.TempDir()
 	s := bourse.Schedule{Name: "s", Cron: "0 * * * *", CatchUp: bourse.CatchUpAll, Message: bourse.Message{RoutingKey: "q"}}
 	b := open(t, bourse.Options{Clock: clock, Dir: dir}, bourse.Queue{Name: "q"}, s)

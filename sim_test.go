@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/sim"
 )
@@ -29,7 +30,7 @@ import (
 // machine behind sim.System, in the commands and effects of the log.
 
 var (
-	simSeeds = flag.Int("sim.seeds", 500, "seeds of TestSim")
+	simSeeds = flag.Int("sim.seeds", patience.Size(100, 500), "seeds of TestSim")
 	simSteps = flag.Int("sim.steps", 500, "commands for each seed of TestSim")
 	seedFlag = flag.Uint64("seed", 0, "seed of the first random walk; 0: a new one each time")
 )

@@ -6,7 +6,11 @@ package bench
 // on a warm broker, and what the whole process allocated meanwhile is divided by their number. Nothing is timed, so the test
 // holds on any machine; what batches allocate for themselves is less than the margin of one tenth. The race detector makes pools forget.
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/boursemq/bourse/internal/patience"
+)
 
 const (
 	allocMessages = 20_000
@@ -15,6 +19,7 @@ const (
 )
 
 func TestAllocations(t *testing.T) {
+	patience.OnlyLong(t)
 	open := func(messages int) *Bench {
 		b, err := Open(Config{Dir: t.TempDir(), Messages: messages})
 		if err != nil {

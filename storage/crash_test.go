@@ -194,6 +194,9 @@ func crashWorkload(seed int64, steps int, share int, n *crashCounts) error {
 }
 
 func TestCrashAtEveryCall(t *testing.T) {
+	if *crashSeeds == 1 { // else they were asked for
+		patience.OnlyLong(t)
+	}
 	n := crashCounts{ops: map[string]int{}}
 	for seed := range int64(*crashSeeds) {
 		patience.Within(fmt.Sprintf("seed %d", seed), func() {

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/patience"
 )
 
 // Goal: as in TestDamage, for whatever a disk, a copy or a hand may do to one file of a directory. Method: directories of random
@@ -19,7 +21,7 @@ import (
 // older state of what was written last.
 
 var (
-	damageOpens = flag.Int("damage.opens", 3000, "opens of TestDamageDrawn, at least so many")
+	damageOpens = flag.Int("damage.opens", patience.Size(600, 3000), "opens of TestDamageDrawn, at least so many")
 	damageSeed  = flag.Int64("damage.seed", 0, "first seed of TestDamageDrawn; 0: a new one each time")
 )
 

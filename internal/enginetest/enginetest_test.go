@@ -49,13 +49,14 @@ func TestFaultsAreCaught(t *testing.T) {
 					d.fault = f
 					if text := run(c, harness(d, 200*time.Millisecond)); text != "" {
 						caught = append(caught, c.Name+": "+text)
+						break
 					}
 				}
 			}
 			if len(caught) == 0 {
 				t.Fatalf("no case noticed %v", f)
 			}
-			t.Logf("%d cases noticed, the first %s", len(caught), caught[0])
+			t.Logf("noticed by %s", caught[0])
 		})
 	}
 }

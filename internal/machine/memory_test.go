@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/patience"
 )
 
 // Goal: what a queue weighs is what it takes of the heap, whatever its messages use, and it gives that back. Method: a machine alone is
@@ -158,6 +159,7 @@ func (s *single) memory() (counted, heaped int64) {
 }
 
 func TestWeightIsMemory(t *testing.T) {
+	patience.OnlyLong(t)
 	if invariant.Costly {
 		t.Skip("tens of thousands of messages, walked after each command")
 	}

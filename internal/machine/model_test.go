@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/patience"
 )
 
 // Goal: the machine does what SEMANTICS says for any sequence of commands, and is a function of
@@ -22,7 +23,7 @@ import (
 // command that repeats just that walk.
 
 var (
-	commandsFlag = flag.Int("commands", 30_000, "random commands to the machine, in step with a naive model")
+	commandsFlag = flag.Int("commands", patience.Size(9000, 30_000), "random commands to the machine, in step with a naive model")
 	walkSeed     = flag.Uint64("walk.seed", 0, "seed of the first random walk; 0: a new one each time")
 )
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/patience"
 )
 
 // Goal: a purge or a delete costs one command no more than its share, whatever the length of the queue; it leaves the same state as if it
@@ -61,7 +62,7 @@ func (k *bookkeeper) same() {
 
 func TestMachinePurgesLikeOneByOne(t *testing.T) {
 	asides := 0
-	for seed := range uint64(30) {
+	for seed := range uint64(patience.Size(10, 30)) {
 		w := newWalker(t, seed)
 		w.open(false)
 		for range 3 {
@@ -98,7 +99,7 @@ func TestMachinePurgesLikeOneByOne(t *testing.T) {
 		bits.same()
 		require.Equal(t, weighed(bits.m), weight)
 	}
-	require.Greater(t, asides, 100, "the walks hardly purge or delete")
+	require.Greater(t, asides, patience.Size(33, 100), "the walks hardly purge or delete")
 }
 
 func weighed(m *Machine) (all Weight) {

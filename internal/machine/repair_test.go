@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -102,5 +103,5 @@ func TestSalvageKeepsWhatIsWhole(t *testing.T) {
 		seed++
 	}
 	t.Logf("%d messages kept, %d verdicts without effect, %d parked", kept, again, homeless)
-	require.Greater(t, kept, 500)
+	require.Greater(t, kept, patience.Size(150, 500))
 }

@@ -31,6 +31,7 @@ func TestFanoutTargetStaysWhileOneBindingLeadsThere(t *testing.T) {
 // TestManyBindings declares as many bindings as there can be, one by one: the cost of one
 // must not grow with those that exist.
 func TestManyBindings(t *testing.T) {
+	patience.OnlyLong(t)
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}

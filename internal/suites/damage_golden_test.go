@@ -19,11 +19,12 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/storage"
 )
 
 var (
-	brokenOpens = flag.Int("damage.brokers", 200, "damaged directories that TestDamageGolden opens")
+	brokenOpens = flag.Int("damage.brokers", patience.Size(60, 200), "damaged directories that TestDamageGolden opens")
 	brokenSeed  = flag.Uint64("damage.seed", 0, "first seed of TestDamageGolden; 0: a new one each time")
 )
 

@@ -32,7 +32,7 @@ func TestFaultEveryCall(t *testing.T) {
 	defer invariant.WatchLocks()()
 	noLeaks(t)
 	points, ops := 0, map[string]int{}
-	step := 4 // one call of so many fails; each in make faults
+	step := patience.Size(11, 4) // one call of so many fails; each in make faults
 	if *faultPoints >= 1000 {
 		step = 1
 	}

@@ -12,13 +12,14 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/storage"
 )
 
 // Each call of the file system fails in turn, once or from then on: what was confirmed is there.
 func TestCompactFails(t *testing.T) {
 	noLeaks(t)
-	points, step := 0, 7 // else every call: make faults
+	points, step := 0, patience.Size(29, 7) // else every call: make faults
 	if *faultPoints >= 1000 {
 		step = 1
 	}

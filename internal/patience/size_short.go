@@ -1,0 +1,5 @@
+//go:build !long && !invariants
+
+package patience
+
+const isLong = false
