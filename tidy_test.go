@@ -54,7 +54,8 @@ var pureTime = []string{"Duration", "Nanosecond", "Microsecond", "Millisecond", 
 // value type of headers, a field of declarations and a part of the history of the dead. None
 // of them asks what time it is: time.Now is as closed to them as to the others.
 var calendarFiles = []string{
-	"internal/route/headers.go", "internal/machine/declare.go", "internal/machine/deathhistory.go", "internal/machine/message.go",
+	"internal/route/headers.go", "internal/machine/queuesettings.go", "internal/machine/deathhistory.go",
+	"internal/machine/messageencoding.go",
 }
 
 // Modules by who may use them. linkedModules is all that a program with a broker links.

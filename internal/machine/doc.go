@@ -9,9 +9,9 @@
 //
 // # Where to change what
 //
-// queue.go has the life of a message in a queue. What belongs to one feature is in a file of its name, such as ttl.go
-// or rate.go: its settings, their checks, encoding and defaults, and what it does. DESIGN.md has a line for each file.
-// A new field of a queue also needs a line in declare.go (checks, comparison, encoding), in queueupdate.go (may it change?)
+// queue.go has the life of a message in a queue. What belongs to one feature is in a file of its name, such as messagettl.go
+// or ratelimit.go: its settings, their checks, encoding and defaults, and what it does. DESIGN.md has a line for each file.
+// A new field of a queue also needs a line in queuesettings.go (checks, comparison, encoding), in queueupdate.go (may it change?)
 // and in Queue and its conversion in queue.go of the root.
 //
 // A new command gets a new number in command.go; no number is ever reused, since logs hold them. Machines of earlier
@@ -21,8 +21,8 @@
 // # Messages in memory
 //
 // A queue knows a message as an Entry of 40 bytes; body, headers and names stay in the log, at Entry.Ref. What only
-// some messages have, such as a TTL or a group, is kept apart (messageextras.go). Where more than a thousand wait at a
-// priority level, entries are packed in blocks, at some 8 bytes each, until it is nearly their turn (longbacklog.go). The
+// some messages have, such as a TTL or a group, is kept apart (optionalattributes.go). Where more than a thousand wait at a
+// priority level, entries are packed in blocks, at some 8 bytes each, until it is nearly their turn (packedbacklog.go). The
 // blocks hold the chain of differences that a snapshot has too, and a chain does not show where a block begins. So
 // replicas whose blocks differ, since one was restored from a snapshot, still write equal bytes.
 //
@@ -35,14 +35,14 @@
 //
 // The id of a message is in its record in the log only. So finding a message by id reads the whole queue. A caller that
 // has seen a message names it by queue and number, with the place where it was seen, and the machine looks there first
-// (browse.go). A page of Browse goes on behind such a place. A view of the queue in its stead would share every block,
+// (browsecursor.go). A page of Browse goes on behind such a place. A view of the queue in its stead would share every block,
 // and make each later change of a message copy one. A place stays good when its message is gone, since all orders that
 // are walked are total.
 //
 // # Time
 //
 // Time comes in with commands. The machine counts elapsed time, and commands tell it how far the computer's clock is
-// from that (clock.go). When the clock is corrected, messages and schedules that wait for a time of day move, and
+// from that (clockcorrection.go). When the clock is corrected, messages and schedules that wait for a time of day move, and
 // durations go on. Times in snapshots of format 1 count as durations.
 //
 // The timer of a queue may be too early and never too late, since it is not moved by each ack. A tick that finds
@@ -69,7 +69,7 @@
 // The token bucket of a rate limit is one time, at which it is full again, with a fraction of a nanosecond. A delivery
 // moves it on and time alone changes nothing, so no rounding adds up.
 //
-// Memory is weighed by what a command changes, from sums that the queues have anyway (memory.go). It is what messages
+// Memory is weighed by what a command changes, from sums that the queues have anyway (memoryaccounting.go). It is what messages
 // and ids take of the heap, within 15 percent.
 //
 // # Ids that a queue remembers

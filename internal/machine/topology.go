@@ -444,7 +444,7 @@ func (t *Topology) TransientQueues(yield func(QueueDef) bool) {
 //	count | count times: a binding                      as bindings yields them
 //	count | count times: id, a schedule                 by name
 //
-// with the parts as declare.go encodes them. Everything is in the one order it can have,
+// with the parts as queuesettings.go encodes them. Everything is in the one order it can have,
 // so equal topologies have equal encodings, whatever their history.
 const topologyVersion = 1
 
