@@ -8,11 +8,13 @@ import (
 	"fmt"
 	"hash/maphash"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
 )
@@ -276,207 +278,6 @@ func (b *Broker) open() error {
 	return nil
 }
 
-// Declare creates the declarations that are missing, and requires that those which exist are equal. It applies all of
-// them or none, and returns when that is durable.
-//
-// Errors: an *InvalidError names the field that breaks a rule. A *PreconditionError names the fields in which an
-// existing declaration differs, or in which two of the same name in this call differ. ErrNotFound and ErrNoExchange say
-// that an end of a binding does not exist, and ErrTooMany that a limit is reached, such as MaxBindings, MaxBindingBytes
-// or MaxDeclarations.
-func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error {
-	if err := countDeclarations(declarations); err != nil {
-		return errorf("declare: %w", err)
-	}
-	ds, err := declared(declarations)
-	if err != nil {
-		return errorf("declare: %w", err)
-	}
-	spell(b.topology.Load(), ds)
-	if err := b.open(); err != nil {
-		return errorf("declare: %w", err)
-	}
-	if b.placement.kind != OneShard {
-		for _, d := range ds {
-			if q, ok := d.(machine.Settings); ok && q.Transient {
-				return errorf("declare: %w", engine.Invalid("Queue.Transient", "is set, but the engine spreads queues over instances"))
-			}
-		}
-	}
-	if err := b.checkSchedules(ds); err != nil {
-		return errorf("declare: %w", err)
-	}
-	limits := machine.TopologyLimits{Queues: b.opts.MaxQueues, Bindings: b.opts.MaxBindings, Schedules: b.opts.MaxSchedules}
-	before, changed := b.topology.Load(), false
-	admitted, err := before.Admit(limits, ds)
-	if errors.Is(err, ErrTooMany) && !b.placement.first.leads.Load() { // other nodes may know of deletions that have not come here
-		if !b.members.shared.Load() {
-			return errorf("declare: %w", b.lostLog)
-		}
-		if err := b.placement.current(ctx); err != nil {
-			return errorf("declare: %w", err)
-		}
-		before = b.topology.Load()
-		admitted, err = before.Admit(limits, ds)
-	}
-	if err != nil {
-		return errorf("declare: %w", err)
-	}
-	ds = admitted
-	how := durably
-	if before.Passing(ds) {
-		how = lazily
-	}
-	for again := true; again; {
-		had := b.topology.Load()
-		err := b.change(ctx, how, func(dst []byte, at instant) []byte {
-			return machine.AppendDeclare(dst, at, b.session(), limits, ds)
-		})
-		if err == nil {
-			changed = true
-			again, err = b.placement.renew(ctx, had, ds)
-		}
-		if err != nil {
-			if changed {
-				err = halfDone(err)
-			}
-			return errorf("declare: %w", err)
-		}
-	}
-	b.warnOfDeadEnds(before, ds)
-	return nil
-}
-
-// halfDone returns err for a call that has already changed something. By itself err would say that nothing was changed.
-func halfDone(err error) error {
-	if !errors.Is(err, ErrUnknownOutcome) {
-		err = errorf("%w: %w", ErrUnknownOutcome, err)
-	}
-	return err
-}
-
-// warnOfDeadEnds logs which new or changed queues have a dead-letter exchange or queue that does not exist. It may be
-// declared later; until then dead messages are parked.
-func (b *Broker) warnOfDeadEnds(before *machine.Topology, ds []machine.Declaration) {
-	now := b.topology.Load()
-	for _, d := range ds {
-		q, ok := d.(machine.Settings)
-		if have, had := before.Queue(q.Name); !ok || had && have.DeadLetter == q.DeadLetter || !q.DeadLetter.Leads() {
-			continue
-		}
-		if to := q.DeadLetter.RoutingKey; q.DeadLetter.Exchange == "" {
-			if _, there := now.Queue(to); !there {
-				b.log.Warn("a queue was declared whose dead messages go to a queue that does not exist", "queue", q.Name, "key", to)
-			}
-			continue
-		}
-		if !now.HasExchange(q.DeadLetter.Exchange) {
-			b.log.Warn("a queue was declared whose dead-letter exchange does not exist",
-				"queue", q.Name, "exchange", q.DeadLetter.Exchange)
-		}
-	}
-}
-
-// Check returns nil if all declarations exist as given, and changes nothing. Otherwise the error is that of the first
-// one that does not: ErrNotFound or ErrNoExchange if it is missing, a *PreconditionError if it differs.
-func (b *Broker) Check(declarations ...Declaration) error {
-	ds, err := declared(declarations)
-	if err == nil {
-		err = b.open()
-	}
-	if err == nil {
-		t := b.topology.Load()
-		spell(t, ds)
-		if err = t.AnyLockedFor(b.session(), ds); err == nil {
-			err = t.Missing(ds)
-		}
-	}
-	if err != nil {
-		return errorf("check: %w", err)
-	}
-	return nil
-}
-
-// change proposes a change of the topology, and waits until the broker routes by it.
-func (b *Broker) change(ctx context.Context, how durability, encode func([]byte, instant) []byte) error {
-	if err := b.members.enter(b.shield(ctx)); err != nil {
-		return err
-	}
-	a, err := b.placement.first.call(ctx, how, encode)
-	if err == nil && a.Code == machine.AnswerError {
-		err = machine.DecodeError(a.Data)
-	}
-	if err != nil {
-		return err
-	}
-	return b.placement.settled(ctx)
-}
-
-// DeleteOnly is a condition for DeleteIf.
-type DeleteOnly struct {
-	// IfUnused deletes only if none of the queues has consumers, and no bindings lead from any of the exchanges.
-	// Otherwise the error is ErrInUse.
-	IfUnused bool
-	// IfEmpty deletes only if none of the queues holds a message in any state. Otherwise the error is ErrNotEmpty.
-	// Transient messages in durable queues are checked just before, not in the same step.
-	IfEmpty bool
-}
-
-// Delete removes declarations, all or none, and returns when that is durable. Declarations that do not exist are no
-// error. For a Binding all fields count, and for any other declaration only the name: its other fields may be invalid.
-//
-// A queue is deleted with its messages, which are not dead-lettered, with its bindings, and with its subscriptions,
-// which end with ErrQueueGone. An exchange is deleted with its bindings.
-//
-// To dead-letter the waiting messages first, Update the queue to a TTL of one nanosecond, and then call DeleteIf with
-// IfEmpty until it returns nil.
-func (b *Broker) Delete(ctx context.Context, ds ...Declaration) error {
-	return b.DeleteIf(ctx, DeleteOnly{}, ds...)
-}
-
-// DeleteIf is Delete with conditions, which are checked in the same step. Errors: ErrInUse and ErrNotEmpty; an
-// *InvalidError if one of the queues is Transient, or if the engine gives each queue a log of its own; ErrTooMany above
-// MaxDeclarations.
-func (b *Broker) DeleteIf(ctx context.Context, only DeleteOnly, declarations ...Declaration) error {
-	if err := countDeclarations(declarations); err != nil {
-		return errorf("delete: %w", err)
-	}
-	ds, err := removed(declarations)
-	if err == nil {
-		err = b.topology.Load().AdmitRemoval(ds)
-	}
-	if err != nil {
-		return errorf("delete: %w", err)
-	}
-	if err := b.open(); err != nil {
-		return errorf("delete: %w", err)
-	}
-	if only != (DeleteOnly{}) && b.placement.kind != OneShard {
-		// The catalogue does not see into the queues, so the check and the delete would be two steps.
-		return errorf("delete: %w", engine.Invalid("DeleteOnly", "is set, but the engine gives each queue a log of its own"))
-	}
-	var conditions machine.RemoveOnly
-	if only.IfUnused {
-		conditions |= machine.OnlyUnused
-	}
-	if only.IfEmpty {
-		conditions |= machine.OnlyEmpty
-		if err := b.noTransientMessages(ds); err != nil {
-			return errorf("delete: %w", err)
-		}
-	}
-	how := freeing
-	if b.topology.Load().Passing(ds) {
-		how = passing
-	}
-	err = b.change(ctx, how, func(dst []byte, at instant) []byte {
-		return machine.AppendRemove(dst, at, b.session(), conditions, ds)
-	})
-	if err != nil {
-		return errorf("delete: %w", err)
-	}
-	return nil
-}
-
 // Shutdown drains the broker and closes it. Each Work takes no more deliveries and lets its handlers finish within its
 // Grace; then everything is closed as by Close. If ctx ends first the broker is closed at once, which ends the ctx of
 // handlers that still run, and the error matches ctx.Err().
@@ -576,4 +377,114 @@ func (b *Broker) Close() error {
 	close(b.closed)
 	logging.Flush(b.log) // after closed is closed, because the log handler may itself be waiting in Close
 	return err
+}
+
+// The interface between a broker and the engine that orders and stores its commands, see package engine.
+type (
+	// Engine supplies ordered, durable logs, see Options.Engine. NewLocalEngine makes one for a single process, and
+	// package replicate one for several nodes.
+	Engine = engine.Engine
+	// Placement says how the queues of a broker are distributed over the shards of an Engine.
+	Placement = engine.Placement
+	// Log is the ordered log of one shard.
+	Log = engine.Log
+	// Proposal is one command on its way into a log.
+	Proposal = engine.Proposal
+	// Ref is the address that a Log gave to a command.
+	Ref = engine.Ref
+	// Answer is the result of a command, from the Machine.
+	Answer = engine.Answer
+	// Entry is one command in the order of a log.
+	Entry = engine.Entry
+	// Bodies counts the references to the commands of a Log.
+	Bodies = engine.Bodies
+	// Machine is the state that a Log applies its commands to.
+	Machine = engine.Machine
+)
+
+// Placements of queues, see package engine.
+const (
+	OneShard      = engine.OneShard
+	ShardPerQueue = engine.ShardPerQueue
+)
+
+// background does tasks that a machine orders but must not do itself, because they read from the disk or wait for the
+// log. One goroutine does them in the order in which they were added. The tasks are not stored: after a crash the
+// machine orders them again.
+type background[T any] struct {
+	done chan struct{} // closed when run has returned
+	// over ends when run is to stop; quit ends it.
+	over context.Context
+	quit context.CancelFunc
+
+	mu      invariant.Mutex // guards below; taken under shard.mu
+	waiting []T             // in order
+	added   uint64          // tasks ever added
+	ready   uint64          // tasks done
+	signal  chan struct{}   // capacity 1; sent by add, received by run
+}
+
+// prepare must be called first.
+func (e *background[T]) prepare() {
+	e.done, e.signal = make(chan struct{}), make(chan struct{}, 1)
+	e.over, e.quit = context.WithCancel(context.Background())
+}
+
+// add appends a task and does not wait.
+func (e *background[T]) add(t T) {
+	e.mu.Lock()
+	e.waiting = append(e.waiting, t)
+	e.added++
+	e.mu.Unlock()
+	select {
+	case e.signal <- struct{}{}:
+	default:
+	}
+}
+
+// progress returns how many tasks are done, and whether that is all of them.
+func (e *background[T]) progress() (done uint64, all bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.ready, e.ready == e.added
+}
+
+// stop makes run return after its current task, and waits for that.
+func (e *background[T]) stop() {
+	e.quit()
+	<-e.done
+}
+
+// run does the tasks until stop.
+func (e *background[T]) run(do func(*T)) {
+	defer close(e.done)
+	var batch []T
+	for e.over.Err() == nil {
+		e.mu.Lock()
+		e.ready += uint64(len(batch))
+		batch = e.waiting
+		e.waiting = nil
+		e.mu.Unlock()
+		for i := range batch {
+			if e.over.Err() != nil {
+				return
+			}
+			do(&batch[i])
+		}
+		if len(batch) == 0 {
+			select {
+			case <-e.signal:
+			case <-e.over.Done():
+			}
+		}
+	}
+}
+
+// elsewhere reports whether another node does what the machine of s orders. By the rules for leaders the log says so.
+func (b *Broker) elsewhere(s *shard) bool { return b.members.shared.Load() && !s.leads.Load() }
+
+// orderedAnew reports whether a task that failed with err need not be repeated, because the machine will order it
+// again: when this node leads again, or when the broker is opened again.
+func orderedAnew(err error) bool {
+	return slices.ContainsFunc([]error{ErrNotLeader, ErrStorage, ErrClosed}, func(over error) bool { return errors.Is(err, over) })
 }

@@ -2,6 +2,7 @@ package bourse
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"runtime"
@@ -460,3 +461,46 @@ type (
 	instant = machine.Instant // on the broker's clock, unless a comment says otherwise
 	queueID = machine.QueueID
 )
+
+// lookPause is how often the clock is checked while the machine waits for a time of day. There is no notification when
+// the clock is corrected, or when the computer has slept, which its monotonic clock may not count.
+const lookPause = 15 * time.Second
+
+// wind tells the machine the time on the wall clock. That is also a tick. Where many messages move by it, it prepares that first, and
+// concurrent calls share the work.
+func (s *shard) wind(at instant) {
+	var offset, since instant
+	for done := false; !done; runtime.Gosched() {
+		set := s.b.lookAtClock()
+		s.mu.Lock()
+		offset, _ = s.m.Behind(set)
+		if done = s.over || !s.alone(); !done {
+			since, done = s.m.PrepareWall(offset, s.b.now())
+		}
+		s.mu.Unlock()
+	}
+	err := s.post(func(dst []byte, now instant) []byte {
+		return machine.AppendWallTickSince(dst, max(now, at), offset, since)
+	})
+	if errors.Is(err, ErrDiskFull) {
+		s.b.clock.AfterFunc(retryRing, func() { s.wind(at) })
+	}
+}
+
+// keepTime makes sure that the machine knows the time on the wall clock before it gets the next proposal.
+func (s *shard) keepTime() {
+	set := s.b.lookAtClock()
+	if now := (machine.Clock{Ahead: instant(s.ahead.Load()), Offset: instant(s.offset.Load())}); s.leads.Load() {
+		if _, late := now.Behind(set); late {
+			s.wind(0)
+		}
+	}
+}
+
+// reckonLocked copies the clock of the machine for code that must not take mu.
+func (s *shard) reckonLocked() {
+	if c := s.m.Clock; int64(c.Ahead) != s.ahead.Load() || int64(c.Offset) != s.offset.Load() {
+		s.ahead.Store(int64(c.Ahead))
+		s.offset.Store(int64(c.Offset))
+	}
+}

@@ -467,3 +467,25 @@ func (p *forwarding) late(def machine.QueueDef) {
 	}
 	p.v.b.log.Debug("a deadline was missed", "queue", def.Name, "id", id, "attempt", p.order.Failures)
 }
+
+// warnOfDeadEnds logs which new or changed queues have a dead-letter exchange or queue that does not exist. It may be
+// declared later; until then dead messages are parked.
+func (b *Broker) warnOfDeadEnds(before *machine.Topology, ds []machine.Declaration) {
+	now := b.topology.Load()
+	for _, d := range ds {
+		q, ok := d.(machine.Settings)
+		if have, had := before.Queue(q.Name); !ok || had && have.DeadLetter == q.DeadLetter || !q.DeadLetter.Leads() {
+			continue
+		}
+		if to := q.DeadLetter.RoutingKey; q.DeadLetter.Exchange == "" {
+			if _, there := now.Queue(to); !there {
+				b.log.Warn("a queue was declared whose dead messages go to a queue that does not exist", "queue", q.Name, "key", to)
+			}
+			continue
+		}
+		if !now.HasExchange(q.DeadLetter.Exchange) {
+			b.log.Warn("a queue was declared whose dead-letter exchange does not exist",
+				"queue", q.Name, "exchange", q.DeadLetter.Exchange)
+		}
+	}
+}

@@ -5,18 +5,9 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/route"
 )
-
-// Declaration is an Exchange, a Queue, a Binding or a Schedule. The set is closed.
-type Declaration interface{ declaration() }
-
-func (Exchange) declaration() {}
-func (Queue) declaration()    {}
-func (Binding) declaration()  {}
-func (Schedule) declaration() {}
 
 // ExchangeKind says how an exchange selects bindings for a message.
 type ExchangeKind uint8
@@ -60,52 +51,6 @@ type Binding struct {
 	// bindings to one target add up. A negative weight drains the target: it gets no keys as long as such a binding
 	// exists, whatever its other bindings say.
 	Weight int
-}
-
-// countDeclarations returns ErrTooMany for more than one call may have.
-func countDeclarations(ds []Declaration) error {
-	if len(ds) > MaxDeclarations {
-		return errorf("%d declarations in one call, the limit is %d: %w", len(ds), MaxDeclarations, ErrTooMany)
-	}
-	return nil
-}
-
-// declared converts ds for the machine, if each is valid by itself. The slice is new, so changing it changes nothing of the caller's.
-func declared(ds []Declaration) ([]machine.Declaration, error) {
-	out, none := converted(ds)
-	if err := machine.ValidateDeclarations(out); err != nil {
-		return nil, err
-	}
-	return out, none
-}
-
-// removed is declared for what is to be deleted, of which only the names count.
-func removed(ds []Declaration) ([]machine.Declaration, error) {
-	out, none := converted(ds)
-	if err := machine.ValidateRemovals(out); err != nil {
-		return nil, err
-	}
-	return out, none
-}
-
-// converted stops at the first value that is no Declaration, such as nil or a pointer, and returns that as the error.
-func converted(ds []Declaration) ([]machine.Declaration, error) {
-	out := make([]machine.Declaration, 0, len(ds))
-	for _, d := range ds {
-		switch d := d.(type) {
-		case Exchange:
-			out = append(out, route.Exchange{Name: d.Name, Kind: route.ExchangeKind(d.Kind), Alternate: d.Alternate})
-		case Queue:
-			out = append(out, d.settings())
-		case Binding:
-			out = append(out, route.Binding(d))
-		case Schedule:
-			out = append(out, d.settings())
-		default:
-			return out, engine.Invalid("Declaration", "is of type %T, want an Exchange, Queue, Binding or Schedule value", d)
-		}
-	}
-	return out, nil
 }
 
 // routeCache remembers where routing keys of the default exchange led. Most publishes go to few queues, and a lookup by

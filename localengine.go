@@ -18,35 +18,6 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// The interface between a broker and the engine that orders and stores its commands, see package engine.
-type (
-	// Engine supplies ordered, durable logs, see Options.Engine. NewLocalEngine makes one for a single process, and
-	// package replicate one for several nodes.
-	Engine = engine.Engine
-	// Placement says how the queues of a broker are distributed over the shards of an Engine.
-	Placement = engine.Placement
-	// Log is the ordered log of one shard.
-	Log = engine.Log
-	// Proposal is one command on its way into a log.
-	Proposal = engine.Proposal
-	// Ref is the address that a Log gave to a command.
-	Ref = engine.Ref
-	// Answer is the result of a command, from the Machine.
-	Answer = engine.Answer
-	// Entry is one command in the order of a log.
-	Entry = engine.Entry
-	// Bodies counts the references to the commands of a Log.
-	Bodies = engine.Bodies
-	// Machine is the state that a Log applies its commands to.
-	Machine = engine.Machine
-)
-
-// Placements of queues, see package engine.
-const (
-	OneShard      = engine.OneShard
-	ShardPerQueue = engine.ShardPerQueue
-)
-
 // LocalOptions are the settings of a local engine.
 type LocalOptions struct {
 	// FS is the file system that has the directory. Nil: that of the operating system.
@@ -232,54 +203,6 @@ type localShard struct {
 	inside atomic.Int64 // proposals that are not done
 }
 
-// load reads the checkpoint once, which verifies it. Each shard reads its own part when it is opened. The log is
-// replayed when the first shard is opened, so that its entries need not be kept.
-func (e *localEngine) load() error {
-	e.unopened = make(map[uint64]*recovered)
-	_, err := e.checkpointed(func(shard uint64, state io.Reader) error {
-		n, err := io.Copy(io.Discard, state)
-		e.unopened[shard] = &recovered{saved: true, bytes: n}
-		e.size.Add(n)
-		return err
-	})
-	return err
-}
-
-// checkpointed calls scanCheckpoint for the newest checkpoint, if there is one.
-func (e *localEngine) checkpointed(fn func(shard uint64, state io.Reader) error) (found bool, err error) {
-	r, found, err := e.store.Checkpoint()
-	if err != nil || !found {
-		return false, err
-	}
-	defer func() { _ = r.Close() }() // it was only read
-	return true, scanCheckpoint(r, fn)
-}
-
-// restore gives m its part of the checkpoint, which has that many bytes.
-func (e *localEngine) restore(shard uint64, m Machine, bytes int64) error {
-	done := errors.New("restored")
-	_, err := e.checkpointed(func(id uint64, state io.Reader) error {
-		if id != shard {
-			return nil
-		}
-		refs := bodies{store: e.store}
-		if err := m.Restore(&refs, &measured{state, int(bytes)}); err != nil {
-			return err
-		}
-		refs.flush()
-		return done
-	})
-	if err == nil {
-		err = errorf("shard %d is not in the checkpoint any more", shard)
-	} else if errors.Is(err, done) {
-		return nil
-	}
-	if errors.Is(err, ErrForeignDir) || errors.Is(err, ErrStorage) {
-		return err
-	}
-	return storageError(err)
-}
-
 // Placement implements Engine.
 func (e *localEngine) Placement() Placement { return OneShard }
 
@@ -405,12 +328,11 @@ func (e *localEngine) commit(batch []storage.Committed, err error) {
 		e.apply(batch[:n])
 		batch = batch[n:]
 	}
-	// On a full disk a checkpoint frees space.
 	if e.pins.waiting.Load() > 0 {
 		e.takePins()
 	}
 	e.last.take(e.store)
-	if e.store.SinceCheckpoint() >= max(e.every, 8*e.size.Load()) || e.store.Reclaimable() > 0 {
+	if e.checkpointDue() {
 		e.checkpoint()
 	}
 }
@@ -457,64 +379,6 @@ func (e *localEngine) fail(batch []storage.Committed, err error) {
 		proposalOf(&batch[i]).Done(Answer{}, err)
 		s.left(1)
 	}
-}
-
-// checkpoint starts to write the state of the machines, unless a checkpoint is already being written. The state is
-// captured here, between two batches, and written in the background.
-func (e *localEngine) checkpoint() {
-	if !e.busy.CompareAndSwap(false, true) {
-		return
-	}
-	state, err := e.capture()
-	if state == nil {
-		e.busy.Store(false)
-		if err != nil {
-			e.log.Error("the state cannot be captured for a checkpoint", "err", err)
-		}
-		return
-	}
-	mark := e.store.Mark()
-	go func() { // ends by itself; Close waits for it
-		defer e.saving.Done()
-		err := e.store.WriteCheckpoint(mark, state)
-		if err == nil {
-			e.size.Store(state.bytes)
-			e.saved.Add(1)
-		}
-		e.busy.Store(false)
-		if err != nil {
-			e.log.Warn("no checkpoint was written", "err", err)
-		} else if e.store.Reclaimable() > 0 {
-			e.store.Poke() // a checkpoint may have been skipped while busy was set
-		}
-	}()
-}
-
-// capture takes the state of all shards. It returns nil if the engine is being closed, or if a shard was never opened,
-// because then no machine knows which messages that shard refers to. If the result is not nil the caller must call
-// saving.Done.
-func (e *localEngine) capture() (*checkpoint, error) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if e.closed {
-		return nil, nil
-	}
-	c := &checkpoint{shards: make([]savedShard, 0, len(e.shards)+len(e.unopened))}
-	for id, closed := range e.unopened {
-		if closed.closed == nil {
-			return nil, nil
-		}
-		c.shards = append(c.shards, savedShard{id, closed.closed})
-	}
-	for id, s := range e.shards {
-		state, err := s.m.Snapshot()
-		if err != nil {
-			return nil, err
-		}
-		c.shards = append(c.shards, savedShard{id, state})
-	}
-	e.saving.Add(1) // under mu, so that it comes before Close waits
-	return c, nil
 }
 
 // Close implements Engine.

@@ -59,3 +59,10 @@ func (q *Queue) rested(e Entry) {
 	}
 	q.insertReady(e)
 }
+
+func (q *Queue) delayedLen() int {
+	if q.delayed == nil {
+		return 0
+	}
+	return q.delayed.Len()
+}

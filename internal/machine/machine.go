@@ -7,9 +7,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
-	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -45,14 +43,6 @@ type Machine struct {
 	correction  correction // no part of the state
 	uninspected int        // commands since the last Check, see inspect
 }
-
-// timer says when a queue must be looked at. That may be earlier than needed.
-type timer struct {
-	at    Instant
-	queue QueueID
-}
-
-func byTimer(a, b timer) bool { return a.at < b.at || a.at == b.at && a.queue < b.queue }
 
 // Role says what a machine holds.
 type Role byte
@@ -98,8 +88,8 @@ func (m *Machine) holds(def QueueDef) bool {
 
 func (m *Machine) add(q *Queue) {
 	m.Queues[q.Def.ID] = q
-	m.Order = append(m.Order, q)
-	slices.SortFunc(m.Order, func(a, b *Queue) int { return cmp.Compare(a.Def.ID, b.Def.ID) })
+	i, _ := slices.BinarySearchFunc(m.Order, q, func(a, b *Queue) int { return cmp.Compare(a.Def.ID, b.Def.ID) })
+	m.Order = slices.Insert(m.Order, i, q)
 }
 
 // Applied is the result of one command: the answer, and how many references to the command the queues have taken. The log must keep the
@@ -331,67 +321,6 @@ func (m *Machine) touch(q *Queue, out []Effect) []Effect {
 	return out
 }
 
-// arm sets the timer of q to when something becomes due there. A timer that is too early stays: to move it with every ack would cost more
-// than the one tick that it may waste.
-func (m *Machine) arm(q *Queue) {
-	m.dated = m.dated || q.timed > 0
-	due := q.due()
-	if due == 0 || q.timer != 0 && q.timer <= due {
-		return
-	}
-	if q.timer != 0 {
-		m.timers.Delete(timer{q.timer, q.Def.ID})
-	}
-	q.timer = due
-	m.timers.ReplaceOrInsert(timer{due, q.Def.ID})
-}
-
-// wake orders the next tick, if its time has changed.
-func (m *Machine) wake(out []Effect) []Effect {
-	at := Instant(0)
-	if first, ok := m.timers.Min(); ok {
-		at = first.at
-	}
-	if next := m.schedules.next; next != 0 && (at == 0 || next < at) {
-		at = next
-	}
-	if len(m.remnants) > 0 && (at == 0 || m.remnants[0].since < at) {
-		at = m.remnants[0].since
-	}
-	if at == m.woken {
-		return out
-	}
-	m.woken = at
-	return append(out, Effect{Kind: EffectWake, At: at})
-}
-
-// tick looks at every queue whose timer has come.
-func (m *Machine) tick(out []Effect) []Effect {
-	if m.woken <= m.Now {
-		m.woken = 0 // that wake has come: what stepLimit leaves due needs another one, for the same time
-	}
-	out = m.endLeases(m.sweep(out))
-	var due []timer
-	m.timers.Ascend(func(t timer) bool {
-		if t.at <= m.Now {
-			due = append(due, t)
-			return true
-		}
-		return false
-	})
-	for _, t := range due {
-		m.timers.Delete(t)
-		q := m.at(t.queue)
-		q.timer = 0
-		if at := q.due(); at == 0 || at > m.Now {
-			m.arm(q) // The timer was too early. That happens on some replicas only, so nothing else may happen here.
-			continue
-		}
-		out = m.touch(q, q.evictMore(out))
-	}
-	return m.schedules.ask(m.Now, out)
-}
-
 // recall takes back deliveries that consumers have not taken, before any of them can miss its deadline. Then it lends the messages to
 // consumers with room.
 func (m *Machine) recall(list []Recall, out []Effect) []Effect {
@@ -472,26 +401,6 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival,
 	return res, out
 }
 
-// move is an enqueue that also takes the message out of the queue where it died, in one step. If the message is not dying there any more,
-// an earlier move has done it, and this one does nothing. If a target has no room, the message stays where it is.
-func (m *Machine) move(ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
-	source, seq := m.at(QueueID(r.Uvarint())), r.Uvarint()
-	mustDecode(CmdMove, r.Err())
-	d, dies := source.dyingMessage(seq)
-	if !dies {
-		return Applied{Answer: engine.Answer{Code: AnswerStale}}, out
-	}
-	var refused []Refusal
-	if refused, out = m.refusing(source, d, size, *r, out); len(refused) > 0 {
-		return Applied{Answer: refusedAnswer(0, refused)}, out
-	}
-	res, out := m.enqueue(ref, size, r, arrivesDecided, out)
-	if res.Kept > 0 {
-		_, out = source.moved(seq, out)
-	}
-	return res, out
-}
-
 func (m *Machine) attach(c Attach, out []Effect) (uint64, []Effect) {
 	out = m.sweep(out)
 	q := m.at(c.Queue)
@@ -552,115 +461,6 @@ func (m *Machine) open(lost bool, out []Effect) []Effect {
 		out = m.touch(q, out)
 	}
 	return m.sweep(out)
-}
-
-func (m *Machine) declare(session SessionID, limits TopologyLimits, ds []Declaration, out []Effect) (engine.Answer, []Effect) {
-	out = m.sweep(out)
-	had := m.Topology.within(limits)
-	if err := had.AnyLockedFor(session, ds); err != nil {
-		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
-	}
-	next, created, err := had.declare(ds)
-	if err != nil {
-		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
-	}
-	next.own(session, created)
-	next, out = m.renewed(ds, had, next, out)
-	if next == had {
-		return engine.Answer{Code: AnswerOK}, out
-	}
-	out = m.adopt(next, out)
-	for _, def := range created {
-		if !m.holds(def) {
-			continue // it gets a shard of its own
-		}
-		q := newQueue(def)
-		q.now = m.Now
-		q.renew()
-		m.add(q)
-		m.arm(q)
-	}
-	return engine.Answer{Code: AnswerOK}, append(out, Effect{Kind: EffectTopology})
-}
-
-// adopt makes next the topology, and brings the state of the schedules in line with it.
-func (m *Machine) adopt(next *Topology, out []Effect) []Effect {
-	changed := next.scheduleNames != m.Topology.scheduleNames
-	m.Topology = next
-	if changed {
-		out = m.schedules.follow(next, m.Now, out)
-	}
-	return out
-}
-
-func (m *Machine) remove(session SessionID, only RemoveOnly, ds []Declaration, out []Effect) (engine.Answer, []Effect) {
-	out = m.sweep(out)
-	err := m.Topology.AnyLockedFor(session, ds)
-	if err == nil {
-		err = m.removable(only, ds)
-	}
-	if err != nil {
-		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
-	}
-	next, removed, err := m.Topology.remove(ds)
-	if err != nil {
-		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
-	}
-	if next == m.Topology {
-		return engine.Answer{Code: AnswerOK}, out
-	}
-	out = m.dropAll(removed, m.adopt(next, out))
-	return engine.Answer{Code: AnswerOK}, append(out, Effect{Kind: EffectTopology})
-}
-
-// dropAll drops the queues that were removed from the topology, as far as they are here.
-func (m *Machine) dropAll(removed []QueueDef, out []Effect) []Effect {
-	for _, def := range removed {
-		q := m.Queues[def.ID]
-		if q == nil {
-			continue // it is in a shard of its own
-		}
-		out = m.drop(q, out)
-		if q.timer != 0 {
-			m.timers.Delete(timer{q.timer, def.ID})
-		}
-		m.weighNoMore(q)
-		delete(m.Queues, def.ID)
-		m.last = nil
-		m.Order = slices.DeleteFunc(m.Order, func(o *Queue) bool { return o == q })
-	}
-	return out
-}
-
-// removable returns why ds may not be removed under the conditions of only; nil if it may.
-func (m *Machine) removable(only RemoveOnly, ds []Declaration) error {
-	for _, d := range ds {
-		switch d := d.(type) {
-		case Settings:
-			def, ok := m.Topology.Queue(d.Name)
-			if !ok {
-				continue
-			}
-			q := m.Queues[def.ID]
-			if q == nil && only != 0 && def.Transient {
-				return engine.Invalid("DeleteOnly", "is set, but queue %q is transient", d.Name)
-			}
-			if q == nil {
-				continue
-			}
-			if only&OnlyUnused != 0 && q.consumers() > 0 {
-				return errtext.Errorf("queue %q has %d consumers: %w", d.Name, q.consumers(), engine.ErrInUse)
-			}
-			if only&OnlyEmpty != 0 && q.Size() > 0 {
-				return errtext.Errorf("queue %q holds %d messages: %w", d.Name, q.Size(), engine.ErrNotEmpty)
-			}
-		case route.Exchange:
-			if n := m.Topology.BindingsOf(d.Name); only&OnlyUnused != 0 && n > 0 {
-				return errtext.Errorf("exchange %q has %d bindings: %w", d.Name, n, engine.ErrInUse)
-			}
-		}
-	}
-	return nil
 }
 
 // Lead appends the effects that the broker must carry out when it begins to lead this shard: all that was ordered before and is not done.

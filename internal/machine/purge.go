@@ -206,3 +206,38 @@ func (r *remnant) weight() int64 {
 	}
 	return w
 }
+
+// purge removes what is ready or delayed, and returns how many messages that was. Unacked messages stay, and may come back.
+func (q *Queue) purge(out []Effect) (uint64, []Effect) {
+	n := uint64(0)
+	for q.ready.n > 0 {
+		e := q.ready.any()
+		e, _ = q.takeReady(e.Level, e.Seq)
+		out = q.gone(e, out)
+		n++
+	}
+	for q.delayed != nil && q.delayed.Len() > 0 {
+		d, _ := q.delayed.DeleteMin()
+		q.undelayed(&d)
+		out = q.gone(d.Entry, out)
+		n++
+	}
+	q.Count.Purged += n
+	return n, out
+}
+
+// drop frees all messages of a queue that is deleted, and tells its consumers.
+func (q *Queue) drop(out []Effect) []Effect {
+	for _, c := range q.roster.all {
+		for c.oldest != noSlot {
+			out = append(out, Effect{Kind: EffectFree, Ref: q.ledger.end(c.oldest).Ref})
+		}
+		out = append(out, Effect{Kind: EffectGone, Queue: q.Def.ID, Consumer: c.id})
+	}
+	_, out = q.purge(out)
+	for q.dying != nil && q.dying.Len() > 0 {
+		d, _ := q.dying.DeleteMin()
+		out = append(out, Effect{Kind: EffectFree, Ref: d.Ref})
+	}
+	return out
+}

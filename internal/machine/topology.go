@@ -580,3 +580,112 @@ func topologyOf(def QueueDef) *Topology {
 	t.nextID = def.ID + 1
 	return t
 }
+
+func (m *Machine) declare(session SessionID, limits TopologyLimits, ds []Declaration, out []Effect) (engine.Answer, []Effect) {
+	out = m.sweep(out)
+	had := m.Topology.within(limits)
+	if err := had.AnyLockedFor(session, ds); err != nil {
+		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
+	}
+	next, created, err := had.declare(ds)
+	if err != nil {
+		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
+	}
+	next.own(session, created)
+	next, out = m.renewed(ds, had, next, out)
+	if next == had {
+		return engine.Answer{Code: AnswerOK}, out
+	}
+	out = m.adopt(next, out)
+	for _, def := range created {
+		if !m.holds(def) {
+			continue // it gets a shard of its own
+		}
+		q := newQueue(def)
+		q.now = m.Now
+		q.renew()
+		m.add(q)
+		m.arm(q)
+	}
+	return engine.Answer{Code: AnswerOK}, append(out, Effect{Kind: EffectTopology})
+}
+
+// adopt makes next the topology, and brings the state of the schedules in line with it.
+func (m *Machine) adopt(next *Topology, out []Effect) []Effect {
+	changed := next.scheduleNames != m.Topology.scheduleNames
+	m.Topology = next
+	if changed {
+		out = m.schedules.follow(next, m.Now, out)
+	}
+	return out
+}
+
+func (m *Machine) remove(session SessionID, only RemoveOnly, ds []Declaration, out []Effect) (engine.Answer, []Effect) {
+	out = m.sweep(out)
+	err := m.Topology.AnyLockedFor(session, ds)
+	if err == nil {
+		err = m.removable(only, ds)
+	}
+	if err != nil {
+		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
+	}
+	next, removed, err := m.Topology.remove(ds)
+	if err != nil {
+		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
+	}
+	if next == m.Topology {
+		return engine.Answer{Code: AnswerOK}, out
+	}
+	out = m.dropAll(removed, m.adopt(next, out))
+	return engine.Answer{Code: AnswerOK}, append(out, Effect{Kind: EffectTopology})
+}
+
+// dropAll drops the queues that were removed from the topology, as far as they are here.
+func (m *Machine) dropAll(removed []QueueDef, out []Effect) []Effect {
+	for _, def := range removed {
+		q := m.Queues[def.ID]
+		if q == nil {
+			continue // it is in a shard of its own
+		}
+		out = m.drop(q, out)
+		if q.timer != 0 {
+			m.timers.Delete(timer{q.timer, def.ID})
+		}
+		m.weighNoMore(q)
+		delete(m.Queues, def.ID)
+		m.last = nil
+		m.Order = slices.DeleteFunc(m.Order, func(o *Queue) bool { return o == q })
+	}
+	return out
+}
+
+// removable returns why ds may not be removed under the conditions of only; nil if it may.
+func (m *Machine) removable(only RemoveOnly, ds []Declaration) error {
+	for _, d := range ds {
+		switch d := d.(type) {
+		case Settings:
+			def, ok := m.Topology.Queue(d.Name)
+			if !ok {
+				continue
+			}
+			q := m.Queues[def.ID]
+			if q == nil && only != 0 && def.Transient {
+				return engine.Invalid("DeleteOnly", "is set, but queue %q is transient", d.Name)
+			}
+			if q == nil {
+				continue
+			}
+			if only&OnlyUnused != 0 && q.consumers() > 0 {
+				return errtext.Errorf("queue %q has %d consumers: %w", d.Name, q.consumers(), engine.ErrInUse)
+			}
+			if only&OnlyEmpty != 0 && q.Size() > 0 {
+				return errtext.Errorf("queue %q holds %d messages: %w", d.Name, q.Size(), engine.ErrNotEmpty)
+			}
+		case route.Exchange:
+			if n := m.Topology.BindingsOf(d.Name); only&OnlyUnused != 0 && n > 0 {
+				return errtext.Errorf("exchange %q has %d bindings: %w", d.Name, n, engine.ErrInUse)
+			}
+		}
+	}
+	return nil
+}

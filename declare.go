@@ -1,0 +1,243 @@
+package bourse
+
+import (
+	"context"
+	"errors"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/route"
+)
+
+// Declaration is an Exchange, a Queue, a Binding or a Schedule. The set is closed.
+type Declaration interface{ declaration() }
+
+func (Exchange) declaration() {}
+func (Queue) declaration()    {}
+func (Binding) declaration()  {}
+func (Schedule) declaration() {}
+
+// Declare creates the declarations that are missing, and requires that those which exist are equal. It applies all of
+// them or none, and returns when that is durable.
+//
+// Errors: an *InvalidError names the field that breaks a rule. A *PreconditionError names the fields in which an
+// existing declaration differs, or in which two of the same name in this call differ. ErrNotFound and ErrNoExchange say
+// that an end of a binding does not exist, and ErrTooMany that a limit is reached, such as MaxBindings, MaxBindingBytes
+// or MaxDeclarations.
+func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error {
+	if err := countDeclarations(declarations); err != nil {
+		return errorf("declare: %w", err)
+	}
+	ds, err := declared(declarations)
+	if err != nil {
+		return errorf("declare: %w", err)
+	}
+	spell(b.topology.Load(), ds)
+	if err := b.open(); err != nil {
+		return errorf("declare: %w", err)
+	}
+	if b.placement.kind != OneShard {
+		for _, d := range ds {
+			if q, ok := d.(machine.Settings); ok && q.Transient {
+				return errorf("declare: %w", engine.Invalid("Queue.Transient", "is set, but the engine spreads queues over instances"))
+			}
+		}
+	}
+	if err := b.checkSchedules(ds); err != nil {
+		return errorf("declare: %w", err)
+	}
+	limits := machine.TopologyLimits{Queues: b.opts.MaxQueues, Bindings: b.opts.MaxBindings, Schedules: b.opts.MaxSchedules}
+	before, changed := b.topology.Load(), false
+	admitted, err := before.Admit(limits, ds)
+	if errors.Is(err, ErrTooMany) && !b.placement.first.leads.Load() { // other nodes may know of deletions that have not come here
+		if !b.members.shared.Load() {
+			return errorf("declare: %w", b.lostLog)
+		}
+		if err := b.placement.current(ctx); err != nil {
+			return errorf("declare: %w", err)
+		}
+		before = b.topology.Load()
+		admitted, err = before.Admit(limits, ds)
+	}
+	if err != nil {
+		return errorf("declare: %w", err)
+	}
+	ds = admitted
+	how := durably
+	if before.Passing(ds) {
+		how = lazily
+	}
+	for again := true; again; {
+		had := b.topology.Load()
+		err := b.change(ctx, how, func(dst []byte, at instant) []byte {
+			return machine.AppendDeclare(dst, at, b.session(), limits, ds)
+		})
+		if err == nil {
+			changed = true
+			again, err = b.placement.renew(ctx, had, ds)
+		}
+		if err != nil {
+			if changed {
+				err = halfDone(err)
+			}
+			return errorf("declare: %w", err)
+		}
+	}
+	b.warnOfDeadEnds(before, ds)
+	return nil
+}
+
+// halfDone returns err for a call that has already changed something. By itself err would say that nothing was changed.
+func halfDone(err error) error {
+	if !errors.Is(err, ErrUnknownOutcome) {
+		err = errorf("%w: %w", ErrUnknownOutcome, err)
+	}
+	return err
+}
+
+// Check returns nil if all declarations exist as given, and changes nothing. Otherwise the error is that of the first
+// one that does not: ErrNotFound or ErrNoExchange if it is missing, a *PreconditionError if it differs.
+func (b *Broker) Check(declarations ...Declaration) error {
+	ds, err := declared(declarations)
+	if err == nil {
+		err = b.open()
+	}
+	if err == nil {
+		t := b.topology.Load()
+		spell(t, ds)
+		if err = t.AnyLockedFor(b.session(), ds); err == nil {
+			err = t.Missing(ds)
+		}
+	}
+	if err != nil {
+		return errorf("check: %w", err)
+	}
+	return nil
+}
+
+// change proposes a change of the topology, and waits until the broker routes by it.
+func (b *Broker) change(ctx context.Context, how durability, encode func([]byte, instant) []byte) error {
+	if err := b.members.enter(b.shield(ctx)); err != nil {
+		return err
+	}
+	a, err := b.placement.first.call(ctx, how, encode)
+	if err == nil && a.Code == machine.AnswerError {
+		err = machine.DecodeError(a.Data)
+	}
+	if err != nil {
+		return err
+	}
+	return b.placement.settled(ctx)
+}
+
+// DeleteOnly is a condition for DeleteIf.
+type DeleteOnly struct {
+	// IfUnused deletes only if none of the queues has consumers, and no bindings lead from any of the exchanges.
+	// Otherwise the error is ErrInUse.
+	IfUnused bool
+	// IfEmpty deletes only if none of the queues holds a message in any state. Otherwise the error is ErrNotEmpty.
+	// Transient messages in durable queues are checked just before, not in the same step.
+	IfEmpty bool
+}
+
+// Delete removes declarations, all or none, and returns when that is durable. Declarations that do not exist are no
+// error. For a Binding all fields count, and for any other declaration only the name: its other fields may be invalid.
+//
+// A queue is deleted with its messages, which are not dead-lettered, with its bindings, and with its subscriptions,
+// which end with ErrQueueGone. An exchange is deleted with its bindings.
+//
+// To dead-letter the waiting messages first, Update the queue to a TTL of one nanosecond, and then call DeleteIf with
+// IfEmpty until it returns nil.
+func (b *Broker) Delete(ctx context.Context, ds ...Declaration) error {
+	return b.DeleteIf(ctx, DeleteOnly{}, ds...)
+}
+
+// DeleteIf is Delete with conditions, which are checked in the same step. Errors: ErrInUse and ErrNotEmpty; an
+// *InvalidError if one of the queues is Transient, or if the engine gives each queue a log of its own; ErrTooMany above
+// MaxDeclarations.
+func (b *Broker) DeleteIf(ctx context.Context, only DeleteOnly, declarations ...Declaration) error {
+	if err := countDeclarations(declarations); err != nil {
+		return errorf("delete: %w", err)
+	}
+	ds, err := removed(declarations)
+	if err == nil {
+		err = b.topology.Load().AdmitRemoval(ds)
+	}
+	if err != nil {
+		return errorf("delete: %w", err)
+	}
+	if err := b.open(); err != nil {
+		return errorf("delete: %w", err)
+	}
+	if only != (DeleteOnly{}) && b.placement.kind != OneShard {
+		// The catalogue does not see into the queues, so the check and the delete would be two steps.
+		return errorf("delete: %w", engine.Invalid("DeleteOnly", "is set, but the engine gives each queue a log of its own"))
+	}
+	var conditions machine.RemoveOnly
+	if only.IfUnused {
+		conditions |= machine.OnlyUnused
+	}
+	if only.IfEmpty {
+		conditions |= machine.OnlyEmpty
+		if err := b.noTransientMessages(ds); err != nil {
+			return errorf("delete: %w", err)
+		}
+	}
+	how := freeing
+	if b.topology.Load().Passing(ds) {
+		how = passing
+	}
+	err = b.change(ctx, how, func(dst []byte, at instant) []byte {
+		return machine.AppendRemove(dst, at, b.session(), conditions, ds)
+	})
+	if err != nil {
+		return errorf("delete: %w", err)
+	}
+	return nil
+}
+
+// countDeclarations returns ErrTooMany for more than one call may have.
+func countDeclarations(ds []Declaration) error {
+	if len(ds) > MaxDeclarations {
+		return errorf("%d declarations in one call, the limit is %d: %w", len(ds), MaxDeclarations, ErrTooMany)
+	}
+	return nil
+}
+
+// declared converts ds for the machine, if each is valid by itself. The slice is new, so changing it changes nothing of the caller's.
+func declared(ds []Declaration) ([]machine.Declaration, error) {
+	out, none := converted(ds)
+	if err := machine.ValidateDeclarations(out); err != nil {
+		return nil, err
+	}
+	return out, none
+}
+
+// removed is declared for what is to be deleted, of which only the names count.
+func removed(ds []Declaration) ([]machine.Declaration, error) {
+	out, none := converted(ds)
+	if err := machine.ValidateRemovals(out); err != nil {
+		return nil, err
+	}
+	return out, none
+}
+
+// converted stops at the first value that is no Declaration, such as nil or a pointer, and returns that as the error.
+func converted(ds []Declaration) ([]machine.Declaration, error) {
+	out := make([]machine.Declaration, 0, len(ds))
+	for _, d := range ds {
+		switch d := d.(type) {
+		case Exchange:
+			out = append(out, route.Exchange{Name: d.Name, Kind: route.ExchangeKind(d.Kind), Alternate: d.Alternate})
+		case Queue:
+			out = append(out, d.settings())
+		case Binding:
+			out = append(out, route.Binding(d))
+		case Schedule:
+			out = append(out, d.settings())
+		default:
+			return out, engine.Invalid("Declaration", "is of type %T, want an Exchange, Queue, Binding or Schedule value", d)
+		}
+	}
+	return out, nil
+}

@@ -1,0 +1,95 @@
+package machine
+
+import (
+	"time"
+)
+
+// ack settles a message that is done.
+func (q *Queue) ack(id ConsumerID, tag uint64, slot SlotID, out []Effect) (uint64, []Effect) {
+	s := q.ledger.find(id, tag, slot)
+	if s == noSlot {
+		return AnswerStale, out
+	}
+	holder := q.ledger.slots[s].holder
+	e := q.ledger.end(s)
+	q.roster.fix(holder)
+	q.Count.Acked++
+	return AnswerOK, q.gone(e, out)
+}
+
+// ackUpTo acks all messages that a consumer holds under tags up to the given one. It returns how many there were.
+func (q *Queue) ackUpTo(id ConsumerID, tag uint64, out []Effect) (uint64, []Effect) {
+	c := q.roster.find(id)
+	if c == nil {
+		return 0, out
+	}
+	n := uint64(0)
+	for c.oldest != noSlot && q.ledger.slots[c.oldest].tag <= tag {
+		out = q.gone(q.ledger.end(c.oldest), out)
+		n++
+	}
+	q.Count.Acked += n
+	q.roster.fix(c)
+	return n, out
+}
+
+// settle carries out a consumer's verdict on one delivery.
+func (q *Queue) settle(c Settle, out []Effect) (uint64, []Effect) {
+	if c.Verdict == VerdictAck {
+		return q.ack(c.Consumer, c.Tag, c.Slot, out)
+	}
+	s := q.ledger.find(c.Consumer, c.Tag, c.Slot)
+	if s == noSlot {
+		return AnswerStale, out
+	}
+	if c.Verdict == VerdictExtend {
+		by := min(c.Pause, MaxAckDeadline)
+		q.ledger.extend(s, q.now+Instant(by))
+		return AnswerOK, out
+	}
+	holder := q.ledger.slots[s].holder
+	e := q.ledger.end(s)
+	q.roster.fix(holder)
+	switch c.Verdict {
+	case VerdictDone:
+		q.Count.Acked++
+		q.record(c.Key)
+		out = q.gone(e, out)
+	case VerdictNack:
+		pause := c.Pause
+		if pause < 0 {
+			pause = q.retryPause(&e)
+		}
+		out = q.fail(e, pause, c.Note, out)
+	case VerdictReject:
+		e.Failures++
+		q.Count.Failed++
+		out = q.kill(e, DeadRejected, c.Note, out)
+	case VerdictRelease:
+		q.Count.Released++
+		q.rest(e, c.Pause)
+	case VerdictAck, VerdictExtend: // returned above
+	}
+	return AnswerOK, out
+}
+
+// fail takes back a message whose delivery has failed. It is dead if that was one failure too many, and else ready again after pause.
+func (q *Queue) fail(e Entry, pause time.Duration, note string, out []Effect) []Effect {
+	e.Failures++
+	q.Count.Failed++
+	if limit := q.Def.MaxRetries; !q.spares && limit != NoLimit && (limit == NoRetry || e.Failures > uint32(limit)) {
+		return q.kill(e, DeadLimit, note, out)
+	}
+	q.bump(&e)
+	q.rest(e, pause)
+	return out
+}
+
+// rest makes e ready after a pause, at its old place.
+func (q *Queue) rest(e Entry, pause time.Duration) {
+	if pause <= 0 {
+		q.insertReady(e)
+		return
+	}
+	q.delay(e, q.now+Instant(pause))
+}

@@ -1,0 +1,129 @@
+package machine
+
+import (
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// dying is a dead message that stays here until its dead-letter queues have it.
+type dying struct {
+	Entry
+	at     Instant
+	reason DeathReason
+	note   string
+}
+
+func bySeqDying(a, b dying) bool { return a.Seq < b.Seq }
+
+// DeathReason is the reason of a death, in the state and in effects. Its String is Death.Reason.
+type DeathReason uint8
+
+const (
+	DeadRejected DeathReason = iota + 1
+	DeadLimit
+	DeadExpired
+	DeadLength
+	deadLast = DeadLength
+)
+
+func (r DeathReason) String() string {
+	switch r {
+	case DeadRejected:
+		return ReasonRejected
+	case DeadLimit:
+		return ReasonDeliveryLimit
+	case DeadExpired:
+		return ReasonExpired
+	case DeadLength:
+		return ReasonMaxLength
+	}
+	return "unknown"
+}
+
+// drops reports whether a message that dies for this reason is dropped if the queue has no dead-letter exchange or key.
+func (r DeathReason) drops() bool { return r == DeadExpired || r == DeadLength }
+
+// kill ends the life of e in this queue. Unless the queue drops dead messages, e stays as dying until it has been moved.
+func (q *Queue) kill(e Entry, reason DeathReason, note string, out []Effect) []Effect {
+	q.uncount(&e)
+	q.Count.Dead++
+	q.done(&e)
+	if q.Def.DeadLetter.Discard || reason.drops() && !q.Def.DeadLetter.Leads() {
+		q.Count.Discarded++
+		out = q.gone(e, out)
+		if !reason.drops() {
+			lost := &out[len(out)-1]
+			lost.Queue, lost.Reason, lost.Failures, lost.Note, lost.At = q.Def.ID, reason, e.Failures, note, q.now
+		}
+		return out
+	}
+	if q.dying == nil {
+		q.dying = newDying()
+	}
+	d := dying{Entry: e, at: q.now, reason: reason, note: note}
+	q.dying.ReplaceOrInsert(d)
+	q.dyingBytes += int64(e.Size)
+	return append(out, q.forwardEffect(d))
+}
+
+func (q *Queue) forwardEffect(d dying) Effect {
+	return Effect{
+		Kind: EffectForward, Queue: q.Def.ID, Seq: d.Seq, Ref: d.Ref, Part: d.Part, Size: d.Size,
+		Failures: d.Failures, Reason: d.reason, Note: d.note, At: d.at,
+	}
+}
+
+// moved ends a dying message, since its dead-letter queues have it. It reports whether the message was still dying: an effect may repeat,
+// but only the first command counts.
+func (q *Queue) moved(seq uint64, out []Effect) (bool, []Effect) {
+	if q.dying == nil {
+		return false, out
+	}
+	d, ok := q.dying.Delete(dying{Entry: Entry{Seq: seq}})
+	if !ok {
+		return false, out
+	}
+	q.dyingBytes -= int64(d.Size)
+	q.Count.Moved++
+	return true, q.gone(d.Entry, out)
+}
+
+// IsDying reports whether the message with a seq is dead and still here.
+func (q *Queue) IsDying(seq uint64) bool {
+	_, dies := q.dyingMessage(seq)
+	return dies
+}
+
+func (q *Queue) dyingMessage(seq uint64) (dying, bool) {
+	if q == nil || q.dying == nil {
+		return dying{}, false
+	}
+	return q.dying.Get(dying{Entry: Entry{Seq: seq}})
+}
+
+func (q *Queue) dyingLen() int {
+	if q.dying == nil {
+		return 0
+	}
+	return q.dying.Len()
+}
+
+// move is an enqueue that also takes the message out of the queue where it died, in one step. If the message is not dying there any more,
+// an earlier move has done it, and this one does nothing. If a target has no room, the message stays where it is.
+func (m *Machine) move(ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
+	source, seq := m.at(QueueID(r.Uvarint())), r.Uvarint()
+	mustDecode(CmdMove, r.Err())
+	d, dies := source.dyingMessage(seq)
+	if !dies {
+		return Applied{Answer: engine.Answer{Code: AnswerStale}}, out
+	}
+	var refused []Refusal
+	if refused, out = m.refusing(source, d, size, *r, out); len(refused) > 0 {
+		return Applied{Answer: refusedAnswer(0, refused)}, out
+	}
+	res, out := m.enqueue(ref, size, r, arrivesDecided, out)
+	if res.Kept > 0 {
+		_, out = source.moved(seq, out)
+	}
+	return res, out
+}

@@ -1,0 +1,127 @@
+package machine
+
+// timer says when a queue must be looked at. That may be earlier than needed.
+type timer struct {
+	at    Instant
+	queue QueueID
+}
+
+func byTimer(a, b timer) bool { return a.at < b.at || a.at == b.at && a.queue < b.queue }
+
+// arm sets the timer of q to when something becomes due there. A timer that is too early stays: to move it with every ack would cost more
+// than the one tick that it may waste.
+func (m *Machine) arm(q *Queue) {
+	m.dated = m.dated || q.timed > 0
+	due := q.due()
+	if due == 0 || q.timer != 0 && q.timer <= due {
+		return
+	}
+	if q.timer != 0 {
+		m.timers.Delete(timer{q.timer, q.Def.ID})
+	}
+	q.timer = due
+	m.timers.ReplaceOrInsert(timer{due, q.Def.ID})
+}
+
+// wake orders the next tick, if its time has changed.
+func (m *Machine) wake(out []Effect) []Effect {
+	at := Instant(0)
+	if first, ok := m.timers.Min(); ok {
+		at = first.at
+	}
+	if next := m.schedules.next; next != 0 && (at == 0 || next < at) {
+		at = next
+	}
+	if len(m.remnants) > 0 && (at == 0 || m.remnants[0].since < at) {
+		at = m.remnants[0].since
+	}
+	if at == m.woken {
+		return out
+	}
+	m.woken = at
+	return append(out, Effect{Kind: EffectWake, At: at})
+}
+
+// tick looks at every queue whose timer has come.
+func (m *Machine) tick(out []Effect) []Effect {
+	if m.woken <= m.Now {
+		m.woken = 0 // that wake has come: what stepLimit leaves due needs another one, for the same time
+	}
+	out = m.endLeases(m.sweep(out))
+	var due []timer
+	m.timers.Ascend(func(t timer) bool {
+		if t.at <= m.Now {
+			due = append(due, t)
+			return true
+		}
+		return false
+	})
+	for _, t := range due {
+		m.timers.Delete(t)
+		q := m.at(t.queue)
+		q.timer = 0
+		if at := q.due(); at == 0 || at > m.Now {
+			m.arm(q) // The timer was too early. That happens on some replicas only, so nothing else may happen here.
+			continue
+		}
+		out = m.touch(q, q.evictMore(out))
+	}
+	return m.schedules.ask(m.Now, out)
+}
+
+// stepLimit bounds how much one command does of what is due. If more is due, the queue asks for the next tick at once.
+const stepLimit = 4096
+
+// expire does what is due: deliveries past their deadline fail, delayed messages become ready, and messages that have waited too long
+// die.
+func (q *Queue) expire(out []Effect) []Effect {
+	for range stepLimit {
+		s := q.ledger.nextDeadline()
+		if s == noSlot || q.ledger.slots[s].deadline > q.now {
+			break
+		}
+		ln := q.ledger.slots[s]
+		holder := ln.holder
+		missed := Effect{Kind: EffectWithdraw, Queue: q.Def.ID, Consumer: holder.id, Tag: ln.tag}
+		e := q.ledger.end(s)
+		missed.Seq, missed.Ref, missed.Part, missed.Size, missed.Failures = e.Seq, e.Ref, e.Part, e.Size, e.Failures+1
+		out = append(out, missed)
+		q.roster.fix(holder)
+		q.Count.TimedOut++
+		out = q.fail(e, q.retryPause(&e), "no verdict before the deadline", out)
+	}
+	for n := 0; n < stepLimit && q.delayed != nil && q.delayed.Len() > 0; n++ {
+		d, _ := q.delayed.Min()
+		if d.at > q.now {
+			break
+		}
+		q.delayed.DeleteMin()
+		q.undelayed(&d)
+		q.rested(q.toTail(d.Entry))
+	}
+	q.expireIDs()
+	return q.expireReady(out)
+}
+
+// due returns when a tick next has something to do; 0: never.
+func (q *Queue) due() Instant {
+	if q.eviction == evictUnderWay {
+		return q.now
+	}
+	at := Instant(0)
+	if s := q.ledger.nextDeadline(); s != noSlot {
+		at = q.ledger.slots[s].deadline
+	}
+	if q.delayed != nil && q.delayed.Len() > 0 {
+		if d, _ := q.delayed.Min(); at == 0 || d.at < at {
+			at = d.at
+		}
+	}
+	if x, _, ok := q.nextExpiry(); ok && (at == 0 || x.at < at) {
+		at = x.at
+	}
+	if opens := q.refills(); opens != 0 && (at == 0 || opens < at) {
+		at = opens
+	}
+	return q.lifetimeDue(q.idsDue(at))
+}
