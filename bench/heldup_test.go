@@ -1,0 +1,91 @@
+package bench
+
+import (
+	"flag"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+)
+
+// Goal: show for how long a call on a long queue holds up others. Method: a broker in memory, so that no disk is in the figure, and a
+// publisher to another queue, whose slowest publish counts.
+
+var heldUpMessages = flag.Int("heldup.messages", 1_000_000, "messages that wait in BenchmarkHeldUp")
+
+func BenchmarkHeldUp(b *testing.B) {
+	ctx := b.Context()
+	start := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	long := bourse.Queue{Name: "long", Priorities: 8, Dedup: bourse.Dedup{Window: time.Hour}}
+	type call func(*bourse.Broker, *bourse.TestClock) error
+	update := func(change func(*bourse.Queue)) call {
+		return func(broker *bourse.Broker, _ *bourse.TestClock) error {
+			q := long
+			change(&q)
+			if err := broker.Update(ctx, q); err != nil {
+				return err
+			}
+			return broker.Publish(ctx, bourse.Message{RoutingKey: "long", Priority: 7})
+		}
+	}
+	for _, c := range []struct {
+		name string
+		call call
+	}{
+		{"levels", update(func(q *bourse.Queue) { q.Priorities = 2 })},
+		{"ttl", update(func(q *bourse.Queue) { q.TTL = time.Hour })},
+		{"groups", update(func(q *bourse.Queue) { q.GroupConcurrency = 2 })},
+		{"window", update(func(q *bourse.Queue) { q.Dedup.Window = time.Minute })},
+		{"limit", update(func(q *bourse.Queue) { q.MaxMessages, q.Overflow = 10, bourse.DropHead })},
+		{"clock", func(_ *bourse.Broker, clock *bourse.TestClock) error { clock.Set(start.Add(2 * time.Hour)); return nil }},
+		{"purge", func(broker *bourse.Broker, _ *bourse.TestClock) error {
+			_, err := broker.Purge(ctx, "long")
+			return err
+		}},
+		{"delete", func(broker *bourse.Broker, _ *bourse.TestClock) error { return broker.Delete(ctx, long) }},
+	} {
+		b.Run(c.name, func(b *testing.B) {
+			b.StopTimer()
+			var slowest time.Duration
+			for range b.N {
+				clock := bourse.NewTestClock(start)
+				broker, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock, MemoryLimit: 16 << 30})
+				require.NoError(b, err)
+				require.NoError(b, broker.Declare(ctx, long, bourse.Queue{Name: "other", MaxMessages: 1, Overflow: bourse.DropHead}))
+				fillMixed(b, broker, start.Add(time.Hour))
+				b.StartTimer()
+				done := make(chan error, 1)
+				go func() { // ends with the call and the ticks behind it, which the loop below waits for
+					err := c.call(broker, clock)
+					clock.Advance(0)
+					done <- err
+				}()
+				for pace := time.Tick(time.Millisecond); len(done) == 0; <-pace {
+					begin := time.Now()
+					require.NoError(b, broker.Publish(ctx, bourse.Message{RoutingKey: "other"}))
+					slowest = max(slowest, time.Since(begin))
+				}
+				b.StopTimer()
+				require.NoError(b, <-done)
+				require.NoError(b, broker.Close())
+			}
+			b.ReportMetric(slowest.Seconds()*1000, "ms-slowest-publish")
+		})
+	}
+}
+
+// fillMixed fills the queue "long" at 8 levels. A quarter each has an id, a group of its own, a TTL, and a time of delivery.
+func fillMixed(b *testing.B, broker *bourse.Broker, at time.Time) {
+	var batch []bourse.Message
+	for i := range *heldUpMessages {
+		m := [...]bourse.Message{{ID: strconv.Itoa(i)}, {GroupID: strconv.Itoa(i)}, {TTL: 24 * time.Hour}, {DeliverAt: at}}[i%4]
+		m.RoutingKey, m.Priority = "long", uint8(i/4%8)
+		if batch = append(batch, m); len(batch) == 1000 || i == *heldUpMessages-1 {
+			require.NoError(b, broker.PublishBatch(b.Context(), batch))
+			batch = batch[:0]
+		}
+	}
+}
