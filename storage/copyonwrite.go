@@ -21,6 +21,10 @@ type dry struct {
 	again bool  // it is to try again
 }
 
+// triesWithSpace is how often in a row a write may find no block although the disk is not known to be full. Once proves
+// nothing, since others may have made space right after the write. If it goes on, waiting for space will not help.
+const triesWithSpace = 3
+
 // overwrite writes b over prepared blocks of f. If there is no block for it, it frees some or waits for some. After an
 // error for which isFull is true, f has any part of b.
 func (l *Log) overwrite(f File, b []byte, offset int64) error {
@@ -34,14 +38,22 @@ func (l *Log) overwrite(f File, b []byte, offset int64) error {
 		l.dry.cause = asFull(err)
 	}
 	l.mu.Unlock()
-	for isFull(err) {
+	for tries := 0; isFull(err) && tries < triesWithSpace; {
 		l.blocks.Lock() // so that no segment takes what is free
 		halved := l.halveReserve()
 		_, err = f.WriteAt(b, offset)
 		l.blocks.Unlock()
-		if isFull(err) && !halved && !l.awaitBlocks(len(b)) {
+		if !isFull(err) || halved {
+			continue
+		}
+		if free, unknown := l.fs.Free(l.dir); unknown != nil || free > int64(len(b))+l.reserveSize() {
+			tries++
+			continue
+		}
+		if !l.awaitBlocks() {
 			break
 		}
+		tries = 0
 	}
 	l.mu.Lock()
 	l.dry.waits = false
@@ -50,13 +62,9 @@ func (l *Log) overwrite(f File, b []byte, offset int64) error {
 	return err
 }
 
-// awaitBlocks waits until a write of so many bytes may find blocks. It returns false if there is no use in waiting: the
-// log is closing, has failed or is not running yet, or the disk has space and the write fails all the same.
-func (l *Log) awaitBlocks(bytes int) bool {
-	free, err := l.fs.Free(l.dir)
-	if err != nil || free > int64(bytes)+l.reserveSize() {
-		return false
-	}
+// awaitBlocks waits until a write may find blocks. It returns false if there is no use in waiting: the log is closing,
+// has failed or is not running yet.
+func (l *Log) awaitBlocks() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.running || l.closing || l.failed != nil {

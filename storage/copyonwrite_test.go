@@ -31,9 +31,14 @@ func copying(fs *MemFS) *FaultFS {
 
 // fullCopying returns a log with some records, at rest on a full file system of that kind. again has what Options.Soon was given last.
 func fullCopying(t *testing.T) (fs *MemFS, a *app, again *atomic.Pointer[func()]) {
-	fs, a, again = &MemFS{}, newApp(), &atomic.Pointer[func()]{}
+	fs, again = &MemFS{}, &atomic.Pointer[func()]{}
 	fs.SetCapacity(100 * testSegment)
-	o := Options{FS: copying(fs), SegmentBytes: testSegment, Soon: func(f func()) { again.Store(&f) }}
+	return fs, fillCopying(t, fs, Options{FS: copying(fs), SegmentBytes: testSegment, Soon: func(f func()) { again.Store(&f) }}), again
+}
+
+// fillCopying is fullCopying for a file system on top of fs that the caller has put into o.
+func fillCopying(t *testing.T, fs *MemFS, o Options) *app {
+	a := newApp()
 	require.NoError(t, a.open("d", o, nil))
 	for range 8 {
 		require.NoError(t, a.append(op{size: 100, sync: true}))
@@ -45,7 +50,7 @@ func fullCopying(t *testing.T) (fs *MemFS, a *app, again *atomic.Pointer[func()]
 	require.NoError(t, a.open("d", o, ops)) // so that the log has nothing to write by itself
 	patience.Until(t, func() bool { return prepared(a) }, "preparing")
 	fs.SetCapacity(fs.Used())
-	return fs, a, again
+	return a
 }
 
 // useHalf appends a record, for which half of the reserve is freed, and lets others take that space.
@@ -110,6 +115,32 @@ func TestRecordsWaitForBlocks(t *testing.T) {
 	require.NoError(t, b.open("d", Options{FS: fs, SegmentBytes: testSegment}, ops))
 	require.Len(t, ops, int(b.last))
 	require.NoError(t, b.log.Close())
+}
+
+// Others make space after a write has failed, and before the log has asked how much there is.
+func TestBlocksComeRightAfterAWrite(t *testing.T) {
+	for failures := range int64(3) { // the third comes after a wait
+		fs := &MemFS{}
+		fs.SetCapacity(100 * testSegment)
+		var left atomic.Int64
+		files := copying(fs)
+		rule := files.Rule
+		files.Rule = func(op, name string, n int) error {
+			err := rule(op, name, n)
+			if err != nil && left.Add(-1) == 0 {
+				fs.SetCapacity(100 * testSegment)
+			}
+			return err
+		}
+		a := fillCopying(t, fs, Options{FS: files, SegmentBytes: testSegment, Soon: func(again func()) { again() }})
+		useHalf(t, fs, a)
+		left.Store(1 + failures)
+		require.NoError(t, a.append(op{drop: 2}))
+		require.NoError(t, a.wait(), "after %d failures", 1+failures)
+		addsAgain(t, a)
+		require.NoError(t, a.check())
+		require.NoError(t, a.log.Close())
+	}
 }
 
 // Close does not wait for others to make space. What was confirmed is there.
