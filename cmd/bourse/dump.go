@@ -35,8 +35,10 @@ type message struct {
 	ID          string            `json:"id,omitempty"`
 	Exchange    string            `json:"exchange,omitempty"`
 	RoutingKey  string            `json:"routing_key,omitempty"`
+	Priority    uint8             `json:"priority,omitempty"`
 	Level       int               `json:"level"`
 	GroupID     string            `json:"group_id,omitempty"`
+	Timestamp   time.Time         `json:"timestamp,omitzero"`
 	EnqueuedAt  time.Time         `json:"enqueued_at"`
 	ReadyAt     time.Time         `json:"ready_at,omitzero"`
 	ExpiresAt   time.Time         `json:"expires_at,omitzero"`
@@ -63,7 +65,7 @@ func lineOf(m *bourse.Browsed, err error) message {
 	line := message{
 		Queue: m.Queue, Seq: m.Seq, State: m.State.String(), ID: m.ID, Exchange: m.Exchange, RoutingKey: m.RoutingKey, Level: m.Level,
 		GroupID: m.GroupID, EnqueuedAt: m.EnqueuedAt, ReadyAt: m.ReadyAt, ExpiresAt: m.ExpiresAt, Deliveries: m.Deliveries,
-		Failures: m.Failures, Reason: m.Reason,
+		Failures: m.Failures, Reason: m.Reason, Priority: m.Priority, Timestamp: m.Timestamp,
 	}
 	line.Note, line.NoteBase64 = text([]byte(m.Note))
 	line.Headers, line.HeaderTypes = headers(m.Headers)

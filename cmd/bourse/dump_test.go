@@ -74,6 +74,26 @@ func TestDumpHeaders(t *testing.T) {
 	require.Contains(t, out, `"headers":{"h":"\u009b2J"}}`)
 }
 
+// The level and the time of arrival do not tell the priority and the timestamp that the publisher gave.
+func TestDumpPriorityAndTimestamp(t *testing.T) {
+	at := time.Date(2001, 2, 3, 4, 5, 6, 7, time.UTC)
+	dir := t.TempDir()
+	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir})
+	require.NoError(t, err)
+	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
+	require.NoError(t, b.PublishBatch(ctx, []bourse.Message{{RoutingKey: "q", Priority: 7, Timestamp: at}, {RoutingKey: "q"}}))
+	require.NoError(t, b.Close())
+
+	lines := mustDump(t, dir)
+	require.Len(t, lines, 2)
+	require.Equal(t, "7", string(lines[0]["priority"]))
+	var shown time.Time
+	require.NoError(t, json.Unmarshal(lines[0]["timestamp"], &shown))
+	require.Equal(t, at, shown.UTC())
+	require.NotContains(t, lines[1], "priority")
+	require.NotContains(t, lines[1], "timestamp")
+}
+
 // Bodies, and what consumers say of them, may be any bytes.
 func TestDumpTexts(t *testing.T) {
 	texts := []string{"a\xff", "a\ufffd", "Yf8=", "\x1b]0;x\a", "\u0085", "plain"}
