@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"syscall"
 	"testing"
 
@@ -48,6 +49,14 @@ func killed(t *testing.T, dir string, disk *MemFS, fn func(left *MemFS, at int))
 	}
 }
 
+// requireMode checks the permissions of a file. Windows has no such bits: there a file inherits the access list of its directory.
+func requireMode(t *testing.T, want fs.FileMode, info fs.FileInfo) {
+	t.Helper()
+	if runtime.GOOS != "windows" {
+		require.Equal(t, want, info.Mode().Perm(), info.Name())
+	}
+}
+
 // What was there before is as it was, and who may not look at what is above it can have a log below.
 func TestMakeDir(t *testing.T) {
 	base := t.TempDir()
@@ -61,20 +70,23 @@ func TestMakeDir(t *testing.T) {
 		info, err := os.Stat(name)
 		require.NoError(t, err)
 		require.True(t, info.IsDir())
-		require.Equal(t, mode, info.Mode().Perm(), name)
+		requireMode(t, mode, info)
 	}
 
 	file := filepath.Join(base, "file")
 	require.NoError(t, os.WriteFile(file, nil, 0o600))
 	for _, dir := range []string{file, filepath.Join(file, "d")} {
 		_, err := Open(dir, Options{})
-		require.ErrorIs(t, err, syscall.ENOTDIR)
+		require.ErrorContains(t, err, file)
+		if runtime.GOOS != "windows" { // which has no error of its own for this
+			require.ErrorIs(t, err, syscall.ENOTDIR)
+		}
 	}
 
 	hidden := &MemFS{}
 	require.NoError(t, makeDir(hidden, "/home/me"))
 	noEntry := &FaultFS{FS: hidden, Rule: func(op, name string, _ int) error {
-		if (op == "readdir" || op == "syncdir") && (name == "/" || name == "/home") {
+		if (op == "readdir" || op == "syncdir") && (name == filepath.Clean("/") || name == filepath.Clean("/home")) {
 			return fmt.Errorf("%s %s: %w", op, name, fs.ErrPermission)
 		}
 		return nil

@@ -38,9 +38,9 @@
 //	0000000000004711.ckpt   the checkpoint up to that sequence, see checkpoint.go
 //
 // Names are numbers that the log chose. Other files in the directory are left alone. What the log makes is accessible to
-// this user only, if the file system has permissions. The log holds the directory open and reaches all files through
-// that handle (fs_root.go), so a changed working directory, a switched link or a renamed parent does not lead it
-// elsewhere.
+// this user only, if the file system has permissions; on Windows it inherits the access list of the directory above.
+// The log holds the directory open and reaches all files through that handle (fs_root.go), so a changed working
+// directory, a switched link or a renamed parent does not lead it elsewhere.
 //
 // # Life of a record
 //

@@ -57,7 +57,7 @@ func TestLogStaysInItsDirectory(t *testing.T) {
 	for _, s := range strayings {
 		t.Run(s.name, func(t *testing.T) {
 			if runtime.GOOS == "windows" && s.turn != nil && s.path != "data" {
-				t.Skip("it neither renames a directory with open files nor makes links for everybody")
+				t.Skip("Windows neither renames a directory with open files nor makes links for everybody")
 			}
 			t.Chdir(t.TempDir())
 			if s.begin != nil {
@@ -134,14 +134,10 @@ func TestRootNamesPaths(t *testing.T) {
 	dir := t.TempDir()
 	at := func(name string) string { return filepath.Join(dir, name) }
 	require.NoError(t, os.WriteFile(at("file"), nil, 0o600))
-	require.NoError(t, os.Symlink("file", at("link")))
 	root, err := rooted(OS, dir)
 	require.NoError(t, err)
 	for what, do := range map[string]func(FS) error{
 		"open":       func(f FS) error { _, err := f.Open(at("none")); return err },
-		"link":       func(f FS) error { _, err := f.Open(at("link")); return err },
-		"over link":  func(f FS) error { _, err := f.Create(at("link")); return err },
-		"lock link":  func(f FS) error { _, err := f.Lock(at("link")); return err },
 		"remove":     func(f FS) error { return f.Remove(at("none")) },
 		"rename":     func(f FS) error { return f.Rename(at("none"), at("other")) },
 		"no dir":     func(f FS) error { _, err := f.ReadDir(at("none")); return err },
@@ -151,6 +147,11 @@ func TestRootNamesPaths(t *testing.T) {
 	} {
 		got, want := do(root), do(OS)
 		require.Error(t, want, what)
+		if runtime.GOOS == "windows" && (what == "mkdir" || what == "a dir") { // there os.Root has other words for these causes
+			require.ErrorContains(t, got, strings.TrimSuffix(want.Error(), errors.Unwrap(want).Error()), what)
+			require.Equal(t, errors.Is(want, fs.ErrExist), errors.Is(got, fs.ErrExist), what)
+			continue
+		}
 		require.EqualError(t, got, want.Error(), what)
 	}
 	outside := filepath.Join(dir, "..", "stray")
@@ -161,6 +162,30 @@ func TestRootNamesPaths(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, at("made"), f.(osFile).Name())
 	require.NoError(t, errors.Join(f.Close(), root.Close()))
+}
+
+// No file is opened through a link, by its path or in a directory that is held open.
+func TestLinksAreNotFollowed(t *testing.T) {
+	dir := t.TempDir()
+	link := filepath.Join(dir, "link")
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "file"), nil, 0o600))
+	err := os.Symlink("file", link)
+	if _, missing := os.Lstat(link); missing != nil && runtime.GOOS == "windows" {
+		t.Skip("no link was made: Windows asks for a privilege, and Wine reports success and does nothing")
+	}
+	require.NoError(t, err)
+	root, err := rooted(OS, dir)
+	require.NoError(t, err)
+	defer root.Close()
+	for what, do := range map[string]func(FS) error{
+		"open":   func(f FS) error { _, err := f.Open(link); return err },
+		"create": func(f FS) error { _, err := f.Create(link); return err },
+		"lock":   func(f FS) error { _, err := f.Lock(link); return err },
+	} {
+		got, want := do(root), do(OS)
+		require.Error(t, want, what)
+		require.EqualError(t, got, want.Error(), what)
+	}
 }
 
 // A log that cannot be opened, or a backup that cannot be restored, leaves no descriptor, whichever call fails.
@@ -191,12 +216,17 @@ func TestFailedRootIsClosed(t *testing.T) {
 			}
 			calls = max(calls, files.Calls())
 			require.Equal(t, before, descriptors(t), "call %d, restore %v", n, restore)
+			require.NoError(t, os.RemoveAll(dir), "call %d, restore %v", n, restore)
 		}
 	}
 }
 
-// descriptors are the names of the files that this process has open, where the system tells.
+// descriptors are the names of the files that this process has open, where the system tells. Windows does not, but it refuses to remove a
+// directory that is held open.
 func descriptors(t *testing.T) (open []string) {
+	if runtime.GOOS == "windows" {
+		return nil
+	}
 	entries, err := os.ReadDir("/proc/self/fd")
 	if errors.Is(err, fs.ErrNotExist) {
 		t.Skip("the system does not tell which files are open")

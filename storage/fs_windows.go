@@ -10,8 +10,12 @@ import (
 	"unsafe"
 )
 
-// openFile opens a file as os.OpenFile does, but lets others rename and remove it while it is open.
+// openFile opens a file as os.OpenFile does, but lets others rename and remove it while it is open. It follows no
+// symbolic link.
 func openFile(name string, flag int) (*os.File, error) {
+	if s, err := os.Lstat(name); err == nil && s.Mode()&fs.ModeSymlink != 0 {
+		return nil, &os.PathError{Op: "open", Path: name, Err: syscall.ELOOP}
+	}
 	path, err := syscall.UTF16PtrFromString(name)
 	if err != nil {
 		return nil, &os.PathError{Op: "open", Path: name, Err: err}

@@ -6,10 +6,13 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/patience"
 )
 
 // Goal: a log works where the system protects open files. Method: a file system that renames, replaces and removes no open file, as
@@ -143,5 +146,42 @@ func TestOpenFilesOfTheSystem(t *testing.T) {
 		names, err := fs.ReadDir(dir)
 		require.NoError(t, err)
 		require.Empty(t, names)
+	}
+}
+
+// renaming counts the segments that a file system has renamed, and those that it has not.
+type renaming struct {
+	FS
+	done, refused atomic.Int64
+}
+
+func (r *renaming) Rename(oldname, newname string) error {
+	err := r.FS.Rename(oldname, newname)
+	if err != nil {
+		r.refused.Add(1)
+	} else if strings.HasSuffix(oldname, segmentSuffix) {
+		r.done.Add(1)
+	}
+	return err
+}
+
+// A log whose renames are refused goes on with new files, so only counting shows that it uses the old ones again.
+func TestSegmentsOfTheSystemAreUsedAgain(t *testing.T) {
+	dir := t.TempDir()
+	root, err := rooted(OS, dir)
+	require.NoError(t, err)
+	defer root.Close()
+	var ops []op
+	for _, fs := range []FS{OS, root} {
+		files, a, rng := &renaming{FS: fs}, newApp(), rand.New(rand.NewSource(1))
+		require.NoError(t, a.open(dir, Options{FS: files, SegmentBytes: testSegment}, ops))
+		patience.Until(t, func() bool {
+			require.NoError(t, a.work(rng, 100))
+			return files.done.Load()+files.refused.Load() >= 5
+		}, "renaming")
+		require.NoError(t, a.check())
+		require.NoError(t, a.log.Close())
+		require.Zero(t, files.refused.Load(), "renames that %T refused", fs)
+		ops, _, _ = a.view()
 	}
 }

@@ -166,10 +166,10 @@ func TestOpenRefuses(t *testing.T) {
 	require.NoError(t, l.Close())
 	s, err := os.Stat(dir)
 	require.NoError(t, err)
-	require.Equal(t, os.FileMode(0o700), s.Mode().Perm())
+	requireMode(t, 0o700, s)
 	s, err = os.Stat(filepath.Join(dir, formatName))
 	require.NoError(t, err)
-	require.Equal(t, os.FileMode(0o600), s.Mode().Perm())
+	requireMode(t, 0o600, s)
 
 	foreign := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(foreign, "holiday.jpg"), nil, 0o600))
