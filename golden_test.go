@@ -56,11 +56,14 @@ func tryCopyDir(t *testing.T, from, to string) (whole bool) {
 	require.NoError(t, os.MkdirAll(to, 0o700))
 	files, err := os.ReadDir(from)
 	require.NoError(t, err)
+	root, err := os.OpenRoot(from) // on Windows os.ReadFile would collide with a rename by the log
+	require.NoError(t, err)
+	defer root.Close()
 	for _, f := range files {
 		if f.Name() == "LOCK" {
 			continue
 		}
-		b, err := os.ReadFile(filepath.Join(from, f.Name()))
+		b, err := root.ReadFile(f.Name())
 		if errors.Is(err, fs.ErrNotExist) {
 			return false
 		}

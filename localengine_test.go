@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -100,8 +101,8 @@ func TestDirWait(t *testing.T) {
 		w.clock.Step(w.clock.Now().Add(time.Hour))
 	}
 	send(t, old, "q", "the last")
+	require.False(t, w.rests(t)) // before the Close, or its last try might still get the directory
 	require.NoError(t, old.Close())
-	require.False(t, w.rests(t))
 	w.clock.Step(w.clock.Now().Add(time.Hour))
 	<-w.done
 	require.NoError(t, w.err)
@@ -192,6 +193,9 @@ func TestBrokerStaysInItsDirectory(t *testing.T) {
 			func(*testing.T) error { return os.Rename("app", "old") }, "old/data"},
 	} {
 		t.Run(way.name, func(t *testing.T) {
+			if runtime.GOOS == "windows" && way.dir != "data" {
+				t.Skip("Windows neither renames a directory with open files nor makes links for everybody")
+			}
 			noLeaks(t)
 			t.Chdir(t.TempDir())
 			require.NoError(t, way.begin())
