@@ -46,7 +46,7 @@ RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|machine|sim|wire|zones))(/|$$
 .PHONY: help soak space test race invariants fuzz kill power full model
 .PHONY: sim planted crash damage faults bench depth growth backlog poison unused floor backlog-floor idle
 .PHONY: replicate long rates flaky cluster
-.PHONY: lint cover
+.PHONY: lint cover windows
 
 help:             ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## */\1\t/p' Makefile | expand -t 15
@@ -160,6 +160,9 @@ rates:            ## fail if the broker is far slower beside a million waiting m
 
 replicate:        ## vet and test the module of the cluster
 	cd replicate && go vet ./... && go test -timeout 1h ./...
+
+windows:          ## what uses files, and the job queue, as Windows programs under Wine; needs root or sudo
+	.ci/windows
 
 lint:             ## staticcheck and golangci-lint, at the versions of CI
 	.ci/lint
