@@ -466,16 +466,23 @@ type (
 // the clock is corrected, or when the computer has slept, which its monotonic clock may not count.
 const lookPause = 15 * time.Second
 
+// windEach is how long wind may take for each message, generously. If the clock was set forward, messages come due later by up to that.
+const windEach = 10 * time.Microsecond
+
 // wind tells the machine the time on the wall clock. That is also a tick. Where many messages move by it, it prepares that first, and
 // concurrent calls share the work.
 func (s *shard) wind(at instant) {
 	var offset, since instant
+	each := windEach
+	if !s.b.clock.silent() {
+		each = 0 // a TestClock stands still meanwhile
+	}
 	for done := false; !done; runtime.Gosched() {
-		set := s.b.lookAtClock()
+		set, now := s.b.lookAtClock(), s.b.now()
 		s.mu.Lock()
 		offset, _ = s.m.Behind(set)
 		if done = s.over || !s.alone(); !done {
-			since, done = s.m.PrepareWall(offset, s.b.now())
+			since, done = s.m.PrepareWall(offset, now, each)
 		}
 		s.mu.Unlock()
 	}

@@ -139,3 +139,12 @@ func TestMain(m *testing.M) {
 	}
 	os.Exit(m.Run())
 }
+
+// Unprepared is how many messages of a queue its commands have gone over themselves.
+func (b *Broker) Unprepared(queue string) int {
+	def, _ := b.topology.Load().Queue(queue)
+	s := b.placement.of(def.ID)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.m.Queues[def.ID].Unprepared()
+}

@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -600,4 +601,25 @@ func TestCatalogueOfOthers(t *testing.T) {
 	}
 	require.NoError(t, mustGet(t, b, queue).Reject("no use"))
 	patience.Until(t, func() bool { q, _ := b.QueueStats(dead); return q.Ready == 1 })
+}
+
+// An Update whose caller gives up while the disk hangs still finds what was prepared for it, and does not block the next one.
+func TestUpdateGivenUpStaysPrepared(t *testing.T) {
+	noLeaks(t)
+	fs := newHeldFS()
+	b := open(t, bourse.Options{Engine: onFS(t, fs)}, bourse.Queue{Name: "q", Priorities: 3})
+	require.NoError(t, b.PublishBatch(ctx, slices.Repeat([]bourse.Message{{RoutingKey: "q", Priority: 2}}, 1100)))
+	barrier(t, b, nil)
+	before := b.Stats().Storage.Records
+	short, giveUp := context.WithCancel(ctx)
+	done := make(chan error, 1)
+	fs.hold(true)
+	go func() { done <- b.Update(short, bourse.Queue{Name: "q", Priorities: 2}) }() // ends by giveUp
+	patience.Until(t, func() bool { return b.Stats().Storage.Records > before })
+	giveUp()
+	err := <-done
+	fs.hold(false)
+	require.ErrorIs(t, err, bourse.ErrUnknownOutcome)
+	require.NoError(t, b.Update(ctx, bourse.Queue{Name: "q"}))
+	require.Zero(t, b.Unprepared("q"))
 }

@@ -236,7 +236,9 @@ func (b *Broker) update(ctx context.Context, d Declaration) error {
 // prepareUpdate prepares a queue, and its transient messages, for the settings of def. The results are those of shard.prepare.
 func (p *placement) prepareUpdate(ctx context.Context, def machine.QueueDef) (end func(), err error) {
 	prepare := func(s *shard, to machine.QueueDef) (func(), error) {
-		return s.prepare(ctx, to.ID, func(m *machine.Machine) bool { return m.PrepareUpdate(to.ID, to.Settings, p.b.now()) })
+		return s.prepare(ctx, to.ID, (*machine.Machine).UpdateIsLong, func(m *machine.Machine, id queueID) bool {
+			return m.PrepareUpdate(id, to.Settings, p.b.now())
+		})
 	}
 	def.Settings = def.WithDefaults()
 	endQueue, err := prepare(p.of(def.ID), def)
@@ -339,7 +341,7 @@ func (b *Broker) Purge(ctx context.Context, queue string) (int, error) {
 
 // purge empties a queue of s.
 func (s *shard) purge(ctx context.Context, id queueID) (Answer, error) {
-	end, err := s.prepare(ctx, id, func(m *machine.Machine) bool { return m.PreparePurge(id) })
+	end, err := s.prepare(ctx, id, (*machine.Machine).PurgeIsLong, (*machine.Machine).PreparePurge)
 	defer end()
 	if err != nil {
 		return Answer{}, err

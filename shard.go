@@ -51,7 +51,7 @@ type shard struct {
 	shared     bool            // m.Shared, as noteSharingLocked has told
 	consumed   bool            // there was a subscription
 	over       bool            // close has begun, and serving no longer changes
-	starts     sync.WaitGroup  // goroutines that open a session, or propose publishes that waited
+	starts     sync.WaitGroup  // goroutines that open a session, end a preparation, or propose publishes that waited
 	turns      uint64          // how often it began to lead
 	touched    []*Subscription // subscriptions that got something in this Apply
 	weight     machine.Weight  // of m, as last reported to the memory limit
@@ -255,15 +255,15 @@ func (s *shard) alone() bool {
 	return local || s.inMemory
 }
 
-// prepare calls step until the machine has prepared a command that goes over a long queue. Other commands are applied in between. The
-// caller must call end after the answer to the command, or after an error. s may be nil.
-func (s *shard) prepare(ctx context.Context, id queueID, step func(*machine.Machine) (done bool)) (end func(), err error) {
-	ask := func(f func(*machine.Machine) bool) bool {
+// prepare calls step until the machine has prepared a command for a queue, if that is long. Other commands are applied in between.
+// The caller must call end after the answer to the command, or after an error. s may be nil.
+func (s *shard) prepare(ctx context.Context, id queueID, long, step func(*machine.Machine, queueID) bool) (end func(), err error) {
+	ask := func(f func(*machine.Machine, queueID) bool) bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		return s.over || f(s.m)
+		return s.over || f(s.m, id)
 	}
-	if s == nil || !s.alone() || ask(func(m *machine.Machine) bool { return !m.IsLong(id) }) {
+	if s == nil || !s.alone() || !ask(long) {
 		return func() {}, nil
 	}
 	ctx = s.b.shield(ctx)
@@ -275,10 +275,22 @@ func (s *shard) prepare(ctx context.Context, id queueID, step func(*machine.Mach
 	for ctx.Err() == nil && !ask(step) {
 		runtime.Gosched() // or this goroutine would have mu again before one that waits for it runs
 	}
-	return func() {
-		ask(func(m *machine.Machine) bool { m.Unprepare(id); return true })
-		<-s.preparing
-	}, ctx.Err()
+	return func() { s.unprepare(id, ctx.Err() != nil) }, ctx.Err()
+}
+
+// unprepare ends what prepare has begun. If the caller gave up, its command may still be on its way and need it.
+func (s *shard) unprepare(id queueID, gaveUp bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if gaveUp && !s.over {
+		s.starts.Go(func() { // ends with the answer, which comes at the latest when the log is closed
+			_, _ = s.call(context.Background(), passing, machine.AppendTick)
+			s.unprepare(id, false)
+		})
+		return
+	}
+	s.m.Unprepare(id)
+	<-s.preparing
 }
 
 // tick proposes the tick that was due at that time, and returns deliveries to the queue. Each is requested only once,

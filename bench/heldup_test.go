@@ -6,8 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/require"
-
 	"github.com/boursemq/bourse"
 )
 
@@ -53,8 +51,8 @@ func BenchmarkHeldUp(b *testing.B) {
 			for range b.N {
 				clock := bourse.NewTestClock(start)
 				broker, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock, MemoryLimit: 16 << 30})
-				require.NoError(b, err)
-				require.NoError(b, broker.Declare(ctx, long, bourse.Queue{Name: "other", MaxMessages: 1, Overflow: bourse.DropHead}))
+				check(b, err)
+				check(b, broker.Declare(ctx, long, bourse.Queue{Name: "other", MaxMessages: 1, Overflow: bourse.DropHead}))
 				fillMixed(b, broker, start.Add(time.Hour))
 				b.StartTimer()
 				done := make(chan error, 1)
@@ -65,12 +63,12 @@ func BenchmarkHeldUp(b *testing.B) {
 				}()
 				for pace := time.Tick(time.Millisecond); len(done) == 0; <-pace {
 					begin := time.Now()
-					require.NoError(b, broker.Publish(ctx, bourse.Message{RoutingKey: "other"}))
+					check(b, broker.Publish(ctx, bourse.Message{RoutingKey: "other"}))
 					slowest = max(slowest, time.Since(begin))
 				}
 				b.StopTimer()
-				require.NoError(b, <-done)
-				require.NoError(b, broker.Close())
+				check(b, <-done)
+				check(b, broker.Close())
 			}
 			b.ReportMetric(slowest.Seconds()*1000, "ms-slowest-publish")
 		})
@@ -84,8 +82,15 @@ func fillMixed(b *testing.B, broker *bourse.Broker, at time.Time) {
 		m := [...]bourse.Message{{ID: strconv.Itoa(i)}, {GroupID: strconv.Itoa(i)}, {TTL: 24 * time.Hour}, {DeliverAt: at}}[i%4]
 		m.RoutingKey, m.Priority = "long", uint8(i/4%8)
 		if batch = append(batch, m); len(batch) == 1000 || i == *heldUpMessages-1 {
-			require.NoError(b, broker.PublishBatch(b.Context(), batch))
+			check(b, broker.PublishBatch(b.Context(), batch))
 			batch = batch[:0]
 		}
+	}
+}
+
+func check(b *testing.B, err error) {
+	if err != nil {
+		b.Helper()
+		b.Fatal(err)
 	}
 }

@@ -100,7 +100,7 @@ func (m *Machine) onMachineTime(a *attributes) {
 	}
 }
 
-// setWall takes the new offset of the clock on the wall, and moves what waits for a time of day. since is when the clock was set.
+// setWall takes the new offset of the clock on the wall, and moves what waits for a time of day. For since see Queue.setWall.
 func (m *Machine) setWall(offset, since Instant, out []Effect) []Effect {
 	defer m.unprepareWall()
 	by := offset - m.Offset
@@ -128,8 +128,14 @@ func (m *Machine) Review() {
 }
 
 // setWall moves the messages that wait for a time of day, since the clock on the wall was set forward by so much. A message whose time
-// has passed by that is ready since then, and its TTL starts then.
-func (q *Queue) setWall(by, since Instant) { q.swapIn(q.prepareWall(by, since)) }
+// has passed by that is ready now, and its TTL starts now. A preparation cannot know when that will be. So it names a time, since, by
+// which it expects the command, and no message is brought forward to before that. If the command comes later, since does not count.
+func (q *Queue) setWall(by, since Instant) {
+	if since < q.now {
+		since = 0
+	}
+	q.swapIn(q.prepareWall(by, since))
+}
 
 // prepareWall returns the preparation for setWall. It begins one if none fits.
 func (q *Queue) prepareWall(by, since Instant) *preparation {
@@ -140,10 +146,13 @@ func (q *Queue) prepareWall(by, since Instant) *preparation {
 	p := &preparation{by: by, since: since}
 	q.prepared.wall = p
 	moved := func(at Instant, timed bool) Instant {
-		if timed {
-			return max(at-by, since)
+		switch {
+		case !timed:
+			return at
+		case since == 0:
+			return max(at-by, q.now)
 		}
-		return at
+		return max(at-by, min(at, since))
 	}
 	convert(p, &q.delayed, func(d delayed) delayed {
 		d.at = moved(d.at, d.Deliveries == 0 && q.optionalOf(d.Entry).timed)

@@ -324,7 +324,7 @@ func AppendWallTick(dst []byte, at, offset Instant) []byte {
 	return wire.AppendUint64(AppendTick(dst, at), uint64(offset))
 }
 
-// AppendWallTickSince is AppendWallTick for a correction that counts from an earlier time of the machine, see Machine.PrepareWall.
+// AppendWallTickSince is AppendWallTick for a correction that was prepared, see Machine.PrepareWall.
 // With 0 it is AppendWallTick.
 func AppendWallTickSince(dst []byte, at, offset, since Instant) []byte {
 	if dst = AppendWallTick(dst, at, offset); since != 0 {

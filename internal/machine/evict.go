@@ -4,13 +4,12 @@ import "github.com/boursemq/bourse/internal/wire"
 
 // eviction says how a queue gets down to its limits. Only an update can leave it far above them. Then the next publish would have to evict
 // all that is too much, so the update can ask for steps: the publish evicts a few messages, and ticks the rest.
-type eviction byte
-
-const (
-	evictAtOnce   eviction = iota
-	evictInSteps           // from the next publish on
-	evictUnderWay          // a publish has left some to the ticks
-)
+type eviction struct {
+	inSteps bool // from that update until the queue is within its limits
+	// What publishes have left to the ticks. They evict nothing that would come after the new messages themselves.
+	levels int     // ready messages of so many of the lowest levels; 0: nothing is left
+	from   Instant // delayed messages that are due then or later; 0: none
+}
 
 // evictBeside is how many messages a publish evicts itself where that goes in steps.
 const evictBeside = 16
@@ -28,29 +27,33 @@ func (m *Machine) EvictsMany(id QueueID, d Settings) bool {
 // AppendEvictInSteps appends to the command of AppendUpdate or AppendQueueUpdate that the queue evicts in steps, if that is set.
 func AppendEvictInSteps(cmd []byte, set bool) []byte {
 	if set {
-		cmd = append(cmd, byte(evictInSteps))
+		cmd = append(cmd, 1)
 	}
 	return cmd
 }
 
-// decodeEviction reads what AppendEvictInSteps wrote.
-func decodeEviction(r *wire.Reader) eviction {
-	if r.Len() == 0 {
-		return evictAtOnce
+// decodeEvictInSteps reads what AppendEvictInSteps wrote.
+func decodeEvictInSteps(r *wire.Reader) bool { return r.Len() > 0 && r.Bool() }
+
+// updateEviction is the part of an update for q.eviction. New limits apply from the next publish.
+func (q *Queue) updateEviction(had *Settings, inSteps bool) {
+	if d := &q.Def; d.MaxMessages != had.MaxMessages || d.MaxBytes != had.MaxBytes || d.Overflow != had.Overflow {
+		q.eviction = eviction{inSteps: inSteps && d.evicts()}
 	}
-	if eviction(r.Byte()) != evictInSteps {
-		r.Fail()
-	}
-	return evictInSteps
 }
 
-// restoreEviction reads the eviction of q from a snapshot of that time.
-func (q *Queue) restoreEviction(r *wire.Reader, now Instant) {
-	q.eviction = eviction(r.Byte())
-	if q.eviction > evictUnderWay || q.eviction == evictUnderWay && !q.Def.evicts() {
+// appendTo encodes v for a snapshot.
+func (v eviction) appendTo(dst []byte) []byte {
+	return wire.AppendVarint(wire.AppendVarint(wire.AppendBool(dst, v.inSteps), int64(v.levels)), int64(v.from))
+}
+
+// decodeEviction reads the eviction of q from a snapshot of that time.
+func (q *Queue) decodeEviction(r *wire.Reader, now Instant) {
+	v := eviction{r.Bool(), r.Int(), Instant(r.Varint())}
+	if v.levels < 0 || v.levels > MaxPriorities || v != (eviction{}) && !(v.inSteps && q.Def.evicts()) {
 		r.Fail()
 	}
-	if q.eviction == evictUnderWay {
+	if q.eviction = v; v.levels > 0 {
 		q.now = now // when the next step is due
 	}
 }
@@ -60,8 +63,8 @@ func (q *Queue) restoreEviction(r *wire.Reader, now Instant) {
 func (m *Machine) evict(q *Queue, before int64, first uint64, out []Effect) []Effect {
 	messages, _ := q.Length()
 	for n, left := 0, messages-before; left > 0 && q.mustEvict(); n++ {
-		if n == evictBeside && q.eviction != evictAtOnce {
-			q.eviction = evictUnderWay
+		if n == evictBeside && q.eviction.inSteps {
+			q.evictLater(first)
 			m.arm(q)
 			return out
 		}
@@ -71,24 +74,49 @@ func (m *Machine) evict(q *Queue, before int64, first uint64, out []Effect) []Ef
 		}
 		out = q.evicted(e, out)
 	}
-	if q.eviction != evictAtOnce && !q.mustEvict() {
-		q.eviction = evictAtOnce
+	q.endEviction()
+	return out
+}
+
+// evictLater leaves it to the ticks to make room for the messages with numbers from first on.
+func (q *Queue) evictLater(first uint64) {
+	v := &q.eviction
+	for seq := first; seq < q.NextSeq; seq++ {
+		switch p, e, ok := q.search(seq); {
+		case !ok || q.number(e) < first:
+		case p.State == StateReady:
+			v.levels = max(v.levels, int(e.Level)+1)
+		case p.State == StateDelayed && (v.from == 0 || p.at < v.from):
+			v.levels, v.from = MaxPriorities, p.at
+		}
+	}
+}
+
+// evictMore does a step of what evictLater has left.
+func (q *Queue) evictMore(out []Effect) []Effect {
+	v := &q.eviction
+	for n := 0; n < stepLimit && v.levels > 0; n++ {
+		more := q.mustEvict()
+		if more && q.ready.n > 0 {
+			more = int(q.ready.lowest().Level) < v.levels
+		} else if more {
+			last, _ := q.delayed.Max()
+			more = v.from != 0 && last.at >= v.from
+		}
+		if more {
+			out = q.evicted(q.victim(), out)
+		} else {
+			v.levels, v.from = 0, 0
+		}
 	}
 	return out
 }
 
-// evictMore goes on with an eviction that is under way.
-func (q *Queue) evictMore(out []Effect) []Effect {
-	if q.eviction != evictUnderWay {
-		return out
+// endEviction ends the steps when q is within its limits.
+func (q *Queue) endEviction() {
+	if q.eviction.inSteps && !q.Def.exceeds(q.Length()) {
+		q.eviction = eviction{}
 	}
-	for n := 0; n < stepLimit && q.mustEvict(); n++ {
-		out = q.evicted(q.victim(), out)
-	}
-	if !q.mustEvict() {
-		q.eviction = evictAtOnce
-	}
-	return out
 }
 
 // mustEvict reports whether q is above its limits. A last message stays, even if it does not fit alone.

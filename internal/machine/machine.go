@@ -166,9 +166,9 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		res.Answer, out = m.take(c, out)
 	case CmdTick:
 		if r.Len() > 0 {
-			offset, since := decodeDifference(&r), m.Now
+			offset, since := decodeDifference(&r), Instant(0)
 			if r.Len() > 0 {
-				since = min(max(Instant(r.Uint64()), 1), m.Now)
+				since = Instant(r.Uint64())
 			}
 			mustDecode(kind, r.Done())
 			out = m.setWall(offset, since, out)
@@ -184,7 +184,7 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		if r.Len() > 0 {
 			c := decodeClock(&r)
 			mustDecode(kind, r.Done())
-			out = m.setWall(c.Offset, m.Now, out)
+			out = m.setWall(c.Offset, 0, out)
 		}
 		mustDecode(kind, r.Done())
 		out = m.open(lost, out)
@@ -243,18 +243,18 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		mustDecode(kind, r.Done())
 		res, out = m.transaction(ref, &g, out)
 	case CmdUpdate:
-		session, d, how := SessionID(r.Uint64()), decodeUpdated(&r), decodeEviction(&r)
+		session, d, inSteps := SessionID(r.Uint64()), decodeUpdated(&r), decodeEvictInSteps(&r)
 		mustDecode(kind, r.Done())
 		switch d := d.(type) {
 		case Settings:
-			res.Answer, out = m.update(session, d, how, out)
+			res.Answer, out = m.update(session, d, inSteps, out)
 		case Schedule:
 			res.Answer, out = m.updateSchedule(d, out)
 		}
 	case CmdQueueUpdate:
-		id, revision, d, how := QueueID(r.Uvarint()), r.Uvarint(), decodeOneQueue(&r), decodeEviction(&r)
+		id, revision, d, inSteps := QueueID(r.Uvarint()), r.Uvarint(), decodeOneQueue(&r), decodeEvictInSteps(&r)
 		mustDecode(kind, r.Done())
-		res.Answer, out = m.updateQueue(id, revision, d, how, out)
+		res.Answer, out = m.updateQueue(id, revision, d, inSteps, out)
 	case CmdRetire:
 		res.Answer, out = m.retireNamed(&r, out)
 	case CmdFire:
@@ -317,6 +317,9 @@ func (m *Machine) at(id QueueID) *Queue {
 // consumers with room, and the timer is set.
 func (m *Machine) touch(q *Queue, out []Effect) []Effect {
 	out = q.lapse(q.dispatch(q.elect(q.expire(out))))
+	if q.eviction.inSteps {
+		q.endEviction()
+	}
 	m.arm(q)
 	return out
 }

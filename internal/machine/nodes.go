@@ -65,7 +65,7 @@ func (m *Machine) lead(r *wire.Reader, out []Effect) []Effect {
 	for i := range m.members.all {
 		m.members.all[i].until = max(m.members.all[i].until, m.Now+lease)
 	}
-	return m.open(false, m.setWall(c.Offset, m.Now, out))
+	return m.open(false, m.setWall(c.Offset, 0, out))
 }
 
 func decodeLease(r *wire.Reader) Instant {

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"math"
+	"time"
 
 	"github.com/boursemq/bourse/internal/btree"
 )
@@ -32,10 +33,16 @@ type preparation struct {
 // prepareStep is how many messages or ids one call prepares. A queue with no more than that needs no preparation.
 const prepareStep = 1024
 
-// IsLong reports whether updates and purges of a queue are worth preparing.
-func (m *Machine) IsLong(id QueueID) bool {
+// UpdateIsLong reports whether an update of a queue is worth preparing.
+func (m *Machine) UpdateIsLong(id QueueID) bool {
 	q := m.Queues[id]
 	return q != nil && q.elements() > m.prepareAtOnce()
+}
+
+// PurgeIsLong is UpdateIsLong for a purge.
+func (m *Machine) PurgeIsLong(id QueueID) bool {
+	q := m.Queues[id]
+	return q != nil && q.dyingLen() > m.prepareAtOnce()
 }
 
 // PrepareUpdate does a part of the work for a command that gives a queue the valid settings d, at that time of the broker or later.
@@ -62,11 +69,11 @@ func (m *Machine) Unprepare(id QueueID) {
 	}
 }
 
-// PrepareWall is PrepareUpdate for a tick that sets Clock.Offset. since is for AppendWallTickSince: the time of the first call for that
-// offset, or 0 if too few messages wait for the preparation to be worth it.
-func (m *Machine) PrepareWall(offset, at Instant) (since Instant, done bool) {
-	left := m.prepareAtOnce()
-	if m.correction.since == 0 || m.correction.offset != offset {
+// PrepareWall is PrepareUpdate for a tick that sets Clock.Offset. each is how much time it may take for a message or an id. since is for
+// AppendWallTickSince; it is 0 if so few messages wait that nothing is prepared.
+func (m *Machine) PrepareWall(offset, at Instant, each time.Duration) (since Instant, done bool) {
+	c, left := &m.correction, m.prepareAtOnce()
+	if c.since == 0 || offset == m.Offset {
 		m.unprepareWall()
 		n := 0
 		for _, q := range m.Order {
@@ -75,19 +82,23 @@ func (m *Machine) PrepareWall(offset, at Instant) (since Instant, done bool) {
 		if n <= left || offset == m.Offset {
 			return 0, true
 		}
-		m.correction = correction{offset, max(m.Now, at+m.Ahead)}
+		*c = correction{since: max(m.Now, at+m.Ahead) + Instant(n)*Instant(each), steps: 16 * (n / left)}
 	}
 	for _, q := range m.Order {
 		if q.timed > 0 && left > 0 {
 			q.makeTrees()
-			left -= q.prepareWall(offset-m.Offset, m.correction.since).step(left)
+			left -= q.prepareWall(offset-m.Offset, c.since).step(left)
 		}
 	}
-	return m.correction.since, left > 0
+	c.steps--
+	return c.since, left > 0 || c.steps <= 0
 }
 
-// correction is the one of the clock that is being prepared; since is 0 if there is none.
-type correction struct{ offset, since Instant }
+// correction is the one of the clock that is being prepared.
+type correction struct {
+	since Instant // see Queue.setWall; 0: there is none
+	steps int     // how many are left; updates and further corrections make it begin again, and must not do so for ever
+}
 
 func (m *Machine) unprepareWall() {
 	m.correction = correction{}

@@ -29,7 +29,7 @@ func prepareFor(m *Machine, cmd []byte, now Instant) {
 	case kind == CmdPurge:
 		m.PreparePurge(QueueID(r.Uvarint()))
 	case kind == CmdTick && r.Len() > 0:
-		m.PrepareWall(decodeDifference(&r), now-m.Ahead)
+		m.PrepareWall(decodeDifference(&r), now-m.Ahead, 0)
 	}
 }
 
@@ -46,8 +46,11 @@ func TestMachinePreparedLikeAtOnce(t *testing.T) {
 		}
 		var times []Instant
 		plain := NewMachine(RoleAll, NewTopology(TopologyLimits{}))
-		for _, l := range w.log {
+		for i, l := range w.log {
 			plain.Apply(l.ref, l.cmd, nil)
+			if CommandKind(l.cmd[0]) == CmdTick && len(l.cmd) > CommandHeader {
+				w.log[i].cmd = wire.AppendUint64(bytes.Clone(l.cmd), uint64(plain.Now)) // as AppendWallTickSince
+			}
 			times = append(times, plain.Now)
 		}
 		plain = NewMachine(RoleAll, NewTopology(TopologyLimits{}))
@@ -98,7 +101,7 @@ func TestMachinePreparesInSteps(t *testing.T) {
 	}
 	wall := func(by time.Duration) func(*single) ([]byte, bool) {
 		return func(s *single) ([]byte, bool) {
-			since, done := s.m.PrepareWall(Instant(by), s.now)
+			since, done := s.m.PrepareWall(Instant(by), s.now, time.Second)
 			return AppendWallTickSince(nil, s.now, Instant(by), since), done
 		}
 	}
@@ -160,38 +163,95 @@ func TestMachinePreparesInSteps(t *testing.T) {
 	}
 }
 
-// Lower limits evict in steps if the update says so, also over a snapshot. Logs of earlier releases do not say so.
-func TestMachineEvictsInSteps(t *testing.T) {
-	const n = 2*stepLimit + 100
-	lower := Settings{Name: "q", MaxMessages: 10, Overflow: DropHead}
-	run := func(inSteps bool) (state []byte, most int) {
-		s := newSingle(t, Settings{})
-		require.False(t, s.m.EvictsMany(s.q.Def.ID, lower))
-		for range n {
-			s.enqueue(0)
+// A message that a correction of the clock makes due has all of its TTL, however long the preparation takes.
+func TestMachineCorrectionKeepsTTL(t *testing.T) {
+	for _, takes := range []time.Duration{time.Second, time.Minute} { // less than is expected, and more
+		s := newSingle(t, Settings{TTL: time.Millisecond})
+		s.m.step = 2
+		s.attach(1, 10)
+		for range 10 {
+			s.publish(Message{DeliverAt: time.Unix(0, int64(s.now)).Add(time.Hour)})
 		}
-		require.True(t, s.m.EvictsMany(s.q.Def.ID, lower))
-		restart := func() {
-			most = max(most, len(s.effects(EffectFree)))
-			s.m.Check()
-			m, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
-			require.NoError(t, err)
-			s.m, s.q, s.out = m, m.Order[1], m.Lead(nil)
-		}
-		s.apply(AppendEvictInSteps(AppendUpdate(nil, s.now, 0, lower), inSteps))
-		s.apply(AppendTick(nil, s.now))
-		restart()
-		require.Equal(t, n, s.q.Size(), "lower limits alone evict nothing")
-		s.enqueue(0)
-		for restart(); s.q.Size() > 10; restart() {
-			require.Equal(t, s.now, s.m.woken, "no tick is ordered")
-			s.apply(AppendTick(nil, s.now))
-		}
-		return s.m.AppendTo(nil), most
+		since, _ := s.m.PrepareWall(Instant(2*time.Hour), s.now, time.Second)
+		s.now += Instant(takes)
+		s.apply(AppendWallTickSince(nil, s.now, Instant(2*time.Hour), since))
+		s.apply(AppendTick(nil, since))
+		require.EqualValues(t, 10, s.q.Count.Delivered, takes)
 	}
-	want, most := run(false)
-	require.Equal(t, n+1-10, most)
-	got, most := run(true)
-	require.Equal(t, stepLimit, most)
-	require.Equal(t, want, got)
+}
+
+// Updates make the preparation of a correction begin again, but it ends.
+func TestMachineCorrectionEndsBesideUpdates(t *testing.T) {
+	s := newSingle(t, Settings{})
+	s.m.step = 2
+	for range 10 {
+		s.publish(Message{DeliverAt: time.Unix(0, int64(s.now)).Add(time.Hour)})
+	}
+	for n, done := 1, false; !done; n++ {
+		require.Less(t, n, 1000)
+		_, done = s.m.PrepareWall(1, s.now, 0)
+		s.apply(AppendUpdate(nil, s.now, 0, Settings{Name: "q", MaxRetries: n}))
+	}
+}
+
+// Lower limits evict in steps if the update says so, also over snapshots and other updates. The same messages go as at once, which is
+// what logs of earlier releases ask for.
+func TestMachineEvictsInSteps(t *testing.T) {
+	const low, high, late = stepLimit + 100, 50, 5
+	for name, c := range map[string]struct {
+		priority uint8
+		delay    time.Duration
+		limit    int64
+		left     int
+	}{
+		"down to the limit":     {1, 0, 10, 10},
+		"up to the new one":     {0, 0, 10, high + late},
+		"no delayed ones":       {1, 0, 2, late},
+		"delayed for longer":    {0, 2 * time.Hour, 2, late},
+		"delayed for less time": {0, time.Minute, 2, 2},
+	} {
+		run := func(inSteps bool) (left []Item, most int) {
+			lower := Settings{Name: "q", Priorities: 2, MaxMessages: c.limit, Overflow: DropHead}
+			s := newSingle(t, Settings{Priorities: 2})
+			publish := func(n int, priority uint8, delay time.Duration) {
+				for range n {
+					s.publish(Message{Priority: priority, Delay: 1, DeliverAt: time.Unix(0, int64(s.now)).Add(delay)})
+				}
+			}
+			restart := func() {
+				most = max(most, len(s.effects(EffectFree)))
+				s.m.Check()
+				m, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+				require.NoError(t, err)
+				s.m, s.q, s.out = m, m.Order[1], m.Lead(nil)
+			}
+			publish(high, 1, 0)
+			publish(late, 0, time.Hour)
+			require.False(t, s.m.EvictsMany(s.q.Def.ID, lower))
+			publish(low, 0, 0)
+			require.True(t, s.m.EvictsMany(s.q.Def.ID, lower))
+			s.apply(AppendEvictInSteps(AppendUpdate(nil, s.now, 0, lower), inSteps))
+			s.apply(AppendTick(nil, s.now))
+			restart()
+			require.Equal(t, low+high+late, s.q.Size(), "lower limits alone evict nothing")
+			publish(1, c.priority, c.delay)
+			for restart(); s.m.woken == s.now; restart() {
+				lower.MaxRetries++
+				s.apply(AppendUpdate(nil, s.now, 0, lower))
+				s.apply(AppendTick(nil, s.now))
+			}
+			for m := range s.q.Messages {
+				left = append(left, m)
+			}
+			s.apply(AppendPurge(nil, s.now, s.q.Def.ID))
+			require.EqualValues(t, snapshotVersion, s.m.AppendTo(nil)[0], "older releases cannot read it")
+			return left, most
+		}
+		want, most := run(false)
+		require.Len(t, want, c.left, name)
+		require.Greater(t, most, low, name)
+		got, most := run(true)
+		require.Equal(t, stepLimit, most, name)
+		require.Equal(t, want, got, name)
+	}
 }

@@ -171,7 +171,7 @@ func (m *Machine) updateSchedule(d Schedule, out []Effect) (engine.Answer, []Eff
 }
 
 // update changes a queue in the catalogue, and the queue itself if it is here.
-func (m *Machine) update(session SessionID, d Settings, how eviction, out []Effect) (engine.Answer, []Effect) {
+func (m *Machine) update(session SessionID, d Settings, inSteps bool, out []Effect) (engine.Answer, []Effect) {
 	out = m.sweep(out)
 	if err := m.Topology.AnyLockedFor(session, []Declaration{d}); err != nil {
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
@@ -185,15 +185,14 @@ func (m *Machine) update(session SessionID, d Settings, how eviction, out []Effe
 	}
 	m.Topology = next
 	if q := m.at(def.ID); q != nil {
-		q.update(def.Settings)
-		q.eviction = how
+		q.update(def.Settings, inSteps)
 		out = m.touch(q, out)
 	}
 	return engine.Answer{Code: AnswerOK}, append(out, Effect{Kind: EffectTopology})
 }
 
 // updateQueue brings a change of the catalogue into the shard of the queue. One that is not newer than the last does nothing.
-func (m *Machine) updateQueue(id QueueID, revision uint64, d Settings, how eviction, out []Effect) (engine.Answer, []Effect) {
+func (m *Machine) updateQueue(id QueueID, revision uint64, d Settings, inSteps bool, out []Effect) (engine.Answer, []Effect) {
 	q := m.at(id)
 	if q == nil || q.lifetime.ending == EndsLeft {
 		return engine.Answer{Code: AnswerGone}, out
@@ -206,8 +205,7 @@ func (m *Machine) updateQueue(id QueueID, revision uint64, d Settings, how evict
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, wrong)}, out
 	}
 	m.Revision = revision
-	q.update(d.WithDefaults())
-	q.eviction = how
+	q.update(d.WithDefaults(), inSteps)
 	m.Topology = topologyOf(q.Def)
 	return engine.Answer{Code: AnswerOK}, m.touch(q, out)
 }
@@ -232,11 +230,12 @@ func (m *Machine) updatedHere(q *Queue) bool {
 //   - The lifetime starts anew.
 //
 // If it was prepared (prepare.go), it does not go over the messages that wait.
-func (q *Queue) update(d Settings) {
+func (q *Queue) update(d Settings, evictInSteps bool) {
 	had := q.Def.Settings
 	q.swapIn(q.prepareUpdate(d, q.now))
 	q.Def.Settings = d
 	q.renew()
+	q.updateEviction(&had, evictInSteps)
 	q.rerate(had.Rate)
 	if d.Priorities < had.Priorities {
 		for _, ln := range q.ledger.slots {

@@ -37,7 +37,7 @@ import (
 //	          slots     length, count of loans in the order of their deadlines, those in the
 //	                    list first: slot, index of the consumer, tag, deadline, extended, entry
 //	          free      slots, the top of the stack last
-//	          eviction  1 byte; only if 8 is added to the version
+//	          eviction  inSteps, levels, from; only if 8 is added to the version
 //
 // Timers, sums and lists by consumer follow from this. Equal states give equal bytes, and bytes that are not in the order in which a
 // machine writes them do not decode.
@@ -58,7 +58,7 @@ func (m *Machine) timed() bool {
 
 // evictsInSteps reports whether the snapshot must say how each queue evicts.
 func (m *Machine) evictsInSteps() bool {
-	return slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.eviction != evictAtOnce })
+	return slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.eviction.inSteps })
 }
 
 func appendEntry(dst []byte, e *Entry) []byte {
@@ -159,7 +159,7 @@ func (m *Machine) View() *View {
 	if m.evictsInSteps() {
 		v.head[0] |= snapshotEvicts
 		for i, q := range m.Order {
-			v.queues[i].tail = append(v.queues[i].tail, byte(q.eviction))
+			v.queues[i].tail = q.eviction.appendTo(v.queues[i].tail)
 		}
 	}
 	return v
@@ -395,7 +395,7 @@ func ReadMachine(r wire.Reader, keep func(engine.Ref)) (*Machine, error) {
 	for _, q := range m.Order {
 		q.decode(&r, m.Role == RoleQueue, version != snapshotVersion, keep)
 		if evicts {
-			q.restoreEviction(&r, m.Now)
+			q.decodeEviction(&r, m.Now)
 		}
 		if r.Err() != nil {
 			return nil, errtext.Errorf("snapshot: queue %q: %w", q.Def.Name, r.Err())

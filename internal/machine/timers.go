@@ -105,7 +105,7 @@ func (q *Queue) expire(out []Effect) []Effect {
 
 // due returns when a tick next has something to do; 0: never.
 func (q *Queue) due() Instant {
-	if q.eviction == evictUnderWay {
+	if q.eviction.levels > 0 {
 		return q.now
 	}
 	at := Instant(0)
