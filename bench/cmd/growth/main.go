@@ -1,5 +1,5 @@
-// The program growth shows what things cost where there are many of them: one operation, the memory and the log for each thing, and an
-// open, at a size, ten times and a hundred times as many. What grows by more than a quarter is marked.
+// The program growth shows what things cost where there are many of them: one operation, the memory and the log for each thing, the
+// directory and an open, at a size, ten times and a hundred times as many. What grows by more than a quarter is marked.
 //
 //	go run ./bench/cmd/growth
 //	go run ./bench/cmd/growth -only purge,delete -check
@@ -55,12 +55,14 @@ type figures struct {
 	operation time.Duration // of one, in the fastest round
 	memory    float64       // bytes of heap for each thing
 	log       float64       // bytes of log for each thing
+	directory int64         // bytes of its files after Close
 	open      time.Duration
 }
 
 func run(o options, out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
-	_, _ = fmt.Fprintln(w, "things\tcount\toperation\tgrows\tmemory each\tgrows\tlog each\topen\t") // Flush returns the error
+	// Flush returns the errors of w.
+	_, _ = fmt.Fprintln(w, "things\tcount\toperation\tgrows\tmemory each\tgrows\tlog each\tdirectory\topen\teach grows\t")
 	var over []string
 	for _, t := range things {
 		if o.only != "" && !slices.Contains(strings.Split(o.only, ","), t.name) {
@@ -73,8 +75,9 @@ func run(o options, out io.Writer) error {
 		}
 		for i, f := range all {
 			slower, larger := ratio(float64(f.operation), float64(all[0].operation)), ratio(f.memory, all[0].memory)
-			_, _ = fmt.Fprintf(w, "%s\t%d\t%v\t%s\t%.0f B\t%s\t%.0f B\t%v\t\n", t.name, t.count*steps[i],
-				f.operation.Round(10*time.Nanosecond), mark(slower), f.memory, mark(larger), f.log, f.open.Round(100*time.Microsecond))
+			_, _ = fmt.Fprintf(w, "%s\t%d\t%v\t%s\t%.0f B\t%s\t%.0f B\t%d MiB\t%v\t%s\t\n", t.name, t.count*steps[i],
+				f.operation.Round(10*time.Nanosecond), mark(slower), f.memory, mark(larger), f.log, f.directory>>20,
+				f.open.Round(100*time.Microsecond), mark(ratio(float64(f.open)/float64(steps[i]), float64(all[0].open))))
 			if i == len(all)-1 && slower > allowed {
 				over = append(over, fmt.Sprintf("%s: an operation takes %.2f times as long", t.name, slower))
 			}
@@ -161,6 +164,9 @@ func weigh(o options, t *thing, n int) (f figures, err error) {
 	if err := s.Close(); err != nil {
 		return f, err
 	}
+	if f.directory, err = bytesIn(dir); err != nil {
+		return f, err
+	}
 	begin := time.Now()
 	b, err := bourse.NewBroker(context.Background(), bourse.Options{Dir: dir})
 	if err != nil {
@@ -168,6 +174,18 @@ func weigh(o options, t *thing, n int) (f figures, err error) {
 	}
 	f.open = time.Since(begin)
 	return f, b.Close()
+}
+
+func bytesIn(dir string) (n int64, err error) {
+	files, err := os.ReadDir(dir)
+	for _, file := range files {
+		info, err := file.Info()
+		if err != nil {
+			return 0, err
+		}
+		n += info.Size()
+	}
+	return n, err
 }
 
 func heapBytes() int64 {
