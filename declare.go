@@ -196,14 +196,6 @@ func (b *Broker) DeleteIf(ctx context.Context, only DeleteOnly, declarations ...
 	return nil
 }
 
-// countDeclarations returns ErrTooMany for more than one call may have.
-func countDeclarations(ds []Declaration) error {
-	if len(ds) > MaxDeclarations {
-		return errorf("%d declarations in one call, the limit is %d: %w", len(ds), MaxDeclarations, ErrTooMany)
-	}
-	return nil
-}
-
 // declared converts ds for the machine, if each is valid by itself. The slice is new, so changing it changes nothing of the caller's.
 func declared(ds []Declaration) ([]machine.Declaration, error) {
 	out, none := converted(ds)

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"reflect"
 	"runtime/debug"
+
+	"github.com/boursemq/bourse/internal/machine"
 )
 
 // Code of the user can panic wherever it is called: in a handler, in a method of the error that a handler returns, in a
@@ -98,4 +100,38 @@ func (c shielded) Err() error {
 func (c shielded) Value(key any) (v any) {
 	_ = c.b.protected("Value of a context", "", "", func() { v = c.Context.Value(key) })
 	return v
+}
+
+// call runs the handler, and makes a result of its error. A panic is a failure, also one in a method of that error. If
+// the handler ends its goroutine call does not return, and r stays as it was.
+func (w *work) call(ctx context.Context, d *Delivery, j *job, r *result) {
+	var err error
+	returned := false
+	defer func() {
+		p := recover()
+		switch {
+		case p != nil:
+			r.note = "panic: " + printed(p)
+			if err != nil {
+				r.note += ", in the error that the handler returned: " + typed(err)
+			}
+			w.b.log.Error("a handler panicked",
+				"queue", j.queue, "id", j.id, "attempt", j.attempt, "err", r.note, "stack", string(debug.Stack()))
+		case !returned:
+			w.b.log.Error("a handler ended its goroutine", "queue", j.queue, "id", j.id, "attempt", j.attempt)
+		}
+	}()
+	if err = w.h(ctx, d); err == nil {
+		*r = result{verdict: machine.VerdictAck}
+	} else {
+		r.take(err)
+		if nilPointer(err) {
+			w.hollow.Do(func() {
+				w.b.log.Warn("a handler returned a nil pointer as its error, which counts as a failure: return nil itself",
+					"queue", j.queue, "id", j.id, "attempt", j.attempt, "err", typed(err))
+			})
+		}
+		r.stopped = r.verdict == machine.VerdictNack && r.pause < 0 && w.stopped(err)
+	}
+	returned = true
 }

@@ -100,40 +100,6 @@ func decodeDedup(r *wire.Reader) Dedup {
 	}
 }
 
-// Validate checks the fields, as those of Queue.Inbox.
-func (d InboxMemory) Validate() *engine.InvalidError {
-	switch {
-	case d.Window < 0 || d.Window > MaxDedupWindow:
-		return engine.Invalid("Queue.Inbox.Window", "is %v, want 0 to %v", d.Window, MaxDedupWindow)
-	case d.MaxIDs < 0 || d.MaxIDs > MaxDedupIDs:
-		return engine.Invalid("Queue.Inbox.MaxIDs", "is %d, want 0 to %d", d.MaxIDs, MaxDedupIDs)
-	case d.MaxIDs != 0 && d.Window == 0:
-		return engine.Invalid("Queue.Inbox.MaxIDs", "is set without Window")
-	}
-	return nil
-}
-
-func (d InboxMemory) withDefaults() InboxMemory {
-	if d.MaxIDs == 0 && d.Window != 0 {
-		d.MaxIDs = DefaultDedupIDs
-	}
-	return d
-}
-
-// compare adds the fields in which have is not as d; both have their defaults.
-func (d InboxMemory) compare(have InboxMemory, f *route.Differences) {
-	f.Add("Inbox.Window", have.Window.String(), d.Window.String())
-	f.Add("Inbox.MaxIDs", strconv.Itoa(have.MaxIDs), strconv.Itoa(d.MaxIDs))
-}
-
-func (d InboxMemory) appendTo(dst []byte) []byte {
-	return wire.AppendVarint(wire.AppendVarint(dst, int64(d.Window)), int64(d.MaxIDs))
-}
-
-func decodeInboxMemory(r *wire.Reader) InboxMemory {
-	return InboxMemory{Window: time.Duration(r.Varint()), MaxIDs: r.Int()}
-}
-
 // IDKey stands for a message id: the first 128 bits of its SHA-256. Publishers choose ids, so it must be hard to find two with the same
 // key.
 type IDKey struct{ high, low uint64 }
@@ -352,23 +318,6 @@ func (q *Queue) remember(e *Entry, key IDKey) {
 	q.Count.Forgotten += q.ids.add(id, q.Def.Dedup.MaxIDs)
 }
 
-// record adds an id to the inbox. An id that is there keeps its time, so it expires by the first Done.
-func (q *Queue) record(key IDKey) {
-	q.Count.Done++
-	memory := &q.Def.Inbox
-	if memory.Window == 0 {
-		return
-	}
-	if old, ok := q.inbox.find(key); ok {
-		if old.until > q.now {
-			return
-		}
-		q.inbox.remove(old.seq)
-	}
-	id := remembered{key: key, seq: q.Count.Done, until: q.now + Instant(memory.Window)}
-	q.Count.Forgotten += q.inbox.add(id, memory.MaxIDs)
-}
-
 // expireIDs takes out the ids whose time has come.
 func (q *Queue) expireIDs() {
 	if q.Def.Dedup.Window != 0 {
@@ -469,11 +418,4 @@ func (x *idIndex) decode(r *wire.Reader, next uint64, limit int, expires bool) {
 		x.add(id, limit)
 		last = id
 	}
-}
-
-// InboxMemory says how long a queue remembers the messages that were ended by Inbox.Done, as bourse.InboxMemory describes it. The zero
-// value is no inbox.
-type InboxMemory struct {
-	Window time.Duration // how long an id is remembered, from the first Done with it
-	MaxIDs int           // as in Dedup
 }

@@ -66,3 +66,16 @@ func (q *Queue) delayedLen() int {
 	}
 	return q.delayed.Len()
 }
+
+// endDelays makes the delayed messages ready whose time has come.
+func (q *Queue) endDelays() {
+	for n := 0; n < stepLimit && q.delayed.Len() > 0; n++ {
+		d, _ := q.delayed.Min()
+		if d.at > q.now {
+			break
+		}
+		q.delayed.DeleteMin()
+		q.undelayed(&d)
+		q.rested(q.toTail(d.Entry))
+	}
+}

@@ -11,8 +11,8 @@
 //
 // queue.go, acknack.go and dying.go have the life of a message in a queue. What belongs to one feature is in a file of
 // its name, such as messagettl.go or ratelimit.go: its settings, their checks, encoding and defaults, and what it does.
-// DESIGN.md has a line for each file. A new field of a queue also needs a line in queuesettings.go (checks, comparison,
-// encoding), in queueupdate.go (may it change?) and in Queue and its conversion in queue.go of the root.
+// DESIGN.md has a line for each file. A new field of a queue also needs a line in queuesettings.go (checks, encoding),
+// in redeclare.go, in queueupdate.go (may it change?) and in Queue and its conversion in queue.go of the root.
 //
 // A new command gets a new number in command.go; no number is ever reused, since logs hold them. Machines of earlier
 // releases panic at a command that they do not know (NewerCommand), which the broker reports as a directory of a newer

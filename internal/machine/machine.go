@@ -324,23 +324,6 @@ func (m *Machine) touch(q *Queue, out []Effect) []Effect {
 	return out
 }
 
-// recall takes back deliveries that consumers have not taken, before any of them can miss its deadline. Then it lends the messages to
-// consumers with room.
-func (m *Machine) recall(list []Recall, out []Effect) []Effect {
-	for _, c := range list {
-		if q := m.at(c.Queue); q != nil {
-			out = q.recall(c, out)
-		}
-	}
-	out = m.tick(out)
-	for _, c := range list {
-		if q := m.at(c.Queue); q != nil {
-			out = m.touch(q, out)
-		}
-	}
-	return out
-}
-
 // enqueue puts a message into the queues that the command names.
 func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival, out []Effect) (Applied, []Effect) {
 	// The ids come before the attributes, so if there are several they are read twice.

@@ -1,9 +1,7 @@
 package machine
 
 import (
-	"fmt"
 	"math"
-	"strconv"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -201,44 +199,6 @@ func (d Settings) WithDefaults() Settings {
 		d.GroupConcurrency = 1
 	}
 	return d
-}
-
-// compare returns a *PreconditionError with each field in which have, which exists, differs from d; nil if none does. Both have their
-// defaults.
-func (d Settings) compare(have Settings) error {
-	var f route.Differences
-	f.Add("Priorities", strconv.Itoa(have.Priorities), strconv.Itoa(d.Priorities))
-	f.Add("Fairness.LowerOneIn", strconv.Itoa(have.Fairness.LowerOneIn), strconv.Itoa(d.Fairness.LowerOneIn))
-	f.Add("Fairness.Aging", have.Fairness.Aging.String(), d.Fairness.Aging.String())
-	f.Add("BumpOnRedelivery", strconv.FormatBool(have.BumpOnRedelivery), strconv.FormatBool(d.BumpOnRedelivery))
-	d.compareLimits(have, &f)
-	f.Add("MaxRetries", retriesText(have.MaxRetries), retriesText(d.MaxRetries))
-	d.Retry.compare(have.Retry, &f)
-	f.Add("TTL", have.TTL.String(), d.TTL.String())
-	f.Add("GroupConcurrency", retriesText(have.GroupConcurrency), retriesText(d.GroupConcurrency))
-	f.Add("SingleActiveConsumer", strconv.FormatBool(have.SingleActiveConsumer), strconv.FormatBool(d.SingleActiveConsumer))
-	d.Rate.compare(have.Rate, &f)
-	f.Add("AckDeadline", have.AckDeadline.String(), d.AckDeadline.String())
-	f.Add("Transient", strconv.FormatBool(have.Transient), strconv.FormatBool(d.Transient))
-	f.Add("DeadLetter.Exchange", strconv.Quote(have.DeadLetter.Exchange), strconv.Quote(d.DeadLetter.Exchange))
-	f.Add("DeadLetter.RoutingKey", strconv.Quote(have.DeadLetter.RoutingKey), strconv.Quote(d.DeadLetter.RoutingKey))
-	f.Add("DeadLetter.Discard", strconv.FormatBool(have.DeadLetter.Discard), strconv.FormatBool(d.DeadLetter.Discard))
-	d.Dedup.compare(have.Dedup, &f)
-	d.Inbox.compare(have.Inbox, &f)
-	f.Add("Expires", have.Expires.String(), d.Expires.String())
-	f.Add("Exclusive", strconv.FormatBool(have.Exclusive), strconv.FormatBool(d.Exclusive))
-	f.Add("AutoDelete", strconv.FormatBool(have.AutoDelete), strconv.FormatBool(d.AutoDelete))
-	return f.Precondition(fmt.Sprintf("queue %q", d.Name))
-}
-
-func retriesText(n int) string {
-	switch n {
-	case NoLimit:
-		return "NoLimit"
-	case NoRetry:
-		return "NoRetry"
-	}
-	return strconv.Itoa(n)
 }
 
 // The encoding of declarations, for commands and checkpoints:

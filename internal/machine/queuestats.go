@@ -77,12 +77,6 @@ func (q *Queue) Lent(id ConsumerID, tag uint64, slot SlotID) uint64 {
 	return 0
 }
 
-// IsDone reports whether the inbox of q remembers a message id at a time.
-func (q *Queue) IsDone(id string, now Instant) bool {
-	found, ok := q.inbox.find(KeyOf([]byte(id)))
-	return ok && found.until > now
-}
-
 // Ending returns why the queue of a machine with RoleQueue is about to be deleted, and the number of its changes that have come here.
 // It is EndsNot if the queue stays, and for a machine with another role.
 func (m *Machine) Ending() (id QueueID, why Ending, revision uint64) {

@@ -75,29 +75,11 @@ const stepLimit = 4096
 // expire does what is due: deliveries past their deadline fail, delayed messages become ready, and messages that have waited too long
 // die.
 func (q *Queue) expire(out []Effect) []Effect {
-	for range stepLimit {
-		s := q.ledger.nextDeadline()
-		if s == noSlot || q.ledger.slots[s].deadline > q.now {
-			break
-		}
-		ln := q.ledger.slots[s]
-		holder := ln.holder
-		missed := Effect{Kind: EffectWithdraw, Queue: q.Def.ID, Consumer: holder.id, Tag: ln.tag}
-		e := q.ledger.end(s)
-		missed.Seq, missed.Ref, missed.Part, missed.Size, missed.Failures = e.Seq, e.Ref, e.Part, e.Size, e.Failures+1
-		out = append(out, missed)
-		q.roster.fix(holder)
-		q.Count.TimedOut++
-		out = q.fail(e, q.retryPause(&e), "no verdict before the deadline", out)
+	if s := q.ledger.nextDeadline(); s != noSlot && q.ledger.slots[s].deadline <= q.now {
+		out = q.missDeadlines(out)
 	}
-	for n := 0; n < stepLimit && q.delayed != nil && q.delayed.Len() > 0; n++ {
-		d, _ := q.delayed.Min()
-		if d.at > q.now {
-			break
-		}
-		q.delayed.DeleteMin()
-		q.undelayed(&d)
-		q.rested(q.toTail(d.Entry))
+	if q.delayed != nil {
+		q.endDelays()
 	}
 	q.expireIDs()
 	return q.expireReady(out)

@@ -2,7 +2,6 @@ package machine
 
 import (
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -271,17 +270,6 @@ func (c *tally) add(title string) error {
 	return nil
 }
 
-// declaredTwice returns a *PreconditionError if two declarations of one name differ, and else nil.
-func declaredTwice(first, second Declaration) error {
-	_, _, err := NewTopology(TopologyLimits{}).declare([]Declaration{first, second})
-	var differs *engine.PreconditionError
-	if !errors.As(err, &differs) {
-		return nil
-	}
-	differs.Twice = true
-	return differs
-}
-
 // remove makes sure that none of ds exists. Removing what does not exist is no error, and if that is all of ds, the result is t itself.
 // With an exchange go its bindings in both directions, with a queue those to it. Exchanges, queues and schedules are found by name,
 // bindings by all their fields. It returns the queues that it removed, in the order of ds.
@@ -303,34 +291,6 @@ func (t *Topology) remove(ds []Declaration) (next *Topology, removed []QueueDef,
 		}
 	}
 	return change.done(), change.removed, nil
-}
-
-// Missing returns why the first of ds that does not exist, or differs, would not pass a check; nil if all of ds exist as they are. The
-// error is that of declare, or ErrNotFound, for an exchange ErrNoExchange.
-func (t *Topology) Missing(ds []Declaration) error {
-	for _, d := range ds {
-		var err error
-		switch d := d.(type) {
-		case route.Exchange:
-			err = t.MissesExchange(d)
-		case Settings:
-			have, ok := t.Queue(d.Name)
-			if err = errtext.Errorf("queue %q: %w", d.Name, engine.ErrNotFound); ok {
-				err = d.WithDefaults().compare(have.Settings)
-			}
-		case route.Binding:
-			err = t.MissesBinding(d)
-		case Schedule:
-			have, ok := t.Schedule(d.Name)
-			if err = errtext.Errorf("schedule %q: %w", d.Name, engine.ErrNotFound); ok {
-				err = d.WithDefaults().compare(have.Schedule)
-			}
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // editor makes a topology out of another. It copies at the first real change, so without one the result is the original.

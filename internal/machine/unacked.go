@@ -221,3 +221,23 @@ func (l *ledger) nextDeadline() SlotID {
 	}
 	return first
 }
+
+// missDeadlines fails the deliveries that are past their deadline.
+func (q *Queue) missDeadlines(out []Effect) []Effect {
+	for range stepLimit {
+		s := q.ledger.nextDeadline()
+		if s == noSlot || q.ledger.slots[s].deadline > q.now {
+			break
+		}
+		ln := q.ledger.slots[s]
+		holder := ln.holder
+		missed := Effect{Kind: EffectWithdraw, Queue: q.Def.ID, Consumer: holder.id, Tag: ln.tag}
+		e := q.ledger.end(s)
+		missed.Seq, missed.Ref, missed.Part, missed.Size, missed.Failures = e.Seq, e.Ref, e.Part, e.Size, e.Failures+1
+		out = append(out, missed)
+		q.roster.fix(holder)
+		q.Count.TimedOut++
+		out = q.fail(e, q.retryPause(&e), "no verdict before the deadline", out)
+	}
+	return out
+}

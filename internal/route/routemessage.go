@@ -235,45 +235,6 @@ func (w *walk) run() {
 	}
 }
 
-// askAlternates follows the alternates of hops that led to no queue. It reports whether there were any. If one such hop leads to another,
-// only the inner one has its turn: what its alternate routes, the outer hop has routed too. Hops that lead to each other have their turn
-// together. So the result does not depend on the order of hops.
-func (w *walk) askAlternates() bool {
-	for k := range w.n { // close links and routed over paths
-		for i := range w.n {
-			if w.links[i]&(1<<k) != 0 {
-				w.links[i] |= w.links[k]
-			}
-		}
-	}
-	for i := range w.n {
-		if w.links[i]&w.routed != 0 {
-			w.routed |= 1 << i
-		}
-	}
-	waiting := w.alternates &^ w.routed
-	var turn hopSet
-	for i := range w.n {
-		if waiting&(1<<i) == 0 {
-			continue
-		}
-		inner := false
-		for k := range w.n {
-			inner = inner || (waiting&w.links[i])&(1<<k) != 0 && w.links[k]&(1<<i) == 0
-		}
-		if !inner {
-			turn |= 1 << i
-		}
-	}
-	for i := range w.n { // new hops are added behind these
-		if turn&(1<<i) != 0 {
-			w.follow(i, w.hops[i].Alternate)
-		}
-	}
-	w.alternates &^= turn
-	return turn != 0
-}
-
 // add returns the hop of ex, a new one if it is found for the first time.
 func (w *walk) add(ex *exchange) int {
 	for i, known := range w.hops[:w.n] {

@@ -1,0 +1,88 @@
+package machine
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/route"
+)
+
+// compare returns a *PreconditionError with each field in which have, which exists, differs from d; nil if none does. Both have their
+// defaults.
+func (d Settings) compare(have Settings) error {
+	var f route.Differences
+	f.Add("Priorities", strconv.Itoa(have.Priorities), strconv.Itoa(d.Priorities))
+	f.Add("Fairness.LowerOneIn", strconv.Itoa(have.Fairness.LowerOneIn), strconv.Itoa(d.Fairness.LowerOneIn))
+	f.Add("Fairness.Aging", have.Fairness.Aging.String(), d.Fairness.Aging.String())
+	f.Add("BumpOnRedelivery", strconv.FormatBool(have.BumpOnRedelivery), strconv.FormatBool(d.BumpOnRedelivery))
+	d.compareLimits(have, &f)
+	f.Add("MaxRetries", retriesText(have.MaxRetries), retriesText(d.MaxRetries))
+	d.Retry.compare(have.Retry, &f)
+	f.Add("TTL", have.TTL.String(), d.TTL.String())
+	f.Add("GroupConcurrency", retriesText(have.GroupConcurrency), retriesText(d.GroupConcurrency))
+	f.Add("SingleActiveConsumer", strconv.FormatBool(have.SingleActiveConsumer), strconv.FormatBool(d.SingleActiveConsumer))
+	d.Rate.compare(have.Rate, &f)
+	f.Add("AckDeadline", have.AckDeadline.String(), d.AckDeadline.String())
+	f.Add("Transient", strconv.FormatBool(have.Transient), strconv.FormatBool(d.Transient))
+	f.Add("DeadLetter.Exchange", strconv.Quote(have.DeadLetter.Exchange), strconv.Quote(d.DeadLetter.Exchange))
+	f.Add("DeadLetter.RoutingKey", strconv.Quote(have.DeadLetter.RoutingKey), strconv.Quote(d.DeadLetter.RoutingKey))
+	f.Add("DeadLetter.Discard", strconv.FormatBool(have.DeadLetter.Discard), strconv.FormatBool(d.DeadLetter.Discard))
+	d.Dedup.compare(have.Dedup, &f)
+	d.Inbox.compare(have.Inbox, &f)
+	f.Add("Expires", have.Expires.String(), d.Expires.String())
+	f.Add("Exclusive", strconv.FormatBool(have.Exclusive), strconv.FormatBool(d.Exclusive))
+	f.Add("AutoDelete", strconv.FormatBool(have.AutoDelete), strconv.FormatBool(d.AutoDelete))
+	return f.Precondition(fmt.Sprintf("queue %q", d.Name))
+}
+
+func retriesText(n int) string {
+	switch n {
+	case NoLimit:
+		return "NoLimit"
+	case NoRetry:
+		return "NoRetry"
+	}
+	return strconv.Itoa(n)
+}
+
+// declaredTwice returns a *PreconditionError if two declarations of one name differ, and else nil.
+func declaredTwice(first, second Declaration) error {
+	_, _, err := NewTopology(TopologyLimits{}).declare([]Declaration{first, second})
+	var differs *engine.PreconditionError
+	if !errors.As(err, &differs) {
+		return nil
+	}
+	differs.Twice = true
+	return differs
+}
+
+// Missing returns why the first of ds that does not exist, or differs, would not pass a check; nil if all of ds exist as they are. The
+// error is that of declare, or ErrNotFound, for an exchange ErrNoExchange.
+func (t *Topology) Missing(ds []Declaration) error {
+	for _, d := range ds {
+		var err error
+		switch d := d.(type) {
+		case route.Exchange:
+			err = t.MissesExchange(d)
+		case Settings:
+			have, ok := t.Queue(d.Name)
+			if err = errtext.Errorf("queue %q: %w", d.Name, engine.ErrNotFound); ok {
+				err = d.WithDefaults().compare(have.Settings)
+			}
+		case route.Binding:
+			err = t.MissesBinding(d)
+		case Schedule:
+			have, ok := t.Schedule(d.Name)
+			if err = errtext.Errorf("schedule %q: %w", d.Name, engine.ErrNotFound); ok {
+				err = d.WithDefaults().compare(have.Schedule)
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
