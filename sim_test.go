@@ -409,12 +409,12 @@ const plantedSeeds, plantedFirst = 200, 1
 
 // mistakes are the planted ones: what in file is replaced by what.
 var mistakes = []struct{ name, file, right, wrong string }{
-	{"a message that failed is lost", "internal/machine/acknack.go", "\tif pause <= 0 {\n\t\tq.insertReady(e)\n\t\treturn", "\tif pause <= 0 {\n\t\treturn"},
-	{"a message that failed comes back at the lowest level", "internal/machine/acknack.go", "\tif pause <= 0 {\n\t\tq.insertReady(e)", "\tif pause <= 0 {\n\t\te.Level = 0\n\t\tq.insertReady(e)"},
+	{"a message that failed is lost", "internal/machine/requeue.go", "\tif pause <= 0 {\n\t\tq.insertReady(e)\n\t\treturn", "\tif pause <= 0 {\n\t\treturn"},
+	{"a message that failed comes back at the lowest level", "internal/machine/requeue.go", "\tif pause <= 0 {\n\t\tq.insertReady(e)", "\tif pause <= 0 {\n\t\te.Level = 0\n\t\tq.insertReady(e)"},
 	{"a returned message goes behind all others", "internal/machine/readyset.go", "Min(); next == nil || first.Seq < next.Seq {", "Min(); next == nil || first.Seq > next.Seq {"},
 	{"the lowest level goes first", "internal/machine/readyset.go", "return w*64 + bits.Len64(r.occupied[w]) - 1", "return w*64 + bits.TrailingZeros64(r.occupied[w])"},
-	{"a failure counts twice", "internal/machine/acknack.go", "\te.Failures++\n\tq.Count.Failed++\n\tif limit", "\te.Failures += 2\n\tq.Count.Failed++\n\tif limit"},
-	{"the retry limit is one too low", "internal/machine/acknack.go", "e.Failures > uint32(limit)", "e.Failures >= uint32(limit)"},
+	{"a failure counts twice", "internal/machine/retrylimit.go", "\te.Failures++\n\tq.Count.Failed++\n\tif limit", "\te.Failures += 2\n\tq.Count.Failed++\n\tif limit"},
+	{"the retry limit is one too low", "internal/machine/retrylimit.go", "e.Failures > uint32(limit)", "e.Failures >= uint32(limit)"},
 	{"a cancelled consumer counts as a failure", "internal/machine/requeue.go", "\t\tif failed {\n", "\t\tif failed || !failed {\n"},
 	{"a lost consumer does not count", "internal/machine/requeue.go", "\t\tif failed {\n", "\t\tif failed && !failed {\n"},
 	{"each delivery is the first", "internal/machine/queue.go", "\tln.Deliveries++\n", "\tln.Deliveries = 1\n"},

@@ -232,8 +232,6 @@ func statsOf(q *machine.Queue, now, offset instant) QueueStats {
 		s.Levels = append(s.Levels, LevelStats(level))
 	}
 	s.Length, s.LengthBytes = q.Length()
-	if next, ok := q.Foremost(now); ok {
-		s.Oldest = max(0, time.Duration(now-next.Arrived))
-	}
+	s.Oldest = q.Oldest(now)
 	return s
 }

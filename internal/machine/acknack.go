@@ -1,9 +1,5 @@
 package machine
 
-import (
-	"time"
-)
-
 // ack settles a message that is done.
 func (q *Queue) ack(id ConsumerID, tag uint64, slot SlotID, out []Effect) (uint64, []Effect) {
 	s := q.ledger.find(id, tag, slot)
@@ -71,25 +67,4 @@ func (q *Queue) settle(c Settle, out []Effect) (uint64, []Effect) {
 	case VerdictAck, VerdictExtend: // returned above
 	}
 	return AnswerOK, out
-}
-
-// fail takes back a message whose delivery has failed. It is dead if that was one failure too many, and else ready again after pause.
-func (q *Queue) fail(e Entry, pause time.Duration, note string, out []Effect) []Effect {
-	e.Failures++
-	q.Count.Failed++
-	if limit := q.Def.MaxRetries; !q.spares && limit != NoLimit && (limit == NoRetry || e.Failures > uint32(limit)) {
-		return q.kill(e, DeadLimit, note, out)
-	}
-	q.bump(&e)
-	q.rest(e, pause)
-	return out
-}
-
-// rest makes e ready after a pause, at its old place.
-func (q *Queue) rest(e Entry, pause time.Duration) {
-	if pause <= 0 {
-		q.insertReady(e)
-		return
-	}
-	q.delay(e, q.now+Instant(pause))
 }

@@ -51,3 +51,6 @@ func (m *Machine) pause(r *wire.Reader, out []Effect) (engine.Answer, []Effect) 
 	q.throttle.paused = paused
 	return engine.Answer{Code: AnswerOK}, m.touch(q, out)
 }
+
+// Paused reports whether Broker.Pause has stopped the deliveries of q.
+func (q *Queue) Paused() bool { return q.throttle.paused }

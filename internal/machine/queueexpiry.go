@@ -210,3 +210,13 @@ func (q *Queue) checkLifetime(own bool, now Instant) {
 	invariant.Check(l.ending != EndsLeft || q.Def.AutoDelete, "queue 17: the end of a queue with its last consumer")
 	invariant.Check(l.ending == EndsNot || own && !q.attended(), "queue 17: a queue is ending (%d) that may not", l.ending)
 }
+
+// Ending returns why the queue of a machine with RoleQueue is about to be deleted, and the number of its changes that have come here.
+// It is EndsNot if the queue stays, and for a machine with another role.
+func (m *Machine) Ending() (id QueueID, why Ending, revision uint64) {
+	if m.Role != RoleQueue {
+		return 0, EndsNot, 0
+	}
+	q := m.Order[0]
+	return q.Def.ID, q.lifetime.ending, m.Revision
+}

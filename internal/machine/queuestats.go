@@ -47,42 +47,11 @@ func (q *Queue) Levels(now Instant) []LevelStats {
 	return all
 }
 
-// Paused reports whether Broker.Pause has stopped the deliveries of q.
-func (q *Queue) Paused() bool { return q.throttle.paused }
-
-// HasLoans reports whether a consumer holds messages of q.
-func (q *Queue) HasLoans(id ConsumerID) bool {
-	c := q.roster.find(id)
-	return c != nil && c.outstanding > 0
-}
-
-// Tags returns the last tag that q gave to a consumer, and the tags of the loans that it holds, oldest first. Without such a consumer
-// the result is 0 and nil.
-func (q *Queue) Tags(id ConsumerID) (last uint64, held []uint64) {
-	c := q.roster.find(id)
-	if c == nil {
-		return 0, nil
+// Oldest returns how long the message that is served next has waited at a time; 0 if none is ready.
+func (q *Queue) Oldest(now Instant) time.Duration {
+	next, ok := q.Foremost(now)
+	if !ok {
+		return 0
 	}
-	for s := c.oldest; s != noSlot; s = q.ledger.slots[s].newerOf {
-		held = append(held, q.ledger.slots[s].tag)
-	}
-	return c.lastTag, held
-}
-
-// Lent returns the seq of the message that a consumer holds under a tag, with the slot that came with it; 0 if the loan is over.
-func (q *Queue) Lent(id ConsumerID, tag uint64, slot SlotID) uint64 {
-	if s := q.ledger.find(id, tag, slot); s != noSlot {
-		return q.ledger.slots[s].Seq
-	}
-	return 0
-}
-
-// Ending returns why the queue of a machine with RoleQueue is about to be deleted, and the number of its changes that have come here.
-// It is EndsNot if the queue stays, and for a machine with another role.
-func (m *Machine) Ending() (id QueueID, why Ending, revision uint64) {
-	if m.Role != RoleQueue {
-		return 0, EndsNot, 0
-	}
-	q := m.Order[0]
-	return q.Def.ID, q.lifetime.ending, m.Revision
+	return max(0, time.Duration(now-next.Arrived))
 }

@@ -1,5 +1,7 @@
 package machine
 
+import "time"
+
 // detach removes a consumer. The messages that it held go back to their old places, with one more failure each if failed is set. It
 // reports whether the consumer was there.
 func (q *Queue) detach(id ConsumerID, failed bool, out []Effect) (bool, []Effect) {
@@ -74,4 +76,13 @@ func (m *Machine) recall(list []Recall, out []Effect) []Effect {
 		}
 	}
 	return out
+}
+
+// rest makes e ready after a pause, at its old place.
+func (q *Queue) rest(e Entry, pause time.Duration) {
+	if pause <= 0 {
+		q.insertReady(e)
+		return
+	}
+	q.delay(e, q.now+Instant(pause))
 }

@@ -241,3 +241,30 @@ func (q *Queue) missDeadlines(out []Effect) []Effect {
 	}
 	return out
 }
+
+// HasLoans reports whether a consumer holds messages of q.
+func (q *Queue) HasLoans(id ConsumerID) bool {
+	c := q.roster.find(id)
+	return c != nil && c.outstanding > 0
+}
+
+// Tags returns the last tag that q gave to a consumer, and the tags of the loans that it holds, oldest first. Without such a consumer
+// the result is 0 and nil.
+func (q *Queue) Tags(id ConsumerID) (last uint64, held []uint64) {
+	c := q.roster.find(id)
+	if c == nil {
+		return 0, nil
+	}
+	for s := c.oldest; s != noSlot; s = q.ledger.slots[s].newerOf {
+		held = append(held, q.ledger.slots[s].tag)
+	}
+	return c.lastTag, held
+}
+
+// Lent returns the seq of the message that a consumer holds under a tag, with the slot that came with it; 0 if the loan is over.
+func (q *Queue) Lent(id ConsumerID, tag uint64, slot SlotID) uint64 {
+	if s := q.ledger.find(id, tag, slot); s != noSlot {
+		return q.ledger.slots[s].Seq
+	}
+	return 0
+}

@@ -1,0 +1,20 @@
+package machine
+
+// raised returns the level to which e has risen by its age. If a clock lags, e has not risen.
+func (q *Queue) raised(e *Entry, at Instant) int {
+	top, level := q.Def.Priorities-1, int(e.Level)
+	if a := q.Def.Fairness.Aging; a > 0 {
+		if steps := max(0, int64(at-e.Arrived)) / int64(a); steps < int64(top-level) {
+			return level + int(steps)
+		}
+		return top
+	}
+	return level
+}
+
+// bump raises a message that failed by a level, if the queue asks for that.
+func (q *Queue) bump(e *Entry) {
+	if q.Def.BumpOnRedelivery && int(e.Level) < q.Def.Priorities-1 {
+		e.Level++
+	}
+}

@@ -1,0 +1,67 @@
+package machine
+
+// A message has a number and a seq. The number, by arrival, names it to the outside and in the ids that the queue remembers. The seq
+// orders it. Both are the same until Backoff.AtTail gives the message a new seq, as if it had just arrived; optional.first then keeps the
+// number. Seqs and numbers come from one row, so the number of a message is never the seq of another.
+
+// toTail gives e, whose pause is over, a place behind all messages that are here, if Backoff.AtTail is set. A message that was never
+// delivered keeps its place by arrival: it was waiting for its time of delivery. So does a message of a group, since its group goes in
+// order.
+func (q *Queue) toTail(e Entry) Entry {
+	if !q.Def.Retry.AtTail || e.Deliveries == 0 || e.counted {
+		return e
+	}
+	x := q.optionalOf(e)
+	q.forget(e)
+	if x.first == 0 {
+		x.first = e.Seq
+	}
+	e.Seq, e.hasOptional = q.NextSeq, true
+	x.seq = e.Seq
+	q.NextSeq++
+	q.setOptional(x)
+	q.names(x)
+	return e
+}
+
+// number returns the number of e.
+func (q *Queue) number(e Entry) uint64 {
+	if q.tailed == 0 {
+		return e.Seq
+	}
+	if x := q.optionalOf(e); x.first != 0 {
+		return x.first
+	}
+	return e.Seq
+}
+
+// renumbered is a message whose seq is not its number.
+type renumbered struct{ number, seq uint64 }
+
+// seqOf returns the seq that a message with a number would have.
+func (q *Queue) seqOf(number uint64) uint64 {
+	if q.tailed > 0 {
+		if r, ok := q.numbers.Get(renumbered{number: number}); ok {
+			return r.seq
+		}
+	}
+	return number
+}
+
+// nameAll calls names for all messages.
+func (q *Queue) nameAll() {
+	if q.tailed == 0 {
+		return
+	}
+	q.optionals.Ascend(func(x optional) bool {
+		q.names(x)
+		return true
+	})
+}
+
+// names notes, with the id of a message, the seq that the message has now. A duplicate finds the message by that.
+func (q *Queue) names(x optional) {
+	if q.Def.Dedup.OnDuplicate != IgnoreDuplicate {
+		q.ids.noteSeq(x)
+	}
+}

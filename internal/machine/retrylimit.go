@@ -1,0 +1,17 @@
+package machine
+
+import (
+	"time"
+)
+
+// fail takes back a message whose delivery has failed. It is dead if that was one failure too many, and else ready again after pause.
+func (q *Queue) fail(e Entry, pause time.Duration, note string, out []Effect) []Effect {
+	e.Failures++
+	q.Count.Failed++
+	if limit := q.Def.MaxRetries; !q.spares && limit != NoLimit && (limit == NoRetry || e.Failures > uint32(limit)) {
+		return q.kill(e, DeadLimit, note, out)
+	}
+	q.bump(&e)
+	q.rest(e, pause)
+	return out
+}
