@@ -9,7 +9,7 @@
 //
 // # Where to change what
 //
-// queue.go, acknack.go and dying.go have the life of a message in a queue. What belongs to one feature is in a file of
+// queue.go, acknack.go and dyingstate.go have the life of a message in a queue. What belongs to one feature is in a file of
 // its name, such as messagettl.go or ratelimit.go: its settings, their checks, encoding and defaults, and what it does.
 // DESIGN.md has a line for each file. A new field of a queue also needs a line in queuesettings.go (checks, encoding),
 // in redeclare.go, in queueupdate.go (may it change?) and in Queue and its conversion in queue.go of the root.

@@ -18,7 +18,7 @@ import (
 )
 
 // Goal: messages that nobody needs soon take some bytes each, are what they were when they are needed, and cost nothing while the
-// queue is short; and a snapshot does not show which are packed. Method: the models of ready sets (fairness_test.go), of
+// queue is short; and a snapshot does not show which are packed. Method: the models of ready sets (priorityfairness_test.go), of
 // the machine and of the whole broker run with blocks so small that most messages get packed; a chain is compared with its
 // entries and with a naive one, cut, and read from random bytes; memory and allocations of a million messages are measured.
 
