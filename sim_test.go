@@ -444,7 +444,7 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	{"a purge takes what is on loan", "internal/machine/purge.go", "\tn := uint64(0)\n\tfor q.ready.n > 0 {", "\tn := uint64(0)\n\tfor q.ledger.n > 0 {\n\t\tout = q.gone(q.ledger.end(q.ledger.oldest), out)\n\t\tn++\n\t}\n\tfor q.ready.n > 0 {"},
 	{"a message for several queues is in the first", "internal/machine/machine.go", "\t\tres.Kept += kept\n\t\tout = m.touch(q, out)\n", "\t\tres.Kept += kept\n\t\tout = m.touch(q, out)\n\t\tbreak\n"},
 	{"a session does not end for its last consumer", "internal/machine/nodes.go", "; gone(id) {\n", "; gone(id) && len(q.roster.all) > 1 {\n"},
-	{"a consumer of an old session attaches", "internal/machine/machine.go", "case c.Consumer.Session() != m.session &&", "case c.Consumer.Session() > m.session &&"},
+	{"a consumer of an old session attaches", "internal/machine/consumerattach.go", "case c.Consumer.Session() != m.session &&", "case c.Consumer.Session() > m.session &&"},
 	{"only ready messages keep a queue from being deleted", "internal/machine/topology.go", "only&OnlyEmpty != 0 && q.Size() > 0", "only&OnlyEmpty != 0 && q.ready.n > 0"},
 	{"consumers are not told of a deleted queue", "internal/machine/purge.go", "\t\tout = append(out, Effect{Kind: EffectGone, Queue: q.Def.ID, Consumer: c.id})\n", ""},
 	{"a consumer is not told of a cancelled message", "internal/machine/editmessage.go", "\tout = append(out, Effect{Kind: EffectWithdraw, Queue: q.Def.ID, Consumer: holder.id, Tag: ln.tag})\n", ""},

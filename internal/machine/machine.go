@@ -387,25 +387,6 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival,
 	return res, out
 }
 
-func (m *Machine) attach(c Attach, out []Effect) (uint64, []Effect) {
-	out = m.sweep(out)
-	q := m.at(c.Queue)
-	switch {
-	case q == nil || q.lifetime.ending != EndsNot:
-		return AnswerGone, out
-	case c.Consumer.Session() != m.session && !(m.Shared && c.Consumer.OfNode()):
-		return AnswerStale, out
-	case len(q.roster.all) >= MaxConsumers && q.roster.find(c.Consumer) == nil:
-		return AnswerTooMany, out
-	}
-	q.attach(c.Consumer, c.Prefetch, c.Priority)
-	q.use()
-	return AnswerOK, m.touch(q, out)
-}
-
-// MaxConsumers bounds the consumers of a queue. It is a constant, so that every replica gives the same answer.
-const MaxConsumers = 1000
-
 // take lends one message to a consumer, whatever its prefetch. The answer holds the delivery.
 func (m *Machine) take(c Take, out []Effect) (engine.Answer, []Effect) {
 	out = m.sweep(out)

@@ -166,18 +166,6 @@ func (q *Queue) deliver(s SlotID, out []Effect) []Effect {
 	return out
 }
 
-// attach adds a consumer. If it is there already, only its prefetch changes. A consumer without a prefetch only gets what it takes.
-func (q *Queue) attach(id ConsumerID, prefetch, priority int32) {
-	if c := q.roster.find(id); c != nil {
-		c.prefetch = prefetch
-		q.roster.fix(c)
-		return
-	}
-	q.roster.attach(&consumer{
-		id: id, prefetch: prefetch, priority: priority, pull: prefetch == 0, standby: q.Def.SingleActiveConsumer,
-	})
-}
-
 // gone orders that e is freed, since this queue does not refer to it any more.
 func (q *Queue) gone(e Entry, out []Effect) []Effect {
 	q.uncount(&e)
@@ -202,17 +190,6 @@ func (q *Queue) lead(out []Effect) []Effect {
 		out = append(out, q.retireEffect())
 	}
 	return out
-}
-
-// consumers returns the number of consumers that are sent messages. Those of Get are not.
-func (q *Queue) consumers() int {
-	n := 0
-	for _, c := range q.roster.all {
-		if !c.pull {
-			n++
-		}
-	}
-	return n
 }
 
 // Size returns the number of messages in the queue, whatever their state.

@@ -1,0 +1,43 @@
+package machine
+
+// MaxConsumers bounds the consumers of a queue. It is a constant, so that every replica gives the same answer.
+const MaxConsumers = 1000
+
+func (m *Machine) attach(c Attach, out []Effect) (uint64, []Effect) {
+	out = m.sweep(out)
+	q := m.at(c.Queue)
+	switch {
+	case q == nil || q.lifetime.ending != EndsNot:
+		return AnswerGone, out
+	case c.Consumer.Session() != m.session && !(m.Shared && c.Consumer.OfNode()):
+		return AnswerStale, out
+	case len(q.roster.all) >= MaxConsumers && q.roster.find(c.Consumer) == nil:
+		return AnswerTooMany, out
+	}
+	q.attach(c.Consumer, c.Prefetch, c.Priority)
+	q.use()
+	return AnswerOK, m.touch(q, out)
+}
+
+// attach adds a consumer. If it is there already, only its prefetch changes. A consumer without a prefetch only gets what it takes.
+func (q *Queue) attach(id ConsumerID, prefetch, priority int32) {
+	if c := q.roster.find(id); c != nil {
+		c.prefetch = prefetch
+		q.roster.fix(c)
+		return
+	}
+	q.roster.attach(&consumer{
+		id: id, prefetch: prefetch, priority: priority, pull: prefetch == 0, standby: q.Def.SingleActiveConsumer,
+	})
+}
+
+// consumers returns the number of consumers that are sent messages. Those of Get are not.
+func (q *Queue) consumers() int {
+	n := 0
+	for _, c := range q.roster.all {
+		if !c.pull {
+			n++
+		}
+	}
+	return n
+}
