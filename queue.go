@@ -147,6 +147,61 @@ type Rate struct {
 // MaxRate is the maximum of Rate.Deliveries and Rate.Burst.
 const MaxRate = 1_000_000_000
 
+// Dedup says which publishes a queue treats as duplicates: those with a Message.ID that it remembers. The zero value
+// remembers nothing. A message without an ID is never a duplicate.
+//
+// The publisher of a duplicate gets no error, because the queue has the message, or had it. A duplicate takes no room,
+// and is counted in QueueStats.Duplicates. If a publish is routed to several queues each of them decides independently.
+// An ID is remembered in the same commit as its message. So a refused publish leaves nothing behind, and the memory is
+// the same after a restart and on every replica. IDs are compared by the first 128 bits of their SHA-256.
+//
+// Dead letters, and messages that return from where they died, are neither compared nor remembered, so no dead message
+// is lost as a duplicate.
+//
+// A delivered message has an ID, so publishing it again with Publish is a duplicate, which is not stored. Set its ID to
+// "" to make it a new message. Delivery.AckAndPublish needs no such care for the message that it acks: the queue that
+// the delivery came from, and the queues where the message died before, take it whatever they remember, and remember it
+// anew. Any other queue that remembers the ID treats it as a duplicate, also if the message returns there by way of a
+// third queue.
+type Dedup struct {
+	// Window is how long an ID is remembered after the queue has taken its message, at most MaxDedupWindow. Duplicates
+	// do not prolong it. It does not matter what happens to the message: it may be acked, dead or purged.
+	Window time.Duration
+	// UntilDone remembers an ID as long as its message is in the queue and not dead: while it is ready, delayed or
+	// unacked, however often it comes back. When the message is acked, dies, expires or is removed in any other way,
+	// the next one with this ID is new. UntilDone cannot be combined with Window.
+	UntilDone bool
+	// OnDuplicate says what a duplicate does to the message that it repeats, while that is ready or delayed. An unacked
+	// message never changes, because its consumer may already have read it.
+	OnDuplicate DuplicateAction
+	// MaxIDs limits the number of remembered IDs: default DefaultDedupIDs, at most MaxDedupIDs. Each takes about 150
+	// bytes of memory. Above it the oldest ID is forgotten early, and counted in QueueStats.Forgotten. The oldest is
+	// the least likely to be sent again, while refusing new messages would stop a busy queue for a whole Window.
+	MaxIDs int
+}
+
+// Limits of a Dedup.
+const (
+	MaxDedupWindow  = 7 * 24 * time.Hour
+	MaxDedupIDs     = 1 << 24 // of Dedup.MaxIDs
+	DefaultDedupIDs = 1 << 20
+)
+
+// DuplicateAction is what a duplicate does to the waiting message that it repeats.
+type DuplicateAction uint8
+
+const (
+	IgnoreDuplicate DuplicateAction = iota // the waiting message stays as it is
+	// ReplaceWaiting replaces the content of the waiting message: consumers will see the body, headers and keys of the
+	// later publish. Its level, arrival time, TTL, delay and counts stay.
+	ReplaceWaiting
+	// BumpWaiting raises the waiting message to the level of the duplicate, if that is higher, at its place by arrival.
+	// Consumers will see the content of the first publish.
+	BumpWaiting
+)
+
+func (a DuplicateAction) String() string { return machine.DuplicateAction(a).String() }
+
 // Update changes an existing Queue or Schedule to d, in one step and while it is in use. It returns when the change is
 // durable. All fields of d count, as in Declare, so start from the current declaration. If d is equal to it nothing
 // changes.
