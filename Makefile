@@ -158,8 +158,8 @@ backlog-floor:    ## the same with BACKLOG messages waiting: fill, drain, and fu
 rates:            ## fail if the broker is far slower beside a million waiting messages than the floor
 	go run ./bench/cmd/w -backlog 1000000 -rounds 3 -check -share 0.5
 
-replicate:        ## vet and test the module of the cluster
-	cd replicate && go vet ./... && go test -timeout 1h ./...
+replicate:        ## vet and test the module of the cluster, in full size and on disk
+	cd replicate && go vet ./... && go test -timeout 1h . -long
 
 windows:          ## what uses files, and the job queue, as Windows programs under Wine; needs root or sudo
 	.ci/windows

@@ -30,14 +30,40 @@ func (b *brokers) at(i int) *bourse.Broker {
 	return b.all[i]
 }
 
-// drop ends a node like a crash, as far as that can be done to a part of a process: its broker hears of nothing.
-func (b *brokers) drop(i int) (broker *bourse.Broker) {
+// drop ends a node like a crash, as far as that can be done to a part of a process: the others hear nothing more of it. gone waits until
+// its broker is closed too.
+func (b *brokers) drop(i int) (gone func()) {
 	b.mu.Lock()
-	broker, b.all[i] = b.all[i], nil
+	broker := b.all[i]
+	b.all[i] = nil
 	b.mu.Unlock()
 	b.nodes[i].host.Close()
-	return broker
+	var closing sync.WaitGroup
+	closing.Go(func() { _ = broker.Close() })
+	return closing.Wait
 }
+
+// hurry moves all clocks on until ok. After each step every broker gets a command through the catalogue. So the time never runs away from
+// the renewals of their leases, which go the same way.
+func (b *brokers) hurry(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	ctx := ctxOf(t)
+	for step := 0; !ok(); step++ {
+		for _, clock := range b.clocks {
+			clock.skip(patience / 100)
+		}
+		for i := range b.all {
+			if broker := b.at(i); broker != nil {
+				if err := broker.Declare(ctx, bourse.Exchange{Name: fmt.Sprint("step", step, "at", i), Kind: bourse.Fanout}); err != nil {
+					t.Fatalf("until %s: %v", what, err)
+				}
+			}
+		}
+	}
+}
+
+// distrust is a little more than a broker trusts a lease that it cannot renew.
+const distrust = patience*2/3 + time.Second
 
 func TestEveryNodeTakesEveryCall(t *testing.T) {
 	t.Parallel()
@@ -131,7 +157,7 @@ func TestConsumersOutlastLeaders(t *testing.T) {
 	if err := b.at(0).Declare(ctx, bourse.Queue{Name: "q"}); err != nil {
 		t.Fatal(err)
 	}
-	const n = 1000 // of each node
+	n, moves := sized(200, 1000), sized(4, 20) // messages of each node, and moves of each leader
 	var seen sync.Map
 	var count, publishing atomic.Int64
 	publishing.Store(3)
@@ -161,9 +187,8 @@ func TestConsumersOutlastLeaders(t *testing.T) {
 			}
 		})
 	}
-	for moved := time.Now(); publishing.Load() > 0; {
-		until(t, "another half second", func() bool { return time.Since(moved) > 500*time.Millisecond || publishing.Load() == 0 })
-		moved = time.Now()
+	for move := range moves {
+		until(t, "more messages are done", func() bool { return count.Load() > int64(move*3*n/moves) || publishing.Load() == 0 })
 		for shard := uint64(1); shard <= 3; shard++ { // the catalogue, the parking queue and q
 			if leader := b.nodes[0].Leader(shard); leader != 0 {
 				_ = b.nodes[leader-1].MoveLeader(shard, leader%3+1)
@@ -171,7 +196,7 @@ func TestConsumersOutlastLeaders(t *testing.T) {
 		}
 	}
 	publishers.Wait()
-	until(t, "all messages are done", func() bool { return t.Failed() || count.Load() == 3*n })
+	until(t, "all messages are done", func() bool { return t.Failed() || count.Load() == int64(3*n) })
 	stop()
 	workers.Wait()
 }
@@ -179,13 +204,9 @@ func TestConsumersOutlastLeaders(t *testing.T) {
 // What a consumer of a dead node held comes back, counted as a failure, and the others go on.
 func TestDeadNodeLosesItsMessages(t *testing.T) {
 	t.Parallel()
-	b := startBrokersWith(t, func(n *Node) {
-		if n.cfg.NodeID != 3 { // the dying one
-			n.lease = time.Minute
-		}
-	})
+	b := startBrokers(t)
 	ctx := ctxOf(t)
-	if err := b.at(0).Declare(ctx, bourse.Queue{Name: "q", MaxRetries: 1}); err != nil {
+	if err := b.at(0).Declare(ctx, bourse.Queue{Name: "q", MaxRetries: 1, AckDeadline: bourse.MaxAckDeadline}); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 3 {
@@ -201,9 +222,15 @@ func TestDeadNodeLosesItsMessages(t *testing.T) {
 		t.Fatal(err)
 	}
 	gone := b.drop(2)
+	defer func() { b.closeAll(t); gone() }()
 	s, err := b.at(0).Subscribe(ctx, "q", bourse.SubscribeOptions{})
 	if err != nil {
 		t.Fatal(err)
+	}
+	var stats bourse.QueueStats
+	b.hurry(t, "the lease is over", func() bool { stats, _ = b.at(0).QueueStats("q"); return stats.Failed > 0 })
+	if stats.TimedOut > 0 {
+		t.Errorf("%d messages came back by their deadline only", stats.TimedOut)
 	}
 	failures := map[string]int{}
 	for len(failures) < 3 {
@@ -219,13 +246,12 @@ func TestDeadNodeLosesItsMessages(t *testing.T) {
 	if failures["0"] != 1 || failures["1"] != 1 || failures["2"] != 0 {
 		t.Errorf("failures %v, want one each for 0 and 1, which the dead node held", failures)
 	}
-	_ = gone.Close()
 }
 
 // A node without the others ends its consumers in time, says so, and comes back when they do.
 func TestNodeCutOff(t *testing.T) {
 	t.Parallel()
-	b := startBrokersWith(t, func(*Node) {})
+	b := startBrokers(t)
 	ctx := ctxOf(t)
 	if err := b.at(0).Declare(ctx, bourse.Queue{Name: "q"}); err != nil {
 		t.Fatal(err)
@@ -249,10 +275,8 @@ func TestNodeCutOff(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var gone []*bourse.Broker
-	for i := 1; i < 3; i++ {
-		gone = append(gone, b.drop(i))
-	}
+	gone := []func(){b.drop(1), b.drop(2)}
+	b.clocks[0].skip(distrust)
 	<-s.Done()
 	if err := s.Err(); !errors.Is(err, bourse.ErrNoQuorum) {
 		t.Errorf("the subscription ended with %v", err)
@@ -265,8 +289,8 @@ func TestNodeCutOff(t *testing.T) {
 	if err := b.at(0).Publish(short, bourse.Message{RoutingKey: "q"}); !errors.Is(err, bourse.ErrNoQuorum) {
 		t.Errorf("Publish without a majority: %v", err)
 	}
-	for i, broker := range gone {
-		_ = broker.Close()
+	for i, wait := range gone {
+		wait()
 		b.nodes[i+1] = nil
 	}
 	if err := b.start(); err != nil {
@@ -333,6 +357,7 @@ func TestSessionLost(t *testing.T) {
 		t.Fatal(err)
 	}
 	deaf.Store(true)
+	b.clocks[0].skip(distrust)
 	<-s.Done()
 	deaf.Store(false)
 	for i := range 10 {
@@ -363,11 +388,9 @@ func TestWrongClocks(t *testing.T) {
 	if err := c.start(); err != nil {
 		t.Fatal(err)
 	}
-	for _, n := range c.nodes {
-		n.lease = patience
-	}
 	ctx := ctxOf(t)
 	b := &brokers{cluster: c, all: make([]*bourse.Broker, 3)}
+	defer b.closeAll(t)
 	for i, by := range []time.Duration{0, time.Hour, -time.Hour} {
 		var err error
 		b.clocks = append(b.clocks, &steppedClock{start: time.Now()})
@@ -375,7 +398,6 @@ func TestWrongClocks(t *testing.T) {
 		if b.all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: c.nodes[i], Clock: b.clocks[i]}); err != nil {
 			t.Fatal(err)
 		}
-		defer b.close(t, i)
 	}
 	if err := b.at(0).Declare(ctx, bourse.Queue{Name: "q", TTL: 10 * time.Minute}, bourse.Queue{Name: "work"}); err != nil {
 		t.Fatal(err)
@@ -407,17 +429,7 @@ func TestWrongClocks(t *testing.T) {
 		}
 	}
 	for round := range 3 {
-		for shard := range uint64(3) { // the catalogue and both queues
-			var asked time.Time
-			until(t, "the leader has moved", func() bool {
-				leader := b.nodes[0].Leader(shard + 1)
-				if leader != 0 && leader != uint64(round+1) && time.Since(asked) > 6*b.cfgs[0].RTT {
-					asked = time.Now()
-					_ = b.nodes[leader-1].MoveLeader(shard+1, uint64(round+1))
-				}
-				return leader == uint64(round+1)
-			})
-		}
+		b.gather(uint64(round+1), 3) // the catalogue and both queues
 		for i := range 3 {
 			id := fmt.Sprint(round, "-", i)
 			if err := b.at(i).Publish(ctx, bourse.Message{RoutingKey: "q", ID: id}); err != nil {
@@ -474,7 +486,7 @@ func TestCloseBesideConsumers(t *testing.T) {
 // Shutdown does not wait for a Work that waits for the others.
 func TestShutdownAlone(t *testing.T) {
 	t.Parallel()
-	b := startBrokersWith(t, func(*Node) {})
+	b := startBrokers(t)
 	ctx := ctxOf(t)
 	if err := b.at(0).Declare(ctx, bourse.Queue{Name: "q"}); err != nil {
 		t.Fatal(err)
@@ -487,7 +499,8 @@ func TestShutdownAlone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	gone := []*bourse.Broker{b.drop(1), b.drop(2)}
+	gone := []func(){b.drop(1), b.drop(2)}
+	b.clocks[0].skip(distrust)
 	<-s.Done() // so the Work begins again
 	if err := b.at(0).Shutdown(ctx); err != nil {
 		t.Error(err)
@@ -495,7 +508,7 @@ func TestShutdownAlone(t *testing.T) {
 	if err := worker.Wait(ctx); err != nil {
 		t.Errorf("the Work ended with %v", err)
 	}
-	for _, broker := range gone {
-		_ = broker.Close()
+	for _, wait := range gone {
+		wait()
 	}
 }

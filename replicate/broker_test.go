@@ -26,16 +26,52 @@ func (c laterClock) AfterFunc(d time.Duration, f func()) func() bool {
 	return time.AfterFunc(d, f).Stop
 }
 
-// steppedClock is the system's clock, corrected by some time. Elapsed time is not affected.
+// steppedClock is the system's clock, corrected by some time, which does not affect elapsed time. skip does.
 type steppedClock struct {
-	start time.Time
-	by    atomic.Int64
+	start   time.Time
+	by      atomic.Int64
+	skipped atomic.Int64
+
+	mu     sync.Mutex
+	timers map[*time.Timer]time.Duration // when each is due, by Elapsed
 }
 
-func (c *steppedClock) Now() time.Time         { return time.Now().Round(0).Add(time.Duration(c.by.Load())) }
-func (c *steppedClock) Elapsed() time.Duration { return time.Since(c.start) }
+func (c *steppedClock) Now() time.Time {
+	return time.Now().Round(0).Add(time.Duration(c.by.Load() + c.skipped.Load()))
+}
+
+func (c *steppedClock) Elapsed() time.Duration {
+	return time.Since(c.start) + time.Duration(c.skipped.Load())
+}
+
 func (c *steppedClock) AfterFunc(d time.Duration, f func()) func() bool {
-	return time.AfterFunc(d, f).Stop
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var timer *time.Timer
+	stop := func() bool {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		delete(c.timers, timer)
+		return timer.Stop()
+	}
+	timer = time.AfterFunc(d, func() { stop(); f() })
+	if c.timers == nil {
+		c.timers = map[*time.Timer]time.Duration{}
+	}
+	c.timers[timer] = c.Elapsed() + d
+	return stop
+}
+
+// skip lets so much time pass at once.
+func (c *steppedClock) skip(d time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.skipped.Add(int64(d))
+	for timer, due := range c.timers {
+		if timer.Stop() {
+			timer.Reset(due - c.Elapsed())
+		}
+	}
 }
 
 // brokers is a broker on each node of a cluster; nil for one that was closed.
@@ -46,10 +82,7 @@ type brokers struct {
 	all    []*bourse.Broker
 }
 
-// startBrokers starts brokers that keep their sessions, however slow the computer is.
-func startBrokers(t *testing.T) *brokers {
-	return startBrokersWith(t, func(n *Node) { n.lease = patience })
-}
+func startBrokers(t *testing.T) *brokers { return startBrokersWith(t, func(*Node) {}) }
 
 // startBrokersWith calls prepare with each node before its broker is opened.
 func startBrokersWith(t *testing.T, prepare func(*Node)) *brokers {
@@ -65,9 +98,11 @@ func startBrokersWith(t *testing.T, prepare func(*Node)) *brokers {
 	defer cancel()
 	var wg sync.WaitGroup
 	for i, n := range c.nodes {
+		clock := &steppedClock{start: time.Now()}
+		b.clocks = append(b.clocks, clock)
 		wg.Go(func() {
 			var err error
-			if b.all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: n}); err != nil {
+			if b.all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: n, Clock: clock}); err != nil {
 				t.Errorf("open broker %d: %v", i+1, err)
 			}
 		})
@@ -76,13 +111,11 @@ func startBrokersWith(t *testing.T, prepare func(*Node)) *brokers {
 	if t.Failed() {
 		t.FailNow()
 	}
-	t.Cleanup(func() {
-		for i := range b.all {
-			b.close(t, i)
-		}
-	})
+	t.Cleanup(func() { b.closeAll(t) })
 	return b
 }
+
+func (b *brokers) closeAll(t *testing.T) { together(len(b.all), func(i int) { b.close(t, i) }) }
 
 func (b *brokers) close(t *testing.T, i int) {
 	b.mu.Lock()
@@ -134,7 +167,7 @@ func TestBrokerLeaderClosed(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	const n, half = 1500, 700
+	n, half := sized(200, 1500), sized(90, 700)
 	var mu sync.Mutex
 	confirmed, unknown := map[string]bool{}, map[string]bool{}
 	reached := make(chan int, 1) // the broker that leads queue a, once half of its messages are confirmed
@@ -252,10 +285,8 @@ func TestBrokerBehindDropsNothing(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	for i := range b.all {
-		b.close(t, i)
-		b.nodes[i] = nil
-	}
+	b.closeAll(t)
+	clear(b.nodes)
 	var err error
 	if b.nodes[0], err = Start(b.cfgs[0]); err != nil {
 		t.Fatal(err)
@@ -330,19 +361,7 @@ func TestBrokerDeadLetterAcrossGroups(t *testing.T) {
 		}
 		return true
 	})
-	lead := func() {
-		for shard := uint64(1); shard <= 4; shard++ {
-			var asked time.Time
-			until(t, fmt.Sprintf("node 1 leads shard %d", shard), func() bool {
-				leader := b.nodes[0].Leader(shard)
-				if leader > 1 && time.Since(asked) > 6*b.cfgs[0].RTT {
-					asked = time.Now()
-					_ = b.nodes[leader-1].MoveLeader(shard, 1)
-				}
-				return leader == 1
-			})
-		}
-	}
+	lead := func() { b.gather(1, 4) }
 	lead()
 	broker := b.all[0]
 	// The broker learns that it leads a moment after the node, and another election may come in between.
@@ -389,15 +408,11 @@ func TestBrokerQueueExpires(t *testing.T) {
 	b := startBrokers(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
 	defer cancel()
-	def := bourse.Queue{Name: "q", Expires: 2 * time.Second}
-	queue := uint64(2) // the shard: the catalogue and the parking queue come before
-	declare := func() {
-		queue++
-		if err := b.leads(func(_ int, broker *bourse.Broker) error { return broker.Declare(ctx, def) }); err != nil {
-			t.Fatal(err)
-		}
+	def := bourse.Queue{Name: "q", Expires: time.Minute}
+	const queue = 3 // the shard: the catalogue and the parking queue come before
+	if err := b.at(0).Declare(ctx, def); err != nil {
+		t.Fatal(err)
 	}
-	declare()
 	known := func(want bool) func() bool {
 		return func() bool {
 			return !slices.ContainsFunc(b.all, func(broker *bourse.Broker) bool { return (broker.Check(def) == nil) != want })
@@ -415,22 +430,17 @@ func TestBrokerQueueExpires(t *testing.T) {
 			return leader == to
 		})
 	}
-	var s *bourse.Subscription
-	if err := b.leads(func(_ int, broker *bourse.Broker) (err error) {
-		if s, err = broker.Subscribe(ctx, "q", bourse.SubscribeOptions{}); err != nil && known(false)() {
-			declare() // it went before somebody came, on a slow machine
-		}
-		return err
-	}); err != nil {
+	s, err := b.at(0).Subscribe(ctx, "q", bourse.SubscribeOptions{})
+	if err != nil {
 		t.Fatal(err)
 	}
-	end := time.Now().Add(2 * def.Expires)
-	until(t, "the time passes", func() bool { return time.Now().After(end) })
+	end := b.clocks[0].Elapsed() + 2*def.Expires
+	b.hurry(t, "the time passes", func() bool { return b.clocks[0].Elapsed() > end })
 	if !known(true)() {
 		t.Fatal("a queue with a consumer is gone")
 	}
 	moves(1, 1)
 	moves(queue, 2)
 	_ = s.Close() // its session may have moved away under it
-	until(t, "the queue is gone from all nodes", known(false))
+	b.hurry(t, "the queue is gone from all nodes", known(false))
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/lni/dragonboat/v4"
+	"github.com/lni/dragonboat/v4/config"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/enginetest"
@@ -27,18 +28,43 @@ type cluster struct {
 	nodes []*Node // nil: down
 }
 
+// ports are those of this process. They are below the ones that systems give to connections, so none is taken while its node is down.
+var ports struct {
+	sync.Mutex
+	claim        net.Listener // on the first one, which keeps other processes with these tests away
+	first, given int
+}
+
+func freeAddress(tb testing.TB) string {
+	tb.Helper()
+	const lowest, highest, block = 10000, 26000, 500
+	ports.Lock()
+	defer ports.Unlock()
+	for port := lowest; ports.claim == nil; port += block {
+		l, err := net.Listen("tcp4", fmt.Sprint("127.0.0.1:", port))
+		if err != nil && port >= highest {
+			tb.Fatal(err)
+		}
+		ports.claim, ports.first = l, port
+	}
+	for range block {
+		ports.given++
+		if l, err := net.Listen("tcp4", fmt.Sprint("127.0.0.1:", ports.first+1+ports.given%(block-1))); err == nil {
+			_ = l.Close()
+			return l.Addr().String()
+		}
+	}
+	tb.Fatalf("no port is free from %d on", ports.first)
+	return ""
+}
+
 func newCluster(tb testing.TB, rtt time.Duration) *cluster {
 	tb.Helper()
 	members := map[uint64]string{}
 	for id := uint64(1); id <= 3; id++ {
-		l, err := net.Listen("tcp4", "127.0.0.1:0")
-		if err != nil {
-			tb.Fatal(err)
-		}
-		defer l.Close() // together, so that no port comes twice
-		members[id] = l.Addr().String()
+		members[id] = freeAddress(tb)
 	}
-	dir := tb.TempDir()
+	dir := dataDir(tb)
 	c := &cluster{tb: tb, nodes: make([]*Node, 3)}
 	for id := uint64(1); id <= 3; id++ {
 		c.cfgs = append(c.cfgs, Config{
@@ -52,16 +78,25 @@ func newCluster(tb testing.TB, rtt time.Duration) *cluster {
 		})
 	}
 	tb.Cleanup(func() {
-		for _, n := range c.nodes {
-			if n != nil {
+		together(len(c.nodes), func(i int) {
+			if n := c.nodes[i]; n != nil {
 				_ = n.Close()
 			}
-		}
+		})
 	})
 	return c
 }
 
-// start starts the nodes that are down.
+// together calls f with 0 to n-1 at the same time. Nodes that close without a majority wait for one, and need not do so in turn.
+func together(n int, f func(i int)) {
+	var all sync.WaitGroup
+	for i := range n {
+		all.Go(func() { f(i) })
+	}
+	all.Wait()
+}
+
+// start starts the nodes that are down. They keep their sessions, however slow the computer is: a test ends a lease by moving a clock.
 func (c *cluster) start() error {
 	for i, n := range c.nodes {
 		if n == nil {
@@ -69,6 +104,7 @@ func (c *cluster) start() error {
 			if c.nodes[i], err = Start(c.cfgs[i]); err != nil {
 				return err
 			}
+			c.nodes[i].lease = patience
 		}
 	}
 	return nil
@@ -114,6 +150,24 @@ func (c *cluster) lead(shard uint64, i int, logs []bourse.Log) bool {
 			_ = c.nodes[leader-1].MoveLeader(shard, c.cfgs[i].NodeID)
 		}
 		return false
+	})
+}
+
+// gather makes a node lead the shards from 1 to last.
+func (c *cluster) gather(node, last uint64) {
+	c.tb.Helper()
+	asked := map[uint64]time.Time{}
+	until(c.tb, fmt.Sprintf("node %d leads %d shards", node, last), func() bool {
+		all := true
+		for shard := uint64(1); shard <= last; shard++ {
+			leader := c.nodes[node-1].Leader(shard)
+			if leader != 0 && leader != node && time.Since(asked[shard]) > 6*c.cfgs[0].RTT {
+				asked[shard] = time.Now()
+				_ = c.nodes[leader-1].MoveLeader(shard, node)
+			}
+			all = all && leader == node
+		}
+		return all
 	})
 }
 
@@ -181,16 +235,30 @@ func (l *asLog) Close() error {
 	return errors.Join(errs...)
 }
 
+// favourFirst makes the first node win the elections and stay the leader, however slow the computer is. The suite proposes at that node and
+// takes no for a failure.
+func (c *cluster) favourFirst() {
+	for i, n := range c.nodes {
+		n.transfer = func(uint64, uint64) error { return dragonboat.ErrClosed }
+		n.settings = func(shard uint64) config.Config {
+			s := n.cfg.replica(shard)
+			s.CheckQuorum, s.ElectionRTT = false, uint64(patience/4/n.cfg.RTT)
+			if i == 0 {
+				s.ElectionRTT = 4
+			}
+			return s
+		}
+	}
+}
+
 // TestEngine runs the conformance suite on three nodes.
 func TestEngine(t *testing.T) {
+	t.Parallel()
 	enginetest.Run(t, func(t *testing.T) enginetest.Harness {
 		t.Parallel()
-		// The suite proposes at one node and takes no for a failure, so this one must not be
-		// deposed: not by a neighbour's tests, nor by 4 MiB commands, three times each, on
-		// one disk.
 		rtt := 50 * time.Millisecond
 		if strings.HasSuffix(t.Name(), "/Large") {
-			rtt = 200 * time.Millisecond
+			rtt = 200 * time.Millisecond // so that commands of 4 MiB are not sent again and again
 		}
 		c := newCluster(t, rtt)
 		var e *asEngine
@@ -205,7 +273,11 @@ func TestEngine(t *testing.T) {
 					clear(c.nodes)
 				}
 				e = &asEngine{cluster: c, logs: map[uint64][]bourse.Log{}}
-				return e, c.start()
+				err := c.start()
+				if err == nil {
+					c.favourFirst()
+				}
+				return e, err
 			},
 			Snapshot: func(shard uint64) error {
 				for _, n := range c.nodes {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/client"
+	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
@@ -27,11 +28,14 @@ type Node struct {
 	cfg  Config
 	host *dragonboat.NodeHost
 	stop chan struct{} // closed by Close, to end running calls of Open
-	// propose and leader are host.Propose and host.GetLeaderID. Tests replace them by less reliable functions.
-	propose func(*client.Session, []byte, time.Duration) (*dragonboat.RequestState, error)
-	leader  func(shard uint64) (leader, term uint64, known bool, err error)
-	shared  atomic.Bool   // by Share
-	lease   time.Duration // see Lease; tests change it
+	// These are host.Propose, host.GetLeaderID, host.RequestLeaderTransfer and cfg.replica. Tests replace them.
+	propose  func(*client.Session, []byte, time.Duration) (*dragonboat.RequestState, error)
+	leader   func(shard uint64) (leader, term uint64, known bool, err error)
+	transfer func(shard, to uint64) error
+	settings func(shard uint64) config.Config
+
+	shared atomic.Bool   // by Share
+	lease  time.Duration // see Lease; tests change it
 
 	closeOnce sync.Once
 	closeErr  error
@@ -137,6 +141,7 @@ func (n *Node) start() (err error) {
 		return started(errors.New("raft library: the host did not start"))
 	}
 	n.host, n.propose, n.leader = host, host.Propose, host.GetLeaderID
+	n.transfer, n.settings = host.RequestLeaderTransfer, n.cfg.replica
 	return nil
 }
 
@@ -209,7 +214,7 @@ func (n *Node) startReplica(ctx context.Context, l *shardLog) error {
 	result := make(chan error, 1)
 	for {
 		go func() { // ends when the replica is ready or stopped; waited for below
-			result <- n.host.StartConcurrentReplica(n.cfg.Members, false, factory, n.cfg.replica(l.shard))
+			result <- n.host.StartConcurrentReplica(n.cfg.Members, false, factory, n.settings(l.shard))
 		}()
 		var err error
 		select {

@@ -189,6 +189,13 @@ func leading(logs []bourse.Log) bourse.Log {
 	return nil
 }
 
+// awaitLeader returns the index of a log that has just accepted proposals.
+func awaitLeader(t *testing.T, logs []bourse.Log) (i int) {
+	t.Helper()
+	until(t, "a leader", func() bool { i = indexOf(logs, leading(logs)); return i >= 0 })
+	return i
+}
+
 func indexOf(logs []bourse.Log, l bourse.Log) int {
 	for i, x := range logs {
 		if x == l {
@@ -205,6 +212,7 @@ func (c *cluster) crash(i int) {
 }
 
 func TestLeaderClosedMidStream(t *testing.T) {
+	t.Parallel()
 	for _, how := range []string{"closed", "crashed"} {
 		t.Run(how, func(t *testing.T) {
 			t.Parallel()
@@ -221,8 +229,7 @@ func TestLeaderClosedMidStream(t *testing.T) {
 				if i != n/2 {
 					return
 				}
-				until(t, "a leader", func() bool { return leading(logs) != nil })
-				down = indexOf(logs, leading(logs))
+				down = awaitLeader(t, logs)
 				go func() { // ends when the node is down; waited for below
 					if how == "closed" {
 						closed <- c.nodes[down].Close()
@@ -270,8 +277,7 @@ func TestMajorityLost(t *testing.T) {
 		t.Fatal(err)
 	}
 	logs, _ := c.openAll()
-	until(t, "a leader", func() bool { return leading(logs) != nil })
-	left := indexOf(logs, leading(logs))
+	left := awaitLeader(t, logs)
 	for i := range c.nodes {
 		if i != left {
 			c.crash(i)

@@ -16,9 +16,12 @@ import (
 // suite that the local engine passes, with all groups moved to another node in between; at each rest the snapshots of the three machines of
 // each group are equal byte for byte. One node then starts anew, from snapshots and logs, and must agree too.
 
+// member is Node under another name. A field named Node would hide the method, and the broker would follow the rules of earlier releases.
+type member = Node
+
 // tapped is an engine whose machines can be looked at.
 type tapped struct {
-	*Node
+	*member
 	mu       sync.Mutex
 	machines map[uint64]bourse.Machine
 }
@@ -27,7 +30,7 @@ func (e *tapped) Open(ctx context.Context, shard uint64, m bourse.Machine) (bour
 	e.mu.Lock()
 	e.machines[shard] = m
 	e.mu.Unlock()
-	return e.Node.Open(ctx, shard, m)
+	return e.member.Open(ctx, shard, m)
 }
 
 func (e *tapped) snapshot(t *testing.T, shard uint64) []byte {
@@ -63,7 +66,7 @@ func (f *featured) open(ctx context.Context) {
 		if f.brokers[i] != nil {
 			continue
 		}
-		f.engines[i] = &tapped{Node: n, machines: map[uint64]bourse.Machine{}}
+		f.engines[i] = &tapped{member: n, machines: map[uint64]bourse.Machine{}}
 		wg.Go(func() { // ends when the broker is open
 			var err error
 			if f.brokers[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: f.engines[i]}); err != nil {
@@ -78,19 +81,7 @@ func (f *featured) open(ctx context.Context) {
 }
 
 // leads makes a node lead all groups.
-func (f *featured) leads(node uint64) {
-	for shard := uint64(1); shard <= f.shards; shard++ {
-		var asked time.Time
-		until(f.t, fmt.Sprintf("node %d leads shard %d", node, shard), func() bool {
-			leader := f.nodes[node-1].Leader(shard)
-			if leader != 0 && leader != node && time.Since(asked) > 6*f.cfgs[0].RTT {
-				asked = time.Now()
-				_ = f.nodes[leader-1].MoveLeader(shard, node)
-			}
-			return leader == node
-		})
-	}
-}
+func (f *featured) leads(node uint64) { f.gather(node, f.shards) }
 
 // agree waits until the machines of each group are equal.
 func (f *featured) agree(when string) {
@@ -103,30 +94,16 @@ func (f *featured) agree(when string) {
 	}
 }
 
-// again calls do until the broker leads what it needs.
-func (f *featured) again(what string, do func() error) {
-	var err error
-	if !poll(func() bool { err = do(); return err == nil }) {
-		f.t.Fatalf("%s: %v", what, err)
+// restart closes a broker and its node, and starts them anew.
+func (f *featured) restart(ctx context.Context, i int) {
+	if err := f.brokers[i].Close(); err != nil {
+		f.t.Fatal(err)
 	}
-}
-
-// serves subscribes without taking, which a leader that has just begun refuses.
-func (f *featured) serves(ctx context.Context, b *bourse.Broker, queue string) error {
-	paused, _ := b.QueueStats(queue)
-	if !paused.Paused {
-		if err := b.Pause(ctx, queue); err != nil {
-			return err
-		}
+	f.brokers[i], f.nodes[i] = nil, nil
+	if err := f.start(); err != nil {
+		f.t.Fatal(err)
 	}
-	s, err := b.Subscribe(ctx, queue, bourse.SubscribeOptions{Prefetch: 1})
-	if err != nil {
-		return err
-	}
-	if err := s.Close(); err != nil || paused.Paused {
-		return err
-	}
-	return b.Resume(ctx, queue)
+	f.open(ctx)
 }
 
 func TestBrokerFeatures(t *testing.T) {
@@ -138,13 +115,11 @@ func TestBrokerFeatures(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 4*patience)
 	defer cancel()
 	f.open(ctx)
-	defer func() {
-		for i, b := range f.brokers {
-			if err := b.Close(); err != nil {
-				t.Errorf("close broker %d: %v", i+1, err)
-			}
+	defer together(len(f.brokers), func(i int) {
+		if err := f.brokers[i].Close(); err != nil {
+			t.Errorf("close broker %d: %v", i+1, err)
 		}
-	}()
+	})
 	f.shards = 1
 	f.leads(1)
 	f.shards = 2 // of the catalogue, and of the parking queue
@@ -155,7 +130,9 @@ func TestBrokerFeatures(t *testing.T) {
 			f.shards++
 		}
 	}
-	f.again("declare", func() error { return f.brokers[0].Declare(ctx, all...) })
+	if err := f.brokers[0].Declare(ctx, all...); err != nil {
+		t.Fatal(err)
+	}
 	until(t, "all nodes know the queues", func() bool {
 		for _, b := range f.brokers {
 			if b.Check(all...) != nil {
@@ -166,9 +143,6 @@ func TestBrokerFeatures(t *testing.T) {
 	})
 	f.leads(1)
 	for _, feature := range enginetest.Features() {
-		for _, q := range feature.Queues { // a leader that has just begun refuses at first
-			f.again("purge "+q.Name, func() error { _, err := f.brokers[0].Purge(ctx, q.Name); return err })
-		}
 		if err := feature.Fill(ctx, f.brokers[0]); err != nil {
 			t.Fatalf("%s: %v", feature.Name, err)
 		}
@@ -178,22 +152,12 @@ func TestBrokerFeatures(t *testing.T) {
 	f.leads(2)
 	f.agree("under another leader")
 	for _, feature := range enginetest.Features() {
-		for _, q := range feature.Queues {
-			f.again("resume "+q.Name, func() error { return f.serves(ctx, f.brokers[1], q.Name) })
-		}
 		if err := feature.Verify(ctx, f.brokers[1]); err != nil {
 			t.Errorf("%s: %v", feature.Name, err)
 		}
 	}
 	f.agree("verified")
 
-	if err := f.brokers[2].Close(); err != nil { // its engine too
-		t.Fatal(err)
-	}
-	f.brokers[2], f.nodes[2] = nil, nil
-	if err := f.start(); err != nil {
-		t.Fatal(err)
-	}
-	f.open(ctx)
+	f.restart(ctx, 2)
 	f.agree("with a node that has started anew")
 }

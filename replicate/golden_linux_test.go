@@ -313,7 +313,7 @@ func TestGoldenCluster(t *testing.T) {
 		makeGolden(t, *goldenMake)
 	}
 	for _, name := range []string{"killed"} {
-		dir := t.TempDir()
+		dir := dataDir(t)
 		unpackGolden(t, name, dir)
 		b := goldenCluster(t, dir, goldenLater)
 		got, file := goldenState(t, b), filepath.Join("testdata/golden", name+".txt")
@@ -330,9 +330,7 @@ func TestGoldenCluster(t *testing.T) {
 			t.Errorf("the cluster holds\n%s\nwant\n%s", got, want)
 		}
 		drainGolden(t, b, strings.Count(got, " ready \""))
-		for i := range b.all {
-			b.close(t, i)
-		}
+		b.closeAll(t)
 	}
 }
 

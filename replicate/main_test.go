@@ -8,6 +8,34 @@ import (
 	"testing"
 )
 
+var long = flag.Bool("long", false, "run all tests in their full size, with the data of the nodes on disk")
+
+// sized returns the size of a test.
+func sized(usual, full int) int {
+	if *long {
+		return full
+	}
+	return usual
+}
+
+// inMemory is a directory in memory that has room for all nodes; empty: there is none, or it is not to be used. A node that crashes within
+// this process loses nothing either way, and dozens of nodes on one disk mostly wait for each other's syncs.
+var inMemory string
+
+// dataDir returns a new directory for the nodes of a test.
+func dataDir(tb testing.TB) string {
+	tb.Helper()
+	if inMemory == "" {
+		return tb.TempDir()
+	}
+	dir, err := os.MkdirTemp(inMemory, "bourse-test-")
+	if err != nil {
+		tb.Fatal(err)
+	}
+	tb.Cleanup(func() { _ = os.RemoveAll(dir) })
+	return dir
+}
+
 // faultEnv has the arguments of a child, a faultArgs as JSON.
 const faultEnv = "BOURSE_CLUSTER_CHILD"
 
@@ -20,10 +48,14 @@ func TestMain(m *testing.M) {
 		os.Exit(childMain(args))
 	}
 	flag.Parse()
+	atOnce := min(10*runtime.GOMAXPROCS(0), 32)
+	if *long || inMemory == "" {
+		inMemory, atOnce = "", 3*runtime.GOMAXPROCS(0)
+	}
 	told := false
 	flag.Visit(func(f *flag.Flag) { told = told || f.Name == "test.parallel" })
 	if !told {
-		if err := flag.Set("test.parallel", strconv.Itoa(3*runtime.GOMAXPROCS(0))); err != nil {
+		if err := flag.Set("test.parallel", strconv.Itoa(atOnce)); err != nil {
 			panic(err)
 		}
 	}

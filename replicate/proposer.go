@@ -675,7 +675,9 @@ func (l *shardLog) handOver(now time.Time) bool {
 	if elapsed := now.Sub(l.closeBy); elapsed > 2*l.node.cfg.election() {
 		return false
 	} else if elapsed >= time.Duration(l.handovers)*every {
-		_ = l.node.host.RequestLeaderTransfer(l.shard, others[l.handovers%len(others)])
+		if err := l.node.transfer(l.shard, others[l.handovers%len(others)]); errors.Is(err, dragonboat.ErrClosed) {
+			return false
+		}
 		l.handovers++
 	}
 	return true

@@ -372,8 +372,8 @@ func TestAllProposeUnreliably(t *testing.T) {
 func TestAllProposeLeaderCrashes(t *testing.T) {
 	t.Parallel()
 	c, logs, ms := sharedCluster(t)
-	until(t, "a leader", func() bool { return c.nodes[0].Leader(1) != 0 })
-	down := int(c.nodes[0].Leader(1)) - 1
+	var down int
+	until(t, "a leader", func() bool { down = int(c.nodes[0].Leader(1)) - 1; return down >= 0 })
 	up := func(all []bourse.Log) []bourse.Log { return slices.Delete(slices.Clone(all), down, down+1) }
 	crashed := make(chan struct{})
 	streams := streamsOfAll(c, up(logs), 2000, func(i int) {
