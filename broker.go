@@ -280,7 +280,7 @@ func (b *Broker) open() error {
 
 // Shutdown drains the broker and closes it. Each Work takes no more deliveries and lets its handlers finish within its
 // Grace; then everything is closed as by Close. If ctx ends first the broker is closed at once, which ends the ctx of
-// handlers that still run, and the error matches ctx.Err().
+// handlers that still run, and the error matches ctx.Err(). In a cluster the node first hands over the queues that it leads.
 //
 // Shutdown waits for running handlers, so a handler must not wait for Shutdown: it would block until its grace is over.
 // Start it with a go statement there.
@@ -296,6 +296,7 @@ func (b *Broker) Shutdown(ctx context.Context) error {
 }
 
 func (b *Broker) drain() {
+	b.members.handOver()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !b.drained {

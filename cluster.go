@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/binary"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -77,6 +78,22 @@ func (m *membership) stop() {
 	if m.done != nil {
 		<-m.done
 	}
+}
+
+// handOver has other nodes take the shards that are led here, since this broker is about to close.
+func (m *membership) handOver() {
+	if node, ok := m.node.(engine.Balancer); ok {
+		node.HandOver()
+	}
+}
+
+var _ engine.Forwarder = (*shard)(nil)
+
+// Forwarding implements engine.Forwarder: dead messages are on their way to other queues.
+func (s *shard) Forwarding() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.ContainsFunc(s.m.Order, func(q *machine.Queue) bool { return q.Stats().Dying > 0 })
 }
 
 // enter returns when calls can be made at this node: when it is known whether all nodes take calls and, if so, this one

@@ -1,8 +1,11 @@
 package bourse
 
 import (
+	"cmp"
+	"slices"
 	"time"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
 )
@@ -23,6 +26,87 @@ type Stats struct {
 	LogDropped uint64
 	Storage    StorageStats // of the local log; zero with another Engine
 	Memory     MemoryStats
+	Cluster    ClusterStats // zero for a broker that is alone
+}
+
+// ClusterStats describe a cluster as one node sees it. No other node is asked, so one that is cut off shows what it last heard.
+type ClusterStats struct {
+	Node   uint64 // this node
+	Leader uint64 // the node that leads the declarations, and fires the schedules; 0: none is known
+	// Lag counts the log entries that this node has received and not applied yet, over all queues. An entry is a batch of
+	// commands.
+	Lag        uint64
+	Leaderless int         // queues of which this node knows no leader
+	Nodes      []NodeStats // those that have a session or lead a queue, by ascending Node
+	Busiest    []QueueLoad // the ten queues with the highest Load, by descending Load; none without Load and Lag
+}
+
+// NodeStats is the state of one node of a cluster.
+type NodeStats struct {
+	Node  uint64
+	Leads int     // queues that it leads
+	Load  float64 // of these queues together
+	// Session is higher each time that the node joins: after a start, and after it has lost its lease. 0: it has none.
+	Session uint32
+	Lease   time.Duration // what is left of the session unless the node renews it
+}
+
+// QueueLoad is how much one queue of a cluster has to do.
+type QueueLoad struct {
+	Name   string
+	Leader uint64  // as in QueueStats
+	Load   float64 // commands a second, such as publishes and acks, as an average over some seconds
+	Lag    uint64  // its part of ClusterStats.Lag
+}
+
+// mostBusiest is the highest length of ClusterStats.Busiest.
+const mostBusiest = 10
+
+func (b *Broker) clusterStats(now instant) ClusterStats {
+	node, first := b.members.node, b.placement.first
+	if node == nil {
+		return ClusterStats{}
+	}
+	progress := func(uint64) (float64, uint64) { return 0, 0 }
+	if balancer, ok := node.(engine.Balancer); ok {
+		progress = balancer.Progress
+	}
+	c := ClusterStats{Node: node.Node(), Leader: node.Leader(first.number)}
+	_, c.Lag = progress(first.number)
+	first.mu.Lock()
+	first.m.Leases(func(node uint64, session uint32, until instant) {
+		c.Nodes = append(c.Nodes, NodeStats{Node: node, Session: session, Lease: max(0, time.Duration(until-now-first.m.Ahead))})
+	})
+	first.mu.Unlock()
+	for def := range b.topology.Load().Queues {
+		if s := b.placement.of(def.ID); s != nil {
+			q := QueueLoad{Name: def.Name, Leader: node.Leader(s.number)}
+			if s != first {
+				q.Load, q.Lag = progress(s.number)
+			}
+			c.add(q)
+		}
+	}
+	slices.SortStableFunc(c.Busiest, func(a, b QueueLoad) int { return cmp.Compare(b.Load, a.Load) })
+	c.Busiest = c.Busiest[:min(len(c.Busiest), mostBusiest)]
+	return c
+}
+
+func (c *ClusterStats) add(q QueueLoad) {
+	c.Lag += q.Lag
+	if q.Load > 0 || q.Lag > 0 {
+		c.Busiest = append(c.Busiest, q)
+	}
+	if q.Leader == 0 {
+		c.Leaderless++
+		return
+	}
+	i, found := slices.BinarySearchFunc(c.Nodes, q.Leader, func(n NodeStats, node uint64) int { return cmp.Compare(n.Node, node) })
+	if !found {
+		c.Nodes = slices.Insert(c.Nodes, i, NodeStats{Node: q.Leader})
+	}
+	c.Nodes[i].Leads++
+	c.Nodes[i].Load += q.Load
 }
 
 // StorageStats describe the local log.
@@ -142,6 +226,7 @@ func (b *Broker) Stats() Stats {
 		out.Storage = e.Stats()
 	}
 	out.Schedules = b.scheduleStats()
+	out.Cluster = b.clusterStats(now)
 	for def := range b.topology.Load().Queues {
 		if q, ok := b.queueStats(def.ID, now); ok {
 			out.Queues = append(out.Queues, q)

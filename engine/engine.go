@@ -46,6 +46,25 @@ type Member interface {
 	Lease() time.Duration
 }
 
+// Balancer is a Member that moves leaders between the nodes. A Member need not implement it. Its methods may be called
+// concurrently, and after Close.
+type Balancer interface {
+	Member
+	// HandOver begins to hand the shards that this node leads to other nodes, and returns at once. The logs go on
+	// accepting proposals. The broker calls it when it begins to shut down, perhaps more than once.
+	HandOver()
+	// Progress returns the commands a second that this node has lately applied to a shard, and how many entries of the
+	// shard's log it has stored and not applied yet. Both are 0 if the shard is not open.
+	Progress(shard uint64) (load float64, lag uint64)
+}
+
+// Forwarder is a Machine whose leader does work in other shards, which the next leader would do again.
+type Forwarder interface {
+	Machine
+	// Forwarding reports whether such work is unfinished. A Balancer then moves the leader only if it must.
+	Forwarding() bool
+}
+
 // Placement says how the queues of a broker are distributed over the shards of an Engine.
 type Placement int
 

@@ -86,7 +86,10 @@ func startBrokers(t *testing.T) *brokers { return startBrokersWith(t, func(*Node
 
 // startBrokersWith calls prepare with each node before its broker is opened.
 func startBrokersWith(t *testing.T, prepare func(*Node)) *brokers {
-	c := newCluster(t, 30*time.Millisecond)
+	return newCluster(t, 30*time.Millisecond).startBrokers(t, prepare)
+}
+
+func (c *cluster) startBrokers(t *testing.T, prepare func(*Node)) *brokers {
 	if err := c.start(); err != nil {
 		t.Fatal(err)
 	}

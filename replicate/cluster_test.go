@@ -75,6 +75,7 @@ func newCluster(tb testing.TB, rtt time.Duration) *cluster {
 			Dir:              filepath.Join(dir, fmt.Sprint(id)),
 			RTT:              rtt,
 			InsecureLoopback: true,
+			KeepLeaders:      true, // where a test puts them
 		})
 	}
 	tb.Cleanup(func() {

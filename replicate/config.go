@@ -45,6 +45,10 @@ type Config struct {
 	// SnapshotBytes is how many bytes of commands are applied to a shard before it takes a snapshot. Default 64 MiB.
 	SnapshotBytes int64
 
+	// KeepLeaders keeps this node from taking over queues to spread the leaders. Set on all nodes, it leaves leaders where
+	// elections and MoveLeader put them. A node that shuts down still hands its own over.
+	KeepLeaders bool
+
 	// Upgraded says that all members run this release or a later one. Set it on all nodes, one after the other, when the
 	// last member of a cluster that an earlier release has started was upgraded. From then on every node takes calls for
 	// every queue, and earlier releases cannot read the data any more. New clusters do so from the start.

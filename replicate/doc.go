@@ -28,11 +28,12 @@
 //   - That is so from Node.Share on, which the broker calls. Before that, in a cluster that is being upgraded, only the
 //     leader of a shard accepts proposals, and all others say ErrNotLeader.
 //   - Every proposal is as durable as a durable one.
+//   - From Node.Share on leaders spread over the nodes, by number and by load, unless Config.KeepLeaders is set. A node
+//     that closes hands its shards over first.
 //
 // # Limits
 //
-//   - Members are fixed. A node cannot join, leave or be replaced. Every member holds a replica of every shard, and
-//     leaders stay where elections put them.
+//   - Members are fixed. A node cannot join, leave or be replaced. Every member holds a replica of every shard.
 //   - Commands that are still referred to are held in memory, and go into every snapshot.
 //   - The Raft library's log store does not notice all damage, see below.
 //

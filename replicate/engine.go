@@ -27,15 +27,20 @@ import (
 type Node struct {
 	cfg  Config
 	host *dragonboat.NodeHost
-	stop chan struct{} // closed by Close, to end running calls of Open
-	// These are host.Propose, host.GetLeaderID, host.RequestLeaderTransfer and cfg.replica. Tests replace them.
+	stop chan struct{} // closed by Close, to end spread and running calls of Open
+	// These are host.Propose, host.GetLeaderID, host.RequestLeaderTransfer, cfg.replica and storedAt. Tests replace them.
 	propose  func(*client.Session, []byte, time.Duration) (*dragonboat.RequestState, error)
 	leader   func(shard uint64) (leader, term uint64, known bool, err error)
 	transfer func(shard, to uint64) error
 	settings func(shard uint64) config.Config
+	stored   func(shard uint64) (snapshot, last uint64)
 
 	shared atomic.Bool   // by Share
 	lease  time.Duration // see Lease; tests change it
+
+	leaveOnce sync.Once
+	leaving   atomic.Bool    // by HandOver
+	spreading sync.WaitGroup // spread
 
 	closeOnce sync.Once
 	closeErr  error
@@ -118,6 +123,7 @@ func Start(cfg Config) (*Node, error) {
 		unclaim(cfg.Dir)
 		return nil, fmt.Errorf("replicate: start node %d in %s: %w", cfg.NodeID, cfg.Dir, err)
 	}
+	n.spreading.Go(n.spread) // until Close, which waits for it
 	return n, nil
 }
 
@@ -141,7 +147,7 @@ func (n *Node) start() (err error) {
 		return started(errors.New("raft library: the host did not start"))
 	}
 	n.host, n.propose, n.leader = host, host.Propose, host.GetLeaderID
-	n.transfer, n.settings = host.RequestLeaderTransfer, n.cfg.replica
+	n.transfer, n.settings, n.stored = host.RequestLeaderTransfer, n.cfg.replica, n.storedAt
 	return nil
 }
 
@@ -304,9 +310,9 @@ func (n *Node) close() (err error) {
 	n.mu.Unlock()
 	close(n.stop)
 	n.opens.Wait()
-	n.mu.Lock()
-	logs := slices.Collect(maps.Values(n.logs))
-	n.mu.Unlock()
+	n.HandOver()
+	n.spreading.Wait()
+	logs := n.openLogs()
 	errs := make([]error, len(logs)+1)
 	var wg sync.WaitGroup
 	for i, l := range logs {
@@ -340,7 +346,8 @@ func (n *Node) Leader(shard uint64) uint64 {
 }
 
 // MoveLeader asks the library to make member the leader of the shard. It must be called on the node that leads the
-// shard. The request may have no effect: check with Leader, and repeat it if necessary.
+// shard. The request may have no effect: check with Leader, and repeat it if necessary. Unless Config.KeepLeaders is
+// set, another node may take the shard over later.
 func (n *Node) MoveLeader(shard, member uint64) error {
 	if err := n.host.RequestLeaderTransfer(shard, member); err != nil {
 		return fmt.Errorf("replicate: move the leader of shard %d to %d: %w", shard, member, err)

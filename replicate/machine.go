@@ -77,6 +77,8 @@ type observer interface {
 	opened(epoch uint64)
 	// began: the stream with that number has begun.
 	began(stream uint64)
+	// noted: a note was in the log.
+	noted(n note)
 	// gap: a batch was refused because one before it is missing.
 	gap(epoch uint64, attempt uint32)
 	// skipped: a snapshot set the state to p, without the commands up to there being applied.
@@ -91,6 +93,9 @@ type replica struct {
 	bodies *bodies
 	closed chan struct{} // closed by Close
 	bytes  atomic.Int64  // bytes of commands applied since the last snapshot
+
+	index    atomic.Uint64 // of the last entry that Update is done with
+	commands atomic.Uint64 // applied since the start
 
 	// run is held during every call of the machine and of Proposal.Done, so that there is one at a time. It is taken
 	// before shardLog.mu.
@@ -182,6 +187,9 @@ func (r *replica) Update(entries []sm.Entry) ([]sm.Entry, error) {
 		case verdict == verdictGap:
 			r.seen.gap(h.epoch, h.attempt)
 		case verdict != verdictApplied:
+			if n, ok := noteOf(h, e.Cmd); ok {
+				r.seen.noted(n)
+			}
 		case h.kind == batchOpens:
 			r.flush()
 			r.seen.opened(h.epoch)
@@ -197,6 +205,9 @@ func (r *replica) Update(entries []sm.Entry) ([]sm.Entry, error) {
 		}
 	}
 	r.flush()
+	if n := len(entries); n > 0 {
+		r.index.Store(entries[n-1].Index)
+	}
 	return entries, nil
 }
 
@@ -217,6 +228,7 @@ func (r *replica) flush() {
 		n += len(r.entries[i].Cmd)
 	}
 	r.bytes.Add(int64(n))
+	r.commands.Add(uint64(len(r.entries)))
 	clear(r.entries) // they point into Raft's buffers
 	r.entries, r.spans = r.entries[:0], r.spans[:0]
 }

@@ -26,6 +26,7 @@ func (w *watcher) applied(epoch, seq uint64, entries []bourse.Entry) {
 	w.notes = append(w.notes, fmt.Sprintf("applied %d/%d %d", epoch, seq, len(entries)))
 }
 func (w *watcher) opened(epoch uint64) { w.notes = append(w.notes, fmt.Sprintf("opened %d", epoch)) }
+func (w *watcher) noted(n note)        { w.notes = append(w.notes, fmt.Sprint("noted ", n)) }
 func (w *watcher) began(id uint64)     { w.notes = append(w.notes, fmt.Sprintf("began %d", id)) }
 func (w *watcher) gap(epoch uint64, attempt uint32) {
 	w.notes = append(w.notes, fmt.Sprintf("gap %d %d", epoch, attempt))

@@ -68,16 +68,23 @@ type shardLog struct {
 	snapshot  time.Time                // no request for a snapshot before
 	handovers int                      // number of requests to take over the leadership
 	hasLeader bool                     // the library knows who leads
+	term      uint64                   // the term that it knows
 	streaming streaming
+	handover  handover
 
 	led bool // the machine was told Lead(true); guarded by replica.run
 
 	changes atomic.Uint64 // of the leader, as the library's listener has told them
 	caught  atomic.Uint64 // changes before the last CatchUp that succeeded, plus one; 0: none has
 
+	wanted    atomic.Uint64 // the term whose leader this node wants to succeed; 0: none; taken by run
+	successor atomic.Uint64 // the node that should lead when this one leaves; 0: any; taken by run
+
 	mu      sync.Mutex // guards below; taken after replica.run
 	room    sync.Cond  // uses mu; signals that waiting has shrunk or that proposals are refused now
 	hint    hint
+	gauge   gauge
+	notes   []note   // applied, and not seen by run yet
 	epoch   uint64   // the epoch in which proposals are accepted; 0: this node does not lead
 	asked   uint64   // the epoch that this node last tried to open
 	own     uint64   // the epoch that this node last opened
@@ -296,7 +303,10 @@ func (l *shardLog) step(now time.Time) (again time.Duration, more bool) {
 	term, sure := l.leads(now)
 	l.lead(term, now)
 	l.share(now)
-	l.send(now)
+	held := l.move(term != 0, now)
+	if !held {
+		l.send(now)
+	}
 	l.expire(now)
 	l.compact(now)
 	if done := l.shut(term, now); done {
@@ -305,8 +315,10 @@ func (l *shardLog) step(now time.Time) (again time.Duration, more bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	busy := len(l.flight)+len(l.waiting) > 0 || l.closing || !sure || l.opening == nil && term != 0 && l.epoch != term ||
-		l.stream != 0 && !l.begun && l.hasLeader
+		l.stream != 0 && !l.begun && l.hasLeader || l.calling(now) || term != 0 && l.node.leaving.Load()
 	switch {
+	case held:
+		return l.node.cfg.RTT / 10, true
 	case busy:
 		return l.node.cfg.RTT, true
 	case !l.alone.IsZero() && !l.cutOff:
@@ -323,7 +335,7 @@ func (l *shardLog) step(now time.Time) (again time.Duration, more bool) {
 // elections, it reaches no majority. The other members may reach one without it.
 func (l *shardLog) leads(now time.Time) (term uint64, sure bool) {
 	leader, term, known, err := l.node.leader(l.shard)
-	l.hasLeader = err == nil && known
+	l.hasLeader, l.term = err == nil && known, term
 	switch {
 	case err != nil || known:
 		l.alone = time.Time{}
@@ -641,7 +653,7 @@ func (l *shardLog) shut(term uint64, now time.Time) bool {
 		}
 		l.giveUp()
 	}
-	if term != 0 && l.handOver(now) {
+	if l.handsOver(term != 0, now) {
 		return false
 	}
 	l.replica.run.Lock()
@@ -657,29 +669,6 @@ func (l *shardLog) shut(term uint64, now time.Time) bool {
 	l.fail(lost, bourse.ErrUnknownOutcome)
 	l.fail(unsent, bourse.ErrClosed)
 	l.replica.detached = true
-	return true
-}
-
-// handOver asks the other members in turn to lead the shard, and reports whether to continue waiting. It repeats the
-// request, since the library sometimes ignores it and a member may be down. Without a handover the others have to wait
-// for an election.
-func (l *shardLog) handOver(now time.Time) bool {
-	others := l.node.others()
-	if len(others) == 0 {
-		return false
-	}
-	every := 6 * l.node.cfg.RTT
-	if l.handovers == 0 {
-		l.closeBy = now
-	}
-	if elapsed := now.Sub(l.closeBy); elapsed > 2*l.node.cfg.election() {
-		return false
-	} else if elapsed >= time.Duration(l.handovers)*every {
-		if err := l.node.transfer(l.shard, others[l.handovers%len(others)]); errors.Is(err, dragonboat.ErrClosed) {
-			return false
-		}
-		l.handovers++
-	}
 	return true
 }
 

@@ -49,6 +49,13 @@ func (m *Machine) Over(session uint32) bool {
 	return session&^nodeSession <= m.members.given && m.members.find(session) < 0
 }
 
+// Leases calls f for each node that has a session, by ascending node. Sessions count from 1, and until is the end of the lease.
+func (m *Machine) Leases(f func(node uint64, session uint32, until Instant)) {
+	for _, x := range m.members.all {
+		f(x.node, x.session&^nodeSession, x.until)
+	}
+}
+
 // Opened reports whether a broker has led this shard.
 func (m *Machine) Opened() bool { return m.session > 0 }
 

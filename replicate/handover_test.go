@@ -1,0 +1,232 @@
+package replicate
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/boursemq/bourse"
+)
+
+// Goal: a leader moves only when its log is at rest, only to a node that keeps up, and a handover that fails holds nothing up for long.
+// Method: three logs stepped by hand, on a clock of the test, between which the test plays Raft; and three brokers.
+
+// trio is such logs. Node 1 leads at first.
+type trio struct {
+	all          []*puppet
+	leader, term uint64
+	away         uint64   // the node that applies nothing
+	deaf         bool     // the library ignores requests
+	asked        []uint64 // the nodes for which the library was asked
+	calls        int
+}
+
+func newTrio(t *testing.T, share bool) *trio {
+	c := &trio{leader: 1, term: 5}
+	for id := uint64(1); id <= 3; id++ {
+		p := newPuppet(t)
+		n := p.node
+		p.shard = 2
+		n.cfg.NodeID, n.cfg.Members, n.logs = id, map[uint64]string{1: "a:1", 2: "b:1", 3: "c:1"}, map[uint64]*shardLog{2: p.shardLog}
+		n.leader = func(uint64) (uint64, uint64, bool, error) { return c.leader, c.term, c.leader != 0, nil }
+		n.stored = func(uint64) (uint64, uint64) { return 0, p.index }
+		n.transfer = func(_, to uint64) error {
+			if c.asked = append(c.asked, to); !c.deaf {
+				c.leader, c.term = to, c.term+1
+			}
+			return nil
+		}
+		n.shared.Store(share)
+		c.all = append(c.all, p)
+	}
+	c.run(3)
+	return c
+}
+
+// run lets so many RTT pass. What is sent in one is applied before the next.
+func (c *trio) run(rtts int) {
+	for range rtts {
+		var sent [][]byte
+		for _, p := range c.all {
+			sent = append(sent, p.look()...)
+		}
+		c.commit(sent...)
+	}
+}
+
+func (c *trio) commit(entries ...[]byte) {
+	for _, b := range entries {
+		if n, _ := noteOf(parseHeader(b), b); n.verb == noteWants || n.verb == noteOffers {
+			c.calls++
+		}
+	}
+	for _, p := range c.all {
+		if p.node.cfg.NodeID != c.away {
+			p.commit(entries...)
+		}
+	}
+}
+
+func (c *trio) leave(node int) { c.all[node-1].node.HandOver() }
+func (c *trio) want(node int)  { c.all[node-1].wanted.Store(c.term) }
+
+type forwarder struct{ bourse.Machine }
+
+func (forwarder) Forwarding() bool { return true }
+
+func TestWhoSucceeds(t *testing.T) {
+	for name, x := range map[string]struct {
+		do   func(*trio)
+		want []uint64
+	}{
+		"nobody calls":            {func(*trio) {}, nil},
+		"the leader leaves":       {func(c *trio) { c.leave(1) }, []uint64{2}},
+		"it names another":        {func(c *trio) { c.leave(1); c.all[0].successor.Store(3) }, []uint64{3}},
+		"the named one is down":   {func(c *trio) { c.away = 2; c.leave(1) }, []uint64{3}},
+		"the named one leaves":    {func(c *trio) { c.leave(2); c.leave(1) }, []uint64{3}},
+		"all leave":               {func(c *trio) { c.leave(3); c.leave(2); c.leave(1) }, nil},
+		"a node wants to lead":    {func(c *trio) { c.want(3) }, []uint64{3}},
+		"two do":                  {func(c *trio) { c.want(2); c.want(3) }, []uint64{2}},
+		"one that leaves":         {func(c *trio) { c.leave(3); c.want(3) }, nil},
+		"one that hears nothing":  {func(c *trio) { c.away = 3; c.want(3) }, nil},
+		"after an earlier leader": {func(c *trio) { c.want(3); c.term++ }, nil},
+		"dead letters under way":  {func(c *trio) { c.all[2].replica.machine = forwarder{c.all[2].m}; c.want(3) }, nil},
+		"one with more to apply": {func(c *trio) {
+			c.all[2].node.stored = func(uint64) (uint64, uint64) { return 0, c.all[2].index + 1 }
+			c.want(3)
+		}, nil},
+		"a node goes on writing": {func(c *trio) {
+			c.away = 2
+			c.want(3)
+			for range 2 * electionRTT {
+				c.run(1)
+				c.commit(opening(1))
+			}
+		}, nil},
+	} {
+		c := newTrio(t, true)
+		x.do(c)
+		if c.run(6); !slices.Equal(c.asked, x.want) {
+			t.Errorf("%s: the library was asked for %v, want %v", name, c.asked, x.want)
+		}
+	}
+}
+
+func TestHandoverHoldsBatches(t *testing.T) {
+	for _, heeded := range []bool{true, false} {
+		c := newTrio(t, true)
+		c.deaf = true
+		c.want(2)
+		c.run(2)
+		a := &try{of: newStream(t), id: 1, number: 1}
+		if err := c.all[2].Propose(a); err != nil {
+			t.Fatal(err)
+		}
+		if c.run(3); a.dones > 0 {
+			t.Fatal("a batch was sent during a handover")
+		}
+		if heeded {
+			c.leader, c.term = 2, c.term+1
+			c.run(1)
+		} else {
+			c.run(electionRTT)
+		}
+		a.ended(t, nil)
+	}
+}
+
+// Close waits for a successor, and asks again where the library does not listen.
+func TestHandoverIsRepeated(t *testing.T) {
+	c := newTrio(t, true)
+	p := c.all[0]
+	c.deaf, p.closing = true, true
+	c.leave(1)
+	if c.run(2 * electionRTT); c.calls != 2 || !slices.Equal(c.asked, []uint64{2, 2}) {
+		t.Fatalf("%d calls, and the library was asked for %v", c.calls, c.asked)
+	}
+	c.leader, c.term = 0, c.term+1 // the election runs, and the log must not end
+	c.run(1)
+	c.leader = 2
+	if _, more := p.step(p.now); more {
+		t.Error("the log waits although another node leads")
+	}
+}
+
+// If nobody answers, as with nodes of an earlier release, Close asks the library itself, and gives up in the end.
+func TestHandoverUnanswered(t *testing.T) {
+	c := newTrio(t, true)
+	p := c.all[0]
+	c.deaf, p.closing = true, true
+	c.leave(1)
+	more := true
+	for i := 0; more && i < 5*electionRTT; i++ {
+		p.now = p.now.Add(p.node.cfg.RTT)
+		_, more = p.step(p.now)
+		p.commit(p.sent...)
+		p.sent = nil
+	}
+	if more || !slices.Contains(c.asked, 2) || !slices.Contains(c.asked, 3) {
+		t.Errorf("still waiting: %v; the library was asked for %v", more, c.asked)
+	}
+}
+
+func TestNoCallsByTheOldRules(t *testing.T) {
+	c := newTrio(t, false)
+	c.leave(1)
+	c.want(2)
+	if c.run(3 * electionRTT); c.calls > 0 || len(c.asked) > 0 {
+		t.Errorf("%d calls, and the library was asked for %v", c.calls, c.asked)
+	}
+}
+
+// Earlier releases know nothing of notes. They judge them as this one does.
+func TestNotesChangeNothing(t *testing.T) {
+	f := newFeed(t)
+	f.update(opening(5))
+	before, n := f.position, note{noteOffers, 7, 8, 9}
+	b := n.encode()
+	if got := f.update(b); got[0] != verdictStale || f.position != before || b[0] != 1 || b[1] != 1 {
+		t.Errorf("% x: verdict %d, and the position is %+v", b, got[0], f.position)
+	}
+	if got, _ := noteOf(parseHeader(b), b); got != n {
+		t.Errorf("decoded as %+v", got)
+	}
+}
+
+// Shutdown gives the leaders away while a handler still runs, whose ack then counts.
+func TestShutdownHandsOverFirst(t *testing.T) {
+	t.Parallel()
+	b := startBrokers(t)
+	ctx := ctxOf(t)
+	if err := b.at(0).Declare(ctx, bourse.Queue{Name: "q"}); err != nil {
+		t.Fatal(err)
+	}
+	running, finish := make(chan struct{}), make(chan struct{})
+	_, err := b.at(0).StartWork(ctx, "q", func(context.Context, *bourse.Delivery) error {
+		close(running)
+		<-finish
+		return nil
+	}, bourse.WorkOptions{Grace: 2 * patience})
+	if err == nil {
+		_, err = b.at(1).Enqueue(ctx, "q", bourse.Message{})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	<-running
+	b.gather(1, 3)
+	closed := make(chan error, 1)
+	go func() { closed <- b.at(0).Shutdown(ctx) }() // ends after finish; waited for below
+	for shard := range uint64(3) {
+		until(t, fmt.Sprint("another node leads shard ", shard+1), func() bool { return b.nodes[0].Leader(shard+1) > 1 })
+	}
+	close(finish)
+	if err := <-closed; err != nil {
+		t.Fatal(err)
+	}
+	until(t, "the message is acked", func() bool { s, _ := b.at(1).QueueStats("q"); return s.Acked == 1 })
+	if c := b.at(0).Stats().Cluster; c.Node != 1 || c.Leader != 0 {
+		t.Errorf("after Shutdown: %+v", c)
+	}
+}

@@ -1,0 +1,290 @@
+package replicate
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"math"
+	"slices"
+	"time"
+)
+
+// # Spreading
+//
+// Every node applies every command, so each knows who leads what, and under which load. It decides for itself only: whether to take a shard
+// from another node. So no leader goes to a node that is down or leaving, and the nodes need not tell each other how they are.
+
+const (
+	roundElections = 2   // a round takes so many of the shortest elections: a second by default
+	loadRounds     = 5   // the load is an average over about so many rounds
+	firstRest      = 5   // rounds for which a shard stays where a node has first seen it led
+	rest           = 30  // rounds for which it stays after a change of its leader
+	mostPause      = 600 // rounds for which a node takes nothing after attempts that have failed
+	takenInRound   = 8   // shards that a node takes in one round at most
+	busyLoad       = 100 // commands a second; a load below counts as none
+	loadShare      = 0.8 // a move for load must leave the taker with this share of what the giver had, or less
+	mostLag        = 64  // entries of a shard that a node may have to apply, and still take leaders
+)
+
+// seat is what a node knows of a shard.
+type seat struct {
+	shard  uint64
+	leader uint64  // 0: none is known
+	load   float64 // commands a second
+	stays  bool    // its leader is not to move now
+	lags   bool    // the replica of this node is behind
+}
+
+func (s seat) weight() float64 {
+	if s.load < busyLoad {
+		return 0
+	}
+	return s.load
+}
+
+// tally returns how many shards each node leads, and their weight.
+func tally(seats []seat) (count map[uint64]int, weight map[uint64]float64) {
+	count, weight = map[uint64]int{}, map[uint64]float64{}
+	for _, s := range seats {
+		count[s.leader]++
+		weight[s.leader] += s.weight()
+	}
+	return count, weight
+}
+
+// choose returns the shard that the node self should take over; 0: none. Load comes first, then the number of shards.
+//
+// A move for load lowers the sum of the squares of the nodes' weights. A move for numbers does not raise that, and lowers the sum of the
+// squares of their counts. So under a steady load the moves come to an end.
+func choose(self uint64, seats []seat) uint64 {
+	if slices.ContainsFunc(seats, func(s seat) bool { return s.lags || s.leader == 0 }) {
+		return 0
+	}
+	count, weight := tally(seats)
+	var forLoad, forCount []seat
+	for _, s := range seats {
+		switch after := weight[self] + s.weight(); {
+		case s.stays || s.leader == self:
+		case s.weight() > 0 && after <= loadShare*weight[s.leader]:
+			forLoad = append(forLoad, s)
+		case count[s.leader] >= count[self]+2 && (s.weight() == 0 || after <= weight[s.leader]):
+			forCount = append(forCount, s)
+		}
+	}
+	gain := func(s seat) float64 { return s.weight() * (weight[s.leader] - weight[self] - s.weight()) }
+	switch {
+	case len(forLoad) > 0:
+		return slices.MaxFunc(forLoad, func(a, b seat) int { return cmp.Compare(gain(a), gain(b)) }).shard
+	case len(forCount) > 0:
+		return slices.MinFunc(forCount, func(a, b seat) int {
+			return cmp.Or(count[b.leader]-count[a.leader], cmp.Compare(a.weight(), b.weight()))
+		}).shard
+	}
+	return 0
+}
+
+// successors returns for each shard that the node self leads which of the others should get it.
+func successors(self uint64, others []uint64, seats []seat) map[uint64]uint64 {
+	count, weight := tally(seats)
+	next := map[uint64]uint64{}
+	for _, s := range slices.SortedStableFunc(slices.Values(seats), func(a, b seat) int { return cmp.Compare(b.weight(), a.weight()) }) {
+		if s.leader != self || len(others) == 0 {
+			continue
+		}
+		to := slices.MinFunc(others, func(a, b uint64) int {
+			if s.weight() > 0 && weight[a] != weight[b] {
+				return cmp.Compare(weight[a], weight[b])
+			}
+			return count[a] - count[b]
+		})
+		next[s.shard] = to
+		count[to]++
+		weight[to] += s.weight()
+	}
+	return next
+}
+
+// gauge follows a shard from round to round.
+type gauge struct {
+	load     float64 // commands a second
+	commands uint64  // applied up to the last round
+	counts   bool    // the replica had caught up by then, so that what comes is no replay
+	term     uint64  // of the last leader; 0: none was seen
+	rest     int     // rounds for which that stays
+}
+
+// after returns the gauge a round later. term is 0 if no leader is known.
+func (g gauge) after(round time.Duration, term, commands uint64, caughtUp bool) gauge {
+	if g.counts {
+		g.load += (float64(commands-g.commands)/round.Seconds() - g.load) / loadRounds
+	}
+	g.commands, g.counts = commands, caughtUp
+	switch {
+	case term == 0:
+	case g.term == 0:
+		g.term, g.rest = term, firstRest
+	case g.term != term:
+		g.term, g.rest = term, rest
+	case g.rest > 0:
+		g.rest--
+	}
+	return g
+}
+
+// openLogs returns the logs by ascending shard.
+func (n *Node) openLogs() []*shardLog {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return slices.SortedFunc(maps.Values(n.logs), func(a, b *shardLog) int { return cmp.Compare(a.shard, b.shard) })
+}
+
+// ledBy returns the leader of the shard and its term, or zeros.
+func (l *shardLog) ledBy() (leader, term uint64) {
+	leader, term, known, err := l.node.leader(l.shard)
+	if err != nil || !known {
+		return 0, 0
+	}
+	return leader, term
+}
+
+// lag returns how many entries this replica has stored and not applied.
+func (l *shardLog) lag() uint64 {
+	snapshot, last := l.node.stored(l.shard)
+	return last - min(last, max(snapshot, l.replica.index.Load()))
+}
+
+// storedAt returns the index of the newest snapshot of a shard, and that of its last entry.
+func (n *Node) storedAt(shard uint64) (snapshot, last uint64) {
+	r, err := n.host.GetLogReader(shard)
+	if err != nil {
+		return 0, 0
+	}
+	_, last = r.GetRange()
+	return r.Snapshot().Index, last
+}
+
+// forwarding reports whether the machine is an engine.Forwarder, and has something under way.
+func (l *shardLog) forwarding() bool {
+	l.replica.run.Lock()
+	defer l.replica.run.Unlock()
+	f, ok := l.replica.machine.(interface{ Forwarding() bool })
+	return ok && !l.replica.detached && f.Forwarding()
+}
+
+// survey returns a seat for each log. The catalogue stays: its leader keeps the time, and a new one might fire a schedule again. No stream
+// begins before Share, so until then all replicas count as lagging.
+func (n *Node) survey(logs []*shardLog) []seat {
+	seats := make([]seat, len(logs))
+	for i, l := range logs {
+		leader, term := l.ledBy()
+		l.mu.Lock()
+		g, begun := l.gauge, l.begun
+		l.mu.Unlock()
+		seats[i] = seat{
+			shard: l.shard, leader: leader, load: g.load, stays: l.shard == 1 || g.rest > 0 || g.term != term,
+			lags: !begun || l.lag() > mostLag,
+		}
+	}
+	return seats
+}
+
+// Progress returns the commands a second that this node applies to an open shard, as an average over some seconds, and how many entries of
+// the shard's log it has stored and not applied yet.
+func (n *Node) Progress(shard uint64) (load float64, lag uint64) {
+	n.mu.Lock()
+	l := n.logs[shard]
+	n.mu.Unlock()
+	if l == nil {
+		return 0, 0
+	}
+	lag = l.lag()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return math.Round(100*l.gauge.load) / 100, lag // so that it comes to zero
+}
+
+// measure ends a round for all shards.
+func (n *Node) measure(round time.Duration) {
+	for _, l := range n.openLogs() {
+		_, term := l.ledBy()
+		l.mu.Lock()
+		l.gauge = l.gauge.after(round, term, l.replica.commands.Load(), l.begun || !n.shared.Load())
+		l.mu.Unlock()
+	}
+}
+
+// spread measures and takes shards over, round after round, until Close.
+func (n *Node) spread() {
+	pause, wait := 0, 0 // in rounds
+	for last := time.Now(); n.waits(roundElections * n.cfg.election()); {
+		now := time.Now()
+		n.measure(now.Sub(last))
+		last = now
+		switch {
+		case n.cfg.KeepLeaders:
+		case wait > 0:
+			wait--
+		case n.takeShare():
+			pause /= 2
+		default:
+			pause = min(max(2*pause, firstRest), mostPause)
+			wait = pause
+		}
+	}
+}
+
+// waits waits for so long. It returns false if the node is closed first.
+func (n *Node) waits(pause time.Duration) bool {
+	select {
+	case <-n.stop:
+		return false
+	case <-time.After(pause):
+		return true
+	}
+}
+
+// takeShare takes over shards, one after the other. It returns false if one was held up in vain.
+func (n *Node) takeShare() bool {
+	for range takenInRound {
+		l, term := n.next()
+		if l == nil || !l.keepsUp() {
+			break
+		}
+		l.wanted.Store(term)
+		l.poke()
+		moved := false
+		for end := time.Now().Add(n.attempt()); !moved && time.Now().Before(end) && n.waits(n.cfg.RTT); {
+			_, now := l.ledBy()
+			moved = now > term
+		}
+		if !moved {
+			return false
+		}
+	}
+	return true
+}
+
+// next returns the log that this node should lead, and the term of the present leader; nil: there is none.
+func (n *Node) next() (*shardLog, uint64) {
+	logs := n.openLogs()
+	for seats := n.survey(logs); !n.leaving.Load(); {
+		shard := choose(n.cfg.NodeID, seats)
+		i := slices.IndexFunc(seats, func(s seat) bool { return s.shard == shard })
+		if i < 0 {
+			break
+		}
+		if leader, term := logs[i].ledBy(); leader == seats[i].leader && !logs[i].forwarding() {
+			return logs[i], term
+		}
+		seats[i].stays = true
+	}
+	return nil, 0
+}
+
+// keepsUp reports whether this replica soon has all that is committed now. The question holds nobody up, as a call would.
+func (l *shardLog) keepsUp() bool {
+	ctx, cancel := context.WithTimeout(context.Background(), l.node.cfg.election()/2)
+	defer cancel()
+	_, err := l.node.host.SyncRead(ctx, l.shard, nil)
+	return err == nil
+}
