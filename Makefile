@@ -26,6 +26,7 @@ TARGETS   ?= 22      # fuzz targets, at least
 TIMES     ?= 10      # rounds of make flaky
 CLUSTER   ?= 40      # faults of a cluster of three processes, one after the other; needs root
 CONFIRMED ?= 100000  # confirmed messages that it goes on for
+ROUNDS    ?= 500     # the leader of a queue is killed, and the next one shut down, so often; needs root; not in CI
 
 # Which tests make up a suite. A pattern that finds no test is an error, not a pass.
 KILL_TESTS    = ^TestKill
@@ -45,7 +46,7 @@ RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|machine|sim|wire|zones))(/|$$
 
 .PHONY: help soak space test race invariants fuzz kill power full model
 .PHONY: sim planted crash damage faults bench depth growth backlog poison unused floor backlog-floor idle
-.PHONY: replicate long rates flaky cluster
+.PHONY: replicate long rates flaky cluster leaders
 .PHONY: lint cover windows
 
 help:             ## list the targets
@@ -97,6 +98,9 @@ full:             ## real disks fill up, and have space again: nothing confirmed
 
 cluster:          ## three processes are killed, paused and cut off, their disks fill up: nothing confirmed is lost
 	cd replicate && ../.ci/suite . '^TestCluster(Faults|Poison)$$' -faults $(CLUSTER) -confirmed $(CONFIRMED) -v
+
+leaders:          ## the leader is killed and shut down ROUNDS times: nothing is lost or doubled; prints the pauses
+	cd replicate && ../.ci/suite . '^TestClusterLeaders$$' -timeout 0 -rounds $(ROUNDS) -v
 
 model:            ## machine and public API in step with naive models
 	.ci/suite ./internal/machine "$(MACHINE_TESTS)" -commands $(COMMANDS)

@@ -6,6 +6,7 @@ package replicate
 //	clock 3600      its clock goes forward by so many seconds, or back
 //	quiet           its publishers stop; "quiet" comes when they have
 //	left            "left" comes with the number of messages in the queue
+//	leader          "leader" comes with the node that leads the queue
 //	state           it writes what its logs are doing to its standard error
 //	poison          it publishes a job that kills each process that gets it; "died" comes before that
 //	parked          "parked" comes with the number of messages in the parking queue
@@ -32,8 +33,9 @@ import (
 // faultArgs are the arguments of a child.
 type faultArgs struct {
 	Config Config
-	Run    int  // how often this node has started
-	Poison bool // it only works on the queue "poison"
+	Run    int           // how often this node has started
+	Poison bool          // it only works on the queue "poison"
+	Pace   time.Duration // its publishers send single messages so far apart; 0: batches, as fast as they can
 }
 
 var poisonQueue = bourse.Queue{Name: "poison", MaxRetries: faultRetries}
@@ -137,6 +139,9 @@ func faultChild(text string) (code int) {
 		case "left":
 			stats, _ := a.b.QueueStats("jobs")
 			a.tell("left", "jobs", stats.Ready+stats.Unacked+stats.Delayed)
+		case "leader":
+			stats, _ := a.b.QueueStats("jobs")
+			a.tell("leader", "jobs", int(stats.Leader))
 		case "parked":
 			stats, _ := a.b.QueueStats(bourse.ParkingQueue)
 			a.tell("parked", "all", stats.Ready)
@@ -187,8 +192,21 @@ func (n *Node) describe() {
 
 // publish publishes batches, and each of them again until all of it is confirmed.
 func (a *faultApp) publish(ctx context.Context, publisher int) {
+	var pace *time.Ticker
+	if a.args.Pace > 0 {
+		pace = time.NewTicker(a.args.Pace)
+		defer pace.Stop()
+	}
 	for n := 0; ctx.Err() == nil; n++ {
 		batch := make([]bourse.Message, faultBatch)
+		patience := 5 * time.Second
+		if pace != nil {
+			<-pace.C
+			batch = batch[:1]
+			if publisher == 0 { // it gives up during each election, so that its ids do come again
+				patience = 200 * time.Millisecond
+			}
+		}
 		for i := range batch {
 			name := fmt.Sprintf("%d.%d.%d.%d", a.args.Config.NodeID, a.args.Run, publisher, n*faultBatch+i)
 			batch[i] = bourse.Message{RoutingKey: "jobs", ID: name, Body: faultBody(name), Mandatory: true}
@@ -196,7 +214,7 @@ func (a *faultApp) publish(ctx context.Context, publisher int) {
 		}
 		a.flush()
 		for left := batch; len(left) > 0; { // also when ctx has ended: what was tried is finished
-			try, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+			try, cancel := context.WithTimeout(context.Background(), patience)
 			err := a.b.PublishBatch(try, left)
 			cancel()
 			var parts *bourse.BatchError

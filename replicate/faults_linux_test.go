@@ -50,7 +50,7 @@ type faultLoop struct {
 	mu      sync.Mutex // guards below
 	history history
 	seen    map[string]int // events by kind
-	left    map[int]int    // messages in the queue, as each node has said last
+	left    map[int]int    // the number in the last answer of each node to an order
 }
 
 func faultRun(name string, args ...string) error {
@@ -136,7 +136,7 @@ func (l *faultLoop) start(n *faultNode) {
 			l.seen[e.kind]++
 			switch e.kind {
 			case "quiet", "died":
-			case "left", "parked":
+			case "left", "parked", "leader":
 				l.left[node] = e.count
 			default:
 				l.history.events = append(l.history.events, e)
@@ -260,6 +260,10 @@ func startLoop(t *testing.T, poison bool) *faultLoop {
 	if *clusterFaults == 0 {
 		t.Skip("make cluster runs it")
 	}
+	return startLoopWith(t, faultArgs{Poison: poison})
+}
+
+func startLoopWith(t *testing.T, args faultArgs) *faultLoop {
 	seed := *clusterSeed
 	if seed == 0 {
 		seed = uint64(time.Now().UnixNano())
@@ -276,11 +280,14 @@ func startLoop(t *testing.T, poison bool) *faultLoop {
 	for id := uint64(1); id <= 3; id++ {
 		c := Config{NodeID: id, RaftAddress: members[id], Members: members, Dir: t.TempDir()}
 		c.CAFile, c.CertFile, c.KeyFile = authority.issue(t)
-		l.nodes = append(l.nodes, &faultNode{args: faultArgs{Config: c, Poison: poison}})
+		args.Config = c
+		l.nodes = append(l.nodes, &faultNode{args: args})
 	}
 	l.network()
-	l.mount()
-	l.nodes[2].args.Config.Dir = filepath.Join(l.disk, "data")
+	if *clusterFaults > 0 {
+		l.mount()
+		l.nodes[2].args.Config.Dir = filepath.Join(l.disk, "data")
+	}
 	for _, n := range l.nodes {
 		l.start(n)
 	}
@@ -355,6 +362,13 @@ func TestClusterFaults(t *testing.T) {
 			func() bool { l.supervise(); return l.count(eventDone) > done+500 })
 	}
 
+	v := l.finish()
+	t.Logf("%d faults %v, %d confirmed, %d came again, %d wrong", len(l.history.faults), did, v.confirmed, v.again, len(v.wrong))
+}
+
+// finish drains the queue, ends the processes and checks the history.
+func (l *faultLoop) finish() verdict {
+	t := l.t
 	l.order("quiet")
 	l.drained()
 	for _, n := range l.nodes {
@@ -370,7 +384,7 @@ func TestClusterFaults(t *testing.T) {
 	for _, text := range v.wrong[:min(len(v.wrong), 20)] {
 		t.Error(text)
 	}
-	t.Logf("%d faults %v, %d confirmed, %d came again, %d wrong", len(l.history.faults), did, v.confirmed, v.again, len(v.wrong))
+	return v
 }
 
 // drained waits until each node says that the queue is empty.

@@ -1,0 +1,116 @@
+package replicate
+
+import (
+	"flag"
+	"fmt"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// Goal: publishers that retry with the same ids lose nothing and double nothing, however often the leader of their queue goes. Method: the
+// processes of TestClusterFaults. In each round the leader is killed and started again, and then the next leader is shut down and started
+// again. The history is checked in the end. The pauses are printed, and not judged.
+
+var (
+	clusterRounds = flag.Int("rounds", 0, "rounds of TestClusterLeaders; 0: skip it")
+	// At full speed the history of hundreds of rounds would not fit into memory.
+	clusterPace = flag.Duration("rounds.pace", 30*time.Millisecond, "time between two messages of a publisher; 0: batches at full speed")
+)
+
+// leader returns the node that all take for the leader of the queue.
+func (l *faultLoop) leader() (n *faultNode) {
+	l.until("all nodes know one leader", func() bool {
+		l.order("leader")
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if id := l.left[1]; id != 0 && id == l.left[2] && id == l.left[3] {
+			n = l.nodes[id-1]
+		}
+		return n != nil
+	})
+	return n
+}
+
+// confirms waits until each node except one has got so many confirms for messages that it first tried after the call. It returns by node
+// when the first of those came.
+func (l *faultLoop) confirms(want int, except *faultNode) map[int]time.Time {
+	since, seen := time.Now(), l.events()
+	first, count, tried := map[int]time.Time{}, map[int]int{}, map[string]bool{}
+	l.until("messages are confirmed", func() bool {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		for _, e := range l.history.events[seen:] {
+			switch {
+			case e.kind == eventTried && e.at.After(since):
+				tried[e.name] = true
+			case e.kind == eventConfirmed && tried[e.name]:
+				if count[e.node]++; count[e.node] == 1 {
+					first[e.node] = e.at
+				}
+			}
+		}
+		seen = len(l.history.events)
+		return !slices.ContainsFunc(l.nodes, func(n *faultNode) bool { return n != except && count[int(n.args.Config.NodeID)] < want })
+	})
+	return first
+}
+
+func (l *faultLoop) events() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.history.events)
+}
+
+// depose ends the leader and starts it again. It returns the longest time that another node has waited for its next confirm, from the
+// beginning of the end until the process is gone and both publish again. So a confirm that was under way does not hide the pause.
+func (l *faultLoop) depose(kind string, end func(*faultNode) error) (pause time.Duration) {
+	l.confirms(100, nil)
+	n := l.leader()
+	seen, from := l.events(), time.Now()
+	l.must(end(n))
+	l.until("the process ends", func() bool { return !n.alive() })
+	if state := n.process.ProcessState; kind != "kill" && !state.Success() {
+		l.t.Errorf("node %d: %v", n.args.Config.NodeID, state)
+	}
+	again := l.confirms(1, n)
+	l.start(n)
+	l.confirms(1, nil) // it has joined, so its last session is over
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.history.faults = append(l.history.faults, fault{int(n.args.Config.NodeID), kind, from, time.Now()})
+	for node, to := range again {
+		last := from
+		for _, e := range l.history.events[seen:] {
+			if e.node == node && e.kind == eventConfirmed && e.at.After(last) && !e.at.After(to) {
+				pause, last = max(pause, e.at.Sub(last)), e.at
+			}
+		}
+	}
+	return pause.Round(time.Millisecond)
+}
+
+func quantiles(all []time.Duration) string {
+	slices.Sort(all)
+	at := func(percent int) time.Duration { return all[(len(all)*percent+99)/100-1] }
+	return fmt.Sprintf("median %v, p99 %v, worst %v", at(50), at(99), at(100))
+}
+
+func TestClusterLeaders(t *testing.T) {
+	if *clusterRounds == 0 {
+		t.Skip("make leaders runs it")
+	}
+	l := startLoopWith(t, faultArgs{Pace: *clusterPace})
+	var kills, shutdowns []time.Duration
+	for round := range *clusterRounds {
+		from := time.Now()
+		kills = append(kills, l.depose("kill", func(n *faultNode) error { return n.signal(syscall.SIGKILL) }))
+		shutdowns = append(shutdowns, l.depose("restart", func(n *faultNode) error { return n.orders.Close() }))
+		t.Logf("round %d took %.1f s: kill %v, Shutdown %v", round+1, time.Since(from).Seconds(), kills[round], shutdowns[round])
+	}
+	t.Logf("next confirm after a kill:   %s", quantiles(kills))
+	t.Logf("next confirm after Shutdown: %s", quantiles(shutdowns))
+	v := l.finish()
+	t.Logf("%d rounds, %d confirmed, %d came again, %d wrong", *clusterRounds, v.confirmed, v.again, len(v.wrong))
+}
