@@ -66,7 +66,6 @@ func (l *faultLoop) events() int {
 // depose ends the leader and starts it again. It returns the longest time that another node has waited for its next confirm, from the
 // beginning of the end until the process is gone and both publish again. So a confirm that was under way does not hide the pause.
 func (l *faultLoop) depose(kind string, end func(*faultNode) error) (pause time.Duration) {
-	l.confirms(100, nil)
 	n := l.leader()
 	seen, from := l.events(), time.Now()
 	l.must(end(n))
@@ -76,7 +75,7 @@ func (l *faultLoop) depose(kind string, end func(*faultNode) error) (pause time.
 	}
 	again := l.confirms(1, n)
 	l.start(n)
-	l.confirms(1, nil) // it has joined, so its last session is over
+	l.confirms(100, nil) // it has joined, and what its last session held is back
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.history.faults = append(l.history.faults, fault{int(n.args.Config.NodeID), kind, from, time.Now()})
@@ -102,6 +101,7 @@ func TestClusterLeaders(t *testing.T) {
 		t.Skip("make leaders runs it")
 	}
 	l := startLoopWith(t, faultArgs{Pace: *clusterPace})
+	l.confirms(100, nil)
 	var kills, shutdowns []time.Duration
 	for round := range *clusterRounds {
 		from := time.Now()
