@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -23,9 +24,10 @@ const patience = 5 * time.Minute
 
 // cluster is three nodes in this process, on loopback ports that were free.
 type cluster struct {
-	tb    testing.TB
-	cfgs  []Config
-	nodes []*Node // nil: down
+	tb      testing.TB
+	cfgs    []Config
+	nodes   []*Node  // nil: down
+	earlier []uint64 // the nodes with the transport of the library, as in earlier releases
 }
 
 // ports are those of this process. They are below the ones that systems give to connections, so none is taken while its node is down.
@@ -102,13 +104,21 @@ func (c *cluster) start() error {
 	for i, n := range c.nodes {
 		if n == nil {
 			var err error
-			if c.nodes[i], err = Start(c.cfgs[i]); err != nil {
+			if c.nodes[i], err = startWith(c.cfgs[i], c.host); err != nil {
 				return err
 			}
 			c.nodes[i].lease = patience
 		}
 	}
 	return nil
+}
+
+func (c *cluster) host(cfg Config) config.NodeHostConfig {
+	h := cfg.nodeHost()
+	if slices.Contains(c.earlier, cfg.NodeID) {
+		h.Expert.TransportFactory = nil
+	}
+	return h
 }
 
 // until waits for a condition that something else brings about.

@@ -203,7 +203,8 @@ func (c Config) nodeHost() config.NodeHostConfig {
 		MaxSendQueueSize:    maxQueue,
 		MaxReceiveQueueSize: maxQueue,
 		Expert: config.ExpertConfig{
-			LogDB: logDB,
+			TransportFactory: &transport{log: c.Logger},
+			LogDB:            logDB,
 			// ExecShards must be a multiple of LogDB.Shards. Neither may ever change, since existing directories depend on them.
 			Engine: config.EngineConfig{ExecShards: 1, CommitShards: 1, ApplyShards: 2, SnapshotShards: 4, CloseShards: 2},
 		},

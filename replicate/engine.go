@@ -106,7 +106,10 @@ func unclaim(dir string) {
 // Start starts this node for the first time or again. It does not wait for the other nodes. The error is a
 // *bourse.InvalidError for a bad Config, and a *net.OpError if the node cannot listen on RaftAddress. All other errors
 // match ErrDirInUse, ErrForeignDir or ErrStorage.
-func Start(cfg Config) (*Node, error) {
+func Start(cfg Config) (*Node, error) { return startWith(cfg, Config.nodeHost) }
+
+// startWith is Start with the settings of the Raft host that host returns.
+func startWith(cfg Config, host func(Config) config.NodeHostConfig) (*Node, error) {
 	cfg, err := cfg.complete()
 	if err != nil {
 		return nil, fmt.Errorf("replicate: %w", err)
@@ -119,7 +122,7 @@ func Start(cfg Config) (*Node, error) {
 		return nil, fmt.Errorf("replicate: start node %d in %s: %w", cfg.NodeID, cfg.Dir, bourse.ErrDirInUse)
 	}
 	n := &Node{cfg: cfg, stop: make(chan struct{}), logs: map[uint64]*shardLog{}, lease: max(leastLease, 20*cfg.election())}
-	if err := n.start(); err != nil {
+	if err := n.start(host(cfg)); err != nil {
 		unclaim(cfg.Dir)
 		return nil, fmt.Errorf("replicate: start node %d in %s: %w", cfg.NodeID, cfg.Dir, err)
 	}
@@ -127,7 +130,7 @@ func Start(cfg Config) (*Node, error) {
 	return n, nil
 }
 
-func (n *Node) start() (err error) {
+func (n *Node) start(hc config.NodeHostConfig) (err error) {
 	if err := checkHost(n.cfg.Dir); err != nil {
 		return err
 	}
@@ -137,7 +140,6 @@ func (n *Node) start() (err error) {
 			err = started(fmt.Errorf("raft library: %v", p))
 		}
 	}()
-	hc := n.cfg.nodeHost()
 	hc.RaftEventListener = listener{n}
 	host, err := dragonboat.NewNodeHost(hc)
 	if err != nil {

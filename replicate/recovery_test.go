@@ -29,10 +29,25 @@ func publish(t *testing.T, s *stream, n int, logs []bourse.Log) {
 }
 
 // Goal: a replica that missed so much that the log behind it is gone gets a snapshot from
-// another node, with the kept commands, and ends in the same state.
+// another node, with the kept commands, and ends in the same state. So it is between
+// this transport and that of earlier releases.
 func TestLaggingReplica(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+	for name, earlier := range map[string][]uint64{"alike": nil, "to earlier": {3}, "from earlier": {1, 2}} {
+		for _, how := range []string{"plain", "TLS"} {
+			t.Run(name+" "+how, func(t *testing.T) {
+				t.Parallel()
+				c := newCluster(t, 30*time.Millisecond)
+				if c.earlier = earlier; how == "TLS" {
+					c.secure(t)
+				}
+				laggingReplica(t, c)
+			})
+		}
+	}
+}
+
+func laggingReplica(t *testing.T, c *cluster) {
 	if err := c.start(); err != nil {
 		t.Fatal(err)
 	}

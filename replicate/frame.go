@@ -1,0 +1,102 @@
+package replicate
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+	"io"
+	"slices"
+
+	pb "github.com/lni/dragonboat/v4/raftpb"
+)
+
+// A connection between two nodes carries frames, one way. Their format is that of the Raft library:
+//
+//	0   2  0xAE7D
+//	2   2  kind
+//	4   8  length of the body
+//	12  4  CRC-32 of the bytes 2 to 19, with these four as zeros
+//	16  4  CRC-32 of the body; 0 with TLS
+//	20     body
+//
+// Numbers are big endian. Behind the last chunk of a snapshot comes a farewell, which the receiver returns.
+const (
+	frameMark   = 0xAE7D
+	frameHeader = 20
+
+	frameMessages = 100 // a pb.MessageBatch
+	frameChunk    = 200 // a pb.Chunk of a snapshot
+
+	framePiece = 1 << 20 // bytes that are read or written at once
+	frameKept  = 4 << 20 // a larger buffer is not kept for the next frame
+)
+
+var (
+	farewell = []byte{0, 0}
+
+	errFarewell = errors.New("the sender is done")
+	errBadFrame = errors.New("a frame is damaged")
+)
+
+// frames encodes or reads the frames of one connection. A result is valid until the next call.
+type frames struct {
+	summed bool // bodies have a checksum
+	head   [frameHeader]byte
+	buffer []byte
+}
+
+func (f *frames) keep(b []byte) []byte {
+	if cap(b) <= frameKept {
+		f.buffer = b[:0]
+	}
+	return b
+}
+
+// encode returns the frame for a body of at most so many bytes.
+func (f *frames) encode(kind uint16, m pb.Marshaler, most int) []byte {
+	b := slices.Grow(f.buffer, frameHeader+most)[:frameHeader+most]
+	body := pb.MustMarshalTo(m, b[frameHeader:])
+	clear(b[:frameHeader])
+	binary.BigEndian.PutUint16(b, frameMark)
+	binary.BigEndian.PutUint16(b[2:], kind)
+	binary.BigEndian.PutUint64(b[4:], uint64(len(body)))
+	if f.summed {
+		binary.BigEndian.PutUint32(b[16:], crc32.ChecksumIEEE(body))
+	}
+	binary.BigEndian.PutUint32(b[12:], crc32.ChecksumIEEE(b[2:frameHeader]))
+	return f.keep(b[:frameHeader+len(body)])
+}
+
+// read returns the next frame. Memory grows with the bytes that come, not with the length that a header claims.
+func (f *frames) read(r io.Reader) (kind uint16, body []byte, err error) {
+	h := f.head[:]
+	if _, err := io.ReadFull(r, h[:2]); err != nil {
+		return 0, nil, err
+	}
+	if bytes.Equal(h[:2], farewell) {
+		return 0, nil, errFarewell
+	}
+	if _, err := io.ReadFull(r, h[2:]); err != nil {
+		return 0, nil, err
+	}
+	sum := binary.BigEndian.Uint32(h[12:])
+	clear(h[12:16])
+	if binary.BigEndian.Uint16(h) != frameMark || sum != crc32.ChecksumIEEE(h[2:]) {
+		return 0, nil, errBadFrame
+	}
+	body = f.buffer
+	for left := binary.BigEndian.Uint64(h[4:]); left > 0; {
+		at := len(body)
+		n := int(min(left, uint64(max(at, framePiece))))
+		body = slices.Grow(body, n)[:at+n]
+		if _, err := io.ReadFull(r, body[at:]); err != nil {
+			return 0, nil, err
+		}
+		left -= uint64(n)
+	}
+	if f.summed && binary.BigEndian.Uint32(h[16:]) != crc32.ChecksumIEEE(body) {
+		return 0, nil, errBadFrame
+	}
+	return binary.BigEndian.Uint16(h[2:]), f.keep(body), nil
+}
