@@ -37,6 +37,7 @@ func (b *brokers) drop(i int) (gone func()) {
 	broker := b.all[i]
 	b.all[i] = nil
 	b.mu.Unlock()
+	hasten(b.nodes[i])
 	b.nodes[i].host.Close()
 	var closing sync.WaitGroup
 	closing.Go(func() { _ = broker.Close() })
@@ -501,7 +502,8 @@ func TestShutdownAlone(t *testing.T) {
 	}
 	gone := []func(){b.drop(1), b.drop(2)}
 	b.clocks[0].skip(distrust)
-	<-s.Done() // so the Work begins again
+	<-s.Done()                  // so the Work begins again
+	b.nodes[0].patient.Store(0) // as in a program
 	if err := b.at(0).Shutdown(ctx); err != nil {
 		t.Error(err)
 	}

@@ -118,7 +118,10 @@ func (c *cluster) startBrokers(t *testing.T, prepare func(*Node)) *brokers {
 	return b
 }
 
-func (b *brokers) closeAll(t *testing.T) { together(len(b.all), func(i int) { b.close(t, i) }) }
+func (b *brokers) closeAll(t *testing.T) {
+	hasten(b.nodes...)
+	together(len(b.all), func(i int) { b.close(t, i) })
+}
 
 func (b *brokers) close(t *testing.T, i int) {
 	b.mu.Lock()

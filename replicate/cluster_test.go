@@ -81,6 +81,7 @@ func newCluster(tb testing.TB, rtt time.Duration) *cluster {
 		})
 	}
 	tb.Cleanup(func() {
+		hasten(c.nodes...)
 		together(len(c.nodes), func(i int) {
 			if n := c.nodes[i]; n != nil {
 				_ = n.Close()
@@ -88,6 +89,15 @@ func newCluster(tb testing.TB, rtt time.Duration) *cluster {
 		})
 	})
 	return c
+}
+
+// hasten makes nodes give up soon, since they are about to be without a majority.
+func hasten(nodes ...*Node) {
+	for _, n := range nodes {
+		if n != nil {
+			n.patient.Store(int64(n.cfg.election()))
+		}
+	}
 }
 
 // together calls f with 0 to n-1 at the same time. Nodes that close without a majority wait for one, and need not do so in turn.
@@ -100,6 +110,7 @@ func together(n int, f func(i int)) {
 }
 
 // start starts the nodes that are down. They keep their sessions, however slow the computer is: a test ends a lease by moving a clock.
+// Nor do they give up on the others before hasten.
 func (c *cluster) start() error {
 	for i, n := range c.nodes {
 		if n == nil {
@@ -108,6 +119,7 @@ func (c *cluster) start() error {
 				return err
 			}
 			c.nodes[i].lease = patience
+			c.nodes[i].patient.Store(int64(patience))
 		}
 	}
 	return nil

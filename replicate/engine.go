@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,8 +36,9 @@ type Node struct {
 	settings func(shard uint64) config.Config
 	stored   func(shard uint64) (snapshot, last uint64)
 
-	shared atomic.Bool   // by Share
-	lease  time.Duration // see Lease; tests change it
+	shared  atomic.Bool   // by Share
+	lease   time.Duration // see Lease; tests change it
+	patient atomic.Int64  // what tests have set in the place of patience; 0: nothing
 
 	leaveOnce sync.Once
 	leaving   atomic.Bool    // by HandOver
@@ -368,4 +370,6 @@ func (n *Node) others() []uint64 {
 func (n *Node) timeout() time.Duration { return max(2*time.Second, 4*n.cfg.election()) }
 
 // patience is how long batches whose epoch is over wait for the next epoch.
-func (n *Node) patience() time.Duration { return max(2*time.Second, 10*n.cfg.election()) }
+func (n *Node) patience() time.Duration {
+	return cmp.Or(time.Duration(n.patient.Load()), max(2*time.Second, 10*n.cfg.election()))
+}

@@ -207,6 +207,7 @@ func indexOf(logs []bourse.Log, l bourse.Log) int {
 
 // crash stops a node without any order, as far as that can be done to a part of a process.
 func (c *cluster) crash(i int) {
+	hasten(c.nodes[i])
 	c.nodes[i].host.Close()
 	_ = c.nodes[i].Close() // ends our side; the library complains of a second Close
 }
@@ -278,6 +279,7 @@ func TestMajorityLost(t *testing.T) {
 	}
 	logs, _ := c.openAll()
 	left := awaitLeader(t, logs)
+	c.nodes[left].patient.Store(0) // as in a program
 	for i := range c.nodes {
 		if i != left {
 			c.crash(i)

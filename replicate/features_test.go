@@ -120,6 +120,7 @@ func TestBrokerFeatures(t *testing.T) {
 			t.Errorf("close broker %d: %v", i+1, err)
 		}
 	})
+	defer hasten(f.nodes...)
 	f.shards = 1
 	f.leads(1)
 	f.shards = 2 // of the catalogue, and of the parking queue

@@ -51,7 +51,7 @@ func goldenCluster(t *testing.T, dir string, from time.Time) *brokers {
 	for id := uint64(1); id <= 3; id++ {
 		b.cfgs = append(b.cfgs, Config{
 			NodeID: id, RaftAddress: members[id], Members: members, Cluster: "golden", Dir: filepath.Join(dir, fmt.Sprint(id)),
-			RTT: 30 * time.Millisecond, InsecureLoopback: true,
+			RTT: 100 * time.Millisecond, InsecureLoopback: true, // by the old rules an election would fail the calls under way
 		})
 	}
 	if err := b.start(); err != nil {
