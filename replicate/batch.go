@@ -82,7 +82,6 @@ func (b *batch) full() bool { return len(b.payload) >= batchBytes || len(b.props
 
 // seal fills in the header. epoch may be the number of a stream.
 func (b *batch) seal(epoch, seq uint64, attempt uint32) {
-	b.epoch, b.seq = epoch, seq
 	kind := byte(batchCommands)
 	if epoch&streamBit != 0 {
 		kind = batchStreamed
