@@ -144,6 +144,7 @@ func TestEveryNodeTakesEveryCall(t *testing.T) {
 		must(d.AckSync(ctx))
 		must(s.Close())
 	}
+	hasten(b.nodes...) // the last replica of a deleted queue has no majority
 	must(b.at(1).Delete(ctx, bourse.Queue{Name: "q0"}))
 	if _, err := b.at(2).Get(ctx, "none"); !errors.Is(err, bourse.ErrNotFound) {
 		t.Fatalf("Get from no queue: %v", err)
@@ -392,6 +393,7 @@ func TestWrongClocks(t *testing.T) {
 	ctx := ctxOf(t)
 	b := &brokers{cluster: c, all: make([]*bourse.Broker, 3)}
 	defer b.closeAll(t)
+	hasten(b.nodes...) // the last replica of a deleted queue has no majority
 	for i, by := range []time.Duration{0, time.Hour, -time.Hour} {
 		var err error
 		b.clocks = append(b.clocks, &steppedClock{start: time.Now()})

@@ -445,6 +445,7 @@ func TestBrokerQueueExpires(t *testing.T) {
 	if !known(true)() {
 		t.Fatal("a queue with a consumer is gone")
 	}
+	hasten(b.nodes...) // the last replica of a deleted queue has no majority
 	moves(1, 1)
 	moves(queue, 2)
 	_ = s.Close() // its session may have moved away under it

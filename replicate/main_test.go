@@ -4,6 +4,8 @@ import (
 	"flag"
 	"os"
 	"runtime"
+	"runtime/debug"
+	"slices"
 	"strconv"
 	"testing"
 )
@@ -48,9 +50,12 @@ func TestMain(m *testing.M) {
 		os.Exit(childMain(args))
 	}
 	flag.Parse()
-	atOnce := min(10*runtime.GOMAXPROCS(0), 32)
+	atOnce := min(5*runtime.GOMAXPROCS(0), 32)
 	if *long || inMemory == "" {
 		inMemory, atOnce = "", 3*runtime.GOMAXPROCS(0)
+	}
+	if build, ok := debug.ReadBuildInfo(); ok && slices.Contains(build.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+		atOnce = 2 * runtime.GOMAXPROCS(0) // else heartbeats alone would keep the processors busy
 	}
 	told := false
 	flag.Visit(func(f *flag.Flag) { told = told || f.Name == "test.parallel" })
