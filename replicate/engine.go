@@ -34,7 +34,7 @@ type Node struct {
 	leader   func(shard uint64) (leader, term uint64, known bool, err error)
 	transfer func(shard, to uint64) error
 	settings func(shard uint64) config.Config
-	stored   func(shard uint64) (snapshot, last uint64)
+	stored   func(shard uint64) (before, last uint64)
 
 	shared  atomic.Bool   // by Share
 	lease   time.Duration // see Lease; tests change it
@@ -42,6 +42,7 @@ type Node struct {
 
 	leaveOnce sync.Once
 	leaving   atomic.Bool    // by HandOver
+	pause     atomic.Int64   // rounds until spread takes shards again
 	spreading sync.WaitGroup // spread
 
 	closeOnce sync.Once
@@ -211,6 +212,11 @@ func (n *Node) open(ctx context.Context, shard uint64, m bourse.Machine) (*shard
 		l.replica.detach()
 		n.forget(l)
 		return nil, err
+	}
+	if r, err := n.host.GetLogReader(shard); err == nil { // once, since it waits while other replicas start
+		n.mu.Lock()
+		l.reader = r
+		n.mu.Unlock()
 	}
 	l.session = n.host.GetNoOPSession(shard)
 	go l.run() // until Close, which waits for it

@@ -72,7 +72,8 @@ type shardLog struct {
 	streaming streaming
 	handover  handover
 
-	led bool // the machine was told Lead(true); guarded by replica.run
+	reader dragonboat.ReadonlyLogReader // nil until the replica has started; guarded by node.mu
+	led    bool                         // the machine was told Lead(true); guarded by replica.run
 
 	changes atomic.Uint64 // of the leader, as the library's listener has told them
 	caught  atomic.Uint64 // changes before the last CatchUp that succeeded, plus one; 0: none has

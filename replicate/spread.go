@@ -7,6 +7,8 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"github.com/lni/dragonboat/v4"
 )
 
 // # Spreading
@@ -149,18 +151,24 @@ func (l *shardLog) ledBy() (leader, term uint64) {
 
 // lag returns how many entries this replica has stored and not applied.
 func (l *shardLog) lag() uint64 {
-	snapshot, last := l.node.stored(l.shard)
-	return last - min(last, max(snapshot, l.replica.index.Load()))
+	before, last := l.node.stored(l.shard)
+	return last - min(last, max(before, l.replica.index.Load()))
 }
 
-// storedAt returns the index of the newest snapshot of a shard, and that of its last entry.
-func (n *Node) storedAt(shard uint64) (snapshot, last uint64) {
-	r, err := n.host.GetLogReader(shard)
-	if err != nil {
+// storedAt returns the index before the first entry of a shard's log, and that of the last. It must not ask the reader for its snapshot:
+// that takes a reference, which keeps the files for ever.
+func (n *Node) storedAt(shard uint64) (before, last uint64) {
+	n.mu.Lock()
+	var r dragonboat.ReadonlyLogReader
+	if l := n.logs[shard]; l != nil {
+		r = l.reader
+	}
+	n.mu.Unlock()
+	if r == nil {
 		return 0, 0
 	}
-	_, last = r.GetRange()
-	return r.Snapshot().Index, last
+	first, last := r.GetRange()
+	return first - 1, last
 }
 
 // forwarding reports whether the machine is an engine.Forwarder, and has something under way.
@@ -205,6 +213,7 @@ func (n *Node) Progress(shard uint64) (load float64, lag uint64) {
 
 // measure ends a round for all shards.
 func (n *Node) measure(round time.Duration) {
+	n.pause.Add(-1)
 	for _, l := range n.openLogs() {
 		_, term := l.ledBy()
 		l.mu.Lock()
@@ -215,20 +224,18 @@ func (n *Node) measure(round time.Duration) {
 
 // spread measures and takes shards over, round after round, until Close.
 func (n *Node) spread() {
-	pause, wait := 0, 0 // in rounds
+	pause := 0 // in rounds
 	for last := time.Now(); n.waits(roundElections * n.cfg.election()); {
 		now := time.Now()
 		n.measure(now.Sub(last))
 		last = now
 		switch {
-		case n.cfg.KeepLeaders:
-		case wait > 0:
-			wait--
+		case n.cfg.KeepLeaders, n.pause.Load() > 0:
 		case n.takeShare():
 			pause /= 2
 		default:
 			pause = min(max(2*pause, firstRest), mostPause)
-			wait = pause
+			n.pause.Store(int64(pause) + 1)
 		}
 	}
 }
@@ -258,6 +265,9 @@ func (n *Node) takeShare() bool {
 			moved = now > term
 		}
 		if !moved {
+			l.mu.Lock()
+			l.gauge.rest = rest // so that other shards are tried first
+			l.mu.Unlock()
 			return false
 		}
 	}

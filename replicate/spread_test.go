@@ -2,12 +2,16 @@ package replicate
 
 import (
 	"fmt"
+	"io/fs"
 	"maps"
 	"math/rand/v2"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/lni/dragonboat/v4"
 
 	"github.com/boursemq/bourse"
 )
@@ -175,5 +179,34 @@ func TestLeadersSpread(t *testing.T) {
 		}
 		top := b.at(0).Stats().Cluster.Busiest
 		return len(top) > 1 && top[0].Name == "c" && top[1].Name == "a" && top[0].Leader != 0
+	})
+}
+
+// A look at the progress of a shard does not keep its old snapshots on the disk.
+func TestProgressKeepsNoSnapshot(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 30*time.Millisecond)
+	if err := c.start(); err != nil {
+		t.Fatal(err)
+	}
+	logs, _ := c.openAll()
+	n := c.nodes[0]
+	for range 3 {
+		until(t, "another snapshot", func() bool {
+			publish(t, newStream(t), 1, logs)
+			_, err := n.host.SyncRequestSnapshot(ctxOf(t), 1, dragonboat.DefaultSnapshotOption)
+			return err == nil
+		})
+		n.Progress(1)
+	}
+	until(t, "one snapshot is left", func() bool {
+		files := 0
+		err := filepath.WalkDir(c.cfgs[0].Dir, func(name string, _ fs.DirEntry, err error) error {
+			if filepath.Ext(name) == ".gbsnap" {
+				files++
+			}
+			return err
+		})
+		return err == nil && files == 1
 	})
 }

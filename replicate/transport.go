@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/lni/dragonboat/v4/config"
@@ -33,8 +34,9 @@ type transport struct {
 	over     context.Context // ends with Close, and all accepted connections with it
 	end      context.CancelFunc
 
-	listeners []net.Listener // set by Start
-	serving   sync.WaitGroup // accept and serve
+	listeners []net.Listener            // set by Start
+	serving   sync.WaitGroup            // accept and serve
+	warned    atomic.Pointer[time.Time] // by refused
 }
 
 const (
@@ -139,9 +141,23 @@ func (t *transport) serve(conn net.Conn, secure *tls.Config) {
 		if errors.Is(err, errFarewell) {
 			_ = write(conn, farewell)
 		}
-		if err != nil || !t.deliver(kind, body) {
+		if err == nil && !t.deliver(kind, body) {
+			err = errBadFrame
+		}
+		if errors.Is(err, errBadFrame) {
+			t.refused(conn)
+		}
+		if err != nil {
 			return
 		}
+	}
+}
+
+// refused logs a frame that was of no use, unless another one was logged lately.
+func (t *transport) refused(conn net.Conn) {
+	now, last := time.Now(), t.warned.Load()
+	if (last == nil || now.Sub(*last) >= warnPause) && t.warned.CompareAndSwap(last, &now) {
+		t.log.Warn("a connection is closed, since a frame was damaged or not expected", "address", conn.RemoteAddr().String())
 	}
 }
 
