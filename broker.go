@@ -176,10 +176,13 @@ type Broker struct {
 
 	topology   atomic.Pointer[machine.Topology] // stored by placement, loaded by all
 	routeCache routeCache
-	waitings   sync.Pool     // of *waiting. Each broker has its own: a channel made in a synctest bubble must stay in it
+	waitings   sync.Pool // of *waiting. Each broker has its own: a channel made in a synctest bubble must stay in it
+	watch      contextWatch
+	_          [64]byte      // each counter changes with each message, so it has a cache line of its own
 	made       atomic.Uint64 // message ids generated; by publishers
-	_          [64]byte      // keeps the fields below on another cache line
+	_          [64]byte
 	published  atomic.Uint64 // by the log
+	_          [64]byte
 	unroutable atomic.Uint64
 	strays     logging.Once[string] // queue names of dropped messages that no queue has
 	closing    atomic.Bool
@@ -364,6 +367,7 @@ func (b *Broker) Close() error {
 
 	b.drain() // after closing is set, by which Work distinguishes Close from Shutdown
 	b.inFlight.close()
+	b.watch.close()
 	b.members.stop()
 	b.placement.stop()
 	b.forwarder.stop()

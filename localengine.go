@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -135,7 +136,7 @@ func openLocalEngine(ctx context.Context, dir string, opts LocalOptions) (Engine
 	}
 	e := &localEngine{
 		log: opts.Logger, every: opts.CheckpointBytes, shards: make(map[uint64]*localShard),
-		low: storage.LowDiskError{Dir: dir, MinFree: opts.MinFreeDisk},
+		low: storage.LowDiskError{Dir: dir, MinFree: opts.MinFreeDisk}, turn: publishersTurn{clock: newTimekeeper(nil)},
 	}
 	log, err := openLog(ctx, dir, opts, storage.Options{
 		FS: opts.FS, SegmentBytes: opts.SegmentBytes, Spare: spare, CacheBytes: cache, AheadBytes: ahead, MinFree: opts.MinFreeDisk,
@@ -172,8 +173,9 @@ type localEngine struct {
 	pins     pins           // backups and compactions that wait for the next batch
 	last     closingMark    // the checkpoint of Close
 
-	entries []Entry // owned by commit; reused
-	bodies  bodies  // owned by commit
+	entries []Entry        // owned by commit; reused
+	bodies  bodies         // owned by commit
+	turn    publishersTurn // owned by commit
 }
 
 // recovered is the state of a shard that is not open: what the directory holds for it, or what its machine was when its
@@ -364,10 +366,39 @@ func (e *localEngine) apply(batch []storage.Committed) {
 	}
 	s.m.Apply(&e.bodies, e.entries)
 	e.bodies.flush()
+	woken := 0
 	for i := range batch {
-		proposalOf(&batch[i]).Done(e.entries[i].Answer, nil)
+		p := proposalOf(&batch[i])
+		if pub, ok := p.(*publication); ok {
+			if _, waits := pub.owner.(*waiting); waits {
+				woken++
+			}
+		}
+		p.Done(e.entries[i].Answer, nil)
 	}
 	s.left(int64(len(batch)))
+	if woken > applyAtOnce/2 {
+		e.turn.give(runtime.Gosched)
+	}
+}
+
+// publishersTurn lets callers of Publish run that the commit goroutine has just woken. They are queued on its processor, and their next
+// messages would else miss the next sync. In a program that keeps all processors busy it takes long to get one back. So long turns get
+// a twentieth of the time at most, counted over the last second.
+type publishersTurn struct {
+	clock *timekeeper
+	next  instant // no turn before
+}
+
+const longTurn = instant(2 * time.Millisecond)
+
+func (t *publishersTurn) give(yield func()) {
+	if begin := t.clock.own(); begin >= t.next {
+		yield()
+		if took := t.clock.own() - begin; took > longTurn {
+			t.next = max(t.next, begin-instant(time.Second)) + 20*took
+		}
+	}
 }
 
 // fail calls Done for the proposals of a batch after the log has failed. It is not known whether they are on disk.

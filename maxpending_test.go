@@ -14,6 +14,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -540,4 +542,67 @@ func TestMemoryLogWaitsForReaders(t *testing.T) {
 	got, err := l.Read(k.last, 0, nil)
 	require.NoError(t, err)
 	require.Equal(t, []byte(cmd('c')), got)
+}
+
+// Callers of Publish whose context is watched for them get their own outcomes, and give up with the context, whatever the watch does.
+func TestPublishersShareAContext(t *testing.T) {
+	for name, meanwhile := range map[string]func(*contextWatch){
+		"it goes on":   func(*contextWatch) {},
+		"it is closed": (*contextWatch).close,
+		"another context has its turn": func(c *contextWatch) {
+			for other := make(chan struct{}); c.done != other; {
+				c.add(&waiting{outcome: make(chan error, 2)}, other)
+			}
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b, err := NewBroker(context.Background(), Options{})
+			require.NoError(t, err)
+			defer func() { require.NoError(t, b.Close()) }()
+			const publishers, room = 4 * watchFrom, 5000
+			require.NoError(t, b.Declare(context.Background(), Queue{Name: "q", MaxMessages: room, Overflow: Block}))
+			for range watchFrom { // so that it is crowded however the goroutines run
+				require.True(t, b.inFlight.enter(0, false))
+				defer b.inFlight.release(0)
+			}
+			ctx, cancel := context.WithCancel(context.Background())
+			defer cancel()
+			var confirmed atomic.Int64
+			ends := make(chan error, publishers)
+			for range publishers {
+				go func() { // ends with ctx
+					for ; ; confirmed.Add(1) {
+						if err := b.Publish(ctx, Message{RoutingKey: "q"}); err != nil {
+							ends <- err
+							return
+						}
+					}
+				}()
+			}
+			synctest.Wait()
+			require.NotEmpty(t, b.watch.all, name)
+			meanwhile(&b.watch)
+			synctest.Wait()
+			require.Empty(t, ends, name)
+			cancel()
+			for range publishers {
+				require.ErrorIs(t, <-ends, context.Canceled, name)
+			}
+			require.EqualValues(t, room, confirmed.Load(), name)
+		})
+	}
+}
+
+// The commit goroutine gives publishers every turn while these are short, and spends little time on long ones.
+func TestPublishersTurn(t *testing.T) {
+	for takes, want := range map[time.Duration]float64{time.Millisecond: 0.5, 10 * time.Millisecond: 0.05} {
+		clock := NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))
+		turn := publishersTurn{clock: newTimekeeper(clock)}
+		var away time.Duration
+		for clock.Elapsed() < 20*time.Second {
+			turn.give(func() { clock.Advance(takes); away += takes })
+			clock.Advance(time.Millisecond)
+		}
+		require.InDelta(t, want, away.Seconds()/20, 0.005)
+	}
 }

@@ -2,6 +2,7 @@ package bourse
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -175,4 +176,105 @@ func (c *Confirm) published(p *publication, err error) {
 	if w := c.wait.Load(); w != nil {
 		close(w.done)
 	}
+}
+
+// waiting is the publisher of Publish: a Confirm that is used again.
+type waiting struct {
+	outcome chan error      // capacity 2: one from published, and errUnwatched; never closed
+	watched <-chan struct{} // of the context for which errUnwatched will come; nil: none
+	last    <-chan struct{} // of the context of the last calls,
+	calls   uint            // and how many these were
+	pub     publication
+}
+
+func (w *waiting) published(_ *publication, err error) { w.outcome <- err }
+
+func newWaiting() any { return &waiting{outcome: make(chan error, 2)} }
+
+// wait is await for the outcome.
+func (w *waiting) wait(ctx context.Context, b *Broker) (known bool, err error) {
+	done := ctx.Done()
+	if w.last != done {
+		w.last, w.calls = done, 0
+	}
+	if w.calls++; w.calls%watchEvery == 0 && w.watched == nil && done != nil && b.inFlight.loaded().count() >= watchFrom {
+		b.watch.add(w, done)
+	}
+	for {
+		if done == nil || done == w.watched {
+			err, known = <-w.outcome, true
+		} else {
+			err, known = await(ctx, w.outcome)
+		}
+		if !errors.Is(err, errUnwatched) {
+			return known, err
+		}
+		w.watched = nil
+	}
+}
+
+// contextWatch waits for the end of a context that many callers of Publish share, in their place. If each did that itself, all would take
+// the lock of its channel twice for each message.
+type contextWatch struct {
+	mu      sync.Mutex      // guards below; leaf lock
+	done    <-chan struct{} // of the context; nil: none is watched
+	quit    chan struct{}   // closed when the watch of that context ends
+	all     []*waiting
+	asked   int // calls of add since it began
+	closed  bool
+	running sync.WaitGroup
+}
+
+const (
+	watchFrom  = 32   // unconfirmed publishes; with fewer a context is not worth watching
+	watchEvery = 4    // calls in a row with one context, after which a waiting asks for it
+	watchAsked = 8192 // then a watch begins anew: that frees what the pool has dropped, and gives other contexts a turn
+)
+
+// errUnwatched tells a waiting to look at its context itself. It is sent once for each time that add has taken it.
+var errUnwatched = errors.New("the context is not watched any more")
+
+// add watches done for w, unless another context is watched.
+func (c *contextWatch) add(w *waiting, done <-chan struct{}) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.asked++; c.asked > watchAsked {
+		c.endLocked()
+	}
+	if c.done == nil && !c.closed {
+		quit := make(chan struct{})
+		c.done, c.quit = done, quit
+		c.running.Go(func() { // ends with the context or the watch; close waits for it
+			select {
+			case <-done:
+			case <-quit:
+			}
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			if c.quit == quit {
+				c.endLocked()
+			}
+		})
+	}
+	if c.done == done {
+		c.all, w.watched = append(c.all, w), done
+	}
+}
+
+func (c *contextWatch) endLocked() {
+	if c.done != nil {
+		close(c.quit)
+	}
+	for _, w := range c.all {
+		w.outcome <- errUnwatched
+	}
+	c.done, c.quit, c.all, c.asked = nil, nil, nil, 0
+}
+
+func (c *contextWatch) close() {
+	c.mu.Lock()
+	c.closed = true
+	c.endLocked()
+	c.mu.Unlock()
+	c.running.Wait()
 }

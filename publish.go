@@ -461,16 +461,6 @@ func (p *publication) approach(ctx context.Context) error {
 	return nil
 }
 
-// waiting is the publisher of Publish.
-type waiting struct {
-	pub     publication
-	outcome chan error // capacity 1, sent by published, received by Publish; never closed
-}
-
-func (w *waiting) published(_ *publication, err error) { w.outcome <- err }
-
-func newWaiting() any { return &waiting{outcome: make(chan error, 1)} }
-
 // Publish routes m, and returns when every queue that it was routed to has stored it durably. As in AMQP, a message
 // that no queue gets is dropped unless it is Mandatory. If you know the name of the queue use Enqueue instead.
 //
@@ -503,14 +493,14 @@ func (b *Broker) publish(ctx context.Context, m *Message) (made machine.MessageI
 	}
 	made = p.id()
 	p.submit()
-	err, known := await(ctx, w.outcome)
+	known, err := w.wait(ctx, b)
 	if !known {
 		// w does not return to the pool, because its outcome is still to come.
 		p.abandon(ctx.Err())
-		select {
-		case err = <-w.outcome:
-			return made, err
-		default:
+		for len(w.outcome) > 0 {
+			if err = <-w.outcome; !errors.Is(err, errUnwatched) {
+				return made, err
+			}
 		}
 		return made, errorf("publish to %.255q: %w: %w", m.Exchange, ErrUnknownOutcome, ctx.Err())
 	}

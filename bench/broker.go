@@ -3,6 +3,7 @@ package bench
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -68,9 +69,13 @@ func (b *Bench) publishBatch(l limit) (int, []time.Duration, error) {
 
 func (b *Bench) publishSync(l limit) (int, []time.Duration, error) {
 	l = l.share(b.cfg.InFlight)
+	var over atomic.Bool // the floor does not read the clock for each message either
+	if l.messages == 0 {
+		defer time.AfterFunc(time.Until(l.until), func() { over.Store(true) }).Stop()
+	}
 	return inParallel(b.cfg.InFlight, func(int) (int, error) {
 		n := 0
-		for ; !l.reached(n); n++ {
+		for ; n < l.messages || l.messages == 0 && !over.Load(); n++ {
 			if err := b.broker.Publish(b.ctx, b.message); err != nil {
 				return n, err
 			}
