@@ -11,8 +11,8 @@ type eviction struct {
 	from   Instant // delayed messages that are due then or later; 0: none
 }
 
-// evictBeside is how many messages a publish evicts itself where that goes in steps.
-const evictBeside = 16
+// How many messages a publish evicts itself where that goes in steps, and how many a tick.
+const evictBeside, evictStep = 16, 1024
 
 // EvictsMany reports whether a queue would have more to evict under the settings d than one command should do.
 func (m *Machine) EvictsMany(id QueueID, d Settings) bool {
@@ -95,7 +95,7 @@ func (q *Queue) evictLater(first uint64) {
 // evictMore does a step of what evictLater has left.
 func (q *Queue) evictMore(out []Effect) []Effect {
 	v := &q.eviction
-	for n := 0; n < stepLimit && v.levels > 0; n++ {
+	for n := 0; n < evictStep && v.levels > 0; n++ {
 		more := q.mustEvict()
 		if more && q.ready.n > 0 {
 			more = int(q.ready.lowest().Level) < v.levels

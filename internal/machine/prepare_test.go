@@ -251,7 +251,7 @@ func TestMachineEvictsInSteps(t *testing.T) {
 		require.Len(t, want, c.left, name)
 		require.Greater(t, most, low, name)
 		got, most := run(true)
-		require.Equal(t, stepLimit, most, name)
+		require.Equal(t, evictStep, most, name)
 		require.Equal(t, want, got, name)
 	}
 }
