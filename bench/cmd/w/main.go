@@ -40,7 +40,7 @@ func main() {
 	flag.Float64Var(&o.seconds, "seconds", 0.5, "length of one run in seconds; on a shared machine, many short runs "+
 		"give better results than a few long ones")
 	flag.StringVar(&o.only, "only", "", "run only the scenarios whose names start with one of these `prefixes`, separated by commas; "+
-		"default: all")
+		"$ stands for the end of a name; default: all")
 	flag.Float64Var(&o.share, "share", 1, "factor for the bounds of -check; a value below 1 relaxes them on a shared machine")
 	flag.BoolVar(&o.check, "check", false, "fail if the rate of W1 or W2 is below 0.6 of the floor's, or of W6 below 0.12, "+
 		"or if W4 takes more than 1.5 times as long as the floor")
@@ -91,7 +91,7 @@ func run(o options) (err error) {
 	var chosen []bench.Scenario
 	for _, s := range bench.Scenarios() {
 		for name := range strings.SplitSeq(o.only, ",") {
-			if strings.HasPrefix(s.Name, name) {
+			if strings.HasPrefix(s.Name+"$", name) {
 				chosen = append(chosen, s)
 				break
 			}
