@@ -141,7 +141,7 @@ func TestMain(m *testing.M) {
 }
 
 // Unprepared is how many messages of a queue its commands have gone over themselves.
-func (b *Broker) Unprepared(queue string) int {
+func Unprepared(b *Broker, queue string) int {
 	def, _ := b.topology.Load().Queue(queue)
 	s := b.placement.of(def.ID)
 	s.mu.Lock()

@@ -621,5 +621,5 @@ func TestUpdateGivenUpStaysPrepared(t *testing.T) {
 	fs.hold(false)
 	require.ErrorIs(t, err, bourse.ErrUnknownOutcome)
 	require.NoError(t, b.Update(ctx, bourse.Queue{Name: "q"}))
-	require.Zero(t, b.Unprepared("q"))
+	require.Zero(t, bourse.Unprepared(b, "q"))
 }

@@ -52,8 +52,8 @@ func (m *Machine) drop(q *Queue, out []Effect) []Effect {
 	if q.Size() <= m.atOnce() {
 		return q.drop(out)
 	}
-	for _, c := range q.roster.all {
-		out = append(out, Effect{Kind: EffectGone, Queue: q.Def.ID, Consumer: c.id})
+	for _, told := range q.roster.all {
+		out = append(out, Effect{Kind: EffectGone, Queue: q.Def.ID, Consumer: told.id})
 	}
 	q.unprepare()
 	m.remnants = append(m.remnants, &remnant{
