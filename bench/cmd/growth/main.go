@@ -36,7 +36,7 @@ func main() {
 	flag.IntVar(&o.part, "part", 1, "divide all sizes by this `number`")
 	flag.IntVar(&o.rounds, "rounds", 50, "measured rounds of operations; the table shows the fastest")
 	flag.BoolVar(&o.check, "check", false, "fail if an operation takes more than a quarter longer where there are "+
-		"a hundred times as many")
+		"a hundred times as many, or twice as long for things in search trees")
 	flag.Parse()
 	if err := run(o, os.Stdout); err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -49,6 +49,10 @@ var steps = [...]int{1, 10, 100}
 
 // allowed is by how much an operation, or the memory or log of one thing, may grow over all steps.
 const allowed = 1.25
+
+// allowedInTrees is the same for an operation on search trees. With a million elements they are half as deep again as with ten thousand,
+// and no longer fit into the processor's cache.
+const allowedInTrees = 2
 
 // figures are what was measured at one size.
 type figures struct {
@@ -78,7 +82,7 @@ func run(o options, out io.Writer) error {
 			_, _ = fmt.Fprintf(w, "%s\t%d\t%v\t%s\t%.0f B\t%s\t%.0f B\t%d MiB\t%v\t%s\t\n", t.name, t.count*steps[i],
 				f.operation.Round(10*time.Nanosecond), mark(slower), f.memory, mark(larger), f.log, f.directory>>20,
 				f.open.Round(100*time.Microsecond), mark(ratio(float64(f.open)/float64(steps[i]), float64(all[0].open))))
-			if i == len(all)-1 && slower > allowed {
+			if i == len(all)-1 && slower > allowed && (!t.inTrees || slower > allowedInTrees) {
 				over = append(over, fmt.Sprintf("%s: an operation takes %.2f times as long", t.name, slower))
 			}
 		}

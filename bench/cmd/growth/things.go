@@ -21,7 +21,8 @@ type site struct {
 // thing is a kind of things that there can be many of.
 type thing struct {
 	name    string
-	count   int // at the first step
+	count   int  // at the first step
+	inTrees bool // they are kept in search trees, see allowedInTrees
 	queue   bourse.Queue
 	setup   []bourse.Declaration
 	fill    func(s *site, n int) error       // adds n of them
@@ -143,17 +144,17 @@ var things = []thing{
 		name: "messages", count: 10_000, fill: waiting(plain), operate: cycle(plain), restore: nothing,
 	},
 	{
-		name: "delayed", count: 10_000, restore: nothing, operate: cycle(plain),
+		name: "delayed", count: 10_000, inTrees: true, restore: nothing, operate: cycle(plain),
 		fill: waiting(func(i int) bourse.Message { return bourse.Message{Delay: time.Hour + time.Duration(i)} }),
 	},
 	{
-		name: "ttls", count: 10_000, restore: nothing, operate: cycle(ttl), fill: waiting(ttl),
+		name: "ttls", count: 10_000, inTrees: true, restore: nothing, operate: cycle(ttl), fill: waiting(ttl),
 	},
 	{
-		name: "groups", count: 10_000, restore: nothing, operate: cycle(group), fill: waiting(group),
+		name: "groups", count: 10_000, inTrees: true, restore: nothing, operate: cycle(group), fill: waiting(group),
 	},
 	{
-		name: "ids", count: 10_000, restore: nothing, operate: cycle(identified), fill: waiting(identified),
+		name: "ids", count: 10_000, inTrees: true, restore: nothing, operate: cycle(identified), fill: waiting(identified),
 		queue: bourse.Queue{Dedup: bourse.Dedup{Window: time.Hour}},
 	},
 	{
