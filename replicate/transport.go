@@ -37,6 +37,7 @@ type transport struct {
 	listeners []net.Listener            // set by Start
 	serving   sync.WaitGroup            // accept and serve
 	warned    atomic.Pointer[time.Time] // by refused
+	catchUps  catchUps
 }
 
 const (
@@ -50,6 +51,7 @@ const (
 // Create implements config.TransportFactory.
 func (t *transport) Create(host config.NodeHostConfig, messages raftio.MessageHandler, chunks raftio.ChunkHandler) raftio.ITransport {
 	t.host, t.messages, t.chunks = host, messages, chunks
+	t.catchUps.rtt = t.rtt()
 	t.over, t.end = context.WithCancel(context.Background())
 	return t
 }
@@ -167,6 +169,7 @@ func (t *transport) deliver(kind uint16, body []byte) bool {
 	case frameMessages:
 		var batch pb.MessageBatch
 		if batch.Unmarshal(body) == nil {
+			t.catchUps.received(batch.Requests, time.Now())
 			t.messages(batch)
 			return true
 		}
@@ -289,6 +292,7 @@ func (k *link) SendMessageBatch(batch pb.MessageBatch) error {
 		k.dialAt = time.Now().Add(time.Duration(k.dials) * k.t.rtt())
 	}
 	if k.line != nil {
+		k.t.catchUps.sent(batch.Requests, time.Now())
 		err = write(k.line.conn, k.line.out.encode(frameMessages, &batch, batch.SizeUpperLimit()))
 	}
 	if err != nil {
