@@ -11,7 +11,7 @@ package replicate
 //	poison          it publishes a job that kills each process that gets it; "died" comes before that
 //	parked          "parked" comes with the number of messages in the parking queue
 //
-// At the end of the input it shuts down.
+// "good" has the time at which an ack was sent that has counted. At the end of the input it says "stops", and shuts down.
 
 import (
 	"bufio"
@@ -103,6 +103,7 @@ func faultChild(text string) (code int) {
 	publishers.Go(func() {
 		err := a.b.Declare(publishing, bourse.Queue{
 			Name: "jobs", MaxRetries: bourse.NoLimit, Dedup: bourse.Dedup{Window: time.Hour, MaxIDs: bourse.MaxDedupIDs},
+			AckDeadline: 30 * time.Minute, // longer than any fault, and shorter than a step of a clock
 		}, poisonQueue)
 		if err != nil {
 			return
@@ -119,10 +120,10 @@ func faultChild(text string) (code int) {
 		for i := range faultPublishers {
 			publishers.Go(func() { a.publish(publishing, i) })
 		}
-		for range faultConsumers {
+		for i := range faultConsumers + 1 {
 			consumers.Go(func() {
 				for consuming.Err() == nil {
-					a.consume(consuming)
+					a.consume(consuming, i == faultConsumers)
 				}
 			})
 		}
@@ -163,6 +164,7 @@ func faultChild(text string) (code int) {
 	}
 	stop()
 	publishers.Wait()
+	a.tell("stops", "all", 0)
 	end()
 	consumers.Wait()
 	if err := a.b.Shutdown(ctx); err != nil {
@@ -235,16 +237,32 @@ func (a *faultApp) publish(ctx context.Context, publisher int) {
 	}
 }
 
-// consume takes messages until the subscription ends.
-func (a *faultApp) consume(ctx context.Context) {
-	s, err := a.b.Subscribe(ctx, "jobs", bourse.SubscribeOptions{Prefetch: 4 * faultBatch})
+// consume takes messages until the subscription ends. A slow consumer always holds a message, so that each fault finds work under way.
+func (a *faultApp) consume(ctx context.Context, slow bool) {
+	good, prefetch := time.Now(), 4*faultBatch
+	if slow {
+		prefetch = 2
+	}
+	ended := func(err error) {
+		switch now := time.Now(); {
+		case ctx.Err() != nil:
+		case errors.Is(err, bourse.ErrNoQuorum), errors.Is(err, bourse.ErrUnknownOutcome):
+			a.tellAt(now, eventLost, "all", int(now.Sub(good).Milliseconds())+1)
+			a.flush()
+		default:
+			a.tell(eventWrong, strings.Join(strings.Fields(err.Error()), "_"), 0)
+		}
+	}
+	s, err := a.b.Subscribe(ctx, "jobs", bourse.SubscribeOptions{Prefetch: prefetch})
 	if err != nil {
+		ended(err)
 		return
 	}
 	defer func() { _ = s.Close() }()
 	for {
 		ds, err := s.NextBatch(ctx, faultBatch)
 		if err != nil {
+			ended(err)
 			return
 		}
 		for _, d := range ds {
@@ -253,6 +271,15 @@ func (a *faultApp) consume(ctx context.Context) {
 				a.tellAt(time.Now(), eventWrong, "body-of-"+d.ID, 0)
 			}
 		}
+		if slow {
+			a.flush()
+			select {
+			case <-time.After(time.Second):
+			case <-s.Done():
+			case <-ctx.Done():
+			}
+		}
+		sent := time.Now()
 		for _, d := range ds { // before the acks, which may take effect though this process hears nothing of it
 			a.tellAt(time.Now(), eventAcks, d.ID, 0)
 		}
@@ -263,11 +290,27 @@ func (a *faultApp) consume(ctx context.Context) {
 				break
 			}
 		}
-		if err == nil && ds[last].AckSync(ctx) == nil { // with it, the acks before are in the log
+		if err == nil && ackSync(ctx, s, ds[last]) == nil { // with it, the acks before are in the log
 			now := time.Now()
 			for _, d := range ds {
-				a.tellAt(now, eventDone, d.ID, 0)
+				a.tellAt(now, eventDone, d.ID, d.Deliveries)
 			}
+			good = sent
+			a.tellAt(good, "good", "all", 0)
 		}
 	}
+}
+
+// ackSync waits no longer than the subscription lasts, so that its end is told at once.
+func ackSync(ctx context.Context, s *bourse.Subscription, d *bourse.Delivery) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() { // ends with the call
+		select {
+		case <-s.Done():
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	return d.AckSync(ctx)
 }

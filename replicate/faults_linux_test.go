@@ -2,6 +2,7 @@ package replicate
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -13,6 +14,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -29,6 +31,7 @@ var (
 	clusterFaults    = flag.Int("faults", 0, "faults of TestClusterFaults; 0: skip it")
 	clusterConfirmed = flag.Int("confirmed", 0, "confirmed messages that TestClusterFaults goes on for")
 	clusterSeed      = flag.Uint64("faults.seed", 0, "seed of the faults; 0: from the clock")
+	clusterScript    = flag.String("faults.script", "", `the first faults, with node and duration: "cut:1:12s,one way:2:8s"`)
 )
 
 // faultNode is one of the processes.
@@ -46,6 +49,8 @@ type faultLoop struct {
 	disk  string // where the last node keeps its data
 	nodes []*faultNode
 	rnd   *rand.Rand
+	wrong []string      // what has failed; it is told last, behind the logs of the nodes
+	given time.Duration // how long this fault lasts, by the script; 0: it is drawn
 
 	mu      sync.Mutex // guards below
 	history history
@@ -124,7 +129,7 @@ func (l *faultLoop) start(n *faultNode) {
 	n.process, n.ended = c, make(chan struct{})
 	go func() { // ends with the process
 		defer close(n.ended)
-		node := int(n.args.Config.NodeID)
+		node, good, stops := int(n.args.Config.NodeID), time.Now(), false
 		for lines := bufio.NewScanner(out); lines.Scan(); {
 			var at int64
 			e := event{node: node}
@@ -136,6 +141,12 @@ func (l *faultLoop) start(n *faultNode) {
 			l.seen[e.kind]++
 			switch e.kind {
 			case "quiet", "died":
+			case "stops":
+				stops = true
+			case "good":
+				if !stops {
+					good = e.at
+				}
 			case "left", "parked", "leader":
 				l.left[node] = e.count
 			default:
@@ -144,6 +155,9 @@ func (l *faultLoop) start(n *faultNode) {
 			l.mu.Unlock()
 		}
 		_ = c.Wait() // it may have been killed
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.history.faults = append(l.history.faults, fault{node, "end", good, time.Now()})
 	}()
 }
 
@@ -181,7 +195,7 @@ func (n *faultNode) signal(s syscall.Signal) error { return n.process.Process.Si
 
 // lasts waits for a time that is drawn, up to most. That a fault lasts is what it is about.
 func (l *faultLoop) lasts(most time.Duration) {
-	end := time.Now().Add(time.Duration(l.rnd.Int64N(int64(most))))
+	end := time.Now().Add(cmp.Or(l.given, time.Duration(l.rnd.Int64N(int64(most)))))
 	poll(func() bool { return time.Now().After(end) })
 }
 
@@ -229,7 +243,7 @@ var faults = map[string]func(l *faultLoop, n *faultNode){
 	},
 	"clock": func(l *faultLoop, n *faultNode) {
 		seconds := []int{3600, -3600, 86400, 7}[l.rnd.IntN(4)]
-		_, err := fmt.Fprintln(n.orders, "clock", seconds)
+		_, err := fmt.Fprintln(n.orders, "clock", cmp.Or(int(l.given.Seconds()), seconds))
 		l.must(err)
 	},
 }
@@ -243,17 +257,25 @@ func (l *faultLoop) supervise() {
 		}
 		log, _ := os.ReadFile(n.log())
 		if n != l.nodes[2] || !strings.Contains(string(log), "no space left on device") {
-			l.t.Fatalf("node %d has ended: %v", n.args.Config.NodeID, n.process.ProcessState)
+			l.wrong = append(l.wrong, n.end())
+			l.t.FailNow()
 		}
 		l.start(n)
 	}
 }
 
+// end says how the process has ended, with its last panic.
+func (n *faultNode) end() string {
+	log, _ := os.ReadFile(n.log())
+	from := strings.LastIndex(string(log), "\npanic: ")
+	if from < 0 {
+		from = max(0, len(log)-300)
+	}
+	return fmt.Sprintf("node %d has ended: %v: %.900q", n.args.Config.NodeID, n.process.ProcessState, log[from:])
+}
+
 // log is the file with the standard error of the process.
 func (n *faultNode) log() string { return filepath.Join(filepath.Dir(n.args.Config.CAFile), "log") }
-
-// harmless are the faults that take nothing from the consumers of a node.
-var harmless = []string{"clock"}
 
 // startLoop starts the processes.
 func startLoop(t *testing.T, poison bool) *faultLoop {
@@ -295,10 +317,13 @@ func startLoopWith(t *testing.T, args faultArgs) *faultLoop {
 		for _, n := range l.nodes {
 			_ = n.signal(syscall.SIGKILL)
 			<-n.ended
-			if t.Failed() {
+			if t.Failed() || len(l.wrong) > 0 {
 				log, _ := os.ReadFile(n.log())
 				t.Logf("node %d said:\n%s", n.args.Config.NodeID, log[max(0, len(log)-4000):])
 			}
+		}
+		for _, text := range l.wrong {
+			t.Errorf("%s (-faults.seed=%d)", text, seed)
 		}
 	})
 	return l
@@ -336,26 +361,36 @@ func TestClusterPoison(t *testing.T) {
 	}
 }
 
+// choose returns the fault with the number i, and its node.
+func (l *faultLoop) choose(i int) (kind string, n *faultNode) {
+	kinds := slices.Sorted(maps.Keys(faults))
+	kind, n, l.given = kinds[i%len(kinds)], l.nodes[l.rnd.IntN(3)], 0
+	if script := strings.Split(*clusterScript, ","); *clusterScript != "" && i < len(script) {
+		fields := append(strings.Split(script[i], ":"), "", "")
+		id, _ := strconv.Atoi(fields[1])
+		given, err := time.ParseDuration(fields[2])
+		if faults[fields[0]] == nil || id < 1 || id > len(l.nodes) || err != nil {
+			l.t.Fatalf("-faults.script has %q, want one of %q, a node and a duration", script[i], kinds)
+		}
+		kind, n, l.given = fields[0], l.nodes[id-1], given
+	}
+	if strings.HasSuffix(kind, "disk") {
+		n = l.nodes[2]
+	}
+	return kind, n
+}
+
 func TestClusterFaults(t *testing.T) {
 	l := startLoop(t, false)
 	l.until("messages are done", func() bool { return l.count(eventDone) > 1000 })
 
-	kinds := slices.Sorted(maps.Keys(faults))
 	did := map[string]int{}
 	for i := 0; i < *clusterFaults || l.count(eventConfirmed) < *clusterConfirmed; i++ {
-		kind, n := kinds[i%len(kinds)], l.nodes[l.rnd.IntN(3)]
-		if strings.HasSuffix(kind, "disk") {
-			n = l.nodes[2]
-		}
+		kind, n := l.choose(i)
 		from := time.Now()
 		faults[kind](l, n)
 		did[kind]++
 		t.Logf("%s to %s: %s of node %d", from.Format("15:04:05"), time.Now().Format("15:04:05"), kind, n.args.Config.NodeID)
-		if !slices.Contains(harmless, kind) {
-			l.mu.Lock()
-			l.history.faults = append(l.history.faults, fault{int(n.args.Config.NodeID), kind, from, time.Now().Add(20 * time.Second)})
-			l.mu.Unlock()
-		}
 		l.supervise()
 		done := l.count(eventDone)
 		l.until(fmt.Sprintf("messages are done after %s of node %d", kind, n.args.Config.NodeID),
@@ -363,27 +398,27 @@ func TestClusterFaults(t *testing.T) {
 	}
 
 	v := l.finish()
-	t.Logf("%d faults %v, %d confirmed, %d came again, %d wrong", len(l.history.faults), did, v.confirmed, v.again, len(v.wrong))
+	t.Logf("faults %v, %d confirmed, %d came again, %d consumers cut off, %d wrong", did, v.confirmed, v.again, v.lost, len(v.wrong))
 }
 
 // finish drains the queue, ends the processes and checks the history.
 func (l *faultLoop) finish() verdict {
 	t := l.t
 	l.order("quiet")
+	t.Logf("%s: the publishers have stopped", time.Now().Format(time.TimeOnly))
 	l.drained()
+	t.Logf("%s: the queue is empty", time.Now().Format(time.TimeOnly))
 	for _, n := range l.nodes {
 		l.must(n.orders.Close())
 	}
 	for _, n := range l.nodes {
 		<-n.ended
 		if state := n.process.ProcessState; !state.Success() {
-			t.Errorf("node %d: %v", n.args.Config.NodeID, state)
+			l.wrong = append(l.wrong, n.end())
 		}
 	}
 	v := l.history.check(true)
-	for _, text := range v.wrong[:min(len(v.wrong), 20)] {
-		t.Error(text)
-	}
+	l.wrong = append(l.wrong, v.wrong[:min(len(v.wrong), 5)]...)
 	return v
 }
 

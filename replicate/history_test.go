@@ -17,7 +17,8 @@ const (
 	eventConfirmed = "confirmed" // it was confirmed, perhaps after some attempts
 	eventGot       = "got"       // a consumer got the message; count is Delivery.Deliveries
 	eventAcks      = "acks"      // the consumer is about to ack it
-	eventDone      = "done"      // AckSync returned nil
+	eventDone      = "done"      // AckSync returned nil; count as for got
+	eventLost      = "lost"      // a consumer was told that its session is over; count: milliseconds since it sent its last good ack
 	eventWrong     = "wrong"     // a consumer got what nobody has sent
 )
 
@@ -29,12 +30,16 @@ type event struct {
 	count int
 }
 
-// fault is a time in which a node may lose what its consumers hold. It ends when the others have surely taken that back.
+// fault is the time within which consumers of a node have ended, with their process or their session. Nothing else excuses a second
+// delivery: no election, pause or broken link by itself. Whether one of these costs a session depends on the speed of the computer.
 type fault struct {
 	node     int
 	kind     string
 	from, to time.Time
 }
+
+// unnoticed is how long a queue may go on sending to consumers that have ended.
+const unnoticed = 12 * leastLease
 
 type history struct {
 	events []event
@@ -44,6 +49,7 @@ type history struct {
 // verdict is what a check has found.
 type verdict struct {
 	confirmed, again int // messages that were confirmed, and those that came more than once
+	lost             int // consumers that have lost their session
 	wrong            []string
 }
 
@@ -54,6 +60,11 @@ func (h *history) check(whole bool) (v verdict) {
 	for _, e := range h.events {
 		if e.kind == eventWrong {
 			v.wrong = append(v.wrong, fmt.Sprintf("node %d: %s", e.node, e.name))
+			continue
+		}
+		if e.kind == eventLost {
+			h.faults = append(h.faults, fault{e.node, e.kind, e.at.Add(-time.Duration(e.count) * time.Millisecond), e.at})
+			v.lost++
 			continue
 		}
 		m := all[e.name]
@@ -94,7 +105,7 @@ func (h *history) check(whole bool) (v verdict) {
 			bad(name, "was done %d times", len(m.done))
 		}
 		for i, d := range m.got {
-			if len(m.done) > 0 && d.at.After(m.done[0].at) && !h.disturbed(d.node, m.done[0].at, d.at) {
+			if len(m.done) > 0 && (d.count > m.done[0].count || d.at.After(m.done[0].at) && !h.disturbed(d.node, m.done[0].at, d.at)) {
 				bad(name, "came to node %d after its ack", d.node)
 			}
 			before := event{}
@@ -106,7 +117,7 @@ func (h *history) check(whole bool) (v verdict) {
 				bad(name, "was delivered twice for the time number %d, to node %d and to node %d", d.count, before.node, d.node)
 			case before.count == d.count-1 && i > 0 && !h.disturbed(before.node, before.at, d.at):
 				bad(name, "came to node %d, and then to node %d for no reason", before.node, d.node)
-			case before.count < d.count-1 && len(m.tried) > 0 && !h.disturbed(0, m.tried[0].at, d.at):
+			case before.count < d.count-1 && len(m.tried) > 0 && !h.disturbed(0, m.tried[0].at.Add(-unnoticed), d.at):
 				bad(name, "was sent to consumers that did not get it, for no reason")
 			}
 		}
@@ -146,24 +157,29 @@ func TestHistories(t *testing.T) {
 	for _, c := range [][2]string{
 		// and heard nothing more
 		{"1 tried a 0;1 confirmed a 0;2 got a 1;2 acks a 0", ""},
-		{"1 tried a 0;1 confirmed a 0;2 got a 1;2 acks a 0;2 done a 0", ""},
+		{"1 tried a 0;1 confirmed a 0;2 got a 1;2 acks a 0;2 done a 1", ""},
 		// its publisher died
-		{"1 tried a 0;2 got a 1;2 done a 0", ""},
+		{"1 tried a 0;2 got a 1;2 done a 1", ""},
 		{"1 tried a 0;1 confirmed a 0;2 got a 1;2 fault kill 0;3 got a 2;3 acks a 0", ""},
 		{"1 tried a 0;1 confirmed a 0;2 fault kill 0;3 got a 2;3 acks a 0", ""},
-		{"1 tried a 0;2 got a 1;2 fault pause 0;3 got a 2;3 done a 0;2 fault cut 0;2 got b 1", "b: came, and nobody has published it"},
+		{"1 tried a 0;2 got a 1;2 fault pause 0;3 got a 2;3 done a 2;2 fault cut 0;2 got b 1", "b: came, and nobody has published it"},
+		// a paused node learns late that its session is over
+		{"1 tried a 0;2 got a 1;3 got a 2;3 done a 2;2 lost all 3500", ""},
+		// its session was still good at the second delivery
+		{"1 tried a 0;2 got a 1;3 got a 2;3 done a 2;2 lost all 500", "a: came to node 2, and then to node 3 for no reason"},
+		{"1 tried a 0;2 got a 1;2 done a 1;2 fault kill 0;2 got a 2", "a: came to node 2 after its ack"},
 		{"1 tried a 0;1 confirmed a 0", "a: was confirmed, and is lost after 0 deliveries"},
 		{"1 tried a 0;1 confirmed a 0;2 got a 1", "a: was confirmed, and is lost after 1 deliveries"},
-		{"2 got a 1;2 done a 0", "a: came, and nobody has published it"},
-		{"1 tried a 0;2 got a 1;2 fault x 0;3 got a 2;3 done a 0;2 done a 0", "a: was done 2 times"},
+		{"2 got a 1;2 done a 1", "a: came, and nobody has published it"},
+		{"1 tried a 0;2 got a 1;2 fault x 0;3 got a 2;3 done a 2;2 done a 1", "a: was done 2 times"},
 		{
-			"1 tried a 0;2 got a 1;2 done a 0;1 fault x 0;3 got a 2",
+			"1 tried a 0;2 got a 1;2 done a 1;1 fault x 0;3 got a 2",
 			"a: came to node 3 after its ack|a: came to node 2, and then to node 3 for no reason",
 		},
-		{"1 tried a 0;2 got a 1;1 fault x 0;3 got a 2;3 done a 0", "a: came to node 2, and then to node 3 for no reason"},
-		{"1 tried a 0;2 got a 1;2 fault x 0;3 got a 1;3 done a 0", "a: was delivered twice for the time number 1, to node 2 and to node 3"},
-		{"1 tried a 0;3 got a 2;3 done a 0", "a: was sent to consumers that did not get it, for no reason"},
-		{"1 tried a 0;3 got a 1;3 done a 0;3 wrong body 0", "node 3: body"},
+		{"1 tried a 0;2 got a 1;1 fault x 0;3 got a 2;3 done a 2", "a: came to node 2, and then to node 3 for no reason"},
+		{"1 tried a 0;2 got a 1;2 fault x 0;3 got a 1;3 done a 1", "a: was delivered twice for the time number 1, to node 2 and to node 3"},
+		{"1 tried a 0;3 got a 2;3 done a 2", "a: was sent to consumers that did not get it, for no reason"},
+		{"1 tried a 0;3 got a 1;3 done a 1;3 wrong body 0", "node 3: body"},
 	} {
 		text, want := c[0], c[1]
 		got := parse(text).check(true).wrong

@@ -78,7 +78,6 @@ func (l *faultLoop) depose(kind string, end func(*faultNode) error) (pause time.
 	l.confirms(100, nil) // it has joined, and what its last session held is back
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.history.faults = append(l.history.faults, fault{int(n.args.Config.NodeID), kind, from, time.Now()})
 	for node, to := range again {
 		last := from
 		for _, e := range l.history.events[seen:] {
