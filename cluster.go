@@ -29,11 +29,14 @@ type membership struct {
 	quit context.CancelFunc
 	done chan struct{} // closed when run has returned; nil: it was not started
 	told chan struct{} // capacity 1; sent by notice and wake, received by run
+	live chan struct{} // closed, under the shard.mu of the catalogue, when that has the time of a running cluster
 
-	ready  atomic.Bool  // calls need not wait any more, see enter
-	timely atomic.Bool  // this node has heard the time of the cluster since it started
-	shared atomic.Bool  // all nodes take calls
-	until  atomic.Int64 // when the lease is no longer trusted, on the broker's own clock
+	listens atomic.Bool   // the catalogue here has caught up, so further commands are news
+	doubted atomic.Uint32 // a session for which holds has found the lease over
+	ready   atomic.Bool   // calls need not wait any more, see enter
+	timely  atomic.Bool   // this node has heard the time of the cluster since it started
+	shared  atomic.Bool   // all nodes take calls
+	until   atomic.Int64  // when the lease is no longer trusted, on the broker's own clock
 
 	mu        invariant.Mutex // guards below; a leaf
 	turned    chan struct{}   // closed and replaced when ready changes
@@ -59,7 +62,7 @@ func (m *membership) open(b *Broker, e Engine) {
 	if m.node, _ = e.(engine.Member); m.node == nil {
 		return
 	}
-	m.b, m.told, m.turned = b, make(chan struct{}, 1), make(chan struct{})
+	m.b, m.told, m.turned, m.live = b, make(chan struct{}, 1), make(chan struct{}), make(chan struct{})
 	m.over, m.quit = context.WithCancel(context.Background())
 }
 
@@ -179,6 +182,7 @@ func (m *membership) learn() bool {
 	if f := m.b.placement.follower; f != nil && f.CatchUp(m.over) != nil {
 		return false
 	}
+	m.listens.Store(true)
 	for !m.shared.Load() {
 		if !m.ready.Load() && m.b.placement.first.wasOpened() {
 			m.turn(true)
@@ -202,8 +206,16 @@ func (m *membership) join() (session uint32, asked instant, ok bool) {
 		asked = m.b.clock.own()
 		ctx, end := m.patience(m.trust() / 2) // for a lease that has half of its time left, at least
 		a, err := first.call(ctx, lazily, func(dst []byte, _ instant) []byte {
+			if m.timely.Load() {
+				return machine.AppendRejoin(dst, m.node.Node(), start, m.node.Lease())
+			}
 			return machine.AppendJoin(dst, m.node.Node(), start, m.node.Lease())
 		})
+		if err == nil {
+			if _, live := await(ctx, m.live); !live {
+				err = ctx.Err()
+			}
+		}
 		late := ctx.Err() != nil
 		end()
 		if err == nil && a.Code > machine.AnswerNumber {
@@ -240,6 +252,10 @@ func (m *membership) stay(session uint32, asked instant) {
 			_ = first.post(machine.AppendTick) // an error means that the log is closed
 		}
 		m.b.placement.partWithLost()
+		if m.doubted.Load() == session { // although a renewal came at the last moment: deliveries were dropped
+			m.lose(errCutOff)
+			return
+		}
 		now := m.b.clock.own()
 		if now-asked < instant(lease)/renewAfter {
 			continue
@@ -264,9 +280,13 @@ func (m *membership) stay(session uint32, asked instant) {
 func (m *membership) trust() instant { return instant(m.node.Lease()) * 2 / trustTwo }
 
 // holds reports whether a delivery that ends at deadline is still this node's. A process that was paused may not know yet that it is not.
-func (m *membership) holds(deadline instant) bool {
+func (m *membership) holds(consumer machine.ConsumerID, deadline instant) bool {
 	own := m.b.clock.own()
-	return own < instant(m.until.Load()) && own+instant(m.b.clock.skew.Load()) < deadline
+	if own >= instant(m.until.Load()) {
+		m.doubted.Store(consumer.Session())
+		return false
+	}
+	return own+instant(m.b.clock.skew.Load()) < deadline
 }
 
 // lose ends the session and all its consumers. why is nil if the others have ended it.
@@ -385,6 +405,57 @@ func (s *shard) takeTime() {
 	s.b.members.timely.Store(true)
 }
 
+// listenLocked looks at the commands of the catalogue until one shows that the cluster is running.
+func (s *shard) listenLocked(entries []Entry) {
+	m := &s.b.members
+	if s.number != 1 || !s.m.Shared || !m.listens.Load() || m.isLive() {
+		return
+	}
+	if slices.ContainsFunc(entries, func(e Entry) bool { return machine.KnowsTime(e.Cmd) }) {
+		close(m.live)
+	}
+	s.serveLocked(s.serving) // for findTime
+}
+
+func (m *membership) isLive() bool {
+	_, live := await(closedContext, m.live)
+	return live
+}
+
+// findTime is for a node that is to lead the catalogue before it has heard the time of the cluster. If all nodes were down, the time goes
+// on by the clock on the wall. If only this one was, its clock must not count. So before a long step it waits until each of the nodes with
+// these sessions has started anew, or one shows that it is running, or all have been silent for too long. It returns false if the broker
+// closes.
+func (s *shard) findTime(sessions []uint32) bool {
+	m, k := &s.b.members, s.b.clock
+	ctx, end := m.patience(m.trust())
+	defer end()
+	for m.over.Err() == nil {
+		set := s.b.lookAtClock()
+		s.mu.Lock()
+		now, turned, found := s.b.now(), s.turned, true
+		ahead := s.m.Resume(now, set, k.corrects()).Ahead
+		sessions = slices.DeleteFunc(sessions, s.m.Over)
+		switch {
+		case m.timely.Load() || !s.leads.Load():
+		case m.isLive():
+			k.follow(s.m.Now-s.m.Ahead, true)
+			m.timely.Store(true)
+		case now+ahead-s.m.Now <= m.trust()/2 || len(sessions) == 0 || ctx.Err() != nil:
+			k.setSkew(ahead - s.m.Ahead + instant(k.skew.Load()))
+			m.timely.Store(true)
+		default:
+			found = false
+		}
+		s.mu.Unlock()
+		if found {
+			return true
+		}
+		await(ctx, turned)
+	}
+	return false
+}
+
 // noteSharingLocked is called in a cluster when commands were applied, or a snapshot was restored.
 func (s *shard) noteSharingLocked() {
 	if s.m.Shared && !s.shared {
@@ -403,17 +474,24 @@ func (s *shard) noteSharingLocked() {
 	}
 }
 
-// beginLocked makes this replica act as the leader. In a cluster a queue's leader must know the time first.
+// beginLocked makes this replica act as the leader. In a cluster it must know the time first.
 func (s *shard) beginLocked() {
-	if s.number == 1 || !s.b.members.waits() {
+	m := &s.b.members
+	waits, wait := m.waits(), func() bool { return m.enter(context.Background()) == nil }
+	if s.number == 1 && m.node != nil {
+		m.listens.Store(true)
+		sessions := s.m.SessionsBeside(m.node.Node())
+		waits, wait = s.m.Shared && !m.timely.Load(), func() bool { return s.findTime(sessions) }
+	}
+	if !waits {
 		s.leading = true
 		if s.log != nil {
 			s.leadLocked()
 		}
 		return
 	}
-	s.starts.Go(func() { // ends when the node has joined, or with the broker
-		if s.b.members.enter(context.Background()) != nil {
+	s.starts.Go(func() { // ends when the node knows the time, or with the broker
+		if !wait() {
 			return
 		}
 		s.mu.Lock()
@@ -439,16 +517,10 @@ func (s *shard) leadsSharedLocked() bool {
 
 // resumeLocked returns the clock with which the machine goes on under this broker.
 func (s *shard) resumeLocked(set instant) machine.Clock {
-	k := s.b.clock
 	if !s.m.Shared {
-		return s.m.Resume(s.b.now(), set, k.corrects())
+		return s.m.Resume(s.b.now(), set, s.b.clock.corrects())
 	}
 	now := s.m.Clock
-	if s.number == 1 && !s.b.members.timely.Load() {
-		// Nobody has told this node the time of the cluster. So that goes on by the clock on the wall.
-		k.setSkew(s.m.Resume(s.b.now(), set, k.corrects()).Ahead - now.Ahead + instant(k.skew.Load()))
-		set = s.b.lookAtClock()
-	}
 	now.Offset, _ = now.Behind(set)
 	return now
 }

@@ -96,6 +96,7 @@ func (s *shard) Apply(bodies Bodies, entries []Entry) {
 	s.weighLocked(s.m.Weigh())
 	if s.b.members.node != nil {
 		s.noteSharingLocked()
+		s.listenLocked(entries)
 	}
 	if len(s.fullQueues) > 0 {
 		s.letAllInLocked()

@@ -316,6 +316,9 @@ func (j *expirer) expire(id *queueID) {
 	if j.b.elsewhere(j.b.placement.first) {
 		return // the node that leads the catalogue does it
 	}
+	if j.b.members.enter(j.over) != nil { // its command has the time of the cluster
+		return
+	}
 	err := j.retire(j.over, *id)
 	if err == nil || j.over.Err() != nil {
 		return

@@ -467,7 +467,7 @@ var errUnreadable = errorf("%w: unreadable", ErrStorage)
 
 // deliver reads the message of l into in. It returns nil without an error if the delivery has ended meanwhile.
 func (s *Subscription) deliver(in *space, l *lent) (*Delivery, error) {
-	if s.id.OfNode() && !s.b.members.holds(l.deadline) {
+	if s.id.OfNode() && !s.b.members.holds(s.id, l.deadline) {
 		return nil, nil
 	}
 	from, public := s, l.tag

@@ -56,6 +56,16 @@ func (m *Machine) Leases(f func(node uint64, session uint32, until Instant)) {
 	}
 }
 
+// SessionsBeside returns the sessions of all nodes except one.
+func (m *Machine) SessionsBeside(node uint64) (sessions []uint32) {
+	for _, x := range m.members.all {
+		if x.node != node {
+			sessions = append(sessions, x.session)
+		}
+	}
+	return sessions
+}
+
 // Opened reports whether a broker has led this shard.
 func (m *Machine) Opened() bool { return m.session > 0 }
 
@@ -96,7 +106,23 @@ const (
 // AppendJoin appends the command with which the broker of a node joins. start differs each time. An earlier session of the node ends. The
 // answer is AnswerNumber and the number of the session.
 func AppendJoin(dst []byte, node, start uint64, lease time.Duration) []byte {
-	dst = append(AppendHeader(dst, CmdMember, 0), byte(memberJoins))
+	return appendJoin(dst, 0, node, start, lease)
+}
+
+// AppendRejoin is AppendJoin for a broker that knows the time of the cluster. The time 1 in the command says so, and moves nothing.
+func AppendRejoin(dst []byte, node, start uint64, lease time.Duration) []byte {
+	return appendJoin(dst, 1, node, start, lease)
+}
+
+// KnowsTime reports whether the broker that proposed a command to a shared catalogue knew the time of the cluster. Until then it only
+// joins.
+func KnowsTime(cmd []byte) bool {
+	r := wire.NewReader(cmd)
+	return CommandKind(r.Byte()) != CmdMember || r.Uint64() != 0 || memberVerb(r.Byte()) != memberJoins
+}
+
+func appendJoin(dst []byte, at Instant, node, start uint64, lease time.Duration) []byte {
+	dst = append(AppendHeader(dst, CmdMember, at), byte(memberJoins))
 	return wire.AppendUint64(wire.AppendUint64(wire.AppendUint64(dst, node), start), uint64(lease))
 }
 

@@ -202,3 +202,21 @@ func TestActiveConsumerOfNode(t *testing.T) {
 	require.Zero(t, q.EpochOf(ids[0]))
 	require.Greater(t, q.EpochOf(ids[1]), first)
 }
+
+func TestNodesThatKnowTheTime(t *testing.T) {
+	m := NewMachine(RoleCatalogue, NewTopology(TopologyLimits{}))
+	for i, c := range []struct {
+		cmd   []byte
+		knows bool
+	}{
+		{AppendLead(nil, 100, Clock{}, time.Second), true},
+		{AppendJoin(nil, 1, 7, time.Second), false},
+		{AppendRejoin(nil, 2, 7, time.Second), true},
+		{AppendStay(nil, nodeSession|1, time.Second), true},
+	} {
+		require.Equal(t, c.knows, KnowsTime(c.cmd), "command %d", i)
+		m.Apply(1, c.cmd, nil)
+		require.Equal(t, Instant(100), m.Now)
+	}
+	require.Equal(t, []uint32{nodeSession | 2}, m.SessionsBeside(1))
+}

@@ -1,0 +1,85 @@
+package replicate
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/lni/dragonboat/v4/config"
+
+	"github.com/boursemq/bourse"
+)
+
+// Goal: the clock of a node that starts moves the time of the cluster only if all nodes were down. Method: only node 1 stands for
+// election. It starts again with a clock that is an hour ahead, while a message with a TTL of half an hour waits.
+func TestTimeAfterARestart(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name       string
+		down, back int           // nodes
+		clock      int           // which then moves on,
+		by         time.Duration // by so much
+		expired    bool
+	}{
+		{"another node renews", 1, 1, 2, patience / 4, false},
+		{"another node joins again", 2, 2, 2, distrust, false},
+		{"all were down", 3, 3, 0, 0, true},
+		{"one stays away", 3, 2, 0, distrust, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			b, ctx := startBrokersWith(t, firstLeads), ctxOf(t)
+			for i := range 3 {
+				if err := b.at(i).Declare(ctx, bourse.Queue{Name: "q", TTL: 30 * time.Minute}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if _, err := b.at(0).Enqueue(ctx, "q", bourse.Message{}); err != nil {
+				t.Fatal(err)
+			}
+			together(c.down, func(i int) { b.drop(i)() })
+			clear(b.nodes[:c.back])
+			if err := b.start(); err != nil {
+				t.Fatal(err)
+			}
+			for i, n := range b.nodes[:c.back] {
+				firstLeads(n)
+				b.clocks[i] = &steppedClock{start: time.Now()}
+				b.clocks[i].by.Store(int64(time.Hour))
+				var err error
+				if b.all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: n, Clock: b.clocks[i]}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			until(t, "node 1 waits for the others", func() bool { return c.by == 0 || b.clocks[0].waitsFor(patience/2) })
+			b.clocks[c.clock].skip(c.by)
+			_, err := b.at(c.back-1).Get(ctx, "q")
+			if expired := errors.Is(err, bourse.ErrEmpty); expired != c.expired || !expired && err != nil {
+				t.Errorf("Get: %v; the message should have expired: %v", err, c.expired)
+			}
+		})
+	}
+}
+
+// firstLeads keeps all nodes but the first from standing for election.
+func firstLeads(n *Node) {
+	n.settings = func(shard uint64) config.Config {
+		c := n.cfg.replica(shard)
+		if c.CheckQuorum = false; n.cfg.NodeID != 1 {
+			c.ElectionRTT = 1 << 20
+		}
+		return c
+	}
+}
+
+// waitsFor reports whether a timer is due in more than d.
+func (c *steppedClock) waitsFor(d time.Duration) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, due := range c.timers {
+		if due-c.Elapsed() > d {
+			return true
+		}
+	}
+	return false
+}
