@@ -69,7 +69,7 @@ long: IDLE      = 20000
 long: FUZZTIME  = 70000x
 long: EXECS     = 1000000
 long: CLUSTER   = 300
-long: kill power full cluster model sim planted crash damage faults fuzz soak idle backlog rates space depth growth poison unused
+long: invariants kill power full cluster model sim planted crash damage faults fuzz soak idle backlog rates space depth growth poison unused
 
 test:             ## all tests, with small sizes: the ones to run before a commit
 	go test ./...
