@@ -18,6 +18,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -622,4 +623,27 @@ func TestUpdateGivenUpStaysPrepared(t *testing.T) {
 	require.ErrorIs(t, err, bourse.ErrUnknownOutcome)
 	require.NoError(t, b.Update(ctx, bourse.Queue{Name: "q"}))
 	require.Zero(t, bourse.Unprepared(b, "q"))
+}
+
+// slowShards is an engine that takes an hour to open the log of a queue.
+type slowShards struct{ bourse.Engine }
+
+func (e slowShards) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+	if shard > 2 {
+		<-time.After(time.Hour)
+	}
+	return e.Engine.Open(ctx, shard, m)
+}
+
+func TestScheduleWaitsForItsQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, err := bourse.NewBroker(t.Context(), bourse.Options{Engine: slowShards{brokertest.PerQueue(onFS(t, &storage.MemFS{}))}})
+		require.NoError(t, err)
+		defer func() { require.NoError(t, b.Close()) }()
+		require.NoError(t, b.Declare(t.Context(), bourse.Queue{Name: "q"},
+			bourse.Schedule{Name: "s", Every: 40 * time.Minute, Message: bourse.Message{RoutingKey: "q"}}))
+		synctest.Wait()
+		stats, _ := b.QueueStats("q")
+		require.Equal(t, 1, stats.Ready)
+	})
 }

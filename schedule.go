@@ -187,7 +187,7 @@ func (v *scheduler) refused(p *firing, err error) {
 }
 
 func (v *scheduler) later(p *firing, pause time.Duration, err error) {
-	if v.over.Err() != nil {
+	if v.b.closing.Load() {
 		return
 	}
 	id := p.command.Schedule
@@ -273,6 +273,12 @@ func (v *scheduler) fire(id *machine.ScheduleID) {
 // interrupted they get it again with the same id, so it may arrive twice but is never lost.
 func (p *firing) address(a *machine.ScheduleState) error {
 	b := p.v.b
+	if err := b.placement.settled(p.v.over); err != nil { // after a start the shards of its queues may not be open yet
+		return err
+	}
+	if err := b.open(); err != nil { // then they never will be
+		return err
+	}
 	p.message = Message(a.Message)
 	p.message.ID = fireID(a.Name, p.command.Fire+p.shown)
 	p.message.Timestamp = timeOf(p.command.Fire, p.shown)
