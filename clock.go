@@ -472,6 +472,12 @@ const windEach = 10 * time.Microsecond
 // wind tells the machine the time on the wall clock. That is also a tick. Where many messages move by it, it prepares that first, and
 // concurrent calls share the work.
 func (s *shard) wind(at instant) {
+	if s.windReplicas() {
+		if at != 0 {
+			s.tick(at, nil)
+		}
+		return
+	}
 	var offset, since instant
 	each := windEach
 	if !s.b.clock.silent() {
@@ -494,11 +500,12 @@ func (s *shard) wind(at instant) {
 	}
 }
 
-// keepTime makes sure that the machine knows the time on the wall clock before it gets the next proposal.
+// keepTime makes sure that the machine knows the time on the wall clock before it gets the next proposal. A long queue of a
+// cluster learns it later, see windReplicas.
 func (s *shard) keepTime() {
 	set := s.b.lookAtClock()
 	if now := (machine.Clock{Ahead: instant(s.ahead.Load()), Offset: instant(s.offset.Load())}); s.leads.Load() {
-		if _, late := now.Behind(set); late {
+		if _, late := now.Behind(set); late && !s.b.members.waits() { // a node that has not joined may not know the time
 			s.wind(0)
 		}
 	}

@@ -206,7 +206,7 @@ func (m *membership) join() (session uint32, asked instant, ok bool) {
 		asked = m.b.clock.own()
 		ctx, end := m.patience(m.trust() / 2) // for a lease that has half of its time left, at least
 		a, err := first.call(ctx, lazily, func(dst []byte, _ instant) []byte {
-			if m.timely.Load() {
+			if m.isLive() {
 				return machine.AppendRejoin(dst, m.node.Node(), start, m.node.Lease())
 			}
 			return machine.AppendJoin(dst, m.node.Node(), start, m.node.Lease())
@@ -252,11 +252,11 @@ func (m *membership) stay(session uint32, asked instant) {
 			_ = first.post(machine.AppendTick) // an error means that the log is closed
 		}
 		m.b.placement.partWithLost()
-		if m.doubted.Load() == session { // although a renewal came at the last moment: deliveries were dropped
+		now := m.b.clock.own()
+		if now >= asked+trust || m.doubted.Load() == session { // deliveries may have been dropped, even if a renewal came after that
 			m.lose(errCutOff)
 			return
 		}
-		now := m.b.clock.own()
 		if now-asked < instant(lease)/renewAfter {
 			continue
 		}
@@ -521,7 +521,9 @@ func (s *shard) resumeLocked(set instant) machine.Clock {
 		return s.m.Resume(s.b.now(), set, s.b.clock.corrects())
 	}
 	now := s.m.Clock
-	now.Offset, _ = now.Behind(set)
+	if !s.m.WallIsLong() {
+		now.Offset, _ = now.Behind(set)
+	}
 	return now
 }
 
@@ -558,4 +560,77 @@ func (s *shard) resyncLocked() {
 	s.wakeTouchedLocked()
 	s.letAllInLocked()
 	s.tellIdleLocked()
+}
+
+// prepareReplicas is prepare for a shard to which all nodes propose: it proposes step until the work is done, if that is long. Nodes of
+// earlier releases would not know these commands. s may be nil.
+func (s *shard) prepareReplicas(ctx context.Context, work machine.Work, id queueID, step func([]byte, instant) []byte) error {
+	if s == nil || !s.b.members.shared.Load() {
+		return nil
+	}
+	s.mu.Lock()
+	more := work == machine.WorkWall || work == machine.WorkUpdate && s.m.UpdateIsLong(id) || s.m.PurgeIsLong(id)
+	left := s.m.MostSteps() // two updates at a time would make each other begin again for ever
+	s.mu.Unlock()
+	for ; more && left > 0; left-- {
+		err := s.serves(s.b.shield(ctx))
+		if err == nil {
+			_, err = s.call(ctx, lazily, step)
+		}
+		if err != nil {
+			return ctx.Err() // a step changes nothing, and the command itself finds any other error
+		}
+		s.mu.Lock()
+		more = !s.m.Steps.Done[work] && (work != machine.WorkWall || s.leading) // the clock that counts is the leader's
+		s.mu.Unlock()
+	}
+	return nil
+}
+
+// windReplicas is wind for a long queue to which all nodes propose. It returns at once, and false for any other shard.
+func (s *shard) windReplicas() bool {
+	set := s.b.lookAtClock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.m.Shared || !s.m.WallIsLong() {
+		return false
+	}
+	if s.winding || s.over || !s.leading {
+		return true
+	}
+	s.winding = true
+	offset, _ := s.m.Behind(set)
+	s.starts.Go(func() { // ends with the work, or with the log
+		over := s.b.members.over
+		_ = s.prepareReplicas(over, machine.WorkWall, 0, func(dst []byte, at instant) []byte {
+			return machine.AppendPrepareWall(dst, at, offset)
+		})
+		s.mu.Lock()
+		since, leading := s.m.Steps.Since, s.leading
+		s.mu.Unlock()
+		if leading { // after an error the next look at the clock tries again
+			_, _ = s.call(over, lazily, func(dst []byte, at instant) []byte { return machine.AppendWallTickSince(dst, at, offset, since) })
+		}
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.winding = false
+	})
+	return true
+}
+
+// keepPrepared is how long a replica keeps a preparation after its last step. Its proposer may have given up, or died.
+const keepPrepared = time.Minute
+
+func (s *shard) watchStepsLocked() {
+	if s.steps == s.m.Steps.Count || s.over {
+		return
+	}
+	if s.steps = s.m.Steps.Count; s.stopSteps != nil {
+		s.stopSteps()
+	}
+	s.stopSteps = s.b.clock.AfterFunc(keepPrepared, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.m.UnprepareAll()
+	})
 }

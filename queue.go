@@ -223,8 +223,8 @@ func (a DuplicateAction) String() string { return machine.DuplicateAction(a).Str
 //     UntilDone forgets what was remembered.
 //   - Inbox.Window: at once, counted from when each message was done.
 //
-// Update may take seconds for a million messages, and for that time up to as much memory again as they take. In a single
-// process the queue and all others go on meanwhile.
+// Update may take seconds for a million messages, and for that time up to as much memory again as they take. The
+// queue and all others go on meanwhile.
 //
 // A schedule keeps its totals. If Cron, Every and TimeZone are as before it next fires when it would have; else at the
 // first of the new times that is to come. Fires that were due before the change and have not happened, because no
@@ -297,6 +297,11 @@ func (p *placement) prepareUpdate(ctx context.Context, def machine.QueueDef) (en
 	}
 	def.Settings = def.WithDefaults()
 	endQueue, err := prepare(p.of(def.ID), def)
+	if err == nil {
+		err = p.of(def.ID).prepareReplicas(ctx, machine.WorkUpdate, def.ID, func(dst []byte, at instant) []byte {
+			return machine.AppendPrepareUpdate(dst, at, def)
+		})
+	}
 	if err != nil {
 		return endQueue, err
 	}
@@ -308,7 +313,7 @@ func (p *placement) prepareUpdate(ctx context.Context, def machine.QueueDef) (en
 func (s *shard) evictsMany(def machine.QueueDef) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.alone() && s.m.EvictsMany(def.ID, def.Settings)
+	return (s.alone() || s.m.Shared) && s.m.EvictsMany(def.ID, def.Settings)
 }
 
 // tell sends the current definition of a queue to the queue's shard, if that is led here, and waits for the answer.
@@ -398,6 +403,11 @@ func (b *Broker) Purge(ctx context.Context, queue string) (int, error) {
 func (s *shard) purge(ctx context.Context, id queueID) (Answer, error) {
 	end, err := s.prepare(ctx, id, (*machine.Machine).PurgeIsLong, (*machine.Machine).PreparePurge)
 	defer end()
+	if err == nil {
+		err = s.prepareReplicas(ctx, machine.WorkPurge, id, func(dst []byte, at instant) []byte {
+			return machine.AppendPreparePurge(dst, at, id)
+		})
+	}
 	if err != nil {
 		return Answer{}, err
 	}

@@ -50,6 +50,9 @@ type shard struct {
 	turned     chan struct{}   // closed and replaced when serving, leading or shared changes
 	shared     bool            // m.Shared, as noteSharingLocked has told
 	consumed   bool            // there was a subscription
+	winding    bool            // windReplicas is at work
+	steps      uint64          // m.Steps.Count, as watchStepsLocked has seen it
+	stopSteps  func() bool     // stops its timer; nil: there was none
 	over       bool            // close has begun, and serving no longer changes
 	starts     sync.WaitGroup  // goroutines that open a session, end a preparation, or propose publishes that waited
 	turns      uint64          // how often it began to lead
@@ -97,6 +100,7 @@ func (s *shard) Apply(bodies Bodies, entries []Entry) {
 	if s.b.members.node != nil {
 		s.noteSharingLocked()
 		s.listenLocked(entries)
+		s.watchStepsLocked()
 	}
 	if len(s.fullQueues) > 0 {
 		s.letAllInLocked()
@@ -249,8 +253,7 @@ func (s *shard) ring(at instant) {
 	}
 }
 
-// alone reports whether the shard has no replicas. They would gain nothing by what is prepared here, and may be of a release that does
-// not know the commands for it.
+// alone reports whether the shard has no replicas. They would gain nothing by what is prepared here, see prepareReplicas.
 func (s *shard) alone() bool {
 	_, local := s.b.engine.(*localEngine)
 	return local || s.inMemory
@@ -373,6 +376,8 @@ func (s *shard) leadLocked() {
 		})
 		if err != nil {
 			s.b.log.Warn("consumers cannot attach, since no session was opened", "shard", s.number, "err", err)
+		} else if shared {
+			s.keepTime() // which resumeLocked leaves undone for a long queue
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -672,6 +677,9 @@ func (s *shard) close(why error) error {
 	s.setTimerLocked()
 	s.serveLocked(why)
 	s.over = true
+	if s.stopSteps != nil {
+		s.stopSteps()
+	}
 	s.mu.Unlock()
 	s.endWaits(why)
 	for _, sub := range s.endAll(why) {

@@ -102,7 +102,7 @@ var layout = map[string]struct {
 	"cmd":                 {below: true, imports: []string{".", "replicate"}, tests: testModules},
 	"bench":               {below: true, imports: []string{".", "storage", "replicate", "bench"}},
 	"bench/peers":         {below: true, imports: []string{"*"}}, // a module of its own: the peers we compare with
-	"replicate": {below: true,
+	"replicate": {below: true, tests: []string{"internal/machine"},
 		imports: []string{".", "storage", "internal/wire", "internal/invariant", "internal/logging", "replicate", "*"}},
 }
 

@@ -47,6 +47,7 @@ const (
 	CmdLead        CommandKind = 24 // a broker begins to lead this shard, to which all nodes propose
 	CmdMember      CommandKind = 25 // a node joins, stays or leaves
 	CmdPart        CommandKind = 26 // the consumers of a node go
+	CmdPrepare     CommandKind = 27 // all replicas do a step of the work for a long command that is to come
 )
 
 // Brings reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.

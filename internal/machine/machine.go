@@ -41,7 +41,8 @@ type Machine struct {
 	step      int        // how many messages a command frees at once; 0: stepLimit
 
 	correction  correction // no part of the state
-	uninspected int        // commands since the last Check, see inspect
+	Steps       Steps
+	uninspected int // commands since the last Check, see inspect
 }
 
 // Role says what a machine holds.
@@ -193,9 +194,11 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		out = m.lead(&r, out)
 		res.Answer.Code = AnswerNumber + uint64(m.session)
 	case CmdMember:
-		res.Answer.Code, out = m.member(&r, out)
+		res.Answer.Code, out = m.member(&r, KnowsTime(cmd), out)
 	case CmdPart:
 		out = m.part(&r, out)
+	case CmdPrepare:
+		m.prepare(&r)
 	case CmdDeclare:
 		limits, session := decodeLimits(&r), SessionID(r.Uint64())
 		ds := decodeDeclarations(&r)

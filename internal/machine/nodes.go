@@ -35,6 +35,7 @@ type clusterNode struct {
 type members struct {
 	given uint32        // sessions given
 	all   []clusterNode // by ascending node
+	fresh uint32        // the last so many sessions went to brokers that may still wait for the time; no part of the state
 }
 
 // MostNodes is the highest number of nodes with a session.
@@ -56,10 +57,10 @@ func (m *Machine) Leases(f func(node uint64, session uint32, until Instant)) {
 	}
 }
 
-// SessionsBeside returns the sessions of all nodes except one.
+// SessionsBeside returns the sessions of all nodes except one, if those may know the time of the cluster.
 func (m *Machine) SessionsBeside(node uint64) (sessions []uint32) {
 	for _, x := range m.members.all {
-		if x.node != node {
+		if x.node != node && x.session&^nodeSession <= m.members.given-m.members.fresh {
 			sessions = append(sessions, x.session)
 		}
 	}
@@ -78,7 +79,7 @@ func AppendLead(dst []byte, at Instant, now Clock, lease time.Duration) []byte {
 func (m *Machine) lead(r *wire.Reader, out []Effect) []Effect {
 	c, lease := decodeClock(r), decodeLease(r)
 	mustDecode(CmdLead, r.Done())
-	m.Shared = true
+	m.Shared, m.members.fresh = true, 0
 	for i := range m.members.all {
 		m.members.all[i].until = max(m.members.all[i].until, m.Now+lease)
 	}
@@ -137,8 +138,11 @@ func AppendLeave(dst []byte, session uint32) []byte {
 	return wire.AppendUint32(append(AppendHeader(dst, CmdMember, 0), byte(memberLeaves)), session)
 }
 
-func (m *Machine) member(r *wire.Reader, out []Effect) (uint64, []Effect) {
+func (m *Machine) member(r *wire.Reader, knowsTime bool, out []Effect) (uint64, []Effect) {
 	l := &m.members
+	if knowsTime {
+		l.fresh = 0
+	}
 	switch memberVerb(r.Byte()) {
 	case memberJoins:
 		now := clusterNode{node: r.Uint64(), start: r.Uint64()}
@@ -155,6 +159,7 @@ func (m *Machine) member(r *wire.Reader, out []Effect) (uint64, []Effect) {
 			l.all = slices.Insert(l.all, at, clusterNode{})
 		}
 		l.given++
+		l.fresh += uint32(bit(!knowsTime))
 		now.session = l.given | nodeSession
 		l.all[at] = now
 		return AnswerNumber + uint64(now.session), append(out, Effect{Kind: EffectMembers})
@@ -184,6 +189,7 @@ func (m *Machine) member(r *wire.Reader, out []Effect) (uint64, []Effect) {
 
 // endLeases ends the sessions whose lease is over.
 func (m *Machine) endLeases(out []Effect) []Effect {
+	m.members.fresh = 0
 	n := len(m.members.all)
 	m.members.all = slices.DeleteFunc(m.members.all, func(x clusterNode) bool { return x.until <= m.Now })
 	if len(m.members.all) < n {

@@ -174,7 +174,8 @@ func TestNodeCommandsThatDoNotDecode(t *testing.T) {
 	s := newShared(t, NewMachine(RoleCatalogue, NewTopology(TopologyLimits{})))
 	for _, cmd := range [][]byte{
 		AppendLead(nil, s.now, Clock{}, 0), AppendJoin(nil, 1, 1, 0), AppendStay(nil, 1, 0), AppendLeave(nil, 1),
-		AppendPart(nil, s.now, 1, true),
+		AppendPart(nil, s.now, 1, true), AppendPreparePurge(nil, s.now, 1), AppendPrepareWall(nil, s.now, 1),
+		AppendPrepareUpdate(nil, s.now, QueueDef{ID: 1, Settings: Settings{Name: "q"}}),
 	} {
 		require.Panics(t, func() { s.apply(cmd[:len(cmd)-1]) }, "kind %d cut short", cmd[0])
 		require.Panics(t, func() { s.apply(append(cmd[:len(cmd):len(cmd)], 0)) }, "kind %d with more behind it", cmd[0])
@@ -182,6 +183,7 @@ func TestNodeCommandsThatDoNotDecode(t *testing.T) {
 	}
 	require.Panics(t, func() { s.apply(AppendJoin(nil, 1, 1, -1)) })
 	require.Panics(t, func() { s.apply(append(AppendHeader(nil, CmdMember, 0), 3)) })
+	require.Panics(t, func() { s.apply(append(AppendHeader(nil, CmdPrepare, 0), 3)) })
 }
 
 // The active consumer outlasts leaders too, and goes with its node.
@@ -213,10 +215,50 @@ func TestNodesThatKnowTheTime(t *testing.T) {
 		{AppendJoin(nil, 1, 7, time.Second), false},
 		{AppendRejoin(nil, 2, 7, time.Second), true},
 		{AppendStay(nil, nodeSession|1, time.Second), true},
+		{AppendJoin(nil, 3, 7, time.Second), false},
 	} {
 		require.Equal(t, c.knows, KnowsTime(c.cmd), "command %d", i)
 		m.Apply(1, c.cmd, nil)
 		require.Equal(t, Instant(100), m.Now)
 	}
 	require.Equal(t, []uint32{nodeSession | 2}, m.SessionsBeside(1))
+}
+
+// The log alone prepares a replica. One that drops its preparation comes to the same state, with the work in one piece.
+func TestReplicasPrepareByTheLog(t *testing.T) {
+	for work := range works {
+		s := newSingle(t, Settings{Name: "q", Priorities: 4})
+		s.m.step = 8
+		for range 50 {
+			s.publish(Message{})
+			s.attach(1, 1)
+			slot := s.q.ledger.oldest
+			c := Settle{Queue: s.q.Def.ID, Consumer: s.consumer(1), Tag: s.q.ledger.slots[slot].tag, Slot: slot, Verdict: VerdictReject}
+			s.apply(c.AppendTo(nil, s.now))
+			s.publish(Message{Priority: 3, DeliverAt: time.Unix(0, int64(s.now)).Add(time.Hour)})
+		}
+		require.True(t, s.m.WallIsLong())
+		other, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+		require.NoError(t, err)
+		other.step = s.m.step
+		def, by := s.q.Def, Instant(time.Minute)
+		def.Priorities = 2
+		step := [][]byte{AppendPrepareUpdate(nil, s.now, def), AppendPreparePurge(nil, s.now, def.ID), AppendPrepareWall(nil, s.now, by)}
+		for !s.m.Steps.Done[work] {
+			s.apply(step[work])
+			other.Apply(s.ref, step[work], nil)
+			require.Less(t, int(s.m.Steps.Count), s.m.MostSteps())
+		}
+		require.Equal(t, s.m.Steps, other.Steps)
+		other.UnprepareAll()
+		cmd := [][]byte{
+			AppendUpdate(nil, s.now, 0, def.Settings), AppendPurge(nil, s.now, def.ID),
+			AppendWallTickSince(nil, s.now, by, s.m.Steps.Since),
+		}[work]
+		s.apply(cmd)
+		other.Apply(s.ref, cmd, nil)
+		require.Zero(t, s.q.Unprepared(), "work %d", work)
+		require.GreaterOrEqual(t, other.Order[1].Unprepared(), 50, "work %d", work)
+		require.Equal(t, other.AppendTo(nil), s.m.AppendTo(nil))
+	}
 }

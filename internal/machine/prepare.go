@@ -45,6 +45,16 @@ func (m *Machine) PurgeIsLong(id QueueID) bool {
 	return q != nil && q.dyingLen() > m.prepareAtOnce()
 }
 
+// WallIsLong is UpdateIsLong for a correction of the clock.
+func (m *Machine) WallIsLong() bool { return m.wallElements() > m.prepareAtOnce() }
+
+func (m *Machine) wallElements() (n int) {
+	for _, q := range m.Order {
+		n += min(q.timed, 1) * q.elements()
+	}
+	return n
+}
+
 // PrepareUpdate does a part of the work for a command that gives a queue the valid settings d, at that time of the broker or later.
 // It reports whether all is done. What was prepared for other settings is dropped.
 func (m *Machine) PrepareUpdate(id QueueID, d Settings, at Instant) (done bool) {
@@ -75,10 +85,7 @@ func (m *Machine) PrepareWall(offset, at Instant, each time.Duration) (since Ins
 	c, left := &m.correction, m.prepareAtOnce()
 	if c.since == 0 || offset == m.Offset {
 		m.unprepareWall()
-		n := 0
-		for _, q := range m.Order {
-			n += min(q.timed, 1) * q.elements()
-		}
+		n := m.wallElements()
 		if n <= left || offset == m.Offset {
 			return 0, true
 		}

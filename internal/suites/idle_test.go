@@ -249,7 +249,7 @@ func TestIdleCommands(t *testing.T) {
 	}
 	for kind := 1; kind <= commandKinds(); kind++ {
 		switch machine.CommandKind(kind) { //nolint:exhaustive // these are for clusters
-		case machine.CmdLead, machine.CmdMember, machine.CmdPart:
+		case machine.CmdLead, machine.CmdMember, machine.CmdPart, machine.CmdPrepare:
 			continue
 		}
 		if all.n[kind] == 0 {

@@ -1,0 +1,87 @@
+package machine
+
+import (
+	"time"
+
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// In a cluster every replica has to prepare a long command, see prepare.go. So each step is a command there, which changes nothing but
+// the time. When the replica of the proposer is done, all are done at that place in the log. Only a replica that gets a snapshot in
+// between has to do the rest at once.
+
+// Work is a kind of command that can be prepared.
+type Work byte
+
+// The values are part of the data format.
+const (
+	WorkUpdate Work = iota
+	WorkPurge
+	WorkWall
+	works
+)
+
+// Steps is what the commands for preparations have done in this replica. It is no part of the state.
+type Steps struct {
+	Count uint64
+	Done  [works]bool // by the last step of each kind
+	Since Instant     // see PrepareWall
+}
+
+// AppendPrepareUpdate appends a command that calls PrepareUpdate.
+func AppendPrepareUpdate(dst []byte, at Instant, def QueueDef) []byte {
+	dst = wire.AppendUvarint(append(AppendHeader(dst, CmdPrepare, at), byte(WorkUpdate)), uint64(def.ID))
+	return AppendDeclarations(dst, []Declaration{def.Settings})
+}
+
+// AppendPreparePurge appends a command that calls PreparePurge.
+func AppendPreparePurge(dst []byte, at Instant, id QueueID) []byte {
+	return wire.AppendUvarint(append(AppendHeader(dst, CmdPrepare, at), byte(WorkPurge)), uint64(id))
+}
+
+// AppendPrepareWall appends a command that calls PrepareWall.
+func AppendPrepareWall(dst []byte, at, offset Instant) []byte {
+	return wire.AppendUint64(append(AppendHeader(dst, CmdPrepare, at), byte(WorkWall)), uint64(offset))
+}
+
+// replicatedEach is how long those commands may take for each message, generously.
+const replicatedEach = 100 * time.Microsecond
+
+func (m *Machine) prepare(r *wire.Reader) {
+	s, at := &m.Steps, m.Now-m.Ahead
+	s.Count++
+	switch work := min(Work(r.Byte()), works); work {
+	case WorkUpdate:
+		id, d := QueueID(r.Uvarint()), decodeOneQueue(r)
+		mustDecode(CmdPrepare, r.Done())
+		s.Done[work] = d.Validate() != nil || m.PrepareUpdate(id, d, at)
+	case WorkPurge:
+		id := QueueID(r.Uvarint())
+		mustDecode(CmdPrepare, r.Done())
+		s.Done[work] = m.PreparePurge(id)
+	case WorkWall:
+		offset := decodeDifference(r)
+		mustDecode(CmdPrepare, r.Done())
+		s.Since, s.Done[work] = m.PrepareWall(offset, at, replicatedEach)
+	case works:
+		r.Fail()
+		mustDecode(CmdPrepare, r.Err())
+	}
+}
+
+// MostSteps is more than any preparation takes, unless others make it begin again.
+func (m *Machine) MostSteps() int {
+	n := 0
+	for _, q := range m.Order {
+		n += q.elements()
+	}
+	return 16 * (n/m.prepareAtOnce() + 1)
+}
+
+// UnprepareAll drops what was prepared for commands that have not come.
+func (m *Machine) UnprepareAll() {
+	m.unprepareWall()
+	for _, q := range m.Order {
+		q.unprepare()
+	}
+}
