@@ -77,8 +77,8 @@ test:             ## all tests, with small sizes: the ones to run before a commi
 race:             ## the same under the race detector
 	go test -race -short -timeout 1h -skip '$(RACE_SKIP)' $$(go list ./... | grep -vE '$(RACE_WHOLE)')
 
-invariants:       ## the same with the costly assertions on
-	go test -tags invariants -timeout 1h ./...
+invariants:       ## the same in full size, with the costly assertions on
+	go test -tags invariants,long -timeout 1h ./...
 
 flaky:            ## the tests TIMES times on one processor, beside a busy neighbour: none may fail by chance
 	.ci/flaky $(TIMES)

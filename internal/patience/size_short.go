@@ -1,4 +1,4 @@
-//go:build !long && !invariants
+//go:build !long
 
 package patience
 
