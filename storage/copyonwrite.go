@@ -32,14 +32,10 @@ func (l *Log) overwrite(f File, b []byte, offset int64) error {
 	if !isFull(err) {
 		return err
 	}
-	l.mu.Lock()
-	if l.dry.cause == nil {
-		l.opts.Logger.Warn("no space for records, although it was prepared", "dir", l.dir, "err", err)
-		l.dry.cause = asFull(err)
-	}
-	l.mu.Unlock()
+	l.ranDry(err)
 	for tries := 0; isFull(err) && tries < triesWithSpace; {
 		l.blocks.Lock() // so that no segment takes what is free
+		l.ranDry(err)   // until now the preparer could find the reserve whole, and take that back
 		halved := l.halveReserve()
 		_, err = f.WriteAt(b, offset)
 		l.blocks.Unlock()
@@ -60,6 +56,16 @@ func (l *Log) overwrite(f File, b []byte, offset int64) error {
 	l.mu.Unlock()
 	l.wakePreparer() // to make the reserve whole
 	return err
+}
+
+// ranDry refuses records that add data, until refilled.
+func (l *Log) ranDry(err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.dry.cause == nil {
+		l.opts.Logger.Warn("no space for records, although it was prepared", "dir", l.dir, "err", err)
+		l.dry.cause = asFull(err)
+	}
 }
 
 // awaitBlocks waits until a write may find blocks. It returns false if there is no use in waiting: the log is closing,

@@ -87,6 +87,20 @@ func TestRecordsUseTheReserve(t *testing.T) {
 	require.NoError(t, a.log.Close())
 }
 
+// The preparer looks at the reserve after a write has failed, and before the writer has taken half of it.
+func TestReserveSeenWholeAfterAWrite(t *testing.T) {
+	_, a, _ := fullCopying(t)
+	a.log.blocks.Lock()
+	require.NoError(t, a.append(op{drop: 1}))
+	patience.Until(t, func() bool { return a.log.Stats().Full }, "the write fails")
+	require.True(t, a.log.prepareReserve())
+	a.log.blocks.Unlock()
+	require.NoError(t, a.wait())
+	err := a.append(op{size: 100, sync: true})
+	require.NoError(t, a.log.Close())
+	require.ErrorIs(t, err, ErrDiskFull)
+}
+
 // exhaust returns when the writer waits for blocks for one record.
 func exhaust(t *testing.T, fs *MemFS, a *app) {
 	useHalf(t, fs, a)
