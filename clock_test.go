@@ -123,8 +123,8 @@ var corrections = []time.Duration{
 func TestClockCorrected(t *testing.T) {
 	for i, by := range corrections {
 		for j, end := range []string{"open", "closed before", "closed after", "each in its log"} {
-			if !invariant.Costly && (i+j)%patience.Size(8, 4) > 0 || invariant.Costly && testing.Short() && (i+j)%4 != 2 {
-				continue // make invariants tries all
+			if !invariant.Costly && (i+j)%patience.Size(8, 4) > 0 {
+				continue // all are tried where there is more time
 			}
 			t.Run(fmt.Sprint(by, " ", end), func(t *testing.T) {
 				dir, clock, log := t.TempDir(), newWallClock(), new(logged)

@@ -304,7 +304,7 @@ func TestSim(t *testing.T) {
 	}
 	seeds := *simSeeds
 	if testing.Short() {
-		seeds = min(seeds, 100)
+		seeds = min(seeds, 300)
 	}
 	var (
 		next   atomic.Int64
