@@ -422,10 +422,9 @@ func (m *membership) isLive() bool {
 	return live
 }
 
-// findTime is for a node that is to lead the catalogue before it has heard the time of the cluster. If all nodes were down, the time goes
-// on by the clock on the wall. If only this one was, its clock must not count. So before a long step it waits until each of the nodes with
-// these sessions has started anew, or one shows that it is running, or all have been silent for too long. It returns false if the broker
-// closes.
+// findTime sets the time of a node that is to lead the catalogue right after its start. If another node is running, the time comes from
+// the log. If all were down, it comes from the wall clock. That is assumed when the given sessions have ended, or have been silent for
+// too long. If the two times are close, findTime takes the wall clock at once. It returns false if the broker closes.
 func (s *shard) findTime(sessions []uint32) bool {
 	m, k := &s.b.members, s.b.clock
 	ctx, end := m.patience(m.trust())
