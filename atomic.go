@@ -30,8 +30,10 @@ const _ = uint(machine.MaxParts - MaxAtomicMessages) // a part of a transaction 
 // nor routed is dropped and counted, as by Publish.
 //
 // Other errors are about all messages together: an *InvalidError if they exceed MaxAtomicMessages or MaxAtomicBytes;
-// ErrNotAtomic if their queues do not share one log, because the engine gives each its own or some are transient; and
-// those of Publish. ErrUnknownOutcome means that either all or none are stored: try again with the same Message.IDs.
+// ErrNotAtomic if their queues do not share one log, because some are transient or, in a cluster, they are not of one
+// Queue.AtomicSet; and those of Publish.
+//
+// ErrUnknownOutcome means that either all or none are stored: try again with the same Message.IDs.
 func (b *Broker) PublishAtomic(ctx context.Context, ms []Message) error {
 	err := b.publishAtomic(ctx, ms, nil)
 	if err != nil {
@@ -95,10 +97,11 @@ func (b *Broker) publishAtomic(ctx context.Context, ms []Message, acked *Deliver
 		return err
 	}
 	defer b.inFlight.release(bytes)
-	for {
+	for sure := !b.members.shared.Load(); ; sure = true {
 		a.complete()
 		again, err := a.try(ctx)
 		switch {
+		case errors.Is(err, ErrNotAtomic) && !sure: // another node may have replaced the queues
 		case err != nil:
 			return err
 		case !again:
@@ -111,6 +114,9 @@ func (b *Broker) publishAtomic(ctx context.Context, ms []Message, acked *Deliver
 			return nil
 		case ctx.Err() != nil:
 			return ctx.Err()
+		}
+		if err := b.placement.current(ctx); err != nil {
+			return err
 		}
 	}
 }
@@ -125,6 +131,7 @@ type atomically struct {
 	places []int               // for each of parts its index in pubs
 	again  []machine.ComesBack // see comeBack
 	shard  *shard              // that has all queues; nil: no message goes to a queue
+	queue  queueID             // the first of these
 }
 
 // check validates ms one by one and together, and returns the bytes of their bodies.
@@ -174,7 +181,7 @@ func (a *atomically) complete() {
 func (a *atomically) try(ctx context.Context) (again bool, err error) {
 	var loan *machine.Settle
 	if a.shard, a.parts, a.places, a.again = nil, a.parts[:0], a.places[:0], a.again[:0]; a.ack != nil {
-		a.shard = a.ack.sub.shard
+		a.shard, a.queue = a.ack.sub.shard, a.ack.sub.queue.ID
 		loan = &machine.Settle{Queue: a.ack.sub.queue.ID, Consumer: a.ack.sub.id, Tag: a.ack.tag, Slot: a.ack.slot}
 	}
 	total := int64(0)
@@ -243,6 +250,14 @@ func (a *atomically) shardFor(m *Message, id queueID) *shard {
 	return a.b.placement.of(id)
 }
 
+// byChance reports whether a queue shares the group of the first one without being declared so. A program must not come to rely on that.
+func (a *atomically) byChance(id queueID) bool {
+	t := a.b.topology.Load()
+	first, known := t.QueueByID(a.queue)
+	def, ok := t.QueueByID(id)
+	return known && ok && id != a.queue && (def.AtomicSet == "" || def.AtomicSet != first.AtomicSet) // the group tells what is deleted
+}
+
 // refused is the error for an answer that a queue has no room.
 func (a *atomically) refused(answer Answer) error {
 	_, refused, err := machine.DecodeRefused(answer.Data)
@@ -256,8 +271,9 @@ func (a *atomically) refused(answer Answer) error {
 // mandatory.
 func (a *atomically) encode(ctx context.Context, p *publication) ([]byte, error) {
 	m := &p.message
+	behind := a.b.placement.behind() // asked first: it says nothing of an earlier topology
 	targets, err := a.b.topology.Load().Route(m.Exchange, m.RoutingKey, m.Headers, p.few[:0])
-	if len(targets) == 0 && a.b.placement.lags() || a.b.placement.behind() {
+	if len(targets) == 0 && a.b.placement.lags() || behind {
 		if err := a.b.placement.current(ctx); err != nil {
 			return nil, err
 		}
@@ -277,8 +293,8 @@ func (a *atomically) encode(ctx context.Context, p *publication) ([]byte, error)
 		case s == nil:
 			return nil, ErrQueueGone
 		case a.shard == nil:
-			a.shard = s
-		case a.shard != s:
+			a.shard, a.queue = s, id
+		case a.shard != s, s.group && a.byChance(id):
 			return nil, ErrNotAtomic
 		}
 	}

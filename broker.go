@@ -255,7 +255,12 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 }
 
 // session identifies this broker as the owner of the exclusive queues that it declares.
-func (b *Broker) session() machine.SessionID { return machine.SessionID(b.instance | 1) }
+func (b *Broker) session() machine.SessionID {
+	if b.members.shared.Load() {
+		return machine.SessionID(b.members.current())
+	}
+	return machine.SessionID(b.instance | 1)
+}
 
 // queue returns the queue of that name. The error is ErrLocked if it is exclusive to another broker.
 func (b *Broker) queue(name string) (machine.QueueDef, error) {

@@ -173,7 +173,10 @@ var errNoTransientPart = errorf("transient: %w", ErrNotFound)
 
 // findMessage returns the queue of a message and the shard that holds it.
 func (b *Broker) findMessage(ctx context.Context, l Locator) (machine.QueueDef, *shard, error) {
-	def, shard, err := b.find(ctx, l.Queue, l.id)
+	def, shard, err := b.findCurrent(ctx, l.Queue, l.id)
+	if err == nil {
+		err = shard.current(ctx)
+	}
 	if err == nil && l.Seq > transientSeq {
 		if shard = b.placement.transientPart(def.ID); shard == nil {
 			err = errNoTransientPart
@@ -203,7 +206,7 @@ func (b *Broker) find(ctx context.Context, queue string, id queueID) (machine.Qu
 		return machine.QueueDef{}, nil, err
 	}
 	def, shard, err := b.known(queue)
-	if errors.Is(err, ErrNotFound) && b.placement.lags() {
+	if err != nil && b.placement.lags() {
 		if err := b.placement.current(ctx); err != nil {
 			return machine.QueueDef{}, nil, err
 		}
@@ -216,6 +219,26 @@ func (b *Broker) find(ctx context.Context, queue string, id queueID) (machine.Qu
 		return machine.QueueDef{}, nil, err
 	}
 	return def, shard, nil
+}
+
+// findCurrent is find for calls that would not notice that another node has replaced the queue. It costs a round trip in a cluster.
+func (b *Broker) findCurrent(ctx context.Context, queue string, id queueID) (machine.QueueDef, *shard, error) {
+	err := b.open()
+	if err == nil && (b.members.waits() || b.members.shared.Load()) {
+		err = b.placement.current(ctx)
+	}
+	if err != nil {
+		return machine.QueueDef{}, nil, err
+	}
+	return b.find(ctx, queue, id)
+}
+
+// current returns when this replica has all that was confirmed before the call, at whichever node.
+func (s *shard) current(ctx context.Context) error {
+	if f, ok := s.log.(engine.Follower); ok && s.b.members.shared.Load() {
+		return s.orGone(f.CatchUp(s.b.shield(ctx)))
+	}
+	return nil
 }
 
 // known is find by what this broker knows now. A queue without a shard is being deleted.

@@ -1,6 +1,7 @@
 package bourse
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
@@ -37,6 +38,8 @@ type membership struct {
 	timely  atomic.Bool   // this node has heard the time of the cluster since it started
 	shared  atomic.Bool   // all nodes take calls
 	until   atomic.Int64  // when the lease is no longer trusted, on the broker's own clock
+
+	traffic traffic
 
 	mu        invariant.Mutex // guards below; a leaf
 	turned    chan struct{}   // closed and replaced when ready changes
@@ -90,15 +93,6 @@ func (m *membership) handOver() {
 	}
 }
 
-var _ engine.Forwarder = (*shard)(nil)
-
-// Forwarding implements engine.Forwarder: dead messages are on their way to other queues.
-func (s *shard) Forwarding() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.ContainsFunc(s.m.Order, func(q *machine.Queue) bool { return q.Stats().Dying > 0 })
-}
-
 // enter returns when calls can be made at this node: when it is known whether all nodes take calls and, if so, this one
 // has joined. Without a majority it waits until ctx ends.
 func (m *membership) enter(ctx context.Context) error {
@@ -118,6 +112,19 @@ func (m *membership) enter(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// ascertain returns the result of a look at the topology, for calls without a context. An error counts only from a current catalogue.
+func (m *membership) ascertain(look func() error) error {
+	if err := look(); err == nil || m.node == nil {
+		return err
+	}
+	ctx, end := m.patience(m.trust())
+	defer end()
+	if m.b.placement.current(ctx) != nil {
+		return cmp.Or(m.b.open(), ErrNoQuorum)
+	}
+	return look()
 }
 
 // waits reports whether enter would wait.
@@ -165,6 +172,7 @@ func (m *membership) run() {
 		return
 	}
 	m.node.Share()
+	m.confirmRoutes(0) // so that the catalogue counts them
 	for first := true; m.over.Err() == nil; first = false {
 		session, asked, ok := m.join()
 		if ok && first {
@@ -203,7 +211,7 @@ func (m *membership) join() (session uint32, asked instant, ok bool) {
 	_, _ = rand.Read(seed[:]) // it never fails
 	start, first := binary.LittleEndian.Uint64(seed[:]), m.b.placement.first
 	for m.over.Err() == nil {
-		asked = m.b.clock.own()
+		asked = m.own()
 		ctx, end := m.patience(m.trust() / 2) // for a lease that has half of its time left, at least
 		a, err := first.call(ctx, lazily, func(dst []byte, _ instant) []byte {
 			if m.isLive() {
@@ -220,6 +228,7 @@ func (m *membership) join() (session uint32, asked instant, ok bool) {
 		end()
 		if err == nil && a.Code > machine.AnswerNumber {
 			first.takeTime()
+			m.b.placement.owe()
 			m.until.Store(int64(asked + m.trust()))
 			session = uint32(a.Code - machine.AnswerNumber)
 			m.mu.Lock()
@@ -247,12 +256,14 @@ func (m *membership) patience(most instant) (ctx context.Context, end func()) {
 func (m *membership) stay(session uint32, asked instant) {
 	lease, trust := m.node.Lease(), m.trust()
 	first := m.b.placement.first
-	for m.rest(memberPause) {
+	for reroutes := uint64(0); m.rest(memberPause); {
 		if first.leads.Load() {
 			_ = first.post(machine.AppendTick) // an error means that the log is closed
 		}
 		m.b.placement.partWithLost()
-		now := m.b.clock.own()
+		m.b.placement.dropReceipts()
+		m.traffic.measure(m.b)
+		now := m.own()
 		if now >= asked+trust || m.doubted.Load() == session { // deliveries may have been dropped, even if a renewal came after that
 			m.lose(errCutOff)
 			return
@@ -260,6 +271,7 @@ func (m *membership) stay(session uint32, asked instant) {
 		if now-asked < instant(lease)/renewAfter {
 			continue
 		}
+		reroutes = m.b.placement.excuse(reroutes)
 		ctx, end := m.patience(asked + trust - now)
 		a, err := first.call(ctx, lazily, func(dst []byte, _ instant) []byte { return machine.AppendStay(dst, session, lease) })
 		end()
@@ -269,7 +281,7 @@ func (m *membership) stay(session uint32, asked instant) {
 			m.until.Store(int64(asked + trust))
 		case m.over.Err() != nil:
 			return
-		case err == nil, m.b.clock.own() >= asked+trust:
+		case err == nil, m.own() >= asked+trust:
 			m.lose(err)
 			return
 		}
@@ -281,12 +293,42 @@ func (m *membership) trust() instant { return instant(m.node.Lease()) * 2 / trus
 
 // holds reports whether a delivery that ends at deadline is still this node's. A process that was paused may not know yet that it is not.
 func (m *membership) holds(consumer machine.ConsumerID, deadline instant) bool {
-	own := m.b.clock.own()
-	if own >= instant(m.until.Load()) {
+	if m.unsure() {
 		m.doubted.Store(consumer.Session())
 		return false
 	}
-	return own+instant(m.b.clock.skew.Load()) < deadline
+	return m.b.now() < deadline
+}
+
+// own is the time by which this node judges its lease. It goes on while the computer is suspended, as that of the others does.
+func (m *membership) own() instant { return m.b.clock.own() + instant(m.node.Slept()) }
+
+// unsure reports whether the others may have ended the session of this node.
+func (m *membership) unsure() bool { return m.shared.Load() && m.own() >= instant(m.until.Load()) }
+
+// confirmRoutes tells the catalogue that this node routes by a topology with so many Reroutes.
+func (m *membership) confirmRoutes(reroutes uint64) {
+	// An error means that the log is closed, or that this node has yet to join, which says as much.
+	_ = m.b.placement.first.post(func(dst []byte, _ instant) []byte { return machine.AppendRoutes(dst, m.node.Node(), reroutes) })
+}
+
+// awaitRoutes returns when all nodes with a session have confirmed so many Reroutes. A dead node has one until its lease is over.
+func (m *membership) awaitRoutes(ctx context.Context, reroutes uint64) error {
+	for first := m.b.placement.first; ; {
+		first.mu.Lock()
+		done, turned := first.m.AllRoute(reroutes), first.turned
+		first.mu.Unlock()
+		if done {
+			return nil
+		}
+		select {
+		case <-turned:
+		case <-m.over.Done():
+			return halfDone(ErrClosed)
+		case <-ctx.Done():
+			return errorf("%w: the change is stored, but not all nodes route by it yet: %w", ErrUnknownOutcome, ctx.Err())
+		}
+	}
 }
 
 // lose ends the session and all its consumers. why is nil if the others have ended it.
@@ -414,7 +456,7 @@ func (s *shard) listenLocked(entries []Entry) {
 	if slices.ContainsFunc(entries, func(e Entry) bool { return machine.KnowsTime(e.Cmd) }) {
 		close(m.live)
 	}
-	s.serveLocked(s.serving) // for findTime
+	s.turnLocked() // for findTime
 }
 
 func (m *membership) isLive() bool {
@@ -459,8 +501,7 @@ func (s *shard) findTime(sessions []uint32) bool {
 func (s *shard) noteSharingLocked() {
 	if s.m.Shared && !s.shared {
 		s.shared = true
-		close(s.turned)
-		s.turned = make(chan struct{})
+		s.turnLocked()
 	}
 	if s.number != 1 {
 		return
@@ -530,15 +571,15 @@ func (s *shard) resumeLocked(set instant) machine.Clock {
 // lent or took back messages may have been skipped.
 func (s *shard) resyncLocked() {
 	for id, sub := range s.subs {
-		if !id.OfNode() || sub.prefetch == 0 { // a Get takes its message from the answer
+		q := s.m.Queues[sub.queue.ID]
+		if q == nil {
+			s.endLocked(sub, ErrQueueGone)
+		}
+		if q == nil || !id.OfNode() || sub.prefetch == 0 { // a Get takes its message from the answer
 			continue
 		}
-		q, attached := s.m.Queues[sub.queue.ID], false
-		s.out = s.out[:0]
-		if q != nil {
-			s.out, attached = q.Held(id, 0, s.out)
-		}
-		if !attached {
+		var attached bool
+		if s.out, attached = q.Held(id, 0, s.out[:0]); !attached {
 			continue // the attach is still to come, or the session is over
 		}
 		held := make(map[uint64]bool, len(s.out))
@@ -580,7 +621,7 @@ func (s *shard) prepareReplicas(ctx context.Context, work machine.Work, id queue
 			return ctx.Err() // a step changes nothing, and the command itself finds any other error
 		}
 		s.mu.Lock()
-		more = !s.m.Steps.Done[work] && (work != machine.WorkWall || s.leading) // the clock that counts is the leader's
+		more = !s.m.StepsDone(work, id) && (work != machine.WorkWall || s.leading) // the clock that counts is the leader's
 		s.mu.Unlock()
 	}
 	return nil

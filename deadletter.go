@@ -114,6 +114,7 @@ const (
 type order struct {
 	machine.Effect
 	tries  int       // failed attempts
+	missed bool      // its targets were deleted, which the catalogue here may not know
 	copied []queueID // targets in other shards that already hold the message
 }
 
@@ -149,7 +150,9 @@ func (p *forwarding) Done(a Answer, err error) {
 	case err == nil && a.Code == machine.AnswerOK:
 		p.moved()
 	case err == nil && a.Code == machine.AnswerGone:
-		p.v.add(p.order)
+		again := p.order
+		again.missed = true
+		p.v.add(again)
 	case err == nil && a.Code == machine.AnswerFull:
 		p.v.later(&p.order, p.v.b.fullError(a))
 	case err != nil:
@@ -214,11 +217,19 @@ func (b *Broker) fullError(a Answer) error {
 }
 
 func (v *forwarder) move(order *order) {
-	p := &forwarding{v: v, order: *order, source: v.b.placement.holding(order.Queue, order.Seq)}
+	if t := v.b.topology.Load(); v.b.placement.lags() && !t.Deleted(order.Queue) {
+		if _, ok := t.QueueByID(order.Queue); !ok && v.b.placement.current(v.over) != nil { // its shard is ahead of the catalogue here
+			return // the broker closes
+		}
+	}
 	t := v.b.topology.Load()
+	p := &forwarding{v: v, order: *order, source: v.b.placement.holding(order.Queue, order.Seq)}
 	def, ok := t.QueueByID(order.Queue)
 	if !ok || p.source == nil {
 		return // deleted, and its messages with it
+	}
+	if v.b.members.shared.Load() {
+		def = p.source.settingsOr(def)
 	}
 	if order.Kind == machine.EffectWithdraw {
 		p.late(def)
@@ -236,7 +247,8 @@ func (v *forwarder) move(order *order) {
 		return
 	}
 	p.from = def
-	if v.b.placement.behind() || v.b.placement.lags() && p.isLost(t) {
+	behind := v.b.placement.behind() // asked first: it says nothing of an earlier topology
+	if t = v.b.topology.Load(); behind || v.b.placement.lags() && (order.missed || p.isLost(t)) {
 		if err := v.b.placement.current(v.over); err != nil {
 			v.later(&p.order, err)
 			return
@@ -247,7 +259,7 @@ func (v *forwarder) move(order *order) {
 	p.tell(def)
 	for _, id := range p.targets {
 		if v.b.placement.of(id) != p.source {
-			if err := p.forward(); err != nil {
+			if err := p.forward(); err != nil && !errors.Is(err, errPaid) {
 				v.later(&p.order, err)
 			}
 			return
@@ -258,19 +270,38 @@ func (v *forwarder) move(order *order) {
 	}
 }
 
-// forward moves the message to targets in other shards. It first stores a copy in each of them, and then removes the
-// message here. If that is interrupted the copies are made again, so the message may arrive twice but is never lost.
+// isDying reports whether the message still waits for its move.
+func (s *shard) isDying(queue queueID, seq uint64) bool {
+	owed, _ := s.owes(machine.DeadDebt(queue, seq))
+	return owed
+}
+
+// settingsOr returns a queue as its shard has it, or def if it is gone. Update waits for the shard, and not for each node's catalogue.
+func (s *shard) settingsOr(def machine.QueueDef) machine.QueueDef {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if q := s.m.Queues[def.ID]; q != nil {
+		return q.Def
+	}
+	return def
+}
+
+// forward moves the message to targets in other shards. It first stores a copy in each of them, see shard.transfer, and
+// then removes the message here. Targets in the same Raft group get it in that last step.
 func (p *forwarding) forward() error {
+	var near []queueID
 	for _, id := range p.targets {
-		if slices.Contains(p.order.copied, id) {
-			continue // stored by an earlier attempt, in which another target had no room
-		}
 		target := p.v.b.placement.of(id)
-		if target == nil {
+		switch {
+		case slices.Contains(p.order.copied, id):
+			continue // stored by an earlier attempt, in which another target had no room
+		case target == nil:
 			return ErrQueueGone
+		case target == p.source && target.group:
+			near = append(near, id)
+			continue
 		}
-		a, err := target.call(p.v.over, durably, func(dst []byte, at instant) []byte {
-			dst = machine.AppendTargets(machine.AppendHeader(dst, machine.CmdEnqueue, at), []queueID{id})
+		a, err := p.source.transfer(p.v.over, machine.DeadDebt(p.order.Queue, p.order.Seq), target, id, func(dst []byte) []byte {
 			return appendMessage(dst, &p.message, p.body, p.made, p.deaths)
 		})
 		if err == nil && a.Code == machine.AnswerGone {
@@ -283,6 +314,9 @@ func (p *forwarding) forward() error {
 			return err
 		}
 		p.order.copied = append(p.order.copied, id)
+	}
+	if p.targets = near; len(near) > 0 {
+		return p.source.log.Propose(p)
 	}
 	a, err := p.source.call(p.v.over, lazily, func(dst []byte, at instant) []byte {
 		return machine.AppendForwarded(dst, at, p.order.Queue, p.order.Seq)

@@ -18,7 +18,8 @@ func (Binding) declaration()  {}
 func (Schedule) declaration() {}
 
 // Declare creates the declarations that are missing, and requires that those which exist are equal. It applies all of
-// them or none, and returns when that is durable.
+// them or none, and returns when that is durable. In a cluster every node then routes by them. For that a new Binding
+// waits for all nodes, and for one that has just died until its lease is over.
 //
 // Errors: an *InvalidError names the field that breaks a rule. A *PreconditionError names the fields in which an
 // existing declaration differs, or in which two of the same name in this call differ. ErrNotFound and ErrNoExchange say
@@ -36,12 +37,8 @@ func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error
 	if err := b.open(); err != nil {
 		return errorf("declare: %w", err)
 	}
-	if b.placement.kind != OneShard {
-		for _, d := range ds {
-			if q, ok := d.(machine.Settings); ok && q.Transient {
-				return errorf("declare: %w", engine.Invalid("Queue.Transient", "is set, but the engine spreads queues over instances"))
-			}
-		}
+	if err := b.checkPlacement(ctx, ds); err != nil {
+		return errorf("declare: %w", err)
 	}
 	if err := b.checkSchedules(ds); err != nil {
 		return errorf("declare: %w", err)
@@ -68,9 +65,9 @@ func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error
 		how = lazily
 	}
 	for again := true; again; {
-		had := b.topology.Load()
+		had, grouping := b.topology.Load(), b.placement.grouping()
 		err := b.change(ctx, how, func(dst []byte, at instant) []byte {
-			return machine.AppendDeclare(dst, at, b.session(), limits, ds)
+			return grouping.AppendTo(machine.AppendDeclare(dst, at, b.session(), limits, ds))
 		})
 		if err == nil {
 			changed = true
@@ -87,6 +84,27 @@ func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error
 	return nil
 }
 
+// checkPlacement refuses queues that the engine cannot hold. In a cluster it waits until it is known which rules that follows.
+func (b *Broker) checkPlacement(ctx context.Context, ds []machine.Declaration) error {
+	if b.placement.kind == OneShard {
+		return nil
+	}
+	if err := b.members.enter(b.shield(ctx)); err != nil {
+		return err
+	}
+	for _, d := range ds {
+		switch q, _ := d.(machine.Settings); {
+		case q.Transient && !b.members.shared.Load():
+			return engine.Invalid("Queue.Transient", "is set, but the engine spreads queues over instances")
+		case q.Transient && !q.Exclusive && !q.AutoDelete:
+			return engine.Invalid("Queue.Transient", "is set without Exclusive or AutoDelete, so the queue would never end in a cluster")
+		case q.AtomicSet != "" && !b.members.shared.Load():
+			return engine.Invalid("Queue.AtomicSet", "is set, but the engine gives each queue a log of its own")
+		}
+	}
+	return nil
+}
+
 // halfDone returns err for a call that has already changed something. By itself err would say that nothing was changed.
 func halfDone(err error) error {
 	if !errors.Is(err, ErrUnknownOutcome) {
@@ -96,18 +114,23 @@ func halfDone(err error) error {
 }
 
 // Check returns nil if all declarations exist as given, and changes nothing. Otherwise the error is that of the first
-// one that does not: ErrNotFound or ErrNoExchange if it is missing, a *PreconditionError if it differs.
+// one that does not: ErrNotFound or ErrNoExchange if it is missing, a *PreconditionError if it differs. A node of a
+// cluster asks a majority before it says so, and returns ErrNoQuorum if it reaches none within some seconds. It may
+// still return nil for what another node has just changed or deleted.
 func (b *Broker) Check(declarations ...Declaration) error {
 	ds, err := declared(declarations)
 	if err == nil {
 		err = b.open()
 	}
 	if err == nil {
-		t := b.topology.Load()
-		spell(t, ds)
-		if err = t.AnyLockedFor(b.session(), ds); err == nil {
-			err = t.Missing(ds)
-		}
+		err = b.members.ascertain(func() error {
+			t := b.topology.Load()
+			spell(t, ds)
+			if err := t.AnyLockedFor(b.session(), ds); err != nil {
+				return err
+			}
+			return t.Missing(ds)
+		})
 	}
 	if err != nil {
 		return errorf("check: %w", err)
@@ -123,6 +146,9 @@ func (b *Broker) change(ctx context.Context, how durability, encode func([]byte,
 	a, err := b.placement.first.call(ctx, how, encode)
 	if err == nil && a.Code == machine.AnswerError {
 		err = machine.DecodeError(a.Data)
+	}
+	if err == nil && a.Code > machine.AnswerNumber {
+		err = b.members.awaitRoutes(ctx, a.Code-machine.AnswerNumber)
 	}
 	if err != nil {
 		return err

@@ -68,7 +68,7 @@ var (
 	// that other tools leave in empty directories are ignored: lost+found, .gitkeep, .DS_Store, Thumbs.db and the like.
 	ErrForeignDir = engine.ErrForeignDir
 	// ErrNotAtomic: the queues of a PublishAtomic or an AckAndPublish do not share one log, so there can be no common
-	// commit. The engine gives each queue its own log, or some of the queues are transient. Nothing was stored.
+	// commit. Some of the queues are transient, or in a cluster they are not of one Queue.AtomicSet. Nothing was stored.
 	ErrNotAtomic = errors.New("bourse: queues are not in one log")
 	// ErrNotLeader: another node of the cluster leads the queue. Make the call there. It comes only from an Engine whose
 	// nodes do not all take calls, such as a cluster that is being upgraded.

@@ -170,7 +170,7 @@ func wholeState(t *testing.T, b *bourse.Broker) string {
 		_, _ = fmt.Fprintf(&out, "schedule %s next %v last %v fired %d\n", s.Name, s.Next.UTC(), s.Last.UTC(), s.Fired)
 	}
 	for _, q := range all.Queues {
-		text := strings.Replace(fmt.Sprintf("queue %+v\n", q), " Leader:0", "", 1) // a field that is younger than these texts
+		text := strings.Replace(fmt.Sprintf("queue %+v\n", q), " Leader:0 Shard:0", "", 1) // fields that are younger than these texts
 		out.WriteString(text)
 		for m, err := range b.Browse(ctx, q.Name, bourse.BrowseOptions{}) {
 			require.NoError(t, err)

@@ -44,14 +44,17 @@ type Inbox struct {
 }
 
 // Inbox returns the inbox of a queue. Errors: ErrNotFound if there is no such queue, an *InvalidError if its
-// Queue.Inbox is not set.
+// Queue.Inbox is not set; in a cluster ErrNoQuorum, as for Check.
 func (b *Broker) Inbox(queue string) (*Inbox, error) {
-	def, err := b.queue(queue)
-	switch {
-	case err != nil:
+	var def machine.QueueDef
+	err := b.members.ascertain(func() (err error) {
+		if def, err = b.queue(queue); err == nil && def.Inbox.Window == 0 {
+			return errNoInbox
+		}
+		return err
+	})
+	if err != nil {
 		return nil, errorf("inbox of %.255q: %w", queue, err)
-	case def.Inbox.Window == 0:
-		return nil, errorf("inbox of %.255q: %w", queue, errNoInbox)
 	}
 	return &Inbox{b: b, queue: def}, nil
 }

@@ -648,6 +648,7 @@ var undrawn = map[string]string{
 	"ReplayOptions.Rate":      "it waits for a clock that nobody moves: semantics_browse_test.go",
 	"Queue.Expires":           "a lease has edges that the calls of the model would blur: queue_test.go, semantics_declare_test.go",
 	"Queue.AutoDelete":        "semantics_declare_test.go",
+	"Queue.AtomicSet":         "without effect in one process: TestSemantics in replicate",
 	"Queue.Exclusive":         "the model has one broker: queue_test.go",
 	"Options.Dir":             "the model has an engine in memory",
 	"Options.DirWait":         "the model has no directory: localengine_test.go",

@@ -184,6 +184,12 @@ func (p *publication) again() {
 		p.finish(ErrQueueGone) // the caller has given up
 		return
 	}
+	if p.b.placement.lags() { // or it would go to the same queues, again and again
+		if _, err := p.routeAgain(); err != nil {
+			p.finish(err)
+			return
+		}
+	}
 	p.submit()
 }
 
@@ -347,27 +353,43 @@ func (p *publication) proposed(err error) {
 	}
 }
 
-// part is the share of one target in a publication whose targets are in more than one shard.
+// part is the share of one target, or of those in one Raft group, in a publication whose targets are in more than one shard.
 type part struct {
-	p      *publication
-	of     *parts
-	target [1]queueID
-	body   *machine.Compressed // as in publication
+	p       *publication
+	of      *parts
+	targets []queueID
+	shard   *shard              // of the targets; nil: they are gone
+	body    *machine.Compressed // as in publication
 }
 
-// submitParts proposes one command for each target. They succeed or fail independently.
+// split returns the parts of p.
+func (p *publication) split(of *parts) []part {
+	all, groups := make([]part, 0, len(p.targets)), map[*shard]int{}
+	for i, id := range p.targets {
+		s := p.b.placement.of(id)
+		if at, ok := groups[s]; ok {
+			all[at].targets = append(all[at].targets, id)
+			continue
+		}
+		if s != nil && s.group {
+			groups[s] = len(all)
+		}
+		all = append(all, part{p: p, of: of, shard: s, targets: p.targets[i : i+1 : i+1]})
+	}
+	return all
+}
+
+// submitParts proposes one command for each part. They succeed or fail independently.
 func (p *publication) submitParts() {
-	all := make([]part, len(p.targets))
-	of := &parts{left: len(all)}
+	of := new(parts)
+	all := p.split(of)
+	of.left = len(all)
 	p.parts.Store(of)
 	c := p.b.compress(p.message.Body)
 	defer release(c)
-	for i, id := range p.targets {
-		all[i] = part{p: p, of: of, target: [1]queueID{id}}
-	}
 	for i := range all {
 		t := &all[i]
-		shard, err := p.b.placement.toward(&p.message, t.target[0])
+		shard, err := p.b.placement.within(t.shard, &p.message, t.targets[0])
 		if err == nil {
 			if !shard.inMemory {
 				t.body = c
@@ -386,7 +408,7 @@ func (p *publication) submitParts() {
 // AppendTo implements Proposal.
 func (t *part) AppendTo(dst []byte) []byte {
 	dst = machine.AppendHeader(dst, machine.CmdEnqueue, t.p.at)
-	dst = machine.AppendTargets(dst, t.target[:])
+	dst = machine.AppendTargets(dst, t.targets)
 	return appendMessage(dst, &t.p.message, t.body, t.p.id(), nil)
 }
 
@@ -402,12 +424,12 @@ func (t *part) Done(a Answer, err error) {
 	switch {
 	case err != nil:
 		p.partDone(of, func() {
-			of.failed = errors.Join(of.failed, errorf("queue %q: %w", p.b.queueName(t.target[0]), err))
+			of.failed = errors.Join(of.failed, errorf("queue %q: %w", p.b.queueName(t.targets[0]), err))
 		})
 	case a.Code == machine.AnswerFull:
 		p.refusedBy(of, a)
 	case a.Code == machine.AnswerOK:
-		p.partDone(of, func() { of.taken++ })
+		p.partDone(of, func() { of.taken += len(t.targets) })
 	default: // the queue is gone
 		p.partDone(of, func() {})
 	}

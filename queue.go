@@ -65,8 +65,8 @@ type Queue struct {
 	Dedup Dedup
 	// Transient keeps the messages of the queue in memory only, and a confirm means that the message is there. The log
 	// gets a few bytes when the queue is declared, bound or deleted, and is not synced for them. When the broker is
-	// closed or its process ends the queue is gone, with its messages, its declaration and its bindings. An Engine that
-	// spreads its queues over several instances refuses transient queues.
+	// closed or its process ends the queue is gone, with its messages, its declaration and its bindings. A cluster takes
+	// a transient queue only with AutoDelete or Exclusive, which then say when it ends, and replicates it like any other.
 	Transient bool
 	// Inbox is how long the queue remembers the messages that consumers ended with Inbox.Done. Default: it has no
 	// inbox.
@@ -85,9 +85,13 @@ type Queue struct {
 	// when it consumes from the queue or inspects, declares, checks, binds, changes, purges, pauses or deletes it. Any
 	// Broker may publish to it.
 	//
-	// The queue is deleted when its Broker is closed or its process ends, so it must be Transient. An Engine that
-	// several instances share refuses transient queues, so at present no other Broker can meet an exclusive queue.
+	// The queue is deleted when its Broker is closed or its process ends, so it must be Transient. In a cluster it is
+	// deleted when the session of its node ends, so also when that has reached no majority for about half of its lease.
 	Exclusive bool
+	// AtomicSet is any name of up to MaxNameBytes. In a cluster, queues with the same AtomicSet share a log, and only such
+	// queues can be in one PublishAtomic or AckAndPublish. In a single process it has no effect: all durable queues share
+	// a log there. It cannot be changed after the queue is declared.
+	AtomicSet string
 }
 
 func (q Queue) settings() machine.Settings {
@@ -101,6 +105,7 @@ func (q Queue) settings() machine.Settings {
 			MaxIDs: q.Dedup.MaxIDs,
 		},
 		Transient: q.Transient, Inbox: machine.InboxMemory(q.Inbox), Expires: q.Expires, AutoDelete: q.AutoDelete, Exclusive: q.Exclusive,
+		AtomicSet: q.AtomicSet,
 	}
 }
 
@@ -234,8 +239,8 @@ func (a DuplicateAction) String() string { return machine.DuplicateAction(a).Str
 // makes a schedule fire twice for the same time.
 //
 // Errors: an *InvalidError, also for ParkingQueue and if d is an Exchange or a Binding; ErrNotFound; a *PreconditionError
-// with every differing field that is fixed when the queue is declared. Those are Transient, Exclusive, AutoDelete and
-// SingleActiveConsumer.
+// with every differing field that is fixed when the queue is declared. Those are Transient, Exclusive, AutoDelete,
+// AtomicSet and SingleActiveConsumer.
 //
 // If the engine gives each queue a log of its own, Check and Declare see the change first, and the queue follows as
 // soon as the node that leads it learns of it. If that is this node Update waits for it.
@@ -337,7 +342,7 @@ func (p *placement) tell(ctx context.Context, name string) (code uint64, err err
 // catalogue has changed, and whenever a shard begins to lead.
 func (p *placement) tellAll(t *machine.Topology) {
 	for def, revision := range t.Changes {
-		if s := p.of(def.ID); s != nil && s.behind(revision) {
+		if s := p.of(def.ID); s != nil && s.behind(def.ID, revision) {
 			a := &queueUpdate{p: p, def: def, revision: revision, inSteps: s.evictsMany(def)}
 			if err := s.log.Propose(a); err != nil {
 				a.Done(Answer{}, err)
@@ -346,11 +351,12 @@ func (p *placement) tellAll(t *machine.Topology) {
 	}
 }
 
-// behind reports whether this shard is led here and its queue has an older definition than revision.
-func (s *shard) behind(revision uint64) bool {
+// behind reports whether this shard is led here and a queue in it has an older definition than revision.
+func (s *shard) behind(id queueID, revision uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.leading && s.log != nil && s.m.Revision < revision
+	q := s.m.Queues[id]
+	return s.leading && s.log != nil && q != nil && q.Revision < revision
 }
 
 // queueUpdate is the proposal of an update whose answer no caller waits for.
@@ -381,7 +387,7 @@ func (a *queueUpdate) Done(_ Answer, err error) {
 // Purge removes all ready and delayed messages of a queue for good, and returns how many there were. Unacked messages
 // stay. Purge returns when that is durable.
 func (b *Broker) Purge(ctx context.Context, queue string) (int, error) {
-	def, shard, err := b.find(ctx, queue, 0)
+	def, shard, err := b.findCurrent(ctx, queue, 0)
 	if err != nil {
 		return 0, errorf("purge %.255q: %w", queue, err)
 	}
@@ -435,7 +441,7 @@ func (b *Broker) Resume(ctx context.Context, queue string) error {
 }
 
 func (b *Broker) pause(ctx context.Context, queue string, paused bool) error {
-	def, shard, err := b.find(ctx, queue, 0)
+	def, shard, err := b.findCurrent(ctx, queue, 0)
 	if err != nil {
 		return err
 	}

@@ -189,7 +189,7 @@ func TestLeaseWhereCatalogueIsLedElsewhere(t *testing.T) {
 	catalogue.away.Store(true)
 	_, err = own.call(ctx, lazily, func(dst []byte, at instant) []byte { return machine.AppendTick(dst, at+instant(MaxDelay)) })
 	require.NoError(t, err)
-	_, why := own.ending()
+	_, why := own.ending(def.ID)
 	require.Equal(t, machine.EndsUnused, why)
 	require.NoError(t, b.expirer.retire(ctx, def.ID))
 	require.NoError(t, b.Check(Queue{Name: "q", Expires: MaxDelay}))

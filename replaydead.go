@@ -52,7 +52,8 @@ const (
 // begins, so it ends even if messages die again.
 //
 // Each message moves in one step, so after a crash it is in one of the two queues. If the engine gives each queue a log
-// of its own it may be in both. A message that cannot be moved stays, and the others go on: see Replayed.Failed.
+// of its own it may be in both. In a cluster the next Replay then only removes it, and makes no second copy.
+// A message that cannot be moved stays, and the others go on: see Replayed.Failed.
 //
 // An error means that Replay ended early; Replayed says what was done until then. Errors: ErrNotFound, ErrQueueGone,
 // ErrClosed, an *InvalidError, ErrDiskFull, ErrStorage, ErrNotLeader, ctx.Err(). The error also matches
@@ -301,9 +302,12 @@ func (r *replay) again(ctx context.Context, m *Browsed) error {
 func (r *replay) copyTo(ctx context.Context, m *Browsed, target machine.QueueDef, source, there *shard) error {
 	body := there.compress(m.Body)
 	defer release(body)
-	a, err := there.call(ctx, durably, func(dst []byte, at instant) []byte {
-		return m.appendReplay(machine.AppendTargets(machine.AppendHeader(dst, machine.CmdEnqueue, at), []queueID{target.ID}), body)
+	a, err := source.transfer(ctx, machine.ReplayDebt(m.Locator.id, m.Seq, m.ref), there, target.ID, func(dst []byte) []byte {
+		return m.appendReplay(dst, body)
 	})
+	if errors.Is(err, errPaid) {
+		return r.again(ctx, m)
+	}
 	if err != nil {
 		return err
 	}
@@ -311,8 +315,12 @@ func (r *replay) copyTo(ctx context.Context, m *Browsed, target machine.QueueDef
 		return r.outcome(ctx, m, target, a)
 	}
 	c := machine.Change{Queue: m.Locator.id, Position: m.Locator.at(), What: machine.ChangeReplayed}
-	if _, err := source.call(ctx, durably, func(dst []byte, at instant) []byte { return c.AppendTo(dst, at) }); err != nil {
+	if a, err = source.call(ctx, durably, func(dst []byte, at instant) []byte { return c.AppendTo(dst, at) }); err != nil {
 		return halfDone(err)
+	}
+	if a.Code == machine.AnswerAbsent && r.b.members.shared.Load() { // another Replay has made the same copy, and counts it
+		r.done.Skipped++
+		return nil
 	}
 	r.done.Moved++
 	return nil

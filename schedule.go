@@ -21,9 +21,9 @@ import (
 // Each fire publishes one message. Its Message.ID is the name of the schedule, "@" and the scheduled time, such as
 // nightly@2030-01-01T03:00:00Z. Its Timestamp is the scheduled time, too, even if the message is late.
 //
-// Each fire happens exactly once if all queues that the message is routed to share one log. Without an Engine that is
-// so for all queues except transient ones. Other queues get the message at least once, and a repetition has the same
-// ID.
+// Each fire happens exactly once, also in a cluster. The exceptions get the message at least once, and a repetition has
+// the same ID: the transient queues of a single process, a cluster that still needs replicate.Config.Upgraded, and other
+// engines that give each queue a log of its own.
 //
 // A fire that is routed to no queue, or to an exchange that does not exist, is counted in ScheduleStats.Unroutable. If
 // the message cannot be stored now, for example because the disk is full, the schedule tries again until it can be.
@@ -259,7 +259,10 @@ func (v *scheduler) fire(id *machine.ScheduleID) {
 	if p.command.Outcome == machine.OutcomeHere {
 		p.body = v.b.compress(a.Message.Body)
 		defer release(p.body) // no proposal is encoded after fire returns
-		if err := p.address(&a); err != nil {
+		if err := p.address(&a); errors.Is(err, errPaid) {
+			v.add(*id) // it may be due for another time
+			return
+		} else if err != nil {
 			v.later(p, retryFire, err)
 			return
 		}
@@ -269,14 +272,10 @@ func (v *scheduler) fire(id *machine.ScheduleID) {
 	}
 }
 
-// address makes the message of the fire and finds its queues. Queues in other shards get it at once. If that is
-// interrupted they get it again with the same id, so it may arrive twice but is never lost.
+// address makes the message of the fire and finds its queues. Queues in other shards get it at once, see shard.transfer.
 func (p *firing) address(a *machine.ScheduleState) error {
 	b := p.v.b
 	if err := b.placement.settled(p.v.over); err != nil { // after a start the shards of its queues may not be open yet
-		return err
-	}
-	if err := b.open(); err != nil { // then they never will be
 		return err
 	}
 	p.message = Message(a.Message)
@@ -316,8 +315,7 @@ func (p *firing) address(a *machine.ScheduleState) error {
 		if shard.inMemory {
 			body = nil
 		}
-		answer, err := shard.call(p.v.over, durably, func(dst []byte, at instant) []byte {
-			dst = machine.AppendTargets(machine.AppendHeader(dst, machine.CmdEnqueue, at), []queueID{id})
+		answer, err := b.placement.first.transfer(p.v.over, machine.FireDebt(a.Name, p.command.Fire), shard, id, func(dst []byte) []byte {
 			return appendMessage(dst, &p.message, body, machine.MessageID{}, nil)
 		})
 		if err == nil && answer.Code == machine.AnswerFull {

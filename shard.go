@@ -25,6 +25,7 @@ type shard struct {
 	lost bool    // consumers of an earlier session were lost with their process
 
 	number uint64
+	group  bool // it is a Raft group, which any number of queues share
 	// inMemory: the log is a memoryLog, and the messages are lost with it.
 	inMemory bool
 	base     *shard // the durable shard whose queue this is the transient part of; nil: it is none
@@ -35,11 +36,13 @@ type shard struct {
 	offset  atomic.Int64    // m.Offset, likewise
 	syncing invariant.Mutex // held by syncTransientPart
 
-	preparing chan struct{} // capacity 1: full from the preparation of an update or a purge until its answer
+	preparing chan struct{}   // capacity 1: full from the preparation of an update or a purge until its answer
+	audited   machine.Receipt // the last one that dropReceipts has looked at; owned by membership.run
 
 	mu         invariant.Mutex // guards below; taken before Subscription.mu, never around a proposal
 	m          *machine.Machine
 	out        []machine.Effect // reused
+	index      uint64           // of the last command; 0: none was applied since the start or a snapshot
 	leading    bool
 	subs       map[machine.ConsumerID]*Subscription
 	fullQueues map[queueID]*fullQueue          // where publishes wait; removed when they are empty
@@ -47,7 +50,7 @@ type shard struct {
 	consumers  uint32                          // consumers attached in this session
 	session    uint32
 	serving    error           // why consumers cannot attach; nil while a session is open
-	turned     chan struct{}   // closed and replaced when serving, leading or shared changes
+	turned     chan struct{}   // closed and replaced when serving, leading, shared, members or placed queues change
 	shared     bool            // m.Shared, as noteSharingLocked has told
 	consumed   bool            // there was a subscription
 	winding    bool            // windReplicas is at work
@@ -69,7 +72,7 @@ type shard struct {
 func newShard(b *Broker, number uint64, m *machine.Machine) *shard {
 	_, local := b.engine.(*localEngine)
 	return &shard{
-		b: b, number: number, lost: local, m: m, subs: make(map[machine.ConsumerID]*Subscription),
+		b: b, number: number, group: m.Role == machine.RoleGroup, lost: local, m: m, subs: make(map[machine.ConsumerID]*Subscription),
 		fullQueues: make(map[queueID]*fullQueue), draining: make(map[*Subscription]chan struct{}),
 		serving: errNoSession, turned: make(chan struct{}), alarms: btree.NewG(16, byAlarm), preparing: make(chan struct{}, 1),
 	}
@@ -82,7 +85,7 @@ func (s *shard) Apply(bodies Bodies, entries []Entry) {
 		e := &entries[i]
 		var res machine.Applied
 		res, s.out = s.m.Apply(e.Ref, e.Cmd, s.out[:0])
-		e.Answer = res.Answer
+		e.Answer, s.index = res.Answer, e.Index
 		if res.Kept > 0 {
 			bodies.Keep(e.Ref, res.Kept)
 		}
@@ -131,12 +134,16 @@ func (s *shard) run(bodies Bodies, effects []machine.Effect) {
 			continue
 		case e.Kind == machine.EffectMembers:
 			s.b.members.wake()
+			s.turnLocked()
+			continue
+		case e.Kind == machine.EffectPlaced:
+			s.turnLocked()
 			continue
 		case s.log == nil || !s.leading && !(e.Kind.ForConsumer() && e.Consumer.OfNode()): // leadLocked makes the machine order it again
 			continue
 		}
 		switch e.Kind {
-		case machine.EffectFree, machine.EffectTopology, machine.EffectRetire, machine.EffectMembers: // done above
+		case machine.EffectFree, machine.EffectTopology, machine.EffectRetire, machine.EffectMembers, machine.EffectPlaced: // done above
 		case machine.EffectDeliver:
 			if sub := s.subs[e.Consumer]; sub != nil {
 				s.lendLocked(sub, e)
@@ -431,6 +438,10 @@ func (s *shard) serveLocked(err error) {
 		return
 	}
 	s.serving = err
+	s.turnLocked()
+}
+
+func (s *shard) turnLocked() {
 	close(s.turned)
 	s.turned = make(chan struct{})
 }
@@ -507,12 +518,13 @@ func (s *shard) Restore(bodies Bodies, r io.Reader) error {
 	if m.Role != s.m.Role {
 		return errorf("restore: shard %d: the data was written with another placement of queues", s.number)
 	}
-	s.m = m
+	s.m, s.index = m, 0
+	s.turnLocked()
 	s.reckonLocked()
 	s.weighNothingLocked()
 	s.weighLocked(m.Weigh())
 	s.reportEnding()
-	if m.Role != machine.RoleQueue {
+	if m.Role.Declares() {
 		s.b.placement.changed(m.Topology)
 	}
 	if s.b.members.node != nil {
@@ -520,14 +532,6 @@ func (s *shard) Restore(bodies Bodies, r io.Reader) error {
 		s.resyncLocked()
 	}
 	return nil
-}
-
-// isDying reports whether the message still waits for its move.
-func (s *shard) isDying(queue queueID, seq uint64) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	q := s.m.Queues[queue]
-	return q != nil && q.IsDying(seq)
 }
 
 // scheduleState returns a copy of a schedule's state, and whether the schedule exists. ahead is by how much its times are

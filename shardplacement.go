@@ -3,6 +3,8 @@ package bourse
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,8 +16,8 @@ import (
 
 // placement knows the shard of each queue. With OneShard that is the first one for all durable queues. With
 // ShardPerQueue the first shard has the catalogue, and placement follows it: it opens a shard for each new queue, and
-// closes that of each deleted queue. The broker routes by a topology only when the shards of all its queues are open
-// here.
+// closes that of each deleted queue. In a cluster it brings queues into their Raft groups and out of them instead. The
+// broker routes by a topology only when all its queues are here.
 type placement struct {
 	b     *Broker // fixed, as are kind and first
 	kind  Placement
@@ -28,25 +30,26 @@ type placement struct {
 	transientParts  transientParts                // of the durable queues
 	closing         sync.WaitGroup                // shards of transient queues and transient parts that are being closed
 
+	owes atomic.Bool // shown is less than owed; stored under mu
+
 	mu     invariant.Mutex // guards below; taken under shard.mu; a leaf
 	queues map[queueID]*shard
+	shards map[uint64]*shard // the same by number, and groups without queues
 	newest *machine.Topology // the current state of the catalogue
 	news   uint64            // number of changes of newest
 	shown  uint64            // value of news for the topology that the broker routes by
+	owed   uint64            // value of news at the last call of owe
 	moved  chan struct{}     // closed and replaced when shown changes
 	signal chan struct{}     // capacity 1; sent by changed and stop, received by run
 	ended  bool
 }
-
-// shardOf is the number of the shard for a queue that has its own.
-func shardOf(id queueID) uint64 { return uint64(id) + 1 }
 
 // retryOpen is the pause after a failed attempt to open a shard.
 const retryOpen = time.Second
 
 func newPlacement(b *Broker, kind Placement) *placement {
 	p := &placement{
-		b: b, kind: kind, queues: make(map[queueID]*shard), done: make(chan struct{}),
+		b: b, kind: kind, queues: make(map[queueID]*shard), shards: make(map[uint64]*shard), done: make(chan struct{}),
 		moved: make(chan struct{}), signal: make(chan struct{}, 1),
 	}
 	role := machine.RoleAll
@@ -54,6 +57,7 @@ func newPlacement(b *Broker, kind Placement) *placement {
 		role = machine.RoleCatalogue
 	}
 	p.first = newShard(b, 1, machine.NewMachine(role, machine.NewTopology(machine.TopologyLimits{})))
+	b.topology.Store(p.first.m.Topology)
 	p.changed(p.first.m.Topology)
 	return p
 }
@@ -74,7 +78,7 @@ func (p *placement) start(ctx context.Context) error {
 		return err
 	}
 	if p.kind == ShardPerQueue {
-		if err := p.follow(ctx); err != nil {
+		if err := p.follow(ctx, closedContext); err != nil { // run waits for groups, which takes a majority
 			return err
 		}
 		for _, s := range p.all() { // otherwise a publish could come before the command that sets the time
@@ -122,10 +126,32 @@ func (p *placement) all() []*shard {
 			all = append(all, s)
 		}
 	}
-	for _, s := range p.queues {
-		all = append(all, s)
+	return append(slices.AppendSeq(all, maps.Values(p.shards)), p.first)
+}
+
+// numbered returns the shard with a number, or nil if it is not open.
+func (p *placement) numbered(number uint64) *shard {
+	if number == p.first.number {
+		return p.first
 	}
-	return append(all, p.first)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.shards[number]
+}
+
+// grouping returns what the catalogue needs to choose groups for new queues.
+func (p *placement) grouping() (g machine.Grouping) {
+	m := &p.b.members
+	if !m.shared.Load() || p.kind == OneShard {
+		return g
+	}
+	g.Most = m.node.Groups()
+	for _, s := range p.all() {
+		if load, _ := m.progress(s); s.group && load >= 1 {
+			g.Loads = append(g.Loads, machine.Load{Group: s.number, Commands: uint32(load)})
+		}
+	}
+	return g
 }
 
 // changed is called with each new topology of the first shard.
@@ -168,8 +194,31 @@ func (p *placement) settled(ctx context.Context) error {
 		}
 		p.mu.Lock()
 	}
-	p.mu.Unlock()
+	defer p.mu.Unlock()
+	if p.shown < want {
+		return halfDone(ErrClosed)
+	}
 	return nil
+}
+
+// owe makes behind true until the broker routes by the topology that the first shard has now. No call has waited for that.
+func (p *placement) owe() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.owed = p.news
+	p.owes.Store(p.shown < p.owed)
+}
+
+// excuse keeps a replica that is far behind from holding up changes of bindings at other nodes. If the broker does not route by the
+// Reroutes that the last call returned, it confirms them all the same, and its own publishes wait.
+func (p *placement) excuse(due uint64) (next uint64) {
+	if due > p.b.topology.Load().Reroutes {
+		p.owe()
+		p.b.members.confirmRoutes(due)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.newest.Reroutes
 }
 
 // lags reports whether the catalogue here can be older than that of other nodes.
@@ -177,7 +226,7 @@ func (p *placement) lags() bool { return p.follower != nil }
 
 // behind reports whether the catalogue may have missed much, since this node has just started or was cut off.
 func (p *placement) behind() bool {
-	return p.follower != nil && (p.b.members.waits() || p.follower.Behind())
+	return p.follower != nil && (p.b.members.waits() || p.b.members.unsure() || p.owes.Load() || p.follower.Behind())
 }
 
 // current returns when the broker routes by a catalogue that has all that was declared before the call. Until then
@@ -193,7 +242,13 @@ func (p *placement) current(ctx context.Context) error {
 	if err := p.follower.CatchUp(ctx); err != nil {
 		return err
 	}
-	return p.settled(ctx)
+	switch {
+	case p.settled(ctx) == nil:
+		return nil
+	case ctx.Err() == nil:
+		return ErrClosed
+	}
+	return errorf("%w: %w", ErrNoQuorum, ctx.Err())
 }
 
 // run follows the catalogue until stop.
@@ -210,59 +265,157 @@ func (p *placement) run() {
 		if p.kind == OneShard {
 			continue
 		}
-		if err := p.follow(context.Background()); err != nil {
+		if err := p.follow(context.Background(), p.b.members.over); err != nil {
 			p.b.log.Error("the shard of a queue cannot be opened", "err", err)
 			p.b.clock.AfterFunc(retryOpen, p.wake)
 		}
 	}
 }
 
-// follow opens and closes shards to match the newest topology, and then makes the broker route by it.
-func (p *placement) follow(ctx context.Context) error {
+// follow brings the shards in line with the newest topology, and then makes the broker route by it. ctx is for opening
+// shards. If patience ends before all groups have followed, the rest is left to the next call.
+func (p *placement) follow(ctx, patience context.Context) error {
 	p.mu.Lock()
 	t, news := p.newest, p.news
-	var gone []*shard
-	for id, s := range p.queues {
-		if _, ok := t.QueueByID(id); !ok {
-			gone = append(gone, s)
-			delete(p.queues, id)
-		}
-	}
 	p.mu.Unlock()
-	var failed error
-	for _, s := range gone {
-		failed = errors.Join(failed, s.close(ErrQueueGone))
+	plans := t.Plans()
+	if err := errors.Join(p.openGroups(ctx, plans), p.followOwnShards(ctx, t)); err != nil {
+		return err
 	}
-	for def := range t.Queues {
-		if p.of(def.ID) != nil {
-			continue
+	if !p.placeAll(patience, plans) {
+		if patience.Err() == nil {
+			p.b.clock.AfterFunc(retryOpen, p.wake)
 		}
-		first := machine.QueueDef{ID: def.ID, Settings: t.Declared(def)}
-		s := newShard(p.b, shardOf(def.ID), machine.NewQueueMachine(first, 1))
-		log, err := p.b.engine.Open(ctx, s.number, s)
-		if err != nil {
-			failed = errors.Join(failed, errorf("queue %q: %w", def.Name, err))
-			continue
-		}
-		s.opened(log)
-		p.mu.Lock()
-		p.queues[def.ID] = s
-		p.mu.Unlock()
+		return nil
 	}
-	if failed != nil {
-		return failed
-	}
-	p.b.topology.Store(t)
+	before := p.b.topology.Swap(t)
 	p.b.routeCache.forget()
+	if t.Reroutes > before.Reroutes {
+		p.b.members.confirmRoutes(t.Reroutes)
+	}
 	p.closeTransientPartsBut(t)
 	p.tellAll(t)
 	p.reportAllEnding()
 	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.queues, func(id queueID, _ *shard) bool { return t.Deleted(id) })
 	p.shown = news
+	p.owes.Store(p.shown < p.owed)
 	close(p.moved)
 	p.moved = make(chan struct{})
-	p.mu.Unlock()
 	return nil
+}
+
+// followOwnShards opens and closes the shards of the queues that are in no group.
+func (p *placement) followOwnShards(ctx context.Context, t *machine.Topology) (failed error) {
+	p.mu.Lock()
+	var gone []*shard
+	for id, s := range p.queues {
+		if !s.group && t.Deleted(id) {
+			gone = append(gone, s)
+			delete(p.queues, id)
+			delete(p.shards, s.number)
+		}
+	}
+	p.mu.Unlock()
+	for _, s := range gone {
+		failed = errors.Join(failed, s.close(ErrQueueGone))
+	}
+	for def := range t.Queues {
+		if p.of(def.ID) != nil || t.Group(def.ID) != 0 {
+			continue
+		}
+		first := machine.QueueDef{ID: def.ID, Settings: t.Declared(def)}
+		if err := p.open(ctx, machine.OwnShard(def.ID), machine.NewQueueMachine(first, 1)); err != nil {
+			failed = errors.Join(failed, errorf("queue %q: %w", def.Name, err))
+			continue
+		}
+		p.put(machine.OwnShard(def.ID), def.ID)
+	}
+	return failed
+}
+
+// openGroups opens the groups that are new, all at once: each takes a tick of Raft.
+func (p *placement) openGroups(ctx context.Context, plans []machine.Plan) error {
+	errs := make([]error, len(plans))
+	var opening sync.WaitGroup
+	for i, plan := range plans {
+		if p.numbered(plan.Group) == nil {
+			opening.Go(func() { errs[i] = p.open(ctx, plan.Group, machine.NewGroupMachine()) })
+		}
+	}
+	opening.Wait()
+	return errors.Join(errs...)
+}
+
+func (p *placement) open(ctx context.Context, number uint64, m *machine.Machine) error {
+	s := newShard(p.b, number, m)
+	log, err := p.b.engine.Open(ctx, number, s)
+	if err != nil {
+		return err
+	}
+	s.opened(log)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.shards[number] = s
+	return nil
+}
+
+// put notes that queues are in an open shard.
+func (p *placement) put(number uint64, ids ...queueID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, id := range ids {
+		p.queues[id] = p.shards[number]
+	}
+}
+
+// placeAll returns true when this node's replicas of all groups have followed their plans.
+func (p *placement) placeAll(ctx context.Context, plans []machine.Plan) bool {
+	var placing sync.WaitGroup
+	var late atomic.Bool
+	for _, plan := range plans {
+		placing.Go(func() {
+			if p.numbered(plan.Group).place(ctx, plan) {
+				p.put(plan.Group, plan.Queues...)
+			} else {
+				late.Store(true)
+			}
+		})
+	}
+	placing.Wait()
+	return !late.Load()
+}
+
+// place proposes what a group lacks until this replica has it, by whichever command. It returns false if ctx ends or the log is closed.
+func (s *shard) place(ctx context.Context, plan machine.Plan) bool {
+	var answered chan struct{} // of the command under way; nil: none is
+	for ready := false; ; {
+		s.mu.Lock()
+		step, turned := s.m.Toward(plan), s.turned
+		s.mu.Unlock()
+		switch {
+		case step == nil:
+			return true
+		case !ready:
+			if ready = ctx.Err() == nil && s.serves(ctx) == nil; !ready {
+				return false
+			}
+			continue
+		case answered == nil:
+			answered = make(chan struct{})
+			if s.propose(&calling{posting: posting{b: s.b, how: durably, encode: step.AppendTo}, ctx: ctx, done: answered}) != nil {
+				return false
+			}
+		}
+		select {
+		case <-turned:
+		case <-answered:
+			answered = nil
+		case <-ctx.Done():
+			return false
+		}
+	}
 }
 
 // stop ends run and waits for it.
@@ -294,7 +447,7 @@ func (p *placement) close() error {
 	return errors.Join(append(errs, all[len(all)-1].close(ErrClosed))...)
 }
 
-// expirer deletes queues that have expired or lost their last subscription, where each queue has a shard of its own: it
+// expirer deletes queues that have expired or lost their last subscription, where the catalogue is in another shard: it
 // removes them from the catalogue. That such a queue is ending is part of the state of its shard. Every replica's
 // expirer hears of it, and the one whose node leads the catalogue makes the proposal.
 type expirer struct {
@@ -335,7 +488,7 @@ func (j *expirer) retire(ctx context.Context, id queueID) error {
 	if shard == nil {
 		return nil // gone already
 	}
-	revision, why := shard.ending()
+	revision, why := shard.ending(id)
 	if why == machine.EndsNot {
 		return nil
 	}
@@ -358,19 +511,26 @@ func (j *expirer) retire(ctx context.Context, id queueID) error {
 	return j.b.placement.settled(ctx)
 }
 
-// ending returns the revision of the queue's definition in this shard, and why the queue is ending there.
-func (s *shard) ending() (revision uint64, why machine.Ending) {
+// ending returns the revision of a queue's definition in this shard, and why the queue is ending there.
+func (s *shard) ending(id queueID) (revision uint64, why machine.Ending) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	_, why, revision = s.m.Ending()
-	return revision, why
+	if q := s.m.Queues[id]; q != nil {
+		return q.Revision, q.Ending()
+	}
+	if s.group {
+		return 0, machine.EndsLeft // the catalogue here may not know yet
+	}
+	return 0, machine.EndsNot
 }
 
-// reportEnding tells the expirer if the queue of this shard is ending. It is for states that were not reached by
+// reportEnding tells the expirer of the queues of this shard that are ending. It is for states that were not reached by
 // applying commands, and so gave no effect.
 func (s *shard) reportEnding() {
-	if id, why, _ := s.m.Ending(); why != machine.EndsNot {
-		s.b.expirer.add(id)
+	for _, q := range s.m.Order {
+		if q.Ending() != machine.EndsNot {
+			s.b.expirer.add(q.Def.ID)
+		}
 	}
 }
 
@@ -424,7 +584,7 @@ func (p *placement) renew(ctx context.Context, had *machine.Topology, ds []machi
 				return false, err
 			}
 		}
-		if _, why := s.ending(); why == machine.EndsLeft {
+		if _, why := s.ending(def.ID); why == machine.EndsLeft {
 			if err := p.b.expirer.retire(ctx, def.ID); err != nil {
 				return false, err
 			}

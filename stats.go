@@ -3,6 +3,7 @@ package bourse
 import (
 	"cmp"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -56,7 +57,7 @@ type QueueLoad struct {
 	Name   string
 	Leader uint64  // as in QueueStats
 	Load   float64 // commands a second, such as publishes and acks, as an average over some seconds
-	Lag    uint64  // its part of ClusterStats.Lag
+	Lag    uint64  // the part of ClusterStats.Lag that is in its Raft group
 }
 
 // mostBusiest is the highest length of ClusterStats.Busiest.
@@ -67,23 +68,21 @@ func (b *Broker) clusterStats(now instant) ClusterStats {
 	if node == nil {
 		return ClusterStats{}
 	}
-	progress := func(uint64) (float64, uint64) { return 0, 0 }
-	if balancer, ok := node.(engine.Balancer); ok {
-		progress = balancer.Progress
-	}
 	c := ClusterStats{Node: node.Node(), Leader: node.Leader(first.number)}
-	_, c.Lag = progress(first.number)
 	first.mu.Lock()
 	first.m.Leases(func(node uint64, session uint32, until instant) {
 		c.Nodes = append(c.Nodes, NodeStats{Node: node, Session: session, Lease: max(0, time.Duration(until-now-first.m.Ahead))})
 	})
 	first.mu.Unlock()
+	shards := map[*shard]QueueLoad{}
+	for _, s := range b.placement.all() {
+		load, lag := b.members.progress(s)
+		shards[s] = QueueLoad{Leader: node.Leader(s.number), Load: load, Lag: lag}
+		c.Lag += lag
+	}
 	for def := range b.topology.Load().Queues {
-		if s := b.placement.of(def.ID); s != nil {
-			q := QueueLoad{Name: def.Name, Leader: node.Leader(s.number)}
-			if s != first {
-				q.Load, q.Lag = progress(s.number)
-			}
+		if q, ok := shards[b.placement.of(def.ID)]; ok {
+			q.Name, q.Load = def.Name, q.Load*b.members.traffic.share(def.ID)
 			c.add(q)
 		}
 	}
@@ -92,8 +91,72 @@ func (b *Broker) clusterStats(now instant) ClusterStats {
 	return c
 }
 
+// progress is engine.Balancer.Progress, if the engine has that.
+func (m *membership) progress(s *shard) (load float64, lag uint64) {
+	if balancer, ok := m.node.(engine.Balancer); ok {
+		return balancer.Progress(s.number)
+	}
+	return 0, 0
+}
+
+// traffic divides the load of each Raft group among its queues, by the messages that have lately arrived and were delivered.
+type traffic struct {
+	at    instant                          // of the last measure; owned by membership.run
+	flows atomic.Pointer[map[queueID]flow] // of the queues that are not alone in their shards; a stored map is never changed
+}
+
+type flow struct {
+	total  uint64
+	recent float64 // each measure halves it, and adds what is new
+	share  float64
+}
+
+func (t *traffic) measure(b *Broker) {
+	now := b.clock.own()
+	if now-t.at < instant(memberPause) {
+		return
+	}
+	var before map[queueID]flow
+	if t.at = now; t.flows.Load() != nil {
+		before = *t.flows.Load()
+	}
+	flows := make(map[queueID]flow, len(before))
+	for _, s := range b.placement.all() {
+		s.measure(before, flows)
+	}
+	t.flows.Store(&flows)
+}
+
+func (s *shard) measure(before, flows map[queueID]flow) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.m.Order) < 2 {
+		return
+	}
+	all, sum := make([]flow, len(s.m.Order)), 0.0
+	for i, q := range s.m.Order {
+		was, total := before[q.Def.ID], q.Count.Enqueued+q.Count.Delivered
+		all[i] = flow{total: total, recent: was.recent/2 + float64(total-was.total)}
+		sum += all[i].recent
+	}
+	for i, f := range all {
+		if f.recent > sum/1e6 {
+			f.share = f.recent / sum
+		}
+		flows[s.m.Order[i].Def.ID] = f
+	}
+}
+
+func (t *traffic) share(id queueID) float64 {
+	if flows := t.flows.Load(); flows != nil {
+		if f, ok := (*flows)[id]; ok {
+			return f.share
+		}
+	}
+	return 1
+}
+
 func (c *ClusterStats) add(q QueueLoad) {
-	c.Lag += q.Lag
 	if q.Load > 0 || q.Lag > 0 {
 		c.Busiest = append(c.Busiest, q)
 	}
@@ -170,6 +233,7 @@ type QueueStats struct {
 	Transient int   // how many of them are in memory only; the totals below include such messages until the broker is closed
 	Consumers int
 	Leader    uint64 // in a cluster: the node that orders what happens in this queue; 0: none is known
+	Shard     uint64 // in a cluster: the number of its Raft group, which other queues may share
 	Waiting   int    // publishes that wait for room in this queue, see Block
 
 	Length      int64 // messages that count against MaxMessages
@@ -258,7 +322,7 @@ func (b *Broker) queueStats(id queueID, now instant) (QueueStats, bool) {
 	stats := statsOf(q, now+shard.m.Ahead, shard.m.Offset)
 	stats.Waiting = shard.waitersLocked(id)
 	if node := b.members.node; node != nil {
-		stats.Leader = node.Leader(shard.number)
+		stats.Leader, stats.Shard = node.Leader(shard.number), shard.number
 	}
 	if transient := b.placement.transientPart(id); transient != nil {
 		transient.mu.Lock()

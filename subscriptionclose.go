@@ -262,7 +262,7 @@ func (s *Subscription) close() error {
 	}
 	if s.queue.AutoDelete {
 		// An error means that the expirer will try again.
-		_ = s.b.expirer.retire(context.Background(), s.queue.ID)
+		_ = s.b.expirer.retire(life, s.queue.ID)
 	}
 	return nil
 }

@@ -59,8 +59,10 @@ func (p *placement) holding(id queueID, seq uint64) *shard {
 }
 
 // toward returns the shard in which m is stored for a queue. The error is ErrQueueGone if the queue is not known here.
-func (p *placement) toward(m *Message, id queueID) (*shard, error) {
-	s := p.of(id)
+func (p *placement) toward(m *Message, id queueID) (*shard, error) { return p.within(p.of(id), m, id) }
+
+// within is toward for a queue whose shard was looked up before.
+func (p *placement) within(s *shard, m *Message, id queueID) (*shard, error) {
 	if s == nil {
 		return nil, ErrQueueGone
 	}
@@ -116,7 +118,7 @@ func (p *placement) makeTransientPart(def machine.QueueDef, base *shard) (s *sha
 		return nil, false, p.b.lostLog
 	}
 	m := machine.NewQueueMachine(transientSettings(def), transientSeq+1)
-	s = newShard(p.b, shardOf(def.ID), m)
+	s = newShard(p.b, machine.OwnShard(def.ID), m)
 	s.base, s.inMemory = base, true
 	log := newMemoryLog(s)
 	log.inFlight = &p.b.inFlight
@@ -182,7 +184,7 @@ func (p *placement) syncTransientPart(id queueID) {
 	}
 	s.mu.Lock()
 	own := s.m.Queues[id]
-	sameDef, samePause, revision := own.Def.Settings.Equal(def.Settings), own.Paused() == paused, s.m.Revision+1
+	sameDef, samePause, revision := own.Def.Settings.Equal(def.Settings), own.Paused() == paused, own.Revision+1
 	s.mu.Unlock()
 	// An error means that the transient part has been closed.
 	if !sameDef {

@@ -277,7 +277,7 @@ func (p *placement) followTransient(t *machine.Topology) {
 		s := had[def.ID]
 		if s == nil {
 			changed = true
-			s = newShard(p.b, shardOf(def.ID), machine.NewQueueMachine(def, 1))
+			s = newShard(p.b, machine.OwnShard(def.ID), machine.NewQueueMachine(def, 1))
 			s.inMemory = true
 			log := newMemoryLog(s)
 			log.inFlight = &p.b.inFlight

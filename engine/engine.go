@@ -29,7 +29,7 @@ type Engine interface {
 }
 
 // Member is an Engine that is one of several nodes, all of which can propose to every shard. An engine of several nodes
-// that is no Member accepts proposals only where the shard is led.
+// that is no Member accepts proposals only where the shard is led. Entry.Index is the same on all replicas.
 type Member interface {
 	Engine
 	// Node returns the number of this node. It is not 0, and no other node has it.
@@ -44,6 +44,10 @@ type Member interface {
 	Leader(shard uint64) uint64
 	// Lease is how long a node may be out of touch before the others take back what its consumers hold.
 	Lease() time.Duration
+	// Slept is for how long the computer was suspended since a fixed moment, as far as Go's monotonic clock has missed that.
+	Slept() time.Duration
+	// Groups is over how many shards the broker spreads new queues, 1 or more.
+	Groups() int
 }
 
 // Balancer is a Member that moves leaders between the nodes. A Member need not implement it. Its methods may be called
@@ -58,13 +62,6 @@ type Balancer interface {
 	Progress(shard uint64) (load float64, lag uint64)
 }
 
-// Forwarder is a Machine whose leader does work in other shards, which the next leader would do again.
-type Forwarder interface {
-	Machine
-	// Forwarding reports whether such work is unfinished. A Balancer then moves the leader only if it must.
-	Forwarding() bool
-}
-
 // Placement says how the queues of a broker are distributed over the shards of an Engine.
 type Placement int
 
@@ -72,7 +69,8 @@ const (
 	// OneShard puts all queues into shard 1. A publish to several queues, and the move of a dead message, are then one
 	// entry of one log.
 	OneShard Placement = iota
-	// ShardPerQueue puts all declarations into shard 1, and each queue into a shard of its own.
+	// ShardPerQueue puts all declarations into shard 1, and each queue into a shard of its own. With a Member, queues
+	// share shards from Member.Groups on.
 	ShardPerQueue
 )
 

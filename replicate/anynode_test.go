@@ -83,16 +83,6 @@ func TestEveryNodeTakesEveryCall(t *testing.T) {
 		must(b.at(i).Declare(ctx, bourse.Queue{Name: name, DeadLetter: bourse.DeadLetter{RoutingKey: "dead"}},
 			bourse.Binding{Exchange: "all", Queue: name}))
 	}
-	until(t, "all nodes know all bindings", func() bool {
-		for i := range 3 {
-			for q := range 3 {
-				if b.at(i).Check(bourse.Binding{Exchange: "all", Queue: fmt.Sprint("q", q)}) != nil {
-					return false
-				}
-			}
-		}
-		return true
-	})
 	for i := range 3 { // each node publishes to all queues, and takes from all queues
 		must(b.at(i).Publish(ctx, bourse.Message{Exchange: "all", ID: fmt.Sprint("fan", i), Body: []byte("x")}))
 		for q := range 3 {
@@ -144,7 +134,6 @@ func TestEveryNodeTakesEveryCall(t *testing.T) {
 		must(d.AckSync(ctx))
 		must(s.Close())
 	}
-	hasten(b.nodes...) // the last replica of a deleted queue has no majority
 	must(b.at(1).Delete(ctx, bourse.Queue{Name: "q0"}))
 	if _, err := b.at(2).Get(ctx, "none"); !errors.Is(err, bourse.ErrNotFound) {
 		t.Fatalf("Get from no queue: %v", err)
@@ -393,7 +382,6 @@ func TestWrongClocks(t *testing.T) {
 	ctx := ctxOf(t)
 	b := &brokers{cluster: c, all: make([]*bourse.Broker, 3)}
 	defer b.closeAll(t)
-	hasten(b.nodes...) // the last replica of a deleted queue has no majority
 	for i, by := range []time.Duration{0, time.Hour, -time.Hour} {
 		var err error
 		b.clocks = append(b.clocks, &steppedClock{start: time.Now()})

@@ -325,7 +325,8 @@ func TestBrokerBehindDropsNothing(t *testing.T) {
 			t.Errorf("%s without a majority: %v", what, err)
 		}
 	}
-	waits := make(chan error, 1)
+	checked, waits := make(chan error, 1), make(chan error, 1)
+	go func() { checked <- alone.Check(bourse.Queue{Name: "q"}) }()
 	go func() { waits <- alone.Publish(ctx, m) }()
 	if err := b.start(); err != nil {
 		t.Fatal(err)
@@ -339,7 +340,10 @@ func TestBrokerBehindDropsNothing(t *testing.T) {
 		b.all[i] = broker
 		b.mu.Unlock()
 	}
-	if err := <-waits; err != nil && !errors.Is(err, bourse.ErrNotLeader) {
+	if err := <-checked; err != nil && !errors.Is(err, bourse.ErrNoQuorum) {
+		t.Errorf("Check: %v", err)
+	}
+	if err := <-waits; err != nil {
 		t.Errorf("a publish that waited for the majority: %v", err)
 	}
 }
@@ -358,35 +362,10 @@ func TestBrokerDeadLetterAcrossGroups(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Forwarding to another node's leader is not there yet: one node leads all.
-	until(t, "all nodes know the queues", func() bool {
-		for _, broker := range b.all {
-			if broker.Check(bourse.Queue{Name: "graves"}) != nil {
-				return false
-			}
-		}
-		return true
-	})
-	lead := func() { b.gather(1, 4) }
-	lead()
-	broker := b.all[0]
-	// The broker learns that it leads a moment after the node, and another election may come in between.
-	subscribe := func(queue string) (s *bourse.Subscription) {
-		until(t, "a subscription to "+queue, func() bool {
-			lead()
-			var err error
-			if s, err = broker.Subscribe(ctx, queue, bourse.SubscribeOptions{}); err != nil && !errors.Is(err, bourse.ErrNotLeader) {
-				t.Fatal(err)
-			}
-			return err == nil
-		})
-		return s
-	}
-	if err := b.leads(func(int, *bourse.Broker) error {
-		return broker.Publish(ctx, bourse.Message{RoutingKey: "q", Body: []byte("poison")})
-	}); err != nil {
-		t.Fatal(err)
-	}
+	c := newCallers(t, b.at(0), b.at(1), b.at(2))
+	subscribe := func(queue string) *bourse.Subscription { return c.subscribe(queue, 1) }
+	broker := c.next()
+	c.ok(broker.Publish(ctx, bourse.Message{RoutingKey: "q", Body: []byte("poison")}))
 	d, err := subscribe("q").Next(ctx)
 	if err != nil {
 		t.Fatal(err)
@@ -445,7 +424,6 @@ func TestBrokerQueueExpires(t *testing.T) {
 	if !known(true)() {
 		t.Fatal("a queue with a consumer is gone")
 	}
-	hasten(b.nodes...) // the last replica of a deleted queue has no majority
 	moves(1, 1)
 	moves(queue, 2)
 	_ = s.Close() // its session may have moved away under it

@@ -320,3 +320,22 @@ func TestEngine(t *testing.T) {
 		}
 	})
 }
+
+func snapshotAll(t *testing.T, b *brokers) {
+	for _, n := range b.nodes {
+		n.mu.Lock()
+		var shards []uint64
+		for shard := range n.logs {
+			shards = append(shards, shard)
+		}
+		n.mu.Unlock()
+		for _, shard := range shards {
+			ctx, cancel := context.WithTimeout(context.Background(), patience)
+			_, err := n.host.SyncRequestSnapshot(ctx, shard, dragonboat.SnapshotOption{})
+			cancel()
+			if err != nil && !errors.Is(err, dragonboat.ErrRejected) {
+				t.Fatal(err)
+			}
+		}
+	}
+}

@@ -19,6 +19,9 @@ import (
 // MaxMembers is the maximum number of members. It is low because every member holds every shard.
 const MaxMembers = 7
 
+// MaxGroups is the maximum of Config.Groups.
+const MaxGroups = 1024
+
 // Config describes this node and its cluster. Start copies it and fills in the defaults. For a field that cannot work
 // Start returns a *bourse.InvalidError, which names the field.
 type Config struct {
@@ -44,6 +47,11 @@ type Config struct {
 	RTT time.Duration
 	// SnapshotBytes is how many bytes of commands are applied to a shard before it takes a snapshot. Default 64 MiB.
 	SnapshotBytes int64
+
+	// Groups is over how many Raft groups the queues are spread: 1 to MaxGroups, default 32. A new queue gets a group of its
+	// own while there are fewer, and else joins the one with the least to do. The value of the node that declares it counts.
+	// Queues never move and groups never end, so a lower value only prevents new groups.
+	Groups int
 
 	// KeepLeaders keeps this node from taking over queues to spread the leaders. Set on all nodes, it leaves leaders where
 	// elections and MoveLeader put them. A node that shuts down still hands its own over.
@@ -92,6 +100,9 @@ func (c Config) complete() (Config, error) {
 	if c.SnapshotBytes == 0 {
 		c.SnapshotBytes = 64 << 20
 	}
+	if c.Groups == 0 {
+		c.Groups = 32
+	}
 	c.Logger = logging.Detach(c.Logger)
 	switch {
 	case c.NodeID == 0:
@@ -108,6 +119,8 @@ func (c Config) complete() (Config, error) {
 		return c, invalid("RTT", "%v is not in whole milliseconds", c.RTT)
 	case c.SnapshotBytes < 1<<20:
 		return c, invalid("SnapshotBytes", "%d is less than 1 MiB", c.SnapshotBytes)
+	case c.Groups < 1 || c.Groups > MaxGroups:
+		return c, invalid("Groups", "%d is not between 1 and %d", c.Groups, MaxGroups)
 	case c.Members[c.NodeID] == "":
 		return c, invalid("Members", "has no member %d, which is NodeID", c.NodeID)
 	case c.Members[c.NodeID] != c.RaftAddress:

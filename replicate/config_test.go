@@ -44,6 +44,7 @@ func TestConfigRefused(t *testing.T) {
 	}
 	for field, change := range map[string]func(*Config){
 		"NodeID":                   func(c *Config) { c.NodeID = 0 },
+		"Groups":                   func(c *Config) { c.Groups = MaxGroups + 1 },
 		"Members, none":            func(c *Config) { c.Members = nil },
 		"Members, not us":          func(c *Config) { c.NodeID = 9 },
 		"Members, zero":            members(func(m map[uint64]string) { m[0] = "127.0.0.1:7009" }),

@@ -36,6 +36,7 @@ type Node struct {
 	settings func(shard uint64) config.Config
 	stored   func(shard uint64) (before, last uint64)
 
+	sleep   suspends
 	shared  atomic.Bool   // by Share
 	lease   time.Duration // see Lease; tests change it
 	patient atomic.Int64  // what tests have set in the place of patience; 0: nothing
@@ -125,6 +126,7 @@ func startWith(cfg Config, host func(Config) config.NodeHostConfig) (*Node, erro
 		return nil, fmt.Errorf("replicate: start node %d in %s: %w", cfg.NodeID, cfg.Dir, bourse.ErrDirInUse)
 	}
 	n := &Node{cfg: cfg, stop: make(chan struct{}), logs: map[uint64]*shardLog{}, lease: max(leastLease, 20*cfg.election())}
+	n.sleep.open()
 	if err := n.start(host(cfg)); err != nil {
 		unclaim(cfg.Dir)
 		return nil, fmt.Errorf("replicate: start node %d in %s: %w", cfg.NodeID, cfg.Dir, err)

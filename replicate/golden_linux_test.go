@@ -19,7 +19,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/boursemq/bourse"
@@ -29,7 +28,7 @@ import (
 // testdata/golden has those of three nodes that were killed, with logs and snapshots, and the text beside it says what every queue
 // held. The test unpacks a copy, starts three nodes on it, compares, and drains the queues. Both files are made by
 //
-//	go test -run TestGoldenCluster -golden.make killed .
+//	go test -run TestGoldenCluster -golden.make NAME .
 //
 // on the release that they are of. A release that writes something new adds files under another name, and these stay.
 
@@ -45,13 +44,14 @@ var (
 )
 
 // goldenCluster has fixed addresses, since these are part of the data. They are loopback addresses that nothing else uses.
-func goldenCluster(t *testing.T, dir string, from time.Time) *brokers {
+func goldenCluster(t *testing.T, dir string, clock laterClock) *brokers {
 	members := map[uint64]string{1: "127.83.71.1:26831", 2: "127.83.71.2:26832", 3: "127.83.71.3:26833"}
 	b := &brokers{cluster: &cluster{tb: t, nodes: make([]*Node, 3)}, all: make([]*bourse.Broker, 3)}
 	for id := uint64(1); id <= 3; id++ {
 		b.cfgs = append(b.cfgs, Config{
 			NodeID: id, RaftAddress: members[id], Members: members, Cluster: "golden", Dir: filepath.Join(dir, fmt.Sprint(id)),
-			RTT: 100 * time.Millisecond, InsecureLoopback: true, // by the old rules an election would fail the calls under way
+			Groups: 3,
+			RTT:    100 * time.Millisecond, InsecureLoopback: true, // by the old rules an election would fail the calls under way
 		})
 	}
 	if err := b.start(); err != nil {
@@ -63,7 +63,7 @@ func goldenCluster(t *testing.T, dir string, from time.Time) *brokers {
 			ctx, cancel := context.WithTimeout(context.Background(), patience)
 			defer cancel()
 			var err error
-			if b.all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: n, Clock: laterClock{from, time.Now()}}); err != nil {
+			if b.all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: n, Clock: clock}); err != nil {
 				t.Errorf("open broker %d: %v", i+1, err)
 			}
 		})
@@ -91,7 +91,8 @@ func fillGolden(t *testing.T, b *brokers) {
 			bourse.Queue{Name: "plain"}, bourse.Queue{Name: "levels", Priorities: 5}, bourse.Queue{Name: "groups"},
 			bourse.Queue{Name: "retries", Retry: bourse.Backoff{Min: 2 * time.Hour, Max: day}},
 			bourse.Queue{Name: "times", TTL: day}, bourse.Queue{Name: "dedup", Dedup: bourse.Dedup{Window: 7 * day}},
-			bourse.Queue{Name: "loans"}, bourse.Queue{Name: "updated", MaxRetries: 3},
+			bourse.Queue{Name: "loans", AckDeadline: day}, bourse.Queue{Name: "updated", MaxRetries: 3},
+			bourse.Queue{Name: "dies", AtomicSet: "set", TTL: bourse.NoWait, DeadLetter: bourse.DeadLetter{RoutingKey: "plain"}},
 			bourse.Binding{Exchange: "events", Queue: "plain", Key: "order.#"},
 			bourse.Schedule{Name: "yearly", Cron: "0 0 1 1 *", Message: bourse.Message{RoutingKey: "plain", Body: []byte("of a schedule")}},
 		)
@@ -107,7 +108,7 @@ func fillGolden(t *testing.T, b *brokers) {
 			bourse.Message{RoutingKey: "retries"}, bourse.Message{RoutingKey: "loans"}, bourse.Message{RoutingKey: "dedup"},
 			bourse.Message{RoutingKey: "updated", Body: text}, bourse.Message{RoutingKey: "times", TTL: 5 * time.Hour},
 			bourse.Message{RoutingKey: "times", Delay: time.Duration(i+2) * time.Hour},
-			bourse.Message{Exchange: "events", RoutingKey: "order.paid"})
+			to("dies"), bourse.Message{Exchange: "events", RoutingKey: "order.paid"})
 	}
 	for i, m := range all {
 		m.ID, m.Mandatory = fmt.Sprint("golden ", i), true
@@ -145,25 +146,6 @@ func fillGolden(t *testing.T, b *brokers) {
 		}
 		return nil
 	})
-}
-
-func snapshotAll(t *testing.T, b *brokers) {
-	for _, n := range b.nodes {
-		n.mu.Lock()
-		var shards []uint64
-		for shard := range n.logs {
-			shards = append(shards, shard)
-		}
-		n.mu.Unlock()
-		for _, shard := range shards {
-			ctx, cancel := context.WithTimeout(context.Background(), patience)
-			_, err := n.host.SyncRequestSnapshot(ctx, shard, dragonboat.SnapshotOption{})
-			cancel()
-			if err != nil && !errors.Is(err, dragonboat.ErrRejected) {
-				t.Fatal(err)
-			}
-		}
-	}
 }
 
 // goldenState is what every queue holds, as text. All queues are complete once the brokers that lead them have applied their logs.
@@ -209,7 +191,7 @@ func goldenState(t *testing.T, b *brokers) string {
 func makeGolden(t *testing.T, name string) {
 	const env = "BOURSE_GOLDEN_DIR"
 	if dir := os.Getenv(env); dir != "" {
-		fillGolden(t, goldenCluster(t, dir, goldenStart))
+		fillGolden(t, goldenCluster(t, dir, laterClock{goldenStart, time.Now()}))
 		os.Exit(0)
 	}
 	dir := t.TempDir()
@@ -312,10 +294,14 @@ func TestGoldenCluster(t *testing.T) {
 	if *goldenMake != "" {
 		makeGolden(t, *goldenMake)
 	}
-	for _, name := range []string{"killed"} {
+	for _, name := range []string{"killed", "groups"} { // of d38068a, and of the first release with Config.Groups
 		dir := dataDir(t)
 		unpackGolden(t, name, dir)
-		b := goldenCluster(t, dir, goldenLater)
+		clock := laterClock{goldenLater, time.Now()}
+		b := goldenCluster(t, dir, clock)
+		if name != "killed" { // what the killed process held goes back when its node has joined again
+			newCallers(t, b.all...).comes("loans", func(s bourse.QueueStats) bool { return s.Failed == 3 })
+		}
 		got, file := goldenState(t, b), filepath.Join("testdata/golden", name+".txt")
 		if *goldenMake == name {
 			if err := os.WriteFile(file, []byte(got), 0o600); err != nil {
@@ -328,6 +314,9 @@ func TestGoldenCluster(t *testing.T) {
 		}
 		if got != string(want) {
 			t.Errorf("the cluster holds\n%s\nwant\n%s", got, want)
+		}
+		if name == "killed" {
+			upgradeGolden(t, b, got, clock)
 		}
 		drainGolden(t, b, strings.Count(got, " ready \""))
 		b.closeAll(t)
@@ -364,4 +353,31 @@ func drainGolden(t *testing.T, b *brokers, n int) {
 	if n != 0 {
 		t.Errorf("%d messages more were ready than could be had", n)
 	}
+}
+
+// upgradeGolden restarts one node after the other with Config.Upgraded. The queues stay as they are, and new ones work beside them.
+func upgradeGolden(t *testing.T, b *brokers, want string, clock laterClock) {
+	c := newCallers(t, b.at(0), b.at(1), b.at(2))
+	set := bourse.Queue{Name: c.q, AtomicSet: "set", DeadLetter: bourse.DeadLetter{RoutingKey: "plain"}}
+	c.is(c.next().Declare(c.ctx, set), bourse.ErrInvalid)
+	for i := range b.all {
+		hasten(b.nodes[i])
+		b.close(t, i)
+		b.nodes[i], b.cfgs[i].Upgraded = nil, true
+		c.ok(b.start())
+		var err error
+		c.all[i], err = bourse.NewBroker(c.ctx, bourse.Options{Engine: b.nodes[i], Clock: clock})
+		c.ok(err)
+		b.all[i] = c.all[i]
+	}
+	for _, broker := range b.all {
+		until(t, "the node follows the new rules", func() bool { return broker.Declare(c.ctx, set) == nil })
+	}
+	c.equal(strings.TrimSpace(want), goldenState(t, b))
+	c.put(to(c.q), "a")
+	c.ok(c.get(c.q).Reject("bad"))
+	c.comes(c.q, func(s bourse.QueueStats) bool { return s.Dead == 1 && s.Dying == 0 })
+	done, err := c.next().Replay(c.ctx, "plain", bourse.ReplayOptions{})
+	c.equal("1 <nil>", done.Moved, err)
+	c.drain(c.q, "a")
 }

@@ -101,7 +101,7 @@ func (l *shardLog) move(leads bool, now time.Time) (held bool) {
 	}
 	if !h.replied {
 		answer := note{noteWilling, h.call.term, h.call.call, l.node.cfg.NodeID}
-		if leads || leaving || closing || h.call.verb == noteWants && l.forwarding() {
+		if leads || leaving || closing {
 			answer.verb = noteUnwilling
 		}
 		h.replied = l.say(answer)
@@ -132,9 +132,6 @@ func (l *shardLog) offer(closing bool, now time.Time) {
 	hopeless := h.offers >= closingOffers || h.offers > 0 && h.successor() == 0
 	if now.Before(h.offerAt) || closing && hopeless || len(l.node.cfg.Members) == 1 {
 		return
-	}
-	if !closing && l.forwarding() {
-		return // a successor would forward the same again
 	}
 	l.callFor(noteOffers, l.successor.Swap(0), now)
 	h.offerAt = now.Add(l.node.attempt() << min(h.offers, 4))
@@ -185,7 +182,7 @@ func (l *shardLog) succeed(now time.Time) {
 	}
 	switch {
 	case len(h.answers) < len(cfg.Members) && now.Sub(h.still) < stillRTT*cfg.RTT, l.lag() > 0:
-	case h.call.verb == noteWants && (!now.Before(h.ownUntil) || l.forwarding()):
+	case h.call.verb == noteWants && !now.Before(h.ownUntil):
 	default:
 		h.asked = l.node.transfer(l.shard, cfg.NodeID) == nil
 	}

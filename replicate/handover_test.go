@@ -71,10 +71,6 @@ func (c *trio) commit(entries ...[]byte) {
 func (c *trio) leave(node int) { c.all[node-1].node.HandOver() }
 func (c *trio) want(node int)  { c.all[node-1].wanted.Store(c.term) }
 
-type forwarder struct{ bourse.Machine }
-
-func (forwarder) Forwarding() bool { return true }
-
 func TestWhoSucceeds(t *testing.T) {
 	for name, x := range map[string]struct {
 		do   func(*trio)
@@ -91,8 +87,6 @@ func TestWhoSucceeds(t *testing.T) {
 		"one that leaves":         {func(c *trio) { c.leave(3); c.want(3) }, nil},
 		"one that hears nothing":  {func(c *trio) { c.away = 3; c.want(3) }, nil},
 		"after an earlier leader": {func(c *trio) { c.want(3); c.term++ }, nil},
-		"dead letters under way":  {func(c *trio) { c.all[2].replica.machine = forwarder{c.all[2].m}; c.want(3) }, nil},
-		"the leader forwards":     {func(c *trio) { c.all[0].replica.machine = forwarder{c.all[0].m}; c.leave(1) }, nil},
 		"one with more to apply": {func(c *trio) {
 			c.all[2].node.stored = func(uint64) (uint64, uint64) { return 0, c.all[2].index + 1 }
 			c.want(3)

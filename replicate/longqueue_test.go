@@ -53,8 +53,7 @@ func TestLongQueueIsPreparedEverywhere(t *testing.T) {
 	b, ctx := &brokers{cluster: newCluster(t, 100*time.Millisecond), all: make([]*bourse.Broker, 3)}, ctxOf(t)
 	must(b.start())
 	defer b.closeAll(t)
-	settings := machine.Settings{Name: "q", Priorities: 4}
-	seen := &mirror{member: b.nodes[2], m: machine.NewQueueMachine(machine.QueueDef{ID: 2, Settings: settings.WithDefaults()}, 1)}
+	seen := &mirror{member: b.nodes[2], m: machine.NewGroupMachine()}
 	start := time.Now()
 	var clocks []*bourse.TestClock
 	for i, e := range []bourse.Engine{b.nodes[0], b.nodes[1], seen} {
@@ -70,6 +69,9 @@ func TestLongQueueIsPreparedEverywhere(t *testing.T) {
 			b.gather(leader, 3)
 			seen.mu.Lock()
 			defer seen.mu.Unlock()
+			if len(seen.m.Order) == 0 {
+				return false
+			}
 			if n := seen.m.Order[0].Unprepared(); n > 0 {
 				t.Fatalf("%s: commands went over %d messages", what, n)
 			}

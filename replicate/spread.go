@@ -171,16 +171,8 @@ func (n *Node) storedAt(shard uint64) (before, last uint64) {
 	return first - 1, last
 }
 
-// forwarding reports whether the machine is an engine.Forwarder, and has something under way.
-func (l *shardLog) forwarding() bool {
-	l.replica.run.Lock()
-	defer l.replica.run.Unlock()
-	f, ok := l.replica.machine.(interface{ Forwarding() bool })
-	return ok && !l.replica.detached && f.Forwarding()
-}
-
-// survey returns a seat for each log. The catalogue stays: its leader keeps the time, and a new one might fire a schedule again. No stream
-// begins before Share, so until then all replicas count as lagging.
+// survey returns a seat for each log. The catalogue stays, since its leader keeps the time. No stream begins before Share, so until then
+// all replicas count as lagging.
 func (n *Node) survey(logs []*shardLog) []seat {
 	seats := make([]seat, len(logs))
 	for i, l := range logs {
@@ -283,7 +275,7 @@ func (n *Node) next() (*shardLog, uint64) {
 		if i < 0 {
 			break
 		}
-		if leader, term := logs[i].ledBy(); leader == seats[i].leader && !logs[i].forwarding() {
+		if leader, term := logs[i].ledBy(); leader == seats[i].leader {
 			return logs[i], term
 		}
 		seats[i].stays = true

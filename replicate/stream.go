@@ -92,6 +92,9 @@ func (n *Node) Upgraded() bool { return n.cfg.Upgraded }
 // Lease is how long a node may be out of touch before the others take back what its consumers hold.
 func (n *Node) Lease() time.Duration { return n.lease }
 
+// Groups returns Config.Groups.
+func (n *Node) Groups() int { return n.cfg.Groups }
+
 // leastLease is long enough for an election on a busy machine.
 const leastLease = 10 * time.Second
 

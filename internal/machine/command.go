@@ -48,6 +48,9 @@ const (
 	CmdMember      CommandKind = 25 // a node joins, stays or leaves
 	CmdPart        CommandKind = 26 // the consumers of a node go
 	CmdPrepare     CommandKind = 27 // all replicas do a step of the work for a long command that is to come
+	CmdPlace       CommandKind = 28 // queues come into their Raft group, or leave it
+	CmdTransfer    CommandKind = 29 // a message of another shard, to be taken once
+	CmdForget      CommandKind = 30 // receipts of such messages are not needed any more
 )
 
 // Brings reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.
@@ -55,7 +58,7 @@ func (k CommandKind) Brings() bool {
 	// The others hold none.
 	//exhaustive:ignore
 	switch k {
-	case CmdEnqueue, CmdMove, CmdEnter, CmdChange, CmdTransaction, CmdFire:
+	case CmdEnqueue, CmdMove, CmdEnter, CmdChange, CmdTransaction, CmdFire, CmdTransfer:
 		return true
 	}
 	return false
@@ -400,7 +403,7 @@ func openedAhead(r wire.Reader, before Instant) Instant {
 func ledAhead(r wire.Reader) Instant { return decodeClock(&r).Ahead }
 
 // AppendDeclare appends a command that declares ds: the limits of the proposer's broker, its session, declarations. The limits are in the
-// command, since every replica must come to the same answer whatever options it was opened with.
+// command, since every replica must come to the same answer whatever options it was opened with. A Grouping may follow.
 func AppendDeclare(dst []byte, at Instant, session SessionID, limits TopologyLimits, ds []Declaration) []byte {
 	dst = AppendHeader(dst, CmdDeclare, at)
 	dst = wire.AppendUvarint(dst, uint64(limits.Queues))
@@ -508,7 +511,8 @@ const (
 	EffectActive                         // the consumer is the active one from now on, with the epoch Seq
 	EffectRetire                         // propose to the catalogue that the queue retires
 	EffectRecall                         // the consumer's deliveries from Tag on were taken back; Seq: by how much its prefetch was lowered
-	EffectMembers                        // a session of a node has begun or ended
+	EffectMembers                        // a session of a node has begun or ended, or a node has said by what it routes
+	EffectPlaced                         // queues may have come into the group, or left it
 )
 
 // ForConsumer reports whether an effect is for the broker that has the consumer.
@@ -516,14 +520,14 @@ func (k EffectKind) ForConsumer() bool {
 	switch k {
 	case EffectDeliver, EffectWithdraw, EffectGone, EffectActive, EffectRecall:
 		return true
-	case EffectForward, EffectFree, EffectWake, EffectTopology, EffectFire, EffectRetire, EffectMembers:
+	case EffectForward, EffectFree, EffectWake, EffectTopology, EffectFire, EffectRetire, EffectMembers, EffectPlaced:
 	}
 	return false
 }
 
 func (k EffectKind) String() string {
 	names := [...]string{"", "deliver", "withdraw", "gone", "forward", "free", "wake", "topology", "fire", "active", "retire", "recall",
-		"members"}
+		"members", "placed"}
 	if int(k) < len(names) {
 		return names[k]
 	}
@@ -581,7 +585,7 @@ func DecodeLoanEffect(b []byte) (Effect, error) {
 // index for ever.
 var wireSentinels = []error{
 	engine.ErrInvalid, engine.ErrNotFound, engine.ErrNoExchange, engine.ErrInUse, engine.ErrNotEmpty, engine.ErrTooMany,
-	engine.ErrQueueGone, engine.ErrPrecondition, engine.ErrLocked,
+	engine.ErrQueueGone, engine.ErrPrecondition, engine.ErrLocked, engine.ErrNoQuorum,
 }
 
 const (

@@ -1,6 +1,8 @@
 package machine
 
 import (
+	"slices"
+
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/route"
@@ -8,7 +10,7 @@ import (
 )
 
 // SessionID names one life of one Broker. A declaration, and what removes one, carries the session that proposes it, since several nodes
-// may propose to one log. 0 is no session.
+// may propose to one log. In a cluster it is the session of the node. 0 is no session.
 type SessionID uint64
 
 // owned is an exclusive queue with the session that declared it.
@@ -62,6 +64,31 @@ func (t *Topology) own(session SessionID, created []QueueDef) {
 			t.owners.ReplaceOrInsert(owned{def.ID, session})
 		}
 	}
+}
+
+// abandoned reports whether the exclusive queues of a session have lost their node.
+func (m *Machine) abandoned(session SessionID) bool {
+	return m.Shared && m.members.find(uint32(session)) < 0
+}
+
+// mayOwn refuses an exclusive queue whose node has lost its session while the declaration was on its way.
+func (m *Machine) mayOwn(session SessionID, created []QueueDef) error {
+	if m.abandoned(session) && slices.ContainsFunc(created, func(def QueueDef) bool { return def.Exclusive }) {
+		return errtext.Errorf("%w: this node was out of touch with the others, and cannot own a queue now", engine.ErrNoQuorum)
+	}
+	return nil
+}
+
+// sessionsChanged deletes the exclusive queues of sessions that have ended, and tells the broker.
+func (m *Machine) sessionsChanged(out []Effect) []Effect {
+	had := m.Topology
+	had.owners.Ascend(func(o owned) bool {
+		if def, _ := had.QueueByID(o.id); m.abandoned(o.owner) {
+			out = m.dismiss(def, out)
+		}
+		return true
+	})
+	return append(out, Effect{Kind: EffectMembers})
 }
 
 // appendOwner appends the owner of an exclusive queue, and nothing for other queues.

@@ -29,15 +29,19 @@ func (m *Machine) Check() {
 	if m.Role == RoleCatalogue {
 		want = 0
 	}
+	if m.Role == RoleGroup {
+		want = len(m.Queues)
+	}
 	invariant.Check(len(m.Order) == want, "machine 1: %d queues, %d in the topology", len(m.Order), want)
 	invariant.Check(len(m.Order) == len(m.Queues), "machine 1: %d queues in order, %d by id", len(m.Order), len(m.Queues))
 	m.schedules.check(m.Topology)
 	m.checkMembers()
+	m.Topology.checkGroups()
 	for i, q := range m.Order {
 		invariant.Check(m.Queues[q.Def.ID] == q, "machine 1: queue %d is not found by its id", q.Def.ID)
 		invariant.Check(i == 0 || m.Order[i-1].Def.ID < q.Def.ID, "machine 1: queue %d is out of order", q.Def.ID)
 		_, known := m.Topology.QueueByID(q.Def.ID)
-		invariant.Check(known, "machine 1: queue %d is not in the topology", q.Def.ID)
+		invariant.Check(known || q.Def.ID <= m.placed, "machine 1: queue %d is not in the topology", q.Def.ID)
 		due := q.due()
 		invariant.Check(due == 0 || q.timer != 0 && q.timer <= due, "machine 2: queue %d due at %d, timer %d", q.Def.ID, due, q.timer)
 		invariant.Check(q.timer == 0 || m.timers.Has(timer{q.timer, q.Def.ID}), "machine 2: timer of queue %d is not set", q.Def.ID)
@@ -49,7 +53,7 @@ func (m *Machine) Check() {
 		invariant.Check(q.now <= m.Now, "queue 4: queue %d is ahead of its shard", q.Def.ID)
 		q.check(m.updatedHere(q))
 		q.checkRate(m.Now)
-		q.checkLifetime(m.Role == RoleQueue, m.Now)
+		q.checkLifetime(!m.Role.Declares(), m.Now)
 	}
 }
 

@@ -15,11 +15,13 @@ import (
 // deterministic: equal commands give equal states, answers and effects. One goroutine at a time may call its methods.
 //
 // Invariants, tested by Check:
-//  1. Order holds the queues of the topology that are here, by ascending id. Queues finds each of them by its id.
+//  1. Order holds the queues of the topology that are here, by ascending id. Queues finds each of them by its id. The topology of a
+//     group is empty.
 //  2. A queue in which something becomes due has a timer no later than that.
 //  3. Every consumer belongs to the session of the last CmdOpen, or to that of a node.
 //  4. Each queue weighs what it did when it was weighed last, or is listed, once, to be weighed.
 //  5. Only a shared machine has members, in the order of their nodes, with sessions that were given.
+//  6. The group of a queue exists, and was given that queue.
 type Machine struct {
 	Role Role
 	Now  Instant // the time of the machine, see Clock
@@ -27,8 +29,9 @@ type Machine struct {
 	session   uint32
 	Shared    bool // every node proposes, see nodes.go
 	members   members
-	Topology  *Topology          // what is declared; a change replaces it
-	Revision  uint64             // with RoleQueue: the number of the last change of the queue that has come here
+	Topology  *Topology // what is declared; a change replaces it
+	placed    QueueID   // with RoleGroup: no queue up to this one is added any more
+	receipts  receipts
 	Queues    map[QueueID]*Queue // for look-up only, never walked
 	last      *Queue             // the queue that was found last, or nil: the next command is often for the same
 	Order     []*Queue           // all queues, by ascending id
@@ -52,7 +55,11 @@ const (
 	RoleAll       Role = iota // what is declared, and all queues but the transient: the one shard of OneShard
 	RoleCatalogue             // only what is declared: shard 1 of ShardPerQueue
 	RoleQueue                 // one queue: the other shards of ShardPerQueue, and the shards in memory
+	RoleGroup                 // the queues that the catalogue of a cluster has put there, see raftgroups.go
 )
+
+// Declares reports whether a machine holds what is declared.
+func (r Role) Declares() bool { return r == RoleAll || r == RoleCatalogue }
 
 // NewMachine returns a machine with empty queues. topology is what is declared: for a new shard, that of NewTopology. NewQueueMachine is
 // for RoleQueue.
@@ -85,6 +92,14 @@ func (m *Machine) populate() {
 // holds reports whether the messages of a queue are in this machine.
 func (m *Machine) holds(def QueueDef) bool {
 	return m.Role == RoleQueue || m.Role == RoleAll && !def.Transient
+}
+
+// create adds a queue that begins now.
+func (m *Machine) create(q *Queue) {
+	q.now = m.Now
+	q.renew()
+	m.add(q)
+	m.arm(q)
 }
 
 func (m *Machine) add(q *Queue) {
@@ -190,20 +205,13 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		mustDecode(kind, r.Done())
 		out = m.open(lost, out)
 		res.Answer.Code = AnswerNumber + uint64(m.session)
-	case CmdLead:
-		out = m.lead(&r, out)
-		res.Answer.Code = AnswerNumber + uint64(m.session)
-	case CmdMember:
-		res.Answer.Code, out = m.member(&r, KnowsTime(cmd), out)
-	case CmdPart:
-		out = m.part(&r, out)
-	case CmdPrepare:
-		m.prepare(&r)
+	case CmdLead, CmdMember, CmdPart, CmdPrepare, CmdPlace, CmdTransfer, CmdForget:
+		res, out = m.applyShared(ref, cmd, &r, out)
 	case CmdDeclare:
 		limits, session := decodeLimits(&r), SessionID(r.Uint64())
-		ds := decodeDeclarations(&r)
+		ds, grouping := decodeDeclarations(&r), m.decodeGrouping(&r)
 		mustDecode(kind, r.Done())
-		res.Answer, out = m.declare(session, limits, ds, out)
+		res.Answer, out = m.declare(session, limits, grouping, ds, out)
 	case CmdRemove:
 		only, session := RemoveOnly(r.Byte()), SessionID(r.Uint64())
 		whole := wellFormed(r)
@@ -275,6 +283,29 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 	out = m.wake(out)
 	if invariant.Costly {
 		m.inspect()
+	}
+	return res, out
+}
+
+// applyShared is the part of Apply for the commands that only clusters have. r is behind the header.
+func (m *Machine) applyShared(ref engine.Ref, cmd []byte, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
+	//exhaustive:ignore
+	switch CommandKind(cmd[0]) {
+	case CmdLead:
+		out = m.lead(r, out)
+		res.Answer.Code = AnswerNumber + uint64(m.session)
+	case CmdMember:
+		res.Answer.Code, out = m.member(r, KnowsTime(cmd), out)
+	case CmdPart:
+		out = m.part(r, out)
+	case CmdPrepare:
+		m.prepare(r)
+	case CmdPlace:
+		out = m.place(r, out)
+	case CmdTransfer:
+		res, out = m.transfer(ref, len(cmd), r, out)
+	case CmdForget:
+		m.receipts.forget(r)
 	}
 	return res, out
 }
@@ -419,8 +450,8 @@ func (m *Machine) take(c Take, out []Effect) (engine.Answer, []Effect) {
 // lost, each message has failed once more.
 func (m *Machine) open(lost bool, out []Effect) []Effect {
 	m.session++
-	if durable := m.Topology.durable(); m.Role != RoleQueue && durable != m.Topology {
-		m.Topology = durable
+	if m.Role.Declares() && !m.Shared && m.Topology.transients.Len() > 0 { // those of a cluster end with a session or a consumer
+		m.Topology = m.Topology.durable()
 		out = append(out, Effect{Kind: EffectTopology})
 	}
 	for _, q := range m.Order {
@@ -440,7 +471,7 @@ func (m *Machine) Lead(out []Effect) []Effect {
 	}
 	m.woken = 0
 	out = m.schedules.lead(out)
-	if m.Role != RoleQueue {
+	if m.Role.Declares() {
 		out = append(out, Effect{Kind: EffectTopology})
 	}
 	return m.wake(out)

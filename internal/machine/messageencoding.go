@@ -255,7 +255,8 @@ func (m *Envelope) decode(r *wire.Reader) {
 	m.Body = r.Rest()
 }
 
-// Find finds the message in a command that holds one: an enqueue, an enter, a move, an edit, a replay or a fire. m is the zero value.
+// Find finds the message in a command that holds one: an enqueue, an enter, a move, an edit, a replay, a fire or a transfer. m is the zero
+// value.
 func (m *Envelope) Find(cmd []byte) error {
 	r := wire.NewReader(cmd)
 	kind := CommandKind(r.Byte())
@@ -277,6 +278,8 @@ func (m *Envelope) Find(cmd []byte) error {
 	case CmdEnter:
 		r.Uvarint()
 		r.Bool()
+	case CmdTransfer:
+		decodeReceipt(&r)
 	case CmdEnqueue:
 	default:
 		r.Fail()

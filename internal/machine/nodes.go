@@ -29,6 +29,7 @@ type clusterNode struct {
 	start   uint64 // differs each time that the node starts
 	session uint32
 	until   Instant // the end of its lease
+	routes  uint64  // Topology.Reroutes of what it routes by
 }
 
 // members are the nodes whose brokers have joined. Only the catalogue has any.
@@ -36,6 +37,8 @@ type members struct {
 	given uint32        // sessions given
 	all   []clusterNode // by ascending node
 	fresh uint32        // the last so many sessions went to brokers that may still wait for the time; no part of the state
+
+	confirm bool // Topology.Reroutes are counted
 }
 
 // MostNodes is the highest number of nodes with a session.
@@ -102,6 +105,7 @@ const (
 	memberJoins memberVerb = iota
 	memberStays
 	memberLeaves
+	memberRoutes
 )
 
 // AppendJoin appends the command with which the broker of a node joins. start differs each time. An earlier session of the node ends. The
@@ -116,10 +120,11 @@ func AppendRejoin(dst []byte, node, start uint64, lease time.Duration) []byte {
 }
 
 // KnowsTime reports whether the broker that proposed a command to a shared catalogue knew the time of the cluster. Until then it only
-// joins.
+// joins, and says by what it routes.
 func KnowsTime(cmd []byte) bool {
 	r := wire.NewReader(cmd)
-	return CommandKind(r.Byte()) != CmdMember || r.Uint64() != 0 || memberVerb(r.Byte()) != memberJoins
+	kind, at, verb := CommandKind(r.Byte()), r.Uint64(), memberVerb(r.Byte())
+	return kind != CmdMember || at != 0 || verb != memberJoins && verb != memberRoutes
 }
 
 func appendJoin(dst []byte, at Instant, node, start uint64, lease time.Duration) []byte {
@@ -145,7 +150,7 @@ func (m *Machine) member(r *wire.Reader, knowsTime bool, out []Effect) (uint64, 
 	}
 	switch memberVerb(r.Byte()) {
 	case memberJoins:
-		now := clusterNode{node: r.Uint64(), start: r.Uint64()}
+		now := clusterNode{node: r.Uint64(), start: r.Uint64(), routes: m.Topology.Reroutes} // it waits for those by itself
 		now.until = m.Now + decodeLease(r)
 		mustDecode(CmdMember, r.Done())
 		at, had := slices.BinarySearchFunc(l.all, now.node, func(m clusterNode, node uint64) int { return cmp.Compare(m.node, node) })
@@ -162,7 +167,7 @@ func (m *Machine) member(r *wire.Reader, knowsTime bool, out []Effect) (uint64, 
 		l.fresh += uint32(bit(!knowsTime))
 		now.session = l.given | nodeSession
 		l.all[at] = now
-		return AnswerNumber + uint64(now.session), append(out, Effect{Kind: EffectMembers})
+		return AnswerNumber + uint64(now.session), m.sessionsChanged(out)
 	case memberStays:
 		session, lease := r.Uint32(), decodeLease(r)
 		mustDecode(CmdMember, r.Done())
@@ -172,6 +177,11 @@ func (m *Machine) member(r *wire.Reader, knowsTime bool, out []Effect) (uint64, 
 		}
 		l.all[i].until = max(l.all[i].until, m.Now+lease)
 		return AnswerOK, out
+	case memberRoutes:
+		node, reroutes := r.Uint64(), r.Uvarint()
+		mustDecode(CmdMember, r.Done())
+		l.routes(node, reroutes)
+		return AnswerOK, append(out, Effect{Kind: EffectMembers})
 	case memberLeaves:
 		session := r.Uint32()
 		mustDecode(CmdMember, r.Done())
@@ -180,7 +190,7 @@ func (m *Machine) member(r *wire.Reader, knowsTime bool, out []Effect) (uint64, 
 			return AnswerStale, out
 		}
 		l.all = slices.Delete(l.all, i, i+1)
-		return AnswerOK, append(out, Effect{Kind: EffectMembers})
+		return AnswerOK, m.sessionsChanged(out)
 	}
 	r.Fail()
 	mustDecode(CmdMember, r.Err())
@@ -193,7 +203,7 @@ func (m *Machine) endLeases(out []Effect) []Effect {
 	n := len(m.members.all)
 	m.members.all = slices.DeleteFunc(m.members.all, func(x clusterNode) bool { return x.until <= m.Now })
 	if len(m.members.all) < n {
-		out = append(out, Effect{Kind: EffectMembers})
+		out = m.sessionsChanged(out)
 	}
 	return out
 }

@@ -244,7 +244,7 @@ func TestReplicasPrepareByTheLog(t *testing.T) {
 		def, by := s.q.Def, Instant(time.Minute)
 		def.Priorities = 2
 		step := [][]byte{AppendPrepareUpdate(nil, s.now, def), AppendPreparePurge(nil, s.now, def.ID), AppendPrepareWall(nil, s.now, by)}
-		for !s.m.Steps.Done[work] {
+		for !s.m.StepsDone(work, def.ID) {
 			s.apply(step[work])
 			other.Apply(s.ref, step[work], nil)
 			require.Less(t, int(s.m.Steps.Count), s.m.MostSteps())

@@ -16,7 +16,8 @@ import (
 // preparations are those of a queue, each for a command that is to come, or nil.
 type preparations struct {
 	update, wall, purge *preparation
-	missed              int // see Queue.Unprepared
+	missed              int         // see Queue.Unprepared
+	done                [works]bool // see Machine.StepsDone
 }
 
 // preparation is what is built for one command in one queue.

@@ -24,8 +24,23 @@ const (
 // Steps is what the commands for preparations have done in this replica. It is no part of the state.
 type Steps struct {
 	Count uint64
-	Done  [works]bool // by the last step of each kind
-	Since Instant     // see PrepareWall
+	Since Instant // see PrepareWall
+	wall  bool    // the last step for a correction of the clock found all done
+}
+
+// StepsDone reports whether the last step of a kind found all done: for that queue, or with WorkWall for all.
+func (m *Machine) StepsDone(work Work, id QueueID) bool {
+	if work == WorkWall {
+		return m.Steps.wall
+	}
+	q := m.Queues[id]
+	return q == nil || q.prepared.done[work]
+}
+
+func (m *Machine) stepped(work Work, id QueueID, done bool) {
+	if q := m.Queues[id]; q != nil {
+		q.prepared.done[work] = done
+	}
 }
 
 // AppendPrepareUpdate appends a command that calls PrepareUpdate.
@@ -54,15 +69,15 @@ func (m *Machine) prepare(r *wire.Reader) {
 	case WorkUpdate:
 		id, d := QueueID(r.Uvarint()), decodeOneQueue(r)
 		mustDecode(CmdPrepare, r.Done())
-		s.Done[work] = d.Validate() != nil || m.PrepareUpdate(id, d, at)
+		m.stepped(work, id, d.Validate() != nil || m.PrepareUpdate(id, d, at))
 	case WorkPurge:
 		id := QueueID(r.Uvarint())
 		mustDecode(CmdPrepare, r.Done())
-		s.Done[work] = m.PreparePurge(id)
+		m.stepped(work, id, m.PreparePurge(id))
 	case WorkWall:
 		offset := decodeDifference(r)
 		mustDecode(CmdPrepare, r.Done())
-		s.Since, s.Done[work] = m.PrepareWall(offset, at, replicatedEach)
+		s.Since, s.wall = m.PrepareWall(offset, at, replicatedEach)
 	case works:
 		r.Fail()
 		mustDecode(CmdPrepare, r.Err())

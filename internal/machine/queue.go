@@ -40,6 +40,8 @@ type Queue struct {
 	Def     QueueDef
 	now     Instant
 	NextSeq uint64 // of the next message that arrives; the first is 1
+	// Revision is the number of the last change that has come here from a catalogue in another shard.
+	Revision uint64
 
 	ready     readySet
 	ledger    ledger

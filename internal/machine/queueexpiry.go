@@ -110,7 +110,7 @@ func (m *Machine) sweep(out []Effect) []Effect {
 	})
 	slices.SortFunc(over, func(a, b *Queue) int { return cmp.Compare(a.Def.ID, b.Def.ID) }) // timers may differ between replicas
 	for _, q := range over {
-		if m.Role != RoleQueue {
+		if m.Role.Declares() {
 			out = m.dismiss(q.Def, out)
 			continue
 		}
@@ -211,12 +211,5 @@ func (q *Queue) checkLifetime(own bool, now Instant) {
 	invariant.Check(l.ending == EndsNot || own && !q.attended(), "queue 17: a queue is ending (%d) that may not", l.ending)
 }
 
-// Ending returns why the queue of a machine with RoleQueue is about to be deleted, and the number of its changes that have come here.
-// It is EndsNot if the queue stays, and for a machine with another role.
-func (m *Machine) Ending() (id QueueID, why Ending, revision uint64) {
-	if m.Role != RoleQueue {
-		return 0, EndsNot, 0
-	}
-	q := m.Order[0]
-	return q.Def.ID, q.lifetime.ending, m.Revision
-}
+// Ending returns why q is about to be deleted from a catalogue in another shard.
+func (q *Queue) Ending() Ending { return q.lifetime.ending }

@@ -46,7 +46,7 @@ func (c *couple) tell(m *Machine, cmd []byte) Applied {
 
 // retire proposes to the catalogue what the queue ordered.
 func (c *couple) retire() {
-	id, revision, why := c.id, c.own.Revision, c.own.Order[0].lifetime.ending
+	id, revision, why := c.id, c.own.Order[0].Revision, c.own.Order[0].lifetime.ending
 	c.pending = append(c.pending, func() {
 		before := c.catalogue.Topology
 		res := c.tell(c.catalogue, AppendRetire(nil, c.now, id, why, revision))
@@ -85,10 +85,10 @@ func (c *couple) redefine() {
 		if c.own == nil || id != c.id {
 			return // its shard is closed
 		}
-		had := c.own.Revision
+		had := c.own.Order[0].Revision
 		res := c.tell(c.own, AppendQueueUpdate(nil, c.now, def, revision))
 		require.Equal(c.t, c.left, res.Answer.Code == AnswerGone)
-		if c.own.Revision > had {
+		if c.own.Order[0].Revision > had {
 			c.used = c.now
 			require.Equal(c.t, EndsNot, c.own.Order[0].lifetime.ending)
 		}

@@ -62,6 +62,7 @@ type Settings struct {
 	Expires              time.Duration // the queue is deleted when it was unused for so long; 0: never
 	AutoDelete           bool          // the queue is deleted with its last consumer
 	Exclusive            bool          // the queue belongs to the session that declared it
+	AtomicSet            string        // queues with the same one share a log
 }
 
 // DeadLetter says what happens to a dead message, as bourse.DeadLetter describes it. The zero value sends it to ParkingQueue.
@@ -107,6 +108,9 @@ func (d Settings) validateSettings() *engine.InvalidError {
 		if err := route.ValidateName("Queue.DeadLetter.Exchange", d.DeadLetter.Exchange); err != nil {
 			return err
 		}
+	}
+	if err := route.ValidateKey("Queue.AtomicSet", d.AtomicSet); err != nil {
+		return err
 	}
 	if err := d.validateFairness(); err != nil {
 		return err
@@ -205,7 +209,7 @@ func (d Settings) WithDefaults() Settings {
 //
 //	version 1 | count | count times: kind, then the fields in the order of the struct
 //
-// Strings and header sets start with their length, and numbers are varints. A new field is a new version.
+// Strings and header sets start with their length, and numbers are varints. A new field needs a new version or a flag.
 const declarationVersion = 1
 
 const (
@@ -318,11 +322,18 @@ func (d Settings) appendTo(dst []byte) []byte {
 	dst = wire.AppendString(dst, d.DeadLetter.RoutingKey)
 	dst = wire.AppendBool(dst, d.DeadLetter.Discard)
 	dst = d.Inbox.appendTo(d.Dedup.appendTo(dst))
-	return wire.AppendBool(wire.AppendBool(wire.AppendVarint(dst, int64(d.Expires)), d.AutoDelete), d.Exclusive)
+	dst = wire.AppendBool(wire.AppendVarint(dst, int64(d.Expires)), d.AutoDelete)
+	if d.AtomicSet == "" {
+		return wire.AppendBool(dst, d.Exclusive)
+	}
+	return wire.AppendString(append(dst, byte(bit(d.Exclusive))|withAtomicSet), d.AtomicSet)
 }
 
+// withAtomicSet is added to the byte of Exclusive if an AtomicSet follows.
+const withAtomicSet = 2
+
 func decodeQueue(r *wire.Reader) Settings {
-	return Settings{
+	d := Settings{
 		Name:                 r.String(),
 		Priorities:           r.Int(),
 		Fairness:             decodeFairness(r),
@@ -343,6 +354,13 @@ func decodeQueue(r *wire.Reader) Settings {
 		Inbox:                decodeInboxMemory(r),
 		Expires:              time.Duration(r.Varint()),
 		AutoDelete:           r.Bool(),
-		Exclusive:            r.Bool(),
 	}
+	last := r.Byte()
+	if last&withAtomicSet != 0 {
+		d.AtomicSet = r.String()
+	}
+	if d.Exclusive = last&1 != 0; last>>1 != byte(bit(d.AtomicSet != "")) {
+		r.Fail()
+	}
+	return d
 }

@@ -14,7 +14,7 @@ import (
 // treat each message by the same settings.
 
 // mutable sets the fields that Broker.Update can change. The others are fixed when a queue is declared: its name, Transient, Exclusive,
-// AutoDelete, and SingleActiveConsumer, since several consumers might hold messages when it is set.
+// AutoDelete, AtomicSet, and SingleActiveConsumer, since several consumers might hold messages when it is set.
 var mutable = []func(q *Settings, to *Settings){
 	func(q, to *Settings) { q.Priorities = to.Priorities },
 	func(q, to *Settings) { q.Fairness, q.BumpOnRedelivery = to.Fairness, to.BumpOnRedelivery },
@@ -197,22 +197,24 @@ func (m *Machine) updateQueue(id QueueID, revision uint64, d Settings, inSteps b
 	if q == nil || q.lifetime.ending == EndsLeft {
 		return engine.Answer{Code: AnswerGone}, out
 	}
-	if m.Role != RoleQueue || revision <= m.Revision {
+	if m.Role.Declares() || revision <= q.Revision {
 		return engine.Answer{Code: AnswerStale}, out
 	}
 	if err := d.Validate(); err != nil || d.Name != q.Def.Name {
 		wrong := engine.Invalid("Queue", "is not %q: %s", q.Def.Name, errtext.Unnamed(fmt.Sprint(err)))
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, wrong)}, out
 	}
-	m.Revision = revision
+	q.Revision = revision
 	q.update(d.WithDefaults(), inSteps)
-	m.Topology = topologyOf(q.Def)
+	if m.Role == RoleQueue {
+		m.Topology = topologyOf(q.Def)
+	}
 	return engine.Answer{Code: AnswerOK}, m.touch(q, out)
 }
 
 // updatedHere reports whether q was changed since it was declared.
 func (m *Machine) updatedHere(q *Queue) bool {
-	return m.Revision > 0 || m.Topology.Revision(q.Def.ID) > 0
+	return q.Revision > 0 || m.Topology.Revision(q.Def.ID) > 0
 }
 
 // update gives q the settings d, which have their defaults. Every message stays where it is:

@@ -14,7 +14,7 @@ import (
 // Goal: a change of a queue is a command like others. Method: each field of Queue is tried; snapshots with changes in them.
 
 // fixedFields are the fields of Queue that Update does not change.
-var fixedFields = []string{"Name", "Transient", "AutoDelete", "Exclusive", "SingleActiveConsumer"}
+var fixedFields = []string{"Name", "Transient", "AutoDelete", "Exclusive", "AtomicSet", "SingleActiveConsumer"}
 
 func TestEveryFieldIsMutableOrFixed(t *testing.T) {
 	for _, f := range reflect.VisibleFields(reflect.TypeFor[Settings]()) {
@@ -77,7 +77,7 @@ func TestUpdateInSnapshots(t *testing.T) {
 		again.Check()
 		require.Equal(t, b, again.AppendTo(nil))
 		require.Equal(t, 4, again.Queues[def.ID].Def.Priorities)
-		require.Equal(t, m.Revision, again.Revision)
+		require.Equal(t, m.Order[0].Revision, again.Order[0].Revision)
 		require.Equal(t, m.Topology.Revision(def.ID), again.Topology.Revision(def.ID))
 		require.True(t, m.updatedHere(m.Queues[def.ID]))
 		require.True(t, again.updatedHere(again.Queues[def.ID]))

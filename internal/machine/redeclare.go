@@ -35,6 +35,7 @@ func (d Settings) compare(have Settings) error {
 	f.Add("Expires", have.Expires.String(), d.Expires.String())
 	f.Add("Exclusive", strconv.FormatBool(have.Exclusive), strconv.FormatBool(d.Exclusive))
 	f.Add("AutoDelete", strconv.FormatBool(have.AutoDelete), strconv.FormatBool(d.AutoDelete))
+	f.Add("AtomicSet", strconv.Quote(have.AtomicSet), strconv.Quote(d.AtomicSet))
 	return f.Precondition(fmt.Sprintf("queue %q", d.Name))
 }
 

@@ -15,14 +15,16 @@ import (
 
 // A snapshot of a machine:
 //
-//	version   1 byte: 1, without the parts in brackets; 3; or 7, which has members too. 8 is added while a queue evicts in steps
+//	version   1 byte: 1, without the parts in brackets; 3; or 7, which has members too. 8 is added while a queue evicts in steps,
+//	          and 16 if there is something in the part for clusters
 //	role      1 byte
 //	now       varint
 //	session   uvarint
 //	[clock    as in an open]
 //	members   see members.appendTo; only in version 7
-//	topology  length and bytes, see Topology.AppendTo; for RoleQueue the id, the settings and the revision of the queue
-//	schedules see schedules.appendTo; not for RoleQueue
+//	topology  length and bytes, see Topology.AppendTo; for RoleQueue see appendPlaced, for RoleGroup decodeAllPlaced
+//	schedules see schedules.appendTo; not for these two roles
+//	cluster   see appendReroutes, appendGroups and receipts.appendTo; only if 16 is added to the version
 //	queues    for each by ascending id:
 //	          nextSeq, counters, turn, throttle, turns of publishers that wait, lifetime
 //	          optional  count, then by seq: seq, ttl, start, group, first, [timed]
@@ -46,7 +48,13 @@ const (
 	snapshotTimed   = snapshotVersion | 2 // for a state in which times of day matter
 	snapshotShared  = snapshotTimed | 4   // for a shard to which all nodes propose
 	snapshotEvicts  = 8                   // added to any of them
+	snapshotCluster = 16                  // likewise
 )
+
+// clustered reports whether the snapshot must have the part for clusters.
+func (m *Machine) clustered() bool {
+	return m.members.confirm || len(m.Topology.raftGroups) > 0 || !m.receipts.isEmpty()
+}
 
 // timed reports whether the snapshot must hold the clock, and which messages wait for a time of day. Without that, older releases can
 // read the snapshot.
@@ -147,11 +155,10 @@ func (m *Machine) View() *View {
 		v.head[0] = snapshotShared
 		v.head = m.members.appendTo(v.head)
 	}
-	if m.Role == RoleQueue {
-		def := m.Order[0].Def
-		v.head = wire.AppendBytes(v.head, wire.AppendUvarint(def.Settings.appendTo(wire.AppendUvarint(nil, uint64(def.ID))), m.Revision))
-	} else {
-		v.head = m.schedules.appendTo(wire.AppendBytes(v.head, m.Topology.AppendTo(nil)))
+	v.head = m.appendDeclared(v.head)
+	if m.clustered() {
+		v.head[0] |= snapshotCluster
+		v.head = m.receipts.appendTo(m.Topology.appendGroups(m.appendReroutes(v.head)))
 	}
 	for _, q := range m.Order {
 		v.queues = append(v.queues, q.view())
@@ -163,6 +170,49 @@ func (m *Machine) View() *View {
 		}
 	}
 	return v
+}
+
+// appendDeclared appends topology and schedules.
+func (m *Machine) appendDeclared(dst []byte) []byte {
+	if m.Role.Declares() {
+		return m.schedules.appendTo(wire.AppendBytes(dst, m.Topology.AppendTo(nil)))
+	}
+	var queues []byte
+	if m.Role == RoleGroup {
+		queues = wire.AppendUvarint(wire.AppendUvarint(nil, uint64(m.placed)), uint64(len(m.Order)))
+	}
+	for _, q := range m.Order {
+		queues = appendPlaced(queues, q.Def, q.Revision)
+	}
+	return wire.AppendBytes(dst, queues)
+}
+
+// decodeDeclared reads what appendDeclared wrote, and makes the queues, which are empty.
+func (m *Machine) decodeDeclared(r *wire.Reader, timed bool) (err error) {
+	tr := wire.NewReader(r.Bytes())
+	var queues []*Queue
+	switch m.Role {
+	case RoleAll, RoleCatalogue:
+		if m.Topology, err = decodeTopology(&tr, TopologyLimits{}); err != nil {
+			return errtext.Errorf("snapshot: topology: %w", err)
+		}
+		m.schedules = decodeScheduleStates(r, m.Topology, m.Offset, timed)
+		m.populate()
+		return nil
+	case RoleQueue:
+		queues = append(queues, decodePlaced(&tr, 0))
+		m.Topology = topologyOf(queues[0].Def)
+	case RoleGroup:
+		m.placed, queues = decodeAllPlaced(&tr)
+		m.Topology = emptyTopology(TopologyLimits{})
+	}
+	if tr.Done() != nil {
+		return errtext.Errorf("snapshot: queue: %w", wire.ErrMalformed)
+	}
+	for _, q := range queues {
+		m.add(q)
+	}
+	return nil
 }
 
 func (q *Queue) view() queueView {
@@ -345,7 +395,7 @@ func DecodeMachine(b []byte, keep func(engine.Ref)) (*Machine, error) {
 // readHead reads what comes before the queues. It returns the first byte too.
 func readHead(r *wire.Reader) (m *Machine, first byte, err error) {
 	first = r.Byte()
-	version := first &^ snapshotEvicts
+	version := first &^ (snapshotEvicts | snapshotCluster)
 	switch {
 	case r.Err() != nil:
 		return nil, 0, errtext.Errorf("snapshot: %w", r.Err())
@@ -354,7 +404,7 @@ func readHead(r *wire.Reader) (m *Machine, first byte, err error) {
 			engine.ErrForeignDir, first, snapshotVersion, snapshotTimed, snapshotShared)
 	}
 	m = &Machine{Role: Role(r.Byte()), Queues: make(map[QueueID]*Queue), timers: newTimers()}
-	if m.Role > RoleQueue {
+	if m.Role > RoleGroup {
 		return nil, 0, errtext.Errorf("snapshot: %w", wire.ErrMalformed)
 	}
 	m.Now = Instant(r.Varint())
@@ -365,21 +415,15 @@ func readHead(r *wire.Reader) (m *Machine, first byte, err error) {
 	if m.Shared = version == snapshotShared; m.Shared {
 		m.members = decodeMembers(r)
 	}
-	tr := wire.NewReader(r.Bytes())
-	if m.Role == RoleQueue {
-		def := QueueDef{ID: QueueID(tr.Uvarint()), Settings: decodeQueue(&tr)}
-		m.Revision = tr.Uvarint()
-		if tr.Done() != nil || def.ID == 0 || !def.Settings.Equal(def.Settings.WithDefaults()) || def.validateSettings() != nil {
-			return nil, 0, errtext.Errorf("snapshot: queue: %w", wire.ErrMalformed)
+	if err := m.decodeDeclared(r, version != snapshotVersion); err != nil {
+		return nil, 0, err
+	}
+	if first&snapshotCluster != 0 {
+		m.decodeReroutes(r)
+		m.Topology.decodeGroups(r)
+		if m.receipts.decode(r); !m.clustered() {
+			r.Fail() // a machine would have written another version
 		}
-		m.Topology = topologyOf(def)
-	} else {
-		topology, err := decodeTopology(&tr, TopologyLimits{})
-		if err != nil {
-			return nil, 0, errtext.Errorf("snapshot: topology: %w", err)
-		}
-		m.Topology = topology
-		m.schedules = decodeScheduleStates(r, topology, m.Offset, version != snapshotVersion)
 	}
 	return m, first, nil
 }
@@ -390,10 +434,9 @@ func ReadMachine(r wire.Reader, keep func(engine.Ref)) (*Machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	version, evicts := first&^snapshotEvicts, first&snapshotEvicts != 0
-	m.populate()
+	version, evicts := first&^(snapshotEvicts|snapshotCluster), first&snapshotEvicts != 0
 	for _, q := range m.Order {
-		q.decode(&r, m.Role == RoleQueue, version != snapshotVersion, keep)
+		q.decode(&r, !m.Role.Declares(), version != snapshotVersion, keep)
 		if evicts {
 			q.decodeEviction(&r, m.Now)
 		}

@@ -69,6 +69,9 @@ type Topology struct {
 	updated       *btree.BTreeG[updated]  // the queues that were changed since they were declared
 	scheduleNames *btree.BTreeG[named[*ScheduleDef]]
 	owners        *btree.BTreeG[owned] // the sessions of exclusive queues
+	homes         *btree.BTreeG[home]  // of the queues that are in groups
+	raftGroups    []raftGroup          // by ascending number
+	Reroutes      uint64               // see reroutes.go
 }
 
 // named is an item of a tree that is ordered by name. It is passed by value, so that a look-up allocates nothing.
@@ -108,6 +111,7 @@ func emptyTopology(limits TopologyLimits) *Topology {
 		updated:       btree.NewG(treeDegree, byUpdated),
 		scheduleNames: btree.NewG(treeDegree, lessNamed[*ScheduleDef]),
 		owners:        btree.NewG(treeDegree, byOwned),
+		homes:         btree.NewG(treeDegree, byHome),
 	}
 }
 
@@ -125,6 +129,7 @@ func (t *Topology) clone() *Topology {
 	next.transients = t.transients.Clone()
 	next.updated = t.updated.Clone()
 	next.owners = t.owners.Clone()
+	next.homes = t.homes.Clone()
 	return &next
 }
 
@@ -356,6 +361,7 @@ func (e *editor) removeQueue(name string) {
 	t.queueIDs.Delete(numbered{id: q.value.ID})
 	t.updated.Delete(updated{id: q.value.ID})
 	t.owners.Delete(owned{id: q.value.ID})
+	t.homes.Delete(home{id: q.value.ID})
 	t.transients.Delete(numbered{id: q.value.ID})
 	e.removed = append(e.removed, *q.value)
 }
@@ -541,33 +547,33 @@ func topologyOf(def QueueDef) *Topology {
 	return t
 }
 
-func (m *Machine) declare(session SessionID, limits TopologyLimits, ds []Declaration, out []Effect) (engine.Answer, []Effect) {
+func (m *Machine) declare(session SessionID, limits TopologyLimits, g Grouping, ds []Declaration, out []Effect) (engine.Answer, []Effect) {
 	out = m.sweep(out)
 	had := m.Topology.within(limits)
 	if err := had.AnyLockedFor(session, ds); err != nil {
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
 	}
 	next, created, err := had.declare(ds)
+	if err == nil {
+		err = m.mayOwn(session, created)
+	}
 	if err != nil {
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
 	}
 	next.own(session, created)
+	next.assign(created, g)
+	answer := m.reroute(had, next, ds, false)
 	next, out = m.renewed(ds, had, next, out)
 	if next == had {
-		return engine.Answer{Code: AnswerOK}, out
+		return answer, out
 	}
 	out = m.adopt(next, out)
 	for _, def := range created {
-		if !m.holds(def) {
-			continue // it gets a shard of its own
+		if m.holds(def) {
+			m.create(newQueue(def))
 		}
-		q := newQueue(def)
-		q.now = m.Now
-		q.renew()
-		m.add(q)
-		m.arm(q)
 	}
-	return engine.Answer{Code: AnswerOK}, append(out, Effect{Kind: EffectTopology})
+	return answer, append(out, Effect{Kind: EffectTopology})
 }
 
 // adopt makes next the topology, and brings the state of the schedules in line with it.
@@ -593,11 +599,12 @@ func (m *Machine) remove(session SessionID, only RemoveOnly, ds []Declaration, o
 	if err != nil {
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
 	}
+	answer := m.reroute(m.Topology, next, ds, true)
 	if next == m.Topology {
-		return engine.Answer{Code: AnswerOK}, out
+		return answer, out
 	}
 	out = m.dropAll(removed, m.adopt(next, out))
-	return engine.Answer{Code: AnswerOK}, append(out, Effect{Kind: EffectTopology})
+	return answer, append(out, Effect{Kind: EffectTopology})
 }
 
 // dropAll drops the queues that were removed from the topology, as far as they are here.

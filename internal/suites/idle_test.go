@@ -249,7 +249,8 @@ func TestIdleCommands(t *testing.T) {
 	}
 	for kind := 1; kind <= commandKinds(); kind++ {
 		switch machine.CommandKind(kind) { //nolint:exhaustive // these are for clusters
-		case machine.CmdLead, machine.CmdMember, machine.CmdPart, machine.CmdPrepare:
+		case machine.CmdLead, machine.CmdMember, machine.CmdPart, machine.CmdPrepare, machine.CmdPlace, machine.CmdTransfer,
+			machine.CmdForget:
 			continue
 		}
 		if all.n[kind] == 0 {

@@ -1,0 +1,270 @@
+package machine
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// In a cluster several queues share a shard, their Raft group. The catalogue gives each new queue its group. A group has the number that
+// the shard of its first queue would have had, and it stays when its queues are deleted.
+//
+// The machine of a group starts empty. Each broker compares it with the catalogue and proposes what is missing, as a CmdPlace. Ids rise,
+// and a group takes queues in that order. So a command that comes twice, or from a broker that lags, brings no deleted queue back.
+
+// MaxGroups is the highest Grouping.Most.
+const MaxGroups = 1024
+
+// raftGroup is a group as the catalogue knows it.
+type raftGroup struct {
+	number uint64
+	last   QueueID // the newest queue that it was given, which may be deleted
+}
+
+// home is the group of a queue.
+type home struct {
+	id    QueueID
+	group uint64
+}
+
+func byHome(a, b home) bool { return a.id < b.id }
+
+// OwnShard returns the number of the shard for a queue that is in no group.
+func OwnShard(id QueueID) uint64 { return uint64(id) + 1 }
+
+// Group returns the number of the group of a queue; 0: it is in none.
+func (t *Topology) Group(id QueueID) uint64 {
+	h, _ := t.homes.Get(home{id: id})
+	return h.group
+}
+
+// Deleted reports whether a queue with that id does not exist, and never will.
+func (t *Topology) Deleted(id QueueID) bool {
+	return id < t.nextID && !t.queueIDs.Has(numbered{id: id})
+}
+
+func (t *Topology) findGroup(number uint64) (int, bool) {
+	return slices.BinarySearchFunc(t.raftGroups, number, func(g raftGroup, n uint64) int { return cmp.Compare(g.number, n) })
+}
+
+// Grouping is what the proposer of a declaration says about groups. With the zero value each new queue gets a shard of its own.
+type Grouping struct {
+	Most  int // groups that there may be
+	Loads []Load
+}
+
+// Load is the commands a second of a group.
+type Load struct {
+	Group    uint64
+	Commands uint32
+}
+
+// AppendTo appends g to a command of AppendDeclare.
+func (g Grouping) AppendTo(dst []byte) []byte {
+	if g.Most == 0 {
+		return dst
+	}
+	dst = wire.AppendUvarint(wire.AppendUvarint(dst, uint64(g.Most)), uint64(len(g.Loads)))
+	for _, l := range g.Loads {
+		dst = wire.AppendUvarint(wire.AppendUvarint(dst, l.Group), uint64(l.Commands))
+	}
+	return dst
+}
+
+func (m *Machine) decodeGrouping(r *wire.Reader) (g Grouping) {
+	if r.Len() == 0 || m.Role != RoleCatalogue {
+		return g
+	}
+	g.Most = int(min(r.Uvarint(), MaxGroups))
+	for range r.Count(2) {
+		g.Loads = append(g.Loads, Load{r.Uvarint(), decodeUint32(r)})
+	}
+	return g
+}
+
+// assign gives each new queue a group: that of its AtomicSet, else an empty one, else a new one, else the one with the least to do. A queue
+// counts as one command a second there. If there are new queues, t must not be shared yet.
+func (t *Topology) assign(created []QueueDef, g Grouping) {
+	if g.Most == 0 || len(created) == 0 {
+		return
+	}
+	t.raftGroups = slices.Clone(t.raftGroups)
+	work, sets := make([]uint64, len(t.raftGroups)), map[string]int{}
+	count := func(def *QueueDef, i int) {
+		if work[i]++; def.AtomicSet != "" {
+			sets[def.AtomicSet] = i
+		}
+	}
+	t.queueIDs.Ascend(func(q numbered) bool {
+		if i, ok := t.findGroup(t.Group(q.id)); ok {
+			count(q.def, i)
+		}
+		return true
+	})
+	for _, l := range g.Loads {
+		if i, ok := t.findGroup(l.Group); ok && work[i] > 0 {
+			work[i] += uint64(l.Commands)
+		}
+	}
+	for _, def := range created {
+		i, known := sets[def.AtomicSet]
+		if !known {
+			if len(work) < g.Most && !slices.Contains(work, 0) {
+				t.raftGroups, work = append(t.raftGroups, raftGroup{number: OwnShard(def.ID)}), append(work, 0)
+			}
+			i = slices.Index(work, slices.Min(work))
+		}
+		count(&def, i)
+		t.raftGroups[i].last = def.ID
+		t.homes.ReplaceOrInsert(home{def.ID, t.raftGroups[i].number})
+	}
+}
+
+// Plan is what a group has to hold by one topology.
+type Plan struct {
+	Group  uint64
+	Queues []QueueID // ascending
+	last   QueueID
+	of     *Topology
+}
+
+// Plans returns one for each group, by ascending number.
+func (t *Topology) Plans() []Plan {
+	plans := make([]Plan, len(t.raftGroups))
+	for i, g := range t.raftGroups {
+		plans[i] = Plan{Group: g.number, last: g.last, of: t}
+	}
+	t.homes.Ascend(func(h home) bool {
+		i, _ := t.findGroup(h.group)
+		plans[i].Queues = append(plans[i].Queues, h.id)
+		return true
+	})
+	return plans
+}
+
+// NewGroupMachine returns a machine with RoleGroup and no queues.
+func NewGroupMachine() *Machine { return NewMachine(RoleGroup, emptyTopology(TopologyLimits{})) }
+
+// Place is a step that brings a group closer to a Plan.
+type Place struct {
+	drop, add []QueueID
+	upTo      QueueID // no queue up to this one is added later
+	of        *Topology
+}
+
+// placeStep is how many queues a Place adds at most, and how many it drops.
+const placeStep = 256
+
+// Toward returns the next step to p. It is nil if the group has followed p, or a later plan.
+func (m *Machine) Toward(p Plan) *Place {
+	c := Place{upTo: p.last, of: p.of}
+	for _, q := range m.Order {
+		if len(c.drop) < placeStep && p.of.Deleted(q.Def.ID) {
+			c.drop = append(c.drop, q.Def.ID)
+		}
+	}
+	if len(c.drop) == 0 && m.placed >= p.last {
+		return nil
+	}
+	from, _ := slices.BinarySearch(p.Queues, m.placed+1)
+	if c.add = p.Queues[from:]; len(c.add) > placeStep {
+		c.add, c.upTo = c.add[:placeStep], c.add[placeStep-1]
+	}
+	return &c
+}
+
+// AppendTo appends the command: the ids to drop, as AppendTargets writes them; upTo; count, then the queues to add, see appendPlaced.
+func (c *Place) AppendTo(dst []byte, at Instant) []byte {
+	dst = AppendTargets(AppendHeader(dst, CmdPlace, at), c.drop)
+	dst = wire.AppendUvarint(wire.AppendUvarint(dst, uint64(c.upTo)), uint64(len(c.add)))
+	for _, id := range c.add {
+		def, _ := c.of.QueueByID(id)
+		dst = appendPlaced(dst, def, c.of.Revision(id))
+	}
+	return dst
+}
+
+// appendPlaced appends a queue that is not where the catalogue is: id, settings, revision.
+func appendPlaced(dst []byte, def QueueDef, revision uint64) []byte {
+	return wire.AppendUvarint(def.Settings.appendTo(wire.AppendUvarint(dst, uint64(def.ID))), revision)
+}
+
+// decodePlaced returns the empty queue. Its id must be above after.
+func decodePlaced(r *wire.Reader, after QueueID) *Queue {
+	q := newQueue(QueueDef{ID: QueueID(r.Uvarint()), Settings: decodeQueue(r)})
+	q.Revision = r.Uvarint()
+	if r.Err() != nil || q.Def.ID <= after || !q.Def.Equal(q.Def.WithDefaults()) || q.Def.validateSettings() != nil {
+		r.Fail()
+	}
+	return q
+}
+
+// decodeAllPlaced reads an id, a count, and so many queues in the order of their ids, none of which is above the first number.
+func decodeAllPlaced(r *wire.Reader) (upTo QueueID, all []*Queue) {
+	upTo, last := QueueID(r.Uvarint()), QueueID(0)
+	for n := r.Count(12); n > 0 && r.Err() == nil; n-- {
+		q := decodePlaced(r, last)
+		all, last = append(all, q), q.Def.ID
+	}
+	if last > upTo {
+		r.Fail()
+	}
+	return upTo, all
+}
+
+func (m *Machine) place(r *wire.Reader, out []Effect) []Effect {
+	var drop []QueueDef
+	for range r.Count(1) {
+		drop = append(drop, QueueDef{ID: QueueID(r.Uvarint())})
+	}
+	upTo, add := decodeAllPlaced(r)
+	if m.Role != RoleGroup {
+		r.Fail()
+	}
+	mustDecode(CmdPlace, r.Done())
+	out = m.dropAll(drop, out)
+	for _, q := range add {
+		if q.Def.ID > m.placed {
+			m.create(q)
+		}
+	}
+	m.placed = max(m.placed, upTo)
+	return append(out, Effect{Kind: EffectPlaced})
+}
+
+// appendGroups encodes the groups for a snapshot of the catalogue: count, then number, last and the queues of each.
+func (t *Topology) appendGroups(dst []byte) []byte {
+	dst = wire.AppendUvarint(dst, uint64(len(t.raftGroups)))
+	for _, p := range t.Plans() {
+		dst = AppendTargets(wire.AppendUvarint(wire.AppendUvarint(dst, p.Group), uint64(p.last)), p.Queues)
+	}
+	return dst
+}
+
+func (t *Topology) decodeGroups(r *wire.Reader) {
+	before := OwnShard(ParkingID)
+	for range r.Count(3) {
+		g, last := raftGroup{r.Uvarint(), QueueID(r.Uvarint())}, QueueID(0)
+		if g.number <= before || g.last >= t.nextID || g.number > OwnShard(g.last) {
+			r.Fail()
+		}
+		t.raftGroups, before = append(t.raftGroups, g), g.number
+		for range r.Count(1) {
+			id := QueueID(r.Uvarint())
+			if _, twice := t.homes.ReplaceOrInsert(home{id, g.number}); twice || id <= last || id > g.last || t.Deleted(id) {
+				r.Fail()
+			}
+			last = id
+		}
+	}
+}
+
+func (t *Topology) checkGroups() {
+	t.homes.Ascend(func(h home) bool {
+		i, ok := t.findGroup(h.group)
+		invariant.Check(ok && h.id <= t.raftGroups[i].last && !t.Deleted(h.id), "machine 6: queue %d is in group %d", h.id, h.group)
+		return true
+	})
+}

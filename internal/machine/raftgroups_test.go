@@ -1,0 +1,200 @@
+package machine
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/route"
+)
+
+// Goal: the shards of a cluster come to agree, whichever commands are late or repeated: groups hold the queues of the catalogue, and a
+// message of another shard arrives once. Method: command by command; after each of them a snapshot says the same.
+
+func newCatalogue(t *testing.T) *shared {
+	return newShared(t, NewMachine(RoleCatalogue, NewTopology(TopologyLimits{})))
+}
+
+func (s *shared) declares(g Grouping, ds ...Declaration) uint64 {
+	return s.apply(g.AppendTo(AppendDeclare(nil, s.now, 0, TopologyLimits{}, ds)))
+}
+
+func (s *shared) removes(ds ...Declaration) uint64 {
+	return s.apply(AppendRemove(nil, s.now, 0, 0, ds))
+}
+
+// follows makes s the first group of a catalogue, and returns the commands.
+func (s *shared) follows(catalogue *shared) (cmds [][]byte) {
+	plan := catalogue.m.Topology.Plans()[0]
+	for step := s.m.Toward(plan); step != nil; step = s.m.Toward(plan) {
+		cmds = append(cmds, step.AppendTo(nil, s.now))
+		s.apply(cmds[len(cmds)-1])
+	}
+	return cmds
+}
+
+// survivesDamage changes each byte of the snapshot. What still decodes can be used.
+func (s *shared) survivesDamage() {
+	whole := s.m.AppendTo(nil)
+	for i := range whole {
+		for _, to := range []byte{0, 1, 100} {
+			b := slices.Clone(whole)
+			b[i] = to
+			if m, err := DecodeMachine(b, func(engine.Ref) {}); err == nil {
+				m.Topology.checkGroups()
+				require.NotEmpty(s.t, m.AppendTo(nil))
+			}
+		}
+	}
+}
+
+func TestRaftGroupOfANewQueue(t *testing.T) {
+	s := newCatalogue(t)
+	group := func(name, set string, most int, loads ...Load) int {
+		require.Equal(t, AnswerOK, s.declares(Grouping{most, loads}, Settings{Name: name, AtomicSet: set}))
+		def, _ := s.m.Topology.Queue(name)
+		return int(s.m.Topology.Group(def.ID))
+	}
+	require.Equal(t, 3, group("a", "set", 2))
+	require.Equal(t, 3, group("b", "set", 2), "with its set, though there is room for a group")
+	require.Equal(t, 5, group("c", "", 2))
+	require.Equal(t, 5, group("d", "", 2), "the one with fewer queues")
+	require.Equal(t, 5, group("e", "", 2, Load{3, 100}), "the one with less load")
+	require.Equal(t, 3, group("a", "set", 9), "a queue never moves")
+	require.Equal(t, 0, group("own", "", 0))
+	require.Equal(t, AnswerError, s.declares(Grouping{}, Settings{Name: "a", AtomicSet: "other"}))
+	s.removes(Settings{Name: "a"}, Settings{Name: "b"})
+	require.Equal(t, 3, group("f", "", 9, Load{3, 100}), "an empty group before a new one")
+	s.survivesDamage()
+}
+
+func TestRaftGroupFollowsInSteps(t *testing.T) {
+	c, g := newCatalogue(t), newShared(t, NewGroupMachine())
+	var all []Declaration
+	for i := range placeStep + 2 {
+		all = append(all, Settings{Name: fmt.Sprint("q", i)})
+	}
+	c.declares(Grouping{Most: 1}, all...)
+	early, cmds := c.m.Topology.Plans()[0], g.follows(c)
+	require.Len(t, cmds, 2)
+	require.Len(t, g.m.Order, len(all))
+
+	// A queue is deleted before the group has heard of it.
+	c.declares(Grouping{Most: 1}, Settings{Name: "brief"})
+	cmds = append(cmds, g.m.Toward(c.m.Topology.Plans()[0]).AppendTo(nil, g.now))
+	c.removes(append(all[1:], Settings{Name: "brief"})...)
+	require.Len(t, g.follows(c), 2)
+	g.apply(AppendPause(nil, g.now, 2, true))
+	for _, late := range cmds {
+		g.apply(late)
+	}
+	require.Len(t, g.m.Order, 1, "a deleted queue is back")
+	require.True(t, g.m.Order[0].Paused(), "a queue has begun anew")
+
+	c.declares(Grouping{Most: 1}, Settings{Name: "q1", Expires: time.Minute})
+	g.follows(c)
+	require.Nil(t, g.m.Toward(early), "a broker that lags would drop a queue that it does not know")
+	for _, q := range g.m.Order { // each has its own revision
+		require.Equal(t, AnswerOK, g.apply(AppendQueueUpdate(nil, g.now, q.Def, 1)))
+	}
+	g.passes(time.Minute)
+	require.Equal(t, []Ending{EndsNot, EndsUnused}, []Ending{g.m.Order[0].Ending(), g.m.Order[1].Ending()})
+	g.survivesDamage()
+	require.Panics(t, func() { c.apply(cmds[0]) })
+}
+
+func TestTransferArrivesOnce(t *testing.T) {
+	s := newShared(t, NewQueueMachine(QueueDef{2, Settings{Name: "q", MaxMessages: 3}.WithDefaults()}, 1))
+	sends := func(c Receipt, answer uint64, holds int) {
+		t.Helper()
+		cmd := AppendMessage(AppendTransfer(nil, s.now, c), &Message{Body: []byte("dead")}, MessageID{1, 1}, nil)
+		var e Envelope
+		require.NoError(t, e.Find(cmd))
+		require.Equal(t, "dead", string(e.Body))
+		require.Equal(t, answer, s.apply(cmd))
+		require.Equal(t, holds, s.m.Order[0].Size())
+	}
+	dead := func(seq, seen uint64) Receipt { return Receipt{9, DeadDebt(7, seq), 2, seen} }
+	sends(dead(1, 10), AnswerOK, 1)
+	s.passes(MaxDelay)
+	sends(dead(1, 11), AnswerOK, 1)
+	s.apply(AppendForget(nil, s.now, []Receipt{dead(1, 12)}))
+	s.apply(AppendForget(nil, s.now, []Receipt{dead(0, 5)})) // of a node that lags
+	require.Empty(t, s.m.Receipts(Receipt{}, 9))
+	sends(dead(1, 11), AnswerStale, 1)
+	sends(dead(2, 12), AnswerOK, 2)
+	fire := Receipt{1, FireDebt("nightly", 5), 2, 1}
+	sends(fire, AnswerOK, 3)
+	sends(fire, AnswerOK, 3)
+	sends(dead(3, 12), AnswerFull, 3)
+	require.Equal(t, []Receipt{fire}, s.m.Receipts(Receipt{}, 1))
+	require.Equal(t, []Receipt{dead(2, 12)}, s.m.Receipts(fire, 9))
+	s.survivesDamage()
+
+	require.True(t, s.m.Owes(ReplayDebt(2, 1, 1)))
+	require.False(t, s.m.Owes(DeadDebt(2, 1)) || s.m.Owes(ReplayDebt(3, 1, 1)))
+	require.False(t, s.m.Owes(ReplayDebt(2, 1, 2)), "an edit makes it another message")
+	s.apply(AppendPurge(nil, s.now, 2))
+	require.False(t, s.m.Owes(ReplayDebt(2, 1, 1)))
+	sends(dead(3, 12), AnswerOK, 1)
+}
+
+func TestFireIsOwedOverAnUpdate(t *testing.T) {
+	s := newCatalogue(t)
+	s.declares(Grouping{}, Schedule{Name: "s", Every: time.Minute})
+	due := s.now + Instant(time.Minute)
+	s.apply(Fire{Schedule: 2, Next: due}.AppendTo(nil, s.now))
+	s.passes(time.Minute)
+	s.apply(AppendUpdate(nil, s.now, 0, Schedule{Name: "s", Every: time.Hour}))
+	require.True(t, s.m.Owes(FireDebt("s", due)))
+	require.False(t, s.m.Owes(FireDebt("other", due)))
+	s.apply(Fire{Schedule: 3, Due: due, Outcome: OutcomeElsewhere, Fire: due, Next: 2 * due}.AppendTo(nil, s.now))
+	require.False(t, s.m.Owes(FireDebt("s", due)))
+}
+
+func TestReroutesWaitForEachSession(t *testing.T) {
+	s, g := newCatalogue(t), Grouping{Most: 1}
+	s.joins(1, 1)
+	s.joins(2, 1)
+	s.apply(AppendRoutes(nil, 1, 0))
+	require.False(t, KnowsTime(AppendRoutes(nil, 1, 0)))
+	exchange, binding := route.Exchange{Name: "x"}, route.Binding{Exchange: "x", Queue: "q"}
+	require.Equal(t, AnswerOK, s.declares(g, exchange, Settings{Name: "q"}, Schedule{Name: "s", Every: time.Hour}))
+	require.Equal(t, AnswerNumber+1, s.declares(g, binding))
+	require.Equal(t, AnswerNumber+1, s.declares(g, binding), "a repeat waits for the same")
+	s.apply(AppendRoutes(nil, 1, 1))
+	require.False(t, s.m.AllRoute(1))
+	s.joins(2, 2)
+	require.True(t, s.m.AllRoute(1))
+	require.Equal(t, AnswerNumber+2, s.removes(Settings{Name: "q"}), "its binding goes too")
+	s.declares(g, Settings{Name: "q"})
+	require.Equal(t, AnswerOK, s.removes(Settings{Name: "q"}))
+	require.Equal(t, AnswerNumber+3, s.removes(exchange))
+	s.declares(Grouping{}, Settings{Name: "own"})
+	require.Equal(t, AnswerNumber+4, s.removes(Settings{Name: "own"}))
+	s.passes(time.Minute)
+	require.True(t, s.m.AllRoute(4))
+}
+
+func TestExclusiveQueueEndsWithItsSession(t *testing.T) {
+	for name, end := range map[string]func(*shared, uint32){
+		"it leaves":       func(s *shared, session uint32) { s.apply(AppendLeave(nil, session)) },
+		"it starts again": func(s *shared, _ uint32) { s.joins(1, 2) },
+		"its lease ends":  func(s *shared, _ uint32) { s.passes(time.Minute) },
+	} {
+		s := newCatalogue(t)
+		session, ds := s.joins(1, 1), []Declaration{Settings{Name: "q", Transient: true, Exclusive: true}}
+		declare := AppendDeclare(nil, s.now, SessionID(session), TopologyLimits{}, ds)
+		s.apply(declare)
+		s.apply(AppendLeave(nil, s.joins(2, 1)))
+		s.apply(AppendLead(nil, s.now, Clock{}, time.Minute))
+		require.NoError(t, s.m.Topology.Missing(ds), name)
+		end(s, session)
+		require.Equal(t, AnswerError, s.apply(declare), name)
+		require.ErrorIs(t, s.m.Topology.Missing(ds), engine.ErrNotFound, name)
+	}
+}

@@ -1,0 +1,76 @@
+package machine
+
+import (
+	"slices"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// A node that has not heard of a new queue or exchange notices that by itself, since it does not find the name. A group tells it that a
+// queue is deleted. But nothing tells it of a binding. So the catalogue counts such changes, each node says up to which of them it routes,
+// and the call that made one waits for all nodes that have a session.
+
+// AppendRoutes appends the command with which a node says that it routes by a topology with so many Reroutes. The catalogue counts them
+// from the first such command on.
+func AppendRoutes(dst []byte, node, reroutes uint64) []byte {
+	dst = append(AppendHeader(dst, CmdMember, 0), byte(memberRoutes))
+	return wire.AppendUvarint(wire.AppendUint64(dst, node), reroutes)
+}
+
+func (l *members) routes(node, reroutes uint64) {
+	l.confirm = true
+	for i := range l.all {
+		if x := &l.all[i]; x.node == node {
+			x.routes = max(x.routes, reroutes)
+		}
+	}
+}
+
+// AllRoute reports whether each node with a session routes by a topology with at least so many Reroutes.
+func (m *Machine) AllRoute(reroutes uint64) bool {
+	return !slices.ContainsFunc(m.members.all, func(x clusterNode) bool { return x.routes < reroutes })
+}
+
+// reroute returns the answer to a command that has made next out of had, by declaring or removing ds. If the caller has to wait for all
+// nodes, that is AnswerNumber and the Reroutes to wait for. It waits also if nothing has changed: another call may just have done that.
+func (m *Machine) reroute(had, next *Topology, ds []Declaration, removes bool) engine.Answer {
+	unnoticed := func(d Declaration) bool {
+		switch d := d.(type) {
+		case route.Binding:
+			return true
+		case route.Exchange:
+			return removes || d.Alternate != "" // it may be the alternate of another
+		case Settings:
+			def, ok := had.Queue(d.Name)
+			return removes && ok && had.Group(def.ID) == 0
+		}
+		return false
+	}
+	_, before, _ := had.Size()
+	_, bindings, _ := next.Size()
+	if !m.members.confirm || m.Role != RoleCatalogue || bindings == before && !slices.ContainsFunc(ds, unnoticed) {
+		return engine.Answer{Code: AnswerOK}
+	}
+	if next.Table != had.Table {
+		next.Reroutes++
+	}
+	return engine.Answer{Code: AnswerNumber + next.Reroutes}
+}
+
+// appendReroutes encodes for a snapshot whether they are counted, how many there were, and up to which each node routes.
+func (m *Machine) appendReroutes(dst []byte) []byte {
+	dst = wire.AppendUvarint(wire.AppendBool(dst, m.members.confirm), m.Topology.Reroutes)
+	for _, x := range m.members.all {
+		dst = wire.AppendUvarint(dst, x.routes)
+	}
+	return dst
+}
+
+func (m *Machine) decodeReroutes(r *wire.Reader) {
+	m.members.confirm, m.Topology.Reroutes = r.Bool(), r.Uvarint()
+	for i := range m.members.all {
+		m.members.all[i].routes = r.Uvarint()
+	}
+}

@@ -1,0 +1,282 @@
+package replicate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// Goal: what concerns several Raft groups, or all nodes, happens once and is seen everywhere. Method: three brokers, whose commands a test
+// can drop, and whose replicas it can hold up.
+
+// meddled is a cluster for that.
+type meddled struct {
+	*brokers
+	engines []*tapped
+	drops   atomic.Pointer[func(node uint64, cmd []byte) bool]
+}
+
+type meddledNode struct {
+	*tapped
+	of *meddled
+}
+
+type meddledLog struct {
+	*shardLog
+	of *meddled
+}
+
+var errDropped = errors.New("dropped by the test")
+
+func (n meddledNode) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+	l, err := n.tapped.Open(ctx, shard, m)
+	if err != nil {
+		return nil, err
+	}
+	return meddledLog{l.(*shardLog), n.of}, nil
+}
+
+// encoded is a proposal whose command was looked at.
+type encoded struct {
+	bourse.Proposal
+	cmd []byte
+}
+
+func (p encoded) AppendTo(dst []byte) []byte { return append(dst, p.cmd...) }
+
+func (l meddledLog) Propose(p bourse.Proposal) error {
+	cmd := p.AppendTo(nil)
+	if drops := l.of.drops.Load(); drops != nil && (*drops)(l.node.cfg.NodeID, cmd) {
+		return errDropped
+	}
+	return l.shardLog.Propose(encoded{p, cmd})
+}
+
+func startMeddled(t *testing.T) (*meddled, *callers) {
+	b := &meddled{brokers: &brokers{cluster: newCluster(t, 30*time.Millisecond)}}
+	c := newCallers(t)
+	c.ok(b.start())
+	t.Cleanup(func() { b.closeAll(t) })
+	for _, n := range b.nodes {
+		e, clock := &tapped{member: n, machines: map[uint64]bourse.Machine{}}, &steppedClock{start: time.Now()}
+		broker, err := bourse.NewBroker(c.ctx, bourse.Options{Engine: meddledNode{e, b}, Clock: clock})
+		c.ok(err)
+		b.engines, b.clocks, b.all, c.all = append(b.engines, e), append(b.clocks, clock), append(b.all, broker), append(c.all, broker)
+	}
+	return b, c
+}
+
+// interrupt drops all commands of a kind. tried reports whether a node has proposed one.
+func (b *meddled) interrupt(kind machine.CommandKind) (tried func(node uint64) bool) {
+	var nodes [4]atomic.Bool
+	drops := func(node uint64, cmd []byte) bool {
+		if machine.CommandKind(cmd[0]) == kind {
+			nodes[node].Store(true)
+		}
+		return machine.CommandKind(cmd[0]) == kind
+	}
+	b.drops.Store(&drops)
+	return func(node uint64) bool { return nodes[node].Load() }
+}
+
+// eachLeads has each node lead until it has tried, and then ends the interruption.
+func (b *meddled) eachLeads(shards uint64, tried func(uint64) bool) {
+	for node := uint64(1); node <= 3; node++ {
+		until(b.tb, "the next leader has sent it too", func() bool { b.gather(node, shards); return tried(node) })
+	}
+	b.drops.Store(nil)
+}
+
+// forgets waits until a queue has got a message and its group has no receipts.
+func (b *meddled) forgets(c *callers, queue string) {
+	for i, e := range b.engines {
+		until(c, "the receipts are gone", func() bool {
+			s, _ := b.at(i).QueueStats(queue)
+			m, err := machine.DecodeMachine(e.snapshot(c.T, s.Shard), func(bourse.Ref) {})
+			return err == nil && s.Enqueued > 0 && len(m.Receipts(machine.Receipt{}, 1)) == 0
+		})
+	}
+}
+
+func TestDeadLetterAndReplayArriveOnce(t *testing.T) {
+	t.Parallel()
+	b, c := startMeddled(t)
+	c.mortal(bourse.Queue{})
+	c.put(to(c.q), "a")
+	tried := b.interrupt(machine.CmdForwarded)
+	c.ok(c.get(c.q).Reject("bad"))
+	b.eachLeads(3, tried)
+	b.forgets(c, c.r)
+
+	b.interrupt(machine.CmdChange)
+	for range 2 {
+		_, err := c.next().Replay(c.ctx, c.r, bourse.ReplayOptions{})
+		c.is(err, bourse.ErrUnknownOutcome)
+	}
+	b.drops.Store(nil)
+	done, err := c.next().Replay(c.ctx, c.r, bourse.ReplayOptions{})
+	c.equal("1 <nil>", done.Moved, err)
+	c.drain(c.q, "a")
+	c.drain(c.r, "")
+	b.forgets(c, c.q)
+}
+
+func TestFireArrivesOnce(t *testing.T) {
+	t.Parallel()
+	b, c := startMeddled(t)
+	s := bourse.Schedule{Name: "s", Every: time.Second, CatchUp: bourse.CatchUpAll, Message: to(c.q)}
+	c.declare(bourse.Queue{Name: c.q}, s)
+	c.comes(c.q, ready(1))
+	b.eachLeads(1, b.interrupt(machine.CmdFire))
+	c.ok(c.next().Delete(c.ctx, s))
+	b.forgets(c, c.q)
+	seen := map[string]bool{}
+	for m, err := range c.next().Browse(c.ctx, c.q, bourse.BrowseOptions{}) {
+		c.ok(err)
+		c.equal("false", seen[m.ID])
+		seen[m.ID] = true
+	}
+}
+
+// holdUp keeps the replica of a shard at a node from applying.
+func (b *brokers) holdUp(i int, shard uint64) (goOn func()) {
+	b.nodes[i].mu.Lock()
+	r := b.nodes[i].logs[shard].replica
+	b.nodes[i].mu.Unlock()
+	r.run.Lock()
+	return sync.OnceFunc(r.run.Unlock)
+}
+
+// briefly is for a call that must not succeed. On a slow computer the test proves less, and does not fail.
+func (c *callers) briefly() context.Context {
+	ctx, cancel := context.WithTimeout(c.ctx, 300*time.Millisecond)
+	c.Cleanup(cancel)
+	return ctx
+}
+
+func TestNodeThatLagsSaysNothingStale(t *testing.T) {
+	t.Parallel()
+	var slept atomic.Int64
+	b := startBrokersWith(t, func(n *Node) {
+		if firstLeads(n); n.cfg.NodeID == 3 {
+			n.sleep.ask = func() time.Duration { return suspended() + time.Duration(slept.Load()) }
+		}
+	})
+	c := newCallers(t, b.at(0), b.at(1), b.at(2))
+	c.declare(bourse.Exchange{Name: c.x, Kind: bourse.Fanout}, bourse.Queue{Name: c.r}, bourse.Queue{Name: c.q},
+		bourse.Binding{Exchange: c.x, Queue: c.r})
+	c.put(bourse.Message{Exchange: c.x}, "a b c") // all have joined
+
+	goOn := b.holdUp(2, 4) // q; another goroutine of the library applies the catalogue
+	defer goOn()
+	c.ok(b.at(0).Publish(c.ctx, bourse.Message{RoutingKey: c.q, ID: "new"}))
+	_, err := b.at(2).Find(c.briefly(), c.q, "new")
+	c.is(err, context.DeadlineExceeded)
+	goOn()
+
+	goOn = b.holdUp(2, 1)
+	defer goOn()
+	c.ok(b.at(0).Declare(c.ctx, bourse.Exchange{Name: "missed"}))
+	binding := bourse.Binding{Exchange: c.x, Queue: c.q}
+	c.is(b.at(0).Declare(c.briefly(), binding), context.DeadlineExceeded)
+	// The node's computer was suspended for a lease, so the others may not have waited for it.
+	slept.Store(int64(patience))
+	b.nodes[2].sleep.at(patience)
+	c.is(b.at(2).Publish(c.briefly(), bourse.Message{Exchange: c.x}), context.DeadlineExceeded)
+	goOn()
+	c.declare(binding)
+	c.put(bourse.Message{Exchange: c.x}, "d e f")
+	c.all = c.all[:2]
+	c.drain(c.q, "new d e f")
+}
+
+func TestReplicaThatLagsHoldsUpOnlyItsNode(t *testing.T) {
+	t.Parallel()
+	b := startBrokersWith(t, firstLeads)
+	c := newCallers(t, b.at(0), b.at(1), b.at(2))
+	c.declare(bourse.Exchange{Name: c.x}, bourse.Queue{Name: c.q}, bourse.Queue{Name: c.r, AtomicSet: "set"},
+		bourse.Binding{Exchange: c.x, Queue: c.q})
+	c.put(bourse.Message{Exchange: c.x}, "a b c")
+	goOn := b.holdUp(2, 4) // another goroutine of the library applies the catalogue and q
+	defer goOn()
+	bound := make(chan error, 1)
+	go func() {
+		bound <- b.at(0).Declare(c.ctx, bourse.Queue{Name: c.x, AtomicSet: "set"}, bourse.Binding{Exchange: c.x, Queue: c.x})
+	}()
+	until(t, "Declare returns", func() bool { b.clocks[2].skip(time.Second); return len(bound) > 0 })
+	c.ok(<-bound)
+	c.is(b.at(2).Publish(c.briefly(), bourse.Message{Exchange: c.x}), context.DeadlineExceeded)
+}
+
+func TestQueuesFollowTheirSession(t *testing.T) {
+	t.Parallel()
+	b := startGroups(t, 1)
+	owner, c := newCallers(t, b.at(2)), newCallers(t, b.at(0), b.at(1))
+	own, shared := bourse.Queue{Name: c.q, Transient: true, Exclusive: true}, bourse.Queue{Name: c.r, Transient: true, AutoDelete: true}
+	c.is(c.next().Declare(c.ctx, bourse.Queue{Name: c.q, Transient: true}), bourse.ErrInvalid)
+	owner.declare(own, shared, bourse.Exchange{Name: c.x}, bourse.Queue{Name: c.x, SingleActiveConsumer: true})
+	owner.subscribe(c.r, 1)
+	active, standby := owner.subscribe(c.x, 1), c.subscribe(c.x, 1)
+	c.put(to(c.x), "a")
+	epoch := owner.take(active, "a").Epoch()
+	c.put(to(c.q), "a b")
+	b.gather(1, 3)
+	b.gather(2, 3)
+	c.refuses(c.q, bourse.ErrLocked)
+	c.is(c.next().Delete(c.ctx, own), bourse.ErrLocked)
+	owner.equal("a", owner.get(c.q).ID)
+
+	gone := b.drop(2)
+	defer func() { b.closeAll(t); gone() }()
+	bound := make(chan error, 1)
+	go func() { bound <- b.at(0).Declare(c.ctx, bourse.Binding{Exchange: c.x, Queue: c.x}) }()
+	b.hurry(t, "both queues are gone", func() bool {
+		return errors.Is(b.at(0).Check(own), bourse.ErrNotFound) && errors.Is(b.at(0).Check(shared), bourse.ErrNotFound)
+	})
+	c.ok(<-bound)
+	d := c.take(standby, "a")
+	c.equal("true 1", d.Epoch() > epoch, d.Failures)
+	c.all = c.all[:1]
+	c.declare(own)
+	c.drain(c.q, "")
+}
+
+func TestManyQueuesShareGroups(t *testing.T) {
+	t.Parallel()
+	b := startGroups(t, 2)
+	c := newCallers(t, b.at(0), b.at(1), b.at(2))
+	ds := []bourse.Declaration{bourse.Exchange{Name: c.x, Kind: bourse.Fanout}}
+	for i := range 600 {
+		ds = append(ds, bourse.Queue{Name: fmt.Sprint(i)}, bourse.Binding{Exchange: c.x, Queue: fmt.Sprint(i)})
+	}
+	c.declare(ds...)
+	c.put(bourse.Message{Exchange: c.x}, "a")
+	c.find("0", "a")
+	for _, n := range b.nodes {
+		c.equal("4", len(n.openLogs()))
+		for _, l := range n.openLogs() {
+			c.equal("true", l.replica.bodies.len() <= 1)
+		}
+	}
+	snapshotAll(t, b)
+	c.ok(c.next().Delete(c.ctx, bourse.Queue{Name: "0"}))
+	b.closeAll(t)
+	clear(b.nodes)
+	b = b.startBrokers(t, func(*Node) {})
+	copy(c.all, b.all)
+	c.refuses("0", bourse.ErrNotFound)
+	c.drain("598", "a")
+	c.drain("599", "a")
+	until(t, "7 is by far the busiest queue", func() bool {
+		c.put(to("7"), "a b c")
+		top := c.next().Stats().Cluster.Busiest
+		return len(top) > 0 && top[0].Name == "7" && (len(top) == 1 || top[0].Load > 10*top[1].Load)
+	})
+}
