@@ -46,7 +46,7 @@ RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|machine|sim|wire|zones))(/|$$
 
 .PHONY: help soak space test race invariants fuzz kill power full model
 .PHONY: sim planted crash damage faults bench depth growth backlog poison unused floor backlog-floor idle
-.PHONY: replicate long rates flaky cluster leaders
+.PHONY: replicate long rates flaky cluster leaders cluster-figures
 .PHONY: lint cover windows
 
 help:             ## list the targets
@@ -101,6 +101,9 @@ cluster:          ## three processes are killed, paused and cut off, their disks
 
 leaders:          ## the leader is killed and shut down ROUNDS times: nothing is lost or doubled; prints the pauses
 	cd replicate && ../.ci/suite . '^TestClusterLeaders$$' -timeout 0 -rounds $(ROUNDS) -v
+
+cluster-figures:  ## three nodes beside the Raft library alone, and what idle nodes take; needs root
+	cd replicate && go test -run '^TestClusterIdle$$' -idle 20s -bench ThreeNodes -benchtime 15x -v .
 
 model:            ## machine and public API in step with naive models
 	.ci/suite ./internal/machine "$(MACHINE_TESTS)" -commands $(COMMANDS)

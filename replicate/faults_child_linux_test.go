@@ -24,6 +24,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -36,6 +37,8 @@ type faultArgs struct {
 	Run    int           // how often this node has started
 	Poison bool          // it only works on the queue "poison"
 	Pace   time.Duration // its publishers send single messages so far apart; 0: batches, as fast as they can
+	Probes bool          // it makes the events of probe_test.go too
+	Idle   int           // it only declares so many queues, subscribes to each, and says "quiet"
 }
 
 var poisonQueue = bourse.Queue{Name: "poison", MaxRetries: faultRetries}
@@ -93,20 +96,29 @@ func faultChild(text string) (code int) {
 	}
 	ctx := context.Background()
 	clock := &steppedClock{start: time.Now()}
-	if a.b, err = bourse.NewBroker(ctx, bourse.Options{Engine: node, Clock: clock, Logger: a.args.Config.Logger}); err != nil {
+	var engine bourse.Engine = node
+	if a.args.Probes {
+		engine = hashedNode{node, a}
+	}
+	if a.b, err = bourse.NewBroker(ctx, bourse.Options{Engine: engine, Clock: clock, Logger: a.args.Config.Logger}); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 2
 	}
 	publishing, stop := context.WithCancel(ctx)
 	consuming, end := context.WithCancel(ctx)
 	var publishers, consumers sync.WaitGroup
+	var healed atomic.Bool
 	publishers.Go(func() {
-		err := a.b.Declare(publishing, bourse.Queue{
-			Name: "jobs", MaxRetries: bourse.NoLimit, Dedup: bourse.Dedup{Window: time.Hour, MaxIDs: bourse.MaxDedupIDs},
-			AckDeadline: 30 * time.Minute, // longer than any fault, and shorter than a step of a clock
-		}, poisonQueue)
-		if err != nil {
+		if a.args.Idle > 0 {
+			a.idle(ctx)
 			return
+		}
+		if !poll(func() bool { return a.declare(consuming) == nil }) {
+			return
+		}
+		if a.args.Probes {
+			publishers.Go(func() { a.probe(publishing, &healed) })
+			publishers.Go(func() { a.observe(publishing, node) })
 		}
 		if a.args.Poison {
 			consumers.Go(func() {
@@ -155,6 +167,7 @@ func faultChild(text string) (code int) {
 				fmt.Fprintln(os.Stderr, err)
 			}
 		case "quiet":
+			healed.Store(true)
 			stop()
 			go func() { // ends when what was tried is stored
 				publishers.Wait()
@@ -172,6 +185,26 @@ func faultChild(text string) (code int) {
 		return 1
 	}
 	return 0
+}
+
+func (a *faultApp) declare(ctx context.Context) error {
+	ds := []bourse.Declaration{bourse.Queue{
+		Name: "jobs", MaxRetries: bourse.NoLimit, Dedup: bourse.Dedup{Window: time.Hour, MaxIDs: bourse.MaxDedupIDs},
+		AckDeadline: 30 * time.Minute, // longer than any fault, and shorter than a step of a clock
+	}, poisonQueue}
+	if a.args.Probes {
+		ds = append(ds, probed...)
+	}
+	return a.b.Declare(ctx, ds...)
+}
+
+func (a *faultApp) idle(ctx context.Context) {
+	together(a.args.Idle, func(i int) {
+		benchMust(a.b.Declare(ctx, bourse.Queue{Name: fmt.Sprint(i)}))
+		_, err := a.b.Subscribe(ctx, fmt.Sprint(i), bourse.SubscribeOptions{})
+		benchMust(err)
+	})
+	a.tell("quiet", "all", 0)
 }
 
 // describe writes what the logs of a node are doing.

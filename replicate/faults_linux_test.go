@@ -130,11 +130,15 @@ func (l *faultLoop) start(n *faultNode) {
 	go func() { // ends with the process
 		defer close(n.ended)
 		node, good, stops := int(n.args.Config.NodeID), time.Now(), false
-		for lines := bufio.NewScanner(out); lines.Scan(); {
+		for lines := bufio.NewReader(out); ; {
+			line, err := lines.ReadString('\n')
+			if err != nil {
+				break // the end of the last line may be missing, since the process was killed
+			}
 			var at int64
 			e := event{node: node}
-			if _, err := fmt.Sscan(lines.Text(), &at, &e.kind, &e.name, &e.count); err != nil {
-				continue // the end of a line is missing, since the process was killed
+			if _, err := fmt.Sscan(line, &at, &e.kind, &e.name, &e.count); err != nil {
+				continue
 			}
 			e.at = time.Unix(0, at)
 			l.mu.Lock()
@@ -224,10 +228,11 @@ var faults = map[string]func(l *faultLoop, n *faultNode){
 		l.must(faultRun("ip", "-n", l.name+"-0", "link", "set", link, "up"))
 	},
 	"one way": func(l *faultLoop, n *faultNode) { // what it sends to one of the others does not arrive
-		to := faultIP(int(n.args.Config.NodeID)%3 + 1).String()
-		l.must(faultRun("ip", "-n", n.space, "route", "add", "blackhole", to+"/32"))
+		id := int(n.args.Config.NodeID)
+		nft := func(rules string) { l.must(faultRun("nsenter", "--net=/run/netns/"+l.nodes[id%3].space, "nft", rules)) }
+		nft(fmt.Sprintf("table ip fault { chain in { type filter hook input priority 0; ip saddr %v drop; }; }", faultIP(id)))
 		l.lasts(8 * time.Second)
-		l.must(faultRun("ip", "-n", n.space, "route", "del", "blackhole", to+"/32"))
+		nft("delete table ip fault")
 	},
 	"slow disk": func(l *faultLoop, _ *faultNode) {
 		l.must(faultRun("fsfreeze", "--freeze", l.disk))
@@ -282,7 +287,7 @@ func startLoop(t *testing.T, poison bool) *faultLoop {
 	if *clusterFaults == 0 {
 		t.Skip("make cluster runs it")
 	}
-	return startLoopWith(t, faultArgs{Poison: poison})
+	return startLoopWith(t, faultArgs{Poison: poison, Probes: !poison, Config: Config{Groups: 4}})
 }
 
 func startLoopWith(t *testing.T, args faultArgs) *faultLoop {
@@ -300,7 +305,7 @@ func startLoopWith(t *testing.T, args faultArgs) *faultLoop {
 	}
 	authority := newCA(t)
 	for id := uint64(1); id <= 3; id++ {
-		c := Config{NodeID: id, RaftAddress: members[id], Members: members, Dir: t.TempDir()}
+		c := Config{NodeID: id, RaftAddress: members[id], Members: members, Dir: t.TempDir(), Groups: args.Config.Groups}
 		c.CAFile, c.CertFile, c.KeyFile = authority.issue(t)
 		args.Config = c
 		l.nodes = append(l.nodes, &faultNode{args: args})
@@ -399,6 +404,10 @@ func TestClusterFaults(t *testing.T) {
 
 	v := l.finish()
 	t.Logf("faults %v, %d confirmed, %d came again, %d consumers cut off, %d wrong", did, v.confirmed, v.again, v.lost, len(v.wrong))
+	t.Logf("judged: %d rounds, %d states, %d fires, %d routes", v.rounds, v.compared, v.fires, v.routes)
+	if min(v.rounds, v.compared, v.fires, v.routes) == 0 {
+		t.Error("a part of the checker had nothing to judge")
+	}
 }
 
 // finish drains the queue, ends the processes and checks the history.

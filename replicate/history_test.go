@@ -51,20 +51,27 @@ type verdict struct {
 	confirmed, again int // messages that were confirmed, and those that came more than once
 	lost             int // consumers that have lost their session
 	wrong            []string
+
+	rounds, compared, fires, routes int // what checkProbes has judged
 }
 
 // check finds out what is wrong with the history. whole: all queues were drained at the end.
 func (h *history) check(whole bool) (v verdict) {
 	type message struct{ tried, confirmed, got, acks, done []event }
 	all := map[string]*message{}
+	var probes []event
 	for _, e := range h.events {
 		if e.kind == eventWrong {
-			v.wrong = append(v.wrong, fmt.Sprintf("node %d: %s", e.node, e.name))
+			v.wrong = append(v.wrong, fmt.Sprintf("I2 node %d: %s", e.node, e.name))
 			continue
 		}
 		if e.kind == eventLost {
 			h.faults = append(h.faults, fault{e.node, e.kind, e.at.Add(-time.Duration(e.count) * time.Millisecond), e.at})
 			v.lost++
+			continue
+		}
+		if !slices.Contains([]string{eventTried, eventConfirmed, eventGot, eventAcks, eventDone}, e.kind) {
+			probes = append(probes, e)
 			continue
 		}
 		m := all[e.name]
@@ -85,8 +92,9 @@ func (h *history) check(whole bool) (v verdict) {
 			m.done = append(m.done, e)
 		}
 	}
-	bad := func(name, format string, args ...any) {
-		v.wrong = append(v.wrong, name+": "+fmt.Sprintf(format, args...))
+	v.checkProbes(probes)
+	bad := func(invariant, name, format string, args ...any) {
+		v.wrong = append(v.wrong, invariant+" "+name+": "+fmt.Sprintf(format, args...))
 	}
 	for name, m := range all {
 		slices.SortFunc(m.got, func(a, b event) int { return a.count - b.count })
@@ -98,15 +106,17 @@ func (h *history) check(whole bool) (v verdict) {
 		}
 		switch {
 		case len(m.tried) == 0:
-			bad(name, "came, and nobody has published it")
+			bad("I2", name, "came, and nobody has published it")
 		case whole && len(m.confirmed) > 0 && len(m.acks) == 0:
-			bad(name, "was confirmed, and is lost after %d deliveries", len(m.got))
+			bad("I1", name, "was confirmed, and is lost after %d deliveries", len(m.got))
+		case len(m.confirmed) > 1:
+			bad("I13", name, "has %d outcomes", len(m.confirmed))
 		case len(m.done) > 1:
-			bad(name, "was done %d times", len(m.done))
+			bad("I6", name, "was done %d times", len(m.done))
 		}
 		for i, d := range m.got {
 			if len(m.done) > 0 && (d.count > m.done[0].count || d.at.After(m.done[0].at) && !h.disturbed(d.node, m.done[0].at, d.at)) {
-				bad(name, "came to node %d after its ack", d.node)
+				bad("I5", name, "came to node %d after its ack", d.node)
 			}
 			before := event{}
 			if i > 0 {
@@ -114,11 +124,11 @@ func (h *history) check(whole bool) (v verdict) {
 			}
 			switch {
 			case before.count == d.count:
-				bad(name, "was delivered twice for the time number %d, to node %d and to node %d", d.count, before.node, d.node)
+				bad("I7", name, "was delivered twice for the time number %d, to node %d and to node %d", d.count, before.node, d.node)
 			case before.count == d.count-1 && i > 0 && !h.disturbed(before.node, before.at, d.at):
-				bad(name, "came to node %d, and then to node %d for no reason", before.node, d.node)
+				bad("I4", name, "came to node %d, and then to node %d for no reason", before.node, d.node)
 			case before.count < d.count-1 && len(m.tried) > 0 && !h.disturbed(0, m.tried[0].at.Add(-unnoticed), d.at):
-				bad(name, "was sent to consumers that did not get it, for no reason")
+				bad("I4", name, "was sent to consumers that did not get it, for no reason")
 			}
 		}
 	}
@@ -136,24 +146,25 @@ func (h *history) disturbed(node int, a, b time.Time) bool {
 	})
 }
 
-func TestHistories(t *testing.T) {
+// parseHistory reads a line for each second: node, kind, name, count; or a fault of a node, which lasts for a second and a half.
+func parseHistory(t *testing.T, text string) *history {
 	start := time.Unix(1000, 0)
-	// Each line is a second: node, kind, name, count; or a fault of a node, which lasts for a second and a half.
-	parse := func(text string) *history {
-		h := &history{}
-		for i, line := range strings.Split(text, ";") {
-			e := event{at: start.Add(time.Duration(i) * time.Second)}
-			if _, err := fmt.Sscan(line, &e.node, &e.kind, &e.name, &e.count); err != nil {
-				t.Fatalf("%q: %v", line, err)
-			}
-			if e.kind == "fault" {
-				h.faults = append(h.faults, fault{e.node, e.name, e.at.Add(-time.Millisecond), e.at.Add(1500 * time.Millisecond)})
-				continue
-			}
-			h.events = append(h.events, e)
+	h := &history{}
+	for i, line := range strings.Split(text, ";") {
+		e := event{at: start.Add(time.Duration(i) * time.Second)}
+		if _, err := fmt.Sscan(line, &e.node, &e.kind, &e.name, &e.count); err != nil {
+			t.Fatalf("%q: %v", line, err)
 		}
-		return h
+		if e.kind == "fault" {
+			h.faults = append(h.faults, fault{e.node, e.name, e.at.Add(-time.Millisecond), e.at.Add(1500 * time.Millisecond)})
+			continue
+		}
+		h.events = append(h.events, e)
 	}
+	return h
+}
+
+func TestHistories(t *testing.T) {
 	for _, c := range [][2]string{
 		// and heard nothing more
 		{"1 tried a 0;1 confirmed a 0;2 got a 1;2 acks a 0", ""},
@@ -182,14 +193,18 @@ func TestHistories(t *testing.T) {
 		{"1 tried a 0;3 got a 1;3 done a 1;3 wrong body 0", "node 3: body"},
 	} {
 		text, want := c[0], c[1]
-		got := parse(text).check(true).wrong
+		got := parseHistory(t, text).check(true).wrong
+		for i := range got {
+			_, got[i], _ = strings.Cut(got[i], " ") // the invariant
+		}
+		slices.Sort(got)
 		wants := strings.Split(want, "|")
 		slices.Sort(wants)
 		if strings.Join(got, "|") != strings.Join(wants, "|") {
 			t.Errorf("%s\n\tfound %q\n\twant  %q", text, got, wants)
 		}
 	}
-	if v := parse("1 tried a 0;1 confirmed a 0").check(false); v.confirmed != 1 || len(v.wrong) > 0 {
+	if v := parseHistory(t, "1 tried a 0;1 confirmed a 0").check(false); v.confirmed != 1 || len(v.wrong) > 0 {
 		t.Errorf("before the end: %+v", v)
 	}
 }

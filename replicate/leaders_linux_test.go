@@ -3,7 +3,10 @@ package replicate
 import (
 	"flag"
 	"fmt"
+	"os"
 	"slices"
+	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -15,6 +18,7 @@ import (
 
 var (
 	clusterRounds = flag.Int("rounds", 0, "rounds of TestClusterLeaders; 0: skip it")
+	clusterIdle   = flag.Duration("idle", 0, "how long TestClusterIdle measures each size; 0: skip it")
 	// At full speed the history of hundreds of rounds would not fit into memory.
 	clusterPace = flag.Duration("rounds.pace", 30*time.Millisecond, "time between two messages of a publisher; 0: batches at full speed")
 )
@@ -112,4 +116,36 @@ func TestClusterLeaders(t *testing.T) {
 	t.Logf("next confirm after Shutdown: %s", quantiles(shutdowns))
 	v := l.finish()
 	t.Logf("%d rounds, %d confirmed, %d came again, %d wrong", *clusterRounds, v.confirmed, v.again, len(v.wrong))
+}
+
+// usage returns the processor time and the resident memory of all processes together.
+func (l *faultLoop) usage() (busy time.Duration, bytes int) {
+	for _, n := range l.nodes {
+		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", n.process.Process.Pid))
+		l.must(err)
+		field := func(i int) int {
+			v, err := strconv.Atoi(strings.Fields(string(stat))[i-1])
+			l.must(err)
+			return v
+		}
+		busy, bytes = busy+time.Duration(field(14)+field(15))*time.Second/100, bytes+field(24)*os.Getpagesize()
+	}
+	return busy, bytes
+}
+
+// TestClusterIdle prints what nodes take that have a subscription to each queue, and no messages.
+func TestClusterIdle(t *testing.T) {
+	if *clusterIdle == 0 {
+		t.Skip("make cluster-figures runs it")
+	}
+	for _, queues := range []int{1, 100, 1000} {
+		t.Run(fmt.Sprint(queues), func(t *testing.T) {
+			l := startLoopWith(t, faultArgs{Idle: queues})
+			l.until("all nodes have subscribed", func() bool { return l.count("quiet") == len(l.nodes) })
+			before, _ := l.usage()
+			<-time.After(*clusterIdle)
+			busy, bytes := l.usage()
+			t.Logf("%d queues: %d %% of a core for all nodes, %d MiB a node", queues, 100*(busy-before) / *clusterIdle, bytes/3>>20)
+		})
+	}
 }
