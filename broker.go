@@ -173,6 +173,7 @@ type Broker struct {
 	instance  uint64        // random; the first half of the message ids that this broker generates
 	lostLog   error         // the error of subscriptions that end because the log is lost
 	draining  chan struct{} // closed when Work must stop
+	drafting  chan struct{} // capacity 1: full during a long Declare or Delete
 
 	topology   atomic.Pointer[machine.Topology] // stored by placement, loaded by all
 	routeCache routeCache
@@ -208,7 +209,7 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 	defer logging.Flush(opts.Logger)
 	b := &Broker{
 		opts: opts, clock: newTimekeeper(opts.Clock), log: opts.Logger, engine: opts.Engine, lostLog: ErrNotLeader,
-		draining: make(chan struct{}), pullers: make(map[pulled]*Subscription),
+		draining: make(chan struct{}), drafting: make(chan struct{}, 1), pullers: make(map[pulled]*Subscription),
 		inFlight: inFlight{maxCount: int64(opts.MaxPending), maxBytes: opts.MaxPendingBytes},
 	}
 	b.inFlight.memory.open(opts.MemoryLimit)

@@ -3,6 +3,7 @@ package bourse
 import (
 	"context"
 	"errors"
+	"runtime"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
@@ -66,7 +67,7 @@ func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error
 	}
 	for again := true; again; {
 		had, grouping := b.topology.Load(), b.placement.grouping()
-		err := b.change(ctx, how, func(dst []byte, at instant) []byte {
+		err := b.changeMany(ctx, how, had.IsLong(ds, false), func(dst []byte, at instant) []byte {
 			return grouping.AppendTo(machine.AppendDeclare(dst, at, b.session(), limits, ds))
 		})
 		if err == nil {
@@ -136,6 +137,50 @@ func (b *Broker) Check(declarations ...Declaration) error {
 		return errorf("check: %w", err)
 	}
 	return nil
+}
+
+// mostDrafts is how often changeMany begins again because the topology has changed meanwhile.
+const mostDrafts = 3
+
+// changeMany is change for a declaration or a removal. If that is long it is prepared first, while messages go on. Other such calls
+// wait for that, since they would make it begin again. In a cluster no message waits for the lock of the catalogue anyway.
+func (b *Broker) changeMany(ctx context.Context, how durability, long bool, encode func([]byte, instant) []byte) error {
+	s := b.placement.first
+	if !s.alone() || !long && len(b.drafting) == 0 {
+		return b.change(ctx, how, encode)
+	}
+	ctx = b.shield(ctx)
+	select {
+	case b.drafting <- struct{}{}:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if !long {
+		<-b.drafting
+		return b.change(ctx, how, encode)
+	}
+	defer func() { s.draft(nil); <-b.drafting }()
+	cmd := encode(nil, 0)
+	d := machine.NewDraft(machine.RoleAll, cmd)
+	for range mostDrafts {
+		if ctx.Err() != nil || s.draft(d) {
+			break
+		}
+	}
+	return b.change(ctx, how, func(dst []byte, at instant) []byte {
+		return append(machine.AppendHeader(dst, machine.CommandKind(cmd[0]), at), cmd[machine.CommandHeader:]...)
+	})
+}
+
+// draft is machine.Machine.Prepare.
+func (s *shard) draft(d *machine.Draft) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.m.Prepare(d, func() {
+		s.mu.Unlock()
+		runtime.Gosched() // as in prepare
+		s.mu.Lock()
+	})
 }
 
 // change proposes a change of the topology, and waits until the broker routes by it.
@@ -213,7 +258,7 @@ func (b *Broker) DeleteIf(ctx context.Context, only DeleteOnly, declarations ...
 	if b.topology.Load().Passing(ds) {
 		how = passing
 	}
-	err = b.change(ctx, how, func(dst []byte, at instant) []byte {
+	err = b.changeMany(ctx, how, b.topology.Load().IsLong(ds, true), func(dst []byte, at instant) []byte {
 		return machine.AppendRemove(dst, at, b.session(), conditions, ds)
 	})
 	if err != nil {

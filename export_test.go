@@ -148,3 +148,11 @@ func Unprepared(b *Broker, queue string) int {
 	defer s.mu.Unlock()
 	return s.m.Queues[def.ID].Unprepared()
 }
+
+// Undrafted is how many declarations and bindings commands have gone over themselves.
+func Undrafted(b *Broker) int {
+	s := b.placement.first
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.m.Undrafted()
+}

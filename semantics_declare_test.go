@@ -772,3 +772,24 @@ func TestSemanticsDeclareCountsWhereItLeads(t *testing.T) {
 	e.machine.Lead(true)
 	require.ErrorIs(t, b.Declare(ctx, bourse.Queue{Name: "more"}), bourse.ErrTooMany)
 }
+
+// No command goes over thousands of bindings.
+func TestLongDeclareAndDeleteAreDrafted(t *testing.T) {
+	b, err := bourse.NewBroker(ctx, bourse.Options{})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, b.Close()) }()
+	ds := []bourse.Declaration{bourse.Exchange{Name: "x", Kind: bourse.Topic}, bourse.Queue{Name: "q"}}
+	for i := range 1100 {
+		ds = append(ds, bourse.Binding{Exchange: "x", Queue: "q", Key: fmt.Sprint("a.", i)})
+	}
+	require.ErrorIs(t, b.Declare(ctx, ds[1:]...), bourse.ErrNoExchange)
+	require.ErrorIs(t, b.Check(ds[1]), bourse.ErrNotFound)
+	for _, gone := range [][]bourse.Declaration{ds[:1], ds[1:2], ds[2:]} {
+		require.NoError(t, b.Declare(ctx, ds...))
+		require.NoError(t, b.Check(ds...))
+		require.ErrorIs(t, b.DeleteIf(ctx, bourse.DeleteOnly{IfUnused: true}, ds[0]), bourse.ErrInUse)
+		require.NoError(t, b.Delete(ctx, gone...))
+		require.Error(t, b.Check(ds[1000]))
+	}
+	require.Zero(t, bourse.Undrafted(b))
+}

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"errors"
 	"flag"
 	"strconv"
 	"testing"
@@ -42,6 +43,20 @@ func BenchmarkHeldUp(b *testing.B) {
 		{"purge", func(broker *bourse.Broker, _ *bourse.TestClock) error {
 			_, err := broker.Purge(ctx, "long")
 			return err
+		}},
+		{"bindings", func(broker *bourse.Broker, _ *bourse.TestClock) error {
+			ds := []bourse.Declaration{bourse.Exchange{Name: "x", Kind: bourse.Topic}}
+			for i := range bourse.MaxBindings {
+				ds = append(ds, bourse.Binding{Exchange: "x", Queue: "long", Key: "a." + strconv.Itoa(i)})
+			}
+			return errors.Join(broker.Declare(ctx, ds...), broker.Delete(ctx, ds[0]))
+		}},
+		{"prefetch", func(broker *bourse.Broker, _ *bourse.TestClock) error {
+			s, err := broker.Subscribe(ctx, "long", bourse.SubscribeOptions{Prefetch: bourse.MaxPrefetch})
+			if err != nil {
+				return err
+			}
+			return s.Close()
 		}},
 		{"delete", func(broker *bourse.Broker, _ *bourse.TestClock) error { return broker.Delete(ctx, long) }},
 	} {

@@ -44,6 +44,8 @@ type Machine struct {
 	step      int        // how many messages a command frees at once; 0: stepLimit
 
 	correction  correction // no part of the state
+	draft       *Draft     // likewise; nil: none
+	undrafted   int
 	Steps       Steps
 	uninspected int // commands since the last Check, see inspect
 }
@@ -208,22 +210,9 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 	case CmdLead, CmdMember, CmdPart, CmdPrepare, CmdPlace, CmdTransfer, CmdForget:
 		res, out = m.applyShared(ref, cmd, &r, out)
 	case CmdDeclare:
-		limits, session := decodeLimits(&r), SessionID(r.Uint64())
-		ds, grouping := decodeDeclarations(&r), m.decodeGrouping(&r)
-		mustDecode(kind, r.Done())
-		res.Answer, out = m.declare(session, limits, grouping, ds, out)
+		res.Answer, out = m.declare(m.draftOf(cmd), out)
 	case CmdRemove:
-		only, session := RemoveOnly(r.Byte()), SessionID(r.Uint64())
-		whole := wellFormed(r)
-		ds := decodeDeclarations(&r)
-		if r.Err() != nil && whole {
-			// Before AppendRemove left them out, settings could come into the log that nobody checks and no machine reads. The program
-			// stopped at the command, so it has removed nothing, and it must not keep the directory from opening.
-			res.Answer = engine.Answer{Code: AnswerError, Data: appendError(nil, engine.Invalid("Declaration", "has invalid settings"))}
-			break
-		}
-		mustDecode(kind, r.Done())
-		res.Answer, out = m.remove(session, only, ds, out)
+		res.Answer, out = m.remove(m.draftOf(cmd), out)
 	case CmdMove:
 		res, out = m.move(ref, len(cmd), &r, out)
 	case CmdEnter:

@@ -67,6 +67,7 @@ type Queue struct {
 	lifetime                 lifetime
 	Count                    Counters
 	spares                   bool // no message dies of time, failures or limits, see Salvager
+	dropped                  bool // its machine does not have it any more
 	scaled                   scaled
 	eviction                 eviction
 	prepared                 preparations // no part of the state

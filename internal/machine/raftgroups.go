@@ -73,10 +73,7 @@ func (g Grouping) AppendTo(dst []byte) []byte {
 	return dst
 }
 
-func (m *Machine) decodeGrouping(r *wire.Reader) (g Grouping) {
-	if r.Len() == 0 || m.Role != RoleCatalogue {
-		return g
-	}
+func decodeGrouping(r *wire.Reader) (g Grouping) {
 	g.Most = int(min(r.Uvarint(), MaxGroups))
 	for range r.Count(2) {
 		g.Loads = append(g.Loads, Load{r.Uvarint(), decodeUint32(r)})

@@ -139,11 +139,17 @@ func (t *Topology) clone() *Topology {
 // The first refusal decides the error: an *InvalidError, a *PreconditionError with every field that differs, ErrNoExchange or ErrNotFound
 // for an end of a binding that does not exist, ErrTooMany over a limit.
 func (t *Topology) declare(ds []Declaration) (next *Topology, created []QueueDef, err error) {
-	if err := ValidateDeclarations(ds); err != nil {
+	return t.declareCounted(ds, func() {})
+}
+
+// declareCounted is declare, and calls each for every unit of its work.
+func (t *Topology) declareCounted(ds []Declaration, each func()) (next *Topology, created []QueueDef, err error) {
+	if err := checkEach(ds, each, ValidateDeclarations); err != nil {
 		return t, nil, err
 	}
 	change := t.edit()
 	for _, d := range ds {
+		each()
 		switch d := d.(type) {
 		case route.Exchange:
 			err = change.routes.AddExchange(d, change.limits.Exchanges)
@@ -158,6 +164,7 @@ func (t *Topology) declare(ds []Declaration) (next *Topology, created []QueueDef
 	}
 	for _, d := range ds {
 		if d, ok := d.(route.Binding); ok {
+			each()
 			if err := change.routes.AddBinding(d, change.limits.Bindings); err != nil {
 				return t, nil, err
 			}
@@ -279,11 +286,18 @@ func (c *tally) add(title string) error {
 // With an exchange go its bindings in both directions, with a queue those to it. Exchanges, queues and schedules are found by name,
 // bindings by all their fields. It returns the queues that it removed, in the order of ds.
 func (t *Topology) remove(ds []Declaration) (next *Topology, removed []QueueDef, err error) {
-	if err := ValidateRemovals(ds); err != nil {
+	return t.removeCounted(ds, func() {})
+}
+
+// removeCounted is remove, and calls each for every unit of its work.
+func (t *Topology) removeCounted(ds []Declaration, each func()) (next *Topology, removed []QueueDef, err error) {
+	if err := checkEach(ds, each, ValidateRemovals); err != nil {
 		return t, nil, err
 	}
 	change := t.edit()
+	change.routes.Each = each
 	for _, d := range ds {
+		each()
 		switch d := d.(type) {
 		case route.Exchange:
 			change.routes.RemoveExchange(d.Name)
@@ -547,13 +561,10 @@ func topologyOf(def QueueDef) *Topology {
 	return t
 }
 
-func (m *Machine) declare(session SessionID, limits TopologyLimits, g Grouping, ds []Declaration, out []Effect) (engine.Answer, []Effect) {
+func (m *Machine) declare(d *Draft, out []Effect) (engine.Answer, []Effect) {
 	out = m.sweep(out)
-	had := m.Topology.within(limits)
-	if err := had.AnyLockedFor(session, ds); err != nil {
-		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
-	}
-	next, created, err := had.declare(ds)
+	m.complete(d)
+	session, ds, had, next, created, err := d.session, d.ds, d.had, d.next, d.queues, d.err
 	if err == nil {
 		err = m.mayOwn(session, created)
 	}
@@ -561,7 +572,7 @@ func (m *Machine) declare(session SessionID, limits TopologyLimits, g Grouping, 
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
 	}
 	next.own(session, created)
-	next.assign(created, g)
+	next.assign(created, d.grouping)
 	answer := m.reroute(had, next, ds, false)
 	next, out = m.renewed(ds, had, next, out)
 	if next == had {
@@ -586,16 +597,16 @@ func (m *Machine) adopt(next *Topology, out []Effect) []Effect {
 	return out
 }
 
-func (m *Machine) remove(session SessionID, only RemoveOnly, ds []Declaration, out []Effect) (engine.Answer, []Effect) {
+func (m *Machine) remove(d *Draft, out []Effect) (engine.Answer, []Effect) {
+	if d == nil { // the program stopped at this command, so it has removed nothing, and it must not keep the directory from opening
+		return engine.Answer{Code: AnswerError, Data: appendError(nil, engine.Invalid("Declaration", "has invalid settings"))}, out
+	}
 	out = m.sweep(out)
-	err := m.Topology.AnyLockedFor(session, ds)
-	if err == nil {
-		err = m.removable(only, ds)
+	m.complete(d)
+	ds, next, removed, err := d.ds, d.next, d.queues, d.err
+	if err == nil && d.only != 0 {
+		err = m.removable(d.only, ds)
 	}
-	if err != nil {
-		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
-	}
-	next, removed, err := m.Topology.remove(ds)
 	if err != nil {
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
 	}
@@ -621,7 +632,10 @@ func (m *Machine) dropAll(removed []QueueDef, out []Effect) []Effect {
 		m.weighNoMore(q)
 		delete(m.Queues, def.ID)
 		m.last = nil
-		m.Order = slices.DeleteFunc(m.Order, func(o *Queue) bool { return o == q })
+		q.dropped = true
+	}
+	if len(m.Order) > len(m.Queues) {
+		m.Order = slices.DeleteFunc(m.Order, func(q *Queue) bool { return q.dropped })
 	}
 	return out
 }

@@ -126,6 +126,19 @@ func (t *Table) BindingsOf(exchange string) int {
 	return ex.bindings.Len()
 }
 
+// BindingsTo counts the bindings that lead to the Queue or Destination of d, up to most.
+func (t *Table) BindingsTo(d Binding, most int) (n int) {
+	first := &binding{Binding: Binding{Queue: d.Queue, Destination: d.Destination, Weight: -1}}
+	t.inbound.AscendGreaterOrEqual(first, func(b *binding) bool {
+		if !b.sameTarget(first) {
+			return false
+		}
+		n++
+		return n < most
+	})
+	return n
+}
+
 func noExchange(name string) error {
 	return errtext.Errorf("exchange %.255q: %w", name, engine.ErrNoExchange)
 }
@@ -164,12 +177,13 @@ func (t *Table) MissesBinding(d Binding) error {
 // Editor makes a Table out of another. It copies at the first real change, so without one the result is the original.
 type Editor struct {
 	*Table
+	Each   func() // is called for each binding that goes with its queue or exchange
 	copied bool
 	own    *exchange // the exchange that was copied last: the next binding is often of the same
 }
 
 // Edit returns an Editor of t. Only one at a time may edit a table.
-func (t *Table) Edit() Editor { return Editor{Table: t} }
+func (t *Table) Edit() Editor { return Editor{Table: t, Each: func() {}} }
 
 func (e *Editor) write() *Table {
 	if !e.copied {
@@ -260,6 +274,7 @@ func (e *Editor) RemoveExchange(name string) {
 	e.removeInbound(&binding{Binding: Binding{Destination: name, Weight: -1}})
 	// Its bindings to itself are gone, from inbound and perhaps from a copy of ex.
 	ex.bindings.Ascend(func(b *binding) bool {
+		e.Each()
 		t.dropInbound(b)
 		return true
 	})
@@ -300,6 +315,7 @@ func (e *Editor) removeInbound(first *binding) {
 		return true
 	})
 	for _, b := range gone {
+		e.Each()
 		ex, ok := e.exchange(b.Exchange)
 		invariant.Check(ok, "a binding of no exchange")
 		e.dropInbound(b)

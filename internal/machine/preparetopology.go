@@ -1,0 +1,129 @@
+package machine
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// A command that declares or removes a hundred thousand bindings takes a second. So the broker has the next topology made before it
+// proposes the command, with pauses in which other commands are applied. As in prepare.go that is no part of the state: a command that
+// finds no draft, or one of another topology, does the work itself.
+
+// Draft is a decoded CmdDeclare or CmdRemove, and what it makes of a topology.
+type Draft struct {
+	cmd      []byte
+	limits   TopologyLimits // of a declaration, as is grouping
+	grouping Grouping
+	only     RemoveOnly
+	session  SessionID
+	ds       []Declaration
+
+	base      *Topology  // nil: nothing below is made yet
+	had, next *Topology  // had is base within the limits
+	queues    []QueueDef // that are created, or removed
+	err       error
+}
+
+func (d *Draft) removes() bool { return CommandKind(d.cmd[0]) == CmdRemove }
+
+// NewDraft decodes a command for a machine with that role, and keeps cmd. It panics as Apply does, and returns nil for a removal that no
+// machine reads: before AppendRemove left them out, settings could come into the log that nobody checks.
+func NewDraft(role Role, cmd []byte) *Draft {
+	d, r := &Draft{cmd: cmd}, wire.NewReader(cmd)
+	kind, _ := CommandKind(r.Byte()), r.Uint64()
+	if d.removes() {
+		d.only = RemoveOnly(r.Byte())
+	} else {
+		d.limits = decodeLimits(&r)
+	}
+	d.session = SessionID(r.Uint64())
+	list := r
+	if d.ds = decodeDeclarations(&r); r.Err() != nil && d.removes() && wellFormed(list) {
+		return nil
+	}
+	if !d.removes() && role == RoleCatalogue && r.Len() > 0 {
+		d.grouping = decodeGrouping(&r)
+	}
+	mustDecode(kind, r.Done())
+	return d
+}
+
+// IsLong reports whether declaring ds, or removing them, is worth a draft.
+func (t *Topology) IsLong(ds []Declaration, removes bool) bool {
+	n := len(ds)
+	for i := 0; removes && i < len(ds) && n <= prepareStep; i++ {
+		switch d := ds[i].(type) {
+		case route.Exchange:
+			n += t.BindingsOf(d.Name) + t.BindingsTo(route.Binding{Destination: d.Name}, prepareStep)
+		case Settings:
+			n += t.BindingsTo(route.Binding{Queue: d.Name}, prepareStep)
+		}
+	}
+	return n > prepareStep
+}
+
+// draftStep is how many declarations or bindings Prepare goes over between two pauses.
+const draftStep = 256
+
+// Prepare makes the topology for d. Other methods of m may be called during pause, except Prepare. It returns false if they have changed
+// the topology, so that the work was in vain. With a nil d it drops a draft whose command has not come.
+func (m *Machine) Prepare(d *Draft, pause func()) bool {
+	if m.draft = nil; d == nil {
+		return true
+	}
+	n := 0
+	d.makeFrom(m.Topology, func() {
+		if n++; n%draftStep == 0 {
+			pause()
+		}
+	})
+	m.draft = d
+	return d.base == m.Topology
+}
+
+// Undrafted returns how many declarations and bindings commands have gone over themselves.
+func (m *Machine) Undrafted() int { return m.undrafted }
+
+// draftOf is NewDraft, unless cmd was prepared.
+func (m *Machine) draftOf(cmd []byte) *Draft {
+	d := m.draft
+	if d == nil || len(d.cmd) != len(cmd) || d.cmd[0] != cmd[0] || !bytes.Equal(d.cmd[CommandHeader:], cmd[CommandHeader:]) {
+		return NewDraft(m.Role, cmd)
+	}
+	m.draft = nil
+	return d
+}
+
+// complete makes sure that d is made from the present topology.
+func (m *Machine) complete(d *Draft) {
+	if d.base != m.Topology {
+		d.makeFrom(m.Topology, func() { m.undrafted++ })
+	}
+}
+
+// makeFrom calls each for every unit of its work.
+func (d *Draft) makeFrom(base *Topology, each func()) {
+	d.base, d.had, d.next = base, base, nil
+	if d.err = checkEach(d.ds, each, func(one []Declaration) error { return base.AnyLockedFor(d.session, one) }); d.err != nil {
+		return
+	}
+	if d.removes() {
+		d.next, d.queues, d.err = base.removeCounted(d.ds, each)
+		return
+	}
+	d.had = base.within(d.limits)
+	d.next, d.queues, d.err = d.had.declareCounted(d.ds, each)
+}
+
+func checkEach(ds []Declaration, each func(), check func([]Declaration) error) error {
+	for one := range slices.Chunk(ds, 1) {
+		each()
+		if err := check(one); err != nil {
+			return err
+		}
+	}
+	return nil
+}
