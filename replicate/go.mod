@@ -3,7 +3,7 @@ module github.com/boursemq/bourse/replicate
 go 1.26
 
 require (
-	github.com/boursemq/bourse v0.0.0-20261225053826-c819c2293e7d
+	github.com/boursemq/bourse v0.0.0-20261225101445-1973317bf513
 	github.com/cockroachdb/pebble v0.0.0-20221207173255-0f086d933dac
 	github.com/lni/dragonboat/v4 v4.0.0-20250723143628-076c7f6497dc
 )
