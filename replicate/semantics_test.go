@@ -173,8 +173,10 @@ var semantics = map[string]func(c *callers){
 	},
 	"prefetch and close": func(c *callers) {
 		c.declare(bourse.Queue{Name: c.q})
-		first, second := c.subscribe(c.q, 2), c.subscribe(c.q, 1)
-		c.put(to(c.q), "a b c d e")
+		first := c.subscribe(c.q, 2)
+		c.put(to(c.q), "a") // of two that have had nothing yet, the one whose node has joined first would get it
+		second := c.subscribe(c.q, 1)
+		c.put(to(c.q), "b c d e")
 		c.take(first, "a")
 		c.take(second, "b")
 		c.equal("d", c.get(c.q).ID)
