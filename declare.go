@@ -3,7 +3,6 @@ package bourse
 import (
 	"context"
 	"errors"
-	"runtime"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
@@ -176,11 +175,7 @@ func (b *Broker) changeMany(ctx context.Context, how durability, long bool, enco
 func (s *shard) draft(d *machine.Draft) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.m.Prepare(d, func() {
-		s.mu.Unlock()
-		runtime.Gosched() // as in prepare
-		s.mu.Lock()
-	})
+	return s.m.Prepare(d, s.yieldLocked)
 }
 
 // change proposes a change of the topology, and waits until the broker routes by it.

@@ -156,3 +156,11 @@ func Undrafted(b *Broker) int {
 	defer s.mu.Unlock()
 	return s.m.Undrafted()
 }
+
+// Commands returns the index of the last command of the first shard.
+func Commands(b *Broker) int {
+	s := b.placement.first
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return int(s.index)
+}

@@ -65,6 +65,16 @@ func (b *Broker) getFrom(ctx context.Context, def machine.QueueDef, shard *shard
 	if err != nil {
 		return nil, err
 	}
+	for {
+		if d, err := s.take(ctx); !errors.Is(err, errLater) {
+			return d, err
+		}
+	}
+}
+
+var errLater = errors.New("messages that have expired are in the way")
+
+func (s *Subscription) take(ctx context.Context) (*Delivery, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -113,6 +123,8 @@ func (t *taking) Done(a Answer, err error) {
 		t.loan, t.err = machine.DecodeLoanEffect(a.Data)
 	case a.Code == machine.AnswerEmpty:
 		t.err = ErrEmpty
+	case a.Code == machine.AnswerLater:
+		t.err = errLater
 	case a.Code == machine.AnswerHeld:
 		t.err = ErrHeldBack
 	case a.Code == machine.AnswerGone:

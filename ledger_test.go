@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"runtime"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -20,6 +21,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/storage"
 )
 
 // passing moves the time of a broker and lets everything happen that is due by then.
@@ -675,3 +677,50 @@ func TestAutoExtendFollowsAnUpdate(t *testing.T) {
 		})
 	}
 }
+
+// Calls on thousands of deliveries go in steps, and are done when they return. A crash finds the same steps in the log.
+func TestLargePrefetchGoesInSteps(t *testing.T) {
+	const n = 5000
+	clock, fs := bourse.NewTestClock(time.Now()), new(storage.MemFS)
+	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock, Engine: onFS(t, fs)})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, b.Close()) }()
+	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
+	require.NoError(t, b.PublishBatch(ctx, slices.Repeat([]bourse.Message{{RoutingKey: "q"}}, n)))
+	var s *bourse.Subscription
+	subscribe := func() (err error) { s, err = b.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: n}); return err }
+	inSteps := func(least, unacked int, call func() error) {
+		t.Helper()
+		before := bourse.Commands(b)
+		require.NoError(t, call())
+		require.EqualValues(t, unacked, stats(t, b, "q").Unacked)
+		require.GreaterOrEqual(t, bourse.Commands(b)-before, least)
+	}
+	inSteps(5, n, subscribe)
+	inSteps(5, 0, s.Close)
+	require.NoError(t, errors.Join(b.Pause(ctx, "q"), subscribe()))
+	inSteps(5, n, func() error { return b.Resume(ctx, "q") })
+	for range n - 1 {
+		next(t, s)
+	}
+	last := next(t, s)
+	inSteps(3, 1, func() error { return errors.Join(s.AckUpTo(n-2), last.AckSync(ctx)) })
+	require.EqualValues(t, 1, stats(t, open(t, bourse.Options{Clock: clock, Engine: onFS(t, crashed(fs))}), "q").Ready)
+}
+
+// More messages expire at once than a command can end. No consumer gets one of the rest.
+func TestManyExpiredAreNotDelivered(t *testing.T) {
+	clock := &silentTimers{bourse.NewTestClock(time.Now())}
+	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, b.Close()) }()
+	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", TTL: time.Minute}))
+	require.NoError(t, b.PublishBatch(ctx, slices.Repeat([]bourse.Message{{RoutingKey: "q"}}, 9000)))
+	clock.Advance(time.Hour)
+	_, err = b.Get(ctx, "q")
+	require.ErrorIs(t, err, bourse.ErrEmpty)
+}
+
+type silentTimers struct{ *bourse.TestClock }
+
+func (*silentTimers) AfterFunc(time.Duration, func()) func() bool { return func() bool { return true } }

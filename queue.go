@@ -450,5 +450,6 @@ func (b *Broker) pause(ctx context.Context, queue string, paused bool) error {
 		err = ErrNotFound
 	}
 	b.placement.syncTransientPart(def.ID)
+	shard.finish(ctx, def.ID)
 	return err
 }

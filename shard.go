@@ -47,6 +47,7 @@ type shard struct {
 	subs       map[machine.ConsumerID]*Subscription
 	fullQueues map[queueID]*fullQueue          // where publishes wait; removed when they are empty
 	draining   map[*Subscription]chan struct{} // closed when the subscription has no unacked deliveries left, see idle
+	prefetch   int                             // of all subs
 	consumers  uint32                          // consumers attached in this session
 	session    uint32
 	serving    error           // why consumers cannot attach; nil while a session is open
@@ -252,6 +253,9 @@ func (s *shard) ring(at instant) {
 	back := s.overdueLocked(at)
 	s.setTimerLocked()
 	s.mu.Unlock()
+	if due || late {
+		s.pace(at)
+	}
 	if due && !late || len(back) > 0 {
 		s.tick(at, back)
 	}
@@ -302,6 +306,36 @@ func (s *shard) unprepare(id queueID, gaveUp bool) {
 	}
 	s.m.Unprepare(id)
 	<-s.preparing
+}
+
+// yieldLocked lets others have mu for a moment.
+func (s *shard) yieldLocked() {
+	s.mu.Unlock()
+	runtime.Gosched() // as in prepare
+	s.mu.Lock()
+}
+
+// pace makes the machine work in steps, if a command at that time may be long. Nodes of earlier releases would not know the command.
+func (s *shard) pace(at instant) {
+	s.mu.Lock()
+	needed := !s.over && (s.alone() || s.m.Shared) && s.m.NeedsPace(at, s.prefetch)
+	s.mu.Unlock()
+	if needed {
+		_ = s.propose(&posting{b: s.b, how: passing, encode: machine.AppendPace}) // the next command finds an error too
+	}
+}
+
+// finish waits for the steps that a command has left in a queue. After an error they go on without the caller.
+func (s *shard) finish(ctx context.Context, id queueID) {
+	for until, more := uint64(0), true; more; {
+		s.mu.Lock()
+		more, until = s.m.StepsLeft(id, until)
+		s.mu.Unlock()
+		if more {
+			_, err := s.call(ctx, passing, machine.AppendTick)
+			more = err == nil
+		}
+	}
 }
 
 // tick proposes the tick that was due at that time, and returns deliveries to the queue. Each is requested only once,
@@ -389,8 +423,11 @@ func (s *shard) leadLocked() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if turn == s.turns && s.leading && !s.over {
-			s.out = s.m.Lead(s.out[:0])
-			s.run(nil, s.out)
+			s.run(nil, s.m.LeadInSteps(nil, func(out []machine.Effect) []machine.Effect {
+				s.run(nil, out)
+				s.yieldLocked()
+				return out[:0]
+			}))
 		}
 		if err != nil {
 			if turn == s.turns { // otherwise another open is under way, or has succeeded
@@ -566,6 +603,7 @@ func (s *shard) register(sub *Subscription) {
 		return
 	}
 	s.subs[sub.id], s.consumed = sub, true
+	s.prefetch += int(sub.prefetch)
 }
 
 func (s *shard) unregister(sub *Subscription) {
@@ -581,6 +619,9 @@ func (s *shard) endLocked(sub *Subscription, err error) {
 }
 
 func (s *shard) forgetLocked(sub *Subscription) {
+	if s.subs[sub.id] == sub {
+		s.prefetch -= int(sub.prefetch)
+	}
 	delete(s.subs, sub.id)
 	delete(s.draining, sub)
 	s.setAlarmLocked(sub, machine.Never)

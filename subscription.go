@@ -172,12 +172,14 @@ func (b *Broker) attach(ctx context.Context, def machine.QueueDef, shard *shard,
 		done: make(chan struct{}), prefetch: prefetch, priority: priority, alarm: machine.Never, verdicts: newVerdicts(),
 	}
 	shard.register(s)
+	shard.pace(b.now())
 	answer, err := shard.call(ctx, attachment(&def), func(dst []byte, at instant) []byte {
 		return machine.Attach{Queue: def.ID, Consumer: s.id, Prefetch: prefetch, Priority: priority}.AppendTo(dst, at)
 	})
 	if err == nil {
 		switch answer.Code {
 		case machine.AnswerOK:
+			shard.finish(ctx, def.ID)
 			if b.members.lifetime(s.id).Err() != nil { // the session ended meanwhile
 				shard.unregister(s)
 				return nil, errCutOff
@@ -568,12 +570,12 @@ func (l *settlement) unreadable(cause error) {
 
 // AckUpTo acks all unsettled deliveries of this subscription with a tag up to and including tag. 0 means all that were
 // returned so far. If no delivery with that tag was returned yet the error is ErrUnknownDelivery, and nothing is
-// settled.
+// settled. More than 4,096 deliveries are acked in steps, and the call waits for all but the last.
 func (s *Subscription) AckUpTo(tag uint64) error {
 	s.verdicts.enter()
 	defer s.verdicts.leave()
 	s.mu.Lock()
-	err, beside := s.ended, (*acking)(nil)
+	err, beside, long := s.ended, (*acking)(nil), false
 	switch {
 	case err != nil:
 	case s.auto:
@@ -587,6 +589,7 @@ func (s *Subscription) AckUpTo(tag uint64) error {
 		if j := s.merged.Load(); j != nil {
 			tag, beside = s.upToMerged(j, tag)
 		}
+		long = tag > s.ackedTo+machine.AckStep
 		s.ackedTo = max(s.ackedTo, tag)
 		s.marked.Store(true)
 	}
@@ -595,10 +598,10 @@ func (s *Subscription) AckUpTo(tag uint64) error {
 		err = ErrUnknownDelivery
 	}
 	if err == nil && tag > 0 {
-		err = s.shard.log.Propose(&acking{sub: s, tag: tag})
+		err = (&acking{sub: s, tag: tag}).propose(long)
 	}
 	if err == nil && beside != nil {
-		err = beside.sub.shard.log.Propose(beside)
+		err = beside.propose(s.prefetch > machine.AckStep)
 	}
 	if err != nil {
 		return s.describe(fmt.Sprintf("ack up to %d", tag), err)
@@ -627,6 +630,21 @@ func (s *Subscription) Active() (epoch uint64, active bool) {
 type acking struct {
 	sub *Subscription
 	tag uint64
+}
+
+// propose passes a to the log. If it may be long, steps come before it. One that fails leaves the rest to a.
+func (a *acking) propose(long bool) error {
+	s := a.sub
+	for long && s.Err() == nil {
+		s.shard.mu.Lock()
+		step := machine.AckUpTo{Queue: s.queue.ID, Consumer: s.id, Tag: s.shard.m.StepUpTo(s.queue.ID, s.id, a.tag)}
+		s.shard.mu.Unlock()
+		if long = step.Tag < a.tag; long {
+			_, err := s.shard.call(s.b.members.lifetime(s.id), passing, step.AppendTo)
+			long = err == nil
+		}
+	}
+	return s.shard.log.Propose(a)
 }
 
 // AppendTo implements Proposal.

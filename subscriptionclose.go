@@ -260,6 +260,7 @@ func (s *Subscription) close() error {
 	if err != nil && !errors.Is(err, ErrClosed) && life.Err() == nil {
 		return s.describe("close", err)
 	}
+	s.shard.finish(life, s.queue.ID)
 	if s.queue.AutoDelete {
 		// An error means that the expirer will try again.
 		_ = s.b.expirer.retire(life, s.queue.ID)

@@ -507,7 +507,11 @@ func (s *Subscription) giveBack() {
 	s.mu.Unlock()
 	for i := range rest {
 		c := machine.Settle{Queue: s.queue.ID, Consumer: s.id, Tag: rest[i].tag, Slot: rest[i].slot, Verdict: machine.VerdictRelease}
-		_ = s.shard.post(c.AppendTo)
+		if i%1024 == 1023 { // so that others get into the log
+			_, _ = s.shard.call(s.b.members.lifetime(s.id), lazily, c.AppendTo)
+		} else {
+			_ = s.shard.post(c.AppendTo)
+		}
 	}
 }
 

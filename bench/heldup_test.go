@@ -18,7 +18,7 @@ var heldUpMessages = flag.Int("heldup.messages", 1_000_000, "messages that wait 
 func BenchmarkHeldUp(b *testing.B) {
 	ctx := b.Context()
 	start := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
-	long := bourse.Queue{Name: "long", Priorities: 8, Dedup: bourse.Dedup{Window: time.Hour}}
+	long := bourse.Queue{Name: "long", Priorities: 8, AckDeadline: time.Minute, Dedup: bourse.Dedup{Window: time.Hour}}
 	type call func(*bourse.Broker, *bourse.TestClock) error
 	update := func(change func(*bourse.Queue)) call {
 		return func(broker *bourse.Broker, _ *bourse.TestClock) error {
@@ -28,6 +28,15 @@ func BenchmarkHeldUp(b *testing.B) {
 				return err
 			}
 			return broker.Publish(ctx, bourse.Message{RoutingKey: "long", Priority: 7})
+		}
+	}
+	holding := func(then func(*bourse.Broker, *bourse.TestClock, *bourse.Subscription) error) call {
+		return func(broker *bourse.Broker, clock *bourse.TestClock) error {
+			s, err := broker.Subscribe(ctx, "long", bourse.SubscribeOptions{Prefetch: bourse.MaxPrefetch})
+			if err != nil {
+				return err
+			}
+			return errors.Join(then(broker, clock, s), s.Close())
 		}
 	}
 	for _, c := range []struct {
@@ -51,13 +60,23 @@ func BenchmarkHeldUp(b *testing.B) {
 			}
 			return errors.Join(broker.Declare(ctx, ds...), broker.Delete(ctx, ds[0]))
 		}},
-		{"prefetch", func(broker *bourse.Broker, _ *bourse.TestClock) error {
-			s, err := broker.Subscribe(ctx, "long", bourse.SubscribeOptions{Prefetch: bourse.MaxPrefetch})
-			if err != nil {
-				return err
+		{"prefetch", holding(func(*bourse.Broker, *bourse.TestClock, *bourse.Subscription) error { return nil })},
+		{"ack", holding(func(_ *bourse.Broker, _ *bourse.TestClock, s *bourse.Subscription) error {
+			for range bourse.MaxPrefetch {
+				if _, err := s.Next(ctx); err != nil {
+					return err
+				}
 			}
-			return s.Close()
-		}},
+			return s.AckUpTo(0)
+		})},
+		{"recall", holding(func(_ *bourse.Broker, clock *bourse.TestClock, _ *bourse.Subscription) error {
+			clock.Advance(long.AckDeadline)
+			return nil
+		})},
+		{"unacked", holding(func(broker *bourse.Broker, _ *bourse.TestClock, _ *bourse.Subscription) error {
+			_, err := broker.Purge(ctx, "long")
+			return err
+		})},
 		{"delete", func(broker *bourse.Broker, _ *bourse.TestClock) error { return broker.Delete(ctx, long) }},
 	} {
 		b.Run(c.name, func(b *testing.B) {

@@ -31,6 +31,13 @@ func (t *BTreeG[T]) Follow(add, remove func(T)) Walk {
 	})
 }
 
+// Watch is Follow for the changes alone: its walk has nothing to pass.
+func (t *BTreeG[T]) Watch(add, remove func(T)) Walk {
+	w := t.Follow(add, remove)
+	t.walks[len(t.walks)-1].ended = true
+	return w
+}
+
 // Map returns a copy of t, and a walk at whose end the copy holds f(x) for each x in t. The copy takes memory only where it differs.
 // f(x) must keep its place in the order while x is in t, and must not be equal to any other element or to what that becomes.
 func Map[T comparable](t *BTreeG[T], f func(T) T) (*BTreeG[T], Walk) {

@@ -51,6 +51,7 @@ const (
 	CmdPlace       CommandKind = 28 // queues come into their Raft group, or leave it
 	CmdTransfer    CommandKind = 29 // a message of another shard, to be taken once
 	CmdForget      CommandKind = 30 // receipts of such messages are not needed any more
+	CmdPace        CommandKind = 31 // from now on long work goes in steps
 )
 
 // Brings reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.
@@ -493,6 +494,7 @@ const (
 	AnswerTargetGone        // no queue of a message in a transaction exists any more
 	AnswerHeld              // the queue delivers nothing now: it is paused, at its rate limit, or has a single active consumer
 	AnswerFull              // not all queues took the message; Data says which, see DecodeRefused
+	AnswerLater             // messages that have expired are in the way: ask again
 	AnswerNumber     uint64 = 1 << 32
 )
 

@@ -22,8 +22,10 @@ func (m *Machine) attach(c Attach, out []Effect) (uint64, []Effect) {
 // attach adds a consumer. If it is there already, only its prefetch changes. A consumer without a prefetch only gets what it takes.
 func (q *Queue) attach(id ConsumerID, prefetch, priority int32) {
 	if c := q.roster.find(id); c != nil {
-		c.prefetch = prefetch
-		q.roster.fix(c)
+		if !c.back.leaves() {
+			c.prefetch = prefetch
+			q.roster.fix(c)
+		}
 		return
 	}
 	q.roster.attach(&consumer{

@@ -27,6 +27,11 @@ type consumer struct {
 	pull        bool  // it was attached without a prefetch, for Get
 	standby     bool  // another consumer is the active one, see singleActive
 	index       int   // in roster.eligible; -1: it is not there
+	back        giveBack
+}
+
+func (c *consumer) hasRoom() bool {
+	return c.outstanding < c.prefetch && !c.standby && c.back.why == returnsNot
 }
 
 // roster holds the consumers of a queue. Of those with room, next is the one with the highest priority; among equals the one with the
@@ -34,12 +39,13 @@ type consumer struct {
 //
 // Invariants, tested by check:
 //  1. outstanding <= prefetch, except after the prefetch was lowered and for consumers without one.
-//  2. A consumer is in eligible if and only if outstanding < prefetch and it is not on standby.
+//  2. A consumer is in eligible if and only if outstanding < prefetch, it is not on standby, and nothing is on its way back.
 //  3. eligible is a heap: no element comes before its parent.
 type roster struct {
-	all      []*consumer // in order of attachment
-	eligible []*consumer
-	turn     uint64
+	all       []*consumer // in order of attachment
+	eligible  []*consumer
+	turn      uint64
+	returning int // consumers whose messages are on their way back
 }
 
 func (r *roster) find(id ConsumerID) *consumer {
@@ -92,7 +98,7 @@ func (r *roster) before(i, j int) bool {
 
 // fix restores the invariants after outstanding, prefetch, turn or standby of c has changed.
 func (r *roster) fix(c *consumer) {
-	room := c.outstanding < c.prefetch && !c.standby
+	room := c.hasRoom()
 	switch {
 	case room && c.index < 0:
 		c.index = len(r.eligible)

@@ -234,15 +234,16 @@ func (x *idIndex) oldest() (remembered, bool) {
 	return x.inOrder.Min()
 }
 
-// expire removes ids that have expired, at most stepLimit. Until then they have no effect, since each look-up compares their time.
-func (x *idIndex) expire(now Instant) {
-	for range stepLimit {
+// expire removes ids that have expired, and returns how many. Until then they have no effect, since each look-up compares their time.
+func (x *idIndex) expire(now Instant, most int) (n int) {
+	for ; n < most; n++ {
 		id, ok := x.oldest()
 		if !ok || id.until > now {
-			return
+			break
 		}
 		x.remove(id.seq)
 	}
+	return n
 }
 
 // due returns when expire should be called at the latest; 0: never. Each command of the queue calls it too, and it only saves memory, so
@@ -321,10 +322,10 @@ func (q *Queue) remember(e *Entry, key IDKey) {
 // expireIDs takes out the ids whose time has come.
 func (q *Queue) expireIDs() {
 	if q.Def.Dedup.Window != 0 {
-		q.ids.expire(q.now)
+		q.work += q.ids.expire(q.now, q.most())
 	}
 	if q.Def.Inbox.Window != 0 {
-		q.inbox.expire(q.now)
+		q.work += q.inbox.expire(q.now, q.most())
 	}
 }
 

@@ -67,14 +67,15 @@ func (q *Queue) delayedLen() int {
 	return q.delayed.Len()
 }
 
-// endDelays makes the delayed messages ready whose time has come.
+// endDelays makes the delayed messages ready whose time has come. Its steps are long, since priorities count only within one.
 func (q *Queue) endDelays() {
-	for n := 0; n < stepLimit && q.delayed.Len() > 0; n++ {
+	for n := 0; n < min(4*q.most(), stepLimit) && q.delayed.Len() > 0; n++ {
 		d, _ := q.delayed.Min()
 		if d.at > q.now {
 			break
 		}
 		q.delayed.DeleteMin()
+		q.work++
 		q.undelayed(&d)
 		q.rested(q.toTail(d.Entry))
 	}

@@ -2,7 +2,7 @@ package machine
 
 import "github.com/boursemq/bourse/internal/wire"
 
-// eviction says how a queue gets down to its limits. Only an update can leave it far above them. Then the next publish would have to evict
+// eviction says how a queue gets down to its limits. An update can leave it far above them. Then the next publish would have to evict
 // all that is too much, so the update can ask for steps: the publish evicts a few messages, and ticks the rest.
 type eviction struct {
 	inSteps bool // from that update until the queue is within its limits
@@ -63,7 +63,8 @@ func (q *Queue) decodeEviction(r *wire.Reader, now Instant) {
 func (m *Machine) evict(q *Queue, before int64, first uint64, out []Effect) []Effect {
 	messages, _ := q.Length()
 	for n, left := 0, messages-before; left > 0 && q.mustEvict(); n++ {
-		if n == evictBeside && q.eviction.inSteps {
+		if n == evictBeside && q.eviction.inSteps || n == evictStep && q.share > 0 { // the latter after many messages have come back
+			q.eviction.inSteps = true
 			q.evictLater(first)
 			m.arm(q)
 			return out

@@ -46,7 +46,7 @@ func (m *Machine) Check() {
 		invariant.Check(due == 0 || q.timer != 0 && q.timer <= due, "machine 2: queue %d due at %d, timer %d", q.Def.ID, due, q.timer)
 		invariant.Check(q.timer == 0 || m.timers.Has(timer{q.timer, q.Def.ID}), "machine 2: timer of queue %d is not set", q.Def.ID)
 		for _, c := range q.roster.all {
-			known := c.id.Session() == m.session || m.Shared && c.id.OfNode()
+			known := c.id.Session() == m.session || m.Shared && (c.id.OfNode() || c.back.leaves())
 			invariant.Check(known, "machine 3: consumer %x in session %d", c.id, m.session)
 		}
 		m.checkWeight(q)
@@ -249,7 +249,7 @@ func (q *Queue) check(updated bool) {
 	invariant.Check(q.Count.bytesIn == uint64(bytes)+q.Count.bytesGone, "queue 1: %d bytes arrived, %d held, %d gone",
 		q.Count.bytesIn, bytes, q.Count.bytesGone)
 	invariant.Check(q.Count.Dead == q.Count.Discarded+q.Count.Moved+uint64(q.dyingLen()), "queue 1: the dead do not add up")
-	waits := q.Def.Rate.Deliveries != 0 && q.timer != 0 && q.timer <= q.now // the rate allows a delivery again, since the last command
+	waits := (q.Def.Rate.Deliveries != 0 || q.share > 0) && q.timer != 0 && q.timer <= q.now // for a tick that is due
 	invariant.Check(!q.servable() || q.heldBack() || q.roster.next() == nil || waits, "queue 3: %d ready while a consumer has room",
 		q.ready.n)
 
@@ -411,7 +411,7 @@ func (l *ledger) check(r *roster, once func(Entry, bool)) {
 func (r *roster) check() {
 	eligible := 0
 	for _, c := range r.all {
-		room := c.outstanding < c.prefetch && !c.standby
+		room := c.hasRoom()
 		invariant.Check(room == (c.index >= 0), "roster 2: consumer %x, %d of %d, index %d", c.id, c.outstanding, c.prefetch, c.index)
 		if room {
 			invariant.Check(r.eligible[c.index] == c, "roster 2: consumer %x is not at its index", c.id)

@@ -40,6 +40,7 @@ type Machine struct {
 	dated     bool    // a message may wait for a time of day, see WaitsForDay
 	schedules schedules
 	scale     scale
+	pace      pace
 	remnants  []*remnant // what is left of purged and deleted queues; no part of the state
 	step      int        // how many messages a command frees at once; 0: stepLimit
 
@@ -132,6 +133,7 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		m.Ahead = ledAhead(r)
 	}
 	m.Now = max(m.Now, at+m.Ahead)
+	m.pace.left = m.pace.step
 	var res Applied
 	switch kind {
 	case CmdEnqueue:
@@ -175,7 +177,7 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		c := decodeDetach(&r)
 		mustDecode(kind, r.Done())
 		if q := m.at(c.Queue); q != nil {
-			_, out = q.detach(c.Consumer, c.Failed, out)
+			out = q.detach(c.Consumer, c.Failed, out)
 			out = m.touch(q, out)
 		}
 	case CmdTake:
@@ -209,6 +211,9 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		res.Answer.Code = AnswerNumber + uint64(m.session)
 	case CmdLead, CmdMember, CmdPart, CmdPrepare, CmdPlace, CmdTransfer, CmdForget:
 		res, out = m.applyShared(ref, cmd, &r, out)
+	case CmdPace:
+		m.pace.step = decodeStep(&r)
+		mustDecode(kind, r.Done())
 	case CmdDeclare:
 		res.Answer, out = m.declare(m.draftOf(cmd), out)
 	case CmdRemove:
@@ -264,6 +269,9 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 	}
 	if len(m.remnants) > 0 {
 		limit := m.atOnce()
+		if m.pace.step > 0 {
+			limit = min(limit, paceStep)
+		}
 		if kind != CmdTick {
 			limit = min(limit, freeBeside)
 		}
@@ -331,7 +339,7 @@ func (m *Machine) at(id QueueID) *Queue {
 		}
 		m.last = q
 	}
-	q.now = m.Now
+	q.now, q.share = m.Now, m.pace.share()
 	m.weighLater(q)
 	return q
 }
@@ -339,7 +347,11 @@ func (m *Machine) at(id QueueID) *Queue {
 // touch ends a command on q: what is due happens, a consumer becomes the active one if the queue needs one, ready messages go to
 // consumers with room, and the timer is set.
 func (m *Machine) touch(q *Queue, out []Effect) []Effect {
-	out = q.lapse(q.dispatch(q.elect(q.expire(out))))
+	if q.share = m.pace.share(); q.share > 0 {
+		out = m.touchPaced(q, out)
+	} else {
+		out = q.lapse(q.dispatch(q.elect(q.expire(out))))
+	}
 	if q.eviction.inSteps {
 		q.endEviction()
 	}
@@ -426,6 +438,9 @@ func (m *Machine) take(c Take, out []Effect) (engine.Answer, []Effect) {
 	if q.heldBack() || q.Def.SingleActiveConsumer {
 		return engine.Answer{Code: AnswerHeld}, m.touch(q, out)
 	}
+	if q.share > 0 && q.overdue() {
+		return engine.Answer{Code: AnswerLater}, m.touch(q, out)
+	}
 	if !q.servable() {
 		return engine.Answer{Code: AnswerEmpty}, m.touch(q, out)
 	}
@@ -439,13 +454,15 @@ func (m *Machine) take(c Take, out []Effect) (engine.Answer, []Effect) {
 // lost, each message has failed once more.
 func (m *Machine) open(lost bool, out []Effect) []Effect {
 	m.session++
+	if !m.Shared {
+		out = m.unpace(out)
+	}
 	if m.Role.Declares() && !m.Shared && m.Topology.transients.Len() > 0 { // those of a cluster end with a session or a consumer
 		m.Topology = m.Topology.durable()
 		out = append(out, Effect{Kind: EffectTopology})
 	}
 	for _, q := range m.Order {
-		q.now = m.Now
-		m.weighLater(q)
+		q = m.at(q.Def.ID)
 		out = q.detachAll(func(c ConsumerID) bool { return !c.OfNode() }, lost, out)
 		q.begin()
 		out = m.touch(q, out)
@@ -455,8 +472,27 @@ func (m *Machine) open(lost bool, out []Effect) []Effect {
 
 // Lead appends the effects that the broker must carry out when it begins to lead this shard: all that was ordered before and is not done.
 func (m *Machine) Lead(out []Effect) []Effect {
-	for _, q := range m.Order {
-		out = q.lead(out)
+	return m.LeadInSteps(out, func(out []Effect) []Effect { return out })
+}
+
+// LeadInSteps is Lead, and calls pause with the effects so far after each step of dying messages. Other methods of m may be called then.
+func (m *Machine) LeadInSteps(out []Effect, pause func([]Effect) []Effect) []Effect {
+	n := 0
+	for _, q := range slices.Clone(m.Order) {
+		for from, more := uint64(0), q.dying != nil; more && !q.dropped; {
+			more = false
+			q.dying.AscendGreaterOrEqual(dying{Entry: Entry{Seq: from}}, func(d dying) bool {
+				out, from, n = append(out, q.forwardEffect(d)), d.Seq+1, n+1
+				more = n%paceStep == 0
+				return !more
+			})
+			if more {
+				out = pause(out)
+			}
+		}
+		if q.lifetime.ending != EndsNot {
+			out = append(out, q.retireEffect())
+		}
 	}
 	m.woken = 0
 	out = m.schedules.lead(out)

@@ -157,12 +157,13 @@ func (q *Queue) expireReady(out []Effect) []Effect {
 	if q.spares || q.Def.TTL == 0 && (q.expiring == nil || q.expiring.Len() == 0) {
 		return out
 	}
-	for range stepLimit {
+	for range q.most() {
 		next, _, ok := q.nextExpiry()
 		if !ok || next.at > q.now {
 			break
 		}
 		e, _ := q.takeReady(next.level, next.seq)
+		q.work++
 		q.Count.Expired++
 		out = q.kill(e, DeadExpired, "", out)
 	}

@@ -229,11 +229,9 @@ func (m *Machine) part(r *wire.Reader, out []Effect) []Effect {
 
 // detachAll detaches the consumers for which gone returns true.
 func (q *Queue) detachAll(gone func(ConsumerID) bool, failed bool, out []Effect) []Effect {
-	for i := 0; i < len(q.roster.all); {
-		if id := q.roster.all[i].id; gone(id) {
-			_, out = q.detach(id, failed, out)
-		} else {
-			i++
+	for _, c := range slices.Clone(q.roster.all) {
+		if gone(c.id) {
+			out = q.detach(c.id, failed, out)
 		}
 	}
 	return out

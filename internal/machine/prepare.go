@@ -7,7 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/btree"
 )
 
-// Some commands go over all messages of a queue: an update of its settings, a correction of the clock, and a purge, for the dead that stay.
+// Some commands go over all messages of a queue: an update of its settings, a correction of the clock, and a purge, for those that stay.
 // That takes seconds for a million. So the broker has the new trees and lines built before it proposes the command, bit by bit and beside
 // the ones in use. They follow what other commands do meanwhile, and the command only swaps them in.
 //
@@ -43,7 +43,7 @@ func (m *Machine) UpdateIsLong(id QueueID) bool {
 // PurgeIsLong is UpdateIsLong for a purge.
 func (m *Machine) PurgeIsLong(id QueueID) bool {
 	q := m.Queues[id]
-	return q != nil && q.dyingLen() > m.prepareAtOnce()
+	return q != nil && q.dyingLen()+q.ledger.n > m.prepareAtOnce()
 }
 
 // WallIsLong is UpdateIsLong for a correction of the clock.
@@ -70,7 +70,11 @@ func (m *Machine) PrepareUpdate(id QueueID, d Settings, at Instant) (done bool) 
 // PreparePurge is PrepareUpdate for a purge.
 func (m *Machine) PreparePurge(id QueueID) (done bool) {
 	q, n := m.Queues[id], m.prepareAtOnce()
-	return q == nil || q.dying == nil || q.preparePurge().step(n) < n
+	if q == nil {
+		return true
+	}
+	q.makeTrees()
+	return q.preparePurge().step(n) < n
 }
 
 // Unprepare drops what was prepared for an update or a purge of a queue that has not come.

@@ -49,106 +49,26 @@ func (m *Machine) purge(q *Queue, out []Effect) (uint64, []Effect) {
 
 // drop frees all messages of q, which is deleted, and tells its consumers.
 func (m *Machine) drop(q *Queue, out []Effect) []Effect {
-	if q.Size() <= m.atOnce() {
+	q.unprepare()
+	if q.Size() == 0 || q.Size()+len(out) <= m.atOnce() { // one command may delete thousands of queues
 		return q.drop(out)
 	}
 	for _, told := range q.roster.all {
 		out = append(out, Effect{Kind: EffectGone, Queue: q.Def.ID, Consumer: told.id})
 	}
-	q.unprepare()
 	m.remnants = append(m.remnants, &remnant{
 		ready: q.ready, delayed: q.delayed, dying: q.dying, ledger: q.ledger, durable: !q.Def.Transient, since: m.Now,
 	})
 	return out
 }
 
-// clear leaves q as if each message that was ready or delayed had gone by itself. It costs by the number of unacked messages, and
-// by that of the dying ones unless it was prepared.
+// clear leaves q as if each message that was ready or delayed had gone by itself. It costs by the number of unacked and dying
+// messages, unless it was prepared.
 func (q *Queue) clear() {
 	q.swapIn(q.preparePurge())
 	q.Count.bytesGone += uint64(q.ready.bytes + q.delayedBytes)
 	q.ready = newReadySet(1)
 	q.delayed, q.pausing, q.delayedBytes, q.expiring = nil, nil, 0, nil
-	q.clearGroups()
-	q.clearIDs()
-}
-
-// preparePurge returns the preparation that keeps the optional attributes of the messages that are unacked or dying. It begins one if
-// there is none.
-func (q *Queue) preparePurge() *preparation {
-	if q.prepared.purge != nil {
-		return q.prepared.purge
-	}
-	p, kept := new(preparation), new(Queue)
-	q.prepared.purge = p
-	keep := func(e Entry) bool {
-		if e.hasOptional {
-			kept.setOptional(q.optionalOf(e))
-		}
-		return true
-	}
-	follow(p, q.dying, func(d dying) { keep(d.Entry) }, func(d dying) { kept.forget(d.Entry) })
-	p.swaps = append(p.swaps, func() {
-		q.ledger.each(keep)
-		q.optionals, q.numbers, q.tailed, q.timed = kept.optionals, kept.numbers, kept.tailed, kept.timed
-	})
-	return p
-}
-
-// clearGroups keeps the groups that have unacked messages.
-func (q *Queue) clearGroups() {
-	s := q.groups
-	if s.isEmpty() {
-		return
-	}
-	had := s.byName
-	s.byName, s.seats, s.members = make(map[string]*group), newSeats(), newMembers()
-	q.ledger.each(func(e Entry) bool {
-		if !e.counted {
-			return true
-		}
-		name := q.optionalOf(e).group
-		g := s.byName[name]
-		if g == nil {
-			g = had[name]
-			g.ready, g.counted, g.level = 0, 0, held
-			s.byName[name] = g
-			s.seats.ReplaceOrInsert(seat{held, g.turn, g})
-		}
-		g.counted++
-		return true
-	})
-	if s.seats.Len() == 0 {
-		s.turn = 0
-		clear(s.loose)
-	}
-}
-
-// clearIDs keeps, if ids last until their messages are done, those of the unacked ones.
-func (q *Queue) clearIDs() {
-	if !q.Def.Dedup.UntilDone || q.ids.len() == 0 {
-		return
-	}
-	had := q.ids
-	q.ids = idIndex{byKey: newIDKeys(), inOrder: newIDs()}
-	q.ledger.each(func(e Entry) bool {
-		if id, ok := had.at(q.number(e)); ok {
-			q.ids.put(id)
-		}
-		return true
-	})
-}
-
-// each yields the unacked messages, in no order that matters.
-func (l *ledger) each(yield func(Entry) bool) {
-	for s := l.oldest; s != noSlot; s = l.slots[s].newer {
-		if !yield(l.slots[s].Entry) {
-			return
-		}
-	}
-	if l.extended != nil {
-		l.extended.Ascend(func(x extension) bool { return yield(l.slots[x.slot].Entry) })
-	}
 }
 
 // freeRemnants frees messages that were set aside, up to a limit.

@@ -17,7 +17,7 @@ type Instant int64
 //     in bytes.
 //  2. A consumer has at most its prefetch unacked.
 //  3. After a command, no message is ready while a consumer has room and may be served, unless its group is held, the queue is paused
-//     or at its rate limit, or the wait for the rate limit has ended since the command.
+//     or at its rate limit, the wait for the rate limit has ended since the command, or steps are left, see pacing.go.
 //  4. now never decreases, and is not ahead of the machine.
 //  5. The failures of a message are at most its deliveries, and at most the retry limit unless it is dying or the queue was updated.
 //  6. optionals holds exactly the optional attributes of the messages that say they have some.
@@ -70,6 +70,7 @@ type Queue struct {
 	dropped                  bool // its machine does not have it any more
 	scaled                   scaled
 	eviction                 eviction
+	share, work              int          // of the present command, see pace.share; no part of the state
 	prepared                 preparations // no part of the state
 }
 
@@ -178,20 +179,6 @@ func (q *Queue) gone(e Entry, out []Effect) []Effect {
 	out = append(out, Effect{})
 	free := &out[len(out)-1]
 	free.Kind, free.Ref = EffectFree, e.Ref
-	return out
-}
-
-// lead appends the effects that a broker must carry out again when it begins to lead this queue.
-func (q *Queue) lead(out []Effect) []Effect {
-	if q.dying != nil {
-		q.dying.Ascend(func(d dying) bool {
-			out = append(out, q.forwardEffect(d))
-			return true
-		})
-	}
-	if q.lifetime.ending != EndsNot {
-		out = append(out, q.retireEffect())
-	}
 	return out
 }
 

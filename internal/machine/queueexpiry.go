@@ -91,7 +91,7 @@ func (q *Queue) lifetimeDue(at Instant) Instant {
 }
 
 // sweep deletes the queues whose lifetime is over. Each command to which that matters begins with it, so the result does not depend on
-// whether the tick was in time.
+// whether the tick was in time. A paced machine deletes only some of very many, and a use keeps the others.
 func (m *Machine) sweep(out []Effect) []Effect {
 	if first, ok := m.timers.Min(); !ok || first.at > m.Now {
 		return out
@@ -110,6 +110,10 @@ func (m *Machine) sweep(out []Effect) []Effect {
 	})
 	slices.SortFunc(over, func(a, b *Queue) int { return cmp.Compare(a.Def.ID, b.Def.ID) }) // timers may differ between replicas
 	for _, q := range over {
+		if m.pace.spent() {
+			break
+		}
+		m.pace.left -= dismissWork + min(q.Size(), stepLimit)
 		if m.Role.Declares() {
 			out = m.dismiss(q.Def, out)
 			continue

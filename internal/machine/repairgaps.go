@@ -57,6 +57,7 @@ func (s *Salvager) Begin() {
 		}
 	}
 	s.spare()
+	_ = s.M.unpace(nil) // nothing dies now, so nothing is freed
 }
 
 // spare keeps all queues from lending, and from ending messages by themselves. It is not known which messages would have been delivered,
@@ -163,7 +164,7 @@ func (s *Salvager) heeds(kind CommandKind, r wire.Reader) bool {
 	// Others are carried out, or the machine does not know them and panics.
 	//exhaustive:ignore
 	switch kind {
-	case CmdAttach, CmdTake, CmdRecall, CmdAckUpTo, CmdPurge, CmdForwarded, CmdQueueUpdate, CmdRetire:
+	case CmdAttach, CmdTake, CmdRecall, CmdAckUpTo, CmdPurge, CmdForwarded, CmdQueueUpdate, CmdRetire, CmdPace:
 		return false
 	case CmdDetach: // others may have been there, or the queue would go with it
 		q := s.M.Queues[decodeDetach(&r).Queue]

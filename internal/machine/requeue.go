@@ -1,64 +1,125 @@
 package machine
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
-// detach removes a consumer. The messages that it held go back to their old places, with one more failure each if failed is set. It
-// reports whether the consumer was there.
-func (q *Queue) detach(id ConsumerID, failed bool, out []Effect) (bool, []Effect) {
+// giveBack says which messages of a consumer are on their way back. It gets no others meanwhile. Only in a paced machine does that take
+// more than one command.
+type giveBack struct {
+	why  returnReason
+	from uint64 // the lowest tag
+	done int32  // how many are back
+}
+
+// The values are part of the data format.
+type returnReason byte
+
+const (
+	returnsNot      returnReason = iota
+	returnsRecalled              // the consumer stays
+	returnsClosed
+	returnsLost // each message has failed once more
+)
+
+func (b giveBack) leaves() bool { return b.why >= returnsClosed }
+
+func (r *roster) returns(c *consumer, back giveBack) {
+	r.returning += int(bit(back.why != returnsNot)) - int(bit(c.back.why != returnsNot))
+	c.back = back
+	r.fix(c)
+}
+
+// detach removes a consumer. The messages that it held go back to their old places, with one more failure each if failed is set. In a paced
+// machine that is left to touch.
+func (q *Queue) detach(id ConsumerID, failed bool, out []Effect) []Effect {
 	c := q.roster.find(id)
-	if c == nil {
-		return false, out
+	if c == nil || c.back.leaves() {
+		return out
 	}
-	// The consumer gets nothing more while its messages come back.
 	c.prefetch = 0
-	q.roster.fix(c)
-	for c.oldest != noSlot {
-		e := q.ledger.end(c.oldest)
-		if failed {
+	q.roster.returns(c, giveBack{why: returnsClosed + returnReason(bit(failed))})
+	if q.share == 0 {
+		out = q.takeBack(c, maxInt, out)
+	}
+	return out
+}
+
+// recall takes back, without a failure, the deliveries that a consumer has not taken from its buffer. If there are none, the consumer has
+// taken everything, and has its full prefetch again. A consumer without a prefetch stays so.
+func (q *Queue) recall(r Recall, out []Effect) []Effect {
+	c := q.roster.find(r.Consumer)
+	if c == nil || c.back.why != returnsNot {
+		return out
+	}
+	none := c.newest == noSlot || q.ledger.slots[c.newest].tag < r.From
+	if none && c.prefetch > 0 {
+		c.prefetch = r.Most
+	}
+	q.roster.returns(c, giveBack{why: returnsRecalled, from: r.From})
+	if none || q.share == 0 {
+		out = q.takeBack(c, maxInt, out)
+	}
+	return out
+}
+
+// takeBackSome takes back up to so many of the messages that are on their way back.
+func (q *Queue) takeBackSome(most int, out []Effect) []Effect {
+	before := q.ledger.n
+	for _, c := range slices.Clone(q.roster.all) {
+		if left := most - (before - q.ledger.n); c.back.why != returnsNot && (left > 0 || c.outstanding == 0) {
+			out = q.takeBack(c, left, out)
+		}
+	}
+	return out
+}
+
+// takeBack is takeBackSome for one consumer, whose oldest deliveries come first.
+func (q *Queue) takeBack(c *consumer, most int, out []Effect) []Effect {
+	s := c.oldest
+	if s != noSlot && q.ledger.slots[s].tag < c.back.from {
+		s = noSlot
+		for t := c.newest; q.ledger.slots[t].tag >= c.back.from; t = q.ledger.slots[t].olderOf {
+			s = t
+		}
+	}
+	for ; s != noSlot && most > 0; most-- {
+		next := q.ledger.slots[s].newerOf
+		if e := q.ledger.end(s); c.back.why == returnsLost {
 			out = q.fail(e, 0, "", out)
 		} else {
 			q.Count.Released++
 			q.insertReady(e)
 		}
+		s = next
+		c.back.done++
+		q.work++
+	}
+	if s != noSlot {
+		return out
+	}
+	return q.allBack(c, out)
+}
+
+// allBack completes a detach or a recall. A consumer that stays was sent more than it can use. So its new prefetch is the number of
+// messages that it works on, and half the number that came back, at least one.
+func (q *Queue) allBack(c *consumer, out []Effect) []Effect {
+	back, less := c.back, int32(0)
+	if back.done > 0 {
+		less = max(c.prefetch-c.outstanding-(back.done+1)/2, 0)
+	}
+	c.prefetch -= less
+	q.roster.returns(c, giveBack{})
+	if !back.leaves() {
+		return append(out, Effect{Kind: EffectRecall, Queue: q.Def.ID, Consumer: c.id, Tag: back.from, Seq: uint64(less)})
 	}
 	q.roster.detach(c)
 	q.retire(c)
 	if !c.pull {
 		out = q.left(out)
 	}
-	return true, out
-}
-
-// recall takes back, without a failure, the deliveries that a consumer has not taken from its buffer. It was sent more than it can use.
-// So its new prefetch is the number of messages that it works on, and half the number that came back, at least one. If nothing came back,
-// the consumer has taken everything, and has its full prefetch again. A consumer without a prefetch stays so.
-func (q *Queue) recall(c Recall, out []Effect) []Effect {
-	have := q.roster.find(c.Consumer)
-	if have == nil {
-		return out
-	}
-	first := noSlot
-	for s := have.newest; s != noSlot && q.ledger.slots[s].tag >= c.From; s = q.ledger.slots[s].olderOf {
-		first = s
-	}
-	n := int32(0)
-	for s := first; s != noSlot; n++ {
-		next := q.ledger.slots[s].newerOf
-		q.Count.Released++
-		q.insertReady(q.ledger.end(s))
-		s = next
-	}
-	less := int32(0)
-	switch {
-	case have.prefetch == 0:
-	case n == 0:
-		have.prefetch = c.Most
-	default:
-		less = max(have.prefetch-have.outstanding-(n+1)/2, 0)
-		have.prefetch -= less
-	}
-	q.roster.fix(have)
-	return append(out, Effect{Kind: EffectRecall, Queue: q.Def.ID, Consumer: c.Consumer, Tag: c.From, Seq: uint64(less)})
+	return out
 }
 
 // recall takes back deliveries that consumers have not taken, before any of them can miss its deadline. Then it lends the messages to
@@ -66,7 +127,9 @@ func (q *Queue) recall(c Recall, out []Effect) []Effect {
 func (m *Machine) recall(list []Recall, out []Effect) []Effect {
 	for _, c := range list {
 		if q := m.at(c.Queue); q != nil {
-			out = q.recall(c, out)
+			if out = q.recall(c, out); q.share > 0 {
+				m.arm(q) // or the tick would come here only on replicas with an early timer
+			}
 		}
 	}
 	out = m.tick(out)

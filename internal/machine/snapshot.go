@@ -16,7 +16,7 @@ import (
 // A snapshot of a machine:
 //
 //	version   1 byte: 1, without the parts in brackets; 3; or 7, which has members too. 8 is added while a queue evicts in steps,
-//	          and 16 if there is something in the part for clusters
+//	          16 if there is something in the part for clusters, and 32 while the machine is paced
 //	role      1 byte
 //	now       varint
 //	session   uvarint
@@ -40,6 +40,7 @@ import (
 //	                    list first: slot, index of the consumer, tag, deadline, extended, entry
 //	          free      slots, the top of the stack last
 //	          eviction  inSteps, levels, from; only if 8 is added to the version
+//	pace      see appendPace; only if 32 is added to the version
 //
 // Timers, sums and lists by consumer follow from this. Equal states give equal bytes, and bytes that are not in the order in which a
 // machine writes them do not decode.
@@ -49,6 +50,8 @@ const (
 	snapshotShared  = snapshotTimed | 4   // for a shard to which all nodes propose
 	snapshotEvicts  = 8                   // added to any of them
 	snapshotCluster = 16                  // likewise
+	snapshotPaced   = 32                  // likewise
+	snapshotAdded   = snapshotEvicts | snapshotCluster | snapshotPaced
 )
 
 // clustered reports whether the snapshot must have the part for clusters.
@@ -127,6 +130,7 @@ type View struct {
 	timed  bool
 	head   []byte
 	queues []queueView
+	tail   []byte
 }
 
 // queueView is the part of a view for one queue, in the order in which it is written.
@@ -162,6 +166,10 @@ func (m *Machine) View() *View {
 	}
 	for _, q := range m.Order {
 		v.queues = append(v.queues, q.view())
+	}
+	if m.pace.step > 0 {
+		v.head[0] |= snapshotPaced
+		v.tail = m.appendPace(nil)
 	}
 	if m.evictsInSteps() {
 		v.head[0] |= snapshotEvicts
@@ -335,7 +343,7 @@ func (v *View) Write(emit func(piece []byte) error) error {
 			return failed
 		}
 	}
-	if failed == nil && len(buf) > 0 {
+	if buf = append(buf, v.tail...); failed == nil && len(buf) > 0 {
 		failed = emit(buf)
 	}
 	return failed
@@ -395,7 +403,7 @@ func DecodeMachine(b []byte, keep func(engine.Ref)) (*Machine, error) {
 // readHead reads what comes before the queues. It returns the first byte too.
 func readHead(r *wire.Reader) (m *Machine, first byte, err error) {
 	first = r.Byte()
-	version := first &^ (snapshotEvicts | snapshotCluster)
+	version := first &^ snapshotAdded
 	switch {
 	case r.Err() != nil:
 		return nil, 0, errtext.Errorf("snapshot: %w", r.Err())
@@ -434,7 +442,7 @@ func ReadMachine(r wire.Reader, keep func(engine.Ref)) (*Machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	version, evicts := first&^(snapshotEvicts|snapshotCluster), first&snapshotEvicts != 0
+	version, evicts := first&^snapshotAdded, first&snapshotEvicts != 0
 	for _, q := range m.Order {
 		q.decode(&r, !m.Role.Declares(), version != snapshotVersion, keep)
 		if evicts {
@@ -445,6 +453,9 @@ func ReadMachine(r wire.Reader, keep func(engine.Ref)) (*Machine, error) {
 		}
 		m.arm(q)
 		m.weighLater(q)
+	}
+	if first&snapshotPaced != 0 {
+		m.decodePace(&r)
 	}
 	if version == snapshotTimed && !m.timed() || evicts != m.evictsInSteps() {
 		r.Fail() // a machine would have written another version

@@ -56,15 +56,27 @@ func (m *Machine) tick(out []Effect) []Effect {
 		}
 		return false
 	})
+	if m.pace.step > 0 {
+		m.pace.inTurn(due)
+		m.pace.left = m.pace.step
+	}
 	for _, t := range due {
+		if m.pace.spent() {
+			break
+		}
 		m.timers.Delete(t)
 		q := m.at(t.queue)
 		q.timer = 0
-		if at := q.due(); at == 0 || at > m.Now {
+		if !q.isDue(m.Now) {
 			m.arm(q) // The timer was too early. That happens on some replicas only, so nothing else may happen here.
 			continue
 		}
+		evicted := q.Count.Evicted
 		out = m.touch(q, q.evictMore(out))
+		if m.pace.step > 0 {
+			m.pace.last = t.queue
+			m.pace.left -= 1 + int(q.Count.Evicted-evicted)
+		}
 	}
 	return m.schedules.ask(m.Now, out)
 }
@@ -87,7 +99,7 @@ func (q *Queue) expire(out []Effect) []Effect {
 
 // due returns when a tick next has something to do; 0: never.
 func (q *Queue) due() Instant {
-	if q.eviction.levels > 0 {
+	if q.eviction.levels > 0 || q.unfinished() {
 		return q.now
 	}
 	at := Instant(0)

@@ -47,6 +47,8 @@ type ledger struct {
 
 	spare  *loan // memory of loans that have ended, for the next ones
 	spares int
+
+	survivors *survivors // is told of loans while a purge is prepared; else nil
 }
 
 // spareLoans is how many loans trim leaves in ledger.spare, beside one for eight that are in slots.
@@ -97,6 +99,9 @@ func (l *ledger) grant(s SlotID, c *consumer, deadline Instant) {
 	ln := l.slots[s]
 	ln.holder, ln.tag, ln.deadline = c, c.lastTag, deadline
 	l.link(s)
+	if l.survivors != nil {
+		l.survivors.lent(s, ln.Entry)
+	}
 }
 
 // link adds the loan in slot s to the end of its holder's list and to the deadlines, and counts it.
@@ -203,6 +208,9 @@ func (l *ledger) end(s SlotID) Entry {
 	l.n--
 	l.bytes -= int64(ln.Size)
 	e := ln.Entry
+	if l.survivors != nil {
+		l.survivors.ended(s, e)
+	}
 	*ln = loan{next: l.spare}
 	l.spare = ln
 	l.spares++
@@ -224,13 +232,17 @@ func (l *ledger) nextDeadline() SlotID {
 
 // missDeadlines fails the deliveries that are past their deadline.
 func (q *Queue) missDeadlines(out []Effect) []Effect {
-	for range stepLimit {
+	for range q.most() {
 		s := q.ledger.nextDeadline()
 		if s == noSlot || q.ledger.slots[s].deadline > q.now {
 			break
 		}
 		ln := q.ledger.slots[s]
 		holder := ln.holder
+		if holder.back.why != returnsNot && ln.tag >= holder.back.from {
+			break // it was given back in time
+		}
+		q.work++
 		missed := Effect{Kind: EffectWithdraw, Queue: q.Def.ID, Consumer: holder.id, Tag: ln.tag}
 		e := q.ledger.end(s)
 		missed.Seq, missed.Ref, missed.Part, missed.Size, missed.Failures = e.Seq, e.Ref, e.Part, e.Size, e.Failures+1
@@ -267,4 +279,21 @@ func (q *Queue) Lent(id ConsumerID, tag uint64, slot SlotID) uint64 {
 		return q.ledger.slots[s].Seq
 	}
 	return 0
+}
+
+// AckStep is how many deliveries one AckUpTo should ack at most.
+const AckStep = stepLimit
+
+// StepUpTo returns tag, or a lower one if the consumer holds more than AckStep messages up to tag.
+func (m *Machine) StepUpTo(queue QueueID, id ConsumerID, tag uint64) uint64 {
+	if q := m.Queues[queue]; q != nil {
+		if c := q.roster.find(id); c != nil && c.outstanding > AckStep {
+			s := c.oldest
+			for n := 1; n < AckStep && q.ledger.slots[s].tag < tag; n++ {
+				s = q.ledger.slots[s].newerOf
+			}
+			return min(tag, q.ledger.slots[s].tag)
+		}
+	}
+	return tag
 }

@@ -1,0 +1,168 @@
+package machine
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// A consumer may hold 65,535 messages, and thousands of queues may be due at the same moment. In a machine that is paced, one command does
+// only a step of such work. Queues with work left are due at once, so ticks do the rest, and other commands come in between.
+//
+// Steps change which consumer gets which message, and the acks in a log rely on that. So a command switches them on, when the broker sees
+// that there may be long work. In a single process the end of the session switches them off.
+
+// paceStep is about how many messages a command of a paced machine lends, takes back or lets expire. Logs depend on it.
+const paceStep = 1024
+
+const (
+	leastShare  = 4 // of each queue that a command names, so that a message for thousands of queues is lent in all of them
+	dismissWork = 8 // what the end of an unused queue counts
+)
+
+type pace struct {
+	step int     // 0: the machine is not paced
+	last QueueID // the next tick begins behind this queue, so that each gets its turn
+	left int     // of the step, in the present command; no part of the state
+}
+
+// AppendPace appends the command that makes a machine paced.
+func AppendPace(dst []byte, at Instant) []byte {
+	return wire.AppendUvarint(AppendHeader(dst, CmdPace, at), paceStep)
+}
+
+func decodeStep(r *wire.Reader) int {
+	step := r.Uvarint()
+	if step == 0 || step > stepLimit {
+		r.Fail()
+	}
+	return int(step)
+}
+
+// NeedsPace reports whether m is not paced, although a command may be long at that time, or with so much prefetch of all consumers.
+func (m *Machine) NeedsPace(at Instant, prefetch int) bool {
+	const long = 2 * paceStep
+	if m.pace.step > 0 {
+		return false
+	}
+	now, work := max(m.Now, at+m.Ahead), m.SetAside()
+	m.timers.Ascend(func(t timer) bool {
+		if q := m.Queues[t.queue]; t.at <= now && q.isDue(now) {
+			work += dismissWork + q.elements()
+		}
+		return t.at <= now && work <= long
+	})
+	return m.Shared || max(work, prefetch) > long // no node knows what the others are about to attach
+}
+
+func (q *Queue) isDue(now Instant) bool {
+	at := q.due()
+	return at != 0 && at <= now
+}
+
+// share is how many messages the present command may still handle in a queue; 0: it is not paced.
+func (p *pace) share() int { return min(p.step, max(p.left, leastShare)) }
+
+func (p *pace) spent() bool { return p.step > 0 && p.left <= 0 }
+
+// most is how much one command does of each thing that is due.
+func (q *Queue) most() int { return cmp.Or(q.share, stepLimit) }
+
+// touchPaced does a step of each kind of work. It lends nothing before all that has expired is gone.
+func (m *Machine) touchPaced(q *Queue, out []Effect) []Effect {
+	q.work = 0
+	if q.roster.returning > 0 {
+		out = q.takeBackSome(q.share, out)
+	}
+	out = q.elect(q.expire(out))
+	if !q.overdue() {
+		for n := q.share + len(q.lapsing); n > 0 && q.lends(); n-- {
+			out = q.lend(q.roster.next(), out)
+			q.work++
+		}
+	}
+	m.pace.left -= q.work
+	return q.lapse(out)
+}
+
+// lends reports whether a message can go to a consumer now.
+func (q *Queue) lends() bool { return q.roster.next() != nil && !q.heldBack() && q.servable() }
+
+// overdue reports whether a message is ready that has expired.
+func (q *Queue) overdue() bool {
+	next, _, ok := q.nextExpiry()
+	return ok && next.at <= q.now
+}
+
+// unfinished reports whether steps are left to lend messages or to take them back. For a queue with a rate, refills says the former.
+func (q *Queue) unfinished() bool {
+	return q.share > 0 && (q.roster.returning > 0 || q.Def.Rate.Deliveries == 0 && q.lends())
+}
+
+// StepsLeft reports whether ticks have yet to take messages back in a queue, or to lend some. until bounds the latter, for a caller that
+// asks again while consumers make room: it is the result of the last call, at first 0.
+func (m *Machine) StepsLeft(id QueueID, until uint64) (more bool, _ uint64) {
+	q := m.Queues[id]
+	if q == nil || m.pace.step == 0 {
+		return false, until
+	}
+	if until == 0 {
+		until = q.Count.Delivered
+		for _, c := range q.roster.eligible {
+			until += uint64(c.prefetch - c.outstanding)
+		}
+	}
+	leaves := q.roster.returning > 0 && slices.ContainsFunc(q.roster.all, func(c *consumer) bool { return c.back.leaves() })
+	return leaves || q.Count.Delivered < until && q.lends(), until
+}
+
+// inTurn sorts the timers of a tick. Their times may differ between replicas, and must not decide where the step ends.
+func (p *pace) inTurn(due []timer) {
+	slices.SortFunc(due, func(a, b timer) int { return cmp.Compare(uint64(a.queue-p.last-1), uint64(b.queue-p.last-1)) })
+}
+
+// unpace does at once what is left to take back, and ends the steps. The caller lends what can be lent then.
+func (m *Machine) unpace(out []Effect) []Effect {
+	m.pace = pace{}
+	for _, q := range m.Order {
+		if q.share = 0; q.roster.returning > 0 {
+			out = m.at(q.Def.ID).takeBackSome(maxInt, out)
+			m.arm(q)
+		}
+	}
+	return out
+}
+
+// appendPace appends the end of the snapshot of a paced machine: step and last, then for all consumers what comes back.
+func (m *Machine) appendPace(dst []byte) []byte {
+	dst = wire.AppendUvarint(wire.AppendUvarint(dst, uint64(m.pace.step)), uint64(m.pace.last))
+	for _, q := range m.Order {
+		for _, c := range q.roster.all {
+			if dst = append(dst, byte(c.back.why)); c.back.why != returnsNot {
+				dst = wire.AppendUvarint(wire.AppendUvarint(dst, c.back.from), uint64(c.back.done))
+			}
+		}
+	}
+	return dst
+}
+
+func (m *Machine) decodePace(r *wire.Reader) {
+	m.pace = pace{step: decodeStep(r), last: QueueID(r.Uvarint())}
+	for _, q := range m.Order {
+		for _, c := range q.roster.all {
+			why := returnReason(r.Byte())
+			if why == returnsNot {
+				continue
+			}
+			back := giveBack{why: why, from: r.Uvarint(), done: int32(decodeUint32(r))}
+			if why > returnsLost || back.done < 0 || back.leaves() && (back.from != 0 || c.prefetch != 0) {
+				r.Fail()
+			}
+			q.roster.returns(c, back)
+		}
+		if r.Err() == nil {
+			m.arm(m.at(q.Def.ID))
+		}
+	}
+}

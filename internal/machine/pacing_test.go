@@ -1,0 +1,205 @@
+package machine
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// Goal: no command of a paced machine moves more than a few steps of messages, the ticks that it asks for do the rest, and all replicas
+// take the same steps. Method: small steps; work is counted by the messages that change their state.
+
+func paceBy(step uint64) []byte { return wire.AppendUvarint(AppendHeader(nil, CmdPace, 0), step) }
+
+func restored(t testing.TB, m *Machine) *Machine {
+	r, err := DecodeMachine(m.AppendTo(nil), func(engine.Ref) {})
+	require.NoError(t, err)
+	return r
+}
+
+func moves(m *Machine) int {
+	n := -len(m.Order)
+	for _, q := range m.Order {
+		n += int(q.Count.Delivered+q.Count.Failed+q.Count.Released+q.Count.Dead) - q.delayedLen()
+	}
+	return n
+}
+
+// inSteps applies cmd and the ticks behind it. It returns the most that one of them has moved, and the seqs of the deliveries.
+func (s *single) inSteps(cmd []byte) (most int, lent []uint64) {
+	for range 10_000 {
+		before, replica := moves(s.m), restored(s.t, s.m)
+		s.apply(cmd)
+		s.m.Check()
+		replica.Apply(s.ref, cmd, nil)
+		require.True(s.t, bytes.Equal(s.m.AppendTo(nil), replica.AppendTo(nil)), "a replica that starts from a snapshot differs")
+		most = max(most, moves(s.m)-before)
+		for _, e := range s.effects(EffectDeliver) {
+			lent = append(lent, e.Seq)
+		}
+		if cmd = AppendTick(nil, s.now); s.m.woken == 0 || s.m.woken > s.now {
+			return most, lent
+		}
+	}
+	panic("the ticks never end")
+}
+
+func TestMachinePacesLongCommands(t *testing.T) {
+	const n, step = 120, 4
+	fill := func(s *single, m Message) {
+		for range n {
+			s.publish(m)
+		}
+	}
+	lend := func(s *single) { s.attach(1, n); fill(s, Message{}); s.attach(2, n) }
+	later := func(s *single) []byte { s.now += Instant(time.Minute); return AppendTick(nil, s.now) }
+	detach := func(s *single) []byte { lend(s); return Detach{s.q.Def.ID, s.consumer(1), false}.AppendTo(nil, s.now) }
+	many := func(s *single, d Settings) {
+		for i := range n {
+			d.Name = fmt.Sprint(i)
+			s.apply(AppendDeclare(nil, s.now, 0, TopologyLimits{}, []Declaration{d}))
+			s.q = s.m.Order[len(s.m.Order)-1]
+			s.publish(Message{})
+		}
+	}
+	for name, c := range map[string]struct {
+		def  Settings
+		long func(*single) []byte
+	}{
+		"attach": {long: func(s *single) []byte {
+			fill(s, Message{})
+			return Attach{Queue: s.q.Def.ID, Consumer: s.consumer(1), Prefetch: n}.AppendTo(nil, s.now)
+		}},
+		"resume": {Settings{Rate: Rate{Deliveries: n, Per: time.Second, Burst: n}}, func(s *single) []byte {
+			s.apply(AppendPause(nil, s.now, s.q.Def.ID, true))
+			lend(s)
+			return AppendPause(nil, s.now, s.q.Def.ID, false)
+		}},
+		"detach":        {long: detach},
+		"single active": {Settings{SingleActiveConsumer: true}, detach},
+		"lost node": {long: func(s *single) []byte {
+			s.apply(AppendLead(nil, s.now, Clock{}, time.Minute))
+			for i := range ConsumerID(2) {
+				s.apply(Attach{Queue: s.q.Def.ID, Consumer: (nodeSession|1)<<32 | i, Prefetch: n}.AppendTo(nil, s.now))
+			}
+			fill(s, Message{})
+			return AppendPart(nil, s.now, nodeSession|1, true)
+		}},
+		"recall": {long: func(s *single) []byte {
+			s.attach(1, n)
+			fill(s, Message{})
+			return AppendRecalls(nil, s.now, []Recall{{s.q.Def.ID, s.consumer(1), 11, n}})
+		}},
+		"deadlines": {Settings{AckDeadline: time.Minute}, func(s *single) []byte { lend(s); return later(s) }},
+		"expired ones are not lent": {long: func(s *single) []byte {
+			fill(s, Message{TTL: time.Second})
+			s.publish(Message{})
+			later(s)
+			return Attach{Queue: s.q.Def.ID, Consumer: s.consumer(1), Prefetch: n}.AppendTo(nil, s.now)
+		}},
+		"many queues":   {long: func(s *single) []byte { many(s, Settings{TTL: time.Second}); return later(s) }},
+		"unused queues": {long: func(s *single) []byte { many(s, Settings{Expires: time.Second}); return later(s) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			plain, paced := newSingle(t, c.def), newSingle(t, c.def)
+			paced.apply(paceBy(step))
+			all, want := plain.inSteps(c.long(plain))
+			most, lent := paced.inSteps(c.long(paced))
+			require.GreaterOrEqual(t, all, n)
+			require.LessOrEqual(t, most, 4*step)
+			require.Equal(t, want, lent)
+			require.Len(t, paced.m.Order, len(plain.m.Order))
+			for i, q := range plain.m.Order {
+				require.Equal(t, q.Count, paced.m.Order[i].Count)
+				require.Equal(t, q.consumers(), paced.m.Order[i].consumers())
+			}
+		})
+	}
+}
+
+// Messages that were given back in good order count no failure, whatever comes before their step.
+func TestMachinePacedReturnDoesNotFail(t *testing.T) {
+	s := newSingle(t, Settings{AckDeadline: time.Minute})
+	s.apply(paceBy(2))
+	s.attach(1, 20)
+	for range 20 {
+		s.publish(Message{})
+	}
+	s.apply(Detach{s.q.Def.ID, s.consumer(1), false}.AppendTo(nil, s.now))
+	s.attach(1, 20)
+	s.now += Instant(time.Hour)
+	s.apply(Detach{s.q.Def.ID, s.consumer(1), true}.AppendTo(nil, s.now))
+	require.Positive(t, s.q.ledger.n)
+	repair := Salvager{M: restored(t, s.m)}
+	repair.Begin()
+	s.apply(AppendOpen(nil, s.now, true))
+	for _, m := range []*Machine{s.m, repair.M} {
+		m.Check()
+		require.Equal(t, 20, m.Order[1].ready.n)
+		require.Zero(t, m.Order[1].Count.Failed)
+		require.EqualValues(t, snapshotVersion, m.AppendTo(nil)[0])
+	}
+}
+
+func TestMachinePacedReplicasAgree(t *testing.T) {
+	unfinished := 0
+	for seed := range uint64(max(*commandsFlag/10_000, 5)) {
+		w := newWalker(t, seed)
+		w.open(false)
+		w.declare()
+		for range 500 {
+			w.step()
+		}
+		k := bookkeeper{t: t, m: NewMachine(RoleAll, NewTopology(TopologyLimits{})), held: map[engine.Ref]int{}}
+		for i, l := range w.log {
+			k.apply(0, paceBy(1+seed%2))
+			replica := restored(t, k.m)
+			want, _ := replica.Apply(l.ref, l.cmd, nil)
+			require.Equal(t, want, k.apply(l.ref, l.cmd), "seed %d, command %d", seed, i)
+			k.m.Check()
+			require.True(t, bytes.Equal(k.m.AppendTo(nil), replica.AppendTo(nil)), "seed %d, command %d", seed, i)
+			for _, q := range k.m.Order {
+				unfinished += int(bit(q.unfinished()))
+			}
+		}
+		k.same()
+	}
+	require.Positive(t, unfinished)
+}
+
+func TestMachineLeadsInSteps(t *testing.T) {
+	s := newSingle(t, Settings{TTL: NoWait, DeadLetter: DeadLetter{RoutingKey: "dead"}})
+	for range paceStep + 5 {
+		s.publish(Message{})
+	}
+	pauses := 0
+	s.out = s.m.LeadInSteps(nil, func(out []Effect) []Effect { pauses++; require.Len(t, out, paceStep); return nil })
+	require.Equal(t, 1, pauses)
+	require.Len(t, s.effects(EffectForward), 5)
+}
+
+// Consumers go on while a purge is prepared. The result is that of purging message by message.
+func TestMachinePurgeIsPreparedForLoans(t *testing.T) {
+	for seed := range uint64(20) {
+		s, rng := newSingle(t, Settings{GroupConcurrency: 3, Dedup: Dedup{UntilDone: true, MaxIDs: 90}}), rand.New(rand.NewPCG(seed, 0))
+		s.m.step = 2
+		s.attach(1, 40)
+		for i := 0; i < 100 || !s.m.PreparePurge(s.q.Def.ID); i++ {
+			s.publish(Message{ID: fmt.Sprint(i), GroupID: fmt.Sprint(rng.IntN(20))})
+			if held, _ := s.q.Held(s.consumer(1), 0, nil); i >= 100 {
+				e := held[rng.IntN(len(held))]
+				c := Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot, Verdict: Verdict(rng.IntN(4))}
+				s.apply(c.AppendTo(nil, s.now))
+			}
+		}
+		s.inSteps(AppendPurge(nil, s.now, s.q.Def.ID))
+		require.Zero(t, s.q.Unprepared())
+	}
+}

@@ -1,0 +1,119 @@
+package machine
+
+// A purge keeps the messages that are unacked or dying. This file builds the trees that hold only those. prepare.go says when.
+
+// preparePurge returns the preparation of a purge. It begins one if there is none.
+func (q *Queue) preparePurge() *preparation {
+	if q.prepared.purge != nil {
+		return q.prepared.purge
+	}
+	k := &survivors{q: q, groups: newGroups(0), numbers: map[uint64]bool{}}
+	p := &preparation{swaps: []func(){k.swap}}
+	q.prepared.purge, q.ledger.survivors = p, k
+	follow(p, q.dying, func(d dying) { k.keepOptional(d.Entry) }, func(d dying) { k.kept.forget(d.Entry) })
+	if q.Def.Dedup.UntilDone && q.ids.inOrder != nil {
+		k.kept.ids = idIndex{byKey: newIDKeys(), inOrder: newIDs()}
+		p.walks = append(p.walks, q.ids.inOrder.Watch(k.keepID, func(id remembered) { k.kept.ids.remove(id.seq) }))
+	}
+	p.walks = append(p.walks, k)
+	return p
+}
+
+// survivors is what is left of a queue after a purge. As a walk it goes over the slots of the ledger, which tells it of all changes.
+type survivors struct {
+	q       *Queue
+	slot    SlotID // the walk has passed those below
+	kept    Queue  // optional attributes, and ids if they last until their messages are done
+	groups  *groups
+	numbers map[uint64]bool // of the unacked messages, if ids are kept; for look-up only
+}
+
+// Step implements btree.Walk. Free slots cost next to nothing, and do not count.
+func (k *survivors) Step(most int) (did int) {
+	for slots := k.q.ledger.slots; did < most && int(k.slot) < len(slots); {
+		s := k.slot
+		if k.slot++; slots[s] != nil {
+			k.lent(s, slots[s].Entry)
+			did++
+		}
+	}
+	return did
+}
+
+// Stop implements btree.Walk.
+func (k *survivors) Stop() { k.q.ledger.survivors = nil }
+
+func (k *survivors) lent(s SlotID, e Entry) {
+	if s >= k.slot {
+		k.count(e, 0) // its group has a new turn
+		return
+	}
+	k.count(e, 1)
+	k.keepOptional(e)
+	if k.kept.ids.inOrder != nil {
+		number := k.q.number(e)
+		k.numbers[number] = true
+		if id, ok := k.q.ids.at(number); ok {
+			k.keepID(id)
+		}
+	}
+}
+
+func (k *survivors) ended(s SlotID, e Entry) {
+	if s >= k.slot {
+		return
+	}
+	k.count(e, -1)
+	k.kept.forget(e)
+	if k.kept.ids.inOrder != nil {
+		number := k.q.number(e)
+		delete(k.numbers, number)
+		k.kept.ids.remove(number)
+	}
+}
+
+func (k *survivors) keepOptional(e Entry) {
+	if e.hasOptional {
+		k.kept.setOptional(k.q.optionalOf(e))
+	}
+}
+
+func (k *survivors) keepID(id remembered) {
+	if k.numbers[id.seq] {
+		k.kept.ids.put(id)
+	}
+}
+
+// count adds n to the unacked messages of the group of e, and brings its seat up to date.
+func (k *survivors) count(e Entry, n int) {
+	if !e.counted {
+		return
+	}
+	now, s := k.q.groupOf(e), k.groups
+	g := s.byName[now.name]
+	if g == nil {
+		g = &group{name: now.name, number: now.number, level: held}
+		s.byName[g.name] = g
+	} else {
+		s.seats.Delete(seat{level: held, turn: g.turn})
+	}
+	if g.turn, g.counted = now.turn, g.counted+n; g.counted == 0 {
+		delete(s.byName, g.name)
+		return
+	}
+	s.seats.ReplaceOrInsert(seat{held, g.turn, g})
+}
+
+func (k *survivors) swap() {
+	q := k.q
+	q.optionals, q.numbers, q.tailed, q.timed = k.kept.optionals, k.kept.numbers, k.kept.tailed, k.kept.timed
+	if k.kept.ids.inOrder != nil {
+		q.ids = k.kept.ids
+	}
+	if s := q.groups; !s.isEmpty() {
+		if s.byName, s.seats, s.members = k.groups.byName, k.groups.seats, k.groups.members; s.isEmpty() {
+			s.turn = 0
+			clear(s.loose)
+		}
+	}
+}
