@@ -593,3 +593,19 @@ func (p *placement) renew(ctx context.Context, had *machine.Topology, ds []machi
 	}
 	return again, nil
 }
+
+// Shards implements engine.Catalogue.
+func (s *shard) Shards() (all []uint64) {
+	s.mu.Lock()
+	t := s.m.Topology
+	s.mu.Unlock()
+	for _, plan := range t.Plans() {
+		all = append(all, plan.Group)
+	}
+	for def := range t.Queues {
+		if t.Group(def.ID) == 0 {
+			all = append(all, machine.OwnShard(def.ID))
+		}
+	}
+	return all
+}

@@ -103,7 +103,7 @@ var layout = map[string]struct {
 	"bench":               {below: true, imports: []string{".", "storage", "replicate", "bench"}},
 	"bench/peers":         {below: true, imports: []string{"*"}}, // a module of its own: the peers we compare with
 	"replicate": {below: true, tests: []string{"internal/machine"},
-		imports: []string{".", "storage", "internal/wire", "internal/invariant", "internal/logging", "replicate", "*"}},
+		imports: []string{".", "storage", "internal/wire", "internal/invariant", "internal/logging", "engine", "replicate", "*"}},
 }
 
 // testOnly are packages that nothing but a test may import: no user is to link them. One that

@@ -149,6 +149,12 @@ type Bodies interface {
 	Free(ref Ref)
 }
 
+// Catalogue is the Machine of the first shard, if it knows of the others. An engine asks it when a node is replaced.
+type Catalogue interface {
+	// Shards returns the other shards that are in use after the last Apply, open or not. It may be called at any time.
+	Shards() []uint64
+}
+
 // Machine is the state that a Log applies its commands to. The log calls its methods one at a time, in log order. Only
 // the WriteTo of a snapshot may run at the same time as later calls.
 type Machine interface {
