@@ -72,7 +72,7 @@ func (b *Broker) getFrom(ctx context.Context, def machine.QueueDef, shard *shard
 	}
 }
 
-var errLater = errors.New("messages that have expired are in the way")
+var errLater = errors.New("steps are left before a message can be lent")
 
 func (s *Subscription) take(ctx context.Context) (*Delivery, error) {
 	if err := ctx.Err(); err != nil {

@@ -570,7 +570,7 @@ func (l *settlement) unreadable(cause error) {
 
 // AckUpTo acks all unsettled deliveries of this subscription with a tag up to and including tag. 0 means all that were
 // returned so far. If no delivery with that tag was returned yet the error is ErrUnknownDelivery, and nothing is
-// settled. More than 4,096 deliveries are acked in steps, and the call waits for all but the last.
+// settled. More than 2,048 deliveries are acked in steps, and the call waits for all but the last.
 func (s *Subscription) AckUpTo(tag uint64) error {
 	s.verdicts.enter()
 	defer s.verdicts.leave()

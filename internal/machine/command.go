@@ -494,7 +494,7 @@ const (
 	AnswerTargetGone        // no queue of a message in a transaction exists any more
 	AnswerHeld              // the queue delivers nothing now: it is paused, at its rate limit, or has a single active consumer
 	AnswerFull              // not all queues took the message; Data says which, see DecodeRefused
-	AnswerLater             // messages that have expired are in the way: ask again
+	AnswerLater             // steps are left before a message can be lent: ask again
 	AnswerNumber     uint64 = 1 << 32
 )
 

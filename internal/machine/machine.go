@@ -431,14 +431,14 @@ func (m *Machine) take(c Take, out []Effect) (engine.Answer, []Effect) {
 	}
 	out = q.expire(out)
 	holder := q.roster.find(c.Consumer)
-	if holder == nil {
+	if holder == nil || holder.back.leaves() {
 		return engine.Answer{Code: AnswerStale}, m.touch(q, out) // what became due above goes to other consumers
 	}
 	q.use()
 	if q.heldBack() || q.Def.SingleActiveConsumer {
 		return engine.Answer{Code: AnswerHeld}, m.touch(q, out)
 	}
-	if q.share > 0 && q.overdue() {
+	if q.share > 0 && q.unsorted() {
 		return engine.Answer{Code: AnswerLater}, m.touch(q, out)
 	}
 	if !q.servable() {

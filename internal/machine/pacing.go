@@ -69,15 +69,15 @@ func (p *pace) spent() bool { return p.step > 0 && p.left <= 0 }
 // most is how much one command does of each thing that is due.
 func (q *Queue) most() int { return cmp.Or(q.share, stepLimit) }
 
-// touchPaced does a step of each kind of work. It lends nothing before all that has expired is gone.
+// touchPaced does a step of each kind of work. A message that must not wait makes it lend all that it can.
 func (m *Machine) touchPaced(q *Queue, out []Effect) []Effect {
 	q.work = 0
 	if q.roster.returning > 0 {
 		out = q.takeBackSome(q.share, out)
 	}
 	out = q.elect(q.expire(out))
-	if !q.overdue() {
-		for n := q.share + len(q.lapsing); n > 0 && q.lends(); n-- {
+	if !q.unsorted() {
+		for n := q.share; (n > 0 || len(q.lapsing) > 0) && q.lends(); n-- {
 			out = q.lend(q.roster.next(), out)
 			q.work++
 		}
@@ -89,10 +89,11 @@ func (m *Machine) touchPaced(q *Queue, out []Effect) []Effect {
 // lends reports whether a message can go to a consumer now.
 func (q *Queue) lends() bool { return q.roster.next() != nil && !q.heldBack() && q.servable() }
 
-// overdue reports whether a message is ready that has expired.
-func (q *Queue) overdue() bool {
+// unsorted reports whether lending has to wait for further steps: a message is ready that has expired, or older ones may come back.
+// A queue with limits does not wait for those, or it would refuse or evict although consumers have room.
+func (q *Queue) unsorted() bool {
 	next, _, ok := q.nextExpiry()
-	return ok && next.at <= q.now
+	return ok && next.at <= q.now || q.roster.returning > 0 && len(q.lapsing) == 0 && !q.Def.Limited()
 }
 
 // unfinished reports whether steps are left to lend messages or to take them back. For a queue with a rate, refills says the former.

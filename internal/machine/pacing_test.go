@@ -90,6 +90,7 @@ func TestMachinePacesLongCommands(t *testing.T) {
 				s.apply(Attach{Queue: s.q.Def.ID, Consumer: (nodeSession|1)<<32 | i, Prefetch: n}.AppendTo(nil, s.now))
 			}
 			fill(s, Message{})
+			s.attach(2, n)
 			return AppendPart(nil, s.now, nodeSession|1, true)
 		}},
 		"recall": {long: func(s *single) []byte {

@@ -282,7 +282,7 @@ func (q *Queue) Lent(id ConsumerID, tag uint64, slot SlotID) uint64 {
 }
 
 // AckStep is how many deliveries one AckUpTo should ack at most.
-const AckStep = stepLimit
+const AckStep = 2 * paceStep
 
 // StepUpTo returns tag, or a lower one if the consumer holds more than AckStep messages up to tag.
 func (m *Machine) StepUpTo(queue QueueID, id ConsumerID, tag uint64) uint64 {
