@@ -138,9 +138,10 @@ func openLocalEngine(ctx context.Context, dir string, opts LocalOptions) (Engine
 		log: opts.Logger, every: opts.CheckpointBytes, shards: make(map[uint64]*localShard),
 		low: storage.LowDiskError{Dir: dir, MinFree: opts.MinFreeDisk}, turn: publishersTurn{clock: newTimekeeper(nil)},
 	}
+	writer := publishersTurn{clock: e.turn.clock}
 	log, err := openLog(ctx, dir, opts, storage.Options{
 		FS: opts.FS, SegmentBytes: opts.SegmentBytes, Spare: spare, CacheBytes: cache, AheadBytes: ahead, MinFree: opts.MinFreeDisk,
-		Logger: opts.Logger, Commit: e.commit,
+		Logger: opts.Logger, Commit: e.commit, Yield: func() { writer.give(runtime.Gosched) },
 		Soon: func(again func()) { newTimekeeper(opts.Clock).AfterFunc(time.Second, again) },
 	})
 	if err != nil {

@@ -1,0 +1,122 @@
+package storage
+
+// crowd is from how many records in a batch the writer calls Options.Yield.
+const crowd = 16
+
+// write is the writer. When the log is closing and the open batch is empty, it seals the log, closes wrote and ends. Close waits for it.
+func (l *Log) write() {
+	defer l.wg.Done()
+	defer close(l.wrote)
+	for crowded := false; ; {
+		l.mu.Lock()
+		for len(l.open.pieces) == 0 && !l.closing && !l.poked {
+			l.work.Wait()
+		}
+		if crowded { // those who are about to append get into this batch
+			l.mu.Unlock()
+			l.opts.Yield()
+			l.mu.Lock()
+		}
+		b, err := l.open, l.failed
+		b.poked, l.poked = l.poked, false
+		b.sync = b.sync || l.closing
+		if len(b.pieces) == 0 && !b.poked {
+			l.mu.Unlock()
+			l.seal(err)
+			return
+		}
+		l.open = l.newBatchLocked()
+		l.mu.Unlock()
+		for _, u := range b.unsealed {
+			u.sealer.Seal(u.data)
+		}
+		if err == nil && len(b.pieces) > 0 {
+			if err = l.flush(b); err != nil {
+				err = l.fail(err)
+			}
+		}
+		b.err = err
+		crowded = l.opts.Yield != nil && b.sync && len(b.owners) >= crowd
+		if l.wrote <- b; crowded { // or the syncer would wait on this processor until the next write is done
+			l.opts.Yield()
+		}
+	}
+}
+
+// flush writes a batch. Where a new segment starts, it first syncs the one before (invariant 2).
+func (l *Log) flush(b *batch) error {
+	for _, p := range b.pieces {
+		c := p.chunk
+		if c.segment != l.file.number {
+			if err := l.syncTo(l.file, l.written.Load()); err != nil {
+				return err
+			}
+			l.shorten(l.file, l.fileEnd)
+			l.segMu.RLock()
+			l.file = l.segments[c.segment]
+			l.segMu.RUnlock()
+			if l.file.grown { // the header will state the length, so that must be durable first
+				if err := l.file.file.Sync(); err != nil {
+					return err
+				}
+				l.file.grown = false
+			}
+		}
+		i := p.first()
+		last, synced := uint64(0), l.synced.Load()
+		for i < p.to {
+			last = sequenceOf(c.mem[i:])
+			i += sealRecord(c.mem[i:], c.base+uint32(i), synced)
+		}
+		if err := l.overwrite(l.file.file, c.mem[p.from:p.to], int64(c.base)+int64(p.from)); err != nil {
+			return err
+		}
+		l.fileEnd = int64(c.base) + int64(p.to)
+		if last > 0 { // 0: it was only the segment header
+			l.written.Store(last)
+		}
+		l.counts.written.Add(int64(p.to - p.from))
+	}
+	b.file = l.file
+	l.counts.batches.Add(1)
+	return nil
+}
+
+// sync is the syncer. It ends when the writer has closed wrote. Close waits for it.
+func (l *Log) sync() {
+	defer l.wg.Done()
+	defer close(l.done)
+	var lost error // the first failed sync; nothing after it is reported as durable
+	for b := range l.wrote {
+		if b.err == nil && b.sync && lost == nil && b.file != nil {
+			if err := l.syncTo(b.file, b.last); err != nil {
+				lost = l.fail(err)
+			}
+		}
+		if b.err == nil {
+			b.err = lost
+		}
+		l.done <- b
+	}
+}
+
+// syncTo makes everything up to sequence durable; the last of these records are in s. A failure is final, and the log fails. The operating
+// system reports a failed sync only once for each open file. So callers after a failed sync get the same error and do not sync again.
+func (l *Log) syncTo(s *segment, sequence uint64) error {
+	l.syncMu.Lock()
+	defer l.syncMu.Unlock()
+	if sequence <= l.synced.Load() {
+		return nil
+	}
+	if l.syncErr != nil {
+		return l.syncErr
+	}
+	covers := l.written.Load() // it may or may not cover what is written while it runs
+	if err := s.file.Sync(); err != nil {
+		l.syncErr = l.fail(err)
+		return l.syncErr
+	}
+	l.counts.syncs.Add(1)
+	l.synced.Store(covers)
+	return nil
+}
