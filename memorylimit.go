@@ -3,6 +3,7 @@ package bourse
 import (
 	"sync/atomic"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -172,4 +173,12 @@ func (b *Broker) memoryStats() MemoryStats {
 	}
 	s.Used = s.Waiting + s.Transient + s.IDs + s.Pending + s.Cached + s.ReadAhead
 	return s
+}
+
+func (s *shard) weighBodiesLocked(bodies Bodies) {
+	if w, ok := bodies.(engine.Weighed); ok {
+		before := s.kept
+		s.kept = w.Memory()
+		s.weighLocked(machine.Weight{Messages: s.kept - before})
+	}
 }

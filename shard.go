@@ -62,6 +62,7 @@ type shard struct {
 	turns      uint64          // how often it began to lead
 	touched    []*Subscription // subscriptions that got something in this Apply
 	weight     machine.Weight  // of m, as last reported to the memory limit
+	kept       int64           // the part of it that is for an engine.Weighed
 	wake       instant         // when the machine needs a tick; 0: never. On the broker's clock, as are the fields below
 	looked     instant         // when the clock was last checked
 	looks      bool            // m.WaitsForDay when the timer was set
@@ -104,6 +105,7 @@ func (s *shard) Apply(bodies Bodies, entries []Entry) {
 	if s.b.members.node != nil {
 		s.noteSharingLocked()
 		s.listenLocked(entries)
+		s.weighBodiesLocked(bodies)
 		s.watchStepsLocked()
 	}
 	if len(s.fullQueues) > 0 {
@@ -555,7 +557,7 @@ func (s *shard) Restore(bodies Bodies, r io.Reader) error {
 	if m.Role != s.m.Role {
 		return errorf("restore: shard %d: the data was written with another placement of queues", s.number)
 	}
-	s.m, s.index = m, 0
+	s.m, s.index, s.kept = m, 0, 0
 	s.turnLocked()
 	s.reckonLocked()
 	s.weighNothingLocked()

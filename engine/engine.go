@@ -149,6 +149,12 @@ type Bodies interface {
 	Free(ref Ref)
 }
 
+// Weighed is a Bodies of a Member that takes memory beyond some bytes for each command. That counts against the broker's limit.
+type Weighed interface {
+	// Memory returns these bytes, for the whole log. Without references it is 0.
+	Memory() int64
+}
+
 // Catalogue is the Machine of the first shard, if it knows of the others. An engine asks it when a node is replaced.
 type Catalogue interface {
 	// Shards returns the other shards that are in use after the last Apply, open or not. It may be called at any time.
