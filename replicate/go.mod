@@ -3,10 +3,12 @@ module github.com/boursemq/bourse/replicate
 go 1.26
 
 require (
-	github.com/boursemq/bourse v0.0.0-20261225101445-1973317bf513
+	github.com/boursemq/bourse v0.0.0-20261225125146-53cf2fced33b
 	github.com/cockroachdb/pebble v0.0.0-20221207173255-0f086d933dac
 	github.com/lni/dragonboat/v4 v4.0.0-20250723143628-076c7f6497dc
 )
+
+require go.uber.org/goleak v1.3.0 // indirect
 
 require (
 	github.com/DataDog/zstd v1.4.5 // indirect

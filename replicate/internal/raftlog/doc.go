@@ -1,0 +1,37 @@
+// Package raftlog keeps the Raft logs of all groups of a node in one log of package storage, with one sync for all. The entries stay there
+// for as long as a state machine refers to them, so the body of a message is written once.
+//
+// # Records
+//
+// The stream of a record is its shard. Its first byte is its kind, and numbers are uvarints.
+//
+//	entry      term, index, type, key, client, series, responded to; the command
+//	step       replica, term, vote, commit, number of entries; perhaps a snapshot from another node
+//	snapshot   replica; a snapshot of this node
+//	cut        replica, the index up to which entries are removed
+//	bootstrap  replica, the library's description
+//	remove     replica
+//	bodies     what was given to Put
+//	node       what was given to SetNode
+//
+// What a group saves in one step is a record for each entry, and the step behind them. Entries count only with their step, so a crash
+// leaves all of it or nothing. Each entry has a record of its own so that it can be read, moved and freed alone.
+//
+// The state in memory changes only when storage reports a record, by the same code as in a replay. So a checkpoint is the state at its
+// mark, and a removal is durable before its space is used again. The exception is an index of commit that comes alone. Raft can learn that
+// again, so it waits for the next step, or for Close.
+//
+// # References
+//
+// A record has a reference while it is an entry of a Raft log, one while the newest snapshot of its group names it, and one for each Hold
+// or Put that was not released. Only the first two kinds outlive the process. Compaction in storage moves what an idle group has left in a
+// segment.
+//
+// # Files
+//
+//	store.go       opening, appending, checkpoints
+//	state.go       what the records mean; the format of checkpoints
+//	logdb.go       the interface of the Raft library
+//	blocks.go      records that state machines refer to
+//	verify.go      finding damage
+package raftlog

@@ -1,0 +1,228 @@
+package raftlog
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"path/filepath"
+	"strings"
+
+	"github.com/lni/dragonboat/v4/config"
+	"github.com/lni/dragonboat/v4/raftio"
+	pb "github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// Name implements raftio.ILogDB and config.LogDBFactory. The library notes it in the directory.
+func (s *Store) Name() string { return "bourse" }
+
+// Create implements config.LogDBFactory, and returns s.
+func (s *Store) Create(config.NodeHostConfig, config.LogDBCallback, []string, []string) (raftio.ILogDB, error) {
+	return s, nil
+}
+
+// BinaryFormat implements raftio.ILogDB.
+func (s *Store) BinaryFormat() uint32 { return raftio.PlainLogDBBinVersion }
+
+// group returns a copy of what is stored for a replica.
+func (s *Store) group(shard, replica uint64) group {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if g := s.groups[raftio.GetNodeInfo(shard, replica)]; g != nil {
+		return *g
+	}
+	return group{}
+}
+
+// LogBytes returns the size of the entries of a replica.
+func (s *Store) LogBytes(id raftio.NodeInfo) int64 { return s.group(id.ShardID, id.ReplicaID).bytes }
+
+// ListNodeInfo implements raftio.ILogDB.
+func (s *Store) ListNodeInfo() (all []raftio.NodeInfo, _ error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for id, g := range s.groups {
+		if len(g.bootstrap) > 0 {
+			all = append(all, id)
+		}
+	}
+	return all, nil
+}
+
+// SaveBootstrapInfo implements raftio.ILogDB.
+func (s *Store) SaveBootstrapInfo(shard, replica uint64, b pb.Bootstrap) error {
+	return s.write(true, groupRecord(kindBootstrap, raftio.GetNodeInfo(shard, replica), pb.MustMarshal(&b)))
+}
+
+// GetBootstrapInfo implements raftio.ILogDB.
+func (s *Store) GetBootstrapInfo(shard, replica uint64) (b pb.Bootstrap, err error) {
+	g := s.group(shard, replica)
+	if len(g.bootstrap) == 0 {
+		return b, raftio.ErrNoBootstrapInfo
+	}
+	err = b.Unmarshal(g.bootstrap)
+	return b, err
+}
+
+// SaveRaftState implements raftio.ILogDB. Each update is atomic, and all share one sync.
+func (s *Store) SaveRaftState(updates []pb.Update, _ uint64) error {
+	var records []record
+	for i := range updates {
+		u := &updates[i]
+		id := raftio.GetNodeInfo(u.ShardID, u.ReplicaID)
+		if len(u.EntriesToSave) == 0 && u.Snapshot.Index == 0 && (pb.IsEmptyState(u.State) || s.commitsOnly(id, u.State)) {
+			continue
+		}
+		for j := range u.EntriesToSave {
+			records = append(records, entryRecord(u.ShardID, &u.EntriesToSave[j]))
+		}
+		state := u.State
+		if pb.IsEmptyState(state) {
+			state = s.group(u.ShardID, u.ReplicaID).state
+		}
+		step := stepRecord(id, state, len(u.EntriesToSave))
+		if u.Snapshot.Index != 0 {
+			n, err := s.describe(u.Snapshot)
+			if err != nil {
+				return err
+			}
+			step.rest = n.appendTo(nil)
+		}
+		records = append(records, step)
+	}
+	if len(records) == 0 {
+		return nil
+	}
+	return s.write(true, records...)
+}
+
+// commitsOnly takes over a state in memory, if its term and vote are stored already.
+func (s *Store) commitsOnly(id raftio.NodeInfo, state pb.State) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	g := s.groups[id]
+	if g == nil || g.state.Term != state.Term || g.state.Vote != state.Vote {
+		return false
+	}
+	g.state, g.ahead = state, true
+	return true
+}
+
+// For a follower that is behind the library asks for 64 MiB, on the goroutine that serves all groups, and for more with each proposal.
+const (
+	readAtOnce = 2 << 20
+	readWindow = 8 << 20 // what may be on its way to one follower
+)
+
+// ration returns how many bytes to read from low on.
+func (s *Store) ration(g *group, shard, low uint64) uint64 {
+	left := readWindow
+	if s.opts.Acked != nil {
+		for i := max(s.opts.Acked(shard, low)+1, g.first); i < min(low, g.end()) && left > 0; i++ {
+			left -= max(int(g.entries[i-g.first].size), 256)
+		}
+	}
+	return uint64(min(max(left, 0), readAtOnce))
+}
+
+// IterateEntries implements raftio.ILogDB. With a limit of 0 the library asks for the term of an entry, and gets no command.
+func (s *Store) IterateEntries(dst []pb.Entry, size, shard, replica, low, high, limit uint64) ([]pb.Entry, uint64, error) {
+	g := s.group(shard, replica)
+	most := limit
+	if limit > 0 && limit < math.MaxUint64 {
+		most = s.ration(&g, shard, low)
+	}
+	for i := low; i >= g.first && i < min(high, g.end()) && size <= limit; i++ {
+		at := g.entries[i-g.first]
+		e := pb.Entry{Index: i, Term: at.term}
+		if limit > 0 {
+			b, err := s.Read(Block{Pos: at.pos, Size: at.size}, nil)
+			if err != nil {
+				return dst, size, fmt.Errorf("entry %d of shard %d: %w", i, shard, err)
+			}
+			r := wire.NewReader(b[1:])
+			e = decodeEntry(&r)
+		}
+		if dst, size = append(dst, e), size+uint64(e.SizeUpperLimit()); size > most && i+1 < high {
+			size = max(size, limit+1) // which says that there are more
+		}
+	}
+	return dst, size, nil
+}
+
+// ReadRaftState implements raftio.ILogDB.
+func (s *Store) ReadRaftState(shard, replica, snapshot uint64) (raftio.RaftState, error) {
+	g := s.group(shard, replica)
+	if pb.IsEmptyState(g.state) {
+		return raftio.RaftState{}, raftio.ErrNoSavedLog
+	}
+	g.state.Commit = max(g.state.Commit, g.snapshot.index) // it may have been in memory only
+	first := max(g.first, snapshot+1)
+	return raftio.RaftState{State: g.state, FirstIndex: first, EntryCount: max(g.end(), first) - first}, nil
+}
+
+// RemoveEntriesTo implements raftio.ILogDB.
+func (s *Store) RemoveEntriesTo(shard, replica, index uint64) error {
+	return s.write(false, groupRecord(kindCut, raftio.GetNodeInfo(shard, replica), nil, index))
+}
+
+// CompactEntriesTo implements raftio.ILogDB. The log gives space back by itself.
+func (s *Store) CompactEntriesTo(_, _, _ uint64) (<-chan struct{}, error) {
+	done := make(chan struct{})
+	close(done)
+	return done, nil
+}
+
+// SaveSnapshots implements raftio.ILogDB. A snapshot takes over the blocks of the last Offer.
+func (s *Store) SaveSnapshots(updates []pb.Update) error {
+	for i := range updates {
+		id := raftio.GetNodeInfo(updates[i].ShardID, updates[i].ReplicaID)
+		n, err := s.describe(updates[i].Snapshot)
+		if err != nil {
+			return err
+		}
+		n.blocks, n.refers = s.takeOffer(id)
+		err = s.write(true, groupRecord(kindSnapshot, id, n.appendTo(nil)))
+		if s.Release(n.blocks...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *Store) describe(of pb.Snapshot) (n snapshot, err error) {
+	if of.Filepath != "" {
+		n.sums, err = sumFile(of.Filepath)
+	}
+	of = withPaths(of, func(path string) string { return filepath.ToSlash(strings.TrimPrefix(path, s.opts.Root)) })
+	n.index, n.library = of.Index, pb.MustMarshal(&of)
+	return n, err
+}
+
+func withPaths(n pb.Snapshot, change func(string) string) pb.Snapshot {
+	files := n.Files
+	if n.Files = nil; n.Filepath != "" {
+		n.Filepath = change(n.Filepath)
+	}
+	for _, f := range files {
+		changed := *f
+		changed.Filepath = change(f.Filepath)
+		n.Files = append(n.Files, &changed)
+	}
+	return n
+}
+
+// GetSnapshot implements raftio.ILogDB.
+func (s *Store) GetSnapshot(shard, replica uint64) (n pb.Snapshot, err error) {
+	err = n.Unmarshal(s.group(shard, replica).snapshot.library)
+	return withPaths(n, func(path string) string { return filepath.Join(s.opts.Root, path) }), err
+}
+
+// RemoveNodeData implements raftio.ILogDB.
+func (s *Store) RemoveNodeData(shard, replica uint64) error {
+	return s.write(true, groupRecord(kindRemove, raftio.GetNodeInfo(shard, replica), nil))
+}
+
+// ImportSnapshot implements raftio.ILogDB, and refuses: a snapshot that the library has exported lacks the bodies.
+func (s *Store) ImportSnapshot(pb.Snapshot, uint64) error { return errors.ErrUnsupported }

@@ -1,0 +1,196 @@
+package raftlog
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+
+	"github.com/lni/dragonboat/v4/raftio"
+
+	"github.com/boursemq/bourse/storage"
+)
+
+// Options are the options of Open.
+type Options struct {
+	Storage storage.Options // Commit is set by Open
+	// CheckpointBytes is the least amount of log between two checkpoints. Default 64 MiB.
+	CheckpointBytes int64
+	// Root is the directory below which the files of snapshots are. It may change between two opens.
+	Root string
+	// Damaged is told of each *storage.CorruptError that a read returns. It may be nil, and need not return.
+	Damaged func(error)
+	// Acked returns the last entry that is confirmed by the follower whose next one is low; low-1 if there is none. It may be nil.
+	Acked func(shard, low uint64) uint64
+}
+
+// Store is an open log. It implements raftio.ILogDB. Its methods may be called concurrently.
+type Store struct {
+	opts Options // fixed, as is log
+	log  *storage.Log
+
+	order     sync.Mutex // held while records are appended, so that none comes between an entry and its step
+	closeOnce sync.Once
+	closeErr  error
+
+	saving     sync.WaitGroup // the checkpoint that is being written
+	busy       atomic.Bool    // there is one
+	checkpoint int64          // size of the last one; owned by commit
+
+	mu      sync.Mutex // guards below; taken before the locks of log
+	node    []byte
+	groups  map[raftio.NodeInfo]*group
+	staged  []staged                 // entries that wait for their step
+	loose   map[storage.Position]int // references to records of Put that end with the process
+	offered map[raftio.NodeInfo][]Block
+}
+
+// Open opens or creates the log in dir. Its errors are those of storage.Open and Log.Replay.
+func Open(dir string, opts Options) (*Store, error) {
+	s := &Store{groups: map[raftio.NodeInfo]*group{}, loose: map[storage.Position]int{}, offered: map[raftio.NodeInfo][]Block{}}
+	opts.Storage.Commit, opts.Storage.Logger = s.commit, cmp.Or(opts.Storage.Logger, slog.New(slog.DiscardHandler))
+	opts.CheckpointBytes = cmp.Or(opts.CheckpointBytes, 64<<20)
+	var err error
+	if s.log, err = storage.Open(dir, opts.Storage); err != nil {
+		return nil, err
+	}
+	s.opts = opts
+	if err := s.recover(); err != nil {
+		return nil, errors.Join(err, s.log.Close())
+	}
+	return s, nil
+}
+
+func (s *Store) recover() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r, found, err := s.log.Checkpoint()
+	if found {
+		var state []byte
+		state, err = io.ReadAll(r)
+		if err = errors.Join(err, r.Close()); err == nil {
+			err = s.restoreLocked(state)
+		}
+	}
+	if err == nil {
+		err = s.log.Replay(s.applyAllLocked)
+	}
+	if err != nil {
+		return err
+	}
+	s.unstageLocked(0)
+	for pos := range s.loose {
+		s.releaseLocked(pos)
+	}
+	return nil
+}
+
+// record is a payload in two parts.
+type record struct {
+	shard      uint64
+	head, rest []byte
+	pos        storage.Position // set when it is reported
+	done       chan error       // capacity 1; nil: nobody waits for it
+}
+
+func (r *record) AppendTo(dst []byte) []byte { return append(append(dst, r.head...), r.rest...) }
+
+// write appends records, and returns when they are applied.
+func (s *Store) write(sync bool, records ...record) error {
+	last := &records[len(records)-1]
+	last.done = make(chan error, 1)
+	s.order.Lock()
+	for i := range records {
+		r := &records[i]
+		if err := s.log.Append(r.shard, sync && r == last, r); err != nil {
+			s.order.Unlock()
+			return err
+		}
+	}
+	s.order.Unlock()
+	return <-last.done
+}
+
+// commit is storage.Options.Commit.
+func (s *Store) commit(batch []storage.Committed, err error) {
+	if err == nil {
+		s.mu.Lock()
+		err = s.applyAllLocked(batch)
+		s.mu.Unlock()
+	}
+	for i := range batch {
+		if r, ok := batch[i].Owner.(*record); ok {
+			if r.pos = batch[i].Pos; r.done != nil {
+				r.done <- err
+			}
+		}
+	}
+	if err == nil && !s.busy.Load() && s.checkpointPays() {
+		s.save()
+	}
+}
+
+func (s *Store) checkpointPays() bool {
+	frees := int64(s.log.Reclaimable()) * int64(cmp.Or(s.opts.Storage.SegmentBytes, storage.DefaultSegmentBytes))
+	return frees > s.checkpoint || s.log.SinceCheckpoint() >= max(s.opts.CheckpointBytes, 8*s.checkpoint)
+}
+
+// save begins a checkpoint.
+func (s *Store) save() {
+	s.mu.Lock()
+	mark, state := s.log.Mark(), s.viewLocked()
+	s.mu.Unlock()
+	s.checkpoint = state.size()
+	s.busy.Store(true)
+	s.saving.Go(func() { // ends with the checkpoint; Close waits for it
+		err := s.log.WriteCheckpoint(mark, bytes.NewReader(state.encode()))
+		s.busy.Store(false)
+		switch {
+		case err == nil:
+			s.log.Poke() // more may have been freed meanwhile
+		case !errors.Is(err, storage.ErrClosed):
+			s.opts.Storage.Logger.Warn("a checkpoint of the Raft log was not written", "err", err)
+		}
+	})
+}
+
+// Node returns what SetNode has stored, or nil. The caller must not change it.
+func (s *Store) Node() []byte {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.node
+}
+
+// SetNode durably stores what the node knows of itself.
+func (s *Store) SetNode(b []byte) error {
+	return s.write(true, record{head: []byte{kindNode}, rest: b})
+}
+
+// Stats describes the log.
+func (s *Store) Stats() storage.Stats { return s.log.Stats() }
+
+// Close implements raftio.ILogDB. No other call may write meanwhile. A second call returns the result of the first.
+func (s *Store) Close() error {
+	s.closeOnce.Do(func() {
+		var records []record
+		s.mu.Lock()
+		for id, g := range s.groups {
+			if g.ahead {
+				records = append(records, stepRecord(id, g.state, 0))
+			}
+		}
+		s.mu.Unlock()
+		if len(records) > 0 {
+			_ = s.write(false, records...) // Raft can do without them
+		}
+		s.closeErr = s.log.Close()
+		s.saving.Wait()
+	})
+	return s.closeErr
+}
+
+var errFormat = fmt.Errorf("%w: the Raft log was written by a newer version", storage.ErrForeign)
