@@ -46,7 +46,7 @@ RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|machine|sim|wire|zones))(/|$$
 
 .PHONY: help soak space test race invariants fuzz kill power full model
 .PHONY: sim planted crash damage faults bench depth growth backlog poison unused floor backlog-floor idle
-.PHONY: replicate long rates flaky cluster leaders cluster-figures
+.PHONY: replicate long rates flaky cluster leaders cluster-figures cluster-backlog cluster-damage
 .PHONY: lint cover windows
 
 help:             ## list the targets
@@ -69,7 +69,8 @@ long: IDLE      = 20000
 long: FUZZTIME  = 70000x
 long: EXECS     = 1000000
 long: CLUSTER   = 300
-long: invariants kill power full cluster model sim planted crash damage faults fuzz soak idle backlog rates space depth growth poison unused
+long: invariants kill power full cluster cluster-damage model sim planted crash damage faults
+long: fuzz soak idle backlog rates space depth growth poison unused
 
 test:             ## all tests, with small sizes: the ones to run before a commit
 	go test ./...
@@ -103,7 +104,13 @@ leaders:          ## the leader is killed and shut down ROUNDS times: nothing is
 	cd replicate && ../.ci/suite . '^TestClusterLeaders$$' -timeout 0 -rounds $(ROUNDS) -v
 
 cluster-figures:  ## three nodes beside the Raft library alone, and what idle nodes take; needs root
-	cd replicate && go test -run '^TestClusterIdle$$' -idle 20s -bench ThreeNodes -benchtime 15x -v .
+	cd replicate && go test -run '^TestClusterIdle$$' -idle 20s -bench ThreeNodes -benchtime 30x -v .
+
+cluster-backlog:  ## 5 GB wait in three processes: memory, a restart, a node that catches up; needs root and 20 GB of disk
+	cd replicate && ../.ci/suite . '^TestClusterBacklog$$' -backlog 5000000 -v
+
+cluster-damage:   ## a file of one node is damaged, 300 times: the node says so or is whole, and nothing is lost
+	cd replicate && ../.ci/suite . '^TestDamagedNode$$' -damages 300 -v
 
 model:            ## machine and public API in step with naive models
 	.ci/suite ./internal/machine "$(MACHINE_TESTS)" -commands $(COMMANDS)
@@ -166,7 +173,7 @@ rates:            ## fail if the broker is far slower beside a million waiting m
 	go run ./bench/cmd/w -backlog 1000000 -rounds 3 -check -share 0.5
 
 replicate:        ## vet and test the module of the cluster, in full size and on disk
-	cd replicate && go vet ./... && go test -timeout 1h . -long
+	cd replicate && go vet ./... && go test -timeout 1h . ./internal/raftlog -long
 
 windows:          ## what uses files, and the job queue, as Windows programs under Wine; needs root or sudo
 	.ci/windows

@@ -7,6 +7,7 @@ import (
 	"github.com/lni/dragonboat/v4"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/wire"
 )
 
 // One Raft entry holds one batch:
@@ -37,9 +38,10 @@ const (
 	// MaxCommandBytes is the maximum length of a command.
 	MaxCommandBytes = 32 << 20
 
-	batchBytes   = 64 << 10 // maximum size of a batch with several commands
-	batchEntries = 4096     // maximum number of commands in a batch
-	refBits      = 24       // bits of a Ref for the offset in the Raft entry; the others are the index of the entry
+	batchBytes   = 64 << 10           // maximum size of a batch with several commands
+	batchRoom    = batchBytes + 4<<10 // so that the command which does not fit any more seldom needs a copy of all
+	batchEntries = 4096               // maximum number of commands in a batch
+	refBits      = 24                 // bits of a Ref for the offset in the Raft entry; the others are the index of the entry
 )
 
 // batch is a batch of commands on its way into the log.
@@ -54,12 +56,15 @@ type batch struct {
 }
 
 func newBatch(room int) *batch {
-	return &batch{payload: make([]byte, batchHeader, batchHeader+room)}
+	return &batch{payload: wire.Unzeroed(batchHeader + room)[:batchHeader]}
 }
 
 // add appends p's command and returns its length.
 func (b *batch) add(p bourse.Proposal) int {
 	at := len(b.payload)
+	if at > batchBytes/16 && cap(b.payload) < batchRoom { // one copy in the place of ten
+		b.payload = append(wire.Unzeroed(batchRoom)[:0], b.payload...)
+	}
 	b.payload = p.AppendTo(append(b.payload, 0, 0, 0, 0))
 	n := len(b.payload) - at - lengthBytes
 	binary.LittleEndian.PutUint32(b.payload[at:], uint32(n))

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"io"
+	mathrand "math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -13,11 +14,12 @@ import (
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
 
 // Goal: show what three nodes reach, beside the Raft library alone. Method: the nodes are in this process, on disk, and node 1 leads all
-// groups. Each round runs a scenario on the library, at the leader, and with publisher and consumer at the two other nodes. Figures are
-// medians over the rounds, of which -benchtime Nx says how many there are.
+// groups. The library has nodes of its own. Each round runs a scenario on both: at the leader, and with publisher and consumer at
+// the two other nodes. Rates are over all rounds, of which -benchtime Nx says how many there are. Latencies are medians.
 
 const (
 	benchFlight = 1000 // unconfirmed publishes of a publisher, and the prefetch
@@ -48,9 +50,9 @@ func benchMust(err error) {
 }
 
 // rawSide makes a proposal of each message and of each ack. What the library drops at a change of the leader is proposed again.
-func rawSide(n *Node, queue, messages int, body []byte) side {
-	session, stored := n.host.GetNoOPSession(rawShard+uint64(queue)), make(chan struct{}, messages)
-	propose := func(cmd []byte) func() {
+func rawSide(from, at *Node, queue, messages int, body []byte) side {
+	session, stored := from.host.GetNoOPSession(rawShard+uint64(queue)), make(chan struct{}, messages)
+	propose := func(n *Node, cmd []byte) func() {
 		rs, err := n.host.Propose(session, cmd, n.timeout())
 		return func() {
 			for ; ; rs, err = n.host.Propose(session, cmd, n.timeout()) {
@@ -66,8 +68,8 @@ func rawSide(n *Node, queue, messages int, body []byte) side {
 		}
 	}
 	return side{
-		func() func() { wait := propose(body); return func() { wait(); stored <- struct{}{} } },
-		func(n int, got func()) { inFlight(n, func() func() { <-stored; got(); return propose(body[:16]) }) },
+		func() func() { wait := propose(from, body); return func() { wait(); stored <- struct{}{} } },
+		func(n int, got func()) { inFlight(n, func() func() { <-stored; got(); return propose(at, body[:16]) }) },
 	}
 }
 
@@ -131,65 +133,98 @@ func (s side) alone(n int) (took []float64) {
 	return took
 }
 
-func startBench(b *testing.B) (*cluster, []*bourse.Broker) {
-	c, all := newCluster(b, 50*time.Millisecond), make([]*bourse.Broker, 3)
+func startOnDisk(b *testing.B) *cluster {
+	c := newCluster(b, 50*time.Millisecond)
 	for i := range c.cfgs {
 		c.cfgs[i].Dir = b.TempDir()
 	}
+	c.log = func(_ int, o *raftlog.Options) { *o = raftlog.Options{} }
 	benchMust(c.start())
-	for i, n := range c.nodes {
+	for _, n := range c.nodes {
 		firstLeads(n)
+	}
+	return c
+}
+
+// way is a kind of side, for each queue.
+type way struct {
+	name  string
+	side  func(queue int) side
+	empty func() // between two rounds
+}
+
+func startLibrary(b *testing.B, w scenario, body []byte) []way {
+	c := startOnDisk(b)
+	together(3*w.queues, func(i int) {
+		n := c.nodes[i%3]
+		settings := n.settings(rawShard + uint64(i/3))
+		settings.SnapshotEntries = uint64(n.cfg.SnapshotBytes) / uint64(len(body))
+		benchMust(n.host.StartReplica(n.cfg.Members, false, func(uint64, uint64) sm.IStateMachine { return nothing{} }, settings))
+	})
+	return []way{
+		{"raw-leader", func(q int) side { return rawSide(c.nodes[0], c.nodes[0], q, w.n, body) }, func() {}},
+		{"raw-others", func(q int) side { return rawSide(c.nodes[1], c.nodes[2], q, w.n, body) }, func() {}},
+	}
+}
+
+func startBrokersOnDisk(b *testing.B, w scenario, body []byte) []way {
+	c, all, ctx := startOnDisk(b), make([]*bourse.Broker, 3), b.Context()
+	for i, n := range c.nodes {
 		var err error
-		all[i], err = bourse.NewBroker(b.Context(), bourse.Options{Engine: n})
+		all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: n})
 		benchMust(err)
-		together(benchQueues, func(q int) {
-			create := func(uint64, uint64) sm.IStateMachine { return nothing{} }
-			benchMust(n.host.StartReplica(n.cfg.Members, false, create, n.settings(rawShard+uint64(q))))
-		})
 	}
 	b.Cleanup(func() { hasten(c.nodes...); together(3, func(i int) { benchMust(all[i].Close()) }) })
-	together(3*benchQueues, func(i int) { benchMust(all[i%3].Declare(b.Context(), bourse.Queue{Name: fmt.Sprint(i / 3)})) })
-	return c, all
+	together(3*w.queues, func(i int) { benchMust(all[i%3].Declare(ctx, bourse.Queue{Name: fmt.Sprint(i / 3)})) })
+	empty := func() { together(3, func(i int) { _, err := all[i].Purge(ctx, "0"); benchMust(err) }) }
+	return []way{
+		{"leader", func(q int) side { return brokerSide(ctx, all[0], all[0], q, body) }, empty},
+		{"others", func(q int) side { return brokerSide(ctx, all[1], all[2], q, body) }, empty},
+	}
+}
+
+type scenario struct {
+	name, unit string
+	queues, n  int
+	run        func(s side, n int) (took []float64) // nil: the rate counts
+}
+
+// measure runs the ways in a random order in each round, since snapshots and compactions come at regular intervals.
+func (w scenario) measure(b *testing.B, ways []way) {
+	spent, took := make([]time.Duration, len(ways)), make([][]float64, len(ways))
+	for _, way := range ways { // for the elections
+		together(w.queues, func(q int) { w.run(way.side(q), w.n) })
+		way.empty()
+	}
+	for b.Loop() {
+		for _, i := range mathrand.Perm(len(ways)) {
+			ways[i].empty()
+			from, each := time.Now(), make([][]float64, w.queues)
+			together(w.queues, func(q int) { each[q] = w.run(ways[i].side(q), w.n) })
+			spent[i], took[i] = spent[i]+time.Since(from), append(took[i], each[0]...)
+		}
+	}
+	figures := make([]float64, len(ways))
+	for i := range ways {
+		if figures[i] = float64(b.N*w.queues*w.n) / spent[i].Seconds(); took[i] != nil {
+			figures[i] = median(took[i])
+		}
+		b.ReportMetric(figures[i], ways[i].name+w.unit)
+	}
+	b.ReportMetric(figures[1]/figures[0], "others/leader")
 }
 
 func BenchmarkThreeNodes(b *testing.B) {
 	body := make([]byte, 1024)
 	_, _ = rand.Read(body) // it never fails
 	cycles := func(s side, n int) []float64 { s.cycle(n, 0); return nil }
-	for _, w := range []struct {
-		name, unit string
-		queues, n  int
-		run        func(s side, n int) (took []float64) // nil: the rate counts
-	}{
+	for _, w := range []scenario{
 		{"W1", "/s", 1, 20_000, func(s side, n int) []float64 { inFlight(n, s.publish); return nil }},
 		{"W2", "/s", 1, 20_000, cycles},
 		{"W3", "/s", benchQueues, 2500, cycles},
 		{"W4", "-ms", 1, 200, side.alone},
 		{"W5", "-ms", 1, 300, func(s side, n int) []float64 { return s.cycle(n, time.Millisecond) }},
 	} {
-		b.Run(w.name, func(b *testing.B) {
-			c, all := startBench(b)
-			figures, ctx := map[string][]float64{}, b.Context()
-			for round := 0; b.Loop(); round++ {
-				sides := map[string]func(int) side{
-					"library": func(q int) side { return rawSide(c.nodes[0], q, w.n, body) },
-					"leader":  func(q int) side { return brokerSide(ctx, all[0], all[0], q, body) },
-					"others":  func(q int) side { return brokerSide(ctx, all[1], all[2], q, body) },
-				}
-				for _, name := range [][]string{{"library", "leader", "others"}, {"library", "others", "leader"}}[round%2] {
-					from, took := time.Now(), make([][]float64, w.queues)
-					together(w.queues, func(q int) { took[q] = w.run(sides[name](q), w.n) })
-					if took[0] == nil {
-						took[0] = []float64{float64(w.queues*w.n) / time.Since(from).Seconds()}
-					}
-					figures[name+w.unit] = append(figures[name+w.unit], median(took[0]))
-					together(3, func(i int) { _, err := all[i].Purge(ctx, "0"); benchMust(err) })
-				}
-				figures["others/leader"] = append(figures["others/leader"], figures["others"+w.unit][round]/figures["leader"+w.unit][round])
-			}
-			for unit, all := range figures {
-				b.ReportMetric(median(all), unit)
-			}
-		})
+		b.Run(w.name, func(b *testing.B) { w.measure(b, append(startBrokersOnDisk(b, w, body), startLibrary(b, w, body)...)) })
 	}
 }

@@ -1,138 +1,38 @@
 package replicate
 
 import (
-	"fmt"
 	"hash/crc32"
-	"slices"
-	"sync"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/invariant"
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// body is a command that the machine keeps.
-type body struct {
-	data []byte // never changes
-	sum  uint32 // CRC32C of data
-	refs int    // guarded by bodies.mu
+// bodies are the commands that the machine of a shard keeps: in the log, see bodylog.go, or in memory if the directory has the log store
+// of the Raft library. len and read may be called at any time, and the others under replica.run.
+type bodies interface {
+	// len returns the number of kept commands.
+	len() int
+	// read appends the command at ref to dst.
+	read(ref bourse.Ref, dst []byte) ([]byte, error)
+	// applying is for one call of Apply. Keep accepts these entries, and commands that are kept already.
+	applying(entries []bourse.Entry) bourse.Bodies
+	// capture adds to m what a snapshot needs.
+	capture(m *moment)
+	// restoring begins to replace all commands.
+	restoring() restorer
+	close()
 }
 
-// bodies are the commands that the machine of a shard keeps. They are copies, since Raft reuses its own after Apply.
-type bodies struct {
-	mu   sync.RWMutex
-	held map[bourse.Ref]*body
-}
-
-func (b *bodies) len() int {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	return len(b.held)
-}
-
-// read appends the command at ref to dst.
-func (b *bodies) read(ref bourse.Ref, dst []byte) ([]byte, error) {
-	b.mu.RLock()
-	x := b.held[ref]
-	b.mu.RUnlock()
-	if x == nil {
-		return dst, fmt.Errorf("command %d is not kept: %w", ref, bourse.ErrNotFound)
-	}
-	if got := crc32.Checksum(x.data, castagnoli); got != x.sum {
-		return dst, fmt.Errorf("%w: command %d of %d bytes has checksum %08x, was %08x", bourse.ErrStorage, ref, len(x.data), got, x.sum)
-	}
-	return append(dst, x.data...), nil
-}
-
-// kept is a kept command in a snapshot.
-type kept struct {
-	ref bourse.Ref
-	*body
-}
-
-// all returns the kept commands in the order of their refs.
-func (b *bodies) all() []kept {
-	b.mu.RLock()
-	defer b.mu.RUnlock()
-	all := make([]kept, 0, len(b.held))
-	for ref, x := range b.held {
-		all = append(all, kept{ref, x})
-	}
-	slices.SortFunc(all, func(x, y kept) int {
-		if x.ref < y.ref {
-			return -1
-		}
-		return 1
-	})
-	return all
-}
-
-// applying is the bourse.Bodies for one call of Apply. Keep accepts the commands that are being applied and those that
-// are already kept.
-type applying struct {
-	*bodies
-	entries []bourse.Entry // in the order of their refs
-}
-
-func (a applying) Keep(ref bourse.Ref, n int) {
-	invariant.Check(n > 0, "Keep of %d references", n)
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if x := a.held[ref]; x != nil {
-		x.refs += n
-		return
-	}
-	i, ok := slices.BinarySearchFunc(a.entries, ref, func(e bourse.Entry, ref bourse.Ref) int {
-		switch {
-		case e.Ref < ref:
-			return -1
-		case e.Ref > ref:
-			return 1
-		}
-		return 0
-	})
-	invariant.Check(ok, "Keep of command %d, which is neither applied now nor held", ref)
-	data := append([]byte(nil), a.entries[i].Cmd...)
-	a.held[ref] = &body{data: data, sum: crc32.Checksum(data, castagnoli), refs: n}
-}
-
-func (a applying) Free(ref bourse.Ref) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	x := a.held[ref]
-	invariant.Check(x != nil, "Free of command %d, which is not held", ref)
-	if x.refs--; x.refs == 0 {
-		delete(a.held, ref)
-	}
-}
-
-// restoring is the bourse.Bodies for one call of Restore. Keep accepts only commands that the snapshot contains.
-type restoring struct {
-	found map[bourse.Ref]*body
-	held  map[bourse.Ref]*body
-	lost  bourse.Ref // the first command that Keep did not find; 0: none
-}
-
-func (r *restoring) Keep(ref bourse.Ref, n int) {
-	invariant.Check(n > 0, "Keep of %d references", n)
-	x := r.held[ref]
-	if x == nil {
-		if x = r.found[ref]; x == nil {
-			if r.lost == 0 {
-				r.lost = ref
-			}
-			return
-		}
-		r.held[ref] = x
-	}
-	x.refs += n
-}
-
-func (r *restoring) Free(ref bourse.Ref) {
-	x := r.held[ref]
-	invariant.Check(x != nil, "Free of command %d, which is not held", ref)
-	if x.refs--; x.refs == 0 {
-		delete(r.held, ref)
-	}
+// restorer collects the commands of a snapshot. Keep accepts only those.
+type restorer interface {
+	bourse.Bodies
+	// add copies a command. They come in the order of their refs.
+	add(ref bourse.Ref, cmd []byte) error
+	// addOwn takes the commands that the last snapshot of this node refers to.
+	addOwn() error
+	// restore calls f, which calls Keep. If that succeeds the commands are replaced. Reads wait, since the machine may wake consumers.
+	restore(f func() error) error
+	// end gives back what was not kept.
+	end()
 }

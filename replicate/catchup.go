@@ -1,9 +1,12 @@
 package replicate
 
 import (
+	"math"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/lni/dragonboat/v4/raftio"
 	pb "github.com/lni/dragonboat/v4/raftpb"
 )
 
@@ -21,6 +24,7 @@ type catchUps struct {
 	mu    sync.Mutex // guards below; leaf
 	quiet map[follower]time.Time
 	swept time.Time
+	needs map[raftio.NodeInfo]need
 }
 
 // follower is a replica as the leader of one term sees it.
@@ -43,15 +47,19 @@ func (c *catchUps) sent(all []pb.Message, now time.Time) {
 }
 
 // received changes messages of another node before the library gets them.
-func (c *catchUps) received(all []pb.Message, now time.Time) {
+func (c *catchUps) received(all []pb.Message, now time.Time) []pb.Message {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i := range all {
 		m := &all[i]
+		c.heardLocked(m, now)
 		switch f := (follower{m.ShardID, m.From, m.Term}); {
 		case m.Type == pb.ReplicateResp && m.Reject: // the leader answers with all that the follower lacks
 			c.quietLocked(f, now, catchUpRTT*c.rtt)
 		case m.Type == pb.ReplicateResp:
+			if c.quiet[f].Sub(now) > c.rtt { // it has got a piece, and the next one would wait for a heartbeat
+				all = append(all, pb.Message{Type: pb.HeartbeatResp, ShardID: m.ShardID, From: m.From, To: m.To, Term: m.Term})
+			}
 			delete(c.quiet, f)
 		case m.Type != pb.HeartbeatResp, m.Hint != 0: // a read waits for an answer with a hint
 		case now.Before(c.quiet[f]):
@@ -60,6 +68,7 @@ func (c *catchUps) received(all []pb.Message, now time.Time) {
 			c.quietLocked(f, now, c.rtt/2)
 		}
 	}
+	return all
 }
 
 func (c *catchUps) quietLocked(f follower, now time.Time, d time.Duration) {
@@ -73,4 +82,80 @@ func (c *catchUps) quietLocked(f follower, now time.Time, d time.Duration) {
 		c.quiet, c.swept = current, now
 	}
 	c.quiet[f] = now.Add(d)
+}
+
+// need is the entry behind which a follower goes on. If the leader cut its log beyond that, the follower would need one snapshot after the
+// other for as long as the shard is busy.
+type need struct {
+	index uint64
+	heard time.Time
+}
+
+// needRTT is after how long without a word a follower needs nothing.
+const needRTT = 200
+
+func (c *catchUps) needLocked(id raftio.NodeInfo, index uint64, now time.Time) {
+	if c.needs == nil {
+		c.needs = map[raftio.NodeInfo]need{}
+	}
+	c.needs[id] = need{index, now}
+}
+
+func (c *catchUps) heardLocked(m *pb.Message, now time.Time) {
+	switch id := raftio.GetNodeInfo(m.ShardID, m.From); {
+	case m.Type == pb.ReplicateResp && m.Reject:
+		c.needLocked(id, m.Hint, now)
+	case m.Type == pb.ReplicateResp:
+		c.needLocked(id, m.LogIndex, now)
+	case m.Type == pb.HeartbeatResp:
+		if had, ok := c.needs[id]; ok {
+			c.needLocked(id, had.index, now)
+		}
+	}
+}
+
+// shipping notes a chunk of a snapshot that is sent.
+func (c *catchUps) shipping(chunk *pb.Chunk, now time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.needLocked(raftio.GetNodeInfo(chunk.ShardID, chunk.ReplicaID), chunk.Index, now)
+}
+
+// needed returns the highest index up to which the log of a shard may be cut, at least 1.
+func (c *catchUps) needed(shard uint64, now time.Time) uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	index := uint64(math.MaxUint64)
+	for id, n := range c.needs {
+		if now.Sub(n.heard) > needRTT*c.rtt {
+			delete(c.needs, id)
+		} else if id.ShardID == shard {
+			index = min(index, n.index)
+		}
+	}
+	return max(index, 1)
+}
+
+// acked is raftlog.Options.Acked.
+func (c *catchUps) acked(shard, low uint64) uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	index, found, since := low-1, false, time.Now().Add(-catchUpRTT*c.rtt)
+	for id, n := range c.needs {
+		if id.ShardID == shard && n.index < low && n.heard.After(since) && (!found || n.index > index) {
+			index, found = n.index, true
+		}
+	}
+	return index
+}
+
+// withoutEarly drops the entries for replicas that restore a snapshot. The library would keep them in memory, and at 64 MiB make the leader
+// stop all proposals. They are sent again.
+func (n *Node) withoutEarly(all []pb.Message) []pb.Message {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return slices.DeleteFunc(all, func(m pb.Message) bool {
+		l := n.logs[m.ShardID]
+		return m.Type == pb.Replicate && l != nil && l.replica.restoring.Load()
+	})
 }

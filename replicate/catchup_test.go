@@ -53,3 +53,13 @@ func TestCatchUpsSendOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestLogStaysForThoseWhoCatchUp(t *testing.T) {
+	c, now, l := &catchUps{rtt: time.Second}, time.Now(), newCallers(t)
+	c.shipping(&pb.Chunk{ShardID: 1, ReplicaID: 2, Index: 50}, now)
+	c.received([]pb.Message{{Type: pb.ReplicateResp, ShardID: 1, From: 3, LogIndex: 900}}, now)
+	l.equal("50 true", c.needed(1, now), c.needed(2, now) > 900)
+	now = now.Add(needRTT*c.rtt + 1)
+	c.received([]pb.Message{{Type: pb.HeartbeatResp, ShardID: 1, From: 3}}, now)
+	l.equal("900", c.needed(1, now))
+}

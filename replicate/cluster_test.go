@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,6 +18,8 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/enginetest"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
+	"github.com/boursemq/bourse/storage"
 )
 
 // patience is how long these tests wait for what must happen.
@@ -28,6 +31,8 @@ type cluster struct {
 	cfgs    []Config
 	nodes   []*Node  // nil: down
 	earlier []uint64 // the nodes with the transport of the library, as in earlier releases
+	pebble  []uint64 // and those with its log store
+	log     func(i int, small *raftlog.Options)
 }
 
 // ports are those of this process. They are below the ones that systems give to connections, so none is taken while its node is down.
@@ -114,8 +119,12 @@ func together(n int, f func(i int)) {
 func (c *cluster) start() error {
 	for i, n := range c.nodes {
 		if n == nil {
+			log := raftlog.Options{Storage: storage.Options{SegmentBytes: 1 << 20}, CheckpointBytes: 2 << 20}
+			if c.log != nil {
+				c.log(i, &log)
+			}
 			var err error
-			if c.nodes[i], err = startWith(c.cfgs[i], c.host); err != nil {
+			if c.nodes[i], err = startWith(c.cfgs[i], c.host, log); err != nil {
 				return err
 			}
 			c.nodes[i].lease = patience
@@ -129,6 +138,10 @@ func (c *cluster) host(cfg Config) config.NodeHostConfig {
 	h := cfg.nodeHost()
 	if slices.Contains(c.earlier, cfg.NodeID) {
 		h.Expert.TransportFactory = nil
+	}
+	if slices.Contains(c.pebble, cfg.NodeID) {
+		host, err := os.Hostname()
+		benchMust(errors.Join(err, os.MkdirAll(filepath.Join(cfg.Dir, host, fmt.Sprintf("%020d", h.DeploymentID), "logdb-0"), 0o700)))
 	}
 	return h
 }

@@ -25,8 +25,8 @@ const MaxGroups = 1024
 // Config describes this node and its cluster. Start copies it and fills in the defaults. For a field that cannot work
 // Start returns a *bourse.InvalidError, which names the field.
 type Config struct {
-	// NodeID is the key of this node in Members. It belongs to Dir for good: a node whose directory was lost must not
-	// return with its old NodeID.
+	// NodeID is the key of this node in Members. It belongs to Dir for good. If the directory was lost, or restored from a
+	// copy, call Replace before Start.
 	NodeID uint64
 	// RaftAddress is the host:port on which this node listens for the other nodes. It must equal Members[NodeID], and
 	// it cannot change.
@@ -46,7 +46,11 @@ type Config struct {
 	// election. From 10 ms to 1 s; default 50 ms.
 	RTT time.Duration
 	// SnapshotBytes is how many bytes of commands are applied to a shard before it takes a snapshot. Default 64 MiB.
+	// A shard with a long backlog waits for eight times the size of its last snapshot, if that is more.
 	SnapshotBytes int64
+	// CacheBytes is the memory for recent entries, which are then read without the disk. Default 32 MiB; negative: as
+	// little as possible. Up to 20 MiB more are for what was read ahead, or read last.
+	CacheBytes int
 
 	// Groups is over how many Raft groups the queues are spread: 1 to MaxGroups, default 32. A new queue gets a group of its
 	// own while there are fewer, and else joins the one with the least to do. The value of the node that declares it counts.
@@ -62,8 +66,12 @@ type Config struct {
 	// every queue, and earlier releases cannot read the data any more. New clusters do so from the start.
 	Upgraded bool
 
-	// CAFile, CertFile and KeyFile are PEM files for mutual TLS between the nodes. Any certificate of this CA can act
-	// as any node, so use a CA that is only for this cluster.
+	// KeepDamaged lets the node go on if bodies of messages are damaged; reading one is then ErrStorage. It is for a cluster
+	// that has too few good nodes for Replace. A node that has lost votes, entries of its log or a snapshot still ends.
+	KeepDamaged bool
+
+	// CAFile, CertFile and KeyFile are PEM files for mutual TLS between the nodes. A certificate of this CA can act as
+	// the members whose hosts it is valid for. The files are read for each connection, so they can be renewed at any time.
 	CAFile, CertFile, KeyFile string
 	// InsecureLoopback turns off TLS, for tests and for trying things out. All Members must have loopback addresses.
 	InsecureLoopback bool
@@ -216,7 +224,7 @@ func (c Config) nodeHost() config.NodeHostConfig {
 		MaxSendQueueSize:    maxQueue,
 		MaxReceiveQueueSize: maxQueue,
 		Expert: config.ExpertConfig{
-			TransportFactory: &transport{log: c.Logger},
+			TransportFactory: &transport{cfg: c},
 			LogDB:            logDB,
 			// ExecShards must be a multiple of LogDB.Shards. Neither may ever change, since existing directories depend on them.
 			Engine: config.EngineConfig{ExecShards: 1, CommitShards: 1, ApplyShards: 2, SnapshotShards: 4, CloseShards: 2},

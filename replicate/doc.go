@@ -33,16 +33,18 @@
 //
 // # Limits
 //
-//   - Members are fixed. A node cannot join, leave or be replaced. Every member holds a replica of every shard.
-//   - Commands that are still referred to are held in memory, and go into every snapshot.
-//   - The Raft library's log store does not notice all damage, see below.
+//   - A node cannot join, leave or change its address. Every member holds a replica of every shard.
+//   - A node accepts frames of up to 128 MiB, 128 connections before their handshake, and 512 after it.
 //
 // # The log store
 //
-// The Raft library keeps its log in a Pebble of 2022. After damage to its newest file, or with that file cut short,
-// Pebble opens without an error and goes on without what was behind the damage. Such a node has forgotten commands that
-// it acknowledged, and votes as if it had not. This package has no log store of its own yet. So a node whose disk was
-// damaged, restored from a copy or lost must not come back with its NodeID.
+// All shards of a node share one write-ahead log, and commands that are still referred to stay there. A node whose files
+// have changed refuses to start with ErrDamaged, and Replace brings it back. Call Replace too if the whole directory was
+// lost or restored from a copy, which a node cannot notice.
+//
+// A directory of an earlier release keeps the store of the Raft library, a Pebble of 2022, until Replace. Such a node
+// holds the commands in memory. After damage to its newest file it goes on without what was behind, and votes as if it
+// had not.
 //
 // # Crash-only
 //

@@ -22,14 +22,22 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/logging"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
 
 // Node is the member of a cluster in this process. It is a bourse.Engine with one Raft group for each shard.
 type Node struct {
-	cfg  Config
-	host *dragonboat.NodeHost
-	stop chan struct{} // closed by Close, to end spread and running calls of Open
-	// These are host.Propose, host.GetLeaderID, host.RequestLeaderTransfer, cfg.replica and storedAt. Tests replace them.
+	cfg        Config
+	host       *dragonboat.NodeHost
+	transport  *transport
+	store      *raftlog.Store // nil: the directory has the log store of the library
+	self       identity
+	cache      blockCache
+	unverified bool          // Start has not read all of the log
+	idleAfter  time.Duration // see restsWithGarbage; tests change it
+
+	stop chan struct{} // closed by Close, to end spread, scrub and running calls of Open
+	// These are host.Propose, leaderOf, transferTo, cfg.replica and storedAt. Tests replace them.
 	propose  func(*client.Session, []byte, time.Duration) (*dragonboat.RequestState, error)
 	leader   func(shard uint64) (leader, term uint64, known bool, err error)
 	transfer func(shard, to uint64) error
@@ -44,14 +52,14 @@ type Node struct {
 	leaveOnce sync.Once
 	leaving   atomic.Bool    // by HandOver
 	pause     atomic.Int64   // rounds until spread takes shards again
-	spreading sync.WaitGroup // spread
+	spreading sync.WaitGroup // spread and scrub
 
 	closeOnce sync.Once
 	closeErr  error
 
 	mu     sync.Mutex // guards below; leaf
 	logs   map[uint64]*shardLog
-	opens  sync.WaitGroup // running calls of Open; none starts once closed is true
+	opens  sync.WaitGroup // running calls of Open and admit; none starts once closed is true
 	closed bool
 }
 
@@ -109,11 +117,11 @@ func unclaim(dir string) {
 
 // Start starts this node for the first time or again. It does not wait for the other nodes. The error is a
 // *bourse.InvalidError for a bad Config, and a *net.OpError if the node cannot listen on RaftAddress. All other errors
-// match ErrDirInUse, ErrForeignDir or ErrStorage.
-func Start(cfg Config) (*Node, error) { return startWith(cfg, Config.nodeHost) }
+// match ErrDirInUse, ErrForeignDir or ErrStorage. ErrDamaged is such an error, and names the file and the offset.
+func Start(cfg Config) (*Node, error) { return startWith(cfg, Config.nodeHost, raftlog.Options{}) }
 
-// startWith is Start with the settings of the Raft host that host returns.
-func startWith(cfg Config, host func(Config) config.NodeHostConfig) (*Node, error) {
+// startWith is Start with the settings of the Raft host that host returns, and with those of the log.
+func startWith(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.Options) (*Node, error) {
 	cfg, err := cfg.complete()
 	if err != nil {
 		return nil, fmt.Errorf("replicate: %w", err)
@@ -127,17 +135,33 @@ func startWith(cfg Config, host func(Config) config.NodeHostConfig) (*Node, erro
 	}
 	n := &Node{cfg: cfg, stop: make(chan struct{}), logs: map[uint64]*shardLog{}, lease: max(leastLease, 20*cfg.election())}
 	n.sleep.open()
-	if err := n.start(host(cfg)); err != nil {
+	n.idleAfter, n.transport = idleAfter, &transport{cfg: cfg, node: n}
+	if err := n.start(host(cfg), log); err != nil {
+		if n.store != nil {
+			_ = n.store.Close()
+		}
 		unclaim(cfg.Dir)
 		return nil, fmt.Errorf("replicate: start node %d in %s: %w", cfg.NodeID, cfg.Dir, err)
 	}
 	n.spreading.Go(n.spread) // until Close, which waits for it
+	if n.store != nil {
+		n.spreading.Go(n.scrub) // likewise
+	}
 	return n, nil
 }
 
-func (n *Node) start(hc config.NodeHostConfig) (err error) {
+func (n *Node) start(hc config.NodeHostConfig, log raftlog.Options) (err error) {
 	if err := checkHost(n.cfg.Dir); err != nil {
 		return err
+	}
+	if err := n.openStore(log); err != nil {
+		return err
+	}
+	if n.store != nil {
+		hc.Expert.LogDBFactory = n.store
+	}
+	if hc.Expert.TransportFactory != nil { // tests have that of the library too
+		hc.Expert.TransportFactory = n.transport
 	}
 	bridge(n.cfg.Logger)
 	defer func() {
@@ -153,8 +177,8 @@ func (n *Node) start(hc config.NodeHostConfig) (err error) {
 	if host == nil { // the library recovers from some of its own panics, and then returns neither a host nor an error
 		return started(errors.New("raft library: the host did not start"))
 	}
-	n.host, n.propose, n.leader = host, host.Propose, host.GetLeaderID
-	n.transfer, n.settings, n.stored = host.RequestLeaderTransfer, n.cfg.replica, n.storedAt
+	n.host, n.propose, n.leader = host, host.Propose, n.leaderOf
+	n.transfer, n.settings, n.stored = n.transferTo, n.cfg.replica, n.storedAt
 	return nil
 }
 
@@ -170,7 +194,7 @@ func (l listener) LeaderUpdated(info raftio.LeaderInfo) {
 	}
 	log.changes.Add(1)
 	log.mu.Lock()
-	log.hint = hint{info.Term, info.LeaderID}
+	log.hint = hint{info.Term, l.n.cfg.nodeOf(info.LeaderID)}
 	log.mu.Unlock()
 	log.poke()
 }
@@ -229,10 +253,13 @@ func (n *Node) open(ctx context.Context, shard uint64, m bourse.Machine) (*shard
 // startReplica starts the Raft replica and waits until its snapshot is restored.
 func (n *Node) startReplica(ctx context.Context, l *shardLog) error {
 	factory := func(uint64, uint64) sm.IConcurrentStateMachine { return l.replica }
-	result := make(chan error, 1)
+	result, members, settings := make(chan error, 1), n.cfg.Members, n.settings(l.shard)
+	if settings.ReplicaID = n.replicaID(l.shard); settings.ReplicaID != n.cfg.NodeID {
+		members = nil // it joins
+	}
 	for {
 		go func() { // ends when the replica is ready or stopped; waited for below
-			result <- n.host.StartConcurrentReplica(n.cfg.Members, false, factory, n.settings(l.shard))
+			result <- n.host.StartConcurrentReplica(members, members == nil, factory, settings)
 		}()
 		var err error
 		select {
@@ -350,7 +377,7 @@ func (n *Node) close() (err error) {
 
 // Leader returns the NodeID of the node that leads an open shard, as far as this node knows. 0: it knows none.
 func (n *Node) Leader(shard uint64) uint64 {
-	leader, _, known, err := n.host.GetLeaderID(shard)
+	leader, _, known, err := n.leaderOf(shard)
 	if err != nil || !known {
 		return 0
 	}
@@ -361,7 +388,7 @@ func (n *Node) Leader(shard uint64) uint64 {
 // shard. The request may have no effect: check with Leader, and repeat it if necessary. Unless Config.KeepLeaders is
 // set, another node may take the shard over later.
 func (n *Node) MoveLeader(shard, member uint64) error {
-	if err := n.host.RequestLeaderTransfer(shard, member); err != nil {
+	if err := n.transferTo(shard, member); err != nil {
 		return fmt.Errorf("replicate: move the leader of shard %d to %d: %w", shard, member, err)
 	}
 	return nil

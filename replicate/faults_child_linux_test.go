@@ -38,6 +38,8 @@ type faultArgs struct {
 	Poison bool          // it only works on the queue "poison"
 	Pace   time.Duration // its publishers send single messages so far apart; 0: batches, as fast as they can
 	Probes bool          // it makes the events of probe_test.go too
+	Deep   bool          // it only declares the queue "0", says "quiet", and waits for the orders of deep
+	Anew   bool          // it calls Replace first, and says "replaced"
 	Idle   int           // it only declares so many queues, subscribes to each, and says "quiet"
 }
 
@@ -57,6 +59,7 @@ type faultApp struct {
 	b    *bourse.Broker
 	mu   sync.Mutex
 	out  *bufio.Writer
+	deep deep
 }
 
 func (a *faultApp) tell(kind, name string, count int) {
@@ -89,6 +92,10 @@ func faultChild(text string) (code int) {
 		return 2
 	}
 	a.args.Config.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	if a.args.Anew {
+		benchMust(Replace(context.Background(), a.args.Config))
+		a.tell("replaced", "all", 0)
+	}
 	node, err := Start(a.args.Config)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -109,6 +116,11 @@ func faultChild(text string) (code int) {
 	var publishers, consumers sync.WaitGroup
 	var healed atomic.Bool
 	publishers.Go(func() {
+		if a.args.Deep {
+			poll(func() bool { return a.b.Declare(ctx, bourse.Queue{Name: "0"}) == nil })
+			a.tell("quiet", "all", 0)
+			return
+		}
 		if a.args.Idle > 0 {
 			a.idle(ctx)
 			return
@@ -141,7 +153,11 @@ func faultChild(text string) (code int) {
 		}
 	})
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
-		var seconds int
+		var seconds, count int
+		var order string
+		if _, err := fmt.Sscanf(in.Text(), "deep %s %d", &order, &count); err == nil {
+			a.deep.obey(a, order, count)
+		}
 		if _, err := fmt.Sscanf(in.Text(), "clock %d", &seconds); err == nil {
 			clock.by.Add(int64(seconds) * int64(time.Second))
 			continue

@@ -144,7 +144,7 @@ func (l *faultLoop) start(n *faultNode) {
 			l.mu.Lock()
 			l.seen[e.kind]++
 			switch e.kind {
-			case "quiet", "died":
+			case "quiet", "died", "replaced":
 			case "stops":
 				stops = true
 			case "good":
@@ -210,6 +210,16 @@ var faults = map[string]func(l *faultLoop, n *faultNode){
 		<-n.ended
 		l.lasts(3 * time.Second)
 		l.start(n)
+	},
+	"lost data": func(l *faultLoop, n *faultNode) {
+		l.must(n.signal(syscall.SIGKILL))
+		<-n.ended
+		l.must(os.RemoveAll(n.args.Config.Dir))
+		before := l.count("replaced")
+		n.args.Anew = true
+		l.start(n)
+		n.args.Anew = false
+		l.until("the node is replaced", func() bool { l.supervise(); return l.count("replaced") > before })
 	},
 	"restart": func(l *faultLoop, n *faultNode) {
 		l.must(n.orders.Close())

@@ -27,9 +27,12 @@ const (
 
 	frameMessages = 100 // a pb.MessageBatch
 	frameChunk    = 200 // a pb.Chunk of a snapshot
+	frameReplace  = 300 // a request of Replace, or its answer; the library has none
+	frameEchoes   = 400 // a pb.MessageBatch with entries that are cut, see echo.go; likewise
 
-	framePiece = 1 << 20 // bytes that are read or written at once
-	frameKept  = 4 << 20 // a larger buffer is not kept for the next frame
+	frameMost  = 128 << 20 // bytes of a body; the library sends up to 64 MiB of entries at once
+	framePiece = 1 << 20   // bytes that are read or written at once
+	frameKept  = 4 << 20   // a larger buffer is not kept for the next frame
 )
 
 var (
@@ -57,6 +60,16 @@ func (f *frames) keep(b []byte) []byte {
 func (f *frames) encode(kind uint16, m pb.Marshaler, most int) []byte {
 	b := slices.Grow(f.buffer, frameHeader+most)[:frameHeader+most]
 	body := pb.MustMarshalTo(m, b[frameHeader:])
+	return f.seal(kind, b[:frameHeader+len(body)])
+}
+
+func (f *frames) encodeBytes(kind uint16, first, second []byte) []byte {
+	return f.seal(kind, slices.Concat(make([]byte, frameHeader), first, second))
+}
+
+// seal fills in the header of b.
+func (f *frames) seal(kind uint16, b []byte) []byte {
+	body := b[frameHeader:]
 	clear(b[:frameHeader])
 	binary.BigEndian.PutUint16(b, frameMark)
 	binary.BigEndian.PutUint16(b[2:], kind)
@@ -65,7 +78,7 @@ func (f *frames) encode(kind uint16, m pb.Marshaler, most int) []byte {
 		binary.BigEndian.PutUint32(b[16:], crc32.ChecksumIEEE(body))
 	}
 	binary.BigEndian.PutUint32(b[12:], crc32.ChecksumIEEE(b[2:frameHeader]))
-	return f.keep(b[:frameHeader+len(body)])
+	return f.keep(b)
 }
 
 // read returns the next frame. Memory grows with the bytes that come, not with the length that a header claims.
@@ -82,7 +95,7 @@ func (f *frames) read(r io.Reader) (kind uint16, body []byte, err error) {
 	}
 	sum := binary.BigEndian.Uint32(h[12:])
 	clear(h[12:16])
-	if binary.BigEndian.Uint16(h) != frameMark || sum != crc32.ChecksumIEEE(h[2:]) {
+	if binary.BigEndian.Uint16(h) != frameMark || sum != crc32.ChecksumIEEE(h[2:]) || binary.BigEndian.Uint64(h[4:]) > frameMost {
 		return 0, nil, errBadFrame
 	}
 	body = f.buffer

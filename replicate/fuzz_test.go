@@ -41,7 +41,9 @@ func FuzzSnapshot(f *testing.F) {
 	f.Add([]byte(snapshotMagic))
 	f.Add(bytes.Repeat([]byte{0}, snapshotHeader))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		_, held, err := readSnapshot(bytes.NewReader(b), enginetest.NewMachine(), nil)
+		into := new(memoryBodies)
+		_, err := readSnapshot(bytes.NewReader(b), nil, enginetest.NewMachine(), into, nil)
+		held := into.held
 		if err == nil && len(held) > len(b) {
 			t.Fatalf("%d commands out of %d bytes", len(held), len(b))
 		}

@@ -294,7 +294,7 @@ func TestGoldenCluster(t *testing.T) {
 	if *goldenMake != "" {
 		makeGolden(t, *goldenMake)
 	}
-	for _, name := range []string{"killed", "groups"} { // of d38068a, and of the first release with Config.Groups
+	for _, name := range []string{"killed", "groups", "log"} { // of d38068a, and of the first releases with Config.Groups and Replace
 		dir := dataDir(t)
 		unpackGolden(t, name, dir)
 		clock := laterClock{goldenLater, time.Now()}

@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"sync"
@@ -88,13 +89,19 @@ type observer interface {
 // replica is the state machine of a Raft group on this node. It passes the commands to a bourse.Machine. Raft makes one
 // call at a time, except that SaveSnapshot runs beside the others.
 type replica struct {
-	shard  uint64
-	seen   observer
-	bodies *bodies
-	closed chan struct{} // closed by Close
-	bytes  atomic.Int64  // bytes of commands applied since the last snapshot
+	shard   uint64
+	seen    observer
+	bodies  bodies
+	damaged func(error)   // is told of a damaged file of bodies
+	closed  chan struct{} // closed by Close
+	bytes   atomic.Int64  // bytes of commands applied since the last snapshot
+	saved   atomic.Int64  // bytes of that snapshot
+
+	restoring atomic.Bool // a snapshot is being restored
+	received  atomic.Bool // the last snapshot has a file of bodies, which the next one frees
 
 	index    atomic.Uint64 // of the last entry that Update is done with
+	snapped  atomic.Uint64 // index when the last snapshot was taken or restored
 	commands atomic.Uint64 // applied since the start
 
 	// run is held during every call of the machine and of Proposal.Done, so that there is one at a time. It is taken
@@ -163,7 +170,8 @@ func newReplica(shard uint64, m bourse.Machine, seen observer) *replica {
 		shard:   shard,
 		machine: m,
 		seen:    seen,
-		bodies:  &bodies{held: map[bourse.Ref]*body{}},
+		bodies:  &memoryBodies{held: map[bourse.Ref]*body{}},
+		damaged: func(error) {},
 		closed:  make(chan struct{}),
 	}
 }
@@ -178,7 +186,7 @@ func (r *replica) Update(entries []sm.Entry) ([]sm.Entry, error) {
 	bytes := 0
 	for i := range entries {
 		e := &entries[i]
-		r.log(e.Index, len(e.Cmd))
+		r.log(e.Index, max(len(e.Cmd), entryBytes))
 		h := parseHeader(e.Cmd)
 		first := r.position.commands + 1
 		verdict := r.position.judge(h, e.Cmd)
@@ -217,7 +225,7 @@ func (r *replica) flush() {
 		return
 	}
 	if len(r.entries) > 0 {
-		r.machine.Apply(applying{r.bodies, r.entries}, r.entries)
+		r.machine.Apply(r.bodies.applying(r.entries), r.entries)
 	}
 	n, from := 0, 0
 	for _, s := range r.spans {
@@ -227,7 +235,7 @@ func (r *replica) flush() {
 	for i := range r.entries {
 		n += len(r.entries[i].Cmd)
 	}
-	r.bytes.Add(int64(n))
+	r.bytes.Add(int64(max(n, len(r.spans)*entryBytes)))
 	r.commands.Add(uint64(len(r.entries)))
 	clear(r.entries) // they point into Raft's buffers
 	r.entries, r.spans = r.entries[:0], r.spans[:0]
@@ -237,7 +245,8 @@ func (r *replica) flush() {
 type moment struct {
 	failed   error // why there is none; nil: there is
 	position position
-	kept     []kept
+	kept     []kept                     // in the order of their refs
+	refer    func(stop <-chan struct{}) // in their place: makes the log keep the commands; must be called
 	machine  io.WriterTo
 }
 
@@ -253,7 +262,11 @@ func (r *replica) PrepareSnapshot() (any, error) {
 		return moment{failed: fmt.Errorf("%w: replicate: snapshot of shard %d: %w", sm.ErrSnapshotAborted, r.shard, err)}, nil
 	}
 	r.bytes.Store(0)
-	return moment{position: r.position, kept: r.bodies.all(), machine: w}, nil
+	r.received.Store(false)
+	r.snapped.Store(r.index.Load())
+	m := moment{position: r.position, machine: w}
+	r.bodies.capture(&m)
+	return m, nil
 }
 
 // SaveSnapshot writes the state that PrepareSnapshot captured. It runs beside Update.
@@ -263,26 +276,50 @@ func (r *replica) SaveSnapshot(captured any, w io.Writer, _ sm.ISnapshotFileColl
 	if m.failed != nil {
 		return m.failed
 	}
-	return writeSnapshot(w, m, stop)
+	if m.refer != nil {
+		m.refer(stop)
+	}
+	counted := &counter{to: w}
+	err := writeSnapshot(counted, m, stop)
+	r.saved.Store(counted.n)
+	return err
+}
+
+type counter struct {
+	to io.Writer
+	n  int64
+}
+
+func (c *counter) Write(p []byte) (int, error) {
+	c.n += int64(len(p))
+	return c.to.Write(p)
 }
 
 // RecoverFromSnapshot replaces the state by that of a snapshot.
-func (r *replica) RecoverFromSnapshot(from io.Reader, _ []sm.SnapshotFile, stop <-chan struct{}) error {
+func (r *replica) RecoverFromSnapshot(from io.Reader, files []sm.SnapshotFile, stop <-chan struct{}) error {
 	r.run.Lock()
-	defer r.run.Unlock()
 	if r.detached {
+		if r.run.Unlock(); stop != nil {
+			<-stop // or the library would go on with the entries behind the snapshot
+		}
 		return sm.ErrSnapshotStopped
 	}
-	r.bodies.mu.Lock() // until they are there: the machine may wake consumers before
-	p, held, err := readSnapshot(from, r.machine, stop)
-	if err == nil {
-		r.bodies.held = held
+	defer r.run.Unlock()
+	r.restoring.Store(true)
+	defer r.restoring.Store(false)
+	p, err := readSnapshot(from, files, r.machine, r.bodies, stop)
+	if errors.Is(storeError(err), ErrDamaged) {
+		r.damaged(err)
 	}
-	r.bodies.mu.Unlock()
+	if errors.Is(err, sm.ErrSnapshotStopped) {
+		return sm.ErrSnapshotStopped // the library compares it
+	}
 	if err != nil {
 		return fmt.Errorf("replicate: restore shard %d: %w", r.shard, err)
 	}
 	r.bytes.Store(0)
+	r.received.Store(len(files) > 0)
+	r.snapped.Store(r.index.Load())
 	r.position = p
 	r.seen.skipped(p)
 	return nil
@@ -293,6 +330,7 @@ func (r *replica) Lookup(any) (any, error) { return nil, nil }
 
 // Close is called when Raft does not use the replica any more.
 func (r *replica) Close() error {
+	r.bodies.close()
 	close(r.closed)
 	return nil
 }

@@ -11,13 +11,14 @@ import (
 
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/client"
+	"github.com/lni/dragonboat/v4/raftio"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
 )
 
 const (
-	flightBatches = 8       // maximum number of batches of a shard that are proposed and not applied yet
+	flightBatches = 32      // maximum number of batches of a shard that are proposed and not applied yet
 	flightBytes   = 8 << 20 // maximum bytes of these batches; a single batch may be larger
 	waitingBytes  = 4 << 20 // so many bytes not proposed yet make Propose wait
 )
@@ -71,6 +72,7 @@ type shardLog struct {
 	term      uint64                   // the term that it knows
 	streaming streaming
 	handover  handover
+	resting   resting
 
 	reader dragonboat.ReadonlyLogReader // nil until the replica has started; guarded by node.mu
 	led    bool                         // the machine was told Lead(true); guarded by replica.run
@@ -114,6 +116,10 @@ func newShardLog(n *Node, shard uint64, m bourse.Machine) *shardLog {
 	}
 	l.room.L = &l.mu
 	l.replica = newReplica(shard, m, l)
+	l.replica.damaged = n.damaged
+	if n.store != nil {
+		l.replica.bodies = &logBodies{store: n.store, id: raftio.GetNodeInfo(shard, n.replicaID(shard)), cache: &n.cache}
+	}
 	return l
 }
 
@@ -144,7 +150,7 @@ func (l *shardLog) Propose(p bourse.Proposal) error {
 		return &bourse.InvalidError{Field: "command", Reason: fmt.Sprintf("%d bytes, the limit is %d", n, MaxCommandBytes)}
 	case len(b.payload) > batchBytes && len(b.props) > 1:
 		_, cmd := b.drop(n)
-		alone := newBatch(lengthBytes + n)
+		alone := newBatch(max(lengthBytes+n, batchRoom)) // more are likely to follow
 		alone.take(p, cmd)
 		l.waiting = append(l.waiting, alone)
 		l.unsent += lengthBytes + n
@@ -207,7 +213,7 @@ func (l *shardLog) lastLocked() *batch {
 	if n := len(l.waiting); n > 0 && !l.waiting[n-1].full() {
 		return l.waiting[n-1]
 	}
-	b := newBatch(1 << 10)
+	b := newBatch(2 << 10)
 	l.waiting = append(l.waiting, b)
 	return b
 }
@@ -309,7 +315,7 @@ func (l *shardLog) step(now time.Time) (again time.Duration, more bool) {
 		l.send(now)
 	}
 	l.expire(now)
-	l.compact(now)
+	again = l.compact(now)
 	if done := l.shut(term, now); done {
 		return 0, false
 	}
@@ -325,7 +331,7 @@ func (l *shardLog) step(now time.Time) (again time.Duration, more bool) {
 	case !l.alone.IsZero() && !l.cutOff:
 		return l.node.patience() - now.Sub(l.alone) + l.node.cfg.RTT, true
 	}
-	return time.Hour, true
+	return again, true
 }
 
 // leads returns the term in which this node leads the shard now, or 0 if it does not. The library reports the leader in
@@ -531,7 +537,7 @@ func (l *shardLog) applied(epoch, seq uint64, entries []bourse.Entry) {
 	l.mu.Lock()
 	if len(l.flight) == 0 || l.flight[0].epoch != epoch || l.flight[0].seq > seq {
 		l.mu.Unlock() // the batch is from another node, or its proposals have ended
-		if l.replica.bytes.Load() >= l.node.cfg.SnapshotBytes {
+		if l.replica.wantsSnapshot(l.node.cfg.SnapshotBytes) {
 			l.poke()
 		}
 		return
@@ -621,21 +627,6 @@ func (l *shardLog) giveUp() {
 	l.fail(bs, bourse.ErrUnknownOutcome)
 }
 
-// compact requests a snapshot when enough was applied since the last one.
-func (l *shardLog) compact(now time.Time) {
-	if l.replica.bytes.Load() < l.node.cfg.SnapshotBytes || now.Before(l.snapshot) {
-		return
-	}
-	l.snapshot = now.Add(time.Second)
-	option := dragonboat.SnapshotOption{}
-	if to := l.replica.compactTo(); to > 0 {
-		option.OverrideCompactionOverhead, option.CompactionIndex = true, to
-	}
-	// An error does no harm, for example because a snapshot is running or nothing is new. bytes keeps its value until a
-	// snapshot succeeds, so compact asks again.
-	_, _ = l.node.host.RequestSnapshot(l.shard, option, time.Minute)
-}
-
 // shut closes the log in good order once closing is set. It waits for accepted proposals and then hands over the
 // leadership. It returns true when all is done.
 func (l *shardLog) shut(term uint64, now time.Time) bool {
@@ -681,6 +672,14 @@ func (l *shardLog) Close() error {
 	l.room.Broadcast()
 	l.mu.Unlock()
 	l.poke()
-	<-l.ended
+	for tick := time.Tick(l.node.cfg.RTT); !stopped(l.ended); {
+		select {
+		case <-l.ended:
+		case <-tick:
+			if l.replica.restoring.Load() {
+				_ = l.node.host.StopShard(l.shard) // which ends that; it may take minutes
+			}
+		}
+	}
 	return l.node.stopped(l)
 }

@@ -30,7 +30,7 @@ func publish(t *testing.T, s *stream, n int, logs []bourse.Log) {
 
 // Goal: a replica that missed so much that the log behind it is gone gets a snapshot from
 // another node, with the kept commands, and ends in the same state. So it is between
-// this transport and that of earlier releases.
+// nodes with this transport and log, and with those of earlier releases.
 func TestLaggingReplica(t *testing.T) {
 	t.Parallel()
 	for name, earlier := range map[string][]uint64{"alike": nil, "to earlier": {3}, "from earlier": {1, 2}} {
@@ -38,7 +38,7 @@ func TestLaggingReplica(t *testing.T) {
 			t.Run(name+" "+how, func(t *testing.T) {
 				t.Parallel()
 				c := newCluster(t, 30*time.Millisecond)
-				if c.earlier = earlier; how == "TLS" {
+				if c.earlier, c.pebble = earlier, earlier; how == "TLS" {
 					c.secure(t)
 				}
 				laggingReplica(t, c)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"slices"
 
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
@@ -21,27 +22,46 @@ import (
 //	24  8  commands applied
 //	32  8  number of kept commands
 //	40  4  CRC32C of all before it
-//	44     only in version 2: the streams, MaxMembers times NodeID, 8; number, 8; sequence, 8; then 4 CRC32C of them
+//	44     not in version 1: the streams, MaxMembers times NodeID, 8; number, 8; sequence, 8; then 4 CRC32C of them
 //	       each kept command: ref, 8; length, 4; CRC32C of ref, length and bytes, 4; bytes
 //	       the machine's snapshot in chunks: length, 4; CRC32C of number, 8, and bytes, 4; bytes
 //	       a chunk of length 0
 //
 // Restore gets only bytes with a valid checksum, and io.EOF only if the empty chunk exists. Version 1 is written where no
-// stream has begun, so that earlier releases can read it.
+// stream has begun, so that earlier releases can read it. Version 3 has no kept commands: they are in the log of the node, or
+// in a file that came with the snapshot, see bodyblock.go.
 const (
 	snapshotMagic   = "BOURSR\x00\x01"
 	snapshotShared  = "BOURSR\x00\x02" // with streams
+	snapshotRefers  = "BOURSR\x00\x03"
 	snapshotHeader  = 44
 	snapshotStreams = MaxMembers*24 + 4
 	chunkBytes      = 256 << 10
 )
 
-var errSnapshot = errors.New("damaged snapshot")
+var (
+	errSnapshot = errors.New("damaged snapshot")
+	errNoBodies = badSnapshot("it came without its commands")
+)
+
+func badSnapshot(format string, args ...any) error {
+	return fmt.Errorf("%w: %w: %s", bourse.ErrStorage, errSnapshot, fmt.Sprintf(format, args...))
+}
+
+// lacks returns the error for a command that a snapshot does not have; nil for 0.
+func lacks(ref bourse.Ref) error {
+	if ref == 0 {
+		return nil
+	}
+	return badSnapshot("command %d is missing, and the machine's state refers to it", ref)
+}
 
 func writeSnapshot(to io.Writer, m moment, stop <-chan struct{}) error {
 	w := bufio.NewWriterSize(to, chunkBytes)
 	magic := snapshotMagic
-	if m.position.streams != (streams{}) {
+	if m.refer != nil {
+		magic = snapshotRefers
+	} else if m.position.streams != (streams{}) {
 		magic = snapshotShared
 	}
 	b := append(make([]byte, 0, max(snapshotHeader, snapshotStreams)), magic...)
@@ -52,7 +72,7 @@ func writeSnapshot(to io.Writer, m moment, stop <-chan struct{}) error {
 	if _, err := w.Write(b); err != nil {
 		return err
 	}
-	if magic == snapshotShared {
+	if magic != snapshotMagic {
 		if _, err := w.Write(m.position.streams.appendTo(b[:0])); err != nil {
 			return err
 		}
@@ -167,18 +187,16 @@ func (c *chunkWriter) end() error {
 	return c.flush()
 }
 
-// readSnapshot restores m and returns the position and the commands that m has kept.
-func readSnapshot(from io.Reader, m bourse.Machine, stop <-chan struct{}) (position, map[bourse.Ref]*body, error) {
+// readSnapshot restores m and the commands that it keeps, and returns the position.
+func readSnapshot(from io.Reader, files []sm.SnapshotFile, m bourse.Machine, into bodies, stop <-chan struct{}) (position, error) {
 	r := bufio.NewReaderSize(from, chunkBytes)
-	fail := func(format string, args ...any) (position, map[bourse.Ref]*body, error) {
-		return position{}, nil, fmt.Errorf("%w: %w: %s", bourse.ErrStorage, errSnapshot, fmt.Sprintf(format, args...))
-	}
+	fail := func(format string, args ...any) (position, error) { return position{}, badSnapshot(format, args...) }
 	var b [snapshotHeader]byte
 	if _, err := io.ReadFull(r, b[:]); err != nil {
 		return fail("header: %v", err)
 	}
 	magic := string(b[:8])
-	if magic != snapshotMagic && magic != snapshotShared {
+	if magic != snapshotMagic && magic != snapshotShared && magic != snapshotRefers {
 		return fail("it starts with %q", b[:8])
 	}
 	if got, want := crc32.Checksum(b[:40], castagnoli), binary.LittleEndian.Uint32(b[40:]); got != want {
@@ -190,7 +208,7 @@ func readSnapshot(from io.Reader, m bourse.Machine, stop <-chan struct{}) (posit
 		commands: binary.LittleEndian.Uint64(b[24:]),
 	}
 	kept := binary.LittleEndian.Uint64(b[32:])
-	if magic == snapshotShared {
+	if magic != snapshotMagic {
 		var list [snapshotStreams]byte
 		if _, err := io.ReadFull(r, list[:]); err != nil {
 			return fail("streams: %v", err)
@@ -199,39 +217,56 @@ func readSnapshot(from io.Reader, m bourse.Machine, stop <-chan struct{}) (posit
 			return fail("checksum of the streams")
 		}
 	}
-	rest := &restoring{found: map[bourse.Ref]*body{}, held: map[bourse.Ref]*body{}}
-	for i, n := uint64(0), kept; i < n; i++ {
-		if stopped(stop) {
-			return position{}, nil, sm.ErrSnapshotStopped
+	rest := into.restoring()
+	defer rest.end()
+	var err error
+	switch {
+	case magic != snapshotRefers:
+		err = readKept(r, kept, rest, stop)
+	case len(files) > 0:
+		err = readBodies(files[0].Filepath, rest, stop)
+	default:
+		err = rest.addOwn()
+	}
+	if err != nil {
+		return position{}, err
+	}
+	return p, rest.restore(func() error {
+		c := &chunkReader{from: r, stop: stop}
+		err := m.Restore(rest, c)
+		if err == nil {
+			_, err = io.Copy(io.Discard, c) // the end must exist
 		}
-		if _, err := io.ReadFull(r, b[:16]); err != nil {
-			return fail("kept command %d of %d: %v", i+1, n, err)
+		return err
+	})
+}
+
+func readKept(r io.Reader, n uint64, into restorer, stop <-chan struct{}) error {
+	var b [16]byte
+	var data []byte
+	for i := range n {
+		if stopped(stop) {
+			return sm.ErrSnapshotStopped
+		}
+		if _, err := io.ReadFull(r, b[:]); err != nil {
+			return badSnapshot("kept command %d of %d: %v", i+1, n, err)
 		}
 		ref, size := bourse.Ref(binary.LittleEndian.Uint64(b[:])), binary.LittleEndian.Uint32(b[8:])
 		if size > MaxCommandBytes {
-			return fail("kept command %d of %d has %d bytes", i+1, n, size)
+			return badSnapshot("kept command %d of %d has %d bytes", i+1, n, size)
 		}
-		data := make([]byte, size)
+		data = slices.Grow(data[:0], int(size))[:size]
 		if _, err := io.ReadFull(r, data); err != nil {
-			return fail("kept command %d of %d: %v", i+1, n, err)
+			return badSnapshot("kept command %d of %d: %v", i+1, n, err)
 		}
-		sum := crc32.Checksum(data, castagnoli)
 		if crc32.Update(crc32.Checksum(b[:12], castagnoli), castagnoli, data) != binary.LittleEndian.Uint32(b[12:]) {
-			return fail("checksum of kept command %d of %d", i+1, n)
+			return badSnapshot("checksum of kept command %d of %d", i+1, n)
 		}
-		rest.found[ref] = &body{data: data, sum: sum}
+		if err := into.add(ref, data); err != nil {
+			return err
+		}
 	}
-	c := &chunkReader{from: r, stop: stop}
-	if err := m.Restore(rest, c); err != nil {
-		return position{}, nil, err
-	}
-	if _, err := io.Copy(io.Discard, c); err != nil { // the end must exist
-		return position{}, nil, err
-	}
-	if rest.lost != 0 {
-		return fail("command %d is missing, and the machine's state refers to it", rest.lost)
-	}
-	return p, rest.held, nil
+	return nil
 }
 
 // chunkReader reads what chunkWriter wrote.

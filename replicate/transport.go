@@ -6,7 +6,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"io"
-	"log/slog"
 	"net"
 	"net/netip"
 	"slices"
@@ -26,7 +25,8 @@ import (
 // each other until there is an election. So the vote is the message that gets lost, and after it the library sends nothing to that node
 // for about half a second. Here a connection is watched, and one that has ended is replaced before the next message.
 type transport struct {
-	log *slog.Logger // fixed, as are the fields that Create sets
+	cfg  Config // fixed, as are node and the fields that Create sets
+	node *Node  // nil during Replace
 
 	host     config.NodeHostConfig
 	messages raftio.MessageHandler
@@ -34,10 +34,13 @@ type transport struct {
 	over     context.Context // ends with Close, and all accepted connections with it
 	end      context.CancelFunc
 
-	listeners []net.Listener            // set by Start
-	serving   sync.WaitGroup            // accept and serve
-	warned    atomic.Pointer[time.Time] // by refused
-	catchUps  catchUps
+	listeners        []net.Listener            // set by Start
+	serving          sync.WaitGroup            // accept and serve
+	warned           atomic.Pointer[time.Time] // by warn
+	lastGood         atomic.Pointer[tls.Config]
+	strangers, peers crowd
+	catchUps         catchUps
+	echoes           echoes
 }
 
 const (
@@ -56,8 +59,8 @@ func (t *transport) Create(host config.NodeHostConfig, messages raftio.MessageHa
 	return t
 }
 
-// Validate implements config.TransportFactory.
-func (t *transport) Validate(address string) bool { return config.IsValidAddress(address) }
+// Validate implements config.TransportFactory. The library calls it for each message, so it is no regular expression.
+func (t *transport) Validate(address string) bool { return address != "" }
 
 // Name implements raftio.ITransport.
 func (t *transport) Name() string { return "bourse" }
@@ -68,9 +71,10 @@ func (t *transport) rtt() time.Duration {
 
 // Start implements raftio.ITransport. It listens on each IPv4 address of the node. After an error the library calls Close.
 func (t *transport) Start() error {
-	secure, err := t.host.GetServerTLSConfig()
-	if err != nil {
-		return err
+	if t.cfg.secure() {
+		if _, err := t.credentials(); err != nil {
+			return err
+		}
 	}
 	host, port, err := net.SplitHostPort(t.host.RaftAddress)
 	if err != nil {
@@ -87,7 +91,7 @@ func (t *transport) Start() error {
 			return err
 		}
 		t.listeners = append(t.listeners, l)
-		t.serving.Go(func() { t.accept(l, secure) }) // until Close, which waits for it
+		t.serving.Go(func() { t.accept(l) }) // until Close, which waits for it
 	}
 	return nil
 }
@@ -102,15 +106,17 @@ func (t *transport) Close() error {
 	return nil
 }
 
-func (t *transport) accept(l net.Listener, secure *tls.Config) {
+func (t *transport) accept(l net.Listener) {
 	for t.over.Err() == nil {
 		raw, err := l.Accept()
 		if err == nil {
-			t.serving.Go(func() { t.serve(raw, secure) }) // ends with the connection; Close waits for it
+			t.strangers.enter(raw, mostStrangers)
+			t.serving.Go(func() { t.serve(raw) }) // ends with the connection; Close waits for it
 			continue
 		}
 		select { // the process may be out of descriptors
 		case <-time.After(t.rtt()):
+			t.warn("no connection can be accepted", "err", err)
 		case <-t.over.Done():
 		}
 	}
@@ -129,53 +135,66 @@ func handshake(ctx context.Context, c *tls.Conn) (net.Conn, error) {
 }
 
 // serve passes on what comes over a connection, until that ends or brings something bad. It reads no frame of an unknown peer.
-func (t *transport) serve(conn net.Conn, secure *tls.Config) {
-	defer closeWith(t.over, conn)()
-	if secure != nil {
-		var err error
-		if conn, err = handshake(t.over, tls.Server(conn, secure)); err != nil {
-			return
+func (t *transport) serve(raw net.Conn) {
+	defer closeWith(t.over, raw)()
+	p, err := t.identify(raw)
+	if t.strangers.leave(raw); err != nil {
+		if t.over.Err() == nil && !errors.Is(err, io.EOF) { // which a check of the port causes
+			t.warn("a connection is refused", "address", raw.RemoteAddr().String(), "err", err)
 		}
+		return
 	}
-	in := frames{summed: secure == nil}
-	for r := bufio.NewReaderSize(conn, 32<<10); ; {
-		kind, body, err := in.read(r)
+	t.peers.enter(raw, mostPeers)
+	defer t.peers.leave(raw)
+	for r := bufio.NewReaderSize(p.conn, 32<<10); ; {
+		kind, body, err := p.in.read(r)
 		if errors.Is(err, errFarewell) {
-			_ = write(conn, farewell)
+			_ = write(p.conn, farewell)
 		}
-		if err == nil && !t.deliver(kind, body) {
+		if err == nil && !t.deliver(p, kind, body) {
 			err = errBadFrame
 		}
 		if errors.Is(err, errBadFrame) {
-			t.refused(conn)
+			t.warn("a connection is closed, since a frame was damaged or not expected", "address", raw.RemoteAddr().String())
 		}
-		if err != nil {
+		if err != nil || kind == frameReplace {
 			return
 		}
 	}
 }
 
-// refused logs a frame that was of no use, unless another one was logged lately.
-func (t *transport) refused(conn net.Conn) {
+// warn logs something that others can cause at will, unless such a thing was logged lately.
+func (t *transport) warn(text string, args ...any) {
 	now, last := time.Now(), t.warned.Load()
 	if (last == nil || now.Sub(*last) >= warnPause) && t.warned.CompareAndSwap(last, &now) {
-		t.log.Warn("a connection is closed, since a frame was damaged or not expected", "address", conn.RemoteAddr().String())
+		t.cfg.Logger.Warn(text, args...)
 	}
 }
 
-// deliver reports whether the library has taken a frame. Unmarshal keeps nothing of body.
-func (t *transport) deliver(kind uint16, body []byte) bool {
+// deliver reports whether a frame was taken. Unmarshal keeps nothing of body.
+func (t *transport) deliver(p *peer, kind uint16, body []byte) bool {
 	switch kind {
-	case frameMessages:
+	case frameMessages, frameEchoes:
 		var batch pb.MessageBatch
-		if batch.Unmarshal(body) == nil {
-			t.catchUps.received(batch.Requests, time.Now())
-			t.messages(batch)
-			return true
+		if batch.Unmarshal(body) != nil {
+			return false
 		}
+		for i := range batch.Requests {
+			if node := t.cfg.nodeOf(batch.Requests[i].From); !p.is(node) || t.cfg.Members[node] != batch.SourceAddress {
+				return false
+			}
+		}
+		batch.Requests = t.catchUps.received(t.echoes.received(batch.Requests), time.Now())
+		if t.node != nil {
+			batch.Requests = t.node.withoutEarly(batch.Requests)
+		}
+		t.messages(batch)
+		return true
 	case frameChunk:
 		var chunk pb.Chunk
-		return chunk.Unmarshal(body) == nil && t.chunks(chunk)
+		return chunk.Unmarshal(body) == nil && p.is(t.cfg.nodeOf(chunk.From)) && t.chunks(chunk)
+	case frameReplace:
+		return t.answer(p, body)
 	}
 	return false
 }
@@ -201,8 +220,8 @@ type line struct {
 	why   error         // set before that
 }
 
-// dial opens a line, which ends with ctx.
-func (t *transport) dial(ctx context.Context, address string) (*line, error) {
+// connect opens a line, which ends with ctx.
+func (t *transport) connect(ctx context.Context, address string) (*line, error) {
 	raw, err := (&net.Dialer{Timeout: dialLimit, KeepAlive: keepAlive}).DialContext(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
@@ -211,12 +230,26 @@ func (t *transport) dial(ctx context.Context, address string) (*line, error) {
 		_ = tcp.SetLinger(0) // what a dropped line has not sent is out of date
 	}
 	l := &line{conn: raw, out: frames{summed: !t.host.MutualTLS}, drop: closeWith(ctx, raw), ended: make(chan struct{})}
-	secure, err := t.host.GetClientTLSConfig(address)
-	if err == nil && secure != nil {
+	if !t.cfg.secure() {
+		return l, nil
+	}
+	secure, err := t.credentials()
+	if err == nil {
+		secure = secure.Clone()
+		secure.ServerName, _, _ = net.SplitHostPort(address)
 		l.conn, err = handshake(ctx, tls.Client(raw, secure))
 	}
 	if err != nil {
 		l.drop()
+		return nil, err
+	}
+	return l, nil
+}
+
+// dial is connect for a line on which nothing comes back. It watches for its end.
+func (t *transport) dial(ctx context.Context, address string) (*line, error) {
+	l, err := t.connect(ctx, address)
+	if err != nil {
 		return nil, err
 	}
 	go func() { // ends with the connection; hangUp waits for it
@@ -231,40 +264,16 @@ func (l *line) hangUp() {
 	<-l.ended
 }
 
-// GetSnapshotConnection implements raftio.ITransport.
-func (t *transport) GetSnapshotConnection(ctx context.Context, address string) (raftio.ISnapshotConnection, error) {
-	l, err := t.dial(ctx, address)
-	if err != nil {
-		return nil, err
-	}
-	return l, nil
-}
-
-// SendChunk implements raftio.ISnapshotConnection.
-func (l *line) SendChunk(chunk pb.Chunk) error {
-	return write(l.conn, l.out.encode(frameChunk, &chunk, chunk.Size()))
-}
-
-// Close implements raftio.ISnapshotConnection. It waits until the other side has read all chunks.
-func (l *line) Close() {
-	if write(l.conn, farewell) == nil {
-		select {
-		case <-l.ended:
-		case <-time.After(netPatience):
-		}
-	}
-	l.hangUp()
-}
-
 // link sends messages to one node, over one line after the other. One goroutine uses it.
 type link struct {
-	t       *transport
-	ctx     context.Context
-	address string
-	line    *line     // nil: there is none
-	dials   int       // recent attempts to connect
-	dialAt  time.Time // no further attempt before
-	warnAt  time.Time // no further log record before
+	t        *transport
+	ctx      context.Context
+	address  string
+	line     *line     // nil: there is none
+	replicas []uint64  // the ids that the node was sent messages under
+	dials    int       // recent attempts to connect
+	dialAt   time.Time // no further attempt before
+	warnAt   time.Time // no further log record before
 }
 
 // GetConnection implements raftio.ITransport.
@@ -282,6 +291,12 @@ func (k *link) SendMessageBatch(batch pb.MessageBatch) error {
 		default:
 		}
 	}
+	for i := range batch.Requests {
+		if to := batch.Requests[i].To; !slices.Contains(k.replicas, to) {
+			k.replicas = append(k.replicas, to)
+			k.Close() // the node was replaced, and the line may lead to its old machine
+		}
+	}
 	var err error
 	if k.line == nil && !time.Now().Before(k.dialAt) {
 		k.line, err = k.t.dial(k.ctx, k.address)
@@ -293,7 +308,8 @@ func (k *link) SendMessageBatch(batch pb.MessageBatch) error {
 	}
 	if k.line != nil {
 		k.t.catchUps.sent(batch.Requests, time.Now())
-		err = write(k.line.conn, k.line.out.encode(frameMessages, &batch, batch.SizeUpperLimit()))
+		kind := k.t.echoes.sent(batch.Requests)
+		err = write(k.line.conn, k.line.out.encode(kind, &batch, batch.SizeUpperLimit()))
 	}
 	if err != nil {
 		k.lost(err)
@@ -305,7 +321,7 @@ func (k *link) lost(why error) {
 	k.Close()
 	if now := time.Now(); k.ctx.Err() == nil && !now.Before(k.warnAt) {
 		k.warnAt = now.Add(warnPause)
-		k.t.log.Warn("the connection to another node has failed", "address", k.address, "err", why)
+		k.t.cfg.Logger.Warn("the connection to another node has failed", "address", k.address, "err", why)
 	}
 }
 

@@ -16,12 +16,14 @@ import (
 // transports without Raft. TestLaggingReplica has this transport beside that of the library.
 
 func numbered(n uint64, size int) pb.MessageBatch {
-	return pb.MessageBatch{DeploymentId: n, Requests: []pb.Message{{Entries: []pb.Entry{{Cmd: bytes.Repeat([]byte{byte(n)}, size)}}}}}
+	m := pb.Message{From: 1, Entries: []pb.Entry{{Cmd: bytes.Repeat([]byte{byte(n)}, size)}}}
+	return pb.MessageBatch{DeploymentId: n, SourceAddress: "127.0.0.1:1", Requests: []pb.Message{m}}
 }
 
 func listening(t *testing.T, cfg Config) (*transport, <-chan pb.MessageBatch) {
 	got := make(chan pb.MessageBatch, 10)
-	tr := &transport{log: slog.New(slog.DiscardHandler)}
+	cfg.Logger, cfg.Members = slog.New(slog.DiscardHandler), map[uint64]string{1: "127.0.0.1:1", 2: "127.0.0.2:1"}
+	tr := &transport{cfg: cfg}
 	tr.Create(cfg.nodeHost(), func(b pb.MessageBatch) { got <- b }, nil)
 	t.Cleanup(func() { _ = tr.Close() })
 	if err := tr.Start(); err != nil {

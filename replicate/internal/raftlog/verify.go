@@ -23,7 +23,7 @@ func sumFile(path string) (sums []byte, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	for err == nil {
 		sum := crc32.NewIEEE()
 		_, err = io.CopyN(sum, f, sumBytes)

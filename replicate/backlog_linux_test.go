@@ -1,0 +1,114 @@
+package replicate
+
+import (
+	"context"
+	"crypto/rand"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/boursemq/bourse"
+)
+
+// Goal: a long backlog takes little memory, and a node that restarts or catches up does not hold the others up. Method: the processes of
+// TestClusterFaults, with messages of 1 KB. Memory and errors are judged, and times are printed.
+
+var clusterBacklog = flag.Int("backlog", 0, "messages that wait in TestClusterBacklog; 0: skip it")
+
+// deep is the part of a child that works on the queue "0". An error ends the process.
+type deep struct {
+	cycling atomic.Bool
+	cycles  atomic.Int64
+}
+
+// obey carries out "fill N", "cycle 1", "cycle 0", "cycles 0" and "serve 0". The answer is "left".
+func (d *deep) obey(a *faultApp, order string, n int) {
+	ctx, body := context.Background(), make([]byte, 1024)
+	_, _ = rand.Read(body) // it never fails
+	s := brokerSide(ctx, a.b, a.b, 0, body)
+	switch order {
+	case "fill":
+		inFlight(n, s.publish)
+	case "cycle":
+		d.cycling.Store(n > 0)
+		go func() { // ends with the next such order
+			for d.cycling.Load() {
+				both(func() { inFlight(10_000, s.publish) }, func() { s.consume(10_000, func() { d.cycles.Add(1) }) })
+			}
+		}()
+	case "serve":
+		poll(func() bool {
+			for m, err := range a.b.Browse(ctx, "0", bourse.BrowseOptions{}) {
+				return err == nil && len(m.Body) == len(body)
+			}
+			return false
+		})
+		s.publish()()
+	}
+	a.tell("left", order, int(d.cycles.Load()))
+}
+
+func (l *faultLoop) ask(n *faultNode, order string, count int) int {
+	before := l.count("left")
+	_, err := fmt.Fprintln(n.orders, "deep", order, count)
+	l.must(err)
+	l.until(order, func() bool { return l.count("left") > before || !n.alive() })
+	if !n.alive() {
+		l.t.Fatal(n.end())
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.left[int(n.args.Config.NodeID)]
+}
+
+// peak returns the most memory that a process has had, in MB.
+func (l *faultLoop) peak(n *faultNode) (kB int) {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.process.Process.Pid))
+	_, rest, _ := strings.Cut(string(status), "VmHWM:")
+	_, bad := fmt.Sscan(rest, &kB)
+	l.must(err, bad)
+	return kB * 1024 / 1e6
+}
+
+func TestClusterBacklog(t *testing.T) {
+	if *clusterBacklog == 0 {
+		t.Skip("make cluster-backlog runs it")
+	}
+	l := startLoopWith(t, faultArgs{Deep: true})
+	l.until("the queue is declared", func() bool { return l.count("quiet") == len(l.nodes) })
+	first, last := l.nodes[0], l.nodes[2]
+	step := func(what string, f func()) {
+		cycles, from := l.ask(first, "cycles", 0), time.Now()
+		f()
+		took, peaks := time.Since(from).Seconds(), []int{l.peak(first), l.peak(l.nodes[1]), l.peak(last)}
+		t.Logf("%s: %.1f s, %.0f cycles a second, at most %v MB", what, took, float64(l.ask(first, "cycles", 0)-cycles)/took, peaks)
+		if max(peaks[0], peaks[1], peaks[2]) > 400 {
+			t.Errorf("%s: more than 400 MB", what)
+		}
+	}
+	kill := func() { l.must(last.signal(syscall.SIGKILL)); <-last.ended }
+	back := func() { l.start(last); l.ask(last, "serve", 0) }
+	work := func() { <-time.After(10 * time.Second) }
+	away := *clusterBacklog / 5
+
+	kill()
+	l.ask(first, "fill", away)
+	l.ask(first, "cycle", 1)
+	step(fmt.Sprintf("a node catches up with %d messages", away), back)
+	step("three nodes work", work)
+	step("beside a program that writes and syncs", func() {
+		for file, end := filepath.Join(t.TempDir(), "ballast"), time.Now().Add(20*time.Second); time.Now().Before(end); {
+			l.must(exec.Command("dd", "if=/dev/zero", "of="+file, "bs=1M", "count=1024", "conv=fsync").Run())
+		}
+	})
+	l.ask(first, "cycle", 0)
+	step(fmt.Sprintf("fill up to %d", *clusterBacklog), func() { l.ask(first, "fill", *clusterBacklog-away) })
+	step("a node is killed, and serves again", func() { kill(); back() })
+}

@@ -1,0 +1,165 @@
+package replicate
+
+import (
+	"bufio"
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+	"io"
+	"iter"
+	"os"
+	"slices"
+	"sort"
+
+	sm "github.com/lni/dragonboat/v4/statemachine"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
+	"github.com/boursemq/bourse/storage"
+)
+
+// content is what a block of the log holds: a batch, or a pack with some commands of one. A pack is
+//
+//	0  4  number of commands
+//	4     for each, by offset: the offset that it had in the batch, 4; where it ends in the pack, 4
+//	      the commands
+type content struct {
+	b      []byte
+	packed bool
+}
+
+func contentOf(record []byte) (c content) {
+	c.b, c.packed = raftlog.Content(record)
+	return c
+}
+
+func refAt(index uint64, offset uint32) bourse.Ref {
+	return bourse.Ref(index<<refBits | uint64(offset))
+}
+
+func splitRef(ref bourse.Ref) (index uint64, offset uint32) {
+	return uint64(ref) >> refBits, uint32(ref) & (1<<refBits - 1)
+}
+
+func (c content) number(at int) int { return int(binary.LittleEndian.Uint32(c.b[at:])) }
+
+// command returns the command that had an offset. It must be there.
+func (c content) command(offset uint32) []byte {
+	at := int(offset)
+	if !c.packed {
+		return c.b[at : at+c.number(at-lengthBytes)]
+	}
+	n := c.number(0)
+	i, from := sort.Search(n, func(i int) bool { return c.number(4+8*i) >= at }), 4+8*n
+	if i > 0 {
+		from = c.number(8 * i)
+	}
+	return c.b[from:c.number(8+8*i)]
+}
+
+// offsets yields those of all commands.
+func (c content) offsets() iter.Seq[uint32] {
+	return func(yield func(uint32) bool) {
+		for i := 0; c.packed && i < c.number(0); i++ {
+			if !yield(uint32(c.number(4 + 8*i))) {
+				return
+			}
+		}
+		for at := batchHeader; !c.packed && at < len(c.b); at += lengthBytes + c.number(at) {
+			if !yield(uint32(at + lengthBytes)) {
+				return
+			}
+		}
+	}
+}
+
+// packer collects commands of one batch, in their order.
+type packer struct {
+	table    [][2]uint32
+	commands []byte
+}
+
+func (p *packer) add(offset uint32, cmd []byte) {
+	p.commands = append(p.commands, cmd...)
+	p.table = append(p.table, [2]uint32{offset, uint32(len(p.commands))})
+}
+
+// pack returns the pack in new memory, and empties p.
+func (p *packer) pack() []byte {
+	le, head := binary.LittleEndian, 4+8*len(p.table)
+	b := le.AppendUint32(make([]byte, 0, head+len(p.commands)), uint32(len(p.table)))
+	for _, at := range p.table {
+		b = le.AppendUint32(le.AppendUint32(b, at[0]), uint32(head)+at[1])
+	}
+	b = append(b, p.commands...)
+	p.table, p.commands = p.table[:0], p.commands[:0]
+	return b
+}
+
+// A snapshot that refers to blocks comes to another node with a file of them. Behind bodiesMagic, it has for each block:
+//
+//	0   8  index of the entry
+//	8   4  length of the record
+//	12  4  CRC32C of both, and of the record
+//	16     the record
+const (
+	bodiesMagic = "BOURSB\x00\x01"
+	blockHeader = 16
+)
+
+func bodiesBytes(blocks []raftlog.Block) uint64 {
+	n := uint64(len(bodiesMagic))
+	for _, b := range blocks {
+		n += blockHeader + uint64(b.Size)
+	}
+	return n
+}
+
+func blockSum(b []byte) uint32 {
+	return crc32.Update(crc32.Checksum(b[:12], castagnoli), castagnoli, b[blockHeader:])
+}
+
+func appendBlock(dst []byte, store *raftlog.Store, b raftlog.Block) ([]byte, error) {
+	le, at := binary.LittleEndian, len(dst)
+	dst, err := store.Read(b, le.AppendUint32(le.AppendUint32(le.AppendUint64(dst, b.Index), b.Size), 0))
+	le.PutUint32(dst[at+12:], blockSum(dst[at:]))
+	return dst, err
+}
+
+// readBodies passes on the commands in a file of blocks.
+func readBodies(path string, into restorer, stop <-chan struct{}) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }()
+	r, b, at := bufio.NewReaderSize(f, chunkBytes), []byte(nil), int64(0)
+	more := func(n int) bool {
+		b = slices.Grow(b, n)[:len(b)+n]
+		_, err = io.ReadFull(r, b[len(b)-n:])
+		return err == nil
+	}
+	for ok := more(len(bodiesMagic)) && string(b) == bodiesMagic; ok; {
+		if stopped(stop) {
+			return sm.ErrSnapshotStopped
+		}
+		at, b = at+int64(len(b)), b[:0]
+		if ok = more(blockHeader); errors.Is(err, io.EOF) {
+			return nil
+		}
+		index, size := binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint32(b[8:])
+		if !ok || size > 2*MaxCommandBytes || !more(int(size)) || blockSum(b) != binary.LittleEndian.Uint32(b[12:]) {
+			break
+		}
+		c := contentOf(b[blockHeader:])
+		for offset := range c.offsets() {
+			if err := into.add(refAt(index, offset), c.command(offset)); err != nil {
+				return err
+			}
+		}
+	}
+	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
+		return err
+	}
+	return &storage.CorruptError{File: path, Offset: at, Wanted: "bodies of a snapshot", Found: "a wrong length or checksum"}
+}

@@ -1,0 +1,288 @@
+package replicate
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"sort"
+	"sync"
+	"sync/atomic"
+
+	"github.com/lni/dragonboat/v4/raftio"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
+	"github.com/boursemq/bourse/storage"
+)
+
+// logBodies are bodies that stay where Raft has written them. A kept command takes 4 bytes of memory, and its entry 56.
+type logBodies struct {
+	store *raftlog.Store // fixed, as all above mu
+	id    raftio.NodeInfo
+	cache *blockCache
+
+	freed atomic.Int64 // bytes of blocks that only the last snapshot still needs
+
+	mu sync.Mutex // guards below; taken before the locks of store
+	blockTable
+	captured uint64          // the last entry with a block in the last snapshot
+	saving   bool            // from capture until the end of save
+	late     []raftlog.Block // what is released then
+}
+
+// blockTable counts the references to commands.
+type blockTable struct {
+	blocks   []block // by index; some may be dead
+	hint     int     // where the last one was found
+	dead     int
+	bytes    int64              // of the others
+	commands int                // with references
+	many     map[bourse.Ref]int // references beyond mostRefs
+}
+
+// block is held in the log while live is above 0. If live falls below Note, a snapshot looks whether the block is mostly garbage.
+type block struct {
+	raftlog.Block
+	refs []uint32 // for each command that was kept, ascending: its offset, and in the lowest byte its references
+	live int      // how many have references
+}
+
+const mostRefs = 255
+
+// find returns the block of an entry, or nil.
+func (t *blockTable) find(index uint64) *block {
+	if t.hint >= len(t.blocks) || t.blocks[t.hint].Index != index {
+		t.hint = sort.Search(len(t.blocks), func(i int) bool { return t.blocks[i].Index >= index })
+		if t.hint == len(t.blocks) || t.blocks[t.hint].Index != index {
+			return nil
+		}
+	}
+	return &t.blocks[t.hint]
+}
+
+func (b *block) find(offset uint32) (int, bool) {
+	i, _ := slices.BinarySearch(b.refs, offset<<8)
+	return i, i < len(b.refs) && b.refs[i]>>8 == offset
+}
+
+// kept returns the block of a command with references, and its place there; else nil.
+func (t *blockTable) kept(ref bourse.Ref) (*block, int) {
+	index, offset := splitRef(ref)
+	if b := t.find(index); b != nil {
+		if i, ok := b.find(offset); ok && b.refs[i]&mostRefs > 0 {
+			return b, i
+		}
+	}
+	return nil, 0
+}
+
+func (t *blockTable) keep(b *block, ref bourse.Ref, n int) {
+	invariant.Check(n > 0, "Keep of no references")
+	_, offset := splitRef(ref)
+	i, ok := b.find(offset)
+	if !ok {
+		b.refs = slices.Insert(b.refs, i, offset<<8)
+	}
+	had := int(b.refs[i] & mostRefs)
+	if had == 0 {
+		t.commands++
+		if b.live++; b.live == 1 {
+			t.dead, t.bytes = t.dead-1, t.bytes+int64(b.Size)
+		}
+	}
+	if b.refs[i] = offset<<8 | uint32(min(had+n, mostRefs)); had+n > mostRefs {
+		if t.many == nil {
+			t.many = map[bourse.Ref]int{}
+		}
+		t.many[ref] += had + n - mostRefs
+	}
+}
+
+// free returns the block of the command if that is dead now.
+func (t *blockTable) free(ref bourse.Ref) *block {
+	b, i := t.kept(ref)
+	invariant.Check(b != nil, "Free of a command that is not held")
+	if t.many[ref] > 0 {
+		if t.many[ref]--; t.many[ref] == 0 {
+			delete(t.many, ref)
+		}
+		return nil
+	}
+	if b.refs[i]--; b.refs[i]&mostRefs > 0 {
+		return nil
+	}
+	t.commands--
+	if b.live--; b.live > 0 {
+		return nil
+	}
+	t.dead, t.bytes, b.refs = t.dead+1, t.bytes-int64(b.Size), nil
+	return b
+}
+
+// list returns the blocks that are alive, or the others.
+func (t *blockTable) list(alive bool) (all []raftlog.Block) {
+	for i := range t.blocks {
+		if b := &t.blocks[i]; b.live > 0 == alive {
+			all = append(all, b.Block)
+		}
+	}
+	return all
+}
+
+func (t *blockTable) prune() {
+	t.blocks, t.dead = slices.Clone(slices.DeleteFunc(t.blocks, func(b block) bool { return b.live == 0 })), 0
+}
+
+func (l *logBodies) len() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.commands
+}
+
+// Memory implements engine.Weighed.
+func (l *logBodies) Memory() int64 {
+	const blockBytes = 96 // here, and in the last snapshot
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return int64(len(l.blocks)-l.dead) * blockBytes
+}
+
+func (l *logBodies) size() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.bytes
+}
+
+func (l *logBodies) read(ref bourse.Ref, dst []byte) ([]byte, error) {
+	_, offset := splitRef(ref)
+	for tried := storage.Position(0); ; {
+		l.mu.Lock()
+		var at raftlog.Block
+		if b, _ := l.kept(ref); b != nil {
+			at = b.Block
+		}
+		l.mu.Unlock()
+		if at.Pos == 0 {
+			return dst, fmt.Errorf("command %d is not kept: %w", ref, bourse.ErrNotFound)
+		}
+		out, err := l.cache.read(l.store, at, offset, dst)
+		if err == nil {
+			return out, nil
+		}
+		if !errors.Is(err, storage.ErrGone) || at.Pos == tried {
+			return dst, fmt.Errorf("%w: %w", bourse.ErrStorage, err)
+		}
+		tried = at.Pos // it was freed or packed meanwhile
+	}
+}
+
+func (l *logBodies) releaseLocked(blocks ...raftlog.Block) {
+	if l.saving {
+		l.late = append(l.late, blocks...)
+	} else {
+		l.store.Release(blocks...)
+	}
+}
+
+func (l *logBodies) close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.releaseLocked(l.list(true)...)
+	l.blockTable = blockTable{}
+	l.store.Offer(l.id, nil) // in the place of one whose snapshot was given up
+}
+
+func (l *logBodies) applying(entries []bourse.Entry) bourse.Bodies { return &logApplying{l, entries} }
+
+type logApplying struct {
+	*logBodies
+	entries []bourse.Entry // in the order of their refs
+}
+
+func (a *logApplying) Keep(ref bourse.Ref, n int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	index, _ := splitRef(ref)
+	b := a.find(index)
+	if b == nil {
+		a.blocks, a.dead = slices.Insert(a.blocks, a.hint, block{}), a.dead+1
+		b = &a.blocks[a.hint]
+	}
+	if b.live == 0 {
+		b.Block = a.hold(index)
+		b.refs = make([]uint32, 0, min(b.Note, 64))
+	}
+	a.keep(b, ref, n)
+}
+
+// hold returns the block of an entry that is being applied.
+func (a *logApplying) hold(index uint64) raftlog.Block {
+	first := func(index uint64) int {
+		return sort.Search(len(a.entries), func(i int) bool { return a.entries[i].Ref >= refAt(index, 0) })
+	}
+	commands := a.entries[first(index):first(index+1)]
+	invariant.Check(len(commands) > 0, "Keep of a command that is neither applied now nor held")
+	b, ok := a.store.Hold(a.id, index)
+	if !ok { // a snapshot from another node has replaced the log, and is applied next
+		var p packer
+		for _, e := range commands {
+			_, offset := splitRef(e.Ref)
+			p.add(offset, e.Cmd)
+		}
+		put, err := a.store.Put(a.id.ShardID, p.pack())
+		if err != nil {
+			end(fmt.Errorf("replicate: shard %d: %w", a.id.ShardID, err))
+		}
+		b = put[0]
+	}
+	b.Index, b.Note = index, uint32(len(commands))
+	return b
+}
+
+func (a *logApplying) Free(ref bourse.Ref) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	b := a.free(ref)
+	if b == nil {
+		return
+	}
+	if a.releaseLocked(b.Block); b.Index <= a.captured {
+		a.freed.Add(int64(b.Size))
+	}
+	if a.dead > 64+len(a.blocks)/2 {
+		a.prune()
+	}
+}
+
+// blockCache has the blocks that a node has read last, since the next read is mostly of the same. It takes up to 16 MiB.
+type blockCache [256]struct {
+	mu      sync.Mutex // guards below; held while the block is read
+	pos     storage.Position
+	record  []byte
+	content content
+}
+
+func (c *blockCache) read(store *raftlog.Store, b raftlog.Block, offset uint32, dst []byte) (_ []byte, err error) {
+	if b.Size > 2*batchBytes { // it has one command
+		all, err := store.Read(b, dst)
+		if err != nil {
+			return dst, err
+		}
+		return append(all[:len(dst)], contentOf(all[len(dst):]).command(offset)...), nil
+	}
+	at := &c[uint64(b.Pos)*0x9E3779B97F4A7C15>>56]
+	at.mu.Lock()
+	defer at.mu.Unlock()
+	if at.pos != b.Pos {
+		at.pos = 0
+		if at.record, err = store.Read(b, at.record[:0]); err != nil {
+			return dst, err
+		}
+		at.pos, at.content = b.Pos, contentOf(at.record)
+	}
+	return append(dst, at.content.command(offset)...), nil
+}
+
+func byIndex(b raftlog.Block, index uint64) int { return cmp.Compare(b.Index, index) }

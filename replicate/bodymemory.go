@@ -1,0 +1,163 @@
+package replicate
+
+import (
+	"cmp"
+	"fmt"
+	"hash/crc32"
+	"slices"
+	"sync"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/invariant"
+)
+
+// body is a command that the machine keeps.
+type body struct {
+	data []byte // never changes
+	sum  uint32 // CRC32C of data
+	refs int    // guarded by memoryBodies.mu
+}
+
+// memoryBodies are bodies in memory. They are copies, since Raft reuses its own after Apply.
+type memoryBodies struct {
+	mu   sync.RWMutex
+	held map[bourse.Ref]*body
+}
+
+func (b *memoryBodies) len() int {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	return len(b.held)
+}
+
+// read appends the command at ref to dst.
+func (b *memoryBodies) read(ref bourse.Ref, dst []byte) ([]byte, error) {
+	b.mu.RLock()
+	x := b.held[ref]
+	b.mu.RUnlock()
+	if x == nil {
+		return dst, fmt.Errorf("command %d is not kept: %w", ref, bourse.ErrNotFound)
+	}
+	if got := crc32.Checksum(x.data, castagnoli); got != x.sum {
+		return dst, fmt.Errorf("%w: command %d of %d bytes has checksum %08x, was %08x", bourse.ErrStorage, ref, len(x.data), got, x.sum)
+	}
+	return append(dst, x.data...), nil
+}
+
+// kept is a kept command in a snapshot.
+type kept struct {
+	ref bourse.Ref
+	*body
+}
+
+func (b *memoryBodies) capture(m *moment) {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	all := make([]kept, 0, len(b.held))
+	for ref, x := range b.held {
+		all = append(all, kept{ref, x})
+	}
+	slices.SortFunc(all, func(x, y kept) int {
+		if x.ref < y.ref {
+			return -1
+		}
+		return 1
+	})
+	m.kept = all
+}
+
+func (b *memoryBodies) close() {}
+
+func (b *memoryBodies) applying(entries []bourse.Entry) bourse.Bodies { return applying{b, entries} }
+
+func (b *memoryBodies) restoring() restorer {
+	return &restoring{of: b, found: map[bourse.Ref]*body{}, held: map[bourse.Ref]*body{}}
+}
+
+// applying is the bourse.Bodies for one call of Apply. Keep accepts the commands that are being applied and those that
+// are already kept.
+type applying struct {
+	*memoryBodies
+	entries []bourse.Entry // in the order of their refs
+}
+
+func (a applying) Keep(ref bourse.Ref, n int) {
+	invariant.Check(n > 0, "Keep of %d references", n)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if x := a.held[ref]; x != nil {
+		x.refs += n
+		return
+	}
+	i, ok := slices.BinarySearchFunc(a.entries, ref, func(e bourse.Entry, ref bourse.Ref) int {
+		switch {
+		case e.Ref < ref:
+			return -1
+		case e.Ref > ref:
+			return 1
+		}
+		return 0
+	})
+	invariant.Check(ok, "Keep of command %d, which is neither applied now nor held", ref)
+	data := append([]byte(nil), a.entries[i].Cmd...)
+	a.held[ref] = &body{data: data, sum: crc32.Checksum(data, castagnoli), refs: n}
+}
+
+func (a applying) Free(ref bourse.Ref) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	x := a.held[ref]
+	invariant.Check(x != nil, "Free of command %d, which is not held", ref)
+	if x.refs--; x.refs == 0 {
+		delete(a.held, ref)
+	}
+}
+
+// restoring is the restorer of memoryBodies.
+type restoring struct {
+	of    *memoryBodies
+	found map[bourse.Ref]*body
+	held  map[bourse.Ref]*body
+	lost  bourse.Ref // the first command that Keep did not find; 0: none
+}
+
+func (r *restoring) Keep(ref bourse.Ref, n int) {
+	invariant.Check(n > 0, "Keep of %d references", n)
+	x := r.held[ref]
+	if x == nil {
+		if x = r.found[ref]; x == nil {
+			if r.lost == 0 {
+				r.lost = ref
+			}
+			return
+		}
+		r.held[ref] = x
+	}
+	x.refs += n
+}
+
+func (r *restoring) Free(ref bourse.Ref) {
+	x := r.held[ref]
+	invariant.Check(x != nil, "Free of command %d, which is not held", ref)
+	if x.refs--; x.refs == 0 {
+		delete(r.held, ref)
+	}
+}
+
+func (r *restoring) add(ref bourse.Ref, cmd []byte) error {
+	r.found[ref] = &body{data: slices.Clone(cmd), sum: crc32.Checksum(cmd, castagnoli)}
+	return nil
+}
+
+func (r *restoring) addOwn() error { return errNoBodies }
+func (r *restoring) end()          {}
+
+func (r *restoring) restore(f func() error) error {
+	r.of.mu.Lock()
+	defer r.of.mu.Unlock()
+	err := f()
+	if err = cmp.Or(err, lacks(r.lost)); err == nil {
+		r.of.held = r.held
+	}
+	return err
+}

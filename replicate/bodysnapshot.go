@@ -1,0 +1,181 @@
+package replicate
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
+)
+
+// What snapshots do with the bodies in the log.
+
+const (
+	leastPacked = 2 << 10 // a smaller block stays as it is
+	putBytes    = 1 << 20 // of packs that are written together
+)
+
+func (l *logBodies) capture(m *moment) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	all := l.list(true)
+	var thin []block
+	for _, b := range l.blocks {
+		if b.live > 0 && b.live < int(b.Note) && b.Size >= leastPacked {
+			b.refs = slices.DeleteFunc(slices.Clone(b.refs), func(r uint32) bool { return r&mostRefs == 0 })
+			thin = append(thin, b)
+		}
+	}
+	l.saving = true
+	l.noteCapturedLocked()
+	m.refer = func(stop <-chan struct{}) {
+		for some := range slices.Chunk(thin, putBytes/batchBytes*4) {
+			if !stopped(stop) {
+				l.pack(all, some)
+			}
+		}
+		l.store.Offer(l.id, all)
+		l.mu.Lock()
+		late := l.late
+		l.saving, l.late = false, nil
+		l.mu.Unlock()
+		l.store.Release(late...)
+	}
+}
+
+func (l *logBodies) noteCapturedLocked() {
+	if l.freed.Store(0); len(l.blocks) > 0 {
+		l.captured = l.blocks[len(l.blocks)-1].Index
+	}
+}
+
+// pack copies the commands out of blocks that are more than half garbage, so that a message which waits for long does not keep all that
+// came with it. It changes all, the blocks of a snapshot. After an error the blocks stay as they are.
+func (l *logBodies) pack(all []raftlog.Block, thin []block) {
+	var p packer
+	var record []byte
+	var packs [][]byte
+	var packed []*block
+	for i := range thin {
+		b, err := &thin[i], error(nil)
+		if record, err = l.store.Read(b.Block, record[:0]); err != nil {
+			continue
+		}
+		c := contentOf(record)
+		for _, r := range b.refs {
+			p.add(r>>8, c.command(r>>8))
+		}
+		if pack := p.pack(); len(pack) < len(record)/2 {
+			packs, packed = append(packs, pack), append(packed, b)
+		}
+	}
+	if len(packs) > 0 {
+		put, _ := l.store.Put(l.id.ShardID, packs...)
+		for i, at := range put {
+			packed[i].Pos, packed[i].Size = at.Pos, at.Size
+		}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, b := range thin {
+		b.Note = uint32(b.live/2 + 1)
+		i, _ := slices.BinarySearchFunc(all, b.Index, byIndex)
+		unused := b.Block
+		if now := l.find(b.Index); now != nil && now.live > 0 {
+			l.bytes += int64(b.Size) - int64(now.Size)
+			unused, now.Block = now.Block, b.Block
+			now.refs = slices.Clone(slices.DeleteFunc(now.refs, func(r uint32) bool { return r&mostRefs == 0 }))
+		}
+		if all[i].Pos != b.Pos {
+			l.releaseLocked(unused)
+		}
+		all[i] = b.Block
+	}
+}
+
+func (l *logBodies) restoring() restorer { return &logRestorer{of: l} }
+
+// logRestorer holds all blocks of its table, dead or not.
+type logRestorer struct {
+	of *logBodies
+	blockTable
+	lost bourse.Ref // a command that Keep did not find; 0: none
+
+	packer  packer
+	index   uint64 // of the commands in packer
+	packs   [][]byte
+	waiting []raftlog.Block // for each of packs
+	unput   int             // their bytes
+}
+
+func (r *logRestorer) addOwn() error {
+	blocks, _, refers := r.of.store.HoldSnapshot(r.of.id)
+	r.blocks = make([]block, len(blocks))
+	for i, b := range blocks {
+		r.blocks[i].Block = b
+	}
+	if !refers {
+		return errNoBodies
+	}
+	return nil
+}
+
+func (r *logRestorer) add(ref bourse.Ref, cmd []byte) (err error) {
+	index, offset := splitRef(ref)
+	if index != r.index {
+		err = r.flush(putBytes)
+	}
+	r.index = index
+	r.packer.add(offset, cmd)
+	return err
+}
+
+// flush ends a pack, and writes the packs if they have at least so many bytes.
+func (r *logRestorer) flush(least int) error {
+	if n := len(r.packer.table); n > 0 {
+		pack := r.packer.pack()
+		r.packs, r.waiting = append(r.packs, pack), append(r.waiting, raftlog.Block{Index: r.index, Note: uint32(n)})
+		r.unput += len(pack)
+	}
+	if r.unput < least {
+		return nil
+	}
+	put, err := r.of.store.Put(r.of.id.ShardID, r.packs...)
+	for i, b := range put {
+		b.Index, b.Note = r.waiting[i].Index, r.waiting[i].Note
+		r.blocks = append(r.blocks, block{Block: b})
+	}
+	r.packs, r.waiting, r.unput = nil, nil, 0
+	return err
+}
+
+func (r *logRestorer) Keep(ref bourse.Ref, n int) {
+	index, _ := splitRef(ref)
+	if b := r.find(index); b != nil {
+		r.keep(b, ref, n)
+	} else {
+		r.lost = ref
+	}
+}
+
+func (r *logRestorer) Free(ref bourse.Ref) { r.free(ref) }
+
+func (r *logRestorer) restore(f func() error) error {
+	if err := r.flush(1); err != nil {
+		return err
+	}
+	l := r.of
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	err := f()
+	if err = cmp.Or(err, lacks(r.lost)); err != nil {
+		return err
+	}
+	l.releaseLocked(append(l.list(true), r.list(false)...)...)
+	r.prune()
+	l.blockTable, r.blockTable = r.blockTable, blockTable{}
+	l.noteCapturedLocked()
+	return nil
+}
+
+func (r *logRestorer) end() { r.of.store.Release(append(r.list(true), r.list(false)...)...) }

@@ -1,0 +1,203 @@
+package replicate
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"iter"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
+	"github.com/boursemq/bourse/storage"
+)
+
+// What the directory of a node holds. A folder with the name of the host has the snapshots, and in directories of earlier releases the log
+// store of the Raft library. No host has a plus in its name.
+const (
+	logFolder      = "raft+log"
+	replacedFolder = "replaced+" // and a number: all that Replace has found
+	damagedFile    = "DAMAGED"   // why the node must not start
+	libraryFile    = "dragonboat.ds"
+)
+
+// ErrDamaged says that the data of a node has changed or is missing. Such a node must not vote, so it does not start: call Replace.
+// It matches bourse.ErrStorage.
+var ErrDamaged = fmt.Errorf("%w: the data of this node is damaged, see replicate.Replace", bourse.ErrStorage)
+
+// identity is whose a log is.
+type identity struct {
+	node    uint64
+	replica uint64   // its id in the shards of joined; in all others that is node
+	joined  []uint64 // the shards that existed when the node was last replaced
+}
+
+func (i identity) encode() []byte {
+	b := wire.AppendUvarint(wire.AppendUvarint(wire.AppendUvarint(nil, i.node), i.replica), uint64(len(i.joined)))
+	for _, shard := range i.joined {
+		b = wire.AppendUvarint(b, shard)
+	}
+	return b
+}
+
+func decodeIdentity(r *wire.Reader) identity {
+	i := identity{node: r.Uvarint(), replica: r.Uvarint()}
+	for range r.Count(1) {
+		i.joined = append(i.joined, r.Uvarint())
+	}
+	return i
+}
+
+// replicaID returns the id of this node in a shard.
+func (n *Node) replicaID(shard uint64) uint64 {
+	if slices.Contains(n.self.joined, shard) {
+		return n.self.replica
+	}
+	return n.cfg.NodeID
+}
+
+func exists(path ...string) bool {
+	_, err := os.Stat(filepath.Join(path...))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// hasLibraryStore reports whether an earlier release has made the directory.
+func hasLibraryStore(dir string) bool {
+	found, _ := fs.Glob(os.DirFS(dir), "*/[0-9]*/logdb-0") // the pattern is valid
+	return len(found) > 0 && !exists(dir, logFolder)
+}
+
+// storeError converts an error of the log to one of package bourse.
+func storeError(err error) error {
+	kind := bourse.ErrStorage
+	switch _, damaged := errors.AsType[*storage.CorruptError](err); {
+	case err == nil:
+		return nil
+	case damaged:
+		kind = ErrDamaged
+	case errors.Is(err, storage.ErrLocked):
+		kind = bourse.ErrDirInUse
+	case errors.Is(err, storage.ErrForeign):
+		kind = bourse.ErrForeignDir
+	}
+	return fmt.Errorf("%w: %w", kind, err)
+}
+
+// openStore opens the log of the node, unless the library has it. After an error the caller closes n.store.
+func (n *Node) openStore(opts raftlog.Options) (err error) {
+	dir := n.cfg.Dir
+	why, err := os.ReadFile(filepath.Join(dir, damagedFile))
+	if err == nil && (!n.cfg.KeepDamaged || string(why) == interrupted) {
+		return fmt.Errorf("%w: %s", ErrDamaged, why)
+	}
+	if hasLibraryStore(dir) {
+		return nil
+	}
+	begun, path := exists(dir, libraryFile), filepath.Join(dir, logFolder)
+	missing := storeError(&storage.CorruptError{File: path, Wanted: "the log of the node", Found: "none"})
+	if begun && !exists(path) {
+		return missing
+	}
+	host, err := os.Hostname()
+	if err != nil {
+		return err
+	}
+	opts.Root, opts.Storage.Logger, opts.Damaged = filepath.Join(dir, host), n.cfg.Logger, n.damaged
+	opts.Acked, opts.Storage.CacheBytes = n.transport.catchUps.acked, n.cfg.CacheBytes
+	opts.Storage.Soon = func(again func()) { time.AfterFunc(time.Second, again) }
+	if n.store, err = raftlog.Open(path, opts); err != nil {
+		return storeError(err)
+	}
+	r := wire.NewReader(n.store.Node())
+	switch {
+	case r.Len() == 0 && begun:
+		return missing
+	case r.Len() == 0:
+		return storeError(n.store.SetNode(identity{node: n.cfg.NodeID}.encode()))
+	}
+	if n.self = decodeIdentity(&r); r.Done() != nil || n.self.node != n.cfg.NodeID {
+		return fmt.Errorf("%w: it belongs to node %d", bourse.ErrForeignDir, n.self.node)
+	}
+	err = n.store.VerifySnapshots()
+	if err == nil && !n.keepsDamage() {
+		n.unverified, err = verify(n.store.Verify(), verifyAtStart, func() bool { return false })
+	}
+	return storeError(err)
+}
+
+const (
+	verifyAtStart = 256 << 20 // bytes that are read before the node starts
+	scrubBytes    = 4 << 20   // and later in each scrubPause
+	scrubPause    = 100 * time.Millisecond
+	scrubEvery    = 24 * time.Hour
+)
+
+// verify asks more after each step of so many bytes. It reports whether something is left.
+func verify(records iter.Seq2[int, error], step int, more func() bool) (left bool, _ error) {
+	read := 0
+	for size, err := range records {
+		if read += max(size, entryBytes); err != nil {
+			return true, err
+		}
+		if read >= step {
+			if read = 0; !more() {
+				return true, nil
+			}
+		}
+	}
+	return false, nil
+}
+
+// scrub reads the log now and then until Close, so that damage is found while the other nodes still have good copies.
+func (n *Node) scrub() {
+	wait := func(d time.Duration) bool {
+		select {
+		case <-time.After(d):
+			return true
+		case <-n.stop:
+			return false
+		}
+	}
+	for now := n.unverified; now || wait(scrubEvery); now = false {
+		_, err := verify(n.store.Verify(), scrubBytes, func() bool { return wait(scrubPause) })
+		if errors.Is(storeError(err), ErrDamaged) {
+			n.damaged(err)
+		} else if err != nil {
+			n.cfg.Logger.Error("the log of this node cannot be read", "err", err)
+		}
+	}
+}
+
+// keepsDamage reports whether the node goes on with damaged bodies. Fewer than three cannot replace one of them.
+func (n *Node) keepsDamage() bool { return n.cfg.KeepDamaged || len(n.cfg.Members) < 3 }
+
+// damaged ends the process, and keeps the node from starting again. Its consumers would make messages fail that the others can deliver.
+func (n *Node) damaged(err error) {
+	n.cfg.Logger.Error("the data of this node is damaged", "err", err)
+	if !n.keepsDamage() {
+		end(errors.Join(fmt.Errorf("replicate: %w: %w", ErrDamaged, err), markDamaged(n.cfg.Dir, err.Error())))
+	}
+}
+
+func markDamaged(dir, why string) error {
+	f, err := os.OpenFile(filepath.Join(dir, damagedFile), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(why)
+	return cmp.Or(err, f.Sync(), f.Close(), syncDir(dir))
+}
+
+func syncDir(dir string) error {
+	d, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	_ = d.Sync() // not every system can
+	return d.Close()
+}

@@ -1,0 +1,206 @@
+package replicate
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lni/dragonboat/v4"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/storage"
+)
+
+// Goal: a node whose data has changed says so and stays out, Replace brings it back, and the cluster loses nothing by either. Method: three
+// brokers with numbered messages, which are read back whole at every node.
+
+var clusterDamages = flag.Int("damages", 0, "rounds of TestDamagedNode; 0: a few")
+
+// backlog is a queue with the messages 0 to n-1.
+type backlog struct {
+	*callers
+	b *brokers
+	n int
+}
+
+func newBacklog(t *testing.T, c *cluster) *backlog {
+	b := c.startBrokers(t, func(*Node) {})
+	l := &backlog{callers: newCallers(t, b.all...), b: b}
+	l.ctx = t.Context()
+	l.declare(bourse.Queue{Name: l.q})
+	return l
+}
+
+func bodyOf(i int) []byte { return bytes.Repeat(fmt.Appendf(nil, "body %d;", i), 1+i%150) }
+
+func (l *backlog) add(node, n int) {
+	l.Helper()
+	var batch []bourse.Message
+	for ; n > 0; n, l.n = n-1, l.n+1 {
+		batch = append(batch, bourse.Message{RoutingKey: l.q, Body: bodyOf(l.n)})
+	}
+	l.ok(l.b.at(node).PublishBatch(ctxOf(l.T), batch))
+}
+
+// whole reads all messages from the store of a node.
+func (l *backlog) whole(node int) {
+	l.Helper()
+	i := 0
+	for m, err := range l.b.at(node).Browse(ctxOf(l.T), l.q, bourse.BrowseOptions{}) {
+		if l.ok(err); !bytes.Equal(m.Body, bodyOf(i)) {
+			l.Fatalf("message %d at node %d is %.30q", i, node+1, m.Body)
+		}
+		i++
+	}
+	l.equal(fmt.Sprint(l.n), i)
+}
+
+func (l *backlog) stop(i int) {
+	l.b.close(l.T, i)
+	l.b.nodes[i] = nil
+}
+
+// resume starts the nodes that are down, and their brokers.
+func (l *backlog) resume() error {
+	err := l.b.start()
+	for i, n := range l.b.nodes {
+		if err == nil && l.b.all[i] == nil {
+			l.b.all[i], err = bourse.NewBroker(ctxOf(l.T), bourse.Options{Engine: n})
+		}
+	}
+	return err
+}
+
+// cut makes the nodes that run drop their logs for snapshots.
+func (l *backlog) cut() {
+	for _, n := range l.b.nodes {
+		if n == nil {
+			continue
+		}
+		for _, log := range n.openLogs() {
+			until(l, "a snapshot is taken", func() bool {
+				log.say(note{})
+				_, err := n.host.SyncRequestSnapshot(ctxOf(l.T), log.shard, dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
+				return err == nil
+			})
+		}
+	}
+}
+
+// All members are replaced in turn, so in the end no first copy is left. That also moves a cluster from the log store of the library.
+func TestReplaceAllNodes(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 30*time.Millisecond)
+	c.pebble = []uint64{1, 2, 3}
+	c.secure(t)
+	l := newBacklog(t, c)
+	l.equal("true", c.nodes[0].store == nil)
+	c.pebble = nil
+	l.add(0, 2000)
+	l.is(Replace(l.ctx, c.cfgs[0]), bourse.ErrDirInUse)
+	for round, i := range []int{0, 1, 2, 0}[:sized(3, 4)] {
+		l.stop(i)
+		if l.add((i+1)%3, 10); round > 0 { // the first one catches up by the log
+			l.cut()
+		}
+		if round == 1 {
+			c.cfgs[i].Dir += " on a new machine"
+		}
+		l.ok(Replace(ctxOf(t), c.cfgs[i]))
+		l.ok(l.resume())
+		l.whole(i)
+		l.equal("true", c.nodes[i].store != nil && c.nodes[i].replicaID(1) != uint64(i+1))
+		l.add(i, 10)
+		l.ok(l.b.at(i).Declare(ctxOf(t), bourse.Queue{Name: fmt.Sprint("group", round)}))
+	}
+	c.gather(3, 1)
+	for i := range 3 {
+		l.whole(i)
+		l.put(to(fmt.Sprint("group", i)), "a")
+		l.drain(fmt.Sprint("group", i), "a")
+	}
+}
+
+func TestReplaceWithoutMajority(t *testing.T) {
+	t.Parallel()
+	c, l := newCluster(t, 30*time.Millisecond), newCallers(t)
+	cfg := c.cfgs[0]
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	l.is(Replace(ctx, cfg), bourse.ErrNoQuorum)
+	_, err := Start(cfg)
+	l.is(err, ErrDamaged)
+	cfg.KeepDamaged = true
+	n, err := Start(cfg)
+	l.ok(err)
+	l.ok(n.Close())
+	l.ok(os.RemoveAll(filepath.Join(cfg.Dir, logFolder)))
+	_, err = Start(cfg)
+	l.is(err, ErrDamaged)
+	delete(cfg.Members, 3)
+	l.is(Replace(ctx, cfg), bourse.ErrInvalid)
+}
+
+// damage changes, shortens or removes a file of the log or of a snapshot.
+func (l *backlog) damage(dir string, rnd *rand.Rand) string {
+	var files []string
+	l.ok(filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+		if ext := filepath.Ext(path); ext == ".log" || ext == ".ckpt" || ext == ".gbsnap" {
+			files = append(files, path)
+		}
+		return err
+	}))
+	path := files[rnd.IntN(len(files))]
+	b, err := os.ReadFile(path)
+	l.ok(err)
+	at := rnd.IntN(max(len(bytes.TrimRight(b, "\x00")), 1))
+	switch rnd.IntN(4) {
+	case 0:
+		l.ok(os.Remove(path))
+		return path + " removed"
+	case 1:
+		b = b[:at]
+	default:
+		b[at] ^= 1 << rnd.IntN(8)
+	}
+	l.ok(os.WriteFile(path, b, 0o600))
+	return fmt.Sprintf("%s changed at %d of %d", path, at, len(b))
+}
+
+func TestDamagedNode(t *testing.T) {
+	t.Parallel()
+	c, rnd := newCluster(t, 30*time.Millisecond), rand.New(rand.NewPCG(1, 15))
+	l, rounds, told := newBacklog(t, c), 0, 0
+	l.add(0, 4000)
+	for ; rounds < *clusterDamages || told < sized(1, 4); rounds++ {
+		i := rounds % 3
+		if l.add(i, 10); rounds%4 == 0 {
+			l.cut()
+		}
+		l.stop(i)
+		what := l.damage(c.cfgs[i].Dir, rnd)
+		err := l.resume()
+		if err != nil {
+			bad, ok := errors.AsType[*storage.CorruptError](err)
+			if !ok || !errors.Is(err, ErrDamaged) || !strings.Contains(bad.File, filepath.Base(filepath.Dir(c.cfgs[i].Dir))) {
+				t.Fatalf("%s: %v", what, err)
+			}
+			told++
+			l.add((i+1)%3, 1)
+			l.ok(Replace(ctxOf(t), c.cfgs[i]))
+			aside, _ := filepath.Glob(filepath.Join(c.cfgs[i].Dir, replacedFolder+"*"))
+			l.ok(errors.Join(os.RemoveAll(aside[0]), l.resume()))
+		}
+		l.whole(i)
+	}
+	t.Logf("%d damaged directories: %d were refused and replaced, the others were whole; %d messages", rounds, told, l.n)
+}

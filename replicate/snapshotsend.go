@@ -1,0 +1,118 @@
+package replicate
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/lni/dragonboat/v4/raftio"
+	pb "github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
+)
+
+// shipment sends a snapshot to another node. If that only refers to its bodies, they follow from the log, as a further file.
+type shipment struct {
+	*line
+	t      *transport
+	blocks []raftlog.Block // held until Close
+	file   pb.SnapshotFile // of the bodies; without a size if there is none
+}
+
+// syncChunks is after how many chunks the receiver syncs. A sync of gigabytes would hold up its log.
+const syncChunks = 4
+
+// GetSnapshotConnection implements raftio.ITransport.
+func (t *transport) GetSnapshotConnection(ctx context.Context, address string) (raftio.ISnapshotConnection, error) {
+	l, err := t.dial(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	return &shipment{line: l, t: t}, nil
+}
+
+// SendChunk implements raftio.ISnapshotConnection.
+func (s *shipment) SendChunk(chunk pb.Chunk) error {
+	if store := s.t.node.store; chunk.ChunkId == 0 && store != nil {
+		blocks, index, refers := store.HoldSnapshot(raftio.GetNodeInfo(chunk.ShardID, chunk.From))
+		if s.blocks = blocks; index != chunk.Index {
+			return errors.New("there is a newer snapshot") // the library tries again
+		}
+		if refers {
+			s.file = pb.SnapshotFile{FileId: 1, FileSize: bodiesBytes(blocks)}
+			s.file.Filepath = s.file.Filename()
+		}
+	}
+	last := chunk.IsLastChunk()
+	chunk.ChunkCount += (s.file.FileSize + framePiece - 1) / framePiece
+	if err := s.send(&chunk); err != nil || !last || s.file.FileSize == 0 {
+		return err
+	}
+	return s.sendBodies(chunk)
+}
+
+func (s *shipment) send(chunk *pb.Chunk) error {
+	s.t.catchUps.shipping(chunk, time.Now())
+	return write(s.conn, s.out.encode(frameChunk, chunk, chunk.Size()))
+}
+
+// sendBodies sends the chunks behind c.
+func (s *shipment) sendBodies(c pb.Chunk) (err error) {
+	c.HasFileInfo, c.FileInfo, c.Filepath, c.FileSize = true, s.file, s.file.Filepath, s.file.FileSize
+	b, left := []byte(bodiesMagic), s.blocks
+	pace := backseat{store: s.t.node.store, begun: s.t.node.store.Stats().Written}
+	for c.FileChunkId = 0; !c.IsLastChunk(); c.FileChunkId++ {
+		for ; len(b) < framePiece && len(left) > 0; left = left[1:] {
+			if b, err = appendBlock(b, s.t.node.store, left[0]); err != nil {
+				return err
+			}
+		}
+		c.ChunkId++
+		c.Data = b[:min(len(b), framePiece)]
+		c.ChunkSize, c.FileChunkCount = uint64(len(c.Data)), (c.FileChunkId/syncChunks+1)*syncChunks
+		if err := s.send(&c); err != nil {
+			return err
+		}
+		b = append(b[:0], b[len(c.Data):]...)
+		pace.after(len(c.Data))
+	}
+	return nil
+}
+
+// Close implements raftio.ISnapshotConnection. It waits until the other side has read all chunks.
+func (s *shipment) Close() {
+	if len(s.blocks) > 0 {
+		s.t.node.store.Release(s.blocks...)
+	}
+	if write(s.conn, farewell) == nil {
+		select {
+		case <-s.ended:
+		case <-time.After(netPatience):
+		}
+	}
+	s.hangUp()
+}
+
+// backseat keeps the bodies of a snapshot from taking the disk and the network from a busy log.
+type backseat struct {
+	store   *raftlog.Store
+	since   time.Time
+	written int64 // by the log until then
+	bytes   int64 // that were copied since
+	begun   int64 // written at first
+}
+
+const (
+	backseatStep = 4 << 20
+	backseatTime = 100 * time.Millisecond // of a step, while the log writes a sixteenth as much or more
+)
+
+func (b *backseat) after(bytes int) {
+	if b.bytes += int64(bytes); b.bytes < backseatStep {
+		return
+	}
+	if now := b.store.Stats().Written; now-b.written > b.bytes/16 && now-b.begun < mostLog/4 { // beyond that it has to hurry
+		<-time.After(time.Until(b.since.Add(backseatTime)))
+	}
+	b.since, b.written, b.bytes = time.Now(), b.store.Stats().Written, 0
+}
