@@ -46,7 +46,7 @@ RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|machine|sim|wire|zones))(/|$$
 
 .PHONY: help soak space test race invariants fuzz kill power full model
 .PHONY: sim planted crash damage faults bench depth growth backlog poison unused floor backlog-floor idle
-.PHONY: replicate long rates flaky cluster leaders cluster-figures cluster-backlog cluster-damage
+.PHONY: replicate long rates flaky cluster leaders cluster-figures cluster-backlog cluster-damage raftlog
 .PHONY: lint cover windows
 
 help:             ## list the targets
@@ -70,7 +70,7 @@ long: FUZZTIME  = 70000x
 long: EXECS     = 1000000
 long: CLUSTER   = 300
 long: invariants kill power full cluster cluster-damage model sim planted crash damage faults
-long: fuzz soak idle backlog rates space depth growth poison unused
+long: raftlog fuzz soak idle backlog rates space depth growth poison unused
 
 test:             ## all tests, with small sizes: the ones to run before a commit
 	go test ./...
@@ -111,6 +111,9 @@ cluster-backlog:  ## 5 GB wait in three processes: memory, a restart, a node tha
 
 cluster-damage:   ## a file of one node is damaged, 300 times: the node says so or is whole, and nothing is lost
 	cd replicate && ../.ci/suite . '^TestDamagedNode$$' -damages 300 -v
+
+raftlog:          ## the Raft library's own tests of log stores, on ours
+	.ci/raftlog
 
 model:            ## machine and public API in step with naive models
 	.ci/suite ./internal/machine "$(MACHINE_TESTS)" -commands $(COMMANDS)

@@ -98,17 +98,22 @@ func TestClusterBacklog(t *testing.T) {
 	work := func() { <-time.After(10 * time.Second) }
 	away := *clusterBacklog / 5
 
-	kill()
-	l.ask(first, "fill", away)
-	l.ask(first, "cycle", 1)
-	step(fmt.Sprintf("a node catches up with %d messages", away), back)
-	step("three nodes work", work)
+	// The leader keeps its log for a node that it has heard of lately.
+	for _, absence := range []time.Duration{0, needRTT * 50 * time.Millisecond} {
+		l.ask(first, "cycle", 0)
+		kill()
+		<-time.After(absence)
+		l.ask(first, "fill", away)
+		l.ask(first, "cycle", 1)
+		step(fmt.Sprintf("a node has missed %v and %d messages, and catches up", absence, away), back)
+		step("three nodes work", work)
+	}
 	step("beside a program that writes and syncs", func() {
 		for file, end := filepath.Join(t.TempDir(), "ballast"), time.Now().Add(20*time.Second); time.Now().Before(end); {
 			l.must(exec.Command("dd", "if=/dev/zero", "of="+file, "bs=1M", "count=1024", "conv=fsync").Run())
 		}
 	})
 	l.ask(first, "cycle", 0)
-	step(fmt.Sprintf("fill up to %d", *clusterBacklog), func() { l.ask(first, "fill", *clusterBacklog-away) })
+	step(fmt.Sprintf("fill up to %d", *clusterBacklog), func() { l.ask(first, "fill", *clusterBacklog-2*away) })
 	step("a node is killed, and serves again", func() { kill(); back() })
 }

@@ -105,7 +105,9 @@ func TestBodiesInTheLog(t *testing.T) {
 		var at moment
 		m.capture(&at)
 		then, index := maps.Clone(m.refs), m.index
-		m.apply() // while the snapshot is written
+		before := m.store.Stats().Live
+		m.apply()                                                        // while the snapshot is written, which needs all its blocks
+		m.equal("true", m.store.Stats().Live > before || m.index%7 == 1) // behind a gap the log begins anew
 		at.refer(nil)
 		m.ok(m.store.SaveSnapshots([]pb.Update{{ShardID: 1, ReplicaID: 1, Snapshot: pb.Snapshot{Index: index}}}))
 		m.ok(m.store.RemoveEntriesTo(1, 1, index))

@@ -137,16 +137,16 @@ func (c *catchUps) needed(shard uint64, now time.Time) uint64 {
 }
 
 // acked is raftlog.Options.Acked.
-func (c *catchUps) acked(shard, low uint64) uint64 {
+func (c *catchUps) acked(shard, low uint64) (follower, index uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	index, found, since := low-1, false, time.Now().Add(-catchUpRTT*c.rtt)
+	since := time.Now().Add(-catchUpRTT * c.rtt)
 	for id, n := range c.needs {
-		if id.ShardID == shard && n.index < low && n.heard.After(since) && (!found || n.index > index) {
-			index, found = n.index, true
+		if id.ShardID == shard && n.index < low && n.heard.After(since) && (follower == 0 || n.index > index) {
+			follower, index = id.ReplicaID, n.index
 		}
 	}
-	return index
+	return follower, index
 }
 
 // withoutEarly drops the entries for replicas that restore a snapshot. The library would keep them in memory, and at 64 MiB make the leader

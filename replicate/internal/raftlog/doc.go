@@ -32,6 +32,7 @@
 //	store.go       opening, appending, checkpoints
 //	state.go       what the records mean; the format of checkpoints
 //	logdb.go       the interface of the Raft library
+//	ration.go      how much is read for a follower that catches up
 //	blocks.go      records that state machines refer to
 //	verify.go      finding damage
 package raftlog

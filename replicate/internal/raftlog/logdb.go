@@ -109,29 +109,14 @@ func (s *Store) commitsOnly(id raftio.NodeInfo, state pb.State) bool {
 	return true
 }
 
-// For a follower that is behind the library asks for 64 MiB, on the goroutine that serves all groups, and for more with each proposal.
-const (
-	readAtOnce = 2 << 20
-	readWindow = 8 << 20 // what may be on its way to one follower
-)
-
-// ration returns how many bytes to read from low on.
-func (s *Store) ration(g *group, shard, low uint64) uint64 {
-	left := readWindow
-	if s.opts.Acked != nil {
-		for i := max(s.opts.Acked(shard, low)+1, g.first); i < min(low, g.end()) && left > 0; i++ {
-			left -= max(int(g.entries[i-g.first].size), 256)
-		}
-	}
-	return uint64(min(max(left, 0), readAtOnce))
-}
-
 // IterateEntries implements raftio.ILogDB. With a limit of 0 the library asks for the term of an entry, and gets no command.
 func (s *Store) IterateEntries(dst []pb.Entry, size, shard, replica, low, high, limit uint64) ([]pb.Entry, uint64, error) {
 	g := s.group(shard, replica)
-	most := limit
+	most, read := limit, uint64(0)
 	if limit > 0 && limit < math.MaxUint64 {
-		most = s.ration(&g, shard, low)
+		var took func(uint64)
+		most, took = s.ration(&g, shard, low)
+		defer func() { took(read) }()
 	}
 	for i := low; i >= g.first && i < min(high, g.end()) && size <= limit; i++ {
 		at := g.entries[i-g.first]
@@ -142,10 +127,13 @@ func (s *Store) IterateEntries(dst []pb.Entry, size, shard, replica, low, high, 
 				return dst, size, fmt.Errorf("entry %d of shard %d: %w", i, shard, err)
 			}
 			r := wire.NewReader(b[1:])
-			e = decodeEntry(&r)
+			e, read = decodeEntry(&r), read+uint64(at.size)
 		}
 		if dst, size = append(dst, e), size+uint64(e.SizeUpperLimit()); size > most && i+1 < high {
 			size = max(size, limit+1) // which says that there are more
+			if len(dst) > 1 {
+				read -= uint64(at.size) // the library drops the last one
+			}
 		}
 	}
 	return dst, size, nil
@@ -158,8 +146,11 @@ func (s *Store) ReadRaftState(shard, replica, snapshot uint64) (raftio.RaftState
 		return raftio.RaftState{}, raftio.ErrNoSavedLog
 	}
 	g.state.Commit = max(g.state.Commit, g.snapshot.index) // it may have been in memory only
-	first := max(g.first, snapshot+1)
-	return raftio.RaftState{State: g.state, FirstIndex: first, EntryCount: max(g.end(), first) - first}, nil
+	if g.end() <= snapshot+1 {
+		return raftio.RaftState{State: g.state, FirstIndex: snapshot}, nil
+	}
+	first := max(g.first, snapshot)
+	return raftio.RaftState{State: g.state, FirstIndex: first, EntryCount: g.end() - first}, nil
 }
 
 // RemoveEntriesTo implements raftio.ILogDB.

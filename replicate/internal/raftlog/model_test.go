@@ -174,7 +174,7 @@ func (w *workload) load(g int) (p plain, err error) {
 		}
 		p.bodies[b.Index], _ = Content(record)
 	}
-	p.entries, _, err = w.s.IterateEntries(nil, 0, id.ShardID, id.ReplicaID, rs.FirstIndex, rs.FirstIndex+rs.EntryCount, math.MaxUint64)
+	p.entries, _, err = w.s.IterateEntries(nil, 0, id.ShardID, id.ReplicaID, p.snapshot+1, rs.FirstIndex+rs.EntryCount, math.MaxUint64)
 	return p, err
 }
 

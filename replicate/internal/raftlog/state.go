@@ -32,6 +32,7 @@ type group struct {
 	first     uint64 // index of entries[0]
 	entries   []place
 	bytes     int64 // of entries
+	added     int64 // bytes of all entries since Open
 	snapshot  snapshot
 }
 
@@ -186,6 +187,7 @@ func (s *Store) stepLocked(g *group, r *wire.Reader) {
 			g.first = e.index
 		}
 		g.entries, g.bytes = append(g.entries, e.place), g.bytes+int64(e.size)
+		g.added += int64(e.size)
 	}
 }
 

@@ -24,8 +24,8 @@ type Options struct {
 	Root string
 	// Damaged is told of each *storage.CorruptError that a read returns. It may be nil, and need not return.
 	Damaged func(error)
-	// Acked returns the last entry that is confirmed by the follower whose next one is low; low-1 if there is none. It may be nil.
-	Acked func(shard, low uint64) uint64
+	// Acked returns the follower whose next entry is low, or 0, and the last one that it has confirmed. It may be nil.
+	Acked func(shard, low uint64) (follower, index uint64)
 }
 
 // Store is an open log. It implements raftio.ILogDB. Its methods may be called concurrently.
@@ -47,11 +47,14 @@ type Store struct {
 	staged  []staged                 // entries that wait for their step
 	loose   map[storage.Position]int // references to records of Put that end with the process
 	offered map[raftio.NodeInfo][]Block
+
+	allowances map[raftio.NodeInfo]*allowance // by follower
 }
 
 // Open opens or creates the log in dir. Its errors are those of storage.Open and Log.Replay.
 func Open(dir string, opts Options) (*Store, error) {
 	s := &Store{groups: map[raftio.NodeInfo]*group{}, loose: map[storage.Position]int{}, offered: map[raftio.NodeInfo][]Block{}}
+	s.allowances = map[raftio.NodeInfo]*allowance{}
 	opts.Storage.Commit, opts.Storage.Logger = s.commit, cmp.Or(opts.Storage.Logger, slog.New(slog.DiscardHandler))
 	opts.CheckpointBytes = cmp.Or(opts.CheckpointBytes, 64<<20)
 	var err error

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
@@ -194,5 +195,36 @@ func TestOneSyncForAllGroups(t *testing.T) {
 	must(t, errors.Join(s.SaveRaftState(entries, 1), s.SaveRaftState(commits, 1)))
 	if n := s.Stats().Syncs - before; n != 1 {
 		t.Errorf("%d syncs", n)
+	}
+}
+
+// Compaction may move what Put has stored, behind a checkpoint and before the snapshot that names it.
+func TestPutOutlivesCheckpoint(t *testing.T) {
+	fs := new(storage.MemFS)
+	s, err := openOn(fs)
+	must(t, err)
+	defer func() { must(t, s.Close()) }()
+	blocks, err := s.Put(1, []byte("body"))
+	must(t, err)
+	s.mu.Lock()
+	state := s.viewLocked().encode()
+	s.mu.Unlock()
+	again := &Store{log: s.log, loose: map[storage.Position]int{}}
+	if must(t, again.restoreLocked(state)); again.loose[blocks[0].Pos] != 1 {
+		t.Error("a replay would not follow the record when it moves")
+	}
+}
+
+// A follower gains on a busy group, but not at full speed. In a quiet one nothing holds it back.
+func TestAllowance(t *testing.T) {
+	var a allowance
+	now, added, read := time.Unix(1, 0), int64(0), int64(0)
+	for range 1000 {
+		now, added = now.Add(5*time.Millisecond), added+300<<10
+		n := min(a.left(added, now), readAtOnce)
+		a.bytes, read = a.bytes-n, read+n
+	}
+	if read < added*5/4 || read > added*3/2 || a.left(added, now.Add(time.Second)) < readAtOnce {
+		t.Errorf("%d bytes read while %d were added; then %d allowed", read, added, a.bytes)
 	}
 }

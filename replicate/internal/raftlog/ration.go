@@ -1,0 +1,66 @@
+package raftlog
+
+import (
+	"time"
+
+	"github.com/lni/dragonboat/v4/raftio"
+)
+
+// For a follower that is behind the library asks for 64 MiB, on the goroutine that serves all groups, and for more with each proposal. It
+// gets less, so that memory stays bounded and the others go on.
+const (
+	readAtOnce = 2 << 20
+	readWindow = 8 << 20 // what may be on its way to one follower
+
+	// A group is busy while it adds busyBytes within busyTime. A follower then gets a quarter more than that, and busyGain a second.
+	busyBytes = 1 << 20
+	busyTime  = 100 * time.Millisecond
+	busyGain  = 10 << 20
+)
+
+// allowance is what may be read for one follower.
+type allowance struct {
+	bytes int64
+	at    time.Time // when it was last raised,
+	added int64     // and group.added then
+}
+
+// left returns the allowance at a time.
+func (a *allowance) left(added int64, now time.Time) int64 {
+	more, since := added-a.added, now.Sub(a.at)
+	if more >= busyBytes {
+		gain := int64(min(since, busyTime)) * busyGain / int64(time.Second)
+		*a = allowance{min(max(a.bytes, -readAtOnce)+more*5/4+gain, readWindow+more), now, added}
+	} else if since > busyTime {
+		a.bytes = readAtOnce
+	}
+	return a.bytes
+}
+
+// ration returns how many bytes to read from low on. The caller tells took how many it has read.
+func (s *Store) ration(g *group, shard, low uint64) (most uint64, took func(uint64)) {
+	var follower, acked uint64
+	if s.opts.Acked != nil {
+		follower, acked = s.opts.Acked(shard, low)
+	}
+	if follower == 0 {
+		return readAtOnce, func(uint64) {}
+	}
+	window := int64(readWindow)
+	for i := max(acked+1, g.first); i < min(low, g.end()) && window > 0; i++ {
+		window -= max(int64(g.entries[i-g.first].size), 256)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	id := raftio.GetNodeInfo(shard, follower)
+	a := s.allowances[id]
+	if a == nil {
+		a = &allowance{added: g.added}
+		s.allowances[id] = a
+	}
+	return uint64(max(min(window, a.left(g.added, time.Now()), readAtOnce), 0)), func(n uint64) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		a.bytes -= int64(n)
+	}
+}
