@@ -55,7 +55,7 @@ linters:
       - path: ^(clock\.go|(bench|examples|cmd|replicate)/.*)$
         linters: [forbidigo]
         text: time comes from
-      - path: ^(storage/fs.*\.go|(bench|examples|cmd|replicate|internal/(enginetest|brokertest|patience))/.*|(.*/)?[^/]*_test\.go)$
+      - path: ^(storage/fs.*\.go|(bench|examples|cmd|replicate|internal/(enginetest|brokertest|jobtest|patience))/.*|(.*/)?[^/]*_test\.go)$
         linters: [forbidigo]
         text: files are opened
       - path: ^((bench|internal/(sim|enginetest|brokertest))/.*|(.*/)?[^/]*_test\.go)$
@@ -66,7 +66,7 @@ linters:
         linters: [forbidigo]
         text: time comes from
       # Tests may read the real clock (a deadline, a seed); sleeping is left to tidy_test.go.
-      - path: (_test\.go|^internal/(enginetest|brokertest|patience)/.*)$
+      - path: (_test\.go|^internal/(enginetest|brokertest|jobtest|patience)/.*)$
         linters: [forbidigo]
         text: time comes from
       # Tests look at what they are about, and switch over what they have.

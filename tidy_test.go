@@ -97,6 +97,7 @@ var layout = map[string]struct {
 	"internal/patience":   {imports: testModules},
 	"internal/enginetest": {imports: append([]string{".", "storage", "internal/wire", "internal/invariant"}, testModules...)},
 	"internal/brokertest": {imports: append([]string{".", "storage", "internal/machine"}, testModules...)},
+	"internal/jobtest":    {imports: append([]string{"."}, testModules...)},
 	"internal/suites":     {tests: append([]string{".", "storage", "internal/machine", "internal/invariant"}, testModules...)},
 	"admin":               {imports: []string{".", "internal/route"}, tests: append([]string{"storage"}, testModules...)},
 	"admin/browsertest":   {tests: []string{".", "admin", "*"}}, // a module of its own: it drives a browser
@@ -111,7 +112,7 @@ var layout = map[string]struct {
 
 // testOnly are packages that nothing but a test may import: no user is to link them. One that
 // imports the root package is imported there by an external test (package bourse_test).
-var testOnly = []string{"internal/sim", "internal/enginetest", "internal/brokertest", "internal/patience"}
+var testOnly = []string{"internal/sim", "internal/enginetest", "internal/brokertest", "internal/jobtest", "internal/patience"}
 
 // mappedFolders are those of which the map in DESIGN.md lists each file.
 var mappedFolders = []string{".", "engine", "internal/machine", "internal/route"}
@@ -157,7 +158,7 @@ func (s *source) dir() string { return path.Dir(s.path) }
 // isTestCode reports whether s is part of a test: a test file, the suite for engines, which is a package only because
 // several engines run it, what the tests of brokers share, or how tests of all packages wait.
 func (s *source) isTestCode() bool {
-	return s.isTest() || s.under("internal/enginetest", "internal/brokertest", "internal/patience")
+	return s.isTest() || s.under("internal/enginetest", "internal/brokertest", "internal/jobtest", "internal/patience")
 }
 
 // under reports whether s lies in or below one of the folders.

@@ -1,0 +1,15 @@
+package replicate
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/boursemq/bourse/internal/jobtest"
+)
+
+// Goal: the features for jobs work on three nodes as in one process. Method: the cases of package jobtest, which the root package runs in
+// memory and on disk.
+func TestJobs(t *testing.T) {
+	t.Parallel()
+	jobtest.Run(t, slices.Clone(startGroups(t, 4).all)...)
+}
