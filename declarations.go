@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/route"
 )
 
 // Declarations returns all that is declared: exchanges, queues, bindings and schedules, in that order and each by name.
@@ -16,7 +17,7 @@ func (b *Broker) Declarations() []Declaration {
 	t, session := b.topology.Load(), b.session()
 	var all []Declaration
 	for ex := range t.Exchanges {
-		all = append(all, Exchange{Name: ex.Name, Kind: ExchangeKind(ex.Kind), Alternate: ex.Alternate})
+		all = append(all, declarationOf(ex))
 	}
 	locked := map[string]bool{}
 	for def := range t.Queues {
@@ -28,18 +29,31 @@ func (b *Broker) Declarations() []Declaration {
 	}
 	for d := range t.Bindings {
 		if !locked[d.Queue] {
-			d.Headers = cloneHeaders(d.Headers)
-			all = append(all, Binding(d))
+			all = append(all, declarationOf(d))
 		}
 	}
 	for def := range t.Schedules {
-		m := Message(def.Message)
-		m.Headers, m.Body = cloneHeaders(m.Headers), bytes.Clone(m.Body)
-		all = append(all, Schedule{
-			Name: def.Name, Cron: def.Cron, Every: def.Every, TimeZone: def.TimeZone, CatchUp: CatchUp(def.CatchUp), Message: m,
-		})
+		all = append(all, declarationOf(def.Schedule))
 	}
 	return all
+}
+
+// declarationOf is the inverse of converted. The result shares nothing with d.
+func declarationOf(d machine.Declaration) Declaration {
+	switch d := d.(type) {
+	case route.Exchange:
+		return Exchange{Name: d.Name, Kind: ExchangeKind(d.Kind), Alternate: d.Alternate}
+	case machine.Settings:
+		return queueOf(d)
+	case route.Binding:
+		d.Headers = cloneHeaders(d.Headers)
+		return Binding(d)
+	case machine.Schedule:
+		m := Message(d.Message)
+		m.Headers, m.Body = cloneHeaders(m.Headers), bytes.Clone(m.Body)
+		return Schedule{Name: d.Name, Cron: d.Cron, Every: d.Every, TimeZone: d.TimeZone, CatchUp: CatchUp(d.CatchUp), Message: m}
+	}
+	return nil
 }
 
 // Queue returns the declaration of one queue with its defaults filled in, or false if there is none of that name. It is

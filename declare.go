@@ -43,8 +43,7 @@ func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error
 	if err := b.checkSchedules(ds); err != nil {
 		return errorf("declare: %w", err)
 	}
-	limits := machine.TopologyLimits{Queues: b.opts.MaxQueues, Bindings: b.opts.MaxBindings, Schedules: b.opts.MaxSchedules}
-	before, changed := b.topology.Load(), false
+	limits, before := b.topologyLimits(), b.topology.Load()
 	admitted, err := before.Admit(limits, ds)
 	if errors.Is(err, ErrTooMany) && !b.placement.first.leads.Load() { // other nodes may know of deletions that have not come here
 		if !b.members.shared.Load() {
@@ -64,23 +63,37 @@ func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error
 	if before.Passing(ds) {
 		how = lazily
 	}
-	for again := true; again; {
-		had, grouping := b.topology.Load(), b.placement.grouping()
-		err := b.changeMany(ctx, how, had.IsLong(ds, false), func(dst []byte, at instant) []byte {
-			return grouping.AppendTo(machine.AppendDeclare(dst, at, b.session(), limits, ds))
-		})
-		if err == nil {
-			changed = true
-			again, err = b.placement.renew(ctx, had, ds)
-		}
-		if err != nil {
-			if changed {
-				err = halfDone(err)
-			}
-			return errorf("declare: %w", err)
-		}
+	encode := func(dst []byte, at instant) []byte { return machine.AppendDeclare(dst, at, b.session(), limits, ds) }
+	if err := b.declareWith(ctx, how, before.IsLong(ds, false), ds, encode, func(Answer) {}); err != nil {
+		return errorf("declare: %w", err)
 	}
 	b.warnOfDeadEnds(before, ds)
+	return nil
+}
+
+func (b *Broker) topologyLimits() machine.TopologyLimits {
+	return machine.TopologyLimits{Queues: b.opts.MaxQueues, Bindings: b.opts.MaxBindings, Schedules: b.opts.MaxSchedules}
+}
+
+// declareWith proposes the command of encode, which declares ds, and gives the answer to done. It does so again if one of the queues
+// was about to be deleted.
+func (b *Broker) declareWith(
+	ctx context.Context, how durability, long bool, ds []machine.Declaration, encode func([]byte, instant) []byte, done func(Answer),
+) error {
+	for again, changed := true, false; again; {
+		had, grouping := b.topology.Load(), b.placement.grouping()
+		a, err := b.changeMany(ctx, how, long, func(dst []byte, at instant) []byte { return grouping.AppendTo(encode(dst, at)) })
+		if err == nil {
+			changed = true
+			done(a)
+			again, err = b.placement.renew(ctx, had, ds)
+		}
+		if err != nil && changed {
+			return halfDone(err)
+		} else if err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
@@ -143,7 +156,7 @@ const mostDrafts = 3
 
 // changeMany is change for a declaration or a removal. If that is long it is prepared first, while messages go on. Other such calls
 // wait for that, since they would make it begin again. In a cluster no message waits for the lock of the catalogue anyway.
-func (b *Broker) changeMany(ctx context.Context, how durability, long bool, encode func([]byte, instant) []byte) error {
+func (b *Broker) changeMany(ctx context.Context, how durability, long bool, encode func([]byte, instant) []byte) (Answer, error) {
 	s := b.placement.first
 	if !s.alone() || !long && len(b.drafting) == 0 {
 		return b.change(ctx, how, encode)
@@ -152,7 +165,7 @@ func (b *Broker) changeMany(ctx context.Context, how durability, long bool, enco
 	select {
 	case b.drafting <- struct{}{}:
 	case <-ctx.Done():
-		return ctx.Err()
+		return Answer{}, ctx.Err()
 	}
 	if !long {
 		<-b.drafting
@@ -179,9 +192,9 @@ func (s *shard) draft(d *machine.Draft) bool {
 }
 
 // change proposes a change of the topology, and waits until the broker routes by it.
-func (b *Broker) change(ctx context.Context, how durability, encode func([]byte, instant) []byte) error {
+func (b *Broker) change(ctx context.Context, how durability, encode func([]byte, instant) []byte) (Answer, error) {
 	if err := b.members.enter(b.shield(ctx)); err != nil {
-		return err
+		return Answer{}, err
 	}
 	a, err := b.placement.first.call(ctx, how, encode)
 	if err == nil && a.Code == machine.AnswerError {
@@ -191,9 +204,9 @@ func (b *Broker) change(ctx context.Context, how durability, encode func([]byte,
 		err = b.members.awaitRoutes(ctx, a.Code-machine.AnswerNumber)
 	}
 	if err != nil {
-		return err
+		return a, err
 	}
-	return b.placement.settled(ctx)
+	return a, b.placement.settled(ctx)
 }
 
 // DeleteOnly is a condition for DeleteIf.
@@ -253,7 +266,7 @@ func (b *Broker) DeleteIf(ctx context.Context, only DeleteOnly, declarations ...
 	if b.topology.Load().Passing(ds) {
 		how = passing
 	}
-	err = b.changeMany(ctx, how, b.topology.Load().IsLong(ds, true), func(dst []byte, at instant) []byte {
+	_, err = b.changeMany(ctx, how, b.topology.Load().IsLong(ds, true), func(dst []byte, at instant) []byte {
 		return machine.AppendRemove(dst, at, b.session(), conditions, ds)
 	})
 	if err != nil {

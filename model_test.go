@@ -641,6 +641,7 @@ var undrawn = map[string]string{
 	"BrowseOptions.Since":     "likewise",
 	"ReplayOptions.Only":      "it is a Filter for one message: the tests of package admin",
 	"Broker.Clock":            "it returns Options.Clock",
+	"Broker.Reconcile":        "it is Declare, Update and Delete in one step: reconcile_test.go compares it with those",
 	"Broker.Shutdown":         "it is about handlers: close_test.go",
 	"Broker.Work":             "handlers run beside the model: worker_test.go",
 	"Broker.StartWork":        "likewise",

@@ -1,8 +1,11 @@
 package bourse
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -264,17 +267,19 @@ func (b *Broker) update(ctx context.Context, d Declaration) error {
 		spell(b.topology.Load(), ds)
 		err = b.checkSchedules(ds)
 	}
-	before := b.topology.Load()
-	inSteps := false
-	if def, ok := before.Queue(q.Name); err == nil && ok {
-		def.Settings, _ = ds[0].(machine.Settings) // d is a Queue
-		var end func()
-		end, err = b.placement.prepareUpdate(ctx, def)
-		defer end()
-		inSteps = b.placement.first.evictsMany(def)
+	if err != nil {
+		return err
 	}
+	before := b.topology.Load()
+	var updated []machine.QueueDef
+	if def, ok := before.Queue(q.Name); ok {
+		def.Settings = q.settings().WithDefaults()
+		updated = append(updated, def)
+	}
+	end, inSteps, err := b.placement.prepareUpdates(ctx, updated)
+	defer end()
 	if err == nil {
-		err = b.change(ctx, durably, func(dst []byte, at instant) []byte {
+		_, err = b.change(ctx, durably, func(dst []byte, at instant) []byte {
 			return machine.AppendEvictInSteps(machine.AppendUpdate(dst, at, b.session(), ds[0]), inSteps)
 		})
 	}
@@ -282,36 +287,65 @@ func (b *Broker) update(ctx context.Context, d Declaration) error {
 		return err
 	}
 	b.warnOfDeadEnds(before, ds)
-	if b.placement.kind == ShardPerQueue || q.Transient {
-		if _, err := b.placement.tell(ctx, q.Name); err != nil {
+	if def, ok := b.topology.Load().Queue(q.Name); ok {
+		if err := b.placement.awaitUpdate(ctx, def); err != nil {
 			return halfDone(err)
 		}
-	}
-	if def, ok := b.topology.Load().Queue(q.Name); ok {
-		b.placement.syncTransientPart(def.ID)
 	}
 	return nil
 }
 
-// prepareUpdate prepares a queue, and its transient messages, for the settings of def. The results are those of shard.prepare.
-func (p *placement) prepareUpdate(ctx context.Context, def machine.QueueDef) (end func(), err error) {
-	prepare := func(s *shard, to machine.QueueDef) (func(), error) {
-		return s.prepare(ctx, to.ID, (*machine.Machine).UpdateIsLong, func(m *machine.Machine, id queueID) bool {
-			return m.PrepareUpdate(id, to.Settings, p.b.now())
+// awaitUpdate returns when a queue and its transient messages have the settings of the catalogue.
+func (p *placement) awaitUpdate(ctx context.Context, def machine.QueueDef) error {
+	if p.kind == ShardPerQueue || def.Transient {
+		if _, err := p.tell(ctx, def.Name); err != nil {
+			return err
+		}
+	}
+	p.syncTransientPart(def.ID)
+	return nil
+}
+
+// prepareUpdates prepares queues, and their transient messages, for the settings of defs, which have their defaults. inSteps is for
+// the command. The other results are those of shard.prepare.
+func (p *placement) prepareUpdates(ctx context.Context, defs []machine.QueueDef) (end func(), inSteps bool, err error) {
+	var ends []func()
+	end = func() {
+		for _, end := range ends {
+			end()
+		}
+	}
+	wanted := map[*shard]map[queueID]machine.Settings{}
+	want := func(s *shard, def machine.QueueDef) {
+		if s != nil && wanted[s] == nil {
+			wanted[s] = map[queueID]machine.Settings{}
+		}
+		if s != nil {
+			wanted[s][def.ID] = def.Settings
+		}
+	}
+	for _, def := range defs {
+		want(p.of(def.ID), def)
+		want(p.transientPart(def.ID), transientSettings(def))
+	}
+	// A shard prepares for one call at a time, so all calls must take them in one order.
+	for _, s := range slices.SortedFunc(maps.Keys(wanted), func(a, b *shard) int { return cmp.Compare(a.number, b.number) }) {
+		ids := slices.Sorted(maps.Keys(wanted[s]))
+		endOne, err := s.prepare(ctx, ids, (*machine.Machine).UpdateIsLong, func(m *machine.Machine, id queueID) bool {
+			return m.PrepareUpdate(id, wanted[s][id], p.b.now())
 		})
+		if ends = append(ends, endOne); err != nil {
+			return end, false, err
+		}
 	}
-	def.Settings = def.WithDefaults()
-	endQueue, err := prepare(p.of(def.ID), def)
-	if err == nil {
-		err = p.of(def.ID).prepareReplicas(ctx, machine.WorkUpdate, def.ID, func(dst []byte, at instant) []byte {
-			return machine.AppendPrepareUpdate(dst, at, def)
-		})
+	for _, def := range defs {
+		step := func(dst []byte, at instant) []byte { return machine.AppendPrepareUpdate(dst, at, def) }
+		if err := p.of(def.ID).prepareReplicas(ctx, machine.WorkUpdate, def.ID, step); err != nil {
+			return end, false, err
+		}
+		inSteps = inSteps || p.first.evictsMany(def)
 	}
-	if err != nil {
-		return endQueue, err
-	}
-	endPart, err := prepare(p.transientPart(def.ID), transientSettings(def))
-	return func() { endPart(); endQueue() }, err
+	return end, inSteps, nil
 }
 
 // evictsMany reports whether an update to def should make the queue evict in steps.
@@ -407,7 +441,7 @@ func (b *Broker) Purge(ctx context.Context, queue string) (int, error) {
 
 // purge empties a queue of s.
 func (s *shard) purge(ctx context.Context, id queueID) (Answer, error) {
-	end, err := s.prepare(ctx, id, (*machine.Machine).PurgeIsLong, (*machine.Machine).PreparePurge)
+	end, err := s.prepare(ctx, []queueID{id}, (*machine.Machine).PurgeIsLong, (*machine.Machine).PreparePurge)
 	defer end()
 	if err == nil {
 		err = s.prepareReplicas(ctx, machine.WorkPurge, id, func(dst []byte, at instant) []byte {

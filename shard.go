@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -281,15 +282,15 @@ func (s *shard) alone() bool {
 	return local || s.inMemory
 }
 
-// prepare calls step until the machine has prepared a command for a queue, if that is long. Other commands are applied in between.
+// prepare calls step until the machine has prepared a command for queues, if that is long. Other commands are applied in between.
 // The caller must call end after the answer to the command, or after an error. s may be nil.
-func (s *shard) prepare(ctx context.Context, id queueID, long, step func(*machine.Machine, queueID) bool) (end func(), err error) {
-	ask := func(f func(*machine.Machine, queueID) bool) bool {
+func (s *shard) prepare(ctx context.Context, ids []queueID, long, step func(*machine.Machine, queueID) bool) (end func(), err error) {
+	ask := func(f func(*machine.Machine, queueID) bool, id queueID) bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		return s.over || f(s.m, id)
 	}
-	if s == nil || !s.alone() || !ask(long) {
+	if s == nil || !s.alone() || !slices.ContainsFunc(ids, func(id queueID) bool { return ask(long, id) }) {
 		return func() {}, nil
 	}
 	ctx = s.b.shield(ctx)
@@ -298,24 +299,28 @@ func (s *shard) prepare(ctx context.Context, id queueID, long, step func(*machin
 	case <-ctx.Done():
 		return func() {}, ctx.Err()
 	}
-	for ctx.Err() == nil && !ask(step) {
-		runtime.Gosched() // or this goroutine would have mu again before one that waits for it runs
+	for _, id := range ids {
+		for ctx.Err() == nil && !ask(step, id) {
+			runtime.Gosched() // or this goroutine would have mu again before one that waits for it runs
+		}
 	}
-	return func() { s.unprepare(id, ctx.Err() != nil) }, ctx.Err()
+	return func() { s.unprepare(ids, ctx.Err() != nil) }, ctx.Err()
 }
 
 // unprepare ends what prepare has begun. If the caller gave up, its command may still be on its way and need it.
-func (s *shard) unprepare(id queueID, gaveUp bool) {
+func (s *shard) unprepare(ids []queueID, gaveUp bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if gaveUp && !s.over {
 		s.starts.Go(func() { // ends with the answer, which comes at the latest when the log is closed
 			_, _ = s.call(context.Background(), passing, machine.AppendTick)
-			s.unprepare(id, false)
+			s.unprepare(ids, false)
 		})
 		return
 	}
-	s.m.Unprepare(id)
+	for _, id := range ids {
+		s.m.Unprepare(id)
+	}
 	<-s.preparing
 }
 

@@ -52,6 +52,7 @@ const (
 	CmdTransfer    CommandKind = 29 // a message of another shard, to be taken once
 	CmdForget      CommandKind = 30 // receipts of such messages are not needed any more
 	CmdPace        CommandKind = 31 // from now on long work goes in steps
+	CmdReconcile   CommandKind = 32 // declarations that the topology is to match
 )
 
 // Brings reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.
@@ -406,7 +407,10 @@ func ledAhead(r wire.Reader) Instant { return decodeClock(&r).Ahead }
 // AppendDeclare appends a command that declares ds: the limits of the proposer's broker, its session, declarations. The limits are in the
 // command, since every replica must come to the same answer whatever options it was opened with. A Grouping may follow.
 func AppendDeclare(dst []byte, at Instant, session SessionID, limits TopologyLimits, ds []Declaration) []byte {
-	dst = AppendHeader(dst, CmdDeclare, at)
+	return appendDeclared(AppendHeader(dst, CmdDeclare, at), session, limits, ds)
+}
+
+func appendDeclared(dst []byte, session SessionID, limits TopologyLimits, ds []Declaration) []byte {
 	dst = wire.AppendUvarint(dst, uint64(limits.Queues))
 	dst = wire.AppendUvarint(dst, uint64(limits.Exchanges))
 	dst = wire.AppendUvarint(dst, uint64(limits.Bindings))
@@ -615,14 +619,7 @@ func appendError(dst []byte, err error) []byte {
 		return wire.AppendString(dst, invalid.Reason)
 	case errors.As(err, &pre):
 		dst = append(dst, errorPrecondition)
-		dst = wire.AppendString(dst, pre.Object)
-		dst = wire.AppendUvarint(dst, uint64(len(pre.Fields)))
-		for _, f := range pre.Fields {
-			dst = wire.AppendString(dst, f.Field)
-			dst = wire.AppendString(dst, f.Have)
-			dst = wire.AppendString(dst, f.Want)
-		}
-		return dst
+		return appendFieldDiffs(wire.AppendString(dst, pre.Object), pre.Fields)
 	}
 	is := len(wireSentinels)
 	for i, s := range wireSentinels {
@@ -635,6 +632,21 @@ func appendError(dst []byte, err error) []byte {
 	return wire.AppendString(dst, err.Error())
 }
 
+func appendFieldDiffs(dst []byte, fields []engine.FieldDiff) []byte {
+	dst = wire.AppendUvarint(dst, uint64(len(fields)))
+	for _, f := range fields {
+		dst = wire.AppendString(wire.AppendString(wire.AppendString(dst, f.Field), f.Have), f.Want)
+	}
+	return dst
+}
+
+func decodeFieldDiffs(r *wire.Reader) (fields []engine.FieldDiff) {
+	for range r.Count(3) {
+		fields = append(fields, engine.FieldDiff{Field: r.String(), Have: r.String(), Want: r.String()})
+	}
+	return fields
+}
+
 // DecodeError reads the data of an answer with the code AnswerError. The result matches the same errors as the original. If the data does
 // not decode, the result says so.
 func DecodeError(b []byte) error {
@@ -644,11 +656,7 @@ func DecodeError(b []byte) error {
 	case errorInvalid:
 		err = &engine.InvalidError{Field: r.String(), Reason: r.String()}
 	case errorPrecondition:
-		pre := &engine.PreconditionError{Object: r.String()}
-		for range r.Count(3) {
-			pre.Fields = append(pre.Fields, engine.FieldDiff{Field: r.String(), Have: r.String(), Want: r.String()})
-		}
-		err = pre
+		err = &engine.PreconditionError{Object: r.String(), Fields: decodeFieldDiffs(&r)}
 	case errorText:
 		is := int(r.Byte())
 		text := &sentinelError{text: r.String()}

@@ -218,6 +218,8 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		mustDecode(kind, r.Done())
 	case CmdDeclare:
 		res.Answer, out = m.declare(m.draftOf(cmd), out)
+	case CmdReconcile:
+		res.Answer, out = m.reconcile(m.draftOf(cmd), out)
 	case CmdRemove:
 		res.Answer, out = m.remove(m.draftOf(cmd), out)
 	case CmdMove:

@@ -12,7 +12,7 @@ import (
 // proposes the command, with pauses in which other commands are applied. As in prepare.go that is no part of the state: a command that
 // finds no draft, or one of another topology, does the work itself.
 
-// Draft is a decoded CmdDeclare or CmdRemove, and what it makes of a topology.
+// Draft is a decoded CmdDeclare, CmdReconcile or CmdRemove, and what it makes of a topology.
 type Draft struct {
 	cmd      []byte
 	limits   TopologyLimits // of a declaration, as is grouping
@@ -20,6 +20,8 @@ type Draft struct {
 	only     RemoveOnly
 	session  SessionID
 	ds       []Declaration
+
+	reconciling *reconciling // nil for the other kinds
 
 	base      *Topology  // nil: nothing below is made yet
 	had, next *Topology  // had is base within the limits
@@ -34,6 +36,9 @@ func (d *Draft) removes() bool { return CommandKind(d.cmd[0]) == CmdRemove }
 func NewDraft(role Role, cmd []byte) *Draft {
 	d, r := &Draft{cmd: cmd}, wire.NewReader(cmd)
 	kind, _ := CommandKind(r.Byte()), r.Uint64()
+	if kind == CmdReconcile {
+		d.reconciling = decodeReconciling(&r)
+	}
 	if d.removes() {
 		d.only = RemoveOnly(r.Byte())
 	} else {
@@ -65,6 +70,12 @@ func (t *Topology) IsLong(ds []Declaration, removes bool) bool {
 	return n > prepareStep
 }
 
+// PruningIsLong is IsLong for looking at all bindings.
+func (t *Topology) PruningIsLong() bool {
+	_, bindings, _ := t.Size()
+	return bindings > prepareStep
+}
+
 // draftStep is how many declarations or bindings Prepare goes over between two pauses.
 const draftStep = 256
 
@@ -74,14 +85,18 @@ func (m *Machine) Prepare(d *Draft, pause func()) bool {
 	if m.draft = nil; d == nil {
 		return true
 	}
+	d.makeFrom(m.Topology, everyDraftStep(pause))
+	m.draft = d
+	return d.base == m.Topology
+}
+
+func everyDraftStep(pause func()) (each func()) {
 	n := 0
-	d.makeFrom(m.Topology, func() {
+	return func() {
 		if n++; n%draftStep == 0 {
 			pause()
 		}
-	})
-	m.draft = d
-	return d.base == m.Topology
+	}
 }
 
 // Undrafted returns how many declarations and bindings commands have gone over themselves.
@@ -115,6 +130,10 @@ func (d *Draft) makeFrom(base *Topology, each func()) {
 		return
 	}
 	d.had = base.within(d.limits)
+	if d.reconciling != nil {
+		d.next, d.queues, d.err = d.reconciling.apply(d.had, d.ds, each)
+		return
+	}
 	d.next, d.queues, d.err = d.had.declareCounted(d.ds, each)
 }
 

@@ -184,11 +184,18 @@ func (m *Machine) update(session SessionID, d Settings, inSteps bool, out []Effe
 		return engine.Answer{Code: AnswerOK}, out
 	}
 	m.Topology = next
-	if q := m.at(def.ID); q != nil {
-		q.update(def.Settings, inSteps)
-		out = m.touch(q, out)
+	return engine.Answer{Code: AnswerOK}, append(m.updateHere([]QueueDef{def}, inSteps, out), Effect{Kind: EffectTopology})
+}
+
+// updateHere gives queues the settings that the catalogue has just given them, as far as they are in this machine.
+func (m *Machine) updateHere(changed []QueueDef, inSteps bool, out []Effect) []Effect {
+	for _, def := range changed {
+		if q := m.at(def.ID); q != nil {
+			q.update(def.Settings, inSteps)
+			out = m.touch(q, out)
+		}
 	}
-	return engine.Answer{Code: AnswerOK}, append(out, Effect{Kind: EffectTopology})
+	return out
 }
 
 // updateQueue brings a change of the catalogue into the shard of the queue. One that is not newer than the last does nothing.

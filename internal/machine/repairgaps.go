@@ -174,7 +174,7 @@ func (s *Salvager) heeds(kind CommandKind, r wire.Reader) bool {
 			return false
 		}
 		s.renew()
-	case CmdTick, CmdDeclare, CmdUpdate, CmdOpen:
+	case CmdTick, CmdDeclare, CmdUpdate, CmdReconcile, CmdOpen:
 		s.renew()
 	case CmdPause:
 		return QueueID(r.Uvarint()) < s.known
@@ -183,7 +183,9 @@ func (s *Salvager) heeds(kind CommandKind, r wire.Reader) bool {
 }
 
 // declares reports whether a command changes the topology.
-func (k CommandKind) declares() bool { return k == CmdDeclare || k == CmdRemove || k == CmdUpdate }
+func (k CommandKind) declares() bool {
+	return k == CmdDeclare || k == CmdRemove || k == CmdUpdate || k == CmdReconcile
+}
 
 // renew keeps queues from expiring, since it is not known when they were used.
 func (s *Salvager) renew() {

@@ -3,6 +3,7 @@ package machine
 import (
 	"crypto/sha256"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/google/btree"
@@ -182,7 +183,15 @@ func (t *Topology) declareCounted(ds []Declaration, each func()) (next *Topology
 // The machine still applies the limits, since t may be out of date and other declarations may be on their way. It does not apply
 // MaxBindingBytes, because the logs of earlier versions may hold more.
 func (t *Topology) Admit(limits TopologyLimits, ds []Declaration) ([]Declaration, error) {
-	limits = limits.withDefaults()
+	return t.admit(limits.withDefaults(), route.MaxBindingBytes, ds)
+}
+
+// Distinct is Admit without limits, for a command that may make room itself.
+func (t *Topology) Distinct(ds []Declaration) ([]Declaration, error) {
+	return t.admit(TopologyLimits{math.MaxInt, math.MaxInt, math.MaxInt, math.MaxInt}, math.MaxInt64, ds)
+}
+
+func (t *Topology) admit(limits TopologyLimits, mostBytes int64, ds []Declaration) ([]Declaration, error) {
 	haveExchanges, _, _ := t.Size()
 	exchanges := tally{haveExchanges, limits.Exchanges, "exchanges"}
 	queues := tally{t.queueNames.Len() - 1, limits.Queues, "queues"}
@@ -217,11 +226,13 @@ func (t *Topology) Admit(limits TopologyLimits, ds []Declaration) ([]Declaration
 			}
 		}
 	}
-	return t.admitBindings(limits.Bindings, ds, byTitle, once)
+	return t.admitBindings(limits.Bindings, mostBytes, ds, byTitle, once)
 }
 
 // admitBindings appends the bindings of ds to once. byTitle has the exchanges of ds.
-func (t *Topology) admitBindings(most int, ds []Declaration, byTitle map[string]Declaration, once []Declaration) ([]Declaration, error) {
+func (t *Topology) admitBindings(
+	most int, mostBytes int64, ds []Declaration, byTitle map[string]Declaration, once []Declaration,
+) ([]Declaration, error) {
 	_, have, bytes := t.Size()
 	bindings, seen := tally{have, most, "bindings"}, make(map[[sha256.Size]byte]bool)
 	var encoded []byte
@@ -247,7 +258,7 @@ func (t *Topology) admitBindings(most int, ds []Declaration, byTitle map[string]
 		if err := bindings.add(b.Title()); err != nil {
 			return nil, err
 		}
-		if bytes += int64(len(encoded)); bytes > route.MaxBindingBytes {
+		if bytes += int64(len(encoded)); bytes > mostBytes {
 			return nil, route.TooMany(b.Title(), route.MaxBindingBytes, "bytes for all bindings")
 		}
 	}
@@ -587,7 +598,7 @@ func (m *Machine) declare(d *Draft, out []Effect) (engine.Answer, []Effect) {
 	}
 	next.own(session, created)
 	next.assign(created, d.grouping)
-	answer := m.reroute(had, next, ds, false)
+	answer := m.reroute(had, next, d.rerouting(), false)
 	next, out = m.renewed(ds, had, next, out)
 	if next == had {
 		return answer, out

@@ -214,6 +214,21 @@ func (e *Editor) AddExchange(d Exchange, most int) error {
 	return nil
 }
 
+// UpdateExchange gives the exchange of d's name the Alternate of d, and returns it as it was. Errors: ErrNoExchange; a *PreconditionError
+// if the kind differs.
+func (e *Editor) UpdateExchange(d Exchange) (before Exchange, err error) {
+	have, ok := e.exchange(d.Name)
+	if !ok {
+		return before, noExchange(d.Name)
+	}
+	before = have.Exchange
+	if err := d.Compare(Exchange{Name: d.Name, Kind: before.Kind, Alternate: d.Alternate}); err != nil {
+		return before, err
+	}
+	e.writeExchange(have).Alternate = d.Alternate
+	return before, nil
+}
+
 // AddQueue adds a queue, or gives the name of one to another incarnation.
 func (e *Editor) AddQueue(name string, id QueueID) {
 	if have, _ := e.queues.Get(named[QueueID]{name: name}); have.value != id {

@@ -146,6 +146,10 @@ var idleCases = []idleCase{
 	{"update, each in its log", true, func(t *testing.T, b *bourse.Broker, _ *handClock, i int) {
 		require.NoError(t, b.Update(ctx, bourse.Queue{Name: "changed", TTL: time.Hour + time.Duration(i%2)}))
 	}},
+	{"reconcile", false, func(t *testing.T, b *bourse.Broker, _ *handClock, i int) {
+		_, err := b.Reconcile(ctx, bourse.ReconcileOptions{}, bourse.Queue{Name: "changed", TTL: time.Hour + time.Duration(i%2)})
+		require.NoError(t, err)
+	}},
 	{"pause and resume", false, func(t *testing.T, b *bourse.Broker, _ *handClock, _ int) {
 		require.NoError(t, b.Pause(ctx, "q"))
 		require.NoError(t, b.Resume(ctx, "q"))

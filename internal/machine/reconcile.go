@@ -1,0 +1,199 @@
+package machine
+
+import (
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// This file makes the topology match a list of declarations, in one command. The catalogue itself compares them with what exists. So what
+// the proposer knew does not matter, and of several equal commands only the first changes anything.
+
+// Pruning says which schedules and bindings a CmdReconcile removes if it does not declare them.
+type Pruning struct {
+	On     bool
+	Prefix string // of the name of a schedule, and of the target of a binding
+}
+
+// DifferenceKind has the values of bourse.ChangeKind.
+type DifferenceKind uint8
+
+const (
+	Created DifferenceKind = 1 + iota
+	Updated
+	Removed
+)
+
+// Difference is one change of a CmdReconcile.
+type Difference struct {
+	Kind DifferenceKind
+	Declaration
+	Fields []engine.FieldDiff // of an update
+}
+
+// AppendReconcile appends a command that makes the topology match ds: the pruning, whether updated queues evict in steps, and then the
+// same as in AppendDeclare. The answer has the differences, see DecodeDifferences.
+func AppendReconcile(dst []byte, at Instant, p Pruning, inSteps bool, session SessionID, limits TopologyLimits, ds []Declaration) []byte {
+	dst = wire.AppendString(wire.AppendBool(AppendHeader(dst, CmdReconcile, at), p.On), p.Prefix)
+	return appendDeclared(wire.AppendBool(dst, inSteps), session, limits, ds)
+}
+
+// reconciling is what a Draft of a CmdReconcile has beyond that of a CmdDeclare.
+type reconciling struct {
+	pruning Pruning
+	inSteps bool
+
+	differences []Difference
+	changed     []QueueDef    // the updated queues, as they are afterwards
+	replaced    []Declaration // the updated exchanges, as they were before
+}
+
+func decodeReconciling(r *wire.Reader) *reconciling {
+	return &reconciling{pruning: Pruning{On: r.Bool(), Prefix: r.String()}, inSteps: r.Bool()}
+}
+
+// apply is Topology.declareCounted, but it first prunes, and updates what differs. Pruning comes first since it makes room under limits.
+func (c *reconciling) apply(had *Topology, ds []Declaration, each func()) (next *Topology, created []QueueDef, err error) {
+	c.differences, c.changed, c.replaced = nil, nil, nil
+	if err := checkEach(ds, each, ValidateDeclarations); err != nil {
+		return had, nil, err
+	}
+	gone := had.undeclared(c.pruning, ds, each)
+	if next, _, err = had.removeCounted(gone, each); err != nil {
+		return had, nil, err
+	}
+	var missing []Declaration
+	for _, d := range ds {
+		each()
+		var differs *engine.PreconditionError
+		switch err := next.Missing([]Declaration{d}); {
+		case errors.As(err, &differs):
+			if next, err = c.update(next, d); err != nil {
+				return had, nil, err
+			}
+			c.differences = append(c.differences, Difference{Updated, d, differs.Fields})
+		case err != nil: // declare refuses it if there is more to it
+			missing = append(missing, d)
+			c.differences = append(c.differences, Difference{Kind: Created, Declaration: d})
+		}
+	}
+	if next, created, err = next.declareCounted(missing, each); err != nil {
+		return had, nil, err
+	}
+	_, _, before := had.Size()
+	if _, _, bytes := next.Size(); bytes > max(before, route.MaxBindingBytes) {
+		return had, nil, route.TooMany("the declarations", route.MaxBindingBytes, "bytes for all bindings")
+	}
+	for _, d := range gone {
+		c.differences = append(c.differences, Difference{Kind: Removed, Declaration: d})
+	}
+	return next, created, nil
+}
+
+// update returns t with d in place of the declaration of that name.
+func (c *reconciling) update(t *Topology, d Declaration) (*Topology, error) {
+	switch d := d.(type) {
+	case route.Exchange:
+		change := t.edit()
+		before, err := change.routes.UpdateExchange(d)
+		c.replaced = append(c.replaced, before)
+		return change.done(), err
+	case Settings:
+		next, def, err := t.update(d)
+		c.changed = append(c.changed, def)
+		return next, err
+	case Schedule:
+		return t.updateSchedule(d)
+	}
+	return t, notDeclaration(d) // a binding is there or not
+}
+
+// undeclared returns the bindings and schedules that p removes. A queue that goes by itself belongs to the running program that declared
+// it, and so do the bindings to it.
+func (t *Topology) undeclared(p Pruning, ds []Declaration, each func()) (gone []Declaration) {
+	if !p.On {
+		return nil
+	}
+	bindings, queues, schedules := map[string]bool{}, map[string]bool{}, map[string]bool{}
+	for _, d := range ds {
+		each()
+		switch d := d.(type) {
+		case route.Binding:
+			kind, _ := t.Kind(d.Exchange)
+			bindings[string(d.WithDefaults(kind).AppendTo(nil))] = true
+		case Settings:
+			queues[d.Name] = true
+		case Schedule:
+			schedules[d.Name] = true
+		}
+	}
+	for d := range t.Bindings {
+		each()
+		q, _ := t.Queue(d.Queue)
+		foreign := (q.Transient || q.Expires != 0) && !queues[d.Queue]
+		if !foreign && strings.HasPrefix(d.Queue+d.Destination, p.Prefix) && !bindings[string(d.AppendTo(nil))] {
+			gone = append(gone, d)
+		}
+	}
+	for s := range t.Schedules {
+		if strings.HasPrefix(s.Name, p.Prefix) && !schedules[s.Name] {
+			gone = append(gone, s.Schedule)
+		}
+	}
+	return gone
+}
+
+// Rehearse returns what the CmdReconcile of d would do now, and the queues that it would update. It changes nothing. pause is that of
+// Prepare.
+func (m *Machine) Rehearse(d *Draft, pause func()) ([]Difference, []QueueDef, error) {
+	d.makeFrom(m.Topology, everyDraftStep(pause))
+	if d.err != nil {
+		return nil, nil, d.err
+	}
+	return d.reconciling.differences, d.reconciling.changed, nil
+}
+
+// reconcile carries out a CmdReconcile.
+func (m *Machine) reconcile(d *Draft, out []Effect) (engine.Answer, []Effect) {
+	answer, out := m.declare(d, out)
+	if answer.Code == AnswerError {
+		return answer, out
+	}
+	c := d.reconciling
+	answer.Data = appendDifferences(nil, c.differences)
+	return answer, m.updateHere(c.changed, c.inSteps, out)
+}
+
+// rerouting returns the declarations that decide whether the command of d waits for all nodes, see Machine.reroute.
+func (d *Draft) rerouting() []Declaration {
+	if d.reconciling == nil {
+		return d.ds
+	}
+	return slices.Concat(d.ds, d.reconciling.replaced)
+}
+
+// appendDifferences appends the declarations as AppendDeclarations does, and then kind and fields of each.
+func appendDifferences(dst []byte, all []Difference) []byte {
+	ds := make([]Declaration, len(all))
+	for i := range all {
+		ds[i] = all[i].Declaration
+	}
+	dst = AppendDeclarations(dst, ds)
+	for _, c := range all {
+		dst = appendFieldDiffs(append(dst, byte(c.Kind)), c.Fields)
+	}
+	return dst
+}
+
+// DecodeDifferences reads the data of the answer to a CmdReconcile that was not refused.
+func DecodeDifferences(b []byte) (all []Difference, err error) {
+	r := wire.NewReader(b)
+	for _, d := range decodeDeclarations(&r) {
+		all = append(all, Difference{DifferenceKind(r.Byte()), d, decodeFieldDiffs(&r)})
+	}
+	return all, r.Done()
+}

@@ -1,0 +1,216 @@
+package bourse
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/route"
+)
+
+// ReconcileOptions are the options of Reconcile. With the zero value it creates and updates, and removes nothing.
+type ReconcileOptions struct {
+	// Prune removes the schedules and bindings that the call does not declare. Queues and exchanges are never removed.
+	//
+	// A queue that is Transient or Expires belongs to the running program that declared it. So the bindings to such a
+	// queue stay, unless the call declares the queue.
+	Prune bool
+	// PrunePrefix limits Prune to the schedules whose name begins with it, and to the bindings whose Queue or Destination
+	// does. It is for a broker that several programs, or parts of one, declare things in.
+	PrunePrefix string
+	// DryRun changes nothing. The result and the error are those that the call would have now.
+	DryRun bool
+}
+
+// Change is one thing that Reconcile did, or would do.
+type Change struct {
+	Kind        ChangeKind
+	Declaration Declaration // as it was given to the call; if it is removed, as it was in the broker
+	Fields      []FieldDiff // of ChangeUpdate: Have is the value before, and Want the value after
+}
+
+// ChangeKind says what a Change does to its Declaration.
+type ChangeKind uint8
+
+const (
+	ChangeCreate ChangeKind = 1 + iota // it did not exist
+	ChangeUpdate                       // it existed with other settings
+	ChangeRemove                       // it is no longer declared, see ReconcileOptions.Prune
+)
+
+func (k ChangeKind) String() string {
+	switch k {
+	case ChangeCreate:
+		return "create"
+	case ChangeUpdate:
+		return "update"
+	case ChangeRemove:
+		return "remove"
+	}
+	return "change " + strconv.Itoa(int(k))
+}
+
+// String returns one line, such as
+//
+//	update queue "mail": MaxRetries from 20 to 5
+func (c Change) String() string {
+	var s strings.Builder
+	s.WriteString(c.Kind.String())
+	switch d := c.Declaration.(type) {
+	case Exchange:
+		fmt.Fprintf(&s, " exchange %q", d.Name)
+	case Queue:
+		fmt.Fprintf(&s, " queue %q", d.Name)
+	case Schedule:
+		fmt.Fprintf(&s, " schedule %q", d.Name)
+	case Binding:
+		s.WriteString(" " + route.Binding(d).Title())
+		if d.Key != "" {
+			fmt.Fprintf(&s, " with key %q", d.Key)
+		}
+		if len(d.Headers) > 0 {
+			fmt.Fprintf(&s, " with headers %q", fmt.Sprint(d.Headers))
+		}
+		if d.Weight != 0 {
+			fmt.Fprintf(&s, " with weight %d", d.Weight)
+		}
+	}
+	between := ":"
+	for _, f := range c.Fields {
+		fmt.Fprintf(&s, "%s %s from %s to %s", between, f.Field, f.Have, f.Want)
+		between = ","
+	}
+	return s.String()
+}
+
+// Reconcile makes the broker match the declarations, so that a program can call it at each start. It creates what is
+// missing, as Declare does, and changes queues and schedules that differ, as Update does. Of an exchange it changes the
+// Alternate. With opts.Prune it removes schedules and bindings that are not among the declarations.
+//
+// It returns what it did, in the order of the declarations; new bindings come after the others, and removals last. If
+// the broker matches already there are no changes.
+//
+// All changes are one commit, which is durable when Reconcile returns. So no publish finds some of the bindings changed
+// and others not. The declarations are compared with the broker in that same step, also in a cluster. Of calls with
+// equal declarations at the same time all succeed, one returns the changes, and the others return none. Of calls that
+// differ the last one wins: an older version of a program that starts again brings its settings back.
+//
+// An error that matches ErrUnknownOutcome means that all changes were made or none; call Reconcile again. After any
+// other error nothing has changed. Those are the errors of Declare, but a *PreconditionError names only fields that
+// cannot be changed: those that Update lists, and Exchange.Kind. In a cluster a dry run needs a majority too, and a
+// cluster that still needs replicate.Config.Upgraded refuses the call with an *InvalidError.
+func (b *Broker) Reconcile(ctx context.Context, opts ReconcileOptions, declarations ...Declaration) ([]Change, error) {
+	differences, err := b.reconcile(ctx, opts, declarations)
+	if err != nil {
+		return nil, errorf("reconcile: %w", err)
+	}
+	var changes []Change
+	for _, d := range differences {
+		changes = append(changes, Change{Kind: ChangeKind(d.Kind), Declaration: declarationOf(d.Declaration), Fields: d.Fields})
+	}
+	return changes, nil
+}
+
+func (b *Broker) reconcile(ctx context.Context, opts ReconcileOptions, declarations []Declaration) ([]machine.Difference, error) {
+	ds, err := b.checkReconcile(ctx, opts, declarations)
+	if err != nil {
+		return nil, err
+	}
+	pruning, inSteps := machine.Pruning{On: opts.Prune, Prefix: opts.PrunePrefix}, false
+	encode := func(dst []byte, at instant) []byte {
+		return machine.AppendReconcile(dst, at, pruning, inSteps, b.session(), b.topologyLimits(), ds)
+	}
+	// The rehearsal says which long queues to prepare. The command decides anew, and does itself what is not prepared.
+	planned, updated, err := b.placement.first.rehearse(machine.NewDraft(machine.RoleAll, encode(nil, 0)))
+	if err != nil || opts.DryRun {
+		return planned, err
+	}
+	end, inSteps, err := b.placement.prepareUpdates(ctx, updated)
+	defer end()
+	if err != nil {
+		return nil, err
+	}
+	before := b.topology.Load()
+	long := before.IsLong(ds, false) || opts.Prune && before.PruningIsLong()
+	var done []machine.Difference
+	err = b.declareWith(ctx, durably, long, ds, encode, func(a Answer) {
+		differences, err := machine.DecodeDifferences(a.Data)
+		invariant.Check(err == nil, "decode the changes of a reconcile: %v", err)
+		done = append(done, differences...)
+	})
+	if err != nil {
+		return nil, err
+	}
+	b.warnOfDeadEnds(before, ds)
+	if err := b.placement.awaitUpdates(ctx, ds); err != nil {
+		return nil, halfDone(err)
+	}
+	return done, nil
+}
+
+// checkReconcile returns the declarations for the command. After it the catalogue here is current.
+func (b *Broker) checkReconcile(ctx context.Context, opts ReconcileOptions, declarations []Declaration) ([]machine.Declaration, error) {
+	if opts.PrunePrefix != "" && !opts.Prune {
+		return nil, engine.Invalid("ReconcileOptions.PrunePrefix", "is set without Prune")
+	}
+	if err := route.ValidateKey("ReconcileOptions.PrunePrefix", opts.PrunePrefix); err != nil {
+		return nil, err
+	}
+	if err := countDeclarations(declarations); err != nil {
+		return nil, err
+	}
+	ds, err := declared(declarations)
+	if err == nil {
+		err = b.open()
+	}
+	if err == nil {
+		err = cmp.Or(ctx.Err(), b.placement.current(ctx))
+	}
+	if err == nil {
+		err = b.checkPlacement(ctx, ds)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if b.members.ofEarlierRelease() {
+		return nil, engine.Invalid("Config.Upgraded", "is not set, and nodes of earlier releases would not know this call")
+	}
+	t := b.topology.Load()
+	spell(t, ds)
+	if err := b.checkSchedules(ds); err != nil {
+		return nil, err
+	}
+	return t.Distinct(ds)
+}
+
+// ofEarlierRelease reports whether this is a cluster that may have nodes of earlier releases. It is known after enter.
+func (m *membership) ofEarlierRelease() bool { return m.node != nil && !m.shared.Load() }
+
+// rehearse is machine.Machine.Rehearse.
+func (s *shard) rehearse(d *machine.Draft) ([]machine.Difference, []machine.QueueDef, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.m.Rehearse(d, s.yieldLocked)
+}
+
+// awaitUpdates returns when the queues of ds work by the settings of the catalogue, whichever call has changed them.
+func (p *placement) awaitUpdates(ctx context.Context, ds []machine.Declaration) error {
+	t := p.b.topology.Load()
+	for _, d := range ds {
+		q, ok := d.(machine.Settings)
+		if !ok {
+			continue
+		}
+		if def, ok := t.Queue(q.Name); ok && t.Revision(def.ID) > 0 {
+			if err := p.awaitUpdate(ctx, def); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
