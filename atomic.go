@@ -189,6 +189,7 @@ func (a *atomically) try(ctx context.Context) (again bool, err error) {
 	if a.shard, a.parts, a.places, a.again = nil, a.parts[:0], a.places[:0], a.again[:0]; a.ack != nil {
 		a.shard, a.queue = a.ack.sub.shard, a.ack.sub.queue.ID
 		loan = &machine.Settle{Queue: a.ack.sub.queue.ID, Consumer: a.ack.sub.id, Tag: a.ack.tag, Slot: a.ack.slot}
+		loan.Result = a.ack.resultText()
 	}
 	total := int64(0)
 	for i := range a.pubs {

@@ -354,11 +354,20 @@ func (s *Subscription) ID() string { return s.id.String() }
 // the order of Browse, and if there is none ErrNotFound. There is no index of ids: Find reads the messages of the queue
 // one by one.
 func (b *Broker) Find(ctx context.Context, queue, id string) (*Browsed, error) {
+	m, err := b.search(ctx, queue, id, BrowseOptions{})
+	if err != nil {
+		return nil, errorf("find %.255q in %.255q: %w", id, queue, err)
+	}
+	return m, nil
+}
+
+// search is Find among the messages that Browse returns with opts.
+func (b *Broker) search(ctx context.Context, queue, id string, opts BrowseOptions) (*Browsed, error) {
 	var unreadable error
-	for m, err := range b.browse(ctx, queue, BrowseOptions{}) {
+	for m, err := range b.browse(ctx, queue, opts) {
 		switch {
 		case m == nil:
-			return nil, errorf("find %.255q in %.255q: %w", id, queue, err)
+			return nil, err
 		case err != nil:
 			unreadable = err
 		case m.ID == id:
@@ -368,5 +377,5 @@ func (b *Broker) Find(ctx context.Context, queue, id string) (*Browsed, error) {
 	if unreadable == nil { // otherwise an unreadable message may be the one
 		unreadable = ErrNotFound
 	}
-	return nil, errorf("find %.255q in %.255q: %w", id, queue, unreadable)
+	return nil, unreadable
 }

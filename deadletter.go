@@ -290,6 +290,7 @@ func (s *shard) settingsOr(def machine.QueueDef) machine.QueueDef {
 // then removes the message here. Targets in the same Raft group get it in that last step.
 func (p *forwarding) forward() error {
 	var near []queueID
+	tracked := p.from.Status.Window != 0 // then the last step has to name all targets
 	for _, id := range p.targets {
 		target := p.v.b.placement.of(id)
 		switch {
@@ -297,7 +298,7 @@ func (p *forwarding) forward() error {
 			continue // stored by an earlier attempt, in which another target had no room
 		case target == nil:
 			return ErrQueueGone
-		case target == p.source && target.group:
+		case target == p.source && target.group && !tracked:
 			near = append(near, id)
 			continue
 		}
@@ -319,7 +320,10 @@ func (p *forwarding) forward() error {
 		return p.source.log.Propose(p)
 	}
 	a, err := p.source.call(p.v.over, lazily, func(dst []byte, at instant) []byte {
-		return machine.AppendForwarded(dst, at, p.order.Queue, p.order.Seq)
+		if dst = machine.AppendForwarded(dst, at, p.order.Queue, p.order.Seq); tracked {
+			dst = machine.AppendTargets(dst, p.order.copied)
+		}
+		return dst
 	})
 	if err == nil && a.Code == machine.AnswerOK {
 		p.moved()

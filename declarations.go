@@ -76,6 +76,6 @@ func queueOf(s machine.Settings) Queue {
 			MaxIDs: s.Dedup.MaxIDs,
 		},
 		Transient: s.Transient, Inbox: InboxMemory(s.Inbox), Expires: s.Expires, AutoDelete: s.AutoDelete, Exclusive: s.Exclusive,
-		AtomicSet: s.AtomicSet,
+		AtomicSet: s.AtomicSet, Status: StatusMemory(s.Status),
 	}
 }

@@ -50,8 +50,9 @@ type settlement struct {
 	deadline atomic.Int64 // an instant
 	slot     machine.SlotID
 	state    atomic.Uint32
-	limit    *timeLimit // of the handler that processes it; nil: none. Set before the handler runs
-	id       string     // of the message; the receiver may change that in the delivery
+	limit    *timeLimit             // of the handler that processes it; nil: none. Set before the handler runs
+	id       string                 // of the message; the receiver may change that in the delivery
+	result   atomic.Pointer[string] // see SetResult; nil: none
 
 	// The verdict, written by the goroutine that changed state from open to settled. Extend leaves it open, and has a
 	// proposal of its own.
@@ -82,6 +83,7 @@ func (l *settlement) AppendTo(dst []byte) []byte {
 	if c.Verdict == machine.VerdictDone {
 		c.Key = machine.KeyOf([]byte(c.Note))
 	}
+	c.Result = l.resultText()
 	return c.AppendTo(dst, l.at)
 }
 
@@ -109,7 +111,7 @@ func (l *settlement) Done(a Answer, err error) {
 
 // propose sends the verdict to the log. The caller must have changed the state to settled.
 func (l *settlement) propose(v machine.Verdict, pause time.Duration, note string, awaited *answer) error {
-	if v == machine.VerdictAck && awaited == nil {
+	if v == machine.VerdictAck && awaited == nil && l.result.Load() == nil {
 		if log, ok := l.sub.shard.log.(*localShard); ok {
 			return l.sub.ackLate(log, l.tag, l.slot)
 		}
@@ -155,7 +157,9 @@ func (l *settlement) known() error {
 	case l.tag <= s.ackedTo:
 		return ErrUnknownDelivery
 	}
-	if _, ok := s.stale[l.tag]; ok {
+	if aborted, ok := s.stale[l.tag]; aborted {
+		return errAbortedDelivery
+	} else if ok {
 		return ErrStaleDelivery
 	}
 	return nil

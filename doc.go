@@ -49,6 +49,9 @@
 // ([Broker.Cancel]), made ready early ([Broker.Promote]) or changed ([Broker.Edit], [Broker.SetPriority]). A dead
 // letter can go back to the queue where it died ([Broker.Replay]).
 //
+// A queue with a [StatusMemory] knows its messages by ID. [Broker.Status] then says whether one waits, runs, is done or is
+// dead. [Broker.Abort] stops a job, also one that runs.
+//
 // # Schedules
 //
 // A [Schedule] is declared like a queue. It publishes one message at each of its times, which are given by a cron

@@ -11,8 +11,8 @@ import (
 // Cancel removes one message in any state, and returns when that is durable. The message is counted and not
 // dead-lettered.
 //
-// If it is unacked, settling the delivery will return ErrStaleDelivery; a handler that processes it is not stopped. If
-// it is dying it is discarded, unless it has already arrived in a dead-letter queue.
+// If it is unacked, settling the delivery will return ErrStaleDelivery; a handler that processes it is not stopped, as
+// it is by Abort. If it is dying it is discarded, unless it has already arrived in a dead-letter queue.
 //
 // Errors: ErrNotFound if the message does not exist or no longer does, ErrQueueGone, ErrClosed, ErrStorage,
 // ErrNotLeader, and ErrUnknownOutcome if ctx ends first.

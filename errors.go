@@ -54,6 +54,9 @@ var (
 	// ErrStaleDelivery: the delivery was taken back, because its deadline passed or its consumer was given up. Another
 	// consumer may have the message by now.
 	ErrStaleDelivery = errors.New("bourse: stale delivery")
+	// ErrAborted: Broker.Abort has removed the message. It is the cause with which the ctx of its handler ends, and the
+	// error of settling its delivery matches it beside ErrStaleDelivery.
+	ErrAborted = errors.New("bourse: aborted")
 	// ErrAutoAck: deliveries of an AutoAck subscription are settled when they are handed over, and cannot be settled
 	// again.
 	ErrAutoAck = errors.New("bourse: subscription acks automatically")

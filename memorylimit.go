@@ -153,7 +153,7 @@ type MemoryStats struct {
 	Used      int64 // the sum of the next six fields
 	Waiting   int64 // entries of the messages in queues, wherever their bodies are
 	Transient int64 // the bodies of transient messages
-	IDs       int64 // ids that Queue.Dedup and Queue.Inbox remember
+	IDs       int64 // ids that Queue.Dedup and Queue.Inbox remember, and the outcomes of Queue.Status
 	Pending   int64 // unconfirmed publishes
 	Cached    int64 // recent records of the local log
 	ReadAhead int64 // records of the local log that are likely to be read next

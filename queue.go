@@ -95,6 +95,9 @@ type Queue struct {
 	// queues can be in one PublishAtomic or AckAndPublish. In a single process it has no effect: all durable queues share
 	// a log there. It cannot be changed after the queue is declared.
 	AtomicSet string
+	// Status makes the queue know its messages by ID, and says how long it remembers how they have ended. See
+	// Broker.Status. Default: it does not know them.
+	Status StatusMemory
 }
 
 func (q Queue) settings() machine.Settings {
@@ -108,7 +111,7 @@ func (q Queue) settings() machine.Settings {
 			MaxIDs: q.Dedup.MaxIDs,
 		},
 		Transient: q.Transient, Inbox: machine.InboxMemory(q.Inbox), Expires: q.Expires, AutoDelete: q.AutoDelete, Exclusive: q.Exclusive,
-		AtomicSet: q.AtomicSet,
+		AtomicSet: q.AtomicSet, Status: machine.StatusMemory(q.Status),
 	}
 }
 
@@ -230,6 +233,7 @@ func (a DuplicateAction) String() string { return machine.DuplicateAction(a).Str
 //   - Dedup.Window: at once, counted from the arrival of each remembered message. A change between Window and
 //     UntilDone forgets what was remembered.
 //   - Inbox.Window: at once, counted from when each message was done.
+//   - Status: at once. A queue that had none knows only the messages that arrive from then on.
 //
 // Update may take seconds for a million messages, and for that time up to as much memory again as they take. The
 // queue and all others go on meanwhile.

@@ -40,6 +40,8 @@ type shard struct {
 	preparing chan struct{}   // capacity 1: full from the preparation of an update or a purge until its answer
 	audited   machine.Receipt // the last one that dropReceipts has looked at; owned by membership.run
 
+	synced atomic.Int64 // an instant of the machine; what happened before it is on stable storage, see secure
+
 	mu         invariant.Mutex // guards below; taken before Subscription.mu, never around a proposal
 	m          *machine.Machine
 	out        []machine.Effect // reused
@@ -172,6 +174,10 @@ func (s *shard) run(bodies Bodies, effects []machine.Effect) {
 			}
 			if e.Ref != 0 && s.leading && s.b.log.Enabled(context.Background(), slog.LevelDebug) {
 				s.b.forwarder.add(order{Effect: *e}) // the forwarder reads the id of the message
+			}
+		case machine.EffectAbort:
+			if sub := s.subs[e.Consumer]; sub != nil {
+				sub.aborted(e.Tag)
 			}
 		case machine.EffectRecall:
 			if sub := s.subs[e.Consumer]; sub != nil {

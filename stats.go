@@ -271,7 +271,7 @@ type QueueStats struct {
 	IDs        int    // IDs that Queue.Dedup remembers; some of them may have expired
 	InboxIDs   int    // the same for Queue.Inbox
 	Duplicates uint64 // publishes that were duplicates
-	Forgotten  uint64 // IDs that were forgotten early because of Dedup.MaxIDs or InboxMemory.MaxIDs
+	Forgotten  uint64 // IDs that were forgotten early because of Dedup.MaxIDs, InboxMemory.MaxIDs or StatusMemory.MaxBytes
 	Done       uint64 // acked messages that Inbox.Done ended
 }
 

@@ -34,13 +34,13 @@ type transientParts struct {
 func admits(d *machine.QueueDef, m *Message) bool {
 	return !d.Transient && m.GroupID == "" && !d.Limited() && !d.SingleActiveConsumer && d.Expires == 0 &&
 		d.Dedup == (machine.Dedup{}) && d.Inbox == (machine.InboxMemory{}) && d.Fairness == (machine.Fairness{}) &&
-		d.Rate == (machine.Rate{})
+		d.Rate == (machine.Rate{}) && d.Status.Window == 0
 }
 
 // transientSettings returns the settings for the transient part. Features that need all messages of the queue are off.
 func transientSettings(d machine.QueueDef) machine.QueueDef {
 	d.MaxMessages, d.MaxBytes, d.Overflow, d.Expires = 0, 0, 0, 0
-	d.Dedup, d.Inbox = machine.Dedup{}, machine.InboxMemory{}
+	d.Dedup, d.Inbox, d.Status = machine.Dedup{}, machine.InboxMemory{}, machine.StatusMemory{}
 	d.Fairness, d.Rate = machine.Fairness{}, machine.Rate{}
 	return machine.QueueDef{ID: d.ID, Settings: d.Settings.WithDefaults()}
 }

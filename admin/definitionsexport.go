@@ -166,6 +166,7 @@ func (x *rabbitExport) queue(q bourse.Queue) {
 	lacks("GroupConcurrency", q.GroupConcurrency != 0 && q.GroupConcurrency != 1, "RabbitMQ has no groups of messages")
 	lacks("Rate", q.Rate.Deliveries > 0, "RabbitMQ does not limit the rate of a queue")
 	lacks("Dedup", q.Dedup.Window > 0 || q.Dedup.UntilDone, "RabbitMQ does not compare the ids of messages")
+	lacks("Status", q.Status.Window > 0, "RabbitMQ does not know its messages by id")
 	lacks("Inbox", q.Inbox.Window > 0, "RabbitMQ does not remember which messages are done")
 	lacks("AtomicSet", q.AtomicSet != "", "RabbitMQ has no commit over several queues")
 	x.isQueue[q.Name] = true

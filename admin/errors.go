@@ -125,6 +125,7 @@ var fieldsInJSON = map[string]string{
 	"DeadLetter.Discard": "dead_letter_discard",
 	"Retry.Min":          "retry.min_ms", "Retry.Max": "retry.max_ms", "Retry.Pauses": "retry.pauses_ms", "Rate.Per": "rate.per_ms",
 	"Dedup.Window": "dedup.window_ms", "Dedup.MaxIDs": "dedup.max_ids", "Inbox.Window": "inbox.window_ms", "Inbox.MaxIDs": "inbox.max_ids",
+	"Status.Window": "status.window_ms", "Status.MaxBytes": "status.max_bytes",
 	"Fairness.Aging": "fairness.aging_ms", "Every": "every_ms",
 	"Message.ID": "message.message_id", "Message.GroupID": "message.group_id", "Message.TTL": "message.expiration_ms",
 	"Message.Delay": "message.delay_ms", "Message.Transient": "message.delivery_mode",

@@ -24,11 +24,12 @@ type settingsJSON struct {
 	AckDeadline          millis  `json:"ack_deadline_ms"`
 	GroupConcurrency     int     `json:"group_concurrency"`
 
-	Retry    *retryJSON    `json:"retry,omitempty"`
-	Rate     *rateJSON     `json:"rate,omitempty"`
-	Dedup    *dedupJSON    `json:"dedup,omitempty"`
-	Inbox    *inboxJSON    `json:"inbox,omitempty"`
-	Fairness *fairnessJSON `json:"fairness,omitempty"`
+	Retry    *retryJSON        `json:"retry,omitempty"`
+	Rate     *rateJSON         `json:"rate,omitempty"`
+	Dedup    *dedupJSON        `json:"dedup,omitempty"`
+	Inbox    *inboxJSON        `json:"inbox,omitempty"`
+	Status   *statusMemoryJSON `json:"status,omitempty"`
+	Fairness *fairnessJSON     `json:"fairness,omitempty"`
 
 	BumpOnRedelivery     bool   `json:"bump_on_redelivery,omitempty"`
 	SingleActiveConsumer bool   `json:"single_active_consumer,omitempty"`
@@ -58,6 +59,11 @@ type dedupJSON struct {
 	UntilDone   bool   `json:"until_done,omitempty"`
 	OnDuplicate string `json:"on_duplicate"`
 	MaxIDs      int    `json:"max_ids"`
+}
+
+type statusMemoryJSON struct {
+	Window   millis `json:"window_ms"`
+	MaxBytes int64  `json:"max_bytes"`
 }
 
 type inboxJSON struct {
@@ -100,6 +106,9 @@ func settingsToJSON(q bourse.Queue) settingsJSON {
 	if d := q.Dedup; d != (bourse.Dedup{}) {
 		j.Dedup = &dedupJSON{millis(d.Window), d.UntilDone, duplicatesInJSON[d.OnDuplicate], d.MaxIDs}
 	}
+	if s := q.Status; s != (bourse.StatusMemory{}) {
+		j.Status = &statusMemoryJSON{millis(s.Window), s.MaxBytes}
+	}
 	if i := q.Inbox; i != (bourse.InboxMemory{}) {
 		j.Inbox = &inboxJSON{millis(i.Window), i.MaxIDs}
 	}
@@ -136,6 +145,9 @@ func (j *settingsJSON) queue(name string) (bourse.Queue, error) {
 	}
 	if r := j.Rate; r != nil {
 		q.Rate = bourse.Rate{Deliveries: r.Deliveries, Per: time.Duration(r.Per), Burst: r.Burst}
+	}
+	if s := j.Status; s != nil {
+		q.Status = bourse.StatusMemory{Window: time.Duration(s.Window), MaxBytes: s.MaxBytes}
 	}
 	if i := j.Inbox; i != nil {
 		q.Inbox = bourse.InboxMemory{Window: time.Duration(i.Window), MaxIDs: i.MaxIDs}

@@ -1,7 +1,7 @@
 package machine
 
 // ack settles a message that is done.
-func (q *Queue) ack(id ConsumerID, tag uint64, slot SlotID, out []Effect) (uint64, []Effect) {
+func (q *Queue) ack(id ConsumerID, tag uint64, slot SlotID, result string, out []Effect) (uint64, []Effect) {
 	s := q.ledger.find(id, tag, slot)
 	if s == noSlot {
 		return AnswerStale, out
@@ -10,6 +10,7 @@ func (q *Queue) ack(id ConsumerID, tag uint64, slot SlotID, out []Effect) (uint6
 	e := q.ledger.end(s)
 	q.roster.fix(holder)
 	q.Count.Acked++
+	q.concludeDone(&e, result)
 	return AnswerOK, q.gone(e, out)
 }
 
@@ -21,7 +22,9 @@ func (q *Queue) ackUpTo(id ConsumerID, tag uint64, out []Effect) (uint64, []Effe
 	}
 	n := uint64(0)
 	for c.oldest != noSlot && q.ledger.slots[c.oldest].tag <= tag {
-		out = q.gone(q.ledger.end(c.oldest), out)
+		e := q.ledger.end(c.oldest)
+		q.concludeDone(&e, "")
+		out = q.gone(e, out)
 		n++
 	}
 	q.Count.Acked += n
@@ -32,7 +35,7 @@ func (q *Queue) ackUpTo(id ConsumerID, tag uint64, out []Effect) (uint64, []Effe
 // settle carries out a consumer's verdict on one delivery.
 func (q *Queue) settle(c Settle, out []Effect) (uint64, []Effect) {
 	if c.Verdict == VerdictAck {
-		return q.ack(c.Consumer, c.Tag, c.Slot, out)
+		return q.ack(c.Consumer, c.Tag, c.Slot, c.Result, out)
 	}
 	s := q.ledger.find(c.Consumer, c.Tag, c.Slot)
 	if s == noSlot {
@@ -50,6 +53,7 @@ func (q *Queue) settle(c Settle, out []Effect) (uint64, []Effect) {
 	case VerdictDone:
 		q.Count.Acked++
 		q.record(c.Key)
+		q.concludeDone(&e, c.Result)
 		out = q.gone(e, out)
 	case VerdictNack:
 		pause := c.Pause

@@ -76,14 +76,16 @@ func (q *Queue) search(seq uint64) (Position, Entry, bool) {
 	if e, ok := q.entryAt(Position{Seq: seq, State: StateDying}); ok {
 		return Position{Seq: seq, State: StateDying}, e, true
 	}
+	p := Position{Seq: seq, State: StateDelayed, at: q.delayOf(seq)}
+	if e, ok := q.entryAt(p); ok {
+		return p, e, true
+	}
 	for s := range q.ledger.slots {
 		if ln := q.ledger.slots[s]; ln != nil && ln.Seq == seq {
 			return Position{Seq: seq, State: StateUnacked, slot: SlotID(s)}, ln.Entry, true
 		}
 	}
-	p := Position{Seq: seq, State: StateDelayed, at: q.delayOf(seq)}
-	e, ok := q.entryAt(p)
-	return p, e, ok
+	return p, Entry{}, false
 }
 
 // entryAt returns the message that is at p, if it still is.

@@ -166,6 +166,7 @@ type Settle struct {
 	Pause    time.Duration
 	Note     string
 	Key      IDKey
+	Result   string // of VerdictAck and VerdictDone, for a queue with a StatusMemory; at most MaxResultBytes
 }
 
 // AppendTo appends the command.
@@ -177,10 +178,10 @@ func (c Settle) AppendTo(dst []byte, at Instant) []byte {
 	dst = wire.AppendUvarint(dst, uint64(uint32(c.Slot)))
 	dst = append(dst, byte(c.Verdict))
 	if c.Verdict == VerdictAck {
-		return dst
+		return appendResult(dst, c.Result)
 	}
 	if c.Verdict == VerdictDone {
-		return c.Key.appendTo(dst)
+		return appendResult(c.Key.appendTo(dst), c.Result)
 	}
 	dst = wire.AppendVarint(dst, int64(c.Pause))
 	return wire.AppendString(dst, c.Note)
@@ -200,9 +201,13 @@ func decodeSettle(r *wire.Reader) (c Settle) {
 		r.Fail()
 	}
 	switch c.Verdict {
-	case VerdictAck:
-	case VerdictDone:
-		c.Key = decodeKey(r)
+	case VerdictAck, VerdictDone:
+		if c.Verdict == VerdictDone {
+			c.Key = decodeKey(r)
+		}
+		if r.Len() > 0 {
+			c.Result = decodeResult(r)
+		}
 	case VerdictNack, VerdictReject, VerdictRelease, VerdictExtend:
 		c.Pause = time.Duration(r.Varint())
 		c.Note = r.String()
@@ -211,6 +216,23 @@ func decodeSettle(r *wire.Reader) (c Settle) {
 		}
 	}
 	return c
+}
+
+// appendResult appends the result of an ack, and nothing if it has none.
+func appendResult(dst []byte, result string) []byte {
+	if result == "" {
+		return dst
+	}
+	return wire.AppendString(dst, result)
+}
+
+func decodeResult(r *wire.Reader) string {
+	result := r.Bytes()
+	if len(result) == 0 || len(result) > MaxResultBytes {
+		r.Fail()
+		return ""
+	}
+	return string(result)
 }
 
 // AckUpTo acks all deliveries of a consumer up to a tag.
@@ -473,6 +495,7 @@ func AppendEnter(dst []byte, at Instant, turn uint64, first bool) []byte {
 }
 
 // AppendForwarded appends a command that ends a dying message of source, since its dead-letter queues, in other shards, hold it.
+// For a source with a StatusMemory the caller appends these, as the targets of an enqueue.
 func AppendForwarded(dst []byte, at Instant, source QueueID, seq uint64) []byte {
 	dst = AppendHeader(dst, CmdForwarded, at)
 	dst = wire.AppendUvarint(dst, uint64(source))
@@ -519,12 +542,13 @@ const (
 	EffectRecall                         // the consumer's deliveries from Tag on were taken back; Seq: by how much its prefetch was lowered
 	EffectMembers                        // a session of a node has begun or ended, or a node has said by what it routes
 	EffectPlaced                         // queues may have come into the group, or left it
+	EffectAbort                          // the handler of the delivery that was just withdrawn is to stop
 )
 
 // ForConsumer reports whether an effect is for the broker that has the consumer.
 func (k EffectKind) ForConsumer() bool {
 	switch k {
-	case EffectDeliver, EffectWithdraw, EffectGone, EffectActive, EffectRecall:
+	case EffectDeliver, EffectWithdraw, EffectGone, EffectActive, EffectRecall, EffectAbort:
 		return true
 	case EffectForward, EffectFree, EffectWake, EffectTopology, EffectFire, EffectRetire, EffectMembers, EffectPlaced:
 	}
@@ -533,7 +557,7 @@ func (k EffectKind) ForConsumer() bool {
 
 func (k EffectKind) String() string {
 	names := [...]string{"", "deliver", "withdraw", "gone", "forward", "free", "wake", "topology", "fire", "active", "retire", "recall",
-		"members", "placed"}
+		"members", "placed", "abort"}
 	if int(k) < len(names) {
 		return names[k]
 	}

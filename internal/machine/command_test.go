@@ -109,6 +109,9 @@ func TestCommandRoundTrip(t *testing.T) {
 				State: State(rapid.IntRange(0, int(StateDying)).Draw(t, "state")), level: rapid.Byte().Draw(t, "level"),
 			},
 		}
+		if n.What == ChangeCancel {
+			n.Priority, n.Abort = 0, n.Priority%2 == 1
+		}
 		r = header(t, n.AppendTo(nil, at), CmdChange, at)
 		require.Equal(t, n, decodeChange(&r))
 		require.NoError(t, r.Done())
@@ -200,7 +203,7 @@ func TestCommandNumbers(t *testing.T) {
 	// One command whose bytes are known: a change here is a change of the format.
 	require.Equal(t,
 		[]byte{4, 8, 7, 6, 5, 4, 3, 2, 1, 2, 0x81, 0x80, 0x80, 0x80, 0x10, 3, 5, 1, 1, 2, 'n', 'o'},
-		Settle{2, 1<<32 | 1, 3, 5, VerdictNack, -1, "no", IDKey{}}.AppendTo(nil, 0x0102030405060708))
+		Settle{2, 1<<32 | 1, 3, 5, VerdictNack, -1, "no", IDKey{}, ""}.AppendTo(nil, 0x0102030405060708))
 }
 
 func TestTakenLoanRoundTrip(t *testing.T) {
@@ -252,8 +255,9 @@ func TestAnswerErrorRoundTrip(t *testing.T) {
 }
 
 func TestEffectNames(t *testing.T) {
-	require.Equal(t, "deliver withdraw gone forward free wake topology fire active retire recall members placed unknown",
-		fmt.Sprintf("%v %v %v %v %v %v %v %v %v %v %v %v %v %v", EffectDeliver, EffectWithdraw, EffectGone, EffectForward, EffectFree,
-			EffectWake, EffectTopology, EffectFire, EffectActive, EffectRetire, EffectRecall, EffectMembers, EffectPlaced, EffectPlaced+1))
+	require.Equal(t, "deliver withdraw gone forward free wake topology fire active retire recall members placed abort unknown",
+		fmt.Sprintf("%v %v %v %v %v %v %v %v %v %v %v %v %v %v %v", EffectDeliver, EffectWithdraw, EffectGone, EffectForward, EffectFree,
+			EffectWake, EffectTopology, EffectFire, EffectActive, EffectRetire, EffectRecall, EffectMembers, EffectPlaced, EffectAbort,
+			EffectAbort+1))
 	require.Equal(t, "rejected delivery_limit unknown", fmt.Sprintf("%v %v %v", DeadRejected, DeadLimit, DeathReason(0)))
 }

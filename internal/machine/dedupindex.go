@@ -327,6 +327,9 @@ func (q *Queue) expireIDs() {
 	if q.Def.Inbox.Window != 0 {
 		q.work += q.inbox.expire(q.now, q.most())
 	}
+	if q.status != nil {
+		q.work += q.forgetOutcomes(q.most())
+	}
 }
 
 // idsDue returns at, or the time at which expireIDs should be called if that is earlier; 0: never.
@@ -340,6 +343,9 @@ func (q *Queue) idsDue(at Instant) Instant {
 		if due := q.inbox.due(q.Def.Inbox.Window); due != 0 && (at == 0 || due < at) {
 			at = due
 		}
+	}
+	if q.status != nil {
+		at = q.outcomesDue(at)
 	}
 	return at
 }

@@ -68,7 +68,8 @@ func TestDedupView(t *testing.T) {
 	want, v := s.m.AppendTo(nil), s.m.View()
 	for range 3 {
 		for _, e := range s.effects(EffectDeliver) {
-			s.apply(Settle{e.Queue, e.Consumer, e.Tag, e.Slot, VerdictDone, 0, "", KeyOf([]byte(fmt.Sprint(e.Seq)))}.AppendTo(nil, s.now))
+			key := KeyOf([]byte(fmt.Sprint(e.Seq)))
+			s.apply(Settle{e.Queue, e.Consumer, e.Tag, e.Slot, VerdictDone, 0, "", key, ""}.AppendTo(nil, s.now))
 		}
 		s.give("500")
 	}

@@ -33,9 +33,11 @@
 // An unacked message has a slot in the ledger, which the consumer sends back with its verdict, so that settling needs
 // no search. Slots, and the order in which free ones are used, are part of the snapshot.
 //
-// The id of a message is in its record in the log only. So finding a message by id reads the whole queue. A caller that
-// has seen a message names it by queue and number, with the place where it was seen, and the machine looks there first
-// (browsecursor.go). A page of Browse goes on behind such a place. A view of the queue in its stead would share every block,
+// The id of a message is in its record in the log only. So finding a message by id reads the whole queue, unless that
+// has an index (status.go). A caller that has seen a message names it by queue and number, with the place where it was
+// seen, and the machine looks there first (browsecursor.go).
+//
+// A page of Browse goes on behind such a place. A view of the queue in its stead would share every block,
 // and make each later change of a message copy one. A place stays good when its message is gone, since all orders that
 // are walked are total.
 //

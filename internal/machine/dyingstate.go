@@ -51,6 +51,7 @@ func (q *Queue) kill(e Entry, reason DeathReason, note string, out []Effect) []E
 	q.done(&e)
 	if q.Def.DeadLetter.Discard || reason.drops() && !q.Def.DeadLetter.Leads() {
 		q.Count.Discarded++
+		q.concludeDead(dying{Entry: e, reason: reason, note: note}, wire.Reader{})
 		out = q.gone(e, out)
 		if !reason.drops() {
 			lost := &out[len(out)-1]
@@ -74,9 +75,9 @@ func (q *Queue) forwardEffect(d dying) Effect {
 	}
 }
 
-// moved ends a dying message, since its dead-letter queues have it. It reports whether the message was still dying: an effect may repeat,
-// but only the first command counts.
-func (q *Queue) moved(seq uint64, out []Effect) (bool, []Effect) {
+// moved ends a dying message, since its dead-letter queues have it. where is at their ids, or empty. It reports whether the message was
+// still dying: an effect may repeat, but only the first command counts.
+func (q *Queue) moved(seq uint64, where wire.Reader, out []Effect) (bool, []Effect) {
 	if q.dying == nil {
 		return false, out
 	}
@@ -86,6 +87,7 @@ func (q *Queue) moved(seq uint64, out []Effect) (bool, []Effect) {
 	}
 	q.dyingBytes -= int64(d.Size)
 	q.Count.Moved++
+	q.concludeDead(d, where)
 	return true, q.gone(d.Entry, out)
 }
 
@@ -122,9 +124,11 @@ func (m *Machine) move(ref engine.Ref, size int, r *wire.Reader, out []Effect) (
 	if refused, out = m.refusing(source, d, size, *r, out); len(refused) > 0 {
 		return Applied{Answer: refusedAnswer(0, refused)}, out
 	}
+	where := *r
 	res, out := m.enqueue(ref, size, r, arrivesDecided, out)
 	if res.Kept > 0 {
-		_, out = source.moved(seq, out)
+		_, out = source.moved(seq, where, out)
+		m.armOutcomes(source)
 	}
 	return res, out
 }

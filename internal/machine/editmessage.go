@@ -23,6 +23,7 @@ type Change struct {
 	Position Position
 	What     ChangeKind
 	Priority uint8      // the new level, for ChangePriority
+	Abort    bool       // for ChangeCancel: a handler that has the message is to stop
 	Ref      engine.Ref // what was read, for ChangeEdit and ChangeReplay: if the message is another by now, nothing is done
 }
 
@@ -38,7 +39,7 @@ func (c Change) AppendTo(dst []byte, at Instant) []byte {
 	dst = append(dst, byte(c.Position.State), c.Position.level)
 	dst = wire.AppendVarint(dst, int64(c.Position.at))
 	dst = wire.AppendUvarint(dst, uint64(uint32(c.Position.slot)))
-	dst = append(dst, c.Priority)
+	dst = append(dst, c.Priority|byte(bit(c.Abort))) // releases that do not know Abort come to the same state
 	return wire.AppendUvarint(dst, uint64(c.Ref))
 }
 
@@ -50,7 +51,9 @@ func decodeChange(r *wire.Reader) (c Change) {
 	c.Position.at = Instant(r.Varint())
 	slot := r.Uvarint()
 	c.Position.slot = SlotID(slot)
-	c.Priority = r.Byte()
+	if c.Priority = r.Byte(); c.What == ChangeCancel && c.Priority == 1 {
+		c.Priority, c.Abort = 0, true
+	}
 	c.Ref = engine.Ref(r.Uvarint())
 	if c.What < ChangeCancel || c.What > ChangeReplay || c.Position.State > StateDying || slot > 1<<31-1 {
 		r.Fail()
@@ -87,7 +90,12 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 	case !ok:
 		res.Answer.Code = AnswerAbsent
 	case c.What == ChangeCancel:
-		out = q.cancel(p, out)
+		var stop []Effect
+		if c.Abort && p.State == StateUnacked {
+			ln := q.ledger.slots[p.slot]
+			stop = []Effect{{Kind: EffectAbort, Queue: q.Def.ID, Consumer: ln.holder.id, Tag: ln.tag}}
+		}
+		out = append(q.cancel(p, out), stop...)
 	case c.What == ChangeReplayed && p.State != StateDying:
 		e, out = q.withdraw(p, out)
 		out = q.replayed(e, out)
@@ -167,10 +175,12 @@ func (q *Queue) cancel(p Position, out []Effect) []Effect {
 		d, _ := q.dying.Delete(dying{Entry: Entry{Seq: p.Seq}})
 		q.dyingBytes -= int64(d.Size)
 		q.Count.Discarded++
+		q.concludeDead(d, wire.Reader{})
 		return q.gone(d.Entry, out)
 	}
 	e, out := q.withdraw(p, out)
 	q.Count.Cancelled++
+	q.conclude(e, outcome{fate: FateCancelled, attempts: e.Failures + uint32(bit(p.State == StateUnacked))})
 	return q.gone(e, out)
 }
 

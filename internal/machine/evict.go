@@ -76,6 +76,7 @@ func (m *Machine) evict(q *Queue, before int64, first uint64, out []Effect) []Ef
 		out = q.evicted(e, out)
 	}
 	q.endEviction()
+	m.armOutcomes(q)
 	return out
 }
 

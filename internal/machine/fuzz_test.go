@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"runtime"
+	"strings"
 	"testing"
 	"time"
 
@@ -71,6 +72,7 @@ func (p *interpreter) declaration() Settings {
 		Inbox: []InboxMemory{{}, {Window: time.Second, MaxIDs: 2}}[b/3%2],
 	}
 	def.Retry.AtTail = b%5 == 0
+	def.Status = []StatusMemory{{}, {Window: 5 * time.Second, MaxBytes: MinStatusBytes}}[limited/4%2]
 	def.Rate = []Rate{{}, {}, {Deliveries: 1, Burst: 2}, {Deliveries: 3, Per: 7 * time.Second}}[limited/8%4]
 	if f := p.byte(); def.Priorities > 1 {
 		def.Fairness = Fairness{LowerOneIn: []int{0, 2, 5}[f%3], Aging: []time.Duration{0, time.Second, time.Minute}[f/3%3]}
@@ -113,6 +115,7 @@ func (p *interpreter) command() []byte {
 		} else if c.Verdict != VerdictAck {
 			c.Pause = time.Duration(p.byte()-20) * 100 * time.Millisecond
 		}
+		c.Result = strings.Repeat("r", kind/25%3*2000)
 		return c.AppendTo(nil, p.now)
 	case 12:
 		c := p.loan()
@@ -413,10 +416,10 @@ func FuzzAnswerError(f *testing.F) {
 
 func FuzzCommandDecode(f *testing.F) {
 	f.Add(Attach{1, 2, 3, -4}.AppendTo(nil, 4))
-	f.Add(Settle{1, 2, 3, 4, VerdictNack, -1, "note", IDKey{}}.AppendTo(nil, 5))
+	f.Add(Settle{1, 2, 3, 4, VerdictNack, -1, "note", IDKey{}, ""}.AppendTo(nil, 5))
 	f.Add(AppendRecalls(nil, 5, []Recall{{1, 2, 3, 4}, {2, 3, 4, 5}}))
 	f.Add(AppendAcks(nil, 5, 1, 2, AppendAck(AppendAck(nil, 7, 0, 1), 5, 7, 0), 16))
-	f.Add(Change{1, Position{2, 1, 3, 4, StateDelayed, 5}, ChangePriority, 6, 7}.AppendTo(nil, 8))
+	f.Add(Change{1, Position{2, 1, 3, 4, StateDelayed, 5}, ChangePriority, 6, false, 7}.AppendTo(nil, 8))
 	f.Add(AppendDeclare(nil, 1, 0, TopologyLimits{},
 		[]Declaration{Settings{Name: "q"}, route.Exchange{Name: "e"}, route.Binding{Exchange: "e", Queue: "q"}}))
 	f.Fuzz(func(t *testing.T, in []byte) {

@@ -12,7 +12,7 @@ import (
 func (m *Machine) inspect() {
 	n := 0
 	for _, q := range m.Order {
-		n += q.Size() + q.ids.len() + q.inbox.len()
+		n += q.Size() + q.ids.len() + q.inbox.len() + q.status.len()
 	}
 	if m.uninspected++; n <= 1000 || m.uninspected*100 >= n {
 		m.uninspected = 0
@@ -52,6 +52,7 @@ func (m *Machine) Check() {
 		m.checkWeight(q)
 		invariant.Check(q.now <= m.Now, "queue 4: queue %d is ahead of its shard", q.Def.ID)
 		q.check(m.updatedHere(q))
+		q.checkStatus(m.updatedHere(q))
 		q.checkRate(m.Now)
 		q.checkLifetime(!m.Role.Declares(), m.Now)
 	}

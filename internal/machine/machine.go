@@ -165,7 +165,7 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		mustDecode(kind, r.Done())
 		if q := m.at(l.queue); q != nil {
 			for tag, slot := range l.All {
-				_, out = q.ack(l.consumer, tag, slot, out)
+				_, out = q.ack(l.consumer, tag, slot, "", out)
 			}
 			out = m.touch(q, out)
 		} else {
@@ -228,9 +228,12 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		res, out = m.enter(ref, len(cmd), &r, out)
 	case CmdForwarded:
 		id, seq := QueueID(r.Uvarint()), r.Uvarint()
+		where := r
+		decodeWhere(&r)
 		mustDecode(kind, r.Done())
 		if q := m.at(id); q != nil {
-			_, out = q.moved(seq, out)
+			_, out = q.moved(seq, where, out)
+			m.armOutcomes(q)
 		}
 	case CmdChange:
 		res, out = m.change(ref, len(cmd), &r, out)

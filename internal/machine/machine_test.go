@@ -75,7 +75,7 @@ func TestMachineStepLimit(t *testing.T) {
 		{"delays", func(s *single) {
 			for s.q.ledger.n > 0 {
 				ln := s.q.ledger.slots[s.q.ledger.oldest]
-				c := Settle{s.q.Def.ID, ln.holder.id, ln.tag, s.q.ledger.oldest, VerdictRelease, time.Minute, "", IDKey{}}
+				c := Settle{s.q.Def.ID, ln.holder.id, ln.tag, s.q.ledger.oldest, VerdictRelease, time.Minute, "", IDKey{}, ""}
 				require.Equal(s.t, AnswerOK, s.apply(c.AppendTo(nil, s.now)).Answer.Code)
 			}
 			s.apply(Detach{s.q.Def.ID, s.consumer(1), false}.AppendTo(nil, s.now))
@@ -170,7 +170,7 @@ func TestMachineExtendIsCapped(t *testing.T) {
 	s.attach(1, 1)
 	s.enqueue(0)
 	e := s.effects(EffectDeliver)[0]
-	s.apply(Settle{e.Queue, e.Consumer, e.Tag, e.Slot, VerdictExtend, MaxDelay, "", IDKey{}}.AppendTo(nil, s.now))
+	s.apply(Settle{e.Queue, e.Consumer, e.Tag, e.Slot, VerdictExtend, MaxDelay, "", IDKey{}, ""}.AppendTo(nil, s.now))
 	require.Equal(t, s.now+Instant(MaxAckDeadline), s.q.due())
 }
 

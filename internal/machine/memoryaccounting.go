@@ -5,7 +5,7 @@ import "github.com/boursemq/bourse/internal/btree"
 // Weight is about how many bytes of memory something takes.
 type Weight struct {
 	Messages int64 // of messages; it is free again when they are gone
-	IDs      int64 // of the ids that queues remember, which no consumer can free
+	IDs      int64 // of the ids and outcomes that queues remember, which no consumer can free
 }
 
 // Plus returns the sum of w and o.
@@ -74,7 +74,7 @@ func (q *Queue) Weight() Weight {
 	if !q.Def.Transient {
 		w.Messages += RecordBytes * int64(q.Size())
 	}
-	return w
+	return w.Plus(q.status.weight())
 }
 
 // scale tells what the queues of a machine weigh. It follows from the state, and is no part of it.

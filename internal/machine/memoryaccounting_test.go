@@ -139,6 +139,15 @@ var memoryFeatures = []struct {
 	{"ids of the inbox", Settings{Inbox: InboxMemory{Window: time.Hour}}, withSlots, func(s *single) {
 		s.settleEach(s.lendSeveral(), Settle{Verdict: VerdictDone})
 	}},
+	{"known by id", Settings{Status: StatusMemory{Window: time.Hour}}, nil, func(s *single) {
+		s.sendSeveral(func(i int) Message { return Message{ID: fmt.Sprint(i)} })
+	}},
+	{"outcomes", Settings{Status: StatusMemory{Window: time.Hour}}, withSlots, func(s *single) {
+		s.sendSeveral(func(i int) Message { return Message{ID: fmt.Sprint(i)} })
+		s.attach(1, filled)
+		s.settleEach(s.effects(EffectDeliver), Settle{Verdict: VerdictAck, Result: longText})
+		require.GreaterOrEqual(s.t, s.q.status.len(), filled)
+	}},
 	{"unacked", Settings{}, nil, func(s *single) { s.lendSeveral() }},
 	{"extended", Settings{}, nil, func(s *single) {
 		s.settleEach(s.lendSeveral(), Settle{Verdict: VerdictExtend, Pause: time.Hour})

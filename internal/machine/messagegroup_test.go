@@ -28,7 +28,7 @@ func (s *single) send(m Message) Applied {
 // settleAll gives a verdict on every loan of the effects.
 func (s *single) settleLoans(lent []Effect, v Verdict, pause time.Duration) {
 	for _, e := range lent {
-		s.apply(Settle{e.Queue, e.Consumer, e.Tag, e.Slot, v, pause, "", IDKey{}}.AppendTo(nil, s.now))
+		s.apply(Settle{e.Queue, e.Consumer, e.Tag, e.Slot, v, pause, "", IDKey{}, ""}.AppendTo(nil, s.now))
 	}
 }
 

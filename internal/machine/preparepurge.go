@@ -10,7 +10,10 @@ func (q *Queue) preparePurge() *preparation {
 	k := &survivors{q: q, groups: newGroups(0), numbers: map[uint64]bool{}}
 	p := &preparation{swaps: []func(){k.swap}}
 	q.prepared.purge, q.ledger.survivors = p, k
-	follow(p, q.dying, func(d dying) { k.keepOptional(d.Entry) }, func(d dying) { k.kept.forget(d.Entry) })
+	if q.status != nil {
+		k.present = newPresent()
+	}
+	follow(p, q.dying, func(d dying) { k.keep(d.Entry) }, func(d dying) { k.drop(d.Entry) })
 	if q.Def.Dedup.UntilDone && q.ids.inOrder != nil {
 		k.kept.ids = idIndex{byKey: newIDKeys(), inOrder: newIDs()}
 		p.walks = append(p.walks, q.ids.inOrder.Watch(k.keepID, func(id remembered) { k.kept.ids.remove(id.seq) }))
@@ -22,8 +25,9 @@ func (q *Queue) preparePurge() *preparation {
 // survivors is what is left of a queue after a purge. As a walk it goes over the slots of the ledger, which tells it of all changes.
 type survivors struct {
 	q       *Queue
-	slot    SlotID // the walk has passed those below
-	kept    Queue  // optional attributes, and ids if they last until their messages are done
+	slot    SlotID  // the walk has passed those below
+	kept    Queue   // optional attributes, and ids if they last until their messages are done
+	present present // if the queue knows its messages by id
 	groups  *groups
 	numbers map[uint64]bool // of the unacked messages, if ids are kept; for look-up only
 }
@@ -49,7 +53,7 @@ func (k *survivors) lent(s SlotID, e Entry) {
 		return
 	}
 	k.count(e, 1)
-	k.keepOptional(e)
+	k.keep(e)
 	if k.kept.ids.inOrder != nil {
 		number := k.q.number(e)
 		k.numbers[number] = true
@@ -64,7 +68,7 @@ func (k *survivors) ended(s SlotID, e Entry) {
 		return
 	}
 	k.count(e, -1)
-	k.kept.forget(e)
+	k.drop(e)
 	if k.kept.ids.inOrder != nil {
 		number := k.q.number(e)
 		delete(k.numbers, number)
@@ -72,10 +76,23 @@ func (k *survivors) ended(s SlotID, e Entry) {
 	}
 }
 
-func (k *survivors) keepOptional(e Entry) {
+// keep adds what the queue knows of e beside the entry, and drop removes it.
+func (k *survivors) keep(e Entry) {
 	if e.hasOptional {
 		k.kept.setOptional(k.q.optionalOf(e))
 	}
+	if s := k.q.status; s != nil {
+		if t, ok := s.messages.Get(tracked{number: k.q.number(e)}); ok {
+			k.present.add(t)
+		}
+	}
+}
+
+func (k *survivors) drop(e Entry) {
+	if k.q.status != nil {
+		k.present.remove(k.q.number(e))
+	}
+	k.kept.forget(e)
 }
 
 func (k *survivors) keepID(id remembered) {
@@ -107,6 +124,9 @@ func (k *survivors) count(e Entry, n int) {
 func (k *survivors) swap() {
 	q := k.q
 	q.optionals, q.numbers, q.tailed, q.timed = k.kept.optionals, k.kept.numbers, k.kept.tailed, k.kept.timed
+	if q.status != nil {
+		q.status.present = k.present
+	}
 	if k.kept.ids.inOrder != nil {
 		q.ids = k.kept.ids
 	}

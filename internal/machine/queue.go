@@ -59,9 +59,10 @@ type Queue struct {
 	lapsing   []expiring                // messages that came with this command and must not wait; empty between commands
 
 	delayedBytes, dyingBytes int64
-	ids                      idIndex // remembered for Settings.Dedup
-	inbox                    idIndex // of messages that consumers have ended with Inbox.Done
-	timer                    Instant // when the machine looks at this queue; 0: not set
+	ids                      idIndex   // remembered for Settings.Dedup
+	inbox                    idIndex   // of messages that consumers have ended with Inbox.Done
+	status                   *statuses // nil without Settings.Status
+	timer                    Instant   // when the machine looks at this queue; 0: not set
 	turns                    turns
 	singleActive             singleActive
 	lifetime                 lifetime
@@ -94,7 +95,7 @@ type Counters struct {
 	Evicted   uint64 // those of Dead that were evicted at a limit
 
 	Duplicates uint64 // publishes that were duplicates
-	Forgotten  uint64 // ids forgotten early
+	Forgotten  uint64 // ids and outcomes forgotten early
 	Done       uint64 // those of Acked that went into the inbox
 
 	bytesIn   uint64 // size of all messages that arrived
@@ -102,7 +103,7 @@ type Counters struct {
 }
 
 func newQueue(def QueueDef) *Queue {
-	return &Queue{Def: def, NextSeq: 1, ready: newReadySet(1), ledger: newLedger()}
+	return &Queue{Def: def, NextSeq: 1, ready: newReadySet(1), ledger: newLedger(), status: newStatuses(def.Status)}
 }
 
 // enqueue accepts the message that is stored at ref. It is ready at once, or when its delay is over.
@@ -152,6 +153,9 @@ func (q *Queue) lend(c *consumer, out []Effect) []Effect {
 	q.popReady(&ln.Entry)
 	q.noteWait(&ln.Entry)
 	ln.Deliveries++
+	if q.status != nil {
+		q.trackLoan(&ln.Entry, s)
+	}
 	q.ledger.grant(s, c, q.now+Instant(q.Def.AckDeadline))
 	q.Count.Delivered++
 	q.spend()
@@ -177,6 +181,9 @@ func (q *Queue) gone(e Entry, out []Effect) []Effect {
 	q.uncount(&e)
 	q.Count.bytesGone += uint64(e.Size)
 	q.done(&e)
+	if q.status != nil {
+		q.status.remove(q.number(e))
+	}
 	q.forget(e)
 	out = append(out, Effect{})
 	free := &out[len(out)-1]

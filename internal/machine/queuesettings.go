@@ -63,6 +63,7 @@ type Settings struct {
 	AutoDelete           bool          // the queue is deleted with its last consumer
 	Exclusive            bool          // the queue belongs to the session that declared it
 	AtomicSet            string        // queues with the same one share a log
+	Status               StatusMemory  // how long the queue remembers how its messages have ended
 }
 
 // DeadLetter says what happens to a dead message, as bourse.DeadLetter describes it. The zero value sends it to ParkingQueue.
@@ -125,6 +126,9 @@ func (d Settings) validateSettings() *engine.InvalidError {
 		return err
 	}
 	if err := d.Inbox.Validate(); err != nil {
+		return err
+	}
+	if err := d.Status.Validate(); err != nil {
 		return err
 	}
 	if err := d.validateLimits(); err != nil {
@@ -196,6 +200,7 @@ func (d Settings) WithDefaults() Settings {
 	d.Rate = d.Rate.withDefaults()
 	d.Dedup = d.Dedup.withDefaults()
 	d.Inbox = d.Inbox.withDefaults()
+	d.Status = d.Status.withDefaults()
 	if d.AckDeadline == 0 {
 		d.AckDeadline = DefaultDeadline
 	}
@@ -323,14 +328,30 @@ func (d Settings) appendTo(dst []byte) []byte {
 	dst = wire.AppendBool(dst, d.DeadLetter.Discard)
 	dst = d.Inbox.appendTo(d.Dedup.appendTo(dst))
 	dst = wire.AppendBool(wire.AppendVarint(dst, int64(d.Expires)), d.AutoDelete)
-	if d.AtomicSet == "" {
-		return wire.AppendBool(dst, d.Exclusive)
+	parts := d.parts()
+	dst = append(dst, byte(bit(d.Exclusive))|parts)
+	if parts&withAtomicSet != 0 {
+		dst = wire.AppendString(dst, d.AtomicSet)
 	}
-	return wire.AppendString(append(dst, byte(bit(d.Exclusive))|withAtomicSet), d.AtomicSet)
+	if parts&withStatus != 0 {
+		dst = d.Status.appendTo(dst)
+	}
+	return dst
 }
 
-// withAtomicSet is added to the byte of Exclusive if an AtomicSet follows.
-const withAtomicSet = 2
+// Each of these is added to the byte of Exclusive if its field is set, and then follows.
+const (
+	withAtomicSet byte = 2 << iota
+	withStatus
+)
+
+// parts returns which of the optional fields are set.
+func (d *Settings) parts() byte {
+	return withAtomicSet*byte(bit(d.AtomicSet != "")) | withStatus*byte(bit(d.Status != StatusMemory{}))
+}
+
+// extended reports whether d has fields that need snapshotExtended.
+func (d *Settings) extended() bool { return d.parts() > withAtomicSet }
 
 func decodeQueue(r *wire.Reader) Settings {
 	d := Settings{
@@ -359,7 +380,10 @@ func decodeQueue(r *wire.Reader) Settings {
 	if last&withAtomicSet != 0 {
 		d.AtomicSet = r.String()
 	}
-	if d.Exclusive = last&1 != 0; last>>1 != byte(bit(d.AtomicSet != "")) {
+	if last&withStatus != 0 {
+		d.Status = decodeStatusMemory(r)
+	}
+	if d.Exclusive = last&1 != 0; last&^1 != d.parts() {
 		r.Fail()
 	}
 	return d

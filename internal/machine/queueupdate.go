@@ -30,6 +30,7 @@ var mutable = []func(q *Settings, to *Settings){
 	func(q, to *Settings) { q.DeadLetter = to.DeadLetter },
 	func(q, to *Settings) { q.Dedup = to.Dedup },
 	func(q, to *Settings) { q.Inbox = to.Inbox },
+	func(q, to *Settings) { q.Status = to.Status },
 	func(q, to *Settings) { q.Expires = to.Expires },
 }
 
@@ -236,6 +237,7 @@ func (m *Machine) updatedHere(q *Queue) bool {
 //   - The retry limit applies when a message fails the next time.
 //   - An id is remembered for the new window, from when its message came. Ids above a lower limit are forgotten, and all are if Window
 //     takes the place of UntilDone or the other way round. The inbox is likewise, from when a message was done.
+//   - An outcome is remembered for the new window. A queue that gets a StatusMemory knows the messages that come from then on.
 //   - The lifetime starts anew.
 //
 // If it was prepared (prepare.go), it does not go over the messages that wait.
@@ -244,6 +246,7 @@ func (q *Queue) update(d Settings, evictInSteps bool) {
 	q.swapIn(q.prepareUpdate(d, q.now))
 	q.Def.Settings = d
 	q.renew()
+	q.updateStatus()
 	q.updateEviction(&had, evictInSteps)
 	q.rerate(had.Rate)
 	if d.Priorities < had.Priorities {

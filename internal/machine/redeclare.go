@@ -32,6 +32,7 @@ func (d Settings) compare(have Settings) error {
 	f.Add("DeadLetter.Discard", strconv.FormatBool(have.DeadLetter.Discard), strconv.FormatBool(d.DeadLetter.Discard))
 	d.Dedup.compare(have.Dedup, &f)
 	d.Inbox.compare(have.Inbox, &f)
+	d.Status.compare(have.Status, &f)
 	f.Add("Expires", have.Expires.String(), d.Expires.String())
 	f.Add("Exclusive", strconv.FormatBool(have.Exclusive), strconv.FormatBool(d.Exclusive))
 	f.Add("AutoDelete", strconv.FormatBool(have.AutoDelete), strconv.FormatBool(d.AutoDelete))

@@ -224,10 +224,11 @@ func (s *Salvager) bring(kind CommandKind, ref engine.Ref, cmd []byte, r wire.Re
 			return kept, out
 		}
 		if kept > 0 && p.State == StateDying {
-			_, out = q.moved(seq, out)
+			_, out = q.moved(seq, r, out)
 		} else if kept > 0 {
 			out = q.cancel(p, out) // its death is in the missing part
 		}
+		m.armOutcomes(q)
 		return kept, out
 	case CmdFire:
 		c := DecodeFire(&r)
@@ -353,7 +354,9 @@ func (s *Salvager) take(
 				q.Count.Duplicates++
 				continue
 			}
-			q.enqueue(ref, size, &e.attributes)
+			if q.enqueue(ref, size, &e.attributes); q.status != nil {
+				q.track(KeyOf([]byte(e.IDText())))
+			}
 			out = s.M.touch(q, out)
 			kept++
 		}
@@ -428,6 +431,7 @@ func (s *Salvager) Discard(read func(*Item) error, lost func(queue string, m *It
 				lost(q.Def.Name, &page[i])
 				s.M.at(q.Def.ID).roster.stop() // a consumer that held the message has room now
 				out = q.cancel(page[i].Position, out[:0])
+				s.M.armOutcomes(q)
 				for j := range out {
 					if out[j].Kind == EffectFree {
 						free(out[j].Ref)

@@ -16,7 +16,7 @@ import (
 // A snapshot of a machine:
 //
 //	version   1 byte: 1, without the parts in brackets; 3; or 7, which has members too. 8 is added while a queue evicts in steps,
-//	          16 if there is something in the part for clusters, and 32 while the machine is paced
+//	          16 if there is something in the part for clusters, 32 while the machine is paced, and 64 see Machine.extended
 //	role      1 byte
 //	now       varint
 //	session   uvarint
@@ -31,6 +31,7 @@ import (
 //	          groups    see groups.head; then by seat: turn, name
 //	          ids       count, then by seq: key, seq, until
 //	          inbox     likewise
+//	          status    with Settings.Status: see statuses.write
 //	          ready     count of levels, then by level: level, count, then by seq a chain, see appendLink
 //	          delayed   count, then by time: at, entry
 //	          dying     count, then by seq: entry, at, reason, note
@@ -45,13 +46,14 @@ import (
 // Timers, sums and lists by consumer follow from this. Equal states give equal bytes, and bytes that are not in the order in which a
 // machine writes them do not decode.
 const (
-	snapshotVersion = 1
-	snapshotTimed   = snapshotVersion | 2 // for a state in which times of day matter
-	snapshotShared  = snapshotTimed | 4   // for a shard to which all nodes propose
-	snapshotEvicts  = 8                   // added to any of them
-	snapshotCluster = 16                  // likewise
-	snapshotPaced   = 32                  // likewise
-	snapshotAdded   = snapshotEvicts | snapshotCluster | snapshotPaced
+	snapshotVersion  = 1
+	snapshotTimed    = snapshotVersion | 2 // for a state in which times of day matter
+	snapshotShared   = snapshotTimed | 4   // for a shard to which all nodes propose
+	snapshotEvicts   = 8                   // added to any of them
+	snapshotCluster  = 16                  // likewise
+	snapshotPaced    = 32                  // likewise
+	snapshotExtended = 64                  // likewise
+	snapshotAdded    = snapshotEvicts | snapshotCluster | snapshotPaced | snapshotExtended
 )
 
 // clustered reports whether the snapshot must have the part for clusters.
@@ -65,6 +67,17 @@ func (m *Machine) timed() bool {
 	return m.Shared || m.Clock != Clock{} ||
 		slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.timed > 0 }) ||
 		slices.ContainsFunc(m.schedules.all, func(a *ScheduleState) bool { return a.Back })
+}
+
+// extended reports whether a queue has, or was declared with, settings that not all releases can read. The version says so, or these would
+// take the snapshot for a damaged one.
+func (m *Machine) extended() bool {
+	for def := range m.Topology.Queues {
+		if declared := m.Topology.Declared(def); def.extended() || declared.extended() {
+			return true
+		}
+	}
+	return slices.ContainsFunc(m.Order, func(q *Queue) bool { return q.Def.extended() })
 }
 
 // evictsInSteps reports whether the snapshot must say how each queue evicts.
@@ -138,6 +151,7 @@ type queueView struct {
 	head      []byte
 	optionals *btree.BTreeG[optional]
 	ids       [2]*btree.BTreeG[remembered] // of Dedup, of the inbox
+	status    *statuses
 	groups    *btree.BTreeG[seat]
 	order     []byte // of the groups
 	ready     readyView
@@ -170,6 +184,9 @@ func (m *Machine) View() *View {
 	if m.pace.step > 0 {
 		v.head[0] |= snapshotPaced
 		v.tail = m.appendPace(nil)
+	}
+	if m.extended() {
+		v.head[0] |= snapshotExtended
 	}
 	if m.evictsInSteps() {
 		v.head[0] |= snapshotEvicts
@@ -224,7 +241,7 @@ func (m *Machine) decodeDeclared(r *wire.Reader, timed bool) (err error) {
 }
 
 func (q *Queue) view() queueView {
-	v := queueView{ready: q.ready.view()}
+	v := queueView{ready: q.ready.view(), status: q.status.view()}
 	v.head = wire.AppendUvarint(v.head, q.NextSeq)
 	for _, n := range q.Count.list() {
 		v.head = wire.AppendUvarint(v.head, *n)
@@ -314,6 +331,9 @@ func (v *View) Write(emit func(piece []byte) error) error {
 					return room()
 				})
 			}
+		}
+		if q.status != nil {
+			q.status.write(&buf, room)
 		}
 		buf = q.ready.write(buf, func(b []byte) ([]byte, bool) {
 			buf = b
@@ -444,7 +464,7 @@ func ReadMachine(r wire.Reader, keep func(engine.Ref)) (*Machine, error) {
 	}
 	version, evicts := first&^snapshotAdded, first&snapshotEvicts != 0
 	for _, q := range m.Order {
-		q.decode(&r, !m.Role.Declares(), version != snapshotVersion, keep)
+		q.decode(&r, m.Now, !m.Role.Declares(), version != snapshotVersion, keep)
 		if evicts {
 			q.decodeEviction(&r, m.Now)
 		}
@@ -457,7 +477,7 @@ func ReadMachine(r wire.Reader, keep func(engine.Ref)) (*Machine, error) {
 	if first&snapshotPaced != 0 {
 		m.decodePace(&r)
 	}
-	if version == snapshotTimed && !m.timed() || evicts != m.evictsInSteps() {
+	if version == snapshotTimed && !m.timed() || evicts != m.evictsInSteps() || first&snapshotExtended != 0 != m.extended() {
 		r.Fail() // a machine would have written another version
 	}
 	if err := r.Done(); err != nil {
@@ -469,7 +489,7 @@ func ReadMachine(r wire.Reader, keep func(engine.Ref)) (*Machine, error) {
 // smallestEntry is the least number of bytes of an entry in a snapshot.
 const smallestEntry = 7
 
-func (q *Queue) decode(r *wire.Reader, own, timed bool, keep func(engine.Ref)) {
+func (q *Queue) decode(r *wire.Reader, now Instant, own, timed bool, keep func(engine.Ref)) {
 	q.NextSeq = r.Uvarint()
 	for _, n := range q.Count.list() {
 		*n = r.Uvarint()
@@ -482,8 +502,15 @@ func (q *Queue) decode(r *wire.Reader, own, timed bool, keep func(engine.Ref)) {
 	seated := q.decodeGroups(r)
 	q.decodeIDs(r)
 	q.nameAll()
-	optionals, ids := 0, 0
+	optionals, ids, untaken := 0, 0, 0
+	if q.status != nil {
+		q.status.decode(r, now)
+		untaken = q.status.messages.Len()
+	}
 	taken := func(e Entry) Entry {
+		if q.status != nil && q.status.messages.Has(tracked{number: q.number(e)}) {
+			untaken--
+		}
 		if q.Def.Dedup.UntilDone && q.ids.has(q.number(e)) {
 			ids++
 		}
@@ -550,7 +577,8 @@ func (q *Queue) decode(r *wire.Reader, own, timed bool, keep func(engine.Ref)) {
 	}
 	q.decodeSingleActive(r)
 	q.decodeLoans(r, take)
-	if optionals != treeLen(q.optionals) || q.Def.Dedup.UntilDone && ids != q.ids.len() || !q.reseat(seated) || !q.onlyActiveHolds() {
+	if optionals != treeLen(q.optionals) || q.Def.Dedup.UntilDone && ids != q.ids.len() || untaken != 0 ||
+		!q.reseat(seated) || !q.onlyActiveHolds() {
 		r.Fail()
 	}
 	for _, c := range q.roster.all {

@@ -35,7 +35,7 @@ func everyAccount(t testing.TB) *single {
 	s.attach(2, 1)
 	for i, v := range []Verdict{VerdictAck, VerdictRelease, VerdictRelease, VerdictReject, VerdictNack, VerdictExtend, VerdictReject} {
 		e := lent[i]
-		c := Settle{e.Queue, e.Consumer, e.Tag, e.Slot, v, time.Duration(i) * time.Second, "note", KeyOf([]byte{byte(i)})}
+		c := Settle{e.Queue, e.Consumer, e.Tag, e.Slot, v, time.Duration(i) * time.Second, "note", KeyOf([]byte{byte(i)}), ""}
 		s.apply(c.AppendTo(nil, s.now))
 	}
 	q := s.q

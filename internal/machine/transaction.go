@@ -12,11 +12,11 @@ import (
 // Entry. To read one message the whole command is read, since the checksum covers all of it. So transactions are bounded.
 //
 //	loan      1 byte, 1 if a delivery is acked; then queue, consumer, tag, slot. 2 if the message that is acked comes back: then, behind
-//	          these, count, and for each the number of its part and the queue
+//	          these, count, and for each the number of its part and the queue. 4 is added if the result of the ack comes last
 //	messages  count, then for each: length and bytes, which are as in an enqueue: count, queue ids, message
 type transaction struct {
 	ack   bool
-	loan  Settle // the delivery to ack: queue, consumer, tag and slot
+	loan  Settle // the delivery to ack: queue, consumer, tag, slot and result
 	again []ComesBack
 	parts []transactionPart
 }
@@ -41,6 +41,7 @@ const (
 	loanNone byte = iota
 	loanAcked
 	loanComesBack
+	loanResult byte = 4 // added to one of the last two
 )
 
 // MaxParts is the highest number of messages in a transaction: Entry.Part has one byte.
@@ -56,7 +57,7 @@ func AppendTransaction(dst []byte, ack *Settle, again []ComesBack, parts [][]byt
 		if len(again) > 0 {
 			kind = loanComesBack
 		}
-		dst = append(dst, kind)
+		dst = append(dst, kind|loanResult*byte(bit(ack.Result != "")))
 		dst = wire.AppendUvarint(dst, uint64(ack.Queue))
 		dst = wire.AppendUvarint(dst, uint64(ack.Consumer))
 		dst = wire.AppendUvarint(dst, ack.Tag)
@@ -67,6 +68,7 @@ func AppendTransaction(dst []byte, ack *Settle, again []ComesBack, parts [][]byt
 				dst = wire.AppendUvarint(append(dst, c.Part), uint64(c.Queue))
 			}
 		}
+		dst = appendResult(dst, ack.Result)
 	}
 	dst = wire.AppendUvarint(dst, uint64(len(parts)))
 	for _, p := range parts {
@@ -77,8 +79,9 @@ func AppendTransaction(dst []byte, ack *Settle, again []ComesBack, parts [][]byt
 
 // decodeTransactionHead reads what comes before the messages, and how many messages there are.
 func decodeTransactionHead(r *wire.Reader) (x transaction, n int) {
-	kind := r.Byte()
-	if kind > loanComesBack {
+	first := r.Byte()
+	kind := first &^ loanResult
+	if kind > loanComesBack || first == loanResult {
 		r.Fail()
 	}
 	if x.ack = kind != loanNone; x.ack {
@@ -92,6 +95,9 @@ func decodeTransactionHead(r *wire.Reader) (x transaction, n int) {
 			for range r.Count(2) {
 				x.again = append(x.again, ComesBack{r.Byte(), QueueID(r.Uvarint())})
 			}
+		}
+		if first != kind {
+			x.loan.Result = decodeResult(r)
 		}
 	}
 	if n = r.Count(1); n > MaxParts {
@@ -225,6 +231,8 @@ func (q *Queue) accept(ref engine.Ref, size uint32, a *attributes, r *wire.Reade
 			return kept, out
 		}
 	}
-	q.enqueue(ref, size, a)
+	if q.enqueue(ref, size, a); q.status != nil {
+		q.track(a.idKey(*r))
+	}
 	return 1, out
 }

@@ -61,6 +61,18 @@ func newIDs() *btree.BTreeG[remembered] {
 	return btree.New(func(a, b remembered) bool { return inOrder(b, a) })
 }
 
+func newTrackedKeys() *btree.BTreeG[keyed] {
+	return btree.New(func(a, b keyed) bool { return byKeyAndSeq(b, a) })
+}
+
+func newTracked() *btree.BTreeG[tracked] {
+	return btree.New(func(a, b tracked) bool { return b.number < a.number })
+}
+
+func newOutcomes() *btree.BTreeG[outcome] {
+	return btree.NewSized(func(a, b outcome) bool { return b.number < a.number }, func(o outcome) int { return len(o.text) + len(o.where) })
+}
+
 func newExtended() *btree.BTreeG[extension] {
 	return btree.New(func(a, b extension) bool { return byDeadline(b, a) })
 }

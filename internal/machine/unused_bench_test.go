@@ -25,6 +25,7 @@ var unusedMost = flag.Float64("unused.most", 0,
 var used = Settings{
 	Name: "used", Priorities: 256, TTL: time.Hour, GroupConcurrency: 2, Fairness: Fairness{LowerOneIn: 10, Aging: time.Hour},
 	BumpOnRedelivery: true, Dedup: Dedup{Window: time.Hour}, MaxMessages: 100_000, Retry: Backoff{Min: time.Second, Jitter: 0.5},
+	Status: StatusMemory{Window: time.Hour},
 }
 
 // unused are the features, idle. Where a queue declares what concerns each of its messages it is not idle: more is what that may

@@ -126,6 +126,7 @@ function settingsList({ settings: s, queue, dead_letters_from }) {
     ["Deleted when unused for", optional(s.expires_ms, duration)],
     ["Rate limit", optional(s.rate, (r) => `${number(r.deliveries)} in ${duration(r.per_ms)}`)],
     ["Deduplication", optional(s.dedup, (d) => [d.window_ms > 0 && `for ${duration(d.window_ms)} `, d.until_done && "until done"])],
+    ["Status by id", optional(s.status, (status) => duration(status.window_ms))],
     ["Inbox", optional(s.inbox, (inbox) => duration(inbox.window_ms))],
     ["Share of lower levels", s.fairness?.lower_one_in > 0 && `one in ${number(s.fairness.lower_one_in)}`],
     ["Aging", s.fairness?.aging_ms > 0 && duration(s.fairness.aging_ms)],

@@ -1,0 +1,78 @@
+package bourse
+
+import (
+	"context"
+	"errors"
+
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// Abort stops the job with an ID. It removes the message in any state, as Cancel does, and returns when that is durable.
+// So the message is not tried again and not dead-lettered, whatever crashes.
+//
+// If a Handler has the message its ctx ends with the cause ErrAborted, on whichever node it runs, and its result is
+// ignored. Abort does not wait for the handler to return. A consumer without Work learns of it when it settles or
+// extends the delivery.
+//
+// A queue with Queue.Status finds the message at once: the one that Status shows. Other queues are read message by
+// message, the unacked ones first, and Abort may miss one that changes its state meanwhile. Of several messages with the
+// ID each call removes one.
+//
+// Errors are those of Cancel. ErrNotFound also means that the job has ended already.
+func (b *Broker) Abort(ctx context.Context, queue, id string) error {
+	l, err := b.locate(ctx, queue, id)
+	if err != nil {
+		return errorf("abort %.255q in %.255q: %w", id, queue, err)
+	}
+	return b.changeMessage(ctx, "abort", l, freeing, machine.Change{What: machine.ChangeCancel, Abort: true})
+}
+
+// locate finds a message by its id. It reads messages only if the queue does not know them all.
+func (b *Broker) locate(ctx context.Context, queue, id string) (Locator, error) {
+	t, err := b.tracked(ctx, queue, id)
+	switch {
+	case err != nil:
+		return Locator{}, err
+	case t.Position.State != 0:
+		return Locator{Queue: t.queue.Name, Seq: t.Position.Number(), id: t.queue.ID, position: t.Position}, nil
+	case t.knowsAll && b.placement.transientPart(t.queue.ID) == nil:
+		return Locator{}, ErrNotFound
+	}
+	m, err := b.search(ctx, queue, id, BrowseOptions{States: []State{StateUnacked}})
+	if errors.Is(err, ErrNotFound) || errors.Is(err, errUnreadable) {
+		m, err = b.search(ctx, queue, id, BrowseOptions{})
+	}
+	if err != nil {
+		return Locator{}, err
+	}
+	return m.Locator, nil
+}
+
+// errAbortedDelivery is why the delivery of an aborted message cannot be settled.
+var errAbortedDelivery = errorf("%w: %w", ErrStaleDelivery, ErrAborted)
+
+// abortFunc is told of a delivery whose message is aborted after Next has taken it. of is the subscription, or its part for
+// transient messages. The function is called under locks and must not block.
+type abortFunc func(of *Subscription, tag uint64)
+
+func (s *Subscription) onAbort(abort abortFunc) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.abort = abort
+}
+
+// aborted records that Abort is why a delivery was just withdrawn.
+func (s *Subscription) aborted(tag uint64) {
+	s.mu.Lock()
+	_, taken := s.stale[tag]
+	if taken {
+		s.stale[tag] = true
+	}
+	s.mu.Unlock()
+	whole, _ := s.whole()
+	whole.mu.Lock()
+	defer whole.mu.Unlock()
+	if taken && whole.abort != nil {
+		whole.abort(s, tag)
+	}
+}

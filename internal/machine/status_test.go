@@ -1,0 +1,344 @@
+package machine
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// Goal: Status says of each id what a look at all messages would, remembers each outcome within its limits, is the same on each replica,
+// and changes nothing else. Method: the logs of random walks go to a machine as they are, and to two whose queues have a StatusMemory; one
+// of these is restored from snapshots and prepares its purges. Single cases for each way to leave a queue, and for the limits.
+
+// withStatuses returns cmd with a StatusMemory in each queue that it declares or updates, and with a result if it is an ack.
+func withStatuses(cmd []byte) []byte {
+	r := wire.NewReader(cmd[CommandHeader:])
+	switch CommandKind(cmd[0]) {
+	case CmdSettle:
+		c := decodeSettle(&r)
+		c.Result = fmt.Sprint("result ", c.Tag)
+		return append(bytes.Clone(cmd[:CommandHeader]), c.AppendTo(nil, 0)[CommandHeader:]...)
+	case CmdDeclare:
+		decodeLimits(&r)
+	case CmdUpdate:
+	default:
+		return cmd
+	}
+	r.Uint64()
+	head := bytes.Clone(cmd[:len(cmd)-r.Len()])
+	ds := decodeDeclarations(&r)
+	for i, d := range ds {
+		if q, ok := d.(Settings); ok {
+			q.Status = StatusMemory{Window: MaxStatusWindow, MaxBytes: MinStatusBytes}
+			ds[i] = q
+		}
+	}
+	return append(AppendDeclarations(head, ds), r.Rest()...)
+}
+
+// seenByID returns the newest message with each id, and its place if it is ready. ids keeps the id with which each has come, by queue and
+// number: a walk edits that too, which no broker does.
+func seenByID(t *testing.T, q *Queue, log map[engine.Ref][]byte, ids map[[2]uint64]string) (items map[string]Item, places map[string]int) {
+	items, places = map[string]Item{}, map[string]int{}
+	place := 0
+	for m := range q.Messages {
+		var e Envelope
+		if m.Entry.Part == 0 {
+			require.NoError(t, e.Find(log[m.Entry.Ref]))
+		} else {
+			part, err := PartOf(log[m.Entry.Ref], m.Entry.Part)
+			require.NoError(t, err)
+			require.NoError(t, e.FindIn(part))
+		}
+		place++
+		name := [2]uint64{uint64(q.Def.ID), m.Position.Number()}
+		ids[name] = cmp.Or(ids[name], e.IDText())
+		if id := ids[name]; m.Position.Number() > items[id].Position.Number() {
+			items[id], places[id] = m, place*int(bit(m.Position.State == StateReady))
+		}
+	}
+	return items, places
+}
+
+func TestMachineStatusOnRandomWalks(t *testing.T) {
+	states, fates := map[State]int{}, map[Fate]int{}
+	for seed := range uint64(patience.Size(4, 20)) {
+		w := newWalker(t, seed)
+		w.open(false)
+		w.declare()
+		w.declare()
+		for i := range 500 {
+			if w.step(); i%40 == 0 {
+				w.purge()
+			}
+		}
+		var plain, first, second *Machine
+		for _, m := range []**Machine{&plain, &first, &second} {
+			*m = NewMachine(RoleAll, NewTopology(TopologyLimits{}))
+		}
+		rng := rand.New(rand.NewPCG(seed, 2))
+		log, ids := map[engine.Ref][]byte{}, map[[2]uint64]string{}
+		for i, l := range w.log {
+			at := fmt.Sprintf("seed %d, command %d, %s", seed, i, describeCommand(l.cmd))
+			if rng.IntN(60) == 0 {
+				var err error
+				second, err = DecodeMachine(second.AppendTo(nil), func(engine.Ref) {})
+				require.NoError(t, err, at)
+			}
+			second.step = 1
+			for _, q := range second.Order {
+				second.PreparePurge(q.Def.ID)
+			}
+			log[l.ref] = l.cmd
+			cmd := withStatuses(l.cmd)
+			want, _ := plain.Apply(l.ref, l.cmd, nil)
+			got, _ := first.Apply(l.ref, cmd, nil)
+			second.Apply(l.ref, cmd, nil)
+			require.Equal(t, want.Answer.Code, got.Answer.Code, at)
+			if first.Check(); i%5 == 0 || CommandKind(cmd[0]) == CmdPurge {
+				require.True(t, bytes.Equal(first.AppendTo(nil), second.AppendTo(nil)), at)
+			}
+			for _, q := range plain.Order[1:] { // without the parking queue
+				items, places := seenByID(t, q, log, ids)
+				for id, m := range items {
+					s, _ := first.Queues[q.Def.ID].Status(id, first.Now)
+					require.Equal(t, [3]any{m.Position.Number(), m.Position.State, places[id]},
+						[3]any{s.Position.Number(), s.Position.State, s.Place}, at)
+					states[s.Position.State]++
+				}
+				first.Queues[q.Def.ID].status.outcomes.Ascend(func(o outcome) bool { fates[o.fate]++; return true })
+			}
+		}
+	}
+	require.Len(t, states, 4)
+	require.Len(t, fates, 3)
+}
+
+func tracking(t *testing.T, d Settings) *single {
+	if d.Status.Window == 0 {
+		d.Status.Window = time.Hour
+	}
+	return newSingle(t, d)
+}
+
+func (s *single) status(id string) Status {
+	s.m.Check()
+	got, _ := s.q.Status(id, s.now)
+	return got
+}
+
+// lend publishes a message with an id, and takes the next one.
+func (s *single) lend(id string) Settle {
+	s.send(Message{ID: id})
+	s.attach(1, 0)
+	e, err := DecodeLoanEffect(s.apply(Take{s.q.Def.ID, s.consumer(1)}.AppendTo(nil, s.now)).Answer.Data)
+	require.NoError(s.t, err)
+	return Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot}
+}
+
+func (s *single) finish(id, result string) {
+	c := s.lend(id)
+	c.Result = result
+	s.apply(c.AppendTo(nil, s.now))
+}
+
+func TestMachineStatusOfEachEnd(t *testing.T) {
+	reject := func(s *single, c Settle) {
+		c.Verdict, c.Note = VerdictReject, "no"
+		s.apply(c.AppendTo(nil, s.now))
+	}
+	change := func(s *single, what ChangeKind, abort bool) {
+		s.apply(Change{Queue: s.q.Def.ID, Position: Position{Seq: 1}, What: what, Abort: abort}.AppendTo(nil, s.now))
+	}
+	done, rejected := Status{Fate: FateDone, Attempts: 1}, Status{Fate: FateDead, Attempts: 1, Reason: DeadRejected, Text: "no"}
+	result := Status{Fate: FateDone, Attempts: 1, Text: "42"}
+	moved := func(where ...QueueID) Status { s := rejected; s.Where = where; return s }
+	for name, c := range map[string]struct {
+		def  Settings
+		end  func(s *single, c Settle)
+		want Status
+	}{
+		"ack": {end: func(s *single, c Settle) { c.Result = "42"; s.apply(c.AppendTo(nil, s.now)) }, want: result},
+		"inbox": {want: result, end: func(s *single, c Settle) {
+			c.Verdict, c.Key, c.Result = VerdictDone, KeyOf([]byte("a")), "42"
+			s.apply(c.AppendTo(nil, s.now))
+		}},
+		"transaction": {want: result, end: func(s *single, c Settle) {
+			c.Result = "42"
+			s.apply(AppendTransaction(AppendHeader(nil, CmdTransaction, s.now), &c, nil, nil))
+		}},
+		"acks": {want: done, end: func(s *single, c Settle) {
+			s.apply(AppendAcks(nil, s.now, c.Queue, c.Consumer, AppendAck(nil, c.Tag, 0, c.Slot), 16))
+		}},
+		"ack up to": {end: func(s *single, c Settle) { s.apply(AckUpTo{c.Queue, c.Consumer, c.Tag}.AppendTo(nil, s.now)) }, want: done},
+		"discarded": {def: Settings{DeadLetter: DeadLetter{Discard: true}}, end: reject, want: rejected},
+		"moved": {want: moved(ParkingID), end: func(s *single, c Settle) {
+			reject(s, c)
+			s.apply(AppendMessage(AppendTargets(AppendMove(nil, s.now, c.Queue, 1), []QueueID{ParkingID}), &Message{}, MessageID{}, nil))
+		}},
+		"forwarded": {want: moved(7, 9), end: func(s *single, c Settle) {
+			reject(s, c)
+			s.apply(AppendTargets(AppendForwarded(nil, s.now, c.Queue, 1), []QueueID{7, 9}))
+		}},
+		"cancelled when dying": {end: func(s *single, c Settle) { reject(s, c); change(s, ChangeCancel, false) }, want: rejected},
+		"evicted": {def: Settings{MaxMessages: 1, Overflow: DropHead}, want: Status{Fate: FateDead, Reason: DeadLength},
+			end: func(s *single, c Settle) {
+				s.apply(Detach{c.Queue, c.Consumer, false}.AppendTo(nil, s.now))
+				s.send(Message{})
+			}},
+		"cancelled": {want: Status{Fate: FateCancelled, Attempts: 1}, end: func(s *single, _ Settle) {
+			change(s, ChangeCancel, false)
+			require.Empty(s.t, s.effects(EffectAbort))
+		}},
+		"aborted": {want: Status{Fate: FateCancelled, Attempts: 1}, end: func(s *single, c Settle) {
+			change(s, ChangeCancel, true)
+			require.Equal(s.t, []Effect{{Kind: EffectAbort, Queue: c.Queue, Consumer: c.Consumer, Tag: c.Tag}}, s.effects(EffectAbort))
+		}},
+		"replayed": {end: func(s *single, _ Settle) { change(s, ChangeReplayed, false) }},
+		"purged": {end: func(s *single, c Settle) {
+			s.apply(Detach{c.Queue, c.Consumer, false}.AppendTo(nil, s.now))
+			s.apply(AppendPurge(nil, s.now, c.Queue))
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := tracking(t, c.def)
+			loan := s.lend("a")
+			require.Equal(t, s.now, s.status("a").At)
+			s.now++
+			if c.end(s, loan); c.want.Fate != 0 {
+				c.want.At = s.now
+			}
+			require.Equal(t, c.want, s.status("a"))
+			m, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+			require.NoError(t, err)
+			s.m, s.q = m, m.Order[1]
+			require.Equal(t, c.want, s.status("a"))
+		})
+	}
+}
+
+func TestMachineStatusForgets(t *testing.T) {
+	s := tracking(t, Settings{Status: StatusMemory{Window: time.Hour, MaxBytes: MinStatusBytes}})
+	s.finish("a", "")
+	s.finish("b", strings.Repeat("x", MaxResultBytes))
+	s.finish("c", strings.Repeat("x", MaxResultBytes-3*OutcomeBytes))
+	require.Equal(t, 3, s.q.status.len(), "they fit exactly")
+	s.finish("d", "")
+	require.Zero(t, s.status("a"))
+	require.Equal(t, FateDone, s.status("b").Fate)
+	require.Equal(t, uint64(1), s.q.Count.Forgotten)
+
+	s.send(Message{ID: "d"})
+	s.apply(AppendPurge(nil, s.now, s.q.Def.ID))
+	require.Zero(t, s.status("d"), "the outcome is of an earlier message")
+
+	s.now += Instant(time.Hour) - 1
+	require.Equal(t, FateDone, s.status("b").Fate)
+	s.now++
+	require.Zero(t, s.status("b"))
+	for s.m.woken != 0 {
+		s.apply(AppendTick(nil, s.m.woken))
+	}
+	require.Zero(t, s.q.Weight().IDs)
+	require.Equal(t, uint64(1), s.q.Count.Forgotten)
+}
+
+func TestMachineStatusIsUpdatedInSteps(t *testing.T) {
+	if invariant.Costly {
+		t.Skip("thousands of outcomes, walked after each of thousands of commands")
+	}
+	s := newSingle(t, Settings{})
+	update := func(d StatusMemory) {
+		require.Equal(t, AnswerOK, s.apply(AppendUpdate(nil, s.now, 0, Settings{Name: "q", Status: d})).Answer.Code)
+	}
+	early := s.lend("early")
+	update(StatusMemory{Window: time.Hour})
+	require.False(t, s.q.KnowsAll())
+	s.apply(early.AppendTo(nil, s.now))
+	require.True(t, s.q.KnowsAll())
+	require.Zero(t, s.status("early"))
+	const n = 2*stepLimit + 100
+	for i := range n {
+		s.finish(fmt.Sprint(i), "")
+	}
+	update(StatusMemory{Window: time.Hour, MaxBytes: MinStatusBytes})
+	for _, left := range []int{n - stepLimit, 100} {
+		require.Equal(t, left, s.q.status.len())
+		require.LessOrEqual(t, s.m.woken, s.now)
+		s.apply(AppendTick(nil, s.now))
+	}
+	require.Equal(t, MinStatusBytes/OutcomeBytes, s.q.status.len())
+	require.Equal(t, FateDone, s.status(fmt.Sprint(n-1)).Fate)
+	update(StatusMemory{})
+	require.Zero(t, s.status(fmt.Sprint(n-1)))
+}
+
+func TestMachineStatusPlace(t *testing.T) {
+	n := 3 * ExactPlaces / 2
+	if invariant.Costly {
+		n = 100
+	}
+	for _, group := range []string{"", "g"} {
+		s := tracking(t, Settings{Priorities: 2})
+		for i := range n {
+			s.send(Message{ID: fmt.Sprint(i), GroupID: group})
+		}
+		s.send(Message{Priority: 1})
+		for _, i := range []int{0, 1, 50, n / 2, n - 1} {
+			got, _ := s.q.Status(fmt.Sprint(i), s.now)
+			if group != "" {
+				i = min(i, ExactPlaces)
+			}
+			require.Equal(t, i+2, got.Place)
+		}
+	}
+}
+
+// An earlier release must not take a snapshot with settings that it does not know for a damaged one, and must read all others.
+func TestSnapshotVersionOfStatus(t *testing.T) {
+	require.Equal(t, byte(snapshotVersion), newSingle(t, Settings{}).m.AppendTo(nil)[0])
+	s := tracking(t, Settings{})
+	require.Equal(t, byte(snapshotVersion|snapshotExtended), s.m.AppendTo(nil)[0])
+	s.apply(AppendUpdate(nil, s.now, 0, Settings{Name: "q"}))
+	require.Equal(t, byte(snapshotVersion|snapshotExtended), s.m.AppendTo(nil)[0], "the first settings are kept")
+}
+
+func TestSnapshotOfStatusSpoilt(t *testing.T) {
+	key := KeyOf([]byte("a"))
+	for name, spoil := range map[string]func(s *statuses){
+		"a message that is not there": func(s *statuses) { s.add(tracked{number: 9}) },
+		"no slot":                     func(s *statuses) { s.add(tracked{number: 2, slot: noSlot}) },
+		"no fate":                     func(s *statuses) { s.remember(outcome{key: key}) },
+		"dead without a reason":       func(s *statuses) { s.remember(outcome{key: key, fate: FateDead}) },
+		"in the future":               func(s *statuses) { s.remember(outcome{key: key, fate: FateDone, at: Never}) },
+		"out of order":                func(s *statuses) { s.remember(outcome{fate: FateDone}) },
+		"half a list of queues":       func(s *statuses) { s.remember(outcome{key: key, fate: FateDone, where: "\x02\x01"}) },
+	} {
+		s := tracking(t, Settings{})
+		s.finish("a", "")
+		s.send(Message{})
+		spoil(s.q.status)
+		_, err := DecodeMachine(s.m.AppendTo(nil), func(engine.Ref) {})
+		require.ErrorIs(t, err, wire.ErrMalformed, name)
+	}
+}
+
+func TestStatusMemoryRefused(t *testing.T) {
+	for d, field := range map[StatusMemory]string{
+		{Window: -1}: "Window", {Window: MaxStatusWindow + 1}: "Window", {MaxBytes: MinStatusBytes}: "MaxBytes",
+		{Window: 1, MaxBytes: MinStatusBytes - 1}: "MaxBytes", {Window: 1, MaxBytes: MaxStatusBytes + 1}: "MaxBytes",
+	} {
+		require.Equal(t, "Queue.Status."+field, Settings{Name: "q", Status: d}.Validate().Field)
+	}
+}

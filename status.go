@@ -1,0 +1,193 @@
+package bourse
+
+import (
+	"context"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// StatusMemory says how long a queue remembers how its messages have ended, for Broker.Status. With the zero value the
+// queue does not know its messages by ID, and they cost nothing for it. Otherwise each message in the queue takes about
+// 90 bytes more of Options.MemoryLimit.
+type StatusMemory struct {
+	// Window is how long an outcome is remembered after its message has left the queue, at most MaxStatusWindow.
+	Window time.Duration
+	// MaxBytes limits the memory for outcomes: default DefaultStatusBytes, from 8 KiB to 4 GiB. Each counts 128 bytes and
+	// its result or note. Above the limit the oldest outcome is forgotten early, and counted in QueueStats.Forgotten.
+	MaxBytes int64
+}
+
+// Limits of a StatusMemory and of a Status.
+const (
+	MaxStatusWindow    = 90 * 24 * time.Hour
+	DefaultStatusBytes = 32 << 20 // a quarter of a million outcomes without results
+	MaxResultBytes     = 4 << 10
+)
+
+// JobState is the main point of a Status.
+type JobState string
+
+const (
+	JobWaiting   JobState = "waiting"   // for a consumer or for its time
+	JobRunning   JobState = "running"   // a consumer has it, which with a prefetch may not have begun yet
+	JobDone      JobState = "done"      // it was acked
+	JobDead      JobState = "dead"      // it was rejected, failed too often, expired or was evicted
+	JobCancelled JobState = "cancelled" // Cancel or Abort has removed it
+)
+
+// Status says what has become of a message in one queue. Fields that do not apply to its State are zero. As JSON it
+// leaves those out, and has Result in base64.
+type Status struct {
+	State JobState `json:"state"`
+	// Attempt counts the deliveries that failed, and the one that is running or that ended the message.
+	Attempt int `json:"attempt,omitzero"`
+	// Since is when the message came to its State: when it arrived, was delivered, or ended. For a message that waits
+	// for a retry it is still the arrival.
+	Since time.Time `json:"since"`
+
+	// Place is 1 for the first of the ready messages, in the order of Browse. Groups and Fairness may serve others
+	// earlier. Beyond 10,000 it may be too low. It is 0 while the message waits for Due.
+	Place int `json:"place,omitzero"`
+	// Due is when a delay, or the pause before a retry, is over.
+	Due time.Time `json:"due,omitzero"`
+
+	Reason string `json:"reason,omitzero"` // JobDead: such as ReasonRejected
+	Note   string `json:"note,omitzero"`   // JobDead: the error of the handler, see Death.Note
+	// Where names the queues that took the dead message, up to 64 that still exist. It is empty while the message is on
+	// its way there, and if it was dropped.
+	Where []string `json:"where,omitzero"`
+
+	Result []byte `json:"result,omitzero"` // JobDone: see Delivery.SetResult; the caller owns it
+}
+
+// errNoStatus is the error for a queue that does not know its messages by ID.
+var errNoStatus = engine.Invalid("Queue.Status", "is not set")
+
+// Status returns what has become of the message with an ID in a queue that has Queue.Status. It reads memory, however
+// long the queue is.
+//
+// An outcome is stored in the same commit as the end of its message, and Status reports it only when that is durable.
+// So done, dead and cancelled hold after any crash. Each node of a cluster shows all that was confirmed before the call.
+//
+// If the queue has several messages with the ID, Status is of the newest. Outcomes count only when it has none, and a
+// new message, also one that Replay brings back, replaces the outcome. A duplicate (see Dedup) changes nothing.
+//
+// Errors: ErrNotFound if there is no such queue, or if it knows nothing of the ID. That is so after
+// StatusMemory.Window, for a message that Purge or Replay has taken out, and for one that came before Update set
+// Queue.Status. An *InvalidError if Queue.Status is not set; ErrClosed, ErrStorage, ErrNoQuorum or ctx.Err().
+func (b *Broker) Status(ctx context.Context, queue, id string) (Status, error) {
+	t, err := b.tracked(ctx, queue, id)
+	switch {
+	case err != nil:
+	case !t.tracks:
+		err = errNoStatus
+	case !t.found:
+		err = ErrNotFound
+	case t.Fate != 0 || t.Position.State == machine.StateDying:
+		err = t.shard.secure(ctx, t.At)
+	}
+	if err != nil {
+		return Status{}, errorf("status of %.255q in %.255q: %w", id, queue, err)
+	}
+	return t.status(b.topology.Load()), nil
+}
+
+// tracking is what a queue knew of an id at one moment.
+type tracking struct {
+	machine.Status
+	queue    machine.QueueDef
+	shard    *shard
+	wall     instant // Clock.Offset of the machine
+	tracks   bool    // the queue has Queue.Status
+	knowsAll bool    // it knows each of its messages by id
+	found    bool
+}
+
+// tracked looks up an id in a queue.
+func (b *Broker) tracked(ctx context.Context, queue, id string) (t tracking, err error) {
+	if err := ctx.Err(); err != nil {
+		return t, err
+	}
+	if t.queue, t.shard, err = b.findMessage(ctx, Locator{Queue: queue}); err != nil {
+		return t, err
+	}
+	s := t.shard
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	q := s.m.Queues[t.queue.ID]
+	if q == nil {
+		return t, ErrNotFound
+	}
+	t.wall, t.tracks, t.knowsAll = s.m.Offset, q.Def.Status.Window != 0, q.KnowsAll()
+	t.Status, t.found = q.Status(id, max(s.m.Now, b.now()+s.m.Ahead))
+	return t, nil
+}
+
+func (t *tracking) status(names *machine.Topology) Status {
+	s := Status{Attempt: int(t.Attempts), Since: timeOf(t.At, t.wall)}
+	switch at := t.Position.State; {
+	case at == machine.StateReady || at == machine.StateDelayed:
+		s.State, s.Place, s.Due, s.Since = JobWaiting, t.Place, s.Since, timeOf(t.Arrived, t.wall)
+	case at == machine.StateUnacked:
+		s.State = JobRunning
+	case at == machine.StateDying || t.Fate == machine.FateDead:
+		s.State, s.Reason, s.Note = JobDead, t.Reason.String(), t.Text
+		for _, id := range t.Where {
+			if def, ok := names.QueueByID(id); ok {
+				s.Where = append(s.Where, def.Name)
+			}
+		}
+	case t.Fate == machine.FateCancelled:
+		s.State = JobCancelled
+	default:
+		if s.State = JobDone; t.Text != "" {
+			s.Result = []byte(t.Text)
+		}
+	}
+	return s
+}
+
+// secure returns when what the machine has done at a time is on stable storage. A local log applies verdicts before it
+// syncs them. That of a cluster syncs everything first.
+func (s *shard) secure(ctx context.Context, done instant) error {
+	if s.inMemory || s.b.members.node != nil || !s.leads.Load() || int64(done) < s.synced.Load() {
+		return nil
+	}
+	at := s.b.now()
+	_, err := s.call(ctx, freeing, func(dst []byte, _ instant) []byte { return machine.AppendTick(dst, at) })
+	if err == nil {
+		s.synced.Store(int64(at) + s.ahead.Load()) // no command behind the tick has an earlier time
+	}
+	return err
+}
+
+// SetResult leaves up to MaxResultBytes for Broker.Status. It copies result, which replaces an earlier one. The result is
+// stored in the same commit as the ack of this delivery: by Ack, AckSync, AckAndPublish, Inbox.Done, or a Handler that
+// returns nil. Subscription.AckUpTo and all other verdicts drop it.
+//
+// Errors: an *InvalidError if result is too long or the queue has no Queue.Status; those of Ack if the delivery is over.
+func (d *Delivery) SetResult(result []byte) error {
+	err := d.loan.known()
+	switch s := d.loan.sub; {
+	case err != nil:
+	case len(result) > MaxResultBytes:
+		err = engine.Invalid("result", "has %d bytes, the limit is %d", len(result), MaxResultBytes)
+	case s.shard.settingsOr(s.queue).Status.Window == 0:
+		err = errNoStatus
+	}
+	if err != nil {
+		return d.describe("set the result of", err)
+	}
+	text := string(result)
+	d.loan.result.Store(&text)
+	return nil
+}
+
+func (l *settlement) resultText() string {
+	if text := l.result.Load(); text != nil {
+		return *text
+	}
+	return ""
+}

@@ -1,0 +1,150 @@
+package bourse_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/storage"
+)
+
+// Goal: Status has the right times, and what it or Abort has said holds after a power cut. Method: a clock that the test moves, and a disk
+// in memory that loses all that was not synced. Package jobtest has the cases that need neither.
+
+var tracking = bourse.Queue{Name: "q", Status: bourse.StatusMemory{Window: time.Hour}, Retry: bourse.Backoff{Min: time.Minute}}
+
+func statusOf(t *testing.T, b *bourse.Broker, id string) bourse.Status {
+	t.Helper()
+	s, err := b.Status(ctx, "q", id)
+	require.NoError(t, err)
+	s.Since, s.Due = s.Since.UTC(), s.Due.UTC()
+	return s
+}
+
+// enqueueAndGet publishes a message with an id, and takes it.
+func enqueueAndGet(t *testing.T, b *bourse.Broker, id string) *bourse.Delivery {
+	t.Helper()
+	_, err := b.Enqueue(ctx, "q", bourse.Message{ID: id})
+	require.NoError(t, err)
+	d, err := b.Get(ctx, "q")
+	require.NoError(t, err)
+	return d
+}
+
+func TestStatusTimes(t *testing.T) {
+	start := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	clock := bourse.NewTestClock(start)
+	b := open(t, bourse.Options{Clock: clock}, tracking)
+	d := enqueueAndGet(t, b, "a")
+	clock.Advance(time.Second)
+	require.NoError(t, d.Nack())
+	clock.Advance(time.Second)
+	want := bourse.Status{State: bourse.JobWaiting, Attempt: 1, Since: start, Due: start.Add(61 * time.Second)}
+	require.Equal(t, want, statusOf(t, b, "a"))
+
+	clock.Advance(2*time.Minute - 2*time.Second)
+	d, err := b.Get(ctx, "q")
+	require.NoError(t, err)
+	clock.Advance(time.Minute)
+	require.NoError(t, d.Extend(time.Hour))
+	clock.Advance(time.Minute)
+	require.Equal(t, bourse.Status{State: bourse.JobRunning, Attempt: 2, Since: start.Add(2 * time.Minute)}, statusOf(t, b, "a"))
+
+	require.NoError(t, d.SetResult([]byte("ok")))
+	require.NoError(t, d.AckSync(ctx))
+	clock.Advance(time.Hour - 1)
+	text, err := json.Marshal(statusOf(t, b, "a"))
+	require.NoError(t, err)
+	require.JSONEq(t, `{"state": "done", "attempt": 2, "since": "2030-01-01T00:04:00Z", "result": "b2s="}`, string(text))
+	clock.Advance(1)
+	_, err = b.Status(ctx, "q", "a")
+	require.ErrorIs(t, err, bourse.ErrNotFound)
+	clock.Advance(time.Hour)
+	require.Zero(t, b.Stats().Memory.IDs)
+}
+
+func TestStatusHoldsAfterAPowerCut(t *testing.T) {
+	for name, end := range map[bourse.JobState]func(*bourse.Broker, *bourse.Delivery) error{
+		bourse.JobDone: func(_ *bourse.Broker, d *bourse.Delivery) error {
+			return errors.Join(d.SetResult([]byte("ok")), d.Ack())
+		},
+		bourse.JobDead:      func(_ *bourse.Broker, d *bourse.Delivery) error { return d.Reject("no") },
+		bourse.JobCancelled: func(b *bourse.Broker, d *bourse.Delivery) error { return b.Abort(ctx, "q", d.ID) },
+	} {
+		t.Run(string(name), func(t *testing.T) {
+			fs, q := new(storage.MemFS), tracking
+			q.DeadLetter.Discard = true // or the move would sync the log
+			b := open(t, bourse.Options{Engine: onFS(t, fs)}, q)
+			for _, id := range []string{"a", "b", "c"} {
+				require.NoError(t, end(b, enqueueAndGet(t, b, id)))
+				patience.Until(t, func() bool { return statusOf(t, b, id).State == name })
+				want := statusOf(t, b, id)
+				after := open(t, bourse.Options{Engine: onFS(t, fs.Crash(storage.CrashLost, func(int) int { return 0 }))})
+				require.Equal(t, want, statusOf(t, after, id))
+				require.Empty(t, drain(t, after, "q"))
+			}
+			want := statusOf(t, b, "a")
+			require.NoError(t, b.Close()) // it leaves a checkpoint
+			require.Equal(t, want, statusOf(t, open(t, bourse.Options{Engine: onFS(t, fs)}), "a"))
+		})
+	}
+}
+
+func TestStatusIsSyncedOnce(t *testing.T) {
+	fs, clock := newHeldFS(), bourse.NewTestClock(time.Unix(1e9, 0))
+	b := open(t, bourse.Options{Engine: onFS(t, fs), Clock: clock}, tracking)
+	require.NoError(t, enqueueAndGet(t, b, "a").AckSync(ctx))
+	clock.Advance(1)
+	want := statusOf(t, b, "a")
+	fs.hold(true)
+	defer fs.hold(false)
+	patience.Within("a status that needs no sync", func() { require.Equal(t, want, statusOf(t, b, "a")) })
+}
+
+func TestStatusWithALogForEachQueue(t *testing.T) {
+	b := open(t, bourse.Options{Engine: brokertest.PerQueue(onFS(t, new(storage.MemFS)))}, tracking)
+	require.NoError(t, enqueueAndGet(t, b, "a").Reject("no"))
+	patience.Until(t, func() bool { return statusOf(t, b, "a").Where != nil })
+	require.Equal(t, []string{bourse.ParkingQueue}, statusOf(t, b, "a").Where)
+}
+
+func TestStatusOfATransientQueue(t *testing.T) {
+	q := tracking
+	q.Transient = true
+	b := open(t, bourse.Options{}, q)
+	d := enqueueAndGet(t, b, "a")
+	require.NoError(t, errors.Join(d.SetResult([]byte("ok")), d.Ack()))
+	require.Equal(t, "ok", string(statusOf(t, b, "a").Result))
+}
+
+// Cancel leaves a handler alone, as it always did. A job that is aborted while it waits for a handler does not begin.
+func TestAbortBesideCancel(t *testing.T) {
+	b := open(t, bourse.Options{}, tracking)
+	began, finish := make(chan context.Context, 9), make(chan struct{})
+	_, err := b.StartWork(t.Context(), "q", func(ctx context.Context, _ *bourse.Delivery) error {
+		began <- ctx
+		<-finish
+		return nil
+	}, bourse.WorkOptions{Prefetch: 3})
+	require.NoError(t, err)
+	for _, id := range []string{"running", "prefetched", "last"} {
+		_, err := b.Enqueue(ctx, "q", bourse.Message{ID: id})
+		require.NoError(t, err)
+	}
+	running := <-began
+	m, err := b.Find(ctx, "q", "running")
+	require.NoError(t, err)
+	require.NoError(t, b.Cancel(ctx, m.Locator))
+	require.NoError(t, b.Abort(ctx, "q", "prefetched"))
+	require.NoError(t, running.Err())
+	close(finish)
+	patience.Until(t, func() bool { return statusOf(t, b, "last").State == bourse.JobDone })
+	require.Len(t, began, 1)
+}
