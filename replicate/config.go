@@ -22,6 +22,13 @@ const MaxMembers = 7
 // MaxGroups is the maximum of Config.Groups.
 const MaxGroups = 1024
 
+const (
+	defaultGroups = 32
+	// applyWorkers is how many goroutines apply entries. The library gives each the shards whose numbers leave the same remainder.
+	// So the catalogue has one to itself, and no queue waits for a large Declare, while no group has a number above this one.
+	applyWorkers = defaultGroups + 2
+)
+
 // Config describes this node and its cluster. Start copies it and fills in the defaults. For a field that cannot work
 // Start returns a *bourse.InvalidError, which names the field.
 type Config struct {
@@ -109,7 +116,7 @@ func (c Config) complete() (Config, error) {
 		c.SnapshotBytes = 64 << 20
 	}
 	if c.Groups == 0 {
-		c.Groups = 32
+		c.Groups = defaultGroups
 	}
 	c.Logger = logging.Detach(c.Logger)
 	switch {
@@ -227,7 +234,7 @@ func (c Config) nodeHost() config.NodeHostConfig {
 			TransportFactory: &transport{cfg: c},
 			LogDB:            logDB,
 			// ExecShards must be a multiple of LogDB.Shards. Neither may ever change, since existing directories depend on them.
-			Engine: config.EngineConfig{ExecShards: 1, CommitShards: 1, ApplyShards: 2, SnapshotShards: 4, CloseShards: 2},
+			Engine: config.EngineConfig{ExecShards: 1, CommitShards: 1, ApplyShards: applyWorkers, SnapshotShards: 4, CloseShards: 2},
 		},
 	}
 }

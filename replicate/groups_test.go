@@ -197,6 +197,26 @@ func TestNodeThatLagsSaysNothingStale(t *testing.T) {
 	c.drain(c.q, "new d e f")
 }
 
+// A large Declare keeps the catalogue busy for a second.
+func TestBusyCatalogueHoldsUpNoQueue(t *testing.T) {
+	t.Parallel()
+	b := startBrokersWith(t, firstLeads)
+	c := newCallers(t, b.at(2))
+	var queues []string
+	for i := range 6 {
+		queues = append(queues, fmt.Sprint(c.q, i))
+		c.declare(bourse.Queue{Name: queues[i]})
+		c.drain(queues[i], "")
+	}
+	defer b.holdUp(2, 1)()
+	c.ok(b.at(0).Declare(c.ctx, bourse.Exchange{Name: c.x}))
+	for _, queue := range queues {
+		s := c.subscribe(queue, 1)
+		c.put(to(queue), "a")
+		c.ok(c.take(s, "a").AckSync(c.ctx))
+	}
+}
+
 func TestReplicaThatLagsHoldsUpOnlyItsNode(t *testing.T) {
 	t.Parallel()
 	b := startBrokersWith(t, firstLeads)
