@@ -220,11 +220,11 @@ func (b *Broker) handlerTimes(id queueID) *stopwatch {
 }
 
 // timedCall is call, and records how long that takes. The deadline serves as the stamp: it tells when the message was sent.
-func (w *work) timedCall(limit *timeLimit, d *Delivery, j *job, r *result) {
+func (w *work) timedCall(times *stopwatch, limit *timeLimit, d *Delivery, j *job, r *result) {
 	stamp := instant(d.loan.deadline.Load())
-	if weight := w.times.weight(d.Tag, stamp); weight != 0 {
+	if weight := times.weight(d.Tag, stamp); weight != 0 {
 		begin := w.b.clock.own()
-		defer func() { w.times.add(begin, w.b.clock.own(), stamp, weight) }()
+		defer func() { times.add(begin, w.b.clock.own(), stamp, weight) }()
 	}
 	w.call(limit, d, j, r)
 }

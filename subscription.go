@@ -55,6 +55,7 @@ type Subscription struct {
 	verdicts verdicts // all verdicts that are, those on transient messages too
 
 	outer *Subscription // set if this is the part of outer for the transient messages of the queue; else nil
+	lane  *lane         // set if this belongs to a Work, before its first delivery is taken; else nil
 	once  sync.Once     // of Close
 	err   error         // of that Close; written by once
 
@@ -64,6 +65,7 @@ type Subscription struct {
 	merging invariant.Mutex       // held by mergeWith
 	merged  atomic.Pointer[merge] // nil: the queue has no transient part
 	halted  atomic.Bool           // by pause
+	aside   atomic.Bool           // by lane.standAside, for a while
 	drained atomic.Bool           // by Drain
 	marked  atomic.Bool           // set with ackedTo, stale and ended; until then no delivery is known to be over
 	cut     atomic.Bool           // its prefetch was reduced, see regain
@@ -120,6 +122,11 @@ func lentBy(e *machine.Effect, ahead instant) lent {
 // the prefetch. Errors: ErrNotFound, ErrLocked, ErrTooMany (a queue can have 1,000 consumers), an *InvalidError,
 // ErrClosed, ErrStorage, ErrNotLeader or ctx.Err().
 func (b *Broker) Subscribe(ctx context.Context, queue string, opts SubscribeOptions) (*Subscription, error) {
+	return b.subscribe(ctx, queue, opts, make(chan struct{}, 1))
+}
+
+// subscribe is Subscribe with this Subscription.signal, which the subscriptions of one Work share.
+func (b *Broker) subscribe(ctx context.Context, queue string, opts SubscribeOptions, signal chan struct{}) (*Subscription, error) {
 	if opts.Prefetch < 0 || opts.Prefetch > MaxPrefetch {
 		return nil, errorf("subscribe to %.255q: %w", queue,
 			&InvalidError{Field: "SubscribeOptions.Prefetch", Reason: fmt.Sprintf("%d, must be 0 to %d", opts.Prefetch, MaxPrefetch)})
@@ -135,7 +142,7 @@ func (b *Broker) Subscribe(ctx context.Context, queue string, opts SubscribeOpti
 	def, shard, err := b.find(ctx, queue, 0)
 	var s *Subscription
 	for again := err == nil; again; again = errors.Is(err, ErrNotFound) && b.replaced(ctx, &def, &shard) {
-		s, err = b.attach(ctx, def, shard, int32(opts.Prefetch), int32(opts.Priority))
+		s, err = b.attach(ctx, def, shard, int32(opts.Prefetch), int32(opts.Priority), signal)
 	}
 	if err != nil {
 		return nil, errorf("subscribe to %.255q: %w", queue, err)
@@ -158,7 +165,9 @@ func attachment(d *machine.QueueDef) durability {
 
 // attach registers a subscription here and then in the log, in this order because deliveries may come before the
 // answer.
-func (b *Broker) attach(ctx context.Context, def machine.QueueDef, shard *shard, prefetch, priority int32) (*Subscription, error) {
+func (b *Broker) attach(
+	ctx context.Context, def machine.QueueDef, shard *shard, prefetch, priority int32, signal chan struct{},
+) (*Subscription, error) {
 	if err := shard.serves(ctx); errors.Is(err, ErrQueueGone) {
 		return nil, ErrNotFound
 	} else if err != nil {
@@ -169,7 +178,7 @@ func (b *Broker) attach(ctx context.Context, def machine.QueueDef, shard *shard,
 		return nil, errCutOff
 	}
 	s := &Subscription{
-		b: b, shard: shard, queue: def, id: id, signal: make(chan struct{}, 1),
+		b: b, shard: shard, queue: def, id: id, signal: signal,
 		done: make(chan struct{}), prefetch: prefetch, priority: priority, alarm: machine.Never, verdicts: newVerdicts(),
 	}
 	shard.register(s)

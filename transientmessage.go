@@ -482,7 +482,7 @@ func (s *Subscription) balance(j *merge) {
 		s.mu.Unlock()
 		return
 	}
-	shut := j.paused || j.base >= j.prefetch
+	shut := j.paused || j.base >= j.prefetch || s.aside.Load()
 	same := shut == j.shut
 	j.shut = shut
 	s.mu.Unlock()

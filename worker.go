@@ -2,9 +2,7 @@ package bourse
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 
@@ -143,9 +141,9 @@ func RetryAfter(err error, pause time.Duration) error {
 //
 // In a cluster a Work begins again by itself if this node was out of touch with the others, which ends its deliveries.
 //
-// StartWork returns the errors that come before the first delivery early.
+// StartWork returns the errors that come before the first delivery early. WorkQueues serves several queues.
 func (b *Broker) Work(ctx context.Context, queue string, h Handler, opts WorkOptions) error {
-	w, err := b.startWork(ctx, queue, h, opts)
+	w, err := b.startWork(ctx, []weighted{{queue, 1}}, h, opts)
 	return b.work(ctx, w, err)
 }
 
@@ -156,7 +154,7 @@ func (b *Broker) work(ctx context.Context, w *work, err error) error {
 			return err
 		}
 		for before := w; ; { // again if the session is lost while it subscribes
-			w, err = b.startWork(ctx, before.sub.queue.Name, before.h, before.opts)
+			w, err = b.beginWork(ctx, before.assignment)
 			if err != nil && b.isDrained() {
 				return b.open() // nil in a Shutdown, which a node without the others ends like this
 			}
@@ -195,7 +193,11 @@ type Worker struct {
 // prevents that, such as ErrNotFound or ErrTooMany. The Work stops when ctx ends or the broker shuts down. The Worker
 // tells when it has stopped, and its error.
 func (b *Broker) StartWork(ctx context.Context, queue string, h Handler, opts WorkOptions) (*Worker, error) {
-	w, err := b.startWork(ctx, queue, h, opts)
+	return b.startWorker(ctx, []weighted{{queue, 1}}, h, opts)
+}
+
+func (b *Broker) startWorker(ctx context.Context, queues []weighted, h Handler, opts WorkOptions) (*Worker, error) {
+	w, err := b.startWork(ctx, queues, h, opts)
 	if err != nil {
 		return nil, err
 	}
@@ -229,27 +231,57 @@ func (w *Worker) Wait(ctx context.Context) error {
 	return w.err
 }
 
-// startWork subscribes. It returns nil without an error if ctx has ended.
-func (b *Broker) startWork(ctx context.Context, queue string, h Handler, opts WorkOptions) (*work, error) {
-	opts, err := opts.withDefaults()
+// assignment is what a Work was asked to do.
+type assignment struct {
+	queues []weighted // by name
+	h      Handler
+	opts   WorkOptions // with defaults
+	once   bool        // WorkOne
+}
+
+// assign checks the arguments of a Work.
+func (b *Broker) assign(queues []weighted, h Handler, opts WorkOptions) (a assignment, err error) {
+	a = assignment{queues: queues, h: h}
+	if a.opts, err = opts.withDefaults(); err == nil {
+		err = checkWeights(queues)
+	}
 	if err == nil && h == nil {
 		err = engine.Invalid("Handler", "is nil")
 	}
 	if err != nil {
-		return nil, errorf("work on %.255q: %w", queue, err)
+		return a, a.describe(err)
 	}
+	return a, nil
+}
+
+func (a *assignment) describe(err error) error {
+	return errorf("work on %s: %w", quoted(a.queues), err)
+}
+
+// startWork checks the arguments and subscribes. It returns nil without an error if ctx has ended.
+func (b *Broker) startWork(ctx context.Context, queues []weighted, h Handler, opts WorkOptions) (*work, error) {
+	a, err := b.assign(queues, h, opts)
+	if err != nil {
+		return nil, err
+	}
+	return b.beginWork(ctx, a)
+}
+
+// beginWork subscribes. It returns nil without an error if ctx has ended.
+func (b *Broker) beginWork(ctx context.Context, a assignment) (*work, error) {
 	safe := b.shield(ctx)
 	if safe.Err() != nil {
 		return nil, nil
 	}
 	if !b.workStarts() {
-		return nil, errorf("work on %.255q: %w", queue, ErrClosed)
+		return nil, a.describe(ErrClosed)
 	}
+	w := &work{b: b, assignment: a, ctx: safe, from: context.WithoutCancel(ctx), told: make(chan struct{}), over: make(chan struct{})}
 	subscribing, end := b.untilDrained(safe)
-	sub, err := b.Subscribe(subscribing, queue, SubscribeOptions{Prefetch: opts.Prefetch, Priority: opts.Priority})
+	err := w.subscribe(subscribing)
 	end()
 	if err != nil && b.isDrained() {
-		err = errorf("work on %.255q: %w", queue, ErrClosed)
+		err = a.describe(ErrClosed)
 	}
 	if err != nil {
 		b.workEnds()
@@ -258,31 +290,30 @@ func (b *Broker) startWork(ctx context.Context, queue string, h Handler, opts Wo
 		}
 		return nil, err
 	}
-	return &work{
-		b: b, sub: sub, h: h, opts: opts, ctx: safe, from: context.WithoutCancel(ctx), extender: newExtender(sub, opts.AutoExtend),
-		told: make(chan struct{}), times: b.handlerTimes(sub.queue.ID),
-	}, nil
+	return w, nil
 }
 
 // work is one call of Work.
 type work struct {
-	b    *Broker
-	sub  *Subscription
-	h    Handler
-	opts WorkOptions
-	ctx  context.Context // of the caller, shielded
-	from context.Context // handlers get its values
+	b *Broker
+	assignment
+	ctx   context.Context // of the caller, shielded
+	from  context.Context // handlers get its values
+	lanes []*lane         // one for each subscription
+	turns *turns          // nil if there is one lane
 
-	extender *extender
-	times    *stopwatch    // of the handlers
-	told     chan struct{} // closed when the handlers are told to stop
-	hollow   sync.Once     // to log only once that a handler returned a nil pointer as its error
+	told   chan struct{}  // closed when the handlers are told to stop
+	over   chan struct{}  // closed under mu when the subscriptions are about to be closed
+	beside sync.WaitGroup // the goroutines of spawn
+	hollow sync.Once      // to log only once that a handler returned a nil pointer as its error
 
 	mu      invariant.Mutex // guards below; taken under Subscription.mu, before timeLimit.mu
 	running []*timeLimit
 	why     error // why the handlers were told to stop; nil before
-	lost    error // with which the subscription ended by itself
+	lost    error // with which a subscription ended by itself
+	lostIn  *lane // that of lost
 	cut     bool  // a handler was running at that moment
+	handled bool  // WorkOne has got its message
 }
 
 // returnTime is how long a Work waits for handlers to return after it has ended their ctx.
@@ -290,7 +321,6 @@ const returnTime = time.Second
 
 func (w *work) run() error {
 	defer w.b.workEnds()
-	defer w.extender.close()
 	intake, stopIntake := context.WithCancel(w.ctx) // ends when no more deliveries are to be taken
 	defer stopIntake()
 
@@ -302,7 +332,9 @@ func (w *work) run() error {
 		handlers.Go(func() {
 			returned := false
 			defer func() {
-				if !returned {
+				if w.once {
+					stopIntake()
+				} else if !returned {
 					start()
 				}
 			}()
@@ -318,14 +350,18 @@ func (w *work) run() error {
 		handlers.Wait()
 		close(done)
 	}()
-	w.sub.onEnd(w.lose)
+	for _, l := range w.lanes {
+		l.sub.onEnd(l.lose)
+	}
 	select {
 	case <-intake.Done():
 	case <-w.b.draining:
 	case <-w.told:
 	}
 	stopIntake()
-	paused := w.sub.stop()
+	for _, l := range w.lanes {
+		l.sub.stop()
+	}
 	grace := make(chan struct{})
 	stopGrace := w.b.clock.AfterFunc(w.opts.Grace, func() { close(grace) })
 	defer stopGrace()
@@ -344,28 +380,30 @@ func (w *work) run() error {
 	case <-last:
 		deaf = true
 	}
-	<-paused
-	closed := w.sub.Close()
+	closed := w.unsubscribe()
 	w.mu.Lock()
-	why, lost, cut := w.why, w.lost, w.cut
+	why, lost, lostIn, cut := w.why, w.lost, w.lostIn, w.cut
 	w.mu.Unlock()
 	if lost == nil {
 		lost = w.b.open()
 	}
 	switch {
 	case deaf:
-		return errors.Join(errorf("work on %.255q: handlers still run: %w", w.sub.queue.Name, why), closed)
-	case lost != nil && (cut || w.ctx.Err() == nil):
-		return errorf("work on %.255q: %w", w.sub.queue.Name, lost)
+		return errors.Join(w.describe(errorf("handlers still run: %w", why)), closed)
+	case lost == nil || !cut && w.ctx.Err() != nil:
+		return closed
+	case lostIn != nil:
+		return errorf("work on %.255q: %w", lostIn.name, lost)
 	}
-	return closed
+	return w.describe(lost)
 }
 
 // lose is called when the subscription has ended by itself. Its deliveries are lost, or will be now.
-func (w *work) lose(err error) {
+func (l *lane) lose(err error) {
+	w := l.w
 	w.mu.Lock()
 	if w.lost == nil {
-		w.lost, w.cut = err, len(w.running) > 0
+		w.lost, w.lostIn, w.cut = err, l, len(w.running) > 0
 	}
 	w.mu.Unlock()
 	w.stop(err)
@@ -408,22 +446,36 @@ func (w *work) end(limit *timeLimit) (told bool) {
 	return w.why != nil
 }
 
-// loop processes deliveries one after the other, until intake or the subscription ends.
+// loop processes deliveries one after the other, until intake or a subscription ends.
 func (w *work) loop(intake context.Context) {
+	var l *lane
 	for {
-		d, err := w.sub.Next(intake)
+		var d *Delivery
+		var err error
 		switch {
+		case w.turns != nil:
+			l, d, err = w.turns.next(intake, l)
+		case w.once:
+			l = w.lanes[0]
+			d, err = l.only()
+		default:
+			l = w.lanes[0]
+			d, err = l.sub.Next(intake)
+		}
+		switch {
+		case err == nil && d == nil:
+			return // WorkOne has found nothing
 		case err == nil:
-			w.handle(d)
+			w.handle(l, d)
 		case intake.Err() != nil:
 			return
 		case errors.Is(err, errUnreadable):
 			// The broker has settled this delivery, and the others go on.
-			w.b.log.Error("a message cannot be read", "queue", w.sub.queue.Name, "err", err)
-		case w.sub.Err() == nil:
+			w.b.log.Error("a message cannot be read", "queue", l.name, "err", err)
+		case l.sub.Err() == nil:
 			return // the subscription has been stopped, and intake is about to end
 		default:
-			w.lose(err)
+			l.lose(err)
 			return
 		}
 	}
@@ -444,22 +496,25 @@ type result struct {
 	stopped bool            // the handler stopped because its Work did
 }
 
-func (w *work) handle(d *Delivery) {
+func (w *work) handle(l *lane, d *Delivery) {
 	limit := newTimeLimit(w.from, w.b.clock, w.opts)
 	if !w.begin(limit) {
 		return // it returns to the queue with the subscription
 	}
 	d.loan.limit = limit
 	limit.move(d.ends()) // the deadline counts from when the message was sent, and it may have waited for this handler
-	extended := w.extender.begin(limit, d)
+	if w.turns != nil {
+		l.renew(d)
+	}
+	extended := l.extender.begin(limit, d)
 	j := job{d.Queue, d.ID, d.Failures + 1}
 	r := result{verdict: machine.VerdictNack, pause: -1, note: "the handler called runtime.Goexit"}
 	defer func() {
-		w.extender.end(extended)
+		l.extender.end(extended)
 		limit.end(nil)
-		w.settle(d, &j, &r, w.end(limit))
+		w.settle(l, d, &j, &r, w.end(limit))
 	}()
-	w.timedCall(limit, d, &j, &r)
+	w.timedCall(l.times, limit, d, &j, &r)
 }
 
 // stopped reports whether err says that the handler stopped because its Work did.
@@ -489,8 +544,8 @@ func (r *result) take(err error) {
 
 // paused waits until the queue sends this Work nothing more. It returns false if the handlers are told to stop before
 // that.
-func (w *work) paused() bool {
-	paused := w.sub.stop()
+func (w *work) paused(l *lane) bool {
+	paused := l.sub.stop()
 	select {
 	case <-paused:
 		return true
@@ -507,10 +562,10 @@ func (w *work) paused() bool {
 // settle settles a delivery with the result of its handler. If the handler stopped because its Work did, its error is
 // no failure of the message. The message is then released as soon as the queue would not send it to this Work again, or
 // returns with the subscription.
-func (w *work) settle(d *Delivery, j *job, r *result, told bool) {
+func (w *work) settle(l *lane, d *Delivery, j *job, r *result, told bool) {
 	if r.verdict != machine.VerdictAck && (told || r.stopped) {
 		w.b.log.Debug("a handler stopped", "queue", j.queue, "id", j.id, "attempt", j.attempt, "err", r.note)
-		if told || !w.paused() {
+		if told || !w.paused(l) {
 			return
 		}
 		*r = result{verdict: machine.VerdictRelease}
@@ -528,223 +583,5 @@ func (w *work) settle(d *Delivery, j *job, r *result, told bool) {
 			return
 		}
 		w.b.log.Debug("a result came too late", "queue", j.queue, "id", j.id, "attempt", j.attempt, "err", err)
-	}
-}
-
-// Codec converts values of T to message bodies and back. Publishers and handlers use the same one, so that they agree.
-type Codec[T any] interface {
-	// Encode returns the body for v, for Message.Body. The caller owns it.
-	Encode(v T) ([]byte, error)
-	// Decode returns the value in body, and does not keep body.
-	Decode(body []byte) (T, error)
-}
-
-// JSON is the Codec of encoding/json.
-func JSON[T any]() Codec[T] { return jsonCodec[T]{} }
-
-type jsonCodec[T any] struct{}
-
-func (jsonCodec[T]) Encode(v T) ([]byte, error) { return json.Marshal(v) }
-
-func (jsonCodec[T]) Decode(body []byte) (T, error) {
-	var v T
-	err := json.Unmarshal(body, &v)
-	return v, err
-}
-
-// Handle makes a Handler from a function that takes a T. A body that cannot be decoded is rejected, because it would
-// fail each time.
-func Handle[T any](codec Codec[T], h func(ctx context.Context, v T, d *Delivery) error) Handler {
-	return func(ctx context.Context, d *Delivery) error {
-		v, err := codec.Decode(d.Body)
-		if err != nil {
-			return Reject(fmt.Errorf("decode the body: %w", err))
-		}
-		return h(ctx, v, d)
-	}
-}
-
-// timeLimit is the ctx of a handler. It ends with context.DeadlineExceeded at the deadline of the delivery, which the
-// contexts of the standard library cannot do: theirs can neither be moved nor follow a Clock. A nil *timeLimit does
-// nothing.
-//
-// Most handlers are quick and only ask for the Deadline, if anything. So what ends, a context with its channel and a
-// timer, is made when somebody first asks for more.
-type timeLimit struct {
-	values context.Context // without an end; fixed, as are clock, most and auto
-	clock  Clock           // of the broker
-	most   time.Time       // the end by WorkOptions.Timeout; zero: none
-	auto   bool            // WorkOptions.AutoExtend
-	place  int             // in work.running; guarded by work.mu
-
-	once sync.Once
-	ctx  context.Context // what ends; written by once
-	done chan struct{}   // closed when the time is over; written by once
-
-	mu       invariant.Mutex // guards below; leaf lock
-	deadline time.Time
-	started  bool // there is a ctx, so there is a timer until ended
-	turn     int  // counts moves, so that a timer that was moved just as it fired does nothing
-	stop     func() bool
-	err      error                   // not nil: the time is over
-	tell     func()                  // ends ctx with err
-	cancel   context.CancelCauseFunc // ends ctx for another reason
-	ended    bool                    // nothing happens any more
-	cause    error                   // of that end
-}
-
-// newTimeLimit returns the ctx of a handler. The time starts with the first move.
-func newTimeLimit(values context.Context, clock Clock, opts WorkOptions) *timeLimit {
-	t := &timeLimit{values: values, clock: clock, auto: opts.AutoExtend}
-	if opts.Timeout > 0 {
-		t.most = clock.Now().Add(opts.Timeout)
-	}
-	return t
-}
-
-// Deadline implements context.Context: the end as it is now. With AutoExtend that is the end by Timeout, because the
-// deadline of the delivery is moved before it comes.
-func (t *timeLimit) Deadline() (time.Time, bool) {
-	if t.auto {
-		return t.most, true
-	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	now := t.clock.Now()
-	return now.Add(t.deadline.Sub(now)), true // with a monotonic reading, which others use to measure the remaining time
-}
-
-// Done implements context.Context.
-func (t *timeLimit) Done() <-chan struct{} { return t.context().Done() }
-
-// Err implements context.Context.
-func (t *timeLimit) Err() error { return t.context().Err() }
-
-// Value implements context.Context.
-func (t *timeLimit) Value(key any) any { return t.context().Value(key) }
-
-// context returns what ends.
-func (t *timeLimit) context() context.Context {
-	t.once.Do(func() {
-		t.done = make(chan struct{})
-		ctx, cancel := context.WithCancelCause(ending{t}) // calls AfterFunc
-		t.mu.Lock()
-		t.ctx, t.cancel, t.started = ctx, cancel, true
-		if !t.ended && !t.deadline.After(t.clock.Now()) {
-			t.err, t.ended = context.DeadlineExceeded, true
-		}
-		late, ended, cause := t.err != nil, t.ended, t.cause
-		if !ended {
-			t.startLocked()
-		}
-		t.mu.Unlock()
-		switch {
-		case late:
-			t.tellEnd()
-		case ended:
-			cancel(cause)
-		}
-	})
-	return t.ctx
-}
-
-// ending is the parent of the context that ends, because the standard library takes the error of a context only from
-// its parent.
-type ending struct{ t *timeLimit }
-
-func (e ending) Deadline() (time.Time, bool) { return e.t.Deadline() }
-func (e ending) Done() <-chan struct{}       { return e.t.done }
-func (e ending) Value(key any) any           { return e.t.values.Value(key) }
-
-func (e ending) Err() error {
-	e.t.mu.Lock()
-	defer e.t.mu.Unlock()
-	return e.t.err
-}
-
-// AfterFunc is called by package context, once and before there is a timer. Without it that package would start a
-// goroutine that waits for Done.
-func (e ending) AfterFunc(f func()) (stop func() bool) {
-	e.t.tell = f
-	return neverStops
-}
-
-func neverStops() bool { return false }
-
-// tellEnd ends the context because the time is over.
-func (t *timeLimit) tellEnd() {
-	close(t.done)
-	t.tell()
-}
-
-// move sets the end of the ctx to deadline, or to most if that comes first.
-func (t *timeLimit) move(deadline time.Time) {
-	if t == nil {
-		return
-	}
-	if !t.most.IsZero() && t.most.Before(deadline) {
-		deadline = t.most
-	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.deadline = deadline; t.started && !t.ended {
-		t.startLocked()
-	}
-}
-
-// startLocked sets the timer.
-func (t *timeLimit) startLocked() {
-	if t.stop != nil {
-		t.stop()
-	}
-	t.turn++
-	turn := t.turn
-	t.stop = t.clock.AfterFunc(t.deadline.Sub(t.clock.Now()), func() { t.expire(turn) })
-}
-
-// late reports whether the time is over.
-func (t *timeLimit) late() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.err != nil || !t.deadline.After(t.clock.Now())
-}
-
-// expire ends the ctx because its time is over. If turn is not 0 it does so only if the limit was not moved since.
-func (t *timeLimit) expire(turn int) {
-	if t == nil {
-		return
-	}
-	t.mu.Lock()
-	if t.ended || turn != 0 && turn != t.turn {
-		t.mu.Unlock()
-		return
-	}
-	t.err = context.DeadlineExceeded
-	t.endLocked()
-	started := t.started
-	t.mu.Unlock()
-	if started { // otherwise context does it
-		t.tellEnd()
-	}
-}
-
-// end ends the ctx for another reason.
-func (t *timeLimit) end(cause error) {
-	t.mu.Lock()
-	if !t.ended {
-		t.cause = cause
-	}
-	t.endLocked()
-	cancel := t.cancel
-	t.mu.Unlock()
-	if cancel != nil {
-		cancel(cause)
-	}
-}
-
-func (t *timeLimit) endLocked() {
-	t.ended = true
-	if t.stop != nil {
-		t.stop()
 	}
 }

@@ -1,0 +1,194 @@
+package bourse
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/boursemq/bourse/internal/invariant"
+)
+
+// timeLimit is the ctx of a handler. It ends with context.DeadlineExceeded at the deadline of the delivery, which the
+// contexts of the standard library cannot do: theirs can neither be moved nor follow a Clock. A nil *timeLimit does
+// nothing.
+//
+// Most handlers are quick and only ask for the Deadline, if anything. So what ends, a context with its channel and a
+// timer, is made when somebody first asks for more.
+type timeLimit struct {
+	values context.Context // without an end; fixed, as are clock, most and auto
+	clock  Clock           // of the broker
+	most   time.Time       // the end by WorkOptions.Timeout; zero: none
+	auto   bool            // WorkOptions.AutoExtend
+	place  int             // in work.running; guarded by work.mu
+
+	once sync.Once
+	ctx  context.Context // what ends; written by once
+	done chan struct{}   // closed when the time is over; written by once
+
+	mu       invariant.Mutex // guards below; leaf lock
+	deadline time.Time
+	started  bool // there is a ctx, so there is a timer until ended
+	turn     int  // counts moves, so that a timer that was moved just as it fired does nothing
+	stop     func() bool
+	err      error                   // not nil: the time is over
+	tell     func()                  // ends ctx with err
+	cancel   context.CancelCauseFunc // ends ctx for another reason
+	ended    bool                    // nothing happens any more
+	cause    error                   // of that end
+}
+
+// newTimeLimit returns the ctx of a handler. The time starts with the first move.
+func newTimeLimit(values context.Context, clock Clock, opts WorkOptions) *timeLimit {
+	t := &timeLimit{values: values, clock: clock, auto: opts.AutoExtend}
+	if opts.Timeout > 0 {
+		t.most = clock.Now().Add(opts.Timeout)
+	}
+	return t
+}
+
+// Deadline implements context.Context: the end as it is now. With AutoExtend that is the end by Timeout, because the
+// deadline of the delivery is moved before it comes.
+func (t *timeLimit) Deadline() (time.Time, bool) {
+	if t.auto {
+		return t.most, true
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := t.clock.Now()
+	return now.Add(t.deadline.Sub(now)), true // with a monotonic reading, which others use to measure the remaining time
+}
+
+// Done implements context.Context.
+func (t *timeLimit) Done() <-chan struct{} { return t.context().Done() }
+
+// Err implements context.Context.
+func (t *timeLimit) Err() error { return t.context().Err() }
+
+// Value implements context.Context.
+func (t *timeLimit) Value(key any) any { return t.context().Value(key) }
+
+// context returns what ends.
+func (t *timeLimit) context() context.Context {
+	t.once.Do(func() {
+		t.done = make(chan struct{})
+		ctx, cancel := context.WithCancelCause(ending{t}) // calls AfterFunc
+		t.mu.Lock()
+		t.ctx, t.cancel, t.started = ctx, cancel, true
+		if !t.ended && !t.deadline.After(t.clock.Now()) {
+			t.err, t.ended = context.DeadlineExceeded, true
+		}
+		late, ended, cause := t.err != nil, t.ended, t.cause
+		if !ended {
+			t.startLocked()
+		}
+		t.mu.Unlock()
+		switch {
+		case late:
+			t.tellEnd()
+		case ended:
+			cancel(cause)
+		}
+	})
+	return t.ctx
+}
+
+// ending is the parent of the context that ends, because the standard library takes the error of a context only from
+// its parent.
+type ending struct{ t *timeLimit }
+
+func (e ending) Deadline() (time.Time, bool) { return e.t.Deadline() }
+func (e ending) Done() <-chan struct{}       { return e.t.done }
+func (e ending) Value(key any) any           { return e.t.values.Value(key) }
+
+func (e ending) Err() error {
+	e.t.mu.Lock()
+	defer e.t.mu.Unlock()
+	return e.t.err
+}
+
+// AfterFunc is called by package context, once and before there is a timer. Without it that package would start a
+// goroutine that waits for Done.
+func (e ending) AfterFunc(f func()) (stop func() bool) {
+	e.t.tell = f
+	return neverStops
+}
+
+func neverStops() bool { return false }
+
+// tellEnd ends the context because the time is over.
+func (t *timeLimit) tellEnd() {
+	close(t.done)
+	t.tell()
+}
+
+// move sets the end of the ctx to deadline, or to most if that comes first.
+func (t *timeLimit) move(deadline time.Time) {
+	if t == nil {
+		return
+	}
+	if !t.most.IsZero() && t.most.Before(deadline) {
+		deadline = t.most
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.deadline = deadline; t.started && !t.ended {
+		t.startLocked()
+	}
+}
+
+// startLocked sets the timer.
+func (t *timeLimit) startLocked() {
+	if t.stop != nil {
+		t.stop()
+	}
+	t.turn++
+	turn := t.turn
+	t.stop = t.clock.AfterFunc(t.deadline.Sub(t.clock.Now()), func() { t.expire(turn) })
+}
+
+// late reports whether the time is over.
+func (t *timeLimit) late() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.err != nil || !t.deadline.After(t.clock.Now())
+}
+
+// expire ends the ctx because its time is over. If turn is not 0 it does so only if the limit was not moved since.
+func (t *timeLimit) expire(turn int) {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	if t.ended || turn != 0 && turn != t.turn {
+		t.mu.Unlock()
+		return
+	}
+	t.err = context.DeadlineExceeded
+	t.endLocked()
+	started := t.started
+	t.mu.Unlock()
+	if started { // otherwise context does it
+		t.tellEnd()
+	}
+}
+
+// end ends the ctx for another reason.
+func (t *timeLimit) end(cause error) {
+	t.mu.Lock()
+	if !t.ended {
+		t.cause = cause
+	}
+	t.endLocked()
+	cancel := t.cancel
+	t.mu.Unlock()
+	if cancel != nil {
+		cancel(cause)
+	}
+}
+
+func (t *timeLimit) endLocked() {
+	t.ended = true
+	if t.stop != nil {
+		t.stop()
+	}
+}

@@ -1,0 +1,101 @@
+package jobtest
+
+import (
+	"context"
+	"strings"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/patience"
+)
+
+// workQueues starts a Work on several queues, which stops at the end of the case.
+func (c *callers) workQueues(weights map[string]int, h bourse.Handler, opts bourse.WorkOptions) *bourse.Worker {
+	c.Helper()
+	w, err := c.next().StartWorkQueues(c.ctx, weights, h, opts)
+	require.NoError(c, err)
+	c.Cleanup(func() { patience.Within("the end of a Work", func() { <-w.Done() }) })
+	return w
+}
+
+// fill puts n empty messages into a queue.
+func (c *callers) fill(queue string, n int) {
+	c.Helper()
+	ms := make([]bourse.Message, n)
+	for i := range ms {
+		ms[i] = bourse.Message{RoutingKey: queue, Mandatory: true}
+	}
+	require.NoError(c, c.next().PublishBatch(c.ctx, ms))
+}
+
+func init() {
+	features["workqueues"] = map[string]func(c *callers){
+		"weights give shares, and an empty queue leaves its share to the others": func(c *callers) {
+			c.declare(bourse.Queue{Name: c.q}, bourse.Queue{Name: c.r}, bourse.Queue{Name: c.x})
+			c.fill(c.q, 40)
+			c.fill(c.r, 40)
+			from := make(chan string, 80)
+			c.workQueues(map[string]int{c.q: 4, c.r: 1, c.x: 100}, func(_ context.Context, d *bourse.Delivery) error {
+				from <- d.Queue[len(d.Queue)-1:]
+				return nil
+			}, bourse.WorkOptions{})
+			order := ""
+			for range 80 {
+				order += receive(c, from)
+			}
+			// 32 by the weights. A log that takes more than a second for an answer costs its queue a turn.
+			require.InDelta(c, 32, strings.Count(order[:40], "q"), 4, order)
+		},
+		"a job does not wait behind a long one while another Work is free": func(c *callers) {
+			c.declare(bourse.Queue{Name: c.q}, bourse.Queue{Name: c.r})
+			began, goOn := make(chan string, 3), make(chan struct{})
+			c.workQueues(map[string]int{c.q: 1, c.r: 1}, func(_ context.Context, d *bourse.Delivery) error {
+				began <- d.ID
+				select {
+				case <-goOn:
+				case <-c.ctx.Done():
+				}
+				return nil
+			}, bourse.WorkOptions{AutoExtend: true, Priority: 1})
+			require.Equal(c, c.enqueue(c.q, bourse.Message{}), receive(c, began))
+			id := c.enqueue(c.r, bourse.Message{})
+			other, err := c.next().Subscribe(c.ctx, c.r, bourse.SubscribeOptions{})
+			require.NoError(c, err)
+			d, err := other.Next(c.ctx)
+			require.NoError(c, err)
+			require.Equal(c, id, d.ID)
+			require.Zero(c, d.Failures)
+			require.NoError(c, other.Close())
+			close(goOn)
+			require.Equal(c, id, receive(c, began), "the first Work serves the queue again")
+		},
+		"a queue that is deleted ends the Work, and the others lose nothing": func(c *callers) {
+			c.declare(bourse.Queue{Name: c.q}, bourse.Queue{Name: c.r})
+			began := make(chan string, 1)
+			w := c.workQueues(map[string]int{c.q: 1, c.r: 1}, func(ctx context.Context, d *bourse.Delivery) error {
+				began <- d.ID
+				<-ctx.Done()
+				return ctx.Err()
+			}, bourse.WorkOptions{})
+			require.Equal(c, c.enqueue(c.q, bourse.Message{}), receive(c, began))
+			require.NoError(c, c.next().Delete(c.ctx, bourse.Queue{Name: c.r}))
+			err := w.Wait(c.ctx)
+			require.ErrorIs(c, err, bourse.ErrQueueGone)
+			require.ErrorContains(c, err, c.r)
+			require.Zero(c, c.comes(c.q, func(s bourse.QueueStats) bool { return s.Ready == 1 && s.Consumers == 0 }).Failed)
+		},
+		"WorkOne takes one message": func(c *callers) {
+			c.declare(bourse.Queue{Name: c.q, SingleActiveConsumer: true})
+			var got []string
+			h := func(_ context.Context, d *bourse.Delivery) error { got = append(got, d.ID); return nil }
+			want := []string{c.enqueue(c.q, bourse.Message{}), c.enqueue(c.q, bourse.Message{})}
+			require.NoError(c, c.next().WorkOne(c.ctx, c.q, h, bourse.WorkOptions{Concurrency: 4}))
+			require.Equal(c, want[:1], got)
+			require.NoError(c, c.next().WorkOne(c.ctx, c.q, h, bourse.WorkOptions{}))
+			require.ErrorIs(c, c.next().WorkOne(c.ctx, c.q, h, bourse.WorkOptions{}), bourse.ErrEmpty)
+			require.Equal(c, want, got)
+			require.EqualValues(c, 2, c.comes(c.q, func(s bourse.QueueStats) bool { return s.Acked == 2 }).Delivered)
+		},
+	}
+}

@@ -1,0 +1,119 @@
+package bourse
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/boursemq/bourse/engine"
+)
+
+// MaxQueueWeight is the highest weight of a queue in WorkQueues.
+const MaxQueueWeight = 1_000_000
+
+// WorkQueues is Work on several queues with one pool of handlers: opts.Concurrency counts for all of them together.
+// weights has the name of each queue and its weight, 1 to MaxQueueWeight.
+//
+//	err := b.WorkQueues(ctx, map[string]int{"urgent": 6, "normal": 3, "bulk": 1}, h, bourse.WorkOptions{Concurrency: 8})
+//
+// While several queues have messages, their handlers begin in the ratio of the weights, evenly mixed. The share of a queue
+// without messages goes to the others, and the queue cannot claim it back later. Weights count messages, not the time
+// that handlers take.
+//
+// opts.Prefetch counts for each queue. So messages wait for a handler even with the default, and if the process dies each
+// of them has failed once. A message that has waited for a second or two goes back to its queue, without a failure, if
+// another consumer has room for it. A handler has at least nine tenths of Queue.AckDeadline, however long its message
+// has waited.
+//
+// It stops as Work does. If one of the subscriptions ends by itself all of them end, and the error names that queue.
+func (b *Broker) WorkQueues(ctx context.Context, weights map[string]int, h Handler, opts WorkOptions) error {
+	w, err := b.startWork(ctx, byName(weights), h, opts)
+	return b.work(ctx, w, err)
+}
+
+// StartWorkQueues runs WorkQueues in the background, as StartWork runs Work. It returns when all queues deliver to it.
+func (b *Broker) StartWorkQueues(ctx context.Context, weights map[string]int, h Handler, opts WorkOptions) (*Worker, error) {
+	return b.startWorker(ctx, byName(weights), h, opts)
+}
+
+// WorkOne is Work for one message: it runs h on the next message of queue, and returns when the result has settled it.
+// It does not wait for a message: if the queue delivers none now the error is ErrEmpty. It is for tests and tools, since
+// each call subscribes and unsubscribes. opts.Concurrency and opts.Prefetch have no effect.
+//
+// The error is not that of h. Other errors are those of Work, and ctx.Err() if ctx ends before there is a message.
+func (b *Broker) WorkOne(ctx context.Context, queue string, h Handler, opts WorkOptions) error {
+	a, err := b.assign([]weighted{{queue, 1}}, h, opts)
+	if err != nil {
+		return err
+	}
+	a.once, a.opts.Concurrency, a.opts.Prefetch = true, 1, 1
+	safe := b.shield(ctx)
+	names, err := b.queuesOf(safe, queue)
+	if err != nil {
+		return a.describe(err)
+	}
+	for _, name := range names {
+		one := a
+		one.queues = []weighted{{name, 1}}
+		w, err := b.beginWork(ctx, one)
+		if w != nil {
+			err = w.run()
+		}
+		if err != nil || w != nil && w.handled {
+			return err
+		}
+	}
+	if err := safe.Err(); err != nil {
+		return a.describe(err)
+	}
+	return a.describe(ErrEmpty)
+}
+
+// queuesOf returns the queues that a Work on name subscribes to. They share the weight of the name, and take turns.
+func (b *Broker) queuesOf(_ context.Context, name string) ([]string, error) {
+	return []string{name}, nil
+}
+
+// weighted is the name of a queue with its weight.
+type weighted struct {
+	name   string
+	weight int
+}
+
+func byName(weights map[string]int) (all []weighted) {
+	for _, name := range slices.Sorted(maps.Keys(weights)) {
+		all = append(all, weighted{name, weights[name]})
+	}
+	return all
+}
+
+func checkWeights(queues []weighted) error {
+	if len(queues) == 0 {
+		return engine.Invalid("weights", "names no queue")
+	}
+	for _, q := range queues {
+		if q.weight < 1 || q.weight > MaxQueueWeight {
+			return engine.Invalid("weights", "queue %.255q has %d, must be 1 to %d", q.name, q.weight, MaxQueueWeight)
+		}
+	}
+	return nil
+}
+
+// quoted names queues for an error: the first few of them.
+func quoted(queues []weighted) string {
+	const most = 3
+	var names []string
+	for _, q := range queues[:min(len(queues), most)] {
+		names = append(names, fmt.Sprintf("%.255q", q.name))
+	}
+	switch text := strings.Join(names, ", "); {
+	case len(queues) == 0:
+		return "queues"
+	case len(queues) > most:
+		return fmt.Sprintf("%s and %d more", text, len(queues)-most)
+	default:
+		return text
+	}
+}

@@ -1,0 +1,270 @@
+package bourse
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// turns decides which lane a free handler serves next, in a Work with several of them.
+//
+// Each name has a share, which is due after a distance. The share that is due first and has a delivery is served, and is due again after
+// its stride, the inverse of its weight. A share without deliveries stays due, and saves nothing up.
+//
+// An empty buffer does not mean an empty queue: the next delivery comes only when the log has the verdict on an earlier one. If the turn
+// passed on then, a Work with one handler would serve two queues alternately, whatever their weights. So the handlers wait for that.
+type turns struct {
+	w      *work         // fixed, as signal is
+	signal chan struct{} // that of all its subscriptions
+
+	mu       invariant.Mutex // guards below, and the laneTurn of each lane; taken before shard.mu and Subscription.mu
+	shares   []*share        // by due
+	starting []*lane         // those that have not had a whole prefetch yet
+	parked   []*lane         // those that stand aside until a handler is free
+	free     int             // handlers that are in next
+	stop     func() bool     // stops the timer of look; nil: there is none
+	closed   bool
+}
+
+// share is the lanes of one name.
+type share struct {
+	lanes  []*lane
+	next   int // the lane that is asked first
+	stride int64
+	due    int64
+}
+
+// wholeTurn is the stride of weight 1. The weights 1 to 16 divide it, and for the others the rest is less than a billionth.
+const wholeTurn = 720720 << 40
+
+// laneTurn is what turns knows of a lane.
+type laneTurn struct {
+	taken   int32           // deliveries, up to the prefetch
+	settled bool            // a handler has returned since the queue was last asked
+	asking  bool            // a goroutine waits for the log
+	awaited bool            // and the handlers wait for that goroutine
+	seen    uint64          // tag of the head of the buffer at the last look
+	wanted  chan struct{}   // of a parked lane; closed when a handler is free
+	back    <-chan struct{} // of a parked lane; see standAside
+}
+
+// turnPatience is how long the handlers wait for the log of one queue while another has messages. It is also the time between two looks.
+const turnPatience = time.Second
+
+func newTurns(w *work, shares []*share, signal chan struct{}) *turns {
+	for _, s := range shares {
+		s.due = s.stride / 2 // the heaviest is first, and a light one comes in the middle of a round
+	}
+	slices.SortStableFunc(shares, func(a, b *share) int { return cmp.Compare(a.due, b.due) })
+	return &turns{w: w, signal: signal, shares: shares, starting: slices.Clone(w.lanes)}
+}
+
+// next is Subscription.Next for all lanes. last is the lane that this handler has served before, or nil. An error comes with its lane,
+// unless it is that of ctx.
+func (t *turns) next(ctx context.Context, last *lane) (*lane, *Delivery, error) {
+	for {
+		l, got, err := t.wait(ctx, last)
+		if err != nil {
+			return l, nil, err
+		}
+		if d, err := l.read(&got); d != nil || err != nil {
+			return l, d, err
+		}
+		last = l
+	}
+}
+
+func (t *turns) wait(ctx context.Context, last *lane) (l *lane, got lent, err error) {
+	defer t.wake() // there may be more, for another handler
+	if err := ctx.Err(); err != nil {
+		return nil, got, err
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if last != nil {
+		last.settled = true
+	}
+	t.free++
+	for l == nil && err == nil {
+		t.unparkLocked()
+		if l, got, err = t.takeLocked(); l == nil {
+			t.mu.Unlock()
+			select {
+			case <-t.signal:
+			case <-ctx.Done():
+			}
+			err = ctx.Err()
+			t.mu.Lock()
+		}
+	}
+	if t.free--; t.free == 0 && t.stop == nil && !t.closed {
+		t.stop = t.w.b.clock.AfterFunc(turnPatience, t.look)
+	}
+	return l, got, err
+}
+
+func (t *turns) wake() {
+	select {
+	case t.signal <- struct{}{}:
+	default:
+	}
+}
+
+// takeLocked takes the delivery whose turn it is. The lane is nil if the handlers have to wait.
+func (t *turns) takeLocked() (*lane, lent, error) {
+	if l := t.suspectLocked(); l != nil {
+		if got, ok, err := t.pollLocked(l); ok || err != nil {
+			return l, got, err
+		}
+	}
+	for i, s := range t.shares {
+		for range s.lanes {
+			l := s.lanes[s.next]
+			if i > 0 {
+				if _, has := l.head(); has && t.awaitsLocked(t.shares[:i]) {
+					return nil, lent{}, nil
+				}
+			}
+			s.next = (s.next + 1) % len(s.lanes)
+			if got, ok, err := t.pollLocked(l); ok || err != nil {
+				t.servedLocked(i)
+				return l, got, err
+			}
+		}
+	}
+	return nil, lent{}, nil
+}
+
+func (t *turns) pollLocked(l *lane) (lent, bool, error) {
+	got, ok, err := l.poll()
+	if ok && l.taken < l.sub.prefetch {
+		if l.taken++; l.taken == l.sub.prefetch {
+			t.starting = slices.DeleteFunc(t.starting, func(other *lane) bool { return other == l })
+		}
+	}
+	return got, ok, err
+}
+
+// servedLocked moves the share at i to its next turn.
+func (t *turns) servedLocked(i int) {
+	s := t.shares[i]
+	if passed := s.due; passed > 0 {
+		for _, other := range t.shares {
+			other.due = max(other.due-passed, 0)
+		}
+	}
+	for s.due = s.stride; i+1 < len(t.shares) && t.shares[i+1].due <= s.due; i++ {
+		t.shares[i], t.shares[i+1] = t.shares[i+1], s
+	}
+}
+
+// suspectLocked returns the lane to serve out of turn, or nil. A message that kills its process fails together with all that waited for
+// a handler. If each new process began with it, they would die together. So of the first deliveries those that have failed go first, and
+// among them those with the fewest failures. The order among equals is reversed with each failure.
+func (t *turns) suspectLocked() (first *lane) {
+	var fewest uint32
+	for _, l := range t.starting {
+		if h, ok := l.head(); ok && h.failures > 0 && (first == nil || h.failures < fewest || h.failures == fewest && fewest%2 == 1) {
+			first, fewest = l, h.failures
+		}
+	}
+	return first
+}
+
+// awaitsLocked reports whether a delivery may be on its way to one of the shares, whose buffers were empty a moment ago.
+func (t *turns) awaitsLocked(shares []*share) (awaits bool) {
+	for _, s := range shares {
+		for _, l := range s.lanes {
+			if l.settled && !l.asking {
+				l.settled = false
+				t.awaitLocked(l, l.catchUp)
+			}
+			awaits = awaits || l.awaited
+		}
+	}
+	return awaits
+}
+
+// catchUp returns when the queue has sent what the verdicts so far have made room for.
+func (l *lane) catchUp() {
+	ready := false
+	l.look(func(q *machine.Queue) { ready = q.Stats().Ready > 0 })
+	if s := l.sub; ready {
+		_, _ = s.shard.call(s.b.members.lifetime(s.id), passing, machine.AppendTick) // after an error the turn passes on
+	}
+}
+
+// awaitLocked keeps the turn for l until f has returned, for at most turnPatience.
+func (t *turns) awaitLocked(l *lane, f func()) {
+	end := func(returned bool) {
+		t.mu.Lock()
+		l.awaited, l.asking = false, l.asking && !returned
+		t.mu.Unlock()
+		t.wake()
+	}
+	l.asking = t.w.spawn(func() {
+		stop := t.w.b.clock.AfterFunc(turnPatience, func() { end(false) })
+		f()
+		stop()
+		end(true)
+	})
+	l.awaited = l.asking
+}
+
+// look parks the lanes whose first delivery has waited since the last look, if another consumer has room for it. It runs on a goroutine
+// of the clock, as long as all handlers are busy.
+func (t *turns) look() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.stop = nil; t.closed || t.free > 0 {
+		return
+	}
+	for _, l := range t.w.lanes {
+		h, has := l.head()
+		if has && h.tag == l.seen && l.othersHaveRoom() {
+			t.parkLocked(l)
+		}
+		l.seen = h.tag
+	}
+	t.stop = t.w.b.clock.AfterFunc(turnPatience, t.look)
+}
+
+// parkLocked gives back what waits in l, which gets nothing more until a handler is free.
+func (t *turns) parkLocked(l *lane) {
+	wanted := make(chan struct{})
+	if back := l.standAside(func() {
+		l.sub.giveBack()
+		select {
+		case <-wanted:
+		case <-t.w.over:
+		}
+	}); back != nil {
+		l.wanted, l.back, t.parked = wanted, back, append(t.parked, l)
+	}
+}
+
+func (t *turns) unparkLocked() {
+	for _, l := range t.parked {
+		close(l.wanted)
+		if back := l.back; !l.asking {
+			t.awaitLocked(l, func() { <-back })
+		}
+	}
+	t.parked = nil
+}
+
+// close stops the timer. t may be nil.
+func (t *turns) close() {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.closed = true; t.stop != nil {
+		t.stop()
+	}
+}
