@@ -76,3 +76,14 @@ func (s *Subscription) aborted(tag uint64) {
 		whole.abort(s, tag)
 	}
 }
+
+// abort ends the ctx of the handler that has a delivery. It is an abortFunc.
+func (w *work) abort(of *Subscription, tag uint64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, limit := range w.running {
+		if limit.loan.sub == of && limit.loan.tag == tag {
+			limit.end(ErrAborted)
+		}
+	}
+}

@@ -19,6 +19,7 @@ type timeLimit struct {
 	clock  Clock           // of the broker
 	most   time.Time       // the end by WorkOptions.Timeout; zero: none
 	auto   bool            // WorkOptions.AutoExtend
+	loan   *settlement     // of the delivery; set before it is in work.running
 	place  int             // in work.running; guarded by work.mu
 
 	once sync.Once

@@ -1,9 +1,12 @@
 package bourse_test
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
+	"runtime/debug"
+	"sync"
 	"testing"
 	"time"
 
@@ -147,4 +150,36 @@ func TestAbortBesideCancel(t *testing.T) {
 	close(finish)
 	patience.Until(t, func() bool { return statusOf(t, b, "last").State == bourse.JobDone })
 	require.Len(t, began, 1)
+}
+
+// lateClock calls late once, when a Work has taken a delivery and its handler has not begun.
+type lateClock struct {
+	*bourse.TestClock
+	late func()
+	once sync.Once
+}
+
+func (c *lateClock) Now() time.Time {
+	if bytes.Contains(debug.Stack(), []byte("newTimeLimit")) {
+		c.once.Do(c.late)
+	}
+	return c.TestClock.Now()
+}
+
+func TestAbortJustBeforeTheHandler(t *testing.T) {
+	taken, aborted := make(chan struct{}), make(chan struct{})
+	clock := &lateClock{TestClock: bourse.NewTestClock(time.Unix(1e9, 0)), late: func() { close(taken); <-aborted }}
+	b := open(t, bourse.Options{Clock: clock}, tracking)
+	began := make(chan string, 2)
+	_, err := b.StartWork(t.Context(), "q", func(_ context.Context, d *bourse.Delivery) error { began <- d.ID; return nil },
+		bourse.WorkOptions{Timeout: time.Minute})
+	require.NoError(t, err)
+	for _, id := range []string{"first", "second"} {
+		_, err := b.Enqueue(ctx, "q", bourse.Message{ID: id})
+		require.NoError(t, err)
+	}
+	patience.Within("the first delivery", func() { <-taken })
+	require.NoError(t, b.Abort(ctx, "q", "first"))
+	close(aborted)
+	require.Equal(t, "second", <-began)
 }

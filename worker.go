@@ -24,6 +24,7 @@ import (
 //   - With context.Canceled as soon as the subscription is lost, and the delivery with it, for example because the
 //     broker was closed or the queue deleted. context.Cause has the reason. An error of the handler is then not
 //     counted as a failure of the message.
+//   - With context.Canceled and the cause ErrAborted when Broker.Abort removes the message.
 //
 // ctx.Deadline returns the end as it is at the time of the call; with AutoExtend, that of Timeout. Call Extend before
 // you derive a context with a later end: context.WithTimeout sets no timer of its own for a time after ctx.Deadline, so
@@ -324,6 +325,9 @@ func (w *work) run() error {
 	intake, stopIntake := context.WithCancel(w.ctx) // ends when no more deliveries are to be taken
 	defer stopIntake()
 
+	for _, l := range w.lanes {
+		l.sub.onAbort(w.abort)
+	}
 	var handlers sync.WaitGroup
 	var start func()
 	start = func() {
@@ -498,8 +502,12 @@ type result struct {
 
 func (w *work) handle(l *lane, d *Delivery) {
 	limit := newTimeLimit(w.from, w.b.clock, w.opts)
-	if !w.begin(limit) {
+	if limit.loan = &d.loan; !w.begin(limit) {
 		return // it returns to the queue with the subscription
+	}
+	if errors.Is(d.loan.known(), ErrAborted) { // before begin, so w.abort may not have found it
+		w.end(limit)
+		return
 	}
 	d.loan.limit = limit
 	limit.move(d.ends()) // the deadline counts from when the message was sent, and it may have waited for this handler
@@ -577,7 +585,7 @@ func (w *work) settle(l *lane, d *Delivery, j *job, r *result, told bool) {
 	case err != nil && !errors.Is(err, ErrUnknownDelivery):
 		// ErrUnknownDelivery means that the handler has settled the delivery itself. ErrStaleDelivery and ErrClosed
 		// mean that the delivery is over: the message is elsewhere by now, and this result does not count.
-		if r.verdict == machine.VerdictAck && errors.Is(err, ErrStaleDelivery) {
+		if r.verdict == machine.VerdictAck && errors.Is(err, ErrStaleDelivery) && !errors.Is(err, ErrAborted) {
 			w.b.log.Warn("a handler was done after the deadline of its message, which others have got", "queue", j.queue, "id", j.id,
 				"attempt", j.attempt, "cure", "WorkOptions.AutoExtend, or a longer Queue.AckDeadline")
 			return
