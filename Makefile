@@ -49,7 +49,7 @@ RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|machine|sim|wire|zones))(/|$$
 .PHONY: replicate long rates flaky cluster leaders cluster-figures cluster-backlog cluster-damage raftlog
 .PHONY: watch
 .PHONY: lint cover windows rabbitmq otelbourse promtool
-.PHONY: browser
+.PHONY: browser outbox outbox-postgres
 
 help:             ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## */\1\t/p' Makefile | expand -t 15
@@ -187,6 +187,12 @@ replicate:        ## vet and test the module of the cluster, in full size and on
 
 otelbourse:       ## vet and test the module of traces
 	cd otelbourse && go vet ./... && go test -race ./...
+
+outbox:           ## the outbox on SQLite, killed at every step
+	cd examples/outbox && go test -count=1 ./...
+
+outbox-postgres:  ## the same on a PostgreSQL that it starts; needs Debian's package postgresql; not in CI
+	.ci/postgres
 
 promtool:         ## Prometheus's own tool checks a scrape, the alert rules and the dashboard; needs Debian's package prometheus
 	go test -count=1 -tags promtool -run '^TestPromtool$$' -v ./admin
