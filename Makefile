@@ -49,7 +49,7 @@ RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|machine|sim|wire|zones))(/|$$
 .PHONY: replicate long rates flaky cluster leaders cluster-figures cluster-backlog cluster-damage raftlog
 .PHONY: watch
 .PHONY: lint cover windows rabbitmq otelbourse promtool
-.PHONY: browser outbox outbox-postgres
+.PHONY: browser outbox outbox-postgres watermill watermill-cluster
 
 help:             ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## */\1\t/p' Makefile | expand -t 15
@@ -187,6 +187,12 @@ replicate:        ## vet and test the module of the cluster, in full size and on
 
 otelbourse:       ## vet and test the module of traces
 	cd otelbourse && go vet ./... && go test -race ./...
+
+watermill:        ## watermill's own suite in three modes, in memory and on disk; most of its time is waiting
+	cd watermillbourse && go test -count=1 -parallel 8 ./...
+
+watermill-cluster: ## the same on three nodes; some minutes, not in CI
+	.ci/watermill-cluster -timeout 1h
 
 outbox:           ## the outbox on SQLite, killed at every step
 	cd examples/outbox && go test -count=1 ./...

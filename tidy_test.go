@@ -105,6 +105,7 @@ var layout = map[string]struct {
 	"cmd":                 {below: true, imports: []string{".", "admin", "replicate"}, tests: testModules},
 	"bench":               {below: true, imports: []string{".", "storage", "replicate", "bench"}},
 	"otelbourse":          {imports: []string{".", "internal/route", "*"}},
+	"watermillbourse":     {imports: []string{".", "*"}, tests: []string{"replicate"}},
 	"examples/outbox":     {imports: []string{".", "*"}},         // a module of its own: it needs a database
 	"bench/peers":         {below: true, imports: []string{"*"}}, // a module of its own: the peers we compare with
 	"replicate": {below: true, tests: []string{"internal/machine", "admin"},

@@ -1,0 +1,75 @@
+package watermillbourse
+
+import (
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/boursemq/bourse"
+)
+
+// PublisherOptions are the settings of a Publisher. The zero value works.
+type PublisherOptions struct {
+	// Prepare may change each message before it is published, to set what watermill has no place for: GroupID, Priority, TTL, Mandatory.
+	// It runs within Publish, which returns its error.
+	Prepare func(from *message.Message, to *bourse.Message) error
+}
+
+// Publisher is a message.Publisher. Its methods may be called concurrently.
+type Publisher struct {
+	b      Broker
+	opts   PublisherOptions
+	closed atomic.Bool
+}
+
+var _ message.Publisher = (*Publisher)(nil)
+
+// NewPublisher returns a Publisher for b.
+func NewPublisher(b Broker, opts PublisherOptions) *Publisher { return &Publisher{b: b, opts: opts} }
+
+// Publish publishes the messages one after the other, each with its own context, and returns when all are stored durably. It stops at
+// the first error, which names the message and matches that of bourse.Broker.Publish. The messages before it are stored.
+//
+// UUID becomes Message.ID, Metadata becomes Headers and Payload becomes Body, within their limits. A delay of watermill's package delay
+// becomes DeliverAt. A message for a topic that has no consumer group is dropped, and counted in Stats.Unroutable, unless Prepare makes
+// it Mandatory.
+func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
+	if p.closed.Load() {
+		return fmt.Errorf("bourse: publish to topic %.255q: %w", topic, errClosed("publisher"))
+	}
+	for i, msg := range messages {
+		if err := p.publish(topic, msg); err != nil {
+			return fmt.Errorf("%w (message %d of %d for topic %.255q)", err, i+1, len(messages), topic)
+		}
+	}
+	return nil
+}
+
+func (p *Publisher) publish(topic string, msg *message.Message) error {
+	if msg == nil {
+		return &bourse.InvalidError{Field: "message", Reason: "is nil"}
+	}
+	m, err := toBourse(topic, msg)
+	if err == nil && p.opts.Prepare != nil {
+		err = p.opts.Prepare(msg, &m)
+	}
+	if err != nil {
+		return err
+	}
+	ctx := msg.Context()
+	if err := p.b.Publish(ctx, m); !errors.Is(err, bourse.ErrNoExchange) {
+		return err
+	}
+	if err := p.b.Declare(ctx, bourse.Exchange{Name: Exchange}); err != nil {
+		return err
+	}
+	return p.b.Publish(ctx, m)
+}
+
+// Close makes later calls of Publish return an error that matches bourse.ErrClosed. There is nothing to flush, and it returns nil.
+func (p *Publisher) Close() error {
+	p.closed.Store(true)
+	return nil
+}

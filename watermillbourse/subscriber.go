@@ -1,0 +1,218 @@
+package watermillbourse
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+
+	"github.com/ThreeDotsLabs/watermill"
+	"github.com/ThreeDotsLabs/watermill/message"
+
+	"github.com/boursemq/bourse"
+)
+
+// SubscriberOptions are the settings of a Subscriber. The zero value works.
+type SubscriberOptions struct {
+	// ConsumerGroup names the subscribers that share the messages of a topic. It has no "@". Default "default".
+	ConsumerGroup string
+	// Queue has the settings of the group's queues, and no Name. If one exists with other settings the error matches
+	// bourse.ErrPrecondition; bourse.Broker.Update changes it. MaxRetries is NoLimit by default, since watermill expects a message
+	// again after each Nack. Set Retry, or it comes again at once.
+	Queue bourse.Queue
+	// Work has the settings of each subscription. A message counts as a running handler until its Ack or Nack. So Concurrency is how
+	// many may be unacked, 1 by default, and Grace is how long they may still be acked when the subscription ends.
+	Work bourse.WorkOptions
+	// Logger is told why a subscription has ended by itself, as when its queue was deleted. Nil: nothing is logged.
+	Logger watermill.LoggerAdapter
+}
+
+// Subscriber is a message.Subscriber and a message.SubscribeInitializer. Its methods may be called concurrently.
+type Subscriber struct {
+	b    Broker
+	opts SubscriberOptions
+
+	life    context.Context // ends with Close
+	end     context.CancelFunc
+	mu      sync.Mutex // orders the end of life and additions to running
+	running sync.WaitGroup
+}
+
+var (
+	_ message.Subscriber           = (*Subscriber)(nil)
+	_ message.SubscribeInitializer = (*Subscriber)(nil)
+)
+
+// NewSubscriber returns a Subscriber for b. Subscribe and SubscribeInitialize check the options.
+func NewSubscriber(b Broker, opts SubscriberOptions) *Subscriber {
+	opts.ConsumerGroup = cmp.Or(opts.ConsumerGroup, "default")
+	opts.Queue.MaxRetries = cmp.Or(opts.Queue.MaxRetries, bourse.NoLimit)
+	life, end := context.WithCancel(context.Background())
+	return &Subscriber{b: b, opts: opts, life: life, end: end}
+}
+
+// Queue returns the name of the queue that this consumer group has for topic: the group, "@" and the topic.
+func (s *Subscriber) Queue(topic string) string { return s.opts.ConsumerGroup + "@" + topic }
+
+// SubscribeInitialize declares the queue for topic and binds it. From then on the queue keeps the messages of the topic, also while
+// nobody subscribes. Errors are those of bourse.Broker.Declare, and bourse.ErrClosed after Close.
+func (s *Subscriber) SubscribeInitialize(topic string) error {
+	if s.life.Err() != nil {
+		return subscribeError(topic, errClosed("subscriber"))
+	}
+	return s.declare(s.life, topic)
+}
+
+func (s *Subscriber) declare(ctx context.Context, topic string) error {
+	queue := s.opts.Queue
+	switch {
+	case strings.Contains(s.opts.ConsumerGroup, "@"): // two groups could have one queue
+		return &bourse.InvalidError{Field: "SubscriberOptions.ConsumerGroup", Reason: `has an "@"`}
+	case queue.Name != "":
+		return &bourse.InvalidError{Field: "SubscriberOptions.Queue.Name", Reason: "is set, and follows from ConsumerGroup and the topic"}
+	}
+	queue.Name = s.Queue(topic)
+	return s.b.Declare(ctx, bourse.Exchange{Name: Exchange}, queue, bourse.Binding{Exchange: Exchange, Queue: queue.Name, Key: topic})
+}
+
+func subscribeError(topic string, err error) error {
+	return fmt.Errorf("bourse: subscribe to topic %.255q: %w", topic, err)
+}
+
+// Subscribe does what SubscribeInitialize does, and returns a channel with the messages of topic. Ack removes a message. Nack counts as
+// a failure, and the message comes again as Queue.Retry and Queue.MaxRetries say.
+//
+// The context of a message has the values of ctx. It ends with Ack or Nack, with the subscription, and as that of a bourse.Handler does.
+//
+// The subscription ends with ctx, with Close, with the broker, and when its queue is deleted. In the first two cases, messages that were
+// received can still be acked within Work.Grace; all others go back without a failure. Then the channel is closed.
+//
+// Errors are those of SubscribeInitialize and of bourse.Broker.StartWork.
+func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
+	s.mu.Lock()
+	if s.life.Err() != nil {
+		s.mu.Unlock()
+		return nil, subscribeError(topic, errClosed("subscriber"))
+	}
+	s.running.Add(1)
+	s.mu.Unlock()
+
+	ctx, stop := context.WithCancel(ctx)
+	detach := context.AfterFunc(s.life, stop)
+	sub := &subscription{Subscriber: s, topic: topic, ctx: ctx, out: make(chan *message.Message)}
+	finish := func() {
+		detach()
+		stop()
+		sub.closeChannel()
+		s.running.Done()
+	}
+	w, err := sub.start()
+	if err != nil {
+		finish()
+		return nil, err
+	}
+	go func() { // ends with ctx or with the Work; Close waits for finish
+		err := sub.follow(w)
+		finish()
+		if err != nil && s.opts.Logger != nil {
+			defer func() { _ = recover() }() // nobody could be told of a logger that panics
+			s.opts.Logger.Error("A subscription has ended", err, watermill.LogFields{"topic": topic, "queue": s.Queue(topic)})
+		}
+	}()
+	return sub.out, nil
+}
+
+// Close ends all subscriptions, and returns nil when their channels are closed. That takes up to Work.Grace if a message was received
+// and is neither acked nor nacked. The queues stay, and go on collecting messages.
+func (s *Subscriber) Close() error {
+	s.mu.Lock()
+	s.end()
+	s.mu.Unlock()
+	s.running.Wait()
+	return nil
+}
+
+// subscription is one call of Subscribe: a Work whose handler passes each delivery through the channel.
+type subscription struct {
+	*Subscriber
+	topic string
+	ctx   context.Context // ends when the subscription is to end
+
+	// A Work waits for its handlers only for a limited time, so one may be late for the channel.
+	outMu sync.RWMutex // guards below; handlers share it
+	out   chan *message.Message
+	ended bool
+}
+
+func (s *subscription) start() (*bourse.Worker, error) {
+	if err := s.declare(s.ctx, s.topic); err != nil {
+		return nil, err
+	}
+	return s.b.StartWork(s.ctx, s.Queue(s.topic), s.handle, s.opts.Work)
+}
+
+// follow waits for the end of w, and starts another Work if the broker has ended it and is open again. It returns why the subscription
+// has ended by itself.
+func (s *subscription) follow(w *bourse.Worker) (err error) {
+	for err == nil && s.ctx.Err() == nil {
+		<-w.Done()
+		if err = w.Err(); s.ctx.Err() == nil && (err == nil || errors.Is(err, bourse.ErrClosed) || errors.Is(err, bourse.ErrStorage)) {
+			w, err = s.start()
+		}
+	}
+	if w != nil {
+		<-w.Done()
+	}
+	if s.ctx.Err() != nil {
+		return nil
+	}
+	return err
+}
+
+var errNack = errors.New("nacked")
+
+func (s *subscription) handle(ctx context.Context, d *bourse.Delivery) error {
+	msgCtx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(s.ctx, cancel)()
+	msg := fromBourse(msgCtx, d)
+	if !s.send(msgCtx, msg) {
+		return d.Release(0) // nobody has seen it, so it has not failed
+	}
+	select {
+	case <-msg.Acked():
+	case <-msg.Nacked():
+	case <-ctx.Done():
+	}
+	select {
+	case <-msg.Acked():
+		return nil
+	default:
+		// After the end of the subscription this is context.Canceled, which a Work does not count as a failure.
+		return cmp.Or(s.ctx.Err(), ctx.Err(), errNack)
+	}
+}
+
+func (s *subscription) send(ctx context.Context, msg *message.Message) (received bool) {
+	s.outMu.RLock()
+	defer s.outMu.RUnlock()
+	if s.ended {
+		return false
+	}
+	select {
+	case s.out <- msg:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// closeChannel is called after the end of ctx, which lets go of all that send.
+func (s *subscription) closeChannel() {
+	s.outMu.Lock()
+	defer s.outMu.Unlock()
+	s.ended = true
+	close(s.out)
+}
