@@ -22,6 +22,7 @@ type Activity struct {
 	Confirm Histogram
 	Total   QueueActivity   // of all queues, including deleted ones; it has no Name and no ID
 	Queues  []QueueActivity // those that were asked for and exist, in that order
+	Kinds   []KindActivity  // what the Middleware Metrics has counted, by queue and kind
 }
 
 // QueueActivity is what has happened in a queue since the broker was opened. The counters are those of QueueStats.
@@ -51,7 +52,7 @@ func (b *Broker) Activity(queues ...string) Activity {
 		s.collect()
 	}
 	m := &b.meters
-	out := Activity{Confirmed: b.published.Load(), Failed: m.failed.Load(), Confirm: m.confirms.read()}
+	out := Activity{Confirmed: b.published.Load(), Failed: m.failed.Load(), Confirm: m.confirms.read(), Kinds: m.kinds.read()}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	t := b.topology.Load()
@@ -79,6 +80,7 @@ type meters struct {
 	opened   instant // by the broker's own clock; fixed
 	confirms stopwatch
 	failed   atomic.Uint64
+	kinds    kindMeters
 
 	mu     sync.Mutex // guards below; taken under shard.mu, before stopwatch.mu
 	queues map[queueID]*meter

@@ -190,6 +190,8 @@ type Broker struct {
 	closing    atomic.Bool
 	meters     meters
 
+	unknownKinds unknownKinds
+
 	mu      sync.Mutex // guards below; leaf lock
 	pullers map[pulled]*Subscription
 	works   int           // calls of Work that are running

@@ -57,6 +57,8 @@ var (
 	// ErrAborted: Broker.Abort has removed the message. It is the cause with which the ctx of its handler ends, and the
 	// error of settling its delivery matches it beside ErrStaleDelivery.
 	ErrAborted = errors.New("bourse: aborted")
+	// ErrUnknownKind: a Mux has no handler for the kind of a message, and has put it back. That is no failure of the message.
+	ErrUnknownKind = errors.New("bourse: unknown kind")
 	// ErrAutoAck: deliveries of an AutoAck subscription are settled when they are handed over, and cannot be settled
 	// again.
 	ErrAutoAck = errors.New("bourse: subscription acks automatically")

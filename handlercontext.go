@@ -17,7 +17,7 @@ import (
 type timeLimit struct {
 	values context.Context // without an end; fixed, as are clock, most and auto
 	clock  Clock           // of the broker
-	most   time.Time       // the end by WorkOptions.Timeout; zero: none
+	most   time.Time       // the end by a timeout; zero: none
 	auto   bool            // WorkOptions.AutoExtend
 	loan   *settlement     // of the delivery; set before it is in work.running
 	place  int             // in work.running; guarded by work.mu
@@ -39,10 +39,10 @@ type timeLimit struct {
 }
 
 // newTimeLimit returns the ctx of a handler. The time starts with the first move.
-func newTimeLimit(values context.Context, clock Clock, opts WorkOptions) *timeLimit {
-	t := &timeLimit{values: values, clock: clock, auto: opts.AutoExtend}
-	if opts.Timeout > 0 {
-		t.most = clock.Now().Add(opts.Timeout)
+func newTimeLimit(values context.Context, clock Clock, timeout time.Duration, auto bool) *timeLimit {
+	t := &timeLimit{values: values, clock: clock, auto: auto}
+	if timeout > 0 {
+		t.most = clock.Now().Add(timeout)
 	}
 	return t
 }

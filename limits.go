@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/route"
 )
 
@@ -56,8 +57,8 @@ func (b *Broker) checkMessage(m *Message) error {
 	if t := m.Timestamp; !t.IsZero() && !time.Unix(0, t.UnixNano()).Equal(t) {
 		return engine.Invalid("Message.Timestamp", "is %v, want a time in the years 1678 to 2261", t)
 	}
-	if len(m.Headers) > 0 {
-		if err := route.ValidateHeaders("Message.Headers", m.Headers); err != nil {
+	if len(m.Headers) > 0 || m.Timeout != 0 {
+		if err := (*machine.Message)(m).ValidateHeaders(""); err != nil {
 			return err
 		}
 	}

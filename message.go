@@ -66,6 +66,10 @@ type Message struct {
 	// If Queue.TTL is set as well the shorter one counts. An unacked message does not expire; if it comes back after
 	// its time is over, it expires then.
 	TTL time.Duration
+	// Timeout is how long a Handler of Work may run on this message before its ctx ends, at most MaxAckDeadline. It counts
+	// instead of WorkOptions.Timeout, and the delivery is extended if Queue.AckDeadline is shorter. 0: it has none of its
+	// own. It is stored as the header "bourse.timeout", and counts against the limits of headers.
+	Timeout time.Duration
 	// Delay holds the message back: it is in its queues at once, but becomes ready only after this time, at most
 	// MaxDelay. Until then it counts against no prefetch, deadline or TTL. In a delivery this field is 0, and DeliverAt
 	// has the time.

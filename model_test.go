@@ -651,6 +651,7 @@ var undrawn = map[string]string{
 	"Broker.WorkQueues":       "likewise: workqueues_test.go",
 	"Broker.StartWorkQueues":  "likewise",
 	"Broker.WorkOne":          "likewise",
+	"Message.Timeout":         "only Work acts on it: messagetimeout_test.go",
 	"Broker.StartWork":        "likewise",
 	"Delivery.Redelivered":    "it is Deliveries, which is compared",
 	"Subscription.All":        "it calls Next: example_consume_test.go",

@@ -70,6 +70,8 @@ type Subscription struct {
 	marked  atomic.Bool           // set with ackedTo, stale and ended; until then no delivery is known to be over
 	cut     atomic.Bool           // its prefetch was reduced, see regain
 
+	unknownUntil atomic.Int64 // an instant: messages of unknown kinds come back until then, see unknownPause
+
 	mu      invariant.Mutex // guards below; taken under shard.mu, never around a proposal
 	buffer  []lent          // deliveries that Next has not taken, by tag: buffer[first:]
 	first   int

@@ -100,6 +100,7 @@ var layout = map[string]struct {
 	"internal/jobtest":    {imports: append([]string{"."}, testModules...)},
 	"internal/suites":     {tests: append([]string{".", "storage", "internal/machine", "internal/invariant"}, testModules...)},
 	"admin":               {imports: []string{".", "internal/route"}, tests: append([]string{"storage"}, testModules...)},
+	"boursetest":          {imports: []string{"."}, tests: testModules},
 	"admin/browsertest":   {tests: []string{".", "admin", "*"}}, // a module of its own: it drives a browser
 	"examples":            {below: true, imports: []string{".", "admin", "replicate"}},
 	"cmd":                 {below: true, imports: []string{".", "admin", "replicate"}, tests: testModules},

@@ -1,6 +1,7 @@
 package bourse
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -19,7 +20,7 @@ import (
 // ctx ends in these cases:
 //
 //   - With context.DeadlineExceeded at the deadline of the delivery, which Delivery.Extend and WorkOptions.AutoExtend
-//     move, or after WorkOptions.Timeout.
+//     move, or after Message.Timeout or WorkOptions.Timeout.
 //   - With context.Canceled when a Work stops and its Grace is over.
 //   - With context.Canceled as soon as the subscription is lost, and the delivery with it, for example because the
 //     broker was closed or the queue deleted. context.Cause has the reason. An error of the handler is then not
@@ -44,7 +45,7 @@ type WorkOptions struct {
 	Prefetch    int // default Concurrency, which is also the minimum; at most MaxPrefetch
 	Priority    int // as SubscribeOptions.Priority
 	// Timeout is how long a handler may run before its ctx ends. Default, and without AutoExtend also the maximum:
-	// until the deadline of the delivery.
+	// until the deadline of the delivery. A Message.Timeout counts instead of it.
 	Timeout time.Duration
 	// Grace is how long handlers may go on when the Work stops. Then their ctx ends, and they have one more second.
 	// Default 10 s.
@@ -57,6 +58,8 @@ type WorkOptions struct {
 	// ctx of the handler ends and its delivery is no longer extended, so a handler that ignores its ctx loses the
 	// message within one deadline.
 	AutoExtend bool
+	// Middleware wraps the handler. Chain makes it from functions such as Logging, Timeout and Metrics.
+	Middleware *MiddlewareChain
 }
 
 const defaultGrace = 10 * time.Second
@@ -248,6 +251,9 @@ func (b *Broker) assign(queues []weighted, h Handler, opts WorkOptions) (a assig
 	}
 	if err == nil && h == nil {
 		err = engine.Invalid("Handler", "is nil")
+	}
+	if err == nil {
+		a.h, err = b.wrap(opts.Middleware, queues[0].name, h)
 	}
 	if err != nil {
 		return a, a.describe(err)
@@ -501,7 +507,7 @@ type result struct {
 }
 
 func (w *work) handle(l *lane, d *Delivery) {
-	limit := newTimeLimit(w.from, w.b.clock, w.opts)
+	limit := newTimeLimit(w.from, w.b.clock, cmp.Or(d.Timeout, w.opts.Timeout), w.opts.AutoExtend)
 	if limit.loan = &d.loan; !w.begin(limit) {
 		return // it returns to the queue with the subscription
 	}
@@ -513,6 +519,9 @@ func (w *work) handle(l *lane, d *Delivery) {
 	limit.move(d.ends()) // the deadline counts from when the message was sent, and it may have waited for this handler
 	if w.turns != nil {
 		l.renew(d)
+	}
+	if d.Timeout > 0 && !w.opts.AutoExtend {
+		l.outlast(d)
 	}
 	extended := l.extender.begin(limit, d)
 	j := job{d.Queue, d.ID, d.Failures + 1}
@@ -546,6 +555,8 @@ func (r *result) take(err error) {
 		r.verdict, r.pause = machine.VerdictReject, 0
 	case errors.As(err, &retry):
 		r.pause = retry.pause
+	case errors.Is(err, ErrUnknownKind): // Mux has released it already, unless that failed
+		r.verdict, r.pause = machine.VerdictRelease, mostUnknownPause
 	}
 	r.note = err.Error()
 }

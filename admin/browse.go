@@ -35,6 +35,7 @@ type messageJSON struct {
 	GroupID      string   `json:"group_id,omitempty"`
 	Timestamp    timeJSON `json:"timestamp,omitzero"`
 	Expiration   *millis  `json:"expiration_ms,omitempty"`
+	Timeout      millis   `json:"timeout_ms,omitempty"`
 	EnqueuedAt   timeJSON `json:"enqueued_at"`
 	Age          millis   `json:"age_ms"`
 	ReadyAt      timeJSON `json:"ready_at,omitzero"`
@@ -80,7 +81,7 @@ func messageToJSON(m *bourse.Browsed, unreadable error, now time.Time, preview i
 	j := &messageJSON{
 		Ref: m.Token(), Seq: m.Seq, State: m.State.String(), MessageID: m.ID, Exchange: m.Exchange, RoutingKey: m.RoutingKey,
 		Priority: m.Priority, Level: m.Level, DeliveryMode: deliveryModeToJSON(&m.Message), GroupID: m.GroupID,
-		Timestamp: timeJSON(m.Timestamp), Expiration: ttlToJSON(m.TTL), EnqueuedAt: timeJSON(m.EnqueuedAt),
+		Timestamp: timeJSON(m.Timestamp), Expiration: ttlToJSON(m.TTL), Timeout: millis(m.Timeout), EnqueuedAt: timeJSON(m.EnqueuedAt),
 		Age: ageMillis(now.Sub(m.EnqueuedAt)), ReadyAt: timeJSON(m.ReadyAt), ExpiresAt: timeJSON(m.ExpiresAt),
 		Deliveries: m.Deliveries, Failures: m.Failures, Consumer: m.Holder, Tag: m.Tag, Deadline: timeJSON(m.Deadline),
 		DiedAt: timeJSON(m.DiedAt), Reason: m.Reason, BodySize: len(m.Body), BodyTruncated: len(m.Body) > preview,

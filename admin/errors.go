@@ -128,7 +128,7 @@ var fieldsInJSON = map[string]string{
 	"Status.Window": "status.window_ms", "Status.MaxBytes": "status.max_bytes",
 	"Fairness.Aging": "fairness.aging_ms", "Every": "every_ms",
 	"Message.ID": "message.message_id", "Message.GroupID": "message.group_id", "Message.TTL": "message.expiration_ms",
-	"Message.Delay": "message.delay_ms", "Message.Transient": "message.delivery_mode",
+	"Message.Delay": "message.delay_ms", "Message.Transient": "message.delivery_mode", "Message.Timeout": "message.timeout_ms",
 	"BrowseOptions.After": "after", "DeleteOnly": "if_unused, if_empty",
 }
 

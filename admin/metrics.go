@@ -35,8 +35,8 @@ type MetricsOptions struct {
 //
 //	mux.Handle("GET /metrics", admin.Metrics(b))
 //
-// It shows the names of queues and schedules, and nothing of messages. It has no login and no goroutine, and may be
-// called concurrently. Once b is closed it answers with status 503. Make it once: it remembers which queues have series.
+// It shows the names of queues, schedules and kinds, and nothing else of messages. It has no login and no goroutine, and
+// may be called concurrently. Once b is closed it answers with status 503. Make it once: it remembers which queues have series.
 //
 // docs/monitoring.md lists the metrics.
 func Metrics(b *bourse.Broker) http.Handler {
@@ -149,6 +149,7 @@ func (h *metricsHandler) scrape() []byte {
 	t := metricText{buf: make([]byte, 0, h.size+h.size/16)}
 	t.broker(&stats, &activity, total, h.received, len(h.before))
 	t.queues(queues)
+	t.kinds(activity.Kinds)
 	t.schedules(stats.Schedules)
 	t.cluster(&stats.Cluster)
 	h.size = len(t.buf)

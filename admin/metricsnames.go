@@ -160,6 +160,29 @@ func (t *metricText) storage(s *bourse.StorageStats) {
 	t.counter("log_checkpoints_total", "Checkpoints written.", s.Checkpoints)
 }
 
+// kinds writes what bourse.Metrics has counted.
+func (t *metricText) kinds(all []bourse.KindActivity) {
+	if len(all) == 0 {
+		return
+	}
+	labels := make([]string, len(all))
+	t.family("jobs_total", "counter", "Calls of handlers in this process, by their result.")
+	for i := range all {
+		k := &all[i]
+		labels[i] = metricLabel("queue", k.Queue) + "," + metricLabel("kind", k.Kind)
+		t.sample("", float64(k.Done), labels[i], `result="done"`)
+		t.sample("", float64(k.Failed), labels[i], `result="failed"`)
+		t.sample("", float64(k.Rejected), labels[i], `result="rejected"`)
+		t.sample("", float64(k.Unknown), labels[i], `result="unknown"`)
+	}
+	t.family("job_duration_seconds", "histogram", "Time that handlers took in this process, by kind.")
+	var row [metricHistogramSize]float64
+	for i := range all {
+		metricHistogram(row[:], &all[i].Handled)
+		t.histogram(row[:], labels[i])
+	}
+}
+
 // schedules writes gauges only: the totals of a schedule survive restarts, and may fall by a crash.
 func (t *metricText) schedules(all []bourse.ScheduleStats) {
 	if len(all) == 0 {

@@ -18,6 +18,7 @@ type publishJSON struct {
 	DeliveryMode string            `json:"delivery_mode"`
 	GroupID      string            `json:"group_id,omitempty"`
 	Expiration   *millis           `json:"expiration_ms,omitempty"`
+	Timeout      millis            `json:"timeout_ms,omitempty"`
 	Delay        millis            `json:"delay_ms,omitempty"`
 	DeliverAt    timeJSON          `json:"deliver_at,omitzero"`
 	Timestamp    timeJSON          `json:"timestamp,omitzero"`
@@ -40,7 +41,7 @@ func deliveryModeToJSON(m *bourse.Message) string {
 func publishToJSON(m *bourse.Message) publishJSON {
 	j := publishJSON{
 		Exchange: m.Exchange, RoutingKey: m.RoutingKey, Priority: m.Priority, DeliveryMode: deliveryModeToJSON(m), GroupID: m.GroupID,
-		Expiration: ttlToJSON(m.TTL),
+		Expiration: ttlToJSON(m.TTL), Timeout: millis(m.Timeout),
 	}
 	j.Headers, j.HeaderTypes = headersToJSON(m.Headers)
 	if text, encoded := textOrBase64(m.Body); encoded != "" {
@@ -58,7 +59,8 @@ func (j *publishJSON) message() (bourse.Message, error) {
 	return bourse.Message{
 		Exchange: j.Exchange, RoutingKey: j.RoutingKey, Mandatory: j.Mandatory, ID: j.MessageID, Priority: j.Priority,
 		Transient: mode == 1, GroupID: j.GroupID, TTL: ttlOfJSON(j.Expiration), Delay: time.Duration(j.Delay),
-		DeliverAt: time.Time(j.DeliverAt), Timestamp: time.Time(j.Timestamp), Headers: headers, Body: body,
+		DeliverAt: time.Time(j.DeliverAt), Timestamp: time.Time(j.Timestamp), Timeout: time.Duration(j.Timeout), Headers: headers,
+		Body: body,
 	}, cmp.Or(wrongMode, wrongHeaders, wrongBody)
 }
 

@@ -39,6 +39,7 @@ type message struct {
 	Level       int               `json:"level"`
 	GroupID     string            `json:"group_id,omitempty"`
 	Timestamp   time.Time         `json:"timestamp,omitzero"`
+	TimeoutMS   float64           `json:"timeout_ms,omitempty"`
 	EnqueuedAt  time.Time         `json:"enqueued_at"`
 	ReadyAt     time.Time         `json:"ready_at,omitzero"`
 	ExpiresAt   time.Time         `json:"expires_at,omitzero"`
@@ -66,6 +67,7 @@ func lineOf(m *bourse.Browsed, err error) message {
 		Queue: m.Queue, Seq: m.Seq, State: m.State.String(), ID: m.ID, Exchange: m.Exchange, RoutingKey: m.RoutingKey, Level: m.Level,
 		GroupID: m.GroupID, EnqueuedAt: m.EnqueuedAt, ReadyAt: m.ReadyAt, ExpiresAt: m.ExpiresAt, Deliveries: m.Deliveries,
 		Failures: m.Failures, Reason: m.Reason, Priority: m.Priority, Timestamp: m.Timestamp,
+		TimeoutMS: float64(m.Timeout) / float64(time.Millisecond),
 	}
 	line.Note, line.NoteBase64 = text([]byte(m.Note))
 	line.Headers, line.HeaderTypes = headers(m.Headers)

@@ -110,6 +110,7 @@ type Message struct {
 	Transient  bool           // a copy in memory will do
 	GroupID    string         // messages of one group are worked on in turn, see groups
 	TTL        time.Duration  // how long it may wait in a queue; 0: for ever; or NoWait
+	Timeout    time.Duration  // how long a handler may run; stored in TimeoutHeader
 	Delay      time.Duration  // it is not ready before so much time has passed
 	DeliverAt  time.Time      // likewise, before a time
 	Headers    map[string]any // values: string, bool, integers, floats, time.Time, []byte
@@ -155,7 +156,7 @@ func AppendCompressed(dst []byte, m *Message, c *Compressed, made MessageID, dea
 	if !m.Timestamp.IsZero() {
 		flags |= flagTimestamp
 	}
-	if len(m.Headers) > 0 {
+	if len(m.Headers) > 0 || m.Timeout != 0 {
 		flags |= flagHeaders
 	}
 	if len(deaths) > 0 {
@@ -202,7 +203,7 @@ func AppendCompressed(dst []byte, m *Message, c *Compressed, made MessageID, dea
 		dst = wire.AppendVarint(dst, m.Timestamp.UnixNano())
 	}
 	if flags&flagHeaders != 0 {
-		dst = wire.AppendBytes(dst, route.AppendHeaders(nil, m.Headers))
+		dst = wire.AppendBytes(dst, route.AppendHeaders(nil, m.storedHeaders()))
 	}
 	if flags&flagDeaths != 0 {
 		dst = wire.AppendBytes(dst, appendDeaths(nil, deaths))
@@ -364,7 +365,7 @@ func (m *Envelope) Message(room []byte, out *Message) error {
 		if err != nil {
 			return err
 		}
-		out.Headers = h
+		out.setStoredHeaders(h)
 	}
 	return nil
 }

@@ -130,10 +130,7 @@ func (d Schedule) validateMessage() *engine.InvalidError {
 	if err := route.ValidateKey("Schedule.Message.GroupID", m.GroupID); err != nil {
 		return err
 	}
-	if len(m.Headers) > 0 {
-		return route.ValidateHeaderSet("Schedule.Message.Headers", m.Headers, false)
-	}
-	return nil
+	return m.ValidateHeaders("Schedule.")
 }
 
 // WithDefaults returns d with the default in each field that is not set.
@@ -157,6 +154,7 @@ func (d Schedule) compare(have Schedule) error {
 	f.Add("Message.Priority", strconv.Itoa(int(h.Priority)), strconv.Itoa(int(m.Priority)))
 	f.Add("Message.GroupID", strconv.Quote(h.GroupID), strconv.Quote(m.GroupID))
 	f.Add("Message.TTL", h.TTL.String(), m.TTL.String())
+	f.Add("Message.Timeout", h.Timeout.String(), m.Timeout.String())
 	if a, b := route.AppendHeaders(nil, h.Headers), route.AppendHeaders(nil, m.Headers); !bytes.Equal(a, b) {
 		f.Add("Message.Headers", fmt.Sprintf("%x", a), fmt.Sprintf("%x", b))
 	}

@@ -120,6 +120,7 @@ function details(m, now) {
     ["Group", m.group_id && text(m.group_id)],
     ["Priority", m.level === m.priority ? m.priority : `${m.priority}, at level ${m.level}`],
     ["TTL", m.expiration_ms !== undefined && duration(m.expiration_ms)],
+    ["Timeout", m.timeout_ms !== undefined && duration(m.timeout_ms)],
     ["Timestamp", at(m.timestamp)],
     ["Delivery mode", m.delivery_mode],
     ["Number", m.seq],

@@ -1,0 +1,102 @@
+package jobtest
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+)
+
+type parcel struct {
+	To    string
+	Grams int
+}
+
+// tells returns a handler that sends its arguments to a channel.
+func tells[T any](to chan<- T) func(context.Context, T, *bourse.Delivery) error {
+	return func(_ context.Context, v T, _ *bourse.Delivery) error { to <- v; return nil }
+}
+
+// enqueueKind returns the id of the job.
+func enqueueKind[T any](c *callers, k bourse.Kind[T], v T) string {
+	c.Helper()
+	id, err := k.Enqueue(c.ctx, c.next(), v)
+	require.NoError(c, err)
+	return id
+}
+
+// reachesWhoKnowsIt has two Works that do not know a kind, and that the queue prefers to the one that does.
+func reachesWhoKnowsIt(c *callers) {
+	c.declare(bourse.Queue{Name: c.q, MaxRetries: bourse.NoRetry})
+	known := bourse.Kind[int]{Name: "new", Queue: c.q}
+	got := make(chan int, 3)
+	c.work(c.q, bourse.Mux(), bourse.WorkOptions{Priority: 2, Concurrency: 4})
+	c.work(c.q, bourse.Mux(), bourse.WorkOptions{Priority: 1, Concurrency: 4})
+	enqueueKind(c, known, 0)
+	c.comes(c.q, func(s bourse.QueueStats) bool { return s.Released > 0 })
+	c.work(c.q, bourse.Mux(known.Handle(tells(got))), bourse.WorkOptions{})
+	require.Zero(c, receive(c, got))
+	s := c.comes(c.q, func(s bourse.QueueStats) bool { return s.Acked == 1 })
+	require.Zero(c, s.Failed+s.Dead)
+}
+
+func init() {
+	features["kinds"] = map[string]func(c *callers){
+		"each kind of a queue goes to its handler, with its type and its id": func(c *callers) {
+			c.declare(bourse.Queue{Name: c.q})
+			ship, count := bourse.Kind[parcel]{Name: "ship", Queue: c.q}, bourse.Kind[[]int]{Name: "count", Queue: c.q}
+			got := make(chan string, 3)
+			c.work(c.q, bourse.Mux(
+				ship.Handle(func(_ context.Context, v parcel, d *bourse.Delivery) error { got <- fmt.Sprint(d.ID, v); return nil }),
+				count.Handle(func(_ context.Context, v []int, d *bourse.Delivery) error { got <- fmt.Sprint(d.ID, v); return nil }),
+				bourse.KindHandler{Handler: func(_ context.Context, d *bourse.Delivery) error { got <- string(d.Body); return nil }},
+			), bourse.WorkOptions{})
+			require.Equal(c, enqueueKind(c, ship, parcel{"Oslo", 7})+"{Oslo 7}", receive(c, got))
+			require.Equal(c, enqueueKind(c, count, []int{1, 2})+"[1 2]", receive(c, got))
+			c.enqueue(c.q, bourse.Message{Body: []byte("of no kind")})
+			require.Equal(c, "of no kind", receive(c, got))
+		},
+		"an unknown kind reaches the Work that knows it": reachesWhoKnowsIt,
+		"unknown kinds let known ones pass, and never fail": func(c *callers) {
+			c.declare(bourse.Queue{Name: c.q, MaxRetries: bourse.NoRetry})
+			old, newer := bourse.Kind[int]{Name: "old", Queue: c.q}, bourse.Kind[int]{Name: "new", Queue: c.q}
+			c.fill(c.q, 10) // without a kind
+			enqueueKind(c, newer, 1)
+			enqueueKind(c, old, 2)
+			got := make(chan int, 1)
+			var putBack atomic.Int64
+			swallow := func(next bourse.Handler) bourse.Handler {
+				return func(ctx context.Context, d *bourse.Delivery) error {
+					if next(ctx, d) != nil {
+						putBack.Add(1)
+					}
+					return nil
+				}
+			}
+			c.work(c.q, bourse.Mux(old.Handle(tells(got))), bourse.WorkOptions{Middleware: bourse.Chain(swallow)})
+			require.Equal(c, 2, receive(c, got))
+			s := c.comes(c.q, func(s bourse.QueueStats) bool { return s.Acked > 0 && putBack.Load() >= 22 })
+			require.EqualValues(c, 1, s.Acked)
+			require.Equal(c, 11, s.Ready+s.Delayed+s.Unacked)
+			require.Zero(c, s.Failed+s.Dead)
+		},
+		"a typed handler leaves a result": func(c *callers) {
+			c.declare(bourse.Queue{Name: c.q, Status: bourse.StatusMemory{Window: bourse.MaxAckDeadline}})
+			weigh := bourse.Kind[string]{Name: "weigh", Queue: c.q}
+			c.work(c.q, bourse.Mux(weigh.Handle(bourse.WithResult(func(_ context.Context, to string, _ *bourse.Delivery) (parcel, error) {
+				return parcel{to, 7}, nil
+			}))), bourse.WorkOptions{})
+			small, large := enqueueKind(c, weigh, "Oslo"), enqueueKind(c, weigh, string(make([]byte, bourse.MaxResultBytes)))
+			c.comes(c.q, func(s bourse.QueueStats) bool { return s.Acked == 1 && s.Dead == 1 })
+			s, err := c.next().Status(c.ctx, c.q, small)
+			require.NoError(c, err)
+			require.JSONEq(c, `{"To": "Oslo", "Grams": 7}`, string(s.Result))
+			s, err = c.next().Status(c.ctx, c.q, large)
+			require.NoError(c, err)
+			require.Contains(c, s.Note, "the limit is 4096")
+		},
+	}
+}
