@@ -1,0 +1,92 @@
+// Package boursetest is a broker for the tests of a program. It lives in memory, its clock stands still until the test moves it, and
+// jobs run only when the test says so. So no test sleeps or polls.
+//
+//	func TestSignUp(t *testing.T) {
+//		b := boursetest.New(t, bourse.Queue{Name: "mail", Retry: bourse.DefaultBackoff})
+//		signUp(t.Context(), b.Broker, "ann@example.com")
+//		boursetest.RequirePublished(b, Welcome, Email{To: "ann@example.com"})
+//
+//		b.Handle("mail", bourse.Mux(Welcome.Handle(sendWelcome)), bourse.WorkOptions{})
+//		b.RunAll() // with all delays and retries, at once
+//		b.RequireEmpty()
+//	}
+//
+// What this package adds to a bourse.Broker must be called on the goroutine of the test. It ends the test with Fatalf if it fails, and
+// the text shows what was there instead.
+package boursetest
+
+import (
+	"context"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/boursemq/bourse"
+)
+
+// Broker is a bourse.Broker for one test.
+type Broker struct {
+	*bourse.Broker
+	// Clock is that of the broker. It shows midnight UTC of Tuesday, 1 January 2030, at first.
+	Clock *bourse.TestClock
+
+	t        testing.TB
+	ctx      context.Context
+	handlers []*handler          // in the order of Handle
+	history  map[string]*history // by queue
+}
+
+// New opens a broker and declares ds. Its warnings and errors go to the log of the test, and it is closed when the test ends.
+func New(t testing.TB, ds ...bourse.Declaration) *Broker {
+	t.Helper()
+	clock := bourse.NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))
+	logger := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
+	b := &Broker{Clock: clock, t: t, ctx: context.WithoutCancel(t.Context()), history: map[string]*history{}}
+	var err error
+	b.Broker, err = bourse.NewBroker(b.ctx, bourse.Options{Clock: clock, Logger: logger})
+	b.check(err)
+	t.Cleanup(func() {
+		if err := b.Close(); err != nil {
+			t.Errorf("boursetest: %v", err)
+		}
+	})
+	b.check(b.Declare(b.ctx, ds...))
+	return b
+}
+
+func (b *Broker) check(err error) {
+	b.t.Helper()
+	if err != nil {
+		b.t.Fatalf("boursetest: %v", err)
+	}
+}
+
+// settle returns when the broker has done all that was asked of it, such as moving dead letters.
+func (b *Broker) settle() { b.Clock.Advance(0) }
+
+// browse returns the messages of a queue.
+func (b *Broker) browse(queue string, opts bourse.BrowseOptions) (all []*bourse.Browsed) {
+	b.t.Helper()
+	for m, err := range b.Browse(b.ctx, queue, opts) {
+		b.check(err)
+		all = append(all, m)
+	}
+	return all
+}
+
+// stats returns the figures of a queue, which must exist.
+func (b *Broker) stats(queue string) bourse.QueueStats {
+	b.t.Helper()
+	s, ok := b.QueueStats(queue)
+	if !ok {
+		var names []string
+		for _, q := range b.Stats().Queues {
+			names = append(names, q.Name)
+		}
+		b.t.Fatalf("boursetest: there is no queue %q; there are %q", queue, names)
+	}
+	return s
+}
+
+// held is how many messages a queue has, in any state.
+func held(s *bourse.QueueStats) int { return s.Ready + s.Unacked + s.Delayed + s.Dying }

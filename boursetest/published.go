@@ -1,0 +1,212 @@
+package boursetest
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/boursemq/bourse"
+)
+
+// history is the messages that were seen in a queue.
+type history struct {
+	all      []*bourse.Browsed // by arrival
+	places   map[string]int    // in all, by identity
+	mark     bourse.Mark       // all before it have been looked for
+	enqueued uint64            // QueueStats.Enqueued at that time
+	repeated uint64            // and Duplicates, which may replace a message
+}
+
+// note adds the messages that are new in any queue to its history.
+func (b *Broker) note() {
+	b.t.Helper()
+	b.settle()
+	for _, s := range b.Stats().Queues {
+		if h := b.history[s.Name]; h == nil || h.enqueued != s.Enqueued || h.repeated != s.Duplicates {
+			b.noteQueue(&s, h != nil && h.repeated != s.Duplicates)
+		}
+	}
+}
+
+// noteQueue is note for one queue. With again it also reads the messages that it knows, which may have been changed.
+func (b *Broker) noteQueue(s *bourse.QueueStats, again bool) *history {
+	b.t.Helper()
+	h := b.history[s.Name]
+	if h == nil || s.Enqueued < h.enqueued { // it was deleted and declared again
+		h = &history{places: map[string]int{}}
+		b.history[s.Name] = h
+	}
+	opts := bourse.BrowseOptions{Since: h.mark}
+	if again {
+		opts.Since = bourse.Mark{}
+	}
+	var err error
+	h.mark, err = b.Mark(b.ctx, s.Name)
+	b.check(err)
+	found := b.browse(s.Name, opts)
+	slices.SortStableFunc(found, func(x, y *bourse.Browsed) int {
+		return cmp.Or(x.EnqueuedAt.Compare(y.EnqueuedAt), cmp.Compare(x.Seq, y.Seq))
+	})
+	for _, m := range found {
+		identity := fmt.Sprint(m.Seq, " ", m.ID)
+		if i, known := h.places[identity]; known {
+			h.all[i] = m
+		} else {
+			h.places[identity], h.all = len(h.all), append(h.all, m)
+		}
+	}
+	h.enqueued, h.repeated = s.Enqueued, s.Duplicates
+	return h
+}
+
+// Published returns the messages that have come into a queue, in that order: those that it holds, and those that RunAll
+// and RunFor have worked off. Dead letters and the messages of schedules count, and a duplicate that Queue.Dedup has
+// dropped does not.
+//
+// This package looks at the queues before each job and in each of its calls. A message that is cancelled, purged or
+// expired in between is left out. If a consumer of the test itself has acked messages, and some were never seen, the test
+// fails.
+func (b *Broker) Published(queue string) []bourse.Message {
+	b.t.Helper()
+	b.note()
+	s := b.stats(queue)
+	h := b.noteQueue(&s, true)
+	if unseen := s.Enqueued - uint64(len(h.all)); unseen > s.Cancelled+s.Purged+s.Dead && s.Acked > 0 {
+		b.t.Fatalf("boursetest: %d messages of %q were consumed before they could be seen: use Handle and RunAll in place of Work",
+			unseen, queue)
+	}
+	var all []bourse.Message
+	for _, m := range h.all {
+		all = append(all, clone(m.Message))
+	}
+	return all
+}
+
+// Published returns the arguments of the jobs of a kind among Broker.Published of its Queue. For a kind that goes to an
+// exchange, set Queue in a copy of it.
+func Published[T any](b *Broker, k bourse.Kind[T]) []T {
+	b.t.Helper()
+	var all []T
+	for _, m := range b.Published(k.Queue) {
+		if m.Kind() == k.Name {
+			v, err := k.Decode(m)
+			if err != nil {
+				b.t.Fatalf("boursetest: %v, in %s", err, describe(&m))
+			}
+			all = append(all, v)
+		}
+	}
+	return all
+}
+
+// RequirePublished fails the test unless the jobs of a kind that were published have exactly these arguments, in this order.
+// They are compared as the Codec of the kind returns them, so a time need not have lost its monotonic reading.
+func RequirePublished[T any](b *Broker, k bourse.Kind[T], want ...T) {
+	b.t.Helper()
+	got := Published(b, k)
+	if !slices.EqualFunc(got, want, func(got, want T) bool {
+		m, err := k.Message(want)
+		b.check(err)
+		want, err = k.Decode(m)
+		b.check(err)
+		return reflect.DeepEqual(got, want)
+	}) {
+		show := func(v T) string { return fmt.Sprintf("%+v", v) }
+		b.t.Fatalf("boursetest: jobs of the kind %q in %q\nwant:%s\ngot:%s%s",
+			k.Name, k.Queue, lines(want, show), lines(got, show), b.seen())
+	}
+}
+
+// RequirePublished fails the test unless the messages of Published have exactly these bodies, in this order.
+func (b *Broker) RequirePublished(queue string, bodies ...string) {
+	b.t.Helper()
+	var got []string
+	for _, m := range b.Published(queue) {
+		got = append(got, string(m.Body))
+	}
+	if !slices.Equal(got, bodies) {
+		show := func(body string) string { return fmt.Sprintf("%.200q", body) }
+		b.t.Fatalf("boursetest: bodies in %q\nwant:%s\ngot:%s%s", queue, lines(bodies, show), lines(got, show), b.seen())
+	}
+}
+
+// RequireEmpty fails the test if one of these queues holds a message, in any state. Without names it checks all queues, those
+// of dead letters too.
+func (b *Broker) RequireEmpty(queues ...string) {
+	b.t.Helper()
+	b.note()
+	for _, queue := range queues {
+		b.stats(queue)
+	}
+	if text := b.contents(queues); text != "" {
+		b.t.Fatalf("boursetest: messages are left%s", text)
+	}
+}
+
+// contents lists what these queues hold, or all if there are no names. It is empty if they are.
+func (b *Broker) contents(queues []string) (text string) {
+	b.t.Helper()
+	for _, s := range b.Stats().Queues {
+		if held(&s) > 0 && (len(queues) == 0 || slices.Contains(queues, s.Name)) {
+			text += fmt.Sprintf("\n%q holds:%s", s.Name, lines(b.browse(s.Name, bourse.BrowseOptions{}), describeHeld))
+		}
+	}
+	return text
+}
+
+// seen lists what was published to any queue, since a message that is missed in one is often in another.
+func (b *Broker) seen() (text string) {
+	for _, queue := range slices.Sorted(maps.Keys(b.history)) {
+		if all := b.history[queue].all; len(all) > 0 {
+			text += fmt.Sprintf("\npublished to %q:%s", queue, lines(all, func(m *bourse.Browsed) string { return describe(&m.Message) }))
+		}
+	}
+	if n := b.Stats().Unroutable; n > 0 {
+		text += fmt.Sprintf("\ndropped, since no queue was bound for them: %d", n)
+	}
+	return text
+}
+
+// lines shows the first of all, each in a line of its own.
+func lines[T any](all []T, show func(T) string) string {
+	const most = 20
+	if len(all) == 0 {
+		return " nothing"
+	}
+	var text strings.Builder
+	for _, v := range all[:min(len(all), most)] {
+		text.WriteString("\n\t" + show(v))
+	}
+	if len(all) > most {
+		fmt.Fprintf(&text, "\n\tand %d more", len(all)-most)
+	}
+	return text.String()
+}
+
+func describe(m *bourse.Message) string {
+	if kind := m.Kind(); kind != "" {
+		return fmt.Sprintf("%#.200q of the kind %.255q", m.Body, kind)
+	}
+	return fmt.Sprintf("%#.200q", m.Body)
+}
+
+func describeHeld(m *bourse.Browsed) string {
+	text := describe(&m.Message) + ", " + m.State.String()
+	if m.State == bourse.StateDelayed {
+		text += " until " + timeText(m.ReadyAt)
+	}
+	if m.Failures > 0 {
+		text += fmt.Sprintf(", failures: %d", m.Failures)
+	}
+	if len(m.Deaths) > 0 {
+		d := m.Deaths[0]
+		text += fmt.Sprintf(", died in %q (%s): %q", d.Queue, d.Reason, d.Note)
+	}
+	return text
+}
+
+func timeText(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05.999") }

@@ -1,0 +1,198 @@
+package boursetest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse"
+)
+
+// MaxRuns is how many handlers one call of RunAll or RunFor runs. One more fails the test.
+const MaxRuns = 10_000
+
+// Run is one call of a handler.
+type Run struct {
+	bourse.Message // as it was delivered
+
+	Queue   string
+	Attempt int       // from 1
+	At      time.Time // on the Clock, when it began
+	Err     error     // what the handler and its middleware returned; a panic is an error too
+}
+
+// String describes r in a line.
+func (r Run) String() string {
+	result := "done"
+	if r.Err != nil {
+		result = fmt.Sprintf("%.200v", r.Err)
+	}
+	return fmt.Sprintf("%s in %q at %s, attempt %d: %s", describe(&r.Message), r.Queue, timeText(r.At), r.Attempt, result)
+}
+
+// handler is the handler of one queue.
+type handler struct {
+	queue string
+	h     bourse.Handler // within its middleware
+	opts  bourse.WorkOptions
+}
+
+// Handle sets the handler of a queue for RunAll and RunFor, in place of an earlier one. Its arguments are those of Work.
+// Nothing runs yet.
+func (b *Broker) Handle(queue string, h bourse.Handler, opts bourse.WorkOptions) {
+	b.t.Helper()
+	b.stats(queue)
+	if h = opts.Middleware.Wrap(h); h == nil {
+		b.t.Fatalf("boursetest: the handler of %q, or one of its middleware, is nil", queue)
+	}
+	opts.Middleware = nil
+	b.handlers = slices.DeleteFunc(b.handlers, func(other *handler) bool { return other.queue == queue })
+	b.handlers = append(b.handlers, &handler{queue, h, opts})
+}
+
+// RunAll works off the queues that have a handler, and returns what has run. Handlers run one at a time, and the queues take
+// turns. When nothing is ready it moves the Clock to the next job that is due: after a delay, the pause of a retry, a
+// Queue.Rate, or a TTL that sends it here as a dead letter. It returns when no such job is left. A job that fails or dies
+// does not fail the test; RequireEmpty finds it.
+//
+// Schedules fire on the way, but RunAll does not move the clock for them alone; RunFor does. The test fails if the jobs
+// do not end within MaxRuns, or if a Mux does not know the kind of one.
+//
+// The Clock stands still while a handler runs. A handler that is to take time, or to reach its timeout, calls Advance.
+func (b *Broker) RunAll() []Run {
+	b.t.Helper()
+	var runs []Run
+	for moves := 0; ; moves++ {
+		runs = b.runReady(runs, true)
+		next, ok := b.nextJob()
+		if !ok {
+			return runs
+		}
+		if moves > 10*MaxRuns {
+			b.t.Fatalf("boursetest: the clock was moved %d times, and jobs still wait; RunFor runs them for a time%s",
+				moves, b.contents(nil))
+		}
+		b.moveTo(b.nextFire(next))
+	}
+}
+
+// RunFor is RunAll until d has passed on the Clock, whether jobs are left or not. It is for schedules, for jobs that never
+// end, and to look at a queue between two retries. RunFor(0) runs what is ready now. A job of an unknown kind is put back.
+func (b *Broker) RunFor(d time.Duration) []Run {
+	b.t.Helper()
+	var runs []Run
+	for end := b.Clock.Now().Add(d); ; {
+		if runs = b.runReady(runs, false); !b.Clock.Now().Before(end) {
+			return runs
+		}
+		next, ok := b.nextJob()
+		if !ok || next.After(end) {
+			next = end
+		}
+		b.moveTo(b.nextFire(next))
+	}
+}
+
+// moveTo moves the clock forward to at, and at least by a nanosecond.
+func (b *Broker) moveTo(at time.Time) { b.Clock.Advance(max(at.Sub(b.Clock.Now()), 1)) }
+
+// runReady runs jobs until none is ready, and appends them to runs. With known a job of an unknown kind fails the test.
+func (b *Broker) runReady(runs []Run, known bool) []Run {
+	b.t.Helper()
+	if len(b.handlers) == 0 {
+		b.t.Fatalf("boursetest: no queue has a handler: call Handle first%s", b.contents(nil))
+	}
+	b.note()
+	for more := true; more; {
+		more = false
+		for _, h := range b.handlers {
+			r, ran := b.runOne(h)
+			if !ran {
+				continue
+			}
+			runs, more = append(runs, r), true
+			switch b.note(); {
+			case known && errors.Is(r.Err, bourse.ErrUnknownKind):
+				b.t.Fatalf("boursetest: the handler of %q does not know the kind %q, so this job would never end:\n\t%v",
+					r.Queue, r.Kind(), r)
+			case len(runs) > MaxRuns:
+				b.t.Fatalf("boursetest: the jobs do not end within %d runs; RunFor runs them for a time. The last were:%s",
+					MaxRuns, lines(runs[len(runs)-5:], Run.String))
+			}
+		}
+	}
+	return runs
+}
+
+// errNoReturn is the Run.Err of a handler that has no result. The broker logs a panic with its stack.
+var errNoReturn = errors.New("the handler panicked, or ended its goroutine")
+
+// runOne runs the next job of a queue, if there is one.
+func (b *Broker) runOne(h *handler) (r Run, ran bool) {
+	b.t.Helper()
+	before, ok := b.QueueStats(h.queue)
+	if !ok || before.Ready == 0 {
+		return r, false
+	}
+	err := b.WorkOne(b.ctx, h.queue, func(ctx context.Context, d *bourse.Delivery) error {
+		r = Run{Message: clone(d.Message), Queue: d.Queue, Attempt: d.Failures + 1, At: b.Clock.Now(), Err: errNoReturn}
+		r.Err = h.h(ctx, d)
+		return r.Err
+	}, h.opts)
+	if errors.Is(err, bourse.ErrEmpty) {
+		return r, false
+	}
+	b.check(err)
+	return r, true
+}
+
+func clone(m bourse.Message) bourse.Message {
+	m.Headers, m.Body = maps.Clone(m.Headers), slices.Clone(m.Body)
+	return m
+}
+
+// nextJob returns when a queue with a handler may have the next job ready, by the messages that there are now.
+func (b *Broker) nextJob() (next time.Time, ok bool) {
+	b.t.Helper()
+	due := func(at time.Time) {
+		if !at.IsZero() && (!ok || at.Before(next)) {
+			next, ok = at, true
+		}
+	}
+	sources := b.DeadLetterQueues()
+	for _, h := range b.handlers {
+		s, exists := b.QueueStats(h.queue)
+		if !exists || s.Paused {
+			continue
+		}
+		if s.Ready > 0 {
+			due(s.HeldUntil)
+		}
+		first := bourse.BrowseOptions{States: []bourse.State{bourse.StateDelayed}, Limit: 1}
+		if s.Transient > 0 { // each part has an order of its own
+			first.Limit = 0
+		}
+		for _, m := range b.browse(h.queue, first) {
+			due(m.ReadyAt)
+		}
+		for _, source := range sources[h.queue] {
+			for _, m := range b.browse(source, bourse.BrowseOptions{}) {
+				due(m.ExpiresAt)
+			}
+		}
+	}
+	return next, ok
+}
+
+// nextFire returns when the next schedule fires, or limit if that is earlier.
+func (b *Broker) nextFire(limit time.Time) time.Time {
+	for _, s := range b.Stats().Schedules {
+		if s.Next.After(b.Clock.Now()) && s.Next.Before(limit) {
+			limit = s.Next
+		}
+	}
+	return limit
+}
