@@ -131,7 +131,7 @@ func busyBroker(t *testing.T) *bourse.Broker {
 		clock.Advance(2 * time.Second)
 		stop()
 		return nil
-	}, bourse.WorkOptions{}))
+	}, bourse.WorkOptions{Middleware: bourse.Chain(bourse.Metrics())}))
 	clock.Advance(0)
 	return b
 }
@@ -162,6 +162,8 @@ func TestMetrics(t *testing.T) {
 		`queue_wait_duration_seconds_sum{queue="mail"}`:                      60,
 		`queue_handler_duration_seconds_bucket{queue="jobs",le="1"}`:         0,
 		`queue_handler_duration_seconds_bucket{queue="jobs",le="2.5"}`:       1,
+		`jobs_total{queue="jobs",kind="",result="done"}`:                     1,
+		`job_duration_seconds_sum{queue="jobs",kind=""}`:                     2,
 		`queue_handler_duration_seconds_sum{queue="jobs"}`:                   2,
 		`queue_messages_ready{queue="a\"} 1 \\n\\ {é} #"}`:                   1,
 		`schedule_last_fire_timestamp_seconds{schedule="\"hourly\""}`:        1e9 + 3600,
