@@ -62,11 +62,15 @@ func (b *Broker) Activity(queues ...string) Activity {
 	}
 	out.Total, out.Queues = m.total.activity(), slices.Grow(out.Queues, len(queues))
 	for _, name := range queues {
-		if def, ok := t.Queue(name); ok {
-			var a QueueActivity
-			if q := m.queues[def.ID]; q != nil {
-				a = q.activity()
+		if def, ok := t.Named(name); ok {
+			var sum meter
+			for _, part := range t.QueuesOf(name) {
+				if q := m.queues[part.ID]; q != nil {
+					sum.Merge(&q.Activity)
+					sum.handled.Merge(&q.handled)
+				}
 			}
+			a := sum.activity()
 			a.Name, a.ID = def.Name, uint64(def.ID)
 			out.Queues = append(out.Queues, a)
 		}

@@ -58,7 +58,9 @@ func (b *Broker) arrivals(ctx context.Context, queue, after string, limit int) (
 		return a, engine.Invalid("after", "is %.80q, which is not the Next of an earlier call", after)
 	}
 	def, base, err := b.findMessage(ctx, Locator{Queue: queue})
-	if err != nil {
+	if w := wholeIn(err); w != nil {
+		return b.arrivalsOfWhole(ctx, w, after, limit)
+	} else if err != nil {
 		return a, err
 	}
 	var total uint64

@@ -239,8 +239,8 @@ func (a *atomically) comeBack(m *Message, targets []queueID) {
 		if slices.ContainsFunc(a.again, func(c machine.ComesBack) bool { return c.Queue == id }) {
 			continue
 		}
-		def, _ := t.QueueByID(id)
-		if id == a.ack.sub.queue.ID || slices.ContainsFunc(a.deaths, func(d Death) bool { return d.Queue == def.Name }) {
+		name := t.NameOf(id)
+		if id == a.ack.sub.queue.ID || slices.ContainsFunc(a.deaths, func(d Death) bool { return d.Queue == name }) {
 			a.again = append(a.again, machine.ComesBack{Part: uint8(len(a.parts) + 1), Queue: id})
 		}
 	}
@@ -279,12 +279,12 @@ func (a *atomically) refused(answer Answer) error {
 func (a *atomically) encode(ctx context.Context, p *publication) ([]byte, error) {
 	m := &p.message
 	behind := a.b.placement.behind() // asked first: it says nothing of an earlier topology
-	targets, err := a.b.topology.Load().Route(m.Exchange, m.RoutingKey, m.Headers, p.few[:0])
+	targets, err := p.route(p.few[:0])
 	if len(targets) == 0 && a.b.placement.lags() || behind {
 		if err := a.b.placement.current(ctx); err != nil {
 			return nil, err
 		}
-		targets, err = a.b.topology.Load().Route(m.Exchange, m.RoutingKey, m.Headers, p.few[:0])
+		targets, err = p.route(p.few[:0])
 	}
 	switch {
 	case err != nil:

@@ -268,11 +268,13 @@ func (b *Broker) session() machine.SessionID {
 	return machine.SessionID(b.instance | 1)
 }
 
-// queue returns the queue of that name. The error is ErrLocked if it is exclusive to another broker.
+// queue returns the queue of that name. The error is ErrLocked if it is exclusive to another broker, and a wholeError if it has Shards.
 func (b *Broker) queue(name string) (machine.QueueDef, error) {
 	t := b.topology.Load()
 	def, ok := t.Queue(name)
 	switch {
+	case !ok && t.Whole(name) != nil:
+		return def, wholeError{t.Whole(name)}
 	case !ok:
 		return def, ErrNotFound
 	case def.Exclusive && t.LockedFor(b.session(), def) != nil:

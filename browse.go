@@ -25,7 +25,8 @@ func (s State) String() string { return machine.State(s).String() }
 
 // Locator identifies one message of a queue. Browse returns it. It stays valid when the message changes its state, and
 // never identifies another message. A Locator that is made from Queue and Seq alone works too, but each use searches
-// the messages of the queue.
+// the messages of the queue. In a queue with Shards each shard numbers its own messages, so such a Locator needs the
+// ShardName.
 type Locator struct {
 	Queue string
 	Seq   uint64 // number of the message in the queue, by arrival; from 1, and for transient messages from 1<<62 + 1
@@ -78,6 +79,8 @@ type BrowseOptions struct {
 //  4. Dying messages, by arrival.
 //  5. Transient messages of a durable queue, in the same order of states.
 //
+// A queue with Shards is browsed shard after shard, each in that order and from when its turn comes.
+//
 // The queue goes on working meanwhile. Browse looks at 64 messages at a time and then reads their bodies from the log
 // one by one, so its cost for the queue does not depend on the number of messages. A result shows its message as it was
 // when Browse looked. Messages that arrive after the start, or can no longer be read because they are gone, are left
@@ -103,7 +106,13 @@ func (b *Broker) browse(ctx context.Context, queue string, opts BrowseOptions) i
 	return func(yield func(*Browsed, error) bool) {
 		w, err := b.lookOver(ctx, queue, opts)
 		left := opts.Limit
-		for err == nil && (w.after.State <= machine.StateDying || w.moveOn()) {
+		for err == nil {
+			if w.after.State > machine.StateDying && !w.moveOn() {
+				var more bool
+				if more, err = w.nextPartition(ctx); !more {
+					break
+				}
+			}
 			if err = ctx.Err(); err == nil {
 				err = w.look()
 			}
@@ -165,6 +174,9 @@ func (b *Broker) lookOver(ctx context.Context, queue string, opts BrowseOptions)
 	}
 	var err error
 	w.queue, w.shard, err = b.findMessage(ctx, Locator{Queue: queue, id: opts.After.id, Seq: opts.After.Seq})
+	if whole := wholeIn(err); whole != nil {
+		w.queue, w.shard, err = b.findMessage(ctx, Locator{Queue: queue, id: whole.First})
+	}
 	if errors.Is(err, errNoTransientPart) {
 		w.after.State, err = machine.StateDying+1, nil // all messages after it are gone
 	}
@@ -199,7 +211,7 @@ func (w *browsing) moveOn() bool {
 }
 
 // find returns a queue by name, and its shard. If id is not 0 the queue must be the one with that id, and not a later
-// one of the same name.
+// one of the same name. For the name of a whole id says which partition; without one the error is a wholeError.
 func (b *Broker) find(ctx context.Context, queue string, id queueID) (machine.QueueDef, *shard, error) {
 	err := b.open()
 	if err == nil && b.members.waits() {
@@ -208,12 +220,12 @@ func (b *Broker) find(ctx context.Context, queue string, id queueID) (machine.Qu
 	if err != nil {
 		return machine.QueueDef{}, nil, err
 	}
-	def, shard, err := b.known(queue)
+	def, shard, err := b.known(queue, id)
 	if err != nil && b.placement.lags() {
 		if err := b.placement.current(ctx); err != nil {
 			return machine.QueueDef{}, nil, err
 		}
-		def, shard, err = b.known(queue)
+		def, shard, err = b.known(queue, id)
 	}
 	switch {
 	case id != 0 && def.ID != id:
@@ -245,9 +257,12 @@ func (s *shard) current(ctx context.Context) error {
 }
 
 // known is find by what this broker knows now. A queue without a shard is being deleted.
-func (b *Broker) known(queue string) (machine.QueueDef, *shard, error) {
+func (b *Broker) known(queue string, id queueID) (machine.QueueDef, *shard, error) {
 	def, err := b.queue(queue)
 	if err != nil {
+		if w := wholeIn(err); w != nil && w.Has(id) {
+			return b.partition(queue, id)
+		}
 		return def, nil, err
 	}
 	s := b.placement.of(def.ID)
@@ -287,7 +302,7 @@ func (w *browsing) look() error {
 		w.end = q.NextSeq
 	}
 	w.wall = s.m.Offset
-	since := w.since.among(w.end)
+	since := w.since.of(w.queue.ID).among(w.end)
 	w.page, w.after = q.Look(w.after.SkipTo(since), w.states, machine.BrowsePage, w.page[:0])
 	w.page = slices.DeleteFunc(w.page, func(s machine.Item) bool { return s.Entry.Seq >= w.end || s.Position.Number() <= since })
 	return nil

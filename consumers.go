@@ -12,11 +12,17 @@ type ConsumerStats struct {
 }
 
 // Consumers returns the subscriptions of a queue in the order in which they came, in a cluster those of all nodes. It
-// returns none if there is no such queue.
+// returns none if there is no such queue. For a queue with Shards it returns those of one shard after the other.
 func (b *Broker) Consumers(queue string) (all []ConsumerStats) {
-	def, ok := b.topology.Load().Queue(queue)
+	for _, def := range b.topology.Load().QueuesOf(queue) {
+		all = append(all, b.consumersOf(&def)...)
+	}
+	return all
+}
+
+func (b *Broker) consumersOf(def *machine.QueueDef) (all []ConsumerStats) {
 	s := b.placement.of(def.ID)
-	if !ok || s == nil {
+	if s == nil {
 		return nil
 	}
 	s.mu.Lock()

@@ -356,7 +356,7 @@ func (p *forwarding) key(def machine.QueueDef) string {
 // dead-letter exchange does not exist, leads to no queue, or leads round in a cycle.
 func (p *forwarding) address(t *machine.Topology, def machine.QueueDef) {
 	death := machine.Death{
-		Queue: def.Name, Reason: p.order.Reason.String(), Count: 1, Failures: int(p.order.Failures),
+		Queue: def.WholeName(), Reason: p.order.Reason.String(), Count: 1, Failures: int(p.order.Failures),
 		Exchange: p.message.Exchange, RoutingKey: p.message.RoutingKey, Note: p.order.Note,
 	}
 	death.TTL, p.message.TTL = p.message.TTL, 0
@@ -369,15 +369,14 @@ func (p *forwarding) address(t *machine.Topology, def machine.QueueDef) {
 		return
 	}
 	key := p.key(def)
-	found, err := t.Route(def.DeadLetter.Exchange, key, p.message.Headers, nil)
+	found, err := t.RouteMessage(def.DeadLetter.Exchange, key, (*machine.Message)(&p.message))
 	if err != nil || len(found) == 0 {
 		p.park(death, ReasonUnroutable)
 		return
 	}
 	circle := false
 	for _, id := range found {
-		target, _ := t.QueueByID(id)
-		if death.Reason != ReasonRejected && machine.Cycles(p.deaths, target.Name) {
+		if death.Reason != ReasonRejected && machine.Cycles(p.deaths, t.NameOf(id)) {
 			circle = true
 			continue
 		}
@@ -434,7 +433,7 @@ func (l *deathLog) died(what string, def machine.QueueDef, id string, e *machine
 		return
 	}
 	l.burst(def, e)
-	k, now := wave{def.Name, e.Reason.String()}, l.b.now()
+	k, now := wave{def.WholeName(), e.Reason.String()}, l.b.now()
 	l.mu.Lock()
 	t := l.waves[k]
 	if t == nil || t.untold == 0 && now-t.last > instant(countEvery) {
@@ -512,11 +511,11 @@ func (b *Broker) warnOfDeadEnds(before *machine.Topology, ds []machine.Declarati
 	now := b.topology.Load()
 	for _, d := range ds {
 		q, ok := d.(machine.Settings)
-		if have, had := before.Queue(q.Name); !ok || had && have.DeadLetter == q.DeadLetter || !q.DeadLetter.Leads() {
+		if have, had := before.Named(q.Name); !ok || had && have.DeadLetter == q.DeadLetter || !q.DeadLetter.Leads() {
 			continue
 		}
 		if to := q.DeadLetter.RoutingKey; q.DeadLetter.Exchange == "" {
-			if _, there := now.Queue(to); !there {
+			if _, there := now.Named(to); !there {
 				b.log.Warn("a queue was declared whose dead messages go to a queue that does not exist", "queue", q.Name, "key", to)
 			}
 			continue

@@ -33,7 +33,7 @@ const mostSources = 100
 
 func findDeadEnds(t *machine.Topology) map[string][]string {
 	ways, bound := map[machine.DeadLetter][]string{}, map[string]*fanOut{}
-	for def := range t.Queues {
+	for def := range t.AllNamed {
 		if to := def.DeadLetter; to.Leads() && len(ways[to]) < mostSources {
 			ways[to] = append(ways[to], def.Name)
 		}
@@ -76,8 +76,7 @@ func targetsOf(t *machine.Topology, bound map[string]*fanOut, to machine.DeadLet
 	if f := bound[to.Exchange]; to.RoutingKey != "" && (f == nil || f.byKey) {
 		ids, _ := t.Route(to.Exchange, to.RoutingKey, nil, nil) // after an error dead letters are parked
 		for _, id := range ids {
-			def, _ := t.QueueByID(id)
-			names = append(names, def.Name)
+			names = append(names, t.NameOf(id))
 		}
 		return names
 	}

@@ -20,7 +20,7 @@ func (b *Broker) Declarations() []Declaration {
 		all = append(all, declarationOf(ex))
 	}
 	locked := map[string]bool{}
-	for def := range t.Queues {
+	for def := range t.AllNamed {
 		if def.Exclusive && t.LockedFor(session, def) != nil {
 			locked[def.Name] = true
 		} else if def.Name != ParkingQueue {
@@ -59,7 +59,10 @@ func declarationOf(d machine.Declaration) Declaration {
 // Queue returns the declaration of one queue with its defaults filled in, or false if there is none of that name. It is
 // what an Update starts from.
 func (b *Broker) Queue(name string) (Queue, bool) {
-	def, ok := b.topology.Load().Queue(name)
+	def, ok := b.topology.Load().Named(name)
+	if def.IsPartition() {
+		def.Shards = 0 // it has none itself
+	}
 	return queueOf(def.Settings), ok
 }
 
@@ -76,6 +79,6 @@ func queueOf(s machine.Settings) Queue {
 			MaxIDs: s.Dedup.MaxIDs,
 		},
 		Transient: s.Transient, Inbox: InboxMemory(s.Inbox), Expires: s.Expires, AutoDelete: s.AutoDelete, Exclusive: s.Exclusive,
-		AtomicSet: s.AtomicSet, Status: StatusMemory(s.Status),
+		AtomicSet: s.AtomicSet, Status: StatusMemory(s.Status), Shards: s.Shards,
 	}
 }

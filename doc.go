@@ -59,6 +59,16 @@
 // was scheduled. [CatchUp] says what happens to the times that passed while no broker was open: they are skipped, made
 // up for once, or made up for in full. [Broker.Update] changes the times or the message.
 //
+// # Settings in code
+//
+// [Broker.Reconcile] makes the broker match a program's declarations in one commit: it creates, updates in place, and
+// if asked removes schedules and bindings. It returns what it did.
+//
+// # Shards
+//
+// With Queue.Shards one name stands for several queues, over which the messages are spread by their GroupID. In a cluster
+// different nodes lead them. [ShardName] names one of them.
+//
 // # Errors
 //
 // A refusal changes nothing and matches a sentinel, such as [ErrUnroutable] or [ErrNotFound]. Refusals with details are

@@ -75,19 +75,24 @@ type cachedRoute struct {
 	queue    queueID
 }
 
-// route routes m as t.Route does.
-func (s *routeCache) route(t *machine.Topology, m *Message, dst []queueID) ([]queueID, error) {
+// route appends the queues that p goes to. A remembered route is never to a whole, so it needs no more than the look-up.
+func (p *publication) route(dst []queueID) (_ []queueID, err error) {
+	s, t, m := &p.b.routeCache, p.b.topology.Load(), &p.message
 	if m.Exchange != "" {
-		return t.Route(m.Exchange, m.RoutingKey, m.Headers, dst)
+		dst, err = t.Route(m.Exchange, m.RoutingKey, m.Headers, dst)
+	} else {
+		place := &s.places[maphash.String(s.seed, m.RoutingKey)%uint64(len(s.places))]
+		known := place.Load()
+		if known != nil && known.topology == t && known.key == m.RoutingKey {
+			return append(dst, known.queue), nil
+		}
+		dst, err = t.Route("", m.RoutingKey, nil, dst)
+		if len(dst) == 1 && !machine.AnyWhole(dst) && (known == nil || known.topology != t) { // two keys do not take turns in a place
+			place.Store(&cachedRoute{topology: t, key: strings.Clone(m.RoutingKey), queue: dst[0]})
+		}
 	}
-	place := &s.places[maphash.String(s.seed, m.RoutingKey)%uint64(len(s.places))]
-	known := place.Load()
-	if known != nil && known.topology == t && known.key == m.RoutingKey {
-		return append(dst, known.queue), nil
-	}
-	dst, err := t.Route("", m.RoutingKey, nil, dst)
-	if err == nil && len(dst) == 1 && (known == nil || known.topology != t) { // two keys of one place do not take turns in it
-		place.Store(&cachedRoute{topology: t, key: strings.Clone(m.RoutingKey), queue: dst[0]})
+	if machine.AnyWhole(dst) {
+		p.pick(t, dst)
 	}
 	return dst, err
 }

@@ -24,6 +24,11 @@ func (b *Broker) Get(ctx context.Context, queue string) (*Delivery, error) {
 			err = ErrNotFound // it was deleted meanwhile
 		}
 	}
+	if wholeIn(err) != nil || errors.Is(err, ErrNotFound) { // a whole may have replaced the queue
+		if w := b.topology.Load().Whole(queue); w != nil {
+			d, err = b.getFromWhole(ctx, w)
+		}
+	}
 	if err != nil {
 		return nil, errorf("get from %.255q: %w", queue, err)
 	}

@@ -170,8 +170,8 @@ func wholeState(t *testing.T, b *bourse.Broker) string {
 		_, _ = fmt.Fprintf(&out, "schedule %s next %v last %v fired %d\n", s.Name, s.Next.UTC(), s.Last.UTC(), s.Fired)
 	}
 	for _, q := range all.Queues {
-		text := strings.Replace(fmt.Sprintf("queue %+v\n", q), " Leader:0 Shard:0", "", 1) // fields that are younger than these texts
-		out.WriteString(text)
+		younger := strings.NewReplacer(" Leader:0 Shard:0", "", " Shards:[]", "") // fields that are younger than these texts
+		out.WriteString(younger.Replace(fmt.Sprintf("queue %+v\n", q)))
 		for m, err := range b.Browse(ctx, q.Name, bourse.BrowseOptions{}) {
 			require.NoError(t, err)
 			body := fmt.Sprintf("%q", m.Body)

@@ -41,14 +41,24 @@ type InboxMemory struct {
 type Inbox struct {
 	b     *Broker
 	queue machine.QueueDef
+	// queues is 1, or for a whole the number of its partitions. Their ids follow that of queue.
+	queues queueID
 }
 
 // Inbox returns the inbox of a queue. Errors: ErrNotFound if there is no such queue, an *InvalidError if its
 // Queue.Inbox is not set; in a cluster ErrNoQuorum, as for Check.
 func (b *Broker) Inbox(queue string) (*Inbox, error) {
 	var def machine.QueueDef
+	var n int
 	err := b.members.ascertain(func() (err error) {
-		if def, err = b.queue(queue); err == nil && def.Inbox.Window == 0 {
+		def, err = b.queue(queue)
+		if w := wholeIn(err); w != nil {
+			def, _, err = b.partition(queue, w.First)
+			n = w.Partitions
+		} else {
+			n = 1
+		}
+		if err == nil && def.Inbox.Window == 0 {
 			return errNoInbox
 		}
 		return err
@@ -56,7 +66,7 @@ func (b *Broker) Inbox(queue string) (*Inbox, error) {
 	if err != nil {
 		return nil, errorf("inbox of %.255q: %w", queue, err)
 	}
-	return &Inbox{b: b, queue: def}, nil
+	return &Inbox{b: b, queue: def, queues: queueID(n)}, nil
 }
 
 // errNoInbox is the error for a queue without an inbox.
@@ -71,7 +81,7 @@ func (i *Inbox) Seen(ctx context.Context, d *Delivery) (bool, error) {
 	shard := d.loan.sub.shard
 	shard.mu.Lock()
 	defer shard.mu.Unlock()
-	q := shard.m.Queues[i.queue.ID]
+	q := shard.m.Queues[d.loan.sub.queue.ID]
 	if q == nil {
 		return false, d.describe("look up", ErrQueueGone)
 	}
@@ -93,7 +103,7 @@ func (i *Inbox) check(ctx context.Context, d *Delivery) error {
 	switch {
 	case d.loan.sub == nil:
 		return ErrUnknownDelivery
-	case d.loan.sub.queue.ID == i.queue.ID:
+	case d.loan.sub.queue.ID-i.queue.ID < i.queues:
 		if def, ok := i.b.topology.Load().QueueByID(i.queue.ID); ok && def.Inbox.Window == 0 {
 			return errNoInbox // Update has removed it
 		}

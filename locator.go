@@ -80,10 +80,11 @@ func (w *browsing) lookAt(p machine.Position) error {
 type Mark struct {
 	Seq          uint64
 	TransientSeq uint64 // of the transient messages of a durable queue, which are numbered by themselves
+	Shards       string // in place of both, for a queue with Shards: digits and dots, which stand for the marks of all shards
 }
 
 // Covers reports whether the message of l had arrived at m.
-func (m Mark) Covers(l Locator) bool { return l.Seq <= m.among(l.Seq) }
+func (m Mark) Covers(l Locator) bool { return l.Seq <= m.of(l.id).among(l.Seq) }
 
 // among returns the part of m for the messages that are numbered like seq.
 func (m Mark) among(seq uint64) uint64 {
@@ -96,9 +97,13 @@ func (m Mark) among(seq uint64) uint64 {
 // Mark returns the end of a queue as it is now. With BrowseOptions.Since a program sees what has arrived after that,
 // and reads no older message. Errors: ErrNotFound, ErrLocked, ErrClosed, ctx.Err().
 func (b *Broker) Mark(ctx context.Context, queue string) (Mark, error) {
-	def, shard, err := b.findMessage(ctx, Locator{Queue: queue})
+	all, err := b.findAllMessages(ctx, queue)
 	if err != nil {
 		return Mark{}, errorf("queue %.255q: %w", queue, err)
+	}
+	def, shard := all[0].def, all[0].shard
+	if def.IsWhole() {
+		return markOfWhole(all), nil
 	}
 	return Mark{Seq: shard.lastSeq(def.ID), TransientSeq: b.placement.transientPart(def.ID).lastSeq(def.ID)}, nil
 }

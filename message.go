@@ -40,8 +40,8 @@ type Message struct {
 	// first. Options.MaxBodyBytes limits one transient message, and Options.MemoryLimit all of them together.
 	//
 	// The message is stored durably all the same if a feature needs all messages of the queue in one place. That is so
-	// if the message has a GroupID, if the queue has MaxMessages, MaxBytes, Dedup, Inbox, Status, Fairness, Rate, Expires
-	// or SingleActiveConsumer, and with PublishAtomic.
+	// if the message has a GroupID, if the queue has MaxMessages, MaxBytes, Dedup, Inbox, Status, Fairness, Rate, Expires,
+	// Shards or SingleActiveConsumer, and with PublishAtomic.
 	//
 	// In a delivery, and in Browsed, Transient says that the message is in memory only.
 	Transient bool

@@ -667,6 +667,7 @@ var undrawn = map[string]string{
 	"Queue.Expires":           "a lease has edges that the calls of the model would blur: queue_test.go, semantics_declare_test.go",
 	"Queue.AutoDelete":        "semantics_declare_test.go",
 	"Queue.AtomicSet":         "without effect in one process: TestSemantics in replicate",
+	"Queue.Shards":            "it is several queues of the model behind one name: partitions_test.go, internal/jobtest",
 	"Queue.Exclusive":         "the model has one broker: queue_test.go",
 	"Options.Dir":             "the model has an engine in memory",
 	"Options.DirWait":         "the model has no directory: localengine_test.go",

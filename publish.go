@@ -167,8 +167,7 @@ func (p *publication) partDone(of *parts, note func()) {
 
 // queueName is the name of a queue; empty if the queue is gone.
 func (b *Broker) queueName(id queueID) string {
-	def, _ := b.topology.Load().QueueByID(id)
-	return def.Name
+	return b.topology.Load().NameOf(id)
 }
 
 // again submits p once more. It copies body and headers, because they belong to the caller again as soon as that gives
@@ -294,7 +293,7 @@ func (p *publication) aim(before *publishGroup) *shard {
 	var err error
 	behind := p.b.placement.behind() // then even a binding that is not known here would cost a copy
 	if !behind {
-		targets, err = p.b.routeCache.route(p.b.topology.Load(), &p.message, p.few[:0])
+		targets, err = p.route(p.few[:0])
 	}
 	if behind || len(targets) == 0 && p.b.placement.lags() {
 		before.submit()
@@ -341,7 +340,7 @@ func (p *publication) routeAgain() ([]queueID, error) {
 	if err := p.b.placement.current(ctx); err != nil {
 		return nil, err
 	}
-	return p.b.routeCache.route(p.b.topology.Load(), &p.message, p.few[:0])
+	return p.route(p.few[:0])
 }
 
 // nowhere counts a message that no queue gets. With the default exchange the routing key is a queue name, so there the
@@ -454,6 +453,9 @@ func (p *publication) start(ctx context.Context, before *publishGroup) error {
 	if err := ctx.Err(); err != nil {
 		return p.describe(err)
 	}
+	if p.message.ID == "" {
+		p.made = p.b.made.Add(1)
+	}
 	if p.began = 0; p.b.inFlight.crowded() {
 		p.began = p.b.now()
 		before.submit()
@@ -473,9 +475,6 @@ func (p *publication) start(ctx context.Context, before *publishGroup) error {
 	if p.message.Delay > 0 {
 		p.message.DeliverAt = time.Unix(0, int64(p.b.now())).Add(p.message.Delay) // Delay stays set: no clock correction moves it
 	}
-	if p.message.ID == "" {
-		p.made = p.b.made.Add(1)
-	}
 	p.ctx = ctx
 	return nil
 }
@@ -483,7 +482,7 @@ func (p *publication) start(ctx context.Context, before *publishGroup) error {
 // approach waits if p goes to a full queue while too many publishes wait at full queues.
 func (p *publication) approach(ctx context.Context) error {
 	// A routing error is ignored here. It is returned when p is routed for good.
-	targets, _ := p.b.routeCache.route(p.b.topology.Load(), &p.message, nil)
+	targets, _ := p.route(nil)
 	for _, id := range targets {
 		if shard := p.b.placement.of(id); shard != nil {
 			near, err := shard.approach(ctx, id, p.cost())

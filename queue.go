@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -98,6 +99,20 @@ type Queue struct {
 	// Status makes the queue know its messages by ID, and says how long it remembers how they have ended. See
 	// Broker.Status. Default: it does not know them.
 	Status StatusMemory
+	// Shards makes this queue that many queues behind one name, 1 to MaxShards. In a cluster they go to different Raft
+	// groups, whose leaders spread over the nodes. Default 0: an ordinary queue. It cannot be changed after the queue is
+	// declared, since keys would move.
+	//
+	// A message goes to one shard, by the consistent hash of its key. The key is Message.GroupID, or without one
+	// Message.ID. So the messages of a group keep their order, also with many handlers and after failures. Dedup and
+	// Inbox find a repeated message if it has the same GroupID, or none. There is no order between shards.
+	//
+	// The name serves wherever that of a queue does, and deliveries and deaths show it. Only Subscribe refuses it: use
+	// Work, or subscribe to each ShardName. A Locator must come from Browse, or name the shard.
+	//
+	// All other fields apply to each shard by itself: limits, Rate, priorities and SingleActiveConsumer too. Transient,
+	// Expires and AtomicSet cannot be set, and Name has at most MaxShardedName bytes.
+	Shards int
 }
 
 func (q Queue) settings() machine.Settings {
@@ -111,7 +126,7 @@ func (q Queue) settings() machine.Settings {
 			MaxIDs: q.Dedup.MaxIDs,
 		},
 		Transient: q.Transient, Inbox: machine.InboxMemory(q.Inbox), Expires: q.Expires, AutoDelete: q.AutoDelete, Exclusive: q.Exclusive,
-		AtomicSet: q.AtomicSet, Status: machine.StatusMemory(q.Status),
+		AtomicSet: q.AtomicSet, Status: machine.StatusMemory(q.Status), Shards: q.Shards,
 	}
 }
 
@@ -247,7 +262,7 @@ func (a DuplicateAction) String() string { return machine.DuplicateAction(a).Str
 //
 // Errors: an *InvalidError, also for ParkingQueue and if d is an Exchange or a Binding; ErrNotFound; a *PreconditionError
 // with every differing field that is fixed when the queue is declared. Those are Transient, Exclusive, AutoDelete,
-// AtomicSet and SingleActiveConsumer.
+// AtomicSet, Shards and SingleActiveConsumer.
 //
 // If the engine gives each queue a log of its own, Check and Declare see the change first, and the queue follows as
 // soon as the node that leads it learns of it. If that is this node Update waits for it.
@@ -275,10 +290,10 @@ func (b *Broker) update(ctx context.Context, d Declaration) error {
 		return err
 	}
 	before := b.topology.Load()
-	var updated []machine.QueueDef
-	if def, ok := before.Queue(q.Name); ok {
-		def.Settings = q.settings().WithDefaults()
-		updated = append(updated, def)
+	updated := before.QueuesOf(q.Name)
+	for i, def := range updated {
+		updated[i].Settings = q.settings().WithDefaults()
+		updated[i].Name, updated[i].Shards = def.Name, def.Shards
 	}
 	end, inSteps, err := b.placement.prepareUpdates(ctx, updated)
 	defer end()
@@ -291,23 +306,23 @@ func (b *Broker) update(ctx context.Context, d Declaration) error {
 		return err
 	}
 	b.warnOfDeadEnds(before, ds)
-	if def, ok := b.topology.Load().Queue(q.Name); ok {
-		if err := b.placement.awaitUpdate(ctx, def); err != nil {
-			return halfDone(err)
-		}
+	if err := b.placement.awaitUpdates(ctx, b.topology.Load().QueuesOf(q.Name)); err != nil {
+		return halfDone(err)
 	}
 	return nil
 }
 
-// awaitUpdate returns when a queue and its transient messages have the settings of the catalogue.
-func (p *placement) awaitUpdate(ctx context.Context, def machine.QueueDef) error {
-	if p.kind == ShardPerQueue || def.Transient {
-		if _, err := p.tell(ctx, def.Name); err != nil {
-			return err
+// awaitUpdates returns when queues and their transient messages have the settings of the catalogue.
+func (p *placement) awaitUpdates(ctx context.Context, defs []machine.QueueDef) error {
+	return cmp.Or(p.b.inParallel(ctx, len(defs), func(ctx context.Context, i int) error {
+		if p.kind == ShardPerQueue || defs[i].Transient {
+			if _, err := p.tell(ctx, defs[i].Name); err != nil {
+				return err
+			}
 		}
-	}
-	p.syncTransientPart(def.ID)
-	return nil
+		p.syncTransientPart(defs[i].ID)
+		return nil
+	})...)
 }
 
 // prepareUpdates prepares queues, and their transient messages, for the settings of defs, which have their defaults. inSteps is for
@@ -423,24 +438,35 @@ func (a *queueUpdate) Done(_ Answer, err error) {
 }
 
 // Purge removes all ready and delayed messages of a queue for good, and returns how many there were. Unacked messages
-// stay. Purge returns when that is durable.
+// stay. Purge returns when that is durable. Each shard of Queue.Shards is purged in a step of its own: after
+// ErrUnknownOutcome some may be purged and others not.
 func (b *Broker) Purge(ctx context.Context, queue string) (int, error) {
-	def, shard, err := b.findCurrent(ctx, queue, 0)
+	all, err := b.findAll(ctx, queue)
+	var purged atomic.Int64
+	if err == nil {
+		err = outcomeOfAll(b.inParallel(ctx, len(all), func(ctx context.Context, i int) error {
+			n, err := b.purge(ctx, all[i])
+			purged.Add(int64(n))
+			return err
+		}))
+	}
 	if err != nil {
 		return 0, errorf("purge %.255q: %w", queue, err)
 	}
-	a, err := shard.purge(ctx, def.ID)
+	return int(purged.Load()), nil
+}
+
+// purge empties a queue and its transient part.
+func (b *Broker) purge(ctx context.Context, q located) (int, error) {
+	a, err := q.shard.purge(ctx, q.def.ID)
 	if err == nil && a.Code == machine.AnswerGone {
 		err = ErrNotFound
 	}
 	if err != nil {
-		return 0, errorf("purge %.255q: %w", queue, err)
+		return 0, err
 	}
-	beside, err := b.placement.purgeTransientPart(ctx, def.ID)
-	if err != nil {
-		return 0, errorf("purge %.255q: %w", queue, err)
-	}
-	return int(a.Code-machine.AnswerNumber) + beside, nil
+	beside, err := b.placement.purgeTransientPart(ctx, q.def.ID)
+	return int(a.Code-machine.AnswerNumber) + beside, err
 }
 
 // purge empties a queue of s.
@@ -462,6 +488,8 @@ func (s *shard) purge(ctx context.Context, id queueID) (Answer, error) {
 // Unacked deliveries can be settled and keep their deadlines, and messages still expire. Pause returns when that is
 // durable. The queue stays paused, also over restarts, until Resume. Pausing a paused queue changes nothing. Errors:
 // ErrNotFound, ErrClosed.
+//
+// Each shard of Queue.Shards is paused in a step of its own: after ErrUnknownOutcome some may be paused and others not.
 func (b *Broker) Pause(ctx context.Context, queue string) error {
 	if err := b.pause(ctx, queue, true); err != nil {
 		return errorf("pause %.255q: %w", queue, err)
@@ -479,15 +507,18 @@ func (b *Broker) Resume(ctx context.Context, queue string) error {
 }
 
 func (b *Broker) pause(ctx context.Context, queue string, paused bool) error {
-	def, shard, err := b.findCurrent(ctx, queue, 0)
+	all, err := b.findAll(ctx, queue)
 	if err != nil {
 		return err
 	}
-	a, err := shard.call(ctx, durably, func(dst []byte, at instant) []byte { return machine.AppendPause(dst, at, def.ID, paused) })
-	if err == nil && a.Code == machine.AnswerGone {
-		err = ErrNotFound
-	}
-	b.placement.syncTransientPart(def.ID)
-	shard.finish(ctx, def.ID)
-	return err
+	return outcomeOfAll(b.inParallel(ctx, len(all), func(ctx context.Context, i int) error {
+		id, shard := all[i].def.ID, all[i].shard
+		a, err := shard.call(ctx, durably, func(dst []byte, at instant) []byte { return machine.AppendPause(dst, at, id, paused) })
+		if err == nil && a.Code == machine.AnswerGone {
+			err = ErrNotFound
+		}
+		b.placement.syncTransientPart(id)
+		shard.finish(ctx, id)
+		return err
+	}))
 }

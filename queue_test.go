@@ -371,6 +371,8 @@ func TestLimitsAreThoseOfTheMachine(t *testing.T) {
 		"MaxScheduleBody":     {MaxScheduleBody, machine.MaxScheduleBody},
 		"MaxScheduleName":     {MaxScheduleName, machine.MaxScheduleName},
 		"MaxSchedules":        {MaxSchedules, machine.MaxSchedules},
+		"MaxShards":           {MaxShards, machine.MaxPartitions},
+		"MaxShardedName":      {MaxShardedName, machine.MaxWholeName},
 		"MaxWeight":           {MaxWeight, route.MaxWeight},
 		"MinEvery":            {MinEvery, machine.MinEvery},
 		"NoLimit":             {NoLimit, machine.NoLimit},
@@ -405,7 +407,7 @@ func TestShortcutsFollowTheTopology(t *testing.T) {
 	defer func() { require.NoError(t, b.Close()) }()
 	route := func(name string) []queueID {
 		m := Message{RoutingKey: name}
-		got, err := b.routeCache.route(b.topology.Load(), &m, nil)
+		got, err := (&publication{b: b, message: m}).route(nil)
 		require.NoError(t, err)
 		want, err := b.topology.Load().Route("", name, nil, nil)
 		require.NoError(t, err)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -147,7 +148,7 @@ func (b *Broker) reconcile(ctx context.Context, opts ReconcileOptions, declarati
 		return nil, err
 	}
 	b.warnOfDeadEnds(before, ds)
-	if err := b.placement.awaitUpdates(ctx, ds); err != nil {
+	if err := b.placement.awaitUpdates(ctx, everUpdated(b.topology.Load(), ds)); err != nil {
 		return nil, halfDone(err)
 	}
 	return done, nil
@@ -198,19 +199,13 @@ func (s *shard) rehearse(d *machine.Draft) ([]machine.Difference, []machine.Queu
 	return s.m.Rehearse(d, s.yieldLocked)
 }
 
-// awaitUpdates returns when the queues of ds work by the settings of the catalogue, whichever call has changed them.
-func (p *placement) awaitUpdates(ctx context.Context, ds []machine.Declaration) error {
-	t := p.b.topology.Load()
+// everUpdated returns the queues of ds that were changed since they were declared. Another call may have done that just now, and their
+// shards may not know yet.
+func everUpdated(t *machine.Topology, ds []machine.Declaration) (all []machine.QueueDef) {
 	for _, d := range ds {
-		q, ok := d.(machine.Settings)
-		if !ok {
-			continue
-		}
-		if def, ok := t.Queue(q.Name); ok && t.Revision(def.ID) > 0 {
-			if err := p.awaitUpdate(ctx, def); err != nil {
-				return err
-			}
+		if q, ok := d.(machine.Settings); ok {
+			all = append(all, t.QueuesOf(q.Name)...)
 		}
 	}
-	return nil
+	return slices.DeleteFunc(all, func(def machine.QueueDef) bool { return t.Revision(def.ID) == 0 })
 }

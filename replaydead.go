@@ -221,7 +221,10 @@ func (r *replay) pace(ctx context.Context) error {
 // move starts the move of m.
 func (r *replay) move(ctx context.Context, m *Browsed) error {
 	r.tried++
-	target, ok := r.b.topology.Load().Queue(m.Deaths[0].Queue)
+	t, target, ok := r.b.topology.Load(), machine.QueueDef{}, false
+	if found, _ := t.RouteMessage("", m.Deaths[0].Queue, (*machine.Message)(&m.Message)); len(found) == 1 {
+		target, ok = t.QueueByID(found[0])
+	}
 	if !ok {
 		r.failed(m, errorf("queue %q, where it died: %w", m.Deaths[0].Queue, ErrQueueGone))
 		return nil

@@ -281,7 +281,7 @@ func (p *firing) address(a *machine.ScheduleState) error {
 	p.message = Message(a.Message)
 	p.message.ID = fireID(a.Name, p.command.Fire+p.shown)
 	p.message.Timestamp = timeOf(p.command.Fire, p.shown)
-	targets, err := b.topology.Load().Route(p.message.Exchange, p.message.RoutingKey, p.message.Headers, nil)
+	targets, err := b.topology.Load().RouteMessage(p.message.Exchange, p.message.RoutingKey, (*machine.Message)(&p.message))
 	if err != nil || len(targets) == 0 {
 		p.command.Outcome = machine.OutcomeUnroutable
 		if p.v.astray.First(a.Name) {

@@ -250,6 +250,10 @@ type QueueStats struct {
 	// SingleActiveConsumer.
 	Epoch  uint64
 	Levels []LevelStats // by priority level, from 0; nil if there is only one
+	// Shards has the figures of each shard, if the queue has Queue.Shards. The other numbers are then their sums, also the
+	// limits and Consumers. Oldest is the highest and HeldUntil the earliest. Paused says that all shards are paused.
+	// Leader, Shard and Epoch are 0.
+	Shards []QueueStats
 
 	Enqueued  uint64 // messages that arrived
 	Delivered uint64 // deliveries made
@@ -293,8 +297,8 @@ func (b *Broker) Stats() Stats {
 	out.Cluster = b.clusterStats(now)
 	t := b.topology.Load()
 	out.Queues = slices.Grow(out.Queues, t.QueueCount())
-	for def := range t.Queues {
-		if q, ok := b.queueStats(def.ID, now); ok {
+	for def := range t.AllNamed {
+		if q, ok := b.namedStats(&def, now); ok {
 			out.Queues = append(out.Queues, q)
 		}
 	}
@@ -303,11 +307,11 @@ func (b *Broker) Stats() Stats {
 
 // QueueStats returns the state of one queue, or false if there is none of that name.
 func (b *Broker) QueueStats(queue string) (QueueStats, bool) {
-	def, ok := b.topology.Load().Queue(queue)
+	def, ok := b.topology.Load().Named(queue)
 	if !ok {
 		return QueueStats{}, false
 	}
-	return b.queueStats(def.ID, b.now())
+	return b.namedStats(&def, b.now())
 }
 
 func (b *Broker) queueStats(id queueID, now instant) (QueueStats, bool) {

@@ -105,14 +105,44 @@ type tracking struct {
 	found    bool
 }
 
-// tracked looks up an id in a queue.
-func (b *Broker) tracked(ctx context.Context, queue, id string) (t tracking, err error) {
+// tracked looks up an id in a queue. Of a whole it asks each partition, since the group of a message decides where that is.
+func (b *Broker) tracked(ctx context.Context, queue, id string) (best tracking, err error) {
 	if err := ctx.Err(); err != nil {
-		return t, err
+		return best, err
 	}
-	if t.queue, t.shard, err = b.findMessage(ctx, Locator{Queue: queue}); err != nil {
-		return t, err
+	all, err := b.findAllMessages(ctx, queue)
+	if err != nil {
+		return best, err
 	}
+	knowsAll := true
+	for i, q := range all {
+		t, err := b.trackedIn(q, id)
+		if err != nil {
+			return t, err
+		}
+		if knowsAll = knowsAll && t.knowsAll; i == 0 || t.newer(&best) {
+			best = t
+		}
+	}
+	best.knowsAll = knowsAll
+	return best, nil
+}
+
+// newer reports whether t counts in place of other: a message before an outcome, and of two of a kind the later one.
+func (t *tracking) newer(other *tracking) bool {
+	switch {
+	case !t.found || !other.found:
+		return t.found
+	case (t.Fate == 0) != (other.Fate == 0):
+		return t.Fate == 0
+	case t.Fate == 0:
+		return t.Arrived+t.wall > other.Arrived+other.wall
+	}
+	return t.At+t.wall > other.At+other.wall
+}
+
+func (b *Broker) trackedIn(in located, id string) (t tracking, err error) {
+	t.queue, t.shard = in.def, in.shard
 	s := t.shard
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -136,7 +166,7 @@ func (t *tracking) status(names *machine.Topology) Status {
 		s.State, s.Reason, s.Note = JobDead, t.Reason.String(), t.Text
 		for _, id := range t.Where {
 			if def, ok := names.QueueByID(id); ok {
-				s.Where = append(s.Where, def.Name)
+				s.Where = append(s.Where, def.WholeName())
 			}
 		}
 	case t.Fate == machine.FateCancelled:

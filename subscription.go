@@ -122,7 +122,7 @@ func lentBy(e *machine.Effect, ahead instant) lent {
 
 // Subscribe attaches a consumer to queue, until the Subscription is closed. Ready messages are delivered at once, up to
 // the prefetch. Errors: ErrNotFound, ErrLocked, ErrTooMany (a queue can have 1,000 consumers), an *InvalidError,
-// ErrClosed, ErrStorage, ErrNotLeader or ctx.Err().
+// ErrClosed, ErrStorage, ErrNotLeader or ctx.Err(). Of a queue with Shards it takes one shard, see ShardName.
 func (b *Broker) Subscribe(ctx context.Context, queue string, opts SubscribeOptions) (*Subscription, error) {
 	return b.subscribe(ctx, queue, opts, make(chan struct{}, 1))
 }
@@ -489,7 +489,7 @@ func (s *Subscription) deliver(in *space, l *lent) (*Delivery, error) {
 		from, public = s.origin(j, l)
 	}
 	d := in.delivery(l.size)
-	d.Queue, d.Tag, d.Deliveries, d.Failures = s.queue.Name, public, int(l.deliveries), int(l.failures)
+	d.Queue, d.Tag, d.Deliveries, d.Failures = s.queue.WholeName(), public, int(l.deliveries), int(l.failures)
 	d.EnqueuedAt = s.b.clock.timeOf(l.arrived)
 	d.loan.sub, d.loan.tag, d.loan.slot = from, l.tag, l.slot
 	d.loan.deadline.Store(int64(l.deadline))

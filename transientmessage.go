@@ -34,7 +34,7 @@ type transientParts struct {
 func admits(d *machine.QueueDef, m *Message) bool {
 	return !d.Transient && m.GroupID == "" && !d.Limited() && !d.SingleActiveConsumer && d.Expires == 0 &&
 		d.Dedup == (machine.Dedup{}) && d.Inbox == (machine.InboxMemory{}) && d.Fairness == (machine.Fairness{}) &&
-		d.Rate == (machine.Rate{}) && d.Status.Window == 0
+		d.Rate == (machine.Rate{}) && d.Status.Window == 0 && d.Shards == 0
 }
 
 // transientSettings returns the settings for the transient part. Features that need all messages of the queue are off.

@@ -72,8 +72,17 @@ func (b *Broker) WorkOne(ctx context.Context, queue string, h Handler, opts Work
 }
 
 // queuesOf returns the queues that a Work on name subscribes to. They share the weight of the name, and take turns.
-func (b *Broker) queuesOf(_ context.Context, name string) ([]string, error) {
-	return []string{name}, nil
+func (b *Broker) queuesOf(ctx context.Context, name string) (names []string, _ error) {
+	all, err := b.findAll(ctx, name)
+	if err != nil || !all[0].def.IsWhole() {
+		return []string{name}, nil // Subscribe finds the error too
+	}
+	first := all[0].def.ID
+	sortByNextMessage(all) // for WorkOne
+	for _, q := range all {
+		names = append(names, ShardName(name, int(q.def.ID-first)))
+	}
+	return names, nil
 }
 
 // weighted is the name of a queue with its weight.

@@ -5,6 +5,7 @@ package admin_test
 import (
 	"encoding/json"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -71,10 +72,11 @@ func TestSettingsReadBack(t *testing.T) {
 			Transient: true, AutoDelete: true, Exclusive: true, MaxRetries: bourse.NoLimit, DeadLetter: bourse.DeadLetter{Discard: true},
 			Retry: bourse.Backoff{Pauses: []time.Duration{0, time.Second}}, Dedup: bourse.Dedup{UntilDone: true}, TTL: time.Second,
 		},
+		{Shards: 2, Status: bourse.StatusMemory{Window: time.Hour, MaxBytes: 1 << 20}},
 		{},
 	}
 	for i, field := range reflect.VisibleFields(reflect.TypeFor[bourse.Queue]())[1:] {
-		set := !reflect.ValueOf(queues[0]).Field(i+1).IsZero() || !reflect.ValueOf(queues[1]).Field(i+1).IsZero()
+		set := slices.ContainsFunc(queues, func(q bourse.Queue) bool { return !reflect.ValueOf(q).Field(i + 1).IsZero() })
 		require.True(t, set, "no queue of this test has %s", field.Name)
 	}
 	f := newFixture(t)

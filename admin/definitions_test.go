@@ -306,6 +306,8 @@ func everyFeature() []bourse.Declaration {
 		bourse.Binding{Exchange: "hash", Queue: "same", Weight: 2}, bourse.Binding{Exchange: "hash", Queue: "same", Weight: 3},
 		bourse.Binding{Exchange: "hash", Queue: "other"}, bourse.Binding{Exchange: "hash", Queue: "other", Weight: -1},
 		bourse.Schedule{Name: "nightly", Cron: "0 3 * * *", Message: bourse.Message{RoutingKey: "same"}},
+		bourse.Queue{Name: "wide", MaxRetries: 3, DeadLetter: bourse.DeadLetter{Discard: true}, Shards: 2,
+			Status: bourse.StatusMemory{Window: time.Hour}},
 	}
 }
 
@@ -325,14 +327,14 @@ func TestDefinitionsExported(t *testing.T) {
 		"queue other TTL", "queue other GroupConcurrency", "queue other AtomicSet", "queue other Rate", "queue other Dedup",
 		"queue other Inbox", "queue mine", "queue amq.q", "exchange amq.x", "exchange hash Kind", "binding fan -> mine",
 		"binding match -> other", "binding hash -> other", "schedule nightly", "queues DeadLetter",
-		"queue same MaxMessages, MaxBytes", "binding match -> passing",
+		"queue same MaxMessages, MaxBytes", "binding match -> passing", "queue wide Status", "queue wide Shards",
 	}, omitted(t, omissions))
 	b, d := imported(t, file.Bytes(), "")
 	require.Equal(t, "shop", d.VHost)
 	require.NoError(t, b.Check(all[0], all[1], all[6], all[7], all[8], all[9], all[11], all[13],
 		bourse.Queue{Name: "other", Priorities: 4, MaxMessages: 5, TTL: time.Millisecond},
 		bourse.Queue{Name: "passing", Transient: true, AutoDelete: true}, bourse.Binding{Exchange: "hash", Queue: "same", Weight: 5}))
-	require.Len(t, d.Declarations, 11)
+	require.Len(t, d.Declarations, 12)
 }
 
 // Whatever is read can be declared, unless the file says two things of one name, and can be exported and read again.

@@ -169,6 +169,7 @@ func (x *rabbitExport) queue(q bourse.Queue) {
 	lacks("Status", q.Status.Window > 0, "RabbitMQ does not know its messages by id")
 	lacks("Inbox", q.Inbox.Window > 0, "RabbitMQ does not remember which messages are done")
 	lacks("AtomicSet", q.AtomicSet != "", "RabbitMQ has no commit over several queues")
+	lacks("Shards", q.Shards > 0, "in RabbitMQ this takes a consistent-hash exchange, and a queue for each shard")
 	x.isQueue[q.Name] = true
 	x.add("queues", rabbitObject{"name": q.Name, "durable": !q.Transient, "auto_delete": q.AutoDelete, "arguments": a})
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"math"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -52,6 +53,11 @@ func (s *server) newFilter(r *request) (*filter, error) {
 	end, err := s.b.Mark(r.ctx, r.name)
 	if err != nil {
 		return nil, err
+	}
+	for param, m := range map[string]bourse.Mark{"since": f.since, "until": f.until} {
+		if m != (bourse.Mark{}) && (m.Shards == "") != (end.Shards == "") {
+			return nil, invalid(param, "is the mark of another queue")
+		}
 	}
 	if !r.query.Has("until") {
 		f.until = end
@@ -200,9 +206,19 @@ func hasTextAnywhere(m *bourse.Browsed, lower string) bool {
 	return bytes.Contains(bytes.ToLower(m.Body), []byte(lower))
 }
 
-func markToJSON(m bourse.Mark) string { return fmt.Sprintf("%d-%d", m.Seq, m.TransientSeq) }
+func markToJSON(m bourse.Mark) string {
+	if m.Shards != "" {
+		return m.Shards
+	}
+	return fmt.Sprintf("%d-%d", m.Seq, m.TransientSeq)
+}
+
+var markOfShards = regexp.MustCompile(`^\d{1,18}(\.\d{1,18})+$`)
 
 func markOfJSON(param, text string) (bourse.Mark, error) {
+	if markOfShards.MatchString(text) {
+		return bourse.Mark{Shards: text}, nil
+	}
 	first, second, _ := strings.Cut(text, "-")
 	seq, err := strconv.ParseUint(first, 10, 63)
 	transient, err2 := strconv.ParseUint(second, 10, 63)

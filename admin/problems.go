@@ -88,6 +88,12 @@ func judgeQueue(b *bourse.Broker, q *bourse.QueueStats, sources map[string][]str
 	has(problemAtPrefetch, backlog && q.Consumers > 0 && q.Unacked > 0 &&
 		!slices.ContainsFunc(b.Consumers(q.Name), func(c bourse.ConsumerStats) bool { return !c.Standby && !atPrefetch(c) }))
 	has(problemPaused, q.Paused)
+	for i := range q.Shards { // one may be full, or left alone, while the sums look well
+		for _, kind := range judgeQueue(b, &q.Shards[i], nil).problems {
+			has(kind, !slices.Contains(j.problems, kind) && (kind != problemNoConsumers || j.deadLetters == 0))
+		}
+		slices.Sort(j.problems)
+	}
 	return j
 }
 

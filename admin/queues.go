@@ -30,6 +30,7 @@ type queueJSON struct {
 	Totals         totalsJSON    `json:"totals"`
 	Leader         uint64        `json:"leader,string,omitempty"`
 	Shard          uint64        `json:"shard,string,omitempty"`
+	Shards         []string      `json:"shards,omitempty"`
 	HeldUntil      timeJSON      `json:"held_until,omitzero"`
 }
 
@@ -52,12 +53,16 @@ type totalsJSON struct {
 }
 
 func (s *server) queueToJSON(q *judgedQueue) queueJSON {
+	var shards []string
+	for i := range q.Shards {
+		shards = append(shards, q.Shards[i].Name)
+	}
 	return queueJSON{
 		Name: q.Name, Ready: q.Ready, Unacked: q.Unacked, Delayed: q.Delayed, Dying: q.Dying, Messages: q.messages(), Bytes: q.Bytes,
 		Consumers: q.Consumers, Oldest: ageMillis(q.Oldest), Paused: q.Paused, DeadLetters: q.deadLetters, Waiting: q.Waiting,
 		Length: q.Length, LengthBytes: q.LengthBytes, MaxLength: q.MaxMessages, MaxLengthBytes: q.MaxBytes,
 		Problems: append([]problemKind{}, q.problems...), Rates: s.history.rates(q.Name), Leader: q.Leader, Shard: q.Shard,
-		HeldUntil: timeJSON(q.HeldUntil),
+		HeldUntil: timeJSON(q.HeldUntil), Shards: shards,
 		Totals: totalsJSON{
 			Published: q.Enqueued, Delivered: q.Delivered, Acked: q.Acked, Failed: q.Failed, Released: q.Released, TimedOut: q.TimedOut,
 			Dead: q.Dead, Expired: q.Expired, Evicted: q.Evicted, Discarded: q.Discarded, Purged: q.Purged, Cancelled: q.Cancelled,

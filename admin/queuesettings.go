@@ -36,6 +36,7 @@ type settingsJSON struct {
 	AutoDelete           bool   `json:"auto_delete,omitempty"`
 	Exclusive            bool   `json:"exclusive,omitempty"`
 	AtomicSet            string `json:"atomic_set,omitempty"`
+	Shards               int    `json:"shards,omitempty"`
 	Replicas             *int   `json:"replicas,omitempty"` // only checked, see checkReplicas
 }
 
@@ -90,6 +91,7 @@ func settingsToJSON(q bourse.Queue) settingsJSON {
 		MaxRetries: new(cmp.Or(q.MaxRetries, bourse.DefaultRetries)), AckDeadline: millis(cmp.Or(q.AckDeadline, bourse.DefaultDeadline)),
 		GroupConcurrency: cmp.Or(q.GroupConcurrency, 1), BumpOnRedelivery: q.BumpOnRedelivery,
 		SingleActiveConsumer: q.SingleActiveConsumer, AutoDelete: q.AutoDelete, Exclusive: q.Exclusive, AtomicSet: q.AtomicSet,
+		Shards: q.Shards,
 	}
 	if q.MaxRetries == bourse.NoRetry {
 		j.MaxRetries = new(0)
@@ -127,6 +129,7 @@ func (j *settingsJSON) queue(name string) (bourse.Queue, error) {
 		DeadLetter:  bourse.DeadLetter{Exchange: j.DeadLetterExchange, RoutingKey: j.DeadLetterRoutingKey, Discard: j.DeadLetterDiscard},
 		AckDeadline: time.Duration(j.AckDeadline), GroupConcurrency: j.GroupConcurrency, BumpOnRedelivery: j.BumpOnRedelivery,
 		SingleActiveConsumer: j.SingleActiveConsumer, AutoDelete: j.AutoDelete, Exclusive: j.Exclusive, AtomicSet: j.AtomicSet,
+		Shards: j.Shards,
 	}
 	if err != nil {
 		return q, err

@@ -360,6 +360,9 @@ func upgradeGolden(t *testing.T, b *brokers, want string, clock laterClock) {
 	c := newCallers(t, b.at(0), b.at(1), b.at(2))
 	set := bourse.Queue{Name: c.q, AtomicSet: "set", DeadLetter: bourse.DeadLetter{RoutingKey: "plain"}}
 	c.is(c.next().Declare(c.ctx, set), bourse.ErrInvalid)
+	c.is(c.next().Declare(c.ctx, bourse.Queue{Name: c.r, Shards: 2}), bourse.ErrInvalid)
+	_, err := c.next().Reconcile(c.ctx, bourse.ReconcileOptions{})
+	c.is(err, bourse.ErrInvalid)
 	for i := range b.all {
 		hasten(b.nodes[i])
 		b.close(t, i)

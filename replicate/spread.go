@@ -54,22 +54,49 @@ func tally(seats []seat) (count map[uint64]int, weight map[uint64]float64) {
 	return count, weight
 }
 
-// choose returns the shard that the node self should take over; 0: none. Load comes first, then the number of shards.
+// apart is what the machine of the catalogue may have: sets of shards that should be led by different nodes. Those are the Raft groups of a
+// queue with Shards.
+type apart interface{ Apart() [][]uint64 }
+
+// crowding returns for shards of the sets how a move to the node self would change the sum, over all sets and nodes, of the squares of what
+// a node leads of a set. It is given in halves.
+func crowding(self uint64, seats []seat, sets [][]uint64) map[uint64]int {
+	leaders, change := map[uint64]uint64{}, map[uint64]int{}
+	for _, s := range seats {
+		leaders[s.shard] = s.leader
+	}
+	for _, set := range sets {
+		count := map[uint64]int{}
+		for _, shard := range set {
+			count[leaders[shard]]++
+		}
+		for _, shard := range set {
+			change[shard] += count[self] + 1 - count[leaders[shard]]
+		}
+	}
+	return change
+}
+
+// choose returns the shard that the node self should take over; 0: none. Load comes first, then the sets that are to be apart, then the
+// number of shards.
 //
-// A move for load lowers the sum of the squares of the nodes' weights. A move for numbers does not raise that, and lowers the sum of the
-// squares of their counts. So under a steady load the moves come to an end.
-func choose(self uint64, seats []seat) uint64 {
+// A move for load lowers the sum of the squares of the nodes' weights. A move for a set does not raise that, and lowers the sum of
+// crowding. A move for numbers raises neither, and lowers the sum of the squares of the nodes' counts. So under a steady load the moves
+// come to an end.
+func choose(self uint64, seats []seat, sets ...[]uint64) uint64 {
 	if slices.ContainsFunc(seats, func(s seat) bool { return s.lags || s.leader == 0 }) {
 		return 0
 	}
 	count, weight := tally(seats)
+	crowds := crowding(self, seats, sets)
 	var forLoad, forCount []seat
 	for _, s := range seats {
 		switch after := weight[self] + s.weight(); {
 		case s.stays || s.leader == self:
 		case s.weight() > 0 && after <= loadShare*weight[s.leader]:
 			forLoad = append(forLoad, s)
-		case count[s.leader] >= count[self]+2 && (s.weight() == 0 || after <= weight[s.leader]):
+		case s.weight() > 0 && after > weight[s.leader]:
+		case crowds[s.shard] < 0, crowds[s.shard] == 0 && count[s.leader] >= count[self]+2:
 			forCount = append(forCount, s)
 		}
 	}
@@ -79,7 +106,7 @@ func choose(self uint64, seats []seat) uint64 {
 		return slices.MaxFunc(forLoad, func(a, b seat) int { return cmp.Compare(gain(a), gain(b)) }).shard
 	case len(forCount) > 0:
 		return slices.MinFunc(forCount, func(a, b seat) int {
-			return cmp.Or(count[b.leader]-count[a.leader], cmp.Compare(a.weight(), b.weight()))
+			return cmp.Or(crowds[a.shard]-crowds[b.shard], count[b.leader]-count[a.leader], cmp.Compare(a.weight(), b.weight()))
 		}).shard
 	}
 	return 0
@@ -269,8 +296,14 @@ func (n *Node) takeShare() bool {
 // next returns the log that this node should lead, and the term of the present leader; nil: there is none.
 func (n *Node) next() (*shardLog, uint64) {
 	logs := n.openLogs()
+	var sets [][]uint64
+	if len(logs) > 0 && logs[0].shard == 1 {
+		if catalogue, ok := logs[0].replica.machine.(apart); ok {
+			sets = catalogue.Apart()
+		}
+	}
 	for seats := n.survey(logs); !n.leaving.Load(); {
-		shard := choose(n.cfg.NodeID, seats)
+		shard := choose(n.cfg.NodeID, seats, sets...)
 		i := slices.IndexFunc(seats, func(s seat) bool { return s.shard == shard })
 		if i < 0 {
 			break

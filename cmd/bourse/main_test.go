@@ -103,6 +103,22 @@ func TestDump(t *testing.T) {
 }
 
 // A byte that has changed in a body is found by name, and the rest is shown.
+// A queue with shards is one queue, and each of its messages is there once.
+func TestShards(t *testing.T) {
+	dir := t.TempDir()
+	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir})
+	require.NoError(t, err)
+	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "orders", Shards: 4}))
+	for range 20 {
+		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "orders"}))
+	}
+	require.NoError(t, b.Close())
+	_, out, _ := bourseOn("check", dir)
+	require.Contains(t, out, "2 queues, 20 messages")
+	_, out, _ = bourseOn("dump", dir)
+	require.Equal(t, 20, strings.Count(out, `{"queue":"orders",`))
+}
+
 func TestDamage(t *testing.T) {
 	dir := filled(t)
 	logs, err := filepath.Glob(filepath.Join(dir, "*.log"))

@@ -69,7 +69,7 @@ func (m *Machine) prepare(r *wire.Reader) {
 	case WorkUpdate:
 		id, d := QueueID(r.Uvarint()), decodeOneQueue(r)
 		mustDecode(CmdPrepare, r.Done())
-		m.stepped(work, id, d.Validate() != nil || m.PrepareUpdate(id, d, at))
+		m.stepped(work, id, d.validateStored() != nil || m.PrepareUpdate(id, d, at))
 	case WorkPurge:
 		id := QueueID(r.Uvarint())
 		mustDecode(CmdPrepare, r.Done())

@@ -64,6 +64,7 @@ type Settings struct {
 	Exclusive            bool          // the queue belongs to the session that declared it
 	AtomicSet            string        // queues with the same one share a log
 	Status               StatusMemory  // how long the queue remembers how its messages have ended
+	Shards               int           // the number of partitions, see partitions.go
 }
 
 // DeadLetter says what happens to a dead message, as bourse.DeadLetter describes it. The zero value sends it to ParkingQueue.
@@ -111,6 +112,9 @@ func (d Settings) validateSettings() *engine.InvalidError {
 		}
 	}
 	if err := route.ValidateKey("Queue.AtomicSet", d.AtomicSet); err != nil {
+		return err
+	}
+	if err := d.validatePartitions(); err != nil {
 		return err
 	}
 	if err := d.validateFairness(); err != nil {
@@ -336,6 +340,9 @@ func (d Settings) appendTo(dst []byte) []byte {
 	if parts&withStatus != 0 {
 		dst = d.Status.appendTo(dst)
 	}
+	if parts&withPartitions != 0 {
+		dst = wire.AppendVarint(dst, int64(d.Shards))
+	}
 	return dst
 }
 
@@ -343,11 +350,13 @@ func (d Settings) appendTo(dst []byte) []byte {
 const (
 	withAtomicSet byte = 2 << iota
 	withStatus
+	withPartitions
 )
 
 // parts returns which of the optional fields are set.
 func (d *Settings) parts() byte {
-	return withAtomicSet*byte(bit(d.AtomicSet != "")) | withStatus*byte(bit(d.Status != StatusMemory{}))
+	return withAtomicSet*byte(bit(d.AtomicSet != "")) | withStatus*byte(bit(d.Status != StatusMemory{})) |
+		withPartitions*byte(bit(d.Shards != 0))
 }
 
 // extended reports whether d has fields that need snapshotExtended.
@@ -382,6 +391,9 @@ func decodeQueue(r *wire.Reader) Settings {
 	}
 	if last&withStatus != 0 {
 		d.Status = decodeStatusMemory(r)
+	}
+	if last&withPartitions != 0 {
+		d.Shards = r.Int()
 	}
 	if d.Exclusive = last&1 != 0; last&^1 != d.parts() {
 		r.Fail()

@@ -14,7 +14,7 @@ import (
 // treat each message by the same settings.
 
 // mutable sets the fields that Broker.Update can change. The others are fixed when a queue is declared: its name, Transient, Exclusive,
-// AutoDelete, AtomicSet, and SingleActiveConsumer, since several consumers might hold messages when it is set.
+// AutoDelete, AtomicSet, Shards, and SingleActiveConsumer, since several consumers might hold messages when it is set.
 var mutable = []func(q *Settings, to *Settings){
 	func(q, to *Settings) { q.Priorities = to.Priorities },
 	func(q, to *Settings) { q.Fairness, q.BumpOnRedelivery = to.Fairness, to.BumpOnRedelivery },
@@ -43,13 +43,13 @@ type updated struct {
 
 func byUpdated(a, b updated) bool { return a.id < b.id }
 
-// update changes the queue of d's name to d. Fields that are not mutable must be the same already. It returns t itself if nothing
-// changes. Errors: an *InvalidError; ErrNotFound; a *PreconditionError with every field that cannot be changed.
+// update changes the queue of d's name to d, or all its partitions. Fields that are not mutable must be the same already. It returns t
+// itself if nothing changes. Errors: an *InvalidError; ErrNotFound; a *PreconditionError with every field that cannot be changed.
 func (t *Topology) update(d Settings) (*Topology, QueueDef, error) {
 	if err := d.Validate(); err != nil {
 		return t, QueueDef{}, err
 	}
-	have, ok := t.Queue(d.Name)
+	have, ok := t.Named(d.Name)
 	if !ok {
 		return t, QueueDef{}, errtext.Errorf("queue %q: %w", d.Name, engine.ErrNotFound)
 	}
@@ -65,9 +65,12 @@ func (t *Topology) update(d Settings) (*Topology, QueueDef, error) {
 		return t, have, nil
 	}
 	next := t.clone()
-	change := updated{have.ID, t.Revision(have.ID) + 1, t.Declared(have)}
-	have.Settings = to
-	next.putUpdated(&have, change)
+	for _, def := range t.QueuesOf(d.Name) {
+		change := updated{def.ID, t.Revision(def.ID) + 1, t.Declared(def)}
+		to.Name = def.Name
+		next.putUpdated(&QueueDef{def.ID, to}, change)
+	}
+	have, _ = next.Named(d.Name)
 	return next, have, nil
 }
 
@@ -117,7 +120,7 @@ func (t *Topology) decodeRevision(r *wire.Reader, def *QueueDef) bool {
 	}
 	change.declared = decodeQueue(r)
 	q := change.declared
-	if r.Err() != nil || q.Name != def.Name || !q.Equal(q.WithDefaults()) || q.Validate() != nil {
+	if r.Err() != nil || q.Name != def.Name || !q.Equal(q.WithDefaults()) || q.validateStored() != nil {
 		r.Fail()
 		return false
 	}
@@ -177,7 +180,7 @@ func (m *Machine) update(session SessionID, d Settings, inSteps bool, out []Effe
 	if err := m.Topology.AnyLockedFor(session, []Declaration{d}); err != nil {
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
 	}
-	next, def, err := m.Topology.update(d)
+	next, _, err := m.Topology.update(d)
 	if err != nil {
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, err)}, out
 	}
@@ -185,7 +188,7 @@ func (m *Machine) update(session SessionID, d Settings, inSteps bool, out []Effe
 		return engine.Answer{Code: AnswerOK}, out
 	}
 	m.Topology = next
-	return engine.Answer{Code: AnswerOK}, append(m.updateHere([]QueueDef{def}, inSteps, out), Effect{Kind: EffectTopology})
+	return engine.Answer{Code: AnswerOK}, append(m.updateHere(next.QueuesOf(d.Name), inSteps, out), Effect{Kind: EffectTopology})
 }
 
 // updateHere gives queues the settings that the catalogue has just given them, as far as they are in this machine.
@@ -208,7 +211,7 @@ func (m *Machine) updateQueue(id QueueID, revision uint64, d Settings, inSteps b
 	if m.Role.Declares() || revision <= q.Revision {
 		return engine.Answer{Code: AnswerStale}, out
 	}
-	if err := d.Validate(); err != nil || d.Name != q.Def.Name {
+	if err := d.validateStored(); err != nil || d.Name != q.Def.Name {
 		wrong := engine.Invalid("Queue", "is not %q: %s", q.Def.Name, errtext.Unnamed(fmt.Sprint(err)))
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, wrong)}, out
 	}

@@ -82,7 +82,8 @@ func decodeGrouping(r *wire.Reader) (g Grouping) {
 }
 
 // assign gives each new queue a group: that of its AtomicSet, else an empty one, else a new one, else the one with the least to do. A queue
-// counts as one command a second there. If there are new queues, t must not be shared yet.
+// counts as one command a second there. A partition chooses among the groups with the fewest others of its whole. If there are new
+// queues, t must not be shared yet.
 func (t *Topology) assign(created []QueueDef, g Grouping) {
 	if g.Most == 0 || len(created) == 0 {
 		return
@@ -105,14 +106,23 @@ func (t *Topology) assign(created []QueueDef, g Grouping) {
 			work[i] += uint64(l.Commands)
 		}
 	}
+	var siblings map[int]int // the partitions of the last whole in each group
 	for _, def := range created {
+		if def.Shards == 0 || t.wholes[def.ID] != nil {
+			siblings = map[int]int{}
+		}
 		i, known := sets[def.AtomicSet]
 		if !known {
 			if len(work) < g.Most && !slices.Contains(work, 0) {
 				t.raftGroups, work = append(t.raftGroups, raftGroup{number: OwnShard(def.ID)}), append(work, 0)
 			}
-			i = slices.Index(work, slices.Min(work))
+			for other := range work {
+				if cmp.Or(siblings[other]-siblings[i], cmp.Compare(work[other], work[i])) < 0 {
+					i = other
+				}
+			}
 		}
+		siblings[i]++
 		count(&def, i)
 		t.raftGroups[i].last = def.ID
 		t.homes.ReplaceOrInsert(home{def.ID, t.raftGroups[i].number})

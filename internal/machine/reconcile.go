@@ -103,8 +103,8 @@ func (c *reconciling) update(t *Topology, d Declaration) (*Topology, error) {
 		c.replaced = append(c.replaced, before)
 		return change.done(), err
 	case Settings:
-		next, def, err := t.update(d)
-		c.changed = append(c.changed, def)
+		next, _, err := t.update(d)
+		c.changed = append(c.changed, next.QueuesOf(d.Name)...)
 		return next, err
 	case Schedule:
 		return t.updateSchedule(d)

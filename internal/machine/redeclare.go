@@ -37,6 +37,7 @@ func (d Settings) compare(have Settings) error {
 	f.Add("Exclusive", strconv.FormatBool(have.Exclusive), strconv.FormatBool(d.Exclusive))
 	f.Add("AutoDelete", strconv.FormatBool(have.AutoDelete), strconv.FormatBool(d.AutoDelete))
 	f.Add("AtomicSet", strconv.Quote(have.AtomicSet), strconv.Quote(d.AtomicSet))
+	f.Add("Shards", strconv.Itoa(have.Shards), strconv.Itoa(d.Shards))
 	return f.Precondition(fmt.Sprintf("queue %q", d.Name))
 }
 
@@ -70,7 +71,7 @@ func (t *Topology) Missing(ds []Declaration) error {
 		case route.Exchange:
 			err = t.MissesExchange(d)
 		case Settings:
-			have, ok := t.Queue(d.Name)
+			have, ok := t.Named(d.Name)
 			if err = errtext.Errorf("queue %q: %w", d.Name, engine.ErrNotFound); ok {
 				err = d.WithDefaults().compare(have.Settings)
 			}

@@ -335,7 +335,7 @@ func (s *Salvager) take(
 		if e.flags&flagDeaths == 0 {
 			headers, err := route.DecodeHeaders(e.headers)
 			if err == nil {
-				found, _ = s.M.Topology.Route(string(e.exchange), string(e.key), headers, nil) // an error: it goes to no queue
+				found, _ = s.route(&e, headers) // an error: it goes to no queue
 			}
 		}
 		found = slices.DeleteFunc(found, func(id QueueID) bool { return id < s.known })
@@ -362,6 +362,12 @@ func (s *Salvager) take(
 		}
 	}
 	return kept, out
+}
+
+// route returns the queues that a message would go to now.
+func (s *Salvager) route(e *Envelope, headers map[string]any) ([]QueueID, error) {
+	m := Message{Headers: headers, GroupID: string(e.group), ID: e.IDText()}
+	return s.M.Topology.RouteMessage(string(e.exchange), string(e.key), &m)
 }
 
 // repeats reports whether a publish with that id is certainly a duplicate: of a message from before the loss, whatever happened to that
@@ -404,7 +410,7 @@ func (s *Salvager) Stand(ref engine.Ref, cmd []byte) (kept int, ok bool) {
 	if r.Err() != nil || err != nil || e.flags&^(flagGivenID|flagTimestamp|flagHeaders|flagCompressed) != 0 {
 		return 0, false
 	}
-	found, err := s.M.Topology.Route(string(e.exchange), string(e.key), headers, nil)
+	found, err := s.route(&e, headers)
 	slices.Sort(found)
 	slices.Sort(ids)
 	if err != nil || len(ids) == 0 || !slices.Equal(found, ids) {

@@ -56,7 +56,7 @@ func limitOr(n, most int) int {
 // of targets of the key or exchange that it changes.
 //
 // Invariants, tested by check, beside those of route.Table:
-//  1. The table knows exactly the queues.
+//  1. The table knows exactly the queues and the wholes.
 //  2. Every id is below nextID and belongs to one queue or schedule.
 //  3. What is in updated belongs to a queue.
 //  4. What is in owners is exclusive.
@@ -72,6 +72,7 @@ type Topology struct {
 	owners        *btree.BTreeG[owned] // the sessions of exclusive queues
 	homes         *btree.BTreeG[home]  // of the queues that are in groups
 	raftGroups    []raftGroup          // by ascending number
+	wholes        map[QueueID]*Whole   // by their first partition; replaced, never changed
 	Reroutes      uint64               // see reroutes.go
 	ended         []QueueID            // see EndedTransients; no part of the state
 }
@@ -201,12 +202,13 @@ func (t *Topology) admit(limits TopologyLimits, mostBytes int64, ds []Declaratio
 		var title string
 		var known bool
 		var n *tally
+		count := 1
 		switch d := d.(type) {
 		case route.Exchange:
 			title, known, n = d.Title(), t.HasExchange(d.Name), &exchanges
 		case Settings:
-			_, known = t.Queue(d.Name)
-			title, n = fmt.Sprintf("queue %q", d.Name), &queues
+			_, known = t.Named(d.Name)
+			title, n, count = fmt.Sprintf("queue %q", d.Name), &queues, max(d.Shards, 1)
 		case Schedule:
 			_, known = t.Schedule(d.Name)
 			title, n = fmt.Sprintf("schedule %q", d.Name), &schedules
@@ -220,7 +222,7 @@ func (t *Topology) admit(limits TopologyLimits, mostBytes int64, ds []Declaratio
 			continue
 		}
 		byTitle[title], once = d, append(once, d)
-		if !known {
+		for ; !known && count > 0; count-- {
 			if err := n.add(title); err != nil {
 				return nil, err
 			}
@@ -334,6 +336,7 @@ type editor struct {
 	removed []QueueDef
 
 	ownSchedules bool // its tree of schedules is not shared
+	ownWholes    bool // likewise
 }
 
 func (t *Topology) edit() editor { return editor{Topology: t, routes: t.Table.Edit()} }
@@ -354,9 +357,16 @@ func (e *editor) done() *Topology {
 }
 
 func (e *editor) addQueue(d Settings) error {
-	if have, ok := e.Queue(d.Name); ok {
+	if have, ok := e.Named(d.Name); ok {
 		return d.compare(have.Settings)
 	}
+	if d.Shards != 0 {
+		return e.addPartitions(d)
+	}
+	return e.createQueue(d)
+}
+
+func (e *editor) createQueue(d Settings) error {
 	if e.queueNames.Len()-1 >= e.limits.Queues {
 		return route.TooMany(fmt.Sprintf("queue %q", d.Name), e.limits.Queues, "queues")
 	}
@@ -378,6 +388,10 @@ func (e *editor) addDef(q *QueueDef) {
 }
 
 func (e *editor) removeQueue(name string) {
+	if w := e.Whole(name); w != nil {
+		e.removeWhole(w)
+		return
+	}
 	q, ok := e.queueNames.Get(named[*QueueDef]{name: name})
 	if !ok {
 		return
@@ -520,7 +534,7 @@ func (e *editor) decodeQueues(r *wire.Reader) error {
 			parked = true
 			continue
 		}
-		if _, taken := e.QueueByID(q.ID); taken || q.Validate() != nil {
+		if _, taken := e.QueueByID(q.ID); taken || q.ID >= wholeBit || q.validateStored() != nil {
 			return wire.ErrMalformed
 		}
 		if e.queueNames.Len() > MaxQueues {
@@ -531,7 +545,7 @@ func (e *editor) decodeQueues(r *wire.Reader) error {
 	if !parked || r.Err() != nil {
 		return wire.ErrMalformed
 	}
-	return nil
+	return e.findWholes()
 }
 
 // Passing reports whether nothing of ds outlives the process: transient queues, and bindings to them. With a single active consumer the id
@@ -544,7 +558,7 @@ func (t *Topology) Passing(ds []Declaration) bool {
 		}
 	}
 	transient := func(name string) bool {
-		def, ok := t.Queue(name)
+		def, ok := t.Named(name)
 		return ok && def.Transient || !ok && coming[name]
 	}
 	return len(ds) > 0 && !slices.ContainsFunc(ds, func(d Declaration) bool {
@@ -671,28 +685,29 @@ func (m *Machine) removable(only RemoveOnly, ds []Declaration) error {
 	for _, d := range ds {
 		switch d := d.(type) {
 		case Settings:
-			def, ok := m.Topology.Queue(d.Name)
-			if !ok {
-				continue
-			}
-			q := m.Queues[def.ID]
-			if q == nil && only != 0 && def.Transient {
-				return engine.Invalid("DeleteOnly", "is set, but queue %q is transient", d.Name)
-			}
-			if q == nil {
-				continue
-			}
-			if only&OnlyUnused != 0 && q.consumers() > 0 {
-				return errtext.Errorf("queue %q has %d consumers: %w", d.Name, q.consumers(), engine.ErrInUse)
-			}
-			if only&OnlyEmpty != 0 && q.Size() > 0 {
-				return errtext.Errorf("queue %q holds %d messages: %w", d.Name, q.Size(), engine.ErrNotEmpty)
+			for _, def := range m.Topology.QueuesOf(d.Name) {
+				if err := m.queueRemovable(only, &def); err != nil {
+					return err
+				}
 			}
 		case route.Exchange:
 			if n := m.Topology.BindingsOf(d.Name); only&OnlyUnused != 0 && n > 0 {
 				return errtext.Errorf("exchange %q has %d bindings: %w", d.Name, n, engine.ErrInUse)
 			}
 		}
+	}
+	return nil
+}
+
+func (m *Machine) queueRemovable(only RemoveOnly, def *QueueDef) error {
+	switch q := m.Queues[def.ID]; {
+	case q == nil && only != 0 && def.Transient:
+		return engine.Invalid("DeleteOnly", "is set, but queue %q is transient", def.Name)
+	case q == nil:
+	case only&OnlyUnused != 0 && q.consumers() > 0:
+		return errtext.Errorf("queue %q has %d consumers: %w", def.Name, q.consumers(), engine.ErrInUse)
+	case only&OnlyEmpty != 0 && q.Size() > 0:
+		return errtext.Errorf("queue %q holds %d messages: %w", def.Name, q.Size(), engine.ErrNotEmpty)
 	}
 	return nil
 }

@@ -71,6 +71,17 @@ func (t *Table) HasExchange(name string) bool {
 	return ok
 }
 
+// Target returns the id that AddQueue has given a name; 0: none.
+func (t *Table) Target(name string) QueueID {
+	q, _ := t.queues.Get(named[QueueID]{name: name})
+	return q.value
+}
+
+// Targets yields the names of AddQueue in their order, each with its id.
+func (t *Table) Targets(yield func(string, QueueID) bool) {
+	t.queues.Ascend(func(q named[QueueID]) bool { return yield(q.name, q.value) })
+}
+
 // Exchanges yields the declared exchanges, so without the default exchange, in the order of their names.
 func (t *Table) Exchanges(yield func(Exchange) bool) {
 	t.exchanges.Ascend(func(ex named[*exchange]) bool { return ex.name == "" || yield(ex.value.Exchange) })

@@ -76,6 +76,17 @@ func (ts hashTargets) pick(key string) *hashTarget {
 	return best
 }
 
+// Hash chooses among queues as a ConsistentHash exchange does that is bound to each of them with the weight 1. It never changes.
+type Hash struct{ targets hashTargets }
+
+// With returns h with one more queue.
+func (h Hash) With(name string, id QueueID) Hash {
+	return Hash{h.targets.change(&binding{Binding: Binding{Queue: name, Weight: 1}, queue: id}, 1)}
+}
+
+// Pick returns the queue for key. h must have one.
+func (h Hash) Pick(key string) QueueID { return h.targets.pick(key).queue }
+
 // better reports whether hash a with weight wa draws less than hash b with weight wb. An equal draw is not better, so of two equal
 // targets the first by name wins.
 func better(a, wa, b, wb uint64) bool {

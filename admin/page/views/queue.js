@@ -136,6 +136,7 @@ function settingsList({ settings: s, queue, dead_letters_from }) {
     ["Auto-delete", s.auto_delete && "yes"],
     ["Exclusive", s.exclusive && "yes"],
     ["Atomic set", optional(s.atomic_set, text)],
+    ["Shards", s.shards > 0 && number(s.shards)],
     ["Leader", queue.leader && `node ${queue.leader}`],
   ]);
 }

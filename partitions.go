@@ -1,0 +1,289 @@
+package bourse
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// This file makes one name serve for the queues of Queue.Shards. The code calls those queues partitions, and the queue that was declared
+// the whole, since a shard is a log with its machine here. See internal/machine/partitions.go.
+
+// Limits of a queue with Shards.
+const (
+	MaxShards      = 256
+	MaxShardedName = 238 // bytes of its name; lower than MaxNameBytes, because the names of its shards are longer
+)
+
+// ShardName returns the name of one shard of a queue with Queue.Shards, from 0 to Shards-1: bourse.shard.orders.3 is the
+// fourth of orders. A shard is a queue like any other for the calls that consume, look or steer, such as Subscribe, Work
+// and Pause. It cannot be declared, updated, bound or deleted by itself. A message that is published to this name goes
+// to that shard whatever its key, and is out of order with the others of its key.
+func ShardName(queue string, shard int) string { return machine.PartitionName(queue, shard) }
+
+// wholeError is the error of find for the name of a whole. So a call refuses that name unless it looks for this error.
+type wholeError struct{ *machine.Whole }
+
+func (e wholeError) Error() string { return e.Unwrap().Error() }
+
+func (e wholeError) Unwrap() error {
+	return engine.Invalid("Queue.Shards", "is %d, and this call is for one shard: name one, %q to %q, see ShardName. "+
+		"Work, Get and Browse are for all shards, and a Locator from Browse knows its own",
+		e.Partitions, ShardName(e.Name, 0), ShardName(e.Name, e.Partitions-1))
+}
+
+// wholeIn returns the whole that err is about, or nil.
+func wholeIn(err error) *machine.Whole {
+	e, _ := errors.AsType[wholeError](err)
+	return e.Whole
+}
+
+// located is a queue with the shard that holds it.
+type located struct {
+	def   machine.QueueDef
+	shard *shard
+}
+
+// partition returns a partition of the whole with that name. It has the name of the whole. The error is ErrQueueGone.
+func (b *Broker) partition(whole string, id queueID) (machine.QueueDef, *shard, error) {
+	def, ok := b.topology.Load().QueueByID(id)
+	s := b.placement.of(id)
+	if !ok || s == nil || def.WholeName() != whole {
+		return machine.QueueDef{}, nil, ErrQueueGone
+	}
+	def.Name = whole
+	return def, s, nil
+}
+
+// partitionsOf returns all partitions of w, as partition does. The error is ErrNotFound.
+func (b *Broker) partitionsOf(w *machine.Whole) ([]located, error) {
+	all := make([]located, w.Partitions)
+	for i := range all {
+		var err error
+		if all[i].def, all[i].shard, err = b.partition(w.Name, w.First+queueID(i)); err != nil {
+			return nil, ErrNotFound
+		}
+	}
+	return all, nil
+}
+
+// findAll is findCurrent for a name that may be that of a whole. It returns the queue, or the partitions.
+func (b *Broker) findAll(ctx context.Context, queue string) ([]located, error) {
+	def, s, err := b.findCurrent(ctx, queue, 0)
+	if w := wholeIn(err); w != nil {
+		return b.partitionsOf(w)
+	} else if err != nil {
+		return nil, err
+	}
+	return []located{{def, s}}, nil
+}
+
+// inParallel calls f with 0 to n-1 at the same time, so that the calls share syncs and round trips. It returns their errors.
+func (b *Broker) inParallel(ctx context.Context, n int, f func(ctx context.Context, i int) error) []error {
+	if n == 1 {
+		return []error{f(ctx, 0)}
+	}
+	errs, safe := make([]error, n), b.shield(ctx)
+	var calls sync.WaitGroup
+	for i := range n {
+		calls.Go(func() { errs[i] = f(safe, i) }) // ends as f does with ctx
+	}
+	calls.Wait()
+	return errs
+}
+
+// outcomeOfAll returns the first of errs, which are those of one change in each partition. If others have changed it says so.
+func outcomeOfAll(errs []error) error {
+	err := cmp.Or(errs...)
+	if err != nil && slices.ContainsFunc(errs, func(err error) bool { return err == nil || errors.Is(err, ErrUnknownOutcome) }) {
+		return halfDone(err)
+	}
+	return err
+}
+
+// findAllMessages is findAll for a call that looks at messages: the replicas here have all that was confirmed before.
+func (b *Broker) findAllMessages(ctx context.Context, queue string) ([]located, error) {
+	all, err := b.findAll(ctx, queue)
+	if err != nil || !b.members.shared.Load() {
+		return all, err
+	}
+	return all, cmp.Or(b.inParallel(ctx, len(all), func(ctx context.Context, i int) error { return all[i].shard.current(ctx) })...)
+}
+
+// pick replaces the wholes among the targets that t has given p by their partitions.
+func (p *publication) pick(t *machine.Topology, targets []queueID) {
+	id := p.message.ID
+	if id == "" && p.message.GroupID == "" {
+		id = p.id().String()
+	}
+	t.Pick(targets, p.message.GroupID, id)
+}
+
+// getFromWhole is Get from the partition whose next message comes first, or from another one if that has none to give.
+func (b *Broker) getFromWhole(ctx context.Context, w *machine.Whole) (*Delivery, error) {
+	all, err := b.partitionsOf(w)
+	if err != nil {
+		return nil, err
+	}
+	sortByNextMessage(all)
+	none := ErrEmpty
+	for _, q := range all {
+		switch d, err := b.getFrom(ctx, q.def, q.shard); {
+		case errors.Is(err, ErrHeldBack):
+			none = err
+		case errors.Is(err, ErrQueueGone):
+			return nil, ErrNotFound
+		case !errors.Is(err, ErrEmpty):
+			return d, err
+		}
+	}
+	return nil, none
+}
+
+// sortByNextMessage puts first the partition whose next message one queue would deliver first.
+func sortByNextMessage(all []located) {
+	heads := map[queueID]*lent{}
+	for _, q := range all {
+		heads[q.def.ID] = q.shard.foremost(q.def.ID)
+	}
+	slices.SortStableFunc(all, func(x, y located) int {
+		first, second := heads[x.def.ID], heads[y.def.ID]
+		return cmp.Or(cmp.Compare(second.level, first.level), cmp.Compare(first.arrived, second.arrived))
+	})
+}
+
+// nextPartition continues the Browse of a whole in its next partition. It returns false if there is none, or after an error.
+func (w *browsing) nextPartition(ctx context.Context) (more bool, err error) {
+	if !w.queue.IsWhole() {
+		return false, nil
+	}
+	whole := w.b.topology.Load().Whole(w.queue.Name)
+	if whole == nil || !whole.Has(w.queue.ID) {
+		return false, ErrQueueGone
+	}
+	if !whole.Has(w.queue.ID + 1) {
+		return false, nil
+	}
+	w.after, w.end = machine.FirstPosition(machine.StateReady), 0
+	if w.queue, w.shard, err = w.b.partition(whole.Name, w.queue.ID+1); err == nil {
+		err = w.shard.current(ctx)
+	}
+	return err == nil, err
+}
+
+// markOfWhole returns the Mark of these partitions: the id of the first, and the last seq of each, with dots between.
+func markOfWhole(all []located) Mark {
+	text := strconv.AppendUint(nil, uint64(all[0].def.ID), 10)
+	for _, q := range all {
+		text = strconv.AppendUint(append(text, '.'), q.shard.lastSeq(q.def.ID), 10)
+	}
+	return Mark{Shards: string(text)}
+}
+
+// of returns the part of m for the queue with an id. In the mark of another whole that lies before all messages.
+func (m Mark) of(id queueID) Mark {
+	if m.Shards == "" {
+		return m
+	}
+	first, rest, _ := strings.Cut(m.Shards, ".")
+	at, _ := strconv.ParseUint(first, 10, 64)
+	for text := range strings.SplitSeq(rest, ".") {
+		if seq, err := strconv.ParseUint(text, 10, 63); queueID(at) == id && err == nil {
+			return Mark{Seq: seq}
+		}
+		at++
+	}
+	return Mark{}
+}
+
+// arrivalsOfWhole is arrivals over all partitions. Its token has theirs, with dots between.
+func (b *Broker) arrivalsOfWhole(ctx context.Context, w *machine.Whole, after string, limit int) (all Arrivals, err error) {
+	tokens, bytes := strings.Split(after, "."), 0
+	if len(tokens) != w.Partitions { // the first call, or another queue of that name
+		tokens = slices.Repeat(tokens[:1], w.Partitions)
+	}
+	for i := range tokens {
+		a, err := b.arrivals(ctx, ShardName(w.Name, i), tokens[i], limit)
+		if err != nil {
+			return Arrivals{}, err
+		}
+		for _, m := range a.Messages {
+			m.Locator.Queue, bytes = w.Name, bytes+len(m.Body)
+		}
+		tokens[i], all.Messages, all.Missed = a.Next, append(all.Messages, a.Messages...), all.Missed+a.Missed
+		slices.SortStableFunc(all.Messages, func(x, y *Browsed) int { return x.EnqueuedAt.Compare(y.EnqueuedAt) })
+		for len(all.Messages) > limit || len(all.Messages) > 1 && bytes-len(all.Messages[0].Body) >= mostArrivalBytes {
+			bytes -= len(all.Messages[0].Body)
+			if all.Messages = slices.Delete(all.Messages, 0, 1); after != "" {
+				all.Missed++
+			}
+		}
+	}
+	all.Next = strings.Join(tokens, ".")
+	return all, nil
+}
+
+// namedStats returns the figures of a result of Topology.Named.
+func (b *Broker) namedStats(def *machine.QueueDef, now instant) (QueueStats, bool) {
+	if !def.IsWhole() {
+		return b.queueStats(def.ID, now)
+	}
+	parts := make([]QueueStats, def.Shards)
+	for i := range parts {
+		var ok bool
+		if parts[i], ok = b.queueStats(def.ID+queueID(i), now); !ok {
+			return QueueStats{}, false
+		}
+	}
+	return sumOf(def.Name, parts), true
+}
+
+// sumOf returns the figures of a whole, as QueueStats.Shards describes them.
+func sumOf(name string, parts []QueueStats) QueueStats {
+	whole := QueueStats{Name: name, Shards: parts, Paused: true, HeldUntil: parts[0].HeldUntil}
+	sum := reflect.ValueOf(&whole).Elem()
+	for i := range parts {
+		s, oldest := &parts[i], whole.Oldest
+		for f, part := 0, reflect.ValueOf(s).Elem(); f < sum.NumField(); f++ {
+			if total := sum.Field(f); total.CanInt() {
+				total.SetInt(addCapped(total.Int(), part.Field(f).Int()))
+			} else if total.CanUint() {
+				total.SetUint(total.Uint() + part.Field(f).Uint())
+			}
+		}
+		whole.Oldest, whole.Paused = max(oldest, s.Oldest), whole.Paused && s.Paused
+		if s.HeldUntil.Before(whole.HeldUntil) {
+			whole.HeldUntil = s.HeldUntil
+		}
+		for level, l := range s.Levels { // their number may differ while an Update is under way
+			if level == len(whole.Levels) {
+				whole.Levels = append(whole.Levels, LevelStats{})
+			}
+			whole.Levels[level].Ready += l.Ready
+			whole.Levels[level].Oldest = max(whole.Levels[level].Oldest, l.Oldest)
+		}
+	}
+	whole.Leader, whole.Shard, whole.Epoch = 0, 0, 0
+	return whole
+}
+
+// addCapped adds two numbers that are not negative. Limits may be as high as the type allows.
+func addCapped(a, b int64) int64 { return a + min(b, math.MaxInt64-a) }
+
+// Apart returns sets of shards whose leaders should be on different nodes: for each whole the Raft groups of its partitions. The engine
+// on Raft asks the catalogue for them.
+func (s *shard) Apart() [][]uint64 {
+	s.mu.Lock()
+	t := s.m.Topology
+	s.mu.Unlock()
+	return t.Apart()
+}
