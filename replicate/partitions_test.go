@@ -88,3 +88,27 @@ func TestLeadersOfShardsSpread(t *testing.T) {
 		return slices.Equal(slices.Sorted(maps.Keys(groups)), []uint64{1, 2, 3})
 	})
 }
+
+// Shards come back from the snapshots of the catalogue and of their groups, and keys go where they went.
+func TestShardsAfterARestart(t *testing.T) {
+	t.Parallel()
+	b := startGroups(t, 2)
+	c := newCallers(t, b.at(0), b.at(1), b.at(2))
+	q := bourse.Queue{Name: c.q, Shards: 3}
+	c.declare(q)
+	q.MaxRetries = 1
+	c.ok(c.next().Update(c.ctx, q))
+	c.put(bourse.Message{RoutingKey: c.q, GroupID: "key"}, "a b c")
+	snapshotAll(t, b)
+	b.close(t, 2)
+	b.nodes[2] = nil
+	c.ok(b.start())
+	var err error
+	b.all[2], err = bourse.NewBroker(c.ctx, bourse.Options{Engine: b.nodes[2]})
+	c.ok(err)
+	c.all = b.all[2:]
+	c.put(bourse.Message{RoutingKey: c.q, GroupID: "key"}, "d")
+	c.ok(c.next().Check(q))
+	c.comes(c.q, func(s bourse.QueueStats) bool { return slices.ContainsFunc(s.Shards, ready(4)) })
+	c.drain(c.q, "a b c d")
+}
