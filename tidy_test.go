@@ -102,7 +102,7 @@ var layout = map[string]struct {
 	"admin":               {imports: []string{".", "internal/route"}, tests: append([]string{"storage"}, testModules...)},
 	"boursetest":          {imports: []string{"."}, tests: testModules},
 	"admin/browsertest":   {tests: []string{".", "admin", "*"}}, // a module of its own: it drives a browser
-	"examples":            {below: true, imports: []string{".", "admin", "replicate"}},
+	"examples":            {below: true, imports: []string{".", "admin", "replicate"}, tests: append(testModules, "boursetest")},
 	"cmd":                 {below: true, imports: []string{".", "admin", "replicate"}, tests: testModules},
 	"bench":               {below: true, imports: []string{".", "storage", "replicate", "bench"}},
 	"otelbourse":          {imports: []string{".", "internal/route", "*"}},
