@@ -182,7 +182,9 @@ func TestShardsStatusOfOneIDInMany(t *testing.T) {
 		require.Equal(t, state, s.State)
 		clock.Advance(t, b, time.Second)
 	}
-	put := func(shard int) { require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: bourse.ShardName("q", shard), ID: "id"})) }
+	put := func(shard int) {
+		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: bourse.ShardName("q", shard), ID: "id"}))
+	}
 	put(2)
 	d := mustGet(t, b, "q")
 	is(bourse.JobRunning)

@@ -2,7 +2,9 @@ package bourse
 
 import (
 	"context"
+	"encoding/json"
 	"time"
+	"unicode/utf8"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
@@ -38,7 +40,7 @@ const (
 )
 
 // Status says what has become of a message in one queue. Fields that do not apply to its State are zero. As JSON it
-// leaves those out, and has Result in base64.
+// leaves those out, so an HTTP API can pass it on.
 type Status struct {
 	State JobState `json:"state"`
 	// Attempt counts the deliveries that failed, and the one that is running or that ended the message.
@@ -59,7 +61,38 @@ type Status struct {
 	// its way there, and if it was dropped.
 	Where []string `json:"where,omitzero"`
 
-	Result []byte `json:"result,omitzero"` // JobDone: see Delivery.SetResult; the caller owns it
+	Result []byte `json:"result_base64,omitzero"` // JobDone: see Delivery.SetResult; the caller owns it
+}
+
+// statusFields is Status without its methods.
+type statusFields Status
+
+// statusJSON has a result that is JSON as a value of its own.
+type statusJSON struct {
+	statusFields
+	Value json.RawMessage `json:"result,omitzero"`
+}
+
+// MarshalJSON implements json.Marshaler. A Result that is JSON, as that of WithResult is, becomes the value of "result". Any
+// other becomes "result_base64".
+func (s Status) MarshalJSON() ([]byte, error) {
+	j := statusJSON{statusFields: statusFields(s)}
+	if json.Valid(s.Result) && utf8.Valid(s.Result) {
+		j.Value, j.Result = s.Result, nil
+	}
+	return json.Marshal(j)
+}
+
+// UnmarshalJSON implements json.Unmarshaler, for what MarshalJSON writes.
+func (s *Status) UnmarshalJSON(text []byte) error {
+	j := statusJSON{statusFields: statusFields(*s)}
+	if err := json.Unmarshal(text, &j); err != nil {
+		return err
+	}
+	if *s = Status(j.statusFields); j.Value != nil {
+		s.Result = j.Value
+	}
+	return nil
 }
 
 // errNoStatus is the error for a queue that does not know its messages by ID.

@@ -65,12 +65,26 @@ func TestStatusTimes(t *testing.T) {
 	clock.Advance(time.Hour - 1)
 	text, err := json.Marshal(statusOf(t, b, "a"))
 	require.NoError(t, err)
-	require.JSONEq(t, `{"state": "done", "attempt": 2, "since": "2030-01-01T00:04:00Z", "result": "b2s="}`, string(text))
+	require.JSONEq(t, `{"state": "done", "attempt": 2, "since": "2030-01-01T00:04:00Z", "result_base64": "b2s="}`, string(text))
 	clock.Advance(1)
 	_, err = b.Status(ctx, "q", "a")
 	require.ErrorIs(t, err, bourse.ErrNotFound)
 	clock.Advance(time.Hour)
 	require.Zero(t, b.Stats().Memory.IDs)
+}
+
+func TestStatusAsJSON(t *testing.T) {
+	for result, field := range map[string]string{
+		`{"n":1}`: `,"result":{"n":1}`, `null`: `,"result":null`, "\"\xff\"": `,"result_base64":"Iv8i"`, "": "",
+	} {
+		s := bourse.Status{State: bourse.JobDone, Since: time.Unix(0, 0).UTC(), Result: append([]byte(nil), result...)}
+		text, err := json.Marshal(s)
+		require.NoError(t, err)
+		require.Equal(t, `{"state":"done","since":"1970-01-01T00:00:00Z"`+field+"}", string(text))
+		var back bourse.Status
+		require.NoError(t, json.Unmarshal(text, &back))
+		require.Equal(t, s, back)
+	}
 }
 
 func TestStatusHoldsAfterAPowerCut(t *testing.T) {
