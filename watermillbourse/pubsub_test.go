@@ -224,3 +224,16 @@ func TestSubscriptionEndsByItself(t *testing.T) {
 		require.ErrorIs(t, <-logger.errs, end.want)
 	}
 }
+
+func TestAbortEndsTheContextOfAMessage(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		inBubble(t, watermillbourse.SubscriberOptions{Queue: bourse.Queue{Shards: shards}}, func(c bubble) {
+			c.publish("1")
+			msg := <-c.messages
+			require.NoError(c, c.b.Abort(c.Context(), c.sub.Queue("t"), msg.UUID))
+			<-msg.Context().Done()
+			require.ErrorIs(c, context.Cause(msg.Context()), bourse.ErrAborted)
+			require.Zero(c, c.stats("default@t").Ready)
+		})
+	}
+}
