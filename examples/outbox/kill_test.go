@@ -20,7 +20,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/patience"
 )
 
@@ -70,7 +69,7 @@ func (c child) main() {
 	for range 2 {
 		d, err := b.Get(ctx, "points")
 		check(err)
-		check(bourse.Handle(orderCodec, s.credit)(ctx, d))
+		check(placed.Handle(s.credit).Handler(ctx, d))
 		check(d.AckSync(ctx))
 	}
 	check(b.Close())

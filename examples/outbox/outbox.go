@@ -3,9 +3,12 @@ package main
 // The outbox. This file knows nothing of the shop, and is the one to copy.
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"database/sql"
+	"encoding/gob"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -18,27 +21,35 @@ import (
 var outboxSchema = []string{
 	`CREATE TABLE IF NOT EXISTS outbox (
 		id       TEXT PRIMARY KEY,
-		queue    TEXT NOT NULL,
-		body     BYTEA,
+		route    TEXT NOT NULL,
+		message  BYTEA NOT NULL,
 		created  BIGINT NOT NULL,
 		refusals BIGINT NOT NULL DEFAULT 0
 	)`,
 	`CREATE INDEX IF NOT EXISTS outbox_order ON outbox (refusals, created)`,
-	`CREATE TABLE IF NOT EXISTS done (id TEXT PRIMARY KEY, created BIGINT NOT NULL)`,
+	`CREATE TABLE IF NOT EXISTS done (queue TEXT, id TEXT, created BIGINT NOT NULL, PRIMARY KEY (queue, id))`,
 }
 
 // dedup is for each queue that the relay publishes to. Only rows that were published and not yet deleted come again, and they are among
 // the newest. So the window is as long as it can be, to outlast a down time, and few ids are enough.
 var dedup = bourse.Dedup{Window: bourse.MaxDedupWindow, MaxIDs: 100_000}
 
-// addJob adds a job for queue to tx, and returns its id. The job exists if and only if tx commits.
+// Messages are stored with gob, which keeps the types of their headers.
+func init() { gob.Register(time.Time{}) }
+
+// addJob adds m to tx, and returns its id. The job exists if and only if tx commits. m may come from Kind.Message. Its Delay counts from
+// when the relay publishes it. The column route is for people who look into the table.
 //
-// The id is random. A counter may give a number again: SQLite's rowid does when the table was empty, and a sequence after a restore. The
-// queue would take that job for a duplicate, and drop it.
-func addJob(ctx context.Context, tx *sql.Tx, queue string, body []byte) (id string, err error) {
-	id = rand.Text()
-	_, err = tx.ExecContext(ctx, `INSERT INTO outbox (id, queue, body, created) VALUES ($1, $2, $3, $4)`,
-		id, queue, body, time.Now().UnixMicro())
+// The id is random unless m has one, which no other job may ever have. A counter may give a number again: SQLite's rowid does when the
+// table was empty, and a sequence after a restore. The queue would take that job for a duplicate, and drop it.
+func addJob(ctx context.Context, tx *sql.Tx, m bourse.Message) (id string, err error) {
+	var encoded bytes.Buffer
+	if err := gob.NewEncoder(&encoded).Encode(m); err != nil {
+		return "", err
+	}
+	id = cmp.Or(m.ID, rand.Text())
+	_, err = tx.ExecContext(ctx, `INSERT INTO outbox (id, route, message, created) VALUES ($1, $2, $3, $4)`,
+		id, cmp.Or(m.Exchange, m.RoutingKey), encoded.Bytes(), time.Now().UnixMicro())
 	return id, err
 }
 
@@ -109,7 +120,7 @@ func (r *relay) move(ctx context.Context) (more bool, err error) {
 			if outcomes[i] == nil {
 				more = len(jobs) == batchRows
 			} else if refusal == nil {
-				refusal = fmt.Errorf("job %s for queue %q: %w", job.ID, job.RoutingKey, outcomes[i])
+				refusal = fmt.Errorf("job %s for %q: %w", job.ID, cmp.Or(job.Exchange, job.RoutingKey), outcomes[i])
 			}
 		}
 		return nil
@@ -120,27 +131,35 @@ func (r *relay) move(ctx context.Context) (more bool, err error) {
 // read returns the oldest rows. It does not remember how far it came: transactions commit in another order than they insert, so a row
 // may appear that is older than those already moved.
 func (r *relay) read(ctx context.Context) (jobs []bourse.Message, err error) {
-	rows, err := r.db.QueryContext(ctx, `SELECT id, queue, body FROM outbox ORDER BY refusals, created LIMIT $1`, batchRows)
+	rows, err := r.db.QueryContext(ctx, `SELECT id, message FROM outbox ORDER BY refusals, created LIMIT $1`, batchRows)
 	if err != nil {
 		return nil, err
 	}
 	defer rows.Close()
 	for rows.Next() {
-		job := bourse.Message{Mandatory: true} // else a job for a queue that does not exist is confirmed and dropped
-		if err := rows.Scan(&job.ID, &job.RoutingKey, &job.Body); err != nil {
+		var id string
+		var encoded []byte
+		if err := rows.Scan(&id, &encoded); err != nil {
 			return nil, err
 		}
+		var job bourse.Message
+		if err := gob.NewDecoder(bytes.NewReader(encoded)).Decode(&job); err != nil {
+			slog.Error("a row of the outbox cannot be read", "id", id, "err", err)
+			job = bourse.Message{} // which no queue takes, so the row stays
+		}
+		job.ID = id
+		job.Mandatory = true // else a job for a queue that does not exist is confirmed and dropped
 		jobs = append(jobs, job)
 	}
 	return jobs, rows.Err()
 }
 
-// once is for handlers: it runs f in a transaction, unless one has committed for this id before. A job comes again if the process dies
+// once is for handlers: it runs f in a transaction, unless one has committed for this job before. A job comes again if the process dies
 // between that commit and the ack, or if its row was published again when the queue had forgotten the id.
-func once(ctx context.Context, db *sql.DB, id string, f func(*sql.Tx) error) error {
+func once(ctx context.Context, db *sql.DB, d *bourse.Delivery, f func(*sql.Tx) error) error {
 	return transact(ctx, db, func(tx *sql.Tx) error {
-		result, err := tx.ExecContext(ctx, `INSERT INTO done (id, created) VALUES ($1, $2) ON CONFLICT DO NOTHING`,
-			id, time.Now().UnixMicro())
+		result, err := tx.ExecContext(ctx, `INSERT INTO done (queue, id, created) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING`,
+			d.Queue, d.ID, time.Now().UnixMicro())
 		if err != nil {
 			return err
 		}

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	_ "github.com/lib/pq"
 	"github.com/stretchr/testify/require"
@@ -154,7 +155,7 @@ func TestCommitsOutOfOrder(t *testing.T) {
 	}
 	var id string
 	require.NoError(t, transact(ctx, s.db, func(tx *sql.Tx) (err error) {
-		id, err = addJob(ctx, tx, "points", []byte("older"))
+		id, err = addJob(ctx, tx, bourse.Message{RoutingKey: "points", Body: []byte("older")})
 		require.NoError(t, err)
 		if *postgres == "" {
 			_, err = tx.Exec(`UPDATE outbox SET created = 1`)
@@ -174,10 +175,9 @@ func TestCommitsOutOfOrder(t *testing.T) {
 func TestRefusedRowsStayAndHoldUpNoOther(t *testing.T) {
 	t.Parallel()
 	s, ctx := newSite(t).open(t, nil), t.Context()
-	body := []byte("\x00\xff is no text")
 	require.NoError(t, transact(ctx, s.db, func(tx *sql.Tx) error {
 		for range batchRows {
-			_, err := addJob(ctx, tx, "missing", body)
+			_, err := addJob(ctx, tx, bourse.Message{RoutingKey: "missing"})
 			require.NoError(t, err)
 		}
 		_, err := tx.Exec(`UPDATE outbox SET created = 1`)
@@ -187,17 +187,44 @@ func TestRefusedRowsStayAndHoldUpNoOther(t *testing.T) {
 	for range 2 {
 		_, err := s.relay.move(ctx)
 		require.ErrorIs(t, err, bourse.ErrUnroutable)
-		require.ErrorContains(t, err, `queue "missing"`)
+		require.ErrorContains(t, err, `for "missing"`)
 	}
-	require.Equal(t, map[string]int64{"missing": batchRows}, s.sums(t, `SELECT queue, 1 FROM outbox`))
+	require.Equal(t, map[string]int64{"missing": batchRows}, s.sums(t, `SELECT route, 1 FROM outbox`))
 
 	require.NoError(t, s.b.Declare(ctx, bourse.Queue{Name: "missing", Dedup: dedup}))
 	s.requireJobs(t, 1)
 	q, _ := s.b.QueueStats("missing")
 	require.Equal(t, batchRows, q.Ready)
-	d, err := s.b.Get(ctx, "missing")
-	require.NoError(t, err)
-	require.Equal(t, body, d.Body)
+}
+
+// The row before it is damaged, and stays.
+func TestMessageArrivesWholeInEachQueue(t *testing.T) {
+	t.Parallel()
+	s, ctx := newSite(t).open(t, nil), t.Context()
+	require.NoError(t, s.b.Declare(ctx, bourse.Exchange{Name: "x", Kind: bourse.Fanout}, bourse.Queue{Name: "other", Dedup: dedup},
+		bourse.Binding{Exchange: "x", Queue: "points"}, bourse.Binding{Exchange: "x", Queue: "other"}))
+	m := bourse.Message{Exchange: "x", ID: "mine", Priority: 3, GroupID: "ada", Body: []byte("\x00\xff is no text")}
+	m.Headers = map[string]any{"number": int64(1<<62 + 1), "bytes": []byte{0}, "time": time.Unix(1, 5).UTC()}
+	require.NoError(t, transact(ctx, s.db, func(tx *sql.Tx) error {
+		_, err := tx.Exec(`INSERT INTO outbox (id, route, message, created) VALUES ('damaged', 'x', $1, 1)`, []byte("no gob"))
+		require.NoError(t, err)
+		_, err = addJob(ctx, tx, m)
+		return err
+	}))
+	_, err := s.relay.move(ctx)
+	require.ErrorContains(t, err, "job damaged")
+	require.Equal(t, map[string]int64{"damaged": 1}, s.sums(t, `SELECT id, refusals FROM outbox`))
+
+	var ran []string
+	for _, queue := range []string{"points", "other"} {
+		d, err := s.b.Get(ctx, queue)
+		require.NoError(t, err)
+		require.Equal(t, m, d.Message)
+		for range 2 {
+			require.NoError(t, once(ctx, s.db, d, func(*sql.Tx) error { ran = append(ran, queue); return nil }))
+		}
+	}
+	require.Equal(t, []string{"points", "other"}, ran)
 }
 
 func TestSeveralRelays(t *testing.T) {

@@ -21,7 +21,7 @@ type order struct {
 	Amount   int64
 }
 
-var orderCodec = bourse.JSON[order]()
+var placed = bourse.Kind[order]{Name: "placed", Queue: "points"}
 
 type shop struct {
 	db    *sql.DB
@@ -44,13 +44,13 @@ func newShop(ctx context.Context, db *sql.DB, b *bourse.Broker) (*shop, error) {
 
 // place stores an order and its job, or neither.
 func (s *shop) place(ctx context.Context, o order) error {
-	body, err := orderCodec.Encode(o)
+	job, err := placed.Message(o)
 	if err != nil {
 		return err
 	}
 	defer s.relay.wake()
 	return transact(ctx, s.db, func(tx *sql.Tx) error {
-		if _, err := addJob(ctx, tx, "points", body); err != nil {
+		if _, err := addJob(ctx, tx, job); err != nil {
 			return err
 		}
 		_, err := tx.ExecContext(ctx, `INSERT INTO orders (id, customer, amount) VALUES ($1, $2, $3)`, rand.Text(), o.Customer, o.Amount)
@@ -60,7 +60,7 @@ func (s *shop) place(ctx context.Context, o order) error {
 
 // credit does the job of an order. It adds, so it must not happen twice.
 func (s *shop) credit(ctx context.Context, o order, d *bourse.Delivery) error {
-	return once(ctx, s.db, d.ID, func(tx *sql.Tx) error {
+	return once(ctx, s.db, d, func(tx *sql.Tx) error {
 		_, err := tx.ExecContext(ctx, `INSERT INTO points (customer, total) VALUES ($1, $2)
 			ON CONFLICT (customer) DO UPDATE SET total = points.total + excluded.total`, o.Customer, o.Amount)
 		return err
@@ -69,5 +69,5 @@ func (s *shop) credit(ctx context.Context, o order, d *bourse.Delivery) error {
 
 // work does jobs until ctx ends.
 func (s *shop) work(ctx context.Context) error {
-	return s.b.Work(ctx, "points", bourse.Handle(orderCodec, s.credit), bourse.WorkOptions{})
+	return s.b.Work(ctx, "points", bourse.Mux(placed.Handle(s.credit)), bourse.WorkOptions{})
 }
