@@ -105,7 +105,7 @@ var layout = map[string]struct {
 	"examples":            {below: true, imports: []string{".", "admin", "replicate"}, tests: append(testModules, "boursetest")},
 	"cmd":                 {below: true, imports: []string{".", "admin", "replicate"}, tests: testModules},
 	"bench":               {below: true, imports: []string{".", "storage", "replicate", "bench"}},
-	"otelbourse":          {imports: []string{".", "internal/route", "*"}},
+	"otelbourse":          {imports: []string{".", "internal/machine", "*"}},
 	"watermillbourse":     {imports: []string{".", "*"}, tests: []string{"replicate"}},
 	"examples/outbox":     {imports: []string{".", "*"}},         // a module of its own: it needs a database
 	"bench/peers":         {below: true, imports: []string{"*"}}, // a module of its own: the peers we compare with

@@ -15,17 +15,40 @@ import (
 )
 
 // Work is bourse.Broker.Work. Each call of h is a span "process", whose context h gets. Its result is a span below that:
-// "ack", "nack", "reject", or "release" if h stopped because the Work did.
+// "ack", "nack", "reject", or "release" if h stopped because the Work did, or if a Mux did not know the kind.
 //
 // A handler that settles its delivery itself should do so with the methods of Broker, and with the context that it got.
 // Otherwise that has no span, and an error that it returns is still shown as "nack" or "reject".
 func (b *Broker) Work(ctx context.Context, queue string, h bourse.Handler, opts bourse.WorkOptions) error {
-	return b.Broker.Work(ctx, queue, b.handler(ctx, h), opts)
+	return b.Broker.Work(ctx, queue, h, b.traced(ctx, opts))
 }
 
 // StartWork is bourse.Broker.StartWork with the spans of Work.
 func (b *Broker) StartWork(ctx context.Context, queue string, h bourse.Handler, opts bourse.WorkOptions) (*bourse.Worker, error) {
-	return b.Broker.StartWork(ctx, queue, b.handler(ctx, h), opts)
+	return b.Broker.StartWork(ctx, queue, h, b.traced(ctx, opts))
+}
+
+// WorkQueues is bourse.Broker.WorkQueues with the spans of Work.
+func (b *Broker) WorkQueues(ctx context.Context, weights map[string]int, h bourse.Handler, opts bourse.WorkOptions) error {
+	return b.Broker.WorkQueues(ctx, weights, h, b.traced(ctx, opts))
+}
+
+// StartWorkQueues is bourse.Broker.StartWorkQueues with the spans of Work.
+func (b *Broker) StartWorkQueues(
+	ctx context.Context, weights map[string]int, h bourse.Handler, opts bourse.WorkOptions,
+) (*bourse.Worker, error) {
+	return b.Broker.StartWorkQueues(ctx, weights, h, b.traced(ctx, opts))
+}
+
+// WorkOne is bourse.Broker.WorkOne with the spans of Work.
+func (b *Broker) WorkOne(ctx context.Context, queue string, h bourse.Handler, opts bourse.WorkOptions) error {
+	return b.Broker.WorkOne(ctx, queue, h, b.traced(ctx, opts))
+}
+
+// traced puts the spans around the middleware of opts, which then has their context, and whose result is the one that counts.
+func (b *Broker) traced(work context.Context, opts bourse.WorkOptions) bourse.WorkOptions {
+	opts.Middleware = bourse.Chain(func(h bourse.Handler) bourse.Handler { return b.handler(work, h) }, opts.Middleware.Wrap)
+	return opts
 }
 
 // Process calls f within a span "process", for a delivery of Subscription.Next or Get, and returns its error. It does not
@@ -135,9 +158,6 @@ type handling struct{ d *bourse.Delivery }
 
 // handler returns h with spans. work is the context of its Work.
 func (b *Broker) handler(work context.Context, h bourse.Handler) bourse.Handler {
-	if h == nil {
-		return nil // which Work refuses
-	}
 	return func(limit context.Context, d *bourse.Delivery) (err error) {
 		f, settled := b.factsOf(d), new(atomic.Bool)
 		// A span around the Work lasts for its whole life, and is the parent of no message.

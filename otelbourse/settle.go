@@ -101,6 +101,8 @@ func verdict(work, limit context.Context, err error) (name string) {
 	switch {
 	case errors.Is(limit.Err(), context.Canceled): // the grace is over, or the subscription is
 		return "release"
+	case errors.Is(err, bourse.ErrUnknownKind):
+		return "release"
 	case wraps(err, rejection):
 		return "reject"
 	case err == nil || wraps(err, retryAfter) || work.Err() == nil:

@@ -102,12 +102,18 @@ const mostErrorBytes = 4096
 
 // end ends a span with the result of its operation, and returns that.
 func end(span trace.Span, err error) error {
-	if err != nil && span.IsRecording() {
+	if err != nil && span.IsRecording() && !unknownKind(err) {
 		class, text := describe(err)
 		fail(span, class, text)
 	}
 	span.End()
 	return err
+}
+
+// unknownKind reports whether a Mux has put a message back, which is no failure.
+func unknownKind(err error) (is bool) {
+	defer func() { _ = recover() }() // in a method of err
+	return errors.Is(err, bourse.ErrUnknownKind)
 }
 
 func fail(span trace.Span, class, text string) {

@@ -445,3 +445,40 @@ func TestHeadersAtTheirLimits(t *testing.T) {
 		}
 	})
 }
+
+func TestKindsAndMiddleware(t *testing.T) {
+	run(t, otelbourse.Options{}, func(t *traced) {
+		_, err := bourse.Kind[int]{Name: "new", Queue: "q"}.Enqueue(t.ctx, t.b, 1)
+		require.NoError(t, err)
+		send := t.spans("send q")[0]
+		require.NoError(t, t.b.WorkOne(t.ctx, "q", bourse.Mux(), bourse.WorkOptions{}))
+		require.Equal(t, codes.Unset, t.spans("process q", "release q")[0].Status.Code)
+
+		ctx, stop := context.WithCancel(t.ctx)
+		var within trace.SpanID
+		refuses := func(next bourse.Handler) bourse.Handler {
+			return func(ctx context.Context, d *bourse.Delivery) error {
+				defer stop()
+				within = trace.SpanContextFromContext(ctx).SpanID()
+				return bourse.Reject(next(ctx, d))
+			}
+		}
+		opts := bourse.WorkOptions{Middleware: bourse.Chain(refuses)}
+		require.NoError(t, t.b.WorkQueues(ctx, map[string]int{"q": 1}, succeed, opts))
+		process := t.spans("process q", "reject q")[0]
+		t.childOf(send.SpanContext, process)
+		require.Equal(t, process.SpanContext.SpanID(), within)
+		require.EqualValues(t, 1, t.stats().Dead)
+	})
+}
+
+func TestTimeoutTakesTheLastHeader(t *testing.T) {
+	run(t, otelbourse.Options{}, func(t *traced) {
+		m := bourse.Message{RoutingKey: "q", Timeout: time.Second, Headers: map[string]any{}}
+		for i := range bourse.MaxHeaders - 1 {
+			m.Headers[fmt.Sprint(i)] = "v"
+		}
+		require.NoError(t, t.b.Publish(t.ctx, m))
+		require.Equal(t, m.Headers, t.get("q").Headers)
+	})
+}
