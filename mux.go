@@ -28,8 +28,8 @@ type KindHandler struct {
 //
 // If another consumer has room, a Work stands aside for a fifth of a second, so that the message goes there whatever
 // their priorities. It does that at most once a second. Otherwise the message pauses, and those behind it go on: at first
-// for up to 100 ms, and twice as long each time, up to 30 s. The pauses are longer if more than 100 messages a second
-// would come back to one consumer again and again.
+// for up to 100 ms, and twice as long each time, up to 30 s. The pauses are longer if such messages would take more
+// than a third of a consumer's time, or more than 100 a second would come back.
 //
 // Meanwhile its TTL runs and its group waits for it. With Queue.SingleActiveConsumer it waits until a process that knows
 // its kind is the active one.
@@ -71,8 +71,9 @@ const (
 	mostUnknownPause  = 30 * time.Second
 	// A message returns to its old place, ahead of newer ones. So with a fixed pause enough of them would keep a consumer busy, and starve
 	// the others. After freeUnknownRounds they come back one in each unknownSpacing.
-	freeUnknownRounds = 3
-	unknownSpacing    = 10 * time.Millisecond
+	freeUnknownRounds   = 3
+	leastUnknownSpacing = 10 * time.Millisecond
+	mostUnknownSpacing  = time.Second
 )
 
 func (s *Subscription) unknownPause(d *Delivery) time.Duration {
@@ -82,11 +83,17 @@ func (s *Subscription) unknownPause(d *Delivery) time.Duration {
 	pause := half + half>>8*time.Duration(crc32.ChecksumIEEE([]byte(d.loan.id))>>(round%24)&0xff)
 	for now := int64(s.b.now()); round > freeUnknownRounds; {
 		last := s.unknownUntil.Load()
-		if next := max(last, now) + int64(unknownSpacing); s.unknownUntil.CompareAndSwap(last, next) {
+		if next := max(last, now) + int64(s.unknownSpacing(d)); s.unknownUntil.CompareAndSwap(last, next) {
 			return min(max(pause, time.Duration(next-now)), MaxDelay)
 		}
 	}
 	return pause
+}
+
+// unknownSpacing is long enough that messages like d fill a third of the prefetch, by the time that d has taken since it was sent.
+func (s *Subscription) unknownSpacing(d *Delivery) time.Duration {
+	took := time.Duration(s.b.now()-instant(d.loan.deadline.Load())) + s.shard.settingsOr(s.queue).AckDeadline
+	return min(max(3*took/time.Duration(max(s.prefetch, 1)), leastUnknownSpacing), mostUnknownSpacing)
 }
 
 // A Work stands aside for handOverTime, at most once in each handOverPeriod. The periods are the same for all nodes. So a message can

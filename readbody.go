@@ -18,7 +18,7 @@ const (
 // blockDeliveries is how many deliveries are allocated together, for the same reason. Deliveries with large bodies are
 // allocated one by one: otherwise whoever keeps one would keep the bodies of its neighbours. This number fills a size
 // class of the allocator of which a span holds several, as does blockConfirms.
-const blockDeliveries = 19
+const blockDeliveries = 17
 
 // space is memory for future deliveries. With a nil space each delivery has memory of its own.
 type space struct {

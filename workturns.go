@@ -60,7 +60,9 @@ func newTurns(w *work, shares []*share, signal chan struct{}) *turns {
 		s.due = s.stride / 2 // the heaviest is first, and a light one comes in the middle of a round
 	}
 	slices.SortStableFunc(shares, func(a, b *share) int { return cmp.Compare(a.due, b.due) })
-	return &turns{w: w, signal: signal, shares: shares, starting: slices.Clone(w.lanes)}
+	starting := slices.Clone(w.lanes) // in the same order in each process, see suspectLocked
+	slices.SortFunc(starting, func(a, b *lane) int { return cmp.Compare(a.sub.queue.ID, b.sub.queue.ID) })
+	return &turns{w: w, signal: signal, shares: shares, starting: starting}
 }
 
 // next is Subscription.Next for all lanes. last is the lane that this handler has served before, or nil. An error comes with its lane,

@@ -35,14 +35,19 @@ func TestDeclareAndPublish(t *testing.T) {
 		bourse.Binding{Exchange: "events", Queue: "orders", Key: "order.*.created"}))
 
 	const publish = `POST /publish {"exchange": "events", "routing_key": "order.us.created", "body": "hello", "headers": {"a": 1},
-		"priority": 5, "delivery_mode": "persistent", "expiration_ms": 60000, "message_id": "9f2a", "mandatory": true}`
+		"priority": 5, "delivery_mode": "persistent", "expiration_ms": 60000, "timeout_ms": 1500, "message_id": "9f2a", "mandatory": true}`
 	f.ok(publish).has(t, `{"acked":true,"message_id":"9f2a"}`)
 	m, err := f.b.Find(f.ctx, "orders", "9f2a")
 	require.NoError(t, err)
 	assert.Equal(t, bourse.Message{
 		Exchange: "events", RoutingKey: "order.us.created", Body: []byte("hello"), Headers: map[string]any{"a": int64(1)}, Priority: 5,
-		TTL: time.Minute, ID: "9f2a",
+		TTL: time.Minute, Timeout: 1500 * time.Millisecond, ID: "9f2a",
 	}, m.Message)
+	f.ok("GET /queues/orders/messages").has(t, `{"messages.0.timeout_ms":1500}`)
+	f.fails("invalid", "timeout_ms", strings.Replace(publish, "1500", "1e9", 1))
+	f.ok(`PUT /schedules/s {"every_ms": 60000, "message": {"routing_key": "orders", "timeout_ms": 1500}}`)
+	f.ok("GET /schedules").has(t, `{"schedules.0.settings.message.timeout_ms":1500}`)
+	f.ok("DELETE /schedules/s")
 	f.fails("unroutable", "", strings.Replace(publish, "created", "lost", 1))
 	id := f.ok(`POST /publish {"routing_key":"orders"}`).text("message_id")
 	assert.Equal(t, id, f.ids("orders", "id="+id))

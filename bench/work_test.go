@@ -2,6 +2,8 @@ package bench
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -57,4 +59,41 @@ func BenchmarkWork(b *testing.B) {
 	b.ReportMetric(median(pairs, func(p [2]float64) float64 { return p[0] }), "Next/s")
 	b.ReportMetric(median(pairs, func(p [2]float64) float64 { return p[1] }), "Work/s")
 	b.ReportMetric(median(pairs, func(p [2]float64) float64 { return p[1] / p[0] }), "Work/Next")
+}
+
+// BenchmarkWorkQueues compares WorkQueues on three queues with Work on one, with handlers that do nothing.
+func BenchmarkWorkQueues(b *testing.B) {
+	for _, opts := range []bourse.WorkOptions{{Concurrency: 8}, {Concurrency: 8, Prefetch: 1000}} {
+		b.Run(fmt.Sprint("prefetch=", opts.Prefetch), func(b *testing.B) {
+			const messages = 50_000
+			ctx := b.Context()
+			broker, err := bourse.NewBroker(ctx, bourse.Options{Dir: b.TempDir()})
+			check(b, err)
+			defer func() { check(b, broker.Close()) }()
+			rate := func(weights map[string]int) float64 { // they add up to 10
+				for queue, weight := range weights {
+					check(b, broker.Declare(ctx, bourse.Queue{Name: queue}))
+					m := bourse.Message{RoutingKey: queue, Body: make([]byte, 100)}
+					check(b, broker.PublishBatch(ctx, slices.Repeat([]bourse.Message{m}, messages/10*weight)))
+				}
+				var done atomic.Int64
+				until, stop := context.WithCancel(ctx)
+				defer stop()
+				begin := time.Now()
+				check(b, broker.WorkQueues(until, weights, func(context.Context, *bourse.Delivery) error {
+					if done.Add(1) == messages {
+						stop()
+					}
+					return nil
+				}, opts))
+				return messages / time.Since(begin).Seconds()
+			}
+			var pairs [][2]float64
+			for b.Loop() {
+				pairs = append(pairs, [2]float64{rate(map[string]int{"a": 10}), rate(map[string]int{"a": 6, "b": 3, "c": 1})})
+			}
+			b.ReportMetric(median(pairs, func(p [2]float64) float64 { return p[1] }), "three/s")
+			b.ReportMetric(median(pairs, func(p [2]float64) float64 { return p[1] / p[0] }), "three/one")
+		})
+	}
 }

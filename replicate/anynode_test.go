@@ -266,6 +266,15 @@ func TestNodeCutOff(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	if err := b.at(0).Declare(ctx, bourse.Queue{Name: "r"}, bourse.Queue{Name: "s"}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := b.at(0).StartWorkQueues(ctx, map[string]int{"r": 1, "s": 2}, func(_ context.Context, d *bourse.Delivery) error {
+		done <- d.Queue
+		return nil
+	}, bourse.WorkOptions{}); err != nil {
+		t.Fatal(err)
+	}
 	gone := []func(){b.drop(1), b.drop(2)}
 	b.clocks[0].skip(distrust)
 	<-s.Done()
@@ -296,11 +305,13 @@ func TestNodeCutOff(t *testing.T) {
 		b.all[i] = broker
 		b.mu.Unlock()
 	}
-	if err := b.at(1).Publish(ctx, bourse.Message{RoutingKey: "q", ID: "after"}); err != nil {
-		t.Fatal(err)
+	for _, queue := range []string{"q", "r", "s"} {
+		if err := b.at(1).Publish(ctx, bourse.Message{RoutingKey: queue, ID: "after"}); err != nil {
+			t.Fatal(err)
+		}
 	}
 	got := map[string]bool{}
-	for !got["m"] || !got["after"] { // the Work has begun again by itself
+	for !got["m"] || !got["after"] || !got["r"] || !got["s"] { // each Work has begun again by itself
 		select {
 		case id := <-done:
 			got[id] = true

@@ -32,7 +32,7 @@ func filled(t *testing.T) string {
 	for _, m := range []bourse.Message{
 		{RoutingKey: "jobs", ID: "first", Body: []byte("text"), Headers: map[string]any{"n": 1}, Priority: 2},
 		{RoutingKey: "jobs", ID: "second", Body: []byte{0xff, 0xfe}},
-		{RoutingKey: "jobs", ID: "third", Delay: time.Hour, GroupID: "g"},
+		{RoutingKey: "jobs", ID: "third", Delay: time.Hour, GroupID: "g", Timeout: time.Second},
 		{RoutingKey: "mail", ID: "bad"},
 	} {
 		require.NoError(t, b.Publish(ctx, m))
@@ -94,7 +94,7 @@ func TestDump(t *testing.T) {
 	require.Equal(t, []any{"first", "text", 2, "ready", map[string]any{"n": 1.0}},
 		[]any{jobs[0].ID, jobs[0].Body, jobs[0].Level, jobs[0].State, jobs[0].Headers})
 	require.Equal(t, []byte{0xff, 0xfe}, jobs[1].Base64)
-	require.Equal(t, []any{"third", "delayed", "g"}, []any{jobs[2].ID, jobs[2].State, jobs[2].GroupID})
+	require.Equal(t, []any{"third", "delayed", "g", 1000.0}, []any{jobs[2].ID, jobs[2].State, jobs[2].GroupID, jobs[2].TimeoutMS})
 	require.WithinDuration(t, time.Now().Add(time.Hour), jobs[2].ReadyAt, time.Hour)
 	require.Len(t, lines("-state", "delayed"), 1)
 	require.Len(t, lines("-queue", "jobs", "-limit", "1"), 1)

@@ -1,0 +1,150 @@
+package bourse_test
+
+// Goal: a Kind makes the message that it says, and a kind that a Mux does not know harms nothing: it does not fail, spin, fill the log or
+// starve other kinds. Method: synctest bubbles, in which an hour passes. Package jobtest has the cases for three nodes.
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+)
+
+func ofKind(kind any) bourse.Message {
+	return bourse.Message{Headers: map[string]any{bourse.KindHeader: kind}}
+}
+
+func TestKindMessage(t *testing.T) {
+	k := bourse.Kind[int]{Name: "n", Queue: "q", Defaults: bourse.Message{Priority: 2, Delay: 5, Headers: map[string]any{"a": 1, "b": 1}}}
+	at := time.Unix(1e9, 0)
+	m, err := k.With(bourse.Message{ID: "x", DeliverAt: at, Headers: map[string]any{"b": 2}}).Message(7)
+	require.NoError(t, err)
+	require.Equal(t, bourse.Message{
+		RoutingKey: "q", ID: "x", Priority: 2, DeliverAt: at, Headers: map[string]any{"a": 1, "b": 2, "bourse.kind": "n"},
+		Body: []byte("7"),
+	}, m)
+	m, err = k.With(bourse.Message{Exchange: "x"}).Message(7)
+	require.NoError(t, err)
+	require.Equal(t, []string{"x", "n"}, []string{m.Exchange, m.RoutingKey})
+	require.Equal(t, map[string]any{"a": 1, "b": 1}, k.Defaults.Headers, "the declaration stays as it is")
+
+	v, err := k.Decode(m)
+	require.NoError(t, err)
+	require.Equal(t, 7, v)
+	_, err = k.Decode(ofKind([]byte("other")))
+	require.EqualError(t, err, `bourse: kind "n": Message.Headers: the kind is "other"`)
+}
+
+func TestKindRefusals(t *testing.T) {
+	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
+	for want, k := range map[string]bourse.Kind[any]{
+		"Kind.Name":     {Queue: "q"},
+		"the limit is 255":      {Name: long(256), Queue: "q"},
+		"publish its Message":   {Name: "n", Defaults: bourse.Message{Exchange: "x"}},
+		`queue "typo": `:        {Name: "n", Queue: "typo"},
+		"Message.Delay": {Name: "n", Queue: "q", Defaults: bourse.Message{Delay: -1}},
+	} {
+		_, err := k.Enqueue(ctx, b, 1)
+		require.ErrorContains(t, err, want)
+	}
+	k := bourse.Kind[any]{Name: "n", Queue: "q"}
+	_, err := k.Enqueue(ctx, b, func() {})
+	require.ErrorContains(t, err, `bourse: kind "n": encode the body: json: unsupported type`)
+	require.Zero(t, stats(t, b, "q").Enqueued)
+
+	h := func(context.Context, any, *bourse.Delivery) error { return nil }
+	require.PanicsWithError(t, `bourse: mux: KindHandler.Kind: "n" has two handlers`,
+		func() { bourse.Mux(k.Handle(h), k.Handle(h)) })
+	require.Panics(t, func() { bourse.Mux(bourse.KindHandler{Kind: "n"}) })
+	require.Panics(t, func() { bourse.Kind[any]{}.Handle(h) })
+	require.Panics(t, func() { k.Handle(nil) })
+
+	backlog(t, b, 1, ofKind("n"), "q") // its body is no JSON
+	require.NoError(t, b.WorkOne(ctx, "q", bourse.Mux(k.Handle(h)), bourse.WorkOptions{}))
+	require.EqualValues(t, 1, stats(t, b, "q").Dead)
+	require.ErrorIs(t, bourse.Mux()(ctx, &bourse.Delivery{}), bourse.ErrUnknownKind, "a delivery that a test has made")
+}
+
+func TestUnknownKindIsToldOnce(t *testing.T) {
+	l := new(logged)
+	opts := bourse.Options{Logger: slog.New(slog.NewTextHandler(l, nil))}
+	bubble(t, opts, queuesLike(bourse.Queue{MaxRetries: bourse.NoRetry}, "q"), func(t *testing.T, b *bourse.Broker) {
+		backlog(t, b, 2, ofKind("new"), "q")
+		backlog(t, b, 2, bourse.Message{}, "q")
+		startQueues(t, b, map[string]int{"q": 1}, bourse.Mux(), bourse.WorkOptions{})
+		elapse(time.Hour)
+		told := strings.Join(l.told(t, b), "\n")
+		require.Equal(t, 2, strings.Count(told, "are put back"), told)
+		require.Contains(t, told, `level=WARN msg="messages of a kind that no handler here knows are put back" queue=q kind=new`)
+		require.Contains(t, told, `kind=""`)
+		s := stats(t, b, "q")
+		require.Zero(t, s.Failed)
+		require.InDelta(t, 4*190, s.Released, 4*70, "each comes back every 15 to 30 s")
+
+		for i := range 1200 {
+			backlog(t, b, 1, ofKind(i), "q")
+			elapse(0) // so that the logger drops nothing
+		}
+		elapse(time.Second)
+		lines := l.told(t, b)
+		require.Len(t, lines, 999)
+		require.Contains(t, lines[998], "further kinds that no handler knows are not logged")
+	})
+}
+
+func TestUnknownKindsLeaveTimeForOthers(t *testing.T) {
+	for each, c := range map[time.Duration]struct {
+		unknown, aMinute int
+		passed           time.Duration
+	}{
+		0:                      {4000, 6000, time.Minute},
+		100 * time.Millisecond: {400, 200, 10 * time.Minute}, // all of them together take longer than the longest pause
+	} {
+		bubble(t, bourse.Options{}, queuesLike(bourse.Queue{Transient: true}, "q"), func(t *testing.T, b *bourse.Broker) {
+			slow := func(next bourse.Handler) bourse.Handler {
+				return func(ctx context.Context, d *bourse.Delivery) error { _ = takes(ctx, each); return next(ctx, d) }
+			}
+			backlog(t, b, c.unknown, ofKind("new"), "q")
+			backlog(t, b, 1, ofKind("old"), "q")
+			mux := bourse.Mux(bourse.KindHandler{Kind: "old", Handler: acks})
+			startQueues(t, b, map[string]int{"q": 1}, mux, bourse.WorkOptions{Middleware: bourse.Chain(slow)})
+			elapse(c.passed)
+			before := stats(t, b, "q")
+			require.EqualValues(t, 1, before.Acked, "the job behind them")
+			elapse(time.Minute)
+			require.InEpsilon(t, c.aMinute, stats(t, b, "q").Released-before.Released, 0.05)
+		})
+	}
+}
+
+func TestUnknownKindFindsWhoKnowsIt(t *testing.T) {
+	for _, transient := range []bool{false, true} {
+		t.Run(fmt.Sprint("transient ", transient), func(t *testing.T) {
+			bubble(t, bourse.Options{}, queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
+				var newer, older atomic.Int64
+				counts := func(kind string, n *atomic.Int64) bourse.KindHandler {
+					return bourse.KindHandler{Kind: kind, Handler: func(context.Context, *bourse.Delivery) error { n.Add(1); return nil }}
+				}
+				q := map[string]int{"q": 1}
+				startQueues(t, b, q, bourse.Mux(counts("old", &older)), bourse.WorkOptions{Concurrency: 4, Priority: 2})
+				startQueues(t, b, q, bourse.Mux(counts("old", &older)), bourse.WorkOptions{Concurrency: 4, Priority: 1})
+				startQueues(t, b, q, bourse.Mux(counts("new", &newer)), bourse.WorkOptions{})
+				for _, kind := range []string{"new", "old", "neither"} {
+					m := ofKind(kind)
+					m.Transient = transient
+					backlog(t, b, 50, m, "q")
+				}
+				elapse(10 * time.Minute)
+				require.Equal(t, []int64{50, 50}, []int64{newer.Load(), older.Load()})
+				require.Zero(t, stats(t, b, "q").Failed)
+			})
+		})
+	}
+}
