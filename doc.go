@@ -43,6 +43,11 @@
 // Not guaranteed: exactly-once effects outside the broker; an order across several queues or consumers; and that a
 // message is absent after its publish failed with ErrUnknownOutcome.
 //
+// # Jobs
+//
+// A [Kind] types a job for its publishers and its handler, and [Mux] serves several kinds in one queue. [Broker.WorkQueues]
+// serves several queues by weights. [Middleware] wraps handlers, as in net/http.
+//
 // # Inspecting queues
 //
 // [Broker.Browse] lists the messages of a queue in any state and takes none. A listed message can be removed
@@ -102,6 +107,7 @@
 //
 // A broker without Options.Dir lives in memory. In a testing/synctest bubble it needs no Clock: hours pass at once, and
 // synctest.Wait returns when the broker has nothing more to do. Outside of a bubble a [TestClock] controls the time.
+// Package boursetest has such a broker, runs its jobs, and checks what was published.
 //
 // # From AMQP 0-9-1
 //

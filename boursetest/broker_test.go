@@ -123,6 +123,18 @@ func TestRunAllLeavesAPausedQueue(t *testing.T) {
 	require.Zero(t, b.Clock.Elapsed())
 }
 
+func TestRunAllWithShards(t *testing.T) {
+	b := boursetest.New(t, bourse.Queue{Name: "q", Shards: 8, Rate: bourse.Rate{Deliveries: 1, Per: time.Minute}})
+	b.Handle("q", acks, none)
+	for i, key := range []string{"a", "b", "c", "d"} {
+		put(t, b, "q", key, bourse.Message{GroupID: key, Delay: time.Duration(i+1) * time.Hour})
+	}
+	put(t, b, "q", "1", bourse.Message{GroupID: "same"})
+	put(t, b, "q", "2", bourse.Message{GroupID: "same"})
+	require.Equal(t, []string{"1 q 0s", "2 q 1m0s", "a q 1h0m0s", "b q 2h0m0s", "c q 3h0m0s", "d q 4h0m0s"}, story(b.RunAll()))
+	require.Len(t, b.Published("q"), 6)
+}
+
 func TestPublishedFollowsDedup(t *testing.T) {
 	b := boursetest.New(t, bourse.Queue{Name: "q", Dedup: bourse.Dedup{UntilDone: true, OnDuplicate: bourse.ReplaceWaiting}})
 	put(t, b, "q", "old", bourse.Message{ID: "x"})

@@ -168,11 +168,13 @@ func (b *Broker) nextJob() (next time.Time, ok bool) {
 		if !exists || s.Paused {
 			continue
 		}
-		if s.Ready > 0 {
-			due(s.HeldUntil)
+		for _, part := range append(s.Shards, s) {
+			if part.Ready > 0 {
+				due(part.HeldUntil)
+			}
 		}
 		first := bourse.BrowseOptions{States: []bourse.State{bourse.StateDelayed}, Limit: 1}
-		if s.Transient > 0 { // each part has an order of its own
+		if s.Transient > 0 || len(s.Shards) > 0 { // each part has an order of its own
 			first.Limit = 0
 		}
 		for _, m := range b.browse(h.queue, first) {

@@ -1,0 +1,259 @@
+package boursetest_test
+
+// Goal: each recipe of README.md and docs/jobs.md does what its text says. Method: its lines stand in a test here as they are printed,
+// and TestEachRecipeHasATest fails for one that does not.
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/boursetest"
+)
+
+// untested returns the pieces of Go in a page that are in none of the tests that use boursetest.New. Whole programs are left out,
+// since .ci/readme runs them.
+func untested(page, source string) (recipes int, missing []string) {
+	words := func(text string) string { return " " + strings.Join(strings.Fields(text), " ") + " " }
+	tests := regexp.MustCompile(`(?ms)^func Test.*?^}$`).FindAllString(source, -1)
+	for _, block := range regexp.MustCompile("(?ms)^```go\n(.*?)^```$").FindAllStringSubmatch(page, -1) {
+		if strings.Contains(block[1], "package main\n") {
+			continue
+		}
+		if recipes++; !slices.ContainsFunc(tests, func(test string) bool {
+			return strings.Contains(test, "boursetest.New(") && strings.Contains(words(test), words(block[1]))
+		}) {
+			missing = append(missing, block[1])
+		}
+	}
+	return recipes, missing
+}
+
+func TestEachRecipeHasATest(t *testing.T) {
+	read := func(name string) string {
+		text, err := os.ReadFile(name)
+		require.NoError(t, err)
+		return strings.ReplaceAll(string(text), "\r\n", "\n")
+	}
+	source := read("recipes_test.go")
+	for _, page := range []string{"../README.md", "../docs/jobs.md"} {
+		recipes, missing := untested(read(page), source)
+		require.Positive(t, recipes, page)
+		for _, recipe := range missing {
+			t.Errorf("no test in recipes_test.go has this recipe of %s, line for line:\n%s", page, recipe)
+		}
+	}
+	_, missing := untested("```go\nnew := recipe()\n```\n", source)
+	require.Len(t, missing, 1)
+}
+
+// recipeBroker is the b of the recipes. Its Work returns at once, and leaves the jobs to RunAll.
+type recipeBroker struct{ *boursetest.Broker }
+
+func (b recipeBroker) Work(_ context.Context, queue string, h bourse.Handler, opts bourse.WorkOptions) error {
+	b.Handle(queue, h, opts)
+	return nil
+}
+
+func recipe(t *testing.T, lines func() error) {
+	t.Helper()
+	require.NoError(t, lines())
+}
+
+// logs makes slog.Default write to the result, for the time of a test.
+func logs(t *testing.T) *strings.Builder {
+	text, before := new(strings.Builder), slog.Default()
+	slog.SetDefault(slog.New(slog.NewTextHandler(text, nil)))
+	t.Cleanup(func() { slog.SetDefault(before) })
+	return text
+}
+
+// firstJobs fills queues with 40 jobs each. It returns a handler that counts by queue until n jobs have begun, and then ends ctx.
+func firstJobs(t *testing.T, b *boursetest.Broker, n int, queues ...string) (context.Context, bourse.Handler, map[string]int) {
+	for _, queue := range queues {
+		for range 40 {
+			put(t, b, queue, "", bourse.Message{})
+		}
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	t.Cleanup(stop)
+	begun, counts := make(chan string), map[string]int{}
+	go func() {
+		for range n {
+			counts[<-begun]++
+		}
+		stop()
+	}()
+	return ctx, func(_ context.Context, d *bourse.Delivery) error {
+		begun <- d.Queue
+		<-ctx.Done()
+		return nil
+	}, counts
+}
+
+func TestRecipeTypedJobInAnHour(t *testing.T) {
+	b := boursetest.New(t, bourse.Queue{Name: "mail"})
+	recipe(t, func() (err error) {
+		remind := bourse.Kind[string]{Name: "remind", Queue: "mail", Defaults: bourse.Message{Timeout: time.Minute}}
+		_, err = remind.With(bourse.Message{Delay: time.Hour}).Enqueue(ctx, b, "ann@example.com")
+		boursetest.RequirePublished(b, remind, "ann@example.com")
+		return err
+	})
+	b.Handle("mail", acks, none)
+	runs := b.RunAll()
+	require.Equal(t, []string{`"ann@example.com" mail 1h0m0s`}, story(runs))
+	require.Equal(t, time.Minute, runs[0].Timeout)
+}
+
+func TestRecipeEachNight(t *testing.T) {
+	b := boursetest.New(t, bourse.Queue{Name: "mail"})
+	recipe(t, func() (err error) {
+		err = b.Declare(ctx, bourse.Schedule{Name: "digest", Cron: "0 3 * * *", Message: bourse.Message{RoutingKey: "mail"}})
+		return err
+	})
+	b.Handle("mail", acks, none)
+	require.Empty(t, b.RunAll())
+	require.Equal(t, []string{" mail 3h0m0s", " mail 27h0m0s"}, story(b.RunFor(48*time.Hour)))
+}
+
+func TestRecipeTwoQueuesWithALog(t *testing.T) {
+	b, log := boursetest.New(t, bourse.Queue{Name: "mail"}, bourse.Queue{Name: "bulk"}), logs(t)
+	ctx, send, begun := firstJobs(t, b, 8, "mail", "bulk")
+	recipe(t, func() (err error) {
+		opts := bourse.WorkOptions{Concurrency: 8, Middleware: bourse.Chain(bourse.Logging(nil))}
+		err = b.WorkQueues(ctx, map[string]int{"mail": 3, "bulk": 1}, send, opts)
+		return err
+	})
+	require.Equal(t, map[string]int{"mail": 6, "bulk": 2}, begun)
+	require.Equal(t, 8, strings.Count(log.String(), "job done"))
+}
+
+func TestRecipeKinds(t *testing.T) {
+	b, send := recipeBroker{boursetest.New(t, bourse.Queue{Name: "mail", Priorities: 2})}, acks
+	recipe(t, func() error {
+		type Email struct{ To string }
+		welcome := bourse.Kind[Email]{Name: "welcome", Queue: "mail"}
+		invoice := bourse.Kind[int]{Name: "invoice", Queue: "mail", Defaults: bourse.Message{Priority: 1}}
+
+		id, err := welcome.Enqueue(ctx, b, Email{To: "ann@example.com"})
+		if err != nil {
+			return err
+		}
+		later := invoice.With(bourse.Message{Delay: time.Hour, Headers: map[string]any{"after": id}})
+		if _, err := later.Enqueue(ctx, b, 17); err != nil {
+			return err
+		}
+
+		jobs := bourse.Mux(
+			welcome.Handle(func(ctx context.Context, e Email, d *bourse.Delivery) error { return send(ctx, d) }),
+			invoice.Handle(func(ctx context.Context, order int, d *bourse.Delivery) error { return send(ctx, d) }),
+		)
+		err = b.Work(ctx, "mail", jobs, bourse.WorkOptions{Concurrency: 8})
+		return err
+	})
+	runs := b.RunAll()
+	require.Equal(t, []string{`{"To":"ann@example.com"} mail 0s`, "17 mail 1h0m0s"}, story(runs))
+	require.Equal(t, []any{runs[0].ID, uint8(1)}, []any{runs[1].Headers["after"], runs[1].Priority})
+}
+
+func TestRecipeFanOut(t *testing.T) {
+	b := boursetest.New(t, bourse.Exchange{Name: "events", Kind: bourse.Topic}, bourse.Queue{Name: "mail"}, bourse.Queue{Name: "stock"},
+		bourse.Binding{Exchange: "events", Queue: "mail", Key: "order.*"},
+		bourse.Binding{Exchange: "events", Queue: "stock", Key: "#.paid"})
+	recipe(t, func() error {
+		paid := bourse.Kind[int]{Name: "order.paid", Defaults: bourse.Message{Exchange: "events", Mandatory: true}}
+		m, err := paid.Message(17)
+		if err != nil {
+			return err
+		}
+		err = b.Publish(ctx, m)
+		for _, paid.Queue = range []string{"mail", "stock"} {
+			boursetest.RequirePublished(b, paid, 17)
+		}
+		return err
+	})
+}
+
+func TestRecipeTimeout(t *testing.T) {
+	b, body := boursetest.New(t, bourse.Queue{Name: "mail"}), []byte("long")
+	recipe(t, func() (err error) {
+		_, err = b.Enqueue(ctx, "mail", bourse.Message{Body: body, Timeout: 2 * time.Hour})
+		return err
+	})
+	b.Handle("mail", func(ctx context.Context, d *bourse.Delivery) error {
+		b.Clock.Advance(2*time.Hour - time.Duration(d.Failures)) // the second attempt is just in time
+		return ctx.Err()
+	}, bourse.WorkOptions{Timeout: time.Minute})
+	require.Equal(t, []string{"long mail 0s failed 1", "long mail 2h0m0s"}, story(b.RunAll()))
+	b.RequireEmpty()
+}
+
+func TestRecipeMiddleware(t *testing.T) {
+	b, log := recipeBroker{boursetest.New(t, bourse.Queue{Name: "mail"})}, logs(t)
+	send := func(ctx context.Context, d *bourse.Delivery) error {
+		b.Clock.Advance(time.Minute - time.Duration(d.Failures))
+		return ctx.Err()
+	}
+	recipe(t, func() (err error) {
+		tenant := func(next bourse.Handler) bourse.Handler {
+			return func(ctx context.Context, d *bourse.Delivery) error {
+				if d.Headers["tenant"] == nil {
+					return bourse.Reject(errors.New("no tenant"))
+				}
+				return next(ctx, d)
+			}
+		}
+		chain := bourse.Chain(bourse.Logging(slog.Default()), bourse.Metrics(), bourse.Timeout(time.Minute), tenant)
+		err = b.Work(ctx, "mail", send, bourse.WorkOptions{Middleware: chain})
+		return err
+	})
+	put(t, b.Broker, "mail", "stray", bourse.Message{})
+	put(t, b.Broker, "mail", "slow", bourse.Message{Headers: map[string]any{"tenant": 7}})
+	require.Equal(t, []string{"stray mail 0s failed 1", "slow mail 0s failed 1", "slow mail 1m0s"}, story(b.RunAll()))
+	b.RequirePublished(bourse.ParkingQueue, "stray")
+	require.Contains(t, log.String(), `took=1m0s err="context deadline exceeded"`)
+	k := b.Activity().Kinds[0]
+	require.Equal(t, []uint64{1, 1, 1}, []uint64{k.Done, k.Failed, k.Rejected})
+}
+
+func TestRecipeWeights(t *testing.T) {
+	b := boursetest.New(t, bourse.Queue{Name: "urgent"}, bourse.Queue{Name: "normal"}, bourse.Queue{Name: "bulk"})
+	ctx, send, begun := firstJobs(t, b, 8, "urgent", "normal", "bulk")
+	recipe(t, func() (err error) {
+		weights := map[string]int{"urgent": 6, "normal": 3, "bulk": 1}
+		err = b.WorkQueues(ctx, weights, send, bourse.WorkOptions{Concurrency: 8})
+		return err
+	})
+	require.Equal(t, map[string]int{"urgent": 5, "normal": 2, "bulk": 1}, begun)
+}
+
+func TestRecipeTest(t *testing.T) {
+	send := func(ctx context.Context, d *bourse.Delivery) error {
+		if d.Failures < 3 {
+			return fails(ctx, d)
+		}
+		return nil
+	}
+	broker := boursetest.New(t, bourse.Queue{Name: "mail", Retry: bourse.DefaultBackoff})
+	remind := bourse.Kind[string]{Name: "remind", Queue: "mail", Defaults: bourse.Message{Delay: 24 * time.Hour}}
+	if _, err := remind.Enqueue(ctx, broker, "ann"); err != nil {
+		t.Fatal(err)
+	}
+	boursetest.RequirePublished(broker, remind, "ann")
+
+	broker.Handle("mail", send, bourse.WorkOptions{})
+	runs := broker.RunAll() // a day passes, and the pauses of all retries
+	t.Log(runs)
+	broker.RequireEmpty() // fails with what is left, and why a dead job died
+	require.Len(t, runs, 4)
+	require.Equal(t, "`\"ann\"` of the kind \"remind\" in \"mail\" at 2030-01-02 00:00:00, attempt 1: no luck", runs[0].String())
+}
