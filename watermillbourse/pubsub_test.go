@@ -237,3 +237,15 @@ func TestAbortEndsTheContextOfAMessage(t *testing.T) {
 		})
 	}
 }
+
+func TestPrunePrefixSparesTheBindings(t *testing.T) {
+	for prefix, bindings := range map[string]int{"": 1, "shop.": 0} {
+		inBubble(t, watermillbourse.SubscriberOptions{}, func(c bubble) {
+			removed, err := c.b.Reconcile(c.Context(), bourse.ReconcileOptions{Prune: true, PrunePrefix: prefix})
+			require.NoError(c, err)
+			require.Len(c, removed, bindings)
+			c.publish("1")
+			require.EqualValues(c, bindings, c.b.Stats().Unroutable)
+		})
+	}
+}

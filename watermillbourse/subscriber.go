@@ -58,6 +58,8 @@ func (s *Subscriber) Queue(topic string) string { return s.opts.ConsumerGroup + 
 
 // SubscribeInitialize declares the queue for topic and binds it. From then on the queue keeps the messages of the topic, also while
 // nobody subscribes. Errors are those of bourse.Broker.Declare, and bourse.ErrClosed after Close.
+//
+// A Reconcile with Prune removes the binding, unless its PrunePrefix leaves the queue out.
 func (s *Subscriber) SubscribeInitialize(topic string) error {
 	if s.life.Err() != nil {
 		return subscribeError(topic, errClosed("subscriber"))
