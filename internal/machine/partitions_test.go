@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -74,4 +75,22 @@ func TestPartitionsDecodeOnlyComplete(t *testing.T) {
 		_, err := decodeTopology(&r, TopologyLimits{})
 		require.Equal(t, name != "", err != nil, "%s: %v", name, err)
 	}
+}
+
+// After a gap in the log the ids in commands may mean other queues. A message then finds its partition by its key.
+func TestPartitionsAfterAGap(t *testing.T) {
+	s := NewSalvager()
+	s.Begin()
+	s.Apply(1, 1, AppendReconcile(nil, 1, Pruning{}, false, 0, TopologyLimits{}, []Declaration{Settings{Name: "q", Shards: 4}}), nil)
+	for i := range 20 {
+		m := Message{RoutingKey: "q", ID: fmt.Sprint(i), GroupID: "key"}
+		cmd := AppendMessage(AppendTargets(AppendHeader(nil, CmdEnqueue, 1), []QueueID{9}), &m, MessageID{}, nil)
+		s.Apply(uint64(2+i), engine.Ref(2+i), cmd, nil)
+	}
+	home, err := s.M.Topology.RouteMessage("", "q", &Message{GroupID: "key"})
+	require.NoError(t, err)
+	require.Equal(t, 20, s.M.Queues[home[0]].Size())
+	again, err := DecodeMachine(s.M.AppendTo(nil), func(engine.Ref) {})
+	require.NoError(t, err)
+	again.Check()
 }
