@@ -225,6 +225,42 @@ func TestRecipeMiddleware(t *testing.T) {
 	require.Equal(t, []uint64{1, 1, 1}, []uint64{k.Done, k.Failed, k.Rejected})
 }
 
+func TestRecipeReconcile(t *testing.T) {
+	b, log := boursetest.New(t, bourse.Queue{Name: "mail"}, bourse.Schedule{Name: "old", Every: time.Hour}), logs(t)
+	recipe(t, func() error {
+		changes, err := b.Reconcile(ctx, bourse.ReconcileOptions{Prune: true},
+			bourse.Queue{Name: "mail", MaxRetries: 5},
+			bourse.Schedule{Name: "digest", Cron: "0 7 * * *", Message: bourse.Message{RoutingKey: "mail"}},
+		)
+		for _, c := range changes {
+			slog.Info(c.String()) // update queue "mail": MaxRetries from 20 to 5
+		}
+		return err
+	})
+	require.Contains(t, log.String(), `update queue \"mail\": MaxRetries from 20 to 5`)
+	require.Contains(t, log.String(), `remove schedule \"old\"`)
+	b.Handle("mail", acks, none)
+	require.Equal(t, []string{" mail 7h0m0s"}, story(b.RunFor(24*time.Hour)))
+}
+
+func TestRecipeShards(t *testing.T) {
+	b, body, send := recipeBroker{boursetest.New(t)}, []byte("first"), acks
+	recipe(t, func() (err error) {
+		if err := b.Declare(ctx, bourse.Queue{Name: "orders", Shards: 8}); err != nil {
+			return err
+		}
+		if _, err := b.Enqueue(ctx, "orders", bourse.Message{GroupID: "customer-42", Body: body}); err != nil {
+			return err
+		}
+		err = b.Work(ctx, "orders", send, bourse.WorkOptions{Concurrency: 16})
+		return err
+	})
+	put(t, b.Broker, "orders", "second", bourse.Message{GroupID: "customer-42"})
+	require.Equal(t, []string{"first orders 0s", "second orders 0s"}, story(b.RunAll()))
+	s, _ := b.QueueStats("orders")
+	require.True(t, slices.ContainsFunc(s.Shards, func(shard bourse.QueueStats) bool { return shard.Acked == 2 }))
+}
+
 func TestRecipeWeights(t *testing.T) {
 	b := boursetest.New(t, bourse.Queue{Name: "urgent"}, bourse.Queue{Name: "normal"}, bourse.Queue{Name: "bulk"})
 	ctx, send, begun := firstJobs(t, b, 8, "urgent", "normal", "bulk")
