@@ -183,6 +183,40 @@ func TestRecipeFanOut(t *testing.T) {
 	})
 }
 
+func TestRecipeStatus(t *testing.T) {
+	b, body, log := boursetest.New(t), []byte("all"), logs(t)
+	recipe(t, func() error {
+		if err := b.Declare(ctx, bourse.Queue{Name: "exports", Status: bourse.StatusMemory{Window: 24 * time.Hour}}); err != nil {
+			return err
+		}
+		id, err := b.Enqueue(ctx, "exports", bourse.Message{Body: body})
+		if err != nil {
+			return err
+		}
+		status, err := b.Status(ctx, "exports", id)
+		slog.Info("export", "state", status.State, "place", status.Place) // waiting, 1
+		return err
+	})
+	require.Contains(t, log.String(), "state=waiting place=1")
+	b.Handle("exports", func(_ context.Context, d *bourse.Delivery) error { return d.SetResult([]byte("all.csv")) }, none)
+	status, err := b.Status(ctx, "exports", b.RunAll()[0].ID)
+	require.NoError(t, err)
+	require.Equal(t, []any{bourse.JobDone, "all.csv"}, []any{status.State, string(status.Result)})
+}
+
+func TestRecipeAbort(t *testing.T) {
+	b := boursetest.New(t, bourse.Queue{Name: "mail"})
+	put(t, b, "mail", "to all", bourse.Message{ID: "newsletter-17"})
+	b.Handle("mail", func(running context.Context, _ *bourse.Delivery) (err error) {
+		err = b.Abort(ctx, "mail", "newsletter-17")
+		return errors.Join(err, context.Cause(running))
+	}, none)
+	runs := b.RunAll()
+	require.Len(t, runs, 1)
+	require.EqualError(t, runs[0].Err, bourse.ErrAborted.Error())
+	b.RequireEmpty()
+}
+
 func TestRecipeTimeout(t *testing.T) {
 	b, body := boursetest.New(t, bourse.Queue{Name: "mail"}), []byte("long")
 	recipe(t, func() (err error) {
