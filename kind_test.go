@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/invariant"
 )
 
 func ofKind(kind any) bourse.Message {
@@ -45,11 +46,11 @@ func TestKindMessage(t *testing.T) {
 func TestKindRefusals(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 	for want, k := range map[string]bourse.Kind[any]{
-		"Kind.Name":     {Queue: "q"},
-		"the limit is 255":      {Name: long(256), Queue: "q"},
-		"publish its Message":   {Name: "n", Defaults: bourse.Message{Exchange: "x"}},
-		`queue "typo": `:        {Name: "n", Queue: "typo"},
-		"Message.Delay": {Name: "n", Queue: "q", Defaults: bourse.Message{Delay: -1}},
+		"Kind.Name":           {Queue: "q"},
+		"the limit is 255":    {Name: long(256), Queue: "q"},
+		"publish its Message": {Name: "n", Defaults: bourse.Message{Exchange: "x"}},
+		`queue "typo": `:      {Name: "n", Queue: "typo"},
+		"Message.Delay":       {Name: "n", Queue: "q", Defaults: bourse.Message{Delay: -1}},
 	} {
 		_, err := k.Enqueue(ctx, b, 1)
 		require.ErrorContains(t, err, want)
@@ -107,6 +108,9 @@ func TestUnknownKindsLeaveTimeForOthers(t *testing.T) {
 		0:                      {4000, 6000, time.Minute},
 		100 * time.Millisecond: {400, 200, 10 * time.Minute}, // all of them together take longer than the longest pause
 	} {
+		if invariant.Costly && c.unknown > 1000 {
+			continue // each command would check the whole queue
+		}
 		bubble(t, bourse.Options{}, queuesLike(bourse.Queue{Transient: true}, "q"), func(t *testing.T, b *bourse.Broker) {
 			slow := func(next bourse.Handler) bourse.Handler {
 				return func(ctx context.Context, d *bourse.Delivery) error { _ = takes(ctx, each); return next(ctx, d) }

@@ -81,9 +81,9 @@ func TestMetricsOfKindsAreBounded(t *testing.T) {
 func TestMiddlewareRefusals(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 	for want, m := range map[string]bourse.Middleware{
-		"WorkOptions.Middleware": nil,
-		"that returns nil":               func(bourse.Handler) bourse.Handler { return nil },
-		"a Middleware panicked: boom":    func(bourse.Handler) bourse.Handler { panic("boom") },
+		"WorkOptions.Middleware":      nil,
+		"that returns nil":            func(bourse.Handler) bourse.Handler { return nil },
+		"a Middleware panicked: boom": func(bourse.Handler) bourse.Handler { panic("boom") },
 	} {
 		require.ErrorContains(t, b.Work(ctx, "q", acks, bourse.WorkOptions{Middleware: bourse.Chain(bourse.Metrics(), m)}), want)
 	}

@@ -147,7 +147,7 @@ func TestWorkQueuesHasOnePool(t *testing.T) {
 		backlog(t, b, 10, bourse.Message{}, "a", "b")
 		elapse(30 * time.Second)
 		require.EqualValues(t, 4, running.Load())
-		require.EqualValues(t, 4, stats(t, b, "a").Delivered, "nothing goes back while no other consumer could take it")
+		require.Zero(t, stats(t, b, "a").Released, "nothing goes back while no other consumer could take it")
 
 		end()
 		synctest.Wait()
@@ -239,9 +239,9 @@ func TestWorkQueuesRefusals(t *testing.T) {
 	send(t, b, "a", "stays")
 	for want, weights := range map[string]map[string]int{
 		`bourse: work on queues: weights: names no queue`: nil,
-		`queue "a" has 0, must be 1 to 1000000`:                   {"a": 0},
+		`queue "a" has 0, must be 1 to 1000000`:           {"a": 0},
 		`work on "a", "b", "c" and 1 more: weights`:       {"a": 1, "b": 1, "c": 1, "d": bourse.MaxQueueWeight + 1},
-		`bourse: work on "typo": `:                                {"a": bourse.MaxQueueWeight, "typo": 1},
+		`bourse: work on "typo": `:                        {"a": bourse.MaxQueueWeight, "typo": 1},
 	} {
 		require.ErrorContains(t, b.WorkQueues(ctx, weights, acks, bourse.WorkOptions{}), want)
 	}
