@@ -1,6 +1,7 @@
 package watermillbourse
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -29,8 +30,9 @@ var _ message.Publisher = (*Publisher)(nil)
 // NewPublisher returns a Publisher for b.
 func NewPublisher(b Broker, opts PublisherOptions) *Publisher { return &Publisher{b: b, opts: opts} }
 
-// Publish publishes the messages one after the other, each with its own context, and returns when all are stored durably. It stops at
-// the first error, which names the message and matches that of bourse.Broker.Publish. The messages before it are stored.
+// Publish publishes the messages one after the other, and returns when all are stored durably. It stops at the first error, which names
+// the message and matches that of bourse.Broker.Publish. The messages before it are stored. The context of a message ends the wait for it,
+// unless that comes from a Subscriber.
 //
 // UUID becomes Message.ID, Metadata becomes Headers and Payload becomes Body, within their limits. A delay of watermill's package delay
 // becomes DeliverAt. A message for a topic that has no consumer group is dropped, and counted in Stats.Unroutable, unless Prepare makes
@@ -59,6 +61,9 @@ func (p *Publisher) publish(topic string, msg *message.Message) error {
 		return err
 	}
 	ctx := msg.Context()
+	if Delivery(msg) != nil { // watermill's Timeout has ended it when PoisonQueue publishes
+		ctx = context.WithoutCancel(ctx)
+	}
 	if err := p.b.Publish(ctx, m); !errors.Is(err, bourse.ErrNoExchange) {
 		return err
 	}

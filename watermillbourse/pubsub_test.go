@@ -249,3 +249,28 @@ func TestPrunePrefixSparesTheBindings(t *testing.T) {
 		})
 	}
 }
+
+func TestUnreadMessageDoesNotFail(t *testing.T) {
+	inBubble(t, watermillbourse.SubscriberOptions{Queue: bourse.Queue{AckDeadline: time.Minute}}, func(c bubble) {
+		c.publish("1")
+		<-time.After(time.Hour + time.Second)
+		msg := <-c.messages
+		require.Zero(c, watermillbourse.Delivery(msg).Failures)
+		msg.Ack()
+	})
+}
+
+// That is what PoisonQueue does around the middleware Timeout.
+func TestReceivedMessageIsPublishedAfterItsContext(t *testing.T) {
+	inBubble(t, watermillbourse.SubscriberOptions{}, func(c bubble) {
+		c.publish("1")
+		received := <-c.messages
+		for msg, want := range map[*message.Message]error{received: nil, message.NewMessage("2", nil): context.Canceled} {
+			ctx, cancel := context.WithCancel(msg.Context())
+			cancel()
+			msg.SetContext(ctx)
+			require.ErrorIs(c, c.pub.Publish("poison", msg), want)
+		}
+		received.Ack()
+	})
+}

@@ -180,7 +180,11 @@ func (s *subscription) handle(ctx context.Context, d *bourse.Delivery) error {
 	defer cancel()
 	defer context.AfterFunc(s.ctx, cancel)()
 	msg := fromBourse(msgCtx, d)
-	if !s.send(msgCtx, msg) {
+	// At the deadline the message would have failed. It may have used two thirds of that in the prefetch.
+	patient := bourse.Timeout(cmp.Or(s.opts.Queue.AckDeadline, bourse.DefaultDeadline) / 4)
+	received := false
+	_ = patient(func(ctx context.Context, _ *bourse.Delivery) error { received = s.send(ctx, msg); return nil })(msgCtx, d)
+	if !received {
 		return d.Release(0) // nobody has seen it, so it has not failed
 	}
 	select {
