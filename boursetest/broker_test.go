@@ -201,3 +201,15 @@ func TestFailuresShowWhatWasThere(t *testing.T) {
 		})
 	}
 }
+
+func TestRunAllNoticesAQueueThatGoes(t *testing.T) {
+	for _, q := range []bourse.Queue{
+		{Name: "q", Transient: true, AutoDelete: true}, {Name: "q", Expires: time.Minute, Retry: bourse.Backoff{Min: time.Hour}},
+	} {
+		require.Contains(t, failure(t, func(b *boursetest.Broker) {
+			put(t, b, "q", "job", bourse.Message{})
+			b.Handle("q", fails, none)
+			b.RunAll()
+		}, q), `"q" has a handler and is gone`)
+	}
+}

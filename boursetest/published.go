@@ -65,7 +65,8 @@ func (b *Broker) noteQueue(s *bourse.QueueStats, again bool) *history {
 
 // Published returns the messages that have come into a queue, in that order: those that it holds, and those that RunAll
 // and RunFor have worked off. Dead letters and the messages of schedules count, and a duplicate that Queue.Dedup has
-// dropped does not. In a queue with Shards, the order holds for each key.
+// dropped does not. In a queue with Shards, the order holds for each key. Transient messages and durable ones
+// that came at the same time of the Clock may be in another order.
 //
 // This package looks at the queues before each job and in each of its calls. A message that is cancelled, purged or
 // expired in between is left out. If a consumer of the test itself has acked messages, and some were never seen, the test

@@ -134,7 +134,11 @@ var errNoReturn = errors.New("the handler panicked, or ended its goroutine")
 func (b *Broker) runOne(h *handler) (r Run, ran bool) {
 	b.t.Helper()
 	before, ok := b.QueueStats(h.queue)
-	if !ok || before.Ready == 0 {
+	if !ok {
+		b.t.Fatalf("boursetest: the queue %q has a handler and is gone with its jobs. Between two jobs it has no consumer, "+
+			"so AutoDelete and Expires delete it", h.queue)
+	}
+	if before.Ready == 0 {
 		return r, false
 	}
 	err := b.WorkOne(b.ctx, h.queue, func(ctx context.Context, d *bourse.Delivery) error {
