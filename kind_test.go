@@ -152,3 +152,17 @@ func TestUnknownKindFindsWhoKnowsIt(t *testing.T) {
 		})
 	}
 }
+
+func TestUnknownKindsLeaveARateToOthers(t *testing.T) {
+	q := bourse.Queue{Name: "q", Rate: bourse.Rate{Deliveries: 1}}
+	bubble(t, bourse.Options{}, []bourse.Declaration{q}, func(t *testing.T, b *bourse.Broker) {
+		backlog(t, b, 200, ofKind("new"), "q")
+		backlog(t, b, 100, ofKind("old"), "q")
+		old := bourse.KindHandler{Kind: "old", Handler: func(context.Context, *bourse.Delivery) error { return nil }}
+		for range 4 {
+			startQueues(t, b, map[string]int{"q": 1}, bourse.Mux(old), bourse.WorkOptions{})
+		}
+		elapse(2 * time.Hour)
+		require.Equal(t, uint64(100), stats(t, b, "q").Acked)
+	})
+}

@@ -83,7 +83,7 @@ func (s *Subscription) unknownPause(d *Delivery) time.Duration {
 	pause := half + half>>8*time.Duration(crc32.ChecksumIEEE([]byte(d.loan.id))>>(round%24)&0xff)
 	for now := int64(s.b.now()); round > freeUnknownRounds; {
 		last := s.unknownUntil.Load()
-		if next := max(last, now) + int64(s.unknownSpacing(d)); s.unknownUntil.CompareAndSwap(last, next) {
+		if next := min(max(last, now)+int64(s.unknownSpacing(d)), now+int64(MaxDelay)); s.unknownUntil.CompareAndSwap(last, next) {
 			return min(max(pause, time.Duration(next-now)), MaxDelay)
 		}
 	}
@@ -92,8 +92,21 @@ func (s *Subscription) unknownPause(d *Delivery) time.Duration {
 
 // unknownSpacing is long enough that messages like d fill a third of the prefetch, by the time that d has taken since it was sent.
 func (s *Subscription) unknownSpacing(d *Delivery) time.Duration {
-	took := time.Duration(s.b.now()-instant(d.loan.deadline.Load())) + s.shard.settingsOr(s.queue).AckDeadline
-	return min(max(3*took/time.Duration(max(s.prefetch, 1)), leastUnknownSpacing), mostUnknownSpacing)
+	def := s.shard.settingsOr(s.queue)
+	took := time.Duration(s.b.now()-instant(d.loan.deadline.Load())) + def.AckDeadline
+	spacing := min(max(3*took/time.Duration(max(s.prefetch, 1)), leastUnknownSpacing), mostUnknownSpacing)
+	return max(spacing, s.b.rateSpacing(&def))
+}
+
+// rateSpacing is the time between two deliveries to each consumer with which all together take a sixth of Queue.Rate; 0 without one.
+// Pauses and hand-overs each keep to it.
+func (b *Broker) rateSpacing(def *machine.QueueDef) time.Duration {
+	r := def.Rate
+	if r.Deliveries == 0 {
+		return 0
+	}
+	shares := time.Duration(6 * max(len(b.consumersOf(def)), 1))
+	return min(r.Per/time.Duration(r.Deliveries), MaxDelay/shares) * shares
 }
 
 // A Work stands aside for handOverTime, at most once in each handOverPeriod. The periods are the same for all nodes. So a message can
@@ -106,7 +119,8 @@ const (
 // handOver releases d while this consumer gets nothing, if another one has room. With a pause alone the queue might choose this one each
 // time, for its priority or because it holds fewer messages. It reports whether d was released.
 func (l *lane) handOver(ctx context.Context, d *Delivery) bool {
-	period := int64(l.w.b.now() / handOverPeriod)
+	def := l.sub.shard.settingsOr(l.sub.queue)
+	period := int64(l.w.b.now() / max(handOverPeriod, instant(l.w.b.rateSpacing(&def))))
 	if l.stoodAside.Load() == period || l.sub.halted.Load() || !l.othersHaveRoom() {
 		return false
 	}

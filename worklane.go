@@ -115,9 +115,18 @@ func (l *lane) poll() (got lent, ok bool, err error) {
 	return got, false, nil
 }
 
-// head returns the first delivery in the buffer, and leaves it there.
+// head returns the first delivery in the buffer, or else in that of the transient messages, and leaves it there.
 func (l *lane) head() (first lent, ok bool) {
-	s := l.sub
+	if first, ok = l.sub.head(); !ok {
+		if j := l.sub.merged.Load(); j != nil {
+			first, ok = j.part.head()
+			first.tag |= 1 << 63 // the tags of the part are its own
+		}
+	}
+	return first, ok
+}
+
+func (s *Subscription) head() (first lent, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.first == len(s.buffer) {

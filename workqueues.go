@@ -23,9 +23,9 @@ const MaxQueueWeight = 1_000_000
 // that handlers take.
 //
 // opts.Prefetch counts for each queue. So messages wait for a handler even with the default, and if the process dies each
-// of them has failed once. A message that has waited for a second or two goes back to its queue, without a failure, if
-// another consumer has room for it. A handler has at least nine tenths of Queue.AckDeadline, however long its message
-// has waited.
+// of them has failed once. They still begin after Pause. When a queue has had no turn for a second or two they go back
+// to it, without a failure, if another consumer has room. A handler has at least nine tenths of Queue.AckDeadline, however
+// long its message has waited.
 //
 // It stops as Work does. If one of the subscriptions ends by itself all of them end, and the error names that queue.
 func (b *Broker) WorkQueues(ctx context.Context, weights map[string]int, h Handler, opts WorkOptions) error {
@@ -40,7 +40,8 @@ func (b *Broker) StartWorkQueues(ctx context.Context, weights map[string]int, h 
 
 // WorkOne is Work for one message: it runs h on the next message of queue, and returns when the result has settled it.
 // It does not wait for a message: if the queue delivers none now the error is ErrEmpty. It is for tests and tools, since
-// each call subscribes and unsubscribes. opts.Concurrency and opts.Prefetch have no effect.
+// each call subscribes and unsubscribes. So it deletes a queue with AutoDelete that has no other consumer.
+// opts.Concurrency and opts.Prefetch have no effect.
 //
 // The error is not that of h. Other errors are those of Work, and ctx.Err() if ctx ends before there is a message.
 func (b *Broker) WorkOne(ctx context.Context, queue string, h Handler, opts WorkOptions) error {
@@ -74,6 +75,12 @@ func (b *Broker) WorkOne(ctx context.Context, queue string, h Handler, opts Work
 // queuesOf returns the queues that a Work on name subscribes to. They share the weight of the name, and take turns.
 func (b *Broker) queuesOf(ctx context.Context, name string) (names []string, _ error) {
 	all, err := b.findAll(ctx, name)
+	if w := b.topology.Load().Whole(name); err != nil && w != nil { // the error may pass, and Subscribe would then refuse this name
+		for i := range w.Partitions {
+			names = append(names, ShardName(name, i))
+		}
+		return names, nil
+	}
 	if err != nil || !all[0].def.IsWhole() {
 		return []string{name}, nil // Subscribe finds the error too
 	}

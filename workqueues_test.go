@@ -251,3 +251,24 @@ func TestWorkQueuesRefusals(t *testing.T) {
 	require.ErrorIs(t, b.WorkOne(ended, "a", acks, bourse.WorkOptions{}), context.Canceled)
 	require.Zero(t, stats(t, b, "a").Delivered)
 }
+
+func TestWorkQueuesWeighsTransientMessages(t *testing.T) {
+	for _, transient := range []string{"a", "b"} {
+		bubble(t, bourse.Options{}, queuesLike(bourse.Queue{}, "a", "b"), func(t *testing.T, b *bourse.Broker) {
+			for _, queue := range []string{"a", "b"} {
+				backlog(t, b, 100, bourse.Message{Transient: queue == transient}, queue)
+			}
+			begun := make(chan string, 200)
+			startQueues(t, b, map[string]int{"a": 9, "b": 1}, func(ctx context.Context, d *bourse.Delivery) error {
+				begun <- d.Queue
+				return takes(ctx, time.Millisecond)
+			}, bourse.WorkOptions{})
+			counts := map[string]int{}
+			for range 100 {
+				counts[<-begun]++
+			}
+			require.InDelta(t, 90, counts["a"], 1)
+			elapse(time.Second)
+		})
+	}
+}
