@@ -8,7 +8,8 @@ import (
 )
 
 // Abort stops the job with an ID. It removes the message in any state, as Cancel does, and returns when that is durable.
-// So the message is not tried again and not dead-lettered, whatever crashes.
+// So the message is not tried again and not dead-lettered, whatever crashes. One that has just died stays dead, and may
+// have reached a dead-letter queue.
 //
 // If a Handler has the message its ctx ends with the cause ErrAborted, on whichever node it runs, and its result is
 // ignored. Abort does not wait for the handler to return. A consumer without Work learns of it when it settles or

@@ -113,6 +113,8 @@ func (b *Broker) checkPlacement(ctx context.Context, ds []machine.Declaration) e
 			return engine.Invalid("Queue.Transient", "is set without Exclusive or AutoDelete, so the queue would never end in a cluster")
 		case q.Shards != 0 && b.members.ofEarlierRelease():
 			return engine.Invalid("Queue.Shards", "is set, but the cluster still needs Config.Upgraded")
+		case q.Status.Window != 0 && b.members.ofEarlierRelease():
+			return engine.Invalid("Queue.Status", "is set, but the cluster still needs Config.Upgraded")
 		case q.AtomicSet != "" && !b.members.shared.Load():
 			return engine.Invalid("Queue.AtomicSet", "is set, but the engine gives each queue a log of its own")
 		}

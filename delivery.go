@@ -111,6 +111,9 @@ func (l *settlement) Done(a Answer, err error) {
 
 // propose sends the verdict to the log. The caller must have changed the state to settled.
 func (l *settlement) propose(v machine.Verdict, pause time.Duration, note string, awaited *answer) error {
+	if l.result.Load() != nil {
+		l.spareDisk()
+	}
 	if v == machine.VerdictAck && awaited == nil && l.result.Load() == nil {
 		if log, ok := l.sub.shard.log.(*localShard); ok {
 			return l.sub.ackLate(log, l.tag, l.slot)

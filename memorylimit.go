@@ -24,6 +24,8 @@ type memoryLimit struct {
 	// In bytes, updated once for several commands.
 	messages atomic.Int64 // entries of messages in the machines; see machine.Weight
 	ids      atomic.Int64 // remembered ids in the machines
+	outcomes atomic.Int64 // the part of ids that is for Queue.Status
+	warned   atomic.Bool  // that outcomes take more than their half
 	bodies   atomic.Int64 // held by memory logs
 	shut     atomic.Bool  // usage has reached high, and is not below low yet
 }
@@ -49,9 +51,13 @@ func (b *memoryLimit) open(limit int64) {
 	b.low = b.high - limit/restShare
 }
 
+// remembered is what counts of ids. Outcomes may stay for months, and would keep all publishers out for that time. So they count only
+// up to half of the limit.
+func (b *memoryLimit) remembered() int64 { return b.ids.Load() - max(b.outcomes.Load()-b.limit/2, 0) }
+
 // roomy reports whether admits would certainly return true for this load or a smaller one. It changes nothing.
 func (b *memoryLimit) roomy(count, bytes int64) bool {
-	return !b.shut.Load() && b.messages.Load()+b.bodies.Load()+b.ids.Load()+bytes+count*pendingBytes <= b.high
+	return !b.shut.Load() && b.messages.Load()+b.bodies.Load()+b.remembered()+bytes+count*pendingBytes <= b.high
 }
 
 // admits reports whether there is room for count publishes with bytes in their bodies. That is all publishes under way,
@@ -61,7 +67,7 @@ func (b *memoryLimit) admits(count, bytes, n int64) bool {
 	if waiting <= 0 && count == 1 {
 		return true
 	}
-	total := waiting + b.ids.Load() + bytes + count*pendingBytes
+	total := waiting + b.remembered() + bytes + count*pendingBytes
 	if b.shut.Load() {
 		if total-n-pendingBytes > b.low {
 			return false
@@ -82,6 +88,9 @@ func (g *inFlight) weighs(change machine.Weight) {
 	}
 	if change.IDs != 0 {
 		g.memory.ids.Add(change.IDs)
+	}
+	if change.Outcomes != 0 {
+		g.memory.outcomes.Add(change.Outcomes)
 	}
 	if change.Messages < 0 || change.IDs < 0 {
 		g.look()
@@ -120,6 +129,16 @@ func (s *shard) weighLocked(change machine.Weight) {
 	if change != (machine.Weight{}) {
 		s.weight = s.weight.Plus(change)
 		s.b.inFlight.weighs(change)
+	}
+	if change.Outcomes == 0 {
+		return
+	}
+	if e, ok := s.b.engine.(*localEngine); ok && !s.inMemory {
+		e.store.Foresee(change.Outcomes)
+	}
+	if m := &s.b.inFlight.memory; m.outcomes.Load() > m.limit/2 && !m.warned.Swap(true) {
+		s.b.log.Warn("the outcomes of jobs take more than half of the memory limit, and the rest comes on top of it", "limit", m.limit,
+			"cure", "a lower StatusMemory.MaxBytes, or a higher Options.MemoryLimit")
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"iter"
 	"math"
 	"reflect"
 	"slices"
@@ -178,6 +179,23 @@ func (w *browsing) nextPartition(ctx context.Context) (more bool, err error) {
 		err = w.shard.current(ctx)
 	}
 	return err == nil, err
+}
+
+// browseFromNow is browse without the messages that come to a later partition of a whole while it is in an earlier one.
+func (b *Broker) browseFromNow(ctx context.Context, queue string, opts BrowseOptions) iter.Seq2[*Browsed, error] {
+	return func(yield func(*Browsed, error) bool) {
+		all, err := b.findAllMessages(ctx, queue)
+		if err != nil {
+			yield(nil, err)
+			return
+		}
+		whole, end := all[0].def.IsWhole(), markOfWhole(all)
+		for m, err := range b.browse(ctx, queue, opts) {
+			if (m == nil || !whole || end.Covers(m.Locator)) && !yield(m, err) {
+				return
+			}
+		}
+	}
 }
 
 // markOfWhole returns the Mark of these partitions: the id of the first, and the last seq of each, with dots between.

@@ -10,6 +10,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -243,4 +245,24 @@ func BenchmarkPublishBesideShards(b *testing.B) {
 			}
 		})
 	}
+}
+
+func TestReplayFromShardsLeavesWhatComesLater(t *testing.T) {
+	b := open(t, bourse.Options{}, bourse.Queue{Name: "dead", Shards: 4, Status: bourse.StatusMemory{Window: time.Hour}},
+		bourse.Queue{Name: "q", DeadLetter: bourse.DeadLetter{RoutingKey: "dead"}})
+	q, _ := b.Queue("dead")
+	require.Equal(t, int64(bourse.DefaultStatusBytes/4), q.Status.MaxBytes)
+	died := uint64(0)
+	kill := func() {
+		for range 20 {
+			died++
+			require.NoError(t, enqueueAndGet(t, b, fmt.Sprint(died)).Reject("no"))
+		}
+		patience.Until(t, func() bool { return stats(t, b, "dead").Enqueued == died })
+	}
+	kill()
+	more := sync.OnceFunc(kill)
+	r, err := b.Replay(ctx, "dead", bourse.ReplayOptions{Filter: func(*bourse.Browsed) bool { more(); return true }})
+	require.NoError(t, err)
+	require.Equal(t, 20, r.Moved)
 }

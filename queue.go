@@ -108,7 +108,8 @@ type Queue struct {
 	// Inbox find a repeated message if it has the same GroupID, or none. There is no order between shards.
 	//
 	// The name serves wherever that of a queue does, and deliveries and deaths show it. Only Subscribe refuses it: use
-	// Work, or subscribe to each ShardName. A Locator must come from Browse, or name the shard.
+	// Work, or subscribe to each ShardName. A Locator must come from Browse, or name the shard. Work treats the shards as
+	// WorkQueues does its queues: each sends messages ahead, which a crash counts as failed and Pause does not hold back.
 	//
 	// All other fields apply to each shard by itself: limits, Rate, priorities and SingleActiveConsumer too. Transient,
 	// Expires and AtomicSet cannot be set, and Name has at most MaxShardedName bytes.
@@ -285,6 +286,9 @@ func (b *Broker) update(ctx context.Context, d Declaration) error {
 	if err == nil {
 		spell(b.topology.Load(), ds)
 		err = b.checkSchedules(ds)
+	}
+	if err == nil && q.Status.Window != 0 { // the other fields that an engine may refuse cannot be changed
+		err = b.checkPlacement(ctx, ds)
 	}
 	if err != nil {
 		return err

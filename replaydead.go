@@ -118,7 +118,7 @@ func (r *replay) run(ctx context.Context, from string) error {
 // candidates yields the messages to choose from, as Browse does.
 func (r *replay) candidates(ctx context.Context, from string) iter.Seq2[*Browsed, error] {
 	if r.opts.Only == (Locator{}) {
-		return r.b.browse(ctx, from, BrowseOptions{States: []State{StateReady, StateDelayed}})
+		return r.b.browseFromNow(ctx, from, BrowseOptions{States: []State{StateReady, StateDelayed}})
 	}
 	return func(yield func(*Browsed, error) bool) {
 		if m, err := r.b.Peek(ctx, r.opts.Only); m == nil || m.State == StateReady || m.State == StateDelayed {

@@ -40,7 +40,8 @@ type shard struct {
 	preparing chan struct{}   // capacity 1: full from the preparation of an update or a purge until its answer
 	audited   machine.Receipt // the last one that dropReceipts has looked at; owned by membership.run
 
-	synced atomic.Int64 // an instant of the machine; what happened before it is on stable storage, see secure
+	synced         atomic.Int64 // an instant of the machine; what happened before it is on stable storage, see secure
+	resultsDropped atomic.Int64 // the last minute in which spareDisk has done so
 
 	mu         invariant.Mutex // guards below; taken before Subscription.mu, never around a proposal
 	m          *machine.Machine

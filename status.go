@@ -1,6 +1,7 @@
 package bourse
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"time"
@@ -16,8 +17,12 @@ import (
 type StatusMemory struct {
 	// Window is how long an outcome is remembered after its message has left the queue, at most MaxStatusWindow.
 	Window time.Duration
-	// MaxBytes limits the memory for outcomes: default DefaultStatusBytes, from 8 KiB to 4 GiB. Each counts 128 bytes and
-	// its result or note. Above the limit the oldest outcome is forgotten early, and counted in QueueStats.Forgotten.
+	// MaxBytes limits the memory for outcomes: from 8 KiB to 4 GiB, for each shard. Default DefaultStatusBytes, divided by
+	// Queue.Shards. Each outcome counts 128 bytes and its result or note. Above the limit the oldest is forgotten early, and
+	// counted in QueueStats.Forgotten.
+	//
+	// The outcomes of all queues count against Options.MemoryLimit up to half of it, so that they never stop publishers by
+	// themselves. What they take beyond that comes on top, and Options.Logger is told.
 	MaxBytes int64
 }
 
@@ -49,8 +54,8 @@ type Status struct {
 	// for a retry it is still the arrival.
 	Since time.Time `json:"since"`
 
-	// Place is 1 for the first of the ready messages, in the order of Browse. Groups and Fairness may serve others
-	// earlier. Beyond 10,000 it may be too low. It is 0 while the message waits for Due.
+	// Place is 1 for the first of the ready messages of its shard, in the order of Browse. Groups and Fairness may
+	// serve others earlier. Beyond 10,000 it may be too low. It is 0 while the message waits for Due.
 	Place int `json:"place,omitzero"`
 	// Due is when a delay, or the pause before a retry, is over.
 	Due time.Time `json:"due,omitzero"`
@@ -108,8 +113,8 @@ var errNoStatus = engine.Invalid("Queue.Status", "is not set")
 // new message, also one that Replay brings back, replaces the outcome. A duplicate (see Dedup) changes nothing.
 //
 // Errors: ErrNotFound if there is no such queue, or if it knows nothing of the ID. That is so after
-// StatusMemory.Window, for a message that Purge or Replay has taken out, and for one that came before Update set
-// Queue.Status. An *InvalidError if Queue.Status is not set; ErrClosed, ErrStorage, ErrNoQuorum or ctx.Err().
+// StatusMemory.Window, for a message that Purge, Replay or Repair has taken out, and for one that came before Update
+// set Queue.Status. An *InvalidError if Queue.Status is not set; ErrClosed, ErrStorage, ErrNoQuorum or ctx.Err().
 func (b *Broker) Status(ctx context.Context, queue, id string) (Status, error) {
 	t, err := b.tracked(ctx, queue, id)
 	switch {
@@ -230,6 +235,9 @@ func (s *shard) secure(ctx context.Context, done instant) error {
 // stored in the same commit as the ack of this delivery: by Ack, AckSync, AckAndPublish, Inbox.Done, or a Handler that
 // returns nil. Subscription.AckUpTo and all other verdicts drop it.
 //
+// While publishes get ErrDiskFull the ack is stored without its result, because acks are what frees the disk.
+// Options.Logger is told, at most once a minute.
+//
 // Errors: an *InvalidError if result is too long or the queue has no Queue.Status; those of Ack if the delivery is over.
 func (d *Delivery) SetResult(result []byte) error {
 	err := d.loan.known()
@@ -237,7 +245,7 @@ func (d *Delivery) SetResult(result []byte) error {
 	case err != nil:
 	case len(result) > MaxResultBytes:
 		err = engine.Invalid("result", "has %d bytes, the limit is %d", len(result), MaxResultBytes)
-	case s.shard.settingsOr(s.queue).Status.Window == 0:
+	case cmp.Or(s.shard.base, s.shard).settingsOr(s.queue).Status.Window == 0:
 		err = errNoStatus
 	}
 	if err != nil {
@@ -246,6 +254,18 @@ func (d *Delivery) SetResult(result []byte) error {
 	text := string(result)
 	d.loan.result.Store(&text)
 	return nil
+}
+
+// spareDisk drops the result if the disk is full. Results can be larger than the messages that their acks free.
+func (l *settlement) spareDisk() {
+	s := l.sub.shard
+	if log, ok := s.log.(*localShard); !ok || !log.e.store.Scarce() {
+		return
+	}
+	l.result.Store(nil)
+	if minute := 1 + int64(s.b.now()/instant(time.Minute)); s.resultsDropped.Swap(minute) != minute {
+		s.b.log.Warn("jobs are acked without their results, since the disk is full", "queue", l.sub.queue.WholeName())
+	}
 }
 
 func (l *settlement) resultText() string {

@@ -5,7 +5,10 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"os"
+	"path/filepath"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -14,6 +17,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/storage"
 )
@@ -196,4 +200,75 @@ func TestAbortJustBeforeTheHandler(t *testing.T) {
 	require.NoError(t, b.Abort(ctx, "q", "first"))
 	close(aborted)
 	require.Equal(t, "second", <-began)
+}
+
+// Results are larger than the messages, and the checkpoint that frees the disk holds megabytes of them.
+func TestResultsLetAFullDiskDrain(t *testing.T) {
+	if invariant.Costly {
+		t.Skip("thousands of messages, walked after each command")
+	}
+	fs := &storage.MemFS{Volatile: true}
+	fs.SetCapacity(12 << 20)
+	e, err := bourse.NewLocalEngine("d", bourse.LocalOptions{FS: fs, SegmentBytes: 128 << 10, MinFreeDisk: 1 << 20})
+	require.NoError(t, err)
+	q := tracking
+	q.Status.MaxBytes = 2 << 20
+	b := open(t, bourse.Options{Engine: e}, q)
+	result := make([]byte, bourse.MaxResultBytes)
+	batch := slices.Repeat([]bourse.Message{{RoutingKey: "q", Body: result[:1000]}}, 50)
+	work := func(n int) {
+		for range n {
+			d := mustGet(t, b, "q")
+			require.NoError(t, errors.Join(d.SetResult(result), d.Ack()))
+		}
+	}
+	for range 10 {
+		require.NoError(t, b.PublishBatch(ctx, batch))
+		work(len(batch))
+	}
+	for err == nil {
+		err = b.PublishBatch(ctx, batch)
+	}
+	require.ErrorIs(t, err, bourse.ErrDiskFull)
+	work(stats(t, b, "q").Ready)
+	patience.Until(t, func() bool { return b.PublishBatch(ctx, batch) == nil })
+}
+
+func TestOutcomesKeepNoPublisherOut(t *testing.T) {
+	if invariant.Costly {
+		t.Skip("thousands of outcomes, walked after each command")
+	}
+	const limit = 8 << 20
+	bubble(t, bourse.Options{MemoryLimit: limit}, []bourse.Declaration{tracking}, func(t *testing.T, b *bourse.Broker) {
+		backlog(t, b, 1, bourse.Message{Delay: time.Hour}, "q") // or any publish would fit
+		result := make([]byte, bourse.MaxResultBytes)
+		for range limit / len(result) {
+			d := enqueueAndGet(t, b, "")
+			require.NoError(t, errors.Join(d.SetResult(result), d.AckSync(ctx)))
+		}
+		require.Greater(t, b.Stats().Memory.IDs, int64(limit))
+		require.Equal(t, 1, stats(t, b, "q").Delayed, "an hour has passed")
+	})
+}
+
+func TestResultOfAMessageFromBeforeTheUpdate(t *testing.T) {
+	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
+	backlog(t, b, 1, bourse.Message{Transient: true}, "q")
+	require.NoError(t, b.Update(ctx, tracking))
+	d := mustGet(t, b, "q")
+	require.NoError(t, errors.Join(d.SetResult([]byte("ok")), d.AckSync(ctx)))
+}
+
+func TestStatusOfWhatRepairHasLost(t *testing.T) {
+	dir := t.TempDir()
+	b := open(t, bourse.Options{Dir: dir}, tracking)
+	backlog(t, b, 1, bourse.Message{ID: "lost", Body: []byte("to be damaged")}, "q")
+	require.NoError(t, b.Close())
+	for name, data := range brokertest.ReadFiles(t, dir) {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), bytes.ReplaceAll(data, []byte("damaged"), []byte("DAMAGED")), 0o600))
+	}
+	_, err := bourse.Repair(ctx, dir)
+	require.NoError(t, err)
+	_, err = open(t, bourse.Options{Dir: dir}).Status(ctx, "q", "lost")
+	require.ErrorIs(t, err, bourse.ErrNotFound)
 }

@@ -23,7 +23,7 @@ type LowDiskError struct {
 	Dir        string
 	Free       int64 // bytes
 	MinFree    int64
-	Checkpoint int64 // size of the last checkpoint; there must be room for the next one too
+	Checkpoint int64 // size of the last checkpoint, or what is foreseen; there must be room for the next one too
 }
 
 func (e *LowDiskError) Error() string {
@@ -53,6 +53,17 @@ const leastSpare = 2
 // scarceLocked reports whether the log is to give back the space that it can do without.
 func (l *Log) scarceLocked() bool { return l.low != nil || l.dry.cause != nil }
 
+// Foresee adds bytes, which may be negative, to the least size that the next checkpoint will have. The watermark leaves room for that, if
+// it is more than the last checkpoint took. It is for a state that grows about as fast as the log.
+func (l *Log) Foresee(bytes int64) { l.foreseen.Add(bytes) }
+
+// Scarce reports whether the disk is full, or below the watermark. Then records that add nothing should be small.
+func (l *Log) Scarce() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.scarceLocked() || l.full != nil
+}
+
 // watch checks the free space and sets low and tight. Replay calls it before it starts the preparer, and then only the
 // preparer does.
 func (l *Log) watch() {
@@ -67,7 +78,7 @@ func (l *Log) watch() {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	weight := l.checkpointBytes.Load()
+	weight := max(l.checkpointBytes.Load(), l.foreseen.Load())
 	l.tight = free-weight-int64(l.opts.SegmentBytes) < l.opts.MinFree
 	was := l.low != nil
 	l.low = nil

@@ -235,3 +235,18 @@ func TestFreeOfTheSystem(t *testing.T) {
 	_, err = (&MemFS{}).Free("d")
 	require.ErrorIs(t, err, errors.ErrUnsupported)
 }
+
+func TestWatermarkLeavesRoomForWhatIsForeseen(t *testing.T) {
+	fs := &MemFS{}
+	fs.SetCapacity(60 * testSegment)
+	a := newApp()
+	require.NoError(t, a.open("d", Options{FS: fs, SegmentBytes: testSegment, MinFree: 10 * testSegment}, nil))
+	a.log.Foresee(30 * testSegment)
+	a.log.Foresee(-10 * testSegment)
+	require.False(t, a.log.Scarce())
+	low := fillToMark(t, a)
+	require.Equal(t, int64(20*testSegment), low.Checkpoint)
+	require.GreaterOrEqual(t, low.Free, int64((30-1-leastSpare)*testSegment))
+	require.True(t, a.log.Scarce())
+	require.NoError(t, a.log.Close())
+}

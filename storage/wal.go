@@ -209,6 +209,7 @@ type Log struct {
 	sinceBase  atomic.Int64 // logged at the last checkpoint
 
 	checkpointBytes atomic.Int64  // size of the newest checkpoint
+	foreseen        atomic.Int64  // see Foresee
 	due             atomic.Int64  // segments that a checkpoint would free, if they are worth one; else 0
 	settled         atomic.Uint32 // the last segment with reported records: all records before it are reported
 	busy            atomic.Bool   // much was written, or lost its references, since the log was last found idle

@@ -6,13 +6,18 @@ import "github.com/boursemq/bourse/internal/btree"
 type Weight struct {
 	Messages int64 // of messages; it is free again when they are gone
 	IDs      int64 // of the ids and outcomes that queues remember, which no consumer can free
+	Outcomes int64 // the part of IDs that is for outcomes
 }
 
 // Plus returns the sum of w and o.
-func (w Weight) Plus(o Weight) Weight { return Weight{w.Messages + o.Messages, w.IDs + o.IDs} }
+func (w Weight) Plus(o Weight) Weight {
+	return Weight{w.Messages + o.Messages, w.IDs + o.IDs, w.Outcomes + o.Outcomes}
+}
 
 // Minus returns w less o.
-func (w Weight) Minus(o Weight) Weight { return Weight{w.Messages - o.Messages, w.IDs - o.IDs} }
+func (w Weight) Minus(o Weight) Weight {
+	return Weight{w.Messages - o.Messages, w.IDs - o.IDs, w.Outcomes - o.Outcomes}
+}
 
 // What counts, in bytes. Trees say themselves what they take.
 const (

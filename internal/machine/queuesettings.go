@@ -204,7 +204,7 @@ func (d Settings) WithDefaults() Settings {
 	d.Rate = d.Rate.withDefaults()
 	d.Dedup = d.Dedup.withDefaults()
 	d.Inbox = d.Inbox.withDefaults()
-	d.Status = d.Status.withDefaults()
+	d.Status = d.Status.withDefaults(d.Shards)
 	if d.AckDeadline == 0 {
 		d.AckDeadline = DefaultDeadline
 	}

@@ -226,6 +226,7 @@ func (s *Salvager) bring(kind CommandKind, ref engine.Ref, cmd []byte, r wire.Re
 		if kept > 0 && p.State == StateDying {
 			_, out = q.moved(seq, r, out)
 		} else if kept > 0 {
+			q.untrack(p)
 			out = q.cancel(p, out) // its death is in the missing part
 		}
 		m.armOutcomes(q)
@@ -436,8 +437,8 @@ func (s *Salvager) Discard(read func(*Item) error, lost func(queue string, m *It
 				}
 				lost(q.Def.Name, &page[i])
 				s.M.at(q.Def.ID).roster.stop() // a consumer that held the message has room now
+				q.untrack(page[i].Position)
 				out = q.cancel(page[i].Position, out[:0])
-				s.M.armOutcomes(q)
 				for j := range out {
 					if out[j].Kind == EffectFree {
 						free(out[j].Ref)

@@ -46,9 +46,10 @@ func (d StatusMemory) Validate() *engine.InvalidError {
 	return nil
 }
 
-func (d StatusMemory) withDefaults() StatusMemory {
+// withDefaults divides the default among the partitions of a queue.
+func (d StatusMemory) withDefaults(partitions int) StatusMemory {
 	if d.MaxBytes == 0 && d.Window != 0 {
-		d.MaxBytes = DefaultStatusBytes
+		d.MaxBytes = DefaultStatusBytes / int64(min(max(partitions, 1), MaxPartitions))
 	}
 	return d
 }
@@ -190,6 +191,13 @@ func (q *Queue) conclude(e Entry, o outcome) {
 		o.key, o.at = t.key, q.now
 		q.status.remember(o)
 		q.forgetOutcomes(2 * MinStatusBytes / OutcomeBytes) // more than it takes to make room for one
+	}
+}
+
+// untrack forgets the id of the message at p, so that it leaves no outcome.
+func (q *Queue) untrack(p Position) {
+	if e, ok := q.entryAt(p); ok && q.status != nil {
+		q.status.remove(q.number(e))
 	}
 }
 
@@ -393,7 +401,8 @@ func (s *statuses) weight() Weight {
 	if s == nil {
 		return Weight{}
 	}
-	return Weight{Messages: s.keys.Bytes() + s.messages.Bytes(), IDs: s.outcomeKeys.Bytes() + s.outcomes.Bytes()}
+	outcomes := s.outcomeKeys.Bytes() + s.outcomes.Bytes()
+	return Weight{Messages: s.keys.Bytes() + s.messages.Bytes(), IDs: outcomes, Outcomes: outcomes}
 }
 
 // len returns the number of outcomes. s may be nil.
