@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/ThreeDotsLabs/watermill v1.5.3
-	github.com/boursemq/bourse v0.0.0-20261225200337-27d3f5139563
+	github.com/boursemq/bourse v0.0.0-20261225225750-64cf053de01e
 	github.com/stretchr/testify v1.12.1
 )
 
