@@ -64,7 +64,7 @@ func newUnused(t testing.TB, def Settings, elsewhere bool, waiting int) *cycle {
 
 // useAll declares another queue and fills it with messages of every kind.
 func (c *cycle) useAll() {
-	res := c.apply(AppendDeclare(nil, c.now, 0, TopologyLimits{}, []Declaration{used}))
+	res := c.apply(AppendDeclare(nil, c.now, 0, TopologyLimits{}, []Declaration{used, Settings{Name: "sharded", Shards: 8}}))
 	require.Equal(c.t, AnswerOK, res.Answer.Code)
 	for _, q := range c.m.Order {
 		if q.Def.Name != used.Name {

@@ -159,6 +159,10 @@ var things = []thing{
 		queue: bourse.Queue{Dedup: bourse.Dedup{Window: time.Hour}},
 	},
 	{
+		name: "statuses", count: 10_000, inTrees: true, restore: nothing, operate: cycle(identified), fill: waiting(identified),
+		queue: bourse.Queue{Status: bourse.StatusMemory{Window: time.Hour}},
+	},
+	{
 		name: "dead letters", count: 1000, restore: nothing, operate: cycle(plain),
 		queue: bourse.Queue{DeadLetter: bourse.DeadLetter{RoutingKey: "dead"}},
 		setup: []bourse.Declaration{bourse.Queue{Name: "dead"}},
