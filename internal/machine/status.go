@@ -18,7 +18,7 @@ const (
 	MaxResultBytes     = 4 << 10
 	MinStatusBytes     = 2 * MaxResultBytes // so that the largest outcome fits
 	MaxStatusBytes     = 1 << 32
-	DefaultStatusBytes = 32 << 20
+	DefaultStatusBytes = 32 << 20 // a replay applies it, so it is part of the format
 
 	// OutcomeBytes is what an outcome counts without its texts. It decides what is forgotten, so it is part of the format.
 	OutcomeBytes = 128
