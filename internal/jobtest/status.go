@@ -14,24 +14,30 @@ import (
 
 var forAnHour = bourse.StatusMemory{Window: time.Hour}
 
-// status asks each node. All must say the same, of which it returns the times apart.
-func (c *callers) status(queue, id string) (s bourse.Status, since, due time.Time) {
+// status asks each node. All must say the same. It returns Due apart, and no Since. The times move when a cluster corrects its clock, which
+// may come between two nodes: then it asks again.
+func (c *callers) status(queue, id string) (s bourse.Status, due time.Time) {
 	c.Helper()
-	for i, b := range c.all {
-		got, err := b.Status(c.ctx, queue, id)
-		require.NoError(c, err)
-		if i > 0 {
-			require.Equal(c, s, got)
+	patience.Until(c, func() (same bool) {
+		var since time.Time
+		same = true
+		for i, b := range c.all {
+			got, err := b.Status(c.ctx, queue, id)
+			require.NoError(c, err)
+			same = same && (i == 0 || got.Since.Equal(since) && got.Due.Equal(due))
+			if since, due, got.Since, got.Due = got.Since, got.Due, (time.Time{}), (time.Time{}); i > 0 {
+				require.Equal(c, s, got)
+			}
+			s = got
 		}
-		s = got
-	}
-	since, due, s.Since, s.Due = s.Since, s.Due, time.Time{}, time.Time{}
-	return s, since, due
+		return same
+	}, "equal times on all nodes")
+	return s, due
 }
 
 func (c *callers) statusIs(queue, id string, want bourse.Status) {
 	c.Helper()
-	got, _, _ := c.status(queue, id)
+	got, _ := c.status(queue, id)
 	require.Equal(c, want, got)
 }
 
@@ -40,7 +46,7 @@ func (c *callers) statusComes(queue, id string, ok func(bourse.Status) bool) bou
 	c.Helper()
 	b := c.next()
 	patience.Until(c, func() bool { s, err := b.Status(c.ctx, queue, id); return err == nil && ok(s) }, "the status of "+id)
-	s, _, _ := c.status(queue, id)
+	s, _ := c.status(queue, id)
 	return s
 }
 
@@ -51,12 +57,9 @@ func init() {
 			late, urgent := c.enqueue(c.q, bourse.Message{Transient: true}), c.enqueue(c.q, bourse.Message{Priority: 1})
 			c.statusIs(c.q, urgent, bourse.Status{State: bourse.JobWaiting, Place: 1})
 			c.statusIs(c.q, late, bourse.Status{State: bourse.JobWaiting, Place: 2})
-			_, arrived, _ := c.status(c.q, urgent)
 
 			d := c.get(c.q)
-			s, lent, _ := c.status(c.q, urgent)
-			require.Equal(c, bourse.Status{State: bourse.JobRunning, Attempt: 1}, s)
-			require.False(c, lent.Before(arrived))
+			c.statusIs(c.q, urgent, bourse.Status{State: bourse.JobRunning, Attempt: 1})
 			result := []byte(strings.Repeat("r", bourse.MaxResultBytes))
 			require.ErrorIs(c, d.SetResult(append(result, 0)), bourse.ErrInvalid)
 			require.NoError(c, d.SetResult(result))
@@ -71,7 +74,7 @@ func init() {
 		"delayed": func(c *callers) {
 			c.declare(bourse.Queue{Name: c.q, Status: forAnHour})
 			at := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
-			s, _, due := c.status(c.q, c.enqueue(c.q, bourse.Message{DeliverAt: at}))
+			s, due := c.status(c.q, c.enqueue(c.q, bourse.Message{DeliverAt: at}))
 			require.Equal(c, bourse.Status{State: bourse.JobWaiting}, s)
 			require.Equal(c, at, due.UTC())
 		},
