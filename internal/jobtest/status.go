@@ -73,7 +73,7 @@ func init() {
 		},
 		"delayed": func(c *callers) {
 			c.declare(bourse.Queue{Name: c.q, Status: forAnHour})
-			at := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+			at := time.Now().AddDate(1, 0, 0).UTC()
 			s, due := c.status(c.q, c.enqueue(c.q, bourse.Message{DeliverAt: at}))
 			require.Equal(c, bourse.Status{State: bourse.JobWaiting}, s)
 			require.Equal(c, at, due.UTC())

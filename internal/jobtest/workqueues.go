@@ -35,17 +35,26 @@ func init() {
 			c.declare(bourse.Queue{Name: c.q}, bourse.Queue{Name: c.r}, bourse.Queue{Name: c.x})
 			c.fill(c.q, 40)
 			c.fill(c.r, 40)
-			from := make(chan string, 80)
+			from := make(chan string)
 			c.workQueues(map[string]int{c.q: 4, c.r: 1, c.x: 100}, func(_ context.Context, d *bourse.Delivery) error {
-				from <- d.Queue[len(d.Queue)-1:]
+				select {
+				case from <- d.Queue[len(d.Queue)-1:]:
+				case <-c.ctx.Done():
+				}
 				return nil
-			}, bourse.WorkOptions{})
+			}, bourse.WorkOptions{Prefetch: 40})
+			// The first handler waits until the Work has all jobs. A slow log would otherwise cost its queue turns.
+			for range c.all {
+				c.comes(c.q, func(s bourse.QueueStats) bool { return s.Unacked == 40 })
+			}
+			for range c.all {
+				c.comes(c.r, func(s bourse.QueueStats) bool { return s.Unacked == 40 })
+			}
 			order := ""
 			for range 80 {
 				order += receive(c, from)
 			}
-			// 32 by the weights. A log that takes more than a second for an answer costs its queue a turn.
-			require.InDelta(c, 32, strings.Count(order[:40], "q"), 4, order)
+			require.Equal(c, 32, strings.Count(order[1:41], "q"), order)
 		},
 		"a job does not wait behind a long one while another Work is free": func(c *callers) {
 			c.declare(bourse.Queue{Name: c.q}, bourse.Queue{Name: c.r})
