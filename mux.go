@@ -29,7 +29,7 @@ type KindHandler struct {
 // If another consumer has room, a Work stands aside for a fifth of a second, so that the message goes there whatever
 // their priorities. It does that at most once a second. Otherwise the message pauses, and those behind it go on: at first
 // for up to 100 ms, and twice as long each time, up to 30 s. The pauses are longer if such messages would take more
-// than a third of a consumer's time, or more than 100 a second would come back.
+// than a third of a consumer's time or of Queue.Rate, or more than 100 a second would come back.
 //
 // Meanwhile its TTL runs and its group waits for it. With Queue.SingleActiveConsumer it waits until a process that knows
 // its kind is the active one.

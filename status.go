@@ -17,9 +17,9 @@ import (
 type StatusMemory struct {
 	// Window is how long an outcome is remembered after its message has left the queue, at most MaxStatusWindow.
 	Window time.Duration
-	// MaxBytes limits the memory for outcomes: from 8 KiB to 4 GiB, for each shard. Default DefaultStatusBytes, divided by
-	// Queue.Shards. Each outcome counts 128 bytes and its result or note. Above the limit the oldest is forgotten early, and
-	// counted in QueueStats.Forgotten.
+	// MaxBytes limits the memory for outcomes: 8 KiB to 4 GiB, default DefaultStatusBytes. Each outcome counts 128 bytes and
+	// its result or note. Above the limit the oldest is forgotten early, and counted in QueueStats.Forgotten. With
+	// Queue.Shards the limit is for each shard, and the default is divided among them.
 	//
 	// The outcomes of all queues count against Options.MemoryLimit up to half of it, so that they never stop publishers by
 	// themselves. What they take beyond that comes on top, and Options.Logger is told.
@@ -33,7 +33,7 @@ const (
 	MaxResultBytes     = 4 << 10
 )
 
-// JobState is the main point of a Status.
+// JobState says whether a job waits, runs or has ended, and how.
 type JobState string
 
 const (
@@ -54,8 +54,9 @@ type Status struct {
 	// for a retry it is still the arrival.
 	Since time.Time `json:"since"`
 
-	// Place is 1 for the first of the ready messages of its shard, in the order of Browse. Groups and Fairness may
-	// serve others earlier. Beyond 10,000 it may be too low. It is 0 while the message waits for Due.
+	// Place is 1 for the first of the ready messages, in the order of Browse. With Queue.Shards it counts within one
+	// shard. Groups and Fairness may serve others earlier. Beyond 10,000 it may be too low. It is 0 while the message waits
+	// for Due.
 	Place int `json:"place,omitzero"`
 	// Due is when a delay, or the pause before a retry, is over.
 	Due time.Time `json:"due,omitzero"`
@@ -103,11 +104,12 @@ func (s *Status) UnmarshalJSON(text []byte) error {
 // errNoStatus is the error for a queue that does not know its messages by ID.
 var errNoStatus = engine.Invalid("Queue.Status", "is not set")
 
-// Status returns what has become of the message with an ID in a queue that has Queue.Status. It reads memory, however
-// long the queue is.
+// Status returns what has become of the message with an ID in a queue that has Queue.Status. It reads no message
+// from the disk.
 //
-// An outcome is stored in the same commit as the end of its message, and Status reports it only when that is durable.
-// So done, dead and cancelled hold after any crash. Each node of a cluster shows all that was confirmed before the call.
+// An outcome is stored in the same commit as the end of its message, and Status reports it only when that is durable,
+// which may take a sync. So done, dead and cancelled hold after any crash. Each node of a cluster shows all that was confirmed
+// before the call.
 //
 // If the queue has several messages with the ID, Status is of the newest. Outcomes count only when it has none, and a
 // new message, also one that Replay brings back, replaces the outcome. A duplicate (see Dedup) changes nothing.

@@ -39,9 +39,11 @@ func (b *Broker) StartWorkQueues(ctx context.Context, weights map[string]int, h 
 }
 
 // WorkOne is Work for one message: it runs h on the next message of queue, and returns when the result has settled it.
-// It does not wait for a message: if the queue delivers none now the error is ErrEmpty. It is for tests and tools, since
-// each call subscribes and unsubscribes. So it deletes a queue with AutoDelete that has no other consumer.
-// opts.Concurrency and opts.Prefetch have no effect.
+// It does not wait for a message: if the queue delivers none now the error is ErrEmpty. opts.Concurrency and
+// opts.Prefetch have no effect.
+//
+// WorkOne is for tests and tools, since each call subscribes and unsubscribes. That also deletes a queue with AutoDelete,
+// unless it has another consumer.
 //
 // The error is not that of h. Other errors are those of Work, and ctx.Err() if ctx ends before there is a message.
 func (b *Broker) WorkOne(ctx context.Context, queue string, h Handler, opts WorkOptions) error {
