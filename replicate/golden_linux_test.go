@@ -361,6 +361,9 @@ func upgradeGolden(t *testing.T, b *brokers, want string, clock laterClock) {
 	set := bourse.Queue{Name: c.q, AtomicSet: "set", DeadLetter: bourse.DeadLetter{RoutingKey: "plain"}}
 	c.is(c.next().Declare(c.ctx, set), bourse.ErrInvalid)
 	c.is(c.next().Declare(c.ctx, bourse.Queue{Name: c.r, Shards: 2}), bourse.ErrInvalid)
+	status := bourse.StatusMemory{Window: time.Hour}
+	c.is(c.next().Declare(c.ctx, bourse.Queue{Name: c.r, Status: status}), bourse.ErrInvalid)
+	c.is(c.next().Update(c.ctx, bourse.Queue{Name: "plain", Status: status}), bourse.ErrInvalid)
 	_, err := c.next().Reconcile(c.ctx, bourse.ReconcileOptions{})
 	c.is(err, bourse.ErrInvalid)
 	for i := range b.all {
