@@ -190,12 +190,17 @@ func (k *timekeeper) shown() time.Time {
 	return k.clock.Now()
 }
 
-// AfterFunc implements Clock.
+// AfterFunc implements Clock. What is due already gets no timer of the system. In a synctest bubble such a timer runs on the thread that
+// sets it, and the race detector of Go 1.26 crashes if another timer runs at the same moment.
 func (k *timekeeper) AfterFunc(d time.Duration, f func()) (stop func() bool) {
-	if k.keeps == keepsSystem {
+	switch {
+	case k.keeps != keepsSystem:
+		return k.clock.AfterFunc(d, f)
+	case d > 0:
 		return time.AfterFunc(d, f).Stop
 	}
-	return k.clock.AfterFunc(d, f)
+	go f() // ends as the function of a timer does
+	return func() bool { return false }
 }
 
 // corrects reports whether the clock can be corrected without a change of elapsed time.

@@ -336,6 +336,25 @@ func TestClockOfAProgram(t *testing.T) {
 	})
 }
 
+// With timers of the system this crashes the race detector of Go 1.26.
+func TestClockRunsWhatIsDueInABubble(t *testing.T) {
+	bubble(t, bourse.Options{}, nil, func(t *testing.T, b *bourse.Broker) {
+		var callers sync.WaitGroup
+		for range 4 {
+			callers.Go(func() {
+				for i := range 5000 {
+					ran := make(chan struct{})
+					stop := b.Clock().AfterFunc(-time.Duration(i%2), func() { close(ran) })
+					if <-ran; stop() {
+						t.Error("stop claims to have prevented a function that has run")
+					}
+				}
+			})
+		}
+		callers.Wait()
+	})
+}
+
 // Where nothing waits for a time of day the clock is left alone: in a test with a clock of its own years pass at once.
 func TestClockIsLeftAlone(t *testing.T) {
 	clock := newWallClock()

@@ -34,10 +34,7 @@ func bothClocks(t *testing.T, q bourse.Queue, test func(t *testing.T, b *bourse.
 			b, err := bourse.NewBroker(ctx, bourse.Options{})
 			require.NoError(t, err)
 			require.NoError(t, b.Declare(ctx, q))
-			test(t, b, nil, func(d time.Duration) {
-				<-time.After(d)
-				synctest.Wait()
-			})
+			test(t, b, nil, elapse)
 			require.NoError(t, b.Close())
 		})
 	})

@@ -30,14 +30,17 @@ func bubble(t *testing.T, opts bourse.Options, ds []bourse.Declaration, f func(t
 	})
 }
 
-// elapse lets time pass in a bubble.
+// elapse lets time pass in a bubble. It sets no timer that is due at once: those crash the race detector, see timekeeper.AfterFunc.
 func elapse(d time.Duration) {
-	<-time.After(d)
+	_ = takes(context.Background(), d)
 	synctest.Wait()
 }
 
 // takes waits for d, or for the end of ctx.
 func takes(ctx context.Context, d time.Duration) error {
+	if d <= 0 {
+		return nil
+	}
 	select {
 	case <-time.After(d):
 		return nil
