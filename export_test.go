@@ -24,8 +24,15 @@ func (b *Broker) Pullers() int {
 	return len(b.pullers)
 }
 
-// Resting reports whether nobody who waited for room is on the way into a queue. What was logged has come to the handler then.
+// Resting reports whether nobody who waited for room is on the way into a queue, and each schedule has its time in the log. What was
+// logged has come to the handler then.
 func (b *Broker) Resting() bool {
+	states, _ := b.placement.first.scheduleStates()
+	for i := range states {
+		if states[i].Due == 0 && b.scheduler.waiting(&states[i]) == "" {
+			return false
+		}
+	}
 	for def := range b.topology.Load().Queues {
 		shard := b.placement.of(def.ID)
 		if shard == nil {
@@ -42,6 +49,9 @@ func (b *Broker) Resting() bool {
 	logging.Flush(b.log)
 	return true
 }
+
+// StopScheduler leaves schedules as they are when they have just been declared.
+func StopScheduler(b *Broker) { b.scheduler.stop() }
 
 // Asks reports whether a schedule is at work.
 func Asks(b *Broker) bool {

@@ -60,6 +60,19 @@ func schedule(t require.TestingT, b *bourse.Broker, name string) bourse.Schedule
 	return bourse.ScheduleStats{}
 }
 
+// The scheduler writes the first time of a schedule into the log a moment after Declare. Stats does not depend on that.
+func TestSemanticsScheduleHasANextAtOnce(t *testing.T) {
+	clock := newHandClock()
+	b := open(t, bourse.Options{Clock: clock})
+	bourse.StopScheduler(b)
+	require.NoError(t, b.Declare(ctx, bourse.Schedule{Name: "every", Every: time.Minute},
+		bourse.Schedule{Name: "cron", Cron: "0 3 * * *", TimeZone: "Europe/Berlin"}))
+	require.Equal(t, time.Minute, schedule(t, b, "every").Next.Sub(clock.Now()))
+	require.Equal(t, 2*time.Hour, schedule(t, b, "cron").Next.Sub(clock.Now()))
+	require.NoError(t, b.Update(ctx, bourse.Schedule{Name: "cron", Cron: "0 5 * * *"}))
+	require.Equal(t, 5*time.Hour, schedule(t, b, "cron").Next.Sub(clock.Now()))
+}
+
 func TestSemanticsScheduleFires(t *testing.T) {
 	clock := newHandClock()
 	s := bourse.Schedule{Name: "s", Cron: "0 * * * *", Message: bourse.Message{

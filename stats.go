@@ -191,8 +191,7 @@ type StorageStats struct {
 // ScheduleStats is the state of one schedule. Its totals count from the declaration, and survive restarts and Update.
 type ScheduleStats struct {
 	Name string
-	// Next is the time of the next fire. Zero: there is none, or it is being computed. In the past: it is being carried
-	// out.
+	// Next is the time of the next fire. Zero: there is none, or its time zone is unknown. In the past: it is being carried out.
 	Next time.Time
 	// Last is the scheduled time of the last fire. Zero: there was none yet.
 	Last       time.Time
@@ -206,20 +205,32 @@ type ScheduleStats struct {
 }
 
 func (b *Broker) scheduleStats() (all []ScheduleStats) {
-	first := b.placement.first
-	first.mu.Lock()
-	defer first.mu.Unlock()
-	offset := first.m.Offset
-	for def := range first.m.Topology.Schedules {
-		a := first.m.Schedule(def.ID)
-		s := ScheduleStats{Name: a.Name, Fired: a.Fired, Skipped: a.Skipped, Unroutable: a.Unroutable}
+	states, offset := b.placement.first.scheduleStates()
+	for i := range states {
+		a := &states[i]
+		s := ScheduleStats{Name: a.Name, Fired: a.Fired, Skipped: a.Skipped, Unroutable: a.Unroutable, Waiting: b.scheduler.waiting(a)}
+		if a.Due == 0 { // the scheduler has not come to it yet; this may read the file of a time zone
+			if tt, bad := newFireTimes(a.Schedule, a.Since); bad == nil {
+				a.Due = decide(a, &tt, a.Since).Next
+			}
+		}
 		if a.Due != 0 && a.Due != machine.Never {
 			s.Next = timeOf(a.Due, offset-a.Wall(offset))
 		}
-		s.Last, s.Waiting = timeOf(a.Last, offset-a.Wall(offset)), b.scheduler.waiting(a)
+		s.Last = timeOf(a.Last, offset-a.Wall(offset))
 		all = append(all, s)
 	}
 	return all
+}
+
+// scheduleStates returns copies of the states of all schedules, by name, and the Offset of the machine.
+func (s *shard) scheduleStates() (all []machine.ScheduleState, offset instant) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for def := range s.m.Topology.Schedules {
+		all = append(all, *s.m.Schedule(def.ID))
+	}
+	return all, s.m.Offset
 }
 
 // QueueStats is the state of one queue. Its totals count from the declaration, and survive restarts.

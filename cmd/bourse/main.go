@@ -234,7 +234,11 @@ func stats(_ context.Context, b *bourse.Broker, _ options, out io.Writer) (int, 
 		return unknown, err
 	}
 	for _, s := range all.Schedules {
-		_, err := fmt.Fprintf(out, "schedule %s: next %v, fired %d, skipped %d\n", plain(s.Name), s.Next, s.Fired, s.Skipped)
+		next := s.Next.String()
+		if s.Next.IsZero() {
+			next = "never"
+		}
+		_, err := fmt.Fprintf(out, "schedule %s: next %s, fired %d, skipped %d\n", plain(s.Name), next, s.Fired, s.Skipped)
 		if err != nil {
 			return unknown, err
 		}
