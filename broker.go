@@ -180,6 +180,8 @@ type Broker struct {
 	deadEnds   atomic.Pointer[deadEnds]
 	waitings   sync.Pool // of *waiting. Each broker has its own: a channel made in a synctest bubble must stay in it
 	watch      contextWatch
+	_          [64]byte
+	convoys    convoys
 	_          [64]byte      // each counter changes with each message, so it has a cache line of its own
 	made       atomic.Uint64 // message ids generated; by publishers
 	_          [64]byte
@@ -222,7 +224,6 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 		return nil, errorf("open: %w", err)
 	}
 	b.instance = binary.LittleEndian.Uint64(seed[:])
-	b.waitings.New = newWaiting
 	b.routeCache.seed = maphash.MakeSeed()
 	b.forwarder = newForwarder(b)
 	b.scheduler = newScheduler(b)
@@ -250,6 +251,10 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 	if err := b.placement.start(ctx); err != nil {
 		b.members.stop()
 		return nil, errorf("open: %w", errors.Join(err, b.engine.Close()))
+	}
+	if _, local := b.engine.(*localEngine); local {
+		b.convoys.log, _ = b.placement.first.log.(*localShard)
+		b.convoys.from = convoyFrom
 	}
 	go b.forwarder.run(b.forwarder.move) // ends by forwarder.stop in Close, which waits for it
 	go b.scheduler.run(b.scheduler.fire) // ends by scheduler.stop, likewise

@@ -73,26 +73,42 @@ type cachedRoute struct {
 	topology *machine.Topology
 	key      string
 	queue    queueID
+	durable  bool // the queue is not transient
 }
 
-// route appends the queues that p goes to. A remembered route is never to a whole, so it needs no more than the look-up.
-func (p *publication) route(dst []queueID) (_ []queueID, err error) {
-	s, t, m := &p.b.routeCache, p.b.topology.Load(), &p.message
+func (s *routeCache) place(key string) *atomic.Pointer[cachedRoute] {
+	return &s.places[maphash.String(s.seed, key)%uint64(len(s.places))]
+}
+
+// is reports whether r, which may be nil, is the route of key in t.
+func (r *cachedRoute) is(t *machine.Topology, key string) bool {
+	return r != nil && r.topology == t && r.key == key
+}
+
+func (p *publication) route(dst []queueID) ([]queueID, error) {
+	return p.b.route(&p.message, p.id(), dst)
+}
+
+// route appends the queues that m goes to. made is its id if it has none. A remembered route is never to a whole, so it needs no more
+// than the look-up.
+func (b *Broker) route(m *Message, made machine.MessageID, dst []queueID) (_ []queueID, err error) {
+	s, t := &b.routeCache, b.topology.Load()
 	if m.Exchange != "" {
 		dst, err = t.Route(m.Exchange, m.RoutingKey, m.Headers, dst)
 	} else {
-		place := &s.places[maphash.String(s.seed, m.RoutingKey)%uint64(len(s.places))]
+		place := s.place(m.RoutingKey)
 		known := place.Load()
-		if known != nil && known.topology == t && known.key == m.RoutingKey {
+		if known.is(t, m.RoutingKey) {
 			return append(dst, known.queue), nil
 		}
 		dst, err = t.Route("", m.RoutingKey, nil, dst)
 		if len(dst) == 1 && !machine.AnyWhole(dst) && (known == nil || known.topology != t) { // two keys do not take turns in a place
-			place.Store(&cachedRoute{topology: t, key: strings.Clone(m.RoutingKey), queue: dst[0]})
+			def, _ := t.QueueByID(dst[0])
+			place.Store(&cachedRoute{topology: t, key: strings.Clone(m.RoutingKey), queue: dst[0], durable: !def.Transient})
 		}
 	}
 	if machine.AnyWhole(dst) {
-		p.pick(t, dst)
+		pick(t, m, made, dst)
 	}
 	return dst, err
 }

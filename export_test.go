@@ -192,3 +192,27 @@ func Untimed(b *Broker, queue string, off bool) {
 	defer s.mu.Unlock()
 	s.m.Queues[def.ID].Untimed(off)
 }
+
+// ConvoysAlways lets each Publish that suits a convoy take one, also a lone one. Call it before b is used.
+func ConvoysAlways(b *Broker) { b.convoys.from = 0 }
+
+// HoldWriter stops the log's writer, so that no convoy departs until release. It returns when the writer stands still.
+func HoldWriter(b *Broker) (release func()) {
+	held, free := make(chan struct{}), make(chan struct{})
+	b.convoys.log.e.store.BeforeWrite(func() { close(held); <-free })
+	<-held
+	return func() { close(free) }
+}
+
+// Seated is how many seats are taken in the convoy that is open.
+func Seated(b *Broker) int {
+	b.convoys.mu.Lock()
+	defer b.convoys.mu.Unlock()
+	if b.convoys.open == nil {
+		return 0
+	}
+	return b.convoys.open.n
+}
+
+// RefuseProposals makes the log refuse as it does during Close.
+func RefuseProposals(b *Broker) { b.convoys.log.closed.Store(true) }

@@ -370,8 +370,11 @@ func (e *localEngine) apply(batch []storage.Committed) {
 	woken := 0
 	for i := range batch {
 		p := proposalOf(&batch[i])
-		if pub, ok := p.(*publication); ok {
-			if _, waits := pub.owner.(*waiting); waits {
+		switch p := p.(type) {
+		case *convoy:
+			woken++
+		case *publication:
+			if _, waits := p.owner.(*waiting); waits {
 				woken++
 			}
 		}
@@ -467,6 +470,26 @@ func (s *localShard) Propose(p Proposal) error {
 		return storageError(err)
 	}
 	return nil
+}
+
+// beforeWrite has the log's writer call f, and reports whether it will. f may propose with its argument, which returns the errors of the
+// store as they are. Close waits for f, and for what it proposes. The rules of storage.Log.BeforeWrite hold.
+func (s *localShard) beforeWrite(f func(propose func(Proposal) error)) bool {
+	s.inside.Add(1) // before closed is read, as in Propose
+	accepted := !s.closed.Load() && s.e.store.BeforeWrite(func() {
+		defer s.left(1)
+		f(func(p Proposal) error {
+			err := s.e.store.Append(s.shard, p.Durable(), p)
+			if err == nil {
+				s.inside.Add(1) // in time, since this goroutine has yet to write it
+			}
+			return err
+		})
+	})
+	if !accepted {
+		s.left(1)
+	}
+	return accepted
 }
 
 // Read implements Log.

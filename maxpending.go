@@ -153,8 +153,11 @@ func (g *inFlight) acquire(ctx context.Context, n int64, frees bool) error {
 }
 
 // release removes n bytes, and admits waiting publishes.
-func (g *inFlight) release(n int64) {
-	g.undo(n)
+func (g *inFlight) release(n int64) { g.releaseAll(loadOf(n)) }
+
+// releaseAll is release for any number of publications.
+func (g *inFlight) releaseAll(l load) {
+	g.out.Add(int64(l))
 	if g.waits.Load() != 0 {
 		g.mu.Lock()
 		g.letLocked()

@@ -559,6 +559,7 @@ func TestPublishersShareAContext(t *testing.T) {
 			b, err := NewBroker(context.Background(), Options{})
 			require.NoError(t, err)
 			defer func() { require.NoError(t, b.Close()) }()
+			b.convoys.log = nil // as in a cluster
 			const publishers, room = 4 * watchFrom, 5000
 			require.NoError(t, b.Declare(context.Background(), Queue{Name: "q", MaxMessages: room, Overflow: Block}))
 			for range watchFrom { // so that it is crowded however the goroutines run

@@ -193,8 +193,6 @@ type waiting struct {
 
 func (w *waiting) published(_ *publication, err error) { w.outcome <- err }
 
-func newWaiting() any { return &waiting{outcome: make(chan error, 2)} }
-
 // wait is await for the outcome.
 func (w *waiting) wait(ctx context.Context, b *Broker) (known bool, err error) {
 	done := ctx.Done()

@@ -120,13 +120,13 @@ func (b *Broker) findAllMessages(ctx context.Context, queue string) ([]located, 
 	return all, cmp.Or(b.inParallel(ctx, len(all), func(ctx context.Context, i int) error { return all[i].shard.current(ctx) })...)
 }
 
-// pick replaces the wholes among the targets that t has given p by their partitions.
-func (p *publication) pick(t *machine.Topology, targets []queueID) {
-	id := p.message.ID
-	if id == "" && p.message.GroupID == "" {
-		id = p.id().String()
+// pick replaces the wholes among the targets that t has given m by their partitions.
+func pick(t *machine.Topology, m *Message, made machine.MessageID, targets []queueID) {
+	id := m.ID
+	if id == "" && m.GroupID == "" {
+		id = made.String()
 	}
-	t.Pick(targets, p.message.GroupID, id)
+	t.Pick(targets, m.GroupID, id)
 }
 
 // getFromWhole is Get from the partition whose next message comes first, or from another one if that has none to give.

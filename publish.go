@@ -261,11 +261,11 @@ func (p *publication) cost() int64 { return int64(len(p.message.Body)) }
 // describe counts that p has failed, and returns its error.
 func (p *publication) describe(err error) error {
 	p.b.meters.failed.Add(1)
-	return p.named(err)
+	return publishError(&p.message, err)
 }
 
-func (p *publication) named(err error) error {
-	return errorf("publish to %.255q with key %.255q: %w", p.message.Exchange, p.message.RoutingKey, err)
+func publishError(m *Message, err error) error {
+	return errorf("publish to %.255q with key %.255q: %w", m.Exchange, m.RoutingKey, err)
 }
 
 // submit routes p and proposes it. Its owner gets the outcome, now or later.
@@ -516,9 +516,13 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 
 // publish is Publish. made is the id that m gets if it has none.
 func (b *Broker) publish(ctx context.Context, m *Message) (made machine.MessageID, err error) {
-	w, _ := b.waitings.Get().(*waiting) // the pool holds nothing else
+	if b.convoys.takes(b, m) {
+		if made, took, err := b.publishInConvoy(ctx, m); took {
+			return made, err
+		}
+	}
+	w := b.newWaiting(m)
 	p := &w.pub
-	p.b, p.owner, p.message = b, w, *m
 	if err := p.start(ctx, nil); err != nil {
 		p.message = Message{}
 		b.waitings.Put(w)
@@ -526,19 +530,38 @@ func (b *Broker) publish(ctx context.Context, m *Message) (made machine.MessageI
 	}
 	made = p.id()
 	p.submit()
+	return made, w.result(ctx, m)
+}
+
+func (b *Broker) newWaiting(m *Message) *waiting {
+	w, ok := b.waitings.Get().(*waiting)
+	if !ok {
+		w = &waiting{outcome: make(chan error, 2)}
+	}
+	w.pub.b, w.pub.owner, w.pub.message = b, w, *m
+	return w
+}
+
+// result waits for the outcome of m, which was submitted. w must not be used afterwards.
+func (w *waiting) result(ctx context.Context, m *Message) error {
+	b := w.pub.b
 	known, err := w.wait(ctx, b)
 	if !known {
 		// w does not return to the pool, because its outcome is still to come.
-		p.abandon(ctx.Err())
+		w.pub.abandon(ctx.Err())
 		for len(w.outcome) > 0 {
 			if err = <-w.outcome; !errors.Is(err, errUnwatched) {
-				return made, err
+				return err
 			}
 		}
-		return made, errorf("publish to %.255q: %w: %w", m.Exchange, ErrUnknownOutcome, ctx.Err())
+		return unknownOutcome(ctx, m)
 	}
 	b.waitings.Put(w)
-	return made, err
+	return err
+}
+
+func unknownOutcome(ctx context.Context, m *Message) error {
+	return errorf("publish to %.255q: %w: %w", m.Exchange, ErrUnknownOutcome, ctx.Err())
 }
 
 // await returns the value that outcome brings, or false if ctx ends first. A value that is already there wins even if
@@ -660,7 +683,7 @@ func (t *batch) outcomes(why error) (errs []error, failed bool) {
 		if told := t.told[i].Load(); told != nil {
 			errs[i] = *told
 		} else {
-			errs[i] = t.pubs[i].named(errorf("%w: %w", ErrUnknownOutcome, why))
+			errs[i] = publishError(&t.pubs[i].message, errorf("%w: %w", ErrUnknownOutcome, why))
 		}
 		failed = failed || errs[i] != nil
 	}

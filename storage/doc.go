@@ -103,7 +103,7 @@
 // # Files
 //
 //	wal.go                   Append, batches, reporting: group commit
-//	writesync.go             the writer and the syncer
+//	writesync.go             the writer and the syncer; BeforeWrite
 //	batch.go, cache.go       records on their way to the disk; the cache of recent ones
 //	record.go, version.go    the format of segments and records
 //	recover.go               Open and Replay

@@ -141,7 +141,7 @@ type Log struct {
 	prep     sync.WaitGroup // preparer and compactor
 
 	mu       invariant.Mutex
-	work     sync.Cond // wakes the writer: the open batch has records, or the log is closing
+	work     sync.Cond // wakes the writer: the open batch has records, there are calls, or the log is closing
 	room     room      // wakes appenders: pending shrank, a spare is ready, or the log failed or is closing
 	running  bool      // Replay has returned without an error
 	replayed bool      // Replay was called
@@ -155,6 +155,7 @@ type Log struct {
 	seq      uint64
 	pending  int
 	open     *batch
+	calls    []func() // of BeforeWrite
 	idle     []*batch // to be reused
 	chunk    *chunk   // the end of the log
 	current  *segment

@@ -3,19 +3,54 @@ package storage
 // crowd is from how many records in a batch the writer calls Options.Yield.
 const crowd = 16
 
+// BeforeWrite has the writer call f just before it takes a batch, and returns at once. What f appends is written with that batch, and
+// nothing of it is reported before f has returned. So a program can collect records for as long as that delays none of them.
+//
+// f must not block. It may append only an Impatient whose context has ended, since the writer must not wait for room.
+//
+// If BeforeWrite returns true f is called once, also if the log has failed. It returns false, and f is not called, before the end of Replay
+// and once Close has begun.
+func (l *Log) BeforeWrite(f func()) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.running || l.closing {
+		return false
+	}
+	l.calls = append(l.calls, f)
+	l.work.Signal()
+	return true
+}
+
+// callLocked makes the calls of BeforeWrite. It releases the lock meanwhile.
+func (l *Log) callLocked() {
+	calls := l.calls
+	l.calls = nil
+	l.mu.Unlock()
+	defer l.mu.Lock()
+	for _, f := range calls {
+		f()
+	}
+}
+
 // write is the writer. When the log is closing and the open batch is empty, it seals the log, closes wrote and ends. Close waits for it.
 func (l *Log) write() {
 	defer l.wg.Done()
 	defer close(l.wrote)
 	for crowded := false; ; {
 		l.mu.Lock()
-		for len(l.open.pieces) == 0 && !l.closing && !l.poked {
+		for len(l.open.pieces) == 0 && len(l.calls) == 0 && !l.closing && !l.poked {
 			l.work.Wait()
 		}
 		if crowded { // those who are about to append get into this batch
 			l.mu.Unlock()
 			l.opts.Yield()
 			l.mu.Lock()
+		}
+		if len(l.calls) > 0 {
+			if l.callLocked(); len(l.open.pieces) == 0 && !l.poked { // they have appended nothing, which is not the end of the log
+				l.mu.Unlock()
+				continue
+			}
 		}
 		b, err := l.open, l.failed
 		b.poked, l.poked = l.poked, false

@@ -38,6 +38,9 @@ func ValidateKey(field, s string) *engine.InvalidError {
 	if len(s) > MaxNameBytes {
 		return engine.Invalid(field, "has %d bytes, the limit is %d", len(s), MaxNameBytes)
 	}
+	if printableASCII(s) { // as most keys are, and each message has some
+		return nil
+	}
 	if !utf8.ValidString(s) {
 		return engine.Invalid(field, "is not UTF-8")
 	}
@@ -45,6 +48,15 @@ func ValidateKey(field, s string) *engine.InvalidError {
 		return engine.Invalid(field, "has a control character at byte %d", i)
 	}
 	return nil
+}
+
+func printableASCII(s string) bool {
+	for i := range len(s) {
+		if s[i] < ' ' || s[i] > '~' {
+			return false
+		}
+	}
+	return true
 }
 
 // ValidateOwnName checks a name that a caller declares, binds or deletes. Names that start with "bourse." belong to the broker.

@@ -1,0 +1,388 @@
+package bourse_test
+
+// Goal: a caller of Publish cannot tell that its message went in a convoy: the same is stored, and the same errors say what is known.
+// Method: the log's writer is held, so that callers take their seats in a known order; then something happens before or after the convoy
+// departs. One test lets real goroutines give up at random.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"runtime"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/storage"
+)
+
+// inConvoys runs f in a bubble, with a broker on fs whose publishes all go in convoys.
+func inConvoys(t *testing.T, fs storage.FS, ds []bourse.Declaration, f func(t *testing.T, b *bourse.Broker)) {
+	synctest.Test(t, func(t *testing.T) {
+		b, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs)})
+		require.NoError(t, err)
+		defer b.Close()
+		bourse.ConvoysAlways(b)
+		require.NoError(t, b.Declare(ctx, ds...))
+		f(t, b)
+		synctest.Wait()
+		require.Zero(t, b.Stats().Pending)
+	})
+}
+
+// call is a Publish on a goroutine of its own, in a bubble.
+type call chan error
+
+// calling starts a Publish, and returns when that waits or is done.
+func calling(ctx context.Context, b *bourse.Broker, m bourse.Message) call {
+	c := make(call, 1)
+	go func() { c <- b.Publish(ctx, m) }() // ends with the Publish
+	synctest.Wait()
+	return c
+}
+
+func (c call) waits() bool {
+	synctest.Wait()
+	return len(c) == 0
+}
+
+func to(queue, body string) bourse.Message {
+	return bourse.Message{RoutingKey: queue, Body: []byte(body), Mandatory: true}
+}
+
+func TestConvoyStoresEach(t *testing.T) {
+	const callers = 150
+	ds := append(queuesLike(bourse.Queue{Priorities: 5}, "q", "a", "b", "c"), bourse.Queue{Name: "wide", Shards: 3},
+		bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Binding{Exchange: "all", Queue: "a"},
+		bourse.Binding{Exchange: "all", Queue: "b"}, bourse.Binding{Exchange: "all", Queue: "c"})
+	fs := newHeldFS()
+	inConvoys(t, fs, ds, func(t *testing.T, b *bourse.Broker) {
+		release := bourse.HoldWriter(b)
+		var calls []call
+		want, arrived := map[string][]bourse.Message{}, map[string]time.Time{}
+		for i := range callers {
+			m, queues := bourse.Message{RoutingKey: "q", ID: fmt.Sprint("id", i), Body: fmt.Append(nil, i)}, []string{"q"}
+			switch i % 3 {
+			case 0:
+				m.Headers, m.TTL, m.GroupID = map[string]any{"i": fmt.Sprint(i)}, time.Hour, "g"
+			case 1:
+				m.Exchange, m.Priority, queues = "all", 3, []string{"a", "b", "c"}
+			case 2:
+				m.RoutingKey, queues = "wide", []string{"wide"}
+			}
+			for _, q := range queues {
+				want[q] = append(want[q], m)
+			}
+			arrived[m.ID] = time.Now()
+			calls = append(calls, calling(ctx, b, m))
+			elapse(time.Second)
+		}
+		require.Equal(t, []int{callers % 64, callers}, []int{bourse.Seated(b), b.Stats().Pending})
+		fs.hold(true)
+		release()
+		for _, c := range calls {
+			require.True(t, c.waits(), "a confirm before the sync")
+		}
+		fs.hold(false)
+		for _, c := range calls {
+			require.NoError(t, <-c)
+		}
+		activity := b.Activity()
+		require.Equal(t, []uint64{callers, callers}, []uint64{activity.Confirmed, activity.Confirm.Count()})
+		require.InDelta(t, callers*(callers+1)/2, activity.Confirm.Seconds(), 0.001)
+
+		after, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs.Crash(storage.CrashLost, func(int) int { return 0 }))})
+		require.NoError(t, err)
+		defer after.Close()
+		for queue, ms := range want {
+			var got []bourse.Message
+			for m, err := range after.Browse(ctx, queue, bourse.BrowseOptions{}) {
+				require.NoError(t, err)
+				require.True(t, m.EnqueuedAt.Equal(arrived[m.ID]), m.ID)
+				got = append(got, m.Message)
+			}
+			require.ElementsMatch(t, ms, got, queue)
+		}
+		id, err := b.Enqueue(ctx, "a", bourse.Message{Body: []byte("made")})
+		require.NoError(t, err)
+		found, err := b.Find(ctx, "a", id)
+		require.NoError(t, err)
+		require.Equal(t, "made", string(found.Body))
+	})
+}
+
+func TestConvoyIsForManyAndPlainMessages(t *testing.T) {
+	ds := []bourse.Declaration{bourse.Queue{Name: "q"}, bourse.Queue{Name: "memory", Transient: true}}
+	bubble(t, bourse.Options{MaxPending: 50}, ds, func(t *testing.T, b *bourse.Broker) {
+		release := bourse.HoldWriter(b)
+		var calls []call
+		for range 32 {
+			calls = append(calls, calling(ctx, b, to("q", "")))
+		}
+		for _, m := range []bourse.Message{
+			{RoutingKey: "q", Delay: time.Hour}, {RoutingKey: "q", DeliverAt: time.Now().Add(time.Hour)},
+			{RoutingKey: "q", Body: make([]byte, 2<<10)},
+		} {
+			calls = append(calls, calling(ctx, b, m))
+		}
+		for range 2 { // the second has a remembered route
+			require.NoError(t, b.Publish(ctx, to("memory", "")))
+			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Transient: true}))
+		}
+		require.ErrorIs(t, b.Publish(ctx, to("typo", "")), bourse.ErrUnroutable)
+		require.ErrorIs(t, b.Publish(ctx, bourse.Message{Exchange: "typo", RoutingKey: "q"}), bourse.ErrNoExchange)
+		require.ErrorContains(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", GroupID: "\n"}), "Message.GroupID")
+		require.Zero(t, bourse.Seated(b))
+		for range 20 {
+			calls = append(calls, calling(ctx, b, to("q", "")))
+		}
+		require.Equal(t, 15, bourse.Seated(b), "MaxPending")
+		release()
+		for _, c := range calls {
+			require.NoError(t, <-c)
+		}
+		q := stats(t, b, "q")
+		require.Equal(t, []int{55, 2, 2}, []int{q.Ready, q.Delayed, q.Transient})
+	})
+}
+
+func TestConvoyWithOtherOutcomes(t *testing.T) {
+	ds := append(queuesLike(bourse.Queue{}, "q", "gone"), bourse.Queue{Name: "rejects", MaxMessages: 1},
+		bourse.Queue{Name: "blocks", MaxMessages: 1, Overflow: bourse.Block})
+	inConvoys(t, new(storage.MemFS), ds, func(t *testing.T, b *bourse.Broker) {
+		release := bourse.HoldWriter(b)
+		go func() { _ = b.Delete(ctx, bourse.Queue{Name: "gone"}) }() // ends after release
+		synctest.Wait()
+		impatient, giveUp := context.WithCancel(ctx)
+		defer giveUp()
+		calls := map[string]call{}
+		for _, name := range []string{"q 1", "rejects 1", "rejects 2", "blocks 1", "blocks 2", "blocks 3", "gone 1", "blocks 4", "q 2"} {
+			with := ctx
+			if name == "blocks 3" {
+				with = impatient
+			}
+			calls[name] = calling(with, b, to(name[:len(name)-2], name))
+		}
+		require.Equal(t, len(calls), bourse.Seated(b))
+		release()
+		for _, name := range []string{"q 1", "q 2", "rejects 1", "blocks 1"} {
+			require.NoError(t, <-calls[name], name)
+		}
+		require.ErrorIs(t, <-calls["rejects 2"], bourse.ErrQueueFull)
+		require.ErrorIs(t, <-calls["gone 1"], bourse.ErrUnroutable)
+		require.True(t, calls["blocks 2"].waits() && calls["blocks 3"].waits() && calls["blocks 4"].waits())
+		giveUp()
+		err := <-calls["blocks 3"]
+		require.ErrorIs(t, err, bourse.ErrQueueFull)
+		require.NotErrorIs(t, err, bourse.ErrUnknownOutcome)
+		for _, name := range []string{"blocks 1", "blocks 2", "blocks 4"} {
+			d := mustGet(t, b, "blocks")
+			require.Equal(t, name, string(d.Body))
+			require.NoError(t, d.Ack())
+			synctest.Wait()
+		}
+		require.NoError(t, errors.Join(<-calls["blocks 2"], <-calls["blocks 4"]))
+		require.Equal(t, []string{"q 1", "q 2"}, drain(t, b, "q"))
+		require.Equal(t, []uint64{6, 3}, []uint64{b.Activity().Confirmed, b.Activity().Failed})
+	})
+}
+
+// The first context of a convoy is watched by one caller for all who share it. Other callers wait for their own.
+func TestConvoyGivenUp(t *testing.T) {
+	ds := []bourse.Declaration{bourse.Queue{Name: "q"}, bourse.Queue{Name: "full", MaxMessages: 1, Overflow: bourse.Block}}
+	for _, departed := range []bool{false, true} {
+		for ending := range 2 {
+			fs := newHeldFS()
+			inConvoys(t, fs, ds, func(t *testing.T, b *bourse.Broker) {
+				send(t, b, "full", "first")
+				release := bourse.HoldWriter(b)
+				ends, end := context.WithCancel(ctx)
+				lasts, stop := context.WithCancel(ctx)
+				defer stop()
+				var given, kept []call
+				var bodies [][]byte
+				var want []string
+				for i := range 6 {
+					m := to("q", strconv.Itoa(i))
+					if i%2 == ending {
+						given, bodies = append(given, calling(ends, b, m)), append(bodies, m.Body)
+					} else {
+						kept = append(kept, calling(lasts, b, m))
+					}
+					if departed || i%2 != ending {
+						want = append(want, strconv.Itoa(i))
+					}
+				}
+				given = append(given, calling(ends, b, to("full", "late")))
+				kept, want = append(kept, calling(ctx, b, to("q", "last"))), append(want, "last")
+				if departed {
+					fs.hold(true)
+					release()
+					synctest.Wait()
+					release = func() { fs.hold(false) }
+				}
+				end()
+				for _, c := range given {
+					err := <-c
+					require.ErrorIs(t, err, context.Canceled)
+					require.Equal(t, departed, errors.Is(err, bourse.ErrUnknownOutcome), err)
+				}
+				for _, body := range bodies {
+					body[0] = 'x' // it is the caller's again
+				}
+				require.Equal(t, 8, b.Stats().Pending, "what was given up counts until the disk answers")
+				for _, c := range kept {
+					require.True(t, c.waits())
+				}
+				release()
+				for _, c := range kept {
+					require.NoError(t, <-c)
+				}
+				require.Equal(t, want, drain(t, b, "q"))
+				require.Zero(t, stats(t, b, "full").Waiting)
+				require.Equal(t, []string{"first"}, drain(t, b, "full"))
+			})
+		}
+	}
+}
+
+func TestConvoyIsFinishedByClose(t *testing.T) {
+	fs := new(storage.MemFS)
+	inConvoys(t, fs, queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
+		release := bourse.HoldWriter(b)
+		one, two := calling(ctx, b, to("q", "1")), calling(ctx, b, to("q", "2"))
+		closed := make(call, 1)
+		go func() { closed <- b.Close() }() // ends after release
+		require.True(t, closed.waits())
+		require.ErrorIs(t, b.Publish(ctx, to("q", "3")), bourse.ErrClosed)
+		release()
+		require.NoError(t, errors.Join(<-one, <-two, <-closed))
+	})
+	require.Equal(t, []string{"1", "2"}, drain(t, open(t, bourse.Options{Engine: onFS(t, fs)}), "q"))
+}
+
+// A caller that has passed the in-flight limit just before Close finds the log closed.
+func TestConvoyAtAClosedLog(t *testing.T) {
+	inConvoys(t, new(storage.MemFS), queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
+		bourse.RefuseProposals(b)
+		require.ErrorIs(t, b.Publish(ctx, to("q", "")), bourse.ErrClosed)
+	})
+}
+
+func TestConvoyWhenTheDiskFails(t *testing.T) {
+	var fails atomic.Bool
+	fs := &storage.FaultFS{FS: new(storage.MemFS), Rule: func(op, _ string, _ int) error {
+		if op == "sync" && fails.Load() {
+			return errors.New("no more")
+		}
+		return nil
+	}}
+	inConvoys(t, fs, queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
+		release := bourse.HoldWriter(b)
+		calls := []call{calling(ctx, b, to("q", "1")), calling(ctx, b, to("q", "2"))}
+		fails.Store(true)
+		release()
+		for _, c := range calls {
+			err := <-c
+			require.ErrorIs(t, err, bourse.ErrUnknownOutcome)
+			require.ErrorIs(t, err, bourse.ErrStorage)
+		}
+		err := b.Publish(ctx, to("q", "3"))
+		require.ErrorIs(t, err, bourse.ErrStorage)
+		require.NotErrorIs(t, err, bourse.ErrUnknownOutcome)
+	})
+}
+
+// The writer does not wait for the next segment. Callers whose messages find no room do.
+func TestConvoyWithoutRoomInTheLog(t *testing.T) {
+	const callers = 300 // of 1 KB, which is more than the segments that are prepared hold
+	var hangs atomic.Pointer[chan struct{}]
+	fs := &storage.FaultFS{FS: new(storage.MemFS), Rule: func(op, _ string, _ int) error {
+		if c := hangs.Load(); op == "create" && c != nil {
+			<-*c
+		}
+		return nil
+	}}
+	inConvoys(t, fs, queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
+		synctest.Wait()
+		goesOn := make(chan struct{})
+		hangs.Store(&goesOn)
+		release := bourse.HoldWriter(b)
+		var calls []call
+		var want []string
+		for i := range callers {
+			want = append(want, fmt.Sprintf("%1000d", i))
+			calls = append(calls, calling(ctx, b, to("q", want[i])))
+		}
+		release()
+		require.False(t, calls[0].waits())
+		require.True(t, calls[callers-1].waits())
+		close(goesOn)
+		for _, c := range calls {
+			require.NoError(t, <-c)
+		}
+		require.ElementsMatch(t, want, drain(t, b, "q"))
+	})
+}
+
+// A confirmed message is there once. One whose error does not say that the outcome is unknown is not there.
+func TestConvoysAmongCallersWhoGiveUp(t *testing.T) {
+	const callers, each = 80, 25
+	b := open(t, bourse.Options{Engine: onFS(t, new(storage.MemFS)), MaxPending: callers - 5}, bourse.Queue{Name: "q"},
+		bourse.Queue{Name: "short", MaxMessages: callers})
+	bourse.ConvoysAlways(b)
+	outcomes := make([]error, callers*each)
+	for round := range each {
+		var all sync.WaitGroup
+		shared, end := context.WithCancel(ctx)
+		for i := range callers {
+			with, giveUp := context.WithCancel(ctx)
+			if i%2 == 0 {
+				with = shared
+			}
+			all.Go(func() {
+				n := round*callers + i
+				m := to([]string{"q", "q", "short"}[i%3], strconv.Itoa(n))
+				outcomes[n] = b.Publish(with, m)
+				clear(m.Body)
+			})
+			all.Go(func() {
+				for range rand.IntN(20) {
+					runtime.Gosched()
+				}
+				if giveUp(); i == round {
+					end()
+				}
+			})
+		}
+		all.Wait()
+		end()
+	}
+	synced := bourse.HoldWriter(b) // all convoys have departed by then
+	synced()
+	barrier(t, b, nil)
+	there := map[string]int{}
+	for _, body := range append(drain(t, b, "q"), drain(t, b, "short")...) {
+		there[body]++
+	}
+	for n, err := range outcomes {
+		switch copies := there[strconv.Itoa(n)]; {
+		case err == nil:
+			require.Equal(t, 1, copies, n)
+		case errors.Is(err, bourse.ErrUnknownOutcome):
+			require.LessOrEqual(t, copies, 1, n)
+		default:
+			require.Zero(t, copies, "%d: %v", n, err)
+		}
+		delete(there, strconv.Itoa(n))
+	}
+	require.Empty(t, there)
+	require.Zero(t, b.Stats().Pending)
+}
