@@ -103,10 +103,9 @@ func (l *Log) flush(b *batch) error {
 			last = sequenceOf(c.mem[i:])
 			i += sealRecord(c.mem[i:], c.base+uint32(i), synced)
 		}
-		if err := l.overwrite(l.file.file, c.mem[p.from:p.to], int64(c.base)+int64(p.from)); err != nil {
+		if err := l.extend(c.mem[p.from:p.to], int64(c.base)+int64(p.from)); err != nil {
 			return err
 		}
-		l.fileEnd = int64(c.base) + int64(p.to)
 		if last > 0 { // 0: it was only the segment header
 			l.written.Store(last)
 		}
@@ -114,6 +113,25 @@ func (l *Log) flush(b *batch) error {
 	}
 	b.file = l.file
 	l.counts.batches.Add(1)
+	return nil
+}
+
+// diskBlock is the size of a block in the usual file systems.
+const diskBlock = 4 << 10
+
+// extend writes b at the end of the log. The system reads a block from the disk before it writes a part of it, unless that block is in its
+// cache. In a segment that was prepared long ago it is not. So a new block in which b ends is first written whole, with zeros.
+func (l *Log) extend(b []byte, offset int64) error {
+	end := offset + int64(len(b))
+	if block := end &^ (diskBlock - 1); offset <= block && block < end && end < l.file.size {
+		if err := l.overwrite(l.file.file, zeros[:min(diskBlock, l.file.size-block)], block); err != nil {
+			return err
+		}
+	}
+	if err := l.overwrite(l.file.file, b, offset); err != nil {
+		return err
+	}
+	l.fileEnd = end
 	return nil
 }
 
