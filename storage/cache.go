@@ -30,10 +30,32 @@ type ring struct {
 	starts []Position // where each chunk begins, so that a search does not touch the chunk that is being filled
 	chunks []*chunk
 	bytes  int
+	unread int         // bytes of the chunks that were begun since the last look-up; at most Options.CacheBytes
+	asked  atomic.Bool // there was a look-up since the last chunk was begun; set under the read lock
+}
+
+// unreadCache is the size of the cache while nothing is read.
+const unreadCache = 2 * chunkBytes
+
+// cacheBytesLocked is called for each new chunk, and returns how large the cache may be. It is small once it has been filled without a
+// read, as when a program only publishes. Then records go into memory that the processor still has in its own cache.
+func (l *Log) cacheBytesLocked() int {
+	r := &l.cache
+	if r.asked.Swap(false) {
+		r.unread = 0
+	}
+	if r.unread >= l.opts.CacheBytes {
+		return min(l.opts.CacheBytes, unreadCache)
+	}
+	r.unread += min(l.memory, l.opts.CacheBytes-r.unread)
+	return l.opts.CacheBytes
 }
 
 // find returns the chunk that contains pos, or nil.
 func (r *ring) find(pos Position) *chunk {
+	if !r.asked.Load() {
+		r.asked.Store(true)
+	}
 	i, found := slices.BinarySearch(r.starts, pos)
 	if !found {
 		i--
@@ -54,8 +76,8 @@ func (l *Log) newChunkLocked(size int) *chunk {
 	l.cacheMu.Lock()
 	defer l.cacheMu.Unlock()
 	r := &l.cache
-	gone := 0
-	for gone < len(r.chunks) && r.bytes > l.opts.CacheBytes && r.chunks[gone].pins == 0 &&
+	gone, most := 0, l.cacheBytesLocked()
+	for gone < len(r.chunks) && r.bytes > most && r.chunks[gone].pins == 0 &&
 		r.chunks[gone] != l.chunk {
 		c := r.chunks[gone]
 		r.bytes -= len(c.mem)
