@@ -19,6 +19,7 @@ type Activity struct {
 	Failed    uint64 // publishes that ended with an error
 	// Confirm has the times from a publish to its confirm, including waits for Options.MaxPending, for memory and for
 	// room in a queue. Publishes that failed are not in it, nor are those that no queue got, unless they were atomic.
+	// Of many concurrent calls of Publish, up to 64 that enter the log together are timed from the first.
 	Confirm Histogram
 	Total   QueueActivity   // of all queues, including deleted ones; it has no Name and no ID
 	Queues  []QueueActivity // those that were asked for and exist, in that order

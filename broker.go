@@ -252,10 +252,7 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 		b.members.stop()
 		return nil, errorf("open: %w", errors.Join(err, b.engine.Close()))
 	}
-	if _, local := b.engine.(*localEngine); local {
-		b.convoys.log, _ = b.placement.first.log.(*localShard)
-		b.convoys.from = convoyFrom
-	}
+	b.convoys.start(b)
 	go b.forwarder.run(b.forwarder.move) // ends by forwarder.stop in Close, which waits for it
 	go b.scheduler.run(b.scheduler.fire) // ends by scheduler.stop, likewise
 	go b.expirer.run(b.expirer.expire)   // ends by expirer.stop, likewise

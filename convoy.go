@@ -25,7 +25,7 @@ const (
 
 // convoys is where callers join a convoy.
 type convoys struct {
-	log   *localShard // nil: the engine is not the local one, and there are no convoys; fixed after NewBroker, as from is
+	log   *localShard // nil: there are no convoys; fixed by start, as from is
 	from  int64       // convoyFrom, but in tests
 	seats sync.Pool   // of *[convoySeats]seat, cleared
 
@@ -38,7 +38,6 @@ type seat struct {
 	message   Message
 	ctx       context.Context // the caller's; a convoy never calls it
 	made      uint64          // as in publication, and so are the fields below
-	at        instant
 	targets   []queueID
 	few       [2]queueID
 	abandoned bool
@@ -50,15 +49,17 @@ type seat struct {
 // convoys would pile up without a limit before a disk that hangs.
 type convoy struct {
 	b       *Broker
+	began   instant         // when the first seat was taken. A reading of the clock for each would cost a twelfth of the speed
 	n       int             // seats that are taken
 	watched <-chan struct{} // of a context whose end one caller waits for, in place of all who share it; nil: none
 	ended   chan struct{}   // closed by end
 	woken   chan struct{}   // closed by end, or at the end of the watched context
 
 	// Owned by the writer during depart, and then by the commit goroutine.
-	next     int    // the seat that is being appended
-	appended uint64 // a bit for each seat that is in the log and has no answer yet
-	stored   uint64 // a bit for each seat that is stored
+	at       instant // when it departed: the time of its commands
+	next     int     // the seat that is being appended
+	appended uint64  // a bit for each seat that is in the log and has no answer yet
+	stored   uint64  // a bit for each seat that is stored
 
 	mu       invariant.Mutex // guards below, and seats that are taken; taken before the locks of the log
 	seats    *[convoySeats]seat
@@ -67,6 +68,14 @@ type convoy struct {
 	alone    *[convoySeats]*waiting // the seats that have become publications; nil: none has
 	refused  uint64                 // a bit for each of them that the log did not take, so that its caller must submit it
 	over     atomic.Bool            // the convoy has ended: seats is nil, and no field changes any more
+}
+
+// start allows convoys if the engine is the local one and the clock that of the system. The clock of a program must not run on the writer.
+func (v *convoys) start(b *Broker) {
+	if _, local := b.engine.(*localEngine); local && b.clock.keeps == keepsSystem {
+		v.log, _ = b.placement.first.log.(*localShard)
+		v.from = convoyFrom
+	}
 }
 
 // takes reports whether a convoy is worth trying for m. A body that may be compressed stays with its caller, who does that work.
@@ -96,7 +105,7 @@ func (b *Broker) publishInConvoy(ctx context.Context, m *Message) (made machine.
 	if len(targets) == 0 {
 		return made, false, nil
 	}
-	done, at := ctx.Done(), b.now()
+	done := ctx.Done()
 	if b.inFlight.crowded() || !b.inFlight.enter(int64(len(m.Body)), false) {
 		return made, false, nil
 	}
@@ -109,7 +118,7 @@ func (b *Broker) publishInConvoy(ctx context.Context, m *Message) (made machine.
 	c := v.open
 	i := c.n
 	s := &c.seats[i]
-	s.message, s.ctx, s.made, s.at, s.targets = *m, ctx, made.Number, at, append(s.few[:0], targets...)
+	s.message, s.ctx, s.made, s.targets = *m, ctx, made.Number, append(s.few[:0], targets...)
 	shares := done != nil && done == c.watched
 	watches := done != nil && c.watched == nil
 	if watches {
@@ -151,7 +160,7 @@ func (b *Broker) newConvoy() *convoy {
 	if !ok {
 		seats = new([convoySeats]seat)
 	}
-	return &convoy{b: b, seats: seats, ended: make(chan struct{}), woken: make(chan struct{})}
+	return &convoy{b: b, began: b.now(), seats: seats, ended: make(chan struct{}), woken: make(chan struct{})}
 }
 
 func refuseAll(Proposal) error { return ErrClosed }
@@ -214,7 +223,7 @@ func (c *convoy) depart(propose func(Proposal) error) {
 	v.mu.Unlock()
 
 	c.mu.Lock()
-	c.departed = true
+	c.departed, c.at = true, c.b.now()
 	for c.next = 0; c.next < c.n; c.next++ {
 		switch bit := uint64(1) << c.next; {
 		case c.seats[c.next].abandoned:
@@ -234,7 +243,7 @@ func (c *convoy) depart(propose func(Proposal) error) {
 // AppendTo implements Proposal.
 func (c *convoy) AppendTo(dst []byte) []byte {
 	s := &c.seats[c.next]
-	dst = machine.AppendHeader(dst, machine.CmdEnqueue, s.at)
+	dst = machine.AppendHeader(dst, machine.CmdEnqueue, c.at)
 	dst = machine.AppendTargets(dst, s.targets)
 	return appendMessage(dst, &s.message, nil, machine.MessageID{Instance: c.b.instance, Number: s.made}, nil)
 }
@@ -272,7 +281,7 @@ func (c *convoy) Done(a Answer, err error) {
 func (c *convoy) leaveLocked(i int) *waiting {
 	s, w := &c.seats[i], c.b.newWaiting(&c.seats[i].message)
 	p := &w.pub
-	p.ctx, p.made, p.at, p.began, p.targets = s.ctx, s.made, s.at, s.at, append(p.few[:0], s.targets...)
+	p.ctx, p.made, p.at, p.began, p.targets = s.ctx, s.made, c.at, c.began, append(p.few[:0], s.targets...)
 	p.abandoned.Store(s.abandoned)
 	if c.alone == nil {
 		c.alone = new([convoySeats]*waiting)
@@ -293,7 +302,7 @@ func (c *convoy) end() {
 		}
 		if c.stored&(1<<i) != 0 {
 			number++
-			b.timeConfirm(number, seats[i].at)
+			b.timeConfirm(number, c.began)
 		}
 	}
 	b.inFlight.releaseAll(leaves)

@@ -66,7 +66,7 @@ func TestConvoyStoresEach(t *testing.T) {
 	inConvoys(t, fs, ds, func(t *testing.T, b *bourse.Broker) {
 		release := bourse.HoldWriter(b)
 		var calls []call
-		want, arrived := map[string][]bourse.Message{}, map[string]time.Time{}
+		want := map[string][]bourse.Message{}
 		for i := range callers {
 			m, queues := bourse.Message{RoutingKey: "q", ID: fmt.Sprint("id", i), Body: fmt.Append(nil, i)}, []string{"q"}
 			switch i % 3 {
@@ -80,13 +80,14 @@ func TestConvoyStoresEach(t *testing.T) {
 			for _, q := range queues {
 				want[q] = append(want[q], m)
 			}
-			arrived[m.ID] = time.Now()
 			calls = append(calls, calling(ctx, b, m))
 			elapse(time.Second)
 		}
 		require.Equal(t, []int{callers % 64, callers}, []int{bourse.Seated(b), b.Stats().Pending})
 		fs.hold(true)
 		release()
+		departed := time.Now()
+		elapse(time.Second)
 		for _, c := range calls {
 			require.True(t, c.waits(), "a confirm before the sync")
 		}
@@ -96,7 +97,7 @@ func TestConvoyStoresEach(t *testing.T) {
 		}
 		activity := b.Activity()
 		require.Equal(t, []uint64{callers, callers}, []uint64{activity.Confirmed, activity.Confirm.Count()})
-		require.InDelta(t, callers*(callers+1)/2, activity.Confirm.Seconds(), 0.001)
+		require.InDelta(t, 64*151+64*87+22*23, activity.Confirm.Seconds(), 0.001, "from the first seat of each convoy")
 
 		after, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs.Crash(storage.CrashLost, func(int) int { return 0 }))})
 		require.NoError(t, err)
@@ -105,7 +106,7 @@ func TestConvoyStoresEach(t *testing.T) {
 			var got []bourse.Message
 			for m, err := range after.Browse(ctx, queue, bourse.BrowseOptions{}) {
 				require.NoError(t, err)
-				require.True(t, m.EnqueuedAt.Equal(arrived[m.ID]), m.ID)
+				require.True(t, m.EnqueuedAt.Equal(departed), m.ID)
 				got = append(got, m.Message)
 			}
 			require.ElementsMatch(t, ms, got, queue)
@@ -151,6 +152,10 @@ func TestConvoyIsForManyAndPlainMessages(t *testing.T) {
 		q := stats(t, b, "q")
 		require.Equal(t, []int{55, 2, 2}, []int{q.Ready, q.Delayed, q.Transient})
 	})
+}
+
+func TestConvoyIsNotForTheClockOfAProgram(t *testing.T) {
+	bubble(t, bourse.Options{Clock: readingClock{}}, nil, func(t *testing.T, b *bourse.Broker) { require.False(t, bourse.HasConvoys(b)) })
 }
 
 func TestConvoyWithOtherOutcomes(t *testing.T) {

@@ -196,6 +196,9 @@ func Untimed(b *Broker, queue string, off bool) {
 // ConvoysAlways lets each Publish that suits a convoy take one, also a lone one. Call it before b is used.
 func ConvoysAlways(b *Broker) { b.convoys.from = 0 }
 
+// HasConvoys reports whether a Publish can take a convoy.
+func HasConvoys(b *Broker) bool { return b.convoys.log != nil }
+
 // HoldWriter stops the log's writer, so that no convoy departs until release. It returns when the writer stands still.
 func HoldWriter(b *Broker) (release func()) {
 	held, free := make(chan struct{}), make(chan struct{})

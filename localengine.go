@@ -323,13 +323,16 @@ func (e *localEngine) commit(batch []storage.Committed, err error) {
 		e.last.end()
 		return
 	}
-	for len(batch) > 0 {
+	for woken := 0; len(batch) > 0; {
 		n := 1
 		for n < min(len(batch), applyAtOnce) && batch[n].Stream == batch[0].Stream {
 			n++
 		}
-		e.apply(batch[:n])
-		batch = batch[n:]
+		woken += e.apply(batch[:n])
+		if batch = batch[n:]; woken >= wokenAtOnce || len(batch) == 0 && woken > applyAtOnce/2 {
+			e.turn.give(runtime.Gosched)
+			woken = 0
+		}
 	}
 	if e.pins.waiting.Load() > 0 {
 		e.takePins()
@@ -351,6 +354,9 @@ func proposalOf(c *storage.Committed) Proposal {
 // consumers can go on while the rest of a large batch is applied.
 const applyAtOnce = 64
 
+// wokenAtOnce is how many callers of Publish are woken before they get a turn within a batch.
+const wokenAtOnce = 512
+
 // opened is the open shard with that number.
 func (e *localEngine) opened(shard uint64) *localShard {
 	e.mu.Lock()
@@ -358,7 +364,8 @@ func (e *localEngine) opened(shard uint64) *localShard {
 	return e.shards[shard]
 }
 
-func (e *localEngine) apply(batch []storage.Committed) {
+// apply returns how many callers of Publish it has woken.
+func (e *localEngine) apply(batch []storage.Committed) (woken int) {
 	s := e.opened(batch[0].Stream)
 	e.entries = slices.Grow(e.entries[:0], len(batch))[:len(batch)]
 	for i := range batch {
@@ -367,7 +374,6 @@ func (e *localEngine) apply(batch []storage.Committed) {
 	}
 	s.m.Apply(&e.bodies, e.entries)
 	e.bodies.flush()
-	woken := 0
 	for i := range batch {
 		p := proposalOf(&batch[i])
 		switch p := p.(type) {
@@ -381,9 +387,7 @@ func (e *localEngine) apply(batch []storage.Committed) {
 		p.Done(e.entries[i].Answer, nil)
 	}
 	s.left(int64(len(batch)))
-	if woken > applyAtOnce/2 {
-		e.turn.give(runtime.Gosched)
-	}
+	return woken
 }
 
 // publishersTurn lets callers of Publish run that the commit goroutine has just woken. They are queued on its processor, and their next
