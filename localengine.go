@@ -38,7 +38,7 @@ type LocalOptions struct {
 	// MinFreeDisk is how many bytes of the disk stay free, see Options.MinFreeDisk. Default 64 MiB; in memory none.
 	// Negative: none.
 	MinFreeDisk int64
-	// CacheBytes is the memory for recent messages, which are then read without the disk. Another eighth of it is used
+	// CacheBytes is the most memory for recent messages, which are then read without the disk. Another eighth of it is used
 	// for reading ahead. Default 32 MiB; negative: as little as possible. No effect in memory.
 	CacheBytes int
 	// CheckpointBytes is the minimum amount of log between two checkpoints, and so about how much an open may have to

@@ -45,7 +45,7 @@
 // # Life of a record
 //
 // Append encodes the payload into the open chunk, gives it a sequence number and a position, and puts it into the open
-// batch. The writer completes the checksums and writes the batch with one call. The syncer syncs it if any of its
+// batch. The writer completes the checksums and writes the batch. The syncer syncs it if any of its
 // records asked for that. The committer reports it, and there the owner calls Keep for each record that must stay
 // readable. One batch fills while another is written and the one before is synced, and one sync covers all that was
 // written when it began. No timer is involved.
@@ -89,6 +89,9 @@
 // Segments are filled with zeros ahead of use only while batches are small. That makes small syncs shorter; large
 // batches would only be written twice. A sync of 560 KB took 0.17 ms over blocks that had been written before, and 0.28
 // ms over blocks that were only allocated. In a log that goes round nearly all blocks were written before.
+//
+// The block in which a write ends is first written whole, with zeros. The system would else read it from the disk, unless
+// it has it in its cache.
 //
 // Free disk space is looked at when segments are prepared, so once a segment. Below Options.MinFree records that add
 // data are refused although prepared segments are left, and the log gives back the space that it can do without.
