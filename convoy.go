@@ -200,7 +200,11 @@ func (c *convoy) outcome(ctx context.Context, m *Message, i int) error {
 	switch {
 	case w != nil:
 		if refused {
-			w.pub.submit()
+			if err := c.b.shield(ctx).Err(); err != nil {
+				w.pub.finish(err)
+			} else {
+				w.pub.submit()
+			}
 		}
 		return w.result(ctx, m)
 	case over:

@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -302,6 +303,38 @@ func TestConvoyWhenTheDiskFails(t *testing.T) {
 		err := b.Publish(ctx, to("q", "3"))
 		require.ErrorIs(t, err, bourse.ErrStorage)
 		require.NotErrorIs(t, err, bourse.ErrUnknownOutcome)
+	})
+}
+
+// A file system that copies on write has no block for records, and the writer waits for one. Publishes are refused meanwhile, also those
+// that took a seat just before.
+func TestConvoyWhileTheWriterWaitsForBlocks(t *testing.T) {
+	var full atomic.Bool
+	var writes chan struct{} // of the bubble
+	disk := new(storage.MemFS)
+	fs := &storage.FaultFS{FS: disk, Rule: func(op, _ string, _ int) error {
+		if op == "write" && full.Load() {
+			<-writes
+			return syscall.ENOSPC
+		}
+		return nil
+	}}
+	inConvoys(t, fs, queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
+		synctest.Wait()
+		writes = make(chan struct{})
+		disk.SetCapacity(1)
+		full.Store(true)
+		accepted, seated := calling(ctx, b, to("q", "accepted")), calling(ctx, b, to("q", "seated"))
+		require.Equal(t, 1, bourse.Seated(b))
+		close(writes)
+		require.False(t, seated.waits())
+		require.ErrorIs(t, <-seated, bourse.ErrDiskFull)
+		require.ErrorIs(t, b.Publish(ctx, to("q", "later")), bourse.ErrDiskFull)
+		require.True(t, accepted.waits())
+		full.Store(false)
+		disk.SetCapacity(1 << 30)
+		require.NoError(t, <-accepted)
+		require.Equal(t, []string{"accepted"}, drain(t, b, "q"))
 	})
 }
 

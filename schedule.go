@@ -105,7 +105,7 @@ type scheduler struct {
 	astray logging.Once[string] // schedules whose message goes to no queue
 	aged   logging.Once[string] // time zones that this system does not know
 
-	heldMu invariant.Mutex // guards held; taken under shard.mu; a leaf
+	heldMu invariant.Mutex // guards held; a leaf
 	held   map[string]held // by the name of the schedule
 }
 

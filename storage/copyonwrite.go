@@ -87,7 +87,11 @@ func (l *Log) awaitBlocks() bool {
 		l.mu.Lock()
 	}
 	for !l.dry.again && !l.closing && l.failed == nil {
-		l.work.Wait()
+		if len(l.calls) > 0 {
+			l.callLocked() // their records are refused like all others
+		} else {
+			l.work.Wait()
+		}
 	}
 	l.dry.again = false
 	return true

@@ -8,12 +8,12 @@ const crowd = 16
 //
 // f must not block. It may append only an Impatient whose context has ended, since the writer must not wait for room.
 //
-// If BeforeWrite returns true f is called once, also if the log has failed. It returns false, and f is not called, before the end of Replay
-// and once Close has begun.
+// If BeforeWrite returns true f is called once, also if the log has failed. It returns false, and f is not called, whenever Append would
+// refuse a record that adds data. So a writer that hangs delays no refusal.
 func (l *Log) BeforeWrite(f func()) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.running || l.closing {
+	if l.admitLocked(true) != nil || l.low != nil {
 		return false
 	}
 	l.calls = append(l.calls, f)

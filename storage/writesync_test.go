@@ -2,6 +2,7 @@ package storage
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"path/filepath"
 	"sync/atomic"
@@ -10,6 +11,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 )
+
+// hasty is a payload that does not wait for room.
+type hasty struct{ Payload }
+
+func (hasty) Patience() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	return ctx
+}
 
 // Goal: each call that BeforeWrite accepts is made once, also if it appends nothing or the log is closing, and what it appends is in one
 // batch with what was open. Method: a first call holds the writer.
@@ -25,7 +35,7 @@ func TestBeforeWrite(t *testing.T) {
 		free := make(chan struct{})
 		require.True(t, l.BeforeWrite(func() {
 			<-free
-			if err := l.Append(1, true, raw("late")); err != nil {
+			if err := l.Append(1, true, hasty{raw("late")}); err != nil {
 				t.Error(err)
 			}
 		}))
