@@ -26,7 +26,7 @@ const (
 // convoys is where callers join a convoy.
 type convoys struct {
 	log   *localShard // nil: there are no convoys; fixed by start, as from is
-	from  int64       // convoyFrom, but in tests
+	from  int64       // convoyFrom; tests set it lower
 	seats sync.Pool   // of *[convoySeats]seat, cleared
 
 	mu   sync.Mutex // guards open, and its n, watched and free seats; leaf lock
@@ -37,7 +37,7 @@ type convoys struct {
 type seat struct {
 	message   Message
 	ctx       context.Context // the caller's; a convoy never calls it
-	made      uint64          // as in publication, and so are the fields below
+	made      uint64          // this field and those below are as in publication
 	targets   []queueID
 	few       [2]queueID
 	abandoned bool

@@ -90,8 +90,8 @@
 // batches would only be written twice. A sync of 560 KB took 0.17 ms over blocks that had been written before, and 0.28
 // ms over blocks that were only allocated. In a log that goes round nearly all blocks were written before.
 //
-// The block in which a write ends is first written whole, with zeros. The system would else read it from the disk, unless
-// it has it in its cache.
+// If a write ends in a new block, the writer first fills that block with zeros. Otherwise the system would read the block
+// from the disk before it changes a part of it.
 //
 // Free disk space is looked at when segments are prepared, so once a segment. Below Options.MinFree records that add
 // data are refused although prepared segments are left, and the log gives back the space that it can do without.

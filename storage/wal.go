@@ -54,7 +54,7 @@ type Options struct {
 	// SegmentBytes is the size of a segment file, at least 512. Default 16 MiB. It may change from one Open to the next.
 	SegmentBytes int
 	// CacheBytes is the memory for recent records, which are then read without the disk. Default 32 MiB; negative: as
-	// little as possible. Once it has been filled without any read, the log uses some 3 MiB until the next one.
+	// little as possible. If the cache fills and nothing is read meanwhile, it shrinks to some 3 MiB until the next read.
 	CacheBytes int
 	// AheadBytes is the maximum memory for reading ahead, which happens when records are read in log order. Default 4
 	// MiB; negative: none.
