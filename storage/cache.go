@@ -98,7 +98,7 @@ func (l *Log) newChunkLocked(size int) *chunk {
 		c.mem = make([]byte, need)
 	} else if n := len(l.chunks); n > 0 {
 		c = l.chunks[n-1]
-		l.chunks = l.chunks[:n-1]
+		l.chunks = slices.Delete(l.chunks, n-1, n) // else the slot would keep the chunk after it has left the cache
 		c.claims.clear()
 	} else {
 		c.mem = wire.Unzeroed(l.memory)

@@ -31,4 +31,13 @@ func TestCacheFollowsReads(t *testing.T) {
 	require.Greater(t, fill(cacheBytes*3/4, false), int64(cacheBytes*3/4))
 	require.Less(t, fill(cacheBytes, false), int64(1<<20))
 	require.GreaterOrEqual(t, fill(cacheBytes, true), int64(cacheBytes))
+
+	// The chunks that it had put aside are in use again, and only the cache keeps them alive.
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	taken := l.chunks[len(l.chunks):cap(l.chunks)]
+	require.NotEmpty(t, taken)
+	for i, stale := range taken {
+		require.True(t, stale == nil, "slot %d", i)
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -445,7 +446,7 @@ func (l *Log) startLocked(s *segment, first uint64, hasHeader bool) {
 func (l *Log) newBatchLocked() *batch {
 	if n := len(l.idle); n > 0 {
 		b := l.idle[n-1]
-		l.idle = l.idle[:n-1]
+		l.idle = slices.Delete(l.idle, n-1, n) // else the slot would keep a batch that has grown beyond mostKept
 		return b
 	}
 	return &batch{}
