@@ -145,13 +145,23 @@ func TestFireArrivesOnce(t *testing.T) {
 	}
 }
 
-// holdUp keeps the replica of a shard at a node from applying.
+// holdUp keeps the replica of a shard at a node from applying. The node has heard of the leader by then, and has caught up with it.
+// Else its next publish would wait for the catalogue, as after any election.
 func (b *brokers) holdUp(i int, shard uint64) (goOn func()) {
 	b.nodes[i].mu.Lock()
-	r := b.nodes[i].logs[shard].replica
+	l := b.nodes[i].logs[shard]
 	b.nodes[i].mu.Unlock()
-	r.run.Lock()
-	return sync.OnceFunc(r.run.Unlock)
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	until(b.tb, "the node has caught up with the leader", func() bool {
+		leader, term, known, _ := b.nodes[i].leader(shard)
+		l.mu.Lock()
+		heard := known && l.hint == hint{term, leader}
+		l.mu.Unlock()
+		return heard && l.CatchUp(ctx) == nil && !l.Behind()
+	})
+	l.replica.run.Lock()
+	return sync.OnceFunc(l.replica.run.Unlock)
 }
 
 // briefly is for a call that must not succeed. On a slow computer the test proves less, and does not fail.
