@@ -207,9 +207,7 @@ func (m *membership) learn() bool {
 
 // join gets a session from the catalogue. asked is when it was asked for, on the broker's own clock.
 func (m *membership) join() (session uint32, asked instant, ok bool) {
-	var seed [8]byte
-	_, _ = rand.Read(seed[:]) // it never fails
-	start, first := binary.LittleEndian.Uint64(seed[:]), m.b.placement.first
+	start, first := randomID(), m.b.placement.first
 	for m.over.Err() == nil {
 		asked = m.own()
 		ctx, end := m.patience(m.trust() / 2) // for a lease that has half of its time left, at least
@@ -243,6 +241,13 @@ func (m *membership) join() (session uint32, asked instant, ok bool) {
 		}
 	}
 	return 0, 0, false
+}
+
+// randomID returns a number that no other node or process has.
+func randomID() uint64 {
+	var seed [8]byte
+	_, _ = rand.Read(seed[:]) // it never fails
+	return binary.LittleEndian.Uint64(seed[:])
 }
 
 // patience returns a context that ends after so long, or when run is to stop.

@@ -159,10 +159,13 @@ func (b *Broker) Check(declarations ...Declaration) error {
 const mostDrafts = 3
 
 // changeMany is change for a declaration or a removal. If that is long it is prepared first, while messages go on. Other such calls
-// wait for that, since they would make it begin again. In a cluster no message waits for the lock of the catalogue anyway.
+// wait for that, since they would make it begin again.
 func (b *Broker) changeMany(ctx context.Context, how durability, long bool, encode func([]byte, instant) []byte) (Answer, error) {
 	s := b.placement.first
-	if !s.alone() || !long && len(b.drafting) == 0 {
+	if !s.alone() {
+		return b.changeReplicas(b.shield(ctx), how, long, encode)
+	}
+	if !long && len(b.drafting) == 0 {
 		return b.change(ctx, how, encode)
 	}
 	ctx = b.shield(ctx)
@@ -183,9 +186,14 @@ func (b *Broker) changeMany(ctx context.Context, how durability, long bool, enco
 			break
 		}
 	}
-	return b.change(ctx, how, func(dst []byte, at instant) []byte {
+	return b.change(ctx, how, retimed(cmd))
+}
+
+// retimed returns a function that encodes cmd with another time.
+func retimed(cmd []byte) func([]byte, instant) []byte {
+	return func(dst []byte, at instant) []byte {
 		return append(machine.AppendHeader(dst, machine.CommandKind(cmd[0]), at), cmd[machine.CommandHeader:]...)
-	})
+	}
 }
 
 // draft is machine.Machine.Prepare.

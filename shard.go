@@ -64,6 +64,7 @@ type shard struct {
 	winding    bool            // windReplicas is at work
 	steps      uint64          // m.Steps.Count, as watchStepsLocked has seen it
 	stopSteps  func() bool     // stops its timer; nil: there was none
+	drafted    *replicaDraft   // nil: none
 	over       bool            // close has begun, and serving no longer changes
 	starts     sync.WaitGroup  // goroutines that open a session, end a preparation, or propose publishes that waited
 	turns      uint64          // how often it began to lead
@@ -102,6 +103,9 @@ func (s *shard) Apply(bodies Bodies, entries []Entry) {
 			bodies.Keep(e.Ref, res.Kept)
 		}
 		s.run(bodies, s.out)
+		if s.m.Shared && s.number == 1 {
+			s.followDraftLocked(e.Cmd)
+		}
 	}
 	if cap(s.out) > 1<<16 {
 		s.out = nil
@@ -581,6 +585,7 @@ func (s *shard) Restore(bodies Bodies, r io.Reader) error {
 	}
 	s.collectLocked(s.m.Order)
 	m.ForgetActivity()
+	s.dropDraftLocked()
 	s.m, s.index, s.kept = m, 0, 0
 	s.turnLocked()
 	s.reckonLocked()
@@ -751,6 +756,7 @@ func (s *shard) close(why error) error {
 	if s.stopSteps != nil {
 		s.stopSteps()
 	}
+	s.dropDraftLocked()
 	s.mu.Unlock()
 	s.endWaits(why)
 	for _, sub := range s.endAll(why) {

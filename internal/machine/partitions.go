@@ -206,6 +206,7 @@ func (e *editor) addWhole(name string, first QueueID, n int) {
 
 func (e *editor) removeWhole(w *Whole) {
 	for i := range w.Partitions {
+		e.routes.Each()
 		e.removeQueue(PartitionName(w.Name, i))
 	}
 	delete(e.writeWholes(), w.First)

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"bytes"
 	"slices"
 
 	"github.com/boursemq/bourse/internal/route"
@@ -10,7 +9,7 @@ import (
 
 // A command that declares or removes a hundred thousand bindings takes a second. So the broker has the next topology made before it
 // proposes the command, with pauses in which other commands are applied. As in prepare.go that is no part of the state: a command that
-// finds no draft, or one of another topology, does the work itself.
+// finds no draft, or one of another topology, does the work itself. For a cluster see draftnotice.go.
 
 // Draft is a decoded CmdDeclare, CmdReconcile or CmdRemove, and what it makes of a topology.
 type Draft struct {
@@ -34,8 +33,18 @@ func (d *Draft) removes() bool { return CommandKind(d.cmd[0]) == CmdRemove }
 // NewDraft decodes a command for a machine with that role, and keeps cmd. It panics as Apply does, and returns nil for a removal that no
 // machine reads: before AppendRemove left them out, settings could come into the log that nobody checks.
 func NewDraft(role Role, cmd []byte) *Draft {
+	d, err := decodeDraft(role, cmd, func() {})
+	mustDecode(CommandKind(cmd[0]), err)
+	return d
+}
+
+// decodeDraft is NewDraft with an error in place of the panic, and with the pauses of Prepare.
+func decodeDraft(role Role, cmd []byte, pause func()) (*Draft, error) {
 	d, r := &Draft{cmd: cmd}, wire.NewReader(cmd)
 	kind, _ := CommandKind(r.Byte()), r.Uint64()
+	if r.Err() != nil {
+		return nil, r.Err()
+	}
 	if kind == CmdReconcile {
 		d.reconciling = decodeReconciling(&r)
 	}
@@ -46,25 +55,27 @@ func NewDraft(role Role, cmd []byte) *Draft {
 	}
 	d.session = SessionID(r.Uint64())
 	list := r
-	if d.ds = decodeDeclarations(&r); r.Err() != nil && d.removes() && wellFormed(list) {
-		return nil
+	if d.ds = decodeDeclarationsCounted(&r, every(draftStep, pause)); r.Err() != nil && d.removes() && wellFormed(list) {
+		return nil, nil
 	}
 	if !d.removes() && role == RoleCatalogue && r.Len() > 0 {
 		d.grouping = decodeGrouping(&r)
 	}
-	mustDecode(kind, r.Done())
-	return d
+	return d, r.Done()
 }
 
 // IsLong reports whether declaring ds, or removing them, is worth a draft.
 func (t *Topology) IsLong(ds []Declaration, removes bool) bool {
-	n := len(ds)
-	for i := 0; removes && i < len(ds) && n <= prepareStep; i++ {
+	n := 0
+	for i := 0; i < len(ds) && n <= prepareStep; i++ {
+		if n += effort(ds[i]); !removes {
+			continue
+		}
 		switch d := ds[i].(type) {
 		case route.Exchange:
 			n += t.BindingsOf(d.Name) + t.BindingsTo(route.Binding{Destination: d.Name}, prepareStep)
 		case Settings:
-			n += t.BindingsTo(route.Binding{Queue: d.Name}, prepareStep)
+			n += t.BindingsTo(route.Binding{Queue: d.Name}, prepareStep) + len(t.QueuesOf(d.Name))
 		}
 	}
 	return n > prepareStep
@@ -72,12 +83,30 @@ func (t *Topology) IsLong(ds []Declaration, removes bool) bool {
 
 // PruningIsLong is IsLong for looking at all bindings.
 func (t *Topology) PruningIsLong() bool {
-	_, bindings, _ := t.Size()
-	return bindings > prepareStep
+	_, bindings, bytes := t.Size()
+	return int64(bindings)+bytes>>7 > prepareStep
 }
 
-// draftStep is how many declarations or bindings Prepare goes over between two pauses.
+// draftStep is how many units of work Prepare does between two pauses. A unit is a plain declaration or binding.
 const draftStep = 256
+
+// effort returns how many units of work d counts for.
+func effort(d Declaration) int {
+	switch d := d.(type) {
+	case Settings:
+		return 1 + min(max(d.Shards, 0), MaxQueues)
+	case route.Binding:
+		return 1 + len(d.Headers)/4 + route.HeaderValueBytes(d.Headers)>>12
+	}
+	return 1
+}
+
+// spend calls each for every unit of work of d.
+func spend(d Declaration, each func()) {
+	for range effort(d) {
+		each()
+	}
+}
 
 // Prepare makes the topology for d. Other methods of m may be called during pause, except Prepare. It returns false if they have changed
 // the topology, so that the work was in vain. With a nil d it drops a draft whose command has not come.
@@ -85,27 +114,28 @@ func (m *Machine) Prepare(d *Draft, pause func()) bool {
 	if m.draft = nil; d == nil {
 		return true
 	}
-	d.makeFrom(m.Topology, everyDraftStep(pause))
+	d.makeFrom(m.Topology, every(draftStep, pause))
 	m.draft = d
 	return d.base == m.Topology
 }
 
-func everyDraftStep(pause func()) (each func()) {
+// every returns a function that calls f each nth time.
+func every(nth int, f func()) func() {
 	n := 0
 	return func() {
-		if n++; n%draftStep == 0 {
-			pause()
+		if n++; n%nth == 0 {
+			f()
 		}
 	}
 }
 
-// Undrafted returns how many declarations and bindings commands have gone over themselves.
+// Undrafted returns how many units of work on the topology commands have done themselves.
 func (m *Machine) Undrafted() int { return m.undrafted }
 
 // draftOf is NewDraft, unless cmd was prepared.
 func (m *Machine) draftOf(cmd []byte) *Draft {
 	d := m.draft
-	if d == nil || len(d.cmd) != len(cmd) || d.cmd[0] != cmd[0] || !bytes.Equal(d.cmd[CommandHeader:], cmd[CommandHeader:]) {
+	if d == nil || !SameButForTime(d.cmd, cmd) {
 		return NewDraft(m.Role, cmd)
 	}
 	m.draft = nil
@@ -139,7 +169,7 @@ func (d *Draft) makeFrom(base *Topology, each func()) {
 
 func checkEach(ds []Declaration, each func(), check func([]Declaration) error) error {
 	for one := range slices.Chunk(ds, 1) {
-		each()
+		spend(one[0], each)
 		if err := check(one); err != nil {
 			return err
 		}

@@ -2,6 +2,8 @@ package machine
 
 import (
 	"fmt"
+	"maps"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -44,4 +46,61 @@ func TestDraftChangesNoResult(t *testing.T) {
 			require.Equal(t, holds, m.Undrafted() == before)
 		}
 	}
+}
+
+// Goal: a few declarations that are much work are long too, and have pauses in proportion. The command then does none of it.
+func TestDraftCountsShardsAndHeaders(t *testing.T) {
+	wide := map[string]any{}
+	for i := range 60 {
+		wide[fmt.Sprint(i)] = "a value of some length"
+	}
+	binding := func(headers map[string]any) func(string) Declaration {
+		return func(name string) Declaration {
+			b := route.Binding{Exchange: "x", Queue: "q", Headers: maps.Clone(headers)}
+			b.Headers["name"] = name
+			return b
+		}
+	}
+	for name, one := range map[string]func(string) Declaration{
+		"shards": func(name string) Declaration { return Settings{Name: name, Shards: 16} },
+		"wide":   binding(wide),
+		"large":  binding(map[string]any{"a": strings.Repeat("v", 62<<10)}),
+	} {
+		m := NewMachine(RoleCatalogue, NewTopology(TopologyLimits{}))
+		ds := []Declaration{route.Exchange{Name: "x", Kind: route.HeadersMatch}, Settings{Name: "q"}}
+		for i := range 100 {
+			ds = append(ds, one(fmt.Sprint("n", i)))
+		}
+		require.True(t, m.Topology.IsLong(ds, false), name)
+		cmd, steps := AppendReconcile(nil, 1, Pruning{}, false, 0, TopologyLimits{}, ds), 0
+		m.PrepareNoticed(cmd, 1, func() { steps++ })
+		require.GreaterOrEqual(t, steps, 10, name)
+		res, _ := m.Apply(1, cmd, nil)
+		differences, err := DecodeDifferences(res.Answer.Data)
+		require.NoError(t, err, name)
+		require.Len(t, differences, len(ds), name)
+		require.Zero(t, m.Undrafted(), name)
+		require.Equal(t, name != "shards", m.Topology.PruningIsLong(), name)
+	}
+}
+
+// Goal: a notice changes nothing in a machine, and neither does a command in notices that is cut short.
+func TestNoticeIsPassedOver(t *testing.T) {
+	m := NewMachine(RoleCatalogue, NewTopology(TopologyLimits{}))
+	before, piece := m.AppendTo(nil), AppendDeclare(nil, 0, 0, TopologyLimits{}, []Declaration{Settings{Name: "q"}})
+	want := Notice{Verb: NoticePiece, ID: 7, Piece: piece}
+	cmd := want.AppendTo(nil, 0)
+	got, ok := NoticeOf(cmd)
+	require.True(t, ok)
+	require.Equal(t, want, got)
+	_, ok = NoticeOf(piece)
+	require.False(t, ok)
+	res, out := m.Apply(1, cmd, nil)
+	require.Zero(t, res.Kept)
+	require.Empty(t, out)
+	for n := range len(piece) {
+		m.PrepareNoticed(piece[:n], 1, func() {})
+		require.Nil(t, m.draft)
+	}
+	require.Equal(t, before, m.AppendTo(nil))
 }

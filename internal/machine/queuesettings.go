@@ -230,9 +230,15 @@ const (
 
 // AppendDeclarations appends ds, which have passed ValidateDeclarations. To be removed they need no more than their names.
 func AppendDeclarations(dst []byte, ds []Declaration) []byte {
+	return appendDeclarationsCounted(dst, ds, func(Declaration) {})
+}
+
+// appendDeclarationsCounted is AppendDeclarations, and calls before with each of ds.
+func appendDeclarationsCounted(dst []byte, ds []Declaration, before func(Declaration)) []byte {
 	dst = append(dst, declarationVersion)
 	dst = wire.AppendUvarint(dst, uint64(len(ds)))
 	for _, d := range ds {
+		before(d)
 		switch d := d.(type) {
 		case route.Exchange:
 			dst = d.AppendTo(append(dst, kindExchange))
@@ -251,7 +257,10 @@ func AppendDeclarations(dst []byte, ds []Declaration) []byte {
 
 // decodeDeclarations reads what AppendDeclarations wrote. It checks the form only. Values are checked where they are used, so that a
 // refusal is an answer. If the input does not decode, r fails and the result is nil.
-func decodeDeclarations(r *wire.Reader) []Declaration {
+func decodeDeclarations(r *wire.Reader) []Declaration { return decodeDeclarationsCounted(r, func() {}) }
+
+// decodeDeclarationsCounted is decodeDeclarations, and calls each for every unit of its work.
+func decodeDeclarationsCounted(r *wire.Reader, each func()) []Declaration {
 	if r.Byte() != declarationVersion {
 		r.Fail()
 	}
@@ -273,6 +282,7 @@ func decodeDeclarations(r *wire.Reader) []Declaration {
 		if r.Err() != nil {
 			return nil
 		}
+		spend(ds[len(ds)-1], each)
 	}
 	if r.Err() != nil {
 		return nil

@@ -48,6 +48,7 @@ type reconciling struct {
 	inSteps bool
 
 	differences []Difference
+	answer      []byte        // the differences, encoded
 	changed     []QueueDef    // the updated queues, as they are afterwards
 	replaced    []Declaration // the updated exchanges, as they were before
 }
@@ -58,7 +59,7 @@ func decodeReconciling(r *wire.Reader) *reconciling {
 
 // apply is Topology.declareCounted, but it first prunes, and updates what differs. Pruning comes first since it makes room under limits.
 func (c *reconciling) apply(had *Topology, ds []Declaration, each func()) (next *Topology, created []QueueDef, err error) {
-	c.differences, c.changed, c.replaced = nil, nil, nil
+	c.differences, c.answer, c.changed, c.replaced = nil, nil, nil, nil
 	if err := checkEach(ds, each, ValidateDeclarations); err != nil {
 		return had, nil, err
 	}
@@ -66,9 +67,11 @@ func (c *reconciling) apply(had *Topology, ds []Declaration, each func()) (next 
 	if next, _, err = had.removeCounted(gone, each); err != nil {
 		return had, nil, err
 	}
-	var missing []Declaration
+	_, _, pruned := next.Size()
+	missing := make([]Declaration, 0, len(ds)) // long slices get their room at once, since growing copies all in one piece
+	c.differences = make([]Difference, 0, len(ds)+len(gone))
 	for _, d := range ds {
-		each()
+		spend(d, each)
 		var differs *engine.PreconditionError
 		switch err := next.Missing([]Declaration{d}); {
 		case errors.As(err, &differs):
@@ -85,12 +88,15 @@ func (c *reconciling) apply(had *Topology, ds []Declaration, each func()) (next 
 		return had, nil, err
 	}
 	_, _, before := had.Size()
-	if _, _, bytes := next.Size(); bytes > max(before, route.MaxBindingBytes) {
+	_, _, bytes := next.Size()
+	if bytes > max(before, route.MaxBindingBytes) {
 		return had, nil, route.TooMany("the declarations", route.MaxBindingBytes, "bytes for all bindings")
 	}
 	for _, d := range gone {
+		each()
 		c.differences = append(c.differences, Difference{Kind: Removed, Declaration: d})
 	}
+	c.answer = appendDifferences(make([]byte, 0, int(before+bytes-2*pruned)+64*len(c.differences)), c.differences, each)
 	return next, created, nil
 }
 
@@ -120,7 +126,7 @@ func (t *Topology) undeclared(p Pruning, ds []Declaration, each func()) (gone []
 	}
 	bindings, queues, schedules := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	for _, d := range ds {
-		each()
+		spend(d, each)
 		switch d := d.(type) {
 		case route.Binding:
 			kind, _ := t.Kind(d.Exchange)
@@ -132,7 +138,7 @@ func (t *Topology) undeclared(p Pruning, ds []Declaration, each func()) (gone []
 		}
 	}
 	for d := range t.Bindings {
-		each()
+		spend(d, each)
 		q, _ := t.Queue(d.Queue)
 		foreign := (q.Transient || q.Expires != 0) && !queues[d.Queue]
 		if !foreign && strings.HasPrefix(d.Queue+d.Destination, p.Prefix) && !bindings[string(d.AppendTo(nil))] {
@@ -150,7 +156,7 @@ func (t *Topology) undeclared(p Pruning, ds []Declaration, each func()) (gone []
 // Rehearse returns what the CmdReconcile of d would do now, and the queues that it would update. It changes nothing. pause is that of
 // Prepare.
 func (m *Machine) Rehearse(d *Draft, pause func()) ([]Difference, []QueueDef, error) {
-	d.makeFrom(m.Topology, everyDraftStep(pause))
+	d.makeFrom(m.Topology, every(draftStep, pause))
 	if d.err != nil {
 		return nil, nil, d.err
 	}
@@ -164,7 +170,7 @@ func (m *Machine) reconcile(d *Draft, out []Effect) (engine.Answer, []Effect) {
 		return answer, out
 	}
 	c := d.reconciling
-	answer.Data = appendDifferences(nil, c.differences)
+	answer.Data = c.answer
 	return answer, m.updateHere(c.changed, c.inSteps, out)
 }
 
@@ -176,13 +182,14 @@ func (d *Draft) rerouting() []Declaration {
 	return slices.Concat(d.ds, d.reconciling.replaced)
 }
 
-// appendDifferences appends the declarations as AppendDeclarations does, and then kind and fields of each.
-func appendDifferences(dst []byte, all []Difference) []byte {
+// appendDifferences appends the declarations as AppendDeclarations does, and then kind and fields of each. It calls each for
+// every unit of its work.
+func appendDifferences(dst []byte, all []Difference, each func()) []byte {
 	ds := make([]Declaration, len(all))
 	for i := range all {
 		ds[i] = all[i].Declaration
 	}
-	dst = AppendDeclarations(dst, ds)
+	dst = appendDeclarationsCounted(dst, ds, func(d Declaration) { spend(d, each) })
 	for _, c := range all {
 		dst = appendFieldDiffs(append(dst, byte(c.Kind)), c.Fields)
 	}

@@ -153,7 +153,7 @@ func (t *Topology) declareCounted(ds []Declaration, each func()) (next *Topology
 	}
 	change := t.edit()
 	for _, d := range ds {
-		each()
+		spend(d, each)
 		switch d := d.(type) {
 		case route.Exchange:
 			err = change.routes.AddExchange(d, change.limits.Exchanges)
@@ -167,9 +167,9 @@ func (t *Topology) declareCounted(ds []Declaration, each func()) (next *Topology
 		}
 	}
 	for _, d := range ds {
-		if d, ok := d.(route.Binding); ok {
-			each()
-			if err := change.routes.AddBinding(d, change.limits.Bindings); err != nil {
+		if b, ok := d.(route.Binding); ok {
+			spend(d, each)
+			if err := change.routes.AddBinding(b, change.limits.Bindings); err != nil {
 				return t, nil, err
 			}
 		}
@@ -312,7 +312,7 @@ func (t *Topology) removeCounted(ds []Declaration, each func()) (next *Topology,
 	change := t.edit()
 	change.routes.Each = each
 	for _, d := range ds {
-		each()
+		spend(d, each)
 		switch d := d.(type) {
 		case route.Exchange:
 			change.routes.RemoveExchange(d.Name)

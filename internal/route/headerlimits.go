@@ -57,3 +57,16 @@ func ValidateHeaderSet(field string, h map[string]any, criteria bool) *engine.In
 	}
 	return nil
 }
+
+// HeaderValueBytes returns how many bytes the values of h take, encoded.
+func HeaderValueBytes(h map[string]any) (size int) {
+	if len(h) == 0 {
+		return 0
+	}
+	var buf [MaxHeaders]string
+	for _, name := range sortedNames(buf[:0], h) {
+		n, _ := headerValueSize(h[name])
+		size += n
+	}
+	return size
+}

@@ -1,0 +1,179 @@
+package bourse
+
+import (
+	"context"
+	"runtime"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// In a cluster every replica of the catalogue drafts a long Declare, Reconcile or Delete before it comes. The proposer sends a copy of the
+// command ahead, in notices, and then a notice for each step. Other commands are applied in between. A draft is no part of the state, so
+// a replica that misses a notice only takes longer for the command.
+
+const (
+	noticeBytes = 256 << 10 // of the command in one notice
+	// mostNoticed is the length of the longest command that is sent ahead. Package replicate refuses a longer one.
+	mostNoticed = 32 << 20
+	// mostAttempts is how often a call tries to begin a draft. Of nodes that do so at the same moment only the first goes on.
+	mostAttempts = 8
+	// keepDraft is how long a replica keeps a draft after its last notice. Its proposer may have died.
+	keepDraft = 5 * time.Second
+)
+
+// replicaDraft is the draft that a replica of the catalogue works on. It is guarded by shard.mu.
+type replicaDraft struct {
+	id     uint64
+	cmd    []byte
+	done   bool
+	step   chan struct{} // makes the goroutine take a step; closed to end it; nil: it was not started
+	paused chan bool     // the goroutine answers each step, with true after the last one
+	stop   func() bool   // stops the timer for keepDraft
+}
+
+// changeReplicas is changeMany for a catalogue that other nodes may have too. Only a cluster whose nodes all take calls drafts.
+func (b *Broker) changeReplicas(ctx context.Context, how durability, long bool, encode func([]byte, instant) []byte) (Answer, error) {
+	s := b.placement.first
+	if err := b.members.enter(ctx); err != nil {
+		return Answer{}, err
+	}
+	if !long || !b.members.shared.Load() {
+		if err := s.awaitNoDraft(ctx); err != nil {
+			return Answer{}, err
+		}
+		return b.change(ctx, how, encode)
+	}
+	select {
+	case b.drafting <- struct{}{}:
+		defer func() { <-b.drafting }()
+	case <-ctx.Done():
+		return Answer{}, ctx.Err()
+	}
+	cmd := encode(nil, 0)
+	giveUp := s.draftReplicas(ctx, cmd)
+	a, err := b.change(ctx, how, retimed(cmd))
+	if err != nil {
+		giveUp()
+	}
+	return a, err
+}
+
+// draftReplicas returns when all replicas have drafted cmd, or when that has failed. The command itself finds any error. The caller
+// must call giveUp if the command may not have been applied.
+func (s *shard) draftReplicas(ctx context.Context, cmd []byte) (giveUp func()) {
+	id := randomID()
+	send := func(verb machine.NoticeVerb, piece []byte) bool {
+		_, err := s.call(ctx, lazily, machine.Notice{Verb: verb, ID: id, Piece: piece}.AppendTo)
+		return err == nil
+	}
+	for range mostAttempts {
+		ok := len(cmd) <= mostNoticed && s.awaitNoDraft(ctx) == nil && send(machine.NoticeBegin, nil)
+		ours, done := s.drafts(id)
+		for rest := cmd; ok && ours && !done; ours, done = s.drafts(id) {
+			if n := min(len(rest), noticeBytes); n > 0 {
+				ok, rest = send(machine.NoticePiece, rest[:n]), rest[n:]
+			} else {
+				ok = send(machine.NoticeStep, nil)
+			}
+		}
+		if !ok || ours {
+			break
+		}
+	}
+	return func() { _ = s.post(machine.Notice{Verb: machine.NoticeEnd, ID: id}.AppendTo) } // an error means that the log is closed
+}
+
+// drafts reports whether this replica has the draft with that id, and whether that is complete.
+func (s *shard) drafts(id uint64) (ours, done bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	d := s.drafted
+	return d != nil && d.id == id, d != nil && d.done
+}
+
+// awaitNoDraft returns when this replica has no draft. A change of the topology would make that begin again.
+func (s *shard) awaitNoDraft(ctx context.Context) error {
+	for {
+		s.mu.Lock()
+		d, turned := s.drafted, s.turned
+		s.mu.Unlock()
+		if d == nil {
+			return nil
+		}
+		if _, ok := await(ctx, turned); !ok {
+			return ctx.Err()
+		}
+	}
+}
+
+// followDraftLocked is called with each command that the catalogue of a cluster has applied.
+func (s *shard) followDraftLocked(cmd []byte) {
+	n, isNotice := machine.NoticeOf(cmd)
+	d := s.drafted
+	switch {
+	case !isNotice:
+		if d != nil && machine.SameButForTime(d.cmd, cmd) {
+			s.dropDraftLocked()
+		}
+		return
+	case n.Verb == machine.NoticeBegin && d == nil && !s.over:
+		d = &replicaDraft{id: n.ID}
+		s.drafted = d
+	case d == nil || d.id != n.ID:
+		return
+	case n.Verb == machine.NoticeEnd:
+		s.dropDraftLocked()
+		return
+	case n.Verb == machine.NoticePiece && d.step == nil:
+		d.cmd = append(d.cmd, n.Piece...)
+	case n.Verb == machine.NoticeStep && !d.done:
+		s.stepDraftLocked(d)
+	}
+	if d.stop != nil {
+		d.stop()
+	}
+	d.stop = s.b.clock.AfterFunc(keepDraft, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.drafted == d {
+			s.dropDraftLocked()
+		}
+	})
+}
+
+// stepDraftLocked takes one step. The work has a goroutine, whose stack says how far it has come. That runs only while this one waits
+// for it with mu. iter.Pull would do the same, but it ends the program if a goroutine that is locked to its thread closes the broker.
+func (s *shard) stepDraftLocked(d *replicaDraft) {
+	if d.step != nil {
+		d.step <- struct{}{}
+	} else {
+		d.step, d.paused = make(chan struct{}), make(chan bool)
+		m, cmd := s.m, slices.Clip(d.cmd)
+		s.starts.Go(func() { // ends with the work, or by dropDraftLocked
+			m.PrepareNoticed(cmd, mostDrafts, func() {
+				d.paused <- false
+				if _, more := <-d.step; !more {
+					runtime.Goexit()
+				}
+			})
+			d.paused <- true
+		})
+	}
+	d.done = <-d.paused
+}
+
+// dropDraftLocked ends the draft of this replica, if it has one.
+func (s *shard) dropDraftLocked() {
+	d := s.drafted
+	if d == nil {
+		return
+	}
+	if d.stop(); d.step != nil {
+		close(d.step)
+	}
+	s.m.Prepare(nil, nil)
+	s.drafted = nil
+	s.turnLocked()
+}

@@ -1,0 +1,200 @@
+package replicate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// Goal: no command goes over thousands of declarations on any replica of the catalogue, and a replica that makes no drafts, as in an
+// earlier release, comes to the same state. Method: the replicas count the work that commands have done themselves. The clocks stand
+// still, so no draft is dropped on a slow computer.
+
+// drafted is three brokers, and a machine of the test that gets the log of the catalogue and nothing else.
+type drafted struct {
+	*meddled
+	clocks []*bourse.TestClock
+	plain  *mirror
+}
+
+func startDrafted(t *testing.T) (*drafted, *callers) {
+	b, c := &drafted{meddled: &meddled{brokers: &brokers{cluster: newCluster(t, 30*time.Millisecond)}}}, newCallers(t)
+	c.ok(b.start())
+	t.Cleanup(func() { b.closeAll(t) })
+	b.plain = &mirror{m: machine.NewMachine(machine.RoleCatalogue, machine.NewTopology(machine.TopologyLimits{}))}
+	start := time.Now()
+	for i, n := range b.nodes {
+		firstLeads(n)
+		e, clock := &tapped{member: n, machines: map[uint64]bourse.Machine{}}, bourse.NewTestClock(start)
+		var use bourse.Engine = meddledNode{e, b.meddled}
+		if i == 0 {
+			use = mirroredCatalogue{meddledNode{e, b.meddled}, b.plain}
+		}
+		broker, err := bourse.NewBroker(c.ctx, bourse.Options{Engine: use, Clock: clock})
+		c.ok(err)
+		b.engines, b.clocks, b.all, c.all = append(b.engines, e), append(b.clocks, clock), append(b.all, broker), append(c.all, broker)
+	}
+	for range c.all {
+		c.declare(bourse.Queue{Name: c.q}) // all have joined
+	}
+	return b, c
+}
+
+type mirroredCatalogue struct {
+	meddledNode
+	to *mirror
+}
+
+func (e mirroredCatalogue) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
+	if shard == 1 {
+		m = mirrored{m, e.to}
+	}
+	return e.meddledNode.Open(ctx, shard, m)
+}
+
+// catalogue calls look with the shard of the catalogue at a node, once that is current.
+func (b *drafted) catalogue(c *callers, i int, look func(shard reflect.Value)) {
+	b.nodes[i].mu.Lock()
+	l := b.nodes[i].logs[1]
+	b.nodes[i].mu.Unlock()
+	c.ok(l.CatchUp(c.ctx))
+	l.replica.run.Lock()
+	defer l.replica.run.Unlock()
+	m := l.replica.machine
+	if outer, ok := m.(mirrored); ok {
+		m = outer.Machine
+	}
+	look(reflect.ValueOf(m).Elem())
+}
+
+// undrafted returns the most work that commands have done themselves on one replica.
+func (b *drafted) undrafted(c *callers) (most int64) {
+	for i := range b.nodes {
+		b.catalogue(c, i, func(s reflect.Value) { most = max(most, s.FieldByName("m").Elem().FieldByName("undrafted").Int()) })
+	}
+	return most
+}
+
+// agree compares the topologies of all replicas with that of the machine without drafts.
+func (b *drafted) agree(c *callers) {
+	c.Helper()
+	for i, e := range b.engines {
+		b.catalogue(c, i, func(reflect.Value) {})
+		m, err := machine.DecodeMachine(e.snapshot(c.T, 1), func(bourse.Ref) {})
+		c.ok(err)
+		b.plain.mu.Lock()
+		want := b.plain.m.Topology
+		b.plain.mu.Unlock()
+		if string(m.Topology.AppendTo(nil)) != string(want.AppendTo(nil)) || m.Topology.Reroutes != want.Reroutes {
+			c.Fatalf("node %d has another topology", i+1)
+		}
+	}
+}
+
+// bindings returns a topic exchange and so many bindings that the command takes several notices.
+func bindings(exchange, queue string) []bourse.Declaration {
+	ds := []bourse.Declaration{bourse.Exchange{Name: exchange, Kind: bourse.Topic}}
+	for i := range 1500 {
+		ds = append(ds, bourse.Binding{Exchange: exchange, Queue: queue, Key: fmt.Sprintf("a.%0200d", i)})
+	}
+	return ds
+}
+
+// atStep calls f when the fourth step from now on is proposed. The command is decoded by then. The step is dropped if f says so.
+func (b *drafted) atStep(f func() (drop bool)) {
+	var steps atomic.Int64
+	hook := func(_ uint64, cmd []byte) bool {
+		n, ok := machine.NoticeOf(cmd)
+		return ok && n.Verb == machine.NoticeStep && steps.Add(1) == 4 && f()
+	}
+	b.drops.Store(&hook)
+}
+
+func TestLongDeclareIsDraftedEverywhere(t *testing.T) {
+	t.Parallel()
+	b, c := startDrafted(t)
+	ds, before := bindings(c.x, c.q), b.undrafted(c)
+	c.is(c.next().Declare(c.ctx, ds[1:]...), bourse.ErrNoExchange)
+	c.declare(append(ds, bourse.Queue{Name: c.r, Shards: 2})...)
+	c.ok(c.next().Check(ds...))
+	b.agree(c)
+	c.ok(c.next().Delete(c.ctx, ds[0]))
+	changes, err := c.next().Reconcile(c.ctx, bourse.ReconcileOptions{}, ds...)
+	c.equal("1501 <nil>", len(changes), err)
+	changes, err = c.next().Reconcile(c.ctx, bourse.ReconcileOptions{Prune: true}, ds[:2]...)
+	c.equal("1499 <nil>", len(changes), err)
+	b.agree(c)
+
+	// Instances that start together.
+	errs := make([]error, 6)
+	together(len(errs), func(i int) { errs[i] = b.at(i%3).Declare(c.ctx, bindings(fmt.Sprint(c.x, i%4), c.q)...) })
+	c.ok(errors.Join(errs...))
+	b.agree(c)
+	c.equal("0", b.undrafted(c)-before)
+}
+
+func TestDraftBeginsAgainAfterAnUpdate(t *testing.T) {
+	t.Parallel()
+	b, c := startDrafted(t)
+	before := b.undrafted(c)
+	b.atStep(func() bool {
+		c.ok(b.at(1).Update(c.ctx, bourse.Queue{Name: c.q, MaxRetries: 1}))
+		return false
+	})
+	c.ok(b.at(0).Declare(c.ctx, bindings(c.x, c.q)...))
+	c.ok(b.at(2).Check(bourse.Queue{Name: c.q, MaxRetries: 1}))
+	b.agree(c)
+	c.equal("0", b.undrafted(c)-before)
+}
+
+// A draft that is left unfinished must not keep others from declaring.
+func TestUnfinishedDraftEnds(t *testing.T) {
+	t.Parallel()
+	b, c := startDrafted(t)
+	ds := bindings(c.x, c.q)
+
+	// The caller gives up.
+	ctx, cancel := context.WithCancel(c.ctx)
+	defer cancel()
+	b.atStep(func() bool { cancel(); return false })
+	err := b.at(0).Declare(ctx, ds...)
+	c.equal("true false", errors.Is(err, context.Canceled), errors.Is(err, bourse.ErrUnknownOutcome))
+	c.ok(b.at(0).Declare(c.ctx, bourse.Exchange{Name: "first"}))
+	c.is(b.at(1).Check(ds[0]), bourse.ErrNoExchange)
+
+	// The proposer falls silent. Others wait, until the time for that is over.
+	silent, goOn := make(chan struct{}), make(chan struct{})
+	b.atStep(func() bool { close(silent); <-goOn; return true })
+	var calls sync.WaitGroup
+	resume := sync.OnceFunc(func() { close(goOn); calls.Wait() })
+	defer resume()
+	calls.Go(func() { err = b.at(0).Declare(c.ctx, ds...) })
+	<-silent
+	b.catalogue(c, 1, func(reflect.Value) {})
+	c.is(b.at(1).Declare(c.briefly(), bourse.Exchange{Name: "early"}), context.DeadlineExceeded)
+	c.is(b.at(1).Check(bourse.Exchange{Name: "early"}), bourse.ErrNoExchange)
+	b.clocks[1].Advance(5 * time.Second)
+	c.ok(b.at(1).Declare(c.ctx, bourse.Exchange{Name: "late"}))
+
+	// Its step is lost, and the command does the work itself.
+	resume()
+	c.ok(err)
+	c.ok(b.at(2).Check(ds...))
+	b.agree(c)
+
+	// A node closes in the middle of a draft.
+	b.atStep(func() bool {
+		b.catalogue(c, 2, func(reflect.Value) {})
+		b.close(t, 2)
+		return false
+	})
+	c.ok(b.at(0).Declare(c.ctx, bindings(c.r, c.q)...))
+}
