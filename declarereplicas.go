@@ -10,8 +10,8 @@ import (
 )
 
 // In a cluster every replica of the catalogue drafts a long Declare, Reconcile or Delete before it comes. The proposer sends a copy of the
-// command ahead, in notices, and then a notice for each step. Other commands are applied in between. A draft is no part of the state, so
-// a replica that misses a notice only takes longer for the command.
+// command ahead, in notices, and then a notice for each step. Other commands are applied in between. A draft is no part of the state. A
+// replica that misses a notice does the command in one piece, with the same result.
 
 const (
 	noticeBytes = 256 << 10 // of the command in one notice
@@ -19,7 +19,8 @@ const (
 	mostNoticed = 32 << 20
 	// mostAttempts is how often a call tries to begin a draft. Of nodes that do so at the same moment only the first goes on.
 	mostAttempts = 8
-	// keepDraft is how long a replica keeps a draft after its last notice. Its proposer may have died.
+	// keepDraft is how long a replica keeps a draft after its last notice. Its proposer may have died. The time of the log counts, so
+	// that a replay does not bring the draft back. A timer is for a log that stands still.
 	keepDraft = 5 * time.Second
 )
 
@@ -27,6 +28,7 @@ const (
 type replicaDraft struct {
 	id     uint64
 	cmd    []byte
+	heard  instant // the time of the machine at its last notice
 	done   bool
 	step   chan struct{} // makes the goroutine take a step; closed to end it; nil: it was not started
 	paused chan bool     // the goroutine answers each step, with true after the last one
@@ -39,9 +41,10 @@ func (b *Broker) changeReplicas(ctx context.Context, how durability, long bool, 
 	if err := b.members.enter(ctx); err != nil {
 		return Answer{}, err
 	}
+	late := func() (Answer, error) { return Answer{}, errorf("%w: %w", ErrNoQuorum, ctx.Err()) } // as enter says it
 	if !long || !b.members.shared.Load() {
-		if err := s.awaitNoDraft(ctx); err != nil {
-			return Answer{}, err
+		if !s.awaitNoDraft(ctx) {
+			return late()
 		}
 		return b.change(ctx, how, encode)
 	}
@@ -49,27 +52,24 @@ func (b *Broker) changeReplicas(ctx context.Context, how durability, long bool, 
 	case b.drafting <- struct{}{}:
 		defer func() { <-b.drafting }()
 	case <-ctx.Done():
-		return Answer{}, ctx.Err()
+		return late()
 	}
-	cmd := encode(nil, 0)
-	giveUp := s.draftReplicas(ctx, cmd)
-	a, err := b.change(ctx, how, retimed(cmd))
-	if err != nil {
-		giveUp()
+	id, cmd := randomID(), encode(nil, 0)
+	defer func() { _ = s.post(machine.Notice{Verb: machine.NoticeEnd, ID: id}.AppendTo) }() // an error means that the log is closed
+	if s.draftReplicas(ctx, id, cmd); ctx.Err() != nil {
+		return late()
 	}
-	return a, err
+	return b.change(ctx, how, retimed(cmd))
 }
 
-// draftReplicas returns when all replicas have drafted cmd, or when that has failed. The command itself finds any error. The caller
-// must call giveUp if the command may not have been applied.
-func (s *shard) draftReplicas(ctx context.Context, cmd []byte) (giveUp func()) {
-	id := randomID()
+// draftReplicas returns when all replicas have drafted cmd, or when that has failed. The command itself finds any error.
+func (s *shard) draftReplicas(ctx context.Context, id uint64, cmd []byte) {
 	send := func(verb machine.NoticeVerb, piece []byte) bool {
 		_, err := s.call(ctx, lazily, machine.Notice{Verb: verb, ID: id, Piece: piece}.AppendTo)
 		return err == nil
 	}
 	for range mostAttempts {
-		ok := len(cmd) <= mostNoticed && s.awaitNoDraft(ctx) == nil && send(machine.NoticeBegin, nil)
+		ok := len(cmd) <= mostNoticed && s.awaitNoDraft(ctx) && send(machine.NoticeBegin, nil)
 		ours, done := s.drafts(id)
 		for rest := cmd; ok && ours && !done; ours, done = s.drafts(id) {
 			if n := min(len(rest), noticeBytes); n > 0 {
@@ -79,10 +79,9 @@ func (s *shard) draftReplicas(ctx context.Context, cmd []byte) (giveUp func()) {
 			}
 		}
 		if !ok || ours {
-			break
+			return
 		}
 	}
-	return func() { _ = s.post(machine.Notice{Verb: machine.NoticeEnd, ID: id}.AppendTo) } // an error means that the log is closed
 }
 
 // drafts reports whether this replica has the draft with that id, and whether that is complete.
@@ -93,17 +92,17 @@ func (s *shard) drafts(id uint64) (ours, done bool) {
 	return d != nil && d.id == id, d != nil && d.done
 }
 
-// awaitNoDraft returns when this replica has no draft. A change of the topology would make that begin again.
-func (s *shard) awaitNoDraft(ctx context.Context) error {
+// awaitNoDraft waits until this replica has no draft, which a change of the topology would make begin again. False: ctx has ended.
+func (s *shard) awaitNoDraft(ctx context.Context) bool {
 	for {
 		s.mu.Lock()
 		d, turned := s.drafted, s.turned
 		s.mu.Unlock()
 		if d == nil {
-			return nil
+			return true
 		}
 		if _, ok := await(ctx, turned); !ok {
-			return ctx.Err()
+			return false
 		}
 	}
 }
@@ -111,6 +110,10 @@ func (s *shard) awaitNoDraft(ctx context.Context) error {
 // followDraftLocked is called with each command that the catalogue of a cluster has applied.
 func (s *shard) followDraftLocked(cmd []byte) {
 	n, isNotice := machine.NoticeOf(cmd)
+	begins := isNotice && n.Verb == machine.NoticeBegin
+	if d := s.drafted; d != nil && (s.m.Now-d.heard >= instant(keepDraft) || begins && n.ID == d.id) {
+		s.dropDraftLocked()
+	}
 	d := s.drafted
 	switch {
 	case !isNotice:
@@ -118,7 +121,7 @@ func (s *shard) followDraftLocked(cmd []byte) {
 			s.dropDraftLocked()
 		}
 		return
-	case n.Verb == machine.NoticeBegin && d == nil && !s.over:
+	case begins && d == nil && !s.over:
 		d = &replicaDraft{id: n.ID}
 		s.drafted = d
 	case d == nil || d.id != n.ID:
@@ -134,6 +137,7 @@ func (s *shard) followDraftLocked(cmd []byte) {
 	if d.stop != nil {
 		d.stop()
 	}
+	d.heard = s.m.Now
 	d.stop = s.b.clock.AfterFunc(keepDraft, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -143,8 +147,8 @@ func (s *shard) followDraftLocked(cmd []byte) {
 	})
 }
 
-// stepDraftLocked takes one step. The work has a goroutine, whose stack says how far it has come. That runs only while this one waits
-// for it with mu. iter.Pull would do the same, but it ends the program if a goroutine that is locked to its thread closes the broker.
+// stepDraftLocked takes one step. The work runs on a goroutine of its own, but only while the caller holds mu and waits for it.
+// iter.Pull would do the same, but it ends the program if a goroutine that is locked to its thread closes the broker.
 func (s *shard) stepDraftLocked(d *replicaDraft) {
 	if d.step != nil {
 		d.step <- struct{}{}

@@ -25,7 +25,7 @@ const MaxGroups = 1024
 const (
 	defaultGroups = 32
 	// applyWorkers is how many goroutines apply entries. The library gives each the shards whose numbers leave the same remainder.
-	// So the catalogue has one to itself while no group has a number above this one.
+	// So the catalogue has one to itself while no group has a number above this one. Its commands are the longest.
 	applyWorkers = defaultGroups + 2
 )
 

@@ -207,7 +207,7 @@ func TestNodeThatLagsSaysNothingStale(t *testing.T) {
 	c.drain(c.q, "new d e f")
 }
 
-// A large Declare keeps the catalogue busy for a second.
+// A large Declare keeps a catalogue busy for a second if that has missed its draft.
 func TestBusyCatalogueHoldsUpNoQueue(t *testing.T) {
 	t.Parallel()
 	b := startBrokersWith(t, firstLeads)

@@ -166,7 +166,7 @@ func TestUnfinishedDraftEnds(t *testing.T) {
 	defer cancel()
 	b.atStep(func() bool { cancel(); return false })
 	err := b.at(0).Declare(ctx, ds...)
-	c.equal("true false", errors.Is(err, context.Canceled), errors.Is(err, bourse.ErrUnknownOutcome))
+	c.equal("true true false", errors.Is(err, context.Canceled), errors.Is(err, bourse.ErrNoQuorum), errors.Is(err, bourse.ErrUnknownOutcome))
 	c.ok(b.at(0).Declare(c.ctx, bourse.Exchange{Name: "first"}))
 	c.is(b.at(1).Check(ds[0]), bourse.ErrNoExchange)
 
@@ -177,7 +177,11 @@ func TestUnfinishedDraftEnds(t *testing.T) {
 	resume := sync.OnceFunc(func() { close(goOn); calls.Wait() })
 	defer resume()
 	calls.Go(func() { err = b.at(0).Declare(c.ctx, ds...) })
-	<-silent
+	select {
+	case <-silent:
+	case <-c.ctx.Done():
+		t.Fatal("the call has taken no steps")
+	}
 	b.catalogue(c, 1, func(reflect.Value) {})
 	c.is(b.at(1).Declare(c.briefly(), bourse.Exchange{Name: "early"}), context.DeadlineExceeded)
 	c.is(b.at(1).Check(bourse.Exchange{Name: "early"}), bourse.ErrNoExchange)
@@ -190,6 +194,12 @@ func TestUnfinishedDraftEnds(t *testing.T) {
 	c.ok(b.at(2).Check(ds...))
 	b.agree(c)
 
+	// A piece is lost, so the command is not the one of the draft.
+	hook := func(_ uint64, cmd []byte) bool { n, _ := machine.NoticeOf(cmd); return n.Verb == machine.NoticePiece }
+	b.drops.Store(&hook)
+	c.ok(b.at(0).Declare(c.ctx, bindings("short", c.q)...))
+	c.ok(b.at(0).Declare(c.ctx, bourse.Exchange{Name: "next"}))
+
 	// A node closes in the middle of a draft.
 	b.atStep(func() bool {
 		b.catalogue(c, 2, func(reflect.Value) {})
@@ -197,4 +207,30 @@ func TestUnfinishedDraftEnds(t *testing.T) {
 		return false
 	})
 	c.ok(b.at(0).Declare(c.ctx, bindings(c.r, c.q)...))
+}
+
+// A log can have a draft without an end. The node that replays it must not wait for that again.
+func TestReplayBringsNoDraftBack(t *testing.T) {
+	t.Parallel()
+	b, c := startDrafted(t)
+	hook := func(_ uint64, cmd []byte) bool {
+		n, ok := machine.NoticeOf(cmd)
+		return ok && n.Verb != machine.NoticeBegin
+	}
+	b.drops.Store(&hook)
+	c.ok(b.at(0).Declare(c.ctx, bindings(c.x, c.q)...))
+	for i, clock := range b.clocks {
+		b.catalogue(c, i, func(reflect.Value) {})
+		clock.Advance(time.Minute)
+	}
+	c.ok(b.at(0).Declare(c.ctx, bourse.Exchange{Name: "later"}))
+
+	b.close(t, 2)
+	b.nodes[2] = nil
+	c.ok(b.start())
+	firstLeads(b.nodes[2])
+	var err error
+	b.all[2], err = bourse.NewBroker(c.ctx, bourse.Options{Engine: b.nodes[2], Clock: b.clocks[2]})
+	c.ok(err)
+	c.ok(b.at(2).Declare(c.ctx, bourse.Exchange{Name: "again"}))
 }

@@ -21,7 +21,7 @@ type NoticeVerb byte
 
 // The values are part of the data format.
 const (
-	NoticeBegin NoticeVerb = 1 + iota // begin it, unless there is another
+	NoticeBegin NoticeVerb = 1 + iota // begin it, or begin it again, unless there is another
 	NoticePiece                       // append Piece to its command
 	NoticeStep                        // work on it up to the next pause
 	NoticeEnd                         // drop it
@@ -53,8 +53,8 @@ func SameButForTime(a, b []byte) bool {
 // noticedPauses is how many pauses of Prepare make one step in a cluster, where a step takes a commit.
 const noticedPauses = 4
 
-// PrepareNoticed is NewDraft and Prepare for a command that came in notices. It begins again if the topology has changed meanwhile, but
-// no more often than tries. It does nothing for a command that does not decode.
+// PrepareNoticed is NewDraft and Prepare for a command that came in notices. It begins again if the topology has changed meanwhile, up
+// to tries attempts in all. It does nothing for a command that does not decode.
 func (m *Machine) PrepareNoticed(cmd []byte, tries int, pause func()) {
 	pause = every(noticedPauses, pause)
 	d, err := decodeDraft(m.Role, cmd, pause)

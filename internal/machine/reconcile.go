@@ -44,8 +44,9 @@ func AppendReconcile(dst []byte, at Instant, p Pruning, inSteps bool, session Se
 
 // reconciling is what a Draft of a CmdReconcile has beyond that of a CmdDeclare.
 type reconciling struct {
-	pruning Pruning
-	inSteps bool
+	pruning   Pruning
+	inSteps   bool
+	rehearsal bool // it needs no answer
 
 	differences []Difference
 	answer      []byte        // the differences, encoded
@@ -96,7 +97,9 @@ func (c *reconciling) apply(had *Topology, ds []Declaration, each func()) (next 
 		each()
 		c.differences = append(c.differences, Difference{Kind: Removed, Declaration: d})
 	}
-	c.answer = appendDifferences(make([]byte, 0, int(before+bytes-2*pruned)+64*len(c.differences)), c.differences, each)
+	if !c.rehearsal {
+		c.answer = appendDifferences(make([]byte, 0, int(before+bytes-2*pruned)+64*len(c.differences)), c.differences, each)
+	}
 	return next, created, nil
 }
 
@@ -154,8 +157,9 @@ func (t *Topology) undeclared(p Pruning, ds []Declaration, each func()) (gone []
 }
 
 // Rehearse returns what the CmdReconcile of d would do now, and the queues that it would update. It changes nothing. pause is that of
-// Prepare.
+// Prepare. d is of no other use afterwards.
 func (m *Machine) Rehearse(d *Draft, pause func()) ([]Difference, []QueueDef, error) {
+	d.reconciling.rehearsal = true
 	d.makeFrom(m.Topology, every(draftStep, pause))
 	if d.err != nil {
 		return nil, nil, d.err
