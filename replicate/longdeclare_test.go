@@ -166,7 +166,8 @@ func TestUnfinishedDraftEnds(t *testing.T) {
 	defer cancel()
 	b.atStep(func() bool { cancel(); return false })
 	err := b.at(0).Declare(ctx, ds...)
-	c.equal("true true false", errors.Is(err, context.Canceled), errors.Is(err, bourse.ErrNoQuorum), errors.Is(err, bourse.ErrUnknownOutcome))
+	c.is(err, context.Canceled)
+	c.equal("true false", errors.Is(err, bourse.ErrNoQuorum), errors.Is(err, bourse.ErrUnknownOutcome))
 	c.ok(b.at(0).Declare(c.ctx, bourse.Exchange{Name: "first"}))
 	c.is(b.at(1).Check(ds[0]), bourse.ErrNoExchange)
 
