@@ -219,3 +219,12 @@ func Seated(b *Broker) int {
 
 // RefuseProposals makes the log refuse as it does during Close.
 func RefuseProposals(b *Broker) { b.convoys.log.closed.Store(true) }
+
+// HasSlab reports whether a transient queue has taken a slab for its commands.
+func HasSlab(b *Broker, queue string) bool {
+	def, _ := b.topology.Load().Queue(queue)
+	l, _ := b.placement.of(def.ID).log.(*memoryLog)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.open != nil
+}

@@ -104,8 +104,13 @@ func (l *memoryLog) apply(ps []Proposal) {
 	l.entries, l.slabs = l.entries[:0], l.slabs[:0]
 }
 
-// write encodes p into the open slab or, if that has no room, into memory of its own.
+// write encodes p into the open slab or, if that has no room, into memory of its own. A new log takes no slab.
 func (l *memoryLog) write(p Proposal) ([]byte, *memorySlab) {
+	if l.renewed == 0 && l.open == nil { // up to its first message, which is the last of many a reply queue
+		cmd := p.AppendTo(nil)
+		l.large += int64(len(cmd))
+		return cmd, nil
+	}
 	if l.open == nil || len(l.open.rest) < min(l.usual, slabMost) {
 		l.renew()
 	}

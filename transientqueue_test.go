@@ -383,3 +383,19 @@ func TestTransientMemoryIsUsedAgain(t *testing.T) {
 	require.Equal(t, publishers*batches*batch, len(seen))
 	require.NoError(t, b.Check())
 }
+
+// A program may have thousands of reply queues, each for one message.
+func TestTransientQueueTakesNoSlabWhileEmpty(t *testing.T) {
+	b := open(t, bourse.Options{}, bourse.Queue{Name: "q", Transient: true})
+	s := consume(t, b, "q", 10)
+	send(t, b, "q", "first")
+	require.False(t, bourse.HasSlab(b, "q"))
+	send(t, b, "q", "second")
+	require.True(t, bourse.HasSlab(b, "q"))
+	for _, want := range []string{"first", "second"} {
+		d := next(t, s)
+		require.Equal(t, want, string(d.Body))
+		require.NoError(t, d.AckSync(ctx))
+	}
+	require.Zero(t, b.Stats().Memory.Transient)
+}
