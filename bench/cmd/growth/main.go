@@ -57,6 +57,7 @@ const allowedInTrees = 2
 // figures are what was measured at one size.
 type figures struct {
 	operation time.Duration // of one, in the fastest round
+	slower    float64       // the median, over the rounds, of its time as a multiple of that at the first size
 	memory    float64       // bytes of heap for each thing
 	log       float64       // bytes of log for each thing
 	directory int64         // bytes of its files after Close
@@ -78,7 +79,7 @@ func run(o options, out io.Writer) error {
 			return fmt.Errorf("%s: %w", t.name, err)
 		}
 		for i, f := range all {
-			slower, larger := ratio(float64(f.operation), float64(all[0].operation)), ratio(f.memory, all[0].memory)
+			slower, larger := f.slower, ratio(f.memory, all[0].memory)
 			_, _ = fmt.Fprintf(w, "%s\t%d\t%v\t%s\t%.0f B\t%s\t%.0f B\t%d MiB\t%v\t%s\t\n", t.name, t.count*steps[i],
 				f.operation.Round(10*time.Nanosecond), mark(slower), f.memory, mark(larger), f.log, f.directory>>20,
 				f.open.Round(100*time.Microsecond), mark(ratio(float64(f.open)/float64(steps[i]), float64(all[0].open))))
@@ -108,7 +109,7 @@ func mark(r float64) string {
 }
 
 // measure fills a broker for each size. Operations are timed in brokers without a disk, whose syncs would hide what the broker does, in
-// turns, so that a noisy machine hurts all sizes alike, and the fastest round of each counts.
+// turns, so that a noisy machine hurts all sizes alike. Sizes are compared within a round, since the fastest one is a matter of luck.
 func measure(o options, t *thing) (all [len(steps)]figures, err error) {
 	var sites []*site
 	defer func() {
@@ -143,7 +144,12 @@ func measure(o options, t *thing) (all [len(steps)]figures, err error) {
 		}
 	}
 	for i := range took {
-		all[i].operation = slices.Min(took[i])
+		var ratios []float64
+		for round, d := range took[i] {
+			ratios = append(ratios, ratio(float64(d), float64(took[0][round])))
+		}
+		slices.Sort(ratios)
+		all[i].operation, all[i].slower = slices.Min(took[i]), ratios[len(ratios)/2]
 	}
 	return all, nil
 }
