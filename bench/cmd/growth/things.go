@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -137,6 +138,7 @@ func refilled(s *site) error {
 	if err := s.Declare(ctx, bourse.Queue{Name: "work"}); err != nil {
 		return err
 	}
+	defer runtime.GC() // or the collection of this garbage would fall into the one call that is timed next
 	return publish(s, n, plain)
 }
 
