@@ -74,11 +74,6 @@ func TestSoak(t *testing.T) {
 		}
 	}
 	most := first.heap + first.heap/20 + 512<<10
-	// A round can leave half a MiB in buffers that the next one replaces. What has leaked stays.
-	for end := rounds + 10; last.heap > most && rounds < end; rounds++ {
-		soakRound(t, b, rng, n, &published)
-		last = rested(t, b, dir, segment)
-	}
 	for deadline := time.Now().Add(patience.Limit); time.Now().Before(deadline); last = rested(t, b, dir, segment) {
 		if last.goroutines <= first.goroutines && last.descriptors <= first.descriptors && last.heap <= most {
 			break // else something was still on its way out
