@@ -21,6 +21,10 @@ func (Schedule) declaration() {}
 // them or none, and returns when that is durable. In a cluster every node then routes by them. For that a new Binding
 // waits for all nodes, and for one that has just died until its lease is over.
 //
+// A call with more than about a thousand declarations works in steps, and messages go on meanwhile. Other calls of
+// Declare, Reconcile and Delete wait for it, in a cluster at all nodes. If ctx ends during that wait nothing has changed,
+// and in a cluster the error matches ErrNoQuorum.
+//
 // Errors: an *InvalidError names the field that breaks a rule. A *PreconditionError names the fields in which an
 // existing declaration differs, or in which two of the same name in this call differ. ErrNotFound and ErrNoExchange say
 // that an end of a binding does not exist, and ErrTooMany that a limit is reached, such as MaxBindings, MaxBindingBytes

@@ -9,9 +9,10 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// In a cluster every replica of the catalogue drafts a long Declare, Reconcile or Delete before it comes. The proposer sends a copy of the
-// command ahead, in notices, and then a notice for each step. Other commands are applied in between. A draft is no part of the state. A
-// replica that misses a notice does the command in one piece, with the same result.
+// A large Declare, Reconcile or Delete in a cluster. Each replica of the catalogue works out the next topology in steps, before the command
+// comes. That work is a draft. The proposer directs it by notices: first they carry a copy of the command, and then each orders one step.
+// Other commands are applied in between. A draft is no part of the state, so a replica without one does the command in one piece, with the
+// same result.
 
 const (
 	noticeBytes = 256 << 10 // of the command in one notice
@@ -35,7 +36,7 @@ type replicaDraft struct {
 	stop   func() bool   // stops the timer for keepDraft
 }
 
-// changeReplicas is changeMany for a catalogue that other nodes may have too. Only a cluster whose nodes all take calls drafts.
+// changeReplicas is changeMany for a catalogue that other nodes may have too. Drafts are made only if all nodes take calls.
 func (b *Broker) changeReplicas(ctx context.Context, how durability, long bool, encode func([]byte, instant) []byte) (Answer, error) {
 	s := b.placement.first
 	if err := b.members.enter(ctx); err != nil {
@@ -92,7 +93,7 @@ func (s *shard) drafts(id uint64) (ours, done bool) {
 	return d != nil && d.id == id, d != nil && d.done
 }
 
-// awaitNoDraft waits until this replica has no draft, which a change of the topology would make begin again. False: ctx has ended.
+// awaitNoDraft waits until this replica has no draft, since a change of the topology would spoil it. It returns false if ctx ends.
 func (s *shard) awaitNoDraft(ctx context.Context) bool {
 	for {
 		s.mu.Lock()

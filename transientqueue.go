@@ -106,7 +106,7 @@ func (l *memoryLog) apply(ps []Proposal) {
 
 // write encodes p into the open slab or, if that has no room, into memory of its own. A new log takes no slab.
 func (l *memoryLog) write(p Proposal) ([]byte, *memorySlab) {
-	if l.renewed == 0 && l.open == nil { // up to its first message, which is the last of many a reply queue
+	if l.renewed == 0 && l.open == nil { // up to the first message; a reply queue often gets no second one
 		cmd := p.AppendTo(nil)
 		l.large += int64(len(cmd))
 		return cmd, nil
