@@ -1,13 +1,16 @@
 package storage
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+	"slices"
+)
 
 // batch is a series of records that are written, synced and reported together.
 type batch struct {
-	// owners are the payloads of the records of kindData, in log order. The other fields of Committed are read from the
+	// owners has an element for each record of kindData, in log order. The other fields of Committed are read from the
 	// headers of the records. So these need no second copy that would also travel from the processor of Append to that
 	// of the committer.
-	owners   []Payload
+	owners   []owner
 	pieces   []piece
 	last     uint64   // sequence of its last record
 	end      Position // behind its last record
@@ -19,6 +22,13 @@ type batch struct {
 	moves    []Committed
 	unsealed []unsealed
 	err      error
+}
+
+// owner is the payload of a record, and where that record begins.
+type owner struct {
+	payload Payload
+	chunk   *chunk
+	from    int
 }
 
 // unsealed is a record whose payload is not filled in yet.
@@ -41,20 +51,14 @@ func (p *piece) first() int {
 	return p.from
 }
 
-// appendTo appends the records that have owners to told.
+// appendTo appends the records that have owners to told. Reading a header is mostly a cache miss. Each owner has the position of its
+// record, so these misses can overlap.
 func (b *batch) appendTo(told []Committed) []Committed {
-	owners := b.owners
-	for n := range b.pieces {
-		p := &b.pieces[n]
-		for i := p.first(); i < p.to; {
-			r := p.chunk.mem[i:]
-			if kind(r[20]) == kindData {
-				told = append(told, Committed{})
-				p.chunk.commit(i, owners[0], &told[len(told)-1])
-				owners = owners[1:]
-			}
-			i += recordSize(int(binary.LittleEndian.Uint32(r[4:])))
-		}
+	n := len(told)
+	told = slices.Grow(told, len(b.owners))[:n+len(b.owners)]
+	for i := range b.owners {
+		o := &b.owners[i]
+		o.chunk.commit(o.from, o.payload, &told[n+i])
 	}
 	return told
 }

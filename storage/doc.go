@@ -93,6 +93,9 @@
 // If a write ends in a new block, the writer first fills that block with zeros. Otherwise the system would read the block
 // from the disk before it changes a part of it.
 //
+// On Linux the writer starts the writeback of each large piece of a batch that will be synced. That makes nothing durable: the system
+// could do the same at any time. The sync follows as always, and has less to wait for.
+//
 // Free disk space is looked at when segments are prepared, so once a segment. Below Options.MinFree records that add
 // data are refused although prepared segments are left, and the log gives back the space that it can do without.
 // Payloads that say they move a message (Mover) still go in there, unlike on a full disk. A dead message keeps its
@@ -105,7 +108,7 @@
 //
 // # Files
 //
-//	wal.go                   Append, batches, reporting: group commit
+//	wal.go                   Append, AppendMany, batches, reporting: group commit
 //	writesync.go             the writer and the syncer; BeforeWrite
 //	batch.go, cache.go       records on their way to the disk; the cache of recent ones
 //	record.go, version.go    the format of segments and records

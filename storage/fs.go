@@ -63,6 +63,13 @@ type aheadFile interface {
 	ReadAhead(off, n int64)
 }
 
+// backFile is an optional extension of File: it can be told what will be synced soon.
+type backFile interface {
+	// WriteBack starts to write n bytes from off on to the disk. It waits at most for room in the disk's queue, and makes
+	// nothing durable.
+	WriteBack(off, n int64) error
+}
+
 // takenFile is an optional extension of File: it can tell how much of the disk it has.
 type takenFile interface {
 	// Taken returns the size of its blocks in bytes, as far as they are allocated.
@@ -229,6 +236,9 @@ func (f osFile) Sync() error { return datasync(f.File) }
 
 // ReadAhead implements aheadFile. An error does no harm: the file is read later.
 func (f osFile) ReadAhead(off, n int64) { _ = readAhead(f.File, off, n) }
+
+// WriteBack implements backFile.
+func (f osFile) WriteBack(off, n int64) error { return writeBack(f.File, off, n) }
 
 // Taken implements takenFile. After an error it returns 0.
 func (f osFile) Taken() int64 {

@@ -16,8 +16,8 @@ import (
 
 // Payload is what a record carries.
 type Payload interface {
-	// AppendTo appends the encoded payload to dst and returns the longer slice. It is called once, inside Append and
-	// under the log's lock, so it must not block or call the log.
+	// AppendTo appends the encoded payload to dst and returns the longer slice. It is called once for each record, inside
+	// Append or AppendMany and under the log's lock, so it must not block or call the log.
 	AppendTo(dst []byte) []byte
 }
 
@@ -244,15 +244,41 @@ type Log struct {
 // Append waits while 64 MiB are not reported yet, and for the next segment if that is not ready. It never waits for a sync of its own
 // record. Records of one goroutine keep their order.
 func (l *Log) Append(stream uint64, sync bool, p Payload) error {
-	f, ok := p.(Freer)
-	_, err := l.append(kindData, stream, sync, sync && !(ok && f.Frees()), p)
+	_, err := l.append(kindData, stream, sync, sync && !frees(p), p)
 	return err
+}
+
+// AppendMany appends n records, faster than n calls of Append. It calls p.AppendTo for each record, and Commit reports each with p as its
+// owner. It waits for room as Append does, and other records may come in between then.
+//
+// It stops at the first error, which is one of those of Append, and returns how many records it has appended. p.AppendTo may have been
+// called for the record that failed.
+func (l *Log) AppendMany(stream uint64, sync bool, p Payload, n int) (int, error) {
+	adds := sync && !frees(p)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i := range n {
+		if _, err := l.appendLocked(kindData, stream, sync, adds, p); err != nil {
+			return i, err
+		}
+	}
+	return max(n, 0), nil
+}
+
+func frees(p Payload) bool {
+	f, ok := p.(Freer)
+	return ok && f.Frees()
 }
 
 // append adds a record and returns its position. adds: the record adds data that is meant to last.
 func (l *Log) append(k kind, stream uint64, sync, adds bool, p Payload) (Position, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	return l.appendLocked(k, stream, sync, adds, p)
+}
+
+// appendLocked is append. It releases the lock while it waits for room.
+func (l *Log) appendLocked(k kind, stream uint64, sync, adds bool, p Payload) (Position, error) {
 	for {
 		if err := l.admitLocked(adds); err != nil {
 			return 0, err
@@ -358,7 +384,7 @@ func (l *Log) addLocked(c *chunk, k kind, stream uint64, sync bool, n int, p Pay
 	putRecord(c.mem[from:], n, l.seq, c.segment, k, flags, stream)
 	switch k {
 	case kindData:
-		l.open.owners = append(l.open.owners, p)
+		l.open.owners = append(l.open.owners, owner{p, c, from})
 		if s, ok := p.(Sealer); ok {
 			body := from + recordBytes
 			l.open.unsealed = append(l.open.unsealed, unsealed{s, c.mem[body : body+n : body+n]})

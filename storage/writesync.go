@@ -78,7 +78,13 @@ func (l *Log) write() {
 	}
 }
 
+// writeBackLeast is the size from which a piece of a batch goes to the disk at once, and not only with its sync.
+const writeBackLeast = 32 << 10
+
 // flush writes a batch. Where a new segment starts, it first syncs the one before (invariant 2).
+//
+// The disk takes one piece of a large batch while the next is written. That shortens the sync, during which a processor of the program
+// stands still.
 func (l *Log) flush(b *batch) error {
 	for _, p := range b.pieces {
 		c := p.chunk
@@ -103,8 +109,15 @@ func (l *Log) flush(b *batch) error {
 			last = sequenceOf(c.mem[i:])
 			i += sealRecord(c.mem[i:], c.base+uint32(i), synced)
 		}
-		if err := l.extend(c.mem[p.from:p.to], int64(c.base)+int64(p.from)); err != nil {
+		offset := int64(c.base) + int64(p.from)
+		if err := l.extend(c.mem[p.from:p.to], offset); err != nil {
 			return err
+		}
+		if f, ok := l.file.file.(backFile); ok && b.sync && p.to-p.from >= writeBackLeast {
+			from, to := offset&^(diskBlock-1), l.fileEnd&^(diskBlock-1) // not the last block, which the next write changes
+			if err := f.WriteBack(from, to-from); err != nil {
+				return err
+			}
 		}
 		if last > 0 { // 0: it was only the segment header
 			l.written.Store(last)

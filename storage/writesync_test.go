@@ -4,8 +4,12 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
+	"os"
 	"path/filepath"
+	"runtime"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 
@@ -118,4 +122,125 @@ func TestWritesReadNoBlock(t *testing.T) {
 		}
 		require.NoError(t, errors.Join(after.Close(), l.Close()))
 	})
+}
+
+// numbering is a payload that encodes the next number each time.
+type numbering struct {
+	hasty
+	next, width int
+}
+
+func (c *numbering) AppendTo(dst []byte) []byte {
+	c.next++
+	return fmt.Appendf(dst, "%*d", c.width, c.next)
+}
+
+// Goal: AppendMany appends as many records as it says, in order and across segments, also if it ends early. Method: the second call finds
+// no segment prepared, and does not wait for one.
+func TestAppendMany(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var hangs atomic.Bool
+		disk, goesOn := &MemFS{}, make(chan struct{})
+		fs := &FaultFS{FS: disk, Rule: func(op, _ string, _ int) error {
+			if op == "create" && hangs.Load() {
+				<-goesOn
+			}
+			return nil
+		}}
+		l, _ := open(t, "d", Options{FS: fs, SegmentBytes: 32 << 10, Spare: 4})
+		synctest.Wait()
+		hangs.Store(true)
+		p := &numbering{width: 1000}
+		first, err := l.AppendMany(1, true, p, 50)
+		require.NoError(t, err)
+		require.Equal(t, 50, first)
+		second, err := l.AppendMany(1, true, p, 500)
+		require.ErrorIs(t, err, context.Canceled)
+		require.Positive(t, second)
+		require.Less(t, second, 500)
+		synctest.Wait()
+
+		after, replayed := open(t, "d", Options{FS: disk.Crash(CrashLost, func(int) int { return 0 })})
+		require.Len(t, replayed, first+second)
+		for i, r := range replayed {
+			require.Equal(t, fmt.Sprintf("%1000d", i+1), string(r.Data))
+		}
+		close(goesOn)
+		require.NoError(t, errors.Join(after.Close(), l.Close()))
+		none, err := l.AppendMany(1, true, p, 1)
+		require.ErrorIs(t, err, ErrClosed)
+		require.Zero(t, none)
+	})
+}
+
+// backFS notes the calls of WriteBack on its files.
+type backFS struct {
+	FS
+	err    error
+	ranges [][2]int64
+}
+
+type noticingFile struct {
+	File
+	fs *backFS
+}
+
+func (b *backFS) Create(name string) (File, error) { return b.noticing(b.FS.Create(name)) }
+func (b *backFS) Open(name string) (File, error)   { return b.noticing(b.FS.Open(name)) }
+
+func (b *backFS) noticing(f File, err error) (File, error) {
+	if err != nil {
+		return nil, err
+	}
+	return noticingFile{f, b}, nil
+}
+
+func (f noticingFile) WriteBack(off, n int64) error {
+	f.fs.ranges = append(f.fs.ranges, [2]int64{off, off + n})
+	return f.fs.err
+}
+
+// Goal: writeback starts early only for whole blocks of large batches that are synced. It does not replace the sync, and its failure is
+// one of the log. Method: one record a batch.
+func TestWriteBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const large = 10*diskBlock + 100
+		disk := &MemFS{}
+		fs := &backFS{FS: disk}
+		var failed error
+		l, _ := open(t, "d", Options{FS: fs, SegmentBytes: 1 << 20, Commit: func(_ []Committed, err error) { failed = err }})
+		add := func(sync bool, size int) {
+			require.NoError(t, l.Append(1, sync, raw(make([]byte, size))))
+			synctest.Wait()
+		}
+		add(true, 100)
+		add(false, large)
+		require.Empty(t, fs.ranges)
+		add(true, large)
+		require.Equal(t, [][2]int64{{10 * diskBlock, 20 * diskBlock}}, fs.ranges)
+		after, replayed := open(t, "d", Options{FS: disk.Crash(CrashLost, func(int) int { return 0 })})
+		require.Len(t, replayed, 3)
+		require.NoError(t, errors.Join(failed, after.Close()))
+
+		fs.err = syscall.EIO
+		add(true, large)
+		require.ErrorIs(t, failed, ErrFailed)
+		require.ErrorIs(t, l.Close(), syscall.EIO)
+	})
+}
+
+// A file of the system takes the call, or ignores it.
+func TestWriteBackOfTheSystem(t *testing.T) {
+	file, err := os.Create(filepath.Join(t.TempDir(), "f"))
+	require.NoError(t, err)
+	defer file.Close()
+	_, err = file.Write(make([]byte, 2*diskBlock))
+	require.NoError(t, err)
+	var f backFile = osFile{File: file}
+	require.NoError(t, f.WriteBack(0, diskBlock))
+	require.NoError(t, f.WriteBack(-1, diskBlock), "a refusal of the call is no failure of the disk")
+	if runtime.GOOS == "linux" && runtime.GOARCH != "arm" {
+		require.NoError(t, file.Close())
+		require.Error(t, f.WriteBack(0, diskBlock), "any other error is passed on")
+	}
 }
