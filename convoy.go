@@ -13,25 +13,43 @@ import (
 
 // Many callers of Publish at once, in one process. With a thousand of them the time goes to cache misses: on the stack of each caller,
 // and on what each waits for. So a caller only checks and routes its message, and takes a seat in a convoy. The log's writer appends all
-// seats just before it writes, and one closed channel wakes all callers. Each message still is a command of its own.
+// seats just before it writes, and one broadcast wakes all callers. Each message still is a command of its own.
 //
 // A convoy handles one outcome only: the message is stored. With any other the seat becomes a publication, as if its caller had been
 // alone, and the caller goes on with that.
 
 const (
-	convoyFrom  = 32 // unconfirmed publishes; with fewer a caller stays alone
-	convoySeats = 64 // one for each bit of a uint64
+	convoyFrom  = 32  // unconfirmed publishes; with fewer a caller stays alone
+	convoySeats = 64  // one for each bit of a uint64
+	stopsMost   = 16  // convoys that are open at the same time
+	stopEach    = 128 // unconfirmed publishes for each of them, so that they still fill
 )
 
-// convoys is where callers join a convoy.
+// convoys is where callers join a convoy. When they are many, each processor uses a stop of its own. With one stop for all, its lock
+// and its seats would move between the caches of the processors all the time.
 type convoys struct {
-	log   *localShard // nil: there are no convoys; fixed by start, as from is
-	from  int64       // convoyFrom; tests set it lower
-	seats sync.Pool   // of *[convoySeats]seat, cleared
+	log     *localShard   // nil: there are no convoys; fixed by start, as from and each are
+	from    int64         // convoyFrom; tests set it lower
+	each    int64         // stopEach; likewise
+	seats   sync.Pool     // of *[convoySeats]seat, cleared
+	numbers sync.Pool     // of *uint32, which choose a stop. Each processor gets its own number back from the pool
+	drawn   atomic.Uint32 // the last of these numbers
+	served  atomic.Uint32 // stops that are worth using, see adapt; 0: the first one at most
+	stops   [stopsMost]stop
+}
 
+// stop is where one convoy at a time is open.
+type stop struct {
+	_    [64]byte   // keeps the stops on different cache lines
 	mu   sync.Mutex // guards open, and its n, watched and free seats; leaf lock
 	open *convoy    // has a free seat and has not departed; nil: none
 }
+
+// leavesStop is a stop as the Locker of convoy.woken. A caller does not need the lock again when it is woken.
+type leavesStop stop
+
+func (s *leavesStop) Lock()   {}
+func (s *leavesStop) Unlock() { s.mu.Unlock() }
 
 // seat is one message of a convoy.
 type seat struct {
@@ -49,22 +67,23 @@ type seat struct {
 // convoys would pile up without a limit before a disk that hangs.
 type convoy struct {
 	b       *Broker
+	stop    *stop
+	made    uint64          // the ids that the broker makes for its seats begin behind this number
 	began   instant         // when the first seat was taken. A reading of the clock for each would cost a twelfth of the speed
 	n       int             // seats that are taken
 	watched <-chan struct{} // of a context whose end one caller waits for, in place of all who share it; nil: none
 	ended   chan struct{}   // closed by end
-	woken   chan struct{}   // closed by end, or at the end of the watched context
+	woken   sync.Cond       // told by end, and at the end of the watched context
 
 	// Owned by the writer during depart, and then by the commit goroutine.
 	at       instant // when it departed: the time of its commands
-	next     int     // the seat that is being appended
+	coming   uint64  // a bit for each seat that AppendTo has yet to encode
 	appended uint64  // a bit for each seat that is in the log and has no answer yet
 	stored   uint64  // a bit for each seat that is stored
 
 	mu       invariant.Mutex // guards below, and seats that are taken; taken before the locks of the log
 	seats    *[convoySeats]seat
 	departed bool
-	awake    bool                   // woken is closed
 	alone    *[convoySeats]*waiting // the seats that have become publications; nil: none has
 	refused  uint64                 // a bit for each of them that the log did not take, so that its caller must submit it
 	over     atomic.Bool            // the convoy has ended: seats is nil, and no field changes any more
@@ -74,25 +93,56 @@ type convoy struct {
 func (v *convoys) start(b *Broker) {
 	if _, local := b.engine.(*localEngine); local && b.clock.keeps == keepsSystem {
 		v.log, _ = b.placement.first.log.(*localShard)
-		v.from = convoyFrom
+		v.from, v.each = convoyFrom, stopEach
 	}
 }
 
 // takes reports whether a convoy is worth trying for m. A body that may be compressed stays with its caller, who does that work.
 func (v *convoys) takes(b *Broker, m *Message) bool {
 	return v.log != nil && len(m.Body) < compressLeast && !m.Transient && m.Delay == 0 && m.DeliverAt.IsZero() &&
-		b.inFlight.loaded().count() >= v.from
+		(v.served.Load() > 0 || b.inFlight.loaded().count() >= v.from) // the first is cheaper, since it seldom changes
 }
 
-// publishInConvoy is publish. If took is false nothing has happened, and the caller must publish m alone. That is so for all messages
-// that are refused, go nowhere or into memory, or must wait at a limit.
-func (b *Broker) publishInConvoy(ctx context.Context, m *Message) (made machine.MessageID, took bool, err error) {
-	if b.checkMessage(m) != nil || ctx.Err() != nil {
-		return made, false, nil
+// near returns the stop for the caller's processor.
+func (v *convoys) near() *stop {
+	served := v.served.Load()
+	if served <= 1 {
+		return &v.stops[0]
 	}
-	made.Instance = b.instance
-	if m.ID == "" {
-		made.Number = b.made.Add(1)
+	number, ok := v.numbers.Get().(*uint32)
+	if !ok {
+		number = new(uint32)
+		*number = v.drawn.Add(1)
+	}
+	v.numbers.Put(number)
+	return &v.stops[*number%served]
+}
+
+// ticket is what a caller knows of its seat.
+type ticket struct {
+	convoy *convoy // nil: it has no seat
+	seat   int
+	made   uint64          // as in publication
+	done   <-chan struct{} // of its context
+	role   role
+}
+
+// role is what a caller does while it waits.
+type role uint8
+
+const (
+	sleeps  role = iota // it waits for convoy.woken
+	selects             // it waits for the end of the convoy or of its context
+	watches             // the same, and it passes the end of its context on to those that sleep
+)
+
+// takeSeat seats m in a convoy. If the caller sleeps, the lock of the stop is still held, and it must wait for convoy.woken at once.
+//
+// Without a seat nothing has happened, and the caller must publish m alone. That is so for all messages that are refused, go nowhere or
+// into memory, or must wait at a limit.
+func (b *Broker) takeSeat(ctx context.Context, m *Message) (t ticket) {
+	if b.checkMessage(m) != nil || ctx.Err() != nil {
+		return t
 	}
 	var targets []queueID
 	if known := b.routeCache.place(m.RoutingKey).Load(); m.Exchange == "" && known.is(b.topology.Load(), m.RoutingKey) {
@@ -100,50 +150,48 @@ func (b *Broker) publishInConvoy(ctx context.Context, m *Message) (made machine.
 			targets = []queueID{known.queue} // on the stack, unlike the result of route
 		}
 	} else {
-		targets = b.durableTargets(m, made)
+		if m.ID == "" { // the route may depend on it
+			t.made = b.made.Add(1)
+		}
+		targets = b.durableTargets(m, machine.MessageID{Instance: b.instance, Number: t.made})
 	}
 	if len(targets) == 0 {
-		return made, false, nil
+		b.convoys.adapt(b) // no convoy may follow for long
+		return t
 	}
-	done := ctx.Done()
+	t.done = ctx.Done()
 	if b.inFlight.crowded() || !b.inFlight.enter(int64(len(m.Body)), false) {
-		return made, false, nil
+		return t
 	}
 
-	v := &b.convoys
-	v.mu.Lock()
-	if v.open == nil {
-		v.open = b.newConvoy()
+	at := b.convoys.near()
+	at.mu.Lock()
+	if at.open == nil {
+		at.open = b.newConvoy(at)
 	}
-	c := v.open
-	i := c.n
-	s := &c.seats[i]
-	s.message, s.ctx, s.made, s.targets = *m, ctx, made.Number, append(s.few[:0], targets...)
-	shares := done != nil && done == c.watched
-	watches := done != nil && c.watched == nil
-	if watches {
-		c.watched = done
+	c := at.open
+	t.convoy, t.seat = c, c.n
+	if m.ID == "" && t.made == 0 {
+		t.made = c.made + 1 + uint64(t.seat)
 	}
+	s := &c.seats[t.seat]
+	s.message, s.ctx, s.made, s.targets = *m, ctx, t.made, append(s.few[:0], targets...)
 	if c.n++; c.n == convoySeats {
-		v.open = nil
-	}
-	v.mu.Unlock()
-
-	if i == 0 && !v.log.beforeWrite(c.depart) {
-		c.depart(refuseAll)
+		at.open = nil
 	}
 	switch {
-	case shares:
-		<-c.woken
-	case done == nil:
-		<-c.ended
+	case t.done != nil && c.watched == nil:
+		c.watched, t.role = t.done, watches
+	case t.seat == 0 || t.done != nil && t.done != c.watched:
+		t.role = selects
 	default:
-		c.await(done, watches)
+		return t
 	}
-	if c.over.Load() && c.alone == nil {
-		return made, true, nil
+	at.mu.Unlock()
+	if t.seat == 0 && !b.convoys.log.beforeWrite(c.depart) {
+		c.depart(refuseAll)
 	}
-	return made, true, c.outcome(ctx, m, i)
+	return t
 }
 
 // durableTargets routes m. It returns nil unless all queues that m goes to are in the log on disk.
@@ -155,34 +203,46 @@ func (b *Broker) durableTargets(m *Message, made machine.MessageID) []queueID {
 	return targets
 }
 
-func (b *Broker) newConvoy() *convoy {
+// adapt sets the number of stops by the load.
+func (v *convoys) adapt(b *Broker) {
+	if served := uint32(min(b.inFlight.loaded().count()/v.each, stopsMost)); served != v.served.Load() {
+		v.served.Store(served)
+	}
+}
+
+func (b *Broker) newConvoy(at *stop) *convoy {
+	b.convoys.adapt(b)
 	seats, ok := b.convoys.seats.Get().(*[convoySeats]seat)
 	if !ok {
 		seats = new([convoySeats]seat)
 	}
-	return &convoy{b: b, began: b.now(), seats: seats, ended: make(chan struct{}), woken: make(chan struct{})}
+	c := &convoy{b: b, stop: at, made: b.made.Add(convoySeats) - convoySeats, began: b.now(), seats: seats, ended: make(chan struct{})}
+	c.woken.L = (*leavesStop)(at)
+	return c
 }
 
-func refuseAll(Proposal) error { return ErrClosed }
+func refuseAll(Proposal, int) int { return 0 }
 
-// await waits for the end of the convoy or of a context. The caller that watches passes the end of its context on.
-func (c *convoy) await(done <-chan struct{}, watches bool) {
+// allStored reports whether the convoy has ended, and no seat has become a publication.
+func (c *convoy) allStored() bool { return c.over.Load() && c.alone == nil }
+
+// await waits for the end of the convoy or of the caller's context, and returns what Publish does.
+func (t ticket) await(ctx context.Context, m *Message) error {
+	c := t.convoy
 	select {
 	case <-c.ended:
-	case <-done:
-		if watches {
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			c.wakeLocked()
+	case <-t.done:
+		if t.role == watches {
+			c.stop.mu.Lock()
+			c.watched = nil // or a caller with the same context could fall asleep after the broadcast
+			c.stop.mu.Unlock()
+			c.woken.Broadcast()
 		}
 	}
-}
-
-func (c *convoy) wakeLocked() {
-	if !c.awake {
-		c.awake = true
-		close(c.woken)
+	if c.allStored() {
+		return nil
 	}
+	return c.outcome(ctx, m, t.seat)
 }
 
 // outcome is what Publish returns for seat i, after the convoy or ctx has ended.
@@ -218,25 +278,28 @@ func (c *convoy) outcome(ctx context.Context, m *Message, i int) error {
 
 // depart closes the convoy and proposes its messages. It runs on the log's writer, so no answer comes before it has returned. From the
 // first message that the log does not take at once, the callers propose their messages themselves: they can wait, or get the error.
-func (c *convoy) depart(propose func(Proposal) error) {
-	v := &c.b.convoys
-	v.mu.Lock()
-	if v.open == c {
-		v.open = nil
+func (c *convoy) depart(propose proposeMany) {
+	c.stop.mu.Lock()
+	if c.stop.open == c {
+		c.stop.open = nil
 	}
-	v.mu.Unlock()
+	c.stop.mu.Unlock()
 
 	c.mu.Lock()
 	c.departed, c.at = true, c.b.now()
-	for c.next = 0; c.next < c.n; c.next++ {
-		switch bit := uint64(1) << c.next; {
-		case c.seats[c.next].abandoned:
-		case c.refused == 0 && propose(c) == nil:
-			c.appended |= bit
-		default:
-			c.refused |= bit
-			c.leaveLocked(c.next)
+	var wanted uint64
+	for i := range c.n {
+		if !c.seats[i].abandoned {
+			wanted |= 1 << i
 		}
+	}
+	c.coming, c.refused = wanted, wanted
+	for range propose(c, bits.OnesCount64(wanted)) {
+		c.refused &= c.refused - 1
+	}
+	c.appended = wanted &^ c.refused
+	for left := c.refused; left != 0; left &= left - 1 {
+		c.leaveLocked(bits.TrailingZeros64(left))
 	}
 	c.mu.Unlock()
 	if c.appended == 0 {
@@ -246,7 +309,8 @@ func (c *convoy) depart(propose func(Proposal) error) {
 
 // AppendTo implements Proposal.
 func (c *convoy) AppendTo(dst []byte) []byte {
-	s := &c.seats[c.next]
+	s := &c.seats[bits.TrailingZeros64(c.coming)]
+	c.coming &= c.coming - 1
 	dst = machine.AppendHeader(dst, machine.CmdEnqueue, c.at)
 	dst = machine.AppendTargets(dst, s.targets)
 	return appendMessage(dst, &s.message, nil, machine.MessageID{Instance: c.b.instance, Number: s.made}, nil)
@@ -314,8 +378,8 @@ func (c *convoy) end() {
 	c.mu.Lock()
 	c.seats = nil
 	c.over.Store(true)
-	c.wakeLocked()
 	c.mu.Unlock()
+	c.woken.Broadcast()
 	close(c.ended)
 	clear(seats[:c.n])
 	b.convoys.seats.Put(seats)

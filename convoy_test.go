@@ -11,6 +11,7 @@ import (
 	"math/rand/v2"
 	"runtime"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -155,6 +156,88 @@ func TestConvoyIsForManyAndPlainMessages(t *testing.T) {
 	})
 }
 
+// Stops come with the load and go with it, and a lone caller is alone again afterwards.
+func TestConvoyStopsFollowTheLoad(t *testing.T) {
+	bubble(t, bourse.Options{}, queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
+		release := bourse.HoldWriter(b)
+		var calls []call
+		for _, c := range []struct{ callers, least, most int }{{127, 0, 0}, {1000, 2, 7}, {4000, 16, 16}} {
+			for len(calls) < c.callers {
+				calls = append(calls, calling(ctx, b, to("q", "")))
+			}
+			require.GreaterOrEqual(t, bourse.StopsServed(b), c.least, c.callers)
+			require.LessOrEqual(t, bourse.StopsServed(b), c.most, c.callers)
+		}
+		release()
+		for _, c := range calls {
+			require.NoError(t, <-c)
+		}
+		require.ErrorIs(t, b.Publish(ctx, to("typo", "")), bourse.ErrUnroutable) // even that ends it
+		release = bourse.HoldWriter(b)
+		lone := calling(ctx, b, to("q", ""))
+		require.Zero(t, bourse.Seated(b))
+		release()
+		require.NoError(t, <-lone)
+	})
+}
+
+// Convoys at several stops, routes that need the id beforehand, and lone callers all draw ids.
+func TestConvoysMakeEachIDOnce(t *testing.T) {
+	const callers = 1500
+	ds := []bourse.Declaration{bourse.Queue{Name: "q"}, bourse.Queue{Name: "wide", Shards: 3}}
+	inConvoys(t, new(storage.MemFS), ds, func(t *testing.T, b *bourse.Broker) {
+		bourse.StopsAlways(b)
+		release := bourse.HoldWriter(b)
+		var all sync.WaitGroup
+		ids, errs, most := make([]string, callers), make([]error, callers), 0
+		for i := range callers {
+			queue, m := "q", bourse.Message{Body: fmt.Append(nil, i)}
+			switch i % 50 {
+			case 0:
+				queue = "wide"
+			case 1:
+				m.Body = fmt.Appendf(nil, "%2048d", i)
+			}
+			all.Go(func() {
+				bourse.ForgetStop(b)
+				ids[i], errs[i] = b.Enqueue(ctx, queue, m)
+			})
+			synctest.Wait()
+			most = max(most, bourse.Seated(b))
+		}
+		require.Greater(t, most, 64, "one convoy at a time")
+		release()
+		all.Wait()
+		require.NoError(t, errors.Join(errs...))
+		stored := map[string]string{}
+		for _, queue := range []string{"q", "wide"} {
+			for m, err := range b.Browse(ctx, queue, bourse.BrowseOptions{}) {
+				require.NoError(t, err)
+				stored[m.ID] = strings.TrimSpace(string(m.Body))
+			}
+		}
+		require.Len(t, stored, callers)
+		for i, id := range ids {
+			require.Equal(t, strconv.Itoa(i), stored[id])
+		}
+
+		for i := 0; i < callers; i += 50 { // a retry with that id goes to the same shard
+			_, err := b.Enqueue(ctx, "wide", bourse.Message{ID: ids[i]})
+			require.NoError(t, err)
+		}
+		for shard := range 3 {
+			copies := map[string]int{}
+			for m, err := range b.Browse(ctx, bourse.ShardName("wide", shard), bourse.BrowseOptions{}) {
+				require.NoError(t, err)
+				copies[m.ID]++
+			}
+			for id, n := range copies {
+				require.Equal(t, 2, n, id)
+			}
+		}
+	})
+}
+
 func TestConvoyIsNotForTheClockOfAProgram(t *testing.T) {
 	bubble(t, bourse.Options{Clock: readingClock{}}, nil, func(t *testing.T, b *bourse.Broker) { require.False(t, bourse.HasConvoys(b)) })
 }
@@ -257,6 +340,51 @@ func TestConvoyGivenUp(t *testing.T) {
 			})
 		}
 	}
+}
+
+// endsLate is a context that ends just after its first check.
+type endsLate struct {
+	context.Context
+	checked atomic.Bool
+}
+
+func (c *endsLate) Err() error {
+	if !c.checked.Swap(true) {
+		return nil
+	}
+	return c.Context.Err()
+}
+
+// A caller must not rely on a watcher that has already passed the end of their context on.
+func TestConvoyWhoseWatcherHasLeft(t *testing.T) {
+	inConvoys(t, new(storage.MemFS), queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
+		release := bourse.HoldWriter(b)
+		shared, end := context.WithCancel(ctx)
+		watcher := calling(shared, b, to("q", "watcher"))
+		end()
+		require.ErrorIs(t, <-watcher, context.Canceled)
+		late := calling(&endsLate{Context: shared}, b, to("q", "late"))
+		waited := late.waits()
+		release()
+		require.False(t, waited, "it waits for the disk")
+		require.ErrorIs(t, <-late, context.Canceled)
+		require.Empty(t, drain(t, b, "q"))
+	})
+}
+
+// Callers that give up before a disk that hangs must not leave a convoy each.
+func TestConvoyFillsWithCallersWhoGiveUp(t *testing.T) {
+	inConvoys(t, new(storage.MemFS), queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
+		release := bourse.HoldWriter(b)
+		for range 63 {
+			brief, stop := context.WithTimeout(ctx, time.Second)
+			require.ErrorIs(t, b.Publish(brief, to("q", "")), context.DeadlineExceeded)
+			stop()
+		}
+		seated := bourse.Seated(b)
+		release()
+		require.Equal(t, 63, seated)
+	})
 }
 
 func TestConvoyIsFinishedByClose(t *testing.T) {
@@ -372,10 +500,16 @@ func TestConvoyWithoutRoomInTheLog(t *testing.T) {
 
 // A confirmed message is there once. One whose error does not say that the outcome is unknown is not there.
 func TestConvoysAmongCallersWhoGiveUp(t *testing.T) {
+	t.Run("one stop", func(t *testing.T) { amongCallersWhoGiveUp(t, func(*bourse.Broker) {}) })
+	t.Run("several stops", func(t *testing.T) { amongCallersWhoGiveUp(t, bourse.StopsAlways) })
+}
+
+func amongCallersWhoGiveUp(t *testing.T, prepare func(*bourse.Broker)) {
 	const callers, each = 80, 25
 	b := open(t, bourse.Options{Engine: onFS(t, new(storage.MemFS)), MaxPending: callers - 5}, bourse.Queue{Name: "q"},
 		bourse.Queue{Name: "short", MaxMessages: callers})
 	bourse.ConvoysAlways(b)
+	prepare(b)
 	outcomes := make([]error, callers*each)
 	for round := range each {
 		var all sync.WaitGroup

@@ -196,6 +196,19 @@ func Untimed(b *Broker, queue string, off bool) {
 // ConvoysAlways lets each Publish that suits a convoy take one, also a lone one. Call it before b is used.
 func ConvoysAlways(b *Broker) { b.convoys.from = 0 }
 
+// StopsAlways lets convoys use several stops as soon as there are several callers. Call it before b is used.
+func StopsAlways(b *Broker) { b.convoys.each = 1 }
+
+// StopsServed is how many stops callers go to.
+func StopsServed(b *Broker) int { return int(b.convoys.served.Load()) }
+
+// ForgetStop makes the caller draw another stop, as if it ran on another processor.
+func ForgetStop(b *Broker) {
+	for b.convoys.numbers.Get() != nil {
+		continue
+	}
+}
+
 // HasConvoys reports whether a Publish can take a convoy.
 func HasConvoys(b *Broker) bool { return b.convoys.log != nil }
 
@@ -207,14 +220,17 @@ func HoldWriter(b *Broker) (release func()) {
 	return func() { close(free) }
 }
 
-// Seated is how many seats are taken in the convoy that is open.
-func Seated(b *Broker) int {
-	b.convoys.mu.Lock()
-	defer b.convoys.mu.Unlock()
-	if b.convoys.open == nil {
-		return 0
+// Seated is how many seats are taken in the convoys that are open.
+func Seated(b *Broker) (n int) {
+	for i := range b.convoys.stops {
+		at := &b.convoys.stops[i]
+		at.mu.Lock()
+		if at.open != nil {
+			n += at.open.n
+		}
+		at.mu.Unlock()
 	}
-	return b.convoys.open.n
+	return n
 }
 
 // RefuseProposals makes the log refuse as it does during Close.

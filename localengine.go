@@ -354,8 +354,9 @@ func proposalOf(c *storage.Committed) Proposal {
 // consumers can go on while the rest of a large batch is applied.
 const applyAtOnce = 64
 
-// wokenAtOnce is how many callers of Publish are woken before they get a turn within a batch.
-const wokenAtOnce = 512
+// wokenAtOnce is how many callers of Publish are woken before they get a turn within a batch. So they mostly fit into the run queue of a
+// processor, which holds 256 goroutines.
+const wokenAtOnce = 192
 
 // opened is the open shard with that number.
 func (e *localEngine) opened(shard uint64) *localShard {
@@ -375,16 +376,18 @@ func (e *localEngine) apply(batch []storage.Committed) (woken int) {
 	s.m.Apply(&e.bodies, e.entries)
 	e.bodies.flush()
 	for i := range batch {
-		p := proposalOf(&batch[i])
-		switch p := p.(type) {
+		switch answer := e.entries[i].Answer; p := batch[i].Owner.(type) {
 		case *convoy:
 			woken++
+			p.Done(answer, nil)
 		case *publication:
 			if _, waits := p.owner.(*waiting); waits {
 				woken++
 			}
+			p.Done(answer, nil)
+		default:
+			proposalOf(&batch[i]).Done(answer, nil)
 		}
-		p.Done(e.entries[i].Answer, nil)
 	}
 	s.left(int64(len(batch)))
 	return woken
@@ -476,18 +479,19 @@ func (s *localShard) Propose(p Proposal) error {
 	return nil
 }
 
-// beforeWrite has the log's writer call f, and reports whether it will. f may propose with its argument, which returns the errors of the
-// store as they are. Close waits for f, and for what it proposes. The rules of storage.Log.BeforeWrite hold.
-func (s *localShard) beforeWrite(f func(propose func(Proposal) error)) bool {
+// proposeMany proposes p up to n times, and returns how often the log has taken it.
+type proposeMany func(p Proposal, n int) int
+
+// beforeWrite has the log's writer call f, and reports whether it will. f may propose with its argument. Close waits for f, and for what
+// it proposes. The rules of storage.Log.BeforeWrite hold.
+func (s *localShard) beforeWrite(f func(proposeMany)) bool {
 	s.inside.Add(1) // before closed is read, as in Propose
 	accepted := !s.closed.Load() && s.e.store.BeforeWrite(func() {
 		defer s.left(1)
-		f(func(p Proposal) error {
-			err := s.e.store.Append(s.shard, p.Durable(), p)
-			if err == nil {
-				s.inside.Add(1) // in time, since this goroutine has yet to write it
-			}
-			return err
+		f(func(p Proposal, n int) int {
+			n, _ = s.e.store.AppendMany(s.shard, p.Durable(), p, n) // an error comes again when the rest is proposed alone
+			s.inside.Add(int64(n))                                  // in time, since this goroutine has yet to write them
+			return n
 		})
 	})
 	if !accepted {

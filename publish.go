@@ -516,11 +516,23 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 
 // publish is Publish. made is the id that m gets if it has none.
 func (b *Broker) publish(ctx context.Context, m *Message) (made machine.MessageID, err error) {
+	var t ticket
 	if b.convoys.takes(b, m) {
-		if made, took, err := b.publishInConvoy(ctx, m); took {
-			return made, err
+		t = b.takeSeat(ctx, m)
+	}
+	if t.convoy == nil {
+		return b.publishAlone(ctx, m)
+	}
+	made = machine.MessageID{Instance: b.instance, Number: t.made}
+	if t.role == sleeps { // here and no deeper: each frame costs a cache miss when the caller is woken
+		if t.convoy.woken.Wait(); t.convoy.allStored() {
+			return made, nil
 		}
 	}
+	return made, t.await(ctx, m)
+}
+
+func (b *Broker) publishAlone(ctx context.Context, m *Message) (made machine.MessageID, err error) {
 	w := b.newWaiting(m)
 	p := &w.pub
 	if err := p.start(ctx, nil); err != nil {

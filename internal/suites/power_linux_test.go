@@ -244,3 +244,63 @@ func TestPowerBehindNames(t *testing.T) {
 	require.NoError(t, b.Close())
 	fmt.Printf("power: %d cuts of %s right behind a new name, 0 lost\n", rounds+1, *powerFS)
 }
+
+// TestPowerAmongManyCallers cuts the power under so many callers of Publish that they go in convoys, and that the writeback of their
+// batches starts before the sync. Only confirms from before the cut count.
+func TestPowerAmongManyCallers(t *testing.T) {
+	const callers, each = 400, 20
+	rounds := max(*powerCuts/10, 3)
+	if *powerCuts == 0 && testing.Short() {
+		t.Skip("it mounts")
+	}
+	d := newDisk(t, *powerFS, 320<<20, *powerCuts > 0)
+	opts := bourse.Options{Dir: filepath.Join(d.dir, "data"), MinFreeDisk: -1}
+	for round := range rounds {
+		b, err := bourse.NewBroker(ctx, opts)
+		require.NoError(t, err)
+		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
+		var mu sync.Mutex // guards confirmed
+		var confirmed []string
+		var all sync.WaitGroup
+		enough := 2000 + 100*(round%20)
+		for caller := range callers {
+			all.Go(func() {
+				for i := range each {
+					body := fmt.Sprint(round, ".", caller, ".", i, strings.Repeat(" ", 1000))
+					if b.Publish(ctx, bourse.Message{RoutingKey: "q", Body: []byte(body)}) != nil {
+						return
+					}
+					mu.Lock()
+					last := len(confirmed) == enough-1
+					if len(confirmed) < enough {
+						confirmed = append(confirmed, body)
+					}
+					mu.Unlock()
+					if last {
+						if err := d.cut(); err != nil {
+							t.Error(err)
+						}
+					}
+				}
+			})
+		}
+		all.Wait()
+		_ = b.Close() // it may not have noticed
+		require.Len(t, confirmed, enough)
+		require.NoError(t, d.again())
+
+		b, err = bourse.NewBroker(ctx, opts)
+		require.NoError(t, err)
+		copies := map[string]int{}
+		for m, err := range b.Browse(ctx, "q", bourse.BrowseOptions{}) {
+			require.NoError(t, err)
+			copies[string(m.Body)]++
+		}
+		for _, body := range confirmed {
+			require.Equal(t, 1, copies[body], strings.TrimSpace(body))
+		}
+		require.NoError(t, b.Delete(ctx, bourse.Queue{Name: "q"}))
+		require.NoError(t, b.Close())
+	}
+	fmt.Printf("power: %d cuts of %s among %d callers, 0 lost\n", rounds, *powerFS, callers)
+}
