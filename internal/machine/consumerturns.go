@@ -41,14 +41,22 @@ func (c *consumer) hasRoom() bool {
 //  1. outstanding <= prefetch, except after the prefetch was lowered and for consumers without one.
 //  2. A consumer is in eligible if and only if outstanding < prefetch, it is not on standby, and nothing is on its way back.
 //  3. eligible is a heap: no element comes before its parent.
+//  4. byID, if it exists, has exactly the consumers of all.
 type roster struct {
-	all       []*consumer // in order of attachment
+	all       []*consumer              // in order of attachment
+	byID      map[ConsumerID]*consumer // the same; nil until there were more than rosterScanned
 	eligible  []*consumer
 	turn      uint64
 	returning int // consumers whose messages are on their way back
 }
 
+// rosterScanned is up to how many consumers find looks at each.
+const rosterScanned = 16
+
 func (r *roster) find(id ConsumerID) *consumer {
+	if r.byID != nil {
+		return r.byID[id]
+	}
 	for _, c := range r.all {
 		if c.id == id {
 			return c
@@ -58,14 +66,29 @@ func (r *roster) find(id ConsumerID) *consumer {
 }
 
 func (r *roster) attach(c *consumer) {
+	r.list(c)
+	r.fix(c)
+}
+
+// list adds c, which holds nothing, but does not make it eligible.
+func (r *roster) list(c *consumer) {
 	c.index, c.oldest, c.newest = -1, noSlot, noSlot
 	r.all = append(r.all, c)
-	r.fix(c)
+	switch {
+	case r.byID != nil:
+		r.byID[c.id] = c
+	case len(r.all) > rosterScanned:
+		r.byID = make(map[ConsumerID]*consumer)
+		for _, c := range r.all {
+			r.byID[c.id] = c
+		}
+	}
 }
 
 func (r *roster) detach(c *consumer) {
 	c.prefetch = 0
 	r.fix(c)
+	delete(r.byID, c.id)
 	for i := range r.all {
 		if r.all[i] == c {
 			r.all = append(r.all[:i], r.all[i+1:]...)

@@ -411,7 +411,9 @@ func (l *ledger) check(r *roster, once func(Entry, bool)) {
 
 func (r *roster) check() {
 	eligible := 0
+	invariant.Check(r.byID == nil || len(r.byID) == len(r.all), "roster 4: %d consumers, %d by id", len(r.all), len(r.byID))
 	for _, c := range r.all {
+		invariant.Check(r.find(c.id) == c, "roster 4: consumer %x is not found", c.id)
 		room := c.hasRoom()
 		invariant.Check(room == (c.index >= 0), "roster 2: consumer %x, %d of %d, index %d", c.id, c.outstanding, c.prefetch, c.index)
 		if room {

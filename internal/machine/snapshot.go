@@ -572,8 +572,7 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed bool, keep func(e
 			return
 		}
 		c.prefetch = int32(prefetch)
-		c.index, c.oldest, c.newest = -1, noSlot, noSlot
-		q.roster.all = append(q.roster.all, c)
+		q.roster.list(c)
 	}
 	q.decodeSingleActive(r)
 	q.decodeLoans(r, take)

@@ -145,6 +145,10 @@ func TestRosterModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := roster{}
 		next := ConsumerID(0)
+		for range rapid.SampledFrom([]int{0, rosterScanned - 1, rosterScanned + 1}).Draw(t, "consumers") {
+			next++
+			r.attach(&consumer{id: next})
+		}
 		pick := func(t *rapid.T) *consumer {
 			if len(r.all) == 0 {
 				t.Skip("nobody is here")
@@ -185,6 +189,7 @@ func TestRosterModel(t *testing.T) {
 			},
 			"": func(t *rapid.T) {
 				r.check()
+				require.True(t, len(r.all) <= rosterScanned || r.byID != nil, "many consumers are scanned")
 				var want *consumer
 				for _, c := range r.all {
 					require.Same(t, c, r.find(c.id))

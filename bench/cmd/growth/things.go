@@ -242,34 +242,12 @@ var things = []thing{
 		}),
 	},
 	{
-		name: "consumers", count: 10, restore: nothing,
-		fill: func(s *site, n int) error {
-			for range n {
-				sub, err := s.Subscribe(ctx, "work", bourse.SubscribeOptions{Prefetch: 1})
-				if err != nil {
-					return err
-				}
-				s.ready = append(s.ready, sub)
-			}
-			s.n += n
-			return nil
-		},
-		operate: func(s *site) (int, error) {
-			for range cycles {
-				if err := s.Publish(ctx, bourse.Message{RoutingKey: "work"}); err != nil {
-					return 0, err
-				}
-				d, err := s.ready[0].Next(ctx) // the one that was served longest ago
-				if err != nil {
-					return 0, err
-				}
-				s.ready = append(s.ready[1:], s.ready[0])
-				if err := d.Ack(); err != nil {
-					return 0, err
-				}
-			}
-			return cycles, nil
-		},
+		name: "consumers", count: 10, fill: subscribe, restore: nothing,
+		operate: inTurns(func(_ *bourse.Subscription, d *bourse.Delivery) error { return d.Ack() }),
+	},
+	{
+		name: "ackupto", count: 10, fill: subscribe, restore: nothing,
+		operate: inTurns(func(s *bourse.Subscription, d *bourse.Delivery) error { return s.AckUpTo(d.Tag) }),
 	},
 	{
 		name: "purge", count: 10_000, fill: waiting(plain), restore: refilled,
@@ -279,6 +257,40 @@ var things = []thing{
 		name: "delete", count: 10_000, fill: waiting(plain), restore: refilled,
 		operate: emptied(func(s *site) error { return s.Delete(ctx, bourse.Queue{Name: "work"}) }),
 	},
+}
+
+// subscribe adds n consumers.
+func subscribe(s *site, n int) error {
+	for range n {
+		sub, err := s.Subscribe(ctx, "work", bourse.SubscribeOptions{Prefetch: 1})
+		if err != nil {
+			return err
+		}
+		s.ready = append(s.ready, sub)
+	}
+	s.n += n
+	return nil
+}
+
+// inTurns gives one consumer after the other a message, which it settles with ack.
+func inTurns(ack func(*bourse.Subscription, *bourse.Delivery) error) func(*site) (int, error) {
+	return func(s *site) (int, error) {
+		for range cycles {
+			if err := s.Publish(ctx, bourse.Message{RoutingKey: "work"}); err != nil {
+				return 0, err
+			}
+			sub := s.ready[0] // the one that was served longest ago
+			d, err := sub.Next(ctx)
+			if err != nil {
+				return 0, err
+			}
+			s.ready = append(s.ready[1:], sub)
+			if err := ack(sub, d); err != nil {
+				return 0, err
+			}
+		}
+		return cycles, nil
+	}
 }
 
 // request makes a queue for one answer, which comes at once.
