@@ -84,6 +84,23 @@ func TestDraftCountsShardsAndHeaders(t *testing.T) {
 	}
 }
 
+// Goal: a rehearsal finds the differences that the command finds, but does not spend the work of encoding them.
+func TestRehearsalEncodesNoAnswer(t *testing.T) {
+	m := NewMachine(RoleAll, NewTopology(TopologyLimits{}))
+	ds := []Declaration{route.Exchange{Name: "x", Kind: route.Topic}, route.Exchange{Name: "y", Kind: route.Fanout}}
+	cmd := AppendReconcile(nil, 1, Pruning{}, false, 0, TopologyLimits{}, ds)
+	d := NewDraft(RoleAll, cmd)
+	planned, _, err := m.Rehearse(d, func() {})
+	require.NoError(t, err)
+	require.Len(t, planned, len(ds))
+	require.Nil(t, d.reconciling.answer)
+
+	res, _ := m.Apply(1, cmd, nil)
+	done, err := DecodeDifferences(res.Answer.Data)
+	require.NoError(t, err)
+	require.Equal(t, planned, done)
+}
+
 // Goal: a notice changes nothing in a machine, and neither does a command in notices that is cut short.
 func TestNoticeIsPassedOver(t *testing.T) {
 	m := NewMachine(RoleCatalogue, NewTopology(TopologyLimits{}))
