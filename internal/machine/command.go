@@ -156,6 +156,10 @@ const (
 	VerdictDone                   // done, and Key goes into the inbox
 )
 
+// NotStarted is the Pause of a VerdictRelease whose delivery no handler has started. The message is ready again at once, and the queue's
+// Rate gets the delivery back. Earlier releases read it as a release without a pause.
+const NotStarted time.Duration = -1
+
 // Settle is a verdict on one delivery. Tag and Slot come from its EffectDeliver.
 type Settle struct {
 	Queue    QueueID
