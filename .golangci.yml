@@ -3,11 +3,15 @@
 # repository (imports, purity, lengths, comments) are in tidy_test.go.
 version: "2"
 
+run:
+  build-tags: [long, ci, promtool] # so that the files behind them are checked too
+
 linters:
   default: none
   enable:
     - govet # copied locks, wrong printf verbs, lost cancels: the bugs that compile
     - staticcheck # what go vet leaves out: code without effect, misuse of the standard library
+    - unused # staticcheck's U1000: code that nothing calls was meant to be called, or is left over
     - errcheck # an error of Write, Sync or Close that nobody looks at is a lost message
     - errorlint # callers test with errors.Is, so we wrap with %w and never compare or assert
     - exhaustive # a new command, effect or state must be thought of at every switch over it
@@ -32,7 +36,8 @@ linters:
         - fmt.Println
         - fmt.Printf
     staticcheck:
-      checks: [all, -ST*, -QF*] # style and rewrites are matters of taste
+      # The default checks of the staticcheck command. The other style checks and the rewrites are matters of taste.
+      checks: [all, -QF*, -ST1000, -ST1003, -ST1016, -ST1020, -ST1021, -ST1022, -ST1023]
     exhaustive:
       default-signifies-exhaustive: false # default is for values that cannot be; it hides forgotten ones
     forbidigo:

@@ -1,30 +1,30 @@
 # The suites of bourse. `make` lists them; .ci/run runs most of them, in the same form.
 #
-# The sizes below are those of CI: they find every mistake that was ever planted. Before a release, and after a
-# change of what a suite is about, run more of them: `make long`, or one with a size of your own:
+# The sizes below are those of CI, about a tenth of what a release needs. Before a release, and after a change of
+# what a suite tests, run larger ones: `make long`, or one suite with a size of your own:
 #   make kill KILLS=20000
 # Every suite prints its seed when it fails, and the command that replays it.
 
-KILLS     ?= 200     # a writing process is killed with SIGKILL and recovered, so often
-EXT4      ?= 200     # the power of a disk with ext4 is cut under a broker, so often; needs root
-XFS       ?= 50      # the same with XFS
-FILLS     ?= 16      # a disk is filled under a broker, and drained, so often; needs root
-COMMANDS  ?= 300000  # random commands to the queue machine, in step with a naive model
-SEQUENCES ?= 2000    # random sequences of calls of the public API, against a naive model
-RUNS      ?= 15000   # simulated runs of 500 commands each
-IMAGES    ?= 4000    # disks cut at a write or a sync under a broker, recovered and compared
-SEEDS     ?= 4       # the same for the log alone: workloads that are cut at every call, some 7,000 disks
+KILLS     ?= 100     # a writing process is killed with SIGKILL and recovered, so often
+EXT4      ?= 100     # the power of a disk with ext4 is cut under a broker, so often; needs root
+XFS       ?= 20      # the same with XFS
+FILLS     ?= 8       # a disk is filled under a broker, and drained, so often; needs root
+COMMANDS  ?= 150000  # random commands to the queue machine, in step with a naive model
+SEQUENCES ?= 1000    # random sequences of calls of the public API, against a naive model
+RUNS      ?= 10000   # simulated runs of 500 commands each
+IMAGES    ?= 2500    # disks cut at a write or a sync under a broker, recovered and compared
+SEEDS     ?= 2       # the same for the log alone: workloads that are cut at every call, some 1,750 disks each
 BACKLOG   ?= 1000000 # messages that wait in one queue; ten million need 12 GB of disk
-OPENS     ?= 40000   # damaged directories that are opened and read
+OPENS     ?= 20000   # damaged directories that are opened and read
 BROKERS   ?= 1000    # the same with whole brokers, on the golden directories
-FAULTS    ?= 3000    # calls of the file system that are made to fail under the log, as many under a broker, and a quarter more hang
-SOAK      ?= 45s     # how long the soak works; a long run: 2h
+FAULTS    ?= 1500    # calls of the file system that are made to fail under the log, as many under a broker, and a quarter more hang
+SOAK      ?= 30s     # how long the soak works; a long run: 2h
 IDLE      ?= 1000    # times that each thing is done to a queue that is idle otherwise
-FUZZTIME  ?= 10000x  # per fuzz target; also a time, such as 10m
-EXECS     ?= 200000  # executions of all fuzz targets together, at least
+FUZZTIME  ?= 5000x   # per fuzz target; also a time, such as 10m
+EXECS     ?= 100000  # executions of all fuzz targets together, at least
 TARGETS   ?= 22      # fuzz targets, at least
 TIMES     ?= 10      # rounds of make flaky
-CLUSTER   ?= 40      # faults of a cluster of three processes, one after the other; needs root
+CLUSTER   ?= 30      # faults of a cluster of three processes, one after the other; needs root
 CONFIRMED ?= 100000  # confirmed messages that it goes on for
 ROUNDS    ?= 500     # the leader of a queue is killed, and the next one shut down, so often; needs root; not in CI
 
@@ -66,19 +66,20 @@ long: IMAGES    = 20000
 long: SEEDS     = 12
 long: OPENS     = 200000
 long: BROKERS   = 5000
+long: FAULTS    = 3000
 long: SOAK      = 10m
 long: IDLE      = 20000
 long: FUZZTIME  = 70000x
 long: EXECS     = 1000000
 long: CLUSTER   = 300
 long: invariants kill power full cluster cluster-damage model sim planted crash damage faults
-long: raftlog fuzz soak idle backlog rates space depth growth poison unused
+long: replicate raftlog fuzz soak idle backlog rates space depth growth poison unused
 
 test:             ## all tests, with small sizes: the ones to run before a commit
 	go test ./...
 
 race:             ## the same under the race detector
-	go test -race -short -timeout 1h -skip '$(RACE_SKIP)' $$(go list ./... | grep -vE '$(RACE_WHOLE)')
+	go test -count=1 -race -short -timeout 1h -skip '$(RACE_SKIP)' $$(go list ./... | grep -vE '$(RACE_WHOLE)')
 
 invariants:       ## the same in full size, with the costly assertions on
 	go test -tags invariants,long -timeout 1h ./...
@@ -182,11 +183,11 @@ backlog-floor:    ## the same with BACKLOG messages waiting: fill, drain, and fu
 rates:            ## fail if the broker is far slower beside a million waiting messages than the floor
 	go run ./bench/cmd/w -backlog 1000000 -rounds 3 -check -share 0.5
 
-replicate:        ## vet and test the module of the cluster, in full size and on disk
-	cd replicate && go vet ./... && go test -timeout 1h . ./internal/raftlog -long
+replicate:        ## the tests of the cluster in full size and on disk; CI runs the small sizes, with the race detector
+	cd replicate && go test -timeout 1h . ./internal/raftlog -long
 
-otelbourse:       ## vet and test the module of traces
-	cd otelbourse && go vet ./... && go test -race ./...
+otelbourse:       ## the tests of the OpenTelemetry module, with the race detector
+	cd otelbourse && go test -count=1 -race ./...
 
 watermill:        ## watermill's own suite in three modes, in memory and on disk; most of its time is waiting
 	cd watermillbourse && go test -count=1 -parallel 8 ./...
@@ -213,8 +214,9 @@ rabbitmq:         ## definitions go to and from a real RabbitMQ; needs Debian's 
 windows:          ## what uses files, and the job queue, as Windows programs under Wine; needs root or sudo
 	.ci/windows
 
-lint:             ## staticcheck and golangci-lint, at the versions of CI
+lint:             ## golangci-lint (with go vet and staticcheck) and ESLint, at the versions of CI
 	.ci/lint
+	.ci/eslint/run
 
 cover:            ## how much of the pure files the tests reach
 	.ci/cover

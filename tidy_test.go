@@ -93,6 +93,7 @@ var layout = map[string]struct {
 	"internal/invariant":  {tests: testModules},
 	"internal/logging":    {tests: testModules},
 	"internal/zones":      {tests: testModules},
+	"internal/citest":     {},
 	"internal/sim":        {tests: testModules},
 	"internal/patience":   {imports: testModules},
 	"internal/enginetest": {imports: append([]string{".", "storage", "internal/wire", "internal/invariant"}, testModules...)},
@@ -299,7 +300,7 @@ func isText(p string) bool {
 	case ".go", ".mod", ".md", ".sh", ".yml":
 		return true
 	}
-	return p == "Makefile" || p == ".ci/run"
+	return p == "Makefile" || strings.HasPrefix(p, ".ci/") && path.Ext(p) == "" && p != ".ci/released"
 }
 
 func newSource(p, text string) (*source, error) {
