@@ -130,6 +130,29 @@ func (x *extender) extend(by time.Duration, limit instant) {
 	x.sub.extendWaiting(by, limit)
 }
 
+// outlast extends d, without AutoExtend, if its handler would have too little time to clean up after the timeout of
+// limit. Otherwise the message would be redelivered while the handler still runs, and its result would not count.
+func (x *extender) outlast(d *Delivery, limit *timeLimit) {
+	b, whole := x.sub.b, x.deadline()
+	left := min(limit.most.Sub(b.clock.Now()), MaxAckDeadline)
+	has := time.Duration(instant(d.loan.deadline.Load()) - b.now())
+	if has >= left+max(whole/3, returnTime) {
+		return
+	}
+	by := left + max(whole, returnTime)
+	switch err := d.extend(min(by, MaxAckDeadline)); {
+	case err == nil && by <= MaxAckDeadline, d.loan.known() != nil:
+		return
+	case err == nil: // one extension cannot reach that far
+		has = MaxAckDeadline
+	default:
+		b.log.Warn("a delivery cannot be extended, so its handler may end before its timeout", "queue", x.sub.queue.Name, "err", err)
+	}
+	if has > returnTime {
+		limit.later(has/2, func() { x.outlast(d, limit) })
+	}
+}
+
 // extendWaiting extends the deliveries in the buffer whose deadline is at limit or before.
 func (s *Subscription) extendWaiting(by time.Duration, limit instant) {
 	if j := s.merged.Load(); j != nil {

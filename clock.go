@@ -203,6 +203,33 @@ func (k *timekeeper) AfterFunc(d time.Duration, f func()) (stop func() bool) {
 	return func() bool { return false }
 }
 
+// at is AfterFunc for a time of Now. A TestClock may jump between Now and AfterFunc, and the timer would be late by that.
+func (k *timekeeper) at(t time.Time, f func()) (stop func() bool) {
+	if c, ok := k.clock.(*TestClock); ok {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return c.afterLocked(t.Sub(time.Unix(0, int64(k.begin)+int64(c.elapsed-k.first))), f)
+	}
+	return k.AfterFunc(t.Sub(k.Now()), f)
+}
+
+// watch makes a TestClock wait for a Work before it moves, until unwatch.
+func (k *timekeeper) watch(w *work) {
+	if c, ok := k.clock.(*TestClock); ok {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.works = append(c.works, w)
+	}
+}
+
+func (k *timekeeper) unwatch(w *work) {
+	if c, ok := k.clock.(*TestClock); ok {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.works = slices.DeleteFunc(c.works, func(other *work) bool { return other == w })
+	}
+}
+
 // corrects reports whether the clock can be corrected without a change of elapsed time.
 func (k *timekeeper) corrects() bool { return k.keeps != keepsShown }
 
@@ -277,6 +304,7 @@ type TestClock struct {
 	running int           // functions of timers that are running
 	ran     int           // functions of timers that were started
 	brokers []*Broker     // that use this clock
+	works   []*work       // of those brokers
 }
 
 type testTimer struct {
@@ -317,6 +345,10 @@ func (c *TestClock) Elapsed() time.Duration {
 func (c *TestClock) AfterFunc(d time.Duration, f func()) (stop func() bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	return c.afterLocked(d, f)
+}
+
+func (c *TestClock) afterLocked(d time.Duration, f func()) (stop func() bool) {
 	t := &testTimer{after(c.elapsed, d), f}
 	if d <= 0 {
 		c.runLocked(t)
@@ -358,7 +390,8 @@ func (c *TestClock) runLocked(t *testTimer) {
 }
 
 // Advance moves the clock forward by d. It returns when the brokers that use the clock have done everything that was
-// due, each thing at its time: messages are ready, expired, retried or taken back, and schedules have published.
+// due, each thing at its time: messages are ready, expired, retried or requeued, schedules have published, and the
+// contexts of handlers have ended whose timeout, deadline or WorkOptions.Grace is over.
 //
 // Calls that the test made before, such as a Nack, take effect first. Advance does not wait for goroutines of the test,
 // nor for brokers with an Engine from outside of this package. A function that was passed to AfterFunc must not call
@@ -436,15 +469,22 @@ func (c *TestClock) rest() (ran int, open []*Broker) {
 func (c *TestClock) settle() {
 	for {
 		before, brokers := c.rest()
-		done := true
+		done := c.worksCaughtUp()
 		for _, b := range brokers {
 			done = b.catchUp() && done
 		}
-		if after, _ := c.rest(); done && after == before {
+		if after, _ := c.rest(); done && after == before && c.worksCaughtUp() {
 			return
 		}
 		runtime.Gosched()
 	}
+}
+
+func (c *TestClock) worksCaughtUp() bool {
+	c.mu.Lock()
+	works := slices.Clone(c.works)
+	c.mu.Unlock()
+	return !slices.ContainsFunc(works, func(w *work) bool { return !w.caughtUp() })
 }
 
 // catchUp returns when all earlier proposals have been applied. It reports whether that left nothing more to do.

@@ -57,7 +57,8 @@ type settlement struct {
 	// The verdict, written by the goroutine that changed state from open to settled. Extend leaves it open, and has a
 	// proposal of its own.
 	verdict machine.Verdict
-	at      instant // time of the command, see publication.at
+	unacked atomic.Bool // the verdict was proposed and is no ack; other goroutines may read verdict and note from then on
+	at      instant     // time of the command, see publication.at
 	pause   time.Duration
 	note    string  // for VerdictDone the id of the message
 	awaited *answer // AckSync only
@@ -195,7 +196,31 @@ func (l *settlement) settle(v machine.Verdict, pause time.Duration, note string,
 		l.state.Store(loanOpen) // nothing was proposed
 		return err
 	}
+	if v != machine.VerdictAck && v != machine.VerdictDone {
+		l.unacked.Store(true)
+	}
 	return nil
+}
+
+// takenBack reports whether the queue has ended the delivery, and whether Abort was the cause.
+func (l *settlement) takenBack() (stale, aborted bool) {
+	if !l.sub.marked.Load() {
+		return false, false
+	}
+	l.sub.mu.Lock()
+	defer l.sub.mu.Unlock()
+	aborted, stale = l.sub.stale[l.tag]
+	return stale, aborted
+}
+
+// settleAborted settles a delivery whose message was aborted, so that its group need not wait for the deadline. It
+// reports whether the message was aborted.
+func (l *settlement) settleAborted() bool {
+	_, aborted := l.takenBack()
+	if aborted {
+		_ = l.settle(machine.VerdictRelease, 0, "", nil) // the error says that it was aborted
+	}
+	return aborted
 }
 
 func (d *Delivery) describe(op string, err error) error {

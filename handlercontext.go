@@ -2,6 +2,7 @@ package bourse
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -16,7 +17,7 @@ import (
 // timer, is made when somebody first asks for more.
 type timeLimit struct {
 	values context.Context // without an end; fixed, as are clock, most and auto
-	clock  Clock           // of the broker
+	clock  *timekeeper     // of the broker
 	most   time.Time       // the end by a timeout; zero: none
 	auto   bool            // WorkOptions.AutoExtend
 	loan   *settlement     // of the delivery; set before it is in work.running
@@ -36,10 +37,12 @@ type timeLimit struct {
 	cancel   context.CancelCauseFunc // ends ctx for another reason
 	ended    bool                    // nothing happens any more
 	cause    error                   // of that end
+	stopNext func() bool             // stops the timer of later; nil: there is none
+	inner    map[*timeLimit]func()   // the limits that follow this one, each with what ends it
 }
 
 // newTimeLimit returns the ctx of a handler. The time starts with the first move.
-func newTimeLimit(values context.Context, clock Clock, timeout time.Duration, auto bool) *timeLimit {
+func newTimeLimit(values context.Context, clock *timekeeper, timeout time.Duration, auto bool) *timeLimit {
 	t := &timeLimit{values: values, clock: clock, auto: auto}
 	if timeout > 0 {
 		t.most = clock.Now().Add(timeout)
@@ -66,7 +69,69 @@ func (t *timeLimit) Done() <-chan struct{} { return t.context().Done() }
 func (t *timeLimit) Err() error { return t.context().Err() }
 
 // Value implements context.Context.
-func (t *timeLimit) Value(key any) any { return t.context().Value(key) }
+func (t *timeLimit) Value(key any) any {
+	if key == (nearestLimit{}) {
+		return t
+	}
+	return t.context().Value(key)
+}
+
+// nearestLimit is the context key of the innermost *timeLimit.
+type nearestLimit struct{}
+
+// follow makes t end when ctx does, until stop is called. If a timeLimit ends ctx, t has ended by the time that call
+// returns, which TestClock.Advance relies on. context.AfterFunc alone would end t later, on a goroutine of its own.
+func (t *timeLimit) follow(ctx context.Context) (stop func()) {
+	probe, cancel := context.WithCancel(ctx) // unlike ctx it runs no code of the user, so it may be asked under locks
+	var once sync.Once
+	end := func() {
+		if err := probe.Err(); errors.Is(err, context.DeadlineExceeded) {
+			once.Do(func() { t.expire(0) })
+		} else if err != nil {
+			once.Do(func() { t.end(context.Cause(probe)) })
+		}
+	}
+	outer, _ := ctx.Value(nearestLimit{}).(*timeLimit)
+	if outer != nil {
+		outer.mu.Lock()
+		if outer.inner == nil {
+			outer.inner = map[*timeLimit]func(){}
+		}
+		outer.inner[t] = end
+		outer.mu.Unlock()
+	}
+	end()
+	stopWaiting := context.AfterFunc(probe, end)
+	return func() {
+		stopWaiting()
+		cancel()
+		if outer != nil {
+			outer.mu.Lock()
+			defer outer.mu.Unlock()
+			delete(outer.inner, t)
+		}
+	}
+}
+
+// endInner passes the end of the ctx on to the limits that follow it.
+func (t *timeLimit) endInner() {
+	t.mu.Lock()
+	inner := t.inner
+	t.inner = nil
+	t.mu.Unlock()
+	for _, end := range inner {
+		end()
+	}
+}
+
+// later calls f after d, unless the ctx has ended by then.
+func (t *timeLimit) later(d time.Duration, f func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.ended {
+		t.stopNext = t.clock.AfterFunc(d, f)
+	}
+}
 
 // context returns what ends.
 func (t *timeLimit) context() context.Context {
@@ -120,6 +185,7 @@ func neverStops() bool { return false }
 func (t *timeLimit) tellEnd() {
 	close(t.done)
 	t.tell()
+	t.endInner()
 }
 
 // move sets the end of the ctx to deadline, or to most if that comes first.
@@ -144,7 +210,7 @@ func (t *timeLimit) startLocked() {
 	}
 	t.turn++
 	turn := t.turn
-	t.stop = t.clock.AfterFunc(t.deadline.Sub(t.clock.Now()), func() { t.expire(turn) })
+	t.stop = t.clock.at(t.deadline, func() { t.expire(turn) })
 }
 
 // late reports whether the time is over.
@@ -184,11 +250,15 @@ func (t *timeLimit) end(cause error) {
 	t.mu.Unlock()
 	if cancel != nil {
 		cancel(cause)
+		t.endInner()
 	}
 }
 
 func (t *timeLimit) endLocked() {
 	t.ended = true
+	if t.stopNext != nil {
+		t.stopNext()
+	}
 	if t.stop != nil {
 		t.stop()
 	}

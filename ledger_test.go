@@ -255,7 +255,7 @@ func TestTimeHandlerContext(t *testing.T) {
 	}{
 		"the delivery's": {bourse.WorkOptions{}, 10 * time.Minute, 20 * time.Minute},
 		"Timeout":        {bourse.WorkOptions{Timeout: time.Minute}, time.Minute, time.Minute},
-		"Timeout, later": {bourse.WorkOptions{Timeout: 15 * time.Minute}, 10 * time.Minute, 15 * time.Minute},
+		"Timeout, later": {bourse.WorkOptions{Timeout: 15 * time.Minute}, 15 * time.Minute, 15 * time.Minute},
 		"AutoExtend":     {bourse.WorkOptions{Timeout: time.Hour, AutoExtend: true}, time.Hour, time.Hour},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -519,7 +519,7 @@ func TestAutoExtendIsCheap(t *testing.T) {
 				started <- struct{}{}
 				<-ended
 				return nil
-			}, bourse.WorkOptions{Concurrency: n, Prefetch: n, Timeout: time.Hour, AutoExtend: auto})
+			}, bourse.WorkOptions{Concurrency: n, Prefetch: n, AutoExtend: auto})
 		}()
 		for range n {
 			<-started

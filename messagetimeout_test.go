@@ -92,3 +92,94 @@ func TestMessageTimeoutLimits(t *testing.T) {
 		}
 	}
 }
+
+// Goal: a timeout of any length, however it is set, runs in full, and the handler has time to clean up after it.
+func TestTimeoutLeavesTimeToCleanUp(t *testing.T) {
+	const ackDeadline = 30 * time.Minute
+	for _, timeout := range []time.Duration{
+		10 * time.Minute, ackDeadline - time.Second, ackDeadline, 2 * time.Hour, bourse.MaxAckDeadline, 3 * bourse.MaxAckDeadline,
+	} {
+		for name, c := range map[string]struct {
+			own  time.Duration
+			opts bourse.WorkOptions
+		}{
+			"message":    {own: timeout},
+			"Work":       {opts: bourse.WorkOptions{Timeout: timeout}},
+			"middleware": {opts: bourse.WorkOptions{Middleware: bourse.Chain(bourse.Timeout(timeout))}},
+			"AutoExtend": {own: timeout, opts: bourse.WorkOptions{AutoExtend: true}},
+		} {
+			if c.own > bourse.MaxAckDeadline {
+				continue
+			}
+			t.Run(name+"/"+timeout.String(), func(t *testing.T) {
+				ds := queuesLike(bourse.Queue{AckDeadline: ackDeadline, MaxRetries: 3}, "q")
+				bubble(t, bourse.Options{}, ds, func(t *testing.T, b *bourse.Broker) {
+					backlog(t, b, 1, bourse.Message{Timeout: c.own}, "q")
+					took := make(chan time.Duration, 9)
+					c.opts.Concurrency = 2
+					startQueues(t, b, map[string]int{"q": 1}, func(ctx context.Context, _ *bourse.Delivery) error {
+						begin := time.Now()
+						<-ctx.Done()
+						took <- time.Since(begin)
+						return bourse.Reject(takes(context.Background(), ackDeadline/3-time.Second))
+					}, c.opts)
+					elapse(5 * (timeout + ackDeadline))
+					require.Len(t, took, 1)
+					require.Equal(t, timeout, <-took)
+					s := stats(t, b, "q")
+					require.Equal(t, []uint64{1, 0}, []uint64{s.Dead, s.TimedOut})
+				})
+			})
+		}
+	}
+}
+
+// Goal: when TestClock.Advance returns, the contexts whose time is over have ended. Method: many rounds, since a context that another
+// goroutine ends is sometimes in time.
+func TestAdvanceEndsTheContextsOfHandlers(t *testing.T) {
+	cancelable := func(next bourse.Handler) bourse.Handler {
+		return func(ctx context.Context, d *bourse.Delivery) error {
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			return next(ctx, d)
+		}
+	}
+	long, short := bourse.Timeout(time.Hour), bourse.Timeout(time.Minute)
+	for name, opts := range map[string]bourse.WorkOptions{
+		"middleware":                  {Middleware: bourse.Chain(short)},
+		"Work, behind middleware":     {Timeout: time.Minute, Middleware: bourse.Chain(long)},
+		"behind several":              {Middleware: bourse.Chain(short, cancelable, long, long)},
+		"the grace":                   {Grace: time.Minute},
+		"the grace, behind a timeout": {Grace: time.Minute, Middleware: bourse.Chain(long)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for range 50 {
+				clock := bourse.NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))
+				b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"})
+				send(t, b, "q", "a")
+				running, goOn := make(chan (<-chan struct{})), make(chan struct{})
+				until, stop := context.WithCancel(ctx)
+				w, err := b.StartWork(until, "q", func(ctx context.Context, _ *bourse.Delivery) error {
+					running <- ctx.Done()
+					<-goOn
+					return nil
+				}, opts)
+				require.NoError(t, err)
+				done := <-running
+				if opts.Grace > 0 {
+					stop()
+				}
+				clock.Advance(time.Minute)
+				select {
+				case <-done:
+				default:
+					t.Error("the context has not ended")
+				}
+				stop()
+				close(goOn)
+				require.NoError(t, w.Wait(ctx))
+				require.NoError(t, b.Close())
+			}
+		})
+	}
+}

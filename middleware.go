@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
 )
 
 // Middleware wraps a Handler, as in net/http. It is called once, when a Work starts. The Handler that it returns runs for
@@ -55,7 +56,7 @@ func (b *Broker) wrap(c *MiddlewareChain, queue string, h Handler) (Handler, err
 }
 
 // clock is that of the broker of d, or the system's if a test has made d.
-func (d *Delivery) clock() Clock {
+func (d *Delivery) clock() *timekeeper {
 	if d.loan.sub == nil {
 		return newTimekeeper(nil)
 	}
@@ -74,6 +75,7 @@ func observed(report func(ctx context.Context, j observation)) Middleware {
 			begin := clock.Now()
 			defer func() {
 				j.took = clock.Now().Sub(begin)
+				j.judge(&d.loan)
 				report(ctx, j)
 			}()
 			j.err = next(ctx, d)
@@ -82,6 +84,18 @@ func observed(report func(ctx context.Context, j observation)) Middleware {
 	}
 }
 
+// jobEnd is what a call of a handler has meant for its message.
+type jobEnd byte
+
+const (
+	endDone jobEnd = iota
+	endFailed
+	endRejected
+	endReleased
+	endAborted
+	endUnknownKind
+)
+
 // observation is one call of a handler.
 type observation struct {
 	job
@@ -89,22 +103,83 @@ type observation struct {
 	sub  *Subscription // nil if a test has made the delivery
 	took time.Duration
 	err  error
+	end  jobEnd
 }
 
-// Logging returns a Middleware that writes one record for each message, when its handler has returned: "job done" at
-// Info, or "job failed" at Warn. The attributes are queue, kind, id, attempt, took and err. A message that Mux has put
-// back is "job put back" at Debug. A nil logger is slog.Default. It is called on the goroutine of the handler, with its ctx.
+// errTooLate is the error of a handler that returned nil when its message had been requeued already.
+var errTooLate = errors.New("the handler returned after the deadline of the delivery")
+
+// judge sets end. The handler's error decides only if nothing has ended the delivery before, as in work.settle.
+func (j *observation) judge(l *settlement) {
+	var stale, aborted bool
+	var in *lane
+	if j.sub != nil {
+		whole, _ := j.sub.whole()
+		in = whole.lane
+		stale, aborted = l.takenBack()
+	}
+	r := result{verdict: machine.VerdictAck}
+	switch {
+	case aborted:
+		j.end = endAborted
+		return
+	case stale && j.sub.b.now() >= instant(l.deadline.Load()):
+		if r.verdict = machine.VerdictNack; j.err == nil {
+			j.err = errTooLate
+		}
+	case l.unacked.Load():
+		if r.verdict = l.verdict; j.err == nil && l.note != "" {
+			j.err = errors.New(l.note)
+		}
+	case j.err != nil && l.state.Load() != loanSettled:
+		r = result{verdict: machine.VerdictNack, pause: -1}
+		if r.classify(j.err); in != nil && (in.w.isTold() || in.w.stopped(&r, j.err)) {
+			r.verdict = machine.VerdictRelease
+		}
+	}
+	switch {
+	case r.verdict == machine.VerdictNack:
+		j.end = endFailed
+	case r.verdict == machine.VerdictReject:
+		j.end = endRejected
+	case r.verdict == machine.VerdictRelease && errors.Is(j.err, ErrUnknownKind):
+		j.end = endUnknownKind
+	case r.verdict == machine.VerdictRelease:
+		j.end = endReleased
+	}
+}
+
+// Logging returns a Middleware that writes one record for each call of a handler, when it has returned. The record says
+// what has happened to the job, also if the handler has settled the delivery itself:
+//
+//   - "job done" at Info: it was acked.
+//   - "job failed" at Warn: it was nacked or rejected, or missed its deadline.
+//   - "job released" at Info: it was requeued without a failure, by Delivery.Release or because the Work stops.
+//   - "job aborted" at Info: Broker.Abort has removed it.
+//   - "job put back" at Debug: Mux does not know its kind.
+//
+// The attributes are queue, kind, id, attempt, took and, if there is an error, err. A nil logger is slog.Default. It is
+// called on the goroutine of the handler, with its ctx.
 func Logging(logger *slog.Logger) Middleware {
 	return observed(func(ctx context.Context, j observation) {
 		level, text := slog.LevelInfo, "job done"
+		switch j.end {
+		case endDone:
+		case endFailed, endRejected:
+			level, text = slog.LevelWarn, "job failed"
+		case endReleased:
+			text = "job released"
+		case endAborted:
+			text = "job aborted"
+		case endUnknownKind:
+			level, text = slog.LevelDebug, "job put back"
+		}
 		attrs := []slog.Attr{
 			slog.String("queue", j.queue), slog.String("kind", j.kind[:min(len(j.kind), MaxNameBytes)]), slog.String("id", j.id),
 			slog.Int("attempt", j.attempt), slog.Duration("took", j.took),
 		}
-		if errors.Is(j.err, ErrUnknownKind) {
-			level, text = slog.LevelDebug, "job put back"
-		} else if j.err != nil {
-			level, text, attrs = slog.LevelWarn, "job failed", append(attrs, slog.Any("err", j.err))
+		if j.err != nil && j.end != endUnknownKind {
+			attrs = append(attrs, slog.Any("err", j.err))
 		}
 		cmp.Or(logger, slog.Default()).LogAttrs(ctx, level, text, attrs...)
 	})
@@ -112,7 +187,9 @@ func Logging(logger *slog.Logger) Middleware {
 
 // Timeout returns a Middleware that ends the ctx of a handler with context.DeadlineExceeded after limit, by the clock of
 // the broker. Unlike WorkOptions.Timeout it can wrap one handler of a Mux, and leaves out the time of middleware before it.
-// It never makes the time longer. A Message.Timeout counts instead of it, and a limit of 0 or less is none.
+//
+// It extends the delivery as WorkOptions.Timeout does, if Queue.AckDeadline is too short. A shorter WorkOptions.Timeout
+// still ends the ctx. A Message.Timeout overrides it, and a limit of 0 or less is none.
 func Timeout(limit time.Duration) Middleware {
 	return func(next Handler) Handler {
 		return func(ctx context.Context, d *Delivery) error {
@@ -122,17 +199,11 @@ func Timeout(limit time.Duration) Middleware {
 			t := newTimeLimit(context.WithoutCancel(ctx), d.clock(), limit, true)
 			t.move(t.most)
 			defer t.end(nil)
-			follow := func() {
-				if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-					t.expire(0)
-				} else {
-					t.end(context.Cause(ctx))
-				}
+			if outer := d.loan.limit; outer != nil && outer.most.IsZero() { // otherwise Work keeps the delivery for its timeout
+				whole, _ := d.loan.sub.whole()
+				whole.lane.extender.outlast(d, t)
 			}
-			if ctx.Err() != nil {
-				follow()
-			}
-			defer context.AfterFunc(ctx, follow)()
+			defer t.follow(ctx)()
 			return next(shortened{t, ctx}, d)
 		}
 	}
@@ -162,13 +233,17 @@ func Metrics() Middleware {
 	})
 }
 
-// KindActivity is what the Middleware Metrics has counted for one kind in one queue, in this process.
+// KindActivity is what the Middleware Metrics has counted for one kind in one queue, in this process. Each call of a
+// handler counts once, by what has happened to the job: it makes no difference whether the handler's result has settled
+// the delivery or the handler itself.
 type KindActivity struct {
 	Queue, Kind string
-	Done        uint64 // handlers that returned nil
-	Failed      uint64 // those that returned another error than the two below, or panicked
-	Rejected    uint64 // those that returned Reject
-	Unknown     uint64 // messages that Mux has put back; they are counted under OtherKinds
+	Done        uint64 // acked
+	Failed      uint64 // nacked, also after a panic, or past the deadline
+	Rejected    uint64 // rejected
+	Released    uint64 // requeued without a failure, by Delivery.Release or because the Work stopped
+	Aborted     uint64 // removed by Broker.Abort
+	Unknown     uint64 // put back by Mux; they are counted under OtherKinds
 	// Handled has the times that handlers took, without those of Unknown.
 	Handled Histogram
 }
@@ -188,9 +263,8 @@ type kindMeters struct {
 }
 
 func (m *kindMeters) add(j *observation) {
-	unknown, rejected := errors.Is(j.err, ErrUnknownKind), errors.As(j.err, new(rejection)) // these run code of the user
 	key := queueKind{j.queue, j.kind}
-	if unknown {
+	if j.end == endUnknownKind {
 		key.kind = OtherKinds
 	}
 	m.mu.Lock()
@@ -199,16 +273,20 @@ func (m *kindMeters) add(j *observation) {
 	if a == nil {
 		a = m.makeLocked(queueKindOf(key.queue, key.kind))
 	}
-	switch {
-	case unknown:
+	switch j.end {
+	case endUnknownKind:
 		a.Unknown++
 		return
-	case rejected:
-		a.Rejected++
-	case j.err != nil:
-		a.Failed++
-	default:
+	case endDone:
 		a.Done++
+	case endFailed:
+		a.Failed++
+	case endRejected:
+		a.Rejected++
+	case endReleased:
+		a.Released++
+	case endAborted:
+		a.Aborted++
 	}
 	a.Handled.h.Add(j.took, 1)
 }

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -101,4 +102,49 @@ func TestTimeoutPassesTheCauseOn(t *testing.T) {
 		require.Equal(t, []any{context.Canceled, bourse.ErrAborted, "value"}, []any{ctx.Err(), context.Cause(ctx), ctx.Value(key{})})
 		return nil
 	})(outer, &bourse.Delivery{}))
+}
+
+// Goal: Logging and Metrics report what has happened to the job, where that is not what the handler returns.
+func TestLoggingAndMetricsFollowTheDelivery(t *testing.T) {
+	type call struct {
+		ctx  context.Context
+		d    *bourse.Delivery
+		b    *bourse.Broker
+		stop func()
+	}
+	failing := func(error) error { return errors.New("no luck") }
+	for name, c := range map[string]struct {
+		h            func(c call) error
+		record, kind string
+	}{
+		"Release":            {func(c call) error { return c.d.Release(time.Hour) }, "released", "Released"},
+		"Release and error":  {func(c call) error { return failing(c.d.Release(time.Hour)) }, "released", "Released"},
+		"Nack":               {func(c call) error { return c.d.Nack() }, "failed", "Failed"},
+		"NackAfter":          {func(c call) error { return c.d.NackAfter(time.Hour) }, "failed", "Failed"},
+		"Reject":             {func(c call) error { return c.d.Reject("bad") }, "failed", "Rejected"},
+		"Ack and error":      {func(c call) error { return failing(c.d.Ack()) }, "done", "Done"},
+		"AckSync and Reject": {func(c call) error { return bourse.Reject(c.d.AckSync(c.ctx)) }, "done", "Done"},
+		"AckAndPublish":      {func(c call) error { return failing(c.d.AckAndPublish(c.ctx)) }, "done", "Done"},
+		"Abort":              {func(c call) error { return c.b.Abort(ctx, "q", c.d.ID) }, "aborted", "Aborted"},
+		"too late":           {func(call) error { return takes(ctx, time.Hour) }, "failed", "Failed"},
+		"the Work stops":     {func(c call) error { c.stop(); return context.Canceled }, "released", "Released"},
+		"the grace is over":  {func(c call) error { c.stop(); <-c.ctx.Done(); return failing(nil) }, "released", "Released"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, bourse.Options{}, queuesLike(bourse.Queue{}, "q"), func(t *testing.T, b *bourse.Broker) {
+				send(t, b, "q", "a")
+				var text strings.Builder
+				chain := bourse.Chain(bourse.Logging(slog.New(slog.NewTextHandler(&text, nil))), bourse.Metrics())
+				until, stop := context.WithCancel(ctx)
+				defer stop()
+				require.NoError(t, b.WorkOne(until, "q", func(ctx context.Context, d *bourse.Delivery) error {
+					return c.h(call{ctx, d, b, stop})
+				}, bourse.WorkOptions{Middleware: chain}))
+				require.Contains(t, text.String(), `msg="job `+c.record+`"`)
+				k, s := b.Activity().Kinds[0], stats(t, b, "q")
+				require.EqualValues(t, 1, reflect.ValueOf(k).FieldByName(c.kind).Uint())
+				require.Equal(t, []uint64{s.Acked, s.Failed}, []uint64{k.Done, k.Failed + k.Rejected}, "as the queue has counted")
+			})
+		})
+	}
 }

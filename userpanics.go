@@ -124,14 +124,15 @@ func (w *work) call(ctx context.Context, d *Delivery, j *job, r *result) {
 	if err = w.h(ctx, d); err == nil {
 		*r = result{verdict: machine.VerdictAck}
 	} else {
-		r.take(err)
+		r.classify(err)
+		r.note = err.Error() // last: if Error panics, the verdict still holds
 		if nilPointer(err) {
 			w.hollow.Do(func() {
 				w.b.log.Warn("a handler returned a nil pointer as its error, which counts as a failure: return nil itself",
 					"queue", j.queue, "id", j.id, "attempt", j.attempt, "err", typed(err))
 			})
 		}
-		r.stopped = r.verdict == machine.VerdictNack && r.pause < 0 && w.stopped(err)
+		r.stopped = w.stopped(r, err)
 	}
 	returned = true
 }

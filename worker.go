@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -44,8 +45,9 @@ type WorkOptions struct {
 	Concurrency int // handlers that run at the same time; default 1, at most MaxPrefetch
 	Prefetch    int // default Concurrency, which is also the minimum; at most MaxPrefetch
 	Priority    int // as SubscribeOptions.Priority
-	// Timeout is how long a handler may run before its ctx ends. Default, and without AutoExtend also the maximum:
-	// until the deadline of the delivery. A Message.Timeout counts instead of it.
+	// Timeout is how long a handler may run before its ctx ends. Default: until the deadline of the delivery. A
+	// Message.Timeout overrides it. The handler has at least a third of Queue.AckDeadline after either timeout to clean
+	// up and return: if the deadline is too early for that, Work moves it to one AckDeadline after the timeout.
 	Timeout time.Duration
 	// Grace is how long handlers may go on when the Work stops. Then their ctx ends, and they have one more second.
 	// Default 10 s.
@@ -297,6 +299,8 @@ func (b *Broker) beginWork(ctx context.Context, a assignment) (*work, error) {
 		}
 		return nil, err
 	}
+	w.intake, w.stopIntake = context.WithCancel(safe)
+	b.clock.watch(w)
 	return w, nil
 }
 
@@ -308,6 +312,10 @@ type work struct {
 	from  context.Context // handlers get its values
 	lanes []*lane         // one for each subscription
 	turns *turns          // nil if there is one lane
+
+	intake     context.Context // ends when no more deliveries are to be taken
+	stopIntake context.CancelFunc
+	stopping   atomic.Bool // the timer of the grace is set
 
 	told   chan struct{}  // closed when the handlers are told to stop
 	over   chan struct{}  // closed under mu when the subscriptions are about to be closed
@@ -328,7 +336,8 @@ const returnTime = time.Second
 
 func (w *work) run() error {
 	defer w.b.workEnds()
-	intake, stopIntake := context.WithCancel(w.ctx) // ends when no more deliveries are to be taken
+	defer w.b.clock.unwatch(w)
+	intake, stopIntake := w.intake, w.stopIntake
 	defer stopIntake()
 
 	for _, l := range w.lanes {
@@ -372,14 +381,12 @@ func (w *work) run() error {
 	for _, l := range w.lanes {
 		l.sub.stop()
 	}
-	grace := make(chan struct{})
-	stopGrace := w.b.clock.AfterFunc(w.opts.Grace, func() { close(grace) })
+	stopGrace := w.b.clock.AfterFunc(w.opts.Grace, func() { w.stop(errorf("the grace of %v is over", w.opts.Grace)) })
 	defer stopGrace()
+	w.stopping.Store(true)
 	select {
 	case <-done:
 	case <-w.told:
-	case <-grace:
-		w.stop(errorf("the grace of %v is over", w.opts.Grace))
 	}
 	last := make(chan struct{})
 	stopLast := w.b.clock.AfterFunc(returnTime, func() { close(last) })
@@ -406,6 +413,11 @@ func (w *work) run() error {
 		return errorf("work on %.255q: %w", lostIn.name, lost)
 	}
 	return w.describe(lost)
+}
+
+// caughtUp reports whether the Work has reacted to all that has happened, so that a TestClock may move on.
+func (w *work) caughtUp() bool {
+	return w.stopping.Load() || w.intake.Err() == nil && !w.b.isDrained()
 }
 
 // lose is called when the subscription has ended by itself. Its deliveries are lost, or will be now.
@@ -507,11 +519,13 @@ type result struct {
 }
 
 func (w *work) handle(l *lane, d *Delivery) {
-	limit := newTimeLimit(w.from, w.b.clock, cmp.Or(d.Timeout, w.opts.Timeout), w.opts.AutoExtend)
+	timeout := cmp.Or(d.Timeout, w.opts.Timeout)
+	limit := newTimeLimit(w.from, w.b.clock, timeout, w.opts.AutoExtend)
 	if limit.loan = &d.loan; !w.begin(limit) {
+		d.loan.settleAborted()
 		return // it returns to the queue with the subscription
 	}
-	if errors.Is(d.loan.known(), ErrAborted) { // before begin, so w.abort may not have found it
+	if d.loan.settleAborted() { // before begin, so w.abort may not have found it
 		w.end(limit)
 		return
 	}
@@ -520,8 +534,8 @@ func (w *work) handle(l *lane, d *Delivery) {
 	if w.turns != nil {
 		l.renew(d)
 	}
-	if d.Timeout > 0 && !w.opts.AutoExtend {
-		l.outlast(d)
+	if timeout > 0 && !w.opts.AutoExtend {
+		l.extender.outlast(d, limit)
 	}
 	extended := l.extender.begin(limit, d)
 	j := job{d.Queue, d.ID, d.Failures + 1}
@@ -534,8 +548,21 @@ func (w *work) handle(l *lane, d *Delivery) {
 	w.timedCall(l.times, limit, d, &j, &r)
 }
 
-// stopped reports whether err says that the handler stopped because its Work did.
-func (w *work) stopped(err error) bool {
+// isTold reports whether the handlers were told to stop.
+func (w *work) isTold() bool {
+	select {
+	case <-w.told:
+		return true
+	default:
+		return false
+	}
+}
+
+// stopped reports whether err, which r was classified by, says that the handler stopped because its Work did.
+func (w *work) stopped(r *result, err error) bool {
+	if r.verdict != machine.VerdictNack || r.pause >= 0 {
+		return false
+	}
 	select {
 	case <-w.ctx.Done():
 		return errors.Is(err, context.Canceled) || errors.Is(err, w.ctx.Err()) || errors.Is(err, context.Cause(w.ctx))
@@ -546,8 +573,8 @@ func (w *work) stopped(err error) bool {
 	}
 }
 
-// take fills r from an error. The text is read last: if Error panics, the rest still holds.
-func (r *result) take(err error) {
+// classify changes r, which is a nack, to what the error of a handler asks for.
+func (r *result) classify(err error) {
 	var reject rejection
 	var retry retryAfter
 	switch {
@@ -558,7 +585,6 @@ func (r *result) take(err error) {
 	case errors.Is(err, ErrUnknownKind): // Mux has released it already, unless that failed
 		r.verdict, r.pause = machine.VerdictRelease, mostUnknownPause
 	}
-	r.note = err.Error()
 }
 
 // paused waits until the queue sends this Work nothing more. It returns false if the handlers are told to stop before
@@ -585,6 +611,7 @@ func (w *work) settle(l *lane, d *Delivery, j *job, r *result, told bool) {
 	if r.verdict != machine.VerdictAck && (told || r.stopped) {
 		w.b.log.Debug("a handler stopped", "queue", j.queue, "id", j.id, "attempt", j.attempt, "err", r.note)
 		if told || !w.paused(l) {
+			d.loan.settleAborted()
 			return
 		}
 		*r = result{verdict: machine.VerdictRelease}

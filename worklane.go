@@ -173,13 +173,6 @@ func (l *lane) renew(d *Delivery) {
 	}
 }
 
-// outlast extends a delivery if its Message.Timeout would not be over in time for the handler to return.
-func (l *lane) outlast(d *Delivery) {
-	if by := min(d.Timeout+returnTime, MaxAckDeadline); instant(d.loan.deadline.Load())-l.w.b.now() < instant(by) {
-		_ = d.extend(by) // after an error the ctx ends at the old deadline
-	}
-}
-
 // look calls f with the state of the queue, unless that is gone.
 func (l *lane) look(f func(q *machine.Queue)) {
 	s := l.sub.shard

@@ -113,6 +113,15 @@ func TestRunAllGoesOnAfterAPanic(t *testing.T) {
 	b.RequirePublished("q", "first", "second")
 }
 
+func TestRunSaysHowAHandlerHasSettled(t *testing.T) {
+	b := boursetest.New(t, bourse.Queue{Name: "q"})
+	put(t, b, "q", "a", bourse.Message{})
+	b.Handle("q", func(_ context.Context, d *bourse.Delivery) error {
+		return []func() error{func() error { return d.Release(0) }, d.Nack, d.Ack}[d.Deliveries-1]()
+	}, none)
+	require.Regexp(t, "attempt 1: released .*attempt 1: failed .*attempt 2: done", fmt.Sprint(b.RunAll()))
+}
+
 func TestRunAllLeavesAPausedQueue(t *testing.T) {
 	b := boursetest.New(t, bourse.Queue{Name: "q"})
 	b.Handle("q", acks, none)

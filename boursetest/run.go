@@ -1,6 +1,7 @@
 package boursetest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,11 +23,13 @@ type Run struct {
 	Attempt int       // from 1
 	At      time.Time // on the Clock, when it began
 	Err     error     // what the handler and its middleware returned; a panic is an error too
+
+	unacked string // what has happened instead of an ack, if Err is nil
 }
 
 // String describes r in a line.
 func (r Run) String() string {
-	result := "done"
+	result := cmp.Or(r.unacked, "done")
 	if r.Err != nil {
 		result = fmt.Sprintf("%.200v", r.Err)
 	}
@@ -150,6 +153,13 @@ func (b *Broker) runOne(h *handler) (r Run, ran bool) {
 		return r, false
 	}
 	b.check(err)
+	switch after, ok := b.QueueStats(h.queue); { // the handler may have settled the delivery itself
+	case r.Err != nil || !ok || after.Acked > before.Acked:
+	case after.Failed > before.Failed:
+		r.unacked = "failed"
+	case after.Released > before.Released:
+		r.unacked = "released"
+	}
 	return r, true
 }
 

@@ -53,7 +53,7 @@ func init() {
 				return nil
 			}, bourse.WorkOptions{Timeout: time.Minute, Middleware: bourse.Chain(bourse.Timeout(time.Second))}))
 			require.WithinDuration(c, time.Now().Add(24*time.Hour), ctxEnd, patience.Limit)
-			require.WithinDuration(c, ctxEnd, deliveryEnd, patience.Limit)
+			require.WithinDuration(c, ctxEnd.Add(time.Hour), deliveryEnd, patience.Limit, "an AckDeadline to clean up")
 		},
 		"the message of a schedule has its kind and its timeout": func(c *callers) {
 			m, err := bourse.Kind[int]{Name: "sweep", Queue: c.q, Defaults: bourse.Message{Timeout: time.Minute}}.Message(1)
