@@ -25,6 +25,18 @@ func (q *Queue) Stats() Stats {
 	}
 }
 
+// Deliverable returns an upper bound of the messages that a consumer with room would get at a time. It is 0 only if there are none: the
+// queue is empty, paused or at its rate limit, or all ready messages belong to groups that are held.
+func (q *Queue) Deliverable(now Instant) int {
+	switch {
+	case q.throttle.paused || !q.servable() || q.HeldUntil(now) != 0:
+		return 0
+	case q.Def.Rate.Deliveries != 0:
+		return min(q.ready.n, max(q.Def.Rate.holds(q.throttle.bucket, now), 1))
+	}
+	return q.ready.n
+}
+
 // LevelStats is the state of one level of a queue with priorities.
 type LevelStats struct {
 	Ready  int           // messages that wait for a consumer
