@@ -95,7 +95,7 @@ func run(ctx context.Context, c config, out io.Writer) error {
 		return err
 	}
 
-	server := &http.Server{Handler: routes(b, c.password), ReadHeaderTimeout: 10 * time.Second}
+	server := newServer(routes(b, c.password))
 	served := make(chan error, 1)
 	// server.Shutdown ends it, and ctx ends the demo. run waits for both.
 	var background sync.WaitGroup
@@ -118,6 +118,12 @@ func run(ctx context.Context, c config, out io.Writer) error {
 	err = errors.Join(err, server.Shutdown(ending), worker.Wait(ending), b.Shutdown(ending))
 	background.Wait()
 	return err
+}
+
+// newServer bounds how long a slow or silent client holds a connection and its buffers. There is no WriteTimeout, because a paced replay
+// answers only when it is done.
+func newServer(h http.Handler) *http.Server {
+	return &http.Server{Handler: h, ReadHeaderTimeout: 10 * time.Second, ReadTimeout: time.Minute, IdleTimeout: 2 * time.Minute}
 }
 
 func routes(b *bourse.Broker, password string) http.Handler {
