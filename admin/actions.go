@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -64,14 +65,24 @@ func (j *resultJSON) answer(err error) (any, error) {
 	return j, nil
 }
 
+// skipUnseen counts the selected messages that a finished action has not found. They have left the queue, or no longer pass the filter.
+func (j *resultJSON) skipUnseen(f *filter, err error) {
+	if f.selected != nil && j.Complete && err == nil {
+		unseen := f.selected.size()
+		j.Matched, j.Skipped = j.Matched+unseen, j.Skipped+unseen
+	}
+}
+
 // actionFilter reads the parameters that all actions have.
 func (s *server) actionFilter(r *request) (f *filter, limit int, err error) {
 	limit = r.number("limit", math.MaxInt, 1, math.MaxInt32)
-	if err := r.checked(); err != nil {
+	selected, err := r.selection()
+	r.refuse(err)
+	if f, err = s.newFilter(r); err != nil {
 		return nil, 0, err
 	}
-	f, err = s.newFilter(r)
-	return f, limit, err
+	f.selected, f.narrows = selected, f.narrows || selected != nil
+	return f, limit, nil
 }
 
 // onlyIn narrows f to the states in which an action is possible, and refuses others.
@@ -144,7 +155,10 @@ func (s *server) changeMatching(r *request, f *filter, limit int, change func(co
 			}
 			break
 		}
-		if !f.matches(m, err == nil) {
+		if f.exhausted() {
+			break
+		}
+		if !f.takes(m, err == nil) {
 			continue
 		}
 		for running == actionWindow || running > 0 && j.Done+running >= limit {
@@ -160,6 +174,7 @@ func (s *server) changeMatching(r *request, f *filter, limit int, change func(co
 	for running > 0 {
 		settle()
 	}
+	j.skipUnseen(f, failed)
 	return j.answer(failed)
 }
 
@@ -174,7 +189,7 @@ func (s *server) replayMatching(r *request) (any, error) {
 	}
 	chosen := 0
 	done, err := s.b.Replay(r.Context(), r.name, bourse.ReplayOptions{Rate: rate, Limit: limit, Filter: func(m *bourse.Browsed) bool {
-		if !f.matches(m, true) {
+		if !f.takes(m, true) {
 			return false
 		}
 		chosen++
@@ -185,6 +200,7 @@ func (s *server) replayMatching(r *request) (any, error) {
 		j.Matched = max(j.Matched, chosen)
 	}
 	j.Complete = done.Moved < limit || chosen <= j.Matched // Replay asks for one more before it stops at the limit
+	j.skipUnseen(f, err)
 	return j.answer(err)
 }
 
@@ -233,8 +249,8 @@ func (s *server) replayMessage(r *request) (any, error) {
 
 // editJSON has the fields of a message that can be changed.
 type editJSON struct {
-	Body        *string           `json:"body"`
-	BodyBase64  *string           `json:"body_base64"`
+	Body        *string           `json:"body" size:"request"`
+	BodyBase64  *string           `json:"body_base64" size:"request"`
 	Headers     map[string]any    `json:"headers"`
 	HeaderTypes map[string]string `json:"header_types"`
 	Timestamp   *timeJSON         `json:"timestamp"`
@@ -244,12 +260,18 @@ type editJSON struct {
 func (s *server) editMessage(r *request) (any, error) {
 	var j editJSON
 	l := r.locator("ref", r.ref)
-	r.refuse(r.decode(maxMessageRequestBytes, &j))
+	nulls, err := r.decodeRequired(maxMessageRequestBytes, &j, `{"body": "hello"}`)
+	r.refuse(err)
+	hasBody := j.Body != nil || j.BodyBase64 != nil
+	for _, field := range nulls { // null could mean "keep" or "remove", and a wrong guess would destroy content
+		if !hasBody || !strings.HasPrefix(field, "body") {
+			r.refuse(invalid(field, `is null: leave a field out to keep it; "body": "" and "headers": {} remove the content`))
+		}
+	}
 	body, err := bodyOfJSON(j.Body, j.BodyBase64)
 	r.refuse(err)
 	headers, err := headersOfJSON(j.Headers, j.HeaderTypes)
 	r.refuse(err)
-	hasBody := j.Body != nil || j.BodyBase64 != nil
 	switch content := hasBody || j.Headers != nil || j.Timestamp != nil; {
 	case r.wrong != nil:
 		return nil, r.wrong

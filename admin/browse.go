@@ -26,6 +26,7 @@ type messageJSON struct {
 	Ref          string   `json:"ref"`
 	Seq          uint64   `json:"seq,string"`
 	State        string   `json:"state"`
+	Waiting      string   `json:"waiting,omitempty"`
 	MessageID    string   `json:"message_id"`
 	Exchange     string   `json:"exchange"`
 	RoutingKey   string   `json:"routing_key"`
@@ -84,7 +85,7 @@ func messageToJSON(m *bourse.Browsed, unreadable error, now time.Time, preview i
 		Timestamp: timeJSON(m.Timestamp), Expiration: ttlToJSON(m.TTL), Timeout: millis(m.Timeout), EnqueuedAt: timeJSON(m.EnqueuedAt),
 		Age: ageMillis(now.Sub(m.EnqueuedAt)), ReadyAt: timeJSON(m.ReadyAt), ExpiresAt: timeJSON(m.ExpiresAt),
 		Deliveries: m.Deliveries, Failures: m.Failures, Consumer: m.Holder, Tag: m.Tag, Deadline: timeJSON(m.Deadline),
-		DiedAt: timeJSON(m.DiedAt), Reason: m.Reason, BodySize: len(m.Body), BodyTruncated: len(m.Body) > preview,
+		DiedAt: timeJSON(m.DiedAt), Reason: m.Reason, Waiting: waitOf(m), BodySize: len(m.Body), BodyTruncated: len(m.Body) > preview,
 	}
 	j.Note, j.NoteBase64 = textOrBase64([]byte(m.Note))
 	j.Headers, j.HeaderTypes = headersToJSON(m.Headers)
@@ -193,8 +194,11 @@ func (s *server) getSummary(r *request) (any, error) {
 		Count int `json:"count"`
 	}
 	matched, counts := 0, map[causeJSON]int{}
+	selects, selected := r.flag("select"), newSelection()
 	scanned, err := s.scan(r, func(m *bourse.Browsed, _ error, _ time.Time) bool {
-		matched++
+		if matched++; selects {
+			selected.add(m)
+		}
 		if c := causeOfDeath(m); c.Reason != "" {
 			counts[c]++
 		}
@@ -207,6 +211,10 @@ func (s *server) getSummary(r *request) (any, error) {
 	slices.SortFunc(deaths, func(a, b countJSON) int {
 		return cmp.Or(b.Count-a.Count, cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.Reason, b.Reason), cmp.Compare(a.Note, b.Note))
 	})
+	var encoded string
+	if selects {
+		matched, encoded = selected.size(), selected.encode(r.name) // Browse repeats a message that changes its state
+	}
 	shown := min(len(deaths), maxSummaryCauses)
 	for _, d := range deaths[shown:] {
 		others += d.Count
@@ -216,7 +224,8 @@ func (s *server) getSummary(r *request) (any, error) {
 		Matched     int         `json:"matched"`
 		Deaths      []countJSON `json:"deaths"`
 		OtherDeaths int         `json:"other_deaths"`
-	}{scanned, matched, deaths[:shown], others}, err
+		Selection   string      `json:"selection,omitempty"`
+	}{scanned, matched, deaths[:shown], others, encoded}, err
 }
 
 // peek is Broker.Peek for the message in the path.

@@ -14,35 +14,38 @@ import (
 
 func (s *server) putQueue(r *request) (any, error) {
 	var j settingsJSON
-	q, err := s.decodeQueue(r, &j)
+	if err := r.decode(maxRequestBytes, &j); err != nil {
+		return nil, err
+	}
+	q, err := s.queueOfJSON(r.name, &j)
 	if err != nil {
 		return nil, err
 	}
 	return s.settingsAfter(q, s.b.Declare(r.ctx, q))
 }
 
+// patchQueue lays the request over the current settings, as a JSON Merge Patch does: null restores the default of a setting.
 func (s *server) patchQueue(r *request) (any, error) {
 	if _, err := s.b.Mark(r.ctx, r.name); err != nil { // a node of a cluster catches up by it
 		return nil, err
 	}
 	have, _ := s.b.Queue(r.name)
 	j := settingsToJSON(have)
-	q, err := s.decodeQueue(r, &j)
+	if _, err := r.decodeRequired(maxRequestBytes, &j, `{"max_length": 1000}`); err != nil {
+		return nil, err
+	}
+	q, err := s.queueOfJSON(r.name, &j)
 	if err != nil {
 		return nil, err
 	}
 	return s.settingsAfter(q, s.b.Update(r.ctx, q))
 }
 
-// decodeQueue lays the fields of the request over j.
-func (s *server) decodeQueue(r *request, j *settingsJSON) (bourse.Queue, error) {
-	if err := r.decode(maxRequestBytes, j); err != nil {
-		return bourse.Queue{}, err
-	}
+func (s *server) queueOfJSON(name string, j *settingsJSON) (bourse.Queue, error) {
 	if err := s.checkReplicas(j.Replicas); err != nil {
 		return bourse.Queue{}, err
 	}
-	return j.queue(r.name)
+	return j.queue(name)
 }
 
 // settingsAfter is the answer to a Declare or Update of q.

@@ -141,7 +141,7 @@ func TestRefusals(t *testing.T) {
 		{"invalid", "message_ttl_ms", `PUT /queues/x {"message_ttl_ms":-1}`},
 		{"invalid", "message_ttl_ms", `PUT /queues/x {"message_ttl_ms":1e999999999}`},
 		{"invalid", "message_ttl_ms", `PUT /queues/x {"message_ttl_ms":1e12}`},
-		{"invalid", "retry.min_ms", `PUT /queues/x {"retry":{"min_ms":"1s"}}`},
+		{"invalid", "retry.min_ms", `PUT /queues/x {"retry":{"min_ms":"1"}}`},
 		{"invalid", "retry.min_ms", `PUT /queues/x {"retry":{"min_ms":2,"max_ms":1}}`},
 		{"invalid", "dedup.max_ids", `PUT /queues/x {"dedup":{"window_ms":1,"max_ids":-1}}`},
 		{"invalid", "dedup.on_duplicate", `PUT /queues/x {"dedup":{"on_duplicate":"x"}}`},
@@ -217,8 +217,8 @@ func TestPublishToFullQueues(t *testing.T) {
 	f.fails("queue_full", "", `POST /publish {"exchange":"e","message_id":"x"}`).has(t,
 		`{"error.queues":["full"],"error.stored":1,"error.message_id":"x"}`)
 
-	f.ok("POST /queues/blocks/messages")
-	w := f.later("POST /queues/blocks/messages", func() bool { return f.stats("blocks").Waiting == 1 })
+	f.ok("POST /queues/blocks/messages {}")
+	w := f.later("POST /queues/blocks/messages {}", func() bool { return f.stats("blocks").Waiting == 1 })
 	f.clock.Advance(time.Minute)
 	assert.Contains(t, []any{"queue_full", "unknown_outcome"}, w().at("error.type"), "a request does not wait for ever")
 }

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"bytes"
 	"fmt"
 	"math"
 	"regexp"
@@ -14,13 +13,14 @@ import (
 )
 
 // filterParams choose messages, for looking at them and for actions alike.
-const filterParams = "state id header text min_age_ms max_age_ms routing_key group_id reason died_in note since until"
+const filterParams = "state waiting id header text min_age_ms max_age_ms routing_key group_id died reason died_in note since until"
 
 // filter is the choice that filterParams make. A message must pass all of its parts.
 type filter struct {
 	states       []bourse.State
 	since, until bourse.Mark
 	now          time.Time
+	selected     *selection                   // of an action: the selected messages that it has not met yet; nil: no restriction
 	narrows      bool                         // some parameter is given
 	blind        []func(*bourse.Browsed) bool // tests that a message can pass even if it cannot be read
 	tests        []func(*bourse.Browsed) bool
@@ -28,6 +28,7 @@ type filter struct {
 
 var (
 	statesInJSON  = []string{"ready", "delayed", "unacked", "dying"} // from bourse.StateReady
+	waitsInJSON   = []string{"scheduled", "retrying", "released"}
 	reasonsInJSON = []string{
 		bourse.ReasonRejected, bourse.ReasonDeliveryLimit, bourse.ReasonExpired, bourse.ReasonMaxLength, bourse.ReasonCycle,
 		bourse.ReasonUnroutable,
@@ -87,6 +88,13 @@ func (f *filter) add(param string, values []string) (err error) {
 			}
 			f.states = append(f.states, bourse.StateReady+bourse.State(i))
 		}
+	case "waiting":
+		for _, name := range values {
+			if _, err := indexOfName(param, name, waitsInJSON); err != nil {
+				return err
+			}
+		}
+		f.blind = append(f.blind, func(m *bourse.Browsed) bool { return slices.Contains(values, waitOf(m)) })
 	case "id":
 		ids := make(map[string]bool, len(values))
 		for _, id := range values {
@@ -98,12 +106,14 @@ func (f *filter) add(param string, values []string) (err error) {
 			test(func(m *bourse.Browsed) bool { return hasHeaderText(m.Headers, want) })
 		}
 	case "text":
-		lower := strings.ToLower(value)
+		lower := []byte(strings.ToLower(value))
 		test(func(m *bourse.Browsed) bool { return hasTextAnywhere(m, lower) })
 	case "min_age_ms", "max_age_ms":
 		age, ok := parseMillis(value)
 		if !ok {
-			return invalid(param, "is %.40q, want a number of milliseconds", value)
+			if age, err = ParseDuration(value); err != nil || age < 0 {
+				return invalid(param, "is %.40q, want a number of milliseconds, or a duration such as 90s or 7d", value)
+			}
 		}
 		least, most := age, time.Duration(math.MaxInt64)
 		if param == "max_age_ms" {
@@ -117,6 +127,9 @@ func (f *filter) add(param string, values []string) (err error) {
 		test(func(m *bourse.Browsed) bool { return m.RoutingKey == value })
 	case "group_id":
 		test(func(m *bourse.Browsed) bool { return m.GroupID == value })
+	case "died":
+		_, err = indexOfName(param, value, []string{"false", "true"})
+		test(func(m *bourse.Browsed) bool { return (causeOfDeath(m).Reason != "") == (value == "true") })
 	case "reason":
 		_, err = indexOfName(param, value, reasonsInJSON)
 		f.blind = append(f.blind, func(m *bourse.Browsed) bool { return causeOfDeath(m).Reason == value || reasonForParking(m) == value })
@@ -139,6 +152,27 @@ func (f *filter) matches(m *bourse.Browsed, readable bool) bool {
 	fails := func(test func(*bourse.Browsed) bool) bool { return !test(m) }
 	return (len(f.states) == 0 || slices.Contains(f.states, m.State)) && f.until.Covers(m.Locator) && !f.since.Covers(m.Locator) &&
 		!slices.ContainsFunc(f.blind, fails) && (readable || len(f.tests) == 0) && !slices.ContainsFunc(f.tests, fails)
+}
+
+// takes is matches for an action. It passes a selected message only once.
+func (f *filter) takes(m *bourse.Browsed, readable bool) bool {
+	return f.matches(m, readable) && (f.selected == nil || f.selected.take(m))
+}
+
+// exhausted reports whether an action has met all selected messages.
+func (f *filter) exhausted() bool { return f.selected != nil && len(f.selected.words) == 0 }
+
+// waitOf says why m waits, as one of waitsInJSON. It is empty for a message that only waits for a consumer, or does not wait.
+func waitOf(m *bourse.Browsed) string {
+	switch delayed := m.State == bourse.StateDelayed; {
+	case m.Failures > 0 && (delayed || m.State == bourse.StateReady):
+		return "retrying"
+	case delayed && m.Deliveries > 0:
+		return "released"
+	case delayed:
+		return "scheduled"
+	}
+	return ""
 }
 
 // causeJSON is where and why a message died last.
@@ -190,20 +224,6 @@ func headerAsText(value any) string {
 		return string(valueInJSON(map[string]float64{"v": v}, "v"))
 	}
 	return fmt.Sprint(shown)
-}
-
-// hasTextAnywhere reports whether m has a text in any case. lower is in small letters.
-func hasTextAnywhere(m *bourse.Browsed, lower string) bool {
-	has := func(s string) bool { return strings.Contains(strings.ToLower(s), lower) }
-	if has(m.ID) || has(m.RoutingKey) || has(m.Note) || slices.ContainsFunc(m.Deaths, func(d bourse.Death) bool { return has(d.Note) }) {
-		return true
-	}
-	for _, value := range m.Headers {
-		if has(headerAsText(value)) {
-			return true
-		}
-	}
-	return bytes.Contains(bytes.ToLower(m.Body), []byte(lower))
 }
 
 func markToJSON(m bourse.Mark) string {

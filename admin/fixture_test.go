@@ -164,15 +164,17 @@ func (f *fixture) ids(queue, query string) string {
 	return f.ok("GET /queues/"+queue+"/messages?"+query).column("messages", "message_id")
 }
 
-// later starts a request without a body, and returns when it has come so far. The result waits for the answer.
+// later starts a request, and returns when it has come so far. The result waits for the answer.
 func (f *fixture) later(line string, far func() bool) func() object {
 	method, target, _ := strings.Cut(line, " ")
-	w, r, done := httptest.NewRecorder(), httptest.NewRequestWithContext(f.ctx, method, target, nil), make(chan struct{})
+	target, body, _ := strings.Cut(target, " ")
+	w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(f.ctx, method, target, strings.NewReader(body))
+	done := make(chan struct{})
 	go func() { defer close(done); f.h.ServeHTTP(w, r) }() // ends with the request; the result waits for it
 	patience.Until(f.t, far, line)
 	return func() object {
 		patience.Within(line, func() { <-done })
-		conformsToOpenAPI(f.t, r, "", w)
+		conformsToOpenAPI(f.t, r, body, w)
 		return f.decoded(w)
 	}
 }

@@ -92,6 +92,9 @@ func (s *server) call(w http.ResponseWriter, r *http.Request, path []string) (an
 		defer s.history.outdate() // also after an error, which may have changed something
 	}
 	req, err := newRequest(r, found, path)
+	if err == nil && found.method == http.MethodGet {
+		err = req.checked()
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -9,7 +9,6 @@ import (
 	"math"
 	"math/big"
 	"net/http"
-	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -62,53 +61,55 @@ func (m millis) MarshalJSON() ([]byte, error) {
 	return bytes.TrimRight([]byte(big.NewRat(int64(m), int64(unit)).FloatString(6)), "0"), nil
 }
 
-func (m *millis) UnmarshalJSON(b []byte) error {
-	d, ok := parseMillis(string(b))
-	if !ok && string(b) != "null" {
-		return &json.UnmarshalTypeError{Value: "value " + string(b), Type: reflect.TypeFor[millis]()}
-	}
-	*m = millis(d)
-	return nil
-}
-
-// parseMillis reads a number that is not negative. It rounds up to a nanosecond, so that nothing but 0 means 0.
+// parseMillis reads a non-negative number of milliseconds. It rounds up to a nanosecond, so that only 0 means 0.
 func parseMillis(text string) (time.Duration, bool) {
-	// The float only keeps exponents away that would take the exact number long.
+	// The float only rules out exponents that would make the exact number huge.
 	f, err := strconv.ParseFloat(text, 64)
 	if err != nil || len(text) > 40 || !(f >= 0 && f < math.MaxInt64/2e6) {
 		return 0, false
 	}
 	if f == 0 {
-		return 0, true
+		return 0, significantDigits(text) == ""
 	}
 	exact, ok := new(big.Rat).SetString(text)
 	if !ok {
 		return 0, false
 	}
-	exact.Mul(exact, big.NewRat(int64(time.Millisecond), 1))
-	whole := new(big.Int).Quo(exact.Num(), exact.Denom()).Int64()
-	if !exact.IsInt() {
-		whole++
+	return roundedUp(exact.Mul(exact, big.NewRat(int64(time.Millisecond), 1)))
+}
+
+// parseExactFloat is strconv.ParseFloat, but refuses a number whose digits a float64 would change.
+func parseExactFloat(text string) (float64, error) {
+	f, err := strconv.ParseFloat(text, 64)
+	if err != nil || math.IsNaN(f) || math.IsInf(f, 0) {
+		return f, err
 	}
-	return time.Duration(whole), true
+	digits := significantDigits(text)
+	for _, precision := range []int{-1, len(digits) - 1} { // the shortest form, or one such as C's %.17g
+		if significantDigits(strconv.FormatFloat(f, 'e', precision, 64)) == digits {
+			return f, nil
+		}
+	}
+	return 0, fmt.Errorf("a 64-bit float would change %.40s to %v; round it, or send a string", text, f)
+}
+
+// significantDigits returns the digits of a decimal number without its exponent and without leading and trailing zeros.
+func significantDigits(number string) string {
+	mantissa, _, _ := strings.Cut(strings.ToLower(number), "e")
+	return strings.Trim(strings.Replace(mantissa, ".", "", 1), "+-0")
 }
 
 // ageMillis is d in whole milliseconds, and 0 if a clock was set back.
 func ageMillis(d time.Duration) millis { return millis(max(0, d).Truncate(time.Millisecond)) }
 
-// timeJSON is a time that is written in UTC, and whose errors name their field.
+// timeJSON is a time that is written in UTC.
 type timeJSON time.Time
 
 func (t timeJSON) IsZero() bool { return time.Time(t).IsZero() }
 
 func (t timeJSON) MarshalJSON() ([]byte, error) { return time.Time(t).UTC().MarshalJSON() }
 
-func (t *timeJSON) UnmarshalJSON(b []byte) error {
-	if (*time.Time)(t).UnmarshalJSON(b) != nil {
-		return &json.UnmarshalTypeError{Value: "value " + string(b), Type: reflect.TypeFor[timeJSON]()}
-	}
-	return nil
-}
+func (t *timeJSON) parse(text string) error { return (*time.Time)(t).UnmarshalText([]byte(text)) }
 
 // textOrBase64 returns b as one of two strings: itself if it is UTF-8, and else in Base64.
 func textOrBase64(b []byte) (text, encoded string) {
@@ -213,11 +214,11 @@ func headerOfJSON(name string, value any, kind string) (v any, err error) {
 			kind = "float"
 		} else if kind == "" {
 			kind = "integer"
+		} else if kind == "bytes" || kind == "string" {
+			return nil, invalid("headers", "header %.255q is a number, but its type %s wants a string in Base64", name, kind)
 		}
-	case bool, nil:
+	default: // true, false or null
 		text = "?" // fits no type
-	default:
-		return nil, invalid("headers", "header %.255q is an array or an object, want a string, a number, true or false", name)
 	}
 	switch kind {
 	case "":
@@ -232,7 +233,7 @@ func headerOfJSON(name string, value any, kind string) (v any, err error) {
 	case "time":
 		v, err = time.Parse(time.RFC3339Nano, text)
 	case "float":
-		v, err = strconv.ParseFloat(text, 64)
+		v, err = parseExactFloat(text)
 	case "integer":
 		if v, err = strconv.ParseInt(text, 10, 64); err != nil {
 			v, err = strconv.ParseUint(text, 10, 64)

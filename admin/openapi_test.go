@@ -114,7 +114,7 @@ func conforms(schema object, v any) error {
 			_, err := time.Parse(time.RFC3339, text)
 			ok = err == nil
 		case "minimum":
-			ok = number >= rule.(float64)
+			ok = !isNumber || number >= rule.(float64)
 		case "maximum":
 			ok = number <= rule.(float64)
 		case "required":

@@ -68,14 +68,14 @@ func TestOverviewOfAFullDisk(t *testing.T) {
 	fs.SetCapacity(2 << 20)
 	brokertest.FillUp(t, f.b, 0)
 	f.ok("GET /overview").has(t, `{"problems.0.kind":"disk_full"}`)
-	f.fails("disk_full", "", "POST /queues/q/messages")
+	f.fails("disk_full", "", "POST /queues/q/messages {}")
 	fs.SetCapacity(1 << 40)
 }
 
 func TestOverviewOfFullMemory(t *testing.T) {
 	f := newFixtureWith(t, bourse.Options{MemoryLimit: 8 << 20}, bourse.Queue{Name: "q", Transient: true})
 	f.send("q", bourse.Message{Body: make([]byte, 8<<20)})
-	answer := f.later("POST /queues/q/messages", func() bool { return f.b.Stats().Memory.Waiters == 1 })
+	answer := f.later("POST /queues/q/messages {}", func() bool { return f.b.Stats().Memory.Waiters == 1 })
 	f.ok("GET /overview").has(t, `{"problems.0.kind":"memory_full","memory.full":true}`)
 	f.clock.Advance(time.Minute)
 	answer().has(t, `{"error.type":"memory_full"}`)
@@ -90,7 +90,7 @@ func TestOverviewOfManyQueues(t *testing.T) {
 	}
 	f := newFixture(t, ds...)
 	f.ok(`POST /publish {"exchange":"all"}`)
-	f.ok("POST /queues/q0777/messages")
+	f.ok("POST /queues/q0777/messages {}")
 	assert.Less(t, f.serve("GET /overview").Body.Len(), 4<<10)
 	o := f.ok("GET /overview")
 	o.has(t, fmt.Sprintf(`{"problem_counts":{"no_consumers":%d},"problems.0.queue":"q0777","problems.1.queue":"q0000"}`, n))

@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"crypto/rand"
+	"slices"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -24,8 +25,8 @@ type publishJSON struct {
 	Timestamp    timeJSON          `json:"timestamp,omitzero"`
 	Headers      map[string]any    `json:"headers,omitempty"`
 	HeaderTypes  map[string]string `json:"header_types,omitempty"`
-	Body         *string           `json:"body,omitempty"`
-	BodyBase64   *string           `json:"body_base64,omitempty"`
+	Body         *string           `json:"body,omitempty" size:"request"`
+	BodyBase64   *string           `json:"body_base64,omitempty" size:"request"`
 }
 
 var deliveryModesInJSON = []string{"persistent", "transient"}
@@ -66,8 +67,12 @@ func (j *publishJSON) message() (bourse.Message, error) {
 
 func (r *request) message() (bourse.Message, error) {
 	var j publishJSON
-	if err := r.decode(maxMessageRequestBytes, &j); err != nil {
+	nulls, err := r.decodeRequired(maxMessageRequestBytes, &j, `{"body": "hello"}`)
+	if err != nil {
 		return bourse.Message{}, err
+	}
+	if j.Body == nil && j.BodyBase64 == nil && slices.Contains(nulls, "body") {
+		return bourse.Message{}, invalid("body", `is null, want a string; "" is an empty body`)
 	}
 	return j.message()
 }

@@ -1,16 +1,12 @@
 package admin
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
-	"io"
 	"maps"
 	"math"
 	"net/http"
 	"net/url"
-	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -21,6 +17,7 @@ import (
 const (
 	maxRequestBytes        = 1 << 20
 	maxMessageRequestBytes = 32 << 20 // of one that carries a message: bourse.DefaultBodyBytes fit in Base64
+	maxSelectionsBytes     = 16 << 20 // of an action with selections: some 70 million consecutive messages
 	maxListLimit           = 10_000
 	defaultLimit           = 100
 )
@@ -35,7 +32,7 @@ type request struct {
 }
 
 // repeatableParams may be given more than once.
-var repeatableParams = []string{"state", "id", "header"}
+var repeatableParams = []string{"state", "id", "header", "waiting"}
 
 // newRequest refuses a query that the route would not fully understand. A filter that is dropped makes an action hit every message.
 func newRequest(r *http.Request, to *route, path []string) (*request, error) {
@@ -58,6 +55,8 @@ func newRequest(r *http.Request, to *route, path []string) (*request, error) {
 			return nil, invalid(param, "is not a parameter of this route, which has [%s]", strings.Join(known, " "))
 		case len(query[param]) > 1 && !slices.Contains(repeatableParams, param):
 			return nil, invalid(param, "is given %d times", len(query[param]))
+		case slices.ContainsFunc(query[param], func(value string) bool { return !utf8.ValidString(value) }):
+			return nil, invalid(param, "is not UTF-8")
 		}
 	}
 	if query.Has("name") {
@@ -127,90 +126,18 @@ func (r *request) searched() func(name string) bool {
 	return func(name string) bool { return part == "" || strings.Contains(strings.ToLower(name), part) }
 }
 
-// content returns the body of r without the white space around it, and without the byte order mark of a file from Windows.
-func (r *request) content(most int64) ([]byte, error) {
-	tooLarge := refusal("too_large", "the request has more than %d bytes", most)
-	if r.ContentLength > most {
-		return nil, tooLarge
-	}
-	if r.Body == nil {
-		return nil, nil
-	}
-	b, err := io.ReadAll(io.LimitReader(r.Body, most+1))
-	var limited *http.MaxBytesError
-	switch {
-	case errors.As(err, &limited):
-		return nil, refusal("too_large", "the request has more than %d bytes", limited.Limit)
-	case err != nil:
-		return nil, invalid("request", "cannot be read: %v", err)
-	case int64(len(b)) > most:
-		return nil, tooLarge
-	}
-	return bytes.TrimSpace(bytes.TrimPrefix(b, []byte("\uFEFF"))), nil
-}
-
-// decode reads the body of r, which is a JSON object or empty, into v.
-func (r *request) decode(most int64, v any) error {
-	b, err := r.content(most)
-	switch {
-	case err != nil || len(b) == 0:
-		return err
-	case !utf8.Valid(b): // package json would put U+FFFD in its place
-		return invalid("request", "is not UTF-8; body_base64 and header_types carry other bytes")
-	case b[0] != '{':
-		return invalid("request", "is not a JSON object")
-	}
-	d := json.NewDecoder(bytes.NewReader(b))
-	d.DisallowUnknownFields()
-	d.UseNumber()
-	err = d.Decode(v)
-	var mistyped *json.UnmarshalTypeError
-	switch {
-	case errors.As(err, &mistyped):
-		return invalid(mistyped.Field, "is a JSON %.60s, want %s", mistyped.Value, wantedJSON(mistyped.Type))
-	case err != nil:
-		if quoted, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok {
-			return invalid(strings.Trim(quoted, `"`), "is not a field of this request")
-		}
-		return invalid("request", "is not JSON: %v", err)
-	case d.InputOffset() < int64(len(b)):
-		return invalid("request", "has more after its JSON object")
-	}
-	return nil
-}
-
-// checked returns the first error in the parameters of a request that takes no body. A body is refused: it may be a filter that
-// was meant for the query.
+// checked returns the first error in the parameters of a request that takes no body. It refuses any body but {}.
 func (r *request) checked() error {
 	if r.wrong != nil {
 		return r.wrong
 	}
-	b, err := r.content(maxRequestBytes)
-	if err == nil && len(b) > 0 && string(b) != "{}" {
-		return invalid("request", "has a body, but this route takes its parameters in the query")
-	}
-	return err
+	return misplacedParameters(r.decode(maxRequestBytes, &struct{}{}))
 }
 
-// wantedJSON describes the JSON values that fit t.
-func wantedJSON(t reflect.Type) string {
-	switch kind := t.Kind(); {
-	case t == reflect.TypeFor[millis]():
-		return "a number of milliseconds"
-	case t == reflect.TypeFor[timeJSON]():
-		return "a time such as 2030-01-31T08:00:00Z"
-	case kind == reflect.Uint8:
-		return "a whole number from 0 to 255"
-	case kind == reflect.Int, kind == reflect.Int64:
-		return "a whole number"
-	case kind == reflect.Float64:
-		return "a number"
-	case kind == reflect.Bool:
-		return "true or false"
-	case kind == reflect.String:
-		return "a string"
-	case kind == reflect.Slice:
-		return "an array"
+// misplacedParameters rewords the error for an unknown field in a body. That field is probably a filter that was meant for the query.
+func misplacedParameters(err error) error {
+	if _, ok := errors.AsType[unknownField](err); ok {
+		return invalid("request", "has %q in its body, but this route takes its parameters in the query", apiErrorOf(err).Field)
 	}
-	return "an object"
+	return err
 }

@@ -50,7 +50,7 @@ var routes = []route{
 	{"POST", "publish", "", (*server).publishMessage},
 	{"POST", "queues/{name}/messages", "", (*server).enqueueMessage},
 	{"GET", "queues/{name}/messages", filterParams + " after limit preview", (*server).listMessages},
-	{"GET", "queues/{name}/summary", filterParams + " after", (*server).getSummary},
+	{"GET", "queues/{name}/summary", filterParams + " after select", (*server).getSummary},
 	{"GET", "queues/{name}/arrivals", "after limit preview", (*server).listArrivals},
 	{"POST", "queues/{name}/cancel", filterParams + " limit all", (*server).cancelMatching},
 	{"POST", "queues/{name}/promote", filterParams + " limit", (*server).promoteMatching},

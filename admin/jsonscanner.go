@@ -1,0 +1,185 @@
+package admin
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+// maxLiteralBytes bounds a JSON number. A float64 that is written without an exponent has up to 327 characters.
+const maxLiteralBytes = 400
+
+// jsonScanner reads the tokens of a request body from a stream. It replaces json.Decoder, which buffers a whole value before anything
+// can be refused, and which turns invalid UTF-8 and lone surrogates into U+FFFD.
+type jsonScanner struct {
+	in     *bufio.Reader
+	offset int // bytes consumed, for errors
+}
+
+func (s *jsonScanner) skip(n int) {
+	n, _ = s.in.Discard(n) // callers skip only bytes that they have peeked at
+	s.offset += n
+}
+
+// peek skips white space and returns the next byte without consuming it. The error may be io.EOF.
+func (s *jsonScanner) peek() (byte, error) {
+	for {
+		b, err := s.in.Peek(1)
+		if err != nil {
+			return 0, err
+		}
+		if c := b[0]; c != ' ' && c != '\t' && c != '\r' && c != '\n' {
+			return c, nil
+		}
+		s.skip(1)
+	}
+}
+
+// accept consumes the next token if it is c.
+func (s *jsonScanner) accept(c byte) bool {
+	next, err := s.peek()
+	if err == nil && next == c {
+		s.skip(1)
+	}
+	return err == nil && next == c
+}
+
+// unexpected returns the error for the next token, which is not want.
+func (s *jsonScanner) unexpected(want string) error {
+	if _, err := s.peek(); err != nil {
+		return readError(err)
+	}
+	found, _ := s.in.Peek(12) // fewer at the end
+	return s.malformed("want %s, found %q", want, found)
+}
+
+func (s *jsonScanner) malformed(format string, args ...any) error {
+	return invalid("request", "is not JSON at byte %d: %s", s.offset+1, fmt.Sprintf(format, args...))
+}
+
+// readError describes why the body ended before its JSON did.
+func readError(err error) error {
+	if limited, ok := errors.AsType[*http.MaxBytesError](err); ok {
+		return tooLarge(limited.Limit)
+	}
+	if errors.Is(err, io.EOF) {
+		return invalid("request", "is not JSON: it ends inside its object")
+	}
+	return invalid("request", "cannot be read: %v", err)
+}
+
+func tooLarge(most int64) error {
+	return refusal("too_large", "the request has more than %d bytes", most)
+}
+
+// literal reads a number, true, false or null.
+func (s *jsonScanner) literal(field string) (string, error) {
+	ahead, err := s.in.Peek(maxLiteralBytes + 1)
+	end := bytes.IndexAny(ahead, " \t\r\n,:\"{}[]")
+	switch {
+	case end < 0 && err != nil:
+		return "", readError(err)
+	case end < 0:
+		return "", invalid(field, "has more than %d characters", maxLiteralBytes)
+	case !json.Valid(ahead[:end]):
+		return "", s.unexpected("a value")
+	}
+	text := string(ahead[:end])
+	s.skip(end)
+	return text, nil
+}
+
+// text reads a string of at most most bytes, whose opening quote has been consumed.
+func (s *jsonScanner) text(field string, most int) (string, error) {
+	var out strings.Builder
+	for {
+		if _, err := s.in.Peek(1); err != nil {
+			return "", readError(err)
+		}
+		ahead, _ := s.in.Peek(s.in.Buffered())
+		plain := 0
+		for plain < len(ahead) && ahead[plain] >= ' ' && ahead[plain] != '"' && ahead[plain] != '\\' {
+			plain++
+		}
+		if out.Len()+plain > most {
+			return "", invalid(field, "has a string of more than %d bytes", most)
+		}
+		out.Grow(plain) // doubles the capacity, which Write does not
+		out.Write(ahead[:plain])
+		if s.skip(plain); plain == len(ahead) {
+			continue
+		}
+		switch c := ahead[plain]; c {
+		case '"':
+			if s.skip(1); !utf8.ValidString(out.String()) {
+				return "", invalid("request", "is not UTF-8 in %.255s; body_base64 and header_types carry other bytes", field)
+			}
+			return out.String(), nil
+		case '\\':
+			r, err := s.escape(field)
+			if err != nil {
+				return "", err
+			}
+			out.Grow(utf8.UTFMax)
+			out.WriteRune(r)
+		default:
+			return "", s.malformed(`a string has the control character %q; write it as \u%04x`, c, c)
+		}
+	}
+}
+
+func (s *jsonScanner) escape(field string) (rune, error) {
+	ahead, err := s.in.Peek(maxEscapeBytes)
+	r, size := jsonEscape(ahead)
+	switch {
+	case size == 0 && err != nil && !errors.Is(err, io.EOF):
+		return 0, readError(err)
+	case size == 0:
+		return 0, s.malformed(`a backslash begins no escape; write it as \\`)
+	case utf16.IsSurrogate(r):
+		return 0, invalid(field, `has \u%04x, half of a surrogate pair, which is no character; was the text cut inside an emoji?`, r)
+	}
+	s.skip(size)
+	return r, nil
+}
+
+// maxEscapeBytes is the length of an escaped surrogate pair.
+const maxEscapeBytes = 12
+
+// jsonEscape decodes the escape sequence at the start of b. The size is 0 if there is none. A lone surrogate is returned as it is.
+func jsonEscape(b []byte) (r rune, size int) {
+	if len(b) < 2 || b[0] != '\\' {
+		return 0, 0
+	}
+	if i := strings.IndexByte(`"\/bfnrt`, b[1]); i >= 0 {
+		return rune("\"\\/\b\f\n\r\t"[i]), 2
+	}
+	first, ok := codeUnit(b)
+	if !ok {
+		return 0, 0
+	}
+	if utf16.IsSurrogate(first) {
+		second, _ := codeUnit(b[6:])
+		if r := utf16.DecodeRune(first, second); r != utf8.RuneError {
+			return r, maxEscapeBytes
+		}
+	}
+	return first, 6
+}
+
+// codeUnit decodes \uXXXX.
+func codeUnit(b []byte) (rune, bool) {
+	if len(b) < 6 || b[0] != '\\' || b[1] != 'u' {
+		return 0, false
+	}
+	n, err := strconv.ParseUint(string(b[2:6]), 16, 16)
+	return rune(n), err == nil
+}

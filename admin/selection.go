@@ -1,0 +1,141 @@
+package admin
+
+import (
+	"cmp"
+	"encoding/base64"
+	"encoding/binary"
+	"maps"
+	"math"
+	"math/bits"
+	"slices"
+	"strings"
+
+	"github.com/boursemq/bourse"
+)
+
+// selection is the set of messages that a summary has counted. The client hands it to an action, which then touches no other message.
+//
+// A filter with a mark cannot do that: while a dialog is open, older messages change their state or grow old enough to match. The set
+// travels with the client, so the handler keeps no state, and any node of a cluster can take the action.
+type selection struct {
+	words map[selectionWord]uint64 // bit i stands for the message with seq 64 × index + i
+	// newest is the latest arrival among the messages, in Unix nanoseconds. Messages that live in memory are numbered from the start
+	// again after a restart, and this tells them from those that were counted.
+	newest int64
+}
+
+type selectionWord struct {
+	queue uint64 // differs between the shards of a queue, and between successive queues of one name
+	index uint64
+}
+
+// selectionsJSON is the optional body of an action on all messages that match.
+type selectionsJSON struct {
+	Selections []string `json:"selections" size:"request"`
+}
+
+func newSelection() *selection {
+	return &selection{words: map[selectionWord]uint64{}, newest: math.MinInt64}
+}
+
+// placeInSelection returns the word and the bit of m. A Locator shows the id of its queue only as the first number in its token.
+func placeInSelection(m *bourse.Browsed) (selectionWord, uint64) {
+	token, _ := base64.RawURLEncoding.DecodeString(strings.TrimPrefix(m.Token(), "m")) // Browse returns no other form
+	queue, _ := binary.Uvarint(token)
+	return selectionWord{queue, m.Seq / 64}, 1 << (m.Seq % 64)
+}
+
+func (s *selection) add(m *bourse.Browsed) {
+	word, bit := placeInSelection(m)
+	s.words[word] |= bit
+	s.newest = max(s.newest, m.EnqueuedAt.UnixNano())
+}
+
+// take removes m, and reports whether it was in the set.
+func (s *selection) take(m *bourse.Browsed) bool {
+	word, bit := placeInSelection(m)
+	if s.words[word]&bit == 0 || m.EnqueuedAt.UnixNano() > s.newest {
+		return false
+	}
+	if s.words[word] &^= bit; s.words[word] == 0 {
+		delete(s.words, word)
+	}
+	return true
+}
+
+func (s *selection) size() (n int) {
+	for _, word := range s.words {
+		n += bits.OnesCount64(word)
+	}
+	return n
+}
+
+// encode returns s in Base64. The format lives only as long as a dialog, so it has no version:
+//
+//	length and name of the queue | newest | for each word: queue, index minus that of the previous word, 64 bits
+func (s *selection) encode(queue string) string {
+	b := append(binary.AppendUvarint(nil, uint64(len(queue))), queue...)
+	b = binary.LittleEndian.AppendUint64(b, uint64(s.newest))
+	var previous uint64
+	for _, word := range slices.SortedFunc(maps.Keys(s.words), func(a, b selectionWord) int {
+		return cmp.Or(cmp.Compare(a.index, b.index), cmp.Compare(a.queue, b.queue))
+	}) {
+		b = binary.AppendUvarint(binary.AppendUvarint(b, word.queue), word.index-previous)
+		b, previous = binary.LittleEndian.AppendUint64(b, s.words[word]), word.index
+	}
+	return base64.RawURLEncoding.EncodeToString(b)
+}
+
+// merge adds the messages of an encoded selection.
+func (s *selection) merge(queue, encoded string) error {
+	b, err := base64.RawURLEncoding.DecodeString(encoded)
+	ok := err == nil
+	next := func(n uint64) (part []byte) {
+		if ok = ok && n <= uint64(len(b)); !ok {
+			return make([]byte, 8)
+		}
+		part, b = b[:n], b[n:]
+		return part
+	}
+	number := func() uint64 {
+		n, size := binary.Uvarint(b)
+		ok = ok && size > 0
+		next(uint64(max(size, 0)))
+		return n
+	}
+	name := string(next(number()))
+	s.newest = max(s.newest, int64(binary.LittleEndian.Uint64(next(8))))
+	for word := (selectionWord{}); ok && len(b) > 0; {
+		word.queue = number()
+		word.index += number()
+		s.words[word] |= binary.LittleEndian.Uint64(next(8))
+	}
+	switch {
+	case !ok:
+		return invalid("selections", "has %.40q, want the selection of a summary with select=true", encoded)
+	case name != queue:
+		return invalid("selections", "has a selection of the queue %.255q", name)
+	}
+	return nil
+}
+
+// selection reads the body of an action. It returns nil if that has no selections.
+func (r *request) selection() (*selection, error) {
+	var j selectionsJSON
+	got, err := r.decodeBody(maxSelectionsBytes, &j)
+	switch {
+	case err != nil:
+		return nil, misplacedParameters(err)
+	case len(got.nulls) > 0: // it must not pass for "all"
+		return nil, invalid("selections", "is null, want an array")
+	case j.Selections == nil:
+		return nil, nil
+	}
+	s := newSelection()
+	for _, encoded := range j.Selections {
+		if err := s.merge(r.name, encoded); err != nil {
+			return nil, err
+		}
+	}
+	return s, nil
+}
