@@ -1,9 +1,13 @@
 // The address of a view is in the fragment, such as #/queue?name=mail&state=ready. So each view can be bookmarked, and the server has
 // one page.
 
-// query leaves out parameters without a value.
+// isGiven says whether a parameter has a value. The empty note is one: it selects the dead letters that have no error text.
+export const isGiven = (name, value) => (value ?? null) !== null && (value !== "" || name === "note");
+
+// query leaves out parameters without a value, and repeats one whose value is an array.
 export function query(params = {}) {
-  const string = String(new URLSearchParams(Object.entries(params).filter(([, value]) => (value ?? "") !== "")));
+  const given = Object.entries(params).filter(([name, value]) => isGiven(name, value));
+  const string = String(new URLSearchParams(given.flatMap(([name, values]) => [values].flat().map((value) => [name, value]))));
   return string && `?${string}`;
 }
 

@@ -1,74 +1,99 @@
-// Replay, promote and cancel of all messages that match a filter. Each counts them first, asks, and then takes at most that many.
+// Replay, promote, cancel and purge of all messages that match a filter. Each counts them first, asks, and then acts on the counted
+// messages and on no other.
 
-import { get, send } from "./api.js";
-import { ask, numberOf } from "./dialog.js";
+import { send } from "./api.js";
+import { ask, wholeNumber } from "./dialog.js";
 import { h } from "./dom.js";
 import { duration, number, plural, reason, text } from "./format.js";
 import { notify } from "./notices.js";
 import { facts } from "./parts.js";
-import { countAll } from "./search.js";
+import { selectAll } from "./search.js";
 import { session } from "./session.js";
 
+const waiting = ["ready", "delayed"];
+
+// A verb has its words and its route. "only" narrows a filter to the messages that the verb can act on.
 const verbs = {
   replay: {
-    label: "Replay", doing: "Replaying", done: "Replayed",
+    label: "Replay", doing: "Replaying", done: "Replayed", route: "replay",
+    only: ({ state }) => ({ state: state ?? waiting, died: true }),
     effect: "Each goes back to the queue where it died, and is delivered again. One that has never died stays.",
     fields: [{ name: "rate", label: "Messages a second", type: "number", min: 1, placeholder: "No limit" }],
   },
-  promote: { label: "Promote", doing: "Promoting", done: "Promoted", effect: "They become ready now, without the rest of their delay." },
+  promote: {
+    label: "Promote", doing: "Promoting", done: "Promoted", route: "promote",
+    effect: "They become ready now, without the rest of their delay.",
+  },
   cancel: {
-    label: "Cancel", doing: "Cancelling", done: "Cancelled", danger: true,
+    label: "Cancel", doing: "Cancelling", done: "Cancelled", route: "cancel", danger: true,
     effect: "They are removed for good, and do not become dead letters.",
+  },
+  purge: {
+    label: "Purge", doing: "Purging", done: "Purged", route: "cancel", danger: true,
+    only: () => ({ state: waiting }),
+    effect: "These ready and delayed messages are removed for good. Later arrivals stay, unless you purge without counting.",
   },
 };
 
 // conditions puts a filter into words, as triples of parameter, label and value.
 export function conditions(filter) {
-  const age = (ms) => duration(Number(ms));
+  const age = (value) => (Number.isNaN(Number(value)) ? text(value) : duration(Number(value)));
   const words = [
-    ["state", "State", text], ["text", "Text", text], ["id", "ID", text], ["header", "Header", text], ["min_age_ms", "Older than", age],
-    ["max_age_ms", "Newer than", age], ["died_in", "Died in", text], ["reason", "Reason", reason], ["note", "Error", text],
+    ["state", "State", text], ["waiting", "Waiting", text], ["text", "Text", text], ["id", "ID", text], ["header", "Header", text],
+    ["routing_key", "Routing key", text], ["group_id", "Group", text], ["min_age_ms", "Older than", age], ["max_age_ms", "Newer than", age],
+    ["died_in", "Died in", text], ["reason", "Reason", reason], ["note", "Error", (note) => (note ? text(note) : "(none given)")],
   ];
-  return words.filter(([name]) => filter[name]).map(([name, label, show]) => [name, label, show(filter[name])]);
+  return words.filter(([name]) => filter[name] !== undefined).map(([name, label, show]) => [name, label, show(filter[name])]);
 }
 
-export async function askForAll(verb, name, filter) {
-  const { label, effect, danger, fields } = verbs[verb];
+// askForAll counts and asks. alternative is a second action for the dialog, which need not wait for the count.
+export async function askForAll(verb, name, filter, alternative) {
+  const { label, effect, danger, fields, only } = verbs[verb];
   const scope = facts([["Queue", text(name)], ...conditions(filter).map(([, ...pair]) => pair)]);
-  const { signal, update } = ask({ title: "Counting the messages…", content: scope, danger });
+  const { signal, update } = ask({ title: "Counting the messages…", content: scope, danger, alternative });
   const progress = (soFar) => update({ title: `Counting the messages… ${number(soFar)} so far` });
+  const counted = { ...filter, ...only?.(filter) };
   try {
-    const n = await countMatches(name, filter, signal, progress);
-    if (n === 0) {
+    const selected = await selectAll(name, counted, signal, progress);
+    if (selected.matched === 0) {
       update({ title: "No message matches" });
       return;
     }
-    const confirm = `${label} ${plural(n, "message")}`;
-    const run = ({ rate }) => void carryOut(verb, { name, ...filter, limit: n, rate: numberOf(rate) });
+    // The filter is not applied again, since a counted message may have aged or become ready by now. But one that was waiting and
+    // that a consumer has taken since is not cancelled: its handler would run on regardless.
+    const wasWaiting = [counted.state].flat().every((state) => waiting.includes(state));
+    const state = verb !== "promote" && wasWaiting ? waiting : null;
+    const confirm = `${label} ${plural(selected.matched, "message")}`;
+    const run = ({ rate }) => void carryOut(verb, { name, state, rate: wholeNumber("rate", rate) }, selected);
     update({ title: `${confirm}?`, content: [scope, h("p", null, effect)], confirm, fields, run });
   } catch (failure) {
     update({ title: "The messages cannot be counted", failure });
   }
 }
 
-async function countMatches(name, filter, signal, progress) {
-  const { state, ...rest } = filter;
-  if (Object.keys(rest).length > 0) return countAll(name, filter, signal, progress);
-  return (await get("queues/-", { name }, signal)).queue[state ?? "messages"];
+// askToPurge also offers Broker.Purge, which takes one step however long the backlog is.
+export function askToPurge(name) {
+  askForAll("purge", name, {}, {
+    label: "Purge without counting",
+    async run() {
+      const { purged } = await send("POST", "queues/-/purge", { name });
+      return `Purged ${plural(purged, "message")}.`;
+    },
+  });
 }
 
-// carryOut leaves the page free meanwhile, so that the counts can be watched.
-async function carryOut(verb, params) {
-  const { doing, done } = verbs[verb];
+// carryOut does not block the web UI, so that the counts can be watched meanwhile.
+async function carryOut(verb, params, { matched, selections }) {
+  const { doing, done, route } = verbs[verb];
   const stopped = new AbortController();
-  const dismiss = notify([`${doing} ${plural(params.limit, "message")} of `, text(params.name), "…"], { stop: () => stopped.abort() });
+  const dismiss = notify([`${doing} ${plural(matched, "message")} of `, text(params.name), "…"], { stop: () => stopped.abort() });
   const tell = (result) => [
     `${done} ${plural(result.done, "message")}.`,
-    result.skipped > 0 && ` Skipped ${number(result.skipped)}.`,
-    result.failed > 0 && [` Failed for ${number(result.failed)}: `, text(result.failures[0].message)],
+    result.skipped > 0 && ` Skipped ${number(result.skipped)} that had left the queue or changed state.`,
+    result.failed > 0 && [` Failed for ${number(result.failed)}`, result.failures[0] ? [": ", text(result.failures[0].message)] : "."],
   ];
   try {
-    const result = await send("POST", `queues/-/${verb}`, { ...params, all: verb === "cancel" || null }, null, stopped.signal);
+    const result = await send("POST", `queues/-/${route}`, params, { selections }, stopped.signal);
     notify(tell(result), { tone: result.failed > 0 ? "error" : "good" });
   } catch (error) {
     if (stopped.signal.aborted) notify("Stopped. What was done until then stays done.");

@@ -20,6 +20,7 @@ export const closeDialog = () => dialog.close();
 //   fields                    each {name, label, hint, value, choices, lines} and attributes of an input
 //   danger                    the action destroys something, so the focus starts on the way out
 //   run(values)               the action; it returns what to tell. If it throws, the dialog stays and shows why.
+//   alternative               {label, run}: a second destructive action, which Enter in a field never starts
 // ask returns {signal, update}: the signal ends when the dialog is closed, and update changes the question.
 export function ask(question) {
   asking?.abort();
@@ -28,23 +29,28 @@ export function ask(question) {
 
   function update(changes) {
     if (signal.aborted) return;
-    const { title, content, confirm, fields = [], danger, busy, failure } = Object.assign(question, changes);
+    const { title, content, confirm, fields = [], danger, alternative, busy, failure } = Object.assign(question, changes);
     render(dialog, h("form", { key, onsubmit: submitted(submit) },
       h("h2", { id: "dialog-title" }, title),
       content && h("div.content", { "aria-live": "polite" }, content),
       fields.length > 0 && h("div.fields", null, fields.map((f) => field(f, failure))),
       failure && h("p.banner.error", { id: "dialog-error", role: "alert" }, text(failure.message)),
       h("div.buttons", null,
+        alternative && h("button.danger.aside", {
+          key: "alternative", type: "button", "aria-disabled": busy && "true", onclick: (event) => submit(event.target.form, alternative),
+        }, alternative.label),
         h("button", { key: "close", type: "button", autofocus: danger, onclick: closeDialog }, confirm ? "Back" : "Close"),
         confirm && h("button", { key: "confirm", class: danger ? "danger solid" : "primary", "aria-disabled": busy && "true" }, confirm))));
   }
 
-  async function submit(form) {
-    if (question.busy || !question.confirm) return;
+  async function submit(form, action = question.confirm && question) {
+    if (question.busy || !action) return;
     const values = Object.fromEntries([...form.elements].filter((e) => e.name).map((e) => [e.name, e.value]));
     update({ busy: true, failure: null });
     try {
-      const told = await question.run(values);
+      const broken = Object.keys(values).find((name) => !values[name].isWellFormed());
+      if (broken) throw invalid(broken, "The text has half of a surrogate pair, which is no character. Was it cut inside an emoji?");
+      const told = await action.run(values);
       if (!signal.aborted) closeDialog();
       if (told) notify(told);
     } catch (failure) {
@@ -73,8 +79,18 @@ function field({ label, hint, value, choices, lines, half, ...attributes }, fail
 
 export const invalid = (field, message) => new Failure({ type: "invalid", field, message });
 
-// numberOf is what was typed into a number field, times unit. It is undefined, which JSON leaves out, if the field is empty.
-export const numberOf = (value, unit = 1) => (value ? Number(value) * unit : undefined);
+// wholeNumber returns what was typed into a number field. It is undefined, which JSON leaves out, if the field is empty.
+export function wholeNumber(field, typed) {
+  if (!typed) return undefined;
+  if (!Number.isSafeInteger(Number(typed))) throw invalid(field, `${typed} is not a whole number of at most ${Number.MAX_SAFE_INTEGER}.`);
+  return Number(typed);
+}
+
+// durationOf returns what was typed into a duration field, for the API to parse. A number without a unit is seconds.
+export function durationOf(typed) {
+  const trimmed = typed.trim();
+  return /^[\d.]+$/.test(trimmed) ? `${trimmed}s` : trimmed || undefined;
+}
 
 // parseHeaders returns the object that was typed into the field "headers".
 export function parseHeaders(typed) {

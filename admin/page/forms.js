@@ -1,15 +1,16 @@
-// The dialogs that publish, declare, bind, purge and delete.
+// The dialogs that publish, declare, bind and delete.
 
 import { go } from "./address.js";
 import { get, send } from "./api.js";
-import { ask, numberOf, withHeaders } from "./dialog.js";
+import { ask, durationOf, invalid, wholeNumber, withHeaders } from "./dialog.js";
 import { h } from "./dom.js";
 import { plural, text } from "./format.js";
 import { notifyFailure } from "./notices.js";
 
 const nameField = { name: "name", label: "Name", required: true };
 const headersField = { name: "headers", label: "Headers, as JSON", lines: 2, placeholder: '{"tenant": "acme"}' };
-const numberField = (name, label, placeholder, step) => ({ name, label, placeholder, step, type: "number", min: 0, half: true });
+const numberField = (name, label, placeholder) => ({ name, label, placeholder, type: "number", min: 0, half: true });
+const durationField = (name, label, placeholder) => ({ name, label, placeholder, hint: "Seconds, or such as 15m, 2h or 7d.", half: true });
 
 // askToPublish publishes to a queue, or else to an exchange.
 export function askToPublish({ queue, exchange }) {
@@ -18,13 +19,13 @@ export function askToPublish({ queue, exchange }) {
     confirm: "Publish",
     fields: [
       ...(queue ? [] : [{ name: "routing_key", label: "Routing key" }]),
-      { name: "body", label: "Body", lines: 6 },
+      { name: "body", label: "Body", lines: 6, hint: "Sent as UTF-8, with LF as the line break." },
       headersField,
-      numberField("delay_ms", "Delay in seconds", "None", "any"),
+      durationField("delay_ms", "Delay", "None"),
       numberField("priority", "Priority", "0"),
     ],
     async run({ routing_key, body, headers, delay_ms, priority }) {
-      const message = { body, delay_ms: numberOf(delay_ms, 1000), priority: numberOf(priority) };
+      const message = { body, delay_ms: durationOf(delay_ms), priority: wholeNumber("priority", priority) };
       const answer = queue
         ? await send("POST", "queues/-/messages", { name: queue }, withHeaders(message, headers))
         : await send("POST", "publish", {}, withHeaders({ ...message, exchange, routing_key, mandatory: true }, headers));
@@ -41,14 +42,14 @@ export function askForQueue() {
       nameField,
       numberField("max_retries", "Retries", "Default"),
       numberField("max_length", "Most messages", "No limit"),
-      numberField("message_ttl_ms", "Message TTL in seconds", "No limit", "any"),
+      durationField("message_ttl_ms", "Message TTL", "No limit"),
       { name: "dead_letter_routing_key", label: "Dead-letter queue", placeholder: "bourse.parked", half: true },
     ],
     async run({ name, max_retries, max_length, message_ttl_ms, dead_letter_routing_key }) {
       await send("PUT", "queues/-", { name }, {
-        max_retries: numberOf(max_retries),
-        max_length: numberOf(max_length),
-        message_ttl_ms: numberOf(message_ttl_ms, 1000),
+        max_retries: wholeNumber("max_retries", max_retries),
+        max_length: wholeNumber("max_length", max_length),
+        message_ttl_ms: durationOf(message_ttl_ms),
         dead_letter_routing_key: dead_letter_routing_key || undefined,
       });
       go("queue", { name });
@@ -90,7 +91,7 @@ export function askToBind(given) {
 }
 
 function askToDestroy(title, effect, confirm, run) {
-  ask({ title, content: h("p", null, effect), confirm, danger: true, run });
+  return ask({ title, content: h("p", null, effect), confirm, danger: true, run });
 }
 
 export function askToUnbind(binding) {
@@ -101,38 +102,55 @@ export function askToUnbind(binding) {
   });
 }
 
-// The numbers in the next questions are fetched for them, since the view may be frozen.
-
-export function askToPurge(name) {
-  get("queues/-", { name }).then(({ queue }) => {
-    const confirm = `Purge ${plural(queue.ready + queue.delayed, "message")}`;
-    const effect = ["All ready and delayed messages of ", text(name), " are removed for good, also those that arrive until you confirm."];
-    askToDestroy(`${confirm}?`, effect, confirm, async () => {
-      const { purged } = await send("POST", "queues/-/purge", { name });
-      return `Purged ${plural(purged, "message")}.`;
-    });
-  }, notifyFailure);
+// askToDelete asks with figures that it fetches itself, since the view may be frozen. If more has arrived by the time of the
+// confirmation, it deletes nothing and asks again. The second confirmation is final: a busy queue could never be deleted otherwise.
+async function askToDelete({ title, confirm, look, effect, hasGrown, run }) {
+  let seen, warned = false;
+  try {
+    seen = await look();
+  } catch (error) {
+    notifyFailure(error);
+    return;
+  }
+  const { update } = askToDestroy(title, effect(seen), confirm, async () => {
+    const now = await look();
+    if (warned || !hasGrown(seen, now)) return run(warned ? null : now);
+    warned = true;
+    update({ content: h("p", null, effect(now)) });
+    throw invalid("", "More has arrived since you were asked, so nothing was deleted. Confirm again to delete it with all it has by then.");
+  });
 }
 
 export function askToDeleteQueue(name) {
-  get("queues/-", { name }).then(({ queue }) => {
-    const effect = `It is removed for good, with ${plural(queue.messages, "message")} and its bindings. ` +
-      `It has ${plural(queue.consumers, "consumer")}.`;
-    askToDestroy(["Delete the queue ", text(name), "?"], effect, "Delete queue", async () => {
-      await send("DELETE", "queues/-", { name, if_empty: queue.messages === 0 || null });
+  askToDelete({
+    title: ["Delete the queue ", text(name), "?"],
+    confirm: "Delete queue",
+    look: async () => (await get("queues/-", { name })).queue,
+    effect: ({ messages, consumers }) =>
+      `It is removed for good, with ${plural(messages, "message")} and its bindings. It has ${plural(consumers, "consumer")}.`,
+    hasGrown: (seen, now) => now.messages > seen.messages || (now.messages > 0 && now.totals.published !== seen.totals.published),
+    async run(checked) {
+      await send("DELETE", "queues/-", { name, if_empty: checked?.messages === 0 || null });
       go("queues");
       return ["Deleted ", text(name), "."];
-    });
-  }, notifyFailure);
+    },
+  });
 }
 
 export function askToDeleteExchange(name) {
-  get("bindings", { exchange: name, limit: 1 }).then(({ total }) => {
-    const effect = `It is removed with ${plural(total, "binding")}. Publishes to it will fail. Queues keep their messages.`;
-    askToDestroy(["Delete the exchange ", text(name), "?"], effect, "Delete exchange", async () => {
+  askToDelete({
+    title: ["Delete the exchange ", text(name), "?"],
+    confirm: "Delete exchange",
+    look: () => get("bindings", { exchange: name, limit: 10000 }),
+    effect: ({ total }) => `It is removed with ${plural(total, "binding")}. Publishes to it will fail. Queues keep their messages.`,
+    hasGrown(seen, now) {
+      const known = new Set(seen.bindings.map((binding) => JSON.stringify(binding)));
+      return now.total > seen.total || now.bindings.some((binding) => !known.has(JSON.stringify(binding)));
+    },
+    async run() {
       await send("DELETE", "exchanges/-", { name });
       go("exchanges");
       return ["Deleted ", text(name), "."];
-    });
-  }, notifyFailure);
+    },
+  });
 }

@@ -1,16 +1,19 @@
 // Searches read messages, which costs the broker more than its figures do. So they run beside the refresh, and are repeated sparingly.
 
+import { isGiven } from "./address.js";
 import { get } from "./api.js";
 import { session } from "./session.js";
 
 const mostRepeated = 2000; // a search that has read more messages is repeated only on request
 const restFactor = 50, longestRest = 10e3; // one that has read fewer rests for fifty times as long as it took, up to ten seconds
 
-const filterNames = ["state", "text", "id", "header", "min_age_ms", "max_age_ms", "died_in", "reason", "note"];
+const filterNames = [
+  "state", "waiting", "text", "id", "header", "routing_key", "group_id", "min_age_ms", "max_age_ms", "died_in", "reason", "note",
+];
 
 // filterOf picks the parameters that say which messages match.
 export function filterOf(params) {
-  return Object.fromEntries(filterNames.filter((name) => params[name]).map((name) => [name, params[name]]));
+  return Object.fromEntries(filterNames.filter((name) => isGiven(name, params[name])).map((name) => [name, params[name]]));
 }
 
 // Search keeps the result of find, an async function whose result has the number "scanned".
@@ -75,12 +78,15 @@ export async function findMessages(name, filter, { after, limit, preview, mostRe
 // summarise counts the matches among the first 100,000 messages, and groups them by their deaths.
 export const summarise = (name, filter, signal) => get("queues/-/summary", { name, ...filter }, signal);
 
-// countAll counts all matches, and tells progress how many it has so far.
-export async function countAll(name, filter, signal, progress) {
-  for (let matched = 0, after; ;) {
-    const part = await summarise(name, { ...filter, after }, signal);
-    matched += part.matched;
-    if (!(after = part.next)) return matched;
-    progress(matched);
+// selectAll counts the matches that are in the queue now, and tells progress how many it has so far. It returns their number, and the
+// selections that restrict an action to them.
+export async function selectAll(name, filter, signal, progress) {
+  const selected = { matched: 0, selections: [] };
+  for (let part = {}; ;) {
+    part = await summarise(name, { ...filter, select: true, after: part.next, until: part.mark }, signal);
+    selected.matched += part.matched;
+    if (part.matched > 0) selected.selections.push(part.selection);
+    if (!part.next) return selected;
+    progress(selected.matched);
   }
 }

@@ -9,7 +9,7 @@ import { duration, moment, number, plural, reason, text, visibleLines } from "..
 import { perform } from "../notices.js";
 import { change, exchangeLink, facts, heading, panel, queueLink, quiet } from "../parts.js";
 import { session } from "../session.js";
-import { replayable, stateBadge } from "./messages.js";
+import { replayable, stateBadges } from "./messages.js";
 
 const mostRefreshed = 64 << 10; // a message with a larger body is read once, and again after a change by this page
 const mostEdited = 1 << 20;
@@ -63,7 +63,7 @@ export function messageView({ name = "", ref = "" }, signal) {
     return [
       heading(text(message.message_id || `Message ${message.seq}`), {
         above: [h("a", { href: href("queues") }, "Queues"), " / ", queueLink(name)],
-        badges: !gone && stateBadge(message.state),
+        badges: !gone && stateBadges(message),
         actions: !gone && [
           replayable(name, message) && change("Replay", replay, "primary"),
           message.state === "delayed" && change("Promote", promote),

@@ -20,9 +20,16 @@ const states = {
 };
 
 const spans = [[60e3, "1 minute"], [600e3, "10 minutes"], [3600e3, "1 hour"], [86400e3, "1 day"], [604800e3, "1 week"]];
-const ageChoices = (any, words) => [["", any], ...spans.map(([ms, span]) => [String(ms), `${words} ${span}`])];
+const waits = [["", "Waiting as…"], ["retrying", "Retrying"], ["scheduled", "Scheduled"], ["released", "Released"]];
 
-export const stateBadge = (state) => badge(state, states[state]?.tone);
+// ageChoices includes an age that only the address has, so that submitting the form keeps it.
+function ageChoices(any, words, chosen) {
+  const other = chosen && !spans.some(([ms]) => String(ms) === chosen) ? [[chosen, conditions({ min_age_ms: chosen })[0][2]]] : [];
+  return [["", any], ...[...spans, ...other].map(([ms, span]) => [String(ms), [words, " ", span]])];
+}
+
+export const stateBadges = ({ state, waiting }) =>
+  [badge(state, states[state]?.tone), waiting && [" ", badge(waiting, waiting === "retrying" && "warning")]];
 
 // replayable says whether a message waits in another queue than the one where it died.
 export const replayable = (name, m) => (m.state === "ready" || m.state === "delayed") && m.deaths?.length > 0 && m.deaths[0].queue !== name;
@@ -61,11 +68,13 @@ export function messageList(params, signal) {
     const apply = (form) => go("queue", { name, ...filter, ...Object.fromEntries(new FormData(form)) });
     const input = (name, label, type) =>
       h("input", { name, type, value: filter[name], placeholder: label, "aria-label": label, autocomplete: "off", autocapitalize: "off" });
-    const select = (name, any, label) => h("select", { name, "aria-label": label }, options(ageChoices(any, label), filter[name]));
+    const select = (name, any, label) =>
+      h("select", { name, "aria-label": label }, options(ageChoices(any, label, filter[name]), filter[name]));
     return [
       h("form.toolbar", { role: "search", onsubmit: submitted(apply) },
         input("text", "Text in body, headers or error", "search"), input("id", "Message ID"), input("header", "Header=value"),
         select("min_age_ms", "Older than…", "Older than"), select("max_age_ms", "Newer than…", "Newer than"),
+        h("select", { name: "waiting", "aria-label": "Why it waits" }, options(waits, filter.waiting)),
         h("button", null, "Filter")),
       narrowed && h("div.chips", null, conditions(narrowing).map(([key, label, value]) =>
         h("a.chip", { key, href: href("queue", { name, ...filter, [key]: null }), title: "Remove this filter" },
@@ -133,7 +142,7 @@ function messageTable(name, messages, now) {
   return h("div.messages", null, table(messages, (m) => m.ref, [
     { label: "Message", style: "main", cell: content },
     messages.some(death) && { label: "Last death", style: "wide", cell: (m) => cause(death(m)) },
-    { label: "State", cell: (m) => [stateBadge(m.state), m.ready_at && h("small", null, " ready ", relative(m.ready_at, now))] },
+    { label: "State", cell: (m) => [stateBadges(m), m.ready_at && h("small", null, " ready ", relative(m.ready_at, now))] },
     { label: "Deliveries", style: "number", cell: (m) => count(m.deliveries) },
     { label: "Size", style: "number", cell: (m) => bytes(m.body_size ?? 0) },
     { label: "Arrived", style: "number", cell: (m) => relative(m.enqueued_at, now) },

@@ -62,6 +62,7 @@ export function deathsTable(name, search, most, filter) {
   const summary = search?.result;
   if (!summary?.deaths.length) return null;
   const only = (group) => ({ ...filter, died_in: group.queue, reason: group.reason, note: group.note });
+  const replayable = !["unacked", "dying"].includes(filter?.state);
   const others = summary.deaths.slice(most).reduce((sum, group) => sum + group.count, summary.other_deaths);
   return h("div.deaths", null,
     table(summary.deaths.slice(0, most), (group) => JSON.stringify(only(group)), [
@@ -71,7 +72,7 @@ export function deathsTable(name, search, most, filter) {
       { label: "Reason", cell: (group) => reason(group.reason) },
       { label: "Messages", style: "number", cell: (group) => number(group.count) },
       { label: "Action", head: h("span.unseen", null, "Action"), style: "action", cell: (group) =>
-        change("Replay", () => askForAll("replay", name, only(group))) },
+        replayable && change("Replay", () => askForAll("replay", name, only(group))) },
     ]),
     (others > 0 || summary.next || search.outdated) && h("p.note", null, quiet([
       others > 0 && `${number(others)} more died for other reasons. `,

@@ -2,10 +2,11 @@
 
 import { href } from "../address.js";
 import { get, send } from "../api.js";
+import { askToPurge } from "../bulk.js";
 import { charts } from "../chart.js";
 import { h } from "../dom.js";
 import { bytes, duration, number, relative, text } from "../format.js";
-import { askToBind, askToDeleteQueue, askToPublish, askToPurge } from "../forms.js";
+import { askToBind, askToDeleteQueue, askToPublish } from "../forms.js";
 import { perform } from "../notices.js";
 import {
   badge, change, count, empty, exchangeLink, facts, goString, heading, pager, pageSize, panel, queueLink, table, tabs,
