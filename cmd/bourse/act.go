@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 
 	"github.com/boursemq/bourse"
@@ -29,7 +30,7 @@ type outcome struct {
 const actionHelp = `  -all      all messages; without it there must be a selection
   -seq N    the one message with this number
   -limit N  at most N messages
-  -dry-run  count the messages that are selected, and change nothing
+  -dry-run  count the messages that it would change, print a mark for -until, and change nothing
 
 It acts on all that are selected, however many. The exit status is 2 if one of them fails, or if nothing matches -id or -seq.
 
@@ -52,9 +53,11 @@ func (c *call) act(done string, rate *int) error {
 	}
 	queue := append(c.args, bourse.ParkingQueue)[0]
 	one, err := c.oneBySeq(*seq, filter)
-	switch selected := one != "" || len(filter) > 0; {
+	switch selected := one != "" || len(filter) > len(filter["until"]); { // a mark alone selects nothing, so it goes with -all
 	case err != nil:
 		return err
+	case rate != nil && slices.ContainsFunc(filter["state"], func(s string) bool { return s == "unacked" || s == "dying" }):
+		return errors.New("-state: only ready and delayed messages can be replayed")
 	case !selected && !*all:
 		return fmt.Errorf("select messages, such as with -id or -text, or say -all; see bourse help %s", c.name)
 	case selected && *all:
@@ -75,7 +78,7 @@ func (c *call) act(done string, rate *int) error {
 		return err
 	}
 	check := func(api *client) (bool, error) {
-		n, err := api.matching(queue, one, filter, *dry)
+		n, mark, err := api.matching(queue, one, filter, rate != nil, *dry)
 		switch {
 		case err != nil:
 			return false, err
@@ -85,7 +88,7 @@ func (c *call) act(done string, rate *int) error {
 			if *limit > 0 {
 				n = min(n, *limit)
 			}
-			return false, c.report(map[string]any{"matched": n, "dry_run": true}, "%s would be %s", counted(n, "message"), done)
+			return false, c.reportDryRun(n, mark, done)
 		case n == 0:
 			return false, c.tell(outcome{Complete: true}, done, nil)
 		}
@@ -111,29 +114,59 @@ func (c *call) act(done string, rate *int) error {
 	})
 }
 
-// matching counts the messages that are selected. Unless exact it stops at the first.
-func (api *client) matching(queue, one string, filter url.Values, exact bool) (n int, err error) {
+// matching counts the messages that an action would change, and returns the mark of the queue at the start of the count. Unless exact,
+// it stops at the first message.
+func (api *client) matching(queue, one string, filter url.Values, replay, exact bool) (n int, mark string, err error) {
 	if one != "" {
-		return 1, api.getKnown(one, ofQueue(queue, url.Values{"preview": {"0"}}), "seq", &struct{}{})
+		var m shown
+		err := api.getKnown(one, ofQueue(queue, url.Values{"preview": {"0"}}), "seq", &m)
+		if exact && replay && (len(m.Deaths) == 0 || m.State != "ready" && m.State != "delayed") {
+			return 0, "", err
+		}
+		return 1, "", err
 	}
 	path, query := "/queues/-/summary", ofQueue(queue, filter)
 	if !exact {
 		path, query["limit"], query["preview"] = "/queues/-/messages", []string{"1"}, []string{"0"}
+	} else if replay && !query.Has("state") {
+		query["state"] = []string{"ready", "delayed"}
 	}
 	for {
 		var page struct {
-			Matched  int
-			Messages []struct{}
-			Next     string
+			Matched     int
+			Deaths      []struct{ Count int }
+			OtherDeaths int `json:"other_deaths"`
+			Messages    []struct{}
+			Next, Mark  string
 		}
 		if err := api.getKnown(path, query, "scanned", &page); err != nil {
-			return 0, err
+			return 0, "", err
+		}
+		if replay { // it skips a message that has never died
+			page.Matched = page.OtherDeaths
+			for _, d := range page.Deaths {
+				page.Matched += d.Count
+			}
 		}
 		if n += page.Matched + len(page.Messages); page.Next == "" || n > 0 && !exact {
-			return n, nil
+			return n, page.Mark, nil
 		}
 		query.Set("after", page.Next)
+		query.Set("until", page.Mark)
 	}
+}
+
+// reportDryRun prints how many messages an action would change, and how to keep later arrivals out of the real run.
+func (c *call) reportDryRun(n int, mark, done string) error {
+	result := map[string]any{"matched": n, "dry_run": true}
+	if mark != "" {
+		result["mark"] = mark
+	}
+	err := c.report(result, "%s would be %s", counted(n, "message"), done)
+	if mark != "" && n > 0 && !c.json && !c.given("until") {
+		c.note("add -until %s to leave out the messages that arrive from now on", mark)
+	}
+	return err
 }
 
 // tell prints what an action has done, also if err has ended it.
@@ -169,7 +202,8 @@ func purge(c *call) error {
 	check := func(api *client) (bool, error) {
 		q, err := api.queue(queue)
 		if err == nil && !*all {
-			err = fmt.Errorf("it would remove %s of %s for good: say -all", counted(q.Ready+q.Delayed, "message"), plain(queue))
+			err = fmt.Errorf("it would remove %s of %s for good: say -all, which also removes later arrivals",
+				counted(q.Ready+q.Delayed, "message"), plain(queue))
 		}
 		return true, err
 	}

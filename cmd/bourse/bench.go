@@ -83,6 +83,9 @@ func bench(c *call) error {
 	if c.given("at") {
 		return errors.New("it measures a broker of its own, and puts no load on a running program: leave out -at")
 	}
+	if c.given("timeout") {
+		return errors.New("-timeout has no effect here; -duration limits the run")
+	}
 	l.Size, err = bytesOf(*size)
 	if err = first(c.operands(0, 0), err, within("publishers", l.Publishers, 1, 10_000), within("consumers", l.Consumers, 0, 10_000),
 		within("rate", l.Rate, 0, 1e9), within("inflight", l.Inflight, 1, 10_000), within("messages", l.messages, 0, 1e15),

@@ -101,6 +101,7 @@ func steer(con console, name string, args []string) int {
 // parse reads the options, which may stand between the other arguments. After -- there are none.
 func (c *call) parse() error {
 	var others []string
+	makeStrict(c.flags)
 	for args := c.args; len(args) > 0; {
 		if err := c.flags.Parse(args); err != nil {
 			return fmt.Errorf("%w; see bourse help %s", err, c.name)
@@ -113,6 +114,9 @@ func (c *call) parse() error {
 		others, args = append(others, rest[0]), rest[1:]
 	}
 	c.args = others
+	if c.given("H") && !c.given("at") {
+		return errors.New("-H is the login for -at, which is not given; the header of a message is -header NAME=VALUE")
+	}
 	return within("timeout", c.timeout, 0, 1000*time.Hour)
 }
 

@@ -15,14 +15,19 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-const publishHelp = `  -file FILE          the body; without it and BODY, the standard input is read, byte for byte
+const publishHelp = `  -file FILE          the body; without it and BODY, the standard input is read, byte for byte, and must not be empty
   -exchange NAME      publish to an exchange; QUEUE is then the routing key, and it is an error if no queue gets the message
   -id ID              default: the broker makes one
   -header NAME=VALUE  a header that is a string; NAME:=VALUE for a number or a boolean; may be repeated
-  -priority N, -group GROUP, -delay TIME, -ttl TIME
+  -priority N, -group GROUP
+  -delay TIME, -ttl TIME  such as 90s or 7d; 0: none
 
+A body has at most 24 MiB, and the broker allows 16 MiB by default.
 It returns when the message is durable, and prints its id.
 `
+
+// maxPublishBytes is the largest body that fits into a request to the API: 32 MiB in Base64.
+const maxPublishBytes = 24 << 20
 
 func publishOne(c *call) error {
 	file, exchange := c.flags.String("file", "", ""), c.flags.String("exchange", "", "")
@@ -47,10 +52,10 @@ func publishOne(c *call) error {
 	}
 	m := map[string]any{"body_base64": body, "headers": headers, "priority": *priority, "message_id": *id, "group_id": *group}
 	if *delay > 0 {
-		m["delay_ms"] = milliseconds(*delay)
+		m["delay_ms"] = json.Number(milliseconds(*delay))
 	}
 	if *ttl > 0 {
-		m["expiration_ms"] = milliseconds(*ttl)
+		m["expiration_ms"] = json.Number(milliseconds(*ttl))
 	}
 	path, query := "/queues/-/messages", ofQueue(c.args[0], nil)
 	if *exchange != "" {
@@ -63,9 +68,13 @@ func publishOne(c *call) error {
 	}
 	check := func(api *client) (_ bool, err error) {
 		if *exchange != "" {
-			return true, api.getKnown("/exchanges/-", url.Values{"name": {*exchange}}, "type", &struct{}{})
+			err = api.getKnown("/exchanges/-", url.Values{"name": {*exchange}}, "type", &struct{}{})
+		} else {
+			_, err = api.queue(c.args[0])
 		}
-		_, err = api.queue(c.args[0])
+		if err == nil && len(body) == 0 && len(c.args) == 1 && !c.given("file") { // as under cron, or after a command that failed
+			err = errors.New(`there is no body, and the standard input is empty; to publish an empty message pass "" as BODY`)
+		}
 		return true, err
 	}
 	return c.changing(check, func(api *client) error {
@@ -107,13 +116,16 @@ func (c *call) body(file string) ([]byte, error) {
 	case len(c.args) == 2 && c.given("file"):
 		return nil, errors.New("there is a body and -file: give one")
 	case len(c.args) == 2:
+		if c.args[1] == "-" {
+			c.note(`the body is the character "-"; -file - reads the standard input`)
+		}
 		return []byte(c.args[1]), nil
 	case c.given("file"):
-		return c.input(file, bourse.MaxBodyBytes)
+		return c.input(file, maxPublishBytes)
 	case isTerminal(c.in):
 		return nil, errors.New("give a body: as an argument, with -file, or on the standard input")
 	}
-	return c.input("-", bourse.MaxBodyBytes)
+	return c.input("-", maxPublishBytes)
 }
 
 // input reads a file, or the standard input if its name is -.
@@ -122,7 +134,7 @@ func (c *call) input(name string, most int64) ([]byte, error) {
 		text []byte
 		err  error
 	}
-	done := make(chan result, 1)
+	done, tooLong := make(chan result, 1), fmt.Errorf("the input has more than %d bytes", most)
 	// A read cannot be interrupted. After an interrupt nothing waits for it, and it ends with the process.
 	go func() {
 		in := c.in
@@ -133,6 +145,10 @@ func (c *call) input(name string, most int64) ([]byte, error) {
 				return
 			}
 			defer func() { _ = f.Close() }() // it is only read
+			if info, err := f.Stat(); err == nil && info.Mode().IsRegular() && info.Size() > most {
+				done <- result{err: tooLong}
+				return
+			}
 			in = f
 		}
 		text, err := io.ReadAll(io.LimitReader(in, most+1))
@@ -143,7 +159,7 @@ func (c *call) input(name string, most int64) ([]byte, error) {
 		return nil, c.ctx.Err()
 	case r := <-done:
 		if int64(len(r.text)) > most {
-			return nil, fmt.Errorf("the input has more than %d bytes", most)
+			return nil, tooLong
 		}
 		return r.text, r.err
 	}
