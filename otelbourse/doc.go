@@ -8,6 +8,6 @@
 // restarts, dead-lettering and replays. Spans follow version 1.44.0 of the semantic conventions for messaging.
 // docs/monitoring.md lists them, and their attributes.
 //
-// send.go has the spans of publishers, process.go those of consumers, settle.go those of verdicts, headers.go the
+// send.go has the spans of publishers, process.go those of consumers, settle.go those of acks and nacks, headers.go the
 // context in a message, and span.go what all spans share.
 package otelbourse

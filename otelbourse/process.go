@@ -15,7 +15,11 @@ import (
 )
 
 // Work is bourse.Broker.Work. Each call of h is a span "process", whose context h gets. Its result is a span below that:
-// "ack", "nack", "reject", or "release" if h stopped because the Work did, or if a Mux did not know the kind.
+// "ack", "nack", "reject", "abort" if Broker.Abort removed the message, or "release" if h stopped because the Work did or
+// a Mux did not know the kind.
+//
+// The parent of "process" is the span that sent the message. A span in ctx is ignored: it lasts as long as the Work, so it
+// is not the scope in which any one message is processed.
 //
 // A handler that settles its delivery itself should do so with the methods of Broker, and with the context that it got.
 // Otherwise that has no span, and an error that it returns is still shown as "nack" or "reject".
@@ -40,19 +44,27 @@ func (b *Broker) StartWorkQueues(
 	return b.Broker.StartWorkQueues(ctx, weights, h, b.traced(ctx, opts))
 }
 
-// WorkOne is bourse.Broker.WorkOne with the spans of Work.
+// WorkOne is bourse.Broker.WorkOne with the spans of Work. The parent of "process" is chosen as for Process.
 func (b *Broker) WorkOne(ctx context.Context, queue string, h bourse.Handler, opts bourse.WorkOptions) error {
-	return b.Broker.WorkOne(ctx, queue, h, b.traced(ctx, opts))
+	return b.Broker.WorkOne(ctx, queue, h, b.tracedWithin(ctx, trace.SpanContextFromContext(ctx), opts))
 }
 
 // traced puts the spans around the middleware of opts, which then has their context, and whose result is the one that counts.
 func (b *Broker) traced(work context.Context, opts bourse.WorkOptions) bourse.WorkOptions {
-	opts.Middleware = bourse.Chain(func(h bourse.Handler) bourse.Handler { return b.handler(work, h) }, opts.Middleware.Wrap)
+	return b.tracedWithin(work, trace.SpanContext{}, opts)
+}
+
+// tracedWithin is traced for handlers that run in the scope of the span around, if that is valid.
+func (b *Broker) tracedWithin(work context.Context, around trace.SpanContext, opts bourse.WorkOptions) bourse.WorkOptions {
+	opts.Middleware = bourse.Chain(func(h bourse.Handler) bourse.Handler { return b.handler(work, around, h) }, opts.Middleware.Wrap)
 	return opts
 }
 
 // Process calls f within a span "process", for a delivery of Subscription.Next or Get, and returns its error. It does not
 // settle d: f does, with the context that it gets and Ack or another method of Broker. A panic is recorded, and goes on.
+//
+// The span links to the span that sent the message. Its parent is the span of ctx, or without one that same span. See
+// Options.MessageAsParent and Options.LinksOnly.
 func (b *Broker) Process(ctx context.Context, d *bourse.Delivery, f func(context.Context) error) error {
 	ctx, span := b.process(ctx, b.factsOf(d), &d.Message)
 	return within(ctx, span, f)
@@ -69,17 +81,17 @@ func (b *Broker) ProcessBatch(ctx context.Context, ds []*bourse.Delivery, f func
 
 // facts are what spans say about a delivery. They are a copy, because a handler may change the delivery.
 type facts struct {
-	queue      string
+	queue      destination
 	origin     trace.SpanContext
 	attributes []attribute.KeyValue
 }
 
 func (b *Broker) factsOf(d *bourse.Delivery) facts {
-	all := append(about(&d.Message), deliveriesKey.Int(d.Deliveries), failuresKey.Int(d.Failures))
+	all := append(b.about(&d.Message), deliveriesKey.Int(d.Deliveries), failuresKey.Int(d.Failures))
 	if len(d.Deaths) > 0 {
 		all = append(all, deathQueueKey.String(d.Deaths[0].Queue), deathReasonKey.String(d.Deaths[0].Reason))
 	}
-	return facts{cleanName(d.Queue), b.origin(&d.Message), all[:len(all):len(all)]}
+	return facts{destination{name: cleanName(d.Queue)}, b.origin(&d.Message), all[:len(all):len(all)]}
 }
 
 func (f facts) operation() operation {
@@ -98,10 +110,10 @@ func (b *Broker) batch(ds []*bourse.Delivery) operation {
 		if i == 0 {
 			op.destination = f.queue
 		} else if f.queue != op.destination {
-			op.destination = ""
+			op.destination = destination{}
 		}
 		if f.origin.IsValid() {
-			link := trace.Link{SpanContext: f.origin, Attributes: append(f.attributes, semconv.MessagingDestinationName(f.queue))}
+			link := trace.Link{SpanContext: f.origin, Attributes: append(f.attributes, semconv.MessagingDestinationName(f.queue.name))}
 			op.links = append(op.links, link)
 		}
 	}
@@ -114,7 +126,7 @@ func (b *Broker) process(ctx context.Context, f facts, m *bourse.Message) (conte
 	op.name, op.class, op.kind = "process", semconv.MessagingOperationTypeProcess, trace.SpanKindConsumer
 	ctx, origin := b.extract(ctx, m)
 	switch {
-	case b.opts.LinksOnly || !origin.IsValid():
+	case b.opts.LinksOnly, !origin.IsValid(), around.SpanContext().IsValid() && !b.opts.MessageAsParent:
 		ctx = trace.ContextWithSpan(ctx, around)
 	case around.SpanContext().IsValid():
 		op.links = append(op.links, trace.Link{SpanContext: around.SpanContext()})
@@ -144,8 +156,15 @@ func within(ctx context.Context, span trace.Span, f func(context.Context) error)
 	}()
 	err := f(ctx)
 	returned = true
+	if err != nil && aborted(ctx) { // err is most often ctx.Err(), which would show as "canceled"
+		_ = end(span, bourse.ErrAborted)
+		return err
+	}
 	return end(span, err)
 }
+
+// aborted reports whether the context of a handler has ended because its message was aborted.
+func aborted(ctx context.Context) bool { return context.Cause(ctx) == bourse.ErrAborted } //nolint:errorlint // calls no user's Is method
 
 func printed(p any) (text string) {
 	text = fmt.Sprintf("a %T", p)
@@ -157,22 +176,24 @@ func printed(p any) (text string) {
 type handling struct{ d *bourse.Delivery }
 
 // handler returns h with spans. work is the context of its Work.
-func (b *Broker) handler(work context.Context, h bourse.Handler) bourse.Handler {
+func (b *Broker) handler(work context.Context, around trace.SpanContext, h bourse.Handler) bourse.Handler {
 	return func(limit context.Context, d *bourse.Delivery) (err error) {
 		f, settled := b.factsOf(d), new(atomic.Bool)
-		// A span around the Work lasts for its whole life, and is the parent of no message.
-		ctx, span := b.process(trace.ContextWithSpanContext(limit, trace.SpanContext{}), f, &d.Message)
+		ctx, span := b.process(trace.ContextWithSpanContext(limit, around), f, &d.Message)
 		returned := false
 		defer func() {
 			switch {
 			case settled.Load():
 			case returned && err == nil:
 				// Work would ack it in a moment. Here the result is known, and Work finds it settled or gets the same error.
-				if failed := d.Ack(); !errors.Is(failed, bourse.ErrUnknownDelivery) {
+				switch failed := d.Ack(); {
+				case errors.Is(failed, bourse.ErrAborted):
+					b.mark(ctx, "abort", f)
+				case !errors.Is(failed, bourse.ErrUnknownDelivery):
 					_ = b.settle(ctx, "ack", f.operation(), func(context.Context) error { return failed })
 				}
 			default: // Work settles it, since only that keeps the error for the history of deaths
-				_ = b.settle(ctx, verdict(work, limit, err), f.operation(), func(context.Context) error { return nil })
+				b.mark(ctx, verdict(work, limit, err), f)
 			}
 		}()
 		err = within(context.WithValue(ctx, handling{d}, settled), span, func(ctx context.Context) error { return h(ctx, d) })

@@ -56,14 +56,16 @@ func (b *Broker) PublishAtomic(ctx context.Context, ms []bourse.Message) error {
 	return b.sendAll(ctx, ms, b.Broker.PublishAtomic)
 }
 
-// destination is the exchange of m, or with the default exchange its queue.
-func destination(m *bourse.Message) string { return cleanName(cmp.Or(m.Exchange, m.RoutingKey)) }
+// destinationOf returns the exchange of m, or with the default exchange its queue.
+func destinationOf(m *bourse.Message) destination {
+	return destination{name: cleanName(cmp.Or(m.Exchange, m.RoutingKey)), isExchange: m.Exchange != ""}
+}
 
 // send begins the span of one message.
 func (b *Broker) send(ctx context.Context, m *bourse.Message) (context.Context, trace.Span) {
 	op := operation{
 		name: "send", class: semconv.MessagingOperationTypeSend, kind: trace.SpanKindProducer,
-		destination: destination(m), attributes: about(m),
+		destination: destinationOf(m), attributes: b.about(m),
 	}
 	if origin := b.origin(m); origin.IsValid() {
 		op.kind, op.links = trace.SpanKindClient, []trace.Link{{SpanContext: origin}}
@@ -81,15 +83,15 @@ func (b *Broker) sendAll(ctx context.Context, ms []bourse.Message, publish func(
 	}
 	ms = slices.Clone(ms)
 	op := operation{
-		name: "send", class: semconv.MessagingOperationTypeSend, kind: trace.SpanKindClient, destination: destination(&ms[0]),
+		name: "send", class: semconv.MessagingOperationTypeSend, kind: trace.SpanKindClient, destination: destinationOf(&ms[0]),
 		attributes: []attribute.KeyValue{semconv.MessagingBatchMessageCount(len(ms))},
 	}
 	var bare []*bourse.Message // those that get the context of the span "send"
 	for i := range ms {
 		m := &ms[i]
-		to, origin := destination(m), b.origin(m)
+		to, origin := destinationOf(m), b.origin(m)
 		if to != op.destination {
-			op.destination = ""
+			op.destination = destination{}
 		}
 		if !origin.IsValid() && b.opts.NoCreateSpans {
 			op.kind, bare = trace.SpanKindProducer, append(bare, m)
@@ -98,7 +100,8 @@ func (b *Broker) sendAll(ctx context.Context, ms []bourse.Message, publish func(
 		if !origin.IsValid() {
 			origin = b.create(ctx, m)
 		}
-		op.links = append(op.links, trace.Link{SpanContext: origin, Attributes: append(about(m), semconv.MessagingDestinationName(to))})
+		link := trace.Link{SpanContext: origin, Attributes: append(b.about(m), semconv.MessagingDestinationName(to.name))}
+		op.links = append(op.links, link)
 	}
 	ctx, span := b.start(ctx, op)
 	for _, m := range bare {
@@ -111,7 +114,7 @@ func (b *Broker) sendAll(ctx context.Context, ms []bourse.Message, publish func(
 func (b *Broker) create(ctx context.Context, m *bourse.Message) trace.SpanContext {
 	ctx, span := b.start(ctx, operation{
 		name: "create", class: semconv.MessagingOperationTypeCreate, kind: trace.SpanKindProducer,
-		destination: destination(m), attributes: about(m),
+		destination: destinationOf(m), attributes: b.about(m),
 	})
 	defer span.End()
 	b.inject(ctx, m)

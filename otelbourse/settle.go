@@ -72,6 +72,11 @@ func (b *Broker) settle(ctx context.Context, name string, op operation, settle f
 	return end(span, settle(ctx))
 }
 
+// mark makes the span of a settlement that the broker carries out by itself.
+func (b *Broker) mark(ctx context.Context, name string, f facts) {
+	_ = b.settle(ctx, name, f.operation(), func(context.Context) error { return nil })
+}
+
 // noteSettled tells the Work of ctx, if there is one, that the result of its handler will not count. It returns err.
 func noteSettled(ctx context.Context, d *bourse.Delivery, err error) error {
 	over := err == nil || errors.Is(err, bourse.ErrUnknownOutcome) || errors.Is(err, bourse.ErrStaleDelivery)
@@ -99,6 +104,8 @@ func verdict(work, limit context.Context, err error) (name string) {
 	name = "nack"
 	defer func() { _ = recover() }() // in a method of err, which is a failure for Work too
 	switch {
+	case aborted(limit):
+		return "abort"
 	case errors.Is(limit.Err(), context.Canceled): // the grace is over, or the subscription is
 		return "release"
 	case errors.Is(err, bourse.ErrUnknownKind):

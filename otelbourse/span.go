@@ -24,8 +24,14 @@ type Options struct {
 	// be stored with each message.
 	Propagator propagation.TextMapPropagator
 	// LinksOnly keeps the spans of consumers out of the trace of the publisher; they only link to it. That suits messages
-	// that wait for hours. By default the span that processes one message is also a child of the one that sent it.
+	// that wait for hours. By default the span that processes one message is also a child of the span that sent it, unless
+	// Process or WorkOne is called within another span. That span is then the parent.
 	LinksOnly bool
+	// MessageAsParent makes the span that sent a message the parent of "process" even within another span, to which "process"
+	// then links. It has no effect with LinksOnly.
+	MessageAsParent bool
+	// BodySize adds the attribute messaging.message.body.size, which the conventions make opt-in.
+	BodySize bool
 	// NoCreateSpans leaves out the span for each message of a batch. All then carry the context of the span that sends them.
 	NoCreateSpans bool
 }
@@ -54,6 +60,7 @@ func Wrap(b *bourse.Broker, opts Options) *Broker {
 // Attributes that the conventions leave to each system.
 const (
 	routingKeyKey  = attribute.Key("messaging.bourse.destination.routing_key")
+	kindKey        = attribute.Key("messaging.bourse.message.kind")
 	deliveriesKey  = attribute.Key("messaging.bourse.message.deliveries")
 	failuresKey    = attribute.Key("messaging.bourse.message.failures")
 	deathQueueKey  = attribute.Key("messaging.bourse.message.death.queue")
@@ -61,12 +68,18 @@ const (
 	droppedKey     = attribute.Key("messaging.bourse.context_dropped")
 )
 
+// destination is the queue or the exchange of a span. The zero value means that there is none, or that there are several.
+type destination struct {
+	name       string
+	isExchange bool
+}
+
 // operation describes a span.
 type operation struct {
 	name        string
 	class       attribute.KeyValue // messaging.operation.type
 	kind        trace.SpanKind
-	destination string // empty: there is none, or there are several
+	destination destination
 	attributes  []attribute.KeyValue
 	links       []trace.Link
 }
@@ -74,15 +87,37 @@ type operation struct {
 func (b *Broker) start(ctx context.Context, op operation) (context.Context, trace.Span) {
 	name := op.name
 	all := append(op.attributes, semconv.MessagingSystemKey.String("bourse"), semconv.MessagingOperationName(op.name), op.class)
-	if op.destination != "" {
-		name, all = name+" "+op.destination, append(all, semconv.MessagingDestinationName(op.destination))
+	if to := op.destination; to.name != "" {
+		all = append(all, semconv.MessagingDestinationName(to.name))
+		// Backends index span names, and temporary queues often have generated ones. A queue that does not exist may have been temporary.
+		switch known, temporary := b.lookUp(to); {
+		case temporary:
+			all = append(all, semconv.MessagingDestinationTemporary(true))
+		case known:
+			name += " " + to.name
+		}
 	}
 	return b.tracer.Start(ctx, name, trace.WithSpanKind(op.kind), trace.WithAttributes(all...), trace.WithLinks(op.links...))
 }
 
+// lookUp reports whether the lifetime of a destination is known, and whether the broker deletes it by itself. It never deletes an exchange.
+func (b *Broker) lookUp(to destination) (known, temporary bool) {
+	if to.isExchange {
+		return true, false
+	}
+	q, ok := b.Queue(to.name)
+	return ok, q.Exclusive || q.AutoDelete || q.Expires > 0
+}
+
 // about returns the attributes of one message.
-func about(m *bourse.Message) []attribute.KeyValue {
-	all := append(make([]attribute.KeyValue, 0, 12), semconv.MessagingMessageBodySize(len(m.Body)))
+func (b *Broker) about(m *bourse.Message) []attribute.KeyValue {
+	all := make([]attribute.KeyValue, 0, 12)
+	if b.opts.BodySize {
+		all = append(all, semconv.MessagingMessageBodySize(len(m.Body)))
+	}
+	if kind := m.Kind(); kind != "" {
+		all = append(all, kindKey.String(cleanName(kind)))
+	}
 	if m.ID != "" {
 		all = append(all, semconv.MessagingMessageID(cleanName(m.ID)))
 	}
@@ -126,6 +161,7 @@ var errorTypes = []struct {
 	err  error
 	name string
 }{
+	{bourse.ErrAborted, "aborted"}, // before ErrStaleDelivery, which comes with it
 	{bourse.ErrUnknownOutcome, "unknown_outcome"}, {bourse.ErrInvalid, "invalid"}, {bourse.ErrNotFound, "not_found"},
 	{bourse.ErrNoExchange, "no_exchange"}, {bourse.ErrUnroutable, "unroutable"}, {bourse.ErrQueueFull, "queue_full"},
 	{bourse.ErrMemoryFull, "memory_full"}, {bourse.ErrDiskFull, "disk_full"}, {bourse.ErrQueueGone, "queue_gone"},

@@ -154,8 +154,7 @@ func TestSendProcessSettle(t *testing.T) {
 		t.childOf(process.SpanContext, ack)
 		require.Equal(t, [][]trace.SpanID{nil, ids(send), ids(send)}, [][]trace.SpanID{links(send), links(process), links(ack)})
 		want := map[string]any{
-			"messaging.system": "bourse", "messaging.message.id": "m1", "messaging.message.body.size": int64(3),
-			"messaging.bourse.destination.routing_key": "k",
+			"messaging.system": "bourse", "messaging.message.id": "m1", "messaging.bourse.destination.routing_key": "k",
 		}
 		for i, c := range []struct {
 			kind            trace.SpanKind
@@ -199,13 +198,13 @@ func TestFailedSends(t *testing.T) {
 		require.ErrorIs(t, t.b.PublishAsync(t.ctx, m).Wait(t.ctx), bourse.ErrUnroutable)
 		synctest.Wait()
 		require.ErrorIs(t, t.b.PublishBatch(t.ctx, []bourse.Message{m}), bourse.ErrUnroutable)
-		all := t.spans("send none", "send none", "create none", "send none")
+		all := t.spans("send", "send", "create", "send")
 		for _, s := range append(all[:2], all[3]) {
 			require.Equal(t, []any{codes.Error, "unroutable"}, []any{s.Status.Code, attributes(s)["error.type"]})
 		}
 
 		require.ErrorIs(t, t.b.Publish(t.ctx, bourse.Message{RoutingKey: "\xff", ID: "a" + strings.Repeat("é", 999)}), bourse.ErrInvalid)
-		s := t.spans("send \uFFFD")[0]
+		s := t.spans("send")[0]
 		text := fmt.Sprint(attributes(s), s.Status)
 		require.True(t, utf8.ValidString(text) && len(text) < 1000, text)
 
@@ -308,7 +307,7 @@ func TestResultsOfHandlers(t *testing.T) {
 }
 
 func TestDeadLettersAndReplaysStayInTheTrace(t *testing.T) {
-	run(t, otelbourse.Options{}, func(t *traced) {
+	run(t, otelbourse.Options{MessageAsParent: true}, func(t *traced) {
 		send := t.send()
 		require.NoError(t, t.get("q").Reject("no"))
 		synctest.Wait()
