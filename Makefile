@@ -48,7 +48,7 @@ RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|machine|sim|wire|zones))(/|$$
 .PHONY: sim planted crash damage faults bench depth growth backlog poison unused floor backlog-floor idle
 .PHONY: replicate long rates flaky cluster leaders cluster-figures cluster-backlog cluster-damage raftlog
 .PHONY: watch
-.PHONY: lint cover windows rabbitmq otelbourse promtool
+.PHONY: lint zones cover windows rabbitmq otelbourse promtool
 .PHONY: browser outbox outbox-postgres watermill watermill-cluster
 
 help:             ## list the targets
@@ -217,6 +217,9 @@ windows:          ## what uses files, and the job queue, as Windows programs und
 lint:             ## golangci-lint (with go vet and staticcheck) and ESLint, at the versions of CI
 	.ci/lint
 	.ci/eslint/run
+
+zones:            ## regenerate the built-in time zone table from Debian's current tzdata; run apt-get update first
+	.ci/zones
 
 cover:            ## how much of the pure files the tests reach
 	.ci/cover

@@ -1,14 +1,11 @@
-// Package zones finds time zones by name, also where the system has no data about them, as in a container image from
-// scratch or on Windows, and those whose names the system has dropped or does not know yet.
+// Package zones finds time zones by name. It falls back to a built-in table where the system has no tzdata, as in a scratch container
+// image or on Windows, and for names that the system's tzdata has dropped or does not know yet.
 //
-// Package time/tzdata does that too, for 450 KB in each program that links it. By its documentation a program should
-// decide on that, and not a library. The table of this package takes 12 KB, because it has no past: it holds the rules
-// by which each zone sets its clocks from 2026 on, and a schedule only looks ahead. What a program links with
-// time/tzdata, or finds on its system, comes first.
+// Package time/tzdata is such a fallback too, but it adds 450 KB to a program, and its documentation leaves that choice to the program.
+// This table takes 12 KB because it has no history: it holds each zone's rules from 2026 on, and a schedule only looks ahead. The
+// system's tzdata and a linked time/tzdata take precedence, since package time does not tell how old they are.
 //
-// The table is as old as the release. When Go comes with newer data, this makes it anew:
-//
-//	go test ./internal/zones -run TestTable -rewrite
+// The table is as old as the release. `make zones` regenerates it from Debian's current tzdata.
 package zones
 
 import (
@@ -24,9 +21,9 @@ import (
 // table has a line for each rule, which starts with =, and behind it a line for each zone that follows the rule. The first
 // line is the version of the IANA data that it was made from.
 //
-// A rule is written like the TZ variable of POSIX. Where clocks follow the moon, it is the rule for the time after the
-// known changes, and these follow it as hours: the offset from UTC before the first change, the offset after it (the two
-// alternate from then on), the time from 1970 to the first change, and from each change to the next.
+// A rule is written like the TZ variable of POSIX. If a zone has transitions since 2026 that its rule does not describe, they
+// follow the rule, in hours: the UTC offset before the first transition, the offset after it (the two alternate from then on),
+// the time from 1970 to the first transition, and from each to the next. The rule applies after the last of them.
 //
 //go:embed table.txt
 var table string
@@ -45,8 +42,8 @@ func Load(name string) (loc *time.Location, own bool, err error) {
 		return loc, true, err
 	}
 	if _, none := system("Etc/UTC"); none != nil {
-		err = fmt.Errorf("%w, and this system has no data about time zones: import time/tzdata into the program, "+
-			"or build it with -tags timetzdata", err)
+		err = fmt.Errorf("%w, and this system has no data about time zones: install its tzdata package, "+
+			"or import time/tzdata into the program, or build it with -tags timetzdata", err)
 	}
 	return nil, false, err
 }

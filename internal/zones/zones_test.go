@@ -16,13 +16,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
-// Goal: a clock in a zone of the table shows what it shows by the full data. Method: every change of every zone until 2100, by the data
-// that comes with Go.
+// Goal: each zone of the table has the UTC offsets of the full IANA data. Method: every transition of every zone until 2100 is compared
+// with the source when the table is generated, and with Go's own data in every run. Zones whose rules changed recently have fixed cases.
 
-var rewrite = flag.Bool("rewrite", false, "make the table anew from the data of this Go")
+var rewrite = flag.String("rewrite", "", "regenerate the table from this `directory` of zone files and their tzdata.zi: see make zones")
 
 // change is a moment at which a zone sets its clocks.
 type change struct {
@@ -89,12 +90,17 @@ func ruleOf(t *testing.T, name string, file []byte) string {
 	require.NoError(t, err)
 	plain, err := parse(name, rule)
 	require.NoError(t, err)
-	known, regular := changes(full), changes(plain)
+	all, regular := changes(full), changes(plain)
+	known := all
 	for len(known) > 0 && len(regular) > 0 && known[len(known)-1] == regular[len(regular)-1] {
 		known, regular = known[:len(known)-1], regular[:len(regular)-1]
 	}
 	if len(known) == 0 {
 		return rule
+	}
+	// The rule takes over at the last listed transition. If it would then add one that the zone skips, list the next real one too.
+	if len(known) < len(all) && len(regular) > 0 && regular[len(regular)-1].at > known[len(known)-1].at {
+		known = all[:len(known)+1]
 	}
 	require.Greater(t, len(known), 1, name)
 	last := int64(0)
@@ -110,21 +116,8 @@ func ruleOf(t *testing.T, name string, file []byte) string {
 	return rule
 }
 
-func TestTable(t *testing.T) {
-	version, files := fromGo(t)
-	if *rewrite {
-		rules := map[string][]string{}
-		for _, name := range slices.Sorted(maps.Keys(files)) {
-			rule := ruleOf(t, name, files[name])
-			rules[rule] = append(rules[rule], name)
-		}
-		table = version + "\n"
-		for _, rule := range slices.Sorted(maps.Keys(rules)) {
-			table += "=" + rule + "\n" + strings.Join(rules[rule], "\n") + "\n"
-		}
-		require.NoError(t, os.WriteFile("table.txt", []byte(table), 0o644))
-	}
-	var differ []string
+// differing returns the zones for which the table and the files disagree.
+func differing(t *testing.T, files map[string][]byte) (names []string) {
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		full, err := time.LoadLocationFromTZData(name, files[name])
 		require.NoError(t, err)
@@ -135,46 +128,133 @@ func TestTable(t *testing.T) {
 			ok = slices.Equal(changes(full), changes(loc))
 		}
 		if !ok {
-			differ = append(differ, name)
+			names = append(names, name)
 		}
 	}
-	if strings.Fields(table)[0] == version {
-		require.Empty(t, differ)
-		return
+	return names
+}
+
+// fromDirectory returns the version of the data in dir, and the files of all zones and links by name.
+func fromDirectory(t *testing.T, dir string) (version string, zones map[string][]byte) {
+	source, err := os.ReadFile(filepath.Join(dir, "tzdata.zi"))
+	require.NoError(t, err)
+	found := regexp.MustCompile(`^# version (\w+)`).FindSubmatch(source)
+	require.NotNil(t, found)
+	zones = map[string][]byte{}
+	for _, line := range regexp.MustCompile(`(?m)^(?:Z|L \S+) (\S+)`).FindAllStringSubmatch(string(source), -1) {
+		zones[line[1]], err = os.ReadFile(filepath.Join(dir, line[1]))
+		require.NoError(t, err)
 	}
-	t.Logf("Go has newer data, by which these differ; -rewrite makes the table anew: %q", differ)
-	require.Less(t, len(differ), len(files)/10, "more than governments change in some years")
+	return string(found[1]), zones
+}
+
+func tableVersion() string { return strings.Fields(table)[0] }
+
+func TestRewriteTable(t *testing.T) {
+	if *rewrite == "" {
+		t.Skip("the generator of the table: make zones")
+	}
+	version, files := fromDirectory(t, *rewrite)
+	require.GreaterOrEqual(t, version, tableVersion(), "this tzdata is older than the table: run apt-get update")
+	t.Logf("from %s to %s, these zones change: %q", tableVersion(), version, differing(t, files))
+	rules := map[string][]string{}
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		rule := ruleOf(t, name, files[name])
+		rules[rule] = append(rules[rule], name)
+	}
+	table = version + "\n"
+	for _, rule := range slices.Sorted(maps.Keys(rules)) {
+		table += "=" + rule + "\n" + strings.Join(rules[rule], "\n") + "\n"
+	}
+	require.Empty(t, differing(t, files), "the table cannot express these zones")
+	require.NoError(t, os.WriteFile("table.txt", []byte(table), 0o644))
+}
+
+// changedSince2025c has the zones whose rules have changed since tzdata 2025c, the data of Go 1.26. The offsets are those of January 15
+// and July 15, 2027, and of January 15, 2028.
+var changedSince2025c = map[string]string{
+	"Africa/Casablanca":   "Z Z Z",
+	"Africa/El_Aaiun":     "Z Z Z",
+	"America/Edmonton":    "-06:00 -06:00 -06:00",
+	"America/Havana":      "-04:00 -04:00 -05:00",
+	"America/Inuvik":      "-06:00 -06:00 -06:00",
+	"America/Rainy_River": "-05:00 -05:00 -05:00",
+	"America/Vancouver":   "-07:00 -07:00 -07:00",
+	"America/Winnipeg":    "-05:00 -05:00 -05:00",
+	"America/Yellowknife": "-06:00 -06:00 -06:00",
+	"Canada/Central":      "-05:00 -05:00 -05:00",
+	"Canada/Mountain":     "-06:00 -06:00 -06:00",
+	"Canada/Pacific":      "-07:00 -07:00 -07:00",
+	"Cuba":                "-04:00 -04:00 -05:00",
+	"Europe/Chisinau":     "+02:00 +03:00 +02:00",
+	"Europe/Tiraspol":     "+02:00 +03:00 +02:00",
+}
+
+// withoutSystemData makes Load find no zone on the system, until the test ends.
+func withoutSystemData(t *testing.T) {
+	t.Cleanup(func() { system = time.LoadLocation })
+	system = func(name string) (*time.Location, error) { return nil, fmt.Errorf("unknown time zone %s", name) }
+}
+
+func offsetOn(loc *time.Location, year int, month time.Month) string {
+	return time.Date(year, month, 15, 0, 0, 0, 0, time.UTC).In(loc).Format("Z07:00")
+}
+
+func TestChangedZones(t *testing.T) {
+	withoutSystemData(t)
+	for name, want := range changedSince2025c {
+		loc, _, err := Load(name)
+		require.NoError(t, err)
+		got := []string{offsetOn(loc, 2027, time.January), offsetOn(loc, 2027, time.July), offsetOn(loc, 2028, time.January)}
+		assert.Equal(t, strings.Fields(want), got, name)
+	}
+	for _, name := range []string{"Europe/Chisinau", "Europe/Tiraspol"} { // they now change at 01:00 UTC, not at 00:00
+		loc, _, err := Load(name)
+		require.NoError(t, err)
+		assert.Equal(t, "02:30", time.Date(2027, 3, 28, 0, 30, 0, 0, time.UTC).In(loc).Format("15:04"), name)
+	}
+}
+
+func TestTable(t *testing.T) {
+	version, files := fromGo(t)
+	differ := differing(t, files)
+	switch version {
+	case tableVersion():
+		require.Empty(t, differ)
+	case "2025c":
+		require.Equal(t, slices.Sorted(maps.Keys(changedSince2025c)), differ)
+	default:
+		t.Logf("the table is %s and Go has %s, by which these differ: %q", tableVersion(), version, differ)
+		require.Less(t, len(differ), len(files)/10, "more than governments change in some years")
+	}
 }
 
 // Without data on the system the zones are there, and an unknown one is an error that says what is missing.
 func TestLoad(t *testing.T) {
 	_, _, err := Load("Mars/Phobos")
 	require.EqualError(t, err, "unknown time zone Mars/Phobos")
-	defer func() { system = time.LoadLocation }()
-	system = func(name string) (*time.Location, error) { return nil, fmt.Errorf("unknown time zone %s", name) }
+	withoutSystemData(t)
 	for _, row := range []struct {
 		zone          string
 		january, july string // of 2027
 	}{
 		{"Europe/Berlin", "+01:00", "+02:00"}, {"America/New_York", "-05:00", "-04:00"}, {"Australia/Lord_Howe", "+11:00", "+10:30"},
-		{"Asia/Kolkata", "+05:30", "+05:30"}, {"US/Pacific", "-08:00", "-07:00"}, {"Africa/Casablanca", "+01:00", "+01:00"}, {"Etc/UTC", "Z", "Z"},
+		{"Asia/Kolkata", "+05:30", "+05:30"}, {"US/Pacific", "-08:00", "-07:00"}, {"Etc/UTC", "Z", "Z"},
 	} {
 		loc, own, err := Load(row.zone)
 		require.NoError(t, err, row.zone)
 		require.True(t, own, row.zone)
 		require.Equal(t, row.zone, loc.String())
-		at := func(month time.Month) string {
-			return time.Date(2027, month, 15, 0, 0, 0, 0, time.UTC).In(loc).Format("Z07:00")
-		}
-		require.Equal(t, []string{row.january, row.july}, []string{at(time.January), at(time.July)}, row.zone)
+		got := []string{offsetOn(loc, 2027, time.January), offsetOn(loc, 2027, time.July)}
+		require.Equal(t, []string{row.january, row.july}, got, row.zone)
 	}
 	defer func(was string) { table = was }(table)
 	table = strings.ReplaceAll(table, "\n", "\r\n")
 	ramadan, _, err := Load("Africa/Casablanca")
 	require.NoError(t, err)
-	require.Equal(t, "Z", time.Date(2027, 2, 20, 0, 0, 0, 0, time.UTC).In(ramadan).Format("Z07:00"))
+	require.Equal(t, []string{"Z", "+01:00"}, []string{offsetOn(ramadan, 2026, time.March), offsetOn(ramadan, 2026, time.April)})
 	for _, name := range []string{"Mars/Phobos", "", "Europe", "=UTC0", "UTC0", "Europe/Berlin\nEurope/Brussels", "europe/berlin"} {
 		_, _, err := Load(name)
-		require.ErrorContains(t, err, "import time/tzdata into the program, or build it with -tags timetzdata", "%q", name)
+		require.ErrorContains(t, err, "install its tzdata package, or import time/tzdata into the program", "%q", name)
 	}
 }
