@@ -25,9 +25,9 @@ const _ = uint(machine.MaxParts - MaxAtomicMessages) // a part of a transaction 
 // PublishBatch, in contrast, has a separate outcome for each message.
 //
 // If one message is refused the error is an *AtomicError, which names it and matches the reason: an *InvalidError,
-// ErrUnroutable, ErrNoExchange or ErrQueueFull. PublishAtomic does not wait for room in a full queue, also where
-// Queue.Overflow is Block, and takes free room ahead of the publishes that wait. A message that is neither mandatory
-// nor routed is dropped and counted, as by Publish.
+// ErrUnroutable, ErrNotFound, ErrNoExchange or ErrQueueFull. PublishAtomic does not wait for room in a full queue, even if
+// Queue.Overflow is Block, and takes free room ahead of the publishes that wait. A message that no queue gets is refused,
+// or dropped and counted, as by Publish.
 //
 // Other errors are about all messages together: an *InvalidError if they exceed MaxAtomicMessages or MaxAtomicBytes;
 // ErrNotAtomic if their queues do not share one log, because some are transient or, in a cluster, they are not of one
@@ -274,8 +274,8 @@ func (a *atomically) refused(answer Answer) error {
 	return refusedBy(i, p, &RejectedError{Refusals: []Refusal{p.refusal(refused[0])}})
 }
 
-// encode routes a message and encodes it with its targets. It returns nil if the message goes to no queue and is not
-// mandatory.
+// encode routes a message and encodes it with its targets. It returns nil if the message goes to no queue and may be
+// dropped.
 func (a *atomically) encode(ctx context.Context, p *publication) ([]byte, error) {
 	m := &p.message
 	behind := a.b.placement.behind() // asked first: it says nothing of an earlier topology
@@ -289,10 +289,8 @@ func (a *atomically) encode(ctx context.Context, p *publication) ([]byte, error)
 	switch {
 	case err != nil:
 		return nil, err
-	case len(targets) == 0 && m.Mandatory:
-		return nil, ErrUnroutable
 	case len(targets) == 0:
-		return nil, nil
+		return nil, m.unrouted()
 	}
 	for _, id := range targets {
 		s := a.shardFor(m, id)

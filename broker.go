@@ -75,6 +75,18 @@ type Options struct {
 	// covers the broker alone; caches are the engine's own.
 	MemoryLimit int64
 
+	// ScheduleWait is how long after the start the stored schedules wait for the program to declare them. So a schedule
+	// that a new release changes or removes does not run once more by its old definition. Default DefaultScheduleWait,
+	// 10 seconds; at most MaxDelay. With NoWait, schedules run as soon as the broker is open.
+	//
+	// The wait of a schedule ends when a Declare, Update or Reconcile that names it succeeds. Until then its runs are
+	// held: those that were missed, and those that become due meanwhile. Afterwards CatchUp treats each run as it would
+	// have without the wait. Runs that are still held at Close count as missed at the next start.
+	//
+	// In a cluster the time counts from when this node has joined, and matters only while the node runs the schedules
+	// (ClusterStats.Leader). A call at another node ends the wait of the schedules that it creates or changes.
+	ScheduleWait time.Duration
+
 	// Clock is the time for everything that waits. Nil: the system's clock. Tests can use a TestClock.
 	Clock Clock
 
@@ -137,6 +149,12 @@ func (o Options) withDefaults() (Options, error) {
 	}
 	if o.DirWait < 0 {
 		return o, engine.Invalid("Options.DirWait", "%v, must not be negative", o.DirWait)
+	}
+	if o.ScheduleWait < NoWait || o.ScheduleWait > MaxDelay {
+		return o, engine.Invalid("Options.ScheduleWait", "is %v, want 0 to %v, or NoWait", o.ScheduleWait, time.Duration(MaxDelay))
+	}
+	if o.ScheduleWait == 0 {
+		o.ScheduleWait = DefaultScheduleWait
 	}
 	pendingBytes := int(min(o.MaxPendingBytes, maxPendingBytes+1))
 	err := errors.Join(
@@ -253,6 +271,7 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 		return nil, errorf("open: %w", errors.Join(err, b.engine.Close()))
 	}
 	b.convoys.start(b)
+	b.scheduler.wait.start(b.scheduler)
 	go b.forwarder.run(b.forwarder.move) // ends by forwarder.stop in Close, which waits for it
 	go b.scheduler.run(b.scheduler.fire) // ends by scheduler.stop, likewise
 	go b.expirer.run(b.expirer.expire)   // ends by expirer.stop, likewise
@@ -387,6 +406,7 @@ func (b *Broker) Close() error {
 	b.placement.stop()
 	b.forwarder.stop()
 	b.scheduler.stop()
+	b.scheduler.wait.stop()
 	b.expirer.stop()
 	err := errors.Join(b.placement.close(), b.engine.Close())
 	if err != nil {

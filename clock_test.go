@@ -88,10 +88,10 @@ func TestClockWrongBefore(t *testing.T) {
 			mustGet(t, b, "rate")
 			require.NoError(t, b.Close())
 
-			b = open(t, bourse.Options{Dir: dir, Clock: right})
+			b = open(t, bourse.Options{Dir: dir, Clock: right, ScheduleWait: bourse.NoWait})
 			for range 10 { // what is wrong once must not be added up
 				require.NoError(t, b.Close())
-				b = open(t, bourse.Options{Dir: dir, Clock: right})
+				b = open(t, bourse.Options{Dir: dir, Clock: right, ScheduleWait: bourse.NoWait})
 			}
 			right.Advance(t, b, 0)
 			drain(t, b, "fires") // of the present hour, if that was due

@@ -71,6 +71,7 @@ func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error
 	if err := b.declareWith(ctx, how, before.IsLong(ds, false), ds, encode, func(Answer) {}); err != nil {
 		return errorf("declare: %w", err)
 	}
+	b.scheduler.wait.declared(ds)
 	b.warnOfDeadEnds(before, ds)
 	return nil
 }

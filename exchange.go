@@ -112,3 +112,22 @@ func (b *Broker) route(m *Message, made machine.MessageID, dst []queueID) (_ []q
 	}
 	return dst, err
 }
+
+// unrouted returns the error for m if no queue gets it, or nil if m is dropped.
+//
+// A job is recognised by its header, and not by a field that Kind.Message sets. So the rule also holds for a job that was stored in an
+// outbox or delivered, and Kind.Message returns a value that a Schedule accepts.
+func (m *Message) unrouted() error {
+	job := m.Exchange == "" && m.Kind() != ""
+	switch {
+	case job && m.Mandatory:
+		return errorf("%w: %w", ErrUnroutable, noQueue(m.RoutingKey))
+	case job:
+		return noQueue(m.RoutingKey)
+	case m.Mandatory:
+		return ErrUnroutable
+	}
+	return nil
+}
+
+func noQueue(name string) error { return errorf("queue %.255q: %w", name, ErrNotFound) }

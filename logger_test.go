@@ -204,7 +204,7 @@ func TestIdleScheduleIsTold(t *testing.T) {
 	require.NoError(t, b.Close())
 	for limit := clock.Now().Add(5*time.Hour + 2*time.Minute); clock.Step(limit); {
 	}
-	b = open(t, opts)
+	b = open(t, opts, bourse.Schedule{Name: "right", Every: time.Hour, Message: bourse.Message{RoutingKey: "mail"}})
 	barrier(t, b, clock)
 	require.Equal(t, []string{`level=WARN msg="a schedule was late, and passes over what it has missed" schedule=right count=5 ` +
 		`cure=Schedule.CatchUp`}, l.told(t, b))

@@ -85,7 +85,7 @@ type Message struct {
 }
 
 // NoWait is a value for Message.TTL and Queue.TTL: a message is delivered when it arrives, to a consumer that has room
-// then, or it expires.
+// then, or it expires. As Options.ScheduleWait it lets schedules run as soon as the broker is open.
 const NoWait time.Duration = -1
 
 // timed reports whether m waits for a time of day.

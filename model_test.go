@@ -107,7 +107,7 @@ func (s *sequence) openBroker() {
 	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: s.fs, SegmentBytes: 8 << 10, CheckpointBytes: 4 << 10})
 	require.NoError(s.t, err)
 	compression := one(s.t, "compression", []bourse.Compression{bourse.CompressAuto, bourse.CompressOff})
-	s.b, err = bourse.NewBroker(ctx, bourse.Options{Engine: e, Clock: s.clock, Compression: compression})
+	s.b, err = bourse.NewBroker(ctx, bourse.Options{Engine: e, Clock: s.clock, Compression: compression, ScheduleWait: bourse.NoWait})
 	require.NoError(s.t, err)
 }
 

@@ -300,9 +300,7 @@ func (p *publication) aim(before *publishGroup) *shard {
 		targets, err = p.routeAgain()
 	}
 	if err == nil && len(targets) == 0 {
-		if p.message.Mandatory {
-			err = ErrUnroutable
-		} else {
+		if err = p.message.unrouted(); err == nil {
 			p.b.nowhere(&p.message)
 			p.began = 0
 			p.finish(nil)
@@ -495,7 +493,8 @@ func (p *publication) approach(ctx context.Context) error {
 }
 
 // Publish routes m, and returns when every queue that it was routed to has stored it durably. As in AMQP, a message
-// that no queue gets is dropped unless it is Mandatory. If you know the name of the queue use Enqueue instead.
+// that no queue gets is dropped unless it is Mandatory. If you know the name of the queue use Enqueue instead. A job of
+// a Kind that is addressed to a queue is never dropped: if the queue does not exist, the error is ErrNotFound.
 //
 // Publish blocks while Options.MaxPending, MaxPendingBytes or MemoryLimit is reached, and while a queue is full whose
 // Overflow is Block.
@@ -506,7 +505,7 @@ func (p *publication) approach(ctx context.Context) error {
 //
 // A *RejectedError names the queues that refused m. The other queues, if there are any, have stored it.
 //
-// After any other error m is not stored: ErrUnroutable, ErrNoExchange, ErrTooMany (see MaxExchangeHops), an
+// After any other error m is not stored: ErrUnroutable, ErrNotFound, ErrNoExchange, ErrTooMany (see MaxExchangeHops), an
 // *InvalidError, ErrDiskFull, ErrMemoryFull with ctx.Err(), ErrClosed, ErrStorage, ErrNotLeader, ErrQueueGone or
 // ctx.Err().
 func (b *Broker) Publish(ctx context.Context, m Message) error {
@@ -751,14 +750,14 @@ func (b *Broker) PublishBatch(ctx context.Context, ms []Message) error {
 // passed on as it is. In a delivery these fields are the default exchange and the name of the queue.
 //
 // For the same effect with PublishAsync, PublishBatch, PublishAtomic and Delivery.AckAndPublish, set RoutingKey to the
-// name of the queue and Mandatory to true. A wrong name is then ErrUnroutable.
+// name of the queue and Mandatory to true. A wrong name is then ErrUnroutable. The result of Kind.Message needs neither.
 func (b *Broker) Enqueue(ctx context.Context, queue string, m Message) (id string, err error) {
 	m.Exchange, m.RoutingKey, m.Mandatory = "", queue, true
 	made, err := b.publish(ctx, &m)
 	var wrong *InvalidError
 	switch {
 	case errors.Is(err, ErrUnroutable), errors.As(err, &wrong) && wrong.Field == "Message.RoutingKey": // no queue can have such a name
-		return "", errorf("enqueue: queue %.255q: %w", queue, ErrNotFound)
+		return "", errorf("enqueue: %w", noQueue(queue))
 	case err != nil && !errors.Is(err, ErrUnknownOutcome):
 		return "", err
 	case m.ID != "":

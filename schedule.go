@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
@@ -16,18 +17,22 @@ import (
 
 // Schedule publishes a message repeatedly, at the times of a cron expression or at a fixed rate. It starts when it is
 // declared and goes on until Broker.Delete, also after a restart, and also if the program no longer declares it.
-// Broker.Update changes it. With an engine on several nodes one of them fires.
+// Broker.Update changes it. With an engine on several nodes, one of them runs the schedules.
 //
-// Each fire publishes one message. Its Message.ID is the name of the schedule, "@" and the scheduled time, such as
-// nightly@2030-01-01T03:00:00Z. Its Timestamp is the scheduled time, too, even if the message is late.
+// After a restart its runs are held until the program has declared it again, or for Options.ScheduleWait, by default 10
+// seconds. That gives a new release the time to change or remove it.
 //
-// Each fire happens exactly once, also in a cluster. The exceptions get the message at least once, and a repetition has
+// Each run, or fire, publishes one message. Its Message.ID is the name of the schedule, "@" and the scheduled time, such
+// as nightly@2030-01-01T03:00:00Z. Its Timestamp is the scheduled time, too, even if the message is late.
+//
+// Each run happens exactly once, also in a cluster. The exceptions get the message at least once, and a repetition has
 // the same ID: the transient queues of a single process, a cluster that still needs replicate.Config.Upgraded, and other
 // engines that give each queue a log of its own.
 //
-// A fire that is routed to no queue, or to an exchange that does not exist, is counted in ScheduleStats.Unroutable. If
-// the message cannot be stored now, for example because the disk is full, the schedule tries again until it can be.
-// Fires that become due meanwhile count as missed.
+// A run that is routed to no queue, or to an exchange that does not exist, is dropped and counted in
+// ScheduleStats.Unroutable. ScheduleStats.NoRoute shows that from the declaration on, before the first run. If the message
+// cannot be stored now, for example because the disk is full, the schedule retries until it can be. Runs that become due
+// meanwhile count as missed.
 type Schedule struct {
 	Name string // at most MaxScheduleName bytes
 
@@ -60,8 +65,8 @@ type Schedule struct {
 	// CatchUp says what happens to missed fires: those that were due while no broker was open, or that the clock jumped
 	// over.
 	CatchUp CatchUp
-	// Message is what is published. Its ID, Timestamp, Delay, DeliverAt and Mandatory must not be set. Its exchange
-	// need not exist yet.
+	// Message is what is published. Its ID, Timestamp, Delay, DeliverAt and Mandatory must not be set. Its exchange or
+	// queue need not exist yet.
 	Message Message
 }
 
@@ -104,6 +109,7 @@ type scheduler struct {
 	copied map[string]copies    // by the name of the schedule, because Update gives it a new id; owned by run
 	astray logging.Once[string] // schedules whose message goes to no queue
 	aged   logging.Once[string] // time zones that this system does not know
+	wait   scheduleWait
 
 	heldMu invariant.Mutex // guards held; a leaf
 	held   map[string]held // by the name of the schedule
@@ -243,6 +249,10 @@ func (v *scheduler) fire(id *machine.ScheduleID) {
 		v.b.clock.AfterFunc(early, func() { v.add(again) })
 		return
 	}
+	asOf, ok := v.wait.admit(&a, ahead)
+	if !ok {
+		return
+	}
 	if a.Back {
 		delete(v.copied, a.Name) // the clock was set back to before these fires: when they come again they are new ones
 	}
@@ -252,7 +262,7 @@ func (v *scheduler) fire(id *machine.ScheduleID) {
 		v.later(p, retryZone, bad)
 		return
 	}
-	p.command = decide(&a, &tt, v.b.now()+ahead)
+	p.command = decide(&a, &tt, asOf)
 	if p.command.Next == machine.Never {
 		v.b.log.Warn("a schedule has no more fires", "schedule", a.Name)
 	}
@@ -333,6 +343,22 @@ func (p *firing) address(a *machine.ScheduleState) error {
 		p.command.Outcome = machine.OutcomeElsewhere
 	}
 	return nil
+}
+
+// noRoute returns why no queue would get the message of a schedule now, or "" if one would.
+func (b *Broker) noRoute(s *machine.Schedule) string {
+	m := &s.Message
+	targets, err := b.topology.Load().Route(m.Exchange, m.RoutingKey, m.Headers, nil)
+	switch {
+	case err != nil:
+	case len(targets) > 0:
+		return ""
+	case m.Exchange == "":
+		err = noQueue(m.RoutingKey)
+	default:
+		err = errorf("exchange %q: no binding leads to a queue for key %q", m.Exchange, m.RoutingKey)
+	}
+	return errtext.Unnamed(err.Error())
 }
 
 // checkSchedules checks the times of the schedules among ds, and their messages by the limits of this broker.

@@ -191,7 +191,7 @@ type StorageStats struct {
 // ScheduleStats is the state of one schedule. Its totals count from the declaration, and survive restarts and Update.
 type ScheduleStats struct {
 	Name string
-	// Next is the time of the next fire. Zero: there is none, or its time zone is unknown. In the past: it is being carried out.
+	// Next is the time of the next fire. Zero: there is none, or its time zone is unknown. In the past: it is due or held.
 	Next time.Time
 	// Last is the scheduled time of the last fire. Zero: there was none yet.
 	Last       time.Time
@@ -202,6 +202,12 @@ type ScheduleStats struct {
 	// schedule tries again by itself. Empty: nothing prevents it. With an Engine of several nodes, the one that fires
 	// knows.
 	Waiting string
+	// NoRoute says why no queue would get the message of a run now, such as: queue "mial": not found. Such runs are dropped
+	// and counted in Unroutable. Empty: the message reaches a queue.
+	NoRoute string
+	// Held says that a run is due and waits for the program to declare the schedule, see Options.ScheduleWait. In a cluster
+	// only the node that runs the schedules knows.
+	Held bool
 }
 
 func (b *Broker) scheduleStats() (all []ScheduleStats) {
@@ -209,6 +215,7 @@ func (b *Broker) scheduleStats() (all []ScheduleStats) {
 	for i := range states {
 		a := &states[i]
 		s := ScheduleStats{Name: a.Name, Fired: a.Fired, Skipped: a.Skipped, Unroutable: a.Unroutable, Waiting: b.scheduler.waiting(a)}
+		s.NoRoute, s.Held = b.noRoute(&a.Schedule), b.scheduler.wait.holds(a)
 		if a.Due == 0 { // the scheduler has not come to it yet; this may read the file of a time zone
 			if tt, bad := newFireTimes(a.Schedule, a.Since); bad == nil {
 				a.Due = decide(a, &tt, a.Since).Next

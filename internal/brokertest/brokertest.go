@@ -47,9 +47,10 @@ func Barrier(t require.TestingT, b *bourse.Broker, clock *Clock) {
 }
 
 // firing reports whether a schedule is due and still publishing. Without a clock it returns false: a synctest bubble waits for schedules
-// itself.
+// itself. A run that is held until the program declares its schedule does not count.
 func firing(b *bourse.Broker, clock *Clock) bool {
-	return clock != nil && slices.ContainsFunc(b.Stats().Schedules, func(s bourse.ScheduleStats) bool { return !s.Next.After(clock.Now()) })
+	due := func(s bourse.ScheduleStats) bool { return !s.Next.After(clock.Now()) && !s.Held }
+	return clock != nil && slices.ContainsFunc(b.Stats().Schedules, due)
 }
 
 // Open opens a broker and declares ds. The broker is closed at the end of the test.

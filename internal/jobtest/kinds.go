@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -43,6 +44,44 @@ func reachesWhoKnowsIt(c *callers) {
 	require.Zero(c, s.Failed+s.Dead)
 }
 
+// refusedWithoutItsQueue publishes a job for a queue that does not exist in every way.
+func refusedWithoutItsQueue(c *callers) {
+	c.declare(bourse.Queue{Name: c.q, Inbox: bourse.InboxMemory{Window: time.Hour}})
+	typo := bourse.Kind[int]{Name: "n", Queue: c.r}
+	m, err := typo.Message(1)
+	require.NoError(c, err)
+	refused := func(way string, err error) {
+		c.Helper()
+		require.ErrorIs(c, err, bourse.ErrNotFound, way)
+		require.ErrorContains(c, err, fmt.Sprintf("queue %q: not found", c.r), way)
+	}
+	_, err = typo.Enqueue(c.ctx, c.next(), 1)
+	refused("Enqueue", err)
+	refused("Publish", c.next().Publish(c.ctx, m))
+	refused("PublishAsync", c.next().PublishAsync(c.ctx, m).Wait(c.ctx))
+	refused("PublishAtomic", c.next().PublishAtomic(c.ctx, []bourse.Message{{RoutingKey: c.q}, m}))
+
+	var batch *bourse.BatchError
+	require.ErrorAs(c, c.next().PublishBatch(c.ctx, []bourse.Message{m, {RoutingKey: c.q}}), &batch)
+	refused("PublishBatch", batch.Errs[0])
+	require.NoError(c, batch.Errs[1])
+
+	b := c.next()
+	inbox, err := b.Inbox(c.q)
+	require.NoError(c, err)
+	d, err := b.Get(c.ctx, c.q)
+	require.NoError(c, err)
+	refused("AckAndPublish", inbox.Handle(func(ctx context.Context, d *bourse.Delivery) error { return d.AckAndPublish(ctx, m) })(c.ctx, d))
+	require.NoError(c, inbox.Done(c.ctx, d), "the refusal has settled nothing")
+	s := c.comes(c.q, func(s bourse.QueueStats) bool { return s.Done == 1 })
+	require.EqualValues(c, 1, s.Enqueued, "the transaction has stored nothing")
+
+	m.Mandatory = true
+	err = c.next().Publish(c.ctx, m)
+	refused("Mandatory", err)
+	require.ErrorIs(c, err, bourse.ErrUnroutable)
+}
+
 func init() {
 	features["kinds"] = map[string]func(c *callers){
 		"each kind of a queue goes to its handler, with its type and its id": func(c *callers) {
@@ -60,6 +99,7 @@ func init() {
 			require.Equal(c, "of no kind", receive(c, got))
 		},
 		"an unknown kind reaches the Work that knows it": reachesWhoKnowsIt,
+		"a job without its queue is refused":             refusedWithoutItsQueue,
 		"unknown kinds let known ones pass, and never fail": func(c *callers) {
 			c.declare(bourse.Queue{Name: c.q, MaxRetries: bourse.NoRetry})
 			old, newer := bourse.Kind[int]{Name: "old", Queue: c.q}, bourse.Kind[int]{Name: "new", Queue: c.q}
