@@ -306,6 +306,9 @@ func (b *Broker) update(ctx context.Context, d Declaration) error {
 			return machine.AppendEvictInSteps(machine.AppendUpdate(dst, at, b.session(), ds[0]), inSteps)
 		})
 	}
+	if err == nil {
+		b.scheduler.wait.declared(ds)
+	}
 	if err != nil || !isQueue {
 		return err
 	}

@@ -147,6 +147,7 @@ func (b *Broker) reconcile(ctx context.Context, opts ReconcileOptions, declarati
 	if err != nil {
 		return nil, err
 	}
+	b.scheduler.wait.declared(ds)
 	b.warnOfDeadEnds(before, ds)
 	if err := b.placement.awaitUpdates(ctx, everUpdated(b.topology.Load(), ds)); err != nil {
 		return nil, halfDone(err)
