@@ -207,6 +207,7 @@ type Broker struct {
 	_          [64]byte
 	unroutable atomic.Uint64
 	strays     logging.Once[string] // queue names of dropped messages that no queue has
+	resultless logging.Once[string] // queues without a Status in which WithResult has discarded a result
 	closing    atomic.Bool
 	meters     meters
 

@@ -12,7 +12,8 @@ import (
 	"github.com/boursemq/bourse/internal/route"
 )
 
-// KindHeader is the header that has the Kind.Name of a message.
+// KindHeader is the header that has the Kind.Name of a message. A message with this header is a job: if it is published to
+// the default exchange and its queue does not exist, the error is ErrNotFound.
 const KindHeader = "bourse.kind"
 
 // Kind is a kind of job whose arguments are a T. Publishers and handlers share one declaration, so that they agree on the
@@ -29,7 +30,8 @@ type Kind[T any] struct {
 	Name  string
 	Queue string   // where the jobs go; it may be empty if Defaults has an Exchange
 	Codec Codec[T] // default JSON
-	// Defaults has the other fields of each message, such as Priority, Timeout and Headers. Its Body is not used.
+	// Defaults has the other fields of each message, such as Priority, Timeout and Headers. The arguments of the job replace
+	// its Body, and Name replaces its KindHeader. Without an Exchange, its RoutingKey must be empty or equal to Queue.
 	Defaults Message
 }
 
@@ -51,9 +53,12 @@ func (k Kind[T]) Enqueue(ctx context.Context, b Enqueuer, v T) (id string, err e
 	return b.Enqueue(ctx, k.Queue, m)
 }
 
-// With returns k with other Defaults: each field that is set in m replaces that of k, and headers are added.
+// With returns k with other Defaults: each field of m that is not zero replaces that of k, and headers are added.
 //
 //	id, err := Welcome.With(bourse.Message{ID: "welcome-17", Delay: time.Hour}).Enqueue(ctx, b, v)
+//
+// An Exchange or a RoutingKey in m changes where the jobs go. Without an exchange, the routing key names their queue and
+// becomes Queue. With an exchange, Queue becomes empty: publish the result of Message, since Enqueue is refused.
 func (k Kind[T]) With(m Message) Kind[T] {
 	if !m.DeliverAt.IsZero() {
 		k.Defaults.Delay = 0 // which would count instead
@@ -69,14 +74,21 @@ func (k Kind[T]) With(m Message) Kind[T] {
 			to.Field(i).Set(f)
 		}
 	}
+	if m.Exchange != "" || m.RoutingKey != "" {
+		if k.Queue = ""; k.Defaults.Exchange == "" {
+			k.Queue = m.RoutingKey
+		}
+	}
 	return k
 }
 
 // Message returns the job with v as a message, for Publish, PublishAtomic, AckAndPublish or a Schedule. It is routed to
 // k.Queue. If Defaults has an Exchange it goes there instead, with k.Name as the default of its routing key.
 //
-// As any message it is dropped if no queue gets it, unless it is Mandatory. The error is an *InvalidError or that of the
-// Codec.
+// If k.Queue does not exist, publishing the message fails with ErrNotFound, as Enqueue does. A Schedule reports that in
+// ScheduleStats.NoRoute. A job that an exchange routes to no queue is dropped like any message, unless it is Mandatory.
+//
+// The error of Message is an *InvalidError or that of the Codec.
 func (k Kind[T]) Message(v T) (Message, error) {
 	if err := route.ValidateName("Kind.Name", k.Name); err != nil {
 		return Message{}, k.describe(err)
@@ -85,6 +97,9 @@ func (k Kind[T]) Message(v T) (Message, error) {
 	switch {
 	case m.Exchange == "" && k.Queue == "":
 		return Message{}, k.describe(engine.Invalid("Kind.Queue", "is empty, and Defaults has no Exchange"))
+	case m.Exchange == "" && m.RoutingKey != "" && m.RoutingKey != k.Queue:
+		return Message{}, k.describe(engine.Invalid("Kind.Defaults.RoutingKey",
+			"is %.255q, but Queue is %.255q; remove it, or set Defaults.Exchange", m.RoutingKey, k.Queue))
 	case m.Exchange == "":
 		m.RoutingKey = k.Queue
 	case m.RoutingKey == "":
@@ -147,11 +162,14 @@ func (m Message) Kind() string {
 	}
 }
 
-// WithResult makes a function for Kind.Handle or Handle from one that has a result. If h succeeds its result is kept for
-// Broker.Status, as JSON, so the queue needs a Queue.Status. For another encoding call Delivery.SetResult.
+// WithResult adapts a function that has a result for Kind.Handle or Handle. If h succeeds, its result is stored as JSON for
+// Broker.Status. For another encoding call Delivery.SetResult.
 //
-// If the result cannot be kept, for example because it is longer than MaxResultBytes, the job is rejected with that
-// reason: a retry would repeat the work and end in the same way.
+// A queue without Queue.Status stores no results. There the job is acked, its result is discarded, and Options.Logger gets
+// one warning for the queue.
+//
+// If the queue has a Status and the result cannot be stored, for example because it is longer than MaxResultBytes, the job
+// is rejected with that reason: a retry would repeat the work and end in the same way.
 func WithResult[T, R any](h func(ctx context.Context, v T, d *Delivery) (R, error)) func(context.Context, T, *Delivery) error {
 	return func(ctx context.Context, v T, d *Delivery) error {
 		r, err := h(ctx, v, d)
@@ -160,11 +178,17 @@ func WithResult[T, R any](h func(ctx context.Context, v T, d *Delivery) (R, erro
 		}
 		encoded, err := json.Marshal(r)
 		if err != nil {
-			return Reject(fmt.Errorf("encode the result: %w", err))
+			err = fmt.Errorf("encode the result: %w", err)
+		} else if err = d.SetResult(encoded); !errors.Is(err, ErrInvalid) {
+			return nil // after any other error the delivery is over, and Work reports that for the ack
 		}
-		if err = d.SetResult(encoded); errors.Is(err, ErrInvalid) {
+		// A result that is too long or cannot be encoded does no harm where none is stored. The empty result finds that out.
+		if !errors.Is(err, errNoStatus) && !errors.Is(d.SetResult(nil), errNoStatus) {
 			return Reject(err)
 		}
-		return nil // after any other error the delivery is over, and Work reports that for the ack
+		if b, queue := d.loan.sub.b, d.loan.sub.queue.WholeName(); b.resultless.First(queue) {
+			b.log.Warn("results of jobs are discarded, since their queue has no Status", "queue", queue, "cure", "Queue.Status")
+		}
+		return nil
 	}
 }

@@ -73,6 +73,89 @@ func TestKindRefusals(t *testing.T) {
 	require.ErrorIs(t, bourse.Mux()(ctx, &bourse.Delivery{}), bourse.ErrUnknownKind, "a delivery that a test has made")
 }
 
+func TestKindWithAnotherDestination(t *testing.T) {
+	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"}, bourse.Queue{Name: "urgent"})
+	k := bourse.Kind[int]{Name: "n", Queue: "q"}
+	urgent := k.With(bourse.Message{RoutingKey: "urgent"})
+	_, err := urgent.Enqueue(ctx, b, 1)
+	require.NoError(t, err)
+	m, err := urgent.With(bourse.Message{Priority: 1}).Message(2)
+	require.NoError(t, err)
+	require.NoError(t, b.Publish(ctx, m))
+	require.Equal(t, []string{"1", "2"}, drain(t, b, "urgent"))
+	_, err = k.With(bourse.Message{RoutingKey: "typo"}).Enqueue(ctx, b, 3)
+	require.ErrorIs(t, err, bourse.ErrNotFound)
+
+	x, key := bourse.Message{Exchange: "x"}, bourse.Message{RoutingKey: "key"}
+	both := bourse.Kind[int]{Name: "n", Queue: "q", Defaults: x}
+	for _, routed := range []bourse.Kind[int]{k.With(x).With(key), k.With(key).With(x), both.With(key)} {
+		m, err = routed.Message(4)
+		require.NoError(t, err)
+		require.Equal(t, []string{"x", "key"}, []string{m.Exchange, m.RoutingKey})
+		_, err = routed.Enqueue(ctx, b, 4)
+		require.ErrorContains(t, err, "to send a job to an exchange, publish its Message")
+	}
+	_, err = both.Enqueue(ctx, b, 5)
+	require.NoError(t, err, "a kind may declare a queue for Enqueue and an exchange for Message")
+
+	_, err = bourse.Kind[int]{Name: "n", Queue: "q", Defaults: key}.Enqueue(ctx, b, 6)
+	require.ErrorIs(t, err, bourse.ErrInvalid)
+	require.ErrorContains(t, err, `Kind.Defaults.RoutingKey: is "key", but Queue is "q"`)
+	require.Equal(t, []string{"5"}, drain(t, b, "q"))
+}
+
+// A publish that waits at a full queue is routed a second time when the queue is deleted.
+func TestJobForAQueueThatIsDeletedMeanwhile(t *testing.T) {
+	full := bourse.Queue{Name: "q", MaxMessages: 1, Overflow: bourse.Block}
+	bubble(t, bourse.Options{}, []bourse.Declaration{full}, func(t *testing.T, b *bourse.Broker) {
+		m, err := bourse.Kind[int]{Name: "n", Queue: "q"}.Message(1)
+		require.NoError(t, err)
+		require.NoError(t, b.Publish(ctx, m))
+		blocked := b.PublishAsync(ctx, m)
+		elapse(0)
+		require.NoError(t, b.Delete(ctx, full))
+		require.ErrorIs(t, blocked.Wait(ctx), bourse.ErrNotFound)
+		require.Zero(t, b.Stats().Unroutable)
+	})
+}
+
+// A schedule has no caller to return an error to, and its queue may be declared after it. Its statistics have the error instead.
+func TestScheduleOfAJobWithoutItsQueue(t *testing.T) {
+	m, err := bourse.Kind[int]{Name: "n", Queue: "later"}.Message(1)
+	require.NoError(t, err)
+	stored := bourse.Message{RoutingKey: "later", Headers: map[string]any{"bourse.kind": "n"}, Body: []byte("1")} // by earlier releases
+	b := open(t, bourse.Options{}, bourse.Schedule{Name: "s", Every: time.Hour, Message: stored})
+	require.NoError(t, b.Declare(ctx, bourse.Schedule{Name: "s", Every: time.Hour, Message: m}))
+	require.Equal(t, `queue "later": not found`, schedule(t, b, "s").NoRoute)
+	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "later", Shards: 2}))
+	require.Empty(t, schedule(t, b, "s").NoRoute)
+}
+
+func TestJobThatAnExchangeRoutesNowhere(t *testing.T) {
+	b := open(t, bourse.Options{}, bourse.Exchange{Name: "events"})
+	m, err := bourse.Kind[int]{Name: "n", Defaults: bourse.Message{Exchange: "events"}}.Message(1)
+	require.NoError(t, err)
+	require.NoError(t, b.Publish(ctx, m), "an event may have no subscribers")
+	require.EqualValues(t, 1, b.Stats().Unroutable)
+}
+
+func TestWithResultWithoutStatus(t *testing.T) {
+	l := new(logged)
+	b := open(t, bourse.Options{Logger: slog.New(slog.NewTextHandler(l, nil))}, bourse.Queue{Name: "q"})
+	k := bourse.Kind[int]{Name: "n", Queue: "q"}
+	results := []any{"fits", long(bourse.MaxResultBytes + 1), func() {}}
+	h := bourse.Mux(k.Handle(bourse.WithResult(func(_ context.Context, i int, _ *bourse.Delivery) (any, error) { return results[i], nil })))
+	for i := range results {
+		_, err := k.Enqueue(ctx, b, i)
+		require.NoError(t, err)
+		require.NoError(t, b.WorkOne(ctx, "q", h, bourse.WorkOptions{}))
+	}
+	told := l.told(t, b)
+	require.EqualValues(t, len(results), stats(t, b, "q").Acked)
+	const discarded = `level=WARN msg="results of jobs are discarded, since their queue has no Status" queue=q cure=Queue.Status`
+	require.Equal(t, []string{discarded}, told)
+}
+
 func TestUnknownKindIsToldOnce(t *testing.T) {
 	l := new(logged)
 	opts := bourse.Options{Logger: slog.New(slog.NewTextHandler(l, nil))}

@@ -25,8 +25,9 @@ type Message struct {
 	Exchange   string
 	RoutingKey string // at most MaxNameBytes
 	// Mandatory makes an unroutable message an error, ErrUnroutable. Without it such a message is confirmed, dropped
-	// and counted in Stats.Unroutable. Broker.Enqueue ignores this field, and returns an error if the queue does not
-	// exist.
+	// and counted in Stats.Unroutable. Two cases need no Mandatory, and return ErrNotFound if the queue does not exist:
+	// Broker.Enqueue, and a job of a Kind that is published to the default exchange. If such a job is Mandatory, the error
+	// of publishing it matches both.
 	Mandatory bool
 	// ID identifies the message. It never changes, also over redelivery and dead-lettering, so consumers, and queues
 	// with a Dedup, can recognise a duplicate. The broker generates one if it is empty.
@@ -153,7 +154,7 @@ func (c *Confirm) Done() <-chan struct{} {
 }
 
 // Err returns the outcome once Done is closed, and nil before. The outcome is nil if the message is stored durably in
-// every queue it was routed to, or if it was neither mandatory nor routed.
+// every queue it was routed to, or if it was dropped as unroutable (see Message.Mandatory).
 func (c *Confirm) Err() error {
 	if !c.done.Load() {
 		return nil
