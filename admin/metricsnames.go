@@ -192,6 +192,14 @@ func (t *metricText) schedules(all []bourse.ScheduleStats) {
 	for _, s := range all {
 		t.sample("", metricFlag(s.Waiting != ""), metricLabel("schedule", s.Name))
 	}
+	t.family("schedule_unroutable", "gauge", "1 if no queue would get the message of the schedule, so that its runs are dropped.")
+	for _, s := range all {
+		t.sample("", metricFlag(s.NoRoute != ""), metricLabel("schedule", s.Name))
+	}
+	t.family("schedule_dropped_runs", "gauge", "Runs that reached no queue, since the schedule was first declared.")
+	for _, s := range all {
+		t.sample("", float64(s.Unroutable), metricLabel("schedule", s.Name))
+	}
 	t.family("schedule_last_fire_timestamp_seconds", "gauge", "Scheduled time of the last fire; 0 before the first.")
 	for _, s := range all {
 		t.sample("", float64(max(0, s.Last.Unix())), metricLabel("schedule", s.Name))

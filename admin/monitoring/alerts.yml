@@ -93,6 +93,13 @@ groups:
         annotations:
           summary: "The schedule {{ $labels.schedule }} cannot fire."
           description: "Stats.Schedules says why."
+      - alert: BourseScheduleIsUnroutable
+        expr: bourse_schedule_unroutable == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The schedule {{ $labels.schedule }} reaches no queue, so its runs are dropped."
+          description: "Correct its routing key, or declare its queue or binding. bourse stats says what is missing."
       - alert: BourseNoLeader
         expr: bourse_cluster_has_leader == 0 or bourse_cluster_leaderless_queues > 0
         for: 1m

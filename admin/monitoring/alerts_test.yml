@@ -181,6 +181,18 @@ tests:
               description: "Stats.Schedules says why."
   - interval: 1m
     input_series:
+      - {series: 'bourse_schedule_unroutable{instance="bad",schedule="s"}', values: 1x120}
+      - {series: 'bourse_schedule_unroutable{instance="good",schedule="s"}', values: 0x118 1 1}
+    alert_rule_test:
+      - alertname: BourseScheduleIsUnroutable
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, schedule: s, severity: warning}
+            exp_annotations:
+              summary: "The schedule s reaches no queue, so its runs are dropped."
+              description: "Correct its routing key, or declare its queue or binding. bourse stats says what is missing."
+  - interval: 1m
+    input_series:
       - {series: 'bourse_cluster_has_leader{instance="bad"}', values: 1x120}
       - {series: 'bourse_cluster_has_leader{instance="good"}', values: 1x120}
       - {series: 'bourse_cluster_leaderless_queues{instance="bad"}', values: 2x120}

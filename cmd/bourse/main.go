@@ -27,7 +27,8 @@
 //
 // The commands show what a broker would find if it opened the directory now: unacked messages are ready again, and what
 // is due has happened. Those that only look write nothing. Those that change something, such as compact and publish, open
-// the directory as a broker does, so they make these changes permanent.
+// the directory as a broker does, so they make these changes permanent. Schedules do not run: their runs stay due for the
+// program, which may change or remove them first.
 //
 // The exit status is 0 if all is well, 1 if something is damaged, and 2 after any other error. For example, the directory
 // is not that of a broker, a broker has it open, or the command line is wrong.
@@ -158,7 +159,8 @@ func open(ctx context.Context, dir string, as bourse.LocalOptions, f func(contex
 	engine, err := bourse.NewLocalEngine(dir, as)
 	var b *bourse.Broker
 	if err == nil {
-		b, err = bourse.NewBroker(ctx, bourse.Options{Engine: engine})
+		// Only the program knows whether its schedules are still wanted, so their runs are left to it.
+		b, err = bourse.NewBroker(ctx, bourse.Options{Engine: engine, ScheduleWait: bourse.MaxDelay})
 	}
 	if err != nil {
 		status = unknown
@@ -238,12 +240,23 @@ func stats(_ context.Context, b *bourse.Broker, _ options, out io.Writer) (int, 
 		if s.Next.IsZero() {
 			next = "never"
 		}
-		_, err := fmt.Fprintf(out, "schedule %s: next %s, fired %d, skipped %d\n", plain(s.Name), next, s.Fired, s.Skipped)
-		if err != nil {
+		if _, err := fmt.Fprintln(out, scheduleLine(next, s)); err != nil {
 			return unknown, err
 		}
 	}
 	return well, nil
+}
+
+// scheduleLine describes a schedule whose next run is at next.
+func scheduleLine(next string, s bourse.ScheduleStats) string {
+	line := fmt.Sprintf("schedule %s: next %s, fired %d, skipped %d", plain(s.Name), next, s.Fired, s.Skipped)
+	if s.Unroutable > 0 {
+		line += fmt.Sprintf(", dropped %d", s.Unroutable)
+	}
+	if s.NoRoute != "" {
+		line += "; reaches no queue: " + s.NoRoute
+	}
+	return line
 }
 
 // plain returns a name as it is, or quoted if a reader could take it for another one: it has characters that do not show,
