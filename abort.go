@@ -15,6 +15,9 @@ import (
 // ignored. Abort does not wait for the handler to return. A consumer without Work learns of it when it settles or
 // extends the delivery.
 //
+// A job with a GroupID keeps its place in the group until its handler returns, its consumer settles it, or its deadline
+// passes. So the next job of the group does not run beside it. In a cluster the group is free at once.
+//
 // A queue with Queue.Status finds the message at once: the one that Status shows. Other queues are read message by
 // message, the unacked ones first, and Abort may miss one that changes its state meanwhile. Of several messages with the
 // ID each call removes one.
@@ -75,6 +78,38 @@ func (s *Subscription) aborted(tag uint64) {
 	defer whole.mu.Unlock()
 	if taken && whole.abort != nil {
 		whole.abort(s, tag)
+	}
+}
+
+// heldLocked is called for a delivery that was just withdrawn and still holds its group. If Next had not taken it, no consumer will
+// ever settle it.
+func (s *shard) heldLocked(sub *Subscription, tag uint64) {
+	sub.mu.Lock()
+	_, taken := sub.stale[tag]
+	sub.mu.Unlock()
+	if !taken {
+		s.b.clock.AfterFunc(0, func() { sub.endHold(tag) }) // nothing is proposed under the lock, and a TestClock waits for its timers
+	}
+}
+
+// tooLate returns err, the result of known for a delivery that its consumer wants to settle. If the delivery was withdrawn, this is the
+// moment at which its group is free.
+func (l *settlement) tooLate(err error) error {
+	if errors.Is(err, ErrStaleDelivery) {
+		l.sub.endHold(l.tag)
+	}
+	return err
+}
+
+// endHold tells the queue that the consumer is done with a withdrawn delivery, if that still holds its group. After an error the hold
+// ends with the consumer, or at the deadline.
+func (s *Subscription) endHold(tag uint64) {
+	s.shard.mu.Lock()
+	holds := s.shard.m.Holds(s.queue.ID, s.id, tag)
+	s.shard.mu.Unlock()
+	if holds {
+		release := machine.Settle{Queue: s.queue.ID, Consumer: s.id, Tag: tag, Verdict: machine.VerdictRelease}
+		_ = s.shard.propose(&posting{b: s.b, how: passing, encode: release.AppendTo})
 	}
 }
 

@@ -58,7 +58,7 @@ func (b *Broker) PublishAtomic(ctx context.Context, ms []Message) error {
 // queue where it died. See Message and Dedup.
 func (d *Delivery) AckAndPublish(ctx context.Context, ms ...Message) error {
 	l := &d.loan
-	err := l.known()
+	err := l.tooLate(l.known())
 	if err == nil && !l.state.CompareAndSwap(loanOpen, loanSettled) {
 		err = ErrUnknownDelivery
 	}

@@ -48,6 +48,9 @@ type Browsed struct {
 	Deliveries int       // times it was delivered
 	Failures   int       // deliveries that failed
 	Deaths     []Death   // its history of deaths, newest first
+	// LastError says why the latest of its Failures happened: the first 255 bytes of the handler's error, a missed deadline, or a lost
+	// consumer. It is empty after a Nack, which gives no reason, and in a cluster.
+	LastError string
 
 	Holder   string    // StateUnacked: the consumer that has it, see Subscription.ID
 	Tag      uint64    // StateUnacked: Delivery.Tag at that consumer
@@ -314,7 +317,7 @@ func (w *browsing) read(s *machine.Item) (*Browsed, error) {
 		Locator: Locator{Queue: w.queue.Name, Seq: s.Position.Number(), id: w.queue.ID, position: s.Position},
 		State:   State(s.Position.State), Level: int(s.Entry.Level),
 		EnqueuedAt: timeOf(s.Entry.Arrived, w.wall), ExpiresAt: timeOf(s.Expires, w.wall),
-		Deliveries: int(s.Entry.Deliveries), Failures: int(s.Entry.Failures), ref: s.Entry.Ref, size: s.Entry.Size,
+		Deliveries: int(s.Entry.Deliveries), Failures: int(s.Entry.Failures), LastError: s.Error, ref: s.Entry.Ref, size: s.Entry.Size,
 	}
 	switch at := timeOf(s.At, w.wall); m.State {
 	case StateReady:

@@ -187,7 +187,7 @@ func (l *settlement) settle(v machine.Verdict, pause time.Duration, note string,
 	whole.verdicts.enter()
 	defer whole.verdicts.leave()
 	if err := l.known(); err != nil {
-		return err
+		return l.tooLate(err)
 	}
 	if !l.state.CompareAndSwap(loanOpen, loanSettled) {
 		return ErrUnknownDelivery

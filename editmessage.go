@@ -12,7 +12,8 @@ import (
 // dead-lettered.
 //
 // If it is unacked, settling the delivery will return ErrStaleDelivery; a handler that processes it is not stopped, as
-// it is by Abort. If it is dying it is discarded, unless it has already arrived in a dead-letter queue.
+// it is by Abort, and keeps its place in its group in the same way. If it is dying it is discarded, unless it has
+// already arrived in a dead-letter queue.
 //
 // Errors: ErrNotFound if the message does not exist or no longer does, ErrQueueGone, ErrClosed, ErrStorage,
 // ErrNotLeader, and ErrUnknownOutcome if ctx ends first.

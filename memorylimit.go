@@ -24,7 +24,7 @@ type memoryLimit struct {
 	// In bytes, updated once for several commands.
 	messages atomic.Int64 // entries of messages in the machines; see machine.Weight
 	ids      atomic.Int64 // remembered ids in the machines
-	outcomes atomic.Int64 // the part of ids that is for Queue.Status
+	outcomes atomic.Int64 // the part of ids that is for Queue.Status and for generated ids
 	warned   atomic.Bool  // that outcomes take more than their half
 	bodies   atomic.Int64 // held by memory logs
 	shut     atomic.Bool  // usage has reached high, and is not below low yet
@@ -51,8 +51,8 @@ func (b *memoryLimit) open(limit int64) {
 	b.low = b.high - limit/restShare
 }
 
-// remembered is what counts of ids. Outcomes may stay for months, and would keep all publishers out for that time. So they count only
-// up to half of the limit.
+// remembered is what counts of ids. Outcomes may stay for months and generated ids for days, and would keep all publishers out for that
+// time. So they count only up to half of the limit.
 func (b *memoryLimit) remembered() int64 { return b.ids.Load() - max(b.outcomes.Load()-b.limit/2, 0) }
 
 // roomy reports whether admits would certainly return true for this load or a smaller one. It changes nothing.
@@ -137,8 +137,8 @@ func (s *shard) weighLocked(change machine.Weight) {
 		e.store.Foresee(change.Outcomes)
 	}
 	if m := &s.b.inFlight.memory; m.outcomes.Load() > m.limit/2 && !m.warned.Swap(true) {
-		s.b.log.Warn("the outcomes of jobs take more than half of the memory limit, and the rest comes on top of it", "limit", m.limit,
-			"cure", "a lower StatusMemory.MaxBytes, or a higher Options.MemoryLimit")
+		s.b.log.Warn("the outcomes of jobs and generated ids take more than half of the memory limit, and the rest comes on top of it",
+			"limit", m.limit, "cure", "a lower StatusMemory.MaxBytes or Dedup.MaxIDs, or a higher Options.MemoryLimit")
 	}
 }
 

@@ -14,14 +14,14 @@ import (
 
 // Goal and method as in model_reference_test.go: groups. Who has a turn is found by looking at everything in the queue.
 
-// atWork is how many messages of a group are on loan, or rest after a loan.
+// atWork is how many messages of a group are on loan, rest after a loan, or were cancelled and still hold it.
 func (q *refQueue) atWork(group string) (n int) {
 	count := func(e *refEntry) {
 		if e.group == group {
 			n++
 		}
 	}
-	for _, l := range q.loans {
+	for _, l := range slices.Concat(q.loans, q.holds) {
 		count(l.refEntry)
 	}
 	for _, e := range q.delayed {
@@ -33,6 +33,20 @@ func (q *refQueue) atWork(group string) (n int) {
 		count(q.inHand)
 	}
 	return n
+}
+
+// endHolds ends those of a consumer, and reports whether it had any.
+func (q *refQueue) endHolds(c *refConsumer, ends func(l *refLoan) bool) bool {
+	had := len(q.holds)
+	q.holds = slices.DeleteFunc(q.holds, func(l *refLoan) bool { return l.consumer == c && ends(l) })
+	return len(q.holds) < had
+}
+
+// tooLate is what settling a delivery does that was taken back.
+func (r *reference) tooLate(c *refConsumer, tag uint64) {
+	if c.q.endHolds(c, func(l *refLoan) bool { return l.tag == tag }) {
+		r.dispatch(c.q)
+	}
 }
 
 // prune drops the groups that are not there any more.

@@ -5,6 +5,7 @@ package bourse_test
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -30,9 +31,12 @@ type refQueue struct {
 	bourse.Queue
 	ready, delayed []*refEntry
 	loans          []*refLoan // in order of dispatch
+	holds          []*refLoan // cancelled, and still at work in their groups
 	attached       []*refConsumer
 	known          []refID // that deduplication remembers
 	done           []refID // that the inbox does
+	dedup          refMemory[bourse.Dedup]
+	inbox          refMemory[bourse.InboxMemory]
 
 	groupTurn  uint64            // see model_queue_test.go
 	turns      map[string]uint64 // by group: when it was served last, or came
@@ -55,6 +59,14 @@ type refQueue struct {
 type refMessage struct {
 	bourse.Message
 	deaths []bourse.Death
+	made   *string // the id that the broker has generated, once a delivery has shown it; nil: it is given
+}
+
+func newRefMessage(m bourse.Message) *refMessage {
+	if m.ID != "" {
+		return &refMessage{Message: m}
+	}
+	return &refMessage{Message: m, made: new(string)}
 }
 
 func (m *refMessage) history() (short string) {
@@ -151,7 +163,8 @@ func withDefaults(q bourse.Queue) bourse.Queue {
 
 func (r *reference) addQueue(q bourse.Queue) {
 	q = withDefaults(q)
-	r.queues = append(r.queues, &refQueue{Queue: q, count: bourse.QueueStats{Name: q.Name}, lent: refCredit{left: wholes(q.Rate.Burst)}})
+	r.queues = append(r.queues, &refQueue{Queue: q, count: bourse.QueueStats{Name: q.Name}, lent: refCredit{left: wholes(q.Rate.Burst)},
+		dedup: refMemory[bourse.Dedup]{last: q.Dedup}, inbox: refMemory[bourse.InboxMemory]{last: q.Inbox}})
 }
 
 func (r *reference) queue(name string) *refQueue {
@@ -165,7 +178,7 @@ func (r *reference) queue(name string) *refQueue {
 
 // publish does what a publish that was routed so does.
 func (r *reference) publish(m bourse.Message, routed []*refQueue, err error) *refPublication {
-	p := &refPublication{m: &refMessage{Message: m}}
+	p := &refPublication{m: newRefMessage(m)}
 	if m.Delay > 0 {
 		p.m.DeliverAt, p.m.Delay = r.clock.Now().Add(m.Delay), 0
 	}
@@ -282,7 +295,7 @@ func (r *reference) moveDead() {
 	for len(r.dead) > 0 {
 		d := r.dead[0]
 		r.dead = r.dead[1:]
-		m := &refMessage{d.e.m.Message, bury(d.e.m.deaths, d, d.reason)}
+		m := &refMessage{d.e.m.Message, bury(d.e.m.deaths, d, d.reason), d.e.m.made}
 		m.TTL, m.Delay, m.DeliverAt = 0, 0, time.Time{}
 		dl := d.q.DeadLetter
 		if dl.Exchange+dl.RoutingKey == "" {
@@ -376,6 +389,7 @@ func (r *reference) closeConsumer(n int) {
 
 // giveBack ends all loans of c in the order of their tags.
 func (r *reference) giveBack(c *refConsumer, failed bool) {
+	c.q.endHolds(c, func(*refLoan) bool { return true })
 	for _, l := range slices.Clone(c.q.loans) {
 		switch {
 		case l.consumer != c:
@@ -435,6 +449,9 @@ func (r *reference) get(queue string) (*refLoan, *refConsumer, error) {
 // settle gives a verdict on the loan that c has, or had, under tag.
 func (r *reference) settle(c *refConsumer, tag uint64, verdict string, pause time.Duration) error {
 	if err := c.refuses(tag); err != nil {
+		if verdict != "extend" && errors.Is(err, bourse.ErrStaleDelivery) {
+			r.tooLate(c, tag)
+		}
 		return err
 	}
 	q := c.q
@@ -478,6 +495,7 @@ func (r *reference) ackUpTo(n int, tag uint64) error {
 		tag = c.handed
 	}
 	c.ackedTo = max(c.ackedTo, tag)
+	c.q.endHolds(c, func(l *refLoan) bool { return l.tag <= tag })
 	for _, l := range slices.Clone(c.q.loans) {
 		if l.consumer == c && l.tag <= tag {
 			c.q.back(l)
@@ -516,7 +534,7 @@ func (q *refQueue) due() (at time.Time) {
 			at = t
 		}
 	}
-	for _, l := range q.loans {
+	for _, l := range slices.Concat(q.loans, q.holds) {
 		sooner(l.deadline)
 	}
 	for _, e := range q.delayed {
@@ -571,6 +589,7 @@ func (r *reference) pass(limit time.Time) {
 }
 
 func (r *reference) expire(q *refQueue, now time.Time) {
+	q.holds = slices.DeleteFunc(q.holds, func(l *refLoan) bool { return !l.deadline.After(now) })
 	loans := slices.Clone(q.loans)
 	// Those that were extended come behind those that were not, if both are due.
 	sort.SliceStable(loans, func(i, j int) bool { return !loans[i].extended && loans[j].extended })

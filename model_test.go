@@ -489,6 +489,9 @@ func (s *sequence) delivered(d *bourse.Delivery, want *refLoan) {
 		have.deaths += fmt.Sprintf("%s/%s/%d/%d/%v ", x.Queue, x.Reason, x.Count, x.Failures, x.TTL)
 	}
 	m := want.m
+	if m.made != nil {
+		*m.made = d.ID
+	}
 	require.Equal(s.t, view{string(m.Body), m.Exchange, m.RoutingKey, m.history(), m.GroupID, m.Priority, m.TTL,
 		m.DeliverAt.UnixNano(), want.tag, want.deliveries,
 		want.failures}, have)

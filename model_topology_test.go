@@ -70,8 +70,8 @@ func (r *reference) update(d bourse.Queue) error {
 	}
 	q.Queue = withDefaults(d)
 	q.rerate(was.Rate, r.clock.Now())
-	q.rememberAnew(was.Dedup, r.clock.Now())
-	q.redefinedInbox(was.Inbox, r.clock.Now())
+	q.rememberAnew(r.clock.Now())
+	q.redefinedInbox(r.clock.Now())
 	all := slices.Concat(q.ready, q.delayed)
 	for _, l := range q.loans {
 		all = append(all, l.refEntry)
@@ -330,7 +330,13 @@ func (r *reference) cancel(q *refQueue, seq uint64) error {
 	}
 	q.takeOut(s.refEntry)
 	q.count.Cancelled++
+	if s.loan != nil && s.group != "" {
+		q.holds = append(q.holds, s.loan)
+	}
 	r.dispatch(q)
+	if l := s.loan; l != nil && l.tag > l.consumer.handed {
+		r.tooLate(l.consumer, l.tag)
+	}
 	return nil
 }
 

@@ -175,7 +175,10 @@ type Rate struct {
 const MaxRate = 1_000_000_000
 
 // Dedup says which publishes a queue treats as duplicates: those with a Message.ID that it remembers. The zero value
-// remembers nothing. A message without an ID is never a duplicate.
+// remembers nothing.
+//
+// A message without an ID is new, and the ID that the broker generates for it is remembered too. So after ErrUnknownOutcome
+// Enqueue can be repeated with the ID that it has returned. A cluster does not remember generated IDs: set your own there.
 //
 // The publisher of a duplicate gets no error, because the queue has the message, or had it. A duplicate takes no room,
 // and is counted in QueueStats.Duplicates. If a publish is routed to several queues each of them decides independently.
@@ -202,8 +205,8 @@ type Dedup struct {
 	// message never changes, because its consumer may already have read it.
 	OnDuplicate DuplicateAction
 	// MaxIDs limits the number of remembered IDs: default DefaultDedupIDs, at most MaxDedupIDs. Each takes about 150
-	// bytes of memory. Above it the oldest ID is forgotten early, and counted in QueueStats.Forgotten. The oldest is
-	// the least likely to be sent again, while refusing new messages would stop a busy queue for a whole Window.
+	// bytes of memory. Above it the oldest generated ID is forgotten early, or the oldest of yours if there is none, and
+	// counted in QueueStats.Forgotten. Refusing new messages instead would stop a busy queue for a whole Window.
 	MaxIDs int
 }
 
@@ -250,6 +253,10 @@ func (a DuplicateAction) String() string { return machine.DuplicateAction(a).Str
 //     UntilDone forgets what was remembered.
 //   - Inbox.Window: at once, counted from when each message was done.
 //   - Status: at once. A queue that had none knows only the messages that arrive from then on.
+//
+// Dedup, Inbox and Status stop acting as soon as they are switched off, but the queue keeps what it remembers for the old
+// Window, and goes on recording for 24 hours. So switching one of them off and on again, as two releases do in a deploy,
+// loses nothing. To free the memory sooner, update to a short Window first. A cluster forgets at once.
 //
 // Update may take seconds for a million messages, and for that time up to as much memory again as they take. The
 // queue and all others go on meanwhile.

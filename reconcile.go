@@ -26,6 +26,16 @@ type ReconcileOptions struct {
 	PrunePrefix string
 	// DryRun changes nothing. The result and the error are those that the call would have now.
 	DryRun bool
+	// Version is the release of the program, such as a build number or the Unix time of its commit. The broker remembers the
+	// highest one, and a call with a lower Version changes nothing. So an older release that starts during a deploy does not
+	// bring its settings back. That call returns no changes and no error, and Options.Logger gets a warning.
+	//
+	// A call with Version 0 always applies, and leaves the remembered version as it is. To roll settings back on purpose, use
+	// that or a higher Version. A cluster refuses a Version with an *InvalidError.
+	Version uint64
+	// VersionKey keeps the versions of several programs apart, or of parts of one. Default: PrunePrefix. It has at most
+	// MaxNameBytes, and a broker remembers up to 1,000 keys.
+	VersionKey string
 }
 
 // Change is one thing that Reconcile did, or would do.
@@ -99,33 +109,37 @@ func (c Change) String() string {
 // All changes are one commit, which is durable when Reconcile returns. So no publish finds some of the bindings changed
 // and others not. The declarations are compared with the broker in that same step, also in a cluster. Of calls with
 // equal declarations at the same time all succeed, one returns the changes, and the others return none. Of calls that
-// differ the last one wins: an older version of a program that starts again brings its settings back.
+// differ the last one wins, unless opts.Version says that it is from an older release.
 //
 // An error that matches ErrUnknownOutcome means that all changes were made or none; call Reconcile again. After any
 // other error nothing has changed. Those are the errors of Declare, but a *PreconditionError names only fields that
 // cannot be changed: those that Update lists, and Exchange.Kind. In a cluster a dry run needs a majority too, and a
 // cluster that still needs replicate.Config.Upgraded refuses the call with an *InvalidError.
 func (b *Broker) Reconcile(ctx context.Context, opts ReconcileOptions, declarations ...Declaration) ([]Change, error) {
-	differences, err := b.reconcile(ctx, opts, declarations)
+	done, err := b.reconcile(ctx, opts, declarations)
 	if err != nil {
 		return nil, errorf("reconcile: %w", err)
 	}
+	if done.Newer != 0 {
+		b.log.Warn("Reconcile changes nothing, since a newer release has called it", "version", opts.Version, "newer", done.Newer)
+	}
 	var changes []Change
-	for _, d := range differences {
+	for _, d := range done.Differences {
 		changes = append(changes, Change{Kind: ChangeKind(d.Kind), Declaration: declarationOf(d.Declaration), Fields: d.Fields})
 	}
 	return changes, nil
 }
 
-func (b *Broker) reconcile(ctx context.Context, opts ReconcileOptions, declarations []Declaration) ([]machine.Difference, error) {
+func (b *Broker) reconcile(ctx context.Context, opts ReconcileOptions, declarations []Declaration) (done machine.Reconciled, _ error) {
 	ds, err := b.checkReconcile(ctx, opts, declarations)
 	if err != nil {
-		return nil, err
+		return done, err
 	}
-	pruning, inSteps := machine.Pruning{On: opts.Prune, Prefix: opts.PrunePrefix}, false
-	encode := func(dst []byte, at instant) []byte {
-		return machine.AppendReconcile(dst, at, pruning, inSteps, b.session(), b.topologyLimits(), ds)
+	cmd := machine.Reconcile{
+		Pruning: machine.Pruning{On: opts.Prune, Prefix: opts.PrunePrefix},
+		Version: machine.Version{Key: cmp.Or(opts.VersionKey, opts.PrunePrefix), Number: opts.Version},
 	}
+	encode := func(dst []byte, at instant) []byte { return cmd.AppendTo(dst, at, b.session(), b.topologyLimits(), ds) }
 	// The rehearsal says which long queues to prepare. The command decides anew, and does itself what is not prepared.
 	planned, updated, err := b.placement.first.rehearse(machine.NewDraft(machine.RoleAll, encode(nil, 0)))
 	if err != nil || opts.DryRun {
@@ -134,23 +148,23 @@ func (b *Broker) reconcile(ctx context.Context, opts ReconcileOptions, declarati
 	end, inSteps, err := b.placement.prepareUpdates(ctx, updated)
 	defer end()
 	if err != nil {
-		return nil, err
+		return done, err
 	}
+	cmd.InSteps = inSteps
 	before := b.topology.Load()
 	long := before.IsLong(ds, false) || opts.Prune && before.PruningIsLong()
-	var done []machine.Difference
 	err = b.declareWith(ctx, durably, long, ds, encode, func(a Answer) {
-		differences, err := machine.DecodeDifferences(a.Data)
+		result, err := machine.DecodeReconciled(a.Data)
 		invariant.Check(err == nil, "decode the changes of a reconcile: %v", err)
-		done = append(done, differences...)
+		done.Differences, done.Newer = append(done.Differences, result.Differences...), result.Newer
 	})
-	if err != nil {
-		return nil, err
+	if err != nil || done.Newer != 0 {
+		return done, err
 	}
 	b.scheduler.wait.declared(ds)
 	b.warnOfDeadEnds(before, ds)
 	if err := b.placement.awaitUpdates(ctx, everUpdated(b.topology.Load(), ds)); err != nil {
-		return nil, halfDone(err)
+		return done, halfDone(err)
 	}
 	return done, nil
 }
@@ -162,6 +176,15 @@ func (b *Broker) checkReconcile(ctx context.Context, opts ReconcileOptions, decl
 	}
 	if err := route.ValidateKey("ReconcileOptions.PrunePrefix", opts.PrunePrefix); err != nil {
 		return nil, err
+	}
+	if err := route.ValidateKey("ReconcileOptions.VersionKey", opts.VersionKey); err != nil {
+		return nil, err
+	}
+	switch {
+	case opts.VersionKey != "" && opts.Version == 0:
+		return nil, engine.Invalid("ReconcileOptions.VersionKey", "is set without Version")
+	case opts.Version != 0 && !b.placement.first.alone():
+		return nil, engine.Invalid("ReconcileOptions.Version", "is set, but works only in a single process; leave it 0 in a cluster")
 	}
 	if err := countDeclarations(declarations); err != nil {
 		return nil, err
@@ -194,7 +217,7 @@ func (b *Broker) checkReconcile(ctx context.Context, opts ReconcileOptions, decl
 func (m *membership) ofEarlierRelease() bool { return m.node != nil && !m.shared.Load() }
 
 // rehearse is machine.Machine.Rehearse.
-func (s *shard) rehearse(d *machine.Draft) ([]machine.Difference, []machine.QueueDef, error) {
+func (s *shard) rehearse(d *machine.Draft) (machine.Reconciled, []machine.QueueDef, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.m.Rehearse(d, s.yieldLocked)

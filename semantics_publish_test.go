@@ -162,11 +162,11 @@ func TestSemanticsInboxDeadLetter(t *testing.T) {
 func TestSemanticsInboxReplay(t *testing.T) {
 	clock := newHandClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{
-		Name: "q", Inbox: bourse.InboxMemory{Window: time.Hour}, Dedup: bourse.Dedup{Window: time.Hour},
+		Name: "q", Inbox: bourse.InboxMemory{Window: time.Hour}, Dedup: bourse.Dedup{Window: time.Hour, MaxIDs: 1},
 	})
 	inbox := inboxOf(t, b, "q")
 	give(t, b, "q", "a", "")
-	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q"}))
+	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q"})) // no room for its id, so that can be published again
 	given, made := take(t, b, "q"), take(t, b, "q")
 	require.NoError(t, given.Reject(""))
 	require.NoError(t, made.Reject(""))

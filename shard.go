@@ -3,7 +3,6 @@ package bourse
 import (
 	"context"
 	"errors"
-	"io"
 	"log/slog"
 	"runtime"
 	"slices"
@@ -15,7 +14,6 @@ import (
 
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
-	"github.com/boursemq/bourse/internal/wire"
 )
 
 // shard is the environment of a machine: it applies the commands of the log to the machine, and carries out the effects
@@ -81,6 +79,9 @@ type shard struct {
 
 func newShard(b *Broker, number uint64, m *machine.Machine) *shard {
 	_, local := b.engine.(*localEngine)
+	if local && m.Role == machine.RoleQueue { // its log is in memory, and is never replayed
+		m.SetRules(machine.RulesLatest)
+	}
 	return &shard{
 		b: b, number: number, group: m.Role == machine.RoleGroup, lost: local, m: m, subs: make(map[machine.ConsumerID]*Subscription),
 		fullQueues: make(map[queueID]*fullQueue), draining: make(map[*Subscription]chan struct{}),
@@ -183,6 +184,10 @@ func (s *shard) run(bodies Bodies, effects []machine.Effect) {
 		case machine.EffectAbort:
 			if sub := s.subs[e.Consumer]; sub != nil {
 				sub.aborted(e.Tag)
+			}
+		case machine.EffectHold:
+			if sub := s.subs[e.Consumer]; sub != nil {
+				s.heldLocked(sub, e.Tag)
 			}
 		case machine.EffectRecall:
 			if sub := s.subs[e.Consumer]; sub != nil {
@@ -437,6 +442,7 @@ func (s *shard) leadLocked() {
 		if by := time.Duration(now.Offset - before.Offset); s == s.b.placement.first && by.Abs() > time.Second {
 			s.b.log.Warn("the clock was set since it was last looked at: times of day follow it, durations do not", "by", by)
 		}
+		s.setRules(machine.RulesLatest)
 		answer, err := s.call(context.Background(), lazily, func(dst []byte, at instant) []byte {
 			if shared {
 				return machine.AppendLead(dst, at, now, s.b.members.node.Lease())
@@ -538,68 +544,6 @@ func (s *shard) serves(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
-}
-
-// Snapshot implements Machine.
-func (s *shard) Snapshot() (io.WriterTo, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return snapshot{s.m.View()}, nil
-}
-
-// snapshot writes the state of a machine.
-type snapshot struct{ view *machine.View }
-
-func (s snapshot) WriteTo(w io.Writer) (n int64, err error) {
-	err = s.view.Write(func(piece []byte) error {
-		k, err := w.Write(piece)
-		n += int64(k)
-		return err
-	})
-	return n, err
-}
-
-// snapshotReader reads r as a stream if r reports its length, as a bytes.Reader does, and otherwise into memory.
-func snapshotReader(r io.Reader) (wire.Reader, error) {
-	if sized, ok := r.(interface{ Len() int }); ok {
-		return wire.NewStreamReader(r, sized.Len()), nil
-	}
-	b, err := io.ReadAll(r)
-	return wire.NewReader(b), err
-}
-
-// Restore implements Machine.
-func (s *shard) Restore(bodies Bodies, r io.Reader) error {
-	input, err := snapshotReader(r)
-	if err != nil {
-		return errorf("restore: %w", err)
-	}
-	m, err := machine.ReadMachine(input, func(ref Ref) { bodies.Keep(ref, 1) })
-	if err != nil {
-		return errorf("restore: %w", err)
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if m.Role != s.m.Role {
-		return errorf("restore: shard %d: the data was written with another placement of queues", s.number)
-	}
-	s.collectLocked(s.m.Order)
-	m.ForgetActivity()
-	s.dropDraftLocked()
-	s.m, s.index, s.kept = m, 0, 0
-	s.turnLocked()
-	s.reckonLocked()
-	s.weighNothingLocked()
-	s.weighLocked(m.Weigh())
-	s.reportEnding()
-	if m.Role.Declares() {
-		s.b.placement.changed(m.Topology)
-	}
-	if s.b.members.node != nil {
-		s.noteSharingLocked()
-		s.resyncLocked()
-	}
-	return nil
 }
 
 // scheduleState returns a copy of a schedule's state, and whether the schedule exists. ahead is by how much its times are
@@ -795,4 +739,13 @@ func (s *shard) part() {
 	now.Offset, _ = before.Behind(set)
 	// An error means that the log has failed or is led elsewhere. The messages return to the queue from there.
 	_ = s.post(func(dst []byte, at instant) []byte { return machine.AppendOpenWithClock(dst, at, false, before, now) })
+	s.setRules(machine.RulesFirst)
+}
+
+// setRules switches the rules of the machine in a single process, for the commands that are proposed from now on. Other engines keep
+// machine.RulesFirst, because a replica of an earlier release would stop at this command.
+func (s *shard) setRules(r machine.Rules) {
+	if s.alone() && !s.inMemory {
+		_ = s.propose(&posting{b: s.b, how: passing, encode: r.AppendTo}) // the next command finds an error too
+	}
 }

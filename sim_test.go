@@ -451,7 +451,7 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	{"an edit replaces what was not read", "internal/machine/editmessage.go", "\tcase c.Ref != e.Ref:\n", "\tcase c.Ref > e.Ref:\n"},
 	{"an edited body is kept", "internal/machine/editmessage.go", "\tout = append(out, Effect{Kind: EffectFree, Ref: e.Ref})\n", ""},
 	{"a replayed message is in both queues", "internal/machine/editmessage.go", "\treturn res, q.replayed(e, out)", "\tq.putBack(p, e)\n\treturn res, out"},
-	{"an id is remembered for too long", "internal/machine/dedupindex.go", "\t\tid.until = q.now + Instant(q.Def.Dedup.Window)\n", "\t\tid.until = q.now + 2*Instant(q.Def.Dedup.Window)\n"},
+	{"an id is remembered for too long", "internal/machine/dedupindex.go", "\t\tid.until = q.now + Instant(d.Window)\n", "\t\tid.until = q.now + 2*Instant(d.Window)\n"},
 	{"a duplicate is taken", "internal/machine/dedupindex.go", "\tq.Count.Duplicates++\n", "\tq.Count.Duplicates++\n\tif a.priority == 0 {\n\t\treturn false, 0, out\n\t}\n"},
 	{"a snapshot forgets ids", "internal/machine/dedupindex.go", "\t\tx.add(id, limit)\n\t\tlast = id\n", "\t\tlast = id\n"},
 	{"a snapshot omits failures", "internal/machine/snapshot.go", "dst = wire.AppendUvarint(dst, uint64(e.Failures))", "dst = wire.AppendUvarint(dst, 0)"},

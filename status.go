@@ -61,6 +61,9 @@ type Status struct {
 	// Due is when a delay, or the pause before a retry, is over.
 	Due time.Time `json:"due,omitzero"`
 
+	// LastError is that of Browsed, for a job that waits for a retry or runs again.
+	LastError string `json:"last_error,omitzero"`
+
 	Reason string `json:"reason,omitzero"` // JobDead: such as ReasonRejected
 	Note   string `json:"note,omitzero"`   // JobDead: the error of the handler, see Death.Note
 	// Where names the queues that took the dead message, up to 64 that still exist. It is empty while the message is on
@@ -116,7 +119,7 @@ var errNoStatus = engine.Invalid("Queue.Status", "is not set")
 //
 // Errors: ErrNotFound if there is no such queue, or if it knows nothing of the ID. That is so after
 // StatusMemory.Window, for a message that Purge, Replay or Repair has taken out, and for one that came before Update
-// set Queue.Status. An *InvalidError if Queue.Status is not set; ErrClosed, ErrStorage, ErrNoQuorum or ctx.Err().
+// first set Queue.Status. An *InvalidError if Queue.Status is not set; ErrClosed, ErrStorage, ErrNoQuorum or ctx.Err().
 func (b *Broker) Status(ctx context.Context, queue, id string) (Status, error) {
 	t, err := b.tracked(ctx, queue, id)
 	switch {
@@ -200,8 +203,9 @@ func (t *tracking) status(names *machine.Topology) Status {
 	switch at := t.Position.State; {
 	case at == machine.StateReady || at == machine.StateDelayed:
 		s.State, s.Place, s.Due, s.Since = JobWaiting, t.Place, s.Since, timeOf(t.Arrived, t.wall)
+		s.LastError = t.Error
 	case at == machine.StateUnacked:
-		s.State = JobRunning
+		s.State, s.LastError = JobRunning, t.Error
 	case at == machine.StateDying || t.Fate == machine.FateDead:
 		s.State, s.Reason, s.Note = JobDead, t.Reason.String(), t.Text
 		for _, id := range t.Where {

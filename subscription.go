@@ -502,7 +502,7 @@ func (s *Subscription) deliver(in *space, l *lent) (*Delivery, error) {
 		case ended != nil:
 			return nil, ended
 		case over:
-			d.loan.settleAborted()
+			from.endHold(l.tag)
 			return nil, nil
 		}
 		seq := from.seq(l)

@@ -4,6 +4,7 @@ package machine
 func (q *Queue) ack(id ConsumerID, tag uint64, slot SlotID, result string, out []Effect) (uint64, []Effect) {
 	s := q.ledger.find(id, tag, slot)
 	if s == noSlot {
+		q.endHolds(id, tag, tag)
 		return AnswerStale, out
 	}
 	holder := q.ledger.slots[s].holder
@@ -20,6 +21,7 @@ func (q *Queue) ackUpTo(id ConsumerID, tag uint64, out []Effect) (uint64, []Effe
 	if c == nil {
 		return 0, out
 	}
+	q.endHolds(id, 0, tag)
 	n := uint64(0)
 	for c.oldest != noSlot && q.ledger.slots[c.oldest].tag <= tag {
 		e := q.ledger.end(c.oldest)
@@ -39,6 +41,9 @@ func (q *Queue) settle(c Settle, out []Effect) (uint64, []Effect) {
 	}
 	s := q.ledger.find(c.Consumer, c.Tag, c.Slot)
 	if s == noSlot {
+		if c.Verdict != VerdictExtend {
+			q.endHolds(c.Consumer, c.Tag, c.Tag)
+		}
 		return AnswerStale, out
 	}
 	if c.Verdict == VerdictExtend {
@@ -60,13 +65,18 @@ func (q *Queue) settle(c Settle, out []Effect) (uint64, []Effect) {
 		if pause < 0 {
 			pause = q.retryPause(&e)
 		}
+		q.noteError(&e, c.Note)
 		out = q.fail(e, pause, c.Note, out)
 	case VerdictReject:
+		q.noteError(&e, c.Note)
 		e.Failures++
 		q.Count.Failed++
 		out = q.kill(e, DeadRejected, c.Note, out)
 	case VerdictRelease:
 		q.Count.Released++
+		if c.Pause == NotStarted && q.rules >= RulesJobs {
+			q.refund()
+		}
 		q.rest(e, c.Pause)
 	case VerdictAck, VerdictExtend: // returned above
 	}

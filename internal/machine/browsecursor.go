@@ -125,6 +125,7 @@ type Item struct {
 	Tag      uint64
 	Reason   DeathReason
 	Note     string
+	Error    string // of the latest failed delivery
 }
 
 // FirstPosition returns the position before all messages of a state.
@@ -144,11 +145,10 @@ const lookSlots = 4096
 func (q *Queue) Look(after Position, states uint8, limit int, out []Item) ([]Item, Position) {
 	had := len(out)
 	out, after = q.lookBehind(after, states, had+limit, out)
-	if q.tailed > 0 {
-		for i := range out[had:] {
-			if s := &out[had+i]; q.number(s.Entry) != s.Entry.Seq {
-				s.Position.first = q.number(s.Entry)
-			}
+	for i := range out[had:] {
+		s := &out[had+i]
+		if s.Error = q.lastError(&s.Entry); q.number(s.Entry) != s.Entry.Seq {
+			s.Position.first = q.number(s.Entry)
 		}
 	}
 	return out, after

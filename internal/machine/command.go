@@ -53,6 +53,7 @@ const (
 	CmdForget      CommandKind = 30 // receipts of such messages are not needed any more
 	CmdPace        CommandKind = 31 // from now on long work goes in steps
 	CmdReconcile   CommandKind = 32 // declarations that the topology is to match
+	CmdRules       CommandKind = 33 // from now on the machine follows other rules
 )
 
 // Brings reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.
@@ -156,8 +157,8 @@ const (
 	VerdictDone                   // done, and Key goes into the inbox
 )
 
-// NotStarted is the Pause of a VerdictRelease whose delivery no handler has started. The message is ready again at once, and the queue's
-// Rate gets the delivery back. Earlier releases read it as a release without a pause.
+// NotStarted is the Pause of a VerdictRelease whose delivery no handler has started. The message is ready again at once. With
+// RulesJobs the delivery does not count against the queue's Rate; without them this is a release like any other.
 const NotStarted time.Duration = -1
 
 // Settle is a verdict on one delivery. Tag and Slot come from its EffectDeliver.
@@ -547,12 +548,13 @@ const (
 	EffectMembers                        // a session of a node has begun or ended, or a node has said by what it routes
 	EffectPlaced                         // queues may have come into the group, or left it
 	EffectAbort                          // the handler of the delivery that was just withdrawn is to stop
+	EffectHold                           // the delivery that was just withdrawn holds its group until the consumer settles it
 )
 
 // ForConsumer reports whether an effect is for the broker that has the consumer.
 func (k EffectKind) ForConsumer() bool {
 	switch k {
-	case EffectDeliver, EffectWithdraw, EffectGone, EffectActive, EffectRecall, EffectAbort:
+	case EffectDeliver, EffectWithdraw, EffectGone, EffectActive, EffectRecall, EffectAbort, EffectHold:
 		return true
 	case EffectForward, EffectFree, EffectWake, EffectTopology, EffectFire, EffectRetire, EffectMembers, EffectPlaced:
 	}
@@ -561,7 +563,7 @@ func (k EffectKind) ForConsumer() bool {
 
 func (k EffectKind) String() string {
 	names := [...]string{"", "deliver", "withdraw", "gone", "forward", "free", "wake", "topology", "fire", "active", "retire", "recall",
-		"members", "placed", "abort"}
+		"members", "placed", "abort", "hold"}
 	if int(k) < len(names) {
 		return names[k]
 	}

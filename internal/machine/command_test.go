@@ -181,12 +181,13 @@ func refusedReasonOf(flag bool) RefusalReason {
 // The numbers of kinds and answers are part of the format.
 func TestCommandNumbers(t *testing.T) {
 	numbers := []CommandKind{
-		1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32,
+		1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32, 33,
 	}
 	require.Equal(t, numbers, []CommandKind{
 		CmdEnqueue, CmdAttach, CmdDetach, CmdSettle, CmdAckUpTo, CmdTake, CmdTick, CmdOpen, CmdDeclare, CmdRemove, CmdMove,
 		CmdForwarded, CmdPurge, CmdChange, CmdUpdate, CmdQueueUpdate, CmdTransaction, CmdFire, CmdPause, CmdEnter, CmdRetire,
 		CmdAcks, CmdRecall, CmdLead, CmdMember, CmdPart, CmdPrepare, CmdPlace, CmdTransfer, CmdForget, CmdPace, CmdReconcile,
+		CmdRules,
 	})
 	require.Equal(t, []Verdict{0, 1, 2, 3, 4, 5}, []Verdict{
 		VerdictAck, VerdictNack, VerdictReject, VerdictRelease, VerdictExtend, VerdictDone,
@@ -255,9 +256,9 @@ func TestAnswerErrorRoundTrip(t *testing.T) {
 }
 
 func TestEffectNames(t *testing.T) {
-	require.Equal(t, "deliver withdraw gone forward free wake topology fire active retire recall members placed abort unknown",
-		fmt.Sprintf("%v %v %v %v %v %v %v %v %v %v %v %v %v %v %v", EffectDeliver, EffectWithdraw, EffectGone, EffectForward, EffectFree,
-			EffectWake, EffectTopology, EffectFire, EffectActive, EffectRetire, EffectRecall, EffectMembers, EffectPlaced, EffectAbort,
-			EffectAbort+1))
+	require.Equal(t, "deliver withdraw gone forward free wake topology fire active retire recall members placed abort hold unknown",
+		fmt.Sprintf("%v %v %v %v %v %v %v %v %v %v %v %v %v %v %v %v", EffectDeliver, EffectWithdraw, EffectGone, EffectForward,
+			EffectFree, EffectWake, EffectTopology, EffectFire, EffectActive, EffectRetire, EffectRecall, EffectMembers, EffectPlaced,
+			EffectAbort, EffectHold, EffectHold+1))
 	require.Equal(t, "rejected delivery_limit unknown", fmt.Sprintf("%v %v %v", DeadRejected, DeadLimit, DeathReason(0)))
 }

@@ -116,14 +116,15 @@ func (k IDKey) appendTo(dst []byte) []byte {
 
 func decodeKey(r *wire.Reader) IDKey { return IDKey{r.Uint64(), r.Uint64()} }
 
-// readKey returns the key of the message with the attributes a. r is at the id, behind the attributes. The key is zero if the broker made
-// the id, or if the message has died before: such a message is never a duplicate.
-func (a *attributes) readKey(r wire.Reader) (key IDKey) {
-	if a.flags&flagGivenID != 0 && a.flags&flagDeaths == 0 {
-		key = KeyOf(r.Bytes())
-		mustDecode(CmdEnqueue, r.Err())
+// keyOf returns the key by which q compares the message with the attributes a. r is at the id, behind the attributes. A message with the
+// zero key is never a duplicate: one that has died before, and before RulesJobs one with a generated id.
+//
+// Generated ids are compared as well as remembered, since the retry of a publish may reach the log before the publish itself.
+func (q *Queue) keyOf(a *attributes, r wire.Reader) IDKey {
+	if a.flags&flagDeaths != 0 || a.flags&flagGivenID == 0 && q.rules < RulesJobs {
+		return IDKey{}
 	}
-	return key
+	return a.idKey(r)
 }
 
 // idIndex is a set of ids, in the order in which they came. Each has a number that is higher than all before it. The trees hold values
@@ -132,9 +133,11 @@ func (a *attributes) readKey(r wire.Reader) (key IDKey) {
 // Invariants, tested by check:
 //  1. byKey and inOrder hold the same ids.
 //  2. In the order of their numbers, no id expires before the one before it.
+//  3. generated lists the numbers of the generated ids.
 type idIndex struct {
-	byKey   *btree.BTreeG[keyed] // nil, as inOrder is, until there is an id
-	inOrder *btree.BTreeG[remembered]
+	byKey     *btree.BTreeG[keyed] // nil, as inOrder is, until there is an id
+	inOrder   *btree.BTreeG[remembered]
+	generated *btree.BTreeG[uint64] // nil until there is a generated id
 }
 
 type keyed struct {
@@ -149,6 +152,8 @@ type remembered struct {
 	until Instant // 0: until its message is done
 	rests Instant // when its message is ready, if that is delayed and duplicates change what waits
 	now   uint64  // the seq of its message, if that is not its number and duplicates change what waits
+
+	generated bool // by the broker; such ids are forgotten first
 }
 
 func byKey(a, b keyed) bool {
@@ -179,14 +184,15 @@ func (x *idIndex) at(seq uint64) (remembered, bool) {
 	return x.inOrder.Get(remembered{seq: seq})
 }
 
-// add inserts an id that is not there, with a number higher than all others. It first forgets the oldest ids until fewer than limit are
-// left, and returns how many these were. limit is not 0.
+// add inserts an id that is not there, with a number higher than all others. It then forgets ids until at most limit are left, and
+// returns how many these were. limit is not 0.
 func (x *idIndex) add(id remembered, limit int) (forgotten uint64) {
 	if x.byKey == nil {
 		x.byKey, x.inOrder = newIDKeys(), newIDs()
 	}
-	forgotten = x.trim(limit - 1)
-	x.put(id)
+	for x.put(id); x.len() > limit; forgotten++ {
+		x.remove(x.expendable().seq)
+	}
 	return forgotten
 }
 
@@ -194,16 +200,21 @@ func (x *idIndex) add(id remembered, limit int) (forgotten uint64) {
 func (x *idIndex) put(id remembered) {
 	x.byKey.ReplaceOrInsert(keyed{id.key, id.seq})
 	x.inOrder.ReplaceOrInsert(id)
+	if id.generated {
+		makeTree(&x.generated, newGenerated)
+		x.generated.ReplaceOrInsert(id.seq)
+	}
 }
 
-// trim forgets the oldest ids until there are at most limit, and returns how many it forgot.
-func (x *idIndex) trim(limit int) (forgotten uint64) {
-	for x.len() > limit {
-		oldest, _ := x.oldest()
-		x.remove(oldest.seq)
-		forgotten++
+// expendable returns the id to forget at the limit: the oldest generated one, or else the oldest. A generated id only guards against the
+// retry of one publish, while the program relies on its own ids for the whole window. x is not empty.
+func (x *idIndex) expendable() remembered {
+	id, _ := x.oldest()
+	if !id.generated && treeLen(x.generated) > 0 {
+		seq, _ := x.generated.Min()
+		id, _ = x.at(seq)
 	}
-	return forgotten
+	return id
 }
 
 // remove takes out the id with a number, if it is there.
@@ -211,6 +222,9 @@ func (x *idIndex) remove(seq uint64) {
 	if id, ok := x.at(seq); ok {
 		x.inOrder.Delete(id)
 		x.byKey.Delete(keyed{key: id.key})
+		if id.generated {
+			x.generated.Delete(seq)
+		}
 	}
 }
 
@@ -260,8 +274,8 @@ func (x *idIndex) due(window time.Duration) Instant {
 // how many references to ref the queue took. What is due happens first, so that a message that is dead by now does not keep its id.
 func (q *Queue) repeated(ref engine.Ref, size uint32, a *attributes, r wire.Reader, out []Effect) (again bool, kept int, _ []Effect) {
 	out = q.expire(out)
-	a.key = a.readKey(r)
-	if a.key == (IDKey{}) {
+	a.key = q.keyOf(a, r)
+	if a.key == (IDKey{}) || !q.Def.Dedup.on() { // a retained Dedup only remembers
 		return false, 0, out
 	}
 	id, ok := q.ids.find(a.key)
@@ -307,40 +321,44 @@ func (q *Queue) waiting(id remembered) (at Position, e Entry, ok bool) {
 }
 
 // remember adds the id of a message that the queue has just taken.
-func (q *Queue) remember(e *Entry, key IDKey) {
-	if key == (IDKey{}) || !q.Def.Dedup.on() {
+func (q *Queue) remember(e *Entry, a *attributes) {
+	d := q.dedup()
+	if a.key == (IDKey{}) || !d.on() || q.retained != nil && !q.retained.dedup.records(q.now) {
 		return
 	}
-	q.ids.forget(key) // it has expired
-	id := remembered{key: key, seq: e.Seq}
-	if q.Def.Dedup.Window != 0 {
-		id.until = q.now + Instant(q.Def.Dedup.Window)
+	q.ids.forget(a.key) // it has expired, or Dedup is switched off
+	id := remembered{key: a.key, seq: e.Seq, generated: a.flags&flagGivenID == 0}
+	if d.Window != 0 {
+		id.until = q.now + Instant(d.Window)
 	}
-	q.Count.Forgotten += q.ids.add(id, q.Def.Dedup.MaxIDs)
+	q.Count.Forgotten += q.ids.add(id, d.MaxIDs)
 }
 
 // expireIDs takes out the ids whose time has come.
 func (q *Queue) expireIDs() {
-	if q.Def.Dedup.Window != 0 {
+	if q.dedup().Window != 0 {
 		q.work += q.ids.expire(q.now, q.most())
 	}
-	if q.Def.Inbox.Window != 0 {
+	if q.inboxMemory().Window != 0 {
 		q.work += q.inbox.expire(q.now, q.most())
 	}
 	if q.status != nil {
 		q.work += q.forgetOutcomes(q.most())
 	}
+	if q.retained != nil {
+		q.endRetained()
+	}
 }
 
 // idsDue returns at, or the time at which expireIDs should be called if that is earlier; 0: never.
 func (q *Queue) idsDue(at Instant) Instant {
-	if q.Def.Dedup.Window != 0 {
-		if due := q.ids.due(q.Def.Dedup.Window); due != 0 && (at == 0 || due < at) {
+	if q.dedup().Window != 0 {
+		if due := q.ids.due(q.dedup().Window); due != 0 && (at == 0 || due < at) {
 			at = due
 		}
 	}
-	if q.Def.Inbox.Window != 0 {
-		if due := q.inbox.due(q.Def.Inbox.Window); due != 0 && (at == 0 || due < at) {
+	if q.inboxMemory().Window != 0 {
+		if due := q.inbox.due(q.inboxMemory().Window); due != 0 && (at == 0 || due < at) {
 			at = due
 		}
 	}
@@ -352,7 +370,7 @@ func (q *Queue) idsDue(at Instant) Instant {
 
 // rests notes, with the id of a delayed message, when the message is ready. A duplicate finds the message by that.
 func (q *Queue) rests(e *Entry, at Instant) {
-	if q.Def.Dedup.OnDuplicate != IgnoreDuplicate {
+	if q.dedup().OnDuplicate != IgnoreDuplicate {
 		q.ids.noteDelay(q.number(*e), at)
 	}
 }
@@ -378,7 +396,7 @@ func (x *idIndex) noteSeq(of optional) {
 
 // done forgets the id of a message that has left the queue or is dead, if ids last until then.
 func (q *Queue) done(e *Entry) {
-	if q.Def.Dedup.UntilDone {
+	if q.dedup().UntilDone {
 		q.ids.remove(q.number(*e))
 	}
 }
@@ -392,29 +410,34 @@ func (x *idIndex) view() *btree.BTreeG[remembered] {
 }
 
 // appendTo encodes an id for a snapshot. When its message is ready, and which seq it has, follows from the messages there.
-func (id remembered) appendTo(dst []byte) []byte {
-	dst = wire.AppendUvarint(id.key.appendTo(dst), id.seq)
-	return wire.AppendVarint(dst, int64(id.until))
+func (id remembered) appendTo(dst []byte, ruled bool) []byte {
+	dst = wire.AppendVarint(wire.AppendUvarint(id.key.appendTo(dst), id.seq), int64(id.until))
+	if ruled {
+		dst = wire.AppendBool(dst, id.generated)
+	}
+	return dst
 }
 
 // smallestID is a lower bound of the bytes of an id in a snapshot.
 const smallestID = 18
 
 // decodeIDs reads the ids of Dedup and of the inbox.
-func (q *Queue) decodeIDs(r *wire.Reader) {
-	q.ids.decode(r, q.NextSeq, q.Def.Dedup.MaxIDs, q.Def.Dedup.Window != 0)
-	q.inbox.decode(r, q.Count.Done+1, q.Def.Inbox.MaxIDs, true)
+func (q *Queue) decodeIDs(r *wire.Reader, ruled bool) {
+	q.ids.decode(r, q.NextSeq, q.dedup().MaxIDs, q.dedup().Window != 0, ruled)
+	if q.inbox.decode(r, q.Count.Done+1, q.inboxMemory().MaxIDs, true, ruled); q.inbox.generated != nil {
+		r.Fail()
+	}
 }
 
 // decode reads at most limit ids with numbers below next, which expire or do not.
-func (x *idIndex) decode(r *wire.Reader, next uint64, limit int, expires bool) {
+func (x *idIndex) decode(r *wire.Reader, next uint64, limit int, expires, ruled bool) {
 	last := remembered{}
 	n := r.Count(smallestID)
 	if n > limit {
 		r.Fail()
 	}
 	for range n {
-		id := remembered{key: decodeKey(r), seq: r.Uvarint(), until: Instant(r.Varint())}
+		id := remembered{key: decodeKey(r), seq: r.Uvarint(), until: Instant(r.Varint()), generated: ruled && r.Bool()}
 		_, twice := x.find(id.key)
 		if twice || id.seq <= last.seq || id.seq >= next || id.key == (IDKey{}) || id.until < last.until || (id.until > 0) != expires {
 			r.Fail()

@@ -90,12 +90,14 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 	case !ok:
 		res.Answer.Code = AnswerAbsent
 	case c.What == ChangeCancel:
-		var stop []Effect
-		if c.Abort && p.State == StateUnacked {
-			ln := q.ledger.slots[p.slot]
-			stop = []Effect{{Kind: EffectAbort, Queue: q.Def.ID, Consumer: ln.holder.id, Tag: ln.tag}}
+		var tell []Effect
+		if p.State == StateUnacked {
+			if tell = q.holdGroup(p.slot); c.Abort {
+				ln := q.ledger.slots[p.slot]
+				tell = append(tell, Effect{Kind: EffectAbort, Queue: q.Def.ID, Consumer: ln.holder.id, Tag: ln.tag})
+			}
 		}
-		out = append(q.cancel(p, out), stop...)
+		out = append(q.cancel(p, out), tell...)
 	case c.What == ChangeReplayed && p.State != StateDying:
 		e, out = q.withdraw(p, out)
 		out = q.replayed(e, out)

@@ -86,7 +86,7 @@ func (p *interpreter) declaration() Settings {
 
 func (p *interpreter) message() *Message {
 	b := p.byte()
-	return &Message{Priority: uint8(b), ID: []string{"", "a", "b", "c", "d"}[b%5]}
+	return &Message{Priority: uint8(b), ID: []string{"", "a", "b", "c", "d"}[b%5], GroupID: []string{"", "", "g", "h"}[b/5%4]}
 }
 
 // command makes the next command of the input.
@@ -113,7 +113,7 @@ func (p *interpreter) command() []byte {
 		if c.Verdict == VerdictDone {
 			c.Key = KeyOf([]byte{byte(p.byte() % 4)})
 		} else if c.Verdict != VerdictAck {
-			c.Pause = time.Duration(p.byte()-20) * 100 * time.Millisecond
+			c.Pause, c.Note = time.Duration(p.byte()-20)*100*time.Millisecond, strings.Repeat("e", kind%3)
 		}
 		c.Result = strings.Repeat("r", kind/25%3*2000)
 		return c.AppendTo(nil, p.now)
@@ -153,6 +153,12 @@ func (p *interpreter) command() []byte {
 		return AppendPurge(nil, p.now, p.queue())
 	case 19, 20:
 		return p.amend()
+	case 21:
+		if kind >= 200 {
+			return Rules(p.byte()%2).AppendTo(nil, p.now)
+		} else if kind >= 100 {
+			return AppendUpdate(nil, p.now, 0, p.declaration())
+		}
 	case 22:
 		d := Schedule{Name: fmt.Sprintf("s%d", p.byte()%3), Every: time.Second}
 		b := p.byte()
@@ -260,6 +266,7 @@ func (p *interpreter) run(t require.TestingT) (log [][]byte) {
 			}
 		}
 	}
+	apply(Rules(len(p.in)%2).AppendTo(nil, p.now))
 	apply(AppendOpen(nil, p.now, false))
 	for i := range 2 {
 		q := Settings{Name: fmt.Sprintf("q%d", i), AckDeadline: time.Second, Priorities: 3}
@@ -279,7 +286,7 @@ func fuzzSeeds(f *testing.F) {
 	rng := rand.New(rand.NewPCG(7, 7))
 	f.Add([]byte{})
 	for n := range 6 {
-		b := make([]byte, 50*(n+1))
+		b := make([]byte, 50*(n+1)+n%2)
 		for i := range b {
 			b[i] = byte(rng.Uint32())
 		}
@@ -312,7 +319,7 @@ func FuzzSnapshot(f *testing.F) {
 	f.Add(NewMachine(RoleAll, NewTopology(TopologyLimits{})).AppendTo(nil))
 	rng := rand.New(rand.NewPCG(8, 8))
 	for n := range 6 {
-		b := make([]byte, 150*(n+1))
+		b := make([]byte, 150*(n+1)+n%2)
 		for i := range b {
 			b[i] = byte(rng.Uint32())
 		}

@@ -53,8 +53,8 @@ func decodeInboxMemory(r *wire.Reader) InboxMemory {
 // record adds an id to the inbox. An id that is there keeps its time, so it expires by the first Done.
 func (q *Queue) record(key IDKey) {
 	q.Count.Done++
-	memory := &q.Def.Inbox
-	if memory.Window == 0 {
+	memory := q.inboxMemory()
+	if memory.Window == 0 || q.retained != nil && !q.retained.inbox.records(q.now) {
 		return
 	}
 	if old, ok := q.inbox.find(key); ok {
@@ -70,5 +70,5 @@ func (q *Queue) record(key IDKey) {
 // IsDone reports whether the inbox of q remembers a message id at a time.
 func (q *Queue) IsDone(id string, now Instant) bool {
 	found, ok := q.inbox.find(KeyOf([]byte(id)))
-	return ok && found.until > now
+	return ok && found.until > now && q.Def.Inbox.Window != 0
 }

@@ -133,7 +133,7 @@ func (q *Queue) checkExpiry(once map[uint64]bool, optionals int) {
 				invariant.Check(q.seqOf(x.first) == x.seq, "queue 19: message %d is not found by its number", x.seq)
 				once[x.first] = true
 				id, ok := q.ids.at(x.first)
-				invariant.Check(!ok || q.Def.Dedup.OnDuplicate == IgnoreDuplicate || id.now == x.seq,
+				invariant.Check(!ok || q.dedup().OnDuplicate == IgnoreDuplicate || id.now == x.seq,
 					"queue 18: message %d is at %d for its id", x.seq, id.now)
 			}
 			return true
@@ -207,6 +207,10 @@ func (q *Queue) checkGroups(updated bool) {
 			return true
 		})
 	}
+	for h := range q.holds.all {
+		c := want[h.group]
+		want[h.group] = tally{c.ready, c.counted + 1, c.lent + 1}
+	}
 	if q.groups.isEmpty() {
 		s := q.groups
 		invariant.Check(len(want) == 0, "groups 1: %d groups, none known", len(want))
@@ -255,11 +259,12 @@ func (q *Queue) check(updated bool) {
 		q.ready.n)
 
 	seen := make(map[uint64]bool, q.Size())
-	optionals := 0
+	optionals, errors := 0, 0
 	alive := make(map[uint64]bool)
 	fresh, freshBytes := int64(0), int64(0)
 	once := func(e Entry, dead bool) {
 		alive[q.number(e)] = !dead
+		errors += int(bit(q.lastError(&e) != ""))
 		if e.hasOptional {
 			optionals++
 		}
@@ -297,6 +302,8 @@ func (q *Queue) check(updated bool) {
 	}
 	q.checkExpiry(seen, optionals)
 	q.checkIDs(alive)
+	q.checkErrors(errors)
+	q.checkHolds()
 	q.checkGroups(updated)
 	q.checkLimits(fresh, freshBytes, updated)
 	q.checkSingleActive()
@@ -431,9 +438,8 @@ func (r *roster) check() {
 func (q *Queue) checkIDs(alive map[uint64]bool) {
 	q.ids.check()
 	q.inbox.check()
-	d := &q.Def.Dedup
-	invariant.Check(q.inbox.len() <= q.Def.Inbox.MaxIDs, "queue 9: %d ids in the inbox, the limit is %d", q.inbox.len(),
-		q.Def.Inbox.MaxIDs)
+	d, most := q.dedup(), q.inboxMemory().MaxIDs
+	invariant.Check(q.inbox.len() <= most, "queue 9: %d ids in the inbox, the limit is %d", q.inbox.len(), most)
 	invariant.Check(q.ids.len() <= d.MaxIDs, "queue 9: %d ids, the limit is %d", q.ids.len(), d.MaxIDs)
 	if d.UntilDone && q.ids.inOrder != nil {
 		q.ids.inOrder.Ascend(func(id remembered) bool {
@@ -455,12 +461,16 @@ func (x *idIndex) check() {
 	if x.inOrder == nil {
 		return
 	}
-	last := Instant(0)
+	last, generated := Instant(0), 0
 	x.inOrder.Ascend(func(id remembered) bool {
 		k, ok := x.byKey.Get(keyed{key: id.key})
 		invariant.Check(ok && k.seq == id.seq, "ids 1: id %d is not found by its key", id.seq)
 		invariant.Check(id.until >= last, "ids 2: id %d expires before the one before it", id.seq)
-		last = id.until
+		if last = id.until; id.generated {
+			generated++
+			invariant.Check(x.generated.Has(id.seq), "ids 3: generated id %d is not listed", id.seq)
+		}
 		return true
 	})
+	invariant.Check(generated == treeLen(x.generated), "ids 3: %d generated ids, %d listed", generated, treeLen(x.generated))
 }

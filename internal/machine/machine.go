@@ -27,6 +27,7 @@ type Machine struct {
 	Now  Instant // the time of the machine, see Clock
 	Clock
 	session   uint32
+	rules     Rules
 	Shared    bool // every node proposes, see nodes.go
 	members   members
 	Topology  *Topology // what is declared; a change replaces it
@@ -108,7 +109,7 @@ func (m *Machine) create(q *Queue) {
 }
 
 func (m *Machine) add(q *Queue) {
-	m.Queues[q.Def.ID] = q
+	m.Queues[q.Def.ID], q.rules = q, m.rules
 	i, _ := slices.BinarySearchFunc(m.Order, q, func(a, b *Queue) int { return cmp.Compare(a.Def.ID, b.Def.ID) })
 	m.Order = slices.Insert(m.Order, i, q)
 }
@@ -216,6 +217,10 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 	case CmdPace:
 		m.pace.step = decodeStep(&r)
 		mustDecode(kind, r.Done())
+	case CmdRules:
+		rules := decodeRules(&r)
+		mustDecode(kind, r.Done())
+		m.SetRules(rules)
 	case CmdDeclare:
 		res.Answer, out = m.declare(m.draftOf(cmd), out)
 	case CmdReconcile:

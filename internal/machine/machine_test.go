@@ -133,6 +133,7 @@ func TestMachineRefusesWhatDoesNotDecode(t *testing.T) {
 		AppendPurge(nil, s.now, s.q.Def.ID),
 		AppendPause(nil, s.now, s.q.Def.ID, false),
 		AppendTick(nil, s.now),
+		RulesLatest.AppendTo(nil, s.now),
 		Fire{Schedule: 300, Next: 5}.AppendTo(nil, s.now),
 	}
 	for _, cmd := range good {
@@ -144,6 +145,7 @@ func TestMachineRefusesWhatDoesNotDecode(t *testing.T) {
 		nil,
 		AppendHeader(nil, 0, s.now),
 		AppendHeader(nil, 200, s.now),
+		(RulesLatest + 1).AppendTo(nil, s.now),
 		AppendHeader(nil, CmdEnqueue, s.now),
 		Attach{s.q.Def.ID, s.consumer(1), MaxPrefetch + 1, 0}.AppendTo(nil, s.now),
 		Attach{s.q.Def.ID, s.consumer(1), 1, MaxConsumerPriority + 1}.AppendTo(nil, s.now),

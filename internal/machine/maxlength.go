@@ -187,7 +187,7 @@ func (q *Queue) knows(a *attributes, r *wire.Reader) bool {
 	if !q.Def.Dedup.on() {
 		return false
 	}
-	key := a.readKey(*r)
+	key := q.keyOf(a, *r)
 	id, ok := q.ids.find(key)
 	return ok && key != (IDKey{}) && (id.until == 0 || id.until > q.now)
 }

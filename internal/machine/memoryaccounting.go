@@ -6,7 +6,7 @@ import "github.com/boursemq/bourse/internal/btree"
 type Weight struct {
 	Messages int64 // of messages; it is free again when they are gone
 	IDs      int64 // of the ids and outcomes that queues remember, which no consumer can free
-	Outcomes int64 // the part of IDs that is for outcomes
+	Outcomes int64 // the part of IDs that is for outcomes and generated ids, which must not stop publishers by themselves
 }
 
 // Plus returns the sum of w and o.
@@ -67,14 +67,20 @@ func (s *groups) memory() int64 {
 }
 
 // memory is what the remembered ids take.
-func (x *idIndex) memory() int64 { return x.byKey.Bytes() + x.inOrder.Bytes() }
+func (x *idIndex) memory() int64 { return x.byKey.Bytes() + x.inOrder.Bytes() + x.generated.Bytes() }
+
+// generatedMemory is the part of memory that is for generated ids.
+func (x *idIndex) generatedMemory() int64 { return generatedBytes * int64(treeLen(x.generated)) }
+
+var generatedBytes = btree.ElementBytes[keyed]() + btree.ElementBytes[remembered]() + btree.ElementBytes[uint64]()
 
 // Weight is what q takes now.
 func (q *Queue) Weight() Weight {
 	w := Weight{
 		Messages: q.ready.memory() + q.ledger.memory() + q.delayed.Bytes() + q.dying.Bytes() +
-			q.optionals.Bytes() + q.expiring.Bytes() + q.groups.memory() + q.pausing.Bytes() + q.numbers.Bytes(),
-		IDs: q.ids.memory() + q.inbox.memory(),
+			q.optionals.Bytes() + q.expiring.Bytes() + q.groups.memory() + q.pausing.Bytes() + q.numbers.Bytes() +
+			q.lastErrors.Bytes() + q.holds.memory(),
+		IDs: q.ids.memory() + q.inbox.memory(), Outcomes: q.ids.generatedMemory(),
 	}
 	if !q.Def.Transient {
 		w.Messages += RecordBytes * int64(q.Size())

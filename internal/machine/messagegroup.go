@@ -24,7 +24,7 @@ const MaxGroupConcurrency = MaxPrefetch
 //
 // Invariants, tested by check:
 //  1. The groups are those of the messages that are ready, and of those that count against a limit: unacked, or pausing after a failure.
-//     ready and counted are how many.
+//     Holds count too. ready and counted are how many.
 //  2. members lists the ready ones, which are those in readySet.grouped.
 //  3. Each group has one seat, at its level, and no turn is taken twice.
 //  4. A group has no more unacked messages than the limit, unless that was lowered.

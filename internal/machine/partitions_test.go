@@ -81,7 +81,7 @@ func TestPartitionsDecodeOnlyComplete(t *testing.T) {
 func TestPartitionsAfterAGap(t *testing.T) {
 	s := NewSalvager()
 	s.Begin()
-	s.Apply(1, 1, AppendReconcile(nil, 1, Pruning{}, false, 0, TopologyLimits{}, []Declaration{Settings{Name: "q", Shards: 4}}), nil)
+	s.Apply(1, 1, Reconcile{}.AppendTo(nil, 1, 0, TopologyLimits{}, []Declaration{Settings{Name: "q", Shards: 4}}), nil)
 	for i := range 20 {
 		m := Message{RoutingKey: "q", ID: fmt.Sprint(i), GroupID: "key"}
 		cmd := AppendMessage(AppendTargets(AppendHeader(nil, CmdEnqueue, 1), []QueueID{9}), &m, MessageID{}, nil)

@@ -14,7 +14,7 @@ func (q *Queue) preparePurge() *preparation {
 		k.present = newPresent()
 	}
 	follow(p, q.dying, func(d dying) { k.keep(d.Entry) }, func(d dying) { k.drop(d.Entry) })
-	if q.Def.Dedup.UntilDone && q.ids.inOrder != nil {
+	if q.dedup().UntilDone && q.ids.inOrder != nil {
 		k.kept.ids = idIndex{byKey: newIDKeys(), inOrder: newIDs()}
 		p.walks = append(p.walks, q.ids.inOrder.Watch(k.keepID, func(id remembered) { k.kept.ids.remove(id.seq) }))
 	}
@@ -26,7 +26,7 @@ func (q *Queue) preparePurge() *preparation {
 type survivors struct {
 	q       *Queue
 	slot    SlotID  // the walk has passed those below
-	kept    Queue   // optional attributes, and ids if they last until their messages are done
+	kept    Queue   // optional attributes, last errors, and ids if they last until their messages are done
 	present present // if the queue knows its messages by id
 	groups  *groups
 	numbers map[uint64]bool // of the unacked messages, if ids are kept; for look-up only
@@ -81,6 +81,9 @@ func (k *survivors) keep(e Entry) {
 	if e.hasOptional {
 		k.kept.setOptional(k.q.optionalOf(e))
 	}
+	if text := k.q.lastError(&e); text != "" {
+		k.kept.putError(lastError{k.q.number(e), text})
+	}
 	if s := k.q.status; s != nil {
 		if t, ok := s.messages.Get(tracked{number: k.q.number(e)}); ok {
 			k.present.add(t)
@@ -92,6 +95,7 @@ func (k *survivors) drop(e Entry) {
 	if k.q.status != nil {
 		k.present.remove(k.q.number(e))
 	}
+	k.kept.forgetError(&e)
 	k.kept.forget(e)
 }
 
@@ -103,10 +107,14 @@ func (k *survivors) keepID(id remembered) {
 
 // count adds n to the unacked messages of the group of e, and brings its seat up to date.
 func (k *survivors) count(e Entry, n int) {
-	if !e.counted {
-		return
+	if e.counted {
+		k.countIn(k.q.groupOf(e), n)
 	}
-	now, s := k.q.groupOf(e), k.groups
+}
+
+// countIn is count for a group of the queue.
+func (k *survivors) countIn(now *group, n int) {
+	s := k.groups
 	g := s.byName[now.name]
 	if g == nil {
 		g = &group{name: now.name, number: now.number, level: held}
@@ -124,6 +132,10 @@ func (k *survivors) count(e Entry, n int) {
 func (k *survivors) swap() {
 	q := k.q
 	q.optionals, q.numbers, q.tailed, q.timed = k.kept.optionals, k.kept.numbers, k.kept.tailed, k.kept.timed
+	q.lastErrors = k.kept.lastErrors
+	for h := range q.holds.all {
+		k.countIn(q.groups.byName[h.group], 1)
+	}
 	if q.status != nil {
 		q.status.present = k.present
 	}

@@ -72,13 +72,13 @@ func TestDraftCountsShardsAndHeaders(t *testing.T) {
 			ds = append(ds, one(fmt.Sprint("n", i)))
 		}
 		require.True(t, m.Topology.IsLong(ds, false), name)
-		cmd, steps := AppendReconcile(nil, 1, Pruning{}, false, 0, TopologyLimits{}, ds), 0
+		cmd, steps := Reconcile{}.AppendTo(nil, 1, 0, TopologyLimits{}, ds), 0
 		m.PrepareNoticed(cmd, 1, func() { steps++ })
 		require.GreaterOrEqual(t, steps, 10, name)
 		res, _ := m.Apply(1, cmd, nil)
-		differences, err := DecodeDifferences(res.Answer.Data)
+		differences, err := DecodeReconciled(res.Answer.Data)
 		require.NoError(t, err, name)
-		require.Len(t, differences, len(ds), name)
+		require.Len(t, differences.Differences, len(ds), name)
 		require.Zero(t, m.Undrafted(), name)
 		require.Equal(t, name != "shards", m.Topology.PruningIsLong(), name)
 	}
@@ -88,15 +88,15 @@ func TestDraftCountsShardsAndHeaders(t *testing.T) {
 func TestRehearsalEncodesNoAnswer(t *testing.T) {
 	m := NewMachine(RoleAll, NewTopology(TopologyLimits{}))
 	ds := []Declaration{route.Exchange{Name: "x", Kind: route.Topic}, route.Exchange{Name: "y", Kind: route.Fanout}}
-	cmd := AppendReconcile(nil, 1, Pruning{}, false, 0, TopologyLimits{}, ds)
+	cmd := Reconcile{}.AppendTo(nil, 1, 0, TopologyLimits{}, ds)
 	d := NewDraft(RoleAll, cmd)
 	planned, _, err := m.Rehearse(d, func() {})
 	require.NoError(t, err)
-	require.Len(t, planned, len(ds))
+	require.Len(t, planned.Differences, len(ds))
 	require.Nil(t, d.reconciling.answer)
 
 	res, _ := m.Apply(1, cmd, nil)
-	done, err := DecodeDifferences(res.Answer.Data)
+	done, err := DecodeReconciled(res.Answer.Data)
 	require.NoError(t, err)
 	require.Equal(t, planned, done)
 }

@@ -29,15 +29,16 @@ func (q *Queue) prepareUpdate(d Settings, now Instant) *preparation {
 	if q.groups != nil {
 		q.prepareGroups(p)
 	}
-	if d.Dedup != had.Dedup {
-		q.prepareDedup(p)
+	kept := q.retainedAfter(&d)
+	if dedup := kept.dedup.or(&d.Dedup); *dedup != *q.dedup() {
+		q.prepareDedup(p, dedup)
 	}
-	switch {
-	case d.Inbox == had.Inbox:
-	case d.Inbox.Window == 0:
+	switch inbox, before := kept.inbox.or(&d.Inbox), q.inboxMemory(); {
+	case *inbox == *before:
+	case inbox.Window == 0:
 		p.swaps = append(p.swaps, func() { q.inbox = idIndex{} })
 	default:
-		q.prepareIDs(p, &q.inbox, Instant(d.Inbox.Window-had.Inbox.Window), d.Inbox.MaxIDs)
+		q.prepareIDs(p, &q.inbox, Instant(inbox.Window-before.Window), inbox.MaxIDs)
 	}
 	return p
 }
@@ -189,8 +190,8 @@ func (q *Queue) prepareGroups(p *preparation) {
 	})
 }
 
-func (q *Queue) prepareDedup(p *preparation) {
-	d, had := &p.settings.Dedup, &q.Def.Dedup
+func (q *Queue) prepareDedup(p *preparation, d *Dedup) {
+	had := q.dedup()
 	if (d.Window != 0) != (had.Window != 0) || d.UntilDone != had.UntilDone {
 		p.swaps = append(p.swaps, func() { q.ids = idIndex{} })
 		return
@@ -209,16 +210,18 @@ type nextIDs struct {
 	by    Instant // how much longer the window is
 	limit int
 	kept  idIndex
-	over  *btree.BTreeG[remembered] // the oldest, beyond the limit; they move up if others go before the command comes
+	// over has the ids beyond the limit, the given ones and the generated ones. They move up if others go before the command comes.
+	over [2]*btree.BTreeG[remembered]
 }
 
 func (q *Queue) prepareIDs(p *preparation, x *idIndex, by Instant, limit int) {
-	n := &nextIDs{p: p, by: by, limit: limit, kept: idIndex{newIDKeys(), newIDs()}, over: newIDs()}
+	n := &nextIDs{p: p, by: by, limit: limit, kept: idIndex{byKey: newIDKeys(), inOrder: newIDs()}}
+	n.over[0], n.over[1] = newIDs(), newIDs()
 	follow(p, x.inOrder, n.add, n.remove)
 	p.walks = append(p.walks, n)
 	p.swaps = append(p.swaps, func() {
 		*x = n.kept
-		q.Count.Forgotten += uint64(n.over.Len())
+		q.Count.Forgotten += uint64(n.over[0].Len() + n.over[1].Len())
 	})
 }
 
@@ -232,16 +235,18 @@ func (n *nextIDs) add(id remembered) {
 		}
 	}
 	if n.kept.put(id); n.kept.len() > n.limit {
-		oldest, _ := n.kept.oldest()
-		n.kept.remove(oldest.seq)
-		n.over.ReplaceOrInsert(oldest)
+		out := n.kept.expendable()
+		n.kept.remove(out.seq)
+		n.over[bit(out.generated)].ReplaceOrInsert(out)
 	}
 }
 
 func (n *nextIDs) remove(id remembered) {
-	n.over.Delete(id)
-	if n.kept.remove(id.seq); n.kept.len() < n.limit {
-		if newest, ok := n.over.DeleteMax(); ok {
+	n.over[bit(id.generated)].Delete(id)
+	n.kept.remove(id.seq)
+	for _, over := range n.over {
+		if n.kept.len() < n.limit && over.Len() > 0 {
+			newest, _ := over.DeleteMax()
 			n.kept.put(newest)
 		}
 	}
@@ -250,9 +255,11 @@ func (n *nextIDs) remove(id remembered) {
 // Step implements btree.Walk.
 func (n *nextIDs) Step(most int) (did int) {
 	for ; did < most; did++ {
-		id, ok := n.over.Min()
-		if !ok {
-			id, ok = n.kept.oldest()
+		id, ok := n.kept.oldest()
+		for _, over := range n.over {
+			if older, has := over.Min(); has && older.seq < id.seq {
+				id = older
+			}
 		}
 		if !ok || id.until == 0 || !n.expired(id.until) {
 			break

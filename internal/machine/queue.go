@@ -36,9 +36,12 @@ type Instant int64
 //  17. Only a queue with a shard of its own is ending, and then only consumers of Get are left.
 //  18. No message has the number or the seq of another as its number. A number that is not the seq is lower; tailed counts those.
 //  19. numbers lists these messages, and pausing the delayed ones that were delivered before.
+//  20. Each last error belongs to a message that is in the queue and has failed.
+//  21. Each hold belongs to a consumer that is attached, and counts in its group.
 type Queue struct {
 	Def     QueueDef
 	now     Instant
+	rules   Rules  // those of its machine
 	NextSeq uint64 // of the next message that arrives; the first is 1
 	// Revision is the number of the last change that has come here from a catalogue in another shard.
 	Revision uint64
@@ -56,13 +59,16 @@ type Queue struct {
 	timed     int                       // of optionals, how many have timed set
 	expiring  *btree.BTreeG[expiring]   // of the ready messages; nil until one must be listed
 	groups    *groups                   // nil until a message has a group
+	holds     *holds                    // nil while there is none
 	lapsing   []expiring                // messages that came with this command and must not wait; empty between commands
 
 	delayedBytes, dyingBytes int64
-	ids                      idIndex   // remembered for Settings.Dedup
-	inbox                    idIndex   // of messages that consumers have ended with Inbox.Done
-	status                   *statuses // nil without Settings.Status
-	timer                    Instant   // when the machine looks at this queue; 0: not set
+	ids                      idIndex                  // remembered for Settings.Dedup
+	inbox                    idIndex                  // of messages that consumers have ended with Inbox.Done
+	status                   *statuses                // nil without Settings.Status, unless that is retained
+	retained                 *retained                // nil: no setting is
+	lastErrors               *btree.BTreeG[lastError] // nil until a message has one
+	timer                    Instant                  // when the machine looks at this queue; 0: not set
 	turns                    turns
 	singleActive             singleActive
 	lifetime                 lifetime
@@ -115,7 +121,7 @@ func (q *Queue) enqueue(ref engine.Ref, size uint32, a *attributes) {
 	q.NextSeq++
 	q.Count.Enqueued++
 	q.Count.bytesIn += uint64(size)
-	q.remember(&e, a.key)
+	q.remember(&e, a)
 	x := optional{seq: e.Seq, ttl: a.ttl, group: q.groupName(a.group)}
 	if a.readyAt > q.now {
 		x.start = min(a.readyAt, q.now+Instant(MaxDelay))
@@ -184,6 +190,7 @@ func (q *Queue) gone(e Entry, out []Effect) []Effect {
 	if q.status != nil {
 		q.status.remove(q.number(e))
 	}
+	q.forgetError(&e)
 	q.forget(e)
 	out = append(out, Effect{})
 	free := &out[len(out)-1]

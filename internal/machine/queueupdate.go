@@ -241,12 +241,14 @@ func (m *Machine) updatedHere(q *Queue) bool {
 //   - An id is remembered for the new window, from when its message came. Ids above a lower limit are forgotten, and all are if Window
 //     takes the place of UntilDone or the other way round. The inbox is likewise, from when a message was done.
 //   - An outcome is remembered for the new window. A queue that gets a StatusMemory knows the messages that come from then on.
+//   - With RulesJobs, what Dedup, Inbox and Status remember outlasts switching them off, see retained.go.
 //   - The lifetime starts anew.
 //
 // If it was prepared (prepare.go), it does not go over the messages that wait.
 func (q *Queue) update(d Settings, evictInSteps bool) {
 	had := q.Def.Settings
 	q.swapIn(q.prepareUpdate(d, q.now))
+	q.retain(q.retainedAfter(&d))
 	q.Def.Settings = d
 	q.renew()
 	q.updateStatus()

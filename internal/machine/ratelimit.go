@@ -147,6 +147,22 @@ func (q *Queue) spend() {
 	}
 }
 
+// refund puts a delivery back into the bucket, unless that is full.
+func (q *Queue) refund() {
+	r, b := q.Def.Rate, &q.throttle.bucket
+	if r.Deliveries == 0 {
+		return
+	}
+	whole, part := r.span(1)
+	if b.part < part {
+		b.part += uint32(r.Deliveries)
+		whole++
+	}
+	if b.full, b.part = b.full-whole, b.part-part; b.full < q.now {
+		*b = bucket{}
+	}
+}
+
 // rerate adapts the bucket after the rate has changed from had. It allows as many whole deliveries at once as before, up to the new
 // Burst. If there was no rate, it is full.
 func (q *Queue) rerate(had Rate) {

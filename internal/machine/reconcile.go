@@ -35,42 +35,77 @@ type Difference struct {
 	Fields []engine.FieldDiff // of an update
 }
 
-// AppendReconcile appends a command that makes the topology match ds: the pruning, whether updated queues evict in steps, and then the
-// same as in AppendDeclare. The answer has the differences, see DecodeDifferences.
-func AppendReconcile(dst []byte, at Instant, p Pruning, inSteps bool, session SessionID, limits TopologyLimits, ds []Declaration) []byte {
-	dst = wire.AppendString(wire.AppendBool(AppendHeader(dst, CmdReconcile, at), p.On), p.Prefix)
-	return appendDeclared(wire.AppendBool(dst, inSteps), session, limits, ds)
+// Reconcile is what a CmdReconcile has beyond a CmdDeclare.
+type Reconcile struct {
+	Pruning Pruning
+	Version Version
+	InSteps bool // updated queues evict in steps
+}
+
+// The bits of the first byte of a CmdReconcile.
+const (
+	reconcilePrunes    = 1
+	reconcileVersioned = 2
+)
+
+// AppendTo appends a command that makes the topology match ds: a byte of flags, the prefix of the pruning, the version if there is one,
+// InSteps, and then the same as in AppendDeclare. DecodeReconciled reads its answer.
+func (c Reconcile) AppendTo(dst []byte, at Instant, session SessionID, limits TopologyLimits, ds []Declaration) []byte {
+	flags := reconcilePrunes*bit(c.Pruning.On) | reconcileVersioned*bit(c.Version.Number != 0)
+	dst = wire.AppendString(append(AppendHeader(dst, CmdReconcile, at), byte(flags)), c.Pruning.Prefix)
+	if c.Version.Number != 0 {
+		dst = c.Version.appendTo(dst)
+	}
+	return appendDeclared(wire.AppendBool(dst, c.InSteps), session, limits, ds)
+}
+
+// Reconciled is the result of a CmdReconcile.
+type Reconciled struct {
+	Differences []Difference
+	Newer       uint64 // the higher version because of which nothing was changed; 0: the command applied
 }
 
 // reconciling is what a Draft of a CmdReconcile has beyond that of a CmdDeclare.
 type reconciling struct {
-	pruning   Pruning
-	inSteps   bool
+	Reconcile
 	rehearsal bool // it needs no answer
 
-	differences []Difference
-	answer      []byte        // the differences, encoded
-	changed     []QueueDef    // the updated queues, as they are afterwards
-	replaced    []Declaration // the updated exchanges, as they were before
+	Reconciled
+	answer   []byte        // Reconciled, encoded
+	changed  []QueueDef    // the updated queues, as they are afterwards
+	replaced []Declaration // the updated exchanges, as they were before
 }
 
 func decodeReconciling(r *wire.Reader) *reconciling {
-	return &reconciling{pruning: Pruning{On: r.Bool(), Prefix: r.String()}, inSteps: r.Bool()}
+	flags := r.Byte()
+	if flags > reconcilePrunes|reconcileVersioned {
+		r.Fail()
+	}
+	c := Reconcile{Pruning: Pruning{On: flags&reconcilePrunes != 0, Prefix: r.String()}}
+	if flags&reconcileVersioned != 0 {
+		c.Version = decodeVersion(r)
+	}
+	c.InSteps = r.Bool()
+	return &reconciling{Reconcile: c}
 }
 
 // apply is Topology.declareCounted, but it first prunes, and updates what differs. Pruning comes first since it makes room under limits.
 func (c *reconciling) apply(had *Topology, ds []Declaration, each func()) (next *Topology, created []QueueDef, err error) {
-	c.differences, c.answer, c.changed, c.replaced = nil, nil, nil, nil
+	c.Reconciled, c.answer, c.changed, c.replaced = Reconciled{}, nil, nil, nil
 	if err := checkEach(ds, each, ValidateDeclarations); err != nil {
 		return had, nil, err
 	}
-	gone := had.undeclared(c.pruning, ds, each)
+	if c.Newer = had.newerThan(c.Version); c.Newer != 0 {
+		c.answer = wire.AppendUvarint(appendDifferences(nil, nil, each), c.Newer)
+		return had, nil, nil
+	}
+	gone := had.undeclared(c.Pruning, ds, each)
 	if next, _, err = had.removeCounted(gone, each); err != nil {
 		return had, nil, err
 	}
 	_, _, pruned := next.Size()
 	missing := make([]Declaration, 0, len(ds)) // long slices get their room at once, since growing copies all in one piece
-	c.differences = make([]Difference, 0, len(ds)+len(gone))
+	c.Differences = make([]Difference, 0, len(ds)+len(gone))
 	for _, d := range ds {
 		spend(d, each)
 		var differs *engine.PreconditionError
@@ -79,13 +114,16 @@ func (c *reconciling) apply(had *Topology, ds []Declaration, each func()) (next 
 			if next, err = c.update(next, d); err != nil {
 				return had, nil, err
 			}
-			c.differences = append(c.differences, Difference{Updated, d, differs.Fields})
+			c.Differences = append(c.Differences, Difference{Updated, d, differs.Fields})
 		case err != nil: // declare refuses it if there is more to it
 			missing = append(missing, d)
-			c.differences = append(c.differences, Difference{Kind: Created, Declaration: d})
+			c.Differences = append(c.Differences, Difference{Kind: Created, Declaration: d})
 		}
 	}
 	if next, created, err = next.declareCounted(missing, each); err != nil {
+		return had, nil, err
+	}
+	if next, err = next.withVersion(c.Version); err != nil {
 		return had, nil, err
 	}
 	_, _, before := had.Size()
@@ -95,10 +133,10 @@ func (c *reconciling) apply(had *Topology, ds []Declaration, each func()) (next 
 	}
 	for _, d := range gone {
 		each()
-		c.differences = append(c.differences, Difference{Kind: Removed, Declaration: d})
+		c.Differences = append(c.Differences, Difference{Kind: Removed, Declaration: d})
 	}
 	if !c.rehearsal {
-		c.answer = appendDifferences(make([]byte, 0, int(before+bytes-2*pruned)+64*len(c.differences)), c.differences, each)
+		c.answer = appendDifferences(make([]byte, 0, int(before+bytes-2*pruned)+64*len(c.Differences)), c.Differences, each)
 	}
 	return next, created, nil
 }
@@ -158,13 +196,13 @@ func (t *Topology) undeclared(p Pruning, ds []Declaration, each func()) (gone []
 
 // Rehearse returns what the CmdReconcile of d would do now, and the queues that it would update. It changes nothing. pause is that of
 // Prepare. d is of no other use afterwards.
-func (m *Machine) Rehearse(d *Draft, pause func()) ([]Difference, []QueueDef, error) {
+func (m *Machine) Rehearse(d *Draft, pause func()) (Reconciled, []QueueDef, error) {
 	d.reconciling.rehearsal = true
 	d.makeFrom(m.Topology, every(draftStep, pause))
 	if d.err != nil {
-		return nil, nil, d.err
+		return Reconciled{}, nil, d.err
 	}
-	return d.reconciling.differences, d.reconciling.changed, nil
+	return d.reconciling.Reconciled, d.reconciling.changed, nil
 }
 
 // reconcile carries out a CmdReconcile.
@@ -175,7 +213,7 @@ func (m *Machine) reconcile(d *Draft, out []Effect) (engine.Answer, []Effect) {
 	}
 	c := d.reconciling
 	answer.Data = c.answer
-	return answer, m.updateHere(c.changed, c.inSteps, out)
+	return answer, m.updateHere(c.changed, c.InSteps, out)
 }
 
 // rerouting returns the declarations that decide whether the command of d waits for all nodes, see Machine.reroute.
@@ -200,11 +238,14 @@ func appendDifferences(dst []byte, all []Difference, each func()) []byte {
 	return dst
 }
 
-// DecodeDifferences reads the data of the answer to a CmdReconcile that was not refused.
-func DecodeDifferences(b []byte) (all []Difference, err error) {
+// DecodeReconciled reads the data of the answer to a CmdReconcile that was not refused.
+func DecodeReconciled(b []byte) (c Reconciled, err error) {
 	r := wire.NewReader(b)
 	for _, d := range decodeDeclarations(&r) {
-		all = append(all, Difference{DifferenceKind(r.Byte()), d, decodeFieldDiffs(&r)})
+		c.Differences = append(c.Differences, Difference{DifferenceKind(r.Byte()), d, decodeFieldDiffs(&r)})
 	}
-	return all, r.Done()
+	if r.Len() > 0 {
+		c.Newer = r.Uvarint()
+	}
+	return c, r.Done()
 }

@@ -259,7 +259,7 @@ func (s *Salvager) bring(kind CommandKind, ref engine.Ref, cmd []byte, r wire.Re
 		}
 		for _, c := range x.again { // the acked message again: the id that its queues remember is its own
 			if q := m.at(c.Queue); q != nil && c.Part > 0 && int(c.Part) <= len(x.parts) {
-				q.ids.forget(x.parts[c.Part-1].readKey(x.parts[c.Part-1].rest))
+				q.ids.forget(q.keyOf(&x.parts[c.Part-1].attributes, x.parts[c.Part-1].rest))
 			}
 		}
 		for i := range x.parts {
@@ -328,8 +328,8 @@ func (s *Salvager) take(
 	if e.readyAt != 0 {
 		s.M.onMachineTime(&e.attributes)
 	}
-	if e.flags&flagGivenID != 0 && e.flags&flagDeaths == 0 {
-		e.attributes.key = KeyOf(e.ID)
+	if e.flags&flagDeaths == 0 && (e.flags&flagGivenID != 0 || s.M.rules >= RulesJobs) {
+		e.attributes.key = KeyOf([]byte(e.IDText()))
 	}
 	if astray {
 		found := []QueueID(nil)
@@ -401,7 +401,7 @@ func (s *Salvager) Stand(ref engine.Ref, cmd []byte) (kept int, ok bool) {
 		id := QueueID(r.Uvarint())
 		ids = append(ids, id)
 		q := s.M.Queues[id]
-		if q == nil || q.Def.Priorities > 1 || q.Def.Dedup.on() || q.Def.Limited() {
+		if q == nil || q.Def.Priorities > 1 || q.dedup().on() || q.Def.Limited() {
 			return 0, false
 		}
 	}

@@ -38,6 +38,7 @@ func (q *Queue) detach(id ConsumerID, failed bool, out []Effect) []Effect {
 	if c == nil || c.back.leaves() {
 		return out
 	}
+	q.endHolds(id, 0, lastTag)
 	c.prefetch = 0
 	q.roster.returns(c, giveBack{why: returnsClosed + returnReason(bit(failed))})
 	if q.share == 0 {
@@ -49,6 +50,7 @@ func (q *Queue) detach(id ConsumerID, failed bool, out []Effect) []Effect {
 // recall takes back, without a failure, the deliveries that a consumer has not taken from its buffer. If there are none, the consumer has
 // taken everything, and has its full prefetch again. A consumer without a prefetch stays so.
 func (q *Queue) recall(r Recall, out []Effect) []Effect {
+	q.endHolds(r.Consumer, r.From, lastTag)
 	c := q.roster.find(r.Consumer)
 	if c == nil || c.back.why != returnsNot {
 		return out
@@ -87,6 +89,7 @@ func (q *Queue) takeBack(c *consumer, most int, out []Effect) []Effect {
 	for ; s != noSlot && most > 0; most-- {
 		next := q.ledger.slots[s].newerOf
 		if e := q.ledger.end(s); c.back.why == returnsLost {
+			q.noteError(&e, ErrorLost)
 			out = q.fail(e, 0, "", out)
 		} else {
 			q.Count.Released++

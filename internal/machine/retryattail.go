@@ -61,7 +61,7 @@ func (q *Queue) nameAll() {
 
 // names notes, with the id of a message, the seq that the message has now. A duplicate finds the message by that.
 func (q *Queue) names(x optional) {
-	if q.Def.Dedup.OnDuplicate != IgnoreDuplicate {
+	if q.dedup().OnDuplicate != IgnoreDuplicate {
 		q.ids.noteSeq(x)
 	}
 }

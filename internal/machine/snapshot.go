@@ -16,22 +16,27 @@ import (
 // A snapshot of a machine:
 //
 //	version   1 byte: 1, without the parts in brackets; 3; or 7, which has members too. 8 is added while a queue evicts in steps,
-//	          16 if there is something in the part for clusters, 32 while the machine is paced, and 64 see Machine.extended
+//	          16 if there is something in the part for clusters, 32 while the machine is paced, 64 see Machine.extended, and
+//	          128 for the parts in braces, see Machine.ruled
 //	role      1 byte
 //	now       varint
 //	session   uvarint
+//	{rules    see appendRules}
 //	[clock    as in an open]
 //	members   see members.appendTo; only in version 7
 //	topology  length and bytes, see Topology.AppendTo; for RoleQueue see appendPlaced, for RoleGroup decodeAllPlaced
 //	schedules see schedules.appendTo; not for these two roles
+//	{versions see Topology.appendVersions}
 //	cluster   see appendReroutes, appendGroups and receipts.appendTo; only if 16 is added to the version
 //	queues    for each by ascending id:
+//	          {retained see retained.appendTo}
 //	          nextSeq, counters, turn, throttle, turns of publishers that wait, lifetime
 //	          optional  count, then by seq: seq, ttl, start, group, first, [timed]
 //	          groups    see groups.head; then by seat: turn, name
-//	          ids       count, then by seq: key, seq, until
+//	          ids       count, then by seq: key, seq, until, {generated}
 //	          inbox     likewise
 //	          status    with Settings.Status: see statuses.write
+//	          {errors   count, then by number: number, text}
 //	          ready     count of levels, then by level: level, count, then by seq a chain, see appendLink
 //	          delayed   count, then by time: at, entry
 //	          dying     count, then by seq: entry, at, reason, note
@@ -40,6 +45,7 @@ import (
 //	          slots     length, count of loans in the order of their deadlines, those in the
 //	                    list first: slot, index of the consumer, tag, deadline, extended, entry
 //	          free      slots, the top of the stack last
+//	          {holds    see holds.appendTo}
 //	          eviction  inSteps, levels, from; only if 8 is added to the version
 //	pace      see appendPace; only if 32 is added to the version
 //
@@ -53,7 +59,8 @@ const (
 	snapshotCluster  = 16                  // likewise
 	snapshotPaced    = 32                  // likewise
 	snapshotExtended = 64                  // likewise
-	snapshotAdded    = snapshotEvicts | snapshotCluster | snapshotPaced | snapshotExtended
+	snapshotRuled    = 128                 // likewise
+	snapshotAdded    = snapshotEvicts | snapshotCluster | snapshotPaced | snapshotExtended | snapshotRuled
 )
 
 // clustered reports whether the snapshot must have the part for clusters.
@@ -141,6 +148,7 @@ func decodeUint32(r *wire.Reader) uint32 {
 // blocks of the ready sets, not by the number of messages that wait.
 type View struct {
 	timed  bool
+	ruled  bool
 	head   []byte
 	queues []queueView
 	tail   []byte
@@ -152,6 +160,7 @@ type queueView struct {
 	optionals *btree.BTreeG[optional]
 	ids       [2]*btree.BTreeG[remembered] // of Dedup, of the inbox
 	status    *statuses
+	errors    *btree.BTreeG[lastError]
 	groups    *btree.BTreeG[seat]
 	order     []byte // of the groups
 	ready     readyView
@@ -162,9 +171,13 @@ type queueView struct {
 
 // View returns the state as it is now.
 func (m *Machine) View() *View {
-	v := &View{timed: m.timed(), head: []byte{snapshotVersion, byte(m.Role)}, queues: make([]queueView, 0, len(m.Order))}
+	v := &View{timed: m.timed(), ruled: m.ruled(), queues: make([]queueView, 0, len(m.Order))}
+	v.head = []byte{snapshotVersion, byte(m.Role)}
 	v.head = wire.AppendVarint(v.head, int64(m.Now))
 	v.head = wire.AppendUvarint(v.head, uint64(m.session))
+	if v.ruled {
+		v.head = m.appendRules(v.head)
+	}
 	if v.timed {
 		v.head[0] = snapshotTimed
 		v.head = m.Clock.appendTo(v.head)
@@ -174,12 +187,16 @@ func (m *Machine) View() *View {
 		v.head = m.members.appendTo(v.head)
 	}
 	v.head = m.appendDeclared(v.head)
+	if v.ruled {
+		v.head[0] |= snapshotRuled
+		v.head = m.Topology.appendVersions(v.head)
+	}
 	if m.clustered() {
 		v.head[0] |= snapshotCluster
 		v.head = m.receipts.appendTo(m.Topology.appendGroups(m.appendReroutes(v.head)))
 	}
 	for _, q := range m.Order {
-		v.queues = append(v.queues, q.view())
+		v.queues = append(v.queues, q.view(v.ruled))
 	}
 	if m.pace.step > 0 {
 		v.head[0] |= snapshotPaced
@@ -240,8 +257,11 @@ func (m *Machine) decodeDeclared(r *wire.Reader, timed bool) (err error) {
 	return nil
 }
 
-func (q *Queue) view() queueView {
+func (q *Queue) view(ruled bool) queueView {
 	v := queueView{ready: q.ready.view(), status: q.status.view()}
+	if ruled {
+		v.head = q.retained.appendTo(v.head)
+	}
 	v.head = wire.AppendUvarint(v.head, q.NextSeq)
 	for _, n := range q.Count.list() {
 		v.head = wire.AppendUvarint(v.head, *n)
@@ -253,6 +273,9 @@ func (q *Queue) view() queueView {
 		v.optionals = q.optionals.Clone()
 	}
 	v.ids = [...]*btree.BTreeG[remembered]{q.ids.view(), q.inbox.view()}
+	if q.lastErrors != nil {
+		v.errors = q.lastErrors.Clone()
+	}
 	v.order = q.groups.head(nil)
 	if !q.groups.isEmpty() {
 		v.groups = q.groups.seats.Clone()
@@ -273,7 +296,9 @@ func (q *Queue) view() queueView {
 		v.tail = wire.AppendUvarint(v.tail, c.turn)
 	}
 	v.tail = q.appendSingleActive(v.tail)
-	v.tail = q.appendLoans(v.tail)
+	if v.tail = q.appendLoans(v.tail); ruled {
+		v.tail = q.holds.appendTo(v.tail)
+	}
 	return v
 }
 
@@ -327,13 +352,22 @@ func (v *View) Write(emit func(piece []byte) error) error {
 			buf = wire.AppendUvarint(buf, uint64(treeLen(ids)))
 			if ids != nil {
 				ids.Ascend(func(id remembered) bool {
-					buf = id.appendTo(buf)
+					buf = id.appendTo(buf, v.ruled)
 					return room()
 				})
 			}
 		}
 		if q.status != nil {
 			q.status.write(&buf, room)
+		}
+		if v.ruled {
+			buf = wire.AppendUvarint(buf, uint64(treeLen(q.errors)))
+		}
+		if q.errors != nil {
+			q.errors.Ascend(func(x lastError) bool {
+				buf = x.appendTo(buf)
+				return room()
+			})
 		}
 		buf = q.ready.write(buf, func(b []byte) ([]byte, bool) {
 			buf = b
@@ -437,6 +471,11 @@ func readHead(r *wire.Reader) (m *Machine, first byte, err error) {
 	}
 	m.Now = Instant(r.Varint())
 	m.session = decodeUint32(r)
+	if first&snapshotRuled != 0 {
+		if err := m.readRules(r); err != nil {
+			return nil, 0, err
+		}
+	}
 	if version != snapshotVersion {
 		m.Clock = decodeClock(r)
 	}
@@ -445,6 +484,9 @@ func readHead(r *wire.Reader) (m *Machine, first byte, err error) {
 	}
 	if err := m.decodeDeclared(r, version != snapshotVersion); err != nil {
 		return nil, 0, err
+	}
+	if first&snapshotRuled != 0 {
+		m.Topology.decodeVersions(r)
 	}
 	if first&snapshotCluster != 0 {
 		m.decodeReroutes(r)
@@ -462,9 +504,9 @@ func ReadMachine(r wire.Reader, keep func(engine.Ref)) (*Machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	version, evicts := first&^snapshotAdded, first&snapshotEvicts != 0
+	version, evicts, ruled := first&^snapshotAdded, first&snapshotEvicts != 0, first&snapshotRuled != 0
 	for _, q := range m.Order {
-		q.decode(&r, m.Now, !m.Role.Declares(), version != snapshotVersion, keep)
+		q.decode(&r, m.Now, !m.Role.Declares(), version != snapshotVersion, ruled, keep)
 		if evicts {
 			q.decodeEviction(&r, m.Now)
 		}
@@ -477,7 +519,8 @@ func ReadMachine(r wire.Reader, keep func(engine.Ref)) (*Machine, error) {
 	if first&snapshotPaced != 0 {
 		m.decodePace(&r)
 	}
-	if version == snapshotTimed && !m.timed() || evicts != m.evictsInSteps() || first&snapshotExtended != 0 != m.extended() {
+	if version == snapshotTimed && !m.timed() || evicts != m.evictsInSteps() || first&snapshotExtended != 0 != m.extended() ||
+		ruled != m.ruled() {
 		r.Fail() // a machine would have written another version
 	}
 	if err := r.Done(); err != nil {
@@ -489,7 +532,10 @@ func ReadMachine(r wire.Reader, keep func(engine.Ref)) (*Machine, error) {
 // smallestEntry is the least number of bytes of an entry in a snapshot.
 const smallestEntry = 7
 
-func (q *Queue) decode(r *wire.Reader, now Instant, own, timed bool, keep func(engine.Ref)) {
+func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled bool, keep func(engine.Ref)) {
+	if ruled {
+		q.decodeRetained(r)
+	}
 	q.NextSeq = r.Uvarint()
 	for _, n := range q.Count.list() {
 		*n = r.Uvarint()
@@ -500,18 +546,22 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed bool, keep func(e
 	q.decodeLifetime(r, own)
 	q.decodeOptionals(r, timed)
 	seated := q.decodeGroups(r)
-	q.decodeIDs(r)
+	q.decodeIDs(r, ruled)
 	q.nameAll()
-	optionals, ids, untaken := 0, 0, 0
+	optionals, ids, untaken, errors := 0, 0, 0, 0
 	if q.status != nil {
 		q.status.decode(r, now)
 		untaken = q.status.messages.Len()
 	}
+	if ruled {
+		q.decodeErrors(r)
+	}
 	taken := func(e Entry) Entry {
+		errors += int(bit(q.lastError(&e) != ""))
 		if q.status != nil && q.status.messages.Has(tracked{number: q.number(e)}) {
 			untaken--
 		}
-		if q.Def.Dedup.UntilDone && q.ids.has(q.number(e)) {
+		if q.dedup().UntilDone && q.ids.has(q.number(e)) {
 			ids++
 		}
 		if e.hasOptional {
@@ -548,7 +598,7 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed bool, keep func(e
 		for i := range n {
 			d := dying{Entry: take(), at: Instant(r.Varint()), reason: DeathReason(r.Byte()), note: r.String()}
 			if i > 0 && !bySeqDying(last, d) || d.reason < DeadRejected || d.reason > deadLast ||
-				q.Def.Dedup.UntilDone && q.ids.has(q.number(d.Entry)) {
+				q.dedup().UntilDone && q.ids.has(q.number(d.Entry)) {
 				r.Fail()
 				return
 			}
@@ -575,9 +625,11 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed bool, keep func(e
 		q.roster.list(c)
 	}
 	q.decodeSingleActive(r)
-	q.decodeLoans(r, take)
-	if optionals != treeLen(q.optionals) || q.Def.Dedup.UntilDone && ids != q.ids.len() || untaken != 0 ||
-		!q.reseat(seated) || !q.onlyActiveHolds() {
+	if q.decodeLoans(r, take); ruled {
+		q.decodeHolds(r)
+	}
+	if optionals != treeLen(q.optionals) || q.dedup().UntilDone && ids != q.ids.len() || untaken != 0 ||
+		errors != treeLen(q.lastErrors) || !q.reseat(seated) || !q.onlyActiveHolds() {
 		r.Fail()
 	}
 	for _, c := range q.roster.all {

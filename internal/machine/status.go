@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"encoding/hex"
 	"math"
 	"strconv"
 	"time"
@@ -158,20 +159,22 @@ func (p present) newest(key IDKey) (t tracked, ok bool) {
 
 // idKey returns the key of the id of a message as its consumers see it, whoever made it. r is at the id, behind the attributes.
 func (a *attributes) idKey(r wire.Reader) IDKey {
-	m := Envelope{attributes: *a}
+	var id []byte
 	if a.flags&flagGivenID != 0 {
-		m.ID = r.Bytes()
+		id = r.Bytes()
 	} else {
-		m.ID = r.Fixed(MadeIDBytes)
+		id = hex.AppendEncode(make([]byte, 0, 2*MadeIDBytes), r.Fixed(MadeIDBytes))
 	}
 	mustDecode(CmdEnqueue, r.Err())
-	return KeyOf([]byte(m.IDText()))
+	return KeyOf(id)
 }
 
 // track adds the message that has just arrived. What became of an earlier one with its id is forgotten.
 func (q *Queue) track(key IDKey) {
 	q.status.forget(key)
-	q.status.add(tracked{number: q.NextSeq - 1, key: key})
+	if q.retained == nil || q.retained.status.records(q.now) {
+		q.status.add(tracked{number: q.NextSeq - 1, key: key})
+	}
 }
 
 // trackLoan notes that e is lent in a slot.
@@ -253,7 +256,7 @@ func (s *statuses) forget(key IDKey) {
 
 // forgetOutcomes removes the outcomes whose window is over, and the oldest of those above the limit. It returns how many it removed.
 func (q *Queue) forgetOutcomes(most int) (n int) {
-	s, limits := q.status, &q.Def.Status
+	s, limits := q.status, q.statusMemory()
 	for ; n < most; n++ {
 		o, ok := s.outcomes.Min()
 		early := o.at+Instant(limits.Window) > q.now
@@ -273,9 +276,9 @@ func (q *Queue) outcomesDue(at Instant) Instant {
 	if !ok {
 		return at
 	}
-	window := q.Def.Status.Window
+	window := q.statusMemory().Window
 	due := o.at + Instant(window+max(window/16, time.Second))
-	if q.status.bytes > q.Def.Status.MaxBytes {
+	if q.status.bytes > q.statusMemory().MaxBytes {
 		newest, _ := q.status.outcomes.Max()
 		due = newest.at // a time that has passed, and is the same after a restart
 	}
@@ -294,8 +297,8 @@ func (m *Machine) armOutcomes(q *Queue) {
 
 // updateStatus follows a change of the settings. Outcomes that are too old or too many for them go in steps.
 func (q *Queue) updateStatus() {
-	if q.status == nil || q.Def.Status.Window == 0 {
-		q.status = newStatuses(q.Def.Status)
+	if d := q.statusMemory(); q.status == nil || d.Window == 0 {
+		q.status = newStatuses(*d)
 	}
 }
 
@@ -310,6 +313,7 @@ type Status struct {
 	Reason   DeathReason
 	Text     string // the result, or the note of the death
 	Where    []QueueID
+	Error    string // of the latest failed delivery, while the message is in the queue
 }
 
 // Status returns the state at a time of the newest message with an id, or the last outcome if there is no such message. It returns false
@@ -324,7 +328,7 @@ func (q *Queue) Status(id string, now Instant) (Status, bool) {
 	}
 	k, ok := q.status.outcomeKeys.Get(keyed{key: key})
 	o, _ := q.status.outcomes.Get(outcome{number: k.seq})
-	if !ok || o.at+Instant(q.Def.Status.Window) <= now {
+	if !ok || o.at+Instant(q.statusMemory().Window) <= now {
 		return Status{}, false
 	}
 	where := wire.NewReader([]byte(o.where))
@@ -337,7 +341,7 @@ func (q *Queue) statusOf(t tracked) Status {
 		lent.first = t.number
 	}
 	p, e, _ := q.Locate(lent)
-	s := Status{Position: p, Attempts: e.Failures, Arrived: e.Arrived}
+	s := Status{Position: p, Attempts: e.Failures, Arrived: e.Arrived, Error: q.lastError(&e)}
 	switch p.State {
 	case StateReady:
 		s.Place = 1 + q.ready.before(e.Level, e.Seq)
@@ -474,7 +478,7 @@ func (o *outcome) valid() bool {
 // checkStatus tests the invariants of statuses.
 func (q *Queue) checkStatus(updated bool) {
 	s := q.status
-	if invariant.Check((s != nil) == (q.Def.Status.Window != 0), "statuses: %v with %+v", s != nil, q.Def.Status); s == nil {
+	if invariant.Check((s != nil) == (q.statusMemory().Window != 0), "statuses: %v with %+v", s != nil, q.statusMemory()); s == nil {
 		return
 	}
 	invariant.Check(updated || q.KnowsAll(), "statuses 1: %d of %d messages", s.messages.Len(), q.Size())

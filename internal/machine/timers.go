@@ -93,6 +93,9 @@ func (q *Queue) expire(out []Effect) []Effect {
 	if q.delayed != nil {
 		q.endDelays()
 	}
+	if q.holds != nil {
+		q.expireHolds()
+	}
 	q.expireIDs()
 	return q.expireReady(out)
 }
@@ -117,5 +120,5 @@ func (q *Queue) due() Instant {
 	if opens := q.refills(); opens != 0 && (at == 0 || opens < at) {
 		at = opens
 	}
-	return q.lifetimeDue(q.idsDue(at))
+	return q.lifetimeDue(q.idsDue(q.holdsDue(at)))
 }

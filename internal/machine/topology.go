@@ -73,6 +73,7 @@ type Topology struct {
 	homes         *btree.BTreeG[home]  // of the queues that are in groups
 	raftGroups    []raftGroup          // by ascending number
 	wholes        map[QueueID]*Whole   // by their first partition; replaced, never changed
+	versions      []Version            // by key; replaced, never changed
 	Reroutes      uint64               // see reroutes.go
 	ended         []QueueID            // see EndedTransients; no part of the state
 }

@@ -176,7 +176,9 @@ func (m *Machine) transaction(ref engine.Ref, x *transaction, out []Effect) (res
 			res.Answer.Code = AnswerGone
 			return res, out
 		case q.ledger.find(x.loan.Consumer, x.loan.Tag, x.loan.Slot) == noSlot:
-			res.Answer.Code = AnswerStale
+			if res.Answer.Code = AnswerStale; q.endHolds(x.loan.Consumer, x.loan.Tag, x.loan.Tag) {
+				out = m.touch(q, out)
+			}
 			return res, out
 		}
 	}
@@ -206,7 +208,7 @@ func (m *Machine) transaction(ref engine.Ref, x *transaction, out []Effect) (res
 		m.each(p, func(q *Queue) {
 			touch(q)
 			if x.comesBack(p.part, q.Def.ID) {
-				q.ids.forget(p.readKey(p.rest))
+				q.ids.forget(q.keyOf(&p.attributes, p.rest))
 			}
 			var kept int
 			kept, out = q.accept(ref, p.size, &p.attributes, &p.rest, out)
@@ -225,7 +227,7 @@ func (m *Machine) transaction(ref engine.Ref, x *transaction, out []Effect) (res
 // accept takes the message at ref, unless it is a duplicate. r is behind the attributes a. kept is how many references to ref the queue
 // took.
 func (q *Queue) accept(ref engine.Ref, size uint32, a *attributes, r *wire.Reader, out []Effect) (kept int, _ []Effect) {
-	if q.Def.Dedup.on() {
+	if q.dedup().on() {
 		var again bool
 		if again, kept, out = q.repeated(ref, size, a, *r, out); again {
 			return kept, out

@@ -61,6 +61,22 @@ func newIDs() *btree.BTreeG[remembered] {
 	return btree.New(func(a, b remembered) bool { return inOrder(b, a) })
 }
 
+func newGenerated() *btree.BTreeG[uint64] {
+	return btree.New(func(a, b uint64) bool { return b < a })
+}
+
+func newLastErrors() *btree.BTreeG[lastError] {
+	return btree.NewSized(func(a, b lastError) bool { return b.number < a.number }, func(x lastError) int { return len(x.text) })
+}
+
+func newHoldsByDelivery() *btree.BTreeG[hold] {
+	return btree.New(func(a, b hold) bool { return byDelivery(b, a) })
+}
+
+func newHoldsByEnd() *btree.BTreeG[hold] {
+	return btree.New(func(a, b hold) bool { return byEnd(b, a) })
+}
+
 func newTrackedKeys() *btree.BTreeG[keyed] {
 	return btree.New(func(a, b keyed) bool { return byKeyAndSeq(b, a) })
 }

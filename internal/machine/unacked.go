@@ -249,6 +249,7 @@ func (q *Queue) missDeadlines(out []Effect) []Effect {
 		out = append(out, missed)
 		q.roster.fix(holder)
 		q.Count.TimedOut++
+		q.noteError(&e, ErrorDeadline)
 		out = q.fail(e, q.retryPause(&e), "no verdict before the deadline", out)
 	}
 	return out

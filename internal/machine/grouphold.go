@@ -1,0 +1,176 @@
+package machine
+
+import (
+	"math"
+
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// A message that is cancelled or aborted while it is unacked leaves its queue at once, but its handler is still running. If the next
+// message of its group were delivered then, two handlers would work on one group. So the delivery leaves a hold, which counts against
+// the limit of the group as the message did. The hold ends as the delivery would have: when its consumer settles it in any way, when it is
+// recalled, when the consumer goes, or at its deadline.
+
+// hold is what is left of a cancelled delivery of a message with a group.
+type hold struct {
+	consumer ConsumerID
+	tag      uint64
+	deadline Instant
+	group    string
+}
+
+func byDelivery(a, b hold) bool {
+	return a.consumer < b.consumer || a.consumer == b.consumer && a.tag < b.tag
+}
+
+func byEnd(a, b hold) bool {
+	return a.deadline < b.deadline || a.deadline == b.deadline && byDelivery(a, b)
+}
+
+// holds has the same elements in two orders. It is never empty.
+type holds struct{ byDelivery, byEnd *btree.BTreeG[hold] }
+
+// holdGroup makes a hold for the delivery in a slot, which is about to be cancelled, if it needs one. It returns the effect that tells
+// the consumer.
+func (q *Queue) holdGroup(s SlotID) (tell []Effect) {
+	ln := q.ledger.slots[s]
+	c := ln.holder
+	if q.rules < RulesJobs || !ln.counted || c.back.why != returnsNot && ln.tag >= c.back.from { // no handler has what is on its way back
+		return nil
+	}
+	q.addHold(hold{c.id, ln.tag, ln.deadline, q.groupOf(ln.Entry).name})
+	return []Effect{{Kind: EffectHold, Queue: q.Def.ID, Consumer: c.id, Tag: ln.tag}}
+}
+
+func (q *Queue) addHold(h hold) {
+	if q.holds == nil {
+		q.holds = &holds{newHoldsByDelivery(), newHoldsByEnd()}
+	}
+	q.holds.byDelivery.ReplaceOrInsert(h)
+	q.holds.byEnd.ReplaceOrInsert(h)
+	g := q.groups.byName[h.group]
+	q.unseat(g)
+	g.counted++
+	q.sit(g)
+}
+
+func (q *Queue) endHold(h hold) {
+	q.holds.byDelivery.Delete(h)
+	if q.holds.byEnd.Delete(h); q.holds.byEnd.Len() == 0 {
+		q.holds = nil
+	}
+	g := q.groups.byName[h.group]
+	q.unseat(g)
+	g.counted--
+	q.sit(g)
+}
+
+// endHolds ends the holds of a consumer with tags from first to last. It reports whether there were any.
+func (q *Queue) endHolds(id ConsumerID, first, last uint64) bool {
+	if q.holds == nil {
+		return false
+	}
+	var ending []hold
+	q.holds.byDelivery.AscendGreaterOrEqual(hold{consumer: id, tag: first}, func(h hold) bool {
+		if h.consumer != id || h.tag > last {
+			return false
+		}
+		ending = append(ending, h)
+		return true
+	})
+	for _, h := range ending {
+		q.endHold(h)
+	}
+	return len(ending) > 0
+}
+
+// Holds reports whether a delivery that was cancelled still holds its group.
+func (m *Machine) Holds(queue QueueID, id ConsumerID, tag uint64) bool {
+	q := m.Queues[queue]
+	return q != nil && q.holds != nil && q.holds.byDelivery.Has(hold{consumer: id, tag: tag})
+}
+
+// lastTag is the upper bound of endHolds that stands for all tags.
+const lastTag = math.MaxUint64
+
+// expireHolds ends the holds whose deadline has passed.
+func (q *Queue) expireHolds() {
+	for n := q.most(); n > 0 && q.holds != nil; n-- {
+		h, _ := q.holds.byEnd.Min()
+		if h.deadline > q.now {
+			break
+		}
+		q.endHold(h)
+		q.work++
+	}
+}
+
+// holdsDue returns at, or the deadline of a hold if that is earlier; 0: never.
+func (q *Queue) holdsDue(at Instant) Instant {
+	if q.holds != nil {
+		if h, _ := q.holds.byEnd.Min(); at == 0 || h.deadline < at {
+			return h.deadline
+		}
+	}
+	return at
+}
+
+// all yields the holds by consumer and tag. s may be nil, as in the methods below.
+func (s *holds) all(yield func(hold) bool) {
+	if s != nil {
+		s.byDelivery.Ascend(yield)
+	}
+}
+
+func (s *holds) len() int {
+	if s == nil {
+		return 0
+	}
+	return s.byDelivery.Len()
+}
+
+func (s *holds) memory() int64 {
+	if s == nil {
+		return 0
+	}
+	return s.byDelivery.Bytes() + s.byEnd.Bytes()
+}
+
+// appendTo appends the holds for a snapshot: count, then for each consumer, tag, deadline and group.
+func (s *holds) appendTo(dst []byte) []byte {
+	dst = wire.AppendUvarint(dst, uint64(s.len()))
+	for h := range s.all {
+		dst = wire.AppendUvarint(wire.AppendUvarint(dst, uint64(h.consumer)), h.tag)
+		dst = wire.AppendString(wire.AppendVarint(dst, int64(h.deadline)), h.group)
+	}
+	return dst
+}
+
+// decodeHolds reads what appendTo wrote. Consumers and groups have been read before.
+func (q *Queue) decodeHolds(r *wire.Reader) {
+	last := hold{}
+	for range r.Count(5) {
+		h := hold{ConsumerID(r.Uvarint()), r.Uvarint(), Instant(r.Varint()), r.String()}
+		if r.Err() != nil || !byDelivery(last, h) || !q.mayHold(h) {
+			r.Fail()
+			return
+		}
+		q.addHold(h)
+		last = h
+	}
+}
+
+func (q *Queue) mayHold(h hold) bool {
+	c := q.roster.find(h.consumer)
+	return c != nil && h.tag > 0 && h.tag <= c.lastTag && q.groups != nil && q.groups.byName[h.group] != nil
+}
+
+// checkHolds tests invariant 21 of a queue.
+func (q *Queue) checkHolds() {
+	invariant.Check(q.holds == nil || q.holds.len() > 0 && q.holds.len() == q.holds.byEnd.Len(), "queue 21: %d holds", q.holds.len())
+	for h := range q.holds.all {
+		invariant.Check(q.mayHold(h) && q.holds.byEnd.Has(h), "queue 21: hold %+v", h)
+	}
+}

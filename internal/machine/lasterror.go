@@ -1,0 +1,72 @@
+package machine
+
+import (
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// lastError is why the latest failed delivery of a message failed. It has a tree of its own, and is looked up only for messages with
+// failures, so that the others pay neither memory nor time for it.
+type lastError struct {
+	number uint64 // of the message
+	text   string // 1 to maxNoteBytes
+}
+
+// The last errors of failures that no consumer has reported.
+const (
+	ErrorDeadline = "the ack deadline passed"
+	ErrorLost     = "the consumer was lost: its process ended, or its node left the cluster"
+)
+
+// noteError records why the delivery of e has just failed. A failure without a text removes the error of the one before, which would
+// be taken for its reason.
+func (q *Queue) noteError(e *Entry, text string) {
+	if text == "" || q.rules < RulesJobs {
+		q.forgetError(e)
+		return
+	}
+	q.putError(lastError{q.number(*e), ClipNote(text)})
+}
+
+func (q *Queue) putError(x lastError) {
+	makeTree(&q.lastErrors, newLastErrors)
+	q.lastErrors.ReplaceOrInsert(x)
+}
+
+// forgetError must come before forget, after which the number of e is unknown.
+func (q *Queue) forgetError(e *Entry) {
+	if e.Failures > 0 && q.lastErrors != nil {
+		q.lastErrors.Delete(lastError{number: q.number(*e)})
+	}
+}
+
+// lastError returns the last error of e, or "".
+func (q *Queue) lastError(e *Entry) string {
+	if e.Failures == 0 || q.lastErrors == nil {
+		return ""
+	}
+	x, _ := q.lastErrors.Get(lastError{number: q.number(*e)})
+	return x.text
+}
+
+func (x lastError) appendTo(dst []byte) []byte {
+	return wire.AppendString(wire.AppendUvarint(dst, x.number), x.text)
+}
+
+func (q *Queue) decodeErrors(r *wire.Reader) {
+	last := uint64(0)
+	for range r.Count(3) {
+		x := lastError{r.Uvarint(), r.String()}
+		if x.number <= last || x.text == "" || len(x.text) > maxNoteBytes {
+			r.Fail()
+			return
+		}
+		q.putError(x)
+		last = x.number
+	}
+}
+
+// checkErrors tests invariant 20 of a queue. found is how many of its messages have a last error.
+func (q *Queue) checkErrors(found int) {
+	invariant.Check(found == treeLen(q.lastErrors), "queue 20: %d last errors, %d messages have one", treeLen(q.lastErrors), found)
+}

@@ -1,0 +1,77 @@
+package machine
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// Version is the release of a program that a CmdReconcile comes from. The topology remembers the highest number for each key, and a
+// command with a lower one changes nothing. The zero value is no version: such a command always applies.
+type Version struct {
+	Key    string
+	Number uint64
+}
+
+// MaxVersionKeys is for how many keys a topology remembers a version.
+const MaxVersionKeys = 1000
+
+func (v Version) appendTo(dst []byte) []byte {
+	return wire.AppendUvarint(wire.AppendString(dst, v.Key), v.Number)
+}
+
+func decodeVersion(r *wire.Reader) Version {
+	v := Version{r.String(), r.Uvarint()}
+	if v.Number == 0 || len(v.Key) > route.MaxNameBytes {
+		r.Fail()
+	}
+	return v
+}
+
+func (t *Topology) findVersion(key string) (int, bool) {
+	return slices.BinarySearchFunc(t.versions, key, func(v Version, key string) int { return strings.Compare(v.Key, key) })
+}
+
+// newerThan returns the number that t remembers for the key of v if that is higher, and else 0.
+func (t *Topology) newerThan(v Version) uint64 {
+	if i, ok := t.findVersion(v.Key); ok && v.Number != 0 && t.versions[i].Number > v.Number {
+		return t.versions[i].Number
+	}
+	return 0
+}
+
+// withVersion returns a topology that remembers v, which is t itself if that changes nothing.
+func (t *Topology) withVersion(v Version) (*Topology, error) {
+	i, known := t.findVersion(v.Key)
+	switch {
+	case v.Number == 0 || known && t.versions[i] == v:
+		return t, nil
+	case !known && len(t.versions) >= MaxVersionKeys:
+		return t, route.TooMany("ReconcileOptions.VersionKey", MaxVersionKeys, "keys")
+	}
+	next := t.clone()
+	next.versions = slices.Concat(t.versions[:i], []Version{v}, t.versions[i+int(bit(known)):])
+	return next, nil
+}
+
+// appendVersions appends the versions for a snapshot: count, then by key: key, number.
+func (t *Topology) appendVersions(dst []byte) []byte {
+	dst = wire.AppendUvarint(dst, uint64(len(t.versions)))
+	for _, v := range t.versions {
+		dst = v.appendTo(dst)
+	}
+	return dst
+}
+
+func (t *Topology) decodeVersions(r *wire.Reader) {
+	for i := range r.Count(2) {
+		v := decodeVersion(r)
+		if r.Err() != nil || i >= MaxVersionKeys || i > 0 && t.versions[i-1].Key >= v.Key {
+			r.Fail()
+			return
+		}
+		t.versions = append(t.versions, v)
+	}
+}

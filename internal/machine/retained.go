@@ -1,0 +1,152 @@
+package machine
+
+import (
+	"time"
+
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// During a deploy an older release of a program may switch off Dedup, Inbox or Status, and the newer one switch them on again. If the
+// queue forgot in between, unique jobs would be stored twice and waiting ones would have no status. So a setting that is switched off only
+// stops acting. Its memory is maintained under the old setting, takes new entries for RecordWhileOff, and goes when the last entry has run
+// out. Switching it on again is an update from the old setting to the new one.
+
+// RecordWhileOff is how long a queue adds to a memory that was switched off. Logs depend on it.
+const RecordWhileOff = 24 * time.Hour
+
+// retained has the settings of a queue that are switched off, and whose memory is still there. At least one of them is.
+type retained struct {
+	dedup  switchedOff[Dedup]
+	inbox  switchedOff[InboxMemory]
+	status switchedOff[StatusMemory]
+}
+
+// switchedOff is a setting as it was when it was switched off. It is the zero value for a setting that is not retained.
+type switchedOff[T comparable] struct {
+	was   T
+	until Instant // new entries are recorded before this time
+}
+
+// or returns the setting by which the memory is maintained, given the one in the definition of the queue.
+func (s *switchedOff[T]) or(declared *T) *T {
+	if s.until != 0 {
+		return &s.was
+	}
+	return declared
+}
+
+func (s *switchedOff[T]) records(now Instant) bool { return s.until == 0 || now < s.until }
+
+// after returns s as it is after an update of the setting in q.
+func (s switchedOff[T]) after(q *Queue, had, next T) switchedOff[T] {
+	var off T
+	switch {
+	case next != off:
+		return switchedOff[T]{}
+	case had != off && q.rules >= RulesJobs:
+		return switchedOff[T]{had, q.now + Instant(RecordWhileOff)}
+	}
+	return s
+}
+
+// end lets s go if it neither records nor remembers anything.
+func (s *switchedOff[T]) end(now Instant, entries int) (ended bool) {
+	if ended = !s.records(now) && entries == 0; ended {
+		*s = switchedOff[T]{}
+	}
+	return ended
+}
+
+// dedup, inboxMemory and statusMemory return the settings by which q maintains what it remembers. Whether q acts on that is for q.Def
+// to say.
+func (q *Queue) dedup() *Dedup {
+	if q.retained == nil {
+		return &q.Def.Dedup
+	}
+	return q.retained.dedup.or(&q.Def.Dedup)
+}
+
+func (q *Queue) inboxMemory() *InboxMemory {
+	if q.retained == nil {
+		return &q.Def.Inbox
+	}
+	return q.retained.inbox.or(&q.Def.Inbox)
+}
+
+func (q *Queue) statusMemory() *StatusMemory {
+	if q.retained == nil {
+		return &q.Def.Status
+	}
+	return q.retained.status.or(&q.Def.Status)
+}
+
+// retainedAfter returns what q retains after an update to d.
+func (q *Queue) retainedAfter(d *Settings) (r retained) {
+	if q.retained != nil {
+		r = *q.retained
+	}
+	return retained{
+		r.dedup.after(q, q.Def.Dedup, d.Dedup), r.inbox.after(q, q.Def.Inbox, d.Inbox), r.status.after(q, q.Def.Status, d.Status),
+	}
+}
+
+func (q *Queue) retain(r retained) {
+	if q.retained = nil; r != (retained{}) {
+		kept := r // so that r does not escape where nothing is retained
+		q.retained = &kept
+	}
+}
+
+// endRetained drops the retained settings whose memory has run out.
+func (q *Queue) endRetained() {
+	r := *q.retained
+	r.dedup.end(q.now, q.ids.len())
+	r.inbox.end(q.now, q.inbox.len())
+	if q.status != nil && r.status.end(q.now, q.status.len()+q.status.messages.Len()) {
+		q.status = nil
+	}
+	if r != *q.retained {
+		q.unprepare()
+		q.retain(r)
+	}
+}
+
+// appendTo appends r for a snapshot: for each setting until and, unless that is 0, the setting. r may be nil.
+func (r *retained) appendTo(dst []byte) []byte {
+	if r == nil {
+		r = &retained{}
+	}
+	dst = r.dedup.appendTo(dst, Dedup.appendTo)
+	dst = r.inbox.appendTo(dst, InboxMemory.appendTo)
+	return r.status.appendTo(dst, StatusMemory.appendTo)
+}
+
+func (s *switchedOff[T]) appendTo(dst []byte, setting func(T, []byte) []byte) []byte {
+	if dst = wire.AppendVarint(dst, int64(s.until)); s.until != 0 {
+		dst = setting(s.was, dst)
+	}
+	return dst
+}
+
+func (q *Queue) decodeRetained(r *wire.Reader) {
+	q.retain(retained{
+		decodeSwitchedOff(r, q.Def.Dedup, decodeDedup, func(d Dedup) bool { return d.Validate() == nil && d == d.withDefaults() }),
+		decodeSwitchedOff(r, q.Def.Inbox, decodeInboxMemory, func(d InboxMemory) bool {
+			return d.Validate() == nil && d == d.withDefaults()
+		}),
+		decodeSwitchedOff(r, q.Def.Status, decodeStatusMemory, func(d StatusMemory) bool { return d.Validate() == nil && d.MaxBytes != 0 }),
+	})
+	q.updateStatus()
+}
+
+func decodeSwitchedOff[T comparable](r *wire.Reader, declared T, decode func(*wire.Reader) T, valid func(T) bool) (s switchedOff[T]) {
+	if s.until = Instant(r.Varint()); s.until == 0 {
+		return s
+	}
+	var off T
+	if s.was = decode(r); declared != off || s.was == off || !valid(s.was) {
+		r.Fail()
+		return switchedOff[T]{}
+	}
+	return s
+}

@@ -1,0 +1,84 @@
+package machine
+
+import (
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// Rules is the version of what a machine does with its commands. A log must replay as it ran, and all replicas must agree. So a change of
+// behaviour gets a new version, and takes effect at a CmdRules in the log, which releases without that version refuse.
+//
+// The version only decides whether new kinds of state are created. State that exists is maintained under any version, so the rules may
+// be lowered again. A single process does that when it closes: an older release can then open the directory, unless such state is left.
+type Rules uint8
+
+const (
+	// RulesFirst is where every log begins.
+	RulesFirst Rules = iota
+	// RulesJobs adds:
+	//
+	//   - Dedup remembers generated ids too (dedupindex.go).
+	//   - An unacked message that is cancelled keeps its place in its group (grouphold.go).
+	//   - An update that switches off Dedup, Inbox or Status keeps what they remember (retained.go).
+	//   - A message that has failed keeps its last error (lasterror.go).
+	//   - A release with the pause NotStarted does not count against Rate (ratelimit.go).
+	RulesJobs
+
+	// RulesLatest is the highest version that this release knows.
+	RulesLatest = RulesJobs
+)
+
+// AppendTo appends the command from which on a machine follows r. It carries no time, because it precedes the command that says how
+// the clock of a new session relates to that of the machine.
+func (r Rules) AppendTo(dst []byte, _ Instant) []byte {
+	return append(AppendHeader(dst, CmdRules, 0), byte(r))
+}
+
+func decodeRules(r *wire.Reader) Rules {
+	rules := Rules(r.Byte())
+	if rules > RulesLatest {
+		r.Fail()
+	}
+	return rules
+}
+
+// Rules returns the version that m follows.
+func (m *Machine) Rules() Rules { return m.rules }
+
+// SetRules does what a CmdRules does. Call it directly only for a machine whose commands are never replayed.
+func (m *Machine) SetRules(r Rules) {
+	m.rules = r
+	for _, q := range m.Order {
+		q.rules = r
+		abandon(&q.prepared.update) // what an update keeps depends on the rules
+	}
+}
+
+// ruled reports whether the snapshot needs the parts that came with RulesJobs.
+func (m *Machine) ruled() bool {
+	if m.rules != RulesFirst || len(m.Topology.versions) > 0 {
+		return true
+	}
+	for _, q := range m.Order {
+		if q.retained != nil || treeLen(q.ids.generated) > 0 || treeLen(q.lastErrors) > 0 || q.holds != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// ruledLayout is the version of those parts. The first byte of a snapshot has no bit left, so later formats raise this number.
+const ruledLayout = 1
+
+func (m *Machine) appendRules(dst []byte) []byte { return append(dst, ruledLayout, byte(m.rules)) }
+
+func (m *Machine) readRules(r *wire.Reader) error {
+	layout, rules := r.Byte(), Rules(r.Byte())
+	if r.Err() == nil && (layout != ruledLayout || rules > RulesLatest) {
+		return errtext.Errorf("%w: snapshot of layout %d with rules %d, this binary reads layout %d and rules up to %d",
+			engine.ErrForeignDir, layout, rules, ruledLayout, RulesLatest)
+	}
+	m.rules = rules
+	return nil
+}

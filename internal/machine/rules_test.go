@@ -1,0 +1,171 @@
+package machine
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/engine"
+)
+
+// Goal: the state that RulesJobs adds is the same on every replica, whether that has run through, was restored from a snapshot, or has
+// prepared its long commands. What the rules mean to a caller is tested through the API of the root package. Method: random commands to
+// one queue, on three machines in step, with the invariants checked after each.
+
+// rulesWalk draws commands that mostly hit something in a machine.
+type rulesWalk struct {
+	*rand.Rand
+	m     *Machine
+	now   Instant
+	loans []Settle
+	made  uint64
+}
+
+const walkedQueue = ParkingID + 1
+
+func oneOf[T any](w *rulesWalk, all ...T) T { return all[w.IntN(len(all))] }
+
+func (w *rulesWalk) settings() Settings {
+	most := oneOf(w, 0, 3, 8)
+	return Settings{
+		Name: "q", AckDeadline: time.Minute, MaxRetries: 3, GroupConcurrency: oneOf(w, 1, 2),
+		Retry: Backoff{Min: time.Second, AtTail: w.IntN(2) == 0}, Rate: oneOf(w, Rate{}, Rate{Deliveries: 3, Per: 7 * time.Second}),
+		Dedup: oneOf(w, Dedup{}, Dedup{}, Dedup{Window: time.Minute, MaxIDs: most}, Dedup{UntilDone: true, MaxIDs: most},
+			Dedup{Window: 30 * time.Second, MaxIDs: most, OnDuplicate: ReplaceWaiting}),
+		Inbox:  oneOf(w, InboxMemory{}, InboxMemory{Window: time.Minute, MaxIDs: most}),
+		Status: oneOf(w, StatusMemory{}, StatusMemory{Window: time.Minute}),
+	}
+}
+
+// command returns the next command.
+func (w *rulesWalk) command() []byte {
+	if w.now += Instant(w.IntN(1500)) * Instant(time.Millisecond); w.IntN(150) == 0 {
+		w.now += Instant(RecordWhileOff)
+	}
+	consumer := ConsumerID(w.m.session)<<32 | ConsumerID(w.IntN(2))
+	loan := Settle{Queue: walkedQueue, Consumer: consumer}
+	if n := len(w.loans); n > 0 {
+		loan = w.loans[n-1-w.IntN(min(n, 8))]
+	}
+	switch n := w.IntN(100); {
+	case n < 36:
+		w.made++
+		m := Message{GroupID: oneOf(w, "", "g", "h", "i")}
+		m.ID = oneOf(w, "", "", fmt.Sprint(w.IntN(12)), MessageID{Number: w.made - uint64(w.IntN(3))}.String())
+		cmd := AppendTargets(AppendHeader(nil, CmdEnqueue, w.now), []QueueID{walkedQueue})
+		return AppendMessage(cmd, &m, MessageID{Number: w.made}, nil)
+	case n < 62:
+		loan.Verdict, loan.Pause = oneOf(w, VerdictNack, Verdict(w.IntN(int(VerdictDone)+1))), oneOf(w, NotStarted, time.Second)
+		loan.Note, loan.Key = oneOf(w, "", "it failed", "it failed again"), KeyOf([]byte{byte(w.IntN(5))})
+		return loan.AppendTo(nil, w.now)
+	case n < 72:
+		c := Change{Queue: walkedQueue, What: ChangeCancel, Abort: n%2 == 0}
+		if held, _ := w.m.Queues[walkedQueue].Look(FirstPosition(StateUnacked), 255, 4, nil); len(held) > 0 {
+			c.Position = oneOf(w, held...).Position
+		}
+		return c.AppendTo(nil, w.now)
+	case n < 80:
+		return AppendUpdate(nil, w.now, 0, w.settings())
+	case n < 87:
+		return Attach{walkedQueue, consumer, int32(1 + w.IntN(4)), 0}.AppendTo(nil, w.now)
+	case n < 90:
+		return AppendPurge(nil, w.now, walkedQueue)
+	case n < 92:
+		return oneOf(w, RulesFirst, RulesJobs, RulesJobs, RulesJobs).AppendTo(nil, w.now)
+	}
+	return oneOf(w,
+		Detach{walkedQueue, consumer, true}.AppendTo(nil, w.now), AppendOpen(nil, w.now, true), AppendTick(nil, w.now), paceBy(2),
+		AckUpTo{walkedQueue, loan.Consumer, loan.Tag}.AppendTo(nil, w.now),
+		AppendRecalls(nil, w.now, []Recall{{walkedQueue, loan.Consumer, loan.Tag, 3}}),
+		AppendTransaction(AppendHeader(nil, CmdTransaction, w.now), &loan, nil, nil))
+}
+
+func TestMachineRulesOnAllReplicas(t *testing.T) {
+	seen := map[string]int{}
+	for seed := range uint64(max(*commandsFlag/3000, 8)) {
+		fresh := func() *Machine {
+			m := NewMachine(RoleAll, NewTopology(TopologyLimits{}))
+			m.step = 2
+			m.Apply(1, RulesJobs.AppendTo(nil, 1), nil)
+			m.Apply(2, AppendDeclare(nil, 1, 0, TopologyLimits{}, []Declaration{Settings{Name: "q"}}), nil)
+			return m
+		}
+		w := &rulesWalk{Rand: rand.New(rand.NewPCG(seed, 3)), m: fresh(), now: Instant(time.Hour)}
+		var log, states [][]byte
+		restored := fresh()
+		for i := range 600 {
+			cmd := w.command()
+			want, effects := w.m.Apply(engine.Ref(3+i), cmd, nil)
+			w.m.Check()
+			for _, e := range effects {
+				if e.Kind == EffectDeliver {
+					w.loans = append(w.loans, Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot})
+				}
+			}
+			log, states = append(log, cmd), append(states, w.m.AppendTo(nil))
+			got, _ := restored.Apply(engine.Ref(3+i), cmd, nil)
+			require.Equal(t, want, got, "seed %d, command %d", seed, i)
+			require.True(t, bytes.Equal(states[i], restored.AppendTo(nil)), "seed %d, command %d: restored", seed, i)
+			var err error
+			restored, err = DecodeMachine(states[i], func(engine.Ref) {})
+			require.NoError(t, err, "seed %d, command %d", seed, i)
+			restored.step = 2
+
+			q := w.m.Queues[walkedQueue]
+			seen["holds"] += q.holds.len()
+			seen["last errors"] += treeLen(q.lastErrors)
+			seen["generated ids"] += treeLen(q.ids.generated)
+			seen["retained settings"] += int(bit(q.retained != nil))
+		}
+		early := fresh()
+		for i, cmd := range log {
+			for _, kind := range []CommandKind{CmdUpdate, CmdPurge} {
+				if j := slices.IndexFunc(log[i:], func(cmd []byte) bool { return CommandKind(cmd[0]) == kind }); j >= 0 && w.IntN(2) == 0 {
+					prepareFor(early, log[i+j], early.Now)
+				}
+			}
+			early.Apply(engine.Ref(3+i), cmd, nil)
+			early.Check()
+			require.True(t, bytes.Equal(states[i], early.AppendTo(nil)), "seed %d, command %d: prepared", seed, i)
+		}
+	}
+	for what, n := range seen {
+		require.Greater(t, n, 100, what)
+	}
+}
+
+// Goal: a snapshot of a later layout or of later rules is told from a corrupt one.
+func TestSnapshotOfLaterRules(t *testing.T) {
+	m := NewMachine(RoleAll, NewTopology(TopologyLimits{}))
+	m.SetRules(RulesLatest)
+	const layoutAt = 4 // behind version, role, now and session
+	for _, at := range []int{layoutAt, layoutAt + 1} {
+		b := m.AppendTo(nil)
+		b[at]++
+		_, err := DecodeMachine(b, func(engine.Ref) {})
+		require.ErrorIs(t, err, engine.ErrForeignDir)
+	}
+}
+
+// Goal: with RulesJobs a delivery that no handler has started does not count against the rate, and before them it does.
+func TestNotStartedIsRefunded(t *testing.T) {
+	for rules, want := range map[Rules]int{RulesFirst: 0, RulesJobs: 1} {
+		s := newSingle(t, Settings{Rate: Rate{Deliveries: 3, Per: 7 * time.Second, Burst: 1}})
+		s.apply(rules.AppendTo(nil, s.now))
+		s.attach(1, 5)
+		s.enqueue(0)
+		e := s.effects(EffectDeliver)[0]
+		spent := s.q.throttle.bucket
+		s.enqueue(0)
+		s.apply(Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot, Verdict: VerdictRelease, Pause: NotStarted}.
+			AppendTo(nil, s.now))
+		require.Len(t, s.effects(EffectDeliver), want)
+		require.Equal(t, spent, s.q.throttle.bucket, "one delivery counts")
+		s.m.Check()
+	}
+}
