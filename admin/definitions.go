@@ -9,10 +9,11 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Limits of a definitions file. A larger one is refused as a whole.
+// Limits of a definitions file. A larger one is refused as a whole, before it is decoded. So is one with more than 5,000,000 JSON
+// values, 64 levels of nesting, 1,000 keys in an object, or 1 MiB in a string.
 const (
 	MaxDefinitionsBytes   = 64 << 20
-	MaxDefinitionsEntries = 500_000 // in all lists of the file together
+	MaxDefinitionsEntries = 500_000 // in all top-level lists together, and in any one nested list
 	MaxPolicies           = 10_000  // of the virtual host that is read
 )
 
@@ -44,11 +45,12 @@ func (o Omission) String() string {
 }
 
 // ReadDefinitions converts one virtual host of a file that RabbitMQ has exported, and declares nothing. If vhost is
-// empty it takes the only one that has queues, exchanges or bindings. The file is JSON in UTF-8 or UTF-16.
+// empty it takes the only one that has queues, exchanges or bindings. The file is JSON in UTF-8 or UTF-16, and may have
+// comments and trailing commas. The response of GET /definitions is accepted too.
 //
 // Policies and operator policies are applied to the queues and exchanges of the file as RabbitMQ applies them. What has
 // no counterpart is left out or replaced by the nearest setting, and is listed in Omissions. Passwords, their hashes and
-// the addresses of shovels are never part of the result.
+// the addresses of shovels are never part of the result. Beyond 16 MiB of omissions, the rest are only counted by kind.
 //
 // Errors: those of r, and a *bourse.InvalidError that names the place in the file, or "vhost".
 func ReadDefinitions(r io.Reader, vhost string) (Definitions, error) {
@@ -56,11 +58,12 @@ func ReadDefinitions(r io.Reader, vhost string) (Definitions, error) {
 	if err != nil {
 		return Definitions{}, err
 	}
-	return f.convert(vhost)
+	return f.convert(vhost, rabbitTarget{})
 }
 
 // ImportDefinitions declares in b what ReadDefinitions returns, all of it or nothing. What b has already must be equal,
-// so the same file can be imported at every start. Errors are those of ReadDefinitions and of Broker.Declare.
+// so the same file can be imported at every start. Unlike ReadDefinitions, it also imports the bindings whose ends are in b
+// and not in the file. Errors are those of ReadDefinitions and of Broker.Declare.
 func ImportDefinitions(ctx context.Context, b *bourse.Broker, r io.Reader, vhost string) (Definitions, error) {
 	d, err := rabbitReadFor(b, r, vhost)
 	if err == nil && len(d.Declarations) > 0 {
@@ -78,8 +81,7 @@ func rabbitReadFor(b *bourse.Broker, r io.Reader, vhost string) (Definitions, er
 	if err != nil {
 		return Definitions{}, err
 	}
-	f.cluster = b.Stats().Cluster.Node != 0
-	return f.convert(vhost)
+	return f.convert(vhost, newRabbitTarget(b))
 }
 
 // ExportDefinitions is WriteDefinitions for all that is declared in b.

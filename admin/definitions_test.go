@@ -121,13 +121,13 @@ func checkRabbitFiles(t *testing.T, dir, version string) {
 		"binding documents -> trail", "binding lottery -> lost", "policy short pattern", "policy urgent pattern", "policy retries pattern",
 		"policy lazy pattern", "policy lazy queue-mode", "policy fallback pattern", "policy unused", "operator policy cap pattern",
 		"parameter other federation-upstream", "parameter limits vhost-limits", "user guest", "user billing", "permission guest",
-		"permission billing", "topic permission billing", "vhost /", "vhost empty",
+		"permission billing", "topic permission billing", "vhost /", "vhost empty", "vhost shop limits",
 	}
 	if version[0] == '3' {
 		listed = append(listed, "policy mirror ha-mode")
 		require.NoError(t, b.Check(bourse.Queue{Name: "once", MaxRetries: bourse.NoRetry}))
 	} else {
-		listed = append(listed, "policy quorum-only pattern")
+		listed = append(listed, "policy quorum-only pattern", "queues priorities")
 		require.NoError(t, b.Check(bourse.Queue{Name: "once", MaxRetries: bourse.NoRetry, MaxMessages: 8, Overflow: bourse.DropHead},
 			bourse.Queue{Name: "slow", MaxRetries: bourse.NoLimit, AckDeadline: 2 * time.Hour}))
 	}
@@ -191,7 +191,7 @@ func TestDefinitionsRefused(t *testing.T) {
 		{"\xff\xfe{\x00\x3d\xd8", "definitions", "half a character"},
 		{"\x1f\x8b\x08", "definitions", "compressed"},
 		{"\x83t\x00", "definitions", "--format=json"},
-		{"{\n \"queues\": [{},]}", "definitions", "not JSON: line 2, column 16"},
+		{"{\n \"queues\": [{},,]}", "definitions", "not JSON: line 2, column 16"},
 		{`{"queues":[]} {}`, "definitions", "not JSON"},
 		{`[{"name":"q"}]`, "definitions", "not those of RabbitMQ"},
 		{`{"name":"a-package"}`, "definitions", "not those of RabbitMQ"},
@@ -293,7 +293,7 @@ func everyFeature() []bourse.Declaration {
 		bourse.Queue{Name: "other", Priorities: 4, Fairness: bourse.Fairness{LowerOneIn: 5}, BumpOnRedelivery: true, MaxMessages: 5,
 			Overflow: bourse.Block, Retry: bourse.DefaultBackoff, TTL: time.Microsecond, GroupConcurrency: 2, AtomicSet: "set",
 			Rate: bourse.Rate{Deliveries: 1}, Dedup: bourse.Dedup{UntilDone: true}, Inbox: bourse.InboxMemory{Window: time.Hour}},
-		bourse.Queue{Name: "passing", Transient: true, AutoDelete: true, MaxRetries: bourse.NoLimit,
+		bourse.Queue{Name: "passing", Transient: true, AutoDelete: true, MaxRetries: bourse.NoLimit, AckDeadline: time.Minute,
 			DeadLetter: bourse.DeadLetter{Discard: true}},
 		bourse.Queue{Name: "mine", Transient: true, Exclusive: true}, bourse.Queue{Name: "amq.q"},
 		bourse.Exchange{Name: "fan", Kind: bourse.Fanout, Alternate: "match"}, bourse.Exchange{Name: "match", Kind: bourse.HeadersMatch},
@@ -309,6 +309,20 @@ func everyFeature() []bourse.Declaration {
 		bourse.Queue{Name: "wide", MaxRetries: 3, DeadLetter: bourse.DeadLetter{Discard: true}, Shards: 2,
 			Status: bourse.StatusMemory{Window: time.Hour}},
 	}
+}
+
+// asRabbitReads returns an export without the fields that RabbitMQ ignores.
+func asRabbitReads(t *testing.T, export []byte) []byte {
+	var file map[string]any
+	d := json.NewDecoder(bytes.NewReader(export))
+	d.UseNumber()
+	require.NoError(t, d.Decode(&file))
+	for _, entry := range slices.Concat(file["queues"].([]any), file["bindings"].([]any)) {
+		delete(entry.(map[string]any), "bourse")
+	}
+	text, err := json.Marshal(file)
+	require.NoError(t, err)
+	return text
 }
 
 func TestDefinitionsExported(t *testing.T) {
@@ -328,16 +342,18 @@ func TestDefinitionsExported(t *testing.T) {
 		"queue other Inbox", "queue mine", "queue amq.q", "exchange amq.x", "exchange hash Kind", "binding fan -> mine",
 		"binding match -> other", "binding hash -> other", "schedule nightly", "queues DeadLetter",
 		"queue same MaxMessages, MaxBytes", "binding match -> passing", "queue wide Status", "queue wide Shards",
+		"queue passing Transient", "queue passing AckDeadline",
 	}, omitted(t, omissions))
-	b, d := imported(t, file.Bytes(), "")
+	b, d := imported(t, asRabbitReads(t, file.Bytes()), "")
 	require.Equal(t, "shop", d.VHost)
 	require.NoError(t, b.Check(all[0], all[1], all[6], all[7], all[8], all[9], all[11], all[13],
 		bourse.Queue{Name: "other", Priorities: 4, MaxMessages: 5, TTL: time.Millisecond},
-		bourse.Queue{Name: "passing", Transient: true, AutoDelete: true}, bourse.Binding{Exchange: "hash", Queue: "same", Weight: 5}))
+		bourse.Queue{Name: "passing"}, bourse.Binding{Exchange: "hash", Queue: "same", Weight: 5}))
 	require.Len(t, d.Declarations, 12)
 }
 
-// Whatever is read can be declared, unless the file says two things of one name, and can be exported and read again.
+// Whatever is read can be declared, exported and read again. The exceptions are a file that says two things of one name, and the
+// settings in the field "bourse", which only Declare validates.
 func FuzzDefinitions(f *testing.F) {
 	f.Add(readFile(f, "testdata/rabbitmq/3.10.8/shop.json"))
 	f.Add([]byte(`{"policies":[{"name":"p","pattern":"^(?!a|[)])b|c","definition":{"expires":1}}],"queues":[{"name":"c"}]}`))
@@ -348,7 +364,7 @@ func FuzzDefinitions(f *testing.F) {
 			return
 		}
 		err = declaredBroker(t).Declare(t.Context(), d.Declarations...)
-		if _, twice := errors.AsType[*bourse.PreconditionError](err); twice {
+		if errors.Is(err, bourse.ErrPrecondition) || errors.Is(err, bourse.ErrInvalid) && bytes.Contains(file, []byte(`"bourse"`)) {
 			return
 		}
 		require.NoError(t, err)

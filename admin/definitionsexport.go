@@ -18,9 +18,13 @@ import (
 )
 
 // WriteDefinitions writes declarations as a file that RabbitMQ imports, for the virtual host vhost, default "/". It
-// returns what RabbitMQ has no counterpart for. That is not in the file, so the file is no backup of the declarations.
+// returns what RabbitMQ has no counterpart for.
 //
 // A queue becomes a quorum queue. If it is transient, or has priorities or no limit of retries, it becomes a classic one.
+// All queues are durable, since RabbitMQ 4.3 refuses transient ones that are not exclusive.
+//
+// Queue settings that RabbitMQ lacks are kept in a field that it ignores, and ImportDefinitions restores them. Schedules and
+// whatever else is left out altogether are not in the file, so the file is no backup of the declarations.
 //
 // Errors: those of w, and a *bourse.InvalidError for a vhost that is no name or a declaration that is nil or a pointer.
 func WriteDefinitions(w io.Writer, vhost string, declarations ...bourse.Declaration) ([]Omission, error) {
@@ -52,20 +56,24 @@ func WriteDefinitions(w io.Writer, vhost string, declarations ...bourse.Declarat
 		x.omit("queues", "", "DeadLetter", "where there is none (%d), RabbitMQ drops the dead messages that %s would keep",
 			x.parking, bourse.ParkingQueue)
 	}
+	file := rabbitObject{"product_name": exportProduct}
+	for name, list := range x.file {
+		file[name] = list
+	}
 	e := json.NewEncoder(w)
 	e.SetIndent("", "  ")
 	e.SetEscapeHTML(false)
-	if err := e.Encode(x.file); err != nil {
+	if err := e.Encode(file); err != nil {
 		return nil, fmt.Errorf("writing definitions: %w", err)
 	}
-	return x.rabbitOmissions, nil
+	return x.all(), nil
 }
 
 type rabbitObject = map[string]any
 
 // rabbitExport makes a definitions file.
 type rabbitExport struct {
-	rabbitOmissions
+	rabbitNotes
 	vhost   string
 	file    map[string][]rabbitObject
 	kinds   map[string]bourse.ExchangeKind // of the exchanges that RabbitMQ will have
@@ -117,11 +125,22 @@ func (x *rabbitExport) queue(q bourse.Queue) {
 		x.omit("queue", q.Name, "", "left out: an exclusive queue belongs to a connection, which declares it")
 		return
 	}
+	entry := x.queueEntry(q)
+	addExactQueue(entry, q)
+	x.isQueue[q.Name] = true
+	x.add("queues", entry)
+}
+
+// queueEntry returns q in RabbitMQ's fields, and lists what they cannot hold.
+func (x *rabbitExport) queueEntry(q bourse.Queue) rabbitObject {
 	a := rabbitObject{"x-queue-type": "quorum", "x-delivery-limit": max(0, cmp.Or(q.MaxRetries, bourse.DefaultRetries))}
 	if q.Transient || q.Priorities > 1 || q.MaxRetries == bourse.NoLimit {
 		if a = (rabbitObject{"x-queue-type": "classic"}); q.MaxRetries != bourse.NoLimit {
 			x.omit("queue", q.Name, "MaxRetries", "left out: a transient queue, or one with priorities, is a classic one, without a limit")
 		}
+	}
+	if q.Transient {
+		x.omit("queue", q.Name, "Transient", "exported as durable: RabbitMQ 4.3 refuses a transient queue that is not exclusive")
 	}
 	if q.Priorities > 1 {
 		a["x-max-priority"] = q.Priorities - 1
@@ -131,6 +150,10 @@ func (x *rabbitExport) queue(q bourse.Queue) {
 	}
 	if q.AckDeadline == bourse.DefaultDeadline {
 		q.AckDeadline = 0
+	}
+	if q.AckDeadline != 0 && a["x-queue-type"] == "classic" {
+		q.AckDeadline = 0
+		x.omit("queue", q.Name, "AckDeadline", "left out: this is a classic queue, on which RabbitMQ 4.3 refuses x-consumer-timeout")
 	}
 	duration := func(field, key string, d time.Duration) {
 		if d == 0 {
@@ -162,7 +185,7 @@ func (x *rabbitExport) queue(q bourse.Queue) {
 	}
 	lacks("Fairness", q.Fairness != bourse.Fairness{}, "RabbitMQ serves a lower priority only when the higher ones are empty")
 	lacks("BumpOnRedelivery", q.BumpOnRedelivery, "in RabbitMQ a message keeps its priority")
-	lacks("Retry", q.Retry.Min > 0 || q.Retry.Max > 0 || len(q.Retry.Pauses) > 0, "RabbitMQ has no such pauses after a failure")
+	lacks("Retry", q.Retry.Min > 0 || q.Retry.Max > 0 || len(q.Retry.Pauses) > 0 || q.Retry.AtTail, "RabbitMQ has no such backoff")
 	lacks("GroupConcurrency", q.GroupConcurrency != 0 && q.GroupConcurrency != 1, "RabbitMQ has no groups of messages")
 	lacks("Rate", q.Rate.Deliveries > 0, "RabbitMQ does not limit the rate of a queue")
 	lacks("Dedup", q.Dedup.Window > 0 || q.Dedup.UntilDone, "RabbitMQ does not compare the ids of messages")
@@ -170,8 +193,7 @@ func (x *rabbitExport) queue(q bourse.Queue) {
 	lacks("Inbox", q.Inbox.Window > 0, "RabbitMQ does not remember which messages are done")
 	lacks("AtomicSet", q.AtomicSet != "", "RabbitMQ has no commit over several queues")
 	lacks("Shards", q.Shards > 0, "in RabbitMQ this takes a consistent-hash exchange, and a queue for each shard")
-	x.isQueue[q.Name] = true
-	x.add("queues", rabbitObject{"name": q.Name, "durable": !q.Transient, "auto_delete": q.AutoDelete, "arguments": a})
+	return rabbitObject{"name": q.Name, "durable": true, "auto_delete": q.AutoDelete, "arguments": a}
 }
 
 func (x *rabbitExport) lengths(q bourse.Queue, a rabbitObject) {
@@ -199,11 +221,10 @@ func (x *rabbitExport) lengths(q bourse.Queue, a rabbitObject) {
 }
 
 func (x *rabbitExport) bindings(all []bourse.Binding) {
-	ends := func(b bourse.Binding) [3]string { return [3]string{b.Exchange, b.Queue, b.Destination} }
-	weights := map[[3]string]int{} // of each target, summed; negative: it is drained
+	hashed := map[[3]string][]bourse.Binding{} // RabbitMQ counts one binding of a target, so they are exported as their sum
 	for _, b := range all {
-		if weights[ends(b)] += cmp.Or(max(b.Weight, 0), 1); b.Weight < 0 {
-			weights[ends(b)] = math.MinInt
+		if x.kinds[b.Exchange] == bourse.ConsistentHash {
+			hashed[rabbitBindingEnds(b)] = append(hashed[rabbitBindingEnds(b)], b)
 		}
 	}
 	for _, b := range all {
@@ -218,12 +239,17 @@ func (x *rabbitExport) bindings(all []bourse.Binding) {
 			x.omit("binding", name, "", "left out: one of its ends is not exported")
 			continue
 		}
+		parts := hashed[rabbitBindingEnds(b)]
 		if kind == bourse.ConsistentHash {
-			weight := weights[ends(b)]
-			if weights[ends(b)] = 0; weight < 0 {
+			delete(hashed, rabbitBindingEnds(b))
+			weight, drained := 0, false
+			for _, part := range parts {
+				weight, drained = weight+cmp.Or(part.Weight, 1), drained || part.Weight < 0
+			}
+			if drained {
 				x.omit("binding", name, "", "left out: its target is drained")
 			}
-			if b.Key = strconv.Itoa(weight); weight <= 0 {
+			if b.Key = strconv.Itoa(weight); drained || parts == nil {
 				continue
 			}
 		}
@@ -232,10 +258,14 @@ func (x *rabbitExport) bindings(all []bourse.Binding) {
 			x.omit("binding", name, "", "left out: the file cannot hold the value of header %q", lacking)
 			continue
 		}
-		x.add("bindings", rabbitObject{
+		entry := rabbitObject{
 			"source": b.Exchange, "destination": b.Queue + b.Destination, "destination_type": typ, "routing_key": b.Key,
 			"arguments": arguments,
-		})
+		}
+		if parts != nil {
+			addExactBindings(entry, parts)
+		}
+		x.add("bindings", entry)
 	}
 }
 

@@ -3,29 +3,29 @@ package admin
 import (
 	"bytes"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"maps"
-	"math"
 	"slices"
 	"strconv"
-	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/jsonc"
 )
 
-// rabbitFile is a definitions file, read but not yet understood.
+// rabbitFile is a definitions file whose syntax and limits are checked. Its entries are decoded one at a time, when they are used.
 type rabbitFile struct {
-	lists   map[string][]rabbitTable
-	others  []string // keys that are not known
-	version string   // of the RabbitMQ that wrote it; may be empty
-	host    string   // the virtual host, if the file is that of one and names it
-	cluster bool     // the declarations are for a cluster
-	err     error    // the first field that is wrong
+	lists    map[string][]jsonc.Value
+	top      rabbitTable
+	version  string // of the RabbitMQ that wrote it; may be empty
+	host     string // the virtual host, if the file is that of one and names it
+	exported bool   // bourse wrote it
+	notes    *rabbitNotes
+	err      error // the first field that is wrong
 }
 
 var (
@@ -36,19 +36,16 @@ var (
 	// rabbitLabels describe the file itself.
 	rabbitLabels = []string{
 		"rabbit_version", "rabbitmq_version", "product_name", "product_version", "rabbitmq_definition_format", "original_cluster_name",
-		"original_vhost_name", "explanation", "description", "metadata",
+		"original_vhost_name", "explanation",
+	}
+	// rabbitLimits are far above what RabbitMQ writes: its entries have about seven values, and its files five levels.
+	rabbitLimits = jsonc.Limits{
+		Depth: 64, ListEntries: MaxDefinitionsEntries, ObjectKeys: 1000, ScalarBytes: 1 << 20, Values: 10 * MaxDefinitionsEntries,
 	}
 )
 
 func rabbitInvalid(field, format string, args ...any) error {
 	return &bourse.InvalidError{Field: field, Reason: fmt.Sprintf(format, args...)}
-}
-
-func rabbitPrintable(r rune) rune {
-	if !unicode.IsPrint(r) {
-		return utf8.RuneError
-	}
-	return r
 }
 
 func rabbitRead(r io.Reader) (*rabbitFile, error) {
@@ -62,49 +59,111 @@ func rabbitRead(r io.Reader) (*rabbitFile, error) {
 	if text, err = rabbitUTF8(text); err != nil {
 		return nil, err
 	}
-	var top map[string]json.RawMessage
-	err = json.Unmarshal(text, &top)
-	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
-		return nil, rabbitInvalid("definitions", "are not JSON: %s: %v", rabbitPlace(text, int(syntax.Offset)-1), err)
+	root, warnings, err := jsonc.Parse(text, rabbitLimits)
+	if wrong, ok := errors.AsType[*jsonc.Error](err); ok && wrong.OverLimit {
+		return nil, rabbitInvalid("definitions", "exceed a limit: %v", err)
+	} else if err != nil {
+		return nil, rabbitInvalid("definitions", "are not JSON: %v", err)
 	}
-	if !slices.ContainsFunc(rabbitLists, func(name string) bool { return top[name] != nil }) {
+	f := &rabbitFile{lists: map[string][]jsonc.Value{}, notes: &rabbitNotes{limit: maxNoteBytes}}
+	for _, warning := range warnings {
+		f.notes.omit("file", "", "", "%s", warning)
+	}
+	if f.top = f.table("", root); !f.hasLists() && f.top.values["definitions"].Kind() == jsonc.Object {
+		root = f.unwrap()
+		f.top = f.table("", root)
+	}
+	if !f.hasLists() {
 		return nil, rabbitInvalid("definitions", "are not those of RabbitMQ: want an object with queues, exchanges or bindings")
 	}
-	f := &rabbitFile{lists: map[string][]rabbitTable{}}
-	_ = json.Unmarshal(top["rabbit_version"], &f.version) // either may be missing
-	_ = json.Unmarshal(top["original_vhost_name"], &f.host)
-	left := MaxDefinitionsEntries
-	for _, name := range slices.Sorted(maps.Keys(top)) {
-		switch value := string(top[name]); {
-		case value == "null" || value == "[]" || value == "{}" || slices.Contains(rabbitLabels, name):
-		case slices.Contains(rabbitLists, name):
-			if err := f.readList(name, top[name], &left); err != nil {
-				return nil, err
-			}
-		default:
-			f.others = append(f.others, name)
-		}
-	}
-	return f, nil
+	f.version, f.host = f.label("rabbit_version"), f.label("original_vhost_name")
+	f.exported = f.top.values["product_name"].Text() == exportProduct
+	f.reportRepeatedLists(root)
+	return f, f.readLists()
 }
 
-func (f *rabbitFile) readList(name string, text []byte, left *int) error {
-	d := json.NewDecoder(bytes.NewReader(text))
-	d.UseNumber()
-	if first, _ := d.Token(); first != json.Delim('[') { // the text is valid JSON
-		return rabbitInvalid(name, "is not a list")
+func (f *rabbitFile) hasLists() bool {
+	return slices.ContainsFunc(rabbitLists, func(name string) bool { return f.top.values[name] != nil })
+}
+
+// label returns a string at the top of the file.
+func (f *rabbitFile) label(key string) string {
+	v := f.top.values[key]
+	if f.top.has(key) && v.Kind() != jsonc.String {
+		f.notes.omit("section", key, "", "left out: it is not a string")
 	}
-	for i := 0; d.More(); i++ {
-		if *left--; *left < 0 {
-			return rabbitInvalid("definitions", "have more than %d entries", MaxDefinitionsEntries)
+	return v.Text()
+}
+
+// unwrap returns the file inside the response of GET /definitions. It repeats what the export had to leave out altogether.
+func (f *rabbitFile) unwrap() jsonc.Value {
+	for _, key := range f.top.keys() {
+		if v := f.top.values[key]; key != "definitions" && (key != "omissions" || v.Kind() != jsonc.List) && !v.Empty() {
+			f.notes.omit("section", key, "", `left out: only "definitions" is imported`)
 		}
-		t := rabbitTable{file: f, path: name + "[" + strconv.Itoa(i) + "]"}
-		if err := d.Decode(&t.values); err != nil || t.values == nil {
-			return rabbitInvalid(t.path, "is not an object")
+	}
+	for o := range f.top.values["omissions"].Entries() {
+		if o.Get("setting").Empty() {
+			f.notes.omit("export", o.Get("name").Text(), o.Get("kind").Text(), "%s", o.Get("reason").Text())
 		}
-		f.lists[name] = append(f.lists[name], t)
+	}
+	return f.top.values["definitions"]
+}
+
+// reportRepeatedLists makes a list that a later one replaces count as lost declarations, which is what -strict looks for.
+func (f *rabbitFile) reportRepeatedLists(root jsonc.Value) {
+	kinds, filled := map[string]string{"exchanges": "exchange", "queues": "queue", "bindings": "binding"}, map[string]bool{}
+	for name, list := range root.Members() {
+		if filled[name] {
+			f.notes.omit(kinds[name], "", "", "left out with its whole list: the file has another list %q, and the last one counts", name)
+		}
+		filled[name] = kinds[name] != "" && !list.Empty()
+	}
+}
+
+func (f *rabbitFile) readLists() error {
+	left := MaxDefinitionsEntries
+	for _, name := range slices.Sorted(maps.Keys(f.top.values)) {
+		list := f.top.values[name]
+		if list.Empty() || !slices.Contains(rabbitLists, name) {
+			continue
+		}
+		if list.Kind() != jsonc.List {
+			return rabbitInvalid(name, "is not a list")
+		}
+		for entry := range list.Entries() {
+			if left--; left < 0 {
+				return rabbitInvalid("definitions", "have more than %d entries", MaxDefinitionsEntries)
+			}
+			if entry.Kind() != jsonc.Object {
+				return rabbitInvalid(entryPath(name, len(f.lists[name])), "is not an object")
+			}
+			f.lists[name] = append(f.lists[name], entry)
+		}
 	}
 	return nil
+}
+
+func entryPath(list string, i int) string { return list + "[" + strconv.Itoa(i) + "]" }
+
+// entries yields the entries of some lists, of all virtual hosts.
+func (f *rabbitFile) entries(lists ...string) iter.Seq[rabbitTable] {
+	return func(yield func(rabbitTable) bool) {
+		for _, list := range lists {
+			for i, entry := range f.lists[list] {
+				if !yield(f.table(entryPath(list, i), entry)) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// before reports whether the file is known to be from a RabbitMQ older than major.minor.
+func (f *rabbitFile) before(major, minor int) bool {
+	var have [2]int
+	_, err := fmt.Sscanf(f.version, "%d.%d", &have[0], &have[1])
+	return err == nil && slices.Compare(have[:], []int{major, minor}) < 0
 }
 
 // rabbitUTF8 returns text as UTF-8 without a byte order mark. Notepad may add such a mark, and PowerShell redirects to UTF-16.
@@ -124,7 +183,7 @@ func rabbitUTF8(text []byte) ([]byte, error) {
 		order = binary.BigEndian
 	}
 	if order != nil {
-		var out []byte
+		out := make([]byte, 0, len(text)/2)
 		for ; len(text) > 0; text = text[2:] {
 			if len(text) == 1 {
 				return nil, rabbitInvalid("definitions", "are in UTF-16 and end in the middle of a character")
@@ -135,7 +194,7 @@ func rabbitUTF8(text []byte) ([]byte, error) {
 					r = utf16.DecodeRune(r, rune(order.Uint16(text)))
 				}
 				if r <= 0xffff {
-					return nil, rabbitInvalid("definitions", "are in UTF-16 and have half a character: %s", rabbitPlace(out, len(out)))
+					return nil, rabbitInvalid("definitions", "are in UTF-16 and have half a character: %s", jsonc.Place(out, len(out)))
 				}
 			}
 			out = utf8.AppendRune(out, r)
@@ -145,9 +204,9 @@ func rabbitUTF8(text []byte) ([]byte, error) {
 	text = bytes.TrimPrefix(text, []byte("\ufeff"))
 	for i := 0; i < len(text); {
 		r, n := utf8.DecodeRune(text[i:])
-		if r == utf8.RuneError && n == 1 { // package json would change the name without a word
+		if r == utf8.RuneError && n == 1 {
 			return nil, rabbitInvalid("definitions", "are not UTF-8, but perhaps Windows-1252: %s: save them as UTF-8",
-				rabbitPlace(text, i))
+				jsonc.Place(text, i))
 		}
 		i += n
 	}
@@ -155,111 +214,4 @@ func rabbitUTF8(text []byte) ([]byte, error) {
 		return nil, rabbitInvalid("definitions", "are empty")
 	}
 	return text, nil
-}
-
-// rabbitPlace says where the byte at offset is.
-func rabbitPlace(text []byte, offset int) string {
-	before := text[:max(offset, 0)]
-	line := before[bytes.LastIndexByte(before, '\n')+1:]
-	return fmt.Sprintf("line %d, column %d", bytes.Count(before, []byte("\n"))+1, utf8.RuneCount(line)+1)
-}
-
-// rabbitTable is an object in the file. A field of the wrong type reads as zero, and becomes the error of the file.
-type rabbitTable struct {
-	file   *rabbitFile
-	path   string
-	values map[string]any
-}
-
-func (t rabbitTable) fail(key, want string) {
-	if t.file.err != nil {
-		return
-	}
-	have := "missing"
-	switch v := t.values[key].(type) {
-	case string:
-		have = fmt.Sprintf("%.80q", v)
-	case json.Number, bool:
-		have = fmt.Sprintf("%.80s", fmt.Sprint(v))
-	case []any:
-		have = "a list"
-	case map[string]any:
-		have = "an object"
-	}
-	t.file.err = rabbitInvalid(t.path+"."+key, "is %s, want %s", have, want)
-}
-
-func (t rabbitTable) has(key string) bool { return t.values[key] != nil }
-
-func (t rabbitTable) keys() []string { return slices.Sorted(maps.Keys(t.values)) }
-
-func (t rabbitTable) text(key string) string {
-	s, ok := t.values[key].(string)
-	if !ok && t.has(key) {
-		t.fail(key, "a string")
-	}
-	return s
-}
-
-// required is text for a field that must be there.
-func (t rabbitTable) required(key string) string {
-	if !t.has(key) {
-		t.fail(key, "a string")
-	}
-	return t.text(key)
-}
-
-func (t rabbitTable) flag(key string, missing bool) bool {
-	switch t.values[key] {
-	case nil:
-		return missing
-	case true, "true":
-		return true
-	case false, "false":
-	default:
-		t.fail(key, "true or false")
-	}
-	return false
-}
-
-func (t rabbitTable) number(key string, least int64) int64 {
-	if !t.has(key) {
-		return 0
-	}
-	s, _ := t.values[key].(json.Number)
-	n, err := s.Int64()
-	if x, bad := s.Float64(); err != nil && bad == nil && x == math.Trunc(x) && math.Abs(x) <= 1<<53 { // such as 6e4
-		n, err = int64(x), nil
-	}
-	switch {
-	case err != nil:
-		t.fail(key, "a whole number")
-	case n < least:
-		t.fail(key, fmt.Sprintf("at least %d", least))
-	default:
-		return n
-	}
-	return 0
-}
-
-// table returns an object in t. Some versions of RabbitMQ write one as a list of pairs.
-func (t rabbitTable) table(key string) rabbitTable {
-	inner := rabbitTable{file: t.file, path: t.path + "." + key, values: map[string]any{}}
-	switch v := t.values[key].(type) {
-	case nil:
-	case map[string]any:
-		inner.values = v
-	case []any:
-		for _, item := range v {
-			pair, _ := item.([]any)
-			if len(pair) != 2 {
-				t.fail(key, "an object")
-				break
-			}
-			inner.values[fmt.Sprint(pair[0])] = pair[1]
-		}
-	default:
-		t.fail(key, "an object")
-	}
-	return inner
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"regexp"
+	"regexp/syntax"
 	"slices"
 	"strings"
 )
@@ -28,31 +29,55 @@ var rabbitForeignKeys = map[string][]string{
 		"ha-mode", "ha-params", "ha-sync-mode", "ha-promote-on-shutdown", "ha-promote-on-failure"},
 }
 
-// readPolicies returns the policies in the order in which they win.
-func (c *rabbitImport) readPolicies(kind string, entries []rabbitTable) (all []*rabbitPolicy) {
-	if len(entries) > MaxPolicies {
-		c.err = cmp.Or(c.err, rabbitInvalid("policies", "are %d, the limit is %d", len(entries), MaxPolicies))
+// maxPolicySize bounds the memory of all policies together, to about 50 MB. The unit is one instruction of a compiled pattern. A usual
+// policy has a size of 30 to 70, but the 7 bytes of x{1000} have 3,000.
+const maxPolicySize = 1_000_000
+
+// readPolicies reads the policies and the operator policies, each in the order in which they win.
+func (c *rabbitImport) readPolicies() {
+	for t := range c.own("policies") {
+		c.policies = c.appendPolicy(c.policies, "policy", t)
+	}
+	for t := range c.own("parameters") {
+		if t.text("component") == "operator_policy" {
+			c.operators = c.appendPolicy(c.operators, "operator policy", t)
+		}
+	}
+	for _, all := range [][]*rabbitPolicy{c.policies, c.operators} {
+		slices.SortStableFunc(all, func(a, b *rabbitPolicy) int {
+			return cmp.Or(cmp.Compare(b.priority, a.priority), cmp.Compare(a.name, b.name))
+		})
+	}
+}
+
+func (c *rabbitImport) appendPolicy(all []*rabbitPolicy, kind string, t rabbitTable) []*rabbitPolicy {
+	if len(all) == MaxPolicies {
+		c.err = cmp.Or(c.err, rabbitInvalid("policies", "are too many, the limit is %d", MaxPolicies))
+	}
+	if c.err != nil {
 		return nil
 	}
-	for _, t := range entries {
-		p := &rabbitPolicy{kind: kind, name: t.required("name"), used: map[string]bool{}}
-		if t.has("component") {
-			t = t.table("value")
-		}
-		p.priority, p.applyTo, p.definition = t.number("priority", math.MinInt64), cmp.Or(t.text("apply-to"), "all"), t.table("definition")
-		var err error
-		if p.matches, err = rabbitPattern(t.required("pattern")); err != nil {
-			// Without this policy another one might win, and give a queue a TTL or a limit that it did not have.
-			c.err = cmp.Or(c.err, rabbitInvalid(t.path+".pattern", "of policy %.255q cannot be matched, so rewrite it in the syntax of "+
-				"Go: %.300q", p.name, err.Error()))
-			return nil
-		}
-		all = append(all, p)
+	p := &rabbitPolicy{kind: kind, name: t.required("name"), used: map[string]bool{}}
+	if t.has("component") {
+		c.unknownFields(kind, p.name, t, "name", "vhost", "component", "value")
+		t = t.table("value")
 	}
-	slices.SortStableFunc(all, func(a, b *rabbitPolicy) int {
-		return cmp.Or(cmp.Compare(b.priority, a.priority), cmp.Compare(a.name, b.name))
-	})
-	return all
+	c.unknownFields(kind, p.name, t, "name", "vhost", "pattern", "priority", "apply-to", "definition")
+	p.priority, p.applyTo, p.definition = t.number("priority", math.MinInt64), cmp.Or(t.text("apply-to"), "all"), t.table("definition")
+	c.policySize += 2 * len(p.definition.values)
+	var err error
+	p.matches, err = rabbitPattern(t.required("pattern"), &c.policySize)
+	switch {
+	case c.policySize > maxPolicySize:
+		c.err = cmp.Or(c.err, rabbitInvalid(t.path, "makes the policies too large: they have too many keys, or patterns with large "+
+			"repeat counts such as x{1000}"))
+	case err != nil: // without this policy another one might win, and give a queue a TTL or a limit that it did not have
+		c.err = cmp.Or(c.err, rabbitInvalid(t.path+".pattern", "of policy %.255q cannot be matched, so rewrite it in the syntax of "+
+			"Go: %.300q", p.name, err.Error()))
+	default:
+		return append(all, p)
+	}
+	return nil
 }
 
 // fits reports whether p applies to an exchange, if typ is "exchange", or else to a queue of that type.
@@ -76,6 +101,7 @@ type rabbitSettings struct {
 	prefix           string          // that a key has among the arguments
 	used             map[string]bool // arguments that have a counterpart
 	policy, operator *rabbitPolicy   // each may be nil
+	trial            bool            // the policies do not count as used
 }
 
 func (c *rabbitImport) settings(typ, name string, arguments rabbitTable) *rabbitSettings {
@@ -90,17 +116,18 @@ func (c *rabbitImport) settings(typ, name string, arguments rabbitTable) *rabbit
 				return won
 			case !p.fits(c, typ, name):
 			case won == nil:
-				won = p
-				p.applied++
+				if won = p; !c.trial {
+					p.applied++
+				}
 			default:
-				c.omit(kind, name, "policy", "%q and %q have the same priority, so RabbitMQ takes either; the first is applied",
+				c.omit(kind, name, "policy", "%.255q and %.255q have the same priority, so RabbitMQ takes either; the first is applied",
 					won.name, p.name)
 				return won
 			}
 		}
 		return won
 	}
-	return &rabbitSettings{arguments, prefix, map[string]bool{}, winner(c.policies), winner(c.operators)}
+	return &rabbitSettings{arguments, prefix, map[string]bool{}, winner(c.policies), winner(c.operators), c.trial}
 }
 
 // rabbitSource is a setting in one of its places.
@@ -116,7 +143,9 @@ func (s *rabbitSettings) sources(key string) (all []rabbitSource) {
 	}
 	for _, p := range []*rabbitPolicy{s.operator, s.policy} {
 		if p != nil && p.definition.has(key) {
-			p.used[key] = true
+			if !s.trial {
+				p.used[key] = true
+			}
 			all = append(all, rabbitSource{p.definition, key})
 		}
 	}
@@ -160,7 +189,7 @@ func (c *rabbitImport) reportPolicies() {
 		}
 		for _, key := range p.definition.keys() {
 			if !p.used[key] {
-				c.omit(p.kind, p.name, key, "left out: %s", rabbitWhyNot(key))
+				c.omit(p.kind, p.name, rabbitSetting(key), "left out: %s", rabbitWhyNot(key))
 			}
 		}
 		if len(p.used) > 0 {
@@ -174,7 +203,9 @@ var rabbitExcept = regexp.MustCompile(`^\^\((?:\?:)?\(\?!((?:[^()\\]|\\.)*)\)\.\
 
 // rabbitPattern compiles the pattern of a policy. RabbitMQ has PCRE and matches bytes. Of what package regexp lacks, policies
 // use lookahead at the beginning, as in ^(?!amq\.), so that is done here.
-func rabbitPattern(pattern string) (func(string) bool, error) {
+//
+// It adds the size of the pattern to size, and compiles nothing once that is above maxPolicySize.
+func rabbitPattern(pattern string, size *int) (func(string) bool, error) {
 	if len(pattern) > 4096 {
 		return nil, errors.New("it has more than 4096 bytes")
 	}
@@ -185,7 +216,16 @@ func rabbitPattern(pattern string) (func(string) bool, error) {
 	var choices [][]test // a name matches if it passes all tests of one choice
 	var failed error
 	compile := func(expr string, want bool) test {
-		re, err := regexp.Compile(rabbitBytewise(expr))
+		expr = rabbitBytewise(expr)
+		if tree, err := syntax.Parse(expr, syntax.Perl); err == nil {
+			const overhead = 16 // of a compiled pattern, however short
+			*size += overhead + patternSize(tree)
+		}
+		if *size > maxPolicySize {
+			failed = errors.New("it is too large")
+			return test{}
+		}
+		re, err := regexp.Compile(expr)
 		failed = cmp.Or(failed, err)
 		return test{re, want}
 	}
@@ -223,6 +263,15 @@ func rabbitPattern(pattern string) (func(string) bool, error) {
 			return !slices.ContainsFunc(tests, func(t test) bool { return t.MatchString(name) != t.want })
 		})
 	}, failed
+}
+
+// patternSize estimates the instructions of a compiled pattern. The result is at most maxPolicySize.
+func patternSize(re *syntax.Regexp) int {
+	size := 1 + len(re.Rune)
+	for _, sub := range re.Sub {
+		size = min(size+patternSize(sub), maxPolicySize)
+	}
+	return min(size*max(1, re.Min, re.Max), maxPolicySize) // a repeat count is at most 1,000
 }
 
 // rabbitEnd returns the index of the first stop in a pattern that is outside of groups and classes, or its length.

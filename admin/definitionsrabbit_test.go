@@ -147,7 +147,9 @@ type rabbitNode struct {
 	api string
 }
 
-func startRabbit(t *testing.T) *rabbitNode {
+// startRabbit starts a node. Without transientQueues it refuses transient queues that are not exclusive, as RabbitMQ 4.3 does by
+// default; versions before 3.13 ignore the setting.
+func startRabbit(t *testing.T, transientQueues bool) *rabbitNode {
 	var ports []int
 	var listeners []net.Listener
 	for range 3 {
@@ -168,7 +170,8 @@ func startRabbit(t *testing.T) *rabbitNode {
 		"ERL_EPMD_ADDRESS=127.0.0.1", "ERL_EPMD_PORT=" + strconv.Itoa(ports[1]), "RABBITMQ_DIST_PORT=" + strconv.Itoa(ports[2]),
 		"ERL_AFLAGS=-start_epmd false -kernel inet_dist_use_interface {127,0,0,1} +sbwt none +sbwtdcpu none +sbwtdio none",
 		"RABBITMQ_MNESIA_BASE=" + n.dir, "RABBITMQ_LOG_BASE=" + n.dir, "RABBITMQ_CONF_ENV_FILE=" + file("env.conf", ""),
-		"RABBITMQ_ADVANCED_CONFIG_FILE=" + file("advanced.config", "[]."),
+		"RABBITMQ_ADVANCED_CONFIG_FILE=" + file("advanced.config",
+			fmt.Sprintf("[{rabbit, [{permit_deprecated_features, #{transient_nonexcl_queues => %v}}]}].", transientQueues)),
 		"RABBITMQ_ENABLED_PLUGINS_FILE=" + file("plugins",
 			"[rabbitmq_management,rabbitmq_consistent_hash_exchange,rabbitmq_random_exchange,rabbitmq_federation]."),
 		"RABBITMQ_CONFIG_FILE=" + file("rabbitmq.conf", fmt.Sprintf("cluster_name = example\nlisteners.tcp = none\n"+
@@ -265,7 +268,7 @@ func TestRealRabbitMQ(t *testing.T) {
 	if *rabbitScripts == "" {
 		t.Skip("needs RabbitMQ: make rabbitmq")
 	}
-	n := startRabbit(t)
+	n := startRabbit(t, true)
 	var overview struct {
 		Version string `json:"rabbitmq_version"`
 	}
@@ -308,7 +311,7 @@ func TestRealRabbitMQ(t *testing.T) {
 			require.NoError(t, os.WriteFile(filepath.Join(n.dir, "ours.json"), export.Bytes(), 0o600))
 			n.control("import_definitions", filepath.Join(n.dir, "ours.json"))
 		}
-		want, _ := imported(t, export.Bytes(), vhost)
+		want, _ := imported(t, asRabbitReads(t, export.Bytes()), vhost)
 		var have *bourse.Broker
 		for range 200 { // rabbitmqctl does not wait for the import
 			if have, _ = imported(t, n.call("GET", "definitions", ""), vhost); len(have.Declarations()) == len(want.Declarations()) {
@@ -324,5 +327,15 @@ func TestRealRabbitMQ(t *testing.T) {
 	n.call("PUT", "policies/again/fallback", `{"pattern":"^amq\\.topic$","definition":{"alternate-exchange":"unrouted"}}`)
 	theirs["short.higher"] = append(theirs["short.higher"], 39)
 	require.Equal(t, theirs, n.probe("again", ours), "our export does in RabbitMQ what the original did")
+
+	if overview.Version[0] != '3' {
+		n.call("POST", "definitions", defaultTypeFile)
+		b, _ = imported(t, []byte(defaultTypeFile), "")
+		typed, _ := imported(t, n.call("GET", "definitions/typed", ""), "")
+		require.ElementsMatch(t, typed.Declarations(), b.Declarations(), "the default queue type applies as in RabbitMQ")
+		n = startRabbit(t, false)
+		status, _ := n.try("PUT", "queues/%2F/transient", `{"durable":false}`)
+		require.GreaterOrEqual(t, status, 400)
+	}
 	require.NotEmpty(t, back(declaredBroker(t, everyFeature()...), "features", true))
 }

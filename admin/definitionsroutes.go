@@ -17,7 +17,7 @@ func (s *server) getDefinitions(r *request) (any, error) {
 	}{file.Bytes(), append([]Omission{}, omissions...)}, err
 }
 
-// postDefinitions takes the file as it is, in any of its encodings.
+// postDefinitions takes a file in any of its encodings, or the response of getDefinitions.
 func (s *server) postDefinitions(r *request) (any, error) {
 	dry := r.flag("dry_run")
 	if r.wrong != nil {
@@ -26,11 +26,18 @@ func (s *server) postDefinitions(r *request) (any, error) {
 	if r.Body == nil {
 		return nil, invalid("definitions", "are empty")
 	}
-	d, err := rabbitReadFor(s.b, r.Body, r.query.Get("vhost"))
+	f, err := rabbitRead(r.Body)
+	if err != nil && !errors.Is(err, bourse.ErrInvalid) {
+		return nil, invalid("request", "cannot be read: %v", err)
+	}
+	var d Definitions
+	if err == nil {
+		d, err = f.convert(r.query.Get("vhost"), newRabbitTarget(s.b))
+	}
 	if wrong, ok := errors.AsType[*bourse.InvalidError](err); ok { // the field is one of the file, and keeps its name
 		return nil, invalid(wrong.Field, "%s", wrong.Reason)
 	} else if err != nil {
-		return nil, invalid("request", "cannot be read: %v", err)
+		return nil, err
 	}
 	answer := struct {
 		VHost     string     `json:"vhost"`
@@ -53,7 +60,7 @@ func (s *server) postDefinitions(r *request) (any, error) {
 		if !dry {
 			continue
 		}
-		if err := s.b.Check(declaration); errors.Is(err, bourse.ErrPrecondition) {
+		if err := s.b.Check(declaration); errors.Is(err, bourse.ErrPrecondition) || errors.Is(err, bourse.ErrInvalid) {
 			return nil, err
 		}
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 const definitionsHelp = `  import FILE DIR    declares the exchanges, queues and bindings of the file, all or none;
-                     FILE - is the standard input
+                     FILE - is the standard input; it may have comments and trailing commas
   export DIR [FILE]  writes a file that RabbitMQ imports; default: to the standard output; an existing FILE is not replaced
 
   -vhost NAME  import: the virtual host to read, if the file has several; export: the one to write, default /
@@ -23,7 +23,7 @@ const definitionsHelp = `  import FILE DIR    declares the exchanges, queues and
   -create      import: make DIR if it does not exist or is empty
   -strict      fail, and change nothing, if an exchange, a queue or a binding would be left out
 
-Both list all that has no counterpart, with the reason; export does so on the standard error.
+Both print a note for everything that they leave out or change; export does so on the standard error.
 `
 
 func definitions(c *call) error {

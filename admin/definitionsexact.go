@@ -1,0 +1,116 @@
+package admin
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"reflect"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/jsonc"
+	routing "github.com/boursemq/bourse/internal/route"
+)
+
+// exactField is a field of an exported queue or binding that RabbitMQ ignores. It holds the declaration as bourse has it, where
+// RabbitMQ's fields can only approximate that. So an export that is imported again changes nothing.
+//
+// An import uses the field only while RabbitMQ's fields still agree with it. Otherwise somebody has edited the file, and the edit wins.
+const exactField = "bourse"
+
+// exportProduct is the product_name of an export.
+const exportProduct = "bourse"
+
+// rabbitReadBack returns the queue that RabbitMQ's fields of an exported entry describe.
+func rabbitReadBack(entry rabbitObject) bourse.Queue {
+	text, _ := json.Marshal(entry) // it has only strings, integers and booleans
+	c := &rabbitImport{rabbitFile: &rabbitFile{}, rabbitNotes: &rabbitNotes{}}
+	t := c.table("", text)
+	arguments := t.table("arguments")
+	typ := arguments.text("x-queue-type")
+	return c.queueSettings(t, c.settings(typ, t.text("name"), arguments), typ)
+}
+
+// addExactQueue adds the exactField to the entry of q, if the entry alone would import as another queue.
+func addExactQueue(entry rabbitObject, q bourse.Queue) {
+	if int(q.Overflow) >= len(overflowsInJSON) || int(q.Dedup.OnDuplicate) >= len(duplicatesInJSON) {
+		return // no broker accepts q
+	}
+	exact := settingsToJSON(q)
+	if text, err := json.Marshal(exact); err == nil && !reflect.DeepEqual(exact, settingsToJSON(rabbitReadBack(entry))) {
+		entry[exactField] = json.RawMessage(text)
+	}
+}
+
+// exactQueue returns the queue in the exactField of t, if there is one and the rest of t agrees with it.
+func (c *rabbitImport) exactQueue(t rabbitTable, s *rabbitSettings, typ string) (bourse.Queue, bool) {
+	if !t.has(exactField) {
+		return bourse.Queue{}, false
+	}
+	name := t.text("name")
+	q, err := decodeExactQueue(name, t.values[exactField])
+	if err != nil {
+		c.omit("queue", name, exactField, "left out with all its settings: %.300s", err.Error())
+		return q, false
+	}
+	if !reflect.DeepEqual(c.scratch().queueSettings(t, s, typ), rabbitReadBack(new(rabbitExport).queueEntry(q))) {
+		c.omit("queue", name, exactField, "left out with all its settings: the queue's other fields or a policy contradict it; "+
+			"make the same change in both places")
+		return q, false
+	}
+	c.lifetime(&q)
+	return q, true
+}
+
+func decodeExactQueue(name string, v jsonc.Value) (bourse.Queue, error) {
+	if v.Kind() != jsonc.Object {
+		return bourse.Queue{}, errors.New("it is not an object with the settings of a queue")
+	}
+	var settings settingsJSON
+	d := jsonDecoder{jsonScanner: jsonScanner{in: bufio.NewReader(bytes.NewReader(v))}}
+	if _, err := d.document(reflect.ValueOf(&settings).Elem()); err != nil {
+		return bourse.Queue{}, err
+	}
+	if settings.Exclusive || settings.Replicas != nil {
+		return bourse.Queue{}, errors.New("exclusive and replicas cannot be set in a file")
+	}
+	return settings.queue(name)
+}
+
+// addExactBindings adds the exactField to the one entry that stands for all bindings of a target to a ConsistentHash exchange.
+func addExactBindings(entry rabbitObject, all []bourse.Binding) {
+	if len(all) == 1 && all[0].Key == "" {
+		return
+	}
+	var parts []rabbitObject
+	for _, b := range all {
+		parts = append(parts, rabbitObject{"routing_key": b.Key, "weight": cmp.Or(b.Weight, 1)})
+	}
+	entry[exactField] = parts
+}
+
+// exactBindings returns the bindings in the exactField of t if their weights add up to that of sum, and otherwise sum itself.
+func (c *rabbitImport) exactBindings(t rabbitTable, sum bourse.Binding) (parts []bourse.Binding) {
+	if !t.has(exactField) {
+		return []bourse.Binding{sum}
+	}
+	total := 0
+	err := c.try(func() {
+		for v := range t.values[exactField].Entries() {
+			part, b := c.table(t.path, v), sum
+			b.Key, b.Weight = part.text("routing_key"), int(min(part.number("weight", 1), bourse.MaxWeight+1))
+			if len(part.values) != 2 || b.Weight == 0 || routing.Binding(b).Validate() != nil ||
+				len(c.bindings)+len(parts) >= bourse.MaxBindings {
+				parts = nil
+				return
+			}
+			parts, total = append(parts, b), total+b.Weight
+		}
+	})
+	if err != nil || parts == nil || total != sum.Weight {
+		c.omit("binding", rabbitBindingName(sum), exactField, "left out: it is not a list of keys and weights that add up to routing_key")
+		return []bourse.Binding{sum}
+	}
+	return parts
+}
