@@ -299,7 +299,7 @@ func (l *Log) Checkpoint() (r io.ReadCloser, found bool, err error) {
 	if l.checkpoint == "" {
 		return nil, false, nil
 	}
-	f, err := l.fs.Open(l.checkpoint)
+	f, err := l.files.openOther(l.fs.Open, l.checkpoint, 0)
 	if err != nil {
 		return nil, false, fmt.Errorf("read checkpoint: %w", err)
 	}

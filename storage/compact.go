@@ -263,6 +263,9 @@ func (l *Log) evacuate(s *segment, adds bool) error {
 				if l.segment(s.number) != s {
 					return nil // the segment was freed meanwhile
 				}
+				if noDescriptor(err) {
+					return asFull(err) // the record is intact, and the next run tries again
+				}
 				s.stuck.Store(&err)
 				l.opts.Logger.Error("a segment is not compacted, since a record in it cannot be read", "err", err)
 				return nil

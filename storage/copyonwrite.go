@@ -51,11 +51,16 @@ func (l *Log) overwrite(f File, b []byte, offset int64) error {
 		}
 		tries = 0
 	}
+	l.endWait()
+	return err
+}
+
+// endWait notes that the writer no longer waits.
+func (l *Log) endWait() {
 	l.mu.Lock()
 	l.dry.waits = false
 	l.mu.Unlock()
 	l.wakePreparer() // to make the reserve whole
-	return err
 }
 
 // ranDry refuses records that add data, until refilled.
@@ -75,6 +80,9 @@ func (l *Log) awaitBlocks() bool {
 	defer l.mu.Unlock()
 	if !l.running || l.closing || l.failed != nil {
 		return false
+	}
+	if l.dry.cause == nil { // the preparer has found the reserve whole since ranDry
+		return true
 	}
 	if !l.dry.waits {
 		l.dry.waits = true

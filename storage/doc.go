@@ -37,8 +37,8 @@
 //	0000000000000012.log    segments, see record.go; some are prepared and empty
 //	0000000000004711.ckpt   the checkpoint up to that sequence, see checkpoint.go
 //
-// Names are numbers that the log chose. Other files in the directory are left alone. What the log makes is accessible to
-// this user only, if the file system has permissions; on Windows it inherits the access list of the directory above.
+// Names are numbers that the log chose. Other files in the directory are left alone. New files are private, or follow the
+// directory's owner and group access: see OS. At most Options.OpenSegments segment files are open at a time.
 // The log holds the directory open and reaches all files through that handle (fs_root.go), so a changed working
 // directory, a switched link or a renamed parent does not lead it elsewhere.
 //
@@ -115,6 +115,7 @@
 //	recover.go               Open and Replay
 //	replayprogress.go        log lines during a long replay
 //	read.go, readahead.go    Read; reading ahead
+//	openfiles.go             the bounded cache of open segment files
 //	readtake.go              records that are given away with their memory
 //	references.go            references, and where each record is
 //	preallocate.go           preparing segments, using their files again, the reserve
@@ -129,5 +130,6 @@
 //	errors.go                errors
 //	emptydir.go              files that may be in an "empty" directory, such as lost+found
 //	fs.go, fs_*.go           the interface to the file system, and all calls of it: locking, free space, a read-only view
+//	fs_owner.go              owners and modes of new files; errors for files that this user cannot open
 //	memfs.go, faultfs.go     a file system in memory with simulated power cuts; one that fails on demand
 package storage

@@ -13,6 +13,7 @@ var litter = []string{
 	// file systems and volumes
 	"lost+found", ".snapshot", ".snapshots", ".zfs", "aquota.user", "aquota.group", "System Volume Information",
 	".nfs*", ".fuse_hidden*", // files that were removed while they were open
+	unfinishedPrefix + "*", // left by a crash while a file was being created, see fs_owner.go
 	// trash
 	".Trash", ".Trash-*", ".Trashes", "$RECYCLE.BIN", "#recycle", "@Recycle",
 	// file managers

@@ -23,6 +23,9 @@ var (
 	ErrSuperseded = errors.New("the mark is older than the last checkpoint")
 	// ErrGone: the segment of the record was freed, since the record had no references.
 	ErrGone = errors.New("record is gone")
+	// ErrNoDescriptor: a record was not read because the process or the system has no file descriptor left. The record is
+	// intact, and the read can be retried.
+	ErrNoDescriptor = errors.New("no file descriptor is left")
 )
 
 // ErrFailed is the only fault: a write or a sync failed. It wraps the cause. It is final: nothing more is written, and

@@ -16,17 +16,16 @@ import (
 // syscall.ENOSPC or fs.ErrNotExist. Changes that are not synced may be lost, in part and in any order. If the meaning
 // of a path can change, the FS should also be a Rooter.
 type FS interface {
-	// Mkdir creates dir, accessible to this user only (0700). It returns fs.ErrExist if the name exists, and
-	// fs.ErrNotExist if the parent directory is missing.
+	// Mkdir creates dir. It returns fs.ErrExist if the name exists, and fs.ErrNotExist if the parent directory is missing.
 	Mkdir(dir string) error
 	// ReadDir returns the names in dir, in any order.
 	ReadDir(dir string) ([]string, error)
-	// Create opens an empty file for reading and writing, accessible to this user only (0600).
+	// Create opens an empty file for reading and writing.
 	Create(name string) (File, error)
 	// Open opens an existing file for reading and writing. It follows no symbolic link.
 	Open(name string) (File, error)
-	// Rename renames a file, and replaces newname atomically if it exists. If it refuses to rename an open file, the log
-	// makes a new file where it would have used an old one again.
+	// Rename renames a file, and replaces newname atomically if it exists. The log has closed both. If the rename of a
+	// free segment is refused, the log creates a new file instead of reusing that one.
 	Rename(oldname, newname string) error
 	// Remove removes a file. The log has closed it.
 	Remove(name string) error
@@ -149,14 +148,28 @@ func syncName(files FS, dir string) error {
 	return err
 }
 
-// OS is the file system of the operating system.
+// OS is the file system of the operating system. New files and directories are private (0600 and 0700), whatever the umask, except that
+// they follow the directory that they are created in:
+//
+//   - They get its owner and group, as far as the process may set them. Root may.
+//   - The group can read and write them if it can write to that directory, unless that is sticky and world-writable, like /tmp. It can
+//     read them if it can read the directory and others cannot (0750).
+//   - Mkdir passes on group access only from a group-writable directory that is setgid or closed to others (2775, 0770).
+//
+// On Windows they inherit the access list of the directory.
 var OS FS = osFS{}
 
 type osFS struct{}
 
 func (osFS) Mkdir(dir string) error {
-	if err := os.Mkdir(dir, 0o700); err != nil {
+	if r, err := following(dir); err != nil {
 		return err
+	} else if r != nil {
+		defer func() { _ = r.Close() }()
+		return r.mkdirTop(dir)
+	}
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return explain(err)
 	}
 	return restrict(func(mode fs.FileMode) error { return os.Chmod(dir, mode) }, 0o700)
 }
@@ -164,7 +177,7 @@ func (osFS) Mkdir(dir string) error {
 func (osFS) ReadDir(dir string) ([]string, error) {
 	f, err := os.Open(dir)
 	if err != nil {
-		return nil, err
+		return nil, explain(err)
 	}
 	defer func() { _ = f.Close() }()
 	return f.Readdirnames(-1)
@@ -199,10 +212,24 @@ func asFile(f *os.File, err error) (File, error) {
 }
 
 func (osFS) Create(name string) (File, error) {
+	if r, err := following(name); err != nil {
+		return nil, err
+	} else if r != nil {
+		defer func() { _ = r.Close() }()
+		return r.Create(name)
+	}
 	return asFile(private(openFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC)))
 }
 
-func (osFS) Open(name string) (File, error) { return asFile(openFile(name, os.O_RDWR)) }
+func (osFS) Open(name string) (File, error) {
+	if r, err := following(name); err != nil {
+		return nil, err
+	} else if r != nil {
+		defer func() { _ = r.Close() }()
+		return r.Open(name)
+	}
+	return asFile(openFile(name, os.O_RDWR))
+}
 
 func (osFS) Rename(oldname, newname string) error { return os.Rename(oldname, newname) }
 func (osFS) Remove(name string) error             { return os.Remove(name) }
@@ -219,6 +246,12 @@ func (osFS) SyncDir(dir string) error {
 func (osFS) Free(dir string) (int64, error) { return freeBytes(dir) }
 
 func (osFS) Lock(name string) (io.Closer, error) {
+	if r, err := following(name); err != nil {
+		return nil, err
+	} else if r != nil {
+		defer func() { _ = r.Close() }()
+		return r.Lock(name)
+	}
 	return locked(private(openFile(name, os.O_RDWR|os.O_CREATE)))
 }
 

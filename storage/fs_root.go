@@ -52,6 +52,8 @@ type osRoot struct {
 	dir  string   // the path that OpenRoot was given
 	root *os.Root // for the files in it
 	self *os.File // the directory itself, to sync it and get its free space without another descriptor
+
+	ofLog bool // opened by OpenRoot, and not for a single call: a file FORMAT in it is that of the log
 }
 
 // OpenRoot implements Rooter.
@@ -60,20 +62,21 @@ func (osFS) OpenRoot(dir string) (Root, error) {
 	if err != nil {
 		return nil, err // not r: a nil *osRoot in a Root is not nil
 	}
+	r.ofLog = true
 	return r, nil
 }
 
 func openRoot(dir string) (*osRoot, error) {
 	root, err := os.OpenRoot(lastingPath(dir))
 	if err != nil {
-		return nil, pathError(err, dir)
+		return nil, explain(pathError(err, dir))
 	}
 	self, err := root.Open(".")
 	if err != nil {
 		_ = root.Close()
-		return nil, pathError(err, dir)
+		return nil, explain(pathError(err, dir))
 	}
-	return &osRoot{dir, root, self}, nil
+	return &osRoot{dir: dir, root: root, self: self}, nil
 }
 
 func (r *osRoot) Close() error { return errors.Join(r.self.Close(), r.root.Close()) }
@@ -104,12 +107,23 @@ func (r *osRoot) openFile(path string, flag int) (*os.File, error) {
 	}
 	f, err := r.root.OpenFile(name, flag, 0o600)
 	if err != nil {
-		return nil, pathError(err, path)
+		return nil, explain(pathError(err, path))
 	}
 	return f, nil
 }
 
-func (r *osRoot) Mkdir(dir string) error { return pathError(r.root.Mkdir(r.name(dir), 0o700), dir) }
+func (r *osRoot) Mkdir(dir string) error {
+	switch a, follows, err := r.access(); {
+	case err != nil:
+		return err
+	case follows:
+		return r.mkdirAs(a, dir)
+	}
+	if err := r.root.Mkdir(r.name(dir), 0o700); err != nil {
+		return explain(pathError(err, dir))
+	}
+	return pathError(restrict(func(mode fs.FileMode) error { return r.root.Chmod(r.name(dir), mode) }, 0o700), dir)
+}
 
 func (r *osRoot) ReadDir(dir string) ([]string, error) {
 	f, err := r.root.Open(r.name(dir))
@@ -121,10 +135,24 @@ func (r *osRoot) ReadDir(dir string) ([]string, error) {
 }
 
 func (r *osRoot) Create(name string) (File, error) {
-	return asFile(private(r.openFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC)))
+	a, follows, err := r.access()
+	switch {
+	case err != nil:
+		return nil, err
+	case !follows:
+		return asFile(private(r.openFile(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC)))
+	}
+	if err := r.createAs(a, name, r.root.Rename); err != nil {
+		return nil, err
+	}
+	f, err := r.Open(name) // again, so that errors name the file as it is called now
+	if err != nil {
+		_ = r.Remove(name) // the caller takes it for not created
+	}
+	return f, err
 }
 
-func (r *osRoot) Open(name string) (File, error) { return asFile(r.openFile(name, os.O_RDWR)) }
+func (r *osRoot) Open(name string) (File, error) { return asFile(r.openToWrite(name)) }
 
 func (r *osRoot) Rename(oldname, newname string) error {
 	err := r.root.Rename(r.name(oldname), r.name(newname))
@@ -153,5 +181,19 @@ func (r *osRoot) SyncDir(dir string) error {
 func (r *osRoot) Free(string) (int64, error) { return freeBytesOf(r.self) }
 
 func (r *osRoot) Lock(name string) (io.Closer, error) {
-	return locked(private(r.openFile(name, os.O_RDWR|os.O_CREATE)))
+	a, follows, err := r.access()
+	switch {
+	case err != nil:
+		return nil, err
+	case !follows:
+		return locked(private(r.openFile(name, os.O_RDWR|os.O_CREATE)))
+	}
+	if err := r.createLock(a, name); err != nil {
+		return nil, err
+	}
+	f, err := r.openToWrite(name)
+	if errors.Is(err, errLinked) { // as after a crash in createLock; the file can be locked without being signed
+		f, err = r.openFile(name, os.O_RDONLY)
+	}
+	return locked(f, err)
 }

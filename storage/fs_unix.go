@@ -11,11 +11,37 @@ import (
 
 // openFile opens a file. It follows no symbolic link.
 func openFile(name string, flag int) (*os.File, error) {
-	return os.OpenFile(name, flag|syscall.O_NOFOLLOW|syscall.O_CLOEXEC, 0o600)
+	f, err := os.OpenFile(name, flag|syscall.O_NOFOLLOW|syscall.O_CLOEXEC, 0o600)
+	return f, explain(err)
 }
 
 // lastingPath returns a path that leads to dir as long as dir is held open. Here none is needed.
 func lastingPath(dir string) string { return dir }
+
+// descriptorLimit returns how many files the process may have open.
+func descriptorLimit() uint64 {
+	var limit syscall.Rlimit
+	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) != nil {
+		return 0
+	}
+	return uint64(limit.Cur) // signed on some systems
+}
+
+// ownersOf returns the user and the group of a file.
+func ownersOf(info fs.FileInfo) (owners, bool) {
+	if s, ok := info.Sys().(*syscall.Stat_t); ok {
+		return owners{int(s.Uid), int(s.Gid)}, true
+	}
+	return owners{}, false
+}
+
+// linksOf returns the number of hard links to a file.
+func linksOf(info fs.FileInfo) uint64 {
+	if s, ok := info.Sys().(*syscall.Stat_t); ok {
+		return uint64(s.Nlink) // narrower on some systems
+	}
+	return 1
+}
 
 // taken returns the size of the blocks that a file has.
 func taken(info fs.FileInfo) int64 {

@@ -51,6 +51,14 @@ func lastingPath(dir string) string {
 	return dir
 }
 
+// descriptorLimit returns how many files the process may have open. Windows has no limit that matters.
+func descriptorLimit() uint64 { return math.MaxUint64 }
+
+// ownersOf returns false: a new file inherits the access list of its directory.
+func ownersOf(fs.FileInfo) (owners, bool) { return owners{}, false }
+
+func linksOf(fs.FileInfo) uint64 { return 1 }
+
 // taken returns the size of a file, since all its blocks are allocated when it gets longer.
 func taken(info fs.FileInfo) int64 { return info.Size() }
 

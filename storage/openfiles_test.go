@@ -24,6 +24,7 @@ type holding struct {
 	mu      sync.Mutex // guards below
 	open    map[string]int
 	refused map[string]int // by operation
+	reused  int            // segments that were renamed
 }
 
 func newHolding() *holding {
@@ -79,7 +80,12 @@ func (h *holding) free(op string, call func() error, names ...string) error {
 }
 
 func (h *holding) Rename(oldname, newname string) error {
-	return h.free("rename", func() error { return h.MemFS.Rename(oldname, newname) }, oldname, newname)
+	return h.free("rename", func() error {
+		if strings.HasSuffix(oldname, segmentSuffix) {
+			h.reused++
+		}
+		return h.MemFS.Rename(oldname, newname)
+	}, oldname, newname)
 }
 
 func (h *holding) Remove(name string) error {
@@ -98,8 +104,8 @@ func TestOpenFilesKeepTheirNames(t *testing.T) {
 		require.NoError(t, a.log.Close())
 		ops, _, _ = a.view()
 	}
-	require.Positive(t, fs.refused["rename"], "no file was to be used again")
-	require.Zero(t, fs.refused["remove"])
+	require.Positive(t, fs.reused, "no file was reused")
+	require.Empty(t, fs.refused)
 
 	// Without the checkpoint the records that were copied have lost their homes. So Salvage replaces the segments with the copies.
 	names, err := fs.ReadDir("d")
@@ -120,6 +126,26 @@ func TestOpenFilesKeepTheirNames(t *testing.T) {
 		}
 	}
 	require.Positive(t, replaced)
+}
+
+// Another program, such as a virus scanner, holds the free segments open. The log removes them and creates new ones.
+func TestSegmentsThatCannotBeRenamed(t *testing.T) {
+	var refused atomic.Int64
+	fs := &FaultFS{FS: &MemFS{}, Rule: func(op, name string, _ int) error {
+		if op == "rename" && strings.HasSuffix(name, segmentSuffix) {
+			refused.Add(1)
+			return syscall.EACCES
+		}
+		return nil
+	}}
+	a, rng := newApp(), rand.New(rand.NewSource(1))
+	require.NoError(t, a.open("d", crashOptions(fs), nil))
+	patience.Until(t, func() bool {
+		require.NoError(t, a.work(rng, 100))
+		return refused.Load() >= 5
+	})
+	require.NoError(t, a.check())
+	require.NoError(t, a.log.Close())
 }
 
 func TestOpenFilesOfTheSystem(t *testing.T) {

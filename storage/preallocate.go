@@ -155,7 +155,6 @@ var errNoReserve = fullError{errors.New("there is no space for the reserve")}
 // there is one, since its file can still be reused.
 //
 // Windows does not rename a file while another program has it open that does not allow this, such as a virus scanner.
-// Some file systems on a network do not rename any open file.
 func (l *Log) prepareSegment(number uint32, old *segment) (*segment, error) {
 	l.blocks.Lock()
 	defer l.blocks.Unlock()
@@ -218,17 +217,22 @@ func (l *Log) makeSegment(number uint32, old *segment, reserved bool) (*segment,
 		l.removeSegments([]*segment{old})
 		return nil, nil
 	}
+	// A late reader may still use the old struct. It gets an error, and looks the record up again.
+	old.file.Close()
+	old = &segment{number: old.number, file: l.segmentFile(old.number), size: int64(l.opts.SegmentBytes)}
 	err := l.fs.Rename(l.segmentName(old.number), l.segmentName(number))
 	if err != nil && !isFull(err) {
 		l.removeSegments([]*segment{old})
 		return nil, nil
 	}
 	if err == nil {
-		old = &segment{number: number, file: old.file, size: int64(l.opts.SegmentBytes)} // a late reader may still use the old struct
+		old.number, old.file = number, l.segmentFile(number)
 		err = l.fs.SyncDir(l.dir)
 	}
+	if err == nil {
+		err = old.file.pinSpare()
+	}
 	if err != nil && !isFull(err) {
-		old.file.Close()
 		return nil, err
 	}
 	return old, err
@@ -238,15 +242,14 @@ func (l *Log) makeSegment(number uint32, old *segment, reserved bool) (*segment,
 // writes zeros, because a sync takes less time over blocks that were written before than over blocks that were only
 // allocated. It stops writing zeros as soon as the segment is needed.
 func (l *Log) createSegment(number uint32, size int64, fill bool) (s *segment, err error) {
-	name := l.segmentName(number)
-	f, err := l.fs.Create(name)
-	if err != nil {
+	f := l.segmentFile(number)
+	if err = f.create(); err != nil {
 		return nil, err
 	}
 	defer func() {
 		if err != nil {
 			f.Close()
-			_ = l.fs.Remove(name) // if it stays, Open sees that it was never used
+			_ = l.fs.Remove(f.name) // if it stays, Open sees that it was never used
 		}
 	}()
 	if err = f.Allocate(size); err != nil {
@@ -263,6 +266,9 @@ func (l *Log) createSegment(number uint32, size int64, fill bool) (s *segment, e
 		return nil, err
 	}
 	if err = l.fs.SyncDir(l.dir); err != nil {
+		return nil, err
+	}
+	if err = f.pinSpare(); err != nil {
 		return nil, err
 	}
 	return &segment{number: number, file: f, size: size}, nil
@@ -380,7 +386,7 @@ func (l *Log) useReserve() bool {
 
 // writeFile creates a file, fills it by fn and syncs it. After an error the file may still exist.
 func (l *Log) writeFile(name string, fn func(File) error) error {
-	f, err := l.fs.Create(name)
+	f, err := l.files.openOther(l.fs.Create, name, readersShare)
 	if err != nil {
 		return err
 	}

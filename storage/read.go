@@ -14,7 +14,7 @@ import (
 // segment is one file of the log.
 type segment struct {
 	number uint32
-	file   File
+	file   *segmentFile
 	size   int64 // as allocated, or as found by Open
 	grown  bool  // its length may not be durable; cleared by the writer
 
@@ -54,8 +54,8 @@ func (l *Log) segment(number uint32) *segment {
 // Read appends the payload of the record at pos to dst and returns the longer slice. It verifies the checksum of what
 // it reads from the disk. size is the length of the payload or an upper bound, which saves a second read, or 0 if the
 // caller does not know it. Only a record that was reported and has references can be read. The error is ErrGone if the
-// record has no references any more, or a *CorruptError if the file is damaged. Any goroutine may call Read until
-// Close.
+// record has no references any more, ErrNoDescriptor if its file cannot be opened now, or a *CorruptError if the file is
+// corrupt. Any goroutine may call Read until Close.
 func (l *Log) Read(pos Position, size int, dst []byte) ([]byte, error) {
 	for at := pos; ; {
 		if out, ok := l.readCache(at, pos, dst); ok {

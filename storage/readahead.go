@@ -152,9 +152,7 @@ func (s *segment) readsOn(from, end int64) {
 	if from >= runMost && from/systemStep == end/systemStep {
 		return
 	}
-	if f, ok := s.file.(aheadFile); ok {
-		f.ReadAhead(end, 2*systemStep)
-	}
+	s.file.ReadAhead(end, 2*systemStep)
 }
 
 // runIs says how a run relates to a position.

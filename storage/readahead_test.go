@@ -147,8 +147,8 @@ func TestRunsTellTheSystem(t *testing.T) {
 	f.mu.Lock()
 	f.segMu.Lock()
 	for number, s := range f.segments {
-		if files[number] = (&toldFile{File: s.file}); s != f.current { // the log may still write a record of its own to that
-			s.file = files[number]
+		if files[number] = (&toldFile{File: s.file.file}); s != f.current { // the log may still write a record of its own to that
+			s.file.file = files[number]
 		}
 	}
 	f.segMu.Unlock()

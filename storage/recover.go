@@ -76,6 +76,9 @@ func Open(dir string, opts Options) (*Log, error) {
 		opts.AheadBytes = defaultAheadBytes
 	}
 	opts.Spare = max(opts.Spare, 2)
+	if opts.OpenSegments == 0 {
+		opts.OpenSegments = openSegmentsFor(descriptorLimit())
+	}
 	opts.Logger = logging.Detach(opts.Logger)
 	l := &Log{
 		dir: dir, opts: opts, fs: unrooted{opts.FS}, lock: unrooted{}, chain: chain{}, segments: map[uint32]*segment{},
@@ -85,7 +88,8 @@ func Open(dir string, opts Options) (*Log, error) {
 		memory: min(chunkBytes, opts.SegmentBytes+headerBytes+endBytes),
 	}
 	l.runs.budget, l.runs.usual = max(opts.AheadBytes, 0), runUsual
-	l.work.L, l.room.L = &l.mu, &l.mu
+	l.files.limit = max(opts.OpenSegments, leastOpenSegments)
+	l.work.L, l.room.L, l.files.changed.L = &l.mu, &l.mu, &l.files.mu
 	if err := l.openDir(); err != nil {
 		l.closeFiles()
 		logging.Flush(opts.Logger)
@@ -242,6 +246,10 @@ func (l *Log) readFormat() (v int, content []byte, err error) {
 // removeTemp removes the temporary files that the log makes, and no others.
 func (l *Log) removeTemp(names []string) error {
 	for _, n := range names {
+		if strings.HasPrefix(n, unfinishedPrefix) {
+			l.remove(l.path(n))
+			continue
+		}
 		stem, ok := strings.CutSuffix(n, tempSuffix)
 		_, check := numbered(stem, checkSuffix)
 		_, segment := numbered(stem, segmentSuffix)
@@ -291,10 +299,7 @@ func (l *Log) findCheckpoint(names []string) (live []uint32, err error) {
 
 // openSegment opens a segment file and reads its header.
 func (l *Log) openSegment(number uint32) (*segment, error) {
-	f, err := l.fs.Open(l.segmentName(number))
-	if err != nil {
-		return nil, err
-	}
+	f := l.segmentFile(number)
 	s := &segment{number: number, file: f, grown: true}
 	b := make([]byte, headerBytes)
 	n, err := f.ReadAt(b, 0)
@@ -345,7 +350,6 @@ func (l *Log) findSegments(names []string, live []uint32) error {
 		if number >= l.base.segment {
 			l.chain[number] = s
 		} else if !s.header {
-			s.file.Close()
 			return l.corrupt(number, 0, "the header of a segment with live records", "none")
 		}
 		if other := uint32(s.first); !s.header && other != 0 && l.opts.salvage == nil {
@@ -677,6 +681,14 @@ func (l *Log) goOn(t tail) error {
 		}
 		s, first, hasHeader = next, next.first, false
 	}
+	if err := s.file.pin(); err != nil {
+		return err
+	}
+	for _, spare := range l.spares {
+		if err := spare.file.pinSpare(); err != nil {
+			return err
+		}
+	}
 	// Without a spare, find out whether there is space before the first Append. Else each start on a full disk would use up a little more.
 	if len(l.spares) == 0 {
 		l.number++
@@ -742,7 +754,6 @@ func (l *Log) cut(t tail) (*segment, error) {
 	}
 	l.segments[s.number] = s
 	l.spares = l.spares[1:]
-	l.chain[next.number] = next // so that it is closed if a later step fails
 	return next, nil
 }
 

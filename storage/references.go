@@ -254,6 +254,10 @@ func (l *Log) missed() error {
 	return l.missing
 }
 
+// unknownSize stands for the size of a record whose file cannot be opened now. Sizes only guide compaction, whereas a reference that is
+// not counted would lose the record.
+const unknownSize = 1 << 10
+
 // sizeOfLocked returns the size of the record at pos, from the batch that is being reported or from its file. It
 // returns 0 if there is no such record.
 func (l *Log) sizeOfLocked(pos Position) int {
@@ -277,7 +281,9 @@ func (l *Log) sizeOfLocked(pos Position) int {
 		return 0
 	}
 	var h [recordBytes]byte
-	if n, _ := s.file.ReadAt(h[:], int64(pos.offset())); n < len(h) {
+	if n, err := s.file.ReadAt(h[:], int64(pos.offset())); isOpenError(err) {
+		return unknownSize
+	} else if n < len(h) {
 		return 0
 	}
 	n := binary.LittleEndian.Uint32(h[4:])

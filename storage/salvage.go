@@ -325,7 +325,7 @@ func (l *Log) salvageCheckpoint(names []string) (live []uint32, first uint32, er
 			return nil, 0, err
 		case errors.As(err, &bad):
 			l.opts.salvage.Found(Damage{File: name, Offset: bad.Offset})
-		case isFull(err): // it cannot be opened now, but it may be valid
+		case isFull(err) || errors.Is(err, fs.ErrPermission): // it cannot be opened now, but it may be valid
 			return nil, 0, err
 		default:
 			l.opts.salvage.Found(Damage{File: name})
@@ -471,8 +471,8 @@ func (l *Log) salvageHeader(number uint32, live bool) error {
 
 // mendSegment repairs single flipped bits in the records of a segment.
 func (l *Log) mendSegment(number uint32) error {
-	f, err := l.fs.Open(l.segmentName(number))
-	if err != nil {
+	f := l.segmentFile(number)
+	if err := f.pin(); err != nil {
 		return err
 	}
 	defer f.Close()
@@ -562,6 +562,10 @@ func (l *Log) salvage(fn func([]Committed) error) (tail, error) {
 // salvageSegment hands out the valid records in s from an offset on, and moves t behind the last of them. It returns
 // what is behind them, unless that is an end record.
 func (l *Log) salvageSegment(s *segment, from uint32, t *tail, fn func([]Committed) error) (rest *Damage, err error) {
+	if err := s.file.pin(); err != nil { // readWhatIs would take a file that cannot be opened for an empty one
+		return nil, err
+	}
+	defer s.file.unpin()
 	b := make([]byte, max(s.size-int64(from), 0))
 	readWhatIs(s.file, b, int64(from))
 	var batch []Committed
@@ -665,11 +669,7 @@ func (l *Log) replaceSegment(s *segment, from uint32, b []byte) error {
 		if err = l.fs.Rename(name+tempSuffix, name); err == nil {
 			err = l.fs.SyncDir(l.dir)
 		}
-		f, failed := l.fs.Open(name) // after an error the old one
-		if failed == nil {
-			s.file = f
-		}
-		err = errors.Join(err, failed)
+		s.file = l.segmentFile(s.number)
 	}
 	if err != nil {
 		_ = l.fs.Remove(name + tempSuffix)

@@ -63,6 +63,10 @@ type Options struct {
 	// Spare is the number of segments that are kept prepared. Default and minimum: 2. The last one is reserved for a
 	// full disk.
 	Spare int
+	// OpenSegments is the maximum number of segment files that are open at a time, at least 8. Others are opened on demand. The
+	// log has up to 8 more descriptors for its directory, lock, checkpoint and reserve. Default: an eighth of the process's limit
+	// on open files (RLIMIT_NOFILE), and at most 128.
+	OpenSegments int
 	// MinFree is how many bytes of the disk must stay free. With less, records that add data are refused with a
 	// *LowDiskError until there is more, see minfreedisk.go. Default: no minimum. It has no effect if FS cannot tell the
 	// free space.
@@ -120,7 +124,7 @@ const (
 //     all after it, is never reported as durable.
 //  5. A file is reused only after a durable checkpoint no longer needs it.
 //
-// Lock order: ckptMu, blocks or syncMu, then mu or rollMu, then segMu, cacheMu or runs.mu, which are leaves.
+// Lock order: ckptMu, blocks or syncMu, then mu or rollMu, then segMu, cacheMu, runs.mu or files.mu, which are leaves.
 type Log struct {
 	// Fixed after Open.
 	dir      string
@@ -192,7 +196,8 @@ type Log struct {
 	cache     ring
 	_         [64]byte
 
-	runs runs
+	runs  runs
+	files openFiles
 
 	reported reported // changed by the committer, and by Replay before it starts; guarded by rollMu
 
@@ -541,7 +546,7 @@ func (l *Log) seal(err error) {
 	l.mu.Unlock()
 	if next != nil {
 		l.segMu.Lock()
-		l.segments[number] = next // so that Close closes it even after an error below
+		l.segments[number] = next // so that Stats counts it
 		l.segMu.Unlock()
 	}
 	if err = l.flush(b); err == nil || isFull(err) {
@@ -694,22 +699,7 @@ func (l *Log) closeErr() error {
 
 // closeFiles closes all files. They contain nothing that is not synced, so errors do not matter.
 func (l *Log) closeFiles() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.segMu.Lock()
-	defer l.segMu.Unlock()
-	all := append(l.spares, l.free...)
-	for _, s := range l.segments {
-		all = append(all, s)
-	}
-	for _, s := range l.chain {
-		all = append(all, s)
-	}
-	for _, s := range all {
-		if s.file != nil {
-			s.file.Close()
-		}
-	}
+	l.files.closeAll()
 	_ = l.lock.Close()
 	_ = l.fs.Close()
 }

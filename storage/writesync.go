@@ -93,9 +93,9 @@ func (l *Log) flush(b *batch) error {
 				return err
 			}
 			l.shorten(l.file, l.fileEnd)
-			l.segMu.RLock()
-			l.file = l.segments[c.segment]
-			l.segMu.RUnlock()
+			if err := l.enter(c.segment); err != nil {
+				return err
+			}
 			if l.file.grown { // the header will state the length, so that must be durable first
 				if err := l.file.file.Sync(); err != nil {
 					return err
@@ -113,9 +113,9 @@ func (l *Log) flush(b *batch) error {
 		if err := l.extend(c.mem[p.from:p.to], offset); err != nil {
 			return err
 		}
-		if f, ok := l.file.file.(backFile); ok && b.sync && p.to-p.from >= writeBackLeast {
+		if b.sync && p.to-p.from >= writeBackLeast {
 			from, to := offset&^(diskBlock-1), l.fileEnd&^(diskBlock-1) // not the last block, which the next write changes
-			if err := f.WriteBack(from, to-from); err != nil {
+			if err := l.file.file.WriteBack(from, to-from); err != nil {
 				return err
 			}
 		}
@@ -127,6 +127,27 @@ func (l *Log) flush(b *batch) error {
 	b.file = l.file
 	l.counts.batches.Add(1)
 	return nil
+}
+
+// enter moves the writer to the next segment. The previous one is fsynced, so its descriptor can be used for the next. Usually that is
+// open already. If it is not, and no descriptor can be had, the accepted records wait as they do for disk space (copyonwrite.go).
+func (l *Log) enter(number uint32) error {
+	l.file.file.unpin()
+	l.segMu.RLock()
+	l.file = l.segments[number]
+	l.segMu.RUnlock()
+	err := l.file.file.pin()
+	if !noDescriptor(err) {
+		return err
+	}
+	defer l.endWait()
+	for noDescriptor(err) {
+		if l.ranDry(err); !l.awaitBlocks() {
+			break
+		}
+		err = l.file.file.pin()
+	}
+	return err
 }
 
 // diskBlock is the size of a block in the usual file systems.

@@ -1,0 +1,387 @@
+package storage
+
+import (
+	"errors"
+	"io/fs"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/boursemq/bourse/internal/invariant"
+)
+
+// A bounded cache of open segment files, so that the number of descriptors does not grow with the backlog.
+//
+// A segment's file is opened when it is used. To make room, the file that was read least recently is closed, unless it is
+//   - in use by a call,
+//   - written but not yet fsynced: a write-back error is only certain to be reported through a descriptor that was open at the time, or
+//   - pinned: the writer's segment and the next spares, so that appends continue in a process that has run out of descriptors.
+//
+// A file is closed for good before it is renamed or removed. So a late reader gets an error and looks the record up again, and no
+// segmentFile ever opens a name that has come to mean another file.
+const (
+	leastOpenSegments = 8
+	mostOpenSegments  = 128
+	descriptorShare   = 8 // by default a log uses at most an eighth of the process's descriptors for segments
+
+	// pinnedAhead limits the optional pins. The writer and the preparer may add one each, which leaves two files for readers.
+	pinnedAhead = 4
+	// readersShare is how many idle files are not closed to create a file. Draining the backlog comes before adding to it.
+	readersShare = 2
+	// openTries limits the attempts to open a file without a free descriptor. The program may take the one that was just freed.
+	openTries = 3
+)
+
+// openSegmentsFor returns the default of Options.OpenSegments in a process that may have limit descriptors.
+func openSegmentsFor(limit uint64) int {
+	return int(min(max(limit/descriptorShare, leastOpenSegments), mostOpenSegments))
+}
+
+// openFiles holds the open segment files of a log.
+type openFiles struct {
+	limit int // fixed after Open
+
+	opens   atomic.Int64 // number of files opened so far; the clock of segmentFile.read
+	waiting atomic.Int32 // goroutines that are about to wait for changed
+
+	// turn is read-locked to open a file, and locked to retry that, so that the log does not compete with itself for a freed descriptor.
+	// It is taken before mu.
+	turn sync.RWMutex
+
+	mu      invariant.Mutex // guards below; leaf lock, not held while a file is opened, read or written
+	changed sync.Cond       // a file was opened or closed, or is no longer in use
+	list    []*segmentFile  // open or being opened; at most limit
+	pinned  int             // how many of them are pinned
+	closed  bool
+}
+
+// segmentFile is a File that holds a descriptor only while openFiles has room for it. Any call may fail with an *openError.
+type segmentFile struct {
+	all  *openFiles
+	fs   FS
+	name string
+
+	state atomic.Int64 // 0: not open; else 1 + the number of calls that use file
+	read  atomic.Int64 // openFiles.opens at the last read; 0: never read
+	dirty atomic.Bool  // written since the last fsync began
+	file  File         // changes only while state is 0
+
+	opening, pinned, closed bool // guarded by all.mu
+}
+
+// openError means that a segment file could not be opened. It says nothing about the file's content.
+type openError struct{ cause error }
+
+func (e *openError) Error() string { return e.cause.Error() }
+func (e *openError) Unwrap() error { return e.cause }
+
+// Is makes the error match ErrNoDescriptor if that is the cause.
+func (e *openError) Is(target error) bool { return target == ErrNoDescriptor && noDescriptor(e.cause) }
+
+func isOpenError(err error) bool {
+	_, is := errors.AsType[*openError](err)
+	return is
+}
+
+// segmentFile returns the file of a segment without opening it.
+func (l *Log) segmentFile(number uint32) *segmentFile {
+	return &segmentFile{all: &l.files, fs: l.fs, name: l.segmentName(number)}
+}
+
+// use opens f if necessary, and keeps it open until done. The caller must not wait for anything but the disk in between.
+func (f *segmentFile) use() error {
+	for n := f.state.Load(); n > 0; n = f.state.Load() {
+		if f.state.CompareAndSwap(n, n+1) {
+			return nil
+		}
+	}
+	return f.open(f.fs.Open, 0)
+}
+
+func (f *segmentFile) done() {
+	if t := f.all; f.state.Add(-1) == 1 && t.waiting.Load() > 0 {
+		t.mu.Lock()
+		t.changed.Broadcast()
+		t.mu.Unlock()
+	}
+}
+
+// open is the slow path of use. how opens or creates the file. leave is as for retry.
+func (f *segmentFile) open(how func(string) (File, error), leave int) error {
+	t := f.all
+	if mine, err := f.reserve(); !mine {
+		return err
+	}
+	err := t.retry(leave, func() error {
+		file, err := how(f.name)
+		if err != nil {
+			return err
+		}
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.opens.Add(1)
+		f.file, f.opening = file, false
+		f.state.Store(2)
+		t.changed.Broadcast()
+		return nil
+	})
+	if err == nil {
+		return nil
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	f.opening = false
+	t.dropLocked(f)
+	return &openError{err}
+}
+
+// reserve makes room for f in the list, and reports whether the caller must open it. If not, and without an error, another goroutine has
+// opened it, and the caller uses it.
+func (f *segmentFile) reserve() (mine bool, _ error) {
+	t := f.all
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for {
+		switch {
+		case f.closed || t.closed:
+			return false, &openError{&fs.PathError{Op: "open", Path: f.name, Err: fs.ErrClosed}}
+		case f.state.Load() > 0: // only a holder of mu sets it to 0
+			f.state.Add(1)
+			return false, nil
+		case f.opening:
+			t.changed.Wait()
+		case len(t.list) >= t.limit && t.evictOrWaitLocked(0):
+		case len(t.list) >= t.limit && slices.ContainsFunc(t.list, func(other *segmentFile) bool { return other.opening }):
+			t.changed.Wait()
+		default: // there is room, or failed writes of a salvage have left no file that could ever be closed
+			f.opening, t.list = true, append(t.list, f)
+			return true, nil
+		}
+	}
+}
+
+// retry calls open. If the process has no descriptor left, it closes an idle segment file and tries again, unless only leave are open.
+func (t *openFiles) retry(leave int, open func() error) error {
+	t.turn.RLock()
+	err := open()
+	t.turn.RUnlock()
+	if !noDescriptor(err) {
+		return err
+	}
+	t.turn.Lock()
+	defer t.turn.Unlock()
+	for try := 1; try < openTries && noDescriptor(err); try++ {
+		t.mu.Lock()
+		had := len(t.list)
+		for len(t.list) >= had && t.evictOrWaitLocked(leave) {
+		}
+		freed := len(t.list) < had
+		t.mu.Unlock()
+		if !freed && leave > 0 {
+			break
+		}
+		err = open()
+	}
+	return err
+}
+
+// openOther opens or creates a file that is not a segment, and makes room for it as retry does.
+func (t *openFiles) openOther(how func(string) (File, error), name string, leave int) (f File, err error) {
+	err = t.retry(leave, func() error {
+		f, err = how(name)
+		return err
+	})
+	return f, err
+}
+
+// evictOrWaitLocked closes the idle file that was read least recently. If all candidates are in use, it waits for a change instead. It
+// returns false, and does neither, unless there are more than leave candidates.
+func (t *openFiles) evictOrWaitLocked(leave int) bool {
+	t.waiting.Add(1) // before the states are read, so that no call of done is missed
+	defer t.waiting.Add(-1)
+	var oldest *segmentFile
+	candidates := 0
+	for _, f := range t.list {
+		if f.opening || f.pinned || f.dirty.Load() {
+			continue
+		}
+		if candidates++; f.state.Load() == 1 && (oldest == nil || f.read.Load() < oldest.read.Load()) {
+			oldest = f
+		}
+	}
+	switch {
+	case candidates <= leave:
+		return false
+	case oldest == nil:
+		t.changed.Wait()
+	case !oldest.state.CompareAndSwap(1, 0): // a call has just begun
+	case oldest.dirty.Load(): // a write has just come and gone
+		oldest.state.Store(1)
+	default:
+		oldest.file.Close()
+		t.dropLocked(oldest)
+	}
+	return true
+}
+
+func (t *openFiles) dropLocked(f *segmentFile) {
+	t.list = slices.DeleteFunc(t.list, func(other *segmentFile) bool { return other == f })
+	f.setPinnedLocked(false)
+}
+
+func (f *segmentFile) setPinnedLocked(pinned bool) {
+	switch {
+	case pinned && !f.pinned:
+		f.all.pinned++
+	case !pinned && f.pinned:
+		f.all.pinned--
+	}
+	f.pinned = pinned
+	f.all.changed.Broadcast()
+}
+
+// create creates the file and pins it.
+func (f *segmentFile) create() error {
+	if err := f.open(f.fs.Create, readersShare); err != nil {
+		return err
+	}
+	defer f.done()
+	return f.pin()
+}
+
+// pin opens f and keeps it open until unpin or Close. Pins are not counted.
+func (f *segmentFile) pin() error {
+	if err := f.use(); err != nil {
+		return err
+	}
+	defer f.done()
+	f.all.mu.Lock()
+	defer f.all.mu.Unlock()
+	f.setPinnedLocked(!f.closed)
+	return nil
+}
+
+func (f *segmentFile) unpin() {
+	f.all.mu.Lock()
+	defer f.all.mu.Unlock()
+	f.setPinnedLocked(false)
+}
+
+// pinSpare pins the file of a spare segment, or unpins it if pinnedAhead others are pinned.
+func (f *segmentFile) pinSpare() error {
+	f.all.mu.Lock()
+	if f.all.pinned > pinnedAhead {
+		f.setPinnedLocked(false)
+	}
+	room := f.all.pinned < pinnedAhead
+	f.all.mu.Unlock()
+	if !room {
+		return nil
+	}
+	return f.pin()
+}
+
+// Close closes f for good. Calls that are running may fail.
+func (f *segmentFile) Close() error {
+	f.all.mu.Lock()
+	defer f.all.mu.Unlock()
+	return f.closeLocked()
+}
+
+func (f *segmentFile) closeLocked() error {
+	for f.opening {
+		f.all.changed.Wait()
+	}
+	wasOpen := !f.closed && f.state.Load() > 0
+	if f.closed = true; !wasOpen {
+		return nil
+	}
+	f.all.dropLocked(f)
+	return f.file.Close()
+}
+
+// closeAll closes all files for good. They contain nothing that must last and is not fsynced, so errors do not matter.
+func (t *openFiles) closeAll() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for t.closed = true; len(t.list) > 0; {
+		_ = t.list[0].closeLocked()
+	}
+}
+
+// ReadAt implements File.
+func (f *segmentFile) ReadAt(b []byte, offset int64) (int, error) {
+	if err := f.use(); err != nil {
+		return 0, err
+	}
+	defer f.done()
+	if now := f.all.opens.Load(); f.read.Load() != now {
+		f.read.Store(now)
+	}
+	return f.file.ReadAt(b, offset)
+}
+
+// WriteAt implements File. The file stays open until the next Sync.
+func (f *segmentFile) WriteAt(b []byte, offset int64) (int, error) {
+	if err := f.use(); err != nil {
+		return 0, err
+	}
+	defer f.done()
+	defer f.dirty.Store(true) // after the write, which a Sync that is already running may not cover
+	return f.file.WriteAt(b, offset)
+}
+
+// Sync implements File.
+func (f *segmentFile) Sync() error {
+	return f.call(func(file File) error {
+		f.dirty.Store(false)
+		return file.Sync()
+	})
+}
+
+// Size implements File.
+func (f *segmentFile) Size() (size int64, err error) {
+	err = f.call(func(file File) error {
+		size, err = file.Size()
+		return err
+	})
+	return size, err
+}
+
+// Truncate implements File.
+func (f *segmentFile) Truncate(size int64) error {
+	return f.call(func(file File) error { return file.Truncate(size) })
+}
+
+// Allocate implements File.
+func (f *segmentFile) Allocate(size int64) error {
+	return f.call(func(file File) error { return file.Allocate(size) })
+}
+
+// ReadAhead implements aheadFile.
+func (f *segmentFile) ReadAhead(off, n int64) {
+	_ = f.call(func(file File) error { // the read that follows reports the error
+		if ahead, ok := file.(aheadFile); ok {
+			ahead.ReadAhead(off, n)
+		}
+		return nil
+	})
+}
+
+// WriteBack implements backFile.
+func (f *segmentFile) WriteBack(off, n int64) error {
+	return f.call(func(file File) error {
+		if back, ok := file.(backFile); ok {
+			return back.WriteBack(off, n)
+		}
+		return nil
+	})
+}
+
+func (f *segmentFile) call(do func(File) error) error {
+	if err := f.use(); err != nil {
+		return err
+	}
+	defer f.done()
+	return do(f.file)
+}
