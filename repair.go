@@ -2,10 +2,12 @@ package bourse
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"slices"
 	"strings"
 
@@ -110,6 +112,8 @@ func repair(ctx context.Context, files storage.FS, shadow func() storage.FS, dir
 	switch {
 	case err == nil && bad == 0:
 		return r, nil
+	case errors.Is(err, storage.ErrNoDescriptor) || errors.Is(err, fs.ErrPermission): // no sign of corruption
+		return fail(err)
 	case err != nil && !errors.Is(err, ErrStorage) && !errors.Is(err, ErrForeignDir): // a damaged FORMAT file reads as foreign
 		return fail(err)
 	}
@@ -163,7 +167,7 @@ func (r *RepairReport) look(ctx context.Context, files storage.FS, dir string) (
 			switch {
 			case err == nil:
 				r.Messages++
-			case m == nil:
+			case m == nil || errors.Is(err, storage.ErrNoDescriptor):
 				return bad, err
 			default:
 				bad++
@@ -266,11 +270,17 @@ func (r *RepairReport) salvage(ctx context.Context, files storage.FS, dir string
 // discard removes the messages that cannot be read, so that they are not reported again.
 func (r *RepairReport) discard(ctx context.Context, s *machine.Salvager, log *storage.Log) error {
 	reader := shard{log: &localShard{e: &localEngine{store: log}}}
+	var unopened error // a file could not be opened, which says nothing about the message
 	s.Discard(func(m *machine.Item) error {
-		if ctx.Err() != nil {
+		if ctx.Err() != nil || unopened != nil {
 			return nil // discard returns this error below
 		}
-		return reader.read(nil, m.Entry.Ref, m.Entry.Part, m.Entry.Size, new(Delivery))
+		err := reader.read(nil, m.Entry.Ref, m.Entry.Part, m.Entry.Size, new(Delivery))
+		if path, ok := errors.AsType[*fs.PathError](err); ok && path.Op == "open" || errors.Is(err, storage.ErrNoDescriptor) {
+			unopened = err
+			return nil
+		}
+		return err
 	}, func(queue string, m *machine.Item) {
 		d := log.DamageAt(storage.Position(m.Entry.Ref))
 		loss := RepairLoss{File: d.File, Offset: d.Offset}
@@ -281,7 +291,7 @@ func (r *RepairReport) discard(ctx context.Context, s *machine.Salvager, log *st
 		}
 		r.Losses = append(r.Losses, loss)
 	}, func(ref Ref) { log.Free(storage.Position(ref)) })
-	return ctx.Err()
+	return cmp.Or(ctx.Err(), unopened)
 }
 
 // idIn is the id of the message in a command, or in part of one; empty if it cannot be read.

@@ -727,7 +727,7 @@ func TestRepairAgainAfterPowerCut(t *testing.T) {
 	}
 }
 
-// A checkpoint that cannot be opened now is no damaged one.
+// A checkpoint that cannot be opened now is not corrupt.
 func TestRepairWithoutDescriptors(t *testing.T) {
 	disk, bodies := moved(t)
 	b := open(t, bourse.Options{Engine: onFS(t, disk)})
