@@ -98,6 +98,9 @@ func (n *Node) openStore(opts raftlog.Options) (err error) {
 	if hasLibraryStore(dir) {
 		return nil
 	}
+	if err := checkLinks(dir); err != nil {
+		return storeError(err)
+	}
 	begun, path := exists(dir, libraryFile), filepath.Join(dir, logFolder)
 	missing := storeError(&storage.CorruptError{File: path, Wanted: "the log of the node", Found: "none"})
 	if begun && !exists(path) {
@@ -110,7 +113,7 @@ func (n *Node) openStore(opts raftlog.Options) (err error) {
 	opts.Root, opts.Storage.Logger, opts.Damaged = filepath.Join(dir, host), n.cfg.Logger, n.damaged
 	opts.Acked, opts.Storage.CacheBytes = n.transport.catchUps.acked, n.cfg.CacheBytes
 	opts.Storage.Soon = func(again func()) { time.AfterFunc(time.Second, again) }
-	if n.store, err = raftlog.Open(path, opts); err != nil {
+	if n.store, err = openLog(dir, opts); err != nil {
 		return storeError(err)
 	}
 	r := wire.NewReader(n.store.Node())
@@ -128,6 +131,18 @@ func (n *Node) openStore(opts raftlog.Options) (err error) {
 		n.unverified, err = verify(n.store.Verify(), verifyAtStart, func() bool { return false })
 	}
 	return storeError(err)
+}
+
+// openLog opens the log in the directory of a node, and creates both if necessary.
+func openLog(dir string, opts raftlog.Options) (*raftlog.Store, error) {
+	path := filepath.Join(dir, logFolder)
+	if exists(dir) && !exists(path) { // package storage would not pass on every kind of group access
+		_ = syncDir(filepath.Dir(dir)) // a process that was killed may have made dir; one that this user cannot list is older
+		if err := mkdirAll(path); err != nil {
+			return nil, err
+		}
+	}
+	return raftlog.Open(path, opts)
 }
 
 const (
@@ -185,11 +200,11 @@ func (n *Node) damaged(err error) {
 }
 
 func markDamaged(dir, why string) error {
-	f, err := os.OpenFile(filepath.Join(dir, damagedFile), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	f, err := createFile(filepath.Join(dir, damagedFile))
 	if err != nil {
 		return err
 	}
-	_, err = f.WriteString(why)
+	_, err = f.WriteAt([]byte(why), 0)
 	return cmp.Or(err, f.Sync(), f.Close(), syncDir(dir))
 }
 

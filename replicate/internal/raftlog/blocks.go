@@ -3,6 +3,8 @@ package raftlog
 import (
 	"errors"
 	"slices"
+	"syscall"
+	"time"
 
 	"github.com/lni/dragonboat/v4/raftio"
 	pb "github.com/lni/dragonboat/v4/raftpb"
@@ -109,9 +111,20 @@ func (s *Store) HoldSnapshot(id raftio.NodeInfo) (blocks []Block, index uint64, 
 	return g.snapshot.blocks, g.snapshot.index, g.snapshot.refers
 }
 
-// Read appends the record of a block to dst. Its errors are those of storage.Log.Read.
+// The Raft library ends the process if it cannot read an entry. So a read waits this long for a file descriptor.
+const (
+	descriptorWait  = 30 * time.Second
+	descriptorPause = 10 * time.Millisecond
+)
+
+// Read appends the record of a block to dst. Its errors are those of storage.Log.Read. If the process has no file descriptor left, it
+// retries for up to 30 seconds.
 func (s *Store) Read(b Block, dst []byte) ([]byte, error) {
 	dst, err := s.log.Read(b.Pos, int(b.Size), dst)
+	for left := descriptorWait; left > 0 && (errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)); left -= descriptorPause {
+		<-time.After(descriptorPause)
+		dst, err = s.log.Read(b.Pos, int(b.Size), dst)
+	}
 	if _, damaged := errors.AsType[*storage.CorruptError](err); damaged && s.opts.Damaged != nil {
 		s.opts.Damaged(err)
 	}
