@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -18,13 +17,10 @@ func compact(ctx context.Context, dir string, _ options, out io.Writer) (int, er
 	}
 	status, err := open(ctx, dir, bourse.LocalOptions{}, func(ctx context.Context, b *bourse.Broker) (int, error) {
 		err := b.Compact(ctx)
-		switch {
-		case err == nil:
-			return well, nil
-		case errors.Is(err, bourse.ErrStorage):
-			return damaged, err // everything that could be copied was copied
+		if err != nil {
+			return statusOf(err), err // after corruption, everything that could be copied was copied
 		}
-		return unknown, err
+		return well, nil
 	})
 	if err != nil {
 		return status, err

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"syscall"
 
 	"github.com/boursemq/bourse"
 )
@@ -58,10 +59,7 @@ func backup(args []string, errs io.Writer) int {
 			return well, nil
 		}
 		_ = os.Remove(temp) // it is incomplete, or gone already
-		if errors.Is(err, bourse.ErrStorage) {
-			return damaged, err
-		}
-		return unknown, err
+		return statusOf(err), err
 	})
 	if err != nil {
 		failed(errs, "backup", err)
@@ -83,10 +81,22 @@ func restore(args []string, errs io.Writer) int {
 		return well
 	}
 	failed(errs, "restore", err)
-	if errors.Is(err, bourse.ErrStorage) && !errors.Is(err, fs.ErrExist) {
+	return statusOf(err)
+}
+
+// statusOf returns the exit status for an error. A lack of permission or of file descriptors, or a directory that is not empty, says
+// nothing about the data.
+func statusOf(err error) int {
+	unrelated := errors.Is(err, fs.ErrPermission) || noDescriptor(err) || errors.Is(err, fs.ErrExist)
+	if errors.Is(err, bourse.ErrStorage) && !unrelated {
 		return damaged
 	}
 	return unknown
+}
+
+// noDescriptor reports whether err means that the process or the system has no file descriptor left.
+func noDescriptor(err error) bool {
+	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
 // syncDir makes the names in dir durable.
