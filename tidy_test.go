@@ -94,6 +94,7 @@ var layout = map[string]struct {
 	"internal/logging":    {tests: testModules},
 	"internal/zones":      {tests: testModules},
 	"internal/citest":     {},
+	"internal/crossvet":   {imports: []string{"golang.org/x/tools"}}, // a module of its own
 	"internal/sim":        {tests: testModules},
 	"internal/patience":   {imports: testModules},
 	"internal/enginetest": {imports: append([]string{".", "storage", "internal/wire", "internal/invariant"}, testModules...)},

@@ -176,6 +176,7 @@ func TestScheduler(t *testing.T) {
 		{"a step waits for the one that it follows", `step a cpu - "" true; step b wait - a true; run_steps`, false, `a: passed.*\n=== b: started`},
 		{"a step ends at its first failing command", `f() { false; true; }; step a cpu - "" f; step b cpu - a true; run_steps`, true, "not started: b\n=== FAILED: a"},
 		{"only a download can be refused", `step a cpu - "" exit 75; run_steps`, true, "FAILED: a"},
+		{"a step needs each of its modules", `step get wait m "" exit 75; download_of[m]=get; step a cpu "l m" "" false; run_steps a`, false, "NOT RUN.*: get a\n$"},
 		{"an unknown step is an error", `step a cpu - "" true; run_steps a b`, true, "there is no step b"},
 	} {
 		out, err := r.run(nil, prelude+c.script)
