@@ -156,7 +156,7 @@ func (r *RepairReport) look(ctx context.Context, files storage.FS, dir string) (
 	if err != nil {
 		return 0, err
 	}
-	b, err := NewBroker(ctx, Options{Engine: e})
+	b, err := NewBroker(ctx, Options{Engine: e, ScheduleWait: MaxDelay}) // runs of schedules are left to the program
 	if err != nil {
 		return 0, err
 	}

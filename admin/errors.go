@@ -41,6 +41,7 @@ var apiErrorTypes = []struct {
 	{"invalid", http.StatusBadRequest, bourse.ErrInvalid},
 	{"read_only", http.StatusForbidden, nil},
 	{"cross_origin", http.StatusForbidden, nil},
+	{"unroutable", http.StatusUnprocessableEntity, bourse.ErrUnroutable}, // first: a mandatory job matches ErrNotFound too
 	{"not_found", http.StatusNotFound, bourse.ErrNotFound},
 	{"no_exchange", http.StatusNotFound, bourse.ErrNoExchange},
 	{"no_route", http.StatusNotFound, nil},
@@ -55,7 +56,6 @@ var apiErrorTypes = []struct {
 	{"queue_full", http.StatusConflict, bourse.ErrQueueFull},
 	{"queue_gone", http.StatusGone, bourse.ErrQueueGone},
 	{"too_large", http.StatusRequestEntityTooLarge, nil},
-	{"unroutable", http.StatusUnprocessableEntity, bourse.ErrUnroutable},
 	{"disk_full", http.StatusInsufficientStorage, bourse.ErrDiskFull},
 	{"storage", http.StatusInternalServerError, bourse.ErrStorage},
 	{"closed", http.StatusServiceUnavailable, bourse.ErrClosed},

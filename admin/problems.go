@@ -51,6 +51,7 @@ const (
 	problemDying
 	problemQueueFull
 	problemScheduleWaiting
+	problemScheduleUnroutable
 	problemNoConsumers // the first that is only a warning
 	problemAtPrefetch
 	problemPaused
@@ -58,8 +59,8 @@ const (
 )
 
 var problemKindsInJSON = []string{
-	"disk_full", "memory_full", "no_leader", "dead_letters", "dying", "queue_full", "schedule_waiting", "no_consumers", "at_prefetch",
-	"paused", "unroutable",
+	"disk_full", "memory_full", "no_leader", "dead_letters", "dying", "queue_full", "schedule_waiting", "schedule_unroutable",
+	"no_consumers", "at_prefetch", "paused", "unroutable",
 }
 
 func (k problemKind) MarshalText() ([]byte, error) { return []byte(problemKindsInJSON[k]), nil }
@@ -194,6 +195,10 @@ func (s *snapshot) brokerProblems(add func(problemJSON)) {
 		if f.Waiting != "" {
 			text := fmt.Sprintf("Schedule %q cannot fire: %s.", f.Name, f.Waiting)
 			add(problemJSON{Kind: problemScheduleWaiting, Schedule: f.Name, Text: text})
+		}
+		if f.NoRoute != "" {
+			text := fmt.Sprintf("Schedule %q reaches no queue, so its runs are dropped: %s.", f.Name, f.NoRoute)
+			add(problemJSON{Kind: problemScheduleUnroutable, Schedule: f.Name, Count: int64(f.Unroutable), Text: text})
 		}
 	}
 	if n := int64(st.Unroutable); n > 0 {

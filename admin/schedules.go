@@ -16,6 +16,8 @@ type scheduleJSON struct {
 	Skipped    uint64               `json:"skipped"`
 	Unroutable uint64               `json:"unroutable"`
 	Waiting    string               `json:"waiting,omitempty"`
+	NoRoute    string               `json:"no_route,omitempty"`
+	Held       bool                 `json:"held,omitempty"`
 }
 
 type scheduleSettingsJSON struct {
@@ -43,6 +45,7 @@ func (s *server) schedulesToJSON(keep func(bourse.Schedule) bool) []scheduleJSON
 		f := figures[d.Name]
 		list = append(list, scheduleJSON{
 			d.Name, scheduleSettingsToJSON(d), timeJSON(f.Next), timeJSON(f.Last), f.Fired, f.Skipped, f.Unroutable, f.Waiting,
+			f.NoRoute, f.Held,
 		})
 	}
 	return list

@@ -162,8 +162,8 @@ var errorTypes = []struct {
 	name string
 }{
 	{bourse.ErrAborted, "aborted"}, // before ErrStaleDelivery, which comes with it
-	{bourse.ErrUnknownOutcome, "unknown_outcome"}, {bourse.ErrInvalid, "invalid"}, {bourse.ErrNotFound, "not_found"},
-	{bourse.ErrNoExchange, "no_exchange"}, {bourse.ErrUnroutable, "unroutable"}, {bourse.ErrQueueFull, "queue_full"},
+	{bourse.ErrUnknownOutcome, "unknown_outcome"}, {bourse.ErrInvalid, "invalid"}, {bourse.ErrUnroutable, "unroutable"},
+	{bourse.ErrNotFound, "not_found"}, {bourse.ErrNoExchange, "no_exchange"}, {bourse.ErrQueueFull, "queue_full"},
 	{bourse.ErrMemoryFull, "memory_full"}, {bourse.ErrDiskFull, "disk_full"}, {bourse.ErrQueueGone, "queue_gone"},
 	{bourse.ErrStaleDelivery, "stale_delivery"}, {bourse.ErrUnknownDelivery, "unknown_delivery"}, {bourse.ErrAutoAck, "auto_ack"},
 	{bourse.ErrNotAtomic, "not_atomic"}, {bourse.ErrTooMany, "too_many"}, {bourse.ErrNoQuorum, "no_quorum"},

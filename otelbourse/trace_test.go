@@ -191,6 +191,25 @@ func TestEnqueueAndPublishAsync(t *testing.T) {
 	})
 }
 
+func TestJobWithoutItsQueue(t *testing.T) {
+	run(t, otelbourse.Options{}, func(t *traced) {
+		m, err := bourse.Kind[int]{Name: "n", Queue: "none"}.Message(1)
+		require.NoError(t, err)
+		for _, row := range []struct {
+			mandatory bool
+			errorType string
+		}{{false, "not_found"}, {true, "unroutable"}} {
+			m.Mandatory = row.mandatory
+			require.ErrorIs(t, t.b.Publish(t.ctx, m), bourse.ErrNotFound)
+			require.Equal(t, row.errorType, attributes(t.spans("send")[0])["error.type"])
+		}
+		m.Mandatory = false
+		require.ErrorIs(t, t.b.PublishAsync(t.ctx, m).Wait(t.ctx), bourse.ErrNotFound)
+		require.ErrorIs(t, t.b.PublishBatch(t.ctx, []bourse.Message{m}), bourse.ErrNotFound)
+		require.ErrorIs(t, t.b.PublishAtomic(t.ctx, []bourse.Message{m}), bourse.ErrNotFound)
+	})
+}
+
 func TestFailedSends(t *testing.T) {
 	run(t, otelbourse.Options{}, func(t *traced) {
 		m := bourse.Message{RoutingKey: "none", Mandatory: true}

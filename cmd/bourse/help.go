@@ -59,7 +59,7 @@ const atHelp = `  -at ADDRESS    in place of DIR, a running program that serves 
   -json          JSON for scripts, in place of a table
 
 A command that only looks leaves DIR as it is. One that changes something opens DIR as a broker does, so what is due
-happens: schedules fire, and messages and unused queues expire.
+happens: messages and unused queues expire. Schedules do not run; their runs stay due for the program.
 `
 
 // verbNamed returns the zero verb if there is no such command.

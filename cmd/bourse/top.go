@@ -42,8 +42,9 @@ type picture struct {
 	}] `json:"overview"`
 	Queues    []kept[queueRow] `json:"queues"`
 	Schedules []kept[struct {
-		Name, Next     string
-		Fired, Skipped uint64
+		Name, Next                 string
+		Fired, Skipped, Unroutable uint64
+		NoRoute                    string `json:"no_route"`
 	}] `json:"schedules,omitzero"`
 }
 
@@ -121,8 +122,9 @@ func overview(c *call) error {
 		}
 		err = first(err, t.flush())
 		for _, s := range p.Schedules {
-			err = first(err, c.say("schedule %s: next %s, fired %d, skipped %d", plain(s.v.Name), cmp.Or(s.v.Next, "never"), s.v.Fired,
-				s.v.Skipped))
+			err = first(err, c.say("%s", scheduleLine(cmp.Or(s.v.Next, "never"), bourse.ScheduleStats{
+				Name: s.v.Name, Fired: s.v.Fired, Skipped: s.v.Skipped, Unroutable: s.v.Unroutable, NoRoute: s.v.NoRoute,
+			})))
 		}
 		return err
 	})

@@ -30,6 +30,7 @@ export const kinds = {
     advice: (p) => `It is at its limit with ${plural(p.count, "message")}.`,
   },
   schedule_waiting: { label: "schedule waits", title: (p) => ["The schedule ", text(p.schedule), " cannot fire"] },
+  schedule_unroutable: { label: "schedule unroutable", title: (p) => ["The schedule ", text(p.schedule), " reaches no queue"] },
   no_consumers: { label: "no consumer", title: (p, queue) => [queue, " has no consumer"], advice: waiting },
   at_prefetch: {
     label: "at prefetch", title: (p, queue) => ["The consumers of ", queue, " are at their prefetch"], advice: waiting, tab: "consumers",
@@ -42,7 +43,7 @@ export const problemBadges = (queue) => queue.problems.map((kind) => badge(kinds
 
 function placeOf({ kind, queue }) {
   if (queue) return href("queue", { name: queue, tab: kinds[kind]?.tab, state: kind === "dying" ? "dying" : null });
-  const view = { no_leader: "cluster", schedule_waiting: "schedules", unroutable: "exchanges" }[kind];
+  const view = { no_leader: "cluster", schedule_waiting: "schedules", schedule_unroutable: "schedules", unroutable: "exchanges" }[kind];
   return view ? href(view) : href("queues", { sort: "bytes" });
 }
 

@@ -28,8 +28,9 @@ function scheduleTable(schedules, now) {
     (exchange ? [exchangeLink(exchange), " ", h("small", null, text(routing_key))] : queueLink(routing_key));
   return table(schedules, (s) => s.name, [
     { label: "Schedule", style: "main", cell: (s) => [
-      h("span.named", null, text(s.name), s.waiting && badge("cannot fire", "error")),
-      s.waiting && h("small", null, text(s.waiting)),
+      h("span.named", null, text(s.name), s.waiting && badge("cannot fire", "error"), s.no_route && badge("reaches no queue", "error"),
+        s.held && badge("waits to be declared", "warning")),
+      (s.waiting || s.no_route) && h("small", null, text(s.waiting || s.no_route)),
     ] },
     { label: "When", style: "lines", cell: (s) => when(s.settings) },
     { label: "To", style: "lines", cell: (s) => target(s.settings.message) },
