@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -82,6 +83,14 @@ func TestDefinitionsSmallFilesCannotGrow(t *testing.T) {
 		_, allocated, err := readMeasured(`{"policies":[` + numbered(policy, 3) + `]}`)
 		require.Less(t, allocated, uint64(8<<20), "each pattern compiles to 500,000 instructions")
 		require.ErrorContains(t, err, "makes the policies too large")
+	})
+	t.Run("anchored patterns", func(t *testing.T) {
+		pattern := "^" + strings.ReplaceAll(numbered(`\\x{1#}?`, 300), ",", "") + "(q|r)$"
+		d, allocated, err := readMeasured(`{"queues":[{"name":"q"},{"name":"aq"}],"policies":[{"name":"p","pattern":"` + pattern + `",` +
+			`"definition":{"message-ttl":1}}]}`)
+		require.NoError(t, err)
+		require.Less(t, allocated, uint64(4<<20))
+		require.Equal(t, []bourse.Declaration{bourse.Queue{Name: "q", TTL: time.Millisecond}, bourse.Queue{Name: "aq"}}, d.Declarations)
 	})
 	t.Run("ordinary patterns", func(t *testing.T) {
 		const policy = `{"name":"#","pattern":"^tenant-#\\.(orders|mail)\\..*$","definition":{"max-length":1,"message-ttl":1}}`

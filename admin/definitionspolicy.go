@@ -219,7 +219,11 @@ func rabbitPattern(pattern string, size *int) (func(string) bool, error) {
 		expr = rabbitBytewise(expr)
 		if tree, err := syntax.Parse(expr, syntax.Perl); err == nil {
 			const overhead = 16 // of a compiled pattern, however short
-			*size += overhead + patternSize(tree)
+			own := patternSize(tree)
+			if *size += overhead + own; own > 100 {
+				// For a program that starts with ^, package regexp also builds a one-pass matcher, whose size can be quadratic.
+				expr = "()" + expr
+			}
 		}
 		if *size > maxPolicySize {
 			failed = errors.New("it is too large")
