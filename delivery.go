@@ -50,6 +50,7 @@ type settlement struct {
 	deadline atomic.Int64 // an instant
 	slot     machine.SlotID
 	state    atomic.Uint32
+	left     atomic.Bool            // its credit no longer counts it, see leave
 	limit    *timeLimit             // of the handler that processes it; nil: none. Set before the handler runs
 	id       string                 // of the message; the receiver may change that in the delivery
 	result   atomic.Pointer[string] // see SetResult; nil: none
@@ -105,6 +106,10 @@ func (l *settlement) Frees() bool { return true }
 // Done implements Proposal.
 func (l *settlement) Done(a Answer, err error) {
 	l.sub.returned(l.tag)
+	if err != nil {
+		l.stay()
+	}
+	l.sub.credit.answered()
 	if l.awaited != nil {
 		l.awaited.outcome <- settled{a.Code, err}
 	}
@@ -112,6 +117,19 @@ func (l *settlement) Done(a Answer, err error) {
 
 // propose sends the verdict to the log. The caller must have changed the state to settled.
 func (l *settlement) propose(v machine.Verdict, pause time.Duration, note string, awaited *answer) error {
+	var patience context.Context
+	if awaited != nil {
+		patience = awaited.ctx
+	}
+	l.leave(patience)
+	err := l.send(v, pause, note, awaited)
+	if err != nil {
+		l.stay()
+	}
+	return err
+}
+
+func (l *settlement) send(v machine.Verdict, pause time.Duration, note string, awaited *answer) error {
 	if l.result.Load() != nil {
 		l.spareDisk()
 	}
@@ -399,10 +417,19 @@ func checkPause(field string, d time.Duration) error {
 
 // acks are the unwritten acks of a subscription. The zero value is ready for use.
 type acks struct {
-	mu   sync.Mutex // guards below, and the records; leaf lock
-	open *ackRecord // proposed and not written yet; nil: none
-	room int        // bytes for acks in the next record
-	idle []*ackRecord
+	mu     sync.Mutex // guards below, and the records; leaf lock
+	open   *ackRecord // proposed and not written yet; nil: none
+	room   int        // bytes for acks in the next record
+	idle   []*ackRecord
+	fences uint64 // calls of fence
+}
+
+// fence puts later acks into the log behind all that was proposed so far.
+func (a *acks) fence() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.open = nil
+	a.fences++
 }
 
 const (
@@ -443,7 +470,7 @@ func (s *Subscription) ackLate(log *localShard, tag uint64, slot machine.SlotID)
 		a.open, a.room = nil, min(4*r.room, machine.MostAckRoom)
 	}
 	r := a.takeLocked(s)
-	turn := r.turn
+	turn, fences := r.turn, a.fences
 	r.add(tag, slot) // one fits
 	a.mu.Unlock()
 	err := log.Propose(r)
@@ -452,7 +479,7 @@ func (s *Subscription) ackLate(log *localShard, tag uint64, slot machine.SlotID)
 	switch {
 	case err != nil:
 		a.putLocked(r)
-	case r.turn == turn && r.open: // otherwise it has been written, and perhaps used again
+	case r.turn == turn && r.open && a.fences == fences: // otherwise it may have been written, and used again
 		a.open = r
 	}
 	return err
@@ -508,6 +535,7 @@ func (r *ackRecord) Done(Answer, error) {
 			r.sub.returned(tag)
 		}
 	}
+	r.sub.credit.answered()
 	a := &r.sub.acks
 	a.mu.Lock()
 	defer a.mu.Unlock()

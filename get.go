@@ -173,7 +173,7 @@ func (b *Broker) puller(ctx context.Context, def machine.QueueDef, shard *shard)
 	if s != nil {
 		return s, nil
 	}
-	s, err := b.attach(ctx, def, shard, 0, 0, make(chan struct{}, 1))
+	s, err := b.attach(ctx, def, shard, 0, 0, make(chan struct{}, 1), nil)
 	if err != nil {
 		return nil, err
 	}

@@ -103,6 +103,7 @@ func (s *Subscription) recalled(from uint64, cut bool) {
 	if cut {
 		s.cut.Store(true)
 	}
+	s.credit.resend()
 }
 
 // regain asks for the full prefetch again, if it was reduced. Next calls it when it finds nothing, which means that the

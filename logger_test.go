@@ -167,11 +167,11 @@ func TestUselessWorkIsTold(t *testing.T) {
 			run, stop := context.WithCancel(ctx)
 			defer stop()
 			require.NoError(t, b.Work(run, queue, func(_ context.Context, d *bourse.Delivery) error {
-				if d.Deliveries == 3 {
+				if d.Failures == 2 {
 					stop()
 					return nil
 				}
-				return h(d.Deliveries)
+				return h(d.Failures + 1)
 			}, bourse.WorkOptions{}))
 		}
 		work("nil", func(int) error {

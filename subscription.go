@@ -54,10 +54,11 @@ type Subscription struct {
 	acks     acks     // acks that are on their way into the log
 	verdicts verdicts // all verdicts that are, those on transient messages too
 
-	outer *Subscription // set if this is the part of outer for the transient messages of the queue; else nil
-	lane  *lane         // set if this belongs to a Work, before its first delivery is taken; else nil
-	once  sync.Once     // of Close
-	err   error         // of that Close; written by once
+	outer  *Subscription // set if this is the part of outer for the transient messages of the queue; else nil
+	lane   *lane         // set if this belongs to a Work, before its first delivery is taken; else nil
+	credit *credit       // set if that Work has a pool, which then changes the prefetch of the consumer; else nil
+	once   sync.Once     // of Close
+	err    error         // of that Close; written by once
 
 	handed  atomic.Uint64         // highest tag that Next has returned
 	region  atomic.Uint64         // where in the log the last message was that was read
@@ -124,11 +125,11 @@ func lentBy(e *machine.Effect, ahead instant) lent {
 // the prefetch. Errors: ErrNotFound, ErrLocked, ErrTooMany (a queue can have 1,000 consumers), an *InvalidError,
 // ErrClosed, ErrStorage, ErrNotLeader or ctx.Err(). Of a queue with Shards it takes one shard, see ShardName.
 func (b *Broker) Subscribe(ctx context.Context, queue string, opts SubscribeOptions) (*Subscription, error) {
-	return b.subscribe(ctx, queue, opts, make(chan struct{}, 1))
+	return b.subscribe(ctx, queue, opts, make(chan struct{}, 1), nil)
 }
 
-// subscribe is Subscribe with this Subscription.signal, which the subscriptions of one Work share.
-func (b *Broker) subscribe(ctx context.Context, queue string, opts SubscribeOptions, signal chan struct{}) (*Subscription, error) {
+// subscribe is Subscribe with this Subscription.signal, which the subscriptions of one Work share. p may be nil.
+func (b *Broker) subscribe(ctx context.Context, queue string, opts SubscribeOptions, signal chan struct{}, p *pool) (*Subscription, error) {
 	if opts.Prefetch < 0 || opts.Prefetch > MaxPrefetch {
 		return nil, errorf("subscribe to %.255q: %w", queue,
 			&InvalidError{Field: "SubscribeOptions.Prefetch", Reason: fmt.Sprintf("%d, must be 0 to %d", opts.Prefetch, MaxPrefetch)})
@@ -144,7 +145,7 @@ func (b *Broker) subscribe(ctx context.Context, queue string, opts SubscribeOpti
 	def, shard, err := b.find(ctx, queue, 0)
 	var s *Subscription
 	for again := err == nil; again; again = errors.Is(err, ErrNotFound) && b.replaced(ctx, &def, &shard) {
-		s, err = b.attach(ctx, def, shard, int32(opts.Prefetch), int32(opts.Priority), signal)
+		s, err = b.attach(ctx, def, shard, int32(opts.Prefetch), int32(opts.Priority), signal, p)
 	}
 	if err != nil {
 		return nil, errorf("subscribe to %.255q: %w", queue, err)
@@ -168,7 +169,7 @@ func attachment(d *machine.QueueDef) durability {
 // attach registers a subscription here and then in the log, in this order because deliveries may come before the
 // answer.
 func (b *Broker) attach(
-	ctx context.Context, def machine.QueueDef, shard *shard, prefetch, priority int32, signal chan struct{},
+	ctx context.Context, def machine.QueueDef, shard *shard, prefetch, priority int32, signal chan struct{}, p *pool,
 ) (*Subscription, error) {
 	if err := shard.serves(ctx); errors.Is(err, ErrQueueGone) {
 		return nil, ErrNotFound
@@ -183,10 +184,11 @@ func (b *Broker) attach(
 		b: b, shard: shard, queue: def, id: id, signal: signal,
 		done: make(chan struct{}), prefetch: prefetch, priority: priority, alarm: machine.Never, verdicts: newVerdicts(),
 	}
+	s.credit = p.newCredit(s)
 	shard.register(s)
 	shard.pace(b.now())
 	answer, err := shard.call(ctx, attachment(&def), func(dst []byte, at instant) []byte {
-		return machine.Attach{Queue: def.ID, Consumer: s.id, Prefetch: prefetch, Priority: priority}.AppendTo(dst, at)
+		return machine.Attach{Queue: def.ID, Consumer: s.id, Prefetch: s.firstPrefetch(), Priority: priority}.AppendTo(dst, at)
 	})
 	if err == nil {
 		switch answer.Code {
@@ -245,6 +247,7 @@ func (s *Subscription) keepOnly(held map[uint64]bool) {
 	defer s.mu.Unlock()
 	s.buffer = slices.DeleteFunc(s.buffer[s.first:], func(l lent) bool { return !held[l.tag] })
 	s.first = 0
+	s.credit.doubt()
 	for tag := range held {
 		if tag >= s.leaving {
 			return
@@ -257,6 +260,7 @@ func (s *Subscription) keepOnly(held map[uint64]bool) {
 func (s *Subscription) withdraw(tag uint64) {
 	if !s.withdrawn(tag) {
 		s.returned(tag)
+		s.credit.doubt()
 	}
 }
 
@@ -323,6 +327,22 @@ func (s *Subscription) pop(dst []lent, limit int) ([]lent, error) {
 		s.wake() // there is more, for another goroutine
 	}
 	return dst, nil
+}
+
+// buffered returns how many deliveries wait in the buffer of this consumer.
+func (s *Subscription) buffered() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.buffer) - s.first
+}
+
+// popAll takes all deliveries from the buffer of this consumer alone, and appends them to dst.
+func (s *Subscription) popAll(dst []lent) []lent {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	dst = append(dst, s.buffer[s.first:]...)
+	s.buffer, s.first = s.buffer[:0], 0
+	return dst
 }
 
 // putBack returns deliveries to the buffer that were popped and not given to the caller. They need not come before all

@@ -125,6 +125,7 @@ func (s *Subscription) pause() {
 
 // shut is pause for one consumer: that of the queue, or that of its transient part.
 func (s *Subscription) shut() {
+	s.credit.close()
 	// An error means that nothing is sent any more in any case.
 	_, _ = s.shard.call(s.b.members.lifetime(s.id), lazily, func(dst []byte, at instant) []byte {
 		return machine.Attach{Queue: s.queue.ID, Consumer: s.id}.AppendTo(dst, at)
@@ -236,6 +237,7 @@ func (s *Subscription) close() error {
 	j := s.merged.Load()
 	s.mu.Unlock()
 	s.wake()
+	s.credit.close()
 	s.verdicts.wait()
 	if stopped != nil {
 		<-stopped // as there

@@ -246,6 +246,8 @@ func (b *Broker) noTransientMessages(ds []machine.Declaration) error {
 // can get them. The reverse would need the log, so it is not done: while a consumer processes transient messages,
 // durable ones up to its prefetch may wait for it.
 //
+// A pool does none of this: it takes from both buffers itself, and gives each consumer its own credit.
+//
 // Invariants, where Subscription.mu is free:
 //
 //  1. shown has the unsettled deliveries of both consumers that are not in a buffer. It may contain some that have
@@ -255,6 +257,7 @@ func (b *Broker) noTransientMessages(ds []machine.Declaration) error {
 type merge struct {
 	part     *Subscription // the consumer in the transient part; fixed
 	prefetch int
+	attached atomic.Bool // the transient part knows its consumer
 
 	order invariant.Mutex // held while part is opened or shut; taken before Subscription.mu
 
@@ -283,6 +286,9 @@ func (s *Subscription) mergeWith(transient *shard) {
 		b: s.b, shard: transient, queue: s.queue, id: transient.newConsumer(), prefetch: s.prefetch, priority: s.priority,
 		outer: s, signal: s.signal, done: make(chan struct{}), alarm: machine.Never, verdicts: newVerdicts(),
 	}
+	if s.credit != nil {
+		part.credit = s.credit.p.newCredit(part)
+	}
 	j := &merge{part: part, prefetch: int(s.prefetch), shown: make(map[shownLoan]uint64)}
 	transient.register(part) // before Drain can ask for its unacked deliveries
 	if !s.connect(j) {
@@ -291,8 +297,10 @@ func (s *Subscription) mergeWith(transient *shard) {
 	}
 	// An error means that the transient part is being closed, and the part with it.
 	_, _ = transient.call(context.Background(), lazily, func(dst []byte, at instant) []byte {
-		return machine.Attach{Queue: s.queue.ID, Consumer: part.id, Prefetch: s.prefetch, Priority: s.priority}.AppendTo(dst, at)
+		return machine.Attach{Queue: s.queue.ID, Consumer: part.id, Prefetch: s.firstPrefetch(), Priority: s.priority}.AppendTo(dst, at)
 	})
+	j.attached.Store(true)
+	s.wake()
 	s.mu.Lock()
 	closed := s.ended != nil
 	s.mu.Unlock()
@@ -475,6 +483,9 @@ func (s *Subscription) upToMerged(j *merge, tag uint64) (own uint64, beside *ack
 // other consumers, and starts it again later. It is called before and after deliveries are taken, without the lock of a
 // shard.
 func (s *Subscription) balance(j *merge) {
+	if s.credit != nil {
+		return // the pool sets both prefetches
+	}
 	j.order.Lock()
 	defer j.order.Unlock()
 	s.mu.Lock()
@@ -510,6 +521,9 @@ func (s *Subscription) giveBack() {
 	s.mu.Unlock()
 	for i := range rest {
 		c := machine.Settle{Queue: s.queue.ID, Consumer: s.id, Tag: rest[i].tag, Slot: rest[i].slot, Verdict: machine.VerdictRelease}
+		if s.credit != nil {
+			c.Pause = machine.NotStarted
+		}
 		if i%1024 == 1023 { // so that others get into the log
 			_, _ = s.shard.call(s.b.members.lifetime(s.id), lazily, c.AppendTo)
 		} else {

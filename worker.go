@@ -35,15 +35,18 @@ type Handler func(ctx context.Context, d *Delivery) error
 
 // WorkOptions are the options of a Work.
 //
-// If Prefetch is higher than Concurrency a handler need not wait for its next message, which takes some 50 µs. That
-// matters if handlers are about as fast. The price: if the process dies each message that it held has failed once,
-// including those that no handler had begun. A Work that stops returns those at once, without a failure.
+// Without a Prefetch a queue delivers only to a free handler. So Rate, TTL, Pause, priorities and all other rules of the
+// queue apply to a message until its handler starts, and if the process dies only the running jobs count a failure. A
+// message that arrives when no handler is free after all is requeued at once: that counts in Delivery.Deliveries, and is
+// no failure.
 //
-// Messages that have waited for a handler for two thirds of Queue.AckDeadline go back to the queue without a failure,
-// and another consumer may get them. So a slow job costs the messages behind it no retry.
+// With a Prefetch higher than Concurrency a handler need not wait for its next message, which takes some 50 µs. That
+// matters if handlers are about as fast. The price: prefetched messages are unacked, so those rules no longer apply to
+// them, and if the process dies each has failed once. They are requeued without a failure when the Work stops, or when
+// they have waited for two thirds of Queue.AckDeadline. So a slow job costs the messages behind it no retry.
 type WorkOptions struct {
 	Concurrency int // handlers that run at the same time; default 1, at most MaxPrefetch
-	Prefetch    int // default Concurrency, which is also the minimum; at most MaxPrefetch
+	Prefetch    int // unacked messages of each queue or shard, from Concurrency to MaxPrefetch; default: see above
 	Priority    int // as SubscribeOptions.Priority
 	// Timeout is how long a handler may run before its ctx ends. Default: until the deadline of the delivery. A
 	// Message.Timeout overrides it. The handler has at least a third of Queue.AckDeadline after either timeout to clean
@@ -243,11 +246,12 @@ type assignment struct {
 	h      Handler
 	opts   WorkOptions // with defaults
 	once   bool        // WorkOne
+	pooled bool        // the default prefetch, and not WorkOne
 }
 
 // assign checks the arguments of a Work.
 func (b *Broker) assign(queues []weighted, h Handler, opts WorkOptions) (a assignment, err error) {
-	a = assignment{queues: queues, h: h}
+	a = assignment{queues: queues, h: h, pooled: opts.Prefetch == 0}
 	if a.opts, err = opts.withDefaults(); err == nil {
 		err = checkWeights(queues)
 	}
@@ -286,6 +290,7 @@ func (b *Broker) beginWork(ctx context.Context, a assignment) (*work, error) {
 		return nil, a.describe(ErrClosed)
 	}
 	w := &work{b: b, assignment: a, ctx: safe, from: context.WithoutCancel(ctx), told: make(chan struct{}), over: make(chan struct{})}
+	w.intake, w.stopIntake = context.WithCancel(safe)
 	subscribing, end := b.untilDrained(safe)
 	err := w.subscribe(subscribing)
 	end()
@@ -293,13 +298,13 @@ func (b *Broker) beginWork(ctx context.Context, a assignment) (*work, error) {
 		err = a.describe(ErrClosed)
 	}
 	if err != nil {
+		w.stopIntake()
 		b.workEnds()
 		if ended := safe.Err(); ended != nil && errors.Is(err, ended) {
 			return nil, nil
 		}
 		return nil, err
 	}
-	w.intake, w.stopIntake = context.WithCancel(safe)
 	b.clock.watch(w)
 	return w, nil
 }
@@ -311,7 +316,8 @@ type work struct {
 	ctx   context.Context // of the caller, shielded
 	from  context.Context // handlers get its values
 	lanes []*lane         // one for each subscription
-	turns *turns          // nil if there is one lane
+	pool  *pool           // nil unless pooled
+	turns *turns          // nil if pooled, or if there is one lane
 
 	intake     context.Context // ends when no more deliveries are to be taken
 	stopIntake context.CancelFunc
@@ -363,6 +369,9 @@ func (w *work) run() error {
 	}
 	for range w.opts.Concurrency {
 		start()
+	}
+	if w.pool != nil {
+		handlers.Go(func() { w.pool.dispatch(intake) }) // ends with intake
 	}
 	done := make(chan struct{})
 	go func() { // ends with the handlers
@@ -417,6 +426,9 @@ func (w *work) run() error {
 
 // caughtUp reports whether the Work has reacted to all that has happened, so that a TestClock may move on.
 func (w *work) caughtUp() bool {
+	if w.pool != nil && w.pool.step() {
+		return false
+	}
 	return w.stopping.Load() || w.intake.Err() == nil && !w.b.isDrained()
 }
 
@@ -475,6 +487,8 @@ func (w *work) loop(intake context.Context) {
 		var d *Delivery
 		var err error
 		switch {
+		case w.pool != nil:
+			l, d, err = w.pool.next(intake)
 		case w.turns != nil:
 			l, d, err = w.turns.next(intake, l)
 		case w.once:
@@ -486,7 +500,7 @@ func (w *work) loop(intake context.Context) {
 		}
 		switch {
 		case err == nil && d == nil:
-			return // WorkOne has found nothing
+			return // WorkOne has found nothing, or the pool is closed
 		case err == nil:
 			w.handle(l, d)
 		case intake.Err() != nil:
@@ -525,8 +539,10 @@ func (w *work) handle(l *lane, d *Delivery) {
 		d.loan.settleAborted()
 		return // it returns to the queue with the subscription
 	}
-	if d.loan.settleAborted() { // before begin, so w.abort may not have found it
+	if _, aborted := d.loan.takenBack(); aborted { // before begin, so w.abort may not have found it
 		w.end(limit)
+		w.free(d)
+		d.loan.settleAborted()
 		return
 	}
 	d.loan.limit = limit
@@ -543,9 +559,18 @@ func (w *work) handle(l *lane, d *Delivery) {
 	defer func() {
 		l.extender.end(extended)
 		limit.end(nil)
-		w.settle(l, d, &j, &r, w.end(limit))
+		told := w.end(limit)
+		w.free(d)
+		w.settle(l, d, &j, &r, told)
 	}()
 	w.timedCall(l.times, limit, d, &j, &r)
+}
+
+// free tells the pool that the handler of d can take another job.
+func (w *work) free(d *Delivery) {
+	if w.pool != nil {
+		w.pool.finished(d.loan.sub.credit, &d.loan)
+	}
 }
 
 // isTold reports whether the handlers were told to stop.

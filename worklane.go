@@ -19,12 +19,13 @@ type lane struct {
 
 	stoodAside atomic.Int64 // the last period in which it did so for an unknown kind, see handOver
 
-	laneTurn // guarded by turns.mu
+	laneTurn   // guarded by turns.mu
+	laneCredit // guarded by pool.mu
 }
 
 // subscribe makes the lanes. After an error there are none.
 func (w *work) subscribe(ctx context.Context) error {
-	all := make([][]string, len(w.queues))
+	all, lanes := make([][]string, len(w.queues)), 0
 	for i, q := range w.queues {
 		var err error
 		all[i], err = w.b.queuesOf(ctx, q.name)
@@ -34,23 +35,29 @@ func (w *work) subscribe(ctx context.Context) error {
 		if err != nil {
 			return errorf("work on %.255q: %w", q.name, err)
 		}
+		lanes += len(all[i])
 	}
 	signal, opts := make(chan struct{}, 1), SubscribeOptions{Prefetch: w.opts.Prefetch, Priority: w.opts.Priority}
-	shares := make([]*share, len(w.queues))
+	if w.pooled {
+		w.pool = newPool(w, lanes, signal)
+	}
+	order := make(shares, len(w.queues))
 	for i, q := range w.queues {
-		shares[i] = &share{stride: wholeTurn / int64(q.weight)}
+		order[i] = &share{stride: wholeTurn / int64(q.weight)}
 		for _, name := range all[i] {
-			sub, err := w.b.subscribe(ctx, name, opts, signal)
+			sub, err := w.b.subscribe(ctx, name, opts, signal, w.pool)
 			if err != nil {
 				_ = w.unsubscribe() // the first error says more
 				return err
 			}
 			l := &lane{w: w, name: q.name, sub: sub, extender: newExtender(sub, w.opts.AutoExtend), times: w.b.handlerTimes(sub.queue.ID)}
-			sub.lane, w.lanes, shares[i].lanes = l, append(w.lanes, l), append(shares[i].lanes, l)
+			sub.lane, l.share, w.lanes, order[i].lanes = l, order[i], append(w.lanes, l), append(order[i].lanes, l)
 		}
 	}
-	if len(w.lanes) > 1 {
-		w.turns = newTurns(w, shares, signal)
+	if order.begin(); w.pool != nil {
+		w.pool.open(order)
+	} else if lanes > 1 {
+		w.turns = newTurns(w, order, signal)
 	}
 	return nil
 }
@@ -62,6 +69,7 @@ func (w *work) unsubscribe() error {
 	close(w.over)
 	w.mu.Unlock()
 	w.turns.close()
+	w.pool.close()
 	w.beside.Wait()
 	var errs []error
 	for _, l := range w.lanes {
@@ -204,6 +212,13 @@ func (l *lane) standAside(meanwhile func()) (back <-chan struct{}) {
 	done := make(chan struct{})
 	if !l.w.spawn(func() {
 		defer close(done)
+		if p := l.w.pool; p != nil { // which gives no credit to a lane that stands aside
+			p.step()
+			meanwhile()
+			s.aside.Store(false)
+			p.wake()
+			return
+		}
 		_ = l.setPrefetch(0) // after an error this consumer may get the same messages again
 		meanwhile()
 		for !s.halted.Load() && s.Err() == nil && l.setPrefetch(s.prefetch) != nil && l.w.pause(retryPrefetch) {

@@ -22,10 +22,12 @@ const MaxQueueWeight = 1_000_000
 // without messages goes to the others, and the queue cannot claim it back later. Weights count messages, not the time
 // that handlers take.
 //
-// opts.Prefetch counts for each queue. So messages wait for a handler even with the default, and if the process dies each
-// of them has failed once. They still begin after Pause. When a queue has had no turn for a second or two they go back
-// to it, without a failure, if another consumer has room. A handler has at least nine tenths of Queue.AckDeadline, however
-// long its message has waited.
+// By default a job stays in its queue until a handler is free, see WorkOptions.
+//
+// An explicit opts.Prefetch counts for each queue, so messages wait for a handler even if it equals Concurrency. They
+// still start after Pause, and if the process dies each of them has failed once. When a queue has had no turn for a
+// second or two they are requeued, without a failure, if another consumer has room. A handler has at least nine tenths of
+// Queue.AckDeadline, however long its message has waited.
 //
 // It stops as Work does. If one of the subscriptions ends by itself all of them end, and the error names that queue.
 func (b *Broker) WorkQueues(ctx context.Context, weights map[string]int, h Handler, opts WorkOptions) error {
@@ -51,7 +53,7 @@ func (b *Broker) WorkOne(ctx context.Context, queue string, h Handler, opts Work
 	if err != nil {
 		return err
 	}
-	a.once, a.opts.Concurrency, a.opts.Prefetch = true, 1, 1
+	a.once, a.pooled, a.opts.Concurrency, a.opts.Prefetch = true, false, 1, 1
 	safe := b.shield(ctx)
 	names, err := b.queuesOf(safe, queue)
 	if err != nil {

@@ -100,6 +100,7 @@ func TestWorkQueuesShares(t *testing.T) {
 	}{
 		{},
 		{transient: true},
+		{opts: bourse.WorkOptions{Prefetch: 1}},
 		{opts: bourse.WorkOptions{Prefetch: 16}},
 		{opts: bourse.WorkOptions{Concurrency: 10}, each: time.Second},
 	} {
@@ -136,13 +137,19 @@ func TestWorkQueuesSavesNoShareUp(t *testing.T) {
 }
 
 func TestWorkQueuesHasOnePool(t *testing.T) {
+	for _, prefetch := range []int{0, 4} {
+		hasOnePool(t, prefetch)
+	}
+}
+
+func hasOnePool(t *testing.T, prefetch int) {
 	bubble(t, bourse.Options{}, queuesLike(bourse.Queue{}, "a", "b", "c"), func(t *testing.T, b *bourse.Broker) {
 		var running atomic.Int64
 		stop, end := context.WithCancel(ctx)
 		w, err := b.StartWorkQueues(stop, map[string]int{"a": 1, "b": 1, "c": 1}, func(ctx context.Context, _ *bourse.Delivery) error {
 			running.Add(1)
 			return takes(ctx, time.Minute)
-		}, bourse.WorkOptions{Concurrency: 4, Grace: time.Hour})
+		}, bourse.WorkOptions{Concurrency: 4, Prefetch: prefetch, Grace: time.Hour})
 		require.NoError(t, err)
 		backlog(t, b, 10, bourse.Message{}, "c")
 		synctest.Wait()
@@ -154,7 +161,7 @@ func TestWorkQueuesHasOnePool(t *testing.T) {
 
 		end()
 		synctest.Wait()
-		require.Zero(t, stats(t, b, "a").Unacked+stats(t, b, "b").Unacked, "what waits goes back before the grace is over")
+		require.Zero(t, stats(t, b, "a").Unacked+stats(t, b, "b").Unacked, "nothing waits during the grace")
 		require.NoError(t, w.Wait(ctx))
 		require.EqualValues(t, 4, stats(t, b, "c").Acked)
 		for _, q := range b.Stats().Queues {
@@ -168,9 +175,10 @@ func TestWorkQueuesKeepsTheDeadlineOfWhatWaits(t *testing.T) {
 		opts bourse.WorkOptions
 		each time.Duration
 	}{
-		"half of the deadline waited": {each: 35 * time.Second},
-		"taken back meanwhile":        {each: 53 * time.Second},
-		"AutoExtend":                  {bourse.WorkOptions{AutoExtend: true}, 5 * time.Minute},
+		"nothing waits":               {each: 53 * time.Second},
+		"half of the deadline waited": {bourse.WorkOptions{Prefetch: 1}, 35 * time.Second},
+		"taken back meanwhile":        {bourse.WorkOptions{Prefetch: 1}, 53 * time.Second},
+		"AutoExtend":                  {bourse.WorkOptions{Prefetch: 1, AutoExtend: true}, 5 * time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, bourse.Options{}, queuesLike(bourse.Queue{AckDeadline: time.Minute}, "a", "b"), func(t *testing.T, b *bourse.Broker) {
@@ -187,6 +195,12 @@ func TestWorkQueuesKeepsTheDeadlineOfWhatWaits(t *testing.T) {
 
 // Goal: a queue whose log does not answer holds up the others for a second, once.
 func TestWorkQueuesPassesASlowLog(t *testing.T) {
+	for _, prefetch := range []int{0, 1} {
+		passesASlowLog(t, bourse.WorkOptions{Prefetch: prefetch})
+	}
+}
+
+func passesASlowLog(t *testing.T, opts bourse.WorkOptions) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := newHeldFS()
 		b, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs)})
@@ -195,7 +209,7 @@ func TestWorkQueuesPassesASlowLog(t *testing.T) {
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "a"}, bourse.Queue{Name: "b", Transient: true}))
 		backlog(t, b, 10, bourse.Message{}, "a", "b")
 		o := &turnsTaken{each: time.Millisecond}
-		startQueues(t, b, map[string]int{"a": 100, "b": 1}, o.handle, bourse.WorkOptions{})
+		startQueues(t, b, map[string]int{"a": 100, "b": 1}, o.handle, opts)
 		fs.hold(true)
 		b.PublishAsync(ctx, bourse.Message{RoutingKey: "a"})
 		elapse(1100 * time.Millisecond)
@@ -205,7 +219,7 @@ func TestWorkQueuesPassesASlowLog(t *testing.T) {
 
 // Goal: a job that kills its process does not take along the jobs that wait in other queues. Method: a crash each time that it begins.
 func TestWorkQueuesPoisonDiesAlone(t *testing.T) {
-	for _, poisoned := range []string{"a", "b", "c"} {
+	for i, poisoned := range []string{"a", "b", "c", "a", "b", "c"} {
 		synctest.Test(t, func(t *testing.T) {
 			fs, weights := new(storage.MemFS), map[string]int{"a": 1, "b": 1, "c": 1}
 			weights[poisoned] = 1000
@@ -224,7 +238,7 @@ func TestWorkQueuesPoisonDiesAlone(t *testing.T) {
 					}
 					kills.Store(true)
 					return takes(ctx, time.Hour)
-				}, bourse.WorkOptions{})
+				}, bourse.WorkOptions{Prefetch: i / 3})
 				synctest.Wait()
 				if over = !kills.Load(); over {
 					require.Equal(t, []string{"poison"}, drain(t, b, bourse.ParkingQueue))
@@ -256,7 +270,7 @@ func TestWorkQueuesRefusals(t *testing.T) {
 }
 
 func TestWorkQueuesWeighsTransientMessages(t *testing.T) {
-	for _, transient := range []string{"a", "b"} {
+	for i, transient := range []string{"a", "b", "a", "b"} {
 		bubble(t, bourse.Options{}, queuesLike(bourse.Queue{}, "a", "b"), func(t *testing.T, b *bourse.Broker) {
 			for _, queue := range []string{"a", "b"} {
 				backlog(t, b, 100, bourse.Message{Transient: queue == transient}, queue)
@@ -265,7 +279,7 @@ func TestWorkQueuesWeighsTransientMessages(t *testing.T) {
 			startQueues(t, b, map[string]int{"a": 9, "b": 1}, func(ctx context.Context, d *bourse.Delivery) error {
 				begun <- d.Queue
 				return takes(ctx, time.Millisecond)
-			}, bourse.WorkOptions{})
+			}, bourse.WorkOptions{Prefetch: i / 2})
 			counts := map[string]int{}
 			for range 100 {
 				counts[<-begun]++

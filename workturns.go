@@ -10,10 +10,8 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// turns decides which lane a free handler serves next, in a Work with several of them.
-//
-// Each name has a share, which is due after a distance. The share that is due first and has a delivery is served, and is due again after
-// its stride, the inverse of its weight. A share without deliveries stays due, and saves nothing up.
+// turns decides which lane a free handler serves next, in a Work with several lanes and an explicit prefetch. Deliveries wait in the
+// buffers of the lanes, and the share that is due first and has one is served.
 //
 // An empty buffer does not mean an empty queue: the next delivery comes only when the log has the verdict on an earlier one. If the turn
 // passed on then, a Work with one handler would serve two queues alternately, whatever their weights. So the handlers wait for that.
@@ -22,24 +20,13 @@ type turns struct {
 	signal chan struct{} // that of all its subscriptions
 
 	mu       invariant.Mutex // guards below, and the laneTurn of each lane; taken before shard.mu and Subscription.mu
-	shares   []*share        // by due
-	starting []*lane         // those that have not had a whole prefetch yet
-	parked   []*lane         // those that stand aside until a handler is free
-	free     int             // handlers that are in next
-	stop     func() bool     // stops the timer of look; nil: there is none
+	shares   shares
+	starting []*lane     // those that have not had a whole prefetch yet
+	parked   []*lane     // those that stand aside until a handler is free
+	free     int         // handlers that are in next
+	stop     func() bool // stops the timer of look; nil: there is none
 	closed   bool
 }
-
-// share is the lanes of one name.
-type share struct {
-	lanes  []*lane
-	next   int // the lane that is asked first
-	stride int64
-	due    int64
-}
-
-// wholeTurn is the stride of weight 1. The weights 1 to 16 divide it, and for the others the rest is less than a billionth.
-const wholeTurn = 720720 << 40
 
 // laneTurn is what turns knows of a lane.
 type laneTurn struct {
@@ -55,14 +42,10 @@ type laneTurn struct {
 // turnPatience is how long the handlers wait for the log of one queue while another has messages. It is also the time between two looks.
 const turnPatience = time.Second
 
-func newTurns(w *work, shares []*share, signal chan struct{}) *turns {
-	for _, s := range shares {
-		s.due = s.stride / 2 // the heaviest is first, and a light one comes in the middle of a round
-	}
-	slices.SortStableFunc(shares, func(a, b *share) int { return cmp.Compare(a.due, b.due) })
+func newTurns(w *work, order shares, signal chan struct{}) *turns {
 	starting := slices.Clone(w.lanes) // in the same order in each process, see suspectLocked
 	slices.SortFunc(starting, func(a, b *lane) int { return cmp.Compare(a.sub.queue.ID, b.sub.queue.ID) })
-	return &turns{w: w, signal: signal, shares: shares, starting: starting}
+	return &turns{w: w, signal: signal, shares: order, starting: starting}
 }
 
 // next is Subscription.Next for all lanes. last is the lane that this handler has served before, or nil. An error comes with its lane,
@@ -133,7 +116,7 @@ func (t *turns) takeLocked() (*lane, lent, error) {
 			}
 			s.next = (s.next + 1) % len(s.lanes)
 			if got, ok, err := t.pollLocked(l); ok || err != nil {
-				t.servedLocked(i)
+				t.shares.served(i)
 				return l, got, err
 			}
 		}
@@ -151,19 +134,6 @@ func (t *turns) pollLocked(l *lane) (lent, bool, error) {
 	return got, ok, err
 }
 
-// servedLocked moves the share at i to its next turn.
-func (t *turns) servedLocked(i int) {
-	s := t.shares[i]
-	if passed := s.due; passed > 0 {
-		for _, other := range t.shares {
-			other.due = max(other.due-passed, 0)
-		}
-	}
-	for s.due = s.stride; i+1 < len(t.shares) && t.shares[i+1].due <= s.due; i++ {
-		t.shares[i], t.shares[i+1] = t.shares[i+1], s
-	}
-}
-
 // suspectLocked returns the lane to serve out of turn, or nil. A message that kills its process fails together with all that waited for
 // a handler. If each new process began with it, they would die together. So of the first deliveries those that have failed go first, and
 // among them those with the fewest failures. The order among equals is reversed with each failure.
@@ -178,8 +148,8 @@ func (t *turns) suspectLocked() (first *lane) {
 }
 
 // awaitsLocked reports whether a delivery may be on its way to one of the shares, whose buffers were empty a moment ago.
-func (t *turns) awaitsLocked(shares []*share) (awaits bool) {
-	for _, s := range shares {
+func (t *turns) awaitsLocked(before shares) (awaits bool) {
+	for _, s := range before {
 		for _, l := range s.lanes {
 			if l.settled && !l.asking {
 				l.settled = false

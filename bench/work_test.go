@@ -2,6 +2,7 @@ package bench
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -61,9 +62,11 @@ func BenchmarkWork(b *testing.B) {
 	b.ReportMetric(median(pairs, func(p [2]float64) float64 { return p[1] / p[0] }), "Work/Next")
 }
 
+var workQueuesLeast = flag.Float64("workqueues.least", 0, "fail if WorkQueues has less than this share of the throughput of Work; 0: never")
+
 // BenchmarkWorkQueues compares WorkQueues on three queues with Work on one, with handlers that do nothing.
 func BenchmarkWorkQueues(b *testing.B) {
-	for _, opts := range []bourse.WorkOptions{{Concurrency: 8}, {Concurrency: 8, Prefetch: 1000}} {
+	for _, opts := range []bourse.WorkOptions{{Concurrency: 8}, {Concurrency: 8, Prefetch: 8}, {Concurrency: 8, Prefetch: 1000}} {
 		b.Run(fmt.Sprint("prefetch=", opts.Prefetch), func(b *testing.B) {
 			const messages = 50_000
 			ctx := b.Context()
@@ -92,8 +95,13 @@ func BenchmarkWorkQueues(b *testing.B) {
 			for b.Loop() {
 				pairs = append(pairs, [2]float64{rate(map[string]int{"a": 10}), rate(map[string]int{"a": 6, "b": 3, "c": 1})})
 			}
+			ratio := median(pairs, func(p [2]float64) float64 { return p[1] / p[0] })
+			b.ReportMetric(median(pairs, func(p [2]float64) float64 { return p[0] }), "one/s")
 			b.ReportMetric(median(pairs, func(p [2]float64) float64 { return p[1] }), "three/s")
-			b.ReportMetric(median(pairs, func(p [2]float64) float64 { return p[1] / p[0] }), "three/one")
+			b.ReportMetric(ratio, "three/one")
+			if ratio < *workQueuesLeast {
+				b.Fatalf("WorkQueues has %.2f of the throughput of Work, want at least %.2f", ratio, *workQueuesLeast)
+			}
 		})
 	}
 }

@@ -2,7 +2,9 @@ package jobtest
 
 import (
 	"context"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -56,6 +58,43 @@ func init() {
 			}
 			require.Equal(c, 32, strings.Count(order[1:41], "q"), order)
 		},
+		"jobs stay in their queues while the handlers are busy": func(c *callers) {
+			c.declare(bourse.Queue{Name: c.q}, bourse.Queue{Name: c.r, Shards: 4, Status: forAnHour})
+			began, goOn := make(chan string, 30), make(chan struct{})
+			c.workQueues(map[string]int{c.q: 1, c.r: 100}, func(_ context.Context, d *bourse.Delivery) error {
+				began <- d.ID
+				select {
+				case <-goOn:
+				case <-c.ctx.Done():
+				}
+				return nil
+			}, bourse.WorkOptions{})
+			require.Equal(c, c.enqueue(c.q, bourse.Message{}), receive(c, began))
+			c.fill(c.r, 20)
+			c.comes(c.r, func(s bourse.QueueStats) bool { return s.Ready == 20 })
+			require.NoError(c, c.next().Pause(c.ctx, c.r))
+			close(goOn)
+			require.Equal(c, c.enqueue(c.q, bourse.Message{}), receive(c, began))
+			require.NoError(c, c.next().Resume(c.ctx, c.r))
+			require.Zero(c, c.comes(c.r, func(s bourse.QueueStats) bool { return s.Acked == 20 }).Failed)
+		},
+		"a burst for one idle handler uses up no Rate": func(c *callers) {
+			weights, queues := map[string]int{}, []string{c.q, c.r, c.x}
+			var burst []bourse.Message
+			for _, q := range queues {
+				c.declare(bourse.Queue{Name: q, Rate: bourse.Rate{Deliveries: 4, Per: 24 * time.Hour}})
+				weights[q], burst = 1, append(burst, slices.Repeat([]bourse.Message{{RoutingKey: q}}, 3)...)
+			}
+			c.workQueues(weights, func(context.Context, *bourse.Delivery) error { return nil }, bourse.WorkOptions{})
+			for _, q := range queues { // after this the credit with which it has subscribed is gone
+				c.enqueue(q, bourse.Message{})
+				c.comes(q, func(s bourse.QueueStats) bool { return s.Acked == 1 })
+			}
+			require.NoError(c, c.next().PublishBatch(c.ctx, burst))
+			for _, q := range queues {
+				c.comes(q, func(s bourse.QueueStats) bool { return s.Acked == 4 })
+			}
+		},
 		"a job does not wait behind a long one while another Work is free": func(c *callers) {
 			c.declare(bourse.Queue{Name: c.q}, bourse.Queue{Name: c.r})
 			began, goOn := make(chan string, 3), make(chan struct{})
@@ -66,7 +105,7 @@ func init() {
 				case <-c.ctx.Done():
 				}
 				return nil
-			}, bourse.WorkOptions{AutoExtend: true, Priority: 1})
+			}, bourse.WorkOptions{AutoExtend: true, Priority: 1, Prefetch: 1})
 			require.Equal(c, c.enqueue(c.q, bourse.Message{}), receive(c, began))
 			id := c.enqueue(c.r, bourse.Message{})
 			other, err := c.next().Subscribe(c.ctx, c.r, bourse.SubscribeOptions{})
