@@ -55,9 +55,9 @@ type Schedule struct {
 	Every time.Duration
 	// TimeZone is the time zone of Cron, by its IANA name. Default UTC.
 	//
-	// A system may have no data about time zones, as in a container image from scratch. There a schedule follows the
-	// rules that this version of the package knows, and Options.Logger is told. Import time/tzdata into the program, or
-	// build it with -tags timetzdata, to have the data of its Go version instead.
+	// Install the system's tzdata and keep it up to date, since zones change their rules at short notice. Without it, as
+	// in a scratch container image, a schedule follows the rules built into this release, and Options.Logger gets a
+	// warning. A linked time/tzdata takes precedence over those, and is as old as the Go version.
 	//
 	// If neither the system nor this package knows the zone, a new schedule is refused. An existing one waits, see
 	// ScheduleStats.Waiting, and continues as CatchUp says once the zone is known.
@@ -232,7 +232,7 @@ func (v *scheduler) times(d machine.Schedule, since instant) (fireTimes, *Invali
 	tt, bad := newFireTimes(d, since)
 	if tt.own && v.aged.First(d.TimeZone) {
 		v.b.log.Warn("this system does not know a time zone, and schedules follow the rules that are built in",
-			"zone", d.TimeZone, "cure", "import time/tzdata")
+			"zone", d.TimeZone, "cure", "install the tzdata package of the system")
 	}
 	return tt, bad
 }
