@@ -173,6 +173,8 @@ func (t *metricText) kinds(all []bourse.KindActivity) {
 		t.sample("", float64(k.Done), labels[i], `result="done"`)
 		t.sample("", float64(k.Failed), labels[i], `result="failed"`)
 		t.sample("", float64(k.Rejected), labels[i], `result="rejected"`)
+		t.sample("", float64(k.Released), labels[i], `result="released"`)
+		t.sample("", float64(k.Aborted), labels[i], `result="aborted"`)
 		t.sample("", float64(k.Unknown), labels[i], `result="unknown"`)
 	}
 	t.family("job_duration_seconds", "histogram", "Time that handlers took in this process, by kind.")
