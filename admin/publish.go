@@ -74,6 +74,9 @@ func (r *request) message() (bourse.Message, error) {
 	if j.Body == nil && j.BodyBase64 == nil && slices.Contains(nulls, "body") {
 		return bourse.Message{}, invalid("body", `is null, want a string; "" is an empty body`)
 	}
+	if j.Delay > 0 && !j.DeliverAt.IsZero() { // the broker would ignore DeliverAt
+		return bourse.Message{}, invalid("deliver_at", "is given together with delay_ms")
+	}
 	return j.message()
 }
 
