@@ -145,6 +145,22 @@ func TestDurations(t *testing.T) {
 	assert.Empty(t, f.ids("q", "min_age_ms=7d"))
 }
 
+func TestTimes(t *testing.T) {
+	f := newFixture(t, bourse.Queue{Name: "q"})
+	send := func(text string) []any { // these forms are beyond the format date-time of openapi.json
+		w, body := httptest.NewRecorder(), strings.NewReader(`{"timestamp":"`+text+`"}`)
+		f.h.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/queues/q/messages", body))
+		return []any{w.Code, f.decoded(w).at("error.field")}
+	}
+	for _, text := range []string{"2030-01-31 08:00:00.5Z", "2030-01-31T09:00:00.5+0100", "2030-01-31 03:00:00.5-05:00"} {
+		require.Equal(t, []any{http.StatusOK, nil}, send(text), text)
+	}
+	for _, text := range []string{"2030-01-31 08:00:00", "2030-01-31", "31/01/2030 08:00:00Z"} {
+		assert.Equal(t, []any{http.StatusBadRequest, "timestamp"}, send(text), text)
+	}
+	assert.Equal(t, strings.Repeat("2030-01-31T08:00:00.5Z ", 3), f.ok("GET /queues/q/messages").column("messages", "timestamp")+" ")
+}
+
 func TestOversizeInputIsRefusedWhileItIsRead(t *testing.T) {
 	const size = 31 << 20
 	f := newFixture(t, bourse.Queue{Name: "q"})

@@ -253,9 +253,11 @@ func setText(v reflect.Value, field, text string) error {
 		}
 		*target = millis(d)
 	case *timeJSON:
-		if target.parse(text) != nil {
+		t, err := parseTime(text)
+		if err != nil {
 			return mistyped(v, field, "string "+strconv.Quote(text))
 		}
+		*target = timeJSON(t)
 	default:
 		return mistyped(v, field, "string")
 	}

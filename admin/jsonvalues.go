@@ -109,7 +109,15 @@ func (t timeJSON) IsZero() bool { return time.Time(t).IsZero() }
 
 func (t timeJSON) MarshalJSON() ([]byte, error) { return time.Time(t).UTC().MarshalJSON() }
 
-func (t *timeJSON) parse(text string) error { return (*time.Time)(t).UnmarshalText([]byte(text)) }
+// parseTime reads RFC 3339, also with a space for the T and with an offset without a colon, as databases and date(1) write them. A time
+// without an offset is refused, since its zone would be a guess.
+func parseTime(text string) (time.Time, error) {
+	text = strings.Replace(text, " ", "T", 1)
+	if t, err := time.Parse("2006-01-02T15:04:05Z0700", text); err == nil {
+		return t, nil
+	}
+	return time.Parse(time.RFC3339, text)
+}
 
 // textOrBase64 returns b as one of two strings: itself if it is UTF-8, and else in Base64.
 func textOrBase64(b []byte) (text, encoded string) {
@@ -231,7 +239,7 @@ func headerOfJSON(name string, value any, kind string) (v any, err error) {
 			v = b
 		}
 	case "time":
-		v, err = time.Parse(time.RFC3339Nano, text)
+		v, err = parseTime(text)
 	case "float":
 		v, err = parseExactFloat(text)
 	case "integer":
