@@ -44,6 +44,9 @@ type messageJSON struct {
 	Deliveries   int      `json:"deliveries"`
 	Failures     int      `json:"failures"`
 
+	LastError       string `json:"last_error,omitempty"`
+	LastErrorBase64 string `json:"last_error_base64,omitempty"`
+
 	Consumer string   `json:"consumer,omitempty"`
 	Tag      uint64   `json:"tag,string,omitempty"`
 	Deadline timeJSON `json:"deadline,omitzero"`
@@ -88,6 +91,7 @@ func messageToJSON(m *bourse.Browsed, unreadable error, now time.Time, preview i
 		DiedAt: timeJSON(m.DiedAt), Reason: m.Reason, Waiting: waitOf(m), BodySize: len(m.Body), BodyTruncated: len(m.Body) > preview,
 	}
 	j.Note, j.NoteBase64 = textOrBase64([]byte(m.Note))
+	j.LastError, j.LastErrorBase64 = textOrBase64([]byte(m.LastError))
 	j.Headers, j.HeaderTypes = headersToJSON(m.Headers)
 	j.Body, j.BodyBase64 = textOrBase64(previewOfBody(m.Body, preview))
 	for _, d := range m.Deaths {

@@ -4,7 +4,9 @@ package admin_test
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math"
 	"net/http"
@@ -19,6 +21,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -176,4 +179,34 @@ func TestDamagedMessage(t *testing.T) {
 	f.fails("storage", "", "GET /queues/q/messages/2/body")
 	f.ok("POST /queues/q/cancel?routing_key=").has(t, `{"matched":0}`) // nobody knows its key
 	f.ok("POST /queues/q/cancel?all=true").has(t, `{"done":2}`)
+}
+
+func TestRetryingJobs(t *testing.T) {
+	f := newFixture(t, bourse.Queue{Name: "q", Retry: bourse.Backoff{Min: time.Hour}})
+	f.send("q", bourse.Message{ID: "failed"}, bourse.Message{ID: "binary"}, bourse.Message{ID: "snoozed"},
+		bourse.Message{ID: "later", Delay: 3 * time.Hour})
+	_, err := f.b.StartWork(f.ctx, "q", func(_ context.Context, d *bourse.Delivery) error {
+		switch d.ID {
+		case "failed":
+			return errors.New(`status 503: {"error":"AT\u0026T is down"}`)
+		case "binary":
+			return errors.New("\xff")
+		}
+		return d.Release(2 * time.Hour)
+	}, bourse.WorkOptions{})
+	require.NoError(t, err)
+	patience.Until(t, func() bool { return f.stats("q").Delayed == 4 })
+	require.NoError(t, f.b.Pause(f.ctx, "q"))
+	f.send("q", bourse.Message{ID: "new"})
+
+	f.ok("GET /queues/q/messages/1").has(t, `{"waiting":"retrying","last_error":"status 503: {\"error\":\"AT\\u0026T is down\"}"}`)
+	f.ok("GET /queues/q/messages/2").has(t, `{"last_error":null,"last_error_base64":"/w=="}`)
+	f.ok("POST /queues/q/messages/2/promote")
+	for query, want := range map[string]string{
+		"waiting=retrying": "binary failed", "waiting=retrying&state=delayed": "failed", "waiting=scheduled": "later",
+		"waiting=released&waiting=scheduled": "snoozed later", "text=at%26t+is": "failed",
+	} {
+		assert.Equal(t, want, f.ids("q", query), query)
+	}
+	f.fails("invalid", "waiting", "POST /queues/q/cancel?waiting=retry")
 }

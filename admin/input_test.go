@@ -70,6 +70,7 @@ func TestNothingIsIgnored(t *testing.T) {
 		{"expiration_ms", "milliseconds", send + ` {"expiration_ms":1e-400}`},
 		{"delay_ms", "7d", send + ` {"delay_ms":"7 days"}`},
 		{"delay_ms", "7d", send + ` {"delay_ms":"-1s"}`},
+		{"deliver_at", "together", send + ` {"delay_ms":1,"deliver_at":"2031-01-01T00:00:00Z"}`},
 		{"headers", "is null", edit + ` {"body":"new","headers":null}`},
 		{"body", "is null", edit + ` {"body":null,"headers":{}}`},
 		{"retry", "twice", `PATCH /queues/q {"retry":{"min_ms":1},"retry":{"max_ms":2}}`},

@@ -14,7 +14,8 @@ const maxEscapeLevels = 4
 // hasTextAnywhere reports whether m contains a text, ignoring case. lower is that text in lower case.
 func hasTextAnywhere(m *bourse.Browsed, lower []byte) bool {
 	has := func(s string) bool { return s != "" && hasText([]byte(s), lower) }
-	if has(m.ID) || has(m.RoutingKey) || has(m.Note) || slices.ContainsFunc(m.Deaths, func(d bourse.Death) bool { return has(d.Note) }) {
+	if has(m.ID) || has(m.RoutingKey) || has(m.LastError) || has(m.Note) ||
+		slices.ContainsFunc(m.Deaths, func(d bourse.Death) bool { return has(d.Note) }) {
 		return true
 	}
 	for _, value := range m.Headers {

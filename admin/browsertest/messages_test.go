@@ -4,7 +4,9 @@ package browsertest
 
 import (
 	"bytes"
+	"context"
 	"encoding/csv"
+	"errors"
 	"fmt"
 	"net/url"
 	"strings"
@@ -225,4 +227,27 @@ func TestCSV(t *testing.T) {
 	for i, b := range bodies {
 		equal(t, "cells", rows[1+i][0]+" "+rows[1+i][12], "'=id "+b[1])
 	}
+}
+
+func TestRetryingJobShowsItsError(t *testing.T) {
+	s := newSite(t, bourse.Options{})
+	s.declare(bourse.Queue{Name: "q", Retry: bourse.Backoff{Min: time.Hour}})
+	s.put("q", bourse.Message{ID: "failed"}, bourse.Message{ID: "later", Delay: time.Hour})
+	fail := func(context.Context, *bourse.Delivery) error { return errors.New("<b>smtp</b>: connection refused") }
+	_, err := s.b.StartWork(s.ctx, "q", fail, bourse.WorkOptions{})
+	s.check(err)
+	patience.Until(t, func() bool { return s.stats("q").Delayed == 2 })
+
+	p := s.open(queueAddress("q"))
+	p.see(".messages", "<b>smtp</b>: connection refused delayed retrying", "delayed scheduled")
+	p.picture("retrying")
+	p.want(`test.$("[name=waiting]").value = "retrying"`)
+	p.fill("text", "refused"+kb.Enter)
+	p.see(".chips", "Waiting retrying")
+	p.rows(".messages", 1)
+	_, csv := p.download("Export CSV")
+	equal(t, "exported", strings.Contains(string(csv), `"retrying","<b>smtp</b>: connection refused"`), true)
+	p.click("", "failed")
+	p.see("main", "Last error <b>smtp</b>: connection refused 1 failed attempt so far")
+	p.picture("retrying-message")
 }

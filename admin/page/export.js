@@ -1,6 +1,6 @@
 // What leaves the page: the clipboard, downloads, and lists of messages as CSV.
 
-import { plural } from "./format.js";
+import { lastError, plural } from "./format.js";
 import { findMessages } from "./search.js";
 
 const mostRows = 10000, mostBodyBytes = 4096, mostRequests = 100;
@@ -49,6 +49,8 @@ const columns = {
   body_truncated: (m) => m.body_truncated ?? false,
   body: (m) => m.body,
   body_base64: (m) => m.body_base64,
+  waiting: (m) => m.waiting,
+  last_error: lastError,
 };
 
 // exportMessages downloads the messages that match, and returns what to tell.

@@ -71,6 +71,11 @@ const reasons = new Map([
   ["unroutable", "no dead-letter queue"],
 ]);
 
+// lastError returns the error of a message's latest failed attempt, if it has one. Bytes that are not UTF-8 become U+FFFD.
+export function lastError({ last_error, last_error_base64 }) {
+  return last_error_base64 ? new TextDecoder().decode(Uint8Array.from(atob(last_error_base64), (c) => c.charCodeAt(0))) : last_error;
+}
+
 export function reason(code) {
   return h("span.badge.error", { title: visible(code) }, reasons.get(code) ?? text(code));
 }

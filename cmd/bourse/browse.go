@@ -23,6 +23,9 @@ type shown struct {
 	ReadyAt                   string  `json:"ready_at"`
 	ExpiresAt                 string  `json:"expires_at"`
 	Age                       float64 `json:"age_ms"`
+	Waiting                   string
+	LastError                 string `json:"last_error"`
+	LastErrorBase64           []byte `json:"last_error_base64"`
 	Priority                  int
 	Deliveries, Failures      int
 	Headers                   map[string]json.RawMessage
@@ -47,6 +50,18 @@ func (m shown) preview() string {
 		return shortened("hex "+hex.EncodeToString(m.Base64), 60)
 	}
 	return shortened(harmless(m.Body), 60)
+}
+
+func (m shown) lastError() string { return m.LastError + string(m.LastErrorBase64) }
+
+// trouble is the last error of m in its queue, or else the cause of its latest death, on one line.
+func (m shown) trouble() string {
+	text := m.lastError()
+	if text == "" && len(m.Deaths) > 0 {
+		d := m.Deaths[0]
+		text = strings.TrimSuffix(d.Reason+" in "+d.Queue+": "+d.Note+string(d.NoteBase64), ": ")
+	}
+	return cmp.Or(shortened(harmless(text), 60), "-")
 }
 
 // previewBytes is how much of a body is asked for with each message.
@@ -162,14 +177,10 @@ func (l *listing) add(api *client, queue string, message kept[shown]) error {
 		skip = 0
 	}
 	if l.count == 1 {
-		l.table = newTable(l.out, []any{"queue", "seq", "state", "age", "id", "failures", "died", "size", "body"}[skip:]...)
+		l.table = newTable(l.out, []any{"queue", "seq", "state", "age", "id", "failures", "error", "size", "body"}[skip:]...)
 	}
-	died := "-"
-	if len(m.Deaths) > 0 {
-		d := m.Deaths[0]
-		died = shortened(harmless(strings.TrimSuffix(d.Reason+" in "+d.Queue+": "+d.Note+string(d.NoteBase64), ": ")), 60)
-	}
-	l.table.row([]any{plain(queue), m.Seq, m.State, age(m.Age), plain(m.ID), m.Failures, died, amount(m.Size), m.preview()}[skip:]...)
+	cells := []any{plain(queue), m.Seq, m.State, age(m.Age), plain(m.ID), m.Failures, m.trouble(), amount(m.Size), m.preview()}
+	l.table.row(cells[skip:]...)
 	if l.count%1000 == 0 {
 		return l.table.flush()
 	}
@@ -250,6 +261,7 @@ func (c *call) showOne(api *client, path string, raw bool) error {
 		{"queue", plain(queue)}, {"seq", m.Seq}, {"id", plain(m.ID)}, {"state", m.State}, {"exchange", plain(m.Exchange)},
 		{"routing key", plain(m.RoutingKey)}, {"group", plain(m.Group)}, {"priority", m.Priority}, {"enqueued", m.EnqueuedAt},
 		{"ready", m.ReadyAt}, {"expires", m.ExpiresAt}, {"deliveries", m.Deliveries}, {"failures", m.Failures}, {"size", amount(m.Size)},
+		{"waiting", m.Waiting}, {"last error", m.lastError()},
 	} {
 		if field[1] != "" {
 			t.row(field[0], field[1])

@@ -8,6 +8,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -22,6 +23,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
@@ -501,4 +503,22 @@ func TestDefinitions(t *testing.T) {
 	require.Equal(t, well, status, errs)
 	require.Equal(t, []any{22.0}, column(t, out, "queues"), "all but the transient one")
 	require.Equal(t, string(text), p.ok("definitions", "export"))
+}
+
+func TestRetryingJobs(t *testing.T) {
+	everywhere(t, func(t *testing.T, p place) {
+		p.with(func(b *bourse.Broker) {
+			require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", Retry: bourse.Backoff{Min: time.Hour}}))
+			require.NoError(t, b.PublishBatch(ctx, []bourse.Message{{RoutingKey: "q", ID: "failed"}, {RoutingKey: "q", Delay: time.Hour}}))
+			fail := func(context.Context, *bourse.Delivery) error { return errors.New("smtp:\nrefused") }
+			_, err := b.StartWork(ctx, "q", fail, bourse.WorkOptions{})
+			require.NoError(t, err)
+			patience.Until(t, func() bool { q, _ := b.QueueStats("q"); return q.Delayed == 2 })
+		})
+		require.Regexp(t, `failed +1 +smtp:\\nrefused`, p.ok("browse", "q"))
+		require.Regexp(t, `waiting +retrying\nlast error +smtp:\\nrefused\n`, p.ok("browse", "q", "-seq", "1"))
+		require.Equal(t, []any{"smtp:\nrefused"}, column(t, p.ok("find", "-text", "REFUSED", "-json"), "last_error"))
+		require.Equal(t, "1 message cancelled\n", p.ok("cancel", "q", "-waiting", "scheduled"))
+		require.Equal(t, []string{"failed"}, p.ids("q"))
+	})
 }

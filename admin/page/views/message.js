@@ -5,7 +5,7 @@ import { get, messagePath, send } from "../api.js";
 import { Body } from "../body.js";
 import { ask, parseHeaders, withHeaders } from "../dialog.js";
 import { h } from "../dom.js";
-import { duration, moment, number, plural, reason, text, visibleLines } from "../format.js";
+import { duration, lastError, moment, number, plural, reason, text, visibleLines } from "../format.js";
 import { perform } from "../notices.js";
 import { change, exchangeLink, facts, heading, panel, queueLink, quiet } from "../parts.js";
 import { session } from "../session.js";
@@ -74,12 +74,18 @@ export function messageView({ name = "", ref = "" }, signal) {
       gone && h("p.banner", { role: "status" }, "This message has left the queue. You see it as it last was."),
       message.error && h("p.banner.error", null, text(message.error)),
       h("div.columns", null,
-        h("div.stack", null, deathsPanel(name, message, now), !message.error && [body.draw(), headersPanel(message)]),
+        h("div.stack", null, errorPanel(message), deathsPanel(name, message, now), !message.error && [body.draw(), headersPanel(message)]),
         panel("Details", details(message, now))),
     ];
   }
 
   return { title: `Message in ${name}`, load, draw };
+}
+
+function errorPanel(message) {
+  const error = lastError(message);
+  return error && panel("Last error", h("ol.history", null, h("li", null,
+    h("pre", null, visibleLines(error)), h("p", null, quiet(`${plural(message.failures, "failed attempt")} so far`)))));
 }
 
 function deathsPanel(name, message, now) {

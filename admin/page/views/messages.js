@@ -5,7 +5,7 @@ import { preview } from "../body.js";
 import { askForAll, conditions } from "../bulk.js";
 import { h } from "../dom.js";
 import { exportMessages } from "../export.js";
-import { bytes, number, plural, reason, relative, text } from "../format.js";
+import { bytes, lastError, number, plural, reason, relative, text } from "../format.js";
 import { askToPublish } from "../forms.js";
 import { attempt } from "../notices.js";
 import { badge, change, count, empty, goString, options, outdated, pageSize, panel, quiet, submitted, table, tabs } from "../parts.js";
@@ -141,6 +141,7 @@ function messageTable(name, messages, now) {
   const cause = (d) => d && [reason(d.reason), d.note && h("span.clip", null, text(d.note))];
   return h("div.messages", null, table(messages, (m) => m.ref, [
     { label: "Message", style: "main", cell: content },
+    messages.some(lastError) && { label: "Last error", style: "wide", cell: (m) => h("span.clip", null, text(lastError(m) ?? "")) },
     messages.some(death) && { label: "Last death", style: "wide", cell: (m) => cause(death(m)) },
     { label: "State", cell: (m) => [stateBadges(m), m.ready_at && h("small", null, " ready ", relative(m.ready_at, now))] },
     { label: "Deliveries", style: "number", cell: (m) => count(m.deliveries) },
