@@ -143,7 +143,7 @@ function messageTable(name, messages, now) {
     { label: "Message", style: "main", cell: content },
     messages.some(lastError) && { label: "Last error", style: "wide", cell: (m) => h("span.clip", null, text(lastError(m) ?? "")) },
     messages.some(death) && { label: "Last death", style: "wide", cell: (m) => cause(death(m)) },
-    { label: "State", cell: (m) => [stateBadges(m), m.ready_at && h("small", null, " ready ", relative(m.ready_at, now))] },
+    { label: "State", cell: (m) => [stateBadges(m), m.ready_at && h("small.clip", null, "ready ", relative(m.ready_at, now))] },
     { label: "Deliveries", style: "number", cell: (m) => count(m.deliveries) },
     { label: "Size", style: "number", cell: (m) => bytes(m.body_size ?? 0) },
     { label: "Arrived", style: "number", cell: (m) => relative(m.enqueued_at, now) },
