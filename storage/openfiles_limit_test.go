@@ -102,7 +102,7 @@ func fewFiles(files FS) Options {
 	return o
 }
 
-// backlog opens a log, and appends records for about 50 segments.
+// backlog writes records for about 50 segments, and opens the log again, so that none of them is in the cache.
 func backlog(t *testing.T, o Options) *app {
 	t.Helper()
 	a := newApp()
@@ -111,6 +111,10 @@ func backlog(t *testing.T, o Options) *app {
 		require.NoError(t, a.append(op{size: 600}))
 	}
 	require.NoError(t, a.wait())
+	require.NoError(t, a.log.Close())
+	ops, _, _ := a.view()
+	a = newApp()
+	require.NoError(t, a.open("d", o, ops))
 	return a
 }
 
@@ -123,6 +127,15 @@ func thin(t *testing.T, a *app) {
 		}
 	}
 	require.NoError(t, a.wait())
+}
+
+// readLater reads the second half of a backlog, which makes the log close the first segments.
+func readLater(t *testing.T, a *app) {
+	t.Helper()
+	for id := uint64(150); id <= 300; id++ {
+		_, err := a.log.Read(a.live[id], 0, nil)
+		require.NoError(t, err)
+	}
 }
 
 // readers reads random records that thin leaves, on more goroutines than files may be open, until stop is called.
@@ -216,10 +229,10 @@ func TestWrittenSegmentStaysOpenUntilSync(t *testing.T) {
 	require.NoError(t, err)
 	_, err = f.WriteAt(b, 0)
 	require.NoError(t, err)
-	require.NoError(t, a.check())
+	readLater(t, a)
 	require.Empty(t, files.unsynced)
 	require.NoError(t, f.Sync())
-	readers(t, a)()
+	readLater(t, a)
 	require.Zero(t, f.state.Load(), "it is still open")
 }
 
@@ -244,7 +257,7 @@ func TestBacklogDrainsWithoutFreeDescriptors(t *testing.T) {
 func TestNoDescriptorIsNoCorruption(t *testing.T) {
 	files := &limitedFS{FS: &MemFS{}}
 	a := backlog(t, fewFiles(files))
-	require.NoError(t, a.check())
+	readLater(t, a)
 	files.refuse.Store(true)
 	_, err := a.log.Read(a.live[3], 0, nil)
 	require.ErrorIs(t, err, ErrNoDescriptor)
