@@ -65,10 +65,12 @@ func (d *Delivery) AckAndPublish(ctx context.Context, ms ...Message) error {
 	if err != nil {
 		return d.describe("ack and publish", err)
 	}
+	l.leave(ctx)
 	if err = l.sub.b.publishAtomic(ctx, ms, d); err == nil {
 		l.sub.returned(l.tag)
 		return nil
 	}
+	l.stay()
 	var refused *AtomicError
 	over := errors.Is(err, ErrUnknownOutcome) || errors.Is(err, ErrStaleDelivery) || errors.Is(err, ErrQueueGone)
 	if errors.As(err, &refused) || !over {

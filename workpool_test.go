@@ -36,6 +36,7 @@ var busyWays = map[string]struct {
 	"two queues":          {blockedIn: "other"},
 	"shards":              {shards: 8, blockedIn: "q"},
 	"the handler acks":    {blockedIn: "q", before: func(_ *bourse.Broker, d *bourse.Delivery) error { return d.Ack() }},
+	"with AckAndPublish":  {blockedIn: "q", before: func(_ *bourse.Broker, d *bourse.Delivery) error { return d.AckAndPublish(ctx) }},
 	"its job is aborted":  {blockedIn: "q", before: func(b *bourse.Broker, d *bourse.Delivery) error { return b.Abort(ctx, "q", d.ID) }},
 	"its deadline passes": {blockedIn: "q", before: func(_ *bourse.Broker, d *bourse.Delivery) error { return d.Extend(1) }},
 }
