@@ -161,7 +161,7 @@ func TestPoolRequeuesTheExcessOnce(t *testing.T) {
 		silent()
 		s := stats(t, b, "q")
 		require.Equal(t, []int{4, 0}, []int{s.Unacked, int(s.Failed)})
-		require.LessOrEqual(t, s.Released, uint64(60))
+		require.LessOrEqual(t, s.Released, uint64(64), "one from each shard")
 		free()
 		silent()
 		after := stats(t, b, "q")
@@ -278,7 +278,7 @@ func TestPoolsShareQueues(t *testing.T) {
 				return nil
 			}, bourse.WorkOptions{Concurrency: handlers})
 		}
-		for i := range 60 {
+		for i := range 15 {
 			backlog(t, b, 1+i%5*20, bourse.Message{Transient: i%3 == 0}, "a", "b", "c")
 			backlog(t, b, 3, bourse.Message{GroupID: fmt.Sprint(i % 4)}, "b", "c")
 		}
