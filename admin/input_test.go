@@ -57,7 +57,7 @@ func TestNothingIsIgnored(t *testing.T) {
 		{"body", "is null", send + ` {"body":null}`},
 		{"body", "twice", send + ` {"body":"a","body":"b"}`},
 		{"body", "twice", send + ` {"body":"a","b\u006fdy":"b"}`},
-		{"BODY", "write it as body", send + ` {"body":"a","BODY":"b"}`},
+		{"body", "is given twice", send + ` {"body":"a","BODY":"b"}`},
 		{"body", "surrogate", send + ` {"body":"cut \ud83d"}`},
 		{"body", "surrogate", send + ` {"body":"\ude00\ud83d"}`},
 		{"request", "surrogate", send + ` {"headers":{"\ud83d":1}}`},
@@ -90,6 +90,14 @@ func TestNothingIsIgnored(t *testing.T) {
 
 	f.ok(send + ` {"headers":{"c":0.10000000000000001,"short":5.684341886080802e-14,"zero":-0.0,"big":1.50E300}}`)
 	f.ok("GET /queues/q/messages/2").has(t, `{"headers":{"c":0.1,"short":5.684341886080802e-14,"zero":0,"big":1.5e300}}`)
+}
+
+// A Go client may marshal a struct without tags.
+func TestKeysMatchInAnyCase(t *testing.T) {
+	f := newFixture(t, bourse.Queue{Name: "q"})
+	w := httptest.NewRecorder() // not f.ok, which holds requests to openapi.json
+	f.h.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/queues/q/messages", strings.NewReader(`{"Body":"a","Priority":3}`)))
+	f.ok("GET /queues/q/messages/1").has(t, `{"body":"a","priority":3}`)
 }
 
 // The decoder agrees with package json on every text, however the text is escaped and wherever the reads end.

@@ -24,8 +24,8 @@ const (
 	maxListEntries = 10_000
 )
 
-// jsonDecoder fills a struct from a request body. Unlike package json it drops nothing: an unknown, repeated or differently cased key
-// is an error, and null resets a field. Fields that the body does not name keep their values.
+// jsonDecoder fills a struct from a request body. Unlike package json it drops nothing: an unknown or repeated key is an error, and null
+// resets a field. Fields that the body does not name keep their values.
 type jsonDecoder struct {
 	jsonScanner
 	nulls []string // the fields that were null
@@ -181,23 +181,25 @@ type unknownField struct{ error }
 
 func (e unknownField) Unwrap() error { return e.error }
 
+// fields matches keys in any case, as package json does, so that a Go client may send a struct without tags.
 func (d *jsonDecoder) fields(v reflect.Value, of string) error {
-	return d.members(func(key string, repeated bool) error {
-		field := strings.TrimPrefix(of+"."+key, ".")
-		if repeated {
-			return invalid(field, "is given twice")
-		}
+	var given []string
+	return d.members(func(key string, _ bool) error {
 		for f, member := range v.Fields() {
-			switch name, _, _ := strings.Cut(f.Tag.Get("json"), ","); {
-			case name == key && f.Tag.Get("size") == "request":
-				return d.value(member, field, maxMessageRequestBytes)
-			case name == key:
-				return d.value(member, field, maxStringBytes)
-			case strings.EqualFold(name, key):
-				return invalid(field, "is not a field of this request; write it as %s", name)
+			name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+			if !strings.EqualFold(name, key) {
+				continue
 			}
+			field := strings.TrimPrefix(of+"."+name, ".")
+			if slices.Contains(given, name) {
+				return invalid(field, "is given twice")
+			}
+			if given = append(given, name); f.Tag.Get("size") == "request" {
+				return d.value(member, field, maxMessageRequestBytes)
+			}
+			return d.value(member, field, maxStringBytes)
 		}
-		return unknownField{invalid(field, "is not a field of this request")}
+		return unknownField{invalid(strings.TrimPrefix(of+"."+key, "."), "is not a field of this request")}
 	})
 }
 
