@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/storage"
 )
 
 // DeadLetter says where a message goes when it dies: when a consumer rejects it, or when it has failed too often.
@@ -241,6 +242,10 @@ func (v *forwarder) move(order *order) {
 	if err := p.read(); err != nil {
 		if !p.source.isDying(order.Queue, order.Seq) {
 			return // it was cancelled meanwhile
+		}
+		if errors.Is(err, storage.ErrNoDescriptor) {
+			v.later(&p.order, err)
+			return
 		}
 		v.b.log.Error("a dead message cannot be read and stays where it died",
 			"queue", def.Name, "msg", order.Seq, "err", err)

@@ -92,7 +92,8 @@ var (
 	//
 	// After any other error, or in a queue with DeadLetter.Discard, the message is redelivered when its deadline would
 	// have passed, without a failure. With an Engine of several nodes it stays unacked until then, because another node
-	// may have an intact copy.
+	// may have an intact copy. If the process had no file descriptor left (storage.ErrNoDescriptor), a local broker
+	// redelivers the message after a second.
 	ErrStorage = engine.ErrStorage
 	// ErrDiskFull: there is no space for new messages. Acks and deliveries go on, and publishing works again once there
 	// is space.

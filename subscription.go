@@ -593,6 +593,9 @@ func (l *settlement) unreadable(cause error) {
 	}
 	left := time.Duration(instant(l.deadline.Load()) - b.now())
 	v, pause := machine.VerdictRelease, min(max(left, 0), def.AckDeadline) // the clock may have been set back
+	if errors.Is(cause, storage.ErrNoDescriptor) {
+		pause = min(pause, time.Second) // it passes soon, and meanwhile it hits one message after another
+	}
 	var damage *storage.CorruptError
 	if !def.DeadLetter.Discard && errors.As(cause, &damage) {
 		v, pause = machine.VerdictReject, 0

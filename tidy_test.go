@@ -106,7 +106,7 @@ var layout = map[string]struct {
 	"boursetest":          {imports: []string{"."}, tests: testModules},
 	"admin/browsertest":   {tests: []string{".", "admin", "*"}}, // a module of its own: it drives a browser
 	"examples":            {below: true, imports: []string{".", "admin", "replicate"}, tests: append(testModules, "boursetest")},
-	"cmd":                 {below: true, imports: []string{".", "admin", "replicate"}, tests: testModules},
+	"cmd":                 {below: true, imports: []string{".", "storage", "admin", "replicate"}, tests: testModules},
 	"bench":               {below: true, imports: []string{".", "storage", "replicate", "bench"}},
 	"otelbourse":          {imports: []string{".", "internal/machine", "*"}},
 	"watermillbourse":     {imports: []string{".", "*"}, tests: []string{"replicate"}},

@@ -159,6 +159,9 @@ func (n *Node) start(hc config.NodeHostConfig, log raftlog.Options) (err error) 
 	}
 	if n.store != nil {
 		hc.Expert.LogDBFactory = n.store
+		if hc.Expert.FS == nil { // the library's own log store accepts only the default
+			hc.Expert.FS = libraryFiles
+		}
 	}
 	if hc.Expert.TransportFactory != nil { // tests have that of the library too
 		hc.Expert.TransportFactory = n.transport

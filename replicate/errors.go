@@ -29,6 +29,7 @@ func started(err error) error {
 	switch {
 	case errors.As(err, &port):
 		return err
+	case errors.Is(err, os.ErrPermission): // its text may name the file LOCK
 	case has("lock directory", "lock data directory", "LOCK", "resource temporarily unavailable"):
 		return fmt.Errorf("%w: %w", bourse.ErrDirInUse, err)
 	case has("hostname changed", "not the owner", "deployment ID", "incompatible", "logdb type", "hard settings"):

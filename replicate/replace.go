@@ -14,7 +14,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cockroachdb/pebble/vfs"
 	"github.com/lni/dragonboat/v4"
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
@@ -61,10 +60,10 @@ func replace(ctx context.Context, cfg Config) error {
 		return bourse.ErrDirInUse
 	}
 	defer unclaim(cfg.Dir)
-	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
+	if err := mkdirNode(cfg.Dir); err != nil {
 		return storeError(err)
 	}
-	lock, err := vfs.Default.Lock(filepath.Join(cfg.Dir, libraryLock))
+	lock, err := lockLibrary(filepath.Join(cfg.Dir, libraryLock))
 	if err != nil {
 		return started(err)
 	}
@@ -127,12 +126,12 @@ func renew(dir string, self identity) error {
 	for _, e := range entries {
 		name := e.Name()
 		if name == logFolder || name == libraryFile || strings.HasPrefix(name, "NODEHOST.") || e.IsDir() && couldBeHost(name) {
-			if err := cmp.Or(os.MkdirAll(aside, 0o700), os.Rename(filepath.Join(dir, name), filepath.Join(aside, name))); err != nil {
+			if err := cmp.Or(mkdirAll(aside), os.Rename(filepath.Join(dir, name), filepath.Join(aside, name))); err != nil {
 				return err
 			}
 		}
 	}
-	store, err := raftlog.Open(filepath.Join(dir, logFolder), raftlog.Options{})
+	store, err := openLog(dir, raftlog.Options{})
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/storage"
 )
 
 // copies are the commands that make a copy: a backup, or a directory from a backup.
@@ -40,11 +41,11 @@ func backup(args []string, errs io.Writer) int {
 			return unknown, fmt.Errorf("%s is there already", to)
 		}
 		temp := to + ".tmp"
-		f, err := os.OpenFile(temp, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+		f, err := createNew(temp)
 		if err != nil {
 			return unknown, err
 		}
-		err = b.Backup(ctx, f)
+		err = b.Backup(ctx, io.NewOffsetWriter(f, 0))
 		if err == nil {
 			err = f.Sync()
 		}
@@ -65,6 +66,21 @@ func backup(args []string, errs io.Writer) int {
 		failed(errs, "backup", err)
 	}
 	return status
+}
+
+// createNew creates a file that must not exist. Its owner and group access follow its directory, as in a data directory, so that the
+// service can restore a backup that root has made.
+func createNew(name string) (storage.File, error) {
+	claim, err := os.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	_ = claim.Close() // nothing was written
+	f, err := storage.OS.Create(name)
+	if err != nil {
+		_ = os.Remove(name)
+	}
+	return f, err
 }
 
 // restore creates a directory from a backup.

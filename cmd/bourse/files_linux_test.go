@@ -155,6 +155,13 @@ func TestServiceOpensAfterRoot(t *testing.T) {
 	}
 }
 
+func TestServiceRestoresBackupOfRoot(t *testing.T) {
+	service, home := process{User: serviceUser}, volumeOf(t, serviceUser, serviceUser, 0o700)
+	service.run(t, well, "fill", filepath.Join(home, "data"), "1")
+	process{}.run(t, well, "backup", filepath.Join(home, "data"), home)
+	service.run(t, well, "restore", filepath.Join(home, "bourse-backup.tar"), filepath.Join(home, "restored"))
+}
+
 func TestGroupTakesTurns(t *testing.T) {
 	one, other := process{User: serviceUser, Umask: 0o777}, process{User: otherUser}
 	for _, c := range []struct {
@@ -191,7 +198,7 @@ func TestErrorNamesTheRemedy(t *testing.T) {
 		eachFile(t, dir, func(path string) error { return os.Chown(path, c.left, c.left) })
 		eachFile(t, dir, func(path string) error { return os.Chmod(path, 0o600) })
 		remedy := fmt.Sprintf(c.remedy, dir)
-		for _, args := range [][]string{{"repair", dir}} {
+		for _, args := range [][]string{{"publish", dir, "q", "text"}, {"repair", dir}, {"check", dir}} {
 			out := service.run(t, unknown, args...)
 			require.Contains(t, out, fmt.Sprintf("belongs to user %d and group %[1]d with mode 0600", c.left))
 			require.Contains(t, out, remedy)

@@ -163,11 +163,7 @@ func open(ctx context.Context, dir string, as bourse.LocalOptions, f func(contex
 		b, err = bourse.NewBroker(ctx, bourse.Options{Engine: engine, ScheduleWait: bourse.MaxDelay})
 	}
 	if err != nil {
-		status = unknown
-		if errors.Is(err, bourse.ErrStorage) {
-			status = damaged
-		}
-		return status, err
+		return statusOf(err), err
 	}
 	status, err = f(ctx, b)
 	if closed := b.Close(); closed != nil && err == nil {
@@ -197,7 +193,7 @@ func readAll(ctx context.Context, b *bourse.Broker, out io.Writer) (int, error) 
 			case err == nil:
 				messages++
 				size += int64(len(m.Body))
-			case m == nil:
+			case m == nil || noDescriptor(err):
 				return unknown, err
 			default:
 				bad++
