@@ -16,7 +16,8 @@ import (
 // extends the delivery.
 //
 // A job with a GroupID keeps its place in the group until its handler returns, its consumer settles it, or its deadline
-// passes. So the next job of the group does not run beside it. In a cluster the group is free at once.
+// passes. So the next job of the group does not run beside it. WorkOptions.AutoExtend goes on moving that deadline, up to the
+// timeout of the job. In a cluster the group is free at once.
 //
 // A queue with Queue.Status finds the message at once: the one that Status shows. Other queues are read message by
 // message, the unacked ones first, and Abort may miss one that changes its state meanwhile. Of several messages with the
@@ -65,14 +66,32 @@ func (s *Subscription) onAbort(abort abortFunc) {
 	s.abort = abort
 }
 
+// withdrawal says why a queue has ended a delivery that its consumer had taken.
+type withdrawal byte
+
+const (
+	notWithdrawn withdrawal = iota
+	byDeadline
+	byCancel
+	byAbort
+)
+
+// removed reports whether the message is gone, so that no other consumer gets it.
+func (w withdrawal) removed() bool { return w >= byCancel }
+
+// removedBy records why a delivery was just withdrawn, and reports whether Next had taken it.
+func (s *Subscription) removedBy(why withdrawal, tag uint64) (taken bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if _, taken = s.stale[tag]; taken {
+		s.stale[tag] = why
+	}
+	return taken
+}
+
 // aborted records that Abort is why a delivery was just withdrawn.
 func (s *Subscription) aborted(tag uint64) {
-	s.mu.Lock()
-	_, taken := s.stale[tag]
-	if taken {
-		s.stale[tag] = true
-	}
-	s.mu.Unlock()
+	taken := s.removedBy(byAbort, tag)
 	whole, _ := s.whole()
 	whole.mu.Lock()
 	defer whole.mu.Unlock()
@@ -84,10 +103,7 @@ func (s *Subscription) aborted(tag uint64) {
 // heldLocked is called for a delivery that was just withdrawn and still holds its group. If Next had not taken it, no consumer will
 // ever settle it.
 func (s *shard) heldLocked(sub *Subscription, tag uint64) {
-	sub.mu.Lock()
-	_, taken := sub.stale[tag]
-	sub.mu.Unlock()
-	if !taken {
+	if !sub.removedBy(byCancel, tag) { // an EffectAbort comes afterwards
 		s.b.clock.AfterFunc(0, func() { sub.endHold(tag) }) // nothing is proposed under the lock, and a TestClock waits for its timers
 	}
 }

@@ -2,6 +2,7 @@ package bourse_test
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"time"
 
@@ -70,13 +71,7 @@ func TestWhatEndsTheHoldOfAGroup(t *testing.T) {
 				sub := consume(t, b, "q", 5)
 				d := next(t, sub)
 				consume(t, b, "q", 5)
-				if remove == "Abort" {
-					require.NoError(t, b.Abort(ctx, "q", "first"))
-				} else {
-					m, err := b.Find(ctx, "q", "first")
-					require.NoError(t, err)
-					require.NoError(t, b.Cancel(ctx, m.Locator))
-				}
+				removeJob(t, b, remove, "first")
 				mustEnqueue(t, b, bourse.Message{GroupID: "g"})
 				require.ErrorIs(t, d.Extend(time.Hour), bourse.ErrStaleDelivery)
 				clock.Advance(t, b, time.Minute-time.Second)
@@ -87,6 +82,52 @@ func TestWhatEndsTheHoldOfAGroup(t *testing.T) {
 			})
 		}
 	}
+}
+
+// With AutoExtend the deadline is short, and says nothing of how long a handler runs.
+func TestAutoExtendKeepsTheHoldOfAGroup(t *testing.T) {
+	for _, remove := range []string{"Abort", "Cancel"} {
+		t.Run(remove, func(t *testing.T) {
+			clock := newHandClock()
+			b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: 6 * time.Second})
+			began, finish := make(chan context.Context, 2), make(chan struct{})
+			working, stop := context.WithCancel(ctx)
+			w, err := b.StartWork(working, "q", func(ctx context.Context, _ *bourse.Delivery) error {
+				began <- ctx
+				<-finish
+				return nil
+			}, bourse.WorkOptions{Concurrency: 2, AutoExtend: true, Timeout: time.Minute, Middleware: bourse.Chain(bourse.Metrics())})
+			require.NoError(t, err)
+			defer func() { stop(); require.NoError(t, w.Wait(ctx)) }()
+			returned := sync.OnceFunc(func() { close(finish) })
+			defer returned()
+			mustEnqueue(t, b, bourse.Message{ID: "first", GroupID: "g"})
+			mustEnqueue(t, b, bourse.Message{ID: "second", GroupID: "g"})
+			first := <-began
+			removeJob(t, b, remove, "first")
+			clock.Advance(t, b, 59*time.Second)
+			require.EqualValues(t, 1, stats(t, b, "q").Delivered, "two jobs of a group run at once")
+			require.Equal(t, map[string]error{"Abort": bourse.ErrAborted}[remove], context.Cause(first))
+			clock.Advance(t, b, 8*time.Second)
+			require.EqualValues(t, 2, stats(t, b, "q").Delivered, "a handler that ignores its timeout holds the group for ever")
+			<-began
+			returned()
+			patience.Until(t, func() bool {
+				kinds := b.Activity().Kinds
+				return len(kinds) == 1 && kinds[0].Done == 1 && kinds[0].Aborted == 1
+			}, "one job counted as done, and one as aborted")
+		})
+	}
+}
+
+func removeJob(t *testing.T, b *bourse.Broker, call, id string) {
+	if call == "Abort" {
+		require.NoError(t, b.Abort(ctx, "q", id))
+		return
+	}
+	m, err := b.Find(ctx, "q", id)
+	require.NoError(t, err)
+	require.NoError(t, b.Cancel(ctx, m.Locator))
 }
 
 // A job that is still in the buffer of its subscription has no handler to wait for.

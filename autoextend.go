@@ -122,8 +122,12 @@ func (x *extender) extend(by time.Duration, limit instant) {
 	running := slices.Clone(x.running)
 	x.mu.Unlock()
 	for _, e := range running {
-		if !e.limit.late() && instant(e.d.loan.deadline.Load()) <= limit {
-			// An error means that the delivery is over, or that the next look must try again.
+		// An error means that the delivery is over, or that the next look must try again.
+		switch {
+		case e.limit.late() || instant(e.d.loan.deadline.Load()) > limit:
+		case e.d.loan.takenBack().removed(): // its handler still runs, and may hold a group
+			_ = e.d.proposeExtension(by)
+		default:
 			_ = e.d.extend(by)
 		}
 	}

@@ -179,9 +179,9 @@ func (l *settlement) known() error {
 	case l.tag <= s.ackedTo:
 		return ErrUnknownDelivery
 	}
-	if aborted, ok := s.stale[l.tag]; aborted {
+	if why := s.stale[l.tag]; why == byAbort {
 		return errAbortedDelivery
-	} else if ok {
+	} else if why != notWithdrawn {
 		return ErrStaleDelivery
 	}
 	return nil
@@ -220,25 +220,21 @@ func (l *settlement) settle(v machine.Verdict, pause time.Duration, note string,
 	return nil
 }
 
-// takenBack reports whether the queue has ended the delivery, and whether Abort was the cause.
-func (l *settlement) takenBack() (stale, aborted bool) {
+// takenBack says why the queue has ended the delivery, if it has.
+func (l *settlement) takenBack() withdrawal {
 	if !l.sub.marked.Load() {
-		return false, false
+		return notWithdrawn
 	}
 	l.sub.mu.Lock()
 	defer l.sub.mu.Unlock()
-	aborted, stale = l.sub.stale[l.tag]
-	return stale, aborted
+	return l.sub.stale[l.tag]
 }
 
-// settleAborted settles a delivery whose message was aborted, so that its group need not wait for the deadline. It
-// reports whether the message was aborted.
-func (l *settlement) settleAborted() bool {
-	_, aborted := l.takenBack()
-	if aborted {
-		_ = l.settle(machine.VerdictRelease, 0, "", nil) // the error says that it was aborted
+// settleRemoved settles a delivery if its message was cancelled or aborted, so that its group need not wait for the deadline.
+func (l *settlement) settleRemoved() {
+	if l.takenBack().removed() {
+		l.sub.endHold(l.tag)
 	}
-	return aborted
 }
 
 func (d *Delivery) describe(op string, err error) error {
@@ -365,6 +361,10 @@ func (d *Delivery) extend(by time.Duration) error {
 	if err := d.loan.known(); err != nil {
 		return err
 	}
+	return d.proposeExtension(by)
+}
+
+func (d *Delivery) proposeExtension(by time.Duration) error {
 	e := &extending{loan: &d.loan, by: by}
 	if err := d.loan.sub.shard.log.Propose(e); err != nil {
 		return err
@@ -394,9 +394,10 @@ func (e *extending) AppendTo(dst []byte) []byte {
 func (e *extending) Durable() bool { return false }
 
 // Done implements Proposal. If the delivery ended before the log had the extension, the handler's ctx ends now. Extend
-// has already moved its end, because the old one might have come before this answer.
+// has already moved its end, because the old one might have come before this answer. Cancel is the
+// exception: it lets the handler finish.
 func (e *extending) Done(a Answer, err error) {
-	if err != nil || a.Code != machine.AnswerOK {
+	if err != nil || a.Code != machine.AnswerOK && !e.loan.takenBack().removed() {
 		e.loan.limit.expire(0)
 	}
 }

@@ -111,19 +111,19 @@ var errTooLate = errors.New("the handler returned after the deadline of the deli
 
 // judge sets end. The handler's error decides only if nothing has ended the delivery before, as in work.settle.
 func (j *observation) judge(l *settlement) {
-	var stale, aborted bool
+	var why withdrawal
 	var in *lane
 	if j.sub != nil {
 		whole, _ := j.sub.whole()
 		in = whole.lane
-		stale, aborted = l.takenBack()
+		why = l.takenBack()
 	}
 	r := result{verdict: machine.VerdictAck}
 	switch {
-	case aborted:
+	case why.removed():
 		j.end = endAborted
 		return
-	case stale && j.sub.b.now() >= instant(l.deadline.Load()):
+	case why == byDeadline:
 		if r.verdict = machine.VerdictNack; j.err == nil {
 			j.err = errTooLate
 		}
@@ -155,7 +155,7 @@ func (j *observation) judge(l *settlement) {
 //   - "job done" at Info: it was acked.
 //   - "job failed" at Warn: it was nacked or rejected, or missed its deadline.
 //   - "job released" at Info: it was requeued without a failure, by Delivery.Release or because the Work stops.
-//   - "job aborted" at Info: Broker.Abort has removed it.
+//   - "job aborted" at Info: Broker.Abort or Cancel has removed it.
 //   - "job put back" at Debug: Mux does not know its kind.
 //
 // The attributes are queue, kind, id, attempt, took and, if there is an error, err. A nil logger is slog.Default. It is
@@ -242,7 +242,7 @@ type KindActivity struct {
 	Failed      uint64 // nacked, also after a panic, or past the deadline
 	Rejected    uint64 // rejected
 	Released    uint64 // requeued without a failure, by Delivery.Release or because the Work stopped
-	Aborted     uint64 // removed by Broker.Abort
+	Aborted     uint64 // removed by Broker.Abort or Cancel
 	Unknown     uint64 // put back by Mux; they are counted under OtherKinds
 	// Handled has the times that handlers took, without those of Unknown.
 	Handled Histogram

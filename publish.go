@@ -744,7 +744,7 @@ func (b *Broker) PublishBatch(ctx context.Context, ms []Message) error {
 //
 // Errors are those of Publish, with one exception. If there is no such queue Publish drops the message, as AMQP does,
 // while Enqueue returns ErrNotFound with the name. If the error matches ErrUnknownOutcome the id is returned too, so
-// that Find can tell whether m is in the queue.
+// that the call can be repeated with it (see Dedup), or Find can tell whether m is in the queue.
 //
 // The queue gets m whatever its Exchange and RoutingKey say, so a message that was delivered from elsewhere can be
 // passed on as it is. In a delivery these fields are the default exchange and the name of the queue.

@@ -109,7 +109,7 @@ type Queue struct {
 	//
 	// The name serves wherever that of a queue does, and deliveries and deaths show it. Only Subscribe refuses it: use
 	// Work, or subscribe to each ShardName. A Locator must come from Browse, or name the shard. Work treats the shards as
-	// WorkQueues does its queues: each sends messages ahead, which a crash counts as failed and Pause does not hold back.
+	// WorkQueues does its queues, so an explicit WorkOptions.Prefetch counts for each of them.
 	//
 	// All other fields apply to each shard by itself: limits, Rate, priorities and SingleActiveConsumer too. Transient,
 	// Expires and AtomicSet cannot be set, and Name has at most MaxShardedName bytes.

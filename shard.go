@@ -176,7 +176,9 @@ func (s *shard) run(bodies Bodies, effects []machine.Effect) {
 		case machine.EffectWithdraw:
 			if sub := s.subs[e.Consumer]; sub != nil {
 				sub.push() // the delivery may be in incoming
-				sub.withdraw(e.Tag)
+				if sub.withdraw(e.Tag); e.Ref == 0 {
+					sub.removedBy(byCancel, e.Tag)
+				}
 			}
 			if e.Ref != 0 && s.leading && s.b.log.Enabled(context.Background(), slog.LevelDebug) {
 				s.b.forwarder.add(order{Effect: *e}) // the forwarder reads the id of the message

@@ -76,16 +76,16 @@ type Subscription struct {
 	mu      invariant.Mutex // guards below; taken under shard.mu, never around a proposal
 	buffer  []lent          // deliveries that Next has not taken, by tag: buffer[first:]
 	first   int
-	ackedTo uint64          // highest tag that AckUpTo has settled
-	stale   map[uint64]bool // tags that were taken back after they had left buffer, true if by Abort; nil until there is one
-	leaving uint64          // deliveries from this tag on are being returned, and are not buffered; 0: none are
-	ended   error           // why nothing comes any more; after Close ErrClosed
-	why     error           // the first value of ended
-	done    chan struct{}   // closed when ended is set
-	stopped chan struct{}   // closed when the queue sends nothing more; nil: stop was not called
-	lose    func(error)     // see onEnd; nil: not set
-	abort   abortFunc       // see onAbort; nil: not set
-	signal  chan struct{}   // capacity 1: something has changed; sent by wake, received by Next
+	ackedTo uint64                // highest tag that AckUpTo has settled
+	stale   map[uint64]withdrawal // tags that were taken back after they had left buffer; nil until there is one
+	leaving uint64                // deliveries from this tag on are being returned, and are not buffered; 0: none are
+	ended   error                 // why nothing comes any more; after Close ErrClosed
+	why     error                 // the first value of ended
+	done    chan struct{}         // closed when ended is set
+	stopped chan struct{}         // closed when the queue sends nothing more; nil: stop was not called
+	lose    func(error)           // see onEnd; nil: not set
+	abort   abortFunc             // see onAbort; nil: not set
+	signal  chan struct{}         // capacity 1: something has changed; sent by wake, received by Next
 
 	_        [64]byte // keeps the fields of Next on another cache line
 	incoming []lent   // guarded by shard.mu: sent in this Apply and not in buffer yet; while not empty, s is in shard.touched
@@ -274,9 +274,9 @@ func (s *Subscription) withdrawn(tag uint64) bool {
 	}
 	s.marked.Store(true)
 	if s.stale == nil {
-		s.stale = make(map[uint64]bool)
+		s.stale = make(map[uint64]withdrawal)
 	}
-	s.stale[tag] = false
+	s.stale[tag] = byDeadline
 	return false
 }
 

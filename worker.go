@@ -38,7 +38,8 @@ type Handler func(ctx context.Context, d *Delivery) error
 // Without a Prefetch a queue delivers only to a free handler. So Rate, TTL, Pause, priorities and all other rules of the
 // queue apply to a message until its handler starts, and if the process dies only the running jobs count a failure. A
 // message that arrives when no handler is free after all is requeued at once: that counts in Delivery.Deliveries, and is
-// no failure.
+// no failure. Until the log has that requeue the message is unacked, so a Purge in that moment spares it, and a crash counts
+// a failure for it.
 //
 // With a Prefetch higher than Concurrency a handler need not wait for its next message, which takes some 50 µs. That
 // matters if handlers are about as fast. The price: prefetched messages are unacked, so those rules no longer apply to
@@ -536,13 +537,13 @@ func (w *work) handle(l *lane, d *Delivery) {
 	timeout := cmp.Or(d.Timeout, w.opts.Timeout)
 	limit := newTimeLimit(w.from, w.b.clock, timeout, w.opts.AutoExtend)
 	if limit.loan = &d.loan; !w.begin(limit) {
-		d.loan.settleAborted()
+		d.loan.settleRemoved()
 		return // it returns to the queue with the subscription
 	}
-	if _, aborted := d.loan.takenBack(); aborted { // before begin, so w.abort may not have found it
+	if d.loan.takenBack().removed() { // before begin, so w.abort may not have found it
 		w.end(limit)
 		w.free(d)
-		d.loan.settleAborted()
+		d.loan.settleRemoved()
 		return
 	}
 	d.loan.limit = limit
@@ -636,7 +637,7 @@ func (w *work) settle(l *lane, d *Delivery, j *job, r *result, told bool) {
 	if r.verdict != machine.VerdictAck && (told || r.stopped) {
 		w.b.log.Debug("a handler stopped", "queue", j.queue, "id", j.id, "attempt", j.attempt, "err", r.note)
 		if told || !w.paused(l) {
-			d.loan.settleAborted()
+			d.loan.settleRemoved()
 			return
 		}
 		*r = result{verdict: machine.VerdictRelease}
@@ -648,7 +649,7 @@ func (w *work) settle(l *lane, d *Delivery, j *job, r *result, told bool) {
 	case err != nil && !errors.Is(err, ErrUnknownDelivery):
 		// ErrUnknownDelivery means that the handler has settled the delivery itself. ErrStaleDelivery and ErrClosed
 		// mean that the delivery is over: the message is elsewhere by now, and this result does not count.
-		if r.verdict == machine.VerdictAck && errors.Is(err, ErrStaleDelivery) && !errors.Is(err, ErrAborted) {
+		if r.verdict == machine.VerdictAck && errors.Is(err, ErrStaleDelivery) && !d.loan.takenBack().removed() {
 			w.b.log.Warn("a handler was done after the deadline of its message, which others have got", "queue", j.queue, "id", j.id,
 				"attempt", j.attempt, "cure", "WorkOptions.AutoExtend, or a longer Queue.AckDeadline")
 			return

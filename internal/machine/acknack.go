@@ -41,7 +41,9 @@ func (q *Queue) settle(c Settle, out []Effect) (uint64, []Effect) {
 	}
 	s := q.ledger.find(c.Consumer, c.Tag, c.Slot)
 	if s == noSlot {
-		if c.Verdict != VerdictExtend {
+		if c.Verdict == VerdictExtend {
+			q.extendHold(c.Consumer, c.Tag, q.now+Instant(min(c.Pause, MaxAckDeadline)))
+		} else {
 			q.endHolds(c.Consumer, c.Tag, c.Tag)
 		}
 		return AnswerStale, out

@@ -11,7 +11,7 @@ import (
 // A message that is cancelled or aborted while it is unacked leaves its queue at once, but its handler is still running. If the next
 // message of its group were delivered then, two handlers would work on one group. So the delivery leaves a hold, which counts against
 // the limit of the group as the message did. The hold ends as the delivery would have: when its consumer settles it in any way, when it is
-// recalled, when the consumer goes, or at its deadline.
+// recalled, when the consumer goes, or at its deadline, which can be extended.
 
 // hold is what is left of a cancelled delivery of a message with a group.
 type hold struct {
@@ -65,6 +65,19 @@ func (q *Queue) endHold(h hold) {
 	q.unseat(g)
 	g.counted--
 	q.sit(g)
+}
+
+// extendHold moves the deadline of a hold, if there is one.
+func (q *Queue) extendHold(id ConsumerID, tag uint64, deadline Instant) {
+	if q.holds == nil {
+		return
+	}
+	if h, ok := q.holds.byDelivery.Get(hold{consumer: id, tag: tag}); ok {
+		q.holds.byEnd.Delete(h)
+		h.deadline = deadline
+		q.holds.byDelivery.ReplaceOrInsert(h)
+		q.holds.byEnd.ReplaceOrInsert(h)
+	}
 }
 
 // endHolds ends the holds of a consumer with tags from first to last. It reports whether there were any.
