@@ -45,7 +45,7 @@ RACE_SKIP   = ^Test($(RACE_ALONE)|$(RACE_CLOCKS)|$(RACE_FILES))$$
 RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|machine|sim|wire|zones))(/|$$)
 
 .PHONY: help soak space test race invariants fuzz kill power full model
-.PHONY: sim planted crash damage faults bench depth growth backlog poison unused floor backlog-floor idle
+.PHONY: sim planted crash damage faults bench depth growth backlog poison workqueues unused floor backlog-floor idle
 .PHONY: replicate long rates flaky cluster leaders cluster-figures cluster-backlog cluster-damage raftlog
 .PHONY: watch
 .PHONY: lint zones cover windows rabbitmq otelbourse promtool
@@ -73,7 +73,7 @@ long: FUZZTIME  = 70000x
 long: EXECS     = 1000000
 long: CLUSTER   = 300
 long: invariants kill power full cluster cluster-damage model sim planted crash damage faults
-long: replicate raftlog fuzz soak idle backlog rates space depth growth poison unused
+long: replicate raftlog fuzz soak idle backlog rates space depth growth poison workqueues unused
 
 test:             ## all tests, with small sizes: the ones to run before a commit
 	go test ./...
@@ -162,6 +162,9 @@ backlog:          ## fail if BACKLOG messages of 1 KB that wait take too much me
 poison:           ## fail if a job that always fails takes more than a place: the others keep 95 % of their rate
 	.ci/suite . '^TestPoison'
 	go test -run '^$$' -bench '^BenchmarkPoison$$' -benchtime 5s . -poison.least 0.95
+
+workqueues:       ## fail if WorkQueues on three queues has less than 0.7 of the throughput of Work on one
+	go test -run '^$$' -bench '^BenchmarkWorkQueues$$' -benchtime 15x ./bench -workqueues.least 0.7
 
 watch:            ## fail if a page of 1,000 messages of a million takes 100 ms, or watching 3 % of the rate; three minutes, not in CI
 	go test -run '^$$' -bench '^BenchmarkBrowse$$' -benchtime 100x ./admin -browse.most 100ms

@@ -5,7 +5,7 @@ import "github.com/boursemq/bourse/internal/machine"
 // ConsumerStats is the state of one subscription, which may be that of a Work.
 type ConsumerStats struct {
 	ID       string // see Subscription.ID
-	Prefetch int    // how many messages it may hold now; 0 while it drains
+	Prefetch int    // how many messages it may hold now; 0 while it drains, or while its Work has no handler for this queue
 	Unacked  int    // messages that it holds, including those that Next has not returned yet
 	Priority int
 	Standby  bool // another one is the active consumer, see Queue.SingleActiveConsumer

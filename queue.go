@@ -109,7 +109,7 @@ type Queue struct {
 	//
 	// The name serves wherever that of a queue does, and deliveries and deaths show it. Only Subscribe refuses it: use
 	// Work, or subscribe to each ShardName. A Locator must come from Browse, or name the shard. Work treats the shards as
-	// WorkQueues does its queues, so an explicit WorkOptions.Prefetch counts for each of them.
+	// WorkQueues does its queues: by default a message stays in its shard until a handler is free.
 	//
 	// All other fields apply to each shard by itself: limits, Rate, priorities and SingleActiveConsumer too. Transient,
 	// Expires and AtomicSet cannot be set, and Name has at most MaxShardedName bytes.
