@@ -66,8 +66,8 @@ func (j *resultJSON) answer(err error) (any, error) {
 }
 
 // skipUnseen counts the selected messages that a finished action has not found. They have left the queue, or no longer pass the filter.
-func (j *resultJSON) skipUnseen(f *filter, err error) {
-	if f.selected != nil && j.Complete && err == nil {
+func (j *resultJSON) skipUnseen(f *filter) {
+	if f.selected != nil {
 		unseen := f.selected.size()
 		j.Matched, j.Skipped = j.Matched+unseen, j.Skipped+unseen
 	}
@@ -81,7 +81,7 @@ func (s *server) actionFilter(r *request) (f *filter, limit int, err error) {
 	if f, err = s.newFilter(r); err != nil {
 		return nil, 0, err
 	}
-	f.selected, f.narrows = selected, f.narrows || selected != nil
+	f.selected, f.taken, f.narrows = selected, newSelection(), f.narrows || selected != nil
 	return f, limit, nil
 }
 
@@ -121,14 +121,20 @@ func (s *server) promoteMatching(r *request) (any, error) {
 	return s.changeMatching(r, f, limit, s.b.Promote)
 }
 
+// messageChange is Broker.Cancel or Broker.Promote.
+type messageChange func(context.Context, bourse.Locator) error
+
 // actionWindow is how many changes are under way at a time, so that they share syncs of the log.
 const actionWindow = 256
 
 // changeMatching calls change for the messages that match, until limit of them are changed. It takes as long as the client waits.
-func (s *server) changeMatching(r *request, f *filter, limit int, change func(context.Context, bourse.Locator) error) (any, error) {
+func (s *server) changeMatching(r *request, f *filter, limit int, change messageChange) (any, error) {
+	return s.inPasses(r, f, func(j *resultJSON) error { return s.changeInOnePass(r, f, limit, change, j) })
+}
+
+func (s *server) changeInOnePass(r *request, f *filter, limit int, change messageChange, j *resultJSON) error {
 	var (
 		ctx      = r.Context()
-		j        = &resultJSON{Complete: true}
 		outcomes = make(chan error, actionWindow) // one from each change
 		running  int
 		failed   error
@@ -174,8 +180,7 @@ func (s *server) changeMatching(r *request, f *filter, limit int, change func(co
 	for running > 0 {
 		settle()
 	}
-	j.skipUnseen(f, failed)
-	return j.answer(failed)
+	return failed
 }
 
 func (s *server) replayMatching(r *request) (any, error) {
@@ -187,21 +192,42 @@ func (s *server) replayMatching(r *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	chosen := 0
-	done, err := s.b.Replay(r.Context(), r.name, bourse.ReplayOptions{Rate: rate, Limit: limit, Filter: func(m *bourse.Browsed) bool {
-		if !f.takes(m, true) {
-			return false
+	f.readableOnly = true
+	unreadable := 0 // Replay counts these as failed in every pass, without asking the filter
+	return s.inPasses(r, f, func(j *resultJSON) error {
+		chosen, room := 0, limit-j.Done
+		done, err := s.b.Replay(r.Context(), r.name, bourse.ReplayOptions{Rate: rate, Limit: room, Filter: func(m *bourse.Browsed) bool {
+			if !f.takes(m, true) {
+				return false
+			}
+			chosen++
+			return room > 0 // a Limit of 0 is none
+		}})
+		pass := replayedToJSON(done)
+		repeated := min(unreadable, max(0, pass.Matched-chosen))
+		unreadable = max(unreadable, pass.Matched-chosen)
+		pass.Matched, pass.Failed = pass.Matched-repeated, pass.Failed-repeated
+		if err != nil {
+			pass.Matched = max(pass.Matched, chosen)
 		}
-		chosen++
-		return true
-	}})
-	j := replayedToJSON(done)
-	if err != nil {
-		j.Matched = max(j.Matched, chosen)
+		j.add(pass)
+		j.Complete = done.Moved < room || chosen <= pass.Matched // Replay asks for one more before it stops at the limit
+		return err
+	})
+}
+
+// maxFailures is how many failures a result lists.
+const maxFailures = 100
+
+// add adds the result of one pass.
+func (j *resultJSON) add(pass *resultJSON) {
+	j.Matched, j.Done, j.Skipped, j.Failed = j.Matched+pass.Matched, j.Done+pass.Done, j.Skipped+pass.Skipped, j.Failed+pass.Failed
+	earlier := j.Failures
+	for _, f := range pass.Failures {
+		if len(j.Failures) < maxFailures && !slices.Contains(earlier, f) {
+			j.Failures = append(j.Failures, f)
+		}
 	}
-	j.Complete = done.Moved < limit || chosen <= j.Matched // Replay asks for one more before it stops at the limit
-	j.skipUnseen(f, err)
-	return j.answer(err)
 }
 
 func replayedToJSON(done bourse.Replayed) *resultJSON {
@@ -214,7 +240,7 @@ func replayedToJSON(done bourse.Replayed) *resultJSON {
 }
 
 // changeMessage calls change for the message in the path.
-func (r *request) changeMessage(change func(context.Context, bourse.Locator) error) (any, error) {
+func (r *request) changeMessage(change messageChange) (any, error) {
 	l := r.locator("ref", r.ref)
 	if err := r.checked(); err != nil {
 		return nil, err

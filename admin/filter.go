@@ -21,6 +21,8 @@ type filter struct {
 	since, until bourse.Mark
 	now          time.Time
 	selected     *selection                   // of an action: the selected messages that it has not met yet; nil: no restriction
+	taken        *selection                   // of an action: the messages that it has met
+	readableOnly bool                         // the action cannot take a message that cannot be read
 	narrows      bool                         // some parameter is given
 	blind        []func(*bourse.Browsed) bool // tests that a message can pass even if it cannot be read
 	tests        []func(*bourse.Browsed) bool
@@ -154,9 +156,9 @@ func (f *filter) matches(m *bourse.Browsed, readable bool) bool {
 		!slices.ContainsFunc(f.blind, fails) && (readable || len(f.tests) == 0) && !slices.ContainsFunc(f.tests, fails)
 }
 
-// takes is matches for an action. It passes a selected message only once.
+// takes is matches for an action. It passes a message only once.
 func (f *filter) takes(m *bourse.Browsed, readable bool) bool {
-	return f.matches(m, readable) && (f.selected == nil || f.selected.take(m))
+	return f.matches(m, readable) && (f.selected == nil || f.selected.take(m)) && f.taken.insert(m)
 }
 
 // exhausted reports whether an action has met all selected messages.

@@ -46,17 +46,42 @@ func placeInSelection(m *bourse.Browsed) (selectionWord, uint64) {
 }
 
 func (s *selection) add(m *bourse.Browsed) {
-	word, bit := placeInSelection(m)
-	s.words[word] |= bit
+	s.insert(m)
 	s.newest = max(s.newest, m.EnqueuedAt.UnixNano())
+}
+
+func (s *selection) has(m *bourse.Browsed) bool {
+	word, bit := placeInSelection(m)
+	return s.words[word]&bit != 0 && m.EnqueuedAt.UnixNano() <= s.newest
+}
+
+// insert adds m whatever its time of arrival, which shifts when the clock is corrected. It reports whether m is new in the set.
+func (s *selection) insert(m *bourse.Browsed) bool {
+	word, bit := placeInSelection(m)
+	had := s.words[word]
+	s.words[word] |= bit
+	return had&bit == 0
+}
+
+// locators returns the messages of one word. It is the inverse of placeInSelection: each token has the id of the queue, the seq, and
+// a position among the ready messages, which is only where the broker looks first.
+func (s *selection) locators(queue string, word selectionWord) (all []bourse.Locator) {
+	for rest := s.words[word]; rest != 0; rest &= rest - 1 {
+		token := binary.AppendUvarint(binary.AppendUvarint(nil, word.queue), word.index*64+uint64(bits.TrailingZeros64(rest)))
+		token = append(token, 0, 0, 0, byte(bourse.StateReady), 0)
+		if l, err := bourse.ParseLocator(queue, "m"+base64.RawURLEncoding.EncodeToString(token)); err == nil { // else no message has it
+			all = append(all, l)
+		}
+	}
+	return all
 }
 
 // take removes m, and reports whether it was in the set.
 func (s *selection) take(m *bourse.Browsed) bool {
-	word, bit := placeInSelection(m)
-	if s.words[word]&bit == 0 || m.EnqueuedAt.UnixNano() > s.newest {
+	if !s.has(m) {
 		return false
 	}
+	word, bit := placeInSelection(m)
 	if s.words[word] &^= bit; s.words[word] == 0 {
 		delete(s.words, word)
 	}

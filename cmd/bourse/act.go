@@ -32,7 +32,8 @@ const actionHelp = `  -all      all messages; without it there must be a selecti
   -limit N  at most N messages
   -dry-run  count the messages that it would change, print a mark for -until, and change nothing
 
-It acts on all that are selected, however many. The exit status is 2 if one of them fails, or if nothing matches -id or -seq.
+It acts on all that are selected, however many. The exit status is 2 if one of them fails or may be left, or if nothing
+matches -id or -seq.
 
 ` + filterHelp
 
@@ -79,6 +80,9 @@ func (c *call) act(done string, rate *int) error {
 	}
 	check := func(api *client) (bool, error) {
 		n, mark, err := api.matching(queue, one, filter, rate != nil, *dry)
+		if n == 0 && err == nil && c.dir == "" { // in a running program, a scan can miss a message that changes its state
+			n, mark, err = api.matching(queue, one, filter, rate != nil, *dry)
+		}
 		switch {
 		case err != nil:
 			return false, err

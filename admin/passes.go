@@ -1,0 +1,66 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/boursemq/bourse"
+)
+
+// maxPasses bounds an action on a queue whose messages never stop changing state.
+const maxPasses = 10
+
+// inPasses repeats pass, which browses the queue once and adds to j, until no matching message is left. One pass is not enough: Browse
+// misses a message that moves to a place where it has already been, such as a delayed one that becomes ready.
+func (s *server) inPasses(r *request, f *filter, pass func(j *resultJSON) error) (any, error) {
+	j := &resultJSON{Complete: true}
+	for n := range maxPasses {
+		before := f.taken.size()
+		err := pass(j)
+		if err != nil || !j.Complete {
+			return j.answer(err)
+		}
+		more := n == 0 || f.taken.size() > before
+		if f.selected != nil {
+			if more, err = s.selectedRemain(r.Context(), r.name, f); err != nil {
+				return j.answer(err)
+			}
+		}
+		if !more {
+			j.skipUnseen(f)
+			return j.answer(nil)
+		}
+	}
+	return j.answer(refusal("interrupted",
+		"messages kept changing state during %d passes over the queue, so some that match may be left; repeat the action", maxPasses))
+}
+
+// selectedRemain reports whether a selected message that the action has not met is in the queue and passes the filter. It looks each
+// one up by its number, which finds it in any state.
+func (s *server) selectedRemain(ctx context.Context, queue string, f *filter) (bool, error) {
+	for word := range f.selected.words {
+		var (
+			lookups sync.WaitGroup // concurrent, since each is a round trip in a cluster
+			remains [64]bool
+			errs    [64]error
+		)
+		for i, l := range f.selected.locators(queue, word) {
+			lookups.Go(func() {
+				switch m, err := s.b.Peek(ctx, l); {
+				case m != nil:
+					remains[i] = f.selected.has(m) && f.matches(m, err == nil) && (err == nil || !f.readableOnly)
+				case !errors.Is(err, bourse.ErrNotFound) && !errors.Is(err, bourse.ErrQueueGone):
+					errs[i] = err
+				}
+			})
+		}
+		lookups.Wait()
+		if err := cmp.Or(cmp.Or(errs[:]...), ctx.Err()); err != nil || slices.Contains(remains[:], true) {
+			return true, err
+		}
+	}
+	return false, nil
+}
