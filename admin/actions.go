@@ -105,7 +105,7 @@ func (s *server) cancelMatching(r *request) (any, error) {
 		return nil, err
 	}
 	if !f.narrows && !all {
-		return nil, invalid("all", "must be true to cancel without a filter")
+		return nil, invalid("all", "must be true to cancel without a filter, or with one that every message passes")
 	}
 	return s.changeMatching(r, f, limit, s.b.Cancel)
 }
@@ -290,7 +290,7 @@ func (s *server) editMessage(r *request) (any, error) {
 	r.refuse(err)
 	hasBody := j.Body != nil || j.BodyBase64 != nil
 	for _, field := range nulls { // null could mean "keep" or "remove", and a wrong guess would destroy content
-		if !hasBody || !strings.HasPrefix(field, "body") {
+		if field == "headers" || field == "timestamp" || !hasBody && strings.HasPrefix(field, "body") {
 			r.refuse(invalid(field, `is null: leave a field out to keep it; "body": "" and "headers": {} remove the content`))
 		}
 	}

@@ -100,6 +100,7 @@ func (f *rabbitFile) unwrap() jsonc.Value {
 	for _, key := range f.top.keys() {
 		if v := f.top.values[key]; key != "definitions" && (key != "omissions" || v.Kind() != jsonc.List) && !v.Empty() {
 			f.notes.omit("section", key, "", `left out: only "definitions" is imported`)
+			f.notes.lostEntries(key, v)
 		}
 	}
 	for o := range f.top.values["omissions"].Entries() {

@@ -117,7 +117,21 @@ func (c *rabbitImport) reportRest(sizes map[string]int) {
 	for _, name := range c.top.keys() {
 		if !c.top.values[name].Empty() && !slices.Contains(slices.Concat(rabbitLists, rabbitLabels, rabbitHostLabels), name) {
 			c.omit("section", name, "", "left out: bourse has no such thing")
+			c.notes.lostEntries(name, c.top.values[name])
 		}
+	}
+}
+
+// lostEntries notes a section that is left out and holds objects. It may be a misspelt list of declarations, which -strict looks for.
+func (n *rabbitNotes) lostEntries(name string, section jsonc.Value) {
+	count := 0
+	for entry := range section.Entries() {
+		if entry.Kind() == jsonc.Object {
+			count++
+		}
+	}
+	if count > 0 {
+		n.omit("entries", name, "", "left out (%d): if they are exchanges, queues or bindings, correct the name or place of the list", count)
 	}
 }
 

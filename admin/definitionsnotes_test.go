@@ -37,6 +37,14 @@ func TestDefinitionsWithCommentsAndTrailingCommas(t *testing.T) {
 	require.Empty(t, notesOf(t, d))
 }
 
+func TestContradictoryDefaultQueueType(t *testing.T) {
+	const file = `{"queues":[],"vhosts":[{"name":"/","default_queue_type":%q,"metadata":{"default_queue_type":"quorum"}}]}`
+	for beside, notes := range map[string]int{"classic": 1, "quorum": 0, "undefined": 0} {
+		d := importInto(t, declaredBroker(t), fmt.Sprintf(file, beside))
+		require.Len(t, d.Omissions, notes, beside)
+	}
+}
+
 // defaultTypeFile has policies that tell the type of each queue by its MaxMessages: 1 for classic, 2 for quorum.
 const defaultTypeFile = `{"vhosts":[{"name":"typed","metadata":{"default_queue_type":"quorum"}}],
 "policies":[

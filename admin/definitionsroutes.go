@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"net/http"
 
 	"github.com/boursemq/bourse"
 )
@@ -26,7 +27,13 @@ func (s *server) postDefinitions(r *request) (any, error) {
 	if r.Body == nil {
 		return nil, invalid("definitions", "are empty")
 	}
-	f, err := rabbitRead(r.Body)
+	if r.ContentLength > MaxDefinitionsBytes {
+		return nil, tooLarge(MaxDefinitionsBytes)
+	}
+	f, err := rabbitRead(http.MaxBytesReader(nil, r.Body, MaxDefinitionsBytes))
+	if limited, ok := errors.AsType[*http.MaxBytesError](err); ok {
+		return nil, tooLarge(limited.Limit)
+	}
 	if err != nil && !errors.Is(err, bourse.ErrInvalid) {
 		return nil, invalid("request", "cannot be read: %v", err)
 	}

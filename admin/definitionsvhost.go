@@ -69,6 +69,12 @@ func (c *rabbitImport) own(list string) iter.Seq[rabbitTable] {
 func (c *rabbitImport) readHost() {
 	settings := map[string]jsonc.Value{}
 	read := func(fields map[string]jsonc.Value) {
+		const key = "default_queue_type"
+		beside, within := fields[key].Text(), fields["metadata"].Get(key).Text()
+		isSet := func(name string) bool { return name != "" && name != "undefined" }
+		if isSet(beside) && isSet(within) && rabbitQueueType(beside) != rabbitQueueType(within) {
+			c.omit("vhost", c.vhost, key, "left out: it is %.40q, but the metadata have %.40q, which counts", beside, within)
+		}
 		maps.Copy(settings, fields)
 		if metadata := fields["metadata"]; metadata.Kind() == jsonc.Object {
 			delete(settings, "metadata")

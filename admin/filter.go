@@ -23,7 +23,7 @@ type filter struct {
 	selected     *selection                   // of an action: the selected messages that it has not met yet; nil: no restriction
 	taken        *selection                   // of an action: the messages that it has met
 	readableOnly bool                         // the action cannot take a message that cannot be read
-	narrows      bool                         // some parameter is given
+	narrows      bool                         // some parameter can leave a message out
 	blind        []func(*bourse.Browsed) bool // tests that a message can pass even if it cannot be read
 	tests        []func(*bourse.Browsed) bool
 }
@@ -46,7 +46,7 @@ func (s *server) newFilter(r *request) (*filter, error) {
 		if slices.Contains(values, "") && param != "routing_key" && param != "note" {
 			r.refuse(invalid(param, "is empty"))
 		} else if len(values) > 0 {
-			f.narrows = true
+			f.narrows = f.narrows || !passesAll(param, values)
 			r.refuse(f.add(param, values))
 		}
 	}
@@ -76,6 +76,27 @@ func (s *server) newFilter(r *request) (*filter, error) {
 		f.since.TransientSeq = 0
 	}
 	return f, nil
+}
+
+// passesAll reports whether the values of a parameter leave no message out, whatever the queue holds.
+func passesAll(param string, values []string) bool {
+	switch param {
+	case "state":
+		return !slices.ContainsFunc(statesInJSON, func(state string) bool { return !slices.Contains(values, state) })
+	case "min_age_ms":
+		age, ok := parseAge(values[0])
+		return ok && age == 0
+	}
+	return false
+}
+
+// parseAge reads a number of milliseconds, or a duration with its unit.
+func parseAge(text string) (time.Duration, bool) {
+	if age, ok := parseMillis(text); ok {
+		return age, true
+	}
+	age, err := ParseDuration(text)
+	return age, err == nil && age >= 0
 }
 
 func (f *filter) add(param string, values []string) (err error) {
@@ -108,14 +129,12 @@ func (f *filter) add(param string, values []string) (err error) {
 			test(func(m *bourse.Browsed) bool { return hasHeaderText(m.Headers, want) })
 		}
 	case "text":
-		lower := []byte(strings.ToLower(value))
+		lower := folded([]byte(value))
 		test(func(m *bourse.Browsed) bool { return hasTextAnywhere(m, lower) })
 	case "min_age_ms", "max_age_ms":
-		age, ok := parseMillis(value)
+		age, ok := parseAge(value)
 		if !ok {
-			if age, err = ParseDuration(value); err != nil || age < 0 {
-				return invalid(param, "is %.40q, want a number of milliseconds, or a duration such as 90s or 7d", value)
-			}
+			return invalid(param, "is %.40q, want a number of milliseconds, or a duration such as 90s or 7d", value)
 		}
 		least, most := age, time.Duration(math.MaxInt64)
 		if param == "max_age_ms" {

@@ -63,7 +63,12 @@ func TestNothingIsIgnored(t *testing.T) {
 		{"request", "surrogate", send + ` {"headers":{"\ud83d":1}}`},
 		{"headers", `"a" twice`, send + ` {"headers":{"a":1,"a":2}}`},
 		{"headers", "would change", send + ` {"headers":{"a":9007199254740993.0}}`},
-		{"headers", "would change", send + ` {"headers":{"a":0.12345678901234567890123}}`},
+		{"headers", "out of range", send + ` {"headers":{"a":1e400}}`},
+		{"body_base64", "is null", send + ` {"body_base64":null}`},
+		{"message.body", "is null", `PUT /schedules/s {"every_ms":1000,"message":{"routing_key":"q","body":null}}`},
+		{"timestamp", "is null", edit + ` {"body":"new","timestamp":null}`},
+		{"all", "must be true", "POST /queues/q/cancel?min_age_ms=0"},
+		{"all", "must be true", "POST /queues/q/cancel?min_age_ms=0s&state=ready&state=delayed&state=unacked&state=dying"},
 		{"headers", "would change", send + ` {"headers":{"a":1e-400}}`},
 		{"headers", "is a number", send + ` {"headers":{"a":1234},"header_types":{"a":"bytes"}}`},
 		{"header_types", "null", send + ` {"headers":{"a":1},"header_types":{"a":null}}`},
@@ -90,6 +95,28 @@ func TestNothingIsIgnored(t *testing.T) {
 
 	f.ok(send + ` {"headers":{"c":0.10000000000000001,"short":5.684341886080802e-14,"zero":-0.0,"big":1.50E300}}`)
 	f.ok("GET /queues/q/messages/2").has(t, `{"headers":{"c":0.1,"short":5.684341886080802e-14,"zero":0,"big":1.5e300}}`)
+}
+
+func TestHarmlessInputIsAccepted(t *testing.T) {
+	f := newFixture(t, bourse.Queue{Name: "q"})
+	f.ok(`POST /queues/q/messages {"headers":{"pi":3.141592653589793238,"half":9007199254740992.5}}`)
+	w, edit := httptest.NewRecorder(), strings.NewReader(`{"body":"x","priority":null,"header_types":null}`)
+	f.h.ServeHTTP(w, httptest.NewRequest(http.MethodPatch, "/queues/q/messages/1", edit)) // openapi.json has no null here
+	assert.Equal(t, http.StatusNoContent, w.Code, w.Body)
+	f.ok("GET /queues/q/messages/1").has(t, `{"body":"x","headers":{"pi":3.141592653589793,"half":9007199254740992}}`)
+	f.ok("POST /queues/q/cancel?min_age_ms=0&all=true").has(t, `{"done":1}`)
+}
+
+func TestOversizeDefinitions(t *testing.T) {
+	f := newFixture(t)
+	declared := httptest.NewRequest(http.MethodPost, "/definitions", iotest.ErrReader(io.ErrUnexpectedEOF))
+	declared.ContentLength = admin.MaxDefinitionsBytes + 1
+	chunked := io.MultiReader(strings.NewReader(strings.Repeat(" ", admin.MaxDefinitionsBytes+1)))
+	for _, r := range []*http.Request{declared, httptest.NewRequest(http.MethodPost, "/definitions", chunked)} {
+		w := httptest.NewRecorder()
+		f.h.ServeHTTP(w, r)
+		assert.Equal(t, []any{http.StatusRequestEntityTooLarge, "too_large"}, []any{w.Code, f.decoded(w).at("error.type")})
+	}
 }
 
 // A Go client may marshal a struct without tags.

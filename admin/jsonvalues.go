@@ -78,7 +78,8 @@ func parseMillis(text string) (time.Duration, bool) {
 	return roundedUp(exact.Mul(exact, big.NewRat(int64(time.Millisecond), 1)))
 }
 
-// parseExactFloat is strconv.ParseFloat, but refuses a number whose digits a float64 would change.
+// parseExactFloat is strconv.ParseFloat, but refuses an integer that would lose digits, and a number that would become 0. A fraction is
+// rounded to the nearest float64, as JSON clients expect.
 func parseExactFloat(text string) (float64, error) {
 	f, err := strconv.ParseFloat(text, 64)
 	if err != nil || math.IsNaN(f) || math.IsInf(f, 0) {
@@ -87,6 +88,11 @@ func parseExactFloat(text string) (float64, error) {
 	digits := significantDigits(text)
 	for _, precision := range []int{-1, len(digits) - 1} { // the shortest form, or one such as C's %.17g
 		if significantDigits(strconv.FormatFloat(f, 'e', precision, 64)) == digits {
+			return f, nil
+		}
+	}
+	if f != 0 { // so the exponent is small enough for exact arithmetic
+		if exact, ok := new(big.Rat).SetString(text); ok && !exact.IsInt() {
 			return f, nil
 		}
 	}

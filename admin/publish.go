@@ -65,14 +65,24 @@ func (j *publishJSON) message() (bourse.Message, error) {
 	}, cmp.Or(wrongMode, wrongHeaders, wrongBody)
 }
 
+// refuseNullBody keeps a value that the client failed to set from becoming an empty body. prefix is the path of j in the request.
+func (j *publishJSON) refuseNullBody(nulls []string, prefix string) error {
+	for _, field := range []string{prefix + "body", prefix + "body_base64"} {
+		if j.Body == nil && j.BodyBase64 == nil && slices.Contains(nulls, field) {
+			return invalid(field, `is null, want a string; "" is an empty body`)
+		}
+	}
+	return nil
+}
+
 func (r *request) message() (bourse.Message, error) {
 	var j publishJSON
 	nulls, err := r.decodeRequired(maxMessageRequestBytes, &j, `{"body": "hello"}`)
 	if err != nil {
 		return bourse.Message{}, err
 	}
-	if j.Body == nil && j.BodyBase64 == nil && slices.Contains(nulls, "body") {
-		return bourse.Message{}, invalid("body", `is null, want a string; "" is an empty body`)
+	if err := j.refuseNullBody(nulls, ""); err != nil {
+		return bourse.Message{}, err
 	}
 	if j.Delay > 0 && !j.DeliverAt.IsZero() { // the broker would ignore DeliverAt
 		return bourse.Message{}, invalid("deliver_at", "is given together with delay_ms")

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"maps"
@@ -122,8 +123,8 @@ func windowOf[T any](r *request, all []T) (windowJSON, []T) {
 
 // searched returns a test of names for the parameter search.
 func (r *request) searched() func(name string) bool {
-	part := strings.ToLower(r.query.Get("search"))
-	return func(name string) bool { return part == "" || strings.Contains(strings.ToLower(name), part) }
+	part := folded([]byte(r.query.Get("search")))
+	return func(name string) bool { return len(part) == 0 || bytes.Contains(folded([]byte(name)), part) }
 }
 
 // checked returns the first error in the parameters of a request that takes no body. It refuses any body but {}.

@@ -74,7 +74,8 @@ func (s *server) getSchedule(r *request) (any, error) { return s.schedule(r.name
 
 func (s *server) putSchedule(r *request) (any, error) {
 	var j scheduleSettingsJSON
-	if err := r.decode(maxRequestBytes, &j); err != nil {
+	got, err := r.decodeBody(maxRequestBytes, &j)
+	if err = cmp.Or(err, j.Message.refuseNullBody(got.nulls, "message.")); err != nil {
 		return nil, err
 	}
 	catchUp, err := indexOfName("catch_up", cmp.Or(j.CatchUp, catchUpsInJSON[0]), catchUpsInJSON)

@@ -3,6 +3,7 @@ package admin
 import (
 	"bytes"
 	"slices"
+	"unicode"
 	"unicode/utf8"
 
 	"github.com/boursemq/bourse"
@@ -11,7 +12,15 @@ import (
 // maxEscapeLevels is how deep a search follows JSON that is stored in a string of other JSON.
 const maxEscapeLevels = 4
 
-// hasTextAnywhere reports whether m contains a text, ignoring case. lower is that text in lower case.
+// folded returns b in lower case, with one form for letters that have several, such as σ and ς.
+func folded(b []byte) []byte {
+	if !slices.ContainsFunc(b, func(c byte) bool { return c >= utf8.RuneSelf }) {
+		return bytes.ToLower(b)
+	}
+	return bytes.Map(func(r rune) rune { return unicode.ToLower(unicode.ToUpper(r)) }, b)
+}
+
+// hasTextAnywhere reports whether m contains a text, ignoring case. lower is that text, folded.
 func hasTextAnywhere(m *bourse.Browsed, lower []byte) bool {
 	has := func(s string) bool { return s != "" && hasText([]byte(s), lower) }
 	if has(m.ID) || has(m.RoutingKey) || has(m.LastError) || has(m.Note) ||
@@ -29,7 +38,7 @@ func hasTextAnywhere(m *bourse.Browsed, lower []byte) bool {
 // hasText looks for lower in content as it is stored, and with its JSON escapes decoded: encoders write AT&T as AT\u0026T, and Müller
 // as M\u00fcller. content need not be valid JSON, since errors and log lines often quote some.
 func hasText(content, lower []byte) bool {
-	for level := 0; !bytes.Contains(bytes.ToLower(content), lower); level++ {
+	for level := 0; !bytes.Contains(folded(content), lower); level++ {
 		if level == maxEscapeLevels || bytes.IndexByte(content, '\\') < 0 {
 			return false
 		}

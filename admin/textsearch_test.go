@@ -22,12 +22,13 @@ func TestSearchDecodesJSONEscapes(t *testing.T) {
 		body("nested", `{"payload":"{\"to\":\"P\\u0026G\"}"}`), body("literal", `{"pattern":"X\\u0026Y"}`),
 		body("path", `C:\new\users \ud83d \u12 \`),
 		bourse.Message{ID: "header", Headers: map[string]any{"args": `["R\u0026D"]`, "raw": []byte("Zo\\u00eb")}})
+	f.send("q", body("upper", "ΟΔΟΣ"), body("lower", "δρομος"))
 	f.send("jobs", bourse.Message{ID: "dead"})
 	f.kill("jobs", 1, `status 400: {"error":"Jos\u00e9 is unknown"}`)
 	for text, want := range map[string]string{
 		"AT&T": "go", `"to":"at&t <a@b>"`: "go", `AT\u0026T`: "go", "müller 😀": "python", "https://a.example/x": "php", `""hi""`: "php",
 		"P&G": "nested", `X\u0026Y`: "literal", "X&Y": "", `c:\new\users`: "path", "R&D": "header", "Zoë": "header", "josé is": "dead",
-		"😁": "",
+		"😁": "", "οδος": "upper", "ΔΡΟΜΟΣ": "lower",
 	} {
 		assert.Equal(t, want, f.ids("q", "text="+url.QueryEscape(text)), text)
 	}

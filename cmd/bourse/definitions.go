@@ -21,7 +21,7 @@ const definitionsHelp = `  import FILE DIR    declares the exchanges, queues and
   -vhost NAME  import: the virtual host to read, if the file has several; export: the one to write, default /
   -dry-run     import: only report; without DIR and -at the file is looked at alone
   -create      import: make DIR if it does not exist or is empty
-  -strict      fail, and change nothing, if an exchange, a queue or a binding would be left out
+  -strict      fail, and change nothing, if an exchange, a queue or a binding would be left out, or an unknown list of entries
 
 Both print a note for everything that they leave out or change; export does so on the standard error.
 `
@@ -48,7 +48,7 @@ func definitions(c *call) error {
 // complete is the check of -strict.
 func complete(strict bool, omissions []admin.Omission) error {
 	for _, o := range omissions {
-		if strict && o.Setting == "" && (o.Kind == "exchange" || o.Kind == "queue" || o.Kind == "binding") {
+		if strict && o.Setting == "" && (o.Kind == "exchange" || o.Kind == "queue" || o.Kind == "binding" || o.Kind == "entries") {
 			return fmt.Errorf("-strict: %v", o)
 		}
 	}

@@ -49,4 +49,7 @@ func TestDefinitionsStrictInADirectory(t *testing.T) {
 		{"source": "amq.topic", "destination": "jobs", "destination_type": "queue", "routing_key": "#"},
 	]}`, dir), "1 binding imported")
 	require.Contains(t, importStrictly(t, unknown, `{"queues":[{"name":"lost"}],"queues":[{"name":"kept"}]}`, dir), "another list")
+	require.Contains(t, importStrictly(t, unknown, `{"queues":[],"bindigs":[{"source":"a"}]}`, dir), "bindigs")
+	require.Contains(t, importStrictly(t, unknown, `{"definitions":{"queues":[]},"queues ":[{"name":"a"}]}`, dir), "queues ")
+	importStrictly(t, well, `{"queues":[],"bindigs":[],"comment":["by hand"],"limits":{"max-queues":1}}`, dir)
 }

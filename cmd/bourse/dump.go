@@ -17,8 +17,9 @@ import (
 
 // dumpHelp explains what is not obvious in the output of dump.
 const dumpHelp = `
-Text that is not UTF-8 is in Base64, in a field of its own: body_base64 for body, note_base64 for note, and NoteBase64
-for Note in deaths. Control characters are written as \u and four digits, so that none reaches a terminal.
+Text that is not UTF-8 is in Base64, in a field of its own: body_base64 for body, note_base64 for note,
+last_error_base64 for last_error, and NoteBase64 for Note in deaths. Control characters are written as \u and four
+digits, so that none reaches a terminal.
 
 Headers are strings, numbers and booleans. Where that does not show the type of a header, header_types has it:
   bytes   bytes, in Base64
@@ -45,6 +46,8 @@ type message struct {
 	ExpiresAt   time.Time         `json:"expires_at,omitzero"`
 	Deliveries  int               `json:"deliveries"`
 	Failures    int               `json:"failures"`
+	LastError   string            `json:"last_error,omitempty"`
+	LastBase64  []byte            `json:"last_error_base64,omitempty"`
 	Reason      string            `json:"reason,omitempty"`
 	Note        string            `json:"note,omitempty"`
 	NoteBase64  []byte            `json:"note_base64,omitempty"`
@@ -70,6 +73,7 @@ func lineOf(m *bourse.Browsed, err error) message {
 		TimeoutMS: float64(m.Timeout) / float64(time.Millisecond),
 	}
 	line.Note, line.NoteBase64 = text([]byte(m.Note))
+	line.LastError, line.LastBase64 = text([]byte(m.LastError))
 	line.Headers, line.HeaderTypes = headers(m.Headers)
 	for _, d := range m.Deaths {
 		shown := death{Death: d}

@@ -35,6 +35,14 @@ func mustDump(t *testing.T, dir string) (lines []map[string]json.RawMessage) {
 	return lines
 }
 
+func TestDumpLastError(t *testing.T) {
+	for lastError, want := range map[string]string{"timeout": `"last_error":"timeout"`, "\xff": `"last_error_base64":"/w=="`} {
+		line, err := json.Marshal(lineOf(&bourse.Browsed{LastError: lastError}, nil))
+		require.NoError(t, err)
+		require.Contains(t, string(line), want)
+	}
+}
+
 func TestDumpHeaders(t *testing.T) {
 	at := time.Date(2030, 1, 2, 3, 4, 5, 6, time.UTC)
 	values := []any{

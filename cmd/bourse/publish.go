@@ -38,6 +38,9 @@ func publishOne(c *call) error {
 	if err := c.target(1, 2); err != nil {
 		return err
 	}
+	if c.given("id") && *id == "" { // as from a shell variable that is not set; a generated id would defeat Dedup
+		return errors.New("-id is empty; leave it out to let the broker make an id")
+	}
 	headers, err := headersOf(lines)
 	if err = first(err, within("priority", *priority, 0, 255), within("delay", *delay, 0, bourse.MaxDelay),
 		within("ttl", *ttl, 0, bourse.MaxDelay)); err != nil {

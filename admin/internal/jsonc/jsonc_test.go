@@ -54,6 +54,8 @@ func TestCommentsAndTrailingCommas(t *testing.T) {
 		"// é\n[1, // two\r 2,] // end":                 `[1,2]`,
 		`/**/{/* a /* b */ " */"a"/**/:/**/1/**/,/**/}`: `{"a":1}`,
 		`{"url":"amqp://h/*x*/,]",}`:                    `{"url":"amqp://h/*x*/,]"}`,
+		`{ /* routes /api/* to mail */ "a":1}`:          `{"a":1}`,
+		"[/* /a/* */ 1, // */\n 2]":                     `[1,2]`,
 		`[[1,],{"a":[/*,*/],},]`:                        `[[1],{"a":[]}]`,
 	} {
 		root, warnings, err := jsonc.Parse([]byte(text), generous)
@@ -70,7 +72,7 @@ func TestSyntaxErrors(t *testing.T) {
 		`{,}`:             `column 2: found ',', want a key`,
 		`[1/**/2]`:        `column 7: found '2', want a comma or ]`,
 		"[\n/* é */ 'a']": `line 2, column 9: found '\'', want a value; strings need double quotes`,
-		`[] /* /* */`:     `column 4: the comment is not closed`,
+		`[] /* /* *`:      `column 4: the comment is not closed`,
 		`[] / x`:          `column 4: found '/', want the end`,
 		`["^a\.b"]`:       `column 6: found '.', want an escape`,
 		"[\"a\nb\"]":      `column 4: found '\n', want the closing quote`,

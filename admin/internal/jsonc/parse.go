@@ -43,13 +43,20 @@ func (e *Error) Error() string {
 const maxWarnings = 100
 
 // Parse returns the root of text, which must be valid UTF-8. It overwrites comments and trailing commas in text with spaces, so every
-// Value is standard JSON. Comments are // to the end of the line, and /* */, which may nest.
+// Value is standard JSON. Comments are // to the end of the line, and /* to the first */. Only a text that is invalid
+// that way is read with nested comments, as RabbitMQ 3 does.
 //
 // The warnings name what is valid JSON but loses information: a repeated key, and an escape of half a surrogate pair. The last
 // warning counts the rest if there are more than 100. The error is an *Error.
 func Parse(text []byte, limits Limits) (root Value, warnings []string, err error) {
 	p := parser{text: text, limits: limits}
 	root, failure := p.document()
+	if failure != nil && !failure.OverLimit && p.mayNest {
+		p = parser{text: text, limits: limits, nesting: true}
+		if nested, err := p.document(); err == nil {
+			root, failure = nested, nil
+		}
+	}
 	if failure != nil {
 		return nil, nil, failure
 	}
@@ -57,7 +64,8 @@ func Parse(text []byte, limits Limits) (root Value, warnings []string, err error
 		p.warnings = append(p.warnings, fmt.Sprintf("%d more repeated keys or broken escapes", p.unlisted))
 	}
 	if p.extended { // in a second pass, since blanking a comment of multi-byte characters would shift the columns in errors
-		_, _ = (&parser{text: text, limits: limits, blanking: true}).document() // the first pass has accepted the same text
+		second := parser{text: text, limits: limits, nesting: p.nesting, blanking: true}
+		_, _ = second.document() // the first pass has accepted the same text
 	}
 	return root, p.warnings, nil
 }
@@ -72,12 +80,14 @@ func Place(text []byte, offset int) string {
 type parser struct {
 	text     []byte
 	limits   Limits
+	nesting  bool // each /* in a comment needs a */ of its own
 	blanking bool // overwrite comments and trailing commas
 
 	at       int
 	values   int
 	keys     []key // of the objects that are open, outermost first
 	extended bool  // text has a comment or a trailing comma
+	mayNest  bool  // a comment has /* in it
 	warnings []string
 	unlisted int // warnings beyond maxWarnings
 }
@@ -176,12 +186,13 @@ func (p *parser) space() *Error {
 			for open := 1; open > 0; {
 				switch {
 				case p.at == len(p.text):
-					return &Error{Place: Place(p.text, start), Reason: "the comment is not closed; each /* in it needs a */ of its own"}
+					return &Error{Place: Place(p.text, start), Reason: "the comment is not closed"}
 				case p.take("*/"):
 					open--
-				case p.take("/*"):
+				case p.nesting && p.take("/*"):
 					open++
 				default:
+					p.mayNest = p.mayNest || bytes.HasPrefix(p.text[p.at:], []byte("/*"))
 					p.at++
 				}
 			}
