@@ -131,7 +131,7 @@ func (n *rabbitNotes) lostEntries(name string, section jsonc.Value) {
 		}
 	}
 	if count > 0 {
-		n.omit("entries", name, "", "left out (%d): if they are exchanges, queues or bindings, correct the name or place of the list", count)
+		n.omit("entries", name, "", "left out (%d): if they are exchanges, queues or bindings, rename or move the list", count)
 	}
 }
 
