@@ -9,7 +9,7 @@ KILLS     ?= 100     # a writing process is killed with SIGKILL and recovered, s
 EXT4      ?= 100     # the power of a disk with ext4 is cut under a broker, so often; needs root
 XFS       ?= 20      # the same with XFS
 FILLS     ?= 8       # a disk is filled under a broker, and drained, so often; needs root
-COMMANDS  ?= 150000  # random commands to the queue machine, in step with a naive model
+COMMANDS  ?= 300000  # random commands to the queue machine, in step with a naive model
 SEQUENCES ?= 1000    # random sequences of calls of the public API, against a naive model
 RUNS      ?= 10000   # simulated runs of 500 commands each
 IMAGES    ?= 2500    # disks cut at a write or a sync under a broker, recovered and compared
@@ -38,7 +38,7 @@ SIM_TESTS     = ^TestSim
 
 # The race detector leaves these out, which would take most of its time. The first work on one goroutine, or on some that share nothing. The
 # others try with many clocks and damaged files what is tried anyway. So it is with whole packages: theirs is one goroutine, or a process.
-RACE_ALONE  = Tidy|Sim|SimRepeats|MachineModel|MachineScripts|TimetableOverAYear|CronDrawn|RateInEveryStretch
+RACE_ALONE  = Tidy|Sim|SimRepeats|MachineModel|MachineScripts|TimetableOverAYear|CronDrawn|RateInEveryStretch|.*Oversize.*
 RACE_CLOCKS = Clock(Corrected|WrongBefore|FarOff|SetBackOverFires)|SemanticsSchedule(CatchesUpToALimit|AfterADownTime)
 RACE_FILES  = Repair.*|BackupOfDamage
 RACE_SKIP   = ^Test($(RACE_ALONE)|$(RACE_CLOCKS)|$(RACE_FILES))$$
