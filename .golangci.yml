@@ -29,6 +29,7 @@ linters:
         - fmt.Fprintf
         - fmt.Fprintln
         - (github.com/boursemq/bourse/storage.File).Close # what must last is synced before
+        - (*github.com/boursemq/bourse/storage.segmentFile).Close # the same
         - (*bytes.Buffer).Write # documented to return no error, like the next ones
         - (*strings.Builder).WriteString
         - (hash.Hash).Write

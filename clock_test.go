@@ -128,7 +128,7 @@ func TestClockCorrected(t *testing.T) {
 			}
 			t.Run(fmt.Sprint(by, " ", end), func(t *testing.T) {
 				dir, clock, log := t.TempDir(), newWallClock(), new(logged)
-				opts := bourse.Options{Dir: dir, Clock: clock, Logger: slog.New(slog.NewTextHandler(log, nil))}
+				opts := bourse.Options{Dir: dir, Clock: clock, Logger: slog.New(slog.NewTextHandler(log, nil)), ScheduleWait: bourse.NoWait}
 				if end == "each in its log" {
 					e, err := bourse.NewLocalEngine(dir, bourse.LocalOptions{})
 					require.NoError(t, err)
@@ -229,7 +229,7 @@ func (c *farClock) Now() time.Time {
 func TestClockFarOff(t *testing.T) {
 	patience.OnlyLong(t)
 	clock := &farClock{wallClock: newWallClock()}
-	opts := bourse.Options{Dir: t.TempDir(), Clock: clock}
+	opts := bourse.Options{Dir: t.TempDir(), Clock: clock, ScheduleWait: bourse.NoWait}
 	b := open(t, opts, bourse.Queue{Name: "delay"}, bourse.Queue{Name: "cron"},
 		bourse.Schedule{Name: "s", Cron: "@hourly", Message: bourse.Message{RoutingKey: "cron"}})
 	for _, year := range []int64{2200, 1, 2200, 9999, 1969, 2261, 1678, 2262, 2200} {

@@ -53,13 +53,13 @@ func (b *Broker) Resting() bool {
 // StopScheduler leaves schedules as they are when they have just been declared.
 func StopScheduler(b *Broker) { b.scheduler.stop() }
 
-// Asks reports whether a schedule is at work.
+// Asks reports whether a schedule is at work. One whose run is held until the program declares it is not.
 func Asks(b *Broker) bool {
 	first := b.placement.first
 	first.mu.Lock()
 	defer first.mu.Unlock()
 	for def := range first.m.Topology.Schedules {
-		if first.m.Schedule(def.ID).Asked {
+		if a := first.m.Schedule(def.ID); a.Asked && !b.scheduler.wait.holds(a) {
 			return true
 		}
 	}

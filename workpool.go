@@ -201,7 +201,7 @@ func (p *pool) unlock() {
 	p.changed = p.changed[:0]
 	p.mu.Unlock()
 	for _, c := range changed {
-		c.send(nil)
+		c.send(context.Background())
 	}
 }
 
@@ -304,7 +304,7 @@ func (p *pool) requeue(excess []assigned) <-chan struct{} {
 	calls, done := make([]*calling, len(excess)), make(chan struct{})
 	excess = slices.Clone(excess)
 	for i := range excess {
-		excess[i].from.send(nil) // another goroutine may have lowered the prefetch, and not sent it yet
+		excess[i].from.send(context.Background()) // another goroutine may have lowered the prefetch, and not sent it yet
 		calls[i] = excess[i].from.requeue(&excess[i].got)
 	}
 	if !p.w.spawn(func() {

@@ -295,6 +295,34 @@ func TestRecipeShards(t *testing.T) {
 	require.True(t, slices.ContainsFunc(s.Shards, func(shard bourse.QueueStats) bool { return shard.Acked == 2 }))
 }
 
+// lostConfirm stores the first job, and says that it cannot tell.
+type lostConfirm struct {
+	*boursetest.Broker
+	calls int
+}
+
+func (b *lostConfirm) Enqueue(ctx context.Context, queue string, m bourse.Message) (string, error) {
+	id, err := b.Broker.Enqueue(ctx, queue, m)
+	if b.calls++; b.calls == 1 && err == nil {
+		err = bourse.ErrUnknownOutcome
+	}
+	return id, err
+}
+
+func TestRecipeRetryAnEnqueue(t *testing.T) {
+	b := &lostConfirm{Broker: boursetest.New(t, bourse.Queue{Name: "mail", Dedup: bourse.Dedup{Window: time.Hour}})}
+	body := []byte("hello")
+	recipe(t, func() error {
+		id, err := b.Enqueue(ctx, "mail", bourse.Message{Body: body})
+		if errors.Is(err, bourse.ErrUnknownOutcome) {
+			_, err = b.Enqueue(context.WithoutCancel(ctx), "mail", bourse.Message{ID: id, Body: body})
+		}
+		return err
+	})
+	s, _ := b.QueueStats("mail")
+	require.Equal(t, []int{2, 1}, []int{b.calls, s.Ready})
+}
+
 func TestRecipeWeights(t *testing.T) {
 	b := boursetest.New(t, bourse.Queue{Name: "urgent"}, bourse.Queue{Name: "normal"}, bourse.Queue{Name: "bulk"})
 	ctx, send, begun := firstJobs(t, b, 8, "urgent", "normal", "bulk")

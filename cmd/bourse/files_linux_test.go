@@ -86,6 +86,9 @@ func (p process) run(t *testing.T, status int, args ...string) string {
 	require.NoError(t, err)
 	cmd := exec.Command("/proc/self/exe", "-test.run=^TestFilesChild$") // other users cannot reach the program by its path
 	cmd.Env, cmd.Dir = append(os.Environ(), processEnv+"="+string(text)), "/"
+	if testing.CoverMode() != "" && p.Umask != 0 {
+		t.Skip("with this umask the child cannot write its coverage")
+	}
 	if id := uint32(p.User); id != 0 {
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: id, Gid: id, Groups: []uint32{sharedGroup}}}
 	}
