@@ -5,9 +5,6 @@ import (
 	"hash/fnv"
 	"log/slog"
 	"maps"
-	"net"
-	"os"
-	"strconv"
 	"time"
 
 	"github.com/lni/dragonboat/v4/config"
@@ -38,6 +35,8 @@ type Config struct {
 	// RaftAddress is the host:port on which this node listens for the other nodes. It must equal Members[NodeID], and
 	// it cannot change.
 	RaftAddress string
+	// Listen is the address on which this node accepts connections, if that is not RaftAddress. ":7000" means all interfaces.
+	Listen string
 	// Members are the addresses of all nodes by NodeID, including this one. Every node must be given the same map at
 	// every start.
 	Members map[uint64]string
@@ -72,6 +71,9 @@ type Config struct {
 	// last member of a cluster that an earlier release has started was upgraded. From then on every node takes calls for
 	// every queue, and earlier releases cannot read the data any more. New clusters do so from the start.
 	Upgraded bool
+
+	// NoRejoin keeps a node from rejoining by itself when its directory is empty, corrupt or an old copy. It then waits for Replace.
+	NoRejoin bool
 
 	// KeepDamaged lets the node go on if bodies of messages are damaged; reading one is then ErrStorage. It is for a cluster
 	// that has too few good nodes for Replace. A node that has lost votes, entries of its log or a snapshot still ends.
@@ -141,70 +143,10 @@ func (c Config) complete() (Config, error) {
 	case c.Members[c.NodeID] != c.RaftAddress:
 		return c, invalid("RaftAddress", "%q is not the address of member %d, %q", c.RaftAddress, c.NodeID, c.Members[c.NodeID])
 	}
-	taken := map[string]uint64{}
-	for id, addr := range c.Members {
-		if id == 0 {
-			return c, invalid("Members", "has a member 0")
-		}
-		if other, ok := taken[addr]; ok {
-			return c, invalid("Members", "%d and %d have the same address %q", min(id, other), max(id, other), addr)
-		}
-		taken[addr] = id
-		if err := checkAddress(addr); err != nil {
-			return c, invalid("Members", "address %q of member %d: %v", addr, id, err)
-		}
+	if err := c.checkAddresses(); err != nil {
+		return c, err
 	}
 	return c, c.checkTLS()
-}
-
-func checkAddress(addr string) error {
-	host, port, err := net.SplitHostPort(addr)
-	if err != nil {
-		return err
-	}
-	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
-		return fmt.Errorf("port %q is not between 1 and 65535", port)
-	}
-	if host == "" {
-		return fmt.Errorf("no host")
-	}
-	if !config.IsValidAddress(addr) {
-		return fmt.Errorf("want a host name or an IPv4 address, with a port")
-	}
-	return nil
-}
-
-// checkTLS makes sure that no Raft port is open to others. Without mutual TLS any program that reaches the port can
-// stop the process, and read and write the log.
-func (c Config) checkTLS() error {
-	files := [...]struct{ field, path string }{{"CAFile", c.CAFile}, {"CertFile", c.CertFile}, {"KeyFile", c.KeyFile}}
-	if c.InsecureLoopback {
-		for _, f := range files {
-			if f.path != "" {
-				return invalid(f.field, "must be empty if InsecureLoopback is set")
-			}
-		}
-		for id, addr := range c.Members {
-			if host, _, _ := net.SplitHostPort(addr); !loopback(host) {
-				return invalid("InsecureLoopback", "member %d has %q, which is not a loopback address", id, addr)
-			}
-		}
-		return nil
-	}
-	for _, f := range files {
-		if f.path == "" {
-			return invalid(f.field, "is empty; nodes use mutual TLS unless InsecureLoopback is set")
-		}
-		if _, err := os.Stat(f.path); err != nil {
-			return invalid(f.field, "%v", err)
-		}
-	}
-	return nil
-}
-
-func loopback(host string) bool {
-	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
 }
 
 // secure reports whether the nodes use TLS.

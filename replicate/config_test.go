@@ -161,7 +161,7 @@ func TestDirectory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := checkHost(cfg.Dir); err != nil {
+	if err := adoptDir(cfg.Dir); err != nil {
 		t.Errorf("on a volume of its own: %v", err)
 	}
 	if err := os.Mkdir(filepath.Join(cfg.Dir, "another-host"), 0o700); err != nil {
@@ -236,13 +236,13 @@ func TestHostOfAnotherCase(t *testing.T) {
 	if err == nil || other == host {
 		t.Skip("the file system ignores case, or the name has none")
 	}
-	if err := checkHost(dir); !errors.Is(err, bourse.ErrForeignDir) {
+	if err := adoptDir(dir); !errors.Is(err, bourse.ErrForeignDir) {
 		t.Errorf("the host was %q and is %q: %v", other, host, err)
 	}
 	if err := os.Rename(filepath.Join(dir, other), filepath.Join(dir, host)); err != nil {
 		t.Fatal(err)
 	}
-	if err := checkHost(dir); err != nil {
+	if err := adoptDir(dir); err != nil {
 		t.Error(err)
 	}
 }
@@ -264,7 +264,7 @@ func TestDirectoryBehindALink(t *testing.T) {
 	if _, err := Start(other); !errors.Is(err, bourse.ErrDirInUse) {
 		t.Errorf("a second start by another path: %v", err)
 	}
-	if claim(at("current/data")) {
+	if claimDir(at("current/data")) {
 		t.Error("a second claim by a path that is not resolved, as behind a mount")
 	}
 	if err := errors.Join(os.Symlink("v2", at("next")), os.Rename(at("next"), at("current"))); err != nil {

@@ -18,10 +18,10 @@ func TestFailedWriteEnds(t *testing.T) {
 	}
 	dir := t.TempDir()
 	other := t.TempDir()
-	if !claim(dir) {
+	if !claimDir(dir) {
 		t.Fatal("the directory is in use")
 	}
-	defer unclaim(dir)
+	defer unclaimDir(dir)
 	defer func(before func(error)) { end = before }(end)
 	end = func(err error) { panic(err) }
 	for _, at := range []string{dir, other} {

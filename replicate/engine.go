@@ -44,6 +44,11 @@ type Node struct {
 	settings func(shard uint64) config.Config
 	stored   func(shard uint64) (before, last uint64)
 
+	hosting  atomic.Bool // see running
+	space    space
+	failover failover
+	health   health
+
 	sleep   suspends
 	shared  atomic.Bool   // by Share
 	lease   time.Duration // see Lease; tests change it
@@ -72,8 +77,8 @@ var dirs struct {
 	open map[string]bool
 }
 
-// claim notes that a node opens dir. It returns false if a node of this process has it open already.
-func claim(dir string) bool {
+// claimDir notes that a node opens dir. It returns false if a node of this process has it open already.
+func claimDir(dir string) bool {
 	dirs.Lock()
 	defer dirs.Unlock()
 	if dirs.open[dir] {
@@ -109,7 +114,7 @@ func realPath(dir string) (string, error) {
 	return real, err
 }
 
-func unclaim(dir string) {
+func unclaimDir(dir string) {
 	dirs.Lock()
 	defer dirs.Unlock()
 	delete(dirs.open, dir)
@@ -130,7 +135,7 @@ func startWith(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.
 	if cfg.Dir, err = realPath(cfg.Dir); err != nil {
 		return nil, fmt.Errorf("replicate: %w: %w", bourse.ErrStorage, err)
 	}
-	if !claim(cfg.Dir) {
+	if !claimDir(cfg.Dir) {
 		return nil, fmt.Errorf("replicate: start node %d in %s: %w", cfg.NodeID, cfg.Dir, bourse.ErrDirInUse)
 	}
 	n := &Node{cfg: cfg, stop: make(chan struct{}), logs: map[uint64]*shardLog{}, lease: max(leastLease, 20*cfg.election())}
@@ -140,10 +145,12 @@ func startWith(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.
 		if n.store != nil {
 			_ = n.store.Close()
 		}
-		unclaim(cfg.Dir)
+		unclaimDir(cfg.Dir)
 		return nil, fmt.Errorf("replicate: start node %d in %s: %w", cfg.NodeID, cfg.Dir, err)
 	}
-	n.spreading.Go(n.spread) // until Close, which waits for it
+	for _, watch := range []func(){n.spread, n.watchSpace, n.watchLeaders, n.watchHealth} {
+		n.spreading.Go(watch) // until Close, which waits for it
+	}
 	if n.store != nil {
 		n.spreading.Go(n.scrub) // likewise
 	}
@@ -151,7 +158,7 @@ func startWith(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.
 }
 
 func (n *Node) start(hc config.NodeHostConfig, log raftlog.Options) (err error) {
-	if err := checkHost(n.cfg.Dir); err != nil {
+	if err := adoptDir(n.cfg.Dir); err != nil {
 		return err
 	}
 	if err := n.openStore(log); err != nil {
@@ -165,6 +172,9 @@ func (n *Node) start(hc config.NodeHostConfig, log raftlog.Options) (err error) 
 	}
 	if hc.Expert.TransportFactory != nil { // tests have that of the library too
 		hc.Expert.TransportFactory = n.transport
+	}
+	if err := n.nameMembers(&hc); err != nil {
+		return err
 	}
 	bridge(n.cfg.Logger)
 	defer func() {
@@ -182,8 +192,12 @@ func (n *Node) start(hc config.NodeHostConfig, log raftlog.Options) (err error) 
 	}
 	n.host, n.propose, n.leader = host, host.Propose, n.leaderOf
 	n.transfer, n.settings, n.stored = n.transferTo, n.cfg.replica, n.storedAt
+	n.hosting.Store(true)
 	return nil
 }
+
+// running reports whether the Raft library has started. Until then host and store are not set; from then on they are fixed.
+func (n *Node) running() bool { return n.hosting.Load() }
 
 // listener receives changes of leaders from the library, on a goroutine that all shards share.
 type listener struct{ n *Node }
@@ -256,7 +270,7 @@ func (n *Node) open(ctx context.Context, shard uint64, m bourse.Machine) (*shard
 // startReplica starts the Raft replica and waits until its snapshot is restored.
 func (n *Node) startReplica(ctx context.Context, l *shardLog) error {
 	factory := func(uint64, uint64) sm.IConcurrentStateMachine { return l.replica }
-	result, members, settings := make(chan error, 1), n.cfg.Members, n.settings(l.shard)
+	result, members, settings := make(chan error, 1), n.libraryAddresses(), n.settings(l.shard)
 	if settings.ReplicaID = n.replicaID(l.shard); settings.ReplicaID != n.cfg.NodeID {
 		members = nil // it joins
 	}
@@ -373,7 +387,7 @@ func (n *Node) close() (err error) {
 		}()
 		n.host.Close()
 	}()
-	unclaim(n.cfg.Dir)
+	unclaimDir(n.cfg.Dir)
 	logging.Flush(n.cfg.Logger)
 	return errors.Join(errs...)
 }

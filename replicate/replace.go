@@ -56,10 +56,10 @@ func replace(ctx context.Context, cfg Config) error {
 	if cfg.Dir, err = realPath(cfg.Dir); err != nil {
 		return storeError(err)
 	}
-	if !claim(cfg.Dir) {
+	if !claimDir(cfg.Dir) {
 		return bourse.ErrDirInUse
 	}
-	defer unclaim(cfg.Dir)
+	defer unclaimDir(cfg.Dir)
 	if err := mkdirNode(cfg.Dir); err != nil {
 		return storeError(err)
 	}

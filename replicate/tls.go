@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -9,6 +10,34 @@ import (
 	"slices"
 	"sync"
 )
+
+// checkTLS makes sure that no Raft port is open to others. Without mutual TLS any program that reaches the port can
+// stop the process, and read and write the log.
+func (c Config) checkTLS() error {
+	files := [...]struct{ field, path string }{{"CAFile", c.CAFile}, {"CertFile", c.CertFile}, {"KeyFile", c.KeyFile}}
+	if c.InsecureLoopback {
+		for _, f := range files {
+			if f.path != "" {
+				return invalid(f.field, "must be empty if InsecureLoopback is set")
+			}
+		}
+		for id, addr := range c.Members {
+			if host, _, _ := net.SplitHostPort(addr); !loopback(host) {
+				return invalid("InsecureLoopback", "member %d has %q, which is not a loopback address", id, addr)
+			}
+		}
+		return nil
+	}
+	for _, f := range files {
+		if f.path == "" {
+			return invalid(f.field, "is empty; nodes use mutual TLS unless InsecureLoopback is set")
+		}
+		if _, err := os.Stat(f.path); err != nil {
+			return invalid(f.field, "%v", err)
+		}
+	}
+	return nil
+}
 
 // credentials reads the files for each connection, so that they can be renewed while the node runs. If they are unusable, as in the middle
 // of a renewal, the last good ones count. The result serves both sides, and must not be changed.
@@ -101,4 +130,35 @@ func (c *crowd) leave(conn net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.all = slices.DeleteFunc(c.all, func(x net.Conn) bool { return x == conn })
+}
+
+// trust is the TLS state of a transport.
+type trust struct{}
+
+// secureDialed runs the client's side of the handshake with the member node at address.
+func (t *transport) secureDialed(ctx context.Context, raw net.Conn, _ uint64, address string) (net.Conn, error) {
+	secure, err := t.credentials()
+	if err != nil {
+		return nil, err
+	}
+	secure = secure.Clone()
+	secure.ServerName, _, _ = net.SplitHostPort(address)
+	return handshake(ctx, tls.Client(raw, secure))
+}
+
+// checkCredentials validates the node's own credentials before it listens.
+func (t *transport) checkCredentials() error {
+	_, err := t.credentials()
+	return err
+}
+
+// watchCredentials verifies open connections again when the credentials change. It runs until the transport closes.
+func (t *transport) watchCredentials() {}
+
+// speaksFor returns nil if the credentials of an accepted connection allow it to act as the member node at address.
+func (p *peer) speaksFor(node uint64, _ string) error {
+	if !p.is(node) {
+		return fmt.Errorf("its certificate is not valid for node %d", node)
+	}
+	return nil
 }

@@ -38,7 +38,11 @@ type transport struct {
 	serving          sync.WaitGroup            // accept and serve
 	warned           atomic.Pointer[time.Time] // by warn
 	lastGood         atomic.Pointer[tls.Config]
-	strangers, peers crowd
+	strangers, known crowd
+	trust            trust
+	peers            peers
+	problems         problems
+	roster           roster
 	catchUps         catchUps
 	echoes           echoes
 }
@@ -54,7 +58,7 @@ const (
 // Create implements config.TransportFactory.
 func (t *transport) Create(host config.NodeHostConfig, messages raftio.MessageHandler, chunks raftio.ChunkHandler) raftio.ITransport {
 	t.host, t.messages, t.chunks = host, messages, chunks
-	t.catchUps.rtt = t.rtt()
+	t.catchUps.rtt, t.problems.log = t.rtt(), t.cfg.Logger
 	t.over, t.end = context.WithCancel(context.Background())
 	return t
 }
@@ -72,9 +76,10 @@ func (t *transport) rtt() time.Duration {
 // Start implements raftio.ITransport. It listens on each IPv4 address of the node. After an error the library calls Close.
 func (t *transport) Start() error {
 	if t.cfg.secure() {
-		if _, err := t.credentials(); err != nil {
+		if err := t.checkCredentials(); err != nil {
 			return err
 		}
+		t.serving.Go(t.watchCredentials) // until Close, which waits for it
 	}
 	host, port, err := net.SplitHostPort(t.host.RaftAddress)
 	if err != nil {
@@ -144,8 +149,8 @@ func (t *transport) serve(raw net.Conn) {
 		}
 		return
 	}
-	t.peers.enter(raw, mostPeers)
-	defer t.peers.leave(raw)
+	t.known.enter(raw, mostPeers)
+	defer t.known.leave(raw)
 	for r := bufio.NewReaderSize(p.conn, 32<<10); ; {
 		kind, body, err := p.in.read(r)
 		if errors.Is(err, errFarewell) {
@@ -186,7 +191,7 @@ func (t *transport) deliver(p *peer, kind uint16, body []byte) bool {
 		}
 		batch.Requests = t.catchUps.received(t.echoes.received(batch.Requests), time.Now())
 		if t.node != nil {
-			batch.Requests = t.node.withoutEarly(batch.Requests)
+			batch.Requests = t.node.withoutUnstorable(t.node.withoutForgotten(t.node.withoutEarly(batch.Requests)))
 		}
 		t.messages(batch)
 		return true
@@ -233,13 +238,7 @@ func (t *transport) connect(ctx context.Context, address string) (*line, error) 
 	if !t.cfg.secure() {
 		return l, nil
 	}
-	secure, err := t.credentials()
-	if err == nil {
-		secure = secure.Clone()
-		secure.ServerName, _, _ = net.SplitHostPort(address)
-		l.conn, err = handshake(ctx, tls.Client(raw, secure))
-	}
-	if err != nil {
+	if l.conn, err = t.secureDialed(ctx, raw, 0, address); err != nil {
 		l.drop()
 		return nil, err
 	}
