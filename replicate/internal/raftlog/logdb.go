@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/lni/dragonboat/v4/config"
@@ -71,7 +72,7 @@ func (s *Store) SaveRaftState(updates []pb.Update, _ uint64) error {
 	for i := range updates {
 		u := &updates[i]
 		id := raftio.GetNodeInfo(u.ShardID, u.ReplicaID)
-		if len(u.EntriesToSave) == 0 && u.Snapshot.Index == 0 && (pb.IsEmptyState(u.State) || s.commitsOnly(id, u.State)) {
+		if len(u.EntriesToSave) == 0 && u.Snapshot.Index == 0 && s.keepsInMemory(id, u) {
 			continue
 		}
 		for j := range u.EntriesToSave {
@@ -95,6 +96,19 @@ func (s *Store) SaveRaftState(updates []pb.Update, _ uint64) error {
 		return nil
 	}
 	return s.write(true, records...)
+}
+
+// keepsInMemory reports whether an update without entries or a snapshot needs no record.
+//
+// After a crash a replica learns a lost commit index from the next leader. But the library applies a membership change only once it is
+// committed, and with the old members there may be no next leader. So the index is fsynced when such a change is applied. The update
+// that applies it has no state if an earlier update brought the index.
+func (s *Store) keepsInMemory(id raftio.NodeInfo, u *pb.Update) bool {
+	if !pb.IsEmptyState(u.State) && !s.commitsOnly(id, u.State) {
+		return false
+	}
+	changesMembers := slices.ContainsFunc(u.CommittedEntries, func(e pb.Entry) bool { return e.Type == pb.ConfigChangeEntry })
+	return !changesMembers || !s.group(id.ShardID, id.ReplicaID).ahead
 }
 
 // commitsOnly takes over a state in memory, if its term and vote are stored already.

@@ -1,0 +1,45 @@
+package raftlog
+
+import (
+	"testing"
+
+	pb "github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/boursemq/bourse/storage"
+)
+
+// A commit index that comes alone costs an fsync only if a membership change is applied by it, and then survives a power cut.
+func TestCommitOfMembershipChange(t *testing.T) {
+	entries := []pb.Entry{{Index: 1, Term: 1}, {Index: 2, Term: 1, Type: pb.ConfigChangeEntry}, {Index: 3, Term: 1}}
+	commit := func(index uint64) pb.State { return pb.State{Term: 1, Commit: index} }
+	for name, c := range map[string]struct {
+		updates []pb.Update
+		durable uint64
+		syncs   int
+	}{
+		"no change":          {[]pb.Update{{State: commit(1), CommittedEntries: entries[:1]}}, 0, 0},
+		"among others":       {[]pb.Update{{State: commit(3), CommittedEntries: entries}}, 3, 1},
+		"applied later":      {[]pb.Update{{State: commit(3), CommittedEntries: entries[:1]}, {CommittedEntries: entries[1:]}}, 3, 1},
+		"replayed by a step": {[]pb.Update{{State: commit(2), CommittedEntries: entries[:2]}, {CommittedEntries: entries[:2]}}, 2, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			fs := new(storage.MemFS)
+			s, err := openOn(fs)
+			must(t, err)
+			defer func() { must(t, s.Close()) }()
+			must(t, s.SaveRaftState([]pb.Update{{State: commit(0), EntriesToSave: entries}}, 1))
+			before := s.Stats().Syncs
+			for _, u := range c.updates {
+				must(t, s.SaveRaftState([]pb.Update{u}, 1))
+			}
+			syncs := int(s.Stats().Syncs - before)
+			after, err := openOn(fs.Crash(storage.CrashLost, nil))
+			must(t, err)
+			defer func() { must(t, after.Close()) }()
+			rs, err := after.ReadRaftState(0, 0, 0)
+			if must(t, err); rs.State.Commit != c.durable || syncs != c.syncs {
+				t.Errorf("commit index %d after %d fsyncs, want %d after %d", rs.State.Commit, syncs, c.durable, c.syncs)
+			}
+		})
+	}
+}
