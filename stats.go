@@ -40,6 +40,11 @@ type ClusterStats struct {
 	Leaderless int         // queues of which this node knows no leader
 	Nodes      []NodeStats // those that have a session or lead a queue, by ascending Node
 	Busiest    []QueueLoad // the ten queues with the highest Load, by descending Load; none without Load and Lag
+
+	// Members are all members of the cluster, including this node and those that are down, by ascending Node.
+	Members []engine.MemberStats
+	// Problems are those that this node has found, and those that the members it hears report.
+	Problems []engine.Problem
 }
 
 // NodeStats is the state of one node of a cluster.
@@ -69,6 +74,10 @@ func (b *Broker) clusterStats(now instant) ClusterStats {
 		return ClusterStats{}
 	}
 	c := ClusterStats{Node: node.Node(), Leader: node.Leader(first.number)}
+	if monitor, ok := node.(engine.Monitor); ok {
+		report := monitor.Report()
+		c.Members, c.Problems = report.Members, report.Problems
+	}
 	first.mu.Lock()
 	first.m.Leases(func(node uint64, session uint32, until instant) {
 		c.Nodes = append(c.Nodes, NodeStats{Node: node, Session: session, Lease: max(0, time.Duration(until-now-first.m.Ahead))})

@@ -1,12 +1,196 @@
 package replicate
 
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+)
+
 // health is the state of watchHealth.
-type health struct{}
+type health struct {
+	progress progress
+	grace    atomic.Int64 // what tests have set in the place of problemGrace and startGrace; 0: nothing
+}
 
-// progressReport is the part of a hello that says how far a node has caught up.
-type progressReport struct{}
+const (
+	// problemGrace is how long a state must last to be a problem, so that a lost ping or an election is none.
+	problemGrace = 3 * time.Second
+	// startGrace takes its place for a state that has lasted since the start, because members never start at the same moment.
+	startGrace = 30 * time.Second
+	// maxToldProblems limits the problems in a hello.
+	maxToldProblems = 16
+)
 
-func (n *Node) progressReport() progressReport { return progressReport{} }
+// progressReport is the part of a hello that says how far a node has caught up, and what problems it has found.
+type progressReport struct {
+	Votes    bool          `json:",omitempty"`
+	CaughtUp bool          `json:",omitempty"` // in all groups
+	Leaving  bool          `json:",omitempty"`
+	Stored   uint64        `json:",omitempty"` // the sum of the last indexes of its groups
+	Lag      uint64        `json:",omitempty"` // see engine.MemberStats
+	Reaches  []uint64      `json:",omitempty"` // the members with which it exchanges Raft messages
+	Problems []toldProblem `json:",omitempty"`
+}
+
+// toldProblem is a problem in a hello.
+type toldProblem struct {
+	Kind problemKind
+	Node uint64
+	Text string
+}
+
+func (n *Node) progressReport() progressReport {
+	r := n.ownProgress(time.Now())
+	all := n.transport.problems.all()
+	for _, p := range all[:min(len(all), maxToldProblems)] {
+		r.Problems = append(r.Problems, toldProblem{p.kind, p.node, p.text})
+	}
+	return r
+}
+
+// ownProgress is progressReport without the problems.
+func (n *Node) ownProgress(now time.Time) progressReport {
+	r := progressReport{Votes: n.running() && n.transport.votes(), Leaving: n.leaving.Load() || stopped(n.stop)}
+	r.CaughtUp, _ = n.health.progress.caughtUp(now, n.caughtUpFor())
+	r.Stored, r.Lag = n.health.progress.figures()
+	for _, id := range n.others() {
+		if n.transport.peers.view(id).exchanges() {
+			r.Reaches = append(r.Reaches, id)
+		}
+	}
+	return r
+}
 
 // watchHealth raises and clears the problems that follow from the state of the members, until Close.
-func (n *Node) watchHealth() {}
+func (n *Node) watchHealth() {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	n.spreading.Go(func() { n.watchProgress(ctx) }) // until Close, which waits for it
+	w := healthWatch{problems: &n.transport.problems}
+	for n.waits(4 * n.cfg.RTT) {
+		now, test := time.Now(), time.Duration(n.health.grace.Load())
+		w.grace, w.startGrace = cmp.Or(test, max(problemGrace, 3*n.cfg.election())), cmp.Or(test, startGrace)
+		var views []peerView
+		for _, id := range n.others() {
+			views = append(views, n.transport.peers.view(id))
+		}
+		if !slices.ContainsFunc(views, func(v peerView) bool { return v.contact != contactNone }) {
+			continue // it has no peers, or has not tried them yet
+		}
+		c := n.census(now)
+		if c.voters() < c.majority() {
+			n.health.progress.lose()
+		}
+		w.judge(c, views, now)
+		w.listen(c, views, now)
+	}
+}
+
+// healthWatch turns states that last into problems.
+type healthWatch struct {
+	problems          *problems
+	grace, startGrace time.Duration
+
+	own   map[problemKey]spell
+	heard map[problemKey]time.Time // since when another member reports it
+}
+
+// spell follows one state.
+type spell struct {
+	since time.Time // zero: it does not hold
+	ended bool      // there was a moment since the start when it did not hold
+}
+
+// lasts notes whether a state holds now, and reports whether it has held for long enough to be a problem.
+func (w *healthWatch) lasts(key problemKey, holds bool, now time.Time) bool {
+	if w.own == nil {
+		w.own = map[problemKey]spell{}
+	}
+	s := w.own[key]
+	if !holds {
+		s = spell{ended: true}
+	} else if s.since.IsZero() {
+		s.since = now
+	}
+	w.own[key] = s
+	return holds && (s.ended && now.Sub(s.since) >= w.grace || now.Sub(s.since) >= w.startGrace)
+}
+
+func (w *healthWatch) set(key problemKey, raised bool, text func() string) {
+	if raised {
+		w.problems.raise(key.kind, key.node, text())
+	} else {
+		w.problems.clear(key.kind, key.node)
+	}
+}
+
+// judge raises and clears unreachable, no_majority and at_risk. views are those of the other members.
+func (w *healthWatch) judge(c census, views []peerView, now time.Time) {
+	found := w.problems.all()
+	for _, v := range views {
+		key := problemKey{problemUnreachable, v.node}
+		explained := v.contact == contactRefused &&
+			slices.ContainsFunc(found, func(p problem) bool { return p.node == v.node && p.kind != problemUnreachable })
+		w.set(key, w.lasts(key, v.contact != contactUp, now) && !explained, func() string { return unreachableText(c.self, v) })
+	}
+	key, lacks := problemKey{problemNoMajority, c.self}, c.voters() < c.majority()
+	stops := w.lasts(key, lacks, now)
+	w.set(key, stops, func() string {
+		return c.noMajority() + ". Publishes and acks at this node wait. Start the missing members, or repair the network"
+	})
+	key = problemKey{problemAtRisk, 0}
+	// A cluster of one promises no more than a single process does. One of two looks redundant and is not, so it is always at risk.
+	risks := w.lasts(key, len(c.members) > 1 && c.up() <= c.majority(), now)
+	w.set(key, risks && !stops && (!lacks || slices.ContainsFunc(found, isAtRisk)), c.atRisk)
+}
+
+func isAtRisk(p problem) bool { return p.kind == problemAtRisk }
+
+func (c census) atRisk() string {
+	if len(c.members) == 2 {
+		return "one more failure stops the cluster: a cluster of two needs both members. Run three to survive a failure"
+	}
+	return fmt.Sprintf("one more failure stops the cluster: %d of %d members are up, and a majority is %d%s. "+
+		"Stop no other node until they are back", c.up(), len(c.members), c.majority(), c.notUp(0))
+}
+
+func unreachableText(self uint64, v peerView) string {
+	cause := "it does not answer. Check its machine, its name in DNS, and the network between the two"
+	if v.contact == contactGone {
+		cause = "its port refuses connections. Start its process, or check the address on which it listens"
+	} else if v.contact == contactRefused {
+		cause = "something answers there, but the handshake fails. Compare the Config of both nodes, and read the log of the other"
+	}
+	return fmt.Sprintf("node %d cannot reach node %d at %s: %s", self, v.node, v.address, cause)
+}
+
+// listen takes over the problems that other members report. They too must last, since the first hello after a restart or a partition
+// still tells of that.
+func (w *healthWatch) listen(c census, views []peerView, now time.Time) {
+	since, lasting := map[problemKey]time.Time{}, map[problemKey]engine.Problem{}
+	for _, v := range views {
+		if v.hello == nil || v.earlier || v.contact != contactUp {
+			continue
+		}
+		told := v.hello.Progress.Problems
+		for _, p := range told[:min(len(told), maxToldProblems)] {
+			if c.count(func(m standing) bool { return m.Node == p.Node }) == 0 {
+				p.Node = 0
+			}
+			key := problemKey{p.Kind, p.Node}
+			if _, had := since[key]; had || !p.Kind.wellFormed() {
+				continue
+			}
+			if since[key] = cmp.Or(w.heard[key], now); now.Sub(since[key]) >= w.grace {
+				lasting[key] = engine.Problem{Kind: string(p.Kind), Node: p.Node, Reporter: v.node, Text: printable(p.Text, maxProblemBytes)}
+			}
+		}
+	}
+	w.heard = since
+	w.problems.hear(lasting)
+}

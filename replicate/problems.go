@@ -5,10 +5,16 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/boursemq/bourse/engine"
 )
 
-// problemKind names a state of the cluster that an operator should know of. The names are the labels of a metric.
+// problemKind names a state of the cluster that an operator should know of. The names are the labels of a metric, and
+// engine.ProblemKinds lists them.
 type problemKind string
 
 const (
@@ -36,8 +42,9 @@ type problem struct {
 type problems struct {
 	log *slog.Logger // fixed; detached, so it never blocks
 
-	mu   sync.Mutex // guards below; leaf
-	open map[problemKey]problem
+	mu    sync.Mutex // guards below; leaf
+	open  map[problemKey]problem
+	heard map[problemKey]engine.Problem // what other members report; it is not passed on, or it would never end
 }
 
 type problemKey struct {
@@ -47,6 +54,7 @@ type problemKey struct {
 
 // raise reports a problem until clear. Raising it again only replaces the text.
 func (p *problems) raise(kind problemKind, node uint64, text string) {
+	text = printable(text, maxProblemBytes) // it may quote a peer
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	key := problemKey{kind, node}
@@ -70,11 +78,70 @@ func (p *problems) clear(kind problemKind, node uint64) {
 	}
 }
 
-// all returns the current problems, ordered by node and kind.
+// all returns the problems that this node has found, ordered by node and kind.
 func (p *problems) all() []problem {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.SortedFunc(maps.Values(p.open), func(a, b problem) int {
 		return cmp.Or(cmp.Compare(a.node, b.node), cmp.Compare(a.kind, b.kind))
 	})
+}
+
+// hear replaces the problems that other members report.
+func (p *problems) hear(reported map[problemKey]engine.Problem) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for key, r := range reported {
+		_, own := p.open[key]
+		if _, known := p.heard[key]; own && !known {
+			delete(reported, key)
+		} else if !known {
+			p.log.Warn("another member reports a problem", "kind", r.Kind, "node", r.Node, "reporter", r.Reporter, "problem", r.Text)
+		}
+	}
+	for key, r := range p.heard {
+		if _, still := reported[key]; !still {
+			p.log.Info("another member no longer reports a problem", "kind", r.Kind, "node", r.Node, "reporter", r.Reporter)
+		}
+	}
+	p.heard = reported
+}
+
+// withHeard returns the problems of this node, which is self, and those that only others report, ordered by node and kind.
+func (p *problems) withHeard(self uint64) []engine.Problem {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	both := map[problemKey]engine.Problem{}
+	maps.Copy(both, p.heard)
+	for key, own := range p.open {
+		both[key] = engine.Problem{Kind: string(own.kind), Node: own.node, Reporter: self, Text: own.text}
+	}
+	return slices.SortedFunc(maps.Values(both), func(a, b engine.Problem) int {
+		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Kind, b.Kind))
+	})
+}
+
+const (
+	maxProblemBytes = 1000
+	maxKindBytes    = 32
+)
+
+// wellFormed reports whether a kind from a peer can be a label of a metric. A later release may have kinds that this one lacks.
+func (k problemKind) wellFormed() bool {
+	return k != "" && len(k) <= maxKindBytes && strings.Trim(string(k), "abcdefghijklmnopqrstuvwxyz_") == ""
+}
+
+// printable returns text as one line of at most limit bytes that cannot control a terminal.
+func printable(text string, limit int) string {
+	const cut = "…"
+	var out []byte
+	for _, r := range text {
+		if !unicode.IsPrint(r) {
+			r = ' '
+		}
+		if out = utf8.AppendRune(out, r); len(out) > limit {
+			return strings.ToValidUTF8(string(out[:limit-len(cut)]), "") + cut
+		}
+	}
+	return string(out)
 }

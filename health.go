@@ -1,0 +1,55 @@
+package bourse
+
+import (
+	"cmp"
+
+	"github.com/boursemq/bourse/engine"
+)
+
+// Health answers the three questions of a scheduler or a load balancer. Package admin serves it over HTTP.
+type Health struct {
+	// Live is false if only a restart helps: the broker is closed, or its log has failed. A node that waits for the other members of
+	// its cluster is live.
+	Live bool
+	// Ready says that the broker should get work: it is live and not shutting down, and in a cluster it reaches a majority and has
+	// caught up in all Raft groups. A full disk or MemoryLimit leaves it ready, since consumers must drain the backlog.
+	Ready bool
+	// SafeToStop says that the other members keep a majority that has caught up. It reserves nothing, so stop one node at a time.
+	// It is always true for a single process and a cluster of one, and never for a running member of a cluster of two.
+	SafeToStop bool
+
+	WhyNotReady string // empty if Ready; it also says why the broker is not live
+	WhyNotSafe  string // empty if SafeToStop
+}
+
+// Health returns the health of the broker from what it last heard. It waits neither for the network nor for a queue, so it can be
+// called for each probe, and after Close.
+func (b *Broker) Health() Health {
+	if b.closing.Load() {
+		return Health{SafeToStop: true, WhyNotReady: "the broker is closed"}
+	}
+	if _, local := b.engine.(*localEngine); local && !b.placement.first.leads.Load() {
+		return Health{SafeToStop: true, WhyNotReady: "the log has failed: check the disk, then restart the process"}
+	}
+	var report engine.Report
+	if monitor, ok := b.engine.(engine.Monitor); ok {
+		report = monitor.Report()
+	}
+	why := cmp.Or(report.NotReady, b.members.whyNotReady())
+	if _, draining := await(closedContext, b.draining); draining {
+		why = "the broker is shutting down"
+	}
+	return Health{Live: true, Ready: why == "", SafeToStop: report.NotSafeToStop == "", WhyNotReady: why, WhyNotSafe: report.NotSafeToStop}
+}
+
+// whyNotReady says what calls at this node would wait for, apart from the engine.
+func (m *membership) whyNotReady() string {
+	switch {
+	case m.node == nil:
+	case m.waits(), m.unsure():
+		return "this node has no session in the cluster yet"
+	case m.b.placement.owes.Load():
+		return "this node is still opening its queues"
+	}
+	return ""
+}

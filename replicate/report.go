@@ -1,0 +1,179 @@
+package replicate
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+)
+
+var _ engine.Monitor = (*Node)(nil)
+
+// Report implements engine.Monitor. Programs use Broker.Stats and Broker.Health, which call it.
+func (n *Node) Report() engine.Report {
+	c := n.census(time.Now())
+	r := engine.Report{Problems: n.transport.problems.withHeard(c.self), NotReady: c.whyNotReady(), NotSafeToStop: c.whyNotSafe()}
+	for _, m := range c.members {
+		r.Members = append(r.Members, m.MemberStats)
+	}
+	return r
+}
+
+// census is the state of all members at one moment, as one node sees it.
+type census struct {
+	self    uint64
+	behind  string     // why self has not caught up
+	members []standing // by ascending node
+}
+
+// standing is the state of one member.
+type standing struct {
+	engine.MemberStats
+	votes   bool     // it counts towards a majority, though perhaps only after it has caught up
+	earlier bool     // it does not say whom it reaches
+	reaches []uint64 // the members with which it exchanges Raft messages
+}
+
+// Limits for what a hello contributes to MemberStats.
+const (
+	maxAddressShown  = 300
+	maxFeaturesShown = 64
+	maxFeatureShown  = 64
+)
+
+func (n *Node) census(now time.Time) census {
+	c := census{self: n.cfg.NodeID}
+	_, c.behind = n.health.progress.caughtUp(now, n.caughtUpFor())
+	for _, id := range slices.Sorted(maps.Keys(n.cfg.Members)) {
+		v := peerView{node: id, address: n.cfg.RaftAddress, contact: contactUp, heard: now}
+		if id == c.self {
+			v.hello = &hello{Features: n.ownFeatures(), Space: n.spaceReport(), Progress: n.ownProgress(now)}
+		} else {
+			v = n.transport.peers.view(id)
+			v.address = cmp.Or(v.address, n.cfg.Members[id])
+		}
+		c.members = append(c.members, standingOf(v, now))
+	}
+	return c
+}
+
+// exchanges reports whether Raft messages flow between this node and the member.
+func (v peerView) exchanges() bool { return v.contact == contactUp && v.refusal == nil }
+
+func standingOf(v peerView, now time.Time) standing {
+	s := standing{earlier: v.earlier, MemberStats: engine.MemberStats{
+		Node: v.node, Address: printable(v.address, maxAddressShown), LastContact: -1, Lag: -1, DiskFree: -1, DiskTotal: -1,
+	}}
+	if !v.heard.IsZero() {
+		s.LastContact = max(0, now.Sub(v.heard))
+	}
+	var h hello
+	if v.hello != nil && !v.earlier {
+		h = *v.hello
+		s.Lag, s.reaches = int64(min(h.Progress.Lag, math.MaxInt64)), h.Progress.Reaches
+	}
+	if h.Space.Total > 0 {
+		s.DiskFree, s.DiskTotal = max(0, h.Space.Free), h.Space.Total
+	}
+	for _, feature := range h.Features[:min(len(h.Features), maxFeaturesShown)] {
+		s.Features = append(s.Features, printable(feature, maxFeatureShown))
+	}
+	switch answers := v.contact == contactUp || v.contact == contactRefused; {
+	case !answers:
+		s.State = engine.MemberDown
+	case v.exchanges() && v.earlier:
+		s.State, s.votes = engine.MemberUp, true
+	case v.contact == contactUp && v.hello != nil && !h.Progress.Votes && (v.refusal == nil || v.refusal.Kind == problemRejoining):
+		s.State = engine.MemberJoining
+	case !v.exchanges():
+		s.State = engine.MemberRefused
+	case h.Space.Degraded:
+		s.State = engine.MemberDegraded
+	case h.Progress.Leaving:
+		s.State, s.votes = engine.MemberLeaving, true
+	case !h.Progress.CaughtUp:
+		s.State, s.votes = engine.MemberCatchingUp, true
+	default:
+		s.State, s.votes = engine.MemberUp, true
+	}
+	return s
+}
+
+func (c census) majority() int { return len(c.members)/2 + 1 }
+
+func (c census) count(is func(standing) bool) (n int) {
+	for _, m := range c.members {
+		if is(m) {
+			n++
+		}
+	}
+	return n
+}
+
+func (c census) voters() int { return c.count(func(m standing) bool { return m.votes }) }
+
+func (c census) up() int { return c.count(func(m standing) bool { return m.State == engine.MemberUp }) }
+
+// notUp names the members that are not up, except one, such as ": node 2 is down, node 3 is catching up".
+func (c census) notUp(except uint64) string {
+	var all []string
+	for _, m := range c.members {
+		if m.State != engine.MemberUp && m.Node != except {
+			all = append(all, fmt.Sprintf("node %d is %s", m.Node, strings.ReplaceAll(string(m.State), "_", " ")))
+		}
+	}
+	if len(all) == 0 {
+		return ""
+	}
+	return ": " + strings.Join(all, ", ")
+}
+
+func (c census) noMajority() string {
+	return fmt.Sprintf("node %d reaches %d of %d voting members and needs %d%s",
+		c.self, c.voters(), len(c.members), c.majority(), c.notUp(c.self))
+}
+
+func (c census) whyNotReady() string {
+	own := c.members[slices.IndexFunc(c.members, func(m standing) bool { return m.Node == c.self })]
+	switch {
+	case own.State == engine.MemberJoining:
+		return fmt.Sprintf("node %d does not vote yet, since it waits to form the cluster or to rejoin it%s", c.self, c.notUp(c.self))
+	case own.State == engine.MemberDegraded:
+		return fmt.Sprintf("the disk of node %d is too full to store entries", c.self)
+	case own.State == engine.MemberLeaving:
+		return fmt.Sprintf("node %d is shutting down", c.self)
+	case c.voters() < c.majority():
+		return c.noMajority()
+	case own.State != engine.MemberUp:
+		return fmt.Sprintf("node %d has not caught up: %s", c.self, cmp.Or(c.behind, "it was out of touch"))
+	}
+	return ""
+}
+
+// whyNotSafe looks for another member that could lead without this node: one that is up, and reaches enough others that are.
+func (c census) whyNotSafe() string {
+	if len(c.members) == 1 { // there is nothing to wait for, as in a single process
+		return ""
+	}
+	if len(c.members) == 2 {
+		return "a cluster of two members stops when either of them does"
+	}
+	stays := func(m standing) bool { return m.Node != c.self && m.State == engine.MemberUp }
+	if left := c.count(stays); left < c.majority() {
+		return fmt.Sprintf("without node %d only %d of %d members would be up, and a majority is %d%s",
+			c.self, left, len(c.members), c.majority(), c.notUp(c.self))
+	}
+	reaches := func(a, b standing) bool { return a.earlier || slices.Contains(a.reaches, b.Node) }
+	for _, m := range c.members {
+		followers := c.count(func(f standing) bool { return stays(f) && f.Node != m.Node && reaches(m, f) && reaches(f, m) })
+		if stays(m) && 1+followers >= c.majority() {
+			return ""
+		}
+	}
+	return fmt.Sprintf("the members other than node %d do not reach each other", c.self)
+}
