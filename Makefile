@@ -41,7 +41,7 @@ SIM_TESTS     = ^TestSim
 RACE_ALONE  = Tidy|Sim|SimRepeats|MachineModel|MachineScripts|TimetableOverAYear|CronDrawn|RateInEveryStretch|.*Oversize.*
 RACE_CLOCKS = Clock(Corrected|WrongBefore|FarOff|SetBackOverFires)|SemanticsSchedule(CatchesUpToALimit|AfterADownTime)
 RACE_FILES  = Repair.*|BackupOfDamage
-RACE_SKIP   = ^Test($(RACE_ALONE)|$(RACE_CLOCKS)|$(RACE_FILES))$$
+RACE_SKIP   = ^Test($(RACE_ALONE)|$(RACE_CLOCKS)|$(RACE_FILES)$(if $(RACE_ELSEWHERE),|$(RACE_ELSEWHERE)))$$
 RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|machine|sim|wire|zones))(/|$$)
 
 .PHONY: help soak space test race invariants fuzz kill power full model
@@ -72,7 +72,7 @@ long: IDLE      = 20000
 long: FUZZTIME  = 70000x
 long: EXECS     = 1000000
 long: CLUSTER   = 300
-long: invariants kill power full cluster cluster-damage model sim planted crash damage faults
+long: race invariants kill power full cluster cluster-damage model sim planted crash damage faults
 long: replicate raftlog fuzz soak idle backlog rates space depth growth poison workqueues unused
 
 test:             ## all tests, with small sizes: the ones to run before a commit
