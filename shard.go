@@ -46,6 +46,7 @@ type shard struct {
 	out        []machine.Effect // reused
 	index      uint64           // of the last command; 0: none was applied since the start or a snapshot
 	leading    bool
+	resuming   bool // leadLocked has not yet told the machine how the clock of this broker relates to its own
 	metered    bool // what m counts is for Activity, and not of a replay
 	subs       map[machine.ConsumerID]*Subscription
 	fullQueues map[queueID]*fullQueue          // where publishes wait; removed when they are empty
@@ -205,6 +206,9 @@ func (s *shard) run(bodies Bodies, effects []machine.Effect) {
 		case machine.EffectFire:
 			s.b.scheduler.add(machine.ScheduleID(e.Seq))
 		case machine.EffectWake:
+			if s.resuming { // a tick would go by the clock of the previous session; leadLocked makes the machine ask again
+				continue
+			}
 			if s.wake = e.At; s.wake != 0 {
 				s.wake -= s.m.Ahead
 			}
@@ -434,6 +438,7 @@ func (s *shard) Lead(leading bool) {
 // so the messages would fail.
 func (s *shard) leadLocked() {
 	s.turns++
+	s.resuming = true
 	turn := s.turns
 	s.starts.Go(func() { // ends with the answer, which comes at the latest when the log is closed
 		set := s.b.lookAtClock()
@@ -458,6 +463,7 @@ func (s *shard) leadLocked() {
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
+		s.resuming = s.resuming && turn != s.turns
 		if turn == s.turns && s.leading && !s.over {
 			s.run(nil, s.m.LeadInSteps(nil, func(out []machine.Effect) []machine.Effect {
 				s.run(nil, out)

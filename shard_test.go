@@ -462,6 +462,26 @@ func TestLeadBeforeOpened(t *testing.T) {
 	s.starts.Wait()
 }
 
+// The command that switches the rules precedes the one that opens the session, and may ask for a tick. After a correction of the clock
+// that tick would undo the correction: messages with DeliverAt would come early, and schedules would skip runs.
+func TestNoTickBeforeTheSession(t *testing.T) {
+	s, log := newTestShard(), askedLog{asked: make(chan Proposal)}
+	wakes := func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.run(nil, []machine.Effect{{Kind: machine.EffectWake, At: s.b.now() + instant(time.Hour)}})
+		return s.stopWake != nil
+	}
+	s.opened(log)
+	s.Lead(true)
+	open := <-log.asked
+	require.False(t, wakes())
+	open.Done(Answer{Code: machine.AnswerNumber + 1}, nil)
+	s.starts.Wait()
+	require.True(t, wakes())
+	s.Lead(false)
+}
+
 // Goal: acks that come together are one record, none is lost or counted twice, and they take effect before what the same goroutine
 // does next. Method: brokers on a file system whose writes can be held up, so that acks pile up, and whose syncs can fail.
 
