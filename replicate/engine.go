@@ -212,6 +212,7 @@ func (l listener) LeaderUpdated(info raftio.LeaderInfo) {
 	log.changes.Add(1)
 	log.mu.Lock()
 	log.hint = hint{info.Term, l.n.cfg.nodeOf(info.LeaderID)}
+	log.reign.end()
 	log.mu.Unlock()
 	log.poke()
 }

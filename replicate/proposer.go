@@ -59,6 +59,8 @@ type shardLog struct {
 	wake    chan struct{}   // sent by poke, received by run, never closed; capacity 1
 	ended   chan struct{}   // closed by run when it ends
 
+	readIndex func(context.Context) error // waits until the replica has applied all that is committed now; tests replace it
+
 	// owned by run
 	opening   *dragonboat.RequestState // the attempt to open an epoch; nil: none is running
 	openAt    time.Time                // no further attempt before
@@ -86,6 +88,7 @@ type shardLog struct {
 	mu      sync.Mutex // guards below; taken after replica.run
 	room    sync.Cond  // uses mu; signals that waiting has shrunk or that proposals are refused now
 	hint    hint
+	reign   reign
 	gauge   gauge
 	notes   []note   // applied, and not seen by run yet
 	epoch   uint64   // the epoch in which proposals are accepted; 0: this node does not lead
@@ -115,6 +118,10 @@ func newShardLog(n *Node, shard uint64, m bourse.Machine) *shardLog {
 		ended: make(chan struct{}),
 	}
 	l.room.L = &l.mu
+	l.readIndex = func(ctx context.Context) error {
+		_, err := n.host.SyncRead(ctx, shard, nil)
+		return err
+	}
 	l.replica = newReplica(shard, m, l)
 	l.replica.damaged = n.damaged
 	if n.store != nil {
@@ -230,9 +237,14 @@ func (l *shardLog) Read(ref bourse.Ref, _ int, dst []byte) ([]byte, error) {
 // CatchUp implements engine.Follower. Without a majority it waits until ctx ends.
 func (l *shardLog) CatchUp(ctx context.Context) error {
 	for {
+		l.mu.Lock()
+		reign := l.reign.current()
+		l.mu.Unlock()
 		changes := l.changes.Load()
 		try, cancel := context.WithTimeout(ctx, l.node.timeout())
-		_, err := l.node.host.SyncRead(try, l.shard, nil)
+		stop := context.AfterFunc(reign, cancel)
+		err := l.readIndex(try)
+		stop()
 		cancel()
 		if err == nil {
 			l.caught.Store(changes + 1)
@@ -241,6 +253,7 @@ func (l *shardLog) CatchUp(ctx context.Context) error {
 		pause := time.NewTimer(l.node.cfg.RTT)
 		select {
 		case <-pause.C:
+		case <-reign.Done():
 		case <-l.ended:
 			err = bourse.ErrClosed
 		case <-ctx.Done():
@@ -250,6 +263,27 @@ func (l *shardLog) CatchUp(ctx context.Context) error {
 		if errors.Is(err, bourse.ErrClosed) || errors.Is(err, bourse.ErrNoQuorum) {
 			return fmt.Errorf("replicate: catch up with shard %d: %w", l.shard, err)
 		}
+	}
+}
+
+// reign is the time until the leader changes or opens its epoch. A read index request of that time may never be answered: it went to
+// a dead leader, or a new leader has dropped it before its first commit. Publishes wait for CatchUp then, so it asks again at once.
+type reign struct {
+	ctx    context.Context // nil: nobody has asked for it
+	cancel context.CancelFunc
+}
+
+func (r *reign) current() context.Context {
+	if r.ctx == nil {
+		r.ctx, r.cancel = context.WithCancel(context.Background())
+	}
+	return r.ctx
+}
+
+func (r *reign) end() {
+	if r.ctx != nil {
+		r.cancel()
+		r.ctx = nil
 	}
 }
 
@@ -321,10 +355,10 @@ func (l *shardLog) step(now time.Time) (again time.Duration, more bool) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	busy := len(l.flight)+len(l.waiting) > 0 || l.closing || !sure || l.opening == nil && term != 0 && l.epoch != term ||
+	busy := len(l.flight)+len(l.waiting) > 0 || l.closing || l.opening == nil && term != 0 && l.epoch != term ||
 		l.stream != 0 && !l.begun && l.hasLeader || l.calling(now) || term != 0 && l.node.leaving.Load()
 	switch {
-	case held:
+	case held, !sure: // nothing wakes run when the library has caught up with its listener
 		return l.node.cfg.RTT / 10, true
 	case busy:
 		return l.node.cfg.RTT, true
@@ -558,6 +592,7 @@ func (l *shardLog) applied(epoch, seq uint64, entries []bourse.Entry) {
 // opened implements observer.
 func (l *shardLog) opened(epoch uint64) {
 	l.mu.Lock()
+	l.reign.end()
 	if epoch == l.asked {
 		l.own = epoch
 	}

@@ -115,7 +115,7 @@ func (n *Node) Share() {
 type streaming struct {
 	beginning *dragonboat.RequestState // the attempt to begin the stream; nil: none is running
 	beginAt   time.Time                // no further attempt before
-	changes   uint64                   // of the leader, when the batches in flight were last sent
+	changes   uint64                   // of the leader, when the beginning or the batches in flight were last sent
 	sentAt    time.Time                // when that was, or when the first of them was applied
 	first     uint64                   // the first batch in flight then
 	patience  time.Duration            // how long to wait for it before all are sent again
@@ -133,6 +133,9 @@ func (l *shardLog) share(now time.Time) {
 	id, begun := l.stream, l.begun
 	l.mu.Unlock()
 	s := &l.streaming
+	if changes := l.changes.Load(); !begun && changes != s.changes && id != 0 { // the last attempt may have gone to a dead leader
+		s.beginning, s.beginAt, s.changes = nil, time.Time{}, changes
+	}
 	if id == 0 || begun || s.beginning != nil || now.Before(s.beginAt) || !l.hasLeader {
 		return
 	}
