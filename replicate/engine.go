@@ -48,6 +48,7 @@ type Node struct {
 	space    space
 	failover failover
 	health   health
+	features features
 
 	sleep   suspends
 	shared  atomic.Bool   // by Share
@@ -148,7 +149,7 @@ func startWith(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.
 		unclaimDir(cfg.Dir)
 		return nil, fmt.Errorf("replicate: start node %d in %s: %w", cfg.NodeID, cfg.Dir, err)
 	}
-	for _, watch := range []func(){n.spread, n.watchSpace, n.watchLeaders, n.watchHealth} {
+	for _, watch := range []func(){n.spread, n.watchSpace, n.watchLeaders, n.watchHealth, n.watchFeatures} {
 		n.spreading.Go(watch) // until Close, which waits for it
 	}
 	if n.store != nil {
@@ -159,6 +160,9 @@ func startWith(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.
 
 func (n *Node) start(hc config.NodeHostConfig, log raftlog.Options) (err error) {
 	if err := adoptDir(n.cfg.Dir); err != nil {
+		return err
+	}
+	if err := n.loadFeatures(); err != nil {
 		return err
 	}
 	if err := n.openStore(log); err != nil {

@@ -13,13 +13,13 @@ func (t *transport) claimFor(uint64) claim { return claim{} }
 
 // judge decides about each hello of a member whose settings match, on both ends of a connection and before any Raft message. It runs
 // before the hello is entered in peers, and may fsync. A refused hello changes no address.
-func (t *transport) judge(*hello) *refusal { return nil }
+func (t *transport) judge(h *hello) *refusal { return t.judgeFeatures(h.Node, h) }
 
 // judgeEarlier decides about a member that sends no hello, as earlier releases do. It is asked for each connection.
-func (t *transport) judgeEarlier(uint64) *refusal { return nil }
+func (t *transport) judgeEarlier(node uint64) *refusal { return t.judgeFeatures(node, nil) }
 
 // carries reports whether Raft messages may flow to and from a member now. It is asked for each batch and chunk, and must not block.
-func (t *transport) carries(uint64) bool { return true }
+func (t *transport) carries(node uint64) bool { return t.hasFeatures(node) }
 
 // votes reports whether this node takes part in Raft: it is neither waiting to form a cluster, nor rejoining, nor kept out.
 func (t *transport) votes() bool { return true }
