@@ -2,16 +2,19 @@ package replicate
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
 	"io"
+	"net"
 	"slices"
+	"time"
 
 	pb "github.com/lni/dragonboat/v4/raftpb"
 )
 
-// A connection between two nodes carries frames, one way. Their format is that of the Raft library:
+// A connection between two nodes carries frames; only answers go back. Their format is that of the Raft library:
 //
 //	0   2  0xAE7D
 //	2   2  kind
@@ -29,6 +32,8 @@ const (
 	frameChunk    = 200 // a pb.Chunk of a snapshot
 	frameReplace  = 300 // a request of Replace, or its answer; the library has none
 	frameEchoes   = 400 // a pb.MessageBatch with entries that are cut, see echo.go; likewise
+	frameHello    = 500 // a ping, or the answer to a hello; see hello.go
+	frameWorking  = 501 // empty: the answer to a hello takes longer
 
 	frameMost  = 128 << 20 // bytes of a body; the library sends up to 64 MiB of entries at once
 	framePiece = 1 << 20   // bytes that are read or written at once
@@ -44,7 +49,8 @@ var (
 
 // frames encodes or reads the frames of one connection. A result is valid until the next call.
 type frames struct {
-	summed bool // bodies have a checksum
+	summed bool   // bodies have a checksum
+	most   uint64 // bytes of a body that is read; 0: frameMost
 	head   [frameHeader]byte
 	buffer []byte
 }
@@ -95,11 +101,12 @@ func (f *frames) read(r io.Reader) (kind uint16, body []byte, err error) {
 	}
 	sum := binary.BigEndian.Uint32(h[12:])
 	clear(h[12:16])
-	if binary.BigEndian.Uint16(h) != frameMark || sum != crc32.ChecksumIEEE(h[2:]) || binary.BigEndian.Uint64(h[4:]) > frameMost {
+	size := binary.BigEndian.Uint64(h[4:])
+	if binary.BigEndian.Uint16(h) != frameMark || sum != crc32.ChecksumIEEE(h[2:]) || size > cmp.Or(f.most, frameMost) {
 		return 0, nil, errBadFrame
 	}
 	body = f.buffer
-	for left := binary.BigEndian.Uint64(h[4:]); left > 0; {
+	for left := size; left > 0; {
 		at := len(body)
 		n := int(min(left, uint64(max(at, framePiece))))
 		body = slices.Grow(body, n)[:at+n]
@@ -112,4 +119,19 @@ func (f *frames) read(r io.Reader) (kind uint16, body []byte, err error) {
 		return 0, nil, errBadFrame
 	}
 	return binary.BigEndian.Uint16(h[2:]), f.keep(body), nil
+}
+
+func write(conn net.Conn, b []byte) error { return writeWithin(conn, b, netPatience) }
+
+// writeWithin gives each piece of b so much time.
+func writeWithin(conn net.Conn, b []byte, limit time.Duration) error {
+	for piece := range slices.Chunk(b, framePiece) {
+		if err := conn.SetWriteDeadline(time.Now().Add(limit)); err != nil {
+			return err
+		}
+		if _, err := conn.Write(piece); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -1,5 +1,14 @@
 package replicate
 
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/lni/dragonboat/v4/raftio"
+	pb "github.com/lni/dragonboat/v4/raftpb"
+)
+
 // hello is what a node tells another about itself: as the first frame of each connection, in the answer to that, and then several times
 // a second as a ping. It is encoded as JSON, so a release ignores the fields that it does not know.
 type hello struct {
@@ -8,6 +17,8 @@ type hello struct {
 	Members map[uint64]string // Config.Members
 	Address string            // where the other members reach this node now
 	Start   uint64            // random, and different for each start of the node
+	To      uint64            // the member that it is meant for; 0 in the answer to a process that is no member
+	Seq     uint64            // grows with each hello of one start for that member
 
 	Claim    claim
 	Features []string `json:",omitempty"`
@@ -22,11 +33,30 @@ type hello struct {
 type refusal struct {
 	Kind problemKind
 	Text string // the cause and the remedy; it names nodes by their ids, so that it is right on both sides
+	Node uint64 `json:",omitempty"` // the member that the problem concerns; 0: each side names the other
+}
+
+const (
+	helloMost   = 64 << 10 // bytes of an encoded hello
+	addressMost = 300      // bytes of an address in it; a DNS name has at most 254
+	openingMark = "hello "
+)
+
+// settings returns the part of a hello that anybody who passes TLS may see.
+func (t *transport) settings() hello {
+	return hello{Cluster: t.cfg.Cluster, Node: t.cfg.NodeID, Members: t.cfg.Members, Address: t.cfg.RaftAddress, Start: t.start}
 }
 
 // greeting returns the hello for a member.
 func (t *transport) greeting(to uint64) hello {
-	h := hello{Cluster: t.cfg.Cluster, Node: t.cfg.NodeID, Members: t.cfg.Members, Address: t.cfg.RaftAddress, Claim: t.claimFor(to)}
+	h := t.settings()
+	if r := t.remotes[to]; r != nil {
+		r.greeting.Lock()
+		defer r.greeting.Unlock()
+		r.greeted++
+		h.Seq = r.greeted
+	}
+	h.To, h.Claim = to, t.claimFor(to)
 	if n := t.node; n != nil {
 		h.Features, h.Space, h.Loss, h.Progress = n.ownFeatures(), n.spaceReport(), n.lossReport(), n.progressReport()
 	}
@@ -34,4 +64,41 @@ func (t *transport) greeting(to uint64) hello {
 }
 
 // greetNow sends a hello to all members without waiting for the next ping. It does not block.
-func (t *transport) greetNow() {}
+func (t *transport) greetNow() {
+	t.prepare()
+	for _, r := range t.remotes {
+		r.poke()
+	}
+}
+
+// opening returns the first bytes of a connection: the hello as the source address of a batch without messages, and a farewell. An earlier
+// release takes both without a warning and returns the farewell. So it is known by what it says, and not by a connection that just ends.
+func (t *transport) opening(out *frames, h hello) []byte {
+	batch := pb.MessageBatch{
+		DeploymentId: t.host.DeploymentID, BinVer: raftio.TransportBinVersion, SourceAddress: openingMark + string(h.encode()),
+	}
+	return slices.Concat(out.encode(frameMessages, &batch, batch.SizeUpperLimit()), farewell)
+}
+
+func (h *hello) encode() []byte {
+	b, err := json.Marshal(h)
+	if err != nil {
+		panic(err) // a field has a type that JSON cannot hold
+	}
+	return b
+}
+
+// decodeHello returns errBadFrame for what no node sends.
+func decodeHello(b []byte) (*hello, error) {
+	h := new(hello)
+	if len(b) > helloMost || json.Unmarshal(b, h) != nil || h.Node == 0 || h.Start == 0 || len(h.Address) > addressMost ||
+		checkAddress(h.Address) != nil {
+		return nil, errBadFrame
+	}
+	if r := h.Refusal; r != nil { // its kind becomes the label of a metric
+		if r.Kind == "" || len(r.Kind) > 32 || strings.Trim(string(r.Kind), "abcdefghijklmnopqrstuvwxyz_") != "" {
+			return nil, errBadFrame
+		}
+	}
+	return h, nil
+}

@@ -25,6 +25,7 @@ type peerView struct {
 	hello   *hello    // its last one with matching settings, even if judge refused it; nil: none since the start; never modified
 	refusal *refusal  // why no Raft messages flow, whichever side refuses; nil: they do
 	heard   time.Time // when it last answered; zero: not since the start
+	failure error     // why the latest attempt to reach it has failed; nil with contactNone and contactUp
 }
 
 // peers is the table of the other members. Its methods may be called concurrently.

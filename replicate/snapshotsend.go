@@ -15,6 +15,7 @@ import (
 type shipment struct {
 	*line
 	t      *transport
+	to     uint64
 	blocks []raftlog.Block // held until Close
 	file   pb.SnapshotFile // of the bodies; without a size if there is none
 }
@@ -22,13 +23,25 @@ type shipment struct {
 // syncChunks is after how many chunks the receiver syncs. A sync of gigabytes would hold up its log.
 const syncChunks = 4
 
+// chunkPatience is how long the receiver's disk may take for a chunk. A receiver that is dead is found much sooner, by the pings.
+const chunkPatience = 2 * time.Minute
+
+var errNoFlow = errors.New("the node is unreachable, or takes no part in Raft now")
+
 // GetSnapshotConnection implements raftio.ITransport.
 func (t *transport) GetSnapshotConnection(ctx context.Context, address string) (raftio.ISnapshotConnection, error) {
-	l, err := t.dial(ctx, address)
+	r, err := t.remoteAt(address)
 	if err != nil {
 		return nil, err
 	}
-	return &shipment{line: l, t: t}, nil
+	if !t.flows(r.node) || t.peers.view(r.node).contact == contactSilent {
+		return nil, errNoFlow
+	}
+	l, err := t.dial(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	return &shipment{line: l, t: t, to: r.node}, nil
 }
 
 // SendChunk implements raftio.ISnapshotConnection.
@@ -52,8 +65,11 @@ func (s *shipment) SendChunk(chunk pb.Chunk) error {
 }
 
 func (s *shipment) send(chunk *pb.Chunk) error {
+	if !s.t.flows(s.to) {
+		return errNoFlow
+	}
 	s.t.catchUps.shipping(chunk, time.Now())
-	return write(s.conn, s.out.encode(frameChunk, chunk, chunk.Size()))
+	return writeWithin(s.conn, s.out.encode(frameChunk, chunk, chunk.Size()), chunkPatience)
 }
 
 // sendBodies sends the chunks behind c.
@@ -84,10 +100,10 @@ func (s *shipment) Close() {
 	if len(s.blocks) > 0 {
 		s.t.node.store.Release(s.blocks...)
 	}
-	if write(s.conn, farewell) == nil {
+	if writeWithin(s.conn, farewell, chunkPatience) == nil {
 		select {
 		case <-s.ended:
-		case <-time.After(netPatience):
+		case <-time.After(chunkPatience):
 		}
 	}
 	s.hangUp()

@@ -85,9 +85,11 @@ func TestNoFreeDescriptor(t *testing.T) {
 	l.ok(err)
 	to.listeners = append(to.listeners, port)
 	to.serving.Go(func() { to.accept(&starved{Listener: port}) })
-	k := &link{t: to, ctx: t.Context(), address: c.cfgs[1].RaftAddress}
-	defer k.Close()
-	l.ok(k.SendMessageBatch(numbered(1, 1)))
+	conn, err := net.Dial("tcp", c.cfgs[1].RaftAddress)
+	l.ok(err)
+	defer conn.Close()
+	b := numbered(1, 1)
+	l.ok(write(conn, (&frames{summed: true}).encode(frameMessages, &b, b.SizeUpperLimit())))
 	until(t, "the message comes", func() bool { return len(got) == 1 })
 }
 

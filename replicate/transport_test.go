@@ -16,17 +16,37 @@ import (
 // transports without Raft. TestLaggingReplica has this transport beside that of the library.
 
 func numbered(n uint64, size int) pb.MessageBatch {
-	m := pb.Message{From: 1, Entries: []pb.Entry{{Cmd: bytes.Repeat([]byte{byte(n)}, size)}}}
-	return pb.MessageBatch{DeploymentId: n, SourceAddress: "127.0.0.1:1", Requests: []pb.Message{m}}
+	m := pb.Message{From: 1, LogIndex: n, Entries: []pb.Entry{{Cmd: bytes.Repeat([]byte{byte(n)}, size)}}}
+	return pb.MessageBatch{DeploymentId: Config{}.nodeHost().DeploymentID, SourceAddress: "127.0.0.1:1", Requests: []pb.Message{m}}
 }
 
-func listening(t *testing.T, cfg Config) (*transport, <-chan pb.MessageBatch) {
+// rawTransport returns a transport without Raft, and the batches that it receives.
+func rawTransport(t *testing.T, cfg Config) (*transport, <-chan pb.MessageBatch) {
 	got := make(chan pb.MessageBatch, 10)
-	cfg.Logger, cfg.Members = slog.New(slog.DiscardHandler), map[uint64]string{1: "127.0.0.1:1", 2: "127.0.0.2:1"}
+	if cfg.Logger == nil {
+		cfg.Logger = slog.New(slog.DiscardHandler)
+	}
 	tr := &transport{cfg: cfg}
 	tr.Create(cfg.nodeHost(), func(b pb.MessageBatch) { got <- b }, nil)
 	t.Cleanup(func() { _ = tr.Close() })
+	return tr, got
+}
+
+// pinging returns a transport that has started.
+func pinging(t *testing.T, cfg Config) (*transport, <-chan pb.MessageBatch) {
+	tr, got := rawTransport(t, cfg)
 	if err := tr.Start(); err != nil {
+		t.Fatal(err)
+	}
+	return tr, got
+}
+
+// listening returns a transport that dials nobody. It is node 3, and takes numbered batches without a hello.
+func listening(t *testing.T, cfg Config) (*transport, <-chan pb.MessageBatch) {
+	cfg.Cluster, cfg.NodeID, cfg.Members = "", 3, map[uint64]string{1: "127.0.0.1:1", 2: "127.0.0.2:1", 3: cfg.RaftAddress}
+	tr, got := rawTransport(t, cfg)
+	tr.attached.Store(true)
+	if err := tr.listen(); err != nil {
 		t.Fatal(err)
 	}
 	return tr, got
@@ -44,14 +64,14 @@ func (c *cluster) secure(t *testing.T) {
 func TestFirstMessageAfterRestart(t *testing.T) {
 	c := newCluster(t, 0) // so that no attempt to connect is too early
 	c.secure(t)
-	from, _ := listening(t, c.cfgs[0])
-	k := &link{t: from, ctx: t.Context(), address: c.cfgs[1].RaftAddress}
+	from, _ := pinging(t, c.cfgs[0])
+	k := &link{t: from, ctx: t.Context(), to: from.remotes[2]}
 	defer k.Close()
 	if err := k.SendMessageBatch(numbered(9, 1)); err != nil {
 		t.Fatalf("the library is told that the node is down: %v", err)
 	}
 	for _, size := range []int{10, 100, frameKept + 1} {
-		to, got := listening(t, c.cfgs[1])
+		to, got := pinging(t, c.cfgs[1])
 		for n := range uint64(2) {
 			if _ = k.SendMessageBatch(numbered(n, size)); k.line == nil {
 				t.Fatal("the message was dropped")
@@ -59,7 +79,7 @@ func TestFirstMessageAfterRestart(t *testing.T) {
 		}
 		until(t, "both messages come", func() bool { return len(got) == 2 })
 		for n := range uint64(2) {
-			if b := <-got; b.DeploymentId != n || bytes.Count(b.Requests[0].Entries[0].Cmd, []byte{byte(n)}) != size {
+			if b := <-got; b.Requests[0].LogIndex != n || bytes.Count(b.Requests[0].Entries[0].Cmd, []byte{byte(n)}) != size {
 				t.Fatalf("message %d of %d bytes has changed", n, size)
 			}
 		}

@@ -1,0 +1,297 @@
+package replicate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync/atomic"
+	"syscall"
+	"time"
+)
+
+const (
+	dialLimit = 6 * time.Second // for a TCP connection; more than a resolver waits for a dead name server
+	dialAgain = time.Second     // until a further attempt starts beside those that hang
+
+	// A node that owes an answer is silent after silenceTicks of silenceTick. They are counted, so that the time in which this process
+	// did not run is not held against the other node.
+	silenceTick  = 250 * time.Millisecond
+	silenceTicks = 12
+)
+
+var errSilent = fmt.Errorf("no answer for %v", silenceTicks*silenceTick)
+
+// line is a connection that this node has opened. One goroutine uses it, apart from the reader that watch starts.
+type line struct {
+	conn    net.Conn
+	out, in frames
+	drop    func()
+	tie     *tie
+	address string
+	answer  *hello   // the first one; nil: the node runs an earlier release
+	refusal *refusal // why the line must carry no Raft messages
+
+	signs   atomic.Bool   // a frame has come since guard last looked
+	answers chan *hello   // from watch
+	ended   chan struct{} // closed when the other side has said farewell, or the connection is over
+	why     error         // set before that
+}
+
+// unfitError says that something answers at the address of a member, but cannot be that member.
+type unfitError struct{ *refusal }
+
+func (e unfitError) Error() string { return e.Text }
+
+// dialTCP resolves the name anew for each attempt. Attempts overlap, since one that began during a partition, or with an address that is
+// out of date, may hang for long after a new one would succeed.
+func dialTCP(ctx context.Context, address string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, dialLimit)
+	defer cancel()
+	type result struct {
+		conn net.Conn
+		err  error
+	}
+	results, again := make(chan result), time.NewTicker(dialAgain)
+	defer again.Stop()
+	for running := 1; ; running++ {
+		go func() { // ends with ctx; waited for below
+			// A Resolver of its own, because one Resolver merges concurrent lookups of a name.
+			resolver := &net.Resolver{PreferGo: net.DefaultResolver.PreferGo, Dial: net.DefaultResolver.Dial}
+			conn, err := (&net.Dialer{KeepAlive: keepAlive, Resolver: resolver}).DialContext(ctx, "tcp", address)
+			results <- result{conn, err}
+		}()
+		select {
+		case <-again.C:
+		case first := <-results:
+			for cancel(); running > 1; running-- {
+				if late := <-results; late.err == nil {
+					_ = late.conn.Close()
+				}
+			}
+			return first.conn, first.err
+		}
+	}
+}
+
+// portClosed reports whether a machine has said that nothing listens on a port.
+func portClosed(err error) bool {
+	const windows = syscall.Errno(10061) // WSAECONNREFUSED
+	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, windows)
+}
+
+// hungUp reports whether an error says only that the connection has ended.
+func hungUp(err error) bool {
+	if op, ok := errors.AsType[*net.OpError](err); ok {
+		return op.Op == "read" || op.Op == "write" || errors.Is(err, syscall.ECONNRESET)
+	}
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed)
+}
+
+// bareLine opens a connection on which nothing was said yet. It ends with the tie.
+func (t *transport) bareLine(node uint64, address string, tie *tie) (*line, error) {
+	raw, err := dialTCP(tie.ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	if tcp, ok := raw.(*net.TCPConn); ok {
+		_ = tcp.SetLinger(0) // what a dropped line has not sent is out of date
+	}
+	summed := !t.cfg.secure()
+	l := &line{conn: raw, out: frames{summed: summed}, in: frames{summed: summed, most: helloMost}, tie: tie, address: address}
+	if l.drop = closeWith(tie.ctx, raw); !t.cfg.secure() {
+		return l, nil
+	}
+	err = l.guard(func() (err error) {
+		l.conn, err = t.secureDialed(tie.ctx, raw, node, address)
+		return err
+	})
+	if err == nil {
+		return l, nil
+	}
+	if l.drop(); hungUp(err) || errors.Is(err, errSilent) || errors.Is(err, context.DeadlineExceeded) || tie.ctx.Err() != nil {
+		return nil, err
+	}
+	return nil, t.failedTLS(node, address, err)
+}
+
+func (t *transport) failedTLS(node uint64, address string, err error) error {
+	return unfitError{&refusal{Kind: problemCertificate, Text: fmt.Sprintf("TLS from node %d to node %d at %q fails: %v. "+
+		"Check the certificates, the CA or the secret of both nodes", t.cfg.NodeID, node, address, err)}}
+}
+
+// greetedLine opens a connection to a member and exchanges hellos. A refusal by judge, on either side, is no error: see line.refusal.
+func (t *transport) greetedLine(r *remote, address string, tie *tie) (*line, error) {
+	l, err := t.bareLine(r.node, address, tie)
+	if err != nil {
+		return nil, err
+	}
+	opening := t.opening(&l.out, t.greeting(r.node))
+	err = l.guard(func() (err error) {
+		if err = write(l.conn, opening); err == nil {
+			l.answer, err = l.readAnswer()
+		} else if _, alert := l.readAnswer(); isAlert(alert) {
+			err = alert
+		}
+		return err
+	})
+	if err == nil {
+		l.refusal, err = t.answered(r, l, l.answer)
+	}
+	switch {
+	case err == nil:
+		return l, nil
+	case errors.Is(err, errFarewell): // only an earlier release says so; a node that stops just closes the connection
+		l.drop()
+		why := t.meetEarlier(r, tie, true)
+		if l, err = t.bareLine(r.node, address, tie); err == nil {
+			l.refusal = why
+		}
+		return l, err
+	case isAlert(err): // in TLS 1.3 a client learns only now that its certificate was refused
+		err = t.failedTLS(r.node, address, err)
+	case errors.Is(err, errBadFrame):
+		err = unfitError{&refusal{Kind: problemOtherMembers, Text: fmt.Sprintf("what answers at %q, the address of node %d, is no node, "+
+			"or differs from node %d in InsecureLoopback. Correct Config.Members", address, r.node, t.cfg.NodeID)}}
+	}
+	l.drop()
+	return nil, err
+}
+
+func isAlert(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "remote error"
+}
+
+// answered checks and enters the answer to a hello. It returns why no Raft messages may flow, whichever side refuses.
+func (t *transport) answered(r *remote, l *line, h *hello) (*refusal, error) {
+	why := t.mismatch(h)
+	switch {
+	case h.To == 0 && h.Refusal != nil:
+		why = h.Refusal
+	case why == nil && h.Node != r.node:
+		why = misdirected(t.cfg.NodeID, r.node, h.Node, h.Address)
+	}
+	if why != nil {
+		return nil, unfitError{why}
+	}
+	if why = t.meet(h, l.tie, l.address); why == nil {
+		why = h.Refusal
+	}
+	return why, nil
+}
+
+// connect opens a line to the member that has an address in Config.Members, for a request with an answer. The line ends with ctx.
+func (t *transport) connect(ctx context.Context, address string) (*line, error) {
+	r, err := t.remoteAt(address)
+	if err != nil {
+		return nil, err
+	}
+	tie := newTie(ctx)
+	l, err := t.greetedLine(r, t.peers.view(r.node).address, tie)
+	if err != nil {
+		tie.release()
+		return nil, err
+	}
+	drop := l.drop
+	l.drop = func() { drop(); tie.release() }
+	return l, nil
+}
+
+// remoteAt returns the member that has an address in Config.Members.
+func (t *transport) remoteAt(address string) (*remote, error) {
+	for id, r := range t.remotes {
+		if t.cfg.Members[id] == address {
+			return r, nil
+		}
+	}
+	return nil, fmt.Errorf("no other member has the address %q", address)
+}
+
+// dial opens a line for Raft messages or a snapshot. It ends with ctx, and when the member restarts, moves or falls silent.
+func (t *transport) dial(ctx context.Context, r *remote) (*line, error) {
+	tie := newTie(ctx)
+	tie.pending = true
+	l, err := t.greetedLine(r, t.bind(r, tie), tie)
+	if err != nil {
+		tie.release()
+		return nil, err
+	}
+	if l.watch(); l.refusal != nil {
+		l.hangUp()
+		return nil, errors.New(l.refusal.Text)
+	}
+	return l, nil
+}
+
+// guard runs f, which waits for the other node. It drops the line if that node falls silent meanwhile.
+func (l *line) guard(f func() error) error {
+	done, silent := make(chan struct{}), make(chan bool)
+	go func() { // waited for below
+		tick := time.NewTicker(silenceTick)
+		defer tick.Stop()
+		for quiet := 0; quiet < silenceTicks; quiet++ {
+			select {
+			case <-done:
+				silent <- false
+				return
+			case <-tick.C:
+			}
+			if l.signs.Swap(false) {
+				quiet = 0
+			}
+		}
+		l.drop()
+		silent <- true
+	}()
+	err := f()
+	if close(done); <-silent {
+		return errSilent
+	}
+	return err
+}
+
+func (l *line) readAnswer() (*hello, error) {
+	for {
+		kind, body, err := l.in.read(l.conn)
+		switch {
+		case err != nil:
+			return nil, err
+		case kind == frameHello:
+			return decodeHello(body)
+		case kind != frameWorking:
+			return nil, errBadFrame
+		}
+		l.signs.Store(true)
+	}
+}
+
+// watch reads the line from now on, so that its end is noticed at once. The caller must call hangUp.
+func (l *line) watch() {
+	l.answers, l.ended = make(chan *hello, 1), make(chan struct{})
+	go func() { // ends with the connection; hangUp waits for it
+		defer close(l.ended)
+		for l.why == nil {
+			var h *hello
+			if h, l.why = l.readAnswer(); l.why == nil {
+				select {
+				case l.answers <- h:
+				default:
+					l.why = errBadFrame
+				}
+			}
+		}
+	}()
+}
+
+func (l *line) hangUp() {
+	l.hangUpOnly()
+	l.tie.release()
+}
+
+// hangUpOnly is hangUp for a line whose tie goes on.
+func (l *line) hangUpOnly() {
+	l.drop()
+	<-l.ended
+}

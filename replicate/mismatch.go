@@ -1,0 +1,125 @@
+package replicate
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+)
+
+// mismatch compares the settings in a hello with this node's. The addresses in Members may differ, since members move.
+func (t *transport) mismatch(h *hello) *refusal {
+	self, other := fmt.Sprintf("node %d at %q", t.cfg.NodeID, t.cfg.RaftAddress), fmt.Sprintf("node %d at %q", h.Node, h.Address)
+	mine, theirs := slices.Sorted(maps.Keys(t.cfg.Members)), slices.Sorted(maps.Keys(h.Members))
+	switch {
+	case h.Cluster != string([]rune(t.cfg.Cluster)): // as JSON changes bytes that are not UTF-8
+		return &refusal{Kind: problemOtherCluster, Text: fmt.Sprintf("%s has Config.Cluster %.100q, but %s has %.100q. "+
+			"Give all members the same name, or correct the Members that lead into another cluster", other, h.Cluster, self, t.cfg.Cluster)}
+	case !slices.Equal(mine, theirs) || !slices.Contains(mine, h.Node):
+		return &refusal{Kind: problemOtherMembers, Text: fmt.Sprintf("%s has the ids %v in Config.Members, but %s has %v. "+
+			"Give all nodes the ids that the cluster was formed with", other, theirs[:min(len(theirs), MaxMembers+1)], self, mine)}
+	case h.Node == t.cfg.NodeID && h.Start == t.start:
+		return misdirected(h.Node, h.To, h.Node, h.Address)
+	case h.Node == t.cfg.NodeID:
+		return &refusal{Kind: problemDuplicateNode, Node: h.Node, Text: fmt.Sprintf("two processes have the NodeID %d, at %q and at %q. "+
+			"Stop one, or correct its Config.NodeID", h.Node, t.cfg.RaftAddress, h.Address)}
+	}
+	return nil
+}
+
+// misdirected is the refusal for a connection that was meant for one member and has reached another.
+func misdirected(from, meant, reached uint64, address string) *refusal {
+	return &refusal{Kind: problemOtherMembers, Text: fmt.Sprintf("the address that node %d has for node %d leads to node %d at %q. "+
+		"Correct Config.Members of node %[1]d, or the DNS record", from, meant, reached, address)}
+}
+
+// mismatchEarlier is mismatch for a Raft message that has come without a hello.
+func (t *transport) mismatchEarlier(replica, deployment uint64) *refusal {
+	switch node := t.cfg.nodeOf(replica); {
+	case deployment != t.host.DeploymentID:
+		return &refusal{Kind: problemOtherCluster, Text: fmt.Sprintf("a node of an earlier release, with the id %d, sends Raft messages "+
+			"but its Config.Cluster is not %.100q. Give all members the same name, or correct its Members", uint32(replica), t.cfg.Cluster)}
+	case node == 0:
+		return &refusal{Kind: problemOtherMembers, Text: fmt.Sprintf("a node of an earlier release sends Raft messages as node %d, which "+
+			"is not in Config.Members of node %d. Give all nodes the ids that the cluster was formed with", uint32(replica), t.cfg.NodeID)}
+	case node == t.cfg.NodeID:
+		return &refusal{Kind: problemDuplicateNode, Node: node, Text: fmt.Sprintf("a node of an earlier release has the NodeID %d too. "+
+			"Stop it, or correct its Config.NodeID", node)}
+	}
+	return nil
+}
+
+// movedEarlier is the refusal for a node of an earlier release that is not where this node expects it.
+func movedEarlier(node uint64, address string, self uint64, expected string) *refusal {
+	return &refusal{Kind: problemOtherMembers, Text: fmt.Sprintf("node %d runs an earlier release and has the address %.300q, but "+
+		"Config.Members of node %d has %q for it. Addresses can change only when all nodes are upgraded", node, address, self, expected)}
+}
+
+// complaintTicks is after how many silenceTick a refusal that was not repeated stops being a problem. A node that is refused keeps
+// trying, so its cause has ended by then.
+const complaintTicks = 20
+
+// complaints are the problems that stem from refusals. Its methods may be called concurrently.
+type complaints struct {
+	mu   sync.Mutex         // guards below; before the lock of problems
+	left map[problemKey]int // ticks
+}
+
+// keyOf returns the problem for a refusal between this node and another one, which is 0 if it is no member.
+func (t *transport) keyOf(why *refusal, other uint64) problemKey {
+	if _, member := t.cfg.Members[why.Node]; !member {
+		return problemKey{why.Kind, other}
+	}
+	return problemKey{why.Kind, why.Node}
+}
+
+// complain reports a refusal, if there is one, as a problem for as long as it is repeated.
+func (t *transport) complain(why *refusal, other uint64) {
+	if why == nil {
+		return
+	}
+	c, key := &t.complaints, t.keyOf(why, other)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.left == nil {
+		c.left = map[problemKey]int{}
+	}
+	c.left[key] = complaintTicks
+	t.problems.raise(key.kind, key.node, why.Text)
+}
+
+// withdraw ends a complaint at once.
+func (t *transport) withdraw(why *refusal, other uint64) {
+	c, key := &t.complaints, t.keyOf(why, other)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.left, key)
+	t.problems.clear(key.kind, key.node)
+}
+
+// expireComplaints runs until Close.
+func (t *transport) expireComplaints() {
+	tick := time.NewTicker(silenceTick)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			t.ageComplaints()
+		case <-t.over.Done():
+			return
+		}
+	}
+}
+
+func (t *transport) ageComplaints() {
+	c := &t.complaints
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for key := range c.left {
+		if c.left[key]--; c.left[key] == 0 {
+			delete(c.left, key)
+			t.problems.clear(key.kind, key.node)
+		}
+	}
+}

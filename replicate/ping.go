@@ -1,0 +1,141 @@
+package replicate
+
+import (
+	"errors"
+	"time"
+)
+
+const (
+	pingRTT             = 5
+	pingLeast, pingMost = 50 * time.Millisecond, 500 * time.Millisecond
+	pingEarlier         = 500 * time.Millisecond // a ping of an earlier release takes new connections
+
+	// quickDials is how often a connection that just ends is opened again at once, after 0, 1, 3, 7 ms and so on. A process that dies may
+	// close its connections a moment before its port.
+	quickDials = 7
+)
+
+func (t *transport) pingEvery() time.Duration { return min(max(pingRTT*t.rtt(), pingLeast), pingMost) }
+
+// keepContact pings a member until Close. The pings have a connection of their own, so they never wait behind entries or snapshots.
+func (t *transport) keepContact(r *remote) {
+	for quick, rested := 0, true; t.over.Err() == nil; {
+		tie := newTie(t.over)
+		pings, err := t.pingOver(r, t.bind(r, tie), tie)
+		if pings > 1 || pings == 1 && rested {
+			quick = 0
+		}
+		pause := t.pingEvery()
+		if hungUp(err) && quick < quickDials {
+			pause = (1<<quick - 1) * time.Millisecond
+			quick++
+		} else if !t.unreached(r, tie, err) {
+			pause = 0
+		}
+		tie.release()
+		rested = pause == t.pingEvery()
+		timer := time.NewTimer(pause)
+		select {
+		case <-timer.C:
+		case <-r.poked:
+		case <-t.over.Done():
+		}
+		timer.Stop()
+	}
+}
+
+// pingOver opens a line and pings over it until it fails. It returns how many answers came.
+func (t *transport) pingOver(r *remote, address string, tie *tie) (pings int, _ error) {
+	l, err := t.greetedLine(r, address, tie)
+	if err != nil {
+		return 0, err
+	}
+	l.watch()
+	defer func() { l.hangUpOnly() }()
+	for pings = 1; ; pings++ {
+		pause, poked := t.pingEvery(), r.poked
+		if l.answer == nil {
+			pause, poked = pingEarlier, nil
+		}
+		select {
+		case <-time.After(pause):
+		case <-poked:
+		case <-l.ended:
+			return pings, l.why
+		}
+		if l.answer != nil {
+			err = t.ping(r, l)
+		} else {
+			l, err = t.pingEarlier(r, l)
+		}
+		if err != nil {
+			return pings, err
+		}
+	}
+}
+
+func (t *transport) ping(r *remote, l *line) error {
+	var answer *hello
+	h := t.greeting(r.node)
+	err := l.guard(func() error {
+		if err := write(l.conn, l.out.encodeBytes(frameHello, h.encode(), nil)); err != nil {
+			return err
+		}
+		select {
+		case answer = <-l.answers:
+			return nil
+		case <-l.ended:
+			return l.why
+		}
+	})
+	if err == nil {
+		_, err = t.answered(r, l, answer)
+	}
+	return err
+}
+
+// pingEarlier pings a node that answers nothing but a farewell, and then closes the connection. It returns the line to go on with. That is
+// opened first, so that a machine cannot vanish and return at another IP address between two lines.
+func (t *transport) pingEarlier(r *remote, old *line) (*line, error) {
+	l, err := t.greetedLine(r, old.address, old.tie)
+	if err != nil {
+		return old, err
+	}
+	l.watch()
+	defer old.hangUpOnly()
+	err = old.guard(func() error {
+		_ = write(old.conn, farewell)
+		<-old.ended
+		return nil
+	})
+	if l.answer != nil { // it was upgraded, and the old line says nothing about the new process
+		return l, nil
+	}
+	return l, err
+}
+
+// unreached enters why an attempt to reach a member has failed. It returns false if the attempt was called off, and so shows nothing.
+func (t *transport) unreached(r *remote, tie *tie, err error) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if tie.ctx.Err() != nil {
+		return false
+	}
+	now := contactSilent
+	unfit, refused := errors.AsType[unfitError](err)
+	switch {
+	case refused:
+		now = contactRefused
+		t.complain(unfit.refusal, r.node)
+	case portClosed(err):
+		now = contactGone
+	}
+	if t.peers.view(r.node).contact != now {
+		r.cutLocked(tie, everyTie)
+	}
+	if r.unfit, r.theirs = unfit.refusal, nil; time.Since(r.judged) > complaintTicks*silenceTick {
+		r.mine = nil
+	}
+	t.showLocked(r, func(v *peerView) { v.contact, v.failure = now, err })
+	return true
+}
