@@ -1,14 +1,26 @@
 package replicate
 
 import (
+	"bytes"
+	"cmp"
+	"crypto/md5" // the Raft library's checksum of its own file
 	"errors"
 	"fmt"
+	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
+	pb "github.com/lni/dragonboat/v4/raftpb"
+
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/storage"
 )
+
+// The Raft library binds a directory to the host name twice: it keeps its data in Dir/<host>/<deployment id>, and notes the name in
+// dragonboat.ds. A container gets a new name whenever it is created again.
 
 // couldBeHost reports whether name can be the name of a host. The names that file systems and file managers create,
 // such as lost+found and .Trash-1000, cannot.
@@ -16,27 +28,186 @@ func couldBeHost(name string) bool {
 	return !strings.HasPrefix(name, ".") && !strings.ContainsAny(name, "+ $@#")
 }
 
-// adoptDir refuses a directory that was written on another host. The library keeps its data in a folder named after
-// the host. So on a host with another name a node would start empty: it would have forgotten what it acknowledged and
-// how it voted. That is also so if only the case differs, unless the file system ignores it.
+// adoptDir binds a node's directory to the present host name and to the present path. It changes nothing in a directory that another
+// process has open. The caller has claimed dir, and holds no lock on a file in it.
 func adoptDir(dir string) error {
 	host, err := os.Hostname()
 	if err != nil {
-		return err
+		return storeError(err)
 	}
-	entries, err := os.ReadDir(dir)
-	if errors.Is(err, os.ErrNotExist) {
+	return adoptDirAs(dir, host, func(step func() error) error { return step() })
+}
+
+// adoptDirAs passes each change to run. A change is atomic, and the changes are derived from what the directory holds. So after a crash
+// between two of them the next start, under whichever name, does the rest.
+func adoptDirAs(dir, host string, run func(step func() error) error) error {
+	if steps, err := adoptionSteps(dir, host); len(steps) == 0 && err == nil {
 		return nil
 	}
+	unlock, err := lockNodeDir(dir) // also after an error, which a running node can cause
 	if err != nil {
 		return err
 	}
-	for _, e := range entries {
-		if e.IsDir() && couldBeHost(e.Name()) && e.Name() != host && !same(filepath.Join(dir, e.Name()), filepath.Join(dir, host)) {
-			return fmt.Errorf("%w: %s belongs to host %q, this is %q", bourse.ErrForeignDir, dir, e.Name(), host)
+	defer unlock()
+	steps, err := adoptionSteps(dir, host)
+	if err != nil {
+		return err
+	}
+	for _, step := range steps {
+		if err := run(step); err != nil {
+			return storeError(fmt.Errorf("adopt the directory for host %q: %w", host, err))
 		}
 	}
 	return nil
+}
+
+// lockNodeDir takes the locks of the library and of the log, as far as they exist. A starting node takes them one after the other.
+func lockNodeDir(dir string) (unlock func(), _ error) {
+	if err := checkLinks(dir); err != nil {
+		return nil, storeError(err)
+	}
+	var held []io.Closer
+	unlock = func() {
+		for _, lock := range held {
+			_ = lock.Close()
+		}
+	}
+	if exists(dir, libraryLock) {
+		lock, err := lockLibrary(filepath.Join(dir, libraryLock))
+		if err != nil {
+			return nil, started(err)
+		}
+		held = append(held, lock)
+	}
+	if exists(dir, logFolder, libraryLock) {
+		lock, err := storage.OS.Lock(filepath.Join(dir, logFolder, libraryLock))
+		if err != nil {
+			unlock()
+			return nil, storeError(err)
+		}
+		held = append(held, lock)
+	}
+	return unlock, nil
+}
+
+func adoptionSteps(dir, host string) (steps []func() error, _ error) {
+	folder, empty, err := hostFolders(dir, host)
+	if err != nil {
+		return nil, err
+	}
+	status, err := readLibraryFile(dir)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range empty {
+		steps = append(steps, func() error { return os.RemoveAll(filepath.Join(dir, name)) })
+	}
+	from, to := filepath.Join(dir, cmp.Or(folder, host)), filepath.Join(dir, host)
+	if from != to && !same(from, to) { // they are the same in a file system that ignores case
+		steps = append(steps, func() error { return cmp.Or(os.Rename(from, to), syncDir(dir)) })
+	}
+	if status.Hostname != "" && status.Hostname != host {
+		status.Hostname = host // the library goes on checking the other fields
+		const temp = libraryFile + ".tmp"
+		steps = append(steps,
+			func() error { return writeLibraryFile(filepath.Join(dir, temp), &status) },
+			func() error {
+				return cmp.Or(os.Rename(filepath.Join(dir, temp), filepath.Join(dir, libraryFile)), syncDir(dir))
+			})
+	}
+	for _, deployment := range deployments(from) {
+		if home := filepath.Join(to, deployment); hasStalePaths(filepath.Join(from, deployment), home) {
+			steps = append(steps, func() error { return correctPaths(home) })
+		}
+	}
+	return steps, nil
+}
+
+// hostFolders returns the folder with the library's data, if there is one, and the host folders without files. The library creates such a
+// folder even in a start that it then refuses.
+func hostFolders(dir, host string) (folder string, empty []string, _ error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return "", nil, storeError(err)
+	}
+	for _, e := range entries {
+		name, path := e.Name(), filepath.Join(dir, e.Name())
+		switch own := same(path, filepath.Join(dir, host)); {
+		case !own && !couldBeHost(name):
+		case len(deployments(path)) == 0:
+			if e.IsDir() && !hasFiles(path) && own {
+				empty = append(empty, name)
+			} else if e.IsDir() && !own && hasFiles(path) {
+				return "", nil, fmt.Errorf("%w: the folder %q in it is not part of a node's data; move the folder elsewhere, "+
+					"or set Dir to a directory of its own", bourse.ErrForeignDir, name)
+			}
+		case !hasFiles(path):
+			empty = append(empty, name)
+		case folder != "":
+			return "", nil, fmt.Errorf("%w: it has data of two hosts, in the folders %q and %q; move the one that is not this node's "+
+				"elsewhere", bourse.ErrForeignDir, folder, name)
+		default:
+			folder = name
+		}
+	}
+	if folder == "" && len(empty) > 0 { // a node that has no snapshot yet
+		i := max(slices.Index(empty, host), 0)
+		return empty[i], slices.Delete(slices.Clone(empty), i, i+1), nil
+	}
+	return folder, empty, nil
+}
+
+// deployments returns the folders in a host's folder, which are named by a number of 20 digits.
+func deployments(folder string) (names []string) {
+	entries, _ := os.ReadDir(folder) // what cannot be listed has none
+	for _, e := range entries {
+		if e.IsDir() && len(e.Name()) == 20 && strings.Trim(e.Name(), "0123456789") == "" {
+			names = append(names, e.Name())
+		}
+	}
+	return names
+}
+
+// hasFiles reports whether anything but folders may be below path.
+func hasFiles(path string) bool {
+	return filepath.WalkDir(path, func(_ string, e fs.DirEntry, err error) error {
+		if err == nil && !e.IsDir() {
+			return fs.ErrExist
+		}
+		return err
+	}) != nil
+}
+
+// readLibraryFile returns the zero value if the library has not written its file yet. The file has the last 8 bytes of an MD5 sum, and
+// then the status.
+func readLibraryFile(dir string) (status pb.RaftDataStatus, _ error) {
+	path := filepath.Join(dir, libraryFile)
+	b, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return status, nil
+	}
+	if err != nil {
+		return status, storeError(err)
+	}
+	if len(b) < 8 || !bytes.Equal(b[:8], librarySum(b[8:])) || status.Unmarshal(b[8:]) != nil {
+		return status, storeError(&storage.CorruptError{File: path, Wanted: "a matching checksum", Found: "another"})
+	}
+	return status, nil
+}
+
+func librarySum(b []byte) []byte {
+	sum := md5.Sum(b)
+	return sum[8:]
+}
+
+func writeLibraryFile(path string, status *pb.RaftDataStatus) error {
+	f, err := createFile(path)
+	if err != nil {
+		return err
+	}
+	b := pb.MustMarshal(status)
+	_, err = f.WriteAt(append(librarySum(b), b...), 0)
+	return cmp.Or(err, f.Sync(), f.Close())
 }
 
 // same reports whether two paths lead to one file.

@@ -1,0 +1,160 @@
+package replicate
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/enginetest"
+)
+
+// Goal: a directory opens under any host name and at any path, with all its data, and only for its own node. Method: the tests change a
+// directory to what the library leaves on another host. TestClusterFaults has real host names.
+
+func thisHost(t *testing.T) string {
+	host, err := os.Hostname()
+	newCallers(t).ok(err)
+	return host
+}
+
+// writtenOn makes a directory of this host look as if another one had written it.
+func writtenOn(t *testing.T, dir, host string) {
+	l := newCallers(t)
+	status, err := readLibraryFile(dir)
+	l.equal(thisHost(t)+" <nil>", status.Hostname, err)
+	status.Hostname = host
+	l.ok(writeLibraryFile(filepath.Join(dir, libraryFile), &status))
+	l.ok(os.Rename(filepath.Join(dir, thisHost(t)), filepath.Join(dir, host)))
+}
+
+func (c *cluster) closeNodes() {
+	hasten(c.nodes...)
+	together(len(c.nodes), func(i int) {
+		if c.nodes[i] != nil {
+			_ = c.nodes[i].Close()
+		}
+	})
+	clear(c.nodes)
+}
+
+// Node 1 has the log store of the library, with absolute paths, and node 2 that of this package.
+func TestNewHostNameAndPath(t *testing.T) {
+	t.Parallel()
+	c, l := newCluster(t, 30*time.Millisecond), newCallers(t)
+	c.pebble = []uint64{1}
+	l.ok(c.start())
+	logs, ms := c.openAll()
+	publish(t, newStream(t), 50, logs)
+	until(t, "all nodes agree", func() bool { return ms[0].Hash() == ms[1].Hash() && ms[1].Hash() == ms[2].Hash() })
+	snapshotAll(t, &brokers{cluster: c})
+	want := ms[0].Hash()
+	c.closeNodes()
+	c.pebble = nil
+
+	for _, change := range []func(*Config){
+		func(cfg *Config) {
+			writtenOn(t, cfg.Dir, "old-pod")
+			l.ok(os.Rename(cfg.Dir, cfg.Dir+"a"))
+			cfg.Dir += "a"
+		},
+		func(cfg *Config) { l.ok(os.Rename(cfg.Dir, cfg.Dir+"b")); cfg.Dir += "b" },
+	} {
+		for i := range c.cfgs {
+			change(&c.cfgs[i])
+		}
+		l.ok(c.start())
+		_, ms = c.openAll()
+		for i, n := range c.nodes {
+			until(t, "the node has its data", func() bool { return ms[i].Hash() == want })
+			r, err := n.host.GetLogReader(1)
+			l.ok(err)
+			_, err = os.Stat(r.Snapshot().Filepath) // from where the library sends it to a lagging node
+			l.ok(err)
+		}
+		c.closeNodes()
+	}
+}
+
+// usedNode returns the Config of a cluster of one whose directory has a snapshot.
+func usedNode(t *testing.T, pebble bool) Config {
+	c, l := newCluster(t, 10*time.Millisecond), newCallers(t)
+	c.cfgs, c.nodes = c.cfgs[:1], c.nodes[:1]
+	c.cfgs[0].Members = map[uint64]string{1: c.cfgs[0].RaftAddress}
+	if pebble {
+		c.pebble = []uint64{1}
+	}
+	l.ok(c.start())
+	log, err := c.nodes[0].Open(t.Context(), 1, enginetest.NewMachine())
+	l.ok(err)
+	publish(t, newStream(t), 5, []bourse.Log{log})
+	snapshotAll(t, &brokers{cluster: c})
+	c.closeNodes()
+	return c.cfgs[0]
+}
+
+// opensWhole fails unless the node of usedNode starts with its snapshot.
+func opensWhole(t *testing.T, cfg Config) {
+	t.Helper()
+	l, m := newCallers(t), enginetest.NewMachine()
+	n, err := Start(cfg)
+	l.ok(err)
+	_, err = n.Open(t.Context(), 1, m)
+	l.ok(err)
+	r, err := n.host.GetLogReader(1)
+	l.ok(err)
+	l.equal("true true", m.Count() >= 5, exists(r.Snapshot().Filepath))
+	l.ok(n.Close())
+}
+
+// The process dies after each step on a second host, and the directory comes to a third.
+func TestAdoptionInterrupted(t *testing.T) {
+	t.Parallel()
+	l, killed := newCallers(t), errors.New("killed")
+	for pebble, steps := range map[bool]int{false: 4, true: 5} {
+		cfg := usedNode(t, pebble)
+		for last := range steps + 1 {
+			writtenOn(t, cfg.Dir, "first")
+			l.ok(os.MkdirAll(filepath.Join(cfg.Dir, "second", "00000000000000000007"), 0o700)) // of a start that the library refused
+			done := 0
+			err := adoptDirAs(cfg.Dir, "second", func(step func() error) error {
+				if done++; done > last {
+					return killed
+				}
+				return step()
+			})
+			if errors.Is(err, killed) != (last < steps) {
+				t.Fatalf("killed after %d of %d steps: %v", last, steps, err)
+			}
+			opensWhole(t, cfg)
+		}
+	}
+}
+
+func TestAdoptionKeepsChecks(t *testing.T) {
+	t.Parallel()
+	l := newCallers(t)
+	for _, pebble := range []bool{false, true} {
+		cfg := usedNode(t, pebble)
+		before, err := readLibraryFile(cfg.Dir)
+		l.ok(err)
+		other := cfg
+		other.Cluster = "another"
+		writtenOn(t, cfg.Dir, "first")
+		_, err = Start(other)
+		l.is(err, bourse.ErrForeignDir)
+		if after, err := readLibraryFile(cfg.Dir); after != before || err != nil {
+			t.Errorf("%s was %+v, and is %+v, %v", libraryFile, before, after, err)
+		}
+		opensWhole(t, cfg)
+
+		l.ok(os.CopyFS(filepath.Join(cfg.Dir, "copy"), os.DirFS(filepath.Join(cfg.Dir, thisHost(t)))))
+		_, err = Start(cfg)
+		l.is(err, bourse.ErrForeignDir)
+		l.ok(os.RemoveAll(filepath.Join(cfg.Dir, "copy")))
+		l.ok(os.WriteFile(filepath.Join(cfg.Dir, libraryFile), []byte("not what the library wrote"), 0o600))
+		l.is(adoptDir(cfg.Dir), ErrDamaged)
+	}
+}
