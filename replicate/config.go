@@ -79,8 +79,16 @@ type Config struct {
 	// that has too few good nodes for Replace. A node that has lost votes, entries of its log or a snapshot still ends.
 	KeepDamaged bool
 
-	// CAFile, CertFile and KeyFile are PEM files for mutual TLS between the nodes. A certificate of this CA can act as
-	// the members whose hosts it is valid for. The files are read for each connection, so they can be renewed at any time.
+	// Secret authenticates the nodes to each other, by mutual TLS without certificate files. It is the same on all nodes, and has at
+	// least 32 random bytes, such as the output of `openssl rand -base64 32`. White space in it is ignored. Whoever has it can act as
+	// any member. It is never logged, stored or sent.
+	Secret string
+	// PreviousSecret is accepted beside Secret during a rotation. Restart each node with the new Secret and the old one here; then
+	// restart each node without it.
+	PreviousSecret string
+	// CAFile, CertFile and KeyFile are PEM files for mutual TLS, in place of Secret. A certificate of this CA can act as the members
+	// whose hosts in Members it names. It needs the key usages serverAuth and clientAuth. The files can be renewed while the node runs.
+	// A node with both files and Secret reaches nodes with either, so a cluster can move between the two by rolling restarts.
 	CAFile, CertFile, KeyFile string
 	// InsecureLoopback turns off TLS, for tests and for trying things out. All Members must have loopback addresses.
 	InsecureLoopback bool
@@ -146,7 +154,10 @@ func (c Config) complete() (Config, error) {
 	if err := c.checkAddresses(); err != nil {
 		return c, err
 	}
-	return c, c.checkTLS()
+	if err := c.checkTLS(); err != nil {
+		return c, err
+	}
+	return c, c.checkDir()
 }
 
 // secure reports whether the nodes use TLS.
@@ -161,6 +172,9 @@ func (c Config) nodeHost() config.NodeHostConfig {
 	h.Write([]byte(c.Cluster))
 	logDB := config.GetTinyMemLogDBConfig()
 	logDB.Shards = 1
+	if c.Secret != "" && c.CAFile == "" { // the library wants names with MutualTLS, though only its own transport opens the files
+		c.CAFile, c.CertFile, c.KeyFile = "unused", "unused", "unused"
+	}
 	return config.NodeHostConfig{
 		DeploymentID:        max(h.Sum64(), 2), // 0 and 1 mean any
 		NodeHostDir:         c.Dir,

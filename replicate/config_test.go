@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/fstest"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -20,6 +21,8 @@ import (
 
 // Goal: a Config that cannot work, or that would open a port to strangers, is refused by
 // name; and the library is told every limit that it does not set itself.
+
+const testSecret = "3q2+7wAAtest+only+AAAAyv66vgAAAAAAAAAAAAAAA="
 
 func good(t *testing.T) Config {
 	return Config{
@@ -65,6 +68,12 @@ func TestConfigRefused(t *testing.T) {
 		"CAFile, missing":          func(c *Config) { c.InsecureLoopback, c.CAFile = false, pem+"x" },
 		"CertFile":                 func(c *Config) { c.InsecureLoopback, c.CAFile = false, pem },
 		"KeyFile":                  func(c *Config) { c.InsecureLoopback, c.CAFile, c.CertFile = false, pem, pem },
+		"Secret, not wanted":       func(c *Config) { c.Secret = testSecret },
+		"Secret, short":            func(c *Config) { c.InsecureLoopback, c.Secret = false, testSecret[:31]+"\n" },
+		"Secret, a path":           func(c *Config) { c.InsecureLoopback, c.Secret = false, pem },
+		"Secret, only previous":    func(c *Config) { c.InsecureLoopback, c.PreviousSecret = false, testSecret },
+		"PreviousSecret":           func(c *Config) { c.InsecureLoopback, c.Secret, c.PreviousSecret = false, testSecret, "short" },
+		"KeyFile, with Secret":     func(c *Config) { c.InsecureLoopback, c.Secret, c.CAFile, c.CertFile = false, testSecret, pem, pem },
 		"KeyFile, not wanted":      func(c *Config) { c.KeyFile = pem },
 	} {
 		c := good(t)
@@ -75,7 +84,7 @@ func TestConfigRefused(t *testing.T) {
 			t.Errorf("%s: %v", field, err)
 			continue
 		}
-		if want, _, _ := strings.Cut(field, ","); inv.Field != "Config."+want {
+		if want, _, _ := strings.Cut(field, ","); inv.Field != "Config."+want || strings.Contains(err.Error(), testSecret[:20]) {
 			t.Errorf("%s: the error names %s: %v", field, inv.Field, err)
 		}
 	}
@@ -164,11 +173,11 @@ func TestDirectory(t *testing.T) {
 	if err := adoptDir(cfg.Dir); err != nil {
 		t.Errorf("on a volume of its own: %v", err)
 	}
-	if err := os.Mkdir(filepath.Join(cfg.Dir, "another-host"), 0o700); err != nil {
+	if err := os.CopyFS(filepath.Join(cfg.Dir, "photos"), fstest.MapFS{"a.jpg": {}}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Start(cfg); !errors.Is(err, bourse.ErrForeignDir) {
-		t.Errorf("start beside another host's directory: %v", err)
+		t.Errorf("start beside a folder of somebody else: %v", err)
 	}
 }
 
@@ -210,39 +219,14 @@ func TestDirectoryOfAnotherProcess(t *testing.T) {
 	if _, err := Start(cfg); !errors.Is(err, bourse.ErrDirInUse) {
 		t.Errorf("start in the directory of another process: %v", err)
 	}
+	err := adoptDirAs(cfg.Dir, "new-pod", func(func() error) error { return errors.New("the directory is changed") })
+	if !errors.Is(err, bourse.ErrDirInUse) {
+		t.Errorf("the same on another host: %v", err)
+	}
 	_ = in.Close()
 	for lines.Scan() { // Wait must come after the last line
 	}
 	if err := child.Wait(); err != nil {
-		t.Error(err)
-	}
-}
-
-// The library keeps its data in a folder named after the host. Under a name of another case it would begin anew beside that.
-func TestHostOfAnotherCase(t *testing.T) {
-	host, err := os.Hostname()
-	if err != nil {
-		t.Fatal(err)
-	}
-	other := strings.ToUpper(host)
-	if other == host {
-		other = strings.ToLower(host)
-	}
-	dir := t.TempDir()
-	if err := os.Mkdir(filepath.Join(dir, other), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	_, err = os.Stat(filepath.Join(dir, host))
-	if err == nil || other == host {
-		t.Skip("the file system ignores case, or the name has none")
-	}
-	if err := adoptDir(dir); !errors.Is(err, bourse.ErrForeignDir) {
-		t.Errorf("the host was %q and is %q: %v", other, host, err)
-	}
-	if err := os.Rename(filepath.Join(dir, other), filepath.Join(dir, host)); err != nil {
-		t.Fatal(err)
-	}
-	if err := adoptDir(dir); err != nil {
 		t.Error(err)
 	}
 }

@@ -1,76 +1,149 @@
 package replicate
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
+	"encoding/binary"
+	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"slices"
 	"sync"
+	"time"
+
+	"github.com/boursemq/bourse/replicate/internal/mtls"
 )
 
-// checkTLS makes sure that no Raft port is open to others. Without mutual TLS any program that reaches the port can
-// stop the process, and read and write the log.
+// checkTLS makes sure that no Raft port is open to others, and that the credentials can work. Without mutual TLS any program that reaches
+// the port can stop the process, and read and write the log.
 func (c Config) checkTLS() error {
-	files := [...]struct{ field, path string }{{"CAFile", c.CAFile}, {"CertFile", c.CertFile}, {"KeyFile", c.KeyFile}}
+	type setting struct{ field, value string }
+	secrets := []setting{{"Secret", c.Secret}, {"PreviousSecret", c.PreviousSecret}}
+	files := []setting{{"CAFile", c.CAFile}, {"CertFile", c.CertFile}, {"KeyFile", c.KeyFile}}
 	if c.InsecureLoopback {
-		for _, f := range files {
-			if f.path != "" {
-				return invalid(f.field, "must be empty if InsecureLoopback is set")
+		for _, s := range slices.Concat(secrets, files) {
+			if s.value != "" {
+				return invalid(s.field, "must be empty if InsecureLoopback is set")
 			}
 		}
 		for id, addr := range c.Members {
-			if host, _, _ := net.SplitHostPort(addr); !loopback(host) {
+			if !loopback(hostOf(addr)) {
 				return invalid("InsecureLoopback", "member %d has %q, which is not a loopback address", id, addr)
 			}
 		}
 		return nil
 	}
-	for _, f := range files {
-		if f.path == "" {
-			return invalid(f.field, "is empty; nodes use mutual TLS unless InsecureLoopback is set")
+	for _, s := range secrets {
+		if err := mtls.CheckSecret(s.value); err != nil && s.value != "" {
+			return invalid(s.field, "%v", err)
 		}
-		if _, err := os.Stat(f.path); err != nil {
+	}
+	switch noFiles := c.CAFile+c.CertFile+c.KeyFile == ""; {
+	case c.Secret == "" && c.PreviousSecret != "":
+		return invalid("Secret", "is empty, but PreviousSecret is set")
+	case noFiles && c.Secret == "":
+		return invalid("CAFile", "is empty, and so is Secret; nodes use mutual TLS, so set Secret, or CAFile, CertFile and KeyFile")
+	case noFiles:
+		return nil
+	}
+	for _, f := range files {
+		if f.value == "" {
+			return invalid(f.field, "is empty; set all of CAFile, CertFile and KeyFile, or none of them and Secret")
+		}
+		if _, err := os.Stat(f.value); err != nil {
 			return invalid(f.field, "%v", err)
 		}
 	}
+	credentials, err := c.credentials(time.Now)
+	if err == nil && len(c.Members) > 1 { // a single node shows its certificate to nobody
+		err = fileError(credentials.Check())
+	}
+	return err
+}
+
+func hostOf(address string) string {
+	host, _, _ := net.SplitHostPort(address)
+	return host
+}
+
+func (c Config) credentials(now func() time.Time) (*mtls.Credentials, error) {
+	credentials, err := mtls.New(mtls.Options{
+		Secrets: slices.DeleteFunc([]string{c.Secret, c.PreviousSecret}, func(s string) bool { return s == "" }),
+		CAFile:  c.CAFile, CertFile: c.CertFile, KeyFile: c.KeyFile, Host: hostOf(c.Members[c.NodeID]), Now: now,
+	})
+	return credentials, fileError(err)
+}
+
+func fileError(err error) error {
+	if bad, ok := errors.AsType[*mtls.FileError](err); ok {
+		return invalid(bad.Field, "%v", bad.Err)
+	}
+	return err
+}
+
+// trust is the TLS state of a transport.
+type trust struct {
+	clock func() time.Time // nil: time.Now; tests set it before the start
+
+	once        sync.Once // sets the next two
+	credentials *mtls.Credentials
+	err         error
+
+	mu       sync.Mutex // guards below; taken before the locks of peers and problems
+	own      mtls.Report
+	faults   map[uint64]tlsFault // by member
+	raised   []uint64            // the members that reportTLSLocked has raised a problem for
+	accepted bool                // a member has accepted this node since own.Untrusted last changed
+}
+
+func (r *trust) now() time.Time {
+	if r.clock != nil {
+		return r.clock()
+	}
+	return time.Now()
+}
+
+func (t *transport) credentials() (*mtls.Credentials, error) {
+	t.trust.once.Do(func() { t.trust.credentials, t.trust.err = t.cfg.credentials(t.trust.now) })
+	return t.trust.credentials, t.trust.err
+}
+
+// checkCredentials loads the node's own credentials before it listens, and reports their problems.
+func (t *transport) checkCredentials() error {
+	if _, err := t.credentials(); err != nil {
+		return err
+	}
+	t.reviewCredentials()
 	return nil
 }
 
-// credentials reads the files for each connection, so that they can be renewed while the node runs. If they are unusable, as in the middle
-// of a renewal, the last good ones count. The result serves both sides, and must not be changed.
-func (t *transport) credentials() (*tls.Config, error) {
-	c, err := loadCredentials(&t.cfg)
-	if err == nil {
-		t.lastGood.Store(c)
-		return c, nil
-	}
-	if c = t.lastGood.Load(); c == nil {
+// secureDialed runs the client's side of the handshake with the member node at address. A certificate must name the host that the member
+// has in Config.Members, wherever the member is now: see speaksFor.
+func (t *transport) secureDialed(ctx context.Context, raw net.Conn, node uint64, address string) (net.Conn, error) {
+	credentials, err := t.credentials()
+	if err != nil {
 		return nil, err
 	}
-	t.warn("the certificate cannot be read, so the last one stays in use", "err", err)
-	return c, nil
-}
-
-func loadCredentials(cfg *Config) (*tls.Config, error) {
-	cert, err := tls.LoadX509KeyPair(cfg.CertFile, cfg.KeyFile)
+	for id, configured := range t.cfg.Members {
+		if node == 0 && configured == address {
+			node = id
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, netPatience)
+	defer cancel()
+	conn, err := credentials.Client(ctx, raw, hostOf(cmp.Or(t.cfg.Members[node], address)))
+	if refusal, ok := errors.AsType[*mtls.Refusal](err); ok {
+		t.noteRefusal(node, refusal)
+	}
 	if err != nil {
-		return nil, invalid("CertFile", "with KeyFile: %v", err)
+		return nil, err
 	}
-	text, err := os.ReadFile(cfg.CAFile)
-	if err != nil {
-		return nil, invalid("CAFile", "%v", err)
-	}
-	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(text) {
-		return nil, invalid("CAFile", "has no certificate in PEM")
-	}
-	return &tls.Config{
-		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{cert}, RootCAs: pool, ClientCAs: pool,
-		ClientAuth: tls.RequireAndVerifyClientCert, SessionTicketsDisabled: true,
-	}, nil
+	t.noteHandshake(node, conn)
+	conn.Refused = func(refusal *mtls.Refusal) { t.noteRefusal(node, refusal) }
+	return conn, nil
 }
 
 // peer is the other side of a connection that was accepted.
@@ -78,32 +151,63 @@ type peer struct {
 	conn  net.Conn
 	in    frames
 	nodes []uint64 // the members that it may speak for
+	plain bool     // it has no TLS
 }
 
 func (p *peer) is(node uint64) bool { return slices.Contains(p.nodes, node) }
 
-// identify finds the members whose hosts the certificate of a connection is valid for. Without TLS it may be any.
+// identify finds the members that a connection may speak for: those whose hosts its certificate names. With a secret or without TLS it
+// may be any. The error matches io.EOF if no handshake began, so that probes and port scans are not logged.
 func (t *transport) identify(raw net.Conn) (*peer, error) {
-	p := &peer{conn: raw, in: frames{summed: !t.cfg.secure()}}
-	var cert *x509.Certificate
+	p := &peer{conn: raw, in: frames{summed: !t.cfg.secure()}, plain: !t.cfg.secure()}
+	var conn *mtls.Conn
 	if t.cfg.secure() {
-		conn := tls.Server(raw, &tls.Config{
-			MinVersion: tls.VersionTLS13, GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return t.credentials() },
-		})
-		if _, err := handshake(t.over, conn); err != nil {
+		credentials, err := t.credentials()
+		if err != nil {
 			return nil, err
 		}
-		p.conn, cert = conn, conn.ConnectionState().PeerCertificates[0]
+		var hosts []string
+		for _, address := range t.cfg.Members {
+			hosts = append(hosts, hostOf(address))
+		}
+		ctx, cancel := context.WithTimeout(t.over, netPatience)
+		defer cancel()
+		if conn, err = credentials.Server(ctx, raw, hosts); err != nil {
+			return nil, acceptError(err)
+		}
+		p.conn = conn
 	}
 	for id, address := range t.cfg.Members {
-		if host, _, _ := net.SplitHostPort(address); cert == nil || cert.VerifyHostname(host) == nil {
+		if conn == nil || conn.CheckHost(hostOf(address)) == nil {
 			p.nodes = append(p.nodes, id)
 		}
 	}
-	if cert != nil && len(p.nodes) == 0 {
-		return nil, fmt.Errorf("its certificate is for %q and %q, and so for no member", cert.DNSNames, cert.IPAddresses)
-	}
 	return p, nil
+}
+
+func acceptError(err error) error {
+	if first, ok := errors.AsType[tls.RecordHeaderError](err); ok && binary.BigEndian.Uint16(first.RecordHeader[:]) == frameMark {
+		return errors.New("it is a node without TLS; set Config.InsecureLoopback on all nodes or on none")
+	}
+	if errors.Is(err, mtls.ErrNoTLS) {
+		return io.EOF
+	}
+	return err
+}
+
+// speaksFor returns nil if the credentials of an accepted connection allow it to act as the member node at address.
+//
+// A certificate must name the host that the member has in this node's Config.Members. It need not name address, and naming only that is
+// not enough: any server with a certificate of the same CA could then claim to be a member that has moved.
+func (p *peer) speaksFor(node uint64, address string) error {
+	switch {
+	case !p.is(node):
+		return fmt.Errorf("its certificate does not name the host that node %d has in Config.Members; "+
+			"add that host to the certificate, or put the node's address %q into Members on all nodes", node, address)
+	case p.plain && address != "" && !loopback(hostOf(address)):
+		return fmt.Errorf("node %d is at %q, and Config.InsecureLoopback allows only loopback addresses", node, address)
+	}
+	return nil
 }
 
 const (
@@ -130,35 +234,4 @@ func (c *crowd) leave(conn net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.all = slices.DeleteFunc(c.all, func(x net.Conn) bool { return x == conn })
-}
-
-// trust is the TLS state of a transport.
-type trust struct{}
-
-// secureDialed runs the client's side of the handshake with the member node at address.
-func (t *transport) secureDialed(ctx context.Context, raw net.Conn, _ uint64, address string) (net.Conn, error) {
-	secure, err := t.credentials()
-	if err != nil {
-		return nil, err
-	}
-	secure = secure.Clone()
-	secure.ServerName, _, _ = net.SplitHostPort(address)
-	return handshake(ctx, tls.Client(raw, secure))
-}
-
-// checkCredentials validates the node's own credentials before it listens.
-func (t *transport) checkCredentials() error {
-	_, err := t.credentials()
-	return err
-}
-
-// watchCredentials verifies open connections again when the credentials change. It runs until the transport closes.
-func (t *transport) watchCredentials() {}
-
-// speaksFor returns nil if the credentials of an accepted connection allow it to act as the member node at address.
-func (p *peer) speaksFor(node uint64, _ string) error {
-	if !p.is(node) {
-		return fmt.Errorf("its certificate is not valid for node %d", node)
-	}
-	return nil
 }

@@ -3,7 +3,9 @@ package replicate
 import (
 	"bytes"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/binary"
+	"errors"
 	"hash/crc32"
 	"io"
 	"net"
@@ -33,11 +35,20 @@ func heard(t *testing.T, to *transport, got <-chan pb.MessageBatch, secure *tls.
 	return len(got) > before
 }
 
+// clientConfig is how an earlier release dials: with its PEM files, and without ALPN.
+func clientConfig(cfg Config) (*tls.Config, error) {
+	cert, err := tls.LoadX509KeyPair(cfg.CertFile, cfg.KeyFile)
+	text, err2 := os.ReadFile(cfg.CAFile)
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(text)
+	return &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{cert}, RootCAs: roots}, errors.Join(err, err2)
+}
+
 func TestCertificates(t *testing.T) {
 	c, l := newCluster(t, 0), newCallers(t)
 	c.secure(t)
 	to, got := listening(t, c.cfgs[0])
-	member, err := loadCredentials(&c.cfgs[1])
+	member, err := clientConfig(c.cfgs[1])
 	l.ok(err)
 	older, other, moved := member.Clone(), numbered(1, 1), numbered(1, 1)
 	older.MinVersion, older.MaxVersion = tls.VersionTLS12, tls.VersionTLS12
@@ -46,7 +57,7 @@ func TestCertificates(t *testing.T) {
 	l.equal("false false", heard(t, to, got, member, other), heard(t, to, got, member, moved))
 
 	c.secure(t) // with another CA
-	renewed, err := loadCredentials(&c.cfgs[1])
+	renewed, err := clientConfig(c.cfgs[1])
 	l.ok(err)
 	l.ok(os.Rename(c.cfgs[0].CertFile, to.cfg.CertFile))
 	l.equal("true", heard(t, to, got, member, numbered(1, 1))) // the key does not fit yet

@@ -1,0 +1,96 @@
+package replicate
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/boursemq/bourse"
+)
+
+// checkDir refuses a Dir that holds other data of bourse than that of one node. A node would start empty there, and the messages that the
+// operator expects would seem lost. It changes nothing, and leaves errors of the file system to the calls that follow.
+func (c Config) checkDir() error {
+	refuse := func(format string, args ...any) error {
+		return fmt.Errorf("%w: %s %s", bourse.ErrForeignDir, c.Dir, fmt.Sprintf(format, args...))
+	}
+	const noImport = "a cluster cannot import its messages; give the node an empty Dir, and drain them in a single process (Options.Dir)"
+	dir, err := realPath(c.Dir)
+	if err != nil {
+		return nil
+	}
+	node, above, single := isNodeDir(dir), filepath.Dir(dir), brokerFile(dir)
+	switch {
+	case !node && isNodeDir(above) && (filepath.Base(dir) == logFolder || len(deployments(dir)) > 0):
+		return refuse("is a folder in the directory of a node; set Dir to %s", above)
+	case isBackup(dir):
+		return refuse("is the backup of a single process: %s after Restore", noImport)
+	case single != "" && !node:
+		return refuse("holds the data of a single process (the file %s): %s", single, noImport)
+	case single != "": // an earlier release has let the node start here
+		c.Logger.Warn("the directory also holds the data of a single process, whose messages the cluster does not deliver", "dir", c.Dir)
+	}
+	entries, _ := os.ReadDir(dir)
+	for _, e := range entries {
+		switch path := filepath.Join(dir, e.Name()); {
+		case !couldBeHost(e.Name()) || node && !e.IsDir():
+		case isNodeDir(path):
+			return refuse("has the directory of a node in its folder %q; set Dir to that folder, or to an empty directory", e.Name())
+		case brokerFile(path) != "":
+			return refuse("has the data of a single process in its folder %q: %s", e.Name(), noImport)
+		case isBackup(path):
+			return refuse("has the backup %q of a single process: %s after Restore", e.Name(), noImport)
+		}
+	}
+	return nil
+}
+
+func isNodeDir(dir string) bool {
+	there := func(name string) bool {
+		_, err := os.Lstat(filepath.Join(dir, name))
+		return err == nil
+	}
+	return there(logFolder) || there(libraryFile)
+}
+
+// brokerFile returns the name of a file by which dir is the directory of a single process, or an unpacked backup; "": it has none.
+// Segments and checkpoints count too, since FORMAT is missing after an interrupted restore.
+func brokerFile(dir string) (name string) {
+	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
+		return ""
+	}
+	if bytes.HasPrefix(fileHead(filepath.Join(dir, "FORMAT")), []byte("bourse log")) {
+		return "FORMAT"
+	}
+	entries, _ := os.ReadDir(dir)
+	for _, e := range entries {
+		number, kind, _ := strings.Cut(e.Name(), ".")
+		if len(number) == 16 && strings.Trim(number, "0123456789") == "" && (kind == "log" || kind == "ckpt") {
+			return e.Name()
+		}
+	}
+	return ""
+}
+
+// isBackup reports whether path is an archive that Broker.Backup has written.
+func isBackup(path string) bool {
+	head := fileHead(path)
+	return bytes.HasPrefix(head, []byte("BACKUP\x00")) && bytes.Contains(head, []byte("bourse backup"))
+}
+
+// fileHead returns the first bytes of a regular file. It reads no lock file, since closing that would release this process's lock.
+func fileHead(path string) []byte {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() == 0 || filepath.Base(path) == libraryLock {
+		return nil
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil
+	}
+	defer func() { _ = f.Close() }()
+	head, _ := io.ReadAll(io.LimitReader(f, 1024))
+	return head
+}

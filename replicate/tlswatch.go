@@ -1,0 +1,143 @@
+package replicate
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/replicate/internal/mtls"
+)
+
+// Only connections that this node has dialed raise a problem. Every member dials every other, so both sides of a mismatch report it, and
+// a stranger who connects to the port cannot cause one.
+
+// reviewEvery is how often the PEM files are read and open connections are checked against them.
+const reviewEvery = time.Second
+
+// tlsFault is what was wrong in the last handshake with a member.
+type tlsFault struct {
+	mtls.Refusal
+	connects bool      // the handshake succeeds nevertheless
+	quiet    time.Time // since when handshakes with an earlier release have gone without an objection; zero: the last one had one
+}
+
+// watchCredentials verifies open connections again when the credentials change. It runs until the transport closes.
+func (t *transport) watchCredentials() {
+	tick := time.NewTicker(reviewEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			t.reviewCredentials()
+		case <-t.over.Done():
+			return
+		}
+	}
+}
+
+func (t *transport) reviewCredentials() {
+	credentials, err := t.credentials()
+	if err != nil {
+		return // Start has failed
+	}
+	for _, why := range credentials.Reverify() {
+		t.cfg.Logger.Warn("a connection is closed, since its certificate is no longer valid", "err", why)
+	}
+	own, r := credentials.Report(), &t.trust
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if (own.Untrusted == nil) != (r.own.Untrusted == nil) {
+		r.accepted = false
+	}
+	r.own = own
+	for node, fault := range r.faults {
+		contact := t.peers.view(node).contact
+		if contact == contactGone || contact == contactSilent || !fault.quiet.IsZero() && r.now().Sub(fault.quiet) > reviewEvery {
+			delete(r.faults, node)
+		}
+	}
+	t.reportTLSLocked()
+}
+
+func (t *transport) noteRefusal(node uint64, refusal *mtls.Refusal) {
+	t.trust.mu.Lock()
+	defer t.trust.mu.Unlock()
+	t.setFaultLocked(node, tlsFault{Refusal: *refusal})
+	t.reportTLSLocked()
+}
+
+func (t *transport) noteHandshake(node uint64, conn *mtls.Conn) {
+	r := &t.trust
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.accepted = true // if an earlier release objects after all, that is a fault
+	switch fault := r.faults[node]; {
+	case conn.Warning != nil:
+		t.setFaultLocked(node, tlsFault{Refusal: mtls.Refusal{Text: conn.Warning.Error()}, connects: true})
+	case conn.Confirmed || !fault.Ours:
+		delete(r.faults, node)
+	case fault.quiet.IsZero():
+		fault.quiet = r.now()
+		t.setFaultLocked(node, fault)
+	}
+	t.reportTLSLocked()
+}
+
+func (t *transport) setFaultLocked(node uint64, fault tlsFault) {
+	if t.trust.faults == nil {
+		t.trust.faults = map[uint64]tlsFault{}
+	}
+	t.trust.faults[node] = fault
+}
+
+// reportTLSLocked brings the problems of all members in line with t.trust.
+func (t *transport) reportTLSLocked() {
+	var raised []uint64
+	defer func() { t.trust.raised = raised }()
+	for node := range t.cfg.Members {
+		var text string
+		if fault, ok := t.trust.faults[node]; node == t.cfg.NodeID {
+			text = t.ownTLSProblemLocked()
+		} else if ok && !fault.Ours {
+			text = fmt.Sprintf("the credentials of node %d do not fit those of node %d: %s", node, t.cfg.NodeID, fault.Text)
+		}
+		if text != "" {
+			t.problems.raise(problemCertificate, node, text)
+			raised = append(raised, node)
+		} else if slices.Contains(t.trust.raised, node) { // a refused hello raises this kind too
+			t.problems.clear(problemCertificate, node)
+		}
+	}
+}
+
+// ownTLSProblemLocked returns the most urgent problem of the node's own credentials, or "".
+func (t *transport) ownTLSProblemLocked() string {
+	r, self, others := &t.trust, t.cfg.NodeID, len(t.cfg.Members)-1
+	var refuser uint64
+	failing := 0
+	for node, fault := range r.faults {
+		if fault.Ours && (refuser == 0 || node < refuser) {
+			refuser = node
+		}
+		if !fault.connects && node != 0 {
+			failing++
+		}
+	}
+	switch {
+	case others == 0:
+		return ""
+	case r.own.Unusable != nil:
+		return fmt.Sprintf("node %d cannot use its %v", self, r.own.Unusable)
+	case refuser != 0:
+		return fmt.Sprintf("node %d refuses the certificate of node %d: %s", refuser, self, r.faults[refuser].Text)
+	case r.own.Untrusted != nil && !r.accepted:
+		return fmt.Sprintf("node %d cannot verify its own CertFile: %v", self, r.own.Untrusted)
+	case failing >= others && others > 1:
+		return fmt.Sprintf("the credentials of node %d fit those of no other member; correct its Secret or its PEM files", self)
+	case r.own.Ignored != nil:
+		return fmt.Sprintf("node %d keeps using the earlier content of its %v", self, r.own.Ignored)
+	case r.own.Expiring != nil:
+		return fmt.Sprintf("node %d will lose its connections: %v", self, r.own.Expiring)
+	}
+	return ""
+}
