@@ -101,7 +101,7 @@ var layout = map[string]struct {
 	"internal/brokertest": {imports: append([]string{".", "storage", "internal/machine"}, testModules...)},
 	"internal/jobtest":    {imports: append([]string{"."}, testModules...)},
 	"internal/suites":     {tests: append([]string{".", "storage", "internal/machine", "internal/invariant"}, testModules...)},
-	"admin":               {imports: []string{".", "internal/route", "admin/internal"}, tests: append([]string{"storage"}, testModules...)},
+	"admin":               {imports: []string{".", "engine", "internal/route", "admin/internal"}, tests: append(testModules, "storage")},
 	"admin/internal":      {below: true, tests: append([]string{"admin/internal"}, testModules...)},
 	"boursetest":          {imports: []string{"."}, tests: testModules},
 	"admin/browsertest":   {tests: []string{".", "admin", "*"}}, // a module of its own: it drives a browser
