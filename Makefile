@@ -24,8 +24,9 @@ FUZZTIME  ?= 5000x   # per fuzz target; also a time, such as 10m
 EXECS     ?= 100000  # executions of all fuzz targets together, at least
 TARGETS   ?= 22      # fuzz targets, at least
 TIMES     ?= 10      # rounds of make flaky
-CLUSTER   ?= 30      # faults of a cluster of three processes, one after the other; needs root
-CONFIRMED ?= 100000  # confirmed messages that it goes on for
+CLUSTER   ?= 500     # faults of a cluster of three processes, one after the other; needs root
+CUT       ?= 2m      # duration of a long network partition among these faults
+CONFIRMED ?= 100000  # confirmed messages that the fault loop goes on for
 ROUNDS    ?= 500     # the leader of a queue is killed, and the next one shut down, so often; needs root; not in CI
 
 # Which tests make up a suite. A pattern that finds no test is an error, not a pass.
@@ -46,7 +47,7 @@ RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|machine|sim|wire|zones))(/|$$
 
 .PHONY: help soak space test race invariants fuzz kill power full model
 .PHONY: sim planted crash damage faults bench depth growth backlog poison workqueues unused floor backlog-floor idle
-.PHONY: replicate long rates flaky cluster leaders cluster-figures cluster-backlog cluster-damage raftlog
+.PHONY: replicate long rates flaky cluster cluster-short leaders cluster-figures cluster-backlog cluster-damage raftlog
 .PHONY: watch
 .PHONY: lint zones cover windows rabbitmq otelbourse promtool
 .PHONY: browser outbox outbox-postgres watermill watermill-cluster
@@ -71,7 +72,6 @@ long: SOAK      = 10m
 long: IDLE      = 20000
 long: FUZZTIME  = 70000x
 long: EXECS     = 1000000
-long: CLUSTER   = 300
 long: race invariants kill power full cluster cluster-damage model sim planted crash damage faults
 long: replicate raftlog fuzz soak idle backlog rates space depth growth poison workqueues unused
 
@@ -100,8 +100,12 @@ power:            ## the power of real file systems is cut in a loop: nothing co
 full:             ## real disks fill up, and have space again: nothing confirmed is lost, and all goes on by itself
 	.ci/suite ./internal/suites '^TestFull$$' -full.fills $(FILLS) -v
 
-cluster:          ## three processes are killed, paused and cut off, their disks fill up: nothing confirmed is lost
-	cd replicate && ../.ci/suite . '^TestCluster(Faults|Poison)$$' -faults $(CLUSTER) -confirmed $(CONFIRMED) -v
+cluster:          ## CLUSTER crashes, partitions, full disks and operator errors: nothing confirmed is lost, all heals; some hours
+	cd replicate && ../.ci/suite . '^TestCluster(Faults|Poison)$$' -timeout 0 -faults $(CLUSTER) -confirmed $(CONFIRMED) \
+		-faults.cut $(CUT) -faults.back 5s -v
+
+cluster-short:    ## the same with each kind of fault once and partitions of 20 s; CI runs it
+	cd replicate && ../.ci/suite . '^TestCluster(Faults|Poison)$$' -faults -1 -confirmed $(CONFIRMED) -v
 
 leaders:          ## the leader is killed and shut down ROUNDS times: nothing is lost or doubled; prints the pauses
 	cd replicate && ../.ci/suite . '^TestClusterLeaders$$' -timeout 0 -rounds $(ROUNDS) -v

@@ -4,6 +4,9 @@ package replicate
 // output, a line for each event: time, kind, name, count. A line on its standard input is an order:
 //
 //	clock 3600      its clock goes forward by so many seconds, or back
+//	burst           its publishers send some full batches at full speed
+//	fill            it publishes large messages to the queue "backlog" until the disks are full
+//	drain, keep     it begins to consume that queue, and stops
 //	quiet           its publishers stop; "quiet" comes when they have
 //	left            "left" comes with the number of messages in the queue
 //	leader          "leader" comes with the node that leads the queue
@@ -11,10 +14,12 @@ package replicate
 //	poison          it publishes a job that kills each process that gets it; "died" comes before that
 //	parked          "parked" comes with the number of messages in the parking queue
 //
-// "good" has the time at which an ack was sent that has counted. At the end of the input it says "stops", and shuts down.
+// "good" has the time at which an ack was sent that has counted, "full" follows ErrDiskFull, and "status" has a faultStatus as its name.
+// At the end of the input it says "stops", and shuts down.
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -22,6 +27,7 @@ import (
 	"hash/fnv"
 	"log/slog"
 	"os"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -34,13 +40,17 @@ import (
 // faultArgs are the arguments of a child.
 type faultArgs struct {
 	Config Config
+	Host   string        // the host name that it sets in its UTS namespace
 	Run    int           // how often this node has started
 	Poison bool          // it only works on the queue "poison"
 	Pace   time.Duration // its publishers send single messages so far apart; 0: batches, as fast as they can
-	Probes bool          // it makes the events of probe_test.go too
+	Probes bool          // it is a node of TestClusterFaults: a light load with bursts, its status, and the events of probe_test.go
 	Deep   bool          // it only declares the queue "0", says "quiet", and waits for the orders of deep
 	Anew   bool          // it calls Replace first, and says "replaced"
 	Idle   int           // it only declares so many queues, subscribes to each, and says "quiet"
+
+	Stranger bool // it is misconfigured: it only reports its status, and tries a publish that must not be confirmed
+	Verbose  bool // it logs at the level Info
 }
 
 var poisonQueue = bourse.Queue{Name: "poison", MaxRetries: faultRetries}
@@ -52,6 +62,11 @@ const (
 	faultPublishers = 3
 	faultConsumers  = 2
 	faultRetries    = 3
+
+	lightBatch, lightPace = 5, 200 * time.Millisecond
+	burstBatches          = 60 // of all publishers of a node together
+
+	exitRefused = 3 // Start or NewBroker has returned an error
 )
 
 type faultApp struct {
@@ -60,6 +75,10 @@ type faultApp struct {
 	mu   sync.Mutex
 	out  *bufio.Writer
 	deep deep
+
+	burst    atomic.Int64 // batches that are left of it
+	filled   atomic.Bool  // see faultStatus
+	draining atomic.Pointer[context.Context]
 }
 
 func (a *faultApp) tell(kind, name string, count int) {
@@ -79,9 +98,23 @@ func (a *faultApp) tellAt(at time.Time, kind, name string, count int) {
 	fmt.Fprintln(a.out, at.UnixNano(), kind, name, count)
 }
 
+// parseEvent reads a line of tellAt. It is called millions of times, for which fmt.Sscan is too slow.
+func parseEvent(node int, line string) (e event, ok bool) {
+	fields := strings.Fields(line)
+	if len(fields) != 4 {
+		return e, false
+	}
+	at, badTime := strconv.ParseInt(fields[0], 10, 64)
+	count, badCount := strconv.Atoi(fields[3])
+	return event{time.Unix(0, at), node, fields[1], fields[2], count}, badTime == nil && badCount == nil
+}
+
 func faultBody(name string) []byte {
 	h := fnv.New64a()
 	h.Write([]byte(name))
+	if strings.HasPrefix(name, "backlog.") {
+		return largeBody(h.Sum64())
+	}
 	return fmt.Appendf(nil, "%s %x %s", name, h.Sum64(), strings.Repeat("x", int(h.Sum64()%900)))
 }
 
@@ -91,7 +124,14 @@ func faultChild(text string) (code int) {
 		fmt.Fprintln(os.Stderr, err)
 		return 2
 	}
-	a.args.Config.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	if a.args.Host != "" {
+		benchMust(syscall.Sethostname([]byte(a.args.Host)))
+	}
+	level := slog.LevelWarn
+	if a.args.Verbose {
+		level = slog.LevelInfo
+	}
+	a.args.Config.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level}))
 	if a.args.Anew {
 		benchMust(Replace(context.Background(), a.args.Config))
 		a.tell("replaced", "all", 0)
@@ -99,7 +139,7 @@ func faultChild(text string) (code int) {
 	node, err := Start(a.args.Config)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
-		return 2
+		return exitRefused
 	}
 	ctx := context.Background()
 	clock := &steppedClock{start: time.Now()}
@@ -109,13 +149,20 @@ func faultChild(text string) (code int) {
 	}
 	if a.b, err = bourse.NewBroker(ctx, bourse.Options{Engine: engine, Clock: clock, Logger: a.args.Config.Logger}); err != nil {
 		fmt.Fprintln(os.Stderr, err)
-		return 2
+		return exitRefused
 	}
 	publishing, stop := context.WithCancel(ctx)
 	consuming, end := context.WithCancel(ctx)
 	var publishers, consumers sync.WaitGroup
 	var healed atomic.Bool
+	if a.args.Probes || a.args.Stranger {
+		consumers.Go(func() { a.reportStatus(consuming, node) })
+	}
 	publishers.Go(func() {
+		if a.args.Stranger {
+			a.intrude(publishing)
+			return
+		}
 		if a.args.Deep {
 			poll(func() bool { return a.b.Declare(ctx, bourse.Queue{Name: "0"}) == nil })
 			a.tell("quiet", "all", 0)
@@ -131,6 +178,7 @@ func faultChild(text string) (code int) {
 		if a.args.Probes {
 			publishers.Go(func() { a.probe(publishing, &healed) })
 			publishers.Go(func() { a.observe(publishing, node) })
+			consumers.Go(func() { a.drainBacklog(consuming) })
 		}
 		if a.args.Poison {
 			consumers.Go(func() {
@@ -147,11 +195,12 @@ func faultChild(text string) (code int) {
 		for i := range faultConsumers + 1 {
 			consumers.Go(func() {
 				for consuming.Err() == nil {
-					a.consume(consuming, i == faultConsumers)
+					a.consume(consuming, "jobs", i == faultConsumers)
 				}
 			})
 		}
 	})
+	keep := func() {}
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
 		var seconds, count int
 		var order string
@@ -163,6 +212,17 @@ func faultChild(text string) (code int) {
 			continue
 		}
 		switch in.Text() {
+		case "burst":
+			a.burst.Store(burstBatches)
+		case "fill":
+			a.filled.Store(false)
+			go a.fill(publishing) // ends when the disks are full
+		case "drain":
+			draining, cancel := context.WithCancel(consuming)
+			keep = cancel
+			a.draining.Store(&draining)
+		case "keep":
+			keep()
 		case "state":
 			node.describe()
 		case "left":
@@ -191,6 +251,7 @@ func faultChild(text string) (code int) {
 			}()
 		}
 	}
+	keep()
 	stop()
 	publishers.Wait()
 	a.tell("stops", "all", 0)
@@ -210,6 +271,7 @@ func (a *faultApp) declare(ctx context.Context) error {
 	}, poisonQueue}
 	if a.args.Probes {
 		ds = append(ds, probed...)
+		ds = append(ds, backlogQueue)
 	}
 	return a.b.Declare(ctx, ds...)
 }
@@ -243,53 +305,62 @@ func (n *Node) describe() {
 
 // publish publishes batches, and each of them again until all of it is confirmed.
 func (a *faultApp) publish(ctx context.Context, publisher int) {
-	var pace *time.Ticker
-	if a.args.Pace > 0 {
-		pace = time.NewTicker(a.args.Pace)
-		defer pace.Stop()
-	}
+	pace := time.NewTicker(cmp.Or(a.args.Pace, lightPace))
+	defer pace.Stop()
 	for n := 0; ctx.Err() == nil; n++ {
-		batch := make([]bourse.Message, faultBatch)
-		patience := 5 * time.Second
-		if pace != nil {
+		size, patience := faultBatch, 5*time.Second
+		switch {
+		case a.args.Pace > 0:
 			<-pace.C
-			batch = batch[:1]
+			size = 1
 			if publisher == 0 { // it gives up during each election, so that its ids do come again
 				patience = 200 * time.Millisecond
 			}
+		case a.args.Probes && a.burst.Add(-1) < 0:
+			<-pace.C
+			size = lightBatch
 		}
+		batch := make([]bourse.Message, size)
 		for i := range batch {
 			name := fmt.Sprintf("%d.%d.%d.%d", a.args.Config.NodeID, a.args.Run, publisher, n*faultBatch+i)
 			batch[i] = bourse.Message{RoutingKey: "jobs", ID: name, Body: faultBody(name), Mandatory: true}
 			a.tellAt(time.Now(), eventTried, name, 0)
 		}
 		a.flush()
-		for left := batch; len(left) > 0; { // also when ctx has ended: what was tried is finished
-			try, cancel := context.WithTimeout(context.Background(), patience)
-			err := a.b.PublishBatch(try, left)
-			cancel()
-			var parts *bourse.BatchError
-			var again []bourse.Message
-			for i, m := range left {
-				switch {
-				case err == nil, errors.As(err, &parts) && parts.Errs[i] == nil:
-					a.tellAt(time.Now(), eventConfirmed, m.ID, 0)
-				default:
-					again = append(again, m)
-				}
-			}
-			if left = again; len(left) > 0 && errors.Is(err, bourse.ErrClosed) {
+		for len(batch) > 0 { // also when ctx has ended: what was tried is finished
+			var err error
+			switch batch, err = a.try(batch, patience); {
+			case errors.Is(err, bourse.ErrClosed):
 				return
+			case errors.Is(err, bourse.ErrDiskFull):
+				a.tell("full", "all", 0)
+				<-pace.C
 			}
 		}
-		a.flush()
 	}
 }
 
+// try publishes a batch once, and returns the messages that were not confirmed.
+func (a *faultApp) try(batch []bourse.Message, patience time.Duration) (again []bourse.Message, err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	err = a.b.PublishBatch(ctx, batch)
+	parts, _ := errors.AsType[*bourse.BatchError](err)
+	for i, m := range batch {
+		if err == nil || parts != nil && parts.Errs[i] == nil {
+			a.tellAt(time.Now(), eventConfirmed, m.ID, 0)
+		} else {
+			again = append(again, m)
+		}
+	}
+	a.flush()
+	return again, err
+}
+
 // consume takes messages until the subscription ends. A slow consumer always holds a message, so that each fault finds work under way.
-func (a *faultApp) consume(ctx context.Context, slow bool) {
+func (a *faultApp) consume(ctx context.Context, queue string, slow bool) {
 	good, prefetch := time.Now(), 4*faultBatch
-	if slow {
+	if slow || queue == backlogQueue.Name {
 		prefetch = 2
 	}
 	ended := func(err error) {
@@ -302,7 +373,7 @@ func (a *faultApp) consume(ctx context.Context, slow bool) {
 			a.tell(eventWrong, strings.Join(strings.Fields(err.Error()), "_"), 0)
 		}
 	}
-	s, err := a.b.Subscribe(ctx, "jobs", bourse.SubscribeOptions{Prefetch: prefetch})
+	s, err := a.b.Subscribe(ctx, queue, bourse.SubscribeOptions{Prefetch: prefetch})
 	if err != nil {
 		ended(err)
 		return

@@ -1,422 +1,199 @@
 package replicate
 
 import (
-	"bufio"
 	"cmp"
-	"encoding/json"
-	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"maps"
 	"math/rand/v2"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
-	"syscall"
 	"testing"
 	"time"
 )
 
-// Goal: whatever happens to the nodes and to what is between them, no confirmed message is lost, none comes back after its ack, and none
-// comes twice without a cause. Method: three processes with TLS, each in a network namespace of its own and one of them on a disk of its
-// own, publish and consume all the time; one fault comes after the other; in the end all is well again, the queue is drained, and the
-// history is checked. -faults says how many faults there are.
+// Goal: whatever happens to the nodes, to the network and at the hands of an operator, no confirmed message is lost, none comes back after
+// its ack, none comes twice without a cause, and the cluster heals with no manual step. Method: three processes with TLS, each with its own
+// network namespace, host name and volume, publish and consume all the time. One fault follows the other, often together with kill -9.
+// After each fault all nodes must be ready and report no problem. In the end the queue is drained, and the history is checked.
 
 var (
-	clusterFaults    = flag.Int("faults", 0, "faults of TestClusterFaults; 0: skip it")
+	clusterFaults    = flag.Int("faults", 0, "faults of TestClusterFaults; -1: each kind once; 0: skip it")
 	clusterConfirmed = flag.Int("confirmed", 0, "confirmed messages that TestClusterFaults goes on for")
 	clusterSeed      = flag.Uint64("faults.seed", 0, "seed of the faults; 0: from the clock")
-	clusterScript    = flag.String("faults.script", "", `the first faults, with node and duration: "cut:1:12s,one way:2:8s"`)
+	clusterScript    = flag.String("faults.script", "", `the first faults as kind:node:duration:kills, such as "cut:1:12s,wiped:2::all"`)
+	clusterCut       = flag.Duration("faults.cut", 20*time.Second, "duration of a long cut")
+	clusterBack      = flag.Duration("faults.back", 0, "limit for a node to be back after a cut or at a new address; 0: only report it")
+	clusterPatience  = flag.Duration("faults.patience", patience, "timeout of each wait")
+	clusterLogs      = flag.String("faults.logs", "", "directory that keeps detailed logs of the nodes")
 )
 
-// faultNode is one of the processes.
-type faultNode struct {
-	args    faultArgs
-	space   string // its network namespace
-	process *exec.Cmd
-	orders  io.WriteCloser
-	ended   chan struct{} // closed when the process has ended and all that it wrote was read
+// faultsPerCluster bounds the history, which is kept in memory, and the time that it takes to replay a seed.
+const faultsPerCluster = 56
+
+func faultSeed() uint64 { return cmp.Or(*clusterSeed, uint64(time.Now().UnixNano())) }
+
+// faultStep is one fault.
+type faultStep struct {
+	kind  string
+	node  *faultNode
+	given time.Duration // how long it lasts; 0: that is drawn
+	kills string        // one of faultKills, until they have happened
 }
 
-type faultLoop struct {
-	t     *testing.T
-	name  string // of the namespaces
-	disk  string // where the last node keeps its data
-	nodes []*faultNode
-	rnd   *rand.Rand
-	wrong []string      // what has failed; it is told last, behind the logs of the nodes
-	given time.Duration // how long this fault lasts, by the script; 0: it is drawn
+// faultKills says who is killed in addition to a fault: nobody, its node, another node, or all three.
+var faultKills = []string{"none", "self", "other", "all"}
 
-	mu      sync.Mutex // guards below
-	history history
-	seen    map[string]int // events by kind
-	left    map[int]int    // the number in the last answer of each node to an order
+// String returns the step as a part of -faults.script.
+func (s faultStep) String() string {
+	return fmt.Sprintf("%s:%d:%s:%s", s.kind, s.node.args.Config.NodeID, strings.TrimPrefix(s.given.String(), "0s"), s.kills)
 }
 
-func faultRun(name string, args ...string) error {
-	if out, err := exec.Command(name, args...).CombinedOutput(); err != nil {
-		return fmt.Errorf("%s %s: %w: %s", name, strings.Join(args, " "), err, out)
+func scriptedFaults() []string {
+	return strings.FieldsFunc(*clusterScript, func(r rune) bool { return r == ',' })
+}
+
+// choose draws the fault with the number i. The kinds come in shuffled rounds. Each fault has its own random numbers, so that the timing of
+// one cannot change the next.
+func (l *faultLoop) choose(i int) faultStep {
+	kinds := defaultFaults()
+	rand.New(rand.NewPCG(l.seed, ^uint64(i/len(kinds)))).Shuffle(len(kinds), func(a, b int) { kinds[a], kinds[b] = kinds[b], kinds[a] })
+	l.rnd = rand.New(rand.NewPCG(l.seed, uint64(i+1)))
+	s := faultStep{kind: kinds[i%len(kinds)], node: l.nodes[l.rnd.IntN(3)], kills: faultKills[l.rnd.IntN(len(faultKills))]}
+	if spared := l.rnd.IntN(2) == 0; spared && !faults[s.kind].losesData {
+		s.kills = "none"
 	}
-	return nil
-}
-
-func (l *faultLoop) must(errs ...error) {
-	l.t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		l.t.Fatal(err)
+	script := scriptedFaults()
+	if i >= len(script) {
+		return s
 	}
-}
-
-// network connects a namespace for each node with a bridge, which is in a namespace too.
-func (l *faultLoop) network() {
-	ip := func(line string) { l.t.Helper(); l.must(faultRun("ip", strings.Fields(line)...)) }
-	l.t.Cleanup(func() {
-		for i := range 4 {
-			_ = faultRun("ip", "netns", "delete", fmt.Sprint(l.name, "-", i))
-		}
-	})
-	hub := l.name + "-0"
-	ip("netns add " + hub)
-	ip("-n " + hub + " link add bridge type bridge")
-	ip("-n " + hub + " link set bridge up")
-	for _, n := range l.nodes {
-		id := n.args.Config.NodeID
-		n.space = fmt.Sprint(l.name, "-", id)
-		ip("netns add " + n.space)
-		ip(fmt.Sprintf("-n %s link add node%d type veth peer name eth0 netns %s", hub, id, n.space))
-		ip(fmt.Sprintf("-n %s link set node%d master bridge up", hub, id))
-		ip(fmt.Sprintf("-n %s address add %v/24 dev eth0", n.space, faultIP(int(id))))
-		ip("-n " + n.space + " link set eth0 up")
-		ip("-n " + n.space + " link set lo up")
+	fields := append(strings.Split(script[i], ":"), "", "", "")
+	id, _ := strconv.Atoi(fields[1])
+	given, err := time.ParseDuration(cmp.Or(fields[2], "0s"))
+	kills := cmp.Or(fields[3], "none")
+	if faults[fields[0]].run == nil || id < 1 || id > len(l.nodes) || err != nil || !slices.Contains(faultKills, kills) {
+		l.t.Fatalf("-faults.script has %q, want one of %q, a node, a duration or nothing, and one of %q",
+			script[i], slices.Sorted(maps.Keys(faults)), faultKills)
 	}
-}
-
-// mount makes a small disk for the last node. It is in memory: filling it must not keep the disk of the others busy.
-func (l *faultLoop) mount() {
-	dir := l.t.TempDir()
-	l.must(faultRun("mount", "-t", "tmpfs", "-o", "size=1100m", "bourse", dir))
-	l.t.Cleanup(func() { l.must(faultRun("umount", dir)) })
-	image := filepath.Join(dir, "image")
-	l.disk = filepath.Join(dir, "disk")
-	l.must(os.Mkdir(l.disk, 0o700), os.WriteFile(image, nil, 0o600), os.Truncate(image, 1<<30))
-	l.must(faultRun("mkfs.ext4", "-q", "-F", "-m", "0", image), faultRun("mount", "-o", "loop,noatime", image, l.disk))
-	l.t.Cleanup(func() { l.must(faultRun("umount", l.disk)) })
-}
-
-func (l *faultLoop) start(n *faultNode) {
-	l.t.Helper()
-	n.args.Run++
-	args, err := json.Marshal(n.args)
-	l.must(err)
-	program, err := os.Executable()
-	l.must(err)
-	// "ip netns exec" would keep copies of all mounts, which other tests may want to take down.
-	c := exec.Command("nsenter", "--net=/run/netns/"+n.space, program)
-	c.Env = append(os.Environ(), faultEnv+"="+string(args))
-	log, err := os.OpenFile(n.log(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	l.must(err)
-	defer log.Close()
-	c.Stderr = log
-	out, err := c.StdoutPipe()
-	l.must(err)
-	n.orders, err = c.StdinPipe()
-	l.must(err, c.Start())
-	n.process, n.ended = c, make(chan struct{})
-	go func() { // ends with the process
-		defer close(n.ended)
-		node, good, stops := int(n.args.Config.NodeID), time.Now(), false
-		for lines := bufio.NewReader(out); ; {
-			line, err := lines.ReadString('\n')
-			if err != nil {
-				break // the end of the last line may be missing, since the process was killed
-			}
-			var at int64
-			e := event{node: node}
-			if _, err := fmt.Sscan(line, &at, &e.kind, &e.name, &e.count); err != nil {
-				continue
-			}
-			e.at = time.Unix(0, at)
-			l.mu.Lock()
-			l.seen[e.kind]++
-			switch e.kind {
-			case "quiet", "died", "replaced":
-			case "stops":
-				stops = true
-			case "good":
-				if !stops {
-					good = e.at
-				}
-			case "left", "parked", "leader":
-				l.left[node] = e.count
-			default:
-				l.history.events = append(l.history.events, e)
-			}
-			l.mu.Unlock()
-		}
-		_ = c.Wait() // it may have been killed
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.history.faults = append(l.history.faults, fault{node, "end", good, time.Now()})
-	}()
-}
-
-// until waits for a condition. If that takes long the nodes say what they are doing.
-func (l *faultLoop) until(what string, ok func() bool) {
-	l.t.Helper()
-	asked, since := false, time.Now()
-	until(l.t, what, func() bool {
-		if !asked && time.Since(since) > time.Minute {
-			asked = true
-			for _, n := range l.nodes {
-				_, _ = fmt.Fprintln(n.orders, "state")
-			}
-		}
-		return ok()
-	})
-}
-
-func (l *faultLoop) count(kind string) int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.seen[kind]
-}
-
-func (n *faultNode) alive() bool {
-	select {
-	case <-n.ended:
-		return false
-	default:
-		return true
-	}
-}
-
-func (n *faultNode) signal(s syscall.Signal) error { return n.process.Process.Signal(s) }
-
-// lasts waits for a time that is drawn, up to most. That a fault lasts is what it is about.
-func (l *faultLoop) lasts(most time.Duration) {
-	end := time.Now().Add(cmp.Or(l.given, time.Duration(l.rnd.Int64N(int64(most)))))
-	poll(func() bool { return time.Now().After(end) })
-}
-
-// faults are what can happen to a node. Each of them returns when it is over.
-var faults = map[string]func(l *faultLoop, n *faultNode){
-	"kill": func(l *faultLoop, n *faultNode) {
-		l.must(n.signal(syscall.SIGKILL))
-		<-n.ended
-		l.lasts(3 * time.Second)
-		l.start(n)
-	},
-	"lost data": func(l *faultLoop, n *faultNode) {
-		l.must(n.signal(syscall.SIGKILL))
-		<-n.ended
-		l.must(os.RemoveAll(n.args.Config.Dir))
-		before := l.count("replaced")
-		n.args.Anew = true
-		l.start(n)
-		n.args.Anew = false
-		l.until("the node is replaced", func() bool { l.supervise(); return l.count("replaced") > before })
-	},
-	"restart": func(l *faultLoop, n *faultNode) {
-		l.must(n.orders.Close())
-		<-n.ended
-		l.start(n)
-	},
-	"pause": func(l *faultLoop, n *faultNode) {
-		l.must(n.signal(syscall.SIGSTOP))
-		l.lasts([]time.Duration{time.Second, 15 * time.Second}[l.rnd.IntN(2)])
-		l.must(n.signal(syscall.SIGCONT))
-	},
-	"cut": func(l *faultLoop, n *faultNode) {
-		link := fmt.Sprint("node", n.args.Config.NodeID)
-		l.must(faultRun("ip", "-n", l.name+"-0", "link", "set", link, "down"))
-		l.lasts(12 * time.Second)
-		l.must(faultRun("ip", "-n", l.name+"-0", "link", "set", link, "up"))
-	},
-	"one way": func(l *faultLoop, n *faultNode) { // what it sends to one of the others does not arrive
-		id := int(n.args.Config.NodeID)
-		nft := func(rules string) { l.must(faultRun("nsenter", "--net=/run/netns/"+l.nodes[id%3].space, "nft", rules)) }
-		nft(fmt.Sprintf("table ip fault { chain in { type filter hook input priority 0; ip saddr %v drop; }; }", faultIP(id)))
-		l.lasts(8 * time.Second)
-		nft("delete table ip fault")
-	},
-	"slow disk": func(l *faultLoop, _ *faultNode) {
-		l.must(faultRun("fsfreeze", "--freeze", l.disk))
-		l.lasts(5 * time.Second)
-		l.must(faultRun("fsfreeze", "--unfreeze", l.disk))
-	},
-	"full disk": func(l *faultLoop, _ *faultNode) {
-		file := filepath.Join(l.disk, "ballast")
-		_ = faultRun("dd", "if=/dev/zero", "of="+file, "bs=1M") // until the disk is full
-		l.lasts(4 * time.Second)
-		l.must(os.Remove(file))
-		l.supervise()
-	},
-	"clock": func(l *faultLoop, n *faultNode) {
-		seconds := []int{3600, -3600, 86400, 7}[l.rnd.IntN(4)]
-		_, err := fmt.Fprintln(n.orders, "clock", cmp.Or(int(l.given.Seconds()), seconds))
-		l.must(err)
-	},
-}
-
-// supervise starts a process again that ended for want of space. No other may have ended by itself.
-func (l *faultLoop) supervise() {
-	l.t.Helper()
-	for _, n := range l.nodes {
-		if n.alive() {
-			continue
-		}
-		log, _ := os.ReadFile(n.log())
-		if n != l.nodes[2] || !strings.Contains(string(log), "no space left on device") {
-			l.wrong = append(l.wrong, n.end())
-			l.t.FailNow()
-		}
-		l.start(n)
-	}
-}
-
-// end says how the process has ended, with its last panic.
-func (n *faultNode) end() string {
-	log, _ := os.ReadFile(n.log())
-	from := strings.LastIndex(string(log), "\npanic: ")
-	if from < 0 {
-		from = max(0, len(log)-300)
-	}
-	return fmt.Sprintf("node %d has ended: %v: %.900q", n.args.Config.NodeID, n.process.ProcessState, log[from:])
-}
-
-// log is the file with the standard error of the process.
-func (n *faultNode) log() string { return filepath.Join(filepath.Dir(n.args.Config.CAFile), "log") }
-
-// startLoop starts the processes.
-func startLoop(t *testing.T, poison bool) *faultLoop {
-	if *clusterFaults == 0 {
-		t.Skip("make cluster runs it")
-	}
-	return startLoopWith(t, faultArgs{Poison: poison, Probes: !poison, Config: Config{Groups: 4}})
-}
-
-func startLoopWith(t *testing.T, args faultArgs) *faultLoop {
-	seed := *clusterSeed
-	if seed == 0 {
-		seed = uint64(time.Now().UnixNano())
-	}
-	t.Logf("-faults.seed=%d", seed)
-	l := &faultLoop{
-		t: t, name: fmt.Sprint("bourse-", os.Getpid()), rnd: rand.New(rand.NewPCG(seed, 0)), seen: map[string]int{}, left: map[int]int{},
-	}
-	members := map[uint64]string{}
-	for id := uint64(1); id <= 3; id++ {
-		members[id] = fmt.Sprintf("%v:7000", faultIP(int(id)))
-	}
-	authority := newCA(t)
-	for id := uint64(1); id <= 3; id++ {
-		c := Config{NodeID: id, RaftAddress: members[id], Members: members, Dir: t.TempDir(), Groups: args.Config.Groups}
-		c.CAFile, c.CertFile, c.KeyFile = authority.issue(t)
-		args.Config = c
-		l.nodes = append(l.nodes, &faultNode{args: args})
-	}
-	l.network()
-	if *clusterFaults > 0 {
-		l.mount()
-		l.nodes[2].args.Config.Dir = filepath.Join(l.disk, "data")
-	}
-	for _, n := range l.nodes {
-		l.start(n)
-	}
-	t.Cleanup(func() {
-		for _, n := range l.nodes {
-			_ = n.signal(syscall.SIGKILL)
-			<-n.ended
-			if t.Failed() || len(l.wrong) > 0 {
-				log, _ := os.ReadFile(n.log())
-				t.Logf("node %d said:\n%s", n.args.Config.NodeID, log[max(0, len(log)-4000):])
-			}
-		}
-		for _, text := range l.wrong {
-			t.Errorf("%s (-faults.seed=%d)", text, seed)
-		}
-	})
-	return l
-}
-
-// order gives each node an order, and waits until all have answered.
-func (l *faultLoop) order(what string) {
-	l.t.Helper()
-	before := l.count(what)
-	for _, n := range l.nodes {
-		_, err := fmt.Fprintln(n.orders, what)
-		l.must(err)
-	}
-	l.until("all nodes answer to "+what, func() bool { return l.count(what) >= before+len(l.nodes) })
-}
-
-// A job kills each process that works on it. It is parked after its last retry, whichever nodes it ran on.
-func TestClusterPoison(t *testing.T) {
-	l := startLoop(t, true)
-	_, err := fmt.Fprintln(l.nodes[0].orders, "poison")
-	l.must(err)
-	l.until("the job is parked", func() bool {
-		for _, n := range l.nodes {
-			if !n.alive() {
-				l.start(n) // as a supervisor does
-			}
-			_, _ = fmt.Fprintln(n.orders, "parked") // an error: it dies just now
-		}
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		return l.left[1]+l.left[2]+l.left[3] > 0
-	})
-	if n := l.count("died"); n != faultRetries+1 {
-		t.Errorf("the job has killed %d processes, want %d", n, faultRetries+1)
-	}
-}
-
-// choose returns the fault with the number i, and its node.
-func (l *faultLoop) choose(i int) (kind string, n *faultNode) {
-	kinds := slices.Sorted(maps.Keys(faults))
-	kind, n, l.given = kinds[i%len(kinds)], l.nodes[l.rnd.IntN(3)], 0
-	if script := strings.Split(*clusterScript, ","); *clusterScript != "" && i < len(script) {
-		fields := append(strings.Split(script[i], ":"), "", "")
-		id, _ := strconv.Atoi(fields[1])
-		given, err := time.ParseDuration(fields[2])
-		if faults[fields[0]] == nil || id < 1 || id > len(l.nodes) || err != nil {
-			l.t.Fatalf("-faults.script has %q, want one of %q, a node and a duration", script[i], kinds)
-		}
-		kind, n, l.given = fields[0], l.nodes[id-1], given
-	}
-	if strings.HasSuffix(kind, "disk") {
-		n = l.nodes[2]
-	}
-	return kind, n
+	return faultStep{fields[0], l.nodes[id-1], given, kills}
 }
 
 func TestClusterFaults(t *testing.T) {
-	l := startLoop(t, false)
-	l.until("messages are done", func() bool { return l.count(eventDone) > 1000 })
-
-	did := map[string]int{}
-	for i := 0; i < *clusterFaults || l.count(eventConfirmed) < *clusterConfirmed; i++ {
-		kind, n := l.choose(i)
-		from := time.Now()
-		faults[kind](l, n)
-		did[kind]++
-		t.Logf("%s to %s: %s of node %d", from.Format("15:04:05"), time.Now().Format("15:04:05"), kind, n.args.Config.NodeID)
-		l.supervise()
-		done := l.count(eventDone)
-		l.until(fmt.Sprintf("messages are done after %s of node %d", kind, n.args.Config.NodeID),
-			func() bool { l.supervise(); return l.count(eventDone) > done+500 })
+	left := max(*clusterFaults, len(scriptedFaults()))
+	if *clusterFaults < 0 {
+		left = len(defaultFaults())
 	}
+	if left == 0 {
+		t.Skip("make cluster runs it")
+	}
+	confirmed := 0
+	for i, seed := 1, faultSeed(); left > 0 && !t.Failed(); i, seed = i+1, seed+1 {
+		count, least := min(left, faultsPerCluster), 0
+		if left -= count; left == 0 {
+			least = *clusterConfirmed - confirmed
+		}
+		t.Run(fmt.Sprint("cluster ", i), func(t *testing.T) { confirmed += runFaults(t, seed, count, least) })
+	}
+}
 
+// runFaults puts a new cluster through count faults, and through more until it has confirmed least messages. It returns their number.
+func runFaults(t *testing.T, seed uint64, count, least int) int {
+	// The load is light, so snapshots must come early to be a part of the test.
+	l := startSeeded(t, faultArgs{Probes: true, Config: Config{Groups: 4, SnapshotBytes: 4 << 20}}, seed)
+	l.supervised = true
+	l.healed()
+	did := 0
+	for ; did < count || l.count(eventConfirmed) < least; did++ {
+		l.inflict(l.choose(did))
+	}
 	v := l.finish()
-	t.Logf("faults %v, %d confirmed, %d came again, %d consumers cut off, %d wrong", did, v.confirmed, v.again, v.lost, len(v.wrong))
+	t.Logf("%d faults, %d confirmed, %d came again, %d consumers cut off, %d wrong", did, v.confirmed, v.again, v.lost, len(v.wrong))
 	t.Logf("judged: %d rounds, %d states, %d fires, %d routes", v.rounds, v.compared, v.fires, v.routes)
+	for _, kind := range slices.Sorted(maps.Keys(l.times)) {
+		t.Logf("back after %s: %v", kind, l.times[kind])
+	}
 	if min(v.rounds, v.compared, v.fires, v.routes) == 0 {
 		t.Error("a part of the checker had nothing to judge")
+	}
+	return v.confirmed
+}
+
+// inflict runs one fault, and waits until the cluster has healed.
+func (l *faultLoop) inflict(s faultStep) {
+	l.t.Logf("%s %v", time.Now().Format("15:04:05.000"), s)
+	l.step = s
+	kind, replicas := faults[s.kind], map[*faultNode]uint64{}
+	for _, n := range l.nodes {
+		replicas[n] = l.reportOf(n).Replica
+	}
+	l.tell("burst", l.nodes...)
+	l.wait(l.draw(100 * time.Millisecond))
+	kind.run(l, s.node)
+	l.crash()
+	l.healed()
+	s.node.mayEnd = false
+	for _, n := range l.nodes {
+		if l.reportOf(n).Replica != replicas[n] && (n != s.node || !kind.losesData) {
+			l.fail("node %d has given up good data after %v", n.args.Config.NodeID, s)
+		}
+	}
+	if kind.proves {
+		l.needed(s.node)
+	}
+}
+
+func (l *faultLoop) draw(most time.Duration) time.Duration {
+	return time.Duration(l.rnd.Int64N(int64(most)))
+}
+
+// lasts waits for the duration that the script gives, or else for one that is drawn.
+func (l *faultLoop) lasts(most time.Duration) { l.wait(cmp.Or(l.step.given, l.draw(most))) }
+
+// crash carries out the kills of the current fault, unless that was done. A fault calls it at its most delicate moment; by default that is
+// the recovery. Short delays are the most likely, since most steps of a recovery come early.
+func (l *faultLoop) crash() {
+	n := l.step.node
+	victims := map[string][]*faultNode{"self": {n}, "other": {l.others(n)[l.rnd.IntN(2)]}, "all": l.nodes}[l.step.kills]
+	victims = slices.DeleteFunc(slices.Clone(victims), func(n *faultNode) bool { return n.down })
+	if l.step.kills = "none"; len(victims) > 0 {
+		l.wait(l.draw(2 * time.Second >> l.rnd.IntN(4)))
+		l.kill(victims...)
+		l.startShuffled(victims)
+	}
+}
+
+func (l *faultLoop) startShuffled(nodes []*faultNode) {
+	for _, i := range l.rnd.Perm(len(nodes)) {
+		l.wait(l.draw(500 * time.Millisecond))
+		l.start(nodes[i])
+	}
+}
+
+// healed waits until all nodes work, and none reports a problem.
+func (l *faultLoop) healed() {
+	l.t.Helper()
+	l.untilEach(l.nodes, "Stats has no problem", func(r faultReport, _ time.Time) bool { return r.Ready && len(r.Problems) == 0 })
+	l.working(l.nodes...)
+}
+
+// needed shows that a node counts towards the majority of every Raft group again: the cluster works without one of the other nodes.
+func (l *faultLoop) needed(n *faultNode) {
+	other := l.others(n)[l.rnd.IntN(2)]
+	l.kill(other)
+	l.working(l.others(other)...)
+	l.start(other)
+	l.healed()
+}
+
+// timeBack measures how long a node takes from now to be ready and to get a confirm. The clock does not run before notBefore.
+func (l *faultLoop) timeBack(n *faultNode, notBefore time.Time) {
+	from := time.Now()
+	l.untilEach([]*faultNode{n}, "it is back", func(r faultReport, since time.Time) bool { return r.Ready && r.confirmed.After(since) })
+	took := max(0, min(time.Since(from), time.Since(notBefore))).Round(10 * time.Millisecond)
+	l.times[l.step.kind] = append(l.times[l.step.kind], took)
+	if *clusterBack > 0 && took > *clusterBack {
+		l.wrong = append(l.wrong, fmt.Sprintf("the node was back %v after %v, want at most %v", took, l.step, *clusterBack))
 	}
 }
 
@@ -428,10 +205,11 @@ func (l *faultLoop) finish() verdict {
 	l.drained()
 	t.Logf("%s: the queue is empty", time.Now().Format(time.TimeOnly))
 	for _, n := range l.nodes {
+		n.down = true
 		l.must(n.orders.Close())
 	}
 	for _, n := range l.nodes {
-		<-n.ended
+		l.until("the process shuts down", func() bool { return !n.alive() })
 		if state := n.process.ProcessState; !state.Success() {
 			l.wrong = append(l.wrong, n.end())
 		}
@@ -449,4 +227,27 @@ func (l *faultLoop) drained() {
 		defer l.mu.Unlock()
 		return l.left[1]+l.left[2]+l.left[3] == 0
 	})
+}
+
+// A job kills each process that works on it. It is parked after its last retry, whichever nodes it ran on.
+func TestClusterPoison(t *testing.T) {
+	if *clusterFaults == 0 {
+		t.Skip("make cluster runs it")
+	}
+	l := startLoopWith(t, faultArgs{Poison: true, Config: Config{Groups: 4}})
+	l.tell("poison", l.nodes[0])
+	l.until("the job is parked", func() bool {
+		for _, n := range l.nodes {
+			if !n.alive() {
+				l.start(n) // as a supervisor does
+			}
+		}
+		l.tell("parked", l.nodes...)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		return l.left[1]+l.left[2]+l.left[3] > 0
+	})
+	if n := l.count("died"); n != faultRetries+1 {
+		t.Errorf("the job has killed %d processes, want %d", n, faultRetries+1)
+	}
 }

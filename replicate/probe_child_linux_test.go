@@ -33,8 +33,8 @@ func (n hashedNode) Open(ctx context.Context, shard uint64, m bourse.Machine) (b
 
 func (m hashedMachine) Apply(bodies bourse.Bodies, entries []bourse.Entry) {
 	every := uint64(64)
-	if m.shard == 3 { // it has the jobs, with millions of ids
-		every = 1 << 17
+	if m.shard == 3 { // it has the jobs, with very many ids
+		every = 1 << 12
 	}
 	for len(entries) > 0 {
 		i := slices.IndexFunc(entries, func(e bourse.Entry) bool { return e.Index%every == 0 })

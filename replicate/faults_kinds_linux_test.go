@@ -1,0 +1,179 @@
+package replicate
+
+// The kinds of faults, and those that strike processes, the network and disks. An operator's are in faults_operator_linux_test.go.
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+)
+
+type faultKind struct {
+	run       func(l *faultLoop, n *faultNode) // returns when the cause is gone and all processes run
+	losesData bool                             // the node may come back as a new replica
+	proves    bool                             // afterwards the cluster must work without one of the other nodes
+	scripted  bool                             // only -faults.script runs it
+}
+
+var faults = map[string]faultKind{
+	"kill":     {run: (*faultLoop).killOne},
+	"kill all": {run: (*faultLoop).killAll},
+	"restart":  {run: func(l *faultLoop, n *faultNode) { l.shutDown(n); l.start(n) }},
+	"pause":    {run: (*faultLoop).pause},
+	"clock":    {run: (*faultLoop).stepClock},
+
+	"cut":      {run: (*faultLoop).unplug},
+	"long cut": {run: (*faultLoop).longCut, proves: true},
+	"one way":  {run: (*faultLoop).oneWay},
+
+	"slow disk":      {run: (*faultLoop).slowDisk},
+	"full disk":      {run: (*faultLoop).fullDisk, scripted: true},
+	"all disks full": {run: (*faultLoop).allDisksFull, scripted: true},
+	"backlog":        {run: (*faultLoop).backlog, scripted: true},
+
+	"replaced":        {run: (*faultLoop).replaced, losesData: true},
+	"wiped":           {run: (*faultLoop).wiped, losesData: true, proves: true, scripted: true},
+	"wiped witness":   {run: (*faultLoop).wipedWitness, losesData: true, scripted: true},
+	"restored":        {run: (*faultLoop).restoredStopped, losesData: true, proves: true, scripted: true},
+	"restored frozen": {run: (*faultLoop).restoredFrozen, losesData: true, proves: true, scripted: true},
+	"corrupt":         {run: (*faultLoop).corrupt, losesData: true, proves: true, scripted: true},
+
+	"new host name": {run: (*faultLoop).newHostName},
+	"new ip":        {run: (*faultLoop).newIP, proves: true},
+	"new address":   {run: (*faultLoop).newAddress, proves: true, scripted: true},
+
+	"wrong cluster":     {run: (*faultLoop).wrongCluster},
+	"wrong members":     {run: (*faultLoop).wrongMembers},
+	"wrong certificate": {run: (*faultLoop).wrongCertificate},
+	"wrong secret":      {run: (*faultLoop).wrongSecret},
+	"duplicate id":      {run: (*faultLoop).duplicateID, scripted: true},
+	"clone":             {run: (*faultLoop).clone, scripted: true},
+}
+
+func defaultFaults() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(faults)), func(kind string) bool { return faults[kind].scripted })
+}
+
+func (l *faultLoop) killOne(n *faultNode) {
+	l.kill(n)
+	l.lasts(3 * time.Second)
+	l.start(n)
+}
+
+func (l *faultLoop) killAll(*faultNode) {
+	l.kill(l.nodes...)
+	l.lasts(2 * time.Second)
+	l.startShuffled(l.nodes)
+}
+
+func (l *faultLoop) pause(n *faultNode) {
+	l.must(n.signal(syscall.SIGSTOP))
+	l.lasts([]time.Duration{time.Second, 15 * time.Second}[l.rnd.IntN(2)])
+	l.must(n.signal(syscall.SIGCONT))
+}
+
+func (l *faultLoop) stepClock(n *faultNode) {
+	seconds := []int{3600, -3600, 86400, 7}[l.rnd.IntN(4)]
+	l.tell(fmt.Sprint("clock ", cmp.Or(int(l.step.given.Seconds()), seconds)), n)
+}
+
+// unplug takes the link of a machine down, which its kernel notices.
+func (l *faultLoop) unplug(n *faultNode) {
+	l.ip("-n hub link set %s down", n.machine.space())
+	l.lasts(12 * time.Second)
+	l.ip("-n hub link set %s up", n.machine.space())
+	l.timeBack(n, time.Time{})
+}
+
+// longCut loses all packets of a machine for so long that TCP's retransmission backoff would keep the node out afterwards.
+func (l *faultLoop) longCut(n *faultNode) {
+	end := time.Now().Add(cmp.Or(l.step.given, *clusterCut))
+	l.between(n, l.drop)
+	l.naming(problemUnreachable, l.others(n)...)
+	l.naming(problemNoMajority, n)
+	l.crash()
+	l.working(l.others(n)...)
+	l.wait(time.Until(end))
+	l.between(n, l.pass)
+	l.timeBack(n, time.Time{})
+}
+
+// oneWay loses what a node sends to one of the others.
+func (l *faultLoop) oneWay(n *faultNode) {
+	to := l.others(n)[l.rnd.IntN(2)]
+	l.drop(n.machine, to.machine)
+	l.lasts(8 * time.Second)
+	l.pass(n.machine, to.machine)
+}
+
+func (l *faultLoop) slowDisk(n *faultNode) {
+	l.must(faultRun("fsfreeze", "--freeze", n.volume))
+	defer func() { l.must(faultRun("fsfreeze", "--unfreeze", n.volume)) }() // also after a failure: else the process could not be killed
+	l.lasts(5 * time.Second)
+}
+
+// ballast takes all free space of the volumes, as another program might, until free is called.
+func (l *faultLoop) ballast(nodes ...*faultNode) (free func()) {
+	for _, n := range nodes {
+		f, err := os.Create(filepath.Join(n.volume, "ballast"))
+		l.must(err)
+		for size, step := int64(0), int64(64<<20); step >= 4096; {
+			if err := syscall.Fallocate(int(f.Fd()), 0, size, step); errors.Is(err, syscall.ENOSPC) {
+				step /= 4
+			} else if size += step; !errors.Is(err, syscall.EINTR) {
+				l.must(err)
+			}
+		}
+		l.must(f.Close())
+	}
+	return func() {
+		for _, n := range nodes {
+			l.must(os.Remove(filepath.Join(n.volume, "ballast")))
+		}
+	}
+}
+
+// fullDisk fills one volume, which must not stop the other nodes.
+func (l *faultLoop) fullDisk(n *faultNode) {
+	free := l.ballast(n)
+	l.naming(problemDiskFull, l.nodes...)
+	l.crash()
+	l.lasts(4 * time.Second)
+	l.working(l.others(n)...)
+	free()
+}
+
+func (l *faultLoop) allDisksFull(*faultNode) {
+	free := l.ballast(l.nodes...)
+	l.refusing()
+	l.crash()
+	l.lasts(4 * time.Second)
+	free()
+}
+
+// refusing waits until the publishers of all nodes get ErrDiskFull, and Stats says why.
+func (l *faultLoop) refusing() {
+	l.untilEach(l.nodes, "a publish gets ErrDiskFull", func(r faultReport, since time.Time) bool { return r.full.After(since) })
+	l.naming(problemDiskFull, l.nodes...)
+}
+
+// backlog fills all volumes with messages. Only consuming these makes room again.
+func (l *faultLoop) backlog(n *faultNode) {
+	l.tell("fill", n)
+	l.untilEach([]*faultNode{n}, "the backlog has filled the disks", func(r faultReport, _ time.Time) bool { return r.Filled })
+	l.naming(problemDiskFull, l.nodes...)
+	size := l.reportOf(n).Backlog
+	if l.t.Logf("the backlog has %d messages of 1 MiB", size); size < volumeBytes>>20/8 {
+		l.fail("publishes were refused with a backlog of only %d MiB on volumes of %d MiB", size, volumeBytes>>20)
+	}
+	l.crash()
+	l.tell("drain", l.nodes...)
+	l.untilEach(l.nodes, "the backlog is drained", func(r faultReport, _ time.Time) bool { return r.Ready && r.Backlog == 0 })
+	l.tell("keep", l.nodes...)
+}
