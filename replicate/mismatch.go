@@ -76,7 +76,7 @@ func (t *transport) keyOf(why *refusal, other uint64) problemKey {
 
 // complain reports a refusal, if there is one, as a problem for as long as it is repeated.
 func (t *transport) complain(why *refusal, other uint64) {
-	if why == nil {
+	if why == nil || why.Kind == refusalHeld {
 		return
 	}
 	c, key := &t.complaints, t.keyOf(why, other)

@@ -91,7 +91,7 @@ func (t *transport) meet(h *hello, via *tie, dialed string) *refusal {
 	if last := t.peers.view(r.node).hello; last != nil && last.Start == h.Start && last.Seq > h.Seq {
 		h = last // it has overtaken h on another connection
 	}
-	mine := t.judge(h)
+	mine := t.judge(h, dialed == t.peers.view(r.node).address)
 
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -13,7 +13,13 @@ func (t *transport) claimFor(uint64) claim { return claim{} }
 
 // judge decides about each hello of a member whose settings match, on both ends of a connection and before any Raft message. It runs
 // before the hello is entered in peers, and may fsync. A refused hello changes no address.
-func (t *transport) judge(h *hello) *refusal { return t.judgeFeatures(h.Node, h) }
+func (t *transport) judge(h *hello, _ bool) *refusal { return t.judgeFeatures(h.Node, h) }
+
+// refusalHeld is the kind of a refusal that is no problem by itself: it is brief, or the roster reports its cause.
+const refusalHeld problemKind = "held"
+
+// overhear is told of the Raft messages of an earlier release that are dropped.
+func (t *transport) overhear(uint64, []pb.Message) {}
 
 // judgeEarlier decides about a member that sends no hello, as earlier releases do. It is asked for each connection.
 func (t *transport) judgeEarlier(node uint64) *refusal { return t.judgeFeatures(node, nil) }

@@ -203,6 +203,9 @@ func (c *inbound) deliver(batch pb.MessageBatch) error {
 		}
 	}
 	if !c.flows() {
+		if c.hello == nil {
+			t.overhear(c.from.node, batch.Requests)
+		}
 		return nil
 	}
 	batch.SourceAddress = t.cfg.Members[c.from.node]
