@@ -124,6 +124,7 @@
 //	movedrecords.go          where a checkpoint says that moved records are
 //	checkpoint.go            checkpoints
 //	minfreedisk.go           free disk space, and Options.MinFree
+//	space.go                 Space and Reclaim, for an owner that limits its own input
 //	waitforroom.go           appends that wait for room
 //	backup.go                backup and restore
 //	salvage.go, bitflip.go   opening a damaged log; finding a flipped bit by its checksum

@@ -10,7 +10,12 @@ import (
 )
 
 func freeBytes(dir string) (int64, error) {
-	return freeBlocks(dir, func(s *syscall.Statfs_t) error { return syscall.Statfs(dir, s) })
+	free, _, err := diskSpace(dir)
+	return free, err
+}
+
+func diskSpace(dir string) (free, total int64, _ error) {
+	return countBlocks(dir, func(s *syscall.Statfs_t) error { return syscall.Statfs(dir, s) })
 }
 
 // freeBytesOf is freeBytes for an open directory.
@@ -19,26 +24,30 @@ func freeBytesOf(dir *os.File) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	return freeBlocks(dir.Name(), func(s *syscall.Statfs_t) (err error) {
+	free, _, err := countBlocks(dir.Name(), func(s *syscall.Statfs_t) (err error) {
 		if closed := raw.Control(func(fd uintptr) { err = syscall.Fstatfs(int(fd), s) }); closed != nil {
 			return closed
 		}
 		return err
 	})
+	return free, err
 }
 
-func freeBlocks(dir string, statfs func(*syscall.Statfs_t) error) (int64, error) {
+func countBlocks(dir string, statfs func(*syscall.Statfs_t) error) (free, total int64, _ error) {
 	var s syscall.Statfs_t
 	err := statfs(&s)
 	for errors.Is(err, syscall.EINTR) {
 		err = statfs(&s)
 	}
 	if err != nil {
-		return 0, &os.PathError{Op: "statfs", Path: dir, Err: err}
+		return 0, 0, &os.PathError{Op: "statfs", Path: dir, Err: err}
 	}
-	blocks, size := max(0, int64(s.Bavail)), max(1, blockBytes(&s)) // the type depends on the system
-	if blocks > math.MaxInt64/size {
-		return math.MaxInt64, nil
+	size := max(1, blockBytes(&s))
+	bytes := func(blocks int64) int64 {
+		if blocks > math.MaxInt64/size {
+			return math.MaxInt64
+		}
+		return max(0, blocks) * size
 	}
-	return blocks * size, nil
+	return bytes(int64(s.Bavail)), bytes(int64(s.Blocks)), nil // the types depend on the system
 }

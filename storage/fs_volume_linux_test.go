@@ -128,7 +128,7 @@ func TestFreeIsCountedInFragments(t *testing.T) {
 		{Bsize: 1 << 20, Frsize: 4096, Bavail: 1000},
 		{Bsize: 4096, Bavail: 1000}, // old kernels
 	} {
-		free, err := freeBlocks("d", func(to *syscall.Statfs_t) error { *to = s; return nil })
+		free, _, err := countBlocks("d", func(to *syscall.Statfs_t) error { *to = s; return nil })
 		require.NoError(t, err)
 		require.EqualValues(t, 4096*1000, free)
 	}

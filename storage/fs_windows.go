@@ -74,15 +74,21 @@ var (
 
 // freeBytes returns what this user may still write, which a quota can limit.
 func freeBytes(dir string) (int64, error) {
+	free, _, err := diskSpace(dir)
+	return free, err
+}
+
+func diskSpace(dir string) (free, total int64, _ error) {
 	path, err := syscall.UTF16PtrFromString(filepath.Clean(dir) + `\`) // a share of a server needs the end
 	if err != nil {
-		return 0, &os.PathError{Op: "free", Path: dir, Err: err}
+		return 0, 0, &os.PathError{Op: "free", Path: dir, Err: err}
 	}
-	var free uint64
-	if ok, _, err := getDiskFreeSpace.Call(uintptr(unsafe.Pointer(path)), uintptr(unsafe.Pointer(&free)), 0, 0); ok == 0 {
-		return 0, &os.PathError{Op: "free", Path: dir, Err: err}
+	var left, size uint64
+	ok, _, err := getDiskFreeSpace.Call(uintptr(unsafe.Pointer(path)), uintptr(unsafe.Pointer(&left)), uintptr(unsafe.Pointer(&size)), 0)
+	if ok == 0 {
+		return 0, 0, &os.PathError{Op: "free", Path: dir, Err: err}
 	}
-	return int64(min(free, math.MaxInt64)), nil
+	return int64(min(left, math.MaxInt64)), int64(min(size, math.MaxInt64)), nil
 }
 
 // freeBytesOf is freeBytes for a directory that openRoot opened.

@@ -22,6 +22,9 @@ import (
 // records where writing over prepared blocks takes new ones (copyonwrite.go).
 const reserveBytes = 4 << 20
 
+// leastLastResort is the smallest segment in which Open continues on a full disk.
+const leastLastResort = 64 << 10
+
 func (l *Log) reserveSize() int64 { return int64(min(l.opts.SegmentBytes, reserveBytes)) }
 
 // wakePreparer makes the preparer check what is missing. It never blocks.
@@ -58,6 +61,8 @@ const keepFree = 3
 
 // prepareOne prepares one segment if one is missing. It reports whether it should be called again.
 func (l *Log) prepareOne() bool {
+	l.gauge.still.Lock()
+	defer l.gauge.still.Unlock()
 	l.watch()
 	l.mu.Lock()
 	if l.failed != nil {

@@ -739,8 +739,13 @@ func (l *Log) cut(t tail) (*segment, error) {
 			}
 			next, err = l.createSegment(l.number, int64(l.opts.SegmentBytes), false)
 		}
-		if err != nil && isFull(err) && l.useReserve() {
-			next, err = l.createSegment(l.number, l.reserveSize()&^(chunkAlign-1), false)
+		if err != nil && isFull(err) { // an earlier start may have used the reserve, and the cut has freed what is left of it
+			l.useReserve()
+			size := l.reserveSize() &^ (chunkAlign - 1)
+			next, err = l.createSegment(l.number, size, false)
+			for size /= 2; isFull(err) && size >= leastLastResort; size /= 2 {
+				next, err = l.createSegment(l.number, size&^(chunkAlign-1), false)
+			}
 		}
 		if err != nil {
 			return nil, err

@@ -198,6 +198,7 @@ type Log struct {
 
 	runs  runs
 	files openFiles
+	gauge gauge
 
 	reported reported // changed by the committer, and by Replay before it starts; guarded by rollMu
 

@@ -1,0 +1,78 @@
+package storage
+
+import "sync"
+
+// Space is how much a log can still write. It is for an owner that cannot have a record refused, and so must stop its own input in time.
+type Space struct {
+	Free       int64 // bytes free in the file system; -1: unknown
+	Prepared   int64 // bytes in the files of the log that can take records; they are not part of Free
+	Checkpoint int64 // size of the last checkpoint
+	Written    int64 // bytes of records written since Open
+	Idle       bool  // all records are reported
+	Scarce     bool  // see Log.Scarce
+}
+
+// gauge measures Space. While the preparer works, the blocks of a file count as neither free nor prepared, or as both. So the last
+// measurement stands in for that time.
+type gauge struct {
+	still sync.Mutex // held by the preparer while it works, and during a measurement; taken before all locks of the log but mu below
+
+	mu   sync.Mutex // guards last; held during Space
+	last *Space
+}
+
+// Space returns the present Space. Unlike Stats it takes constant time.
+func (l *Log) Space() Space {
+	g := &l.gauge
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	exact := g.still.TryLock()
+	if exact {
+		defer g.still.Unlock()
+	}
+	free, err := l.fs.Free(l.dir)
+	s := Space{Free: free, Checkpoint: l.checkpointBytes.Load(), Written: l.counts.written.Load()}
+	l.mu.Lock()
+	s.Idle, s.Scarce = l.pending == 0, l.scarceLocked() || l.full != nil
+	if l.current != nil && l.dry.cause == nil { // else prepared blocks have proved to be of no use
+		s.Prepared = l.current.size - int64(l.offset)
+		for _, list := range [...][]*segment{l.spares, l.free} {
+			for _, file := range list {
+				s.Prepared += file.length()
+			}
+		}
+	}
+	l.mu.Unlock()
+	switch {
+	case err != nil:
+		s.Free = -1
+	case exact:
+		g.last = new(s)
+	case g.last != nil:
+		left := g.last.Prepared - (s.Written - g.last.Written)
+		s.Free, s.Prepared = max(g.last.Free+min(left, 0), 0), max(left, 0)
+	}
+	return s
+}
+
+// Reclaim makes the log give back what it can, however busy it is: it compacts as an idle log does, asks for a checkpoint if that frees a
+// segment, and checks the free space again. It returns at once.
+func (l *Log) Reclaim() {
+	l.busy.Store(false)
+	u, full := l.survey()
+	if u.free > 0 {
+		l.due.Store(int64(u.free))
+		l.Poke()
+	}
+	if u.garbage > l.slack(u, false) || full {
+		l.wakeCompactor()
+	}
+	// An attempt to make a segment that cannot fit would take the last free blocks from others for a moment.
+	if free, err := l.fs.Free(l.dir); !full || err != nil || free >= int64(l.opts.SegmentBytes) {
+		l.wakePreparer()
+	}
+}
+
+// DiskSpace returns how many bytes of the file system of dir are free for unprivileged users, and its size. The error matches
+// errors.ErrUnsupported on systems that do not report them.
+func DiskSpace(dir string) (free, total int64, err error) { return diskSpace(dir) }
