@@ -283,6 +283,9 @@ func (a *atomically) encode(ctx context.Context, p *publication) ([]byte, error)
 	behind := a.b.placement.behind() // asked first: it says nothing of an earlier topology
 	targets, err := p.route(p.few[:0])
 	if len(targets) == 0 && a.b.placement.lags() || behind {
+		if err := a.b.members.degraded(); err != nil { // it would wait in vain
+			return nil, err
+		}
 		if err := a.b.placement.current(ctx); err != nil {
 			return nil, err
 		}

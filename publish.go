@@ -335,6 +335,9 @@ func (p *publication) routeAgain() ([]queueID, error) {
 	if p.ctx != nil {
 		ctx = p.ctx
 	}
+	if err := p.b.members.degraded(); err != nil { // it would wait in vain
+		return nil, err
+	}
 	if err := p.b.placement.current(ctx); err != nil {
 		return nil, err
 	}

@@ -19,8 +19,8 @@ type bodies interface {
 	applying(entries []bourse.Entry) bourse.Bodies
 	// capture adds to m what a snapshot needs.
 	capture(m *moment)
-	// restoring begins to replace all commands.
-	restoring() restorer
+	// restoring begins to replace all commands. stop ends a wait for disk space.
+	restoring(stop <-chan struct{}) restorer
 	close()
 }
 

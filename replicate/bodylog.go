@@ -22,6 +22,7 @@ type logBodies struct {
 	store *raftlog.Store // fixed, as all above mu
 	id    raftio.NodeInfo
 	cache *blockCache
+	node  *Node // nil: disk space is not watched
 
 	freed atomic.Int64 // bytes of blocks that only the last snapshot still needs
 
@@ -153,6 +154,26 @@ func (l *logBodies) size() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.bytes
+}
+
+// garbage finds the lowest index at which the log can be cut so that at most keep bytes of garbage stay, and what that frees. Garbage
+// are the entries up to applied without a kept command. The index is at most limit.
+func (l *logBodies) garbage(applied, limit uint64, keep int64) (cut uint64, frees int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	blocks := l.blocks
+	for index, size := range l.store.Backward(l.id, applied) {
+		for len(blocks) > 0 && blocks[len(blocks)-1].Index > index {
+			blocks = blocks[:len(blocks)-1]
+		}
+		if n := len(blocks); n > 0 && blocks[n-1].Index == index && blocks[n-1].live > 0 && blocks[n-1].Size > size/2 {
+			continue
+		}
+		if keep -= int64(size); keep < 0 && index <= limit {
+			cut, frees = max(cut, index), frees+int64(size)
+		}
+	}
+	return cut, frees
 }
 
 func (l *logBodies) read(ref bourse.Ref, dst []byte) ([]byte, error) {

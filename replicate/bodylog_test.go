@@ -68,7 +68,7 @@ func (m *bodyModel) apply() {
 }
 
 func (m *bodyModel) restore(add func(restorer) error) {
-	r := m.restoring()
+	r := m.restoring(nil)
 	defer r.end()
 	m.ok(add(r))
 	m.ok(r.restore(func() error {
@@ -92,7 +92,7 @@ func (m *bodyModel) ship() string {
 	bad := bytes.Clone(file)
 	bad[m.rnd.IntN(len(bad))] ^= 4
 	m.ok(os.WriteFile(path, bad, 0o600))
-	m.is(storeError(readBodies(path, new(memoryBodies).restoring(), nil)), ErrDamaged)
+	m.is(storeError(readBodies(path, new(memoryBodies).restoring(nil), nil)), ErrDamaged)
 	m.ok(os.WriteFile(path, file, 0o600))
 	return path
 }

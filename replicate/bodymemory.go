@@ -70,7 +70,7 @@ func (b *memoryBodies) close() {}
 
 func (b *memoryBodies) applying(entries []bourse.Entry) bourse.Bodies { return applying{b, entries} }
 
-func (b *memoryBodies) restoring() restorer {
+func (b *memoryBodies) restoring(<-chan struct{}) restorer {
 	return &restoring{of: b, found: map[bourse.Ref]*body{}, held: map[bourse.Ref]*body{}}
 }
 

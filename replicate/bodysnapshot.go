@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 
+	sm "github.com/lni/dragonboat/v4/statemachine"
+
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
@@ -27,6 +29,8 @@ func (l *logBodies) capture(m *moment) {
 		}
 	}
 	l.saving = true
+	freed := l.freed.Load()
+	m.machine = l.node.withinFreeSpace(m.machine, func() { l.freed.Add(freed) })
 	l.noteCapturedLocked()
 	m.refer = func(stop <-chan struct{}) {
 		for some := range slices.Chunk(thin, putBytes/batchBytes*4) {
@@ -56,6 +60,7 @@ func (l *logBodies) pack(all []raftlog.Block, thin []block) {
 	var record []byte
 	var packs [][]byte
 	var packed []*block
+	var bytes int64
 	for i := range thin {
 		b, err := &thin[i], error(nil)
 		if record, err = l.store.Read(b.Block, record[:0]); err != nil {
@@ -66,10 +71,10 @@ func (l *logBodies) pack(all []raftlog.Block, thin []block) {
 			p.add(r>>8, c.command(r>>8))
 		}
 		if pack := p.pack(); len(pack) < len(record)/2 {
-			packs, packed = append(packs, pack), append(packed, b)
+			packs, packed, bytes = append(packs, pack), append(packed, b), bytes+int64(len(pack))
 		}
 	}
-	if len(packs) > 0 {
+	if len(packs) > 0 && l.node.hasRoom(bytes) {
 		put, _ := l.store.Put(l.id.ShardID, packs...)
 		for i, at := range put {
 			packed[i].Pos, packed[i].Size = at.Pos, at.Size
@@ -93,11 +98,12 @@ func (l *logBodies) pack(all []raftlog.Block, thin []block) {
 	}
 }
 
-func (l *logBodies) restoring() restorer { return &logRestorer{of: l} }
+func (l *logBodies) restoring(stop <-chan struct{}) restorer { return &logRestorer{of: l, stop: stop} }
 
 // logRestorer holds all blocks of its table, dead or not.
 type logRestorer struct {
-	of *logBodies
+	of   *logBodies
+	stop <-chan struct{}
 	blockTable
 	lost bourse.Ref // a command that Keep did not find; 0: none
 
@@ -139,6 +145,9 @@ func (r *logRestorer) flush(least int) error {
 	}
 	if r.unput < least {
 		return nil
+	}
+	if !r.of.node.awaitRoom(int64(r.unput), r.stop) { // after an error the library would end the process, and again at each start
+		return sm.ErrSnapshotStopped
 	}
 	put, err := r.of.store.Put(r.of.id.ShardID, r.packs...)
 	for i, b := range put {

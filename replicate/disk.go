@@ -19,16 +19,16 @@ type disk struct{ vfs.FS }
 
 func init() { vfs.Default = disk{vfs.Default} }
 
-// ours reports whether a file belongs to a node.
-func ours(name string) bool {
+// nodeDirOf returns the directory of the node that a file belongs to; empty: there is none.
+func nodeDirOf(name string) string {
 	dirs.Lock()
 	defer dirs.Unlock()
 	for dir := range dirs.open {
 		if strings.HasPrefix(name, dir+string(filepath.Separator)) {
-			return true
+			return dir
 		}
 	}
-	return false
+	return ""
 }
 
 // Create implements vfs.FS.
@@ -47,7 +47,7 @@ type diskFile struct {
 
 func written(name string) func(vfs.File, error) (vfs.File, error) {
 	return func(f vfs.File, err error) (vfs.File, error) {
-		if err != nil || !ours(name) {
+		if err != nil || nodeDirOf(name) == "" {
 			return f, err
 		}
 		file := diskFile{f, name}

@@ -217,7 +217,7 @@ func readSnapshot(from io.Reader, files []sm.SnapshotFile, m bourse.Machine, int
 			return fail("checksum of the streams")
 		}
 	}
-	rest := into.restoring()
+	rest := into.restoring(stop)
 	defer rest.end()
 	var err error
 	switch {

@@ -1,24 +1,385 @@
 package replicate
 
-import pb "github.com/lni/dragonboat/v4/raftpb"
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
 
-// space is what a node knows about its disk.
-type space struct{}
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
+	"github.com/boursemq/bourse/storage"
+)
+
+// # Disk space
+//
+// A replica cannot skip an entry, so one that has no space for a publish cannot take the acks behind it either. Therefore publishes are
+// refused before they enter the log. A node has two limits:
+//
+//   - Full: less than Config.MinFreeDisk is free. The node refuses its own callers' publishes, and others take over the groups that it
+//     leads. If the members that are up and not full are no majority, all nodes refuse publishes. See spaceadmit.go.
+//   - Degraded: the log is down to its reserve of one segment. That happens to a small disk while the others go on. The node drops
+//     incoming entries until it has space again, which a small snapshot can bring about. See spacereceive.go.
+//
+// Long before that, groups stop keeping log that they do not need. See cutForSpace.
+
+const (
+	defaultMinFree = 64 << 20
+	plenty         = math.MaxInt64 / 16 // the space of a disk about which nothing is known
+	spaceRTT       = 2                  // between two measurements
+	calmRTT        = 20                 // for so long a disk must have space before its problem is over
+	resendRTT      = catchUpRTT         // between two attempts to send something to a degraded member
+)
 
 // spaceReport is the part of a hello that describes the disk.
 type spaceReport struct {
 	Free, Total int64 // bytes of the file system; 0, 0: unknown
 	Full        bool  // it has no room for new messages
-	Degraded    bool  // it stores no entries at all, and so does not count towards a majority
+	Degraded    bool  // it stores no entries at all, or lacks a snapshot, and so does not count towards a majority
+
+	Room     int64    // bytes that the log can still take
+	Headroom int64    // bytes until it is full; may be negative
+	Lacking  []uint64 `json:",omitempty"` // the shards whose snapshots it had no space for
 }
 
-func (n *Node) spaceReport() spaceReport { return spaceReport{} }
+// spaceState is the result of a measurement. It is never modified.
+type spaceState struct {
+	spaceReport
+	peers    map[uint64]spaceReport // the other members that are up; Room and Headroom are less what was written since the report
+	degraded map[uint64]spaceReport // some of these
+	episode  int                    // grows when a further member is degraded
+
+	publishes, moves error // why such proposals are refused; nil: they are not
+	spared           bool  // the others are a majority that has its reserve
+	dropping         bool  // incoming entries are dropped
+	snapshots        bool  // there is space to begin one
+
+	tight           bool  // the logs are large for the headroom
+	keep            int64 // bytes of garbage that a group may then keep in its log,
+	keepForFollower int64 // and for a follower that lags
+}
+
+// unmeasured is the state before the first measurement.
+var unmeasured = spaceState{snapshots: true}
+
+// space is what a node knows about its disk. The zero value limits nothing.
+type space struct {
+	segment int64         // size of a file of the log; 0: the disk is not watched; fixed, as are minFree and kick
+	minFree int64         // Config.MinFreeDisk
+	kick    chan struct{} // makes watchSpace measure now; capacity 1
+
+	state                   atomic.Pointer[spaceState]
+	spent                   atomic.Int64 // bytes that this node has proposed
+	publishLimit, moveLimit atomic.Int64 // up to which spent such proposals are accepted
+
+	measuring sync.Mutex // held during a measurement; guards probe and heard; taken before Node.mu and shardLog.mu
+	probe     func(dir string) (free, total int64, err error)
+	heard     map[uint64]heardReport
+
+	mu       sync.Mutex    // guards below; leaf
+	measured chan struct{} // closed after the next measurement; nil: nobody waits for that
+	intake
+}
+
+// heardReport is a hello, and how much the local log had written before that came.
+type heardReport struct {
+	hello   *hello
+	written int64
+}
+
+// now returns the last measurement.
+func (s *space) now() *spaceState { return cmp.Or(s.state.Load(), &unmeasured) }
+
+// reserve is the room that a node keeps while the others can do without it. Its last reserve is for votes and the records of snapshots.
+func (s *space) reserve() int64     { return s.segment }
+func (s *space) lastReserve() int64 { return s.segment / 16 }
+func (s *space) ballast() int64     { return s.segment / 2 }
+
+func (n *Node) spaceReport() spaceReport { return n.space.now().spaceReport }
+
+// prepareSpace sets the limits before the node starts, and returns the options of the log with them.
+func (n *Node) prepareSpace(minFree int64, log raftlog.Options) raftlog.Options {
+	s := &n.space
+	s.segment = int64(cmp.Or(log.Storage.SegmentBytes, storage.DefaultSegmentBytes))
+	s.minFree = min(max(cmp.Or(minFree, defaultMinFree), s.segment), plenty)
+	s.kick, s.probe, s.heard = make(chan struct{}, 1), storage.DiskSpace, map[uint64]heardReport{}
+	s.intake = intake{arriving: map[uint64]arrival{}, lacking: map[uint64]uint64{}, resent: map[[2]uint64]time.Time{}}
+	log.Storage.MinFree = s.minFree
+	log.MakeRoom = func() bool { return releaseBallast(n.cfg.Dir, 0) }
+	return log
+}
 
 // watchSpace follows the free space until Close.
-func (n *Node) watchSpace() {}
+func (n *Node) watchSpace() {
+	s := &n.space
+	if s.segment == 0 {
+		return
+	}
+	w := spaceWatch{node: n, raised: map[uint64]time.Time{}, moved: map[uint64]time.Time{}}
+	for {
+		pause := n.cfg.RTT
+		if n.running() {
+			w.act(n.measureSpace(), time.Now())
+			pause *= spaceRTT
+		}
+		if !n.waits(n.cfg.RTT / 25) { // publishers that wait kick all the time
+			return
+		}
+		select {
+		case <-n.stop:
+			return
+		case <-s.kick:
+		case <-time.After(pause):
+		}
+	}
+}
 
-// withoutUnstorable drops the entries for which this node has no room.
-func (n *Node) withoutUnstorable(all []pb.Message) []pb.Message { return all }
+// nextMeasurement asks for a measurement, and returns a channel that is closed after it.
+func (s *space) nextMeasurement() <-chan struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.measured == nil {
+		s.measured = make(chan struct{})
+	}
+	select {
+	case s.kick <- struct{}{}:
+	default:
+	}
+	return s.measured
+}
 
-// roomForChunk reports whether a chunk of a snapshot may be stored.
-func (n *Node) roomForChunk(*pb.Chunk) bool { return true }
+// usage is what the groups of a node hold.
+type usage struct {
+	pending   int64 // bytes that this node has proposed and not applied yet
+	logged    int64 // bytes that snapshots could free at most
+	snapshots int64 // bytes that the next snapshots take, as far as they are written at the same time
+}
+
+func (n *Node) usage(logs []*shardLog) (u usage) {
+	const atOnce = 4 // the library's workers for snapshots
+	var largest int64
+	for _, l := range logs {
+		l.mu.Lock()
+		u.pending += int64(l.unsent + l.flying)
+		l.mu.Unlock()
+		next := l.replica.saved.Load()
+		if b, ok := l.replica.bodies.(*logBodies); ok {
+			u.logged += b.store.LogBytes(b.id) + b.freed.Load()
+		} else {
+			next += l.replica.bytes.Load() // it has the bodies
+		}
+		u.snapshots, largest = u.snapshots+next, max(largest, next)
+	}
+	u.snapshots = min(u.snapshots, atOnce*largest)
+	return u
+}
+
+// diskSpace measures the disk of this node. total is 0 if the system does not report it.
+func (n *Node) diskSpace() (d storage.Space, total int64) {
+	free, total, err := n.space.probe(n.cfg.Dir)
+	if d.Free, d.Idle = free, true; n.store != nil {
+		d = n.store.Space()
+	} else if err != nil {
+		d.Free = -1
+	}
+	if d.Free < 0 {
+		d.Free = plenty
+		return d, 0
+	}
+	d.Free = min(d.Free, plenty)
+	return d, max(total, d.Free, 1)
+}
+
+// measureSpace renews the state and the limits. The node must be running.
+func (n *Node) measureSpace() *spaceState {
+	s := &n.space
+	s.measuring.Lock()
+	defer s.measuring.Unlock()
+	// In this order, so that a proposal which moves on meanwhile counts twice and never not at all.
+	spent, logs := s.spent.Load(), n.openLogs()
+	u := n.usage(logs)
+	d, total := n.diskSpace()
+
+	before, next := s.now(), &spaceState{}
+	if next.Total = total; total > 0 {
+		next.Free = d.Free
+	}
+	needs := d.Checkpoint + u.snapshots
+	next.Room = d.Prepared + max(d.Free-needs, 0)/s.segment*s.segment
+	next.Headroom = d.Free - needs - s.minFree
+	if n.store != nil {
+		next.Headroom += d.Prepared - 2*s.segment // the log always prepares two
+	} else {
+		next.Room = max(d.Free-needs, 0)
+	}
+	n.hearSpace(next, before, d.Written)
+	next.snapshots = n.store == nil || d.Free >= s.segment || d.Free+ballastSize(n.cfg.Dir) >= s.lastReserve()
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.settleLocked(next, d, logs, time.Now(), n.cfg.RTT)
+	next.Full = next.Headroom <= 0 || next.Degraded
+	next.tight = n.store != nil && next.Headroom < 2*u.logged
+	next.keep = max(next.Headroom/8, s.segment/4) / int64(max(len(logs), 1))
+	next.keepForFollower = max(next.Headroom/2, s.segment/4)
+	n.limitProposals(next, spent-u.pending, &storage.LowDiskError{Dir: n.cfg.Dir, Free: d.Free, MinFree: s.minFree, Checkpoint: needs})
+	if s.measured != nil {
+		close(s.measured)
+		s.measured = nil
+	}
+	return next
+}
+
+// hearSpace adds what the other members have reported. They store what this node stores, so a report is out of date by what the local log
+// has written since. A member of an earlier release reports nothing, and counts as having space.
+func (n *Node) hearSpace(next, before *spaceState, written int64) {
+	s, reserves := &n.space, 0
+	next.peers, next.degraded, next.episode = map[uint64]spaceReport{}, map[uint64]spaceReport{}, before.episode
+	for _, node := range n.others() {
+		v := n.transport.peers.view(node)
+		if v.contact != contactUp || v.refusal != nil {
+			continue
+		}
+		r := spaceReport{Room: plenty, Headroom: plenty}
+		if v.hello != nil && !v.earlier && v.hello.Space.Total > 0 {
+			if s.heard[node].hello != v.hello {
+				s.heard[node] = heardReport{v.hello, s.heard[0].written}
+			}
+			r = v.hello.Space
+			if since := written - s.heard[node].written; !r.Degraded {
+				r.Room, r.Headroom = r.Room-since, r.Headroom-since
+			}
+		}
+		if next.peers[node] = r; r.Degraded {
+			if _, known := before.degraded[node]; !known {
+				next.episode++
+			}
+			next.degraded[node] = r
+		} else if r.Room >= 2*s.reserve() {
+			reserves++
+		}
+	}
+	s.heard[0] = heardReport{written: written}
+	next.spared = reserves > len(n.cfg.Members)/2
+}
+
+// spaceWatch acts on measurements. watchSpace owns it.
+type spaceWatch struct {
+	node   *Node
+	told   spaceReport          // to the others
+	raised map[uint64]time.Time // when each member was last seen full; 0: too many were
+	moved  map[uint64]time.Time // when this node last tried to move the leader of each shard
+	turn   int                  // of the members to which it offers a shard
+}
+
+func (w *spaceWatch) act(state *spaceState, now time.Time) {
+	n, s := w.node, &w.node.space
+	if state.Full != w.told.Full || state.Degraded != w.told.Degraded {
+		n.transport.greetNow()
+	}
+	if state.Degraded && !w.told.Degraded { // its problem is mostly raised already, and only gets another text
+		n.cfg.Logger.Warn("this node is degraded: it has too little disk space to keep up with the others", "free", state.Free)
+	}
+	w.told = state.spaceReport
+	w.report(state, now)
+	if n.store != nil {
+		if state.Headroom < 4*s.segment || n.store.Space().Scarce { // so much garbage a busy log tolerates
+			n.store.Reclaim()
+		}
+		if state.Free > 2*s.ballast() || state.Total == 0 {
+			resizeBallast(n.cfg.Dir, func(int64) int64 { return s.ballast() })
+		}
+	}
+	if state.Headroom < s.segment || state.Degraded {
+		n.pause.Store(max(n.pause.Load(), 2)) // spread takes no shard
+	}
+	if state.tight || len(state.degraded) > 0 || state.Full || len(w.raised) > 0 {
+		for _, l := range n.openLogs() {
+			w.moveLeader(l, state, now)
+			l.poke() // for compact
+		}
+	}
+}
+
+// moveLeader takes a shard from a full leader, where the broker could not run schedules. A degraded leader cannot store the notes of such a
+// handover, so it asks the library itself.
+func (w *spaceWatch) moveLeader(l *shardLog, state *spaceState, now time.Time) {
+	n := w.node
+	leader, term := l.ledBy()
+	gives := leader == n.cfg.NodeID && state.dropping
+	if !gives && (state.publishes != nil || !state.peers[leader].Full) || now.Sub(w.moved[l.shard]) < 2*n.attempt() {
+		return
+	}
+	var able []uint64
+	for node, r := range state.peers {
+		if !r.Degraded && (gives || r.Headroom >= n.space.segment) {
+			able = append(able, node)
+		}
+	}
+	if !gives && state.Headroom >= n.space.segment {
+		able = append(able, n.cfg.NodeID)
+	}
+	if len(able) == 0 {
+		return
+	}
+	slices.Sort(able)
+	if gives {
+		w.turn++
+		w.moved[l.shard] = now
+		_ = n.transfer(l.shard, able[w.turn%len(able)]) // it is repeated
+	} else if able[l.shard%uint64(len(able))] == n.cfg.NodeID && l.lag() <= mostLag {
+		w.moved[l.shard] = now
+		l.wanted.Store(term)
+	}
+}
+
+// report raises and clears the problems of all members.
+func (w *spaceWatch) report(state *spaceState, now time.Time) {
+	n := w.node
+	raise := func(node uint64, text string) {
+		w.raised[node] = now
+		n.transport.problems.raise(problemDiskFull, node, text)
+	}
+	all := maps.Clone(state.peers)
+	all[n.cfg.NodeID] = state.spaceReport
+	for node, r := range all {
+		switch {
+		case r.Degraded:
+			raise(node, fmt.Sprintf("node %d has %d MiB of disk space free, too little to keep up with the others, so it does not count "+
+				"towards a majority; enlarge its volume or drain the queues, and it catches up by itself", node, r.Free>>20))
+		case r.Full:
+			raise(node, fmt.Sprintf("node %d has %d MiB of disk space free, which is at the limit of Config.MinFreeDisk, so it refuses "+
+				"publishes; drain the queues, free space or enlarge its volume", node, r.Free>>20))
+		}
+	}
+	if state.publishes != nil && n.quorumOf(state, headroomOf) <= 0 && len(all) > 1 {
+		raise(0, "all nodes refuse publishes, since the members that are up and have disk space are no majority; consumers still work, "+
+			"so drain the queues, free space, enlarge the volumes or start the missing members")
+	}
+	maps.DeleteFunc(w.raised, func(node uint64, at time.Time) bool {
+		over := now.Sub(at) > calmRTT*n.cfg.RTT
+		if over {
+			n.transport.problems.clear(problemDiskFull, node)
+		}
+		return over
+	})
+}
+
+var _ engine.Limited = (*Node)(nil)
+
+// Scarce reports whether publishes on this node get ErrDiskFull now.
+func (n *Node) Scarce() bool { return n.space.now().publishes != nil }
+
+// Degraded returns an error that matches bourse.ErrDiskFull while this node has no disk space to keep up with the others, and else nil.
+func (n *Node) Degraded() error {
+	if state := n.space.now(); state.Degraded {
+		return fmt.Errorf("%w: node %d has %d bytes free in %s, too few to keep up with the cluster; use another node",
+			bourse.ErrDiskFull, n.cfg.NodeID, state.Free, n.cfg.Dir)
+	}
+	return nil
+}

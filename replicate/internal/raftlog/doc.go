@@ -34,5 +34,6 @@
 //	logdb.go       the interface of the Raft library
 //	ration.go      how much is read for a follower that catches up
 //	blocks.go      records that state machines refer to
+//	space.go       a full disk; entries that only take space
 //	verify.go      finding damage
 package raftlog

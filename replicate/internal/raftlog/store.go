@@ -26,6 +26,9 @@ type Options struct {
 	Damaged func(error)
 	// Acked returns the follower whose next entry is low, or 0, and the last one that it has confirmed. It may be nil.
 	Acked func(shard, low uint64) (follower, index uint64)
+	// MakeRoom is called when the disk has no space to open the log, or for a record. It reports whether it has freed some. If it is nil,
+	// such a record fails at once.
+	MakeRoom func() bool
 }
 
 // Store is an open log. It implements raftio.ILogDB. Its methods may be called concurrently.
@@ -53,6 +56,14 @@ type Store struct {
 
 // Open opens or creates the log in dir. Its errors are those of storage.Open and Log.Replay.
 func Open(dir string, opts Options) (*Store, error) {
+	s, err := open(dir, opts)
+	for errors.Is(err, storage.ErrDiskFull) && opts.MakeRoom != nil && opts.MakeRoom() {
+		s, err = open(dir, opts)
+	}
+	return s, err
+}
+
+func open(dir string, opts Options) (*Store, error) {
 	s := &Store{groups: map[raftio.NodeInfo]*group{}, loose: map[storage.Position]int{}, offered: map[raftio.NodeInfo][]Block{}}
 	s.allowances = map[raftio.NodeInfo]*allowance{}
 	opts.Storage.Commit, opts.Storage.Logger = s.commit, cmp.Or(opts.Storage.Logger, slog.New(slog.DiscardHandler))
@@ -109,7 +120,7 @@ func (s *Store) write(sync bool, records ...record) error {
 	s.order.Lock()
 	for i := range records {
 		r := &records[i]
-		if err := s.log.Append(r.shard, sync && r == last, r); err != nil {
+		if err := s.append(r, sync && r == last); err != nil {
 			s.order.Unlock()
 			return err
 		}

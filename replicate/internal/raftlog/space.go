@@ -1,0 +1,52 @@
+package raftlog
+
+import (
+	"errors"
+	"iter"
+	"time"
+
+	"github.com/lni/dragonboat/v4/raftio"
+
+	"github.com/boursemq/bourse/storage"
+)
+
+// Frees implements storage.Freer. Raft cannot have a record refused, so each may use the last prepared segment. The node keeps out what
+// it has no room for.
+func (*record) Frees() bool { return true }
+
+// The Raft library ends the process if it cannot write. So a record that finds the disk full waits this long for space.
+const (
+	spaceWait  = 30 * time.Second
+	spacePause = 10 * time.Millisecond
+)
+
+// append appends a record. The caller holds order.
+func (s *Store) append(r *record, sync bool) error {
+	err := s.log.Append(r.shard, sync, r)
+	for left := spaceWait; left > 0 && s.opts.MakeRoom != nil && errors.Is(err, storage.ErrDiskFull); left -= spacePause {
+		if s.log.Reclaim(); left < spaceWait-time.Second { // a checkpoint may be enough
+			s.opts.MakeRoom()
+		}
+		<-time.After(spacePause)
+		err = s.log.Append(r.shard, sync, r)
+	}
+	return err
+}
+
+// Space returns how much the log can still write.
+func (s *Store) Space() storage.Space { return s.log.Space() }
+
+// Reclaim makes the log give back all the space that it can. It returns at once.
+func (s *Store) Reclaim() { s.log.Reclaim() }
+
+// Backward yields the index and the size of the entries of a replica, from last down to the first one.
+func (s *Store) Backward(id raftio.NodeInfo, last uint64) iter.Seq2[uint64, uint32] {
+	return func(yield func(uint64, uint32) bool) {
+		g := s.group(id.ShardID, id.ReplicaID)
+		for end := min(last+1, g.end()); end > g.first; end-- {
+			if !yield(end-1, g.entries[end-1-g.first].size) {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,113 @@
+package replicate
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/storage"
+)
+
+// Which proposals a node accepts when disk space is short. The rules are those of a single process: what adds data is refused at
+// Config.MinFreeDisk, what moves a message goes on for longer, and all else is always accepted.
+//
+// All nodes propose, and between two reports none knows what the others do. So each may have only its share of the headroom on its way
+// into the logs. A proposal beyond that waits for the next measurement.
+
+func headroomOf(r spaceReport) int64 { return r.Headroom }
+
+// quorumOf returns how many bytes a majority of the members has, by the measure of. While fewer are up, that is the least that these have.
+func (n *Node) quorumOf(state *spaceState, of func(spaceReport) int64) int64 {
+	var all []int64
+	add := func(r spaceReport) {
+		if r.Degraded {
+			all = append(all, 0)
+		} else {
+			all = append(all, of(r))
+		}
+	}
+	add(state.spaceReport)
+	for _, r := range state.peers {
+		add(r)
+	}
+	slices.Sort(all)
+	return all[max(len(all)-len(n.cfg.Members)/2-1, 0)]
+}
+
+// limitProposals completes a state and makes it the current one. done is how many bytes of this node's proposals the state accounts for.
+func (n *Node) limitProposals(state *spaceState, done int64, low *storage.LowDiskError) {
+	s := &n.space
+	limit := func(of func(spaceReport) int64) (int64, error) {
+		own, all := of(state.spaceReport), n.quorumOf(state, of)
+		switch {
+		case own <= 0 || state.Degraded:
+			return 0, fmt.Errorf("%w: node %d: %w", bourse.ErrDiskFull, n.cfg.NodeID, low)
+		case all <= 0:
+			var full []uint64
+			for _, node := range n.others() {
+				if r, up := state.peers[node]; up && (r.Degraded || of(r) <= 0) {
+					full = append(full, node)
+				}
+			}
+			return 0, fmt.Errorf("%w: nodes %v have no space, and the other members that are up are no majority", bourse.ErrDiskFull, full)
+		}
+		return done + min(own, all)/int64(len(n.cfg.Members)) + 1, nil
+	}
+	var publishes, moves int64
+	publishes, state.publishes = limit(headroomOf)
+	moves, state.moves = limit(func(r spaceReport) int64 { return max(r.Headroom, r.Room-s.reserve()*3/2) })
+	s.state.Store(state)
+	s.publishLimit.Store(publishes)
+	s.moveLimit.Store(moves)
+}
+
+// admitStorableLocked is admitLocked with regard to disk space. The caller adds the size of p to space.spent.
+func (l *shardLog) admitStorableLocked(p bourse.Proposal) error {
+	var late <-chan time.Time
+	for s := &l.node.space; ; {
+		if err := l.admitLocked(p); err != nil || s.spent.Load() < s.publishLimit.Load() || s.segment == 0 {
+			return err
+		}
+		if f, ok := p.(storage.Freer); !p.Durable() || ok && f.Frees() {
+			return nil
+		}
+		refusal := s.now().publishes
+		if m, ok := p.(storage.Mover); ok && m.Moves() {
+			if refusal = s.now().moves; s.spent.Load() < s.moveLimit.Load() {
+				return nil
+			}
+		}
+		if refusal != nil {
+			return refusal
+		}
+		l.mu.Unlock()
+		ctx := patienceOf(p)
+		if ctx == nil && late == nil { // without a majority the wait could last for ever
+			late = time.After(l.node.patience())
+		}
+		err := l.node.awaitShare(ctx, late)
+		if l.mu.Lock(); err != nil {
+			return err
+		}
+	}
+}
+
+// awaitShare waits until there may be a new share of the headroom. ctx may be nil.
+func (n *Node) awaitShare(ctx context.Context, late <-chan time.Time) error {
+	var done <-chan struct{}
+	if ctx != nil {
+		done = ctx.Done()
+	}
+	select {
+	case <-n.space.nextMeasurement():
+		return nil
+	case <-done:
+		return ctx.Err()
+	case <-late:
+		return fmt.Errorf("%w: earlier proposals of node %d take the space that is left", bourse.ErrDiskFull, n.cfg.NodeID)
+	case <-n.stop:
+		return bourse.ErrClosed
+	}
+}

@@ -1,0 +1,272 @@
+package replicate
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"time"
+
+	pb "github.com/lni/dragonboat/v4/raftpb"
+	sm "github.com/lni/dragonboat/v4/statemachine"
+
+	"github.com/boursemq/bourse/storage"
+)
+
+// What a node stores when its disk is nearly full. The Raft library ends the process after a failed write, so entries and snapshots that
+// would not fit must not reach it. For Raft, dropping them is the same as a bad network.
+
+// intake accounts for what the library was given and may not have written yet. space.mu guards it.
+type intake struct {
+	credit    int64 // bytes of entries that may still be passed on
+	unwritten int64 // bytes of entries that were passed on, and are not known to be written
+	written   int64 // by the log, at the last measurement
+	blocked   int64 // cost of the entry that was last dropped, while it would not fit
+
+	arriving map[uint64]arrival      // by shard
+	lacking  map[uint64]uint64       // the shards whose snapshots were refused, and what their replicas had applied then
+	resent   map[[2]uint64]time.Time // by shard and degraded member: when the library last sent to it again
+}
+
+// arrival is a snapshot that is being received or restored.
+type arrival struct {
+	received int64
+	left     int64 // bytes that are still to come, at least
+	at       time.Time
+}
+
+// entryCost is how much room an entry may take: it can leave as much unused at the end of a segment.
+func entryCost(e *pb.Entry) int64 { return 2 * int64(len(e.Cmd)+entryBytes/2) }
+
+// settleLocked renews the credit from a measurement, and decides whether the node is degraded.
+func (s *space) settleLocked(state *spaceState, d storage.Space, logs []*shardLog, now time.Time, rtt time.Duration) {
+	s.unwritten, s.written = max(s.unwritten-2*(d.Written-s.written), 0), d.Written
+	if d.Idle {
+		s.unwritten /= 2 // the library discards entries that it has already
+	}
+	for _, l := range logs {
+		if a, ok := s.arriving[l.shard]; ok && l.replica.restoring.Load() {
+			s.arriving[l.shard] = arrival{received: a.received, at: now}
+		}
+		if index, ok := s.lacking[l.shard]; ok && index == l.replica.index.Load() {
+			state.Lacking = append(state.Lacking, l.shard)
+		}
+	}
+	maps.DeleteFunc(s.lacking, func(shard, _ uint64) bool { return !slices.Contains(state.Lacking, shard) })
+	maps.DeleteFunc(s.arriving, func(_ uint64, a arrival) bool { return now.Sub(a.at) > resendRTT*rtt })
+
+	// If the majority depends on this node, publishes are refused by now. Its reserve is then for the acks that drain the cluster.
+	floor := s.lastReserve()
+	if state.spared {
+		floor = s.reserve()
+	}
+	needed := floor + s.blocked
+	if s.now().dropping {
+		needed += floor / 4
+	}
+	if state.dropping = state.Room < needed; !state.dropping {
+		s.blocked = 0
+	}
+	state.Degraded = state.dropping || len(state.Lacking) > 0
+	if s.credit = state.Room - floor - s.unwritten - s.promisedLocked(0); state.dropping {
+		s.credit = 0
+	}
+}
+
+// promisedLocked returns the room that arriving snapshots still need, except that of one shard.
+func (s *space) promisedLocked(except uint64) (bytes int64) {
+	for shard, a := range s.arriving {
+		if shard != except {
+			bytes += a.received + 2*a.left // once as a file, and once in the log
+		}
+	}
+	return bytes
+}
+
+// take returns how many of the entries fit, and charges them.
+func (s *space) take(entries []pb.Entry) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i := range entries {
+		cost := entryCost(&entries[i])
+		if cost > s.credit {
+			s.blocked = cost
+			return i
+		}
+		s.credit, s.unwritten = s.credit-cost, s.unwritten+cost
+	}
+	return len(entries)
+}
+
+// withoutUnstorable drops the entries for which this node has no room. It also keeps a leader from sending to a degraded member in vain.
+func (n *Node) withoutUnstorable(all []pb.Message) []pb.Message {
+	s := &n.space
+	if s.segment == 0 || !n.running() {
+		return all
+	}
+	state, kept := s.now(), 0
+	for i := range all {
+		m := &all[i]
+		switch m.Type {
+		case pb.Replicate, pb.Propose:
+			if state.dropping {
+				continue
+			}
+			fit := s.take(m.Entries)
+			if fit < len(m.Entries) {
+				state = n.measureSpace()
+				if fit += s.take(m.Entries[fit:]); fit == 0 {
+					continue
+				}
+				m.Entries = m.Entries[:fit]
+			}
+		case pb.RequestPreVoteResp, pb.TimeoutNow:
+			if state.dropping && state.spared { // it must not become the leader
+				continue
+			}
+		case pb.HeartbeatResp:
+			if len(state.degraded) > 0 && !n.worthSending(m, state) {
+				m.Type, m.LogIndex = pb.ReplicateResp, 0 // see catchUps
+			}
+		default:
+		}
+		if kept++; kept <= i {
+			all[kept-1] = *m
+		}
+	}
+	return all[:kept]
+}
+
+// worthSending reports whether the library may get the answer to a heartbeat, which makes it send what that follower lacks.
+func (n *Node) worthSending(m *pb.Message, state *spaceState) bool {
+	node := n.cfg.nodeOf(m.From)
+	r, degraded := state.degraded[node]
+	lacks := slices.Contains(r.Lacking, m.ShardID)
+	if !degraded || m.Hint != 0 && !lacks { // a read waits for an answer with a hint
+		return true
+	}
+	if l := n.logOf(m.ShardID); lacks && l != nil {
+		size := l.replica.saved.Load()
+		if b, ok := l.replica.bodies.(*logBodies); ok {
+			size += 2 * (b.size() + b.freed.Load())
+		}
+		if size > r.Room {
+			return false
+		}
+	}
+	s, key, now := &n.space, [2]uint64{m.ShardID, node}, time.Now()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if now.Sub(s.resent[key]) < resendRTT*n.cfg.RTT {
+		return false
+	}
+	s.resent[key] = now
+	return true
+}
+
+// logOf returns the log of a shard; nil: it is not open.
+func (n *Node) logOf(shard uint64) *shardLog {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.logs[shard]
+}
+
+// roomForChunk reports whether a chunk of a snapshot may be stored. There must be space for the rest of the snapshot too, and for a copy of
+// it in the log. A small snapshot may use the reserve and the ballast: it is how a degraded node learns that its messages are gone.
+func (n *Node) roomForChunk(c *pb.Chunk) bool {
+	s := &n.space
+	if s.segment == 0 || !n.running() {
+		return true
+	}
+	state, l := n.measureSpace(), n.logOf(c.ShardID)
+	free, size := state.Free, int64(len(c.Data))
+	if state.Total == 0 {
+		return true
+	}
+	// All chunks are full but the last of each file, and there are two files at most.
+	coming := min(max(int64(min(c.ChunkCount, plenty/framePiece))-int64(c.ChunkId)-3, 0)*framePiece, plenty)
+	ballast := ballastSize(n.cfg.Dir)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	a := arrival{received: size, left: coming, at: time.Now()}
+	if c.ChunkId > 0 {
+		a.received += s.arriving[c.ShardID].received
+	}
+	others, floor := s.promisedLocked(c.ShardID), s.reserve()
+	if a.received+a.left <= s.segment/8 {
+		floor, free = s.lastReserve(), free+ballast/2
+	}
+	if free < size+a.left || state.Room-floor-others-s.unwritten < a.received+2*a.left {
+		if delete(s.arriving, c.ShardID); l != nil {
+			s.lacking[c.ShardID] = l.replica.index.Load()
+		}
+		return false
+	}
+	s.arriving[c.ShardID] = a
+	delete(s.lacking, c.ShardID)
+	return true
+}
+
+// hasRoom reports whether the log can take so many bytes besides its entries. n may be nil.
+func (n *Node) hasRoom(bytes int64) bool {
+	if n == nil || n.space.segment == 0 {
+		return true
+	}
+	d := n.store.Space()
+	return d.Free < 0 || d.Prepared+min(d.Free, plenty)/n.space.segment*n.space.segment >= 2*bytes+n.space.lastReserve()/2
+}
+
+// awaitRoom waits until hasRoom. It returns false if stop is closed first, or the node is.
+func (n *Node) awaitRoom(bytes int64, stop <-chan struct{}) bool {
+	for !n.hasRoom(bytes) {
+		if stopped(stop) || !n.waits(n.cfg.RTT) {
+			return false
+		}
+	}
+	return true
+}
+
+// withinFreeSpace returns a state that gives up its snapshot, and calls aborted, before a write would fail. n may be nil.
+func (n *Node) withinFreeSpace(state io.WriterTo, aborted func()) io.WriterTo {
+	if n == nil || n.space.segment == 0 {
+		return state
+	}
+	return &thriftyState{node: n, state: state, aborted: aborted}
+}
+
+type thriftyState struct {
+	node    *Node
+	state   io.WriterTo
+	aborted func()
+
+	to               io.Writer
+	written, checked int64
+	err              error
+}
+
+// WriteTo implements io.WriterTo.
+func (t *thriftyState) WriteTo(w io.Writer) (int64, error) {
+	t.to = w
+	n, err := t.state.WriteTo(t)
+	if t.err != nil {
+		t.aborted()
+		return n, t.err
+	}
+	return n, err
+}
+
+func (t *thriftyState) Write(b []byte) (int, error) {
+	const buffered = 3 << 20 // the most that is not on disk yet; the library writes it even if the snapshot is given up
+	if t.written += int64(len(b)); t.written-t.checked >= chunkBytes/4 {
+		t.checked = t.written
+		n := t.node
+		if d := n.store.Space(); d.Free >= 0 && d.Free < 2*(min(t.written, buffered)+int64(len(b)))-ballastSize(n.cfg.Dir) {
+			t.err = fmt.Errorf("%w: no disk space", sm.ErrSnapshotAborted)
+		}
+	}
+	if t.err != nil {
+		return 0, t.err
+	}
+	return t.to.Write(b)
+}
