@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 
 	"github.com/lni/dragonboat/v4/logger"
+
+	_ "github.com/boursemq/bourse/replicate/internal/stdlog/restore" // the library redirects package log when it is imported
 )
 
 // The Raft library has one logger factory for the process, which can be set only once. bridge sets it, unless the
