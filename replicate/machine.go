@@ -259,7 +259,8 @@ func (r *replica) PrepareSnapshot() (any, error) {
 	}
 	w, err := r.machine.Snapshot()
 	if err != nil {
-		return moment{failed: fmt.Errorf("%w: replicate: snapshot of shard %d: %w", sm.ErrSnapshotAborted, r.shard, err)}, nil
+		// Only one error is wrapped. Not every version of the library's errors package unwraps two, and it would then end the process.
+		return moment{failed: fmt.Errorf("%w: replicate: snapshot of shard %d: %s", sm.ErrSnapshotAborted, r.shard, err.Error())}, nil
 	}
 	r.bytes.Store(0)
 	r.received.Store(false)
@@ -282,6 +283,9 @@ func (r *replica) SaveSnapshot(captured any, w io.Writer, _ sm.ISnapshotFileColl
 	counted := &counter{to: w}
 	err := writeSnapshot(counted, m, stop)
 	r.saved.Store(counted.n)
+	if errors.Is(err, sm.ErrSnapshotStopped) {
+		return sm.ErrSnapshotStopped // however the machine has wrapped it
+	}
 	return err
 }
 
