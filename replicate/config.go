@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse/internal/logging"
 )
 
-// MaxMembers is the maximum number of members. It is low because every member holds every shard.
+// MaxMembers is the maximum number of members. It is low because every member stores every queue.
 const MaxMembers = 7
 
 // MaxGroups is the maximum of Config.Groups.
@@ -21,62 +21,61 @@ const MaxGroups = 1024
 
 const (
 	defaultGroups = 32
-	// applyWorkers is how many goroutines apply entries. The library gives each the shards whose numbers leave the same remainder.
-	// So the catalogue has one to itself while no group has a number above this one. Its commands are the longest.
+	// applyWorkers is the number of goroutines that apply entries. The library assigns a shard to a worker by its number modulo this
+	// one. So the metadata group, whose commands take longest, has a worker to itself while no group has a higher number.
 	applyWorkers = defaultGroups + 2
 )
 
 // Config describes this node and its cluster. Start copies it and fills in the defaults. For a field that cannot work
 // Start returns a *bourse.InvalidError, which names the field.
 type Config struct {
-	// NodeID is the key of this node in Members. It belongs to Dir for good. If the directory was lost, or restored from a
-	// copy, call Replace before Start.
+	// NodeID is the key of this node in Members. It cannot change for a Dir.
 	NodeID uint64
-	// RaftAddress is the host:port on which this node listens for the other nodes. It must equal Members[NodeID], and
-	// it cannot change.
+	// RaftAddress is the host:port at which the other nodes reach this node. It must equal Members[NodeID]. The host is a DNS name or
+	// an IPv4 or IPv6 address. A node may restart at another address, and then tells the others where it is.
 	RaftAddress string
 	// Listen is the address on which this node accepts connections, if that is not RaftAddress. ":7000" means all interfaces.
 	Listen string
-	// Members are the addresses of all nodes by NodeID, including this one. Every node must be given the same map at
-	// every start.
+	// Members are the addresses of all nodes by NodeID, including this one. All nodes must have the same ids, at every start.
 	Members map[uint64]string
-	// Cluster is the name of the cluster. Nodes ignore the nodes of clusters with other names. Default "bourse". It
-	// cannot change.
+	// Cluster is the name of the cluster. Nodes with different names refuse each other. Default "bourse". It cannot change.
 	Cluster string
 
-	// Dir is the directory with the data of this node. It is bound to NodeID, RaftAddress, Cluster and the name of the
-	// host. Neither Dir nor a directory above it may be renamed while the node runs.
+	// Dir is the directory with the data of this node. It is bound to NodeID and Cluster, but not to the host name, the address or its
+	// own path. If it is lost, corrupt or restored from an old copy, the node rejoins by itself and gets all data from the others,
+	// unless NoRejoin is set. Start refuses the directory of a single process (bourse.Options.Dir) with ErrForeignDir. Neither Dir nor
+	// a directory above it may be renamed while the node runs.
 	Dir string
 
-	// RTT is the time unit of Raft. The leader sends a heartbeat each RTT, and after 10 to 20 without one there is an
+	// RTT is the time unit of Raft. The leader sends a heartbeat each RTT, and after 10 to 20 RTT without one there is an
 	// election. From 10 ms to 1 s; default 50 ms.
 	RTT time.Duration
-	// SnapshotBytes is how many bytes of commands are applied to a shard before it takes a snapshot. Default 64 MiB.
-	// A shard with a long backlog waits for eight times the size of its last snapshot, if that is more.
+	// SnapshotBytes is the log size that triggers a snapshot of a Raft group. Default 64 MiB. For a group with a long backlog the
+	// threshold is 8 × the size of its last snapshot, if that is more.
 	SnapshotBytes int64
-	// CacheBytes is the memory for recent entries, which are then read without the disk. Default 32 MiB; negative: as
-	// little as possible. Up to 20 MiB more are for what was read ahead, or read last.
+	// CacheBytes is the size of the cache of recent log entries. Default 32 MiB; negative: as little as possible. Read-ahead takes up
+	// to 20 MiB more.
 	CacheBytes int
 
-	// Groups is over how many Raft groups the queues are spread: 1 to MaxGroups, default 32. A new queue gets a group of its
-	// own while there are fewer, and else joins the one with the least to do. The value of the node that declares it counts.
+	// Groups is the number of Raft groups that the queues are spread over: 1 to MaxGroups, default 32. A new queue gets a group of its
+	// own while there are fewer, and otherwise joins the least loaded one. The value of the node that declares the queue counts.
 	// Queues never move and groups never end, so a lower value only prevents new groups.
 	Groups int
 
-	// KeepLeaders keeps this node from taking over queues to spread the leaders. Set on all nodes, it leaves leaders where
+	// KeepLeaders keeps this node from taking over queues to balance the leaders. Set on all nodes, it leaves leaders where
 	// elections and MoveLeader put them. A node that shuts down still hands its own over.
 	KeepLeaders bool
 
-	// Upgraded says that all members run this release or a later one. Set it on all nodes, one after the other, when the
-	// last member of a cluster that an earlier release has started was upgraded. From then on every node takes calls for
-	// every queue, and earlier releases cannot read the data any more. New clusters do so from the start.
+	// Upgraded is needed only while members run earlier releases, which do not announce their features. Otherwise new rules start by
+	// themselves as soon as all members have them. It asserts that every member runs a release that has this field. From then on
+	// every node takes calls for every queue, and releases without the field cannot read the data any more.
 	Upgraded bool
 
 	// NoRejoin keeps a node from rejoining by itself when its directory is empty, corrupt or an old copy. It then waits for Replace.
 	NoRejoin bool
 
-	// KeepDamaged lets the node go on if bodies of messages are damaged; reading one is then ErrStorage. It is for a cluster
-	// that has too few good nodes for Replace. A node that has lost votes, entries of its log or a snapshot still ends.
+	// KeepDamaged lets the node go on if message bodies are corrupt; reading one is then ErrStorage. It is for a cluster that has too
+	// few intact nodes for this one to rejoin. It does not help a node that has lost votes, log entries or a snapshot.
 	KeepDamaged bool
 
 	// Secret authenticates the nodes to each other, by mutual TLS without certificate files. It is the same on all nodes, and has at

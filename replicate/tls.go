@@ -70,9 +70,11 @@ func hostOf(address string) string {
 }
 
 func (c Config) credentials(now func() time.Time) (*mtls.Credentials, error) {
+	first, _ := readLibraryFile(c.Dir) // has the address of the first start; adoptDir reports an error
 	credentials, err := mtls.New(mtls.Options{
 		Secrets: slices.DeleteFunc([]string{c.Secret, c.PreviousSecret}, func(s string) bool { return s == "" }),
-		CAFile:  c.CAFile, CertFile: c.CertFile, KeyFile: c.KeyFile, Host: hostOf(c.Members[c.NodeID]), Now: now,
+		CAFile:  c.CAFile, CertFile: c.CertFile, KeyFile: c.KeyFile, Now: now,
+		Host: hostOf(c.Members[c.NodeID]), FormerHost: hostOf(first.Address),
 	})
 	return credentials, fileError(err)
 }
@@ -136,13 +138,16 @@ func (t *transport) secureDialed(ctx context.Context, raw net.Conn, node uint64,
 	defer cancel()
 	conn, err := credentials.Client(ctx, raw, hostOf(cmp.Or(t.cfg.Members[node], address)))
 	if refusal, ok := errors.AsType[*mtls.Refusal](err); ok {
-		t.noteRefusal(node, refusal)
+		t.noteHandshake(node, refusal, nil)
 	}
 	if err != nil {
 		return nil, err
 	}
-	t.noteHandshake(node, conn)
-	conn.Refused = func(refusal *mtls.Refusal) { t.noteRefusal(node, refusal) }
+	if conn.Confirmed {
+		t.noteHandshake(node, nil, conn.Warning)
+	} else {
+		conn.Answered = func(refusal *mtls.Refusal) { t.noteHandshake(node, refusal, conn.Warning) }
+	}
 	return conn, nil
 }
 

@@ -8,17 +8,17 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/mtls"
 )
 
-// Only connections that this node has dialed raise a problem. Every member dials every other, so both sides of a mismatch report it, and
-// a stranger who connects to the port cannot cause one.
+// A handshake that fails is raised as a problem of the member that was dialed, see unreached. This file raises what is wrong with the
+// node's own credentials, and faults that a handshake gets by with. Only dialed connections count. Every member dials every other, so both
+// sides of a mismatch report it, and a stranger who connects to the port causes no problem.
 
 // reviewEvery is how often the PEM files are read and open connections are checked against them.
 const reviewEvery = time.Second
 
 // tlsFault is what was wrong in the last handshake with a member.
 type tlsFault struct {
-	mtls.Refusal
-	connects bool      // the handshake succeeds nevertheless
-	quiet    time.Time // since when handshakes with an earlier release have gone without an objection; zero: the last one had one
+	refusal *mtls.Refusal // nil: it has succeeded
+	warning error
 }
 
 // watchCredentials verifies open connections again when the credentials change. It runs until the transport closes.
@@ -50,44 +50,23 @@ func (t *transport) reviewCredentials() {
 		r.accepted = false
 	}
 	r.own = own
-	for node, fault := range r.faults {
-		contact := t.peers.view(node).contact
-		if contact == contactGone || contact == contactSilent || !fault.quiet.IsZero() && r.now().Sub(fault.quiet) > reviewEvery {
+	for node := range r.faults {
+		if contact := t.peers.view(node).contact; contact == contactGone || contact == contactSilent {
 			delete(r.faults, node)
 		}
 	}
 	t.reportTLSLocked()
 }
 
-func (t *transport) noteRefusal(node uint64, refusal *mtls.Refusal) {
-	t.trust.mu.Lock()
-	defer t.trust.mu.Unlock()
-	t.setFaultLocked(node, tlsFault{Refusal: *refusal})
-	t.reportTLSLocked()
-}
-
-func (t *transport) noteHandshake(node uint64, conn *mtls.Conn) {
+func (t *transport) noteHandshake(node uint64, refusal *mtls.Refusal, warning error) {
 	r := &t.trust
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.accepted = true // if an earlier release objects after all, that is a fault
-	switch fault := r.faults[node]; {
-	case conn.Warning != nil:
-		t.setFaultLocked(node, tlsFault{Refusal: mtls.Refusal{Text: conn.Warning.Error()}, connects: true})
-	case conn.Confirmed || !fault.Ours:
-		delete(r.faults, node)
-	case fault.quiet.IsZero():
-		fault.quiet = r.now()
-		t.setFaultLocked(node, fault)
+	if r.faults == nil {
+		r.faults = map[uint64]tlsFault{}
 	}
+	r.faults[node], r.accepted = tlsFault{refusal, warning}, r.accepted || refusal == nil
 	t.reportTLSLocked()
-}
-
-func (t *transport) setFaultLocked(node uint64, fault tlsFault) {
-	if t.trust.faults == nil {
-		t.trust.faults = map[uint64]tlsFault{}
-	}
-	t.trust.faults[node] = fault
 }
 
 // reportTLSLocked brings the problems of all members in line with t.trust.
@@ -96,15 +75,15 @@ func (t *transport) reportTLSLocked() {
 	defer func() { t.trust.raised = raised }()
 	for node := range t.cfg.Members {
 		var text string
-		if fault, ok := t.trust.faults[node]; node == t.cfg.NodeID {
+		if warning := t.trust.faults[node].warning; node == t.cfg.NodeID {
 			text = t.ownTLSProblemLocked()
-		} else if ok && !fault.Ours {
-			text = fmt.Sprintf("the credentials of node %d do not fit those of node %d: %s", node, t.cfg.NodeID, fault.Text)
+		} else if warning != nil {
+			text = fmt.Sprintf("the credentials of node %d do not fit those of node %d: %v", node, t.cfg.NodeID, warning)
 		}
 		if text != "" {
 			t.problems.raise(problemCertificate, node, text)
 			raised = append(raised, node)
-		} else if slices.Contains(t.trust.raised, node) { // a refused hello raises this kind too
+		} else if slices.Contains(t.trust.raised, node) { // complain raises this kind too
 			t.problems.clear(problemCertificate, node)
 		}
 	}
@@ -116,11 +95,11 @@ func (t *transport) ownTLSProblemLocked() string {
 	var refuser uint64
 	failing := 0
 	for node, fault := range r.faults {
-		if fault.Ours && (refuser == 0 || node < refuser) {
-			refuser = node
+		if fault.refusal == nil || node == 0 {
+			continue
 		}
-		if !fault.connects && node != 0 {
-			failing++
+		if failing++; fault.refusal.Ours && (refuser == 0 || node < refuser) {
+			refuser = node
 		}
 	}
 	switch {
@@ -129,7 +108,7 @@ func (t *transport) ownTLSProblemLocked() string {
 	case r.own.Unusable != nil:
 		return fmt.Sprintf("node %d cannot use its %v", self, r.own.Unusable)
 	case refuser != 0:
-		return fmt.Sprintf("node %d refuses the certificate of node %d: %s", refuser, self, r.faults[refuser].Text)
+		return fmt.Sprintf("node %d refuses the certificate of node %d: %s", refuser, self, r.faults[refuser].refusal.Text)
 	case r.own.Untrusted != nil && !r.accepted:
 		return fmt.Sprintf("node %d cannot verify its own CertFile: %v", self, r.own.Untrusted)
 	case failing >= others && others > 1:

@@ -18,6 +18,7 @@ type Options struct {
 	Secrets                   []string         // in the order of preference; each has passed CheckSecret
 	CAFile, CertFile, KeyFile string           // all or none
 	Host                      string           // the host that CertFile must be valid for
+	FormerHost                string           // if not empty, serves as well: the others may still know the node by it
 	Now                       func() time.Time // default time.Now
 }
 
@@ -139,8 +140,11 @@ func (c *Credentials) readRootsLocked() error {
 }
 
 func (c *Credentials) check(pair *keyPair, skew time.Duration) error {
-	leaf := pair.chain[0]
-	if err := cmp.Or(checkHost(leaf, c.opts.Host), checkDates(leaf, c.opts.Now(), skew), checkUsages(leaf)); err != nil {
+	leaf, host := pair.chain[0], c.opts.Host
+	if c.opts.FormerHost != "" && validFor(leaf, c.opts.FormerHost) {
+		host = c.opts.FormerHost
+	}
+	if err := cmp.Or(checkHost(leaf, host), checkDates(leaf, c.opts.Now(), skew), checkUsages(leaf)); err != nil {
 		return &FileError{"CertFile", err}
 	}
 	return nil

@@ -29,7 +29,12 @@ type Refusal struct {
 	Text string // the cause and the remedy
 }
 
-func (r *Refusal) Error() string { return r.Text }
+func (r *Refusal) Error() string {
+	if r.Ours {
+		return "it refuses the certificate of this node: " + r.Text
+	}
+	return r.Text
+}
 
 // ErrNoTLS says that the other side never began a handshake, as with a port scan or a TCP probe.
 var ErrNoTLS = errors.New("no TLS handshake")
@@ -39,10 +44,10 @@ type Conn struct {
 	*tls.Conn
 	// Warning, of a dialed connection, is a fault in the credentials that this connection gets by with.
 	Warning error
-	// Confirmed, of a dialed connection, says that the peer has accepted this node. An earlier release does not tell.
+	// Confirmed, of a dialed connection, says that the peer has accepted this node. An earlier release does not tell in the handshake.
 	Confirmed bool
-	// Refused may be set before the first Read. It is called if an earlier release then refuses the certificate of this node.
-	Refused func(*Refusal)
+	// Answered may be set before the first Read. It is called once, when a Read shows that the peer has accepted this node (nil) or not.
+	Answered func(*Refusal)
 
 	chain []*x509.Certificate // of the peer; nil: it has proved a secret
 	usage x509.ExtKeyUsage
@@ -56,8 +61,12 @@ type Conn struct {
 // Read implements net.Conn.
 func (c *Conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if err != nil && c.Refused != nil && strings.Contains(alert(err), "certificate") {
-		c.Refused(&Refusal{Ours: true, Text: alert(err) + "; check its CAFile, and the certificate of this node"})
+	if answered := c.Answered; answered != nil {
+		if c.Answered = nil; n > 0 {
+			answered(nil)
+		} else if strings.Contains(alert(err), "certificate") {
+			answered(&Refusal{Ours: true, Text: alert(err) + "; check its CAFile, and the certificate of this node"})
+		}
 	}
 	return n, err
 }

@@ -238,6 +238,10 @@ func TestOwnCertificate(t *testing.T) {
 		says(t, "Check", newNode(t, ca.issue(change), ca).Check(), want)
 	}
 
+	moved := newNode(t, ca.issue(nil), ca)
+	moved.opts.Host, moved.opts.FormerHost = "10.0.0.9", "node"
+	says(t, "a node that has moved", moved.Check(), "")
+
 	// Each node may have a CA of its own, and only the other's in its CAFile.
 	other := newCA()
 	a, b := newNode(t, ca.issue(nil), other), newNode(t, other.issue(nil), ca)
@@ -316,8 +320,12 @@ func TestEarlierRelease(t *testing.T) {
 		dialed, accepted := pipe(t)
 		go talk(tls.Server(accepted, old)) // ends with the connection
 		conn := must(n.Client(t.Context(), dialed, "node"))
-		var refused error
-		conn.Refused = func(r *Refusal) { refused = r }
+		refused := errors.New("no answer")
+		conn.Answered = func(r *Refusal) {
+			if refused = nil; r != nil {
+				refused = r
+			}
+		}
 		got, _ := io.ReadAll(conn)
 		if says(t, "as the client", refused, want); conn.Confirmed || (string(got) == "raft") != (want == "") {
 			t.Errorf("as the client: %q, confirmed: %v", got, conn.Confirmed)

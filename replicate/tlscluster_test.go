@@ -1,0 +1,333 @@
+package replicate
+
+import (
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/enginetest"
+)
+
+// Goal: the procedures of docs/cluster-tls.md work, and credentials that cannot work are reported on both sides. Method: three nodes in
+// this process. Package mtls tests each pair of credentials.
+
+const otherSecret = "another+secret+for+tests+only+AAAAAAAAAAAAA="
+
+func (c *cluster) shareSecret() {
+	for i := range c.cfgs {
+		c.cfgs[i].InsecureLoopback, c.cfgs[i].Secret = false, testSecret
+	}
+}
+
+// agree waits until all machines have the same state.
+func agree(t *testing.T, ms []*enginetest.Machine) {
+	t.Helper()
+	until(t, "all nodes agree", func() bool { return ms[0].Hash() == ms[1].Hash() && ms[1].Hash() == ms[2].Hash() })
+}
+
+// certificateProblem returns the text of the problem that n has raised about a member.
+func certificateProblem(n *transport, about uint64) string {
+	for _, p := range n.problems.all() {
+		if p.kind == problemCertificate && p.node == about {
+			return p.text
+		}
+	}
+	return ""
+}
+
+func reports(t *testing.T, n *transport, about uint64, want string) {
+	t.Helper()
+	until(t, "a problem says "+want, func() bool {
+		text := certificateProblem(n, about)
+		return strings.Contains(text, want) && (text == "") == (want == "")
+	})
+}
+
+// dialOnce makes from dial to, as its pings do.
+func dialOnce(t *testing.T, from *transport, to Config) error {
+	raw, err := net.Dial("tcp", to.RaftAddress)
+	newCallers(t).ok(err)
+	defer raw.Close()
+	_, err = from.secureDialed(t.Context(), raw, to.NodeID, to.RaftAddress)
+	return err
+}
+
+// Each step is a rolling restart, and after each restart all three nodes apply new commands.
+func TestRollingCredentials(t *testing.T) {
+	t.Parallel()
+	c, l := newCluster(t, 20*time.Millisecond), newCallers(t)
+	c.secure(t)
+	files := slices.Clone(c.cfgs)
+	l.ok(c.start())
+	logs, ms := c.openAll()
+	stream := newStream(t)
+	for _, step := range []func(cfg *Config, pem Config){
+		func(cfg *Config, _ Config) { cfg.Secret = testSecret + strings.Repeat("\n", int(cfg.NodeID-1)) },
+		func(cfg *Config, _ Config) { cfg.CAFile, cfg.CertFile, cfg.KeyFile = "", "", "" },
+		func(cfg *Config, _ Config) { cfg.Secret, cfg.PreviousSecret = otherSecret, testSecret },
+		func(cfg *Config, pem Config) { *cfg = pem; cfg.Secret = otherSecret },
+		func(cfg *Config, pem Config) { *cfg = pem },
+	} {
+		for i := range c.cfgs {
+			l.ok(c.nodes[i].Close())
+			c.nodes[i], ms[i] = nil, enginetest.NewMachine()
+			step(&c.cfgs[i], files[i])
+			l.ok(c.start())
+			var err error
+			logs[i], err = c.nodes[i].Open(l.ctx, 1, ms[i])
+			l.ok(err)
+			for j, other := range c.nodes {
+				if j != i {
+					l.ok(dialOnce(t, other.transport, c.cfgs[i]))
+					l.ok(dialOnce(t, c.nodes[i].transport, c.cfgs[j]))
+					l.equal("", certificateProblem(other.transport, c.cfgs[i].NodeID))
+				}
+			}
+			publish(t, stream, 3, logs)
+			agree(t, ms)
+		}
+	}
+}
+
+func TestWrongSecret(t *testing.T) {
+	t.Parallel()
+	c, l := newCluster(t, 30*time.Millisecond), newCallers(t)
+	c.shareSecret()
+	c.cfgs[2].Secret = otherSecret
+	l.ok(c.start())
+	for _, probe := range []string{"", "GET / HTTP/1.1\r\n\r\n"} {
+		conn, err := net.Dial("tcp", c.cfgs[0].RaftAddress)
+		l.ok(err)
+		_, _ = io.WriteString(conn, probe)
+		l.ok(conn.(*net.TCPConn).CloseWrite())
+		_, _ = io.Copy(io.Discard, conn) // until the node hangs up
+		_ = conn.Close()
+	}
+	logs, ms := c.openAll()
+	publish(t, newStream(t), 10, logs[:2])
+	reports(t, c.nodes[2].transport, 3, "fit those of no other member")
+	for _, n := range c.nodes[:2] {
+		reports(t, n.transport, 3, "another secret")
+		l.equal("", certificateProblem(n.transport, 0), certificateProblem(n.transport, 1), certificateProblem(n.transport, 2))
+	}
+	l.equal("0", ms[2].Count())
+
+	hasten(c.nodes[2])
+	l.ok(c.nodes[2].Close())
+	c.nodes[2], c.cfgs[2].Secret, ms[2] = nil, testSecret, enginetest.NewMachine()
+	l.ok(c.start())
+	_, err := c.nodes[2].Open(l.ctx, 1, ms[2])
+	l.ok(err)
+	agree(t, ms)
+	for _, n := range c.nodes {
+		reports(t, n.transport, 3, "")
+	}
+}
+
+// In the middle of a move the PEM files hide a wrong secret, which would split the cluster in the next step.
+func TestWrongSecretBehindFiles(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 30*time.Millisecond)
+	c.secure(t)
+	c.shareSecret()
+	c.cfgs[2].Secret = otherSecret
+	newCallers(t).ok(c.start())
+	reports(t, c.nodes[0].transport, 3, "only PreviousSecret or PEM files connect them")
+	reports(t, c.nodes[2].transport, 1, "only PreviousSecret or PEM files connect them")
+}
+
+// Nodes 1 and 2 have the transport of an earlier release, which knows only PEM files.
+func TestSecretBesideEarlierRelease(t *testing.T) {
+	t.Parallel()
+	c, l := newCluster(t, 30*time.Millisecond), newCallers(t)
+	c.secure(t)
+	c.earlier, c.cfgs[2].Secret = []uint64{1, 2}, testSecret
+	l.ok(c.start())
+	logs, ms := c.openAll()
+	publish(t, newStream(t), 10, logs)
+	agree(t, ms)
+
+	_, cert, key := newCA(t).issue(t)
+	l.ok(errors.Join(os.Rename(key, c.cfgs[2].KeyFile), os.Rename(cert, c.cfgs[2].CertFile)))
+	reports(t, c.nodes[2].transport, 3, "refuses the certificate of node 3")
+}
+
+// The CA is replaced while the nodes run, but node 3 keeps its old certificate for too long.
+func TestNewCA(t *testing.T) {
+	t.Parallel()
+	c, l := newCluster(t, 30*time.Millisecond), newCallers(t)
+	c.secure(t)
+	l.ok(c.start())
+	logs, ms := c.openAll()
+	stream, next := newStream(t), newCA(t)
+	publish(t, stream, 10, logs)
+	agree(t, ms)
+	renew := func(cfg Config) {
+		_, cert, key := next.issue(t)
+		l.ok(os.Rename(cert, cfg.CertFile))
+		l.ok(os.Rename(key, cfg.KeyFile))
+	}
+	for _, cfg := range c.cfgs {
+		old, err := os.ReadFile(cfg.CAFile)
+		l.ok(err)
+		l.ok(os.WriteFile(cfg.CAFile, append(old, next.pem...), 0o600))
+	}
+	for _, cfg := range c.cfgs[:2] {
+		renew(cfg)
+	}
+	for i, cfg := range c.cfgs[:2] {
+		l.ok(os.WriteFile(cfg.CAFile, next.pem, 0o600))
+		c.nodes[i].transport.reviewCredentials()
+	}
+	reports(t, c.nodes[2].transport, 3, "refuses the certificate of node 3")
+	until(t, "a peer reports it", func() bool {
+		return strings.Contains(certificateProblem(c.nodes[0].transport, 3)+certificateProblem(c.nodes[1].transport, 3), "add that CA")
+	})
+	before := ms[2].Count()
+	publish(t, stream, 10, logs[:2])
+	l.equal("true", ms[2].Count() == before)
+
+	renew(c.cfgs[2])
+	agree(t, ms)
+	for _, n := range c.nodes {
+		reports(t, n.transport, 3, "")
+	}
+}
+
+func TestCertificateExpires(t *testing.T) {
+	c, l := newCluster(t, 0), newCallers(t)
+	c.secure(t)
+	cfg, err := c.cfgs[0].complete()
+	l.ok(err)
+	var days atomic.Int64
+	n := &transport{cfg: cfg, trust: trust{clock: func() time.Time { return time.Now().AddDate(0, 0, int(days.Load())) }}}
+	n.problems.log = cfg.Logger
+	for _, step := range []struct {
+		days int64
+		want string
+	}{{300, ""}, {350, "expires at"}, {370, "expired at"}, {0, ""}} {
+		days.Store(step.days)
+		n.reviewCredentials()
+		reports(t, n, 1, step.want)
+	}
+}
+
+func TestStartChecksCertificate(t *testing.T) {
+	c, l := newCluster(t, 30*time.Millisecond), newCallers(t)
+	c.secure(t)
+	cfg := c.cfgs[0]
+	cfg.RaftAddress = strings.Replace(cfg.RaftAddress, "127.0.0.1", "localhost", 1)
+	cfg.Members = map[uint64]string{1: cfg.RaftAddress, 2: c.cfgs[1].RaftAddress}
+	_, err := Start(cfg)
+	l.is(err, bourse.ErrInvalid)
+	l.equal("true false", strings.Contains(err.Error(), "subjectAltName=DNS:localhost"), exists(cfg.Dir))
+
+	delete(cfg.Members, 2) // a single node has always started with any certificate
+	n, err := Start(cfg)
+	l.ok(err)
+	l.ok(n.Close())
+
+	c.cfgs[1].CAFile, _, _ = newCA(t).issue(t) // the others' CAFile may have its CA, so this is only reported
+	n, err = Start(c.cfgs[1])
+	l.ok(err)
+	defer n.Close()
+	reports(t, n.transport, 2, "cannot verify its own CertFile")
+}
+
+// A member's certificate may move it anywhere, and no other certificate of the CA may.
+func TestSpeaksFor(t *testing.T) {
+	c, l := newCluster(t, 0), newCallers(t)
+	accepted := func() *peer {
+		from, to := &transport{cfg: c.cfgs[0]}, &transport{cfg: c.cfgs[1], over: t.Context()}
+		from.problems.log = slog.New(slog.DiscardHandler)
+		to.cfg.Members = map[uint64]string{1: "127.0.0.1:1", 2: "127.0.0.1:2", 3: "node3.test:1"}
+		port, err := net.Listen("tcp", "127.0.0.1:0")
+		l.ok(err)
+		defer port.Close()
+		raw, err := net.Dial("tcp", port.Addr().String())
+		l.ok(err)
+		defer raw.Close()
+		dialed := make(chan error, 1)
+		go func() { // ends with the handshake; waited for below
+			var err error
+			if from.cfg.secure() {
+				_, err = from.secureDialed(t.Context(), raw, 2, "moved.test:1")
+			}
+			dialed <- err
+		}()
+		conn, err := port.Accept()
+		l.ok(err)
+		defer conn.Close()
+		p, err := to.identify(conn)
+		l.ok(errors.Join(err, <-dialed))
+		return p
+	}
+	allowed := func(p *peer) []bool {
+		return []bool{p.speaksFor(1, "127.0.0.9:9") == nil, p.speaksFor(1, "[2001:db8::1]:9") == nil, p.speaksFor(3, "127.0.0.1:3") == nil}
+	}
+	l.equal("[true false true]", allowed(accepted()))
+	c.secure(t)
+	l.equal("[true true false]", allowed(accepted()))
+	c.shareSecret()
+	l.equal("[true true true]", allowed(accepted()))
+}
+
+// recipe runs the shell commands of docs/cluster-tls.md that contain a word, and returns their directory.
+func recipe(t *testing.T, word string, edit *strings.Replacer) string {
+	if _, err := exec.LookPath("openssl"); err != nil || runtime.GOOS == "windows" {
+		t.Skip("needs sh and openssl")
+	}
+	page, err := os.ReadFile("../docs/cluster-tls.md")
+	newCallers(t).ok(err)
+	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
+		if strings.Contains(block[1], word) {
+			sh := exec.Command("sh", "-euc", edit.Replace(block[1]))
+			sh.Dir = t.TempDir()
+			if out, err := sh.CombinedOutput(); err != nil {
+				t.Fatalf("%v\n%s", err, out)
+			}
+			return sh.Dir
+		}
+	}
+	t.Fatalf("the page has no commands with %q", word)
+	return ""
+}
+
+func TestRecipes(t *testing.T) {
+	t.Parallel()
+	c, l := newCluster(t, 30*time.Millisecond), newCallers(t)
+	dir := recipe(t, "ca.pem", strings.NewReplacer("a.example b.example", "localhost 127.0.0.1 ::1"))
+	members := c.cfgs[0].Members
+	members[1] = strings.Replace(members[1], "127.0.0.1", "localhost", 1)
+	for i := range c.cfgs {
+		cfg := &c.cfgs[i]
+		cfg.InsecureLoopback, cfg.RaftAddress = false, members[cfg.NodeID]
+		own := filepath.Join(dir, hostOf(cfg.RaftAddress))
+		cfg.CAFile, cfg.CertFile, cfg.KeyFile = filepath.Join(dir, "ca.pem"), own+".pem", own+".key"
+	}
+	l.ok(c.start())
+	logs, ms := c.openAll()
+	publish(t, newStream(t), 10, logs)
+	agree(t, ms)
+	for i, n := range c.nodes {
+		l.equal("", certificateProblem(n.transport, c.cfgs[i].NodeID))
+	}
+
+	secret, err := os.ReadFile(filepath.Join(recipe(t, "rand -base64", strings.NewReplacer()), "bourse.secret"))
+	l.ok(err)
+	cfg := good(t)
+	cfg.InsecureLoopback, cfg.Secret = false, string(secret)
+	l.ok(cfg.checkTLS())
+}
