@@ -47,7 +47,8 @@ type Options struct {
 	// Free space is checked once for each file of the log, of 16 MiB, and at each refusal, so publishes work again as
 	// soon as there is space. Default 64 MiB, which is the most that acks alone write between two checkpoints of a
 	// small state. Negative: none; publishes are refused when the disk is full, and then draining the broker may need
-	// space from elsewhere. No effect in memory, with an Engine, and on systems that do not report free space.
+	// space from elsewhere. No effect in memory, with an Engine (see replicate.Config.MinFreeDisk), and on systems that
+	// do not report free space.
 	MinFreeDisk int64
 
 	// Compression says which bodies are stored compressed. No effect in memory.

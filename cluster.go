@@ -108,6 +108,9 @@ func (m *membership) enter(ctx context.Context) error {
 		case <-m.over.Done():
 			return ErrClosed
 		case <-ctx.Done():
+			if full := m.degraded(); full != nil {
+				return errorf("%w: %w: %w", ErrNoQuorum, full, ctx.Err())
+			}
 			return errorf("%w: %w", ErrNoQuorum, ctx.Err())
 		}
 	}

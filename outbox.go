@@ -17,8 +17,12 @@ var errPaid = errors.New("the message is not owed any more")
 // transfer stores a message that s owes in a queue of another shard. Where all nodes of a cluster propose, the queue takes it once, however
 // often and by whomever it is sent. Elsewhere a repeat makes another copy. The answer is that of an enqueue.
 func (s *shard) transfer(ctx context.Context, d machine.Debt, to *shard, queue queueID, message func([]byte) []byte) (Answer, error) {
+	how := durably
+	if d.IsDead() { // else rejected messages would keep a drained disk full
+		how = moving
+	}
 	if !s.b.members.shared.Load() || s.inMemory { // a transient part may be left from before an upgrade
-		return to.call(ctx, durably, func(dst []byte, at instant) []byte {
+		return to.call(ctx, how, func(dst []byte, at instant) []byte {
 			return message(machine.AppendTargets(machine.AppendHeader(dst, machine.CmdEnqueue, at), []queueID{queue}))
 		})
 	}
@@ -28,7 +32,7 @@ func (s *shard) transfer(ctx context.Context, d machine.Debt, to *shard, queue q
 			return Answer{}, errPaid
 		}
 		if seen != 0 {
-			a, err := to.call(ctx, durably, func(dst []byte, at instant) []byte {
+			a, err := to.call(ctx, how, func(dst []byte, at instant) []byte {
 				return message(machine.AppendTransfer(dst, at, machine.Receipt{Source: s.number, Debt: d, Queue: queue, Seen: seen}))
 			})
 			if err != nil || a.Code != machine.AnswerStale {

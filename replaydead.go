@@ -336,7 +336,7 @@ func (r *replay) copyTo(ctx context.Context, m *Browsed, target machine.QueueDef
 		return r.outcome(ctx, m, target, a)
 	}
 	c := machine.Change{Queue: m.Locator.id, Position: m.Locator.at(), What: machine.ChangeReplayed}
-	if a, err = source.call(ctx, durably, func(dst []byte, at instant) []byte { return c.AppendTo(dst, at) }); err != nil {
+	if a, err = source.call(ctx, freeing, func(dst []byte, at instant) []byte { return c.AppendTo(dst, at) }); err != nil {
 		return halfDone(err)
 	}
 	if a.Code == machine.AnswerAbsent && r.b.members.shared.Load() { // another Replay has made the same copy, and counts it

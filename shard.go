@@ -636,10 +636,12 @@ const (
 	durably                   // synced before it is applied
 	freeing                   // as durably, and also accepted on a full disk because it frees space
 	passing                   // as lazily, and also accepted on a full disk
+	moving                    // as durably, and also accepted below MinFreeDisk because the original is removed next
 )
 
 func (p *posting) AppendTo(dst []byte) []byte { return p.encode(dst, p.b.now()) }
-func (p *posting) Durable() bool              { return p.how == durably || p.how == freeing }
+func (p *posting) Durable() bool              { return p.how == durably || p.how == freeing || p.how == moving }
+func (p *posting) Moves() bool                { return p.how == moving }                      // for storage.Mover
 func (p *posting) Frees() bool                { return p.how == freeing || p.how == passing } // for storage.Freer
 func (p *posting) Done(Answer, error)         {}
 

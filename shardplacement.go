@@ -400,7 +400,7 @@ func (s *shard) place(ctx context.Context, plan machine.Plan) bool {
 			continue
 		case answered == nil:
 			answered = make(chan struct{})
-			if s.propose(&calling{posting: posting{b: s.b, how: durably, encode: step.AppendTo}, ctx: ctx, done: answered}) != nil {
+			if s.propose(&calling{posting: posting{b: s.b, how: freeing, encode: step.AppendTo}, ctx: ctx, done: answered}) != nil {
 				return false
 			}
 		}

@@ -265,7 +265,7 @@ func (d *Delivery) SetResult(result []byte) error {
 // spareDisk drops the result if the disk is full. Results can be larger than the messages that their acks free.
 func (l *settlement) spareDisk() {
 	s := l.sub.shard
-	if log, ok := s.log.(*localShard); !ok || !log.e.store.Scarce() {
+	if !s.scarce() {
 		return
 	}
 	l.result.Store(nil)

@@ -56,6 +56,11 @@ type Config struct {
 	// CacheBytes is the size of the cache of recent log entries. Default 32 MiB; negative: as little as possible. Read-ahead takes up
 	// to 20 MiB more.
 	CacheBytes int
+	// MinFreeDisk is how many bytes of the disk stay free, in addition to the space for the next snapshots. With less, publishes and
+	// declarations on this node get ErrDiskFull; on all nodes, if the members that are up and have space are no majority. Deliveries, acks
+	// and deletions go on, and publishing resumes by itself. A node with a smaller disk than the others keeps storing their messages beyond
+	// this limit. Default 64 MiB. A lower value than 16 MiB counts as 16 MiB, since a full cluster could not be drained without.
+	MinFreeDisk int64
 
 	// Groups is the number of Raft groups that the queues are spread over: 1 to MaxGroups, default 32. A new queue gets a group of its
 	// own while there are fewer, and otherwise joins the least loaded one. The value of the node that declares the queue counts.

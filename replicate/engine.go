@@ -141,6 +141,7 @@ func startWith(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.
 	}
 	n := &Node{cfg: cfg, stop: make(chan struct{}), logs: map[uint64]*shardLog{}, lease: max(leastLease, 20*cfg.election())}
 	n.sleep.open()
+	log = n.prepareSpace(cfg.MinFreeDisk, log)
 	n.idleAfter, n.transport = idleAfter, &transport{cfg: cfg, node: n}
 	if err := n.start(host(cfg), log); err != nil {
 		if n.store != nil {

@@ -16,7 +16,7 @@ import (
 )
 
 // libraryFiles is the file system in which the Raft library keeps its lock, its identity and snapshots.
-var libraryFiles vfs.FS = ownedFS{vfs.Default}
+var libraryFiles vfs.FS = ballastFS{ownedFS{vfs.Default}}
 
 // ownedFS creates files as ownership.go describes.
 type ownedFS struct{ vfs.FS }

@@ -7,7 +7,7 @@ import (
 )
 
 // libraryFiles is the file system of the Raft library. On Windows its files inherit the access list of their directory.
-var libraryFiles = vfs.Default
+var libraryFiles vfs.FS = ballastFS{vfs.Default}
 
 func lockLibrary(name string) (io.Closer, error) { return vfs.Default.Lock(name) }
 

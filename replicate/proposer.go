@@ -125,7 +125,7 @@ func newShardLog(n *Node, shard uint64, m bourse.Machine) *shardLog {
 	l.replica = newReplica(shard, m, l)
 	l.replica.damaged = n.damaged
 	if n.store != nil {
-		l.replica.bodies = &logBodies{store: n.store, id: raftio.GetNodeInfo(shard, n.replicaID(shard)), cache: &n.cache}
+		l.replica.bodies = &logBodies{store: n.store, id: raftio.GetNodeInfo(shard, n.replicaID(shard)), cache: &n.cache, node: n}
 	}
 	return l
 }
@@ -142,7 +142,7 @@ func (l *shardLog) poke() {
 func (l *shardLog) Propose(p bourse.Proposal) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if err := l.admitLocked(p); err != nil {
+	if err := l.admitStorableLocked(p); err != nil {
 		return fmt.Errorf("replicate: propose to shard %d: %w", l.shard, err)
 	}
 	b := l.lastLocked()
@@ -164,6 +164,7 @@ func (l *shardLog) Propose(p bourse.Proposal) error {
 	default:
 		l.unsent += len(b.payload) - before
 	}
+	l.node.space.spent.Add(int64(lengthBytes + n))
 	l.poke()
 	return nil
 }

@@ -39,6 +39,9 @@ const (
 // DeadDebt is a dying message.
 func DeadDebt(queue QueueID, seq uint64) Debt { return Debt{owesDead, uint64(queue), seq, 0} }
 
+// IsDead reports whether d is a DeadDebt.
+func (d Debt) IsDead() bool { return d.kind == owesDead }
+
 // ReplayDebt is a message that is replayed. It is owed as long as its queue holds it, and it is not edited.
 func ReplayDebt(queue QueueID, number uint64, ref engine.Ref) Debt {
 	return Debt{owesReplay, uint64(queue), number, ref}
