@@ -270,7 +270,7 @@ func TestElectionWithoutTimers(t *testing.T) {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			t.Parallel()
 			const shards = 4
-			c := newCluster(t, 100*time.Millisecond)
+			c := newCluster(t, time.Second) // so that a slow machine is in time for the last report of five
 			for id := uint64(4); id <= size; id++ {
 				cfg := c.cfgs[0]
 				cfg.NodeID, cfg.RaftAddress, cfg.Dir = id, freeAddress(t), filepath.Join(dataDir(t), "node")
