@@ -1,55 +1,109 @@
 package replicate
 
 import (
+	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"strconv"
-
-	"github.com/lni/dragonboat/v4/config"
+	"strings"
 )
 
-// checkAddresses validates the addresses of the members.
+// checkAddresses validates the addresses of the members, and Listen.
 func (c Config) checkAddresses() error {
 	taken := map[string]uint64{}
 	for id, addr := range c.Members {
 		if id == 0 {
 			return invalid("Members", "has a member 0")
 		}
-		if other, ok := taken[addr]; ok {
-			return invalid("Members", "%d and %d have the same address %q", min(id, other), max(id, other), addr)
-		}
-		taken[addr] = id
 		if err := checkAddress(addr); err != nil {
 			return invalid("Members", "address %q of member %d: %v", addr, id, err)
 		}
+		if other, ok := taken[canonicalAddress(addr)]; ok {
+			return invalid("Members", "%d and %d have the same address %q", min(id, other), max(id, other), addr)
+		}
+		taken[canonicalAddress(addr)] = id
+	}
+	if c.Listen == "" {
+		return nil
+	}
+	host, err := splitAddress(c.Listen)
+	if err == nil && host != "" {
+		err = checkHost(host)
+	}
+	if err != nil {
+		return invalid("Listen", "%q: %v", c.Listen, err)
+	}
+	if c.InsecureLoopback && !loopback(host) {
+		return invalid("Listen", "%q is not a loopback address, and InsecureLoopback is set; use 127.0.0.1, or set Secret", c.Listen)
 	}
 	return nil
 }
 
+// checkAddress validates an address that nodes dial.
 func checkAddress(addr string) error {
-	host, port, err := net.SplitHostPort(addr)
+	host, err := splitAddress(addr)
 	if err != nil {
 		return err
 	}
-	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
-		return fmt.Errorf("port %q is not between 1 and 65535", port)
-	}
 	if host == "" {
-		return fmt.Errorf("no host")
+		return errors.New("no host; to listen on all interfaces, set Config.Listen")
 	}
-	if !config.IsValidAddress(addr) {
-		return fmt.Errorf("want a host name or an IPv4 address, with a port")
+	return checkHost(host)
+}
+
+// splitAddress returns the host of an address with a valid port.
+func splitAddress(addr string) (host string, _ error) {
+	if strings.Contains(addr, "://") {
+		return "", errors.New("want host:port, not a URL")
+	}
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil && strings.Count(addr, ":") > 1 {
+		return "", errors.New("want host:port, with an IPv6 address in brackets as in [2001:db8::1]:7000")
+	}
+	if err != nil {
+		return "", err
+	}
+	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
+		return "", fmt.Errorf("port %q is not between 1 and 65535", port)
+	}
+	return host, nil
+}
+
+// checkHost accepts IP addresses and DNS names. Underscores are not in the standard for host names, but Docker Compose makes such names.
+func checkHost(host string) error {
+	if len(host) > 254 {
+		return errors.New("the host is longer than 254 bytes")
+	}
+	if isIP(host) {
+		return nil
+	}
+	const allowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"
+	for label := range strings.SplitSeq(strings.TrimSuffix(host, "."), ".") {
+		if label == "" || len(label) > 63 || strings.Trim(label, allowed) != "" || strings.Trim(label, "-") != label {
+			return fmt.Errorf("%q is neither an IP address nor a DNS name of letters, digits, hyphens and underscores", host)
+		}
+	}
+	if strings.Count(host, ".") == 3 && strings.Trim(host, "0123456789.") == "" { // the node would wait for it to appear in DNS
+		return fmt.Errorf("%q is not a valid IPv4 address", host)
 	}
 	return nil
 }
 
-func loopback(host string) bool {
-	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
+func isIP(host string) bool {
+	_, err := netip.ParseAddr(host)
+	return err == nil
 }
 
-// nameMembers tells the Raft library by which addresses it knows the members.
-func (n *Node) nameMembers(*config.NodeHostConfig) error { return nil }
+// canonicalAddress returns the same text for all spellings of a valid address.
+func canonicalAddress(addr string) string {
+	if ip, err := netip.ParseAddrPort(addr); err == nil {
+		return netip.AddrPortFrom(ip.Addr().Unmap(), ip.Port()).String()
+	}
+	return strings.ToLower(addr)
+}
 
-// libraryAddresses returns the address by which the Raft library knows each member. It never changes for a directory.
-func (n *Node) libraryAddresses() map[uint64]string { return n.cfg.Members }
+func loopback(host string) bool {
+	ip, err := netip.ParseAddr(host)
+	return strings.EqualFold(strings.TrimSuffix(host, "."), "localhost") || err == nil && ip.IsLoopback()
+}

@@ -161,9 +161,9 @@ func TestDirectory(t *testing.T) {
 	_ = busy.Close()
 	moved := cfg
 	moved.RaftAddress = c.cfgs[1].RaftAddress
-	moved.Members = map[uint64]string{1: moved.RaftAddress, 2: cfg.RaftAddress}
+	moved.NodeID = 2
 	if _, err := Start(moved); !errors.Is(err, bourse.ErrForeignDir) {
-		t.Errorf("start under another address: %v", err)
+		t.Errorf("start as another node: %v", err)
 	}
 	for _, nobodys := range []string{"lost+found", ".Trash-1000"} { // as on a volume of its own
 		if err := os.Mkdir(filepath.Join(cfg.Dir, nobodys), 0o700); err != nil {

@@ -2,13 +2,17 @@ package replicate
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"net"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/boursemq/bourse/replicate/internal/mtls"
 )
 
 const (
@@ -46,7 +50,7 @@ func (e unfitError) Error() string { return e.Text }
 
 // dialTCP resolves the name anew for each attempt. Attempts overlap, since one that began during a partition, or with an address that is
 // out of date, may hang for long after a new one would succeed.
-func dialTCP(ctx context.Context, address string) (net.Conn, error) {
+func (t *transport) dialTCP(ctx context.Context, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialLimit)
 	defer cancel()
 	type result struct {
@@ -57,9 +61,7 @@ func dialTCP(ctx context.Context, address string) (net.Conn, error) {
 	defer again.Stop()
 	for running := 1; ; running++ {
 		go func() { // ends with ctx; waited for below
-			// A Resolver of its own, because one Resolver merges concurrent lookups of a name.
-			resolver := &net.Resolver{PreferGo: net.DefaultResolver.PreferGo, Dial: net.DefaultResolver.Dial}
-			conn, err := (&net.Dialer{KeepAlive: keepAlive, Resolver: resolver}).DialContext(ctx, "tcp", address)
+			conn, err := t.dialOnce(ctx, address)
 			results <- result{conn, err}
 		}()
 		select {
@@ -73,6 +75,15 @@ func dialTCP(ctx context.Context, address string) (net.Conn, error) {
 			return first.conn, first.err
 		}
 	}
+}
+
+func (t *transport) dialOnce(ctx context.Context, address string) (net.Conn, error) {
+	if t.dialPort != nil {
+		return t.dialPort(ctx, address)
+	}
+	// A Resolver of its own, because one Resolver merges concurrent lookups of a name.
+	resolver := &net.Resolver{PreferGo: net.DefaultResolver.PreferGo, Dial: net.DefaultResolver.Dial}
+	return (&net.Dialer{KeepAlive: keepAlive, Resolver: resolver}).DialContext(ctx, "tcp", address)
 }
 
 // portClosed reports whether a machine has said that nothing listens on a port.
@@ -91,7 +102,7 @@ func hungUp(err error) bool {
 
 // bareLine opens a connection on which nothing was said yet. It ends with the tie.
 func (t *transport) bareLine(node uint64, address string, tie *tie) (*line, error) {
-	raw, err := dialTCP(tie.ctx, address)
+	raw, err := t.dialTCP(tie.ctx, address)
 	if err != nil {
 		return nil, err
 	}
@@ -110,15 +121,23 @@ func (t *transport) bareLine(node uint64, address string, tie *tie) (*line, erro
 	if err == nil {
 		return l, nil
 	}
-	if l.drop(); hungUp(err) || errors.Is(err, errSilent) || errors.Is(err, context.DeadlineExceeded) || tie.ctx.Err() != nil {
-		return nil, err
-	}
-	return nil, t.failedTLS(node, address, err)
+	l.drop()
+	return nil, t.tlsError(node, address, err)
 }
 
-func (t *transport) failedTLS(node uint64, address string, err error) error {
-	return unfitError{&refusal{Kind: problemCertificate, Text: fmt.Sprintf("TLS from node %d to node %d at %q fails: %v. "+
-		"Check the certificates, the CA or the secret of both nodes", t.cfg.NodeID, node, address, err)}}
+// tlsError returns an unfitError if TLS has failed for another cause than the network, and else err.
+func (t *transport) tlsError(node uint64, address string, err error) error {
+	why := &refusal{Kind: problemCertificate, Text: fmt.Sprintf("TLS from node %d to node %d at %q fails: %v",
+		t.cfg.NodeID, node, address, err)}
+	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
+		why.Text += ". Correct the address in Config.Members, or set InsecureLoopback on all nodes or on none"
+		return unfitError{why}
+	}
+	if _, ok := errors.AsType[*mtls.Refusal](err); ok || isAlert(err) {
+		why.raised = ok || strings.Contains(err.Error(), "certificate") // by secureDialed
+		return unfitError{why}
+	}
+	return err
 }
 
 // greetedLine opens a connection to a member and exchanges hellos. A refusal by judge, on either side, is no error: see line.refusal.
@@ -144,13 +163,13 @@ func (t *transport) greetedLine(r *remote, address string, tie *tie) (*line, err
 		return l, nil
 	case errors.Is(err, errFarewell): // only an earlier release says so; a node that stops just closes the connection
 		l.drop()
-		why := t.meetEarlier(r, tie, true)
+		why := t.meetEarlier(r, tie, address)
 		if l, err = t.bareLine(r.node, address, tie); err == nil {
 			l.refusal = why
 		}
 		return l, err
-	case isAlert(err): // in TLS 1.3 a client learns only now that its certificate was refused
-		err = t.failedTLS(r.node, address, err)
+	case isAlert(err): // an earlier release says only now that it refuses the certificate
+		err = t.tlsError(r.node, address, err)
 	case errors.Is(err, errBadFrame):
 		err = unfitError{&refusal{Kind: problemOtherMembers, Text: fmt.Sprintf("what answers at %q, the address of node %d, is no node, "+
 			"or differs from node %d in InsecureLoopback. Correct Config.Members", address, r.node, t.cfg.NodeID)}}
@@ -182,9 +201,9 @@ func (t *transport) answered(r *remote, l *line, h *hello) (*refusal, error) {
 	return why, nil
 }
 
-// connect opens a line to the member that has an address in Config.Members, for a request with an answer. The line ends with ctx.
+// connect opens a line to the member that has an address in Config.Members, to ask it for admission. The line ends with ctx.
 func (t *transport) connect(ctx context.Context, address string) (*line, error) {
-	r, err := t.remoteAt(address)
+	r, err := t.remoteAt(t.cfg.Members, address)
 	if err != nil {
 		return nil, err
 	}
@@ -196,13 +215,17 @@ func (t *transport) connect(ctx context.Context, address string) (*line, error) 
 	}
 	drop := l.drop
 	l.drop = func() { drop(); tie.release() }
+	if err := t.noteOffer(l.answer); err != nil {
+		l.drop()
+		return nil, storeError(err)
+	}
 	return l, nil
 }
 
-// remoteAt returns the member that has an address in Config.Members.
-func (t *transport) remoteAt(address string) (*remote, error) {
+// remoteAt returns the other member that has an address in members.
+func (t *transport) remoteAt(members map[uint64]string, address string) (*remote, error) {
 	for id, r := range t.remotes {
-		if t.cfg.Members[id] == address {
+		if strings.EqualFold(members[id], address) {
 			return r, nil
 		}
 	}

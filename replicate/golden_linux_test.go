@@ -45,7 +45,10 @@ var (
 
 // goldenCluster has fixed addresses, since these are part of the data. They are loopback addresses that nothing else uses.
 func goldenCluster(t *testing.T, dir string, clock laterClock) *brokers {
-	members := map[uint64]string{1: "127.83.71.1:26831", 2: "127.83.71.2:26832", 3: "127.83.71.3:26833"}
+	return goldenClusterAt(t, dir, clock, map[uint64]string{1: "127.83.71.1:26831", 2: "127.83.71.2:26832", 3: "127.83.71.3:26833"})
+}
+
+func goldenClusterAt(t *testing.T, dir string, clock laterClock, members map[uint64]string) *brokers {
 	b := &brokers{cluster: &cluster{tb: t, nodes: make([]*Node, 3)}, all: make([]*bourse.Broker, 3)}
 	for id := uint64(1); id <= 3; id++ {
 		b.cfgs = append(b.cfgs, Config{

@@ -3,7 +3,6 @@ package replicate
 import (
 	"encoding/json"
 	"slices"
-	"strings"
 
 	"github.com/lni/dragonboat/v4/raftio"
 	pb "github.com/lni/dragonboat/v4/raftpb"
@@ -19,6 +18,8 @@ type hello struct {
 	Start   uint64            // random, and different for each start of the node
 	To      uint64            // the member that it is meant for; 0 in the answer to a process that is no member
 	Seq     uint64            // grows with each hello of one start for that member
+	Moved   map[uint64]string `json:",omitempty"` // where it dials members, if not as Members says
+	Library map[uint64]string `json:",omitempty"` // see libraryAddresses; nil until its Raft host starts
 
 	Claim    claim
 	Features []string `json:",omitempty"`
@@ -34,11 +35,13 @@ type refusal struct {
 	Kind problemKind
 	Text string // the cause and the remedy; it names nodes by their ids, so that it is right on both sides
 	Node uint64 `json:",omitempty"` // the member that the problem concerns; 0: each side names the other
+
+	raised bool // whoever has found the cause reports the problem too
 }
 
 const (
 	helloMost   = 64 << 10 // bytes of an encoded hello
-	addressMost = 300      // bytes of an address in it; a DNS name has at most 254
+	refusalMost = 4 << 10  // bytes of the text of a refusal
 	openingMark = "hello "
 )
 
@@ -56,7 +59,12 @@ func (t *transport) greeting(to uint64) hello {
 		r.greeted++
 		h.Seq = r.greeted
 	}
-	h.To, h.Claim = to, t.claimFor(to)
+	h.To, h.Claim, h.Library, h.Moved = to, t.claimFor(to), t.library(), map[uint64]string{}
+	for id := range t.remotes {
+		if address := t.peers.view(id).address; address != t.cfg.Members[id] {
+			h.Moved[id] = address
+		}
+	}
 	if n := t.node; n != nil {
 		h.Features, h.Space, h.Loss, h.Progress = n.ownFeatures(), n.spaceReport(), n.lossReport(), n.progressReport()
 	}
@@ -91,14 +99,19 @@ func (h *hello) encode() []byte {
 // decodeHello returns errBadFrame for what no node sends.
 func decodeHello(b []byte) (*hello, error) {
 	h := new(hello)
-	if len(b) > helloMost || json.Unmarshal(b, h) != nil || h.Node == 0 || h.Start == 0 || len(h.Address) > addressMost ||
-		checkAddress(h.Address) != nil {
+	if len(b) > helloMost || json.Unmarshal(b, h) != nil || h.Node == 0 || h.Start == 0 || checkAddress(h.Address) != nil ||
+		h.Library != nil && !sameIDs(h.Library, h.Members) || h.Refusal != nil && !h.Refusal.Kind.wellFormed() {
 		return nil, errBadFrame
 	}
-	if r := h.Refusal; r != nil { // its kind becomes the label of a metric
-		if r.Kind == "" || len(r.Kind) > 32 || strings.Trim(string(r.Kind), "abcdefghijklmnopqrstuvwxyz_") != "" {
-			return nil, errBadFrame
+	for _, addresses := range []map[uint64]string{h.Members, h.Moved, h.Library} {
+		for _, address := range addresses {
+			if checkAddress(address) != nil {
+				return nil, errBadFrame
+			}
 		}
+	}
+	if h.Refusal != nil {
+		h.Refusal.Text = printable(h.Refusal.Text, refusalMost)
 	}
 	return h, nil
 }

@@ -27,7 +27,7 @@ type link struct {
 
 // GetConnection implements raftio.ITransport.
 func (t *transport) GetConnection(ctx context.Context, address string) (raftio.IConnection, error) {
-	r, err := t.remoteAt(address)
+	r, err := t.remoteAt(t.libraryOrMembers(), address)
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +62,7 @@ func (k *link) SendMessageBatch(batch pb.MessageBatch) error {
 	if k.line != nil && k.t.flows(k.to.node) { // the hello may have changed that
 		k.t.catchUps.sent(batch.Requests, time.Now())
 		kind := k.t.echoes.sent(batch.Requests)
-		batch.SourceAddress = k.t.cfg.RaftAddress // which an earlier release compares with its Members
+		batch.SourceAddress = k.t.libraryOrMembers()[k.t.cfg.NodeID] // which an earlier release compares with its Members
 		err = write(k.line.conn, k.line.out.encode(kind, &batch, batch.SizeUpperLimit()))
 	}
 	if err != nil {

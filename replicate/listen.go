@@ -1,14 +1,38 @@
 package replicate
 
 import (
+	"cmp"
+	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
 	"time"
 )
 
-// listen accepts connections on each IPv4 address of the node.
+// relistenPause is how often a node that nobody reaches looks up its own name again.
+const relistenPause = 500 * time.Millisecond
+
+// sockets are those on which a node accepts connections.
+type sockets struct {
+	reached atomic.Bool // a member has sent a frame since followName last looked
+
+	mu     sync.Mutex // guards below, and transport.listeners; leaf
+	bound  []string   // the hosts that the node listens on; "" is all interfaces
+	closed bool
+}
+
+// absentError says that the node's own name does not resolve, or to no address of this machine.
+type absentError struct{ error }
+
+func (e absentError) Unwrap() error { return e.error }
+
+// listen accepts connections on Listen, or else on the addresses of the host in RaftAddress. If that is a name which does not lead to
+// this machine yet, the node waits for it in the background: a scheduler may publish the name only after the start.
 func (t *transport) listen() error {
 	if t.cfg.secure() {
 		if err := t.checkCredentials(); err != nil {
@@ -16,24 +40,159 @@ func (t *transport) listen() error {
 		}
 		t.serving.Go(t.watchCredentials) // until Close, which waits for it
 	}
-	host, port, err := net.SplitHostPort(t.cfg.RaftAddress)
+	host, port, err := net.SplitHostPort(cmp.Or(t.cfg.Listen, t.cfg.RaftAddress))
 	if err != nil {
 		return err
 	}
-	ips, err := net.DefaultResolver.LookupNetIP(t.over, "ip4", host)
-	if err != nil {
-		return &net.OpError{Op: "listen", Net: "tcp", Err: err}
+	if host == "" || isIP(host) {
+		if err = t.listenOn(host, port); notLocal(err) && t.cfg.Listen == "" {
+			err = fmt.Errorf("%w; if the other nodes reach this one through NAT or a proxy, set Config.Listen", err)
+		}
+		return err
 	}
-	slices.SortFunc(ips, netip.Addr.Compare)
-	for _, ip := range slices.Compact(ips) {
-		l, err := net.Listen("tcp", net.JoinHostPort(ip.Unmap().String(), port))
-		if err != nil {
+	err = t.listenByName(host, port)
+	if _, absent := errors.AsType[absentError](err); err != nil && (!absent || t.node == nil) {
+		return err
+	}
+	if err != nil {
+		t.raiseNotListening(host, err)
+	}
+	t.serving.Go(func() { t.followName(host, port, err == nil) }) // until Close, which waits for it
+	return nil
+}
+
+func (t *transport) raiseNotListening(host string, err error) {
+	t.problems.raise(problemUnreachable, t.cfg.NodeID, fmt.Sprintf("node %d does not listen yet, and waits for its name %q to resolve "+
+		"to an address of its machine: %v. Publish the name in DNS, or set Config.Listen", t.cfg.NodeID, host, err))
+}
+
+// followName listens on the addresses that the node's name gets later: its first one, or a new one after the machine has moved.
+func (t *transport) followName(host, port string, listens bool) {
+	for !listens || len(t.remotes) > 0 && !loopback(host) {
+		select {
+		case <-time.After(relistenPause):
+		case <-t.over.Done():
+			return
+		}
+		if t.sockets.reached.Swap(false) && listens {
+			continue
+		}
+		switch err := t.listenByName(host, port); {
+		case listens:
+		case err != nil:
+			t.raiseNotListening(host, err)
+		default:
+			listens = true
+			t.problems.clear(problemUnreachable, t.cfg.NodeID)
+		}
+	}
+}
+
+func (t *transport) resolve(host string) ([]netip.Addr, error) {
+	ctx, cancel := context.WithTimeout(t.over, dialLimit)
+	defer cancel()
+	if t.lookup != nil {
+		return t.lookup(host)
+	}
+	return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+}
+
+// listenByName listens on those addresses of a name that this machine has.
+func (t *transport) listenByName(host, port string) error {
+	if t.listensOn("") {
+		return nil
+	}
+	ips, err := t.resolve(host)
+	if err != nil {
+		return absentError{&net.OpError{Op: "listen", Net: "tcp", Err: err}}
+	}
+	if len(t.boundHosts()) == 0 && t.hiddenByHostsFile(host, ips) {
+		t.cfg.Logger.Info("the node listens on all interfaces, since here its name resolves only to loopback; Config.Listen overrides that",
+			"name", host, "addresses", fmt.Sprint(ips))
+		return t.listenOn("", port)
+	}
+	var missing error
+	some := false
+	for _, ip := range ips {
+		switch err := t.listenOn(ip.Unmap().String(), port); {
+		case err == nil:
+			some = true
+		case notLocal(err):
+			missing = err
+		default:
 			return err
 		}
-		t.listeners = append(t.listeners, l)
-		t.serving.Go(func() { t.accept(l) }) // until Close, which waits for it
+	}
+	if !some {
+		return absentError{missing}
 	}
 	return nil
+}
+
+// hiddenByHostsFile reports whether the node's name resolves only to loopback addresses, although other members are on other machines.
+// Debian and others give a machine's own name the address 127.0.1.1 in /etc/hosts.
+func (t *transport) hiddenByHostsFile(host string, ips []netip.Addr) bool {
+	local := func(ips []netip.Addr) bool {
+		return !slices.ContainsFunc(ips, func(ip netip.Addr) bool { return !ip.IsLoopback() })
+	}
+	if t.cfg.Listen != "" || !t.cfg.secure() || loopback(host) || !local(ips) {
+		return false
+	}
+	for id := range t.remotes {
+		if other := hostOf(t.cfg.Members[id]); !loopback(other) {
+			if isIP(other) {
+				return true
+			}
+			if ips, err := t.resolve(other); err != nil || !local(ips) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// notLocal reports whether listening has failed because the machine lacks the address, or its family.
+func notLocal(err error) bool {
+	const windowsFamily, windowsAddress = syscall.Errno(10047), syscall.Errno(10049) // WSAEAFNOSUPPORT, WSAEADDRNOTAVAIL
+	errno, _ := errors.AsType[syscall.Errno](err)
+	return slices.Contains([]syscall.Errno{syscall.EADDRNOTAVAIL, syscall.EAFNOSUPPORT, windowsFamily, windowsAddress}, errno)
+}
+
+func (t *transport) boundHosts() []string {
+	t.sockets.mu.Lock()
+	defer t.sockets.mu.Unlock()
+	return slices.Clone(t.sockets.bound)
+}
+
+func (t *transport) listensOn(host string) bool { return slices.Contains(t.boundHosts(), host) }
+
+// listenOn listens on an IP address, or on all interfaces for "", unless the node does so already.
+func (t *transport) listenOn(ip, port string) error {
+	t.sockets.mu.Lock()
+	defer t.sockets.mu.Unlock()
+	if t.sockets.closed || slices.Contains(t.sockets.bound, ip) {
+		return nil
+	}
+	listen := net.Listen
+	if t.bindPort != nil {
+		listen = t.bindPort
+	}
+	l, err := listen("tcp", net.JoinHostPort(ip, port))
+	if err != nil {
+		return err
+	}
+	t.listeners, t.sockets.bound = append(t.listeners, l), append(t.sockets.bound, ip)
+	t.serving.Go(func() { t.accept(l) }) // until Close, which waits for it
+	return nil
+}
+
+func (t *transport) stopListening() {
+	t.sockets.mu.Lock()
+	defer t.sockets.mu.Unlock()
+	t.sockets.closed = true
+	for _, l := range t.listeners {
+		_ = l.Close()
+	}
 }
 
 func (t *transport) accept(l net.Listener) {

@@ -50,10 +50,27 @@ func (t *transport) mismatchEarlier(replica, deployment uint64) *refusal {
 	return nil
 }
 
-// movedEarlier is the refusal for a node of an earlier release that is not where this node expects it.
-func movedEarlier(node uint64, address string, self uint64, expected string) *refusal {
-	return &refusal{Kind: problemOtherMembers, Text: fmt.Sprintf("node %d runs an earlier release and has the address %.300q, but "+
-		"Config.Members of node %d has %q for it. Addresses can change only when all nodes are upgraded", node, address, self, expected)}
+// movedEarlier returns a refusal if a node of an earlier release has not the address by which the Raft library here knows it.
+func (t *transport) movedEarlier(node uint64, address string) *refusal {
+	names := t.library()
+	if t.node == nil {
+		names = t.cfg.Members
+	}
+	if names[node] == "" || names[node] == address {
+		return nil
+	}
+	return &refusal{Kind: problemOtherMembers, Text: fmt.Sprintf("node %d runs an earlier release at %.300q, but node %d began with %q "+
+		"for it. Give all nodes the same Config.Members until all are upgraded", node, address, t.cfg.NodeID, names[node])}
+}
+
+// lostToEarlier returns the problem that this node has moved, which a member with an earlier release cannot learn; nil: it has not.
+func (t *transport) lostToEarlier(node uint64) *refusal {
+	first := t.libraryOrMembers()[t.cfg.NodeID]
+	if canonicalAddress(first) == canonicalAddress(t.cfg.RaftAddress) {
+		return nil
+	}
+	return &refusal{Kind: problemOtherMembers, Text: fmt.Sprintf("node %d has moved to %q, but node %d runs an earlier release, which "+
+		"goes on dialing %q. Upgrade node %[3]d, or move node %[1]d back", t.cfg.NodeID, t.cfg.RaftAddress, node, first)}
 }
 
 // complaintTicks is after how many silenceTick a refusal that was not repeated stops being a problem. A node that is refused keeps
@@ -76,7 +93,7 @@ func (t *transport) keyOf(why *refusal, other uint64) problemKey {
 
 // complain reports a refusal, if there is one, as a problem for as long as it is repeated.
 func (t *transport) complain(why *refusal, other uint64) {
-	if why == nil || why.Kind == refusalHeld {
+	if why == nil || why.raised || why.Kind == refusalHeld {
 		return
 	}
 	c, key := &t.complaints, t.keyOf(why, other)
@@ -94,8 +111,10 @@ func (t *transport) withdraw(why *refusal, other uint64) {
 	c, key := &t.complaints, t.keyOf(why, other)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.left, key)
-	t.problems.clear(key.kind, key.node)
+	if _, ours := c.left[key]; ours {
+		delete(c.left, key)
+		t.problems.clear(key.kind, key.node)
+	}
 }
 
 // expireComplaints runs until Close.

@@ -2,6 +2,7 @@ package replicate
 
 import (
 	"errors"
+	"sync"
 	"time"
 )
 
@@ -114,11 +115,36 @@ func (t *transport) pingEarlier(r *remote, old *line) (*line, error) {
 	return l, err
 }
 
+// search tries the other addresses at which a member may be, while it does not answer. It runs until Close.
+func (t *transport) search(r *remote) {
+	for {
+		select {
+		case <-time.After(2 * t.pingEvery()):
+		case <-t.over.Done():
+			return
+		}
+		if t.peers.view(r.node).contact == contactUp {
+			continue
+		}
+		var attempts sync.WaitGroup
+		for address := range t.otherAddresses(r.node) {
+			attempts.Go(func() {
+				tie := newTie(t.over)
+				defer tie.release()
+				if l, err := t.greetedLine(r, address, tie); err == nil { // meet has entered the address if the member is there
+					l.drop()
+				}
+			})
+		}
+		attempts.Wait()
+	}
+}
+
 // unreached enters why an attempt to reach a member has failed. It returns false if the attempt was called off, and so shows nothing.
-func (t *transport) unreached(r *remote, tie *tie, err error) bool {
+func (t *transport) unreached(r *remote, attempt *tie, err error) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if tie.ctx.Err() != nil {
+	if attempt.ctx.Err() != nil {
 		return false
 	}
 	now := contactSilent
@@ -131,7 +157,8 @@ func (t *transport) unreached(r *remote, tie *tie, err error) bool {
 		now = contactGone
 	}
 	if t.peers.view(r.node).contact != now {
-		r.cutLocked(tie, everyTie)
+		// A closed port ends attempts by itself, and the next one may reach a process that has started meanwhile.
+		r.cutLocked(attempt, func(c *tie) bool { return !c.pending || now != contactGone })
 	}
 	if r.unfit, r.theirs = unfit.refusal, nil; time.Since(r.judged) > complaintTicks*silenceTick {
 		r.mine = nil

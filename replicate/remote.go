@@ -91,7 +91,7 @@ func (t *transport) meet(h *hello, via *tie, dialed string) *refusal {
 	if last := t.peers.view(r.node).hello; last != nil && last.Start == h.Start && last.Seq > h.Seq {
 		h = last // it has overtaken h on another connection
 	}
-	mine := t.judge(h, dialed == t.peers.view(r.node).address)
+	mine := cmp.Or(t.judge(h, dialed == t.peers.view(r.node).address), t.otherLibrary(h))
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -114,6 +114,7 @@ func (t *transport) meet(h *hello, via *tie, dialed string) *refusal {
 	}
 	switch {
 	case address != v.address:
+		t.noteMove(r.node, v.address, address)
 		r.cutLocked(via, everyTie)
 		r.poke()
 	case restarted && (mine == nil || answers || h.Address == address):
@@ -141,8 +142,8 @@ func (t *transport) meet(h *hello, via *tie, dialed string) *refusal {
 	return mine
 }
 
-// meetEarlier is meet for a member that sends no hello. answers says that it has answered at its address.
-func (t *transport) meetEarlier(r *remote, via *tie, answers bool) *refusal {
+// meetEarlier is meet for a member that sends no hello. Such a member is at its address in Config.Members, or nowhere.
+func (t *transport) meetEarlier(r *remote, via *tie, dialed string) *refusal {
 	r.judging.Lock()
 	defer r.judging.Unlock()
 	mine := t.judgeEarlier(r.node)
@@ -153,11 +154,18 @@ func (t *transport) meetEarlier(r *remote, via *tie, answers bool) *refusal {
 	if via.start, via.pending = 0, false; mine == nil {
 		r.bindLocked(via)
 	}
-	if answers && via.ctx.Err() == nil {
+	address := t.peers.view(r.node).address
+	if via.ctx.Err() == nil && (dialed == address || dialed == t.cfg.Members[r.node] && mine == nil) {
+		if dialed != address {
+			t.noteMove(r.node, address, dialed)
+			r.cutLocked(via, everyTie)
+			r.poke()
+		}
+		t.complain(t.lostToEarlier(r.node), r.node)
 		r.cutLocked(via, func(c *tie) bool { return c.start != 0 })
 		r.accepted, r.mine, r.judged, r.theirs, r.unfit = 0, mine, time.Now(), nil, nil
 		t.showLocked(r, func(v *peerView) {
-			v.contact, v.failure, v.heard, v.earlier, v.hello = contactUp, nil, time.Now(), true, nil
+			v.address, v.contact, v.failure, v.heard, v.earlier, v.hello = dialed, contactUp, nil, time.Now(), true, nil
 		})
 	}
 	return mine
@@ -189,5 +197,6 @@ func (t *transport) retry(r *remote) {
 
 // flows reports whether Raft messages may flow to and from a member now.
 func (t *transport) flows(node uint64) bool {
-	return t.peers.view(node).refusal == nil && t.carries(node)
+	v := t.peers.view(node)
+	return v.refusal == nil && t.otherLibrary(v.hello) == nil && t.carries(node) // the hello may be from before nameMembers
 }

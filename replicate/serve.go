@@ -2,6 +2,7 @@ package replicate
 
 import (
 	"bufio"
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -26,6 +27,9 @@ type inbound struct {
 // errTurnedAway ends a connection for a cause that was reported as a problem, or that is none.
 var errTurnedAway = errors.New("the connection is not wanted")
 
+// tlsRecord is how the first message of a TLS client begins.
+var tlsRecord = []byte{0x16, 0x03}
+
 // serve passes on what comes over a connection, until that ends or brings something bad. It reads no frame of an unknown peer.
 func (t *transport) serve(raw net.Conn) {
 	c := &inbound{t: t, tie: newTie(t.over)}
@@ -42,9 +46,15 @@ func (t *transport) serve(raw net.Conn) {
 	t.known.enter(raw, mostPeers)
 	defer t.known.leave(raw)
 	for c.reader = bufio.NewReaderSize(c.conn, 32<<10); err == nil; {
-		err = c.next()
+		if err = c.next(); err == nil && c.from != nil {
+			t.sockets.reached.Store(true)
+		}
 	}
 	switch {
+	case errors.Is(err, errBadFrame) && c.from == nil && bytes.HasPrefix(c.in.head[:], tlsRecord):
+		t.complain(&refusal{Kind: problemCertificate, Text: fmt.Sprintf("a process connects to node %d with TLS, but that node has "+
+			"Config.InsecureLoopback. Set it on all nodes or on none", t.cfg.NodeID)}, 0)
+		_ = write(c.conn, c.in.encodeBytes(frameWorking, nil, nil)) // so that the other side can name the cause too
 	case errors.Is(err, errFarewell):
 		_ = write(c.conn, farewell)
 	case errors.Is(err, errBadFrame):
@@ -98,7 +108,7 @@ func (c *inbound) greeted(text []byte) error {
 	}
 	h.Refusal = nil
 	if why := c.mismatch(h); why != nil {
-		if r := t.remotes[h.Node]; r != nil && t.peers.view(h.Node).address == h.Address {
+		if t.remotes[h.Node] != nil && t.peers.view(h.Node).address == h.Address {
 			t.complain(why, h.Node)
 		} else {
 			t.complain(why, 0)
@@ -131,8 +141,7 @@ func (c *inbound) mismatch(h *hello) *refusal {
 		return misdirected(h.Node, h.To, c.t.cfg.NodeID, c.t.cfg.RaftAddress)
 	}
 	if err := c.speaksFor(h.Node, h.Address); err != nil {
-		return &refusal{Kind: problemCertificate, Text: fmt.Sprintf("node %d refuses node %d at %q: %v. Give node %[2]d a certificate "+
-			"for the host of its RaftAddress", c.t.cfg.NodeID, h.Node, h.Address, err)}
+		return &refusal{Kind: problemCertificate, Text: fmt.Sprintf("node %d refuses node %d: %v", c.t.cfg.NodeID, h.Node, err)}
 	}
 	return nil
 }
@@ -175,7 +184,7 @@ func (c *inbound) sentBy(replica, deployment uint64) error {
 		t.complain(why, 0)
 		return errTurnedAway
 	}
-	if c.from = t.remotes[node]; t.meetEarlier(c.from, c.tie, false) != nil {
+	if c.from = t.remotes[node]; t.meetEarlier(c.from, c.tie, "") != nil {
 		return errTurnedAway
 	}
 	t.retry(c.from)
@@ -192,10 +201,11 @@ func (c *inbound) deliver(batch pb.MessageBatch) error {
 	if len(batch.Requests) == 0 {
 		return nil
 	}
-	if node := t.cfg.nodeOf(batch.Requests[0].From); c.hello == nil && node != 0 && batch.DeploymentId == t.host.DeploymentID &&
-		batch.SourceAddress != t.cfg.Members[node] {
-		t.complain(movedEarlier(node, batch.SourceAddress, t.cfg.NodeID, t.cfg.Members[node]), 0)
-		return errTurnedAway
+	if c.hello == nil && batch.DeploymentId == t.host.DeploymentID {
+		if why := t.movedEarlier(t.cfg.nodeOf(batch.Requests[0].From), batch.SourceAddress); why != nil {
+			t.complain(why, 0)
+			return errTurnedAway
+		}
 	}
 	for i := range batch.Requests {
 		if err := c.sentBy(batch.Requests[i].From, batch.DeploymentId); err != nil {
@@ -208,7 +218,7 @@ func (c *inbound) deliver(batch pb.MessageBatch) error {
 		}
 		return nil
 	}
-	batch.SourceAddress = t.cfg.Members[c.from.node]
+	batch.SourceAddress = t.libraryOrMembers()[c.from.node]
 	batch.Requests = t.catchUps.received(t.echoes.received(batch.Requests), time.Now())
 	if t.node != nil {
 		batch.Requests = t.node.withoutUnstorable(t.node.withoutForgotten(t.node.withoutEarly(batch.Requests)))

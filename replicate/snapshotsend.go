@@ -30,7 +30,7 @@ var errNoFlow = errors.New("the node is unreachable, or takes no part in Raft no
 
 // GetSnapshotConnection implements raftio.ITransport.
 func (t *transport) GetSnapshotConnection(ctx context.Context, address string) (raftio.ISnapshotConnection, error) {
-	r, err := t.remoteAt(address)
+	r, err := t.remoteAt(t.libraryOrMembers(), address)
 	if err != nil {
 		return nil, err
 	}

@@ -2,8 +2,8 @@ package replicate
 
 import (
 	"context"
-	"crypto/tls"
 	"net"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,6 +22,11 @@ type transport struct {
 	cfg  Config // fixed, as are node and the fields that prepare sets
 	node *Node  // nil during Replace
 
+	// Tests set these to stand in for the network; nil: the real one.
+	lookup   func(host string) ([]netip.Addr, error) // for the names that decide where the node listens
+	bindPort func(network, address string) (net.Listener, error)
+	dialPort func(ctx context.Context, address string) (net.Conn, error)
+
 	prepared, opened, closed sync.Once
 	openErr                  error
 
@@ -35,10 +40,11 @@ type transport struct {
 	chunks   raftio.ChunkHandler
 	attached atomic.Bool
 
-	listeners        []net.Listener            // set by open
+	listeners        []net.Listener            // see sockets
 	serving          sync.WaitGroup            // all goroutines of the transport
 	warned           atomic.Pointer[time.Time] // by warn
-	lastGood         atomic.Pointer[tls.Config]
+	sockets          sockets
+	book             addressBook
 	strangers, known crowd
 	trust            trust
 	peers            peers
@@ -61,12 +67,12 @@ func (t *transport) prepare() {
 		t.host, t.start, t.remotes = t.cfg.nodeHost(), newStreamID()|1, map[uint64]*remote{}
 		t.catchUps.rtt, t.problems.log = t.rtt(), t.cfg.Logger
 		t.over, t.end = context.WithCancel(context.Background())
-		for id, address := range t.cfg.Members {
+		for id := range t.cfg.Members {
 			if id != t.cfg.NodeID {
 				t.remotes[id] = &remote{node: id, poked: make(chan struct{}, 1), ties: map[*tie]struct{}{}}
-				t.peers.update(id, func(v *peerView) { v.address = address })
 			}
 		}
+		t.loadAddresses()
 	})
 }
 
@@ -79,8 +85,10 @@ func (t *transport) open() error {
 			return
 		}
 		t.serving.Go(t.expireComplaints) // until Close, which waits for it
+		t.serving.Go(t.keepAddresses)    // likewise
 		for _, r := range t.remotes {
 			t.serving.Go(func() { t.keepContact(r) }) // likewise
+			t.serving.Go(func() { t.search(r) })      // likewise
 		}
 	})
 	return t.openErr
@@ -111,9 +119,7 @@ func (t *transport) Start() error {
 func (t *transport) Close() error {
 	t.prepare()
 	t.closed.Do(func() {
-		for _, l := range t.listeners { // first, so that a member whose connection ends finds the port closed
-			_ = l.Close()
-		}
+		t.stopListening() // first, so that a member whose connection ends finds the port closed
 		t.end()
 		t.serving.Wait()
 	})
@@ -132,10 +138,4 @@ func (t *transport) warn(text string, args ...any) {
 func closeWith(ctx context.Context, raw net.Conn) (drop func()) {
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	return func() { stop(); _ = raw.Close() }
-}
-
-func handshake(ctx context.Context, c *tls.Conn) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, netPatience)
-	defer cancel()
-	return c, c.HandshakeContext(ctx)
 }
