@@ -3,6 +3,7 @@ package bourse
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/boursemq/bourse/internal/machine"
 )
@@ -17,7 +18,7 @@ import (
 //
 // A job with a GroupID keeps its place in the group until its handler returns, its consumer settles it, or its deadline
 // passes. So the next job of the group does not run beside it. WorkOptions.AutoExtend goes on moving that deadline, up to the
-// timeout of the job. In a cluster the group is free at once.
+// timeout of the job.
 //
 // A queue with Queue.Status finds the message at once: the one that Status shows. Other queues are read message by
 // message, the unacked ones first, and Abort may miss one that changes its state meanwhile. Of several messages with the
@@ -105,6 +106,18 @@ func (s *Subscription) aborted(tag uint64) {
 func (s *shard) heldLocked(sub *Subscription, tag uint64) {
 	if !sub.removedBy(byCancel, tag) { // an EffectAbort comes afterwards
 		s.b.clock.AfterFunc(0, func() { sub.endHold(tag) }) // nothing is proposed under the lock, and a TestClock waits for its timers
+	}
+}
+
+// endUnseenHoldsLocked is heldLocked after a snapshot, which may have skipped the cancellation or the whole delivery.
+func (s *shard) endUnseenHoldsLocked(q *machine.Queue, sub *Subscription) {
+	for _, tag := range q.HoldsOf(sub.id) {
+		sub.mu.Lock()
+		_, buffered := slices.BinarySearchFunc(sub.buffer[sub.first:], tag, lent.compareTag)
+		sub.mu.Unlock()
+		if buffered || tag > sub.lastTag {
+			s.b.clock.AfterFunc(0, func() { sub.endHold(tag) })
+		}
 	}
 }
 

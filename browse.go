@@ -49,7 +49,7 @@ type Browsed struct {
 	Failures   int       // deliveries that failed
 	Deaths     []Death   // its history of deaths, newest first
 	// LastError says why the latest of its Failures happened: the first 255 bytes of the handler's error, a missed deadline, or a lost
-	// consumer. It is empty after a Nack, which gives no reason, and in a cluster.
+	// consumer. It is empty after a Nack, which gives no reason.
 	LastError string
 
 	Holder   string    // StateUnacked: the consumer that has it, see Subscription.ID

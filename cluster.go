@@ -24,13 +24,14 @@ import (
 // The catalogue also has the time of the cluster. Its leader proposes a tick each second, from which every node knows
 // how far its own clock is from that time. So the clock of one node, whatever it shows, moves no deadline.
 type membership struct {
-	b    *Broker       // fixed, as are all above ready
-	node engine.Member // nil: see above
-	over context.Context
-	quit context.CancelFunc
-	done chan struct{} // closed when run has returned; nil: it was not started
-	told chan struct{} // capacity 1; sent by notice and wake, received by run
-	live chan struct{} // closed, under the shard.mu of the catalogue, when that has the time of a running cluster
+	b        *Broker         // fixed, as are all above ready
+	node     engine.Member   // nil: see above
+	upgrader engine.Upgrader // node, if it is one; else nil
+	over     context.Context
+	quit     context.CancelFunc
+	done     chan struct{} // closed when run has returned; nil: it was not started
+	told     chan struct{} // capacity 1; sent by notice and wake, received by run
+	live     chan struct{} // closed, under the shard.mu of the catalogue, when that has the time of a running cluster
 
 	listens atomic.Bool   // the catalogue here has caught up, so further commands are news
 	doubted atomic.Uint32 // a session for which holds has found the lease over
@@ -65,6 +66,7 @@ func (m *membership) open(b *Broker, e Engine) {
 	if m.node, _ = e.(engine.Member); m.node == nil {
 		return
 	}
+	m.upgrader, _ = e.(engine.Upgrader)
 	m.b, m.told, m.turned, m.live = b, make(chan struct{}, 1), make(chan struct{}), make(chan struct{})
 	m.over, m.quit = context.WithCancel(context.Background())
 }
@@ -194,13 +196,16 @@ func (m *membership) learn() bool {
 		return false
 	}
 	m.listens.Store(true)
-	for !m.shared.Load() {
-		if !m.ready.Load() && m.b.placement.first.wasOpened() {
+	for first, agreed := m.b.placement.first, false; !m.shared.Load(); {
+		if !m.ready.Load() && first.wasOpened() {
 			m.turn(true)
 		}
-		select {
-		case <-m.told:
-		case <-m.over.Done():
+		if !agreed && m.ready.Load() && first.leads.Load() {
+			if agreed = slices.Contains(m.agreed(), engine.FeatureAnyNode); agreed { // a later lead finds that by itself
+				first.share()
+			}
+		}
+		if !m.rest(memberPause) {
 			return false
 		}
 	}
@@ -268,6 +273,7 @@ func (m *membership) stay(session uint32, asked instant) {
 		if first.leads.Load() {
 			_ = first.post(machine.AppendTick) // an error means that the log is closed
 		}
+		m.b.placement.raiseRules()
 		m.b.placement.partWithLost()
 		m.b.placement.dropReceipts()
 		m.traffic.measure(m.b)
@@ -401,11 +407,15 @@ var closedContext = func() context.Context {
 // share makes the shards that are led here by the old rules follow the new ones.
 func (p *placement) share() {
 	for _, s := range p.all() {
-		s.mu.Lock()
-		if s.leading && !s.m.Shared && s.log != nil {
-			s.leadLocked()
-		}
-		s.mu.Unlock()
+		s.share()
+	}
+}
+
+func (s *shard) share() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.leading && !s.m.Shared && s.log != nil && !s.over {
+		s.leadLocked()
 	}
 }
 
@@ -514,6 +524,11 @@ func (s *shard) noteSharingLocked() {
 	if s.number != 1 {
 		return
 	}
+	if rules := s.m.Rules(); rules != s.ruled {
+		s.ruled = rules
+		s.turnLocked()
+		s.b.members.wake() // the groups that are led here follow
+	}
 	if m := &s.b.members; !m.shared.Load() {
 		m.notice(s.m.Shared)
 	}
@@ -558,7 +573,7 @@ func (s *shard) leadsSharedLocked() bool {
 	case m.node == nil:
 		return false
 	case s.number == 1:
-		return s.m.Shared || !s.m.Opened() || m.node.Upgraded()
+		return s.m.Shared || !s.m.Opened() || m.node.Upgraded() || slices.Contains(m.agreed(), engine.FeatureAnyNode)
 	}
 	return m.shared.Load()
 }
@@ -598,6 +613,7 @@ func (s *shard) resyncLocked() {
 			sub.epoch.Store(epoch)
 		}
 		sub.push()
+		s.endUnseenHoldsLocked(q, sub)
 		sub.keepOnly(held)
 		for i := range s.out {
 			if s.out[i].Tag > sub.lastTag {

@@ -111,20 +111,37 @@ func (b *Broker) checkPlacement(ctx context.Context, ds []machine.Declaration) e
 		return err
 	}
 	for _, d := range ds {
-		switch q, _ := d.(machine.Settings); {
+		q, _ := d.(machine.Settings)
+		if field := sharedField(&q); field != "" {
+			if err := b.need(ctx, engine.FeatureAnyNode, field); err != nil {
+				return err
+			}
+		}
+		switch {
 		case q.Transient && !b.members.shared.Load():
 			return engine.Invalid("Queue.Transient", "is set, but the engine spreads queues over instances")
 		case q.Transient && !q.Exclusive && !q.AutoDelete:
 			return engine.Invalid("Queue.Transient", "is set without Exclusive or AutoDelete, so the queue would never end in a cluster")
-		case q.Shards != 0 && b.members.ofEarlierRelease():
-			return engine.Invalid("Queue.Shards", "is set, but the cluster still needs Config.Upgraded")
-		case q.Status.Window != 0 && b.members.ofEarlierRelease():
-			return engine.Invalid("Queue.Status", "is set, but the cluster still needs Config.Upgraded")
 		case q.AtomicSet != "" && !b.members.shared.Load():
 			return engine.Invalid("Queue.AtomicSet", "is set, but the engine gives each queue a log of its own")
 		}
 	}
 	return nil
+}
+
+// sharedField names a setting of q that a cluster has only with engine.FeatureAnyNode; "": there is none.
+func sharedField(q *machine.Settings) string {
+	switch {
+	case q.Transient:
+		return "Queue.Transient"
+	case q.Shards != 0:
+		return "Queue.Shards"
+	case q.Status.Window != 0:
+		return "Queue.Status"
+	case q.AtomicSet != "":
+		return "Queue.AtomicSet"
+	}
+	return ""
 }
 
 // halfDone returns err for a call that has already changed something. By itself err would say that nothing was changed.

@@ -78,6 +78,10 @@ var (
 	// ErrNotLeader: another node of the cluster leads the queue. Make the call there. It comes only from an Engine whose
 	// nodes do not all take calls, such as a cluster that is being upgraded.
 	ErrNotLeader = engine.ErrNotLeader
+	// ErrOldMember: the call needs a feature that the cluster has not started, because a member runs an earlier release or
+	// was down when the others were upgraded. The error is an *engine.FeatureError that names the members, and it matches
+	// ErrInvalid too. The call works once all members run this release.
+	ErrOldMember = engine.ErrOldMember
 )
 
 // Faults: something outside of the broker failed.

@@ -178,7 +178,7 @@ const MaxRate = 1_000_000_000
 // remembers nothing.
 //
 // A message without an ID is new, and the ID that the broker generates for it is remembered too. So after ErrUnknownOutcome
-// Enqueue can be repeated with the ID that it has returned. A cluster does not remember generated IDs: set your own there.
+// Enqueue can be repeated with the ID that it has returned.
 //
 // The publisher of a duplicate gets no error, because the queue has the message, or had it. A duplicate takes no room,
 // and is counted in QueueStats.Duplicates. If a publish is routed to several queues each of them decides independently.
@@ -256,7 +256,7 @@ func (a DuplicateAction) String() string { return machine.DuplicateAction(a).Str
 //
 // Dedup, Inbox and Status stop acting as soon as they are switched off, but the queue keeps what it remembers for the old
 // Window, and goes on recording for 24 hours. So switching one of them off and on again, as two releases do in a deploy,
-// loses nothing. To free the memory sooner, update to a short Window first. A cluster forgets at once.
+// loses nothing. To free the memory sooner, update to a short Window first.
 //
 // Update may take seconds for a million messages, and for that time up to as much memory again as they take. The
 // queue and all others go on meanwhile.

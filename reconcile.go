@@ -31,7 +31,7 @@ type ReconcileOptions struct {
 	// bring its settings back. That call returns no changes and no error, and Options.Logger gets a warning.
 	//
 	// A call with Version 0 always applies, and leaves the remembered version as it is. To roll settings back on purpose, use
-	// that or a higher Version. A cluster refuses a Version with an *InvalidError.
+	// that or a higher Version. While a cluster has a member of an earlier release, a Version is refused with ErrOldMember.
 	Version uint64
 	// VersionKey keeps the versions of several programs apart, or of parts of one. Default: PrunePrefix. It has at most
 	// MaxNameBytes, and a broker remembers up to 1,000 keys.
@@ -113,8 +113,8 @@ func (c Change) String() string {
 //
 // An error that matches ErrUnknownOutcome means that all changes were made or none; call Reconcile again. After any
 // other error nothing has changed. Those are the errors of Declare, but a *PreconditionError names only fields that
-// cannot be changed: those that Update lists, and Exchange.Kind. In a cluster a dry run needs a majority too, and a
-// cluster that still needs replicate.Config.Upgraded refuses the call with an *InvalidError.
+// cannot be changed: those that Update lists, and Exchange.Kind. In a cluster a dry run needs a majority too, and
+// ErrOldMember names a member whose release could not apply the call.
 func (b *Broker) Reconcile(ctx context.Context, opts ReconcileOptions, declarations ...Declaration) ([]Change, error) {
 	done, err := b.reconcile(ctx, opts, declarations)
 	if err != nil {
@@ -180,11 +180,8 @@ func (b *Broker) checkReconcile(ctx context.Context, opts ReconcileOptions, decl
 	if err := route.ValidateKey("ReconcileOptions.VersionKey", opts.VersionKey); err != nil {
 		return nil, err
 	}
-	switch {
-	case opts.VersionKey != "" && opts.Version == 0:
+	if opts.VersionKey != "" && opts.Version == 0 {
 		return nil, engine.Invalid("ReconcileOptions.VersionKey", "is set without Version")
-	case opts.Version != 0 && !b.placement.first.alone():
-		return nil, engine.Invalid("ReconcileOptions.Version", "is set, but works only in a single process; leave it 0 in a cluster")
 	}
 	if err := countDeclarations(declarations); err != nil {
 		return nil, err
@@ -199,11 +196,14 @@ func (b *Broker) checkReconcile(ctx context.Context, opts ReconcileOptions, decl
 	if err == nil {
 		err = b.checkPlacement(ctx, ds)
 	}
+	if err == nil {
+		err = b.need(ctx, engine.FeatureAnyNode, "Reconcile")
+	}
+	if err == nil && opts.Version != 0 {
+		err = b.need(ctx, engine.FeatureJobRules, "ReconcileOptions.Version")
+	}
 	if err != nil {
 		return nil, err
-	}
-	if b.members.ofEarlierRelease() {
-		return nil, engine.Invalid("Config.Upgraded", "is not set, and nodes of earlier releases would not know this call")
 	}
 	t := b.topology.Load()
 	spell(t, ds)
@@ -212,9 +212,6 @@ func (b *Broker) checkReconcile(ctx context.Context, opts ReconcileOptions, decl
 	}
 	return t.Distinct(ds)
 }
-
-// ofEarlierRelease reports whether this is a cluster that may have nodes of earlier releases. It is known after enter.
-func (m *membership) ofEarlierRelease() bool { return m.node != nil && !m.shared.Load() }
 
 // rehearse is machine.Machine.Rehearse.
 func (s *shard) rehearse(d *machine.Draft) (machine.Reconciled, []machine.QueueDef, error) {

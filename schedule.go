@@ -26,7 +26,7 @@ import (
 // as nightly@2030-01-01T03:00:00Z. Its Timestamp is the scheduled time, too, even if the message is late.
 //
 // Each run happens exactly once, also in a cluster. The exceptions get the message at least once, and a repetition has
-// the same ID: the transient queues of a single process, a cluster that still needs replicate.Config.Upgraded, and other
+// the same ID: the transient queues of a single process, a cluster that has not started engine.FeatureAnyNode, and other
 // engines that give each queue a log of its own.
 //
 // A run that is routed to no queue, or to an exchange that does not exist, is dropped and counted in

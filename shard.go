@@ -59,6 +59,7 @@ type shard struct {
 	serving    error           // why consumers cannot attach; nil while a session is open
 	turned     chan struct{}   // closed and replaced when serving, leading, shared, members or placed queues change
 	shared     bool            // m.Shared, as noteSharingLocked has told
+	ruled      machine.Rules   // m.Rules, likewise
 	consumed   bool            // there was a subscription
 	winding    bool            // windReplicas is at work
 	steps      uint64          // m.Steps.Count, as watchStepsLocked has seen it
@@ -441,6 +442,7 @@ func (s *shard) leadLocked() {
 	s.resuming = true
 	turn := s.turns
 	s.starts.Go(func() { // ends with the answer, which comes at the latest when the log is closed
+		s.beginRules()
 		set := s.b.lookAtClock()
 		s.mu.Lock()
 		shared := s.leadsSharedLocked()
@@ -449,7 +451,6 @@ func (s *shard) leadLocked() {
 		if by := time.Duration(now.Offset - before.Offset); s == s.b.placement.first && by.Abs() > time.Second {
 			s.b.log.Warn("the clock was set since it was last looked at: times of day follow it, durations do not", "by", by)
 		}
-		s.setRules(machine.RulesLatest)
 		answer, err := s.call(context.Background(), lazily, func(dst []byte, at instant) []byte {
 			if shared {
 				return machine.AppendLead(dst, at, now, s.b.members.node.Lease())
@@ -749,13 +750,7 @@ func (s *shard) part() {
 	now.Offset, _ = before.Behind(set)
 	// An error means that the log has failed or is led elsewhere. The messages return to the queue from there.
 	_ = s.post(func(dst []byte, at instant) []byte { return machine.AppendOpenWithClock(dst, at, false, before, now) })
-	s.setRules(machine.RulesFirst)
-}
-
-// setRules switches the rules of the machine in a single process, for the commands that are proposed from now on. Other engines keep
-// machine.RulesFirst, because a replica of an earlier release would stop at this command.
-func (s *shard) setRules(r machine.Rules) {
-	if s.alone() && !s.inMemory {
-		_ = s.propose(&posting{b: s.b, how: passing, encode: r.AppendTo}) // the next command finds an error too
+	if s.alone() {
+		s.setRules(machine.RulesFirst)
 	}
 }

@@ -108,7 +108,7 @@ func (c *credit) lookLocked() (grouped bool) {
 		// A message that must not wait dies without credit, and one for a consumer with priority goes to another.
 		c.eager = len(w.lanes) == 1 || q.Def.TTL == machine.NoWait || w.opts.Priority > 0
 		c.costs, c.polled = 0, false
-		if rate.Deliveries != 0 && c.sub.shard.m.Rules() < machine.RulesJobs { // as in a cluster: a requeue is not refunded
+		if rate.Deliveries != 0 && c.sub.shard.m.Rules() < machine.RulesJobs { // as in a cluster that is being upgraded: no refund
 			refill := float64(rate.Per) * float64(rate.Burst) / float64(rate.Deliveries)
 			c.costs, c.polled = 1, !c.eager && refill >= float64(leastPolledBurst)
 		}

@@ -22,6 +22,7 @@ import (
 	"github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 )
 
 // Goal: the directories of a cluster that a release has written are opened by every later release, whole. Method: an archive in
@@ -62,6 +63,7 @@ func goldenClusterAt(t *testing.T, dir string, clock laterClock, members map[uin
 	}
 	var opened sync.WaitGroup
 	for i, n := range b.nodes {
+		n.pretend() // or the cluster would change its rules while it is being read
 		opened.Go(func() {
 			ctx, cancel := context.WithTimeout(context.Background(), patience)
 			defer cancel()
@@ -297,7 +299,8 @@ func TestGoldenCluster(t *testing.T) {
 	if *goldenMake != "" {
 		makeGolden(t, *goldenMake)
 	}
-	for _, name := range []string{"killed", "groups", "log"} { // of d38068a, and of the first releases with Config.Groups and Replace
+	// The directories are of d38068a, and of the first releases with Config.Groups and Replace. The first is upgraded in both ways.
+	for i, name := range []string{"killed", "killed", "groups", "log"} {
 		dir := dataDir(t)
 		unpackGolden(t, name, dir)
 		clock := laterClock{goldenLater, time.Now()}
@@ -319,7 +322,7 @@ func TestGoldenCluster(t *testing.T) {
 			t.Errorf("the cluster holds\n%s\nwant\n%s", got, want)
 		}
 		if name == "killed" {
-			upgradeGolden(t, b, got, clock)
+			upgradeGolden(t, b, got, clock, i == 1)
 		}
 		drainGolden(t, b, strings.Count(got, " ready \""))
 		b.closeAll(t)
@@ -358,22 +361,26 @@ func drainGolden(t *testing.T, b *brokers, n int) {
 	}
 }
 
-// upgradeGolden restarts one node after the other with Config.Upgraded. The queues stay as they are, and new ones work beside them.
-func upgradeGolden(t *testing.T, b *brokers, want string, clock laterClock) {
+// upgradeGolden restarts one node after the other with all features, or with Config.Upgraded and none. The queues stay as they are, and
+// new ones work beside them.
+func upgradeGolden(t *testing.T, b *brokers, want string, clock laterClock, bySwitch bool) {
 	c := newCallers(t, b.at(0), b.at(1), b.at(2))
 	set := bourse.Queue{Name: c.q, AtomicSet: "set", DeadLetter: bourse.DeadLetter{RoutingKey: "plain"}}
-	c.is(c.next().Declare(c.ctx, set), bourse.ErrInvalid)
-	c.is(c.next().Declare(c.ctx, bourse.Queue{Name: c.r, Shards: 2}), bourse.ErrInvalid)
+	c.heldBackBy(c.next().Declare(c.ctx, set))
+	c.heldBackBy(c.next().Declare(c.ctx, bourse.Queue{Name: c.r, Shards: 2}))
+	c.heldBackBy(c.next().Declare(c.ctx, bourse.Queue{Name: c.r, Transient: true, AutoDelete: true}))
 	status := bourse.StatusMemory{Window: time.Hour}
-	c.is(c.next().Declare(c.ctx, bourse.Queue{Name: c.r, Status: status}), bourse.ErrInvalid)
-	c.is(c.next().Update(c.ctx, bourse.Queue{Name: "plain", Status: status}), bourse.ErrInvalid)
+	c.heldBackBy(c.next().Declare(c.ctx, bourse.Queue{Name: c.r, Status: status}))
+	c.heldBackBy(c.next().Update(c.ctx, bourse.Queue{Name: "plain", Status: status}))
 	_, err := c.next().Reconcile(c.ctx, bourse.ReconcileOptions{})
-	c.is(err, bourse.ErrInvalid)
+	c.heldBackBy(err)
 	for i := range b.all {
 		hasten(b.nodes[i])
 		b.close(t, i)
-		b.nodes[i], b.cfgs[i].Upgraded = nil, true
-		c.ok(b.start())
+		b.nodes[i], b.cfgs[i].Upgraded = nil, bySwitch
+		if c.ok(b.start()); bySwitch {
+			b.nodes[i].pretend()
+		}
 		var err error
 		c.all[i], err = bourse.NewBroker(c.ctx, bourse.Options{Engine: b.nodes[i], Clock: clock})
 		c.ok(err)
@@ -381,6 +388,9 @@ func upgradeGolden(t *testing.T, b *brokers, want string, clock laterClock) {
 	}
 	for _, broker := range b.all {
 		until(t, "the node follows the new rules", func() bool { return broker.Declare(c.ctx, set) == nil })
+	}
+	if !bySwitch {
+		until(t, "all features have started", func() bool { return slices.Equal(b.nodes[0].Features(), engine.Features()) })
 	}
 	c.equal(strings.TrimSpace(want), goldenState(t, b))
 	c.put(to(c.q), "a")

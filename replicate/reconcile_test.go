@@ -43,25 +43,3 @@ func TestReconcileAtANodeThatLags(t *testing.T) {
 		t.Errorf("the changes are %v", changes)
 	}
 }
-
-// Goal: a cluster proposes nothing that would stop a member of an earlier release. Method: all commands of a node are looked at.
-func TestClusterKeepsTheFirstRules(t *testing.T) {
-	t.Parallel()
-	b, c := startMeddled(t)
-	look := func(shard uint64, cmd []byte) bool {
-		if machine.CommandKind(cmd[0]) == machine.CmdRules {
-			t.Errorf("the rules of shard %d are changed", shard)
-		}
-		return false
-	}
-	b.drops.Store(&look)
-	q := bourse.Queue{Name: c.q, Dedup: bourse.Dedup{Window: time.Hour}}
-	c.declare(q)
-	_, err := b.at(0).Reconcile(c.ctx, bourse.ReconcileOptions{Version: 1}, q)
-	c.is(err, bourse.ErrInvalid)
-	_, err = b.at(0).Enqueue(c.ctx, c.q, bourse.Message{})
-	c.ok(err)
-	if s, _ := b.at(0).QueueStats(c.q); s.Ready != 1 || s.IDs != 0 {
-		t.Errorf("%d messages are ready, and %d generated ids remembered", s.Ready, s.IDs)
-	}
-}

@@ -105,6 +105,19 @@ func (m *Machine) Holds(queue QueueID, id ConsumerID, tag uint64) bool {
 	return q != nil && q.holds != nil && q.holds.byDelivery.Has(hold{consumer: id, tag: tag})
 }
 
+// HoldsOf returns the tags of the cancelled deliveries of a consumer that still hold their groups.
+func (q *Queue) HoldsOf(id ConsumerID) (tags []uint64) {
+	if q.holds != nil {
+		q.holds.byDelivery.AscendGreaterOrEqual(hold{consumer: id}, func(h hold) bool {
+			if h.consumer == id {
+				tags = append(tags, h.tag)
+			}
+			return h.consumer == id
+		})
+	}
+	return tags
+}
+
 // lastTag is the upper bound of endHolds that stands for all tags.
 const lastTag = math.MaxUint64
 

@@ -220,7 +220,9 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 	case CmdRules:
 		rules := decodeRules(&r)
 		mustDecode(kind, r.Done())
-		m.SetRules(rules)
+		if !m.Shared || rules > m.rules { // the command of a former leader may come late
+			m.SetRules(rules)
+		}
 	case CmdDeclare:
 		res.Answer, out = m.declare(m.draftOf(cmd), out)
 	case CmdReconcile:

@@ -120,11 +120,11 @@ func AppendRejoin(dst []byte, node, start uint64, lease time.Duration) []byte {
 }
 
 // KnowsTime reports whether the broker that proposed a command to a shared catalogue knew the time of the cluster. Until then it only
-// joins, and says by what it routes.
+// joins, and says by what it routes. A CmdRules carries no time.
 func KnowsTime(cmd []byte) bool {
 	r := wire.NewReader(cmd)
 	kind, at, verb := CommandKind(r.Byte()), r.Uint64(), memberVerb(r.Byte())
-	return kind != CmdMember || at != 0 || verb != memberJoins && verb != memberRoutes
+	return kind != CmdRules && (kind != CmdMember || at != 0 || verb != memberJoins && verb != memberRoutes)
 }
 
 func appendJoin(dst []byte, at Instant, node, start uint64, lease time.Duration) []byte {

@@ -1,6 +1,8 @@
 package machine
 
 import (
+	"slices"
+
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/wire"
@@ -11,6 +13,7 @@ import (
 //
 // The version only decides whether new kinds of state are created. State that exists is maintained under any version, so the rules may
 // be lowered again. A single process does that when it closes: an older release can then open the directory, unless such state is left.
+// In a cluster the rules only rise.
 type Rules uint8
 
 const (
@@ -28,6 +31,25 @@ const (
 	// RulesLatest is the highest version that this release knows.
 	RulesLatest = RulesJobs
 )
+
+// featureOfRules has the feature that all members of a cluster need for each version. A new version gets a new engine.Feature.
+var featureOfRules = [RulesLatest + 1]engine.Feature{RulesFirst: engine.FeatureAnyNode, RulesJobs: engine.FeatureJobRules}
+
+// RulesOf returns the highest version that needs no other features than these.
+func RulesOf(features []engine.Feature) (r Rules) {
+	for r < RulesLatest && slices.Contains(features, featureOfRules[r+1]) {
+		r++
+	}
+	return r
+}
+
+// Features returns the features that the log of a cluster has started, oldest first.
+func (m *Machine) Features() []engine.Feature {
+	if !m.Shared {
+		return nil
+	}
+	return slices.Clone(featureOfRules[:m.rules+1])
+}
 
 // AppendTo appends the command from which on a machine follows r. It carries no time, because it precedes the command that says how
 // the clock of a new session relates to that of the machine.

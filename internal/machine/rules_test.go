@@ -169,3 +169,18 @@ func TestNotStartedIsRefunded(t *testing.T) {
 		s.m.Check()
 	}
 }
+
+// Goal: each feature of a release starts with one version of the rules, and the rules of a cluster never go back.
+func TestRulesOfACluster(t *testing.T) {
+	m := NewGroupMachine()
+	m.Apply(1, RulesLatest.AppendTo(nil, 0), nil)
+	require.Empty(t, m.Features())
+	m.Apply(2, AppendLead(nil, 1, Clock{}, time.Second), nil)
+	m.Apply(3, RulesFirst.AppendTo(nil, 0), nil)
+	require.Equal(t, engine.Features(), m.Features())
+	for r := range RulesLatest + 1 {
+		require.Equal(t, r, RulesOf(engine.Features()[:r+1]))
+	}
+	require.Equal(t, RulesFirst, RulesOf(nil))
+	require.False(t, KnowsTime(RulesLatest.AppendTo(nil, 0)), "a node that joins would take the time of the last run for the present")
+}

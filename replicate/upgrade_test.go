@@ -1,0 +1,184 @@
+package replicate
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// Goal: a feature starts when all members have it, and never reaches a member without it. Method: nodes in this process announce fewer
+// features than they have. TestClusterUpgrade does the same with the processes of an earlier release.
+
+// pretend makes a node announce only these features.
+func (n *Node) pretend(features ...engine.Feature) {
+	f := &n.features
+	f.mu.Lock()
+	f.own = nil
+	for _, feature := range features {
+		f.own = append(f.own, string(feature))
+	}
+	f.mu.Unlock()
+	n.transport.greetNow()
+}
+
+// oldReleaseText returns the text of problemOldRelease about a member; "": there is none.
+func (n *Node) oldReleaseText(member uint64) string {
+	for _, p := range n.transport.problems.all() {
+		if p.kind == problemOldRelease && p.node == member {
+			return p.text
+		}
+	}
+	return ""
+}
+
+// cutOff has the others refuse a node, as after a rollback.
+func (b *brokers) cutOff(node uint64) (mend func()) {
+	b.nodes[node-1].pretend(engine.FeatureAnyNode)
+	for _, n := range b.nodes {
+		if n.cfg.NodeID != node {
+			until(b.tb, "the node is refused", func() bool { return strings.Contains(n.oldReleaseText(node), "is refused") })
+		}
+	}
+	return func() { b.nodes[node-1].pretend(engine.Features()...) }
+}
+
+func (b *brokers) openAt(c *callers, i int) {
+	broker, err := bourse.NewBroker(c.ctx, bourse.Options{Engine: b.nodes[i]})
+	c.ok(err)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.all[i] = broker
+}
+
+// heldBackBy returns the members that a refusal names.
+func (c *callers) heldBackBy(err error) []uint64 {
+	c.Helper()
+	c.is(err, bourse.ErrOldMember)
+	c.is(err, bourse.ErrInvalid)
+	refusal, _ := errors.AsType[*engine.FeatureError](err)
+	return refusal.Members
+}
+
+func deduplicating(name string) bourse.Queue {
+	return bourse.Queue{Name: name, Dedup: bourse.Dedup{Window: time.Hour}}
+}
+
+func TestFeatureWaitsForTheLastMember(t *testing.T) {
+	t.Parallel()
+	b := &meddled{brokers: &brokers{cluster: newCluster(t, 30*time.Millisecond), all: make([]*bourse.Broker, 3)}}
+	c := newCallers(t)
+	c.ok(b.start())
+	t.Cleanup(func() { b.closeAll(t) })
+	b.nodes[2].pretend(engine.FeatureAnyNode)
+	var upgraded atomic.Bool
+	look := func(node uint64, cmd []byte) bool {
+		if machine.CommandKind(cmd[0]) == machine.CmdRules && !upgraded.Load() {
+			t.Errorf("node %d changes the rules while a member lacks them", node)
+		}
+		return false
+	}
+	b.drops.Store(&look)
+	for _, n := range b.nodes[:2] {
+		until(t, "the member is reported", func() bool { return strings.Contains(n.oldReleaseText(3), "node 3 runs an earlier release") })
+	}
+	for i, n := range b.nodes {
+		var err error
+		e := &tapped{member: n, machines: map[uint64]bourse.Machine{}}
+		b.all[i], err = bourse.NewBroker(c.ctx, bourse.Options{Engine: meddledNode{e, b}})
+		c.ok(err)
+	}
+	c.all = slices.Clone(b.all[:2])
+	c.declare(deduplicating(c.q))
+	versioned := func() error {
+		_, err := c.next().Reconcile(c.ctx, bourse.ReconcileOptions{Version: 1}, deduplicating(c.q))
+		return err
+	}
+	for range c.all {
+		err := versioned()
+		c.equal("[3] true", c.heldBackBy(err), strings.HasSuffix(err.Error(), "node 3"))
+		c.equal("2", c.stored(c.q, func() {}))
+	}
+
+	// A member that is down holds the feature back too.
+	hasten(b.nodes[2])
+	b.close(t, 2)
+	c.equal("[3] [any_node]", c.heldBackBy(versioned()), b.nodes[0].Features())
+
+	upgraded.Store(true)
+	b.nodes[2] = nil
+	c.ok(b.start())
+	b.openAt(c, 2)
+	for _, n := range b.nodes[:2] {
+		until(t, "the problem is over", func() bool { return n.oldReleaseText(3) == "" && n.Lacking(engine.FeatureJobRules) == nil })
+	}
+	c.ok(versioned()) // it waits for the switch
+	until(t, "the group that existed follows", func() bool { return c.stored(c.q, func() {}) == 1 })
+
+	// The feature stays while a member is down, and a new group has it from its first message on.
+	hasten(b.nodes[2])
+	b.close(t, 2)
+	c.ok(versioned())
+	c.declare(deduplicating(c.r))
+	c.equal("1 [any_node job_rules]", c.stored(c.r, func() {}), b.nodes[0].Features())
+}
+
+func TestNewClusterHasAllFeatures(t *testing.T) {
+	t.Parallel()
+	b := &brokers{cluster: newCluster(t, 30*time.Millisecond), all: make([]*bourse.Broker, 3)}
+	c := newCallers(t)
+	b.nodes = b.nodes[:2] // the third has not started yet
+	c.ok(b.start())
+	t.Cleanup(func() { b.closeAll(t) })
+	b.openAt(c, 0)
+	b.openAt(c, 1)
+	c.all = slices.Clone(b.all[:2])
+	_, err := c.next().Reconcile(c.ctx, bourse.ReconcileOptions{Version: 1}, deduplicating(c.q))
+	c.ok(err)
+	c.equal("1", c.stored(c.q, func() {}))
+
+	b.nodes = append(b.nodes, nil)
+	c.ok(b.start())
+	b.openAt(c, 2)
+	c.all = []*bourse.Broker{b.at(2)}
+	c.equal("1", c.stored(c.q, func() {}))
+}
+
+// A node that has heard of a requirement keeps it, although no broker is open and no other node runs.
+func TestRequiredFeaturesOutlastARestart(t *testing.T) {
+	t.Parallel()
+	cl, c := newCluster(t, 30*time.Millisecond), newCallers(t)
+	c.ok(cl.start())
+	until(t, "the members agree", func() bool { return slices.Equal(cl.nodes[0].Agree(), engine.Features()) })
+	together(3, func(i int) { _ = cl.nodes[i].Close() })
+	cfg := cl.cfgs[1]
+	n, err := Start(cfg)
+	c.ok(err)
+	cl.nodes[1] = n
+	for _, h := range []*hello{nil, {Node: 3, Features: []string{"any_node"}}} {
+		if r := n.transport.judgeFeatures(3, h); r == nil || !strings.Contains(r.Text, "node 3 is refused") || n.transport.hasFeatures(3) {
+			t.Errorf("a member with the hello %+v gets %+v", h, r)
+		}
+	}
+	later := &hello{Node: 3, Features: []string{"any_node", "job_rules", "later"}}
+	c.equal("<nil> true", n.transport.judgeFeatures(3, later), n.transport.hasFeatures(3))
+
+	// This release is the earlier one.
+	later.Features = append(later.Features, requiredMark+"later")
+	if r := n.transport.judgeFeatures(3, later); r == nil || !strings.Contains(r.Text, "node 2 is refused") {
+		t.Errorf("a member that requires a later feature gets %+v", r)
+	}
+	c.ok(n.Close())
+	c.ok(os.WriteFile(filepath.Join(cfg.Dir, featuresFile), []byte("any_node\njob_rules\nlater\n"), 0o600))
+	_, err = Start(cfg)
+	c.is(err, bourse.ErrForeignDir)
+	c.equal("true", strings.Contains(err.Error(), `"later"`))
+}
