@@ -28,6 +28,7 @@ import (
 // failover is the state of watchLeaders.
 type failover struct {
 	report atomic.Pointer[lossReport] // never modified; nil: empty
+	off    atomic.Bool                // tests that choose the candidates set it
 
 	// owned by watchLeaders
 	starts  map[uint64]uint64  // the last accepted hello.Start, by node
@@ -46,7 +47,7 @@ type lostGroup struct {
 	Term      uint64 `json:"t"` // of the lost leader
 	LastTerm  uint64 `json:"e"` // of the last entry in the log
 	LastIndex uint64 `json:"i"`
-	Passes    bool   `json:"p,omitempty"` // the node lags or is shutting down, so another should lead
+	Passes    bool   `json:"p,omitempty"` // the node lags, has a full disk or is shutting down, so another should lead
 }
 
 // orphan is a group whose leader this node has lost.
@@ -106,7 +107,7 @@ func (n *Node) watchLeaders() {
 
 // failOver does what can be done now. It returns when to look again; 0: at the next hello or change of a contact.
 func (n *Node) failOver(now time.Time) (again time.Duration) {
-	if !n.running() {
+	if !n.running() || n.failover.off.Load() {
 		return 0
 	}
 	f, views := &n.failover, map[uint64]peerView{}
@@ -179,12 +180,14 @@ func (o *orphan) leaderLives(v peerView) bool {
 
 // adoptOrphans notes the groups that a lost process has led.
 func (n *Node) adoptOrphans(node, start uint64) {
+	disk := n.spaceReport()
+	unfit := n.leaving.Load() || disk.Full || disk.Degraded
 	for _, l := range n.openLogs() {
 		leader, term := l.ledBy()
 		if leader != node || n.failover.orphans[l.shard] != nil {
 			continue
 		}
-		g := lostGroup{Shard: l.shard, Term: term, Passes: n.leaving.Load() || l.lag() > mostLag || l.replica.restoring.Load()}
+		g := lostGroup{Shard: l.shard, Term: term, Passes: unfit || l.lag() > mostLag || l.replica.restoring.Load()}
 		g.LastTerm, g.LastIndex = l.lastEntry()
 		n.failover.orphans[l.shard] = &orphan{lostGroup: g, leader: node, start: start, rank: -1}
 	}
@@ -312,9 +315,8 @@ func (n *Node) campaign(shard, from, term uint64) {
 	if term == 0 { // the library would take the message in any term
 		return
 	}
-	t := n.transport
+	t, m := n.transport, pb.Message{Type: pb.TimeoutNow, ShardID: shard, From: from, To: n.replicaID(shard), Term: term}
 	t.messages(pb.MessageBatch{
-		DeploymentId: t.host.DeploymentID, BinVer: raftio.TransportBinVersion,
-		Requests: []pb.Message{{Type: pb.TimeoutNow, ShardID: shard, From: from, To: n.replicaID(shard), Term: term}},
+		DeploymentId: t.host.DeploymentID, BinVer: raftio.TransportBinVersion, Requests: n.withoutUnstorable([]pb.Message{m}),
 	})
 }

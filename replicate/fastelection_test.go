@@ -213,6 +213,7 @@ func TestBestSurvivorCampaigns(t *testing.T) {
 		"a longer log": func(_, second *survivor) { second.lastIndex++ },
 		"a later term": func(first, _ *survivor) { first.lastTerm, first.lastIndex = 4, 20 },
 		"no backlog":   func(first, _ *survivor) { first.lastIndex += mostLag },
+		"disk space":   func(first, _ *survivor) { first.space.state.Store(&spaceState{spaceReport: spaceReport{Full: true}}) },
 		"not leaving":  func(first, _ *survivor) { first.leaving.Store(true) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -316,7 +317,7 @@ func TestElectionWithoutTimers(t *testing.T) {
 			}
 			leaders(c.nodes, 2, func(shard uint64) { c.nodes[0].campaign(shard, 2, 1) })
 			c.crash(0)
-			c.nodes[0] = nil
+			defer together(int(size)-1, func(i int) { c.crash(1 + i) }) // Close would try to hand over for 20 RTT
 			if count := leaders(c.nodes[1:], 3, func(uint64) {}); size == 3 && !maps.Equal(count, map[uint64]int{2: 2, 3: 2}) {
 				t.Errorf("groups by leader: %v", count)
 			}

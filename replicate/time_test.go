@@ -63,6 +63,7 @@ func TestTimeAfterARestart(t *testing.T) {
 
 // firstLeads keeps all nodes but the first from standing for election.
 func firstLeads(n *Node) {
+	n.failover.off.Store(true)
 	n.settings = func(shard uint64) config.Config {
 		c := n.cfg.replica(shard)
 		if c.CheckQuorum = false; n.cfg.NodeID != 1 {
