@@ -107,8 +107,9 @@ cluster:          ## CLUSTER crashes, partitions, full disks and operator errors
 cluster-short:    ## the same with each kind of fault once and partitions of 20 s; CI runs it
 	cd replicate && ../.ci/suite . '^TestCluster(Faults|Poison)$$' -faults -1 -confirmed $(CONFIRMED) -v
 
-leaders:          ## the leader is killed and shut down ROUNDS times: nothing is lost or doubled; prints the pauses
-	cd replicate && ../.ci/suite . '^TestClusterLeaders$$' -timeout 0 -rounds $(ROUNDS) -v
+leaders:          ## the leader is killed and shut down ROUNDS times: judges losses, duplicates, pauses and needless elections
+	cd replicate && ../.ci/suite . '^TestCluster(Leaders|LiveLeader)$$' -timeout 0 -rounds $(ROUNDS) \
+		-rounds.median 100ms -rounds.p99 400ms -v
 
 cluster-figures:  ## three nodes beside the Raft library alone, and what idle nodes take; needs root
 	cd replicate && go test -run '^TestClusterIdle$$' -idle 20s -bench ThreeNodes -benchtime 30x -v .

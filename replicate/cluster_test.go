@@ -276,6 +276,7 @@ func (l *asLog) Close() error {
 func (c *cluster) favourFirst() {
 	for i, n := range c.nodes {
 		n.transfer = func(uint64, uint64) error { return dragonboat.ErrClosed }
+		n.failover.off.Store(true)
 		n.settings = func(shard uint64) config.Config {
 			s := n.cfg.replica(shard)
 			s.CheckQuorum, s.ElectionRTT = false, uint64(patience/4/n.cfg.RTT)
