@@ -88,7 +88,7 @@ func (l *faultLoop) unplug(n *faultNode) {
 	l.ip("-n hub link set %s down", n.machine.space())
 	l.lasts(12 * time.Second)
 	l.ip("-n hub link set %s up", n.machine.space())
-	l.timeBack(n, time.Time{})
+	l.timeBack(n, 0)
 }
 
 // longCut loses all packets of a machine for so long that TCP's retransmission backoff would keep the node out afterwards.
@@ -101,7 +101,7 @@ func (l *faultLoop) longCut(n *faultNode) {
 	l.working(l.others(n)...)
 	l.wait(time.Until(end))
 	l.between(n, l.pass)
-	l.timeBack(n, time.Time{})
+	l.timeBack(n, 0)
 }
 
 // oneWay loses what a node sends to one of the others.

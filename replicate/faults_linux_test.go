@@ -186,14 +186,18 @@ func (l *faultLoop) needed(n *faultNode) {
 	l.healed()
 }
 
-// timeBack measures how long a node takes from now to be ready and to get a confirm. The clock does not run before notBefore.
-func (l *faultLoop) timeBack(n *faultNode, notBefore time.Time) {
-	from := time.Now()
+// timeBack measures how long a node takes from now to be ready and to get a confirm. cached is how long its name may still resolve to its
+// old IP address, which is added to the limit.
+func (l *faultLoop) timeBack(n *faultNode, cached time.Duration) {
+	from, label := time.Now(), l.step.kind
 	l.untilEach([]*faultNode{n}, "it is back", func(r faultReport, since time.Time) bool { return r.Ready && r.confirmed.After(since) })
-	took := max(0, min(time.Since(from), time.Since(notBefore))).Round(10 * time.Millisecond)
-	l.times[l.step.kind] = append(l.times[l.step.kind], took)
-	if *clusterBack > 0 && took > *clusterBack {
-		l.wrong = append(l.wrong, fmt.Sprintf("the node was back %v after %v, want at most %v", took, l.step, *clusterBack))
+	took := time.Since(from).Round(10 * time.Millisecond)
+	if cached > 0 {
+		label += " with a stale resolver cache"
+	}
+	l.times[label] = append(l.times[label], took)
+	if limit := *clusterBack + cached; *clusterBack > 0 && took > limit {
+		l.wrong = append(l.wrong, fmt.Sprintf("node %d was back %v after %s, want at most %v", n.args.Config.NodeID, took, label, limit))
 	}
 }
 

@@ -155,9 +155,9 @@ func (l *faultLoop) move(n *faultNode, name string) {
 	n.rename(name)
 	l.resolve(name, n.machine)
 	resolved := time.Now().Add(hostsCache)
-	l.lasts(8 * time.Second)
+	l.wait(cmp.Or(l.step.given, []time.Duration{l.draw(time.Second), hostsCache, hostsCache}[l.rnd.IntN(3)]))
 	l.start(n)
-	l.timeBack(n, resolved)
+	l.timeBack(n, max(0, time.Until(resolved)))
 }
 
 // stranger returns a process that has the settings and the machine of a node. The cluster must never confirm its publishes.

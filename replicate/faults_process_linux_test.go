@@ -134,7 +134,8 @@ func (l *faultLoop) close() {
 		l.kill(n)
 		if failed {
 			log, _ := os.ReadFile(n.log)
-			l.t.Logf("%s ends with:\n%s\nits last status: %+v", filepath.Base(n.log), log[max(0, len(log)-4000):], l.reportOf(n).faultStatus)
+			log = log[max(0, len(log)-4000):]
+			l.t.Logf("%s ends with:\n%s\nits last status: %+v", filepath.Base(n.log), log, l.reportOf(n).faultStatus)
 		}
 	}
 	for _, text := range l.wrong {
