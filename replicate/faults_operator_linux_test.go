@@ -83,7 +83,10 @@ func (l *faultLoop) restoredFrozen(n *faultNode) { l.restore(n, l.frozenCopy(n))
 // restore lets a node acknowledge more messages, and then makes it forget them.
 func (l *faultLoop) restore(n *faultNode, old string) {
 	l.working(l.nodes...)
-	l.lasts(4 * time.Second)
+	if l.step.kills != "none" { // the members cannot tell a copy of the last second from the original, so they bear no kill on top of it
+		l.wait(2 * time.Second)
+	}
+	l.lasts(2 * time.Second)
 	l.kill(n)
 	l.must(os.RemoveAll(n.args.Config.Dir))
 	l.must(faultRun("cp", "-a", old, n.args.Config.Dir), os.RemoveAll(old))
