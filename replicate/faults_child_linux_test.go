@@ -5,7 +5,7 @@ package replicate
 //
 //	clock 3600      its clock goes forward by so many seconds, or back
 //	burst           its publishers send some full batches at full speed
-//	fill            it publishes large messages to the queue "backlog" until the disks are full
+//	fill 100        it publishes 100 messages of 1 MiB to the queue "backlog", or until the disks are full
 //	drain, keep     it begins to consume that queue, and stops
 //	quiet           its publishers stop; "quiet" comes when they have
 //	left            "left" comes with the number of messages in the queue
@@ -211,17 +211,18 @@ func faultChild(text string) (code int) {
 			clock.by.Add(int64(seconds) * int64(time.Second))
 			continue
 		}
+		if _, err := fmt.Sscanf(in.Text(), "fill %d", &count); err == nil {
+			go a.fill(publishing, count) // ends at the latest when the disks are full
+		}
 		switch in.Text() {
 		case "burst":
 			a.burst.Store(burstBatches)
-		case "fill":
-			a.filled.Store(false)
-			go a.fill(publishing) // ends when the disks are full
 		case "drain":
 			draining, cancel := context.WithCancel(consuming)
 			keep = cancel
 			a.draining.Store(&draining)
 		case "keep":
+			a.filled.Store(false)
 			keep()
 		case "state":
 			node.describe()

@@ -22,7 +22,7 @@ type faultStatus struct {
 	Problems []engine.Problem
 	Replica  uint64 // its replica id in the metadata group, which changes when it rejoins; 0: it has none yet
 	Backlog  int    // messages in backlogQueue
-	Filled   bool   // the last order to fill that queue has ended with ErrDiskFull
+	Filled   bool   // the order to fill that queue is done
 }
 
 var backlogQueue = bourse.Queue{Name: "backlog", MaxRetries: bourse.NoLimit, Dedup: bourse.Dedup{Window: time.Hour}}
@@ -52,9 +52,9 @@ func largeBody(seed uint64) []byte {
 	return body
 }
 
-// fill publishes to backlogQueue until the disks have stayed full for some attempts.
-func (a *faultApp) fill(ctx context.Context) {
-	for refusals := 0; refusals < 5 && ctx.Err() == nil; {
+// fill publishes count messages to backlogQueue, or until the disks have stayed full for some attempts.
+func (a *faultApp) fill(ctx context.Context, count int) {
+	for refusals := 0; count > 0 && refusals < 5 && ctx.Err() == nil; {
 		name := fmt.Sprint("backlog.", a.args.Config.NodeID, ".", time.Now().UnixNano())
 		a.tell(eventTried, name, 0)
 		_, err := a.try([]bourse.Message{{RoutingKey: backlogQueue.Name, ID: name, Body: faultBody(name), Mandatory: true}}, patience)
@@ -62,7 +62,7 @@ func (a *faultApp) fill(ctx context.Context) {
 			refusals++
 			<-time.After(lightPace)
 		} else {
-			refusals = 0
+			count, refusals = count-1, 0
 		}
 	}
 	a.filled.Store(true)

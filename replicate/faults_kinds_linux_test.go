@@ -12,6 +12,8 @@ import (
 	"slices"
 	"syscall"
 	"time"
+
+	"github.com/boursemq/bourse/storage"
 )
 
 type faultKind struct {
@@ -33,9 +35,9 @@ var faults = map[string]faultKind{
 	"one way":  {run: (*faultLoop).oneWay},
 
 	"slow disk":      {run: (*faultLoop).slowDisk},
-	"full disk":      {run: (*faultLoop).fullDisk, scripted: true},
-	"all disks full": {run: (*faultLoop).allDisksFull, scripted: true},
-	"backlog":        {run: (*faultLoop).backlog, scripted: true},
+	"full disk":      {run: (*faultLoop).fullDisk},
+	"all disks full": {run: (*faultLoop).allDisksFull},
+	"backlog":        {run: (*faultLoop).backlog},
 
 	"replaced":        {run: (*faultLoop).replaced, losesData: true},
 	"wiped":           {run: (*faultLoop).wiped, losesData: true, proves: true, scripted: true},
@@ -143,10 +145,15 @@ func (l *faultLoop) ballast(nodes ...*faultNode) (free func()) {
 func (l *faultLoop) fullDisk(n *faultNode) {
 	free := l.ballast(n)
 	l.naming(problemDiskFull, l.nodes...)
+	const more = 3 * storage.DefaultSegmentBytes >> 20 // than the log has allocated ahead
+	if size := l.fill(l.others(n)[0], more); size < more {
+		l.fail("one full disk has stopped the other nodes after %d MiB", size)
+	}
 	l.crash()
-	l.lasts(4 * time.Second)
+	l.lasts(2 * time.Second)
 	l.working(l.others(n)...)
 	free()
+	l.drain(l.nodes...)
 }
 
 func (l *faultLoop) allDisksFull(*faultNode) {
@@ -163,17 +170,27 @@ func (l *faultLoop) refusing() {
 	l.naming(problemDiskFull, l.nodes...)
 }
 
+// fill publishes count messages of 1 MiB at a node, or until it gets ErrDiskFull. It returns the size of the backlog.
+func (l *faultLoop) fill(n *faultNode, count int) int {
+	l.tell(fmt.Sprint("fill ", count), n)
+	l.untilEach([]*faultNode{n}, "the backlog is published", func(r faultReport, _ time.Time) bool { return r.Filled })
+	return l.reportOf(n).Backlog
+}
+
+func (l *faultLoop) drain(nodes ...*faultNode) {
+	l.tell("drain", nodes...)
+	l.untilEach(nodes, "the backlog is drained", func(r faultReport, _ time.Time) bool { return r.Ready && r.Backlog == 0 })
+	l.tell("keep", nodes...)
+}
+
 // backlog fills all volumes with messages. Only consuming these makes room again.
 func (l *faultLoop) backlog(n *faultNode) {
-	l.tell("fill", n)
-	l.untilEach([]*faultNode{n}, "the backlog has filled the disks", func(r faultReport, _ time.Time) bool { return r.Filled })
+	const volume = volumeBytes >> 20
+	size := l.fill(n, volume)
 	l.naming(problemDiskFull, l.nodes...)
-	size := l.reportOf(n).Backlog
-	if l.t.Logf("the backlog has %d messages of 1 MiB", size); size < volumeBytes>>20/8 {
-		l.fail("publishes were refused with a backlog of only %d MiB on volumes of %d MiB", size, volumeBytes>>20)
+	if l.t.Logf("the backlog has %d MiB", size); size < volume/8 {
+		l.fail("publishes were refused with a backlog of only %d MiB on volumes of %d MiB", size, volume)
 	}
 	l.crash()
-	l.tell("drain", l.nodes...)
-	l.untilEach(l.nodes, "the backlog is drained", func(r faultReport, _ time.Time) bool { return r.Ready && r.Backlog == 0 })
-	l.tell("keep", l.nodes...)
+	l.drain(l.nodes...)
 }
