@@ -112,6 +112,7 @@ var layout = map[string]struct {
 	"watermillbourse":     {imports: []string{".", "*"}, tests: []string{"replicate"}},
 	"examples/outbox":     {imports: []string{".", "*"}},         // a module of its own: it needs a database
 	"bench/peers":         {below: true, imports: []string{"*"}}, // a module of its own: the peers we compare with
+	"replicate/examples":  {below: true, imports: []string{".", "admin", "replicate"}},
 	"replicate": {below: true, tests: []string{"internal/machine", "admin"},
 		imports: []string{".", "storage", "internal/wire", "internal/invariant", "internal/logging", "engine", "replicate", "*"}},
 }
