@@ -27,6 +27,7 @@ TIMES     ?= 10      # rounds of make flaky
 CLUSTER   ?= 500     # faults of a cluster of three processes, one after the other; needs root
 CUT       ?= 2m      # duration of a long network partition among these faults
 CONFIRMED ?= 100000  # confirmed messages that the fault loop goes on for
+RELEASED  ?= 979eacf # the commit from which a cluster is upgraded
 ROUNDS    ?= 500     # the leader of a queue is killed, and the next one shut down, so often; needs root; not in CI
 
 # Which tests make up a suite. A pattern that finds no test is an error, not a pass.
@@ -47,7 +48,7 @@ RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|machine|sim|wire|zones))(/|$$
 
 .PHONY: help soak space test race invariants fuzz kill power full model
 .PHONY: sim planted crash damage faults bench depth growth backlog poison workqueues unused floor backlog-floor idle
-.PHONY: replicate long rates flaky cluster cluster-short leaders cluster-figures cluster-backlog cluster-damage raftlog
+.PHONY: replicate long rates flaky cluster cluster-short upgrade leaders cluster-figures cluster-backlog cluster-damage raftlog
 .PHONY: watch
 .PHONY: lint zones cover windows rabbitmq otelbourse promtool
 .PHONY: browser outbox outbox-postgres watermill watermill-cluster
@@ -106,6 +107,10 @@ cluster:          ## CLUSTER crashes, partitions, full disks and operator errors
 
 cluster-short:    ## the same with each kind of fault once and partitions of 20 s; CI runs it
 	cd replicate && ../.ci/suite . '^TestCluster(Faults|Poison)$$' -faults -1 -confirmed $(CONFIRMED) -v
+
+upgrade:          ## three processes of the release RELEASED are upgraded one by one under load; fails if the clone lacks that commit
+	cd replicate && ../.ci/suite . '^TestClusterUpgrade$$' -upgrade $(RELEASED) -v | \
+		awk '{ print } /^--- PASS: TestClusterUpgrade/ { ran = 1 } /^FAIL/ { ran = 0 } END { exit !ran }'
 
 leaders:          ## the leader is killed and shut down ROUNDS times: judges losses, duplicates, pauses and needless elections
 	cd replicate && ../.ci/suite . '^TestCluster(Leaders|LiveLeader)$$' -timeout 0 -rounds $(ROUNDS) \
