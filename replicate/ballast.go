@@ -73,8 +73,8 @@ func withBallast(name string, bytes int, try func() error) error {
 
 func noSpace(err error) bool {
 	number, _ := errors.AsType[syscall.Errno](err)
-	if runtime.GOOS == "windows" {
-		return number == 39 || number == 112 || number == 1295 // ERROR_HANDLE_DISK_FULL, ERROR_DISK_FULL, ERROR_DISK_QUOTA_EXCEEDED
+	if runtime.GOOS == "windows" && (number == 39 || number == 112 || number == 1295) {
+		return true // ERROR_HANDLE_DISK_FULL, ERROR_DISK_FULL, ERROR_DISK_QUOTA_EXCEEDED
 	}
 	return number == syscall.ENOSPC || number == syscall.EDQUOT
 }

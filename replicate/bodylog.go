@@ -24,7 +24,8 @@ type logBodies struct {
 	cache *blockCache
 	node  *Node // nil: disk space is not watched
 
-	freed atomic.Int64 // bytes of blocks that only the last snapshot still needs
+	freed   atomic.Int64 // bytes of blocks that only the last snapshot still needs
+	aborted atomic.Bool  // a snapshot was given up for want of disk space; taken by compact
 
 	mu sync.Mutex // guards below; taken before the locks of store
 	blockTable

@@ -30,7 +30,10 @@ func (l *logBodies) capture(m *moment) {
 	}
 	l.saving = true
 	freed := l.freed.Load()
-	m.machine = l.node.withinFreeSpace(m.machine, func() { l.freed.Add(freed) })
+	m.machine = l.node.withinFreeSpace(m.machine, func() {
+		l.freed.Add(freed)
+		l.aborted.Store(true)
+	})
 	l.noteCapturedLocked()
 	m.refer = func(stop <-chan struct{}) {
 		for some := range slices.Chunk(thin, putBytes/batchBytes*4) {

@@ -40,8 +40,15 @@ func (l *shardLog) compact(now time.Time) (again time.Duration) {
 		return time.Second
 	}
 	index, space := l.replica.index.Load(), l.node.space.now()
-	cut, due := l.usualCut(index, now)
 	b, inLog := l.replica.bodies.(*logBodies)
+	if inLog && b.aborted.Swap(false) {
+		l.snapshot = now.Add(l.node.timeout())
+		return time.Second
+	}
+	cut, due := l.usualCut(index, now)
+	if r := l.replica; !inLog && space.Full && r.bytes.Load()+r.saved.Load() > idleLog && r.bodies.len() == 0 {
+		cut, due = max(index, 1)-1, true // its snapshots have the bodies, so one fits only when the group is drained
+	}
 	if due && inLog && b.store.LogBytes(b.id) < mostLog {
 		cut = min(cut, l.needed(space, now))
 	}

@@ -29,11 +29,12 @@ import (
 // Long before that, groups stop keeping log that they do not need. See cutForSpace.
 
 const (
-	defaultMinFree = 64 << 20
-	plenty         = math.MaxInt64 / 16 // the space of a disk about which nothing is known
-	spaceRTT       = 2                  // between two measurements
-	calmRTT        = 20                 // for so long a disk must have space before its problem is over
-	resendRTT      = catchUpRTT         // between two attempts to send something to a degraded member
+	defaultMinFree  = 64 << 20
+	snapshotsAtOnce = 4                  // the library's workers for them
+	plenty          = math.MaxInt64 / 16 // the space of a disk about which nothing is known
+	spaceRTT        = 2                  // between two measurements
+	calmRTT         = 20                 // for so long a disk must have space before its problem is over
+	resendRTT       = catchUpRTT         // between two attempts to send something to a degraded member
 )
 
 // spaceReport is the part of a hello that describes the disk.
@@ -161,7 +162,6 @@ type usage struct {
 }
 
 func (n *Node) usage(logs []*shardLog) (u usage) {
-	const atOnce = 4 // the library's workers for snapshots
 	var largest int64
 	for _, l := range logs {
 		l.mu.Lock()
@@ -175,7 +175,7 @@ func (n *Node) usage(logs []*shardLog) (u usage) {
 		}
 		u.snapshots, largest = u.snapshots+next, max(largest, next)
 	}
-	u.snapshots = min(u.snapshots, atOnce*largest)
+	u.snapshots = min(u.snapshots, snapshotsAtOnce*largest)
 	return u
 }
 
@@ -274,6 +274,7 @@ type spaceWatch struct {
 	told   spaceReport          // to the others
 	raised map[uint64]time.Time // when each member was last seen full; 0: too many were
 	moved  map[uint64]time.Time // when this node last tried to move the leader of each shard
+	roomy  time.Time            // when this node last had space, or a majority had none
 	turn   int                  // of the members to which it offers a shard
 }
 
@@ -287,6 +288,9 @@ func (w *spaceWatch) act(state *spaceState, now time.Time) {
 	}
 	w.told = state.spaceReport
 	w.report(state, now)
+	if !state.Full || n.quorumOf(state, headroomOf) <= 0 || w.roomy.IsZero() {
+		w.roomy = now
+	}
 	if n.store != nil {
 		if state.Headroom < 4*s.segment || n.store.Space().Scarce { // so much garbage a busy log tolerates
 			n.store.Reclaim()
@@ -307,17 +311,17 @@ func (w *spaceWatch) act(state *spaceState, now time.Time) {
 }
 
 // moveLeader takes a shard from a full leader, where the broker could not run schedules. A degraded leader cannot store the notes of such a
-// handover, so it asks the library itself.
+// handover, and earlier releases take nothing. Then the leader asks the library itself.
 func (w *spaceWatch) moveLeader(l *shardLog, state *spaceState, now time.Time) {
 	n := w.node
 	leader, term := l.ledBy()
-	gives := leader == n.cfg.NodeID && state.dropping
+	gives := leader == n.cfg.NodeID && (state.dropping || now.Sub(w.roomy) > 4*n.attempt())
 	if !gives && (state.publishes != nil || !state.peers[leader].Full) || now.Sub(w.moved[l.shard]) < 2*n.attempt() {
 		return
 	}
 	var able []uint64
 	for node, r := range state.peers {
-		if !r.Degraded && (gives || r.Headroom >= n.space.segment) {
+		if !r.Degraded && (state.dropping || r.Headroom >= n.space.segment) {
 			able = append(able, node)
 		}
 	}

@@ -109,8 +109,11 @@ func (n *Node) withoutUnstorable(all []pb.Message) []pb.Message {
 		m := &all[i]
 		switch m.Type {
 		case pb.Replicate, pb.Propose:
-			if state.dropping {
+			if state.dropping && m.Type == pb.Propose {
 				continue
+			}
+			if state.dropping { // the answer tells the leader where this log ends, or it would never send a snapshot
+				m.Entries = nil
 			}
 			fit := s.take(m.Entries)
 			if fit < len(m.Entries) {
@@ -172,7 +175,8 @@ func (n *Node) logOf(shard uint64) *shardLog {
 }
 
 // roomForChunk reports whether a chunk of a snapshot may be stored. There must be space for the rest of the snapshot too, and for a copy of
-// it in the log. A small snapshot may use the reserve and the ballast: it is how a degraded node learns that its messages are gone.
+// it in the log. One that is small, or frees more than it takes, may use the reserve and the ballast: that is how a degraded node learns
+// that its messages are gone.
 func (n *Node) roomForChunk(c *pb.Chunk) bool {
 	s := &n.space
 	if s.segment == 0 || !n.running() {
@@ -185,7 +189,12 @@ func (n *Node) roomForChunk(c *pb.Chunk) bool {
 	}
 	// All chunks are full but the last of each file, and there are two files at most.
 	coming := min(max(int64(min(c.ChunkCount, plenty/framePiece))-int64(c.ChunkId)-3, 0)*framePiece, plenty)
-	ballast := ballastSize(n.cfg.Dir)
+	ballast, small := ballastSize(n.cfg.Dir), s.segment/8
+	if l != nil {
+		if b, ok := l.replica.bodies.(*logBodies); ok {
+			small = max(small, b.size()/4)
+		}
+	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -194,8 +203,8 @@ func (n *Node) roomForChunk(c *pb.Chunk) bool {
 		a.received += s.arriving[c.ShardID].received
 	}
 	others, floor := s.promisedLocked(c.ShardID), s.reserve()
-	if a.received+a.left <= s.segment/8 {
-		floor, free = s.lastReserve(), free+ballast/2
+	if a.received+a.left <= small {
+		floor, free = s.lastReserve()/2, free+ballast/2
 	}
 	if free < size+a.left || state.Room-floor-others-s.unwritten < a.received+2*a.left {
 		if delete(s.arriving, c.ShardID); l != nil {
@@ -257,11 +266,11 @@ func (t *thriftyState) WriteTo(w io.Writer) (int64, error) {
 }
 
 func (t *thriftyState) Write(b []byte) (int, error) {
-	const buffered = 3 << 20 // the most that is not on disk yet; the library writes it even if the snapshot is given up
+	const buffered = 2 << 20 // by the library, which writes that even if the snapshot is given up
 	if t.written += int64(len(b)); t.written-t.checked >= chunkBytes/4 {
 		t.checked = t.written
-		n := t.node
-		if d := n.store.Space(); d.Free >= 0 && d.Free < 2*(min(t.written, buffered)+int64(len(b)))-ballastSize(n.cfg.Dir) {
+		needs := snapshotsAtOnce*min(t.written, buffered) + int64(len(b))
+		if free := t.node.store.Space().Free; free >= 0 && free < needs-ballastSize(t.node.cfg.Dir) {
 			t.err = fmt.Errorf("%w: no disk space", sm.ErrSnapshotAborted)
 		}
 	}

@@ -1,0 +1,418 @@
+package replicate
+
+// Goal: small disks never end a node. Publishes are refused in time, everything that drains goes on, and a node that had no space comes
+// back by itself. Method: three brokers whose logs see a disk with a capacity. All sizes are a sixteenth of the defaults.
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
+	"github.com/boursemq/bourse/storage"
+)
+
+const (
+	smallDisk    = 12 << 20
+	largeDisk    = 1 << 30
+	smallMinFree = 4 << 20
+)
+
+// cappedFS is the system's file system with a capacity for the directory of a node.
+type cappedFS struct {
+	storage.FS
+	dir      string
+	capacity atomic.Int64
+}
+
+func (c *cappedFS) Free(string) (int64, error) {
+	free := c.capacity.Load()
+	_ = filepath.WalkDir(c.dir, func(_ string, entry fs.DirEntry, err error) error { // files come and go meanwhile
+		if err == nil && !entry.IsDir() {
+			if info, err := entry.Info(); err == nil {
+				free -= info.Size()
+			}
+		}
+		return nil
+	})
+	return max(free, 0), nil
+}
+
+func (c *cappedFS) Create(name string) (storage.File, error) {
+	f, err := c.FS.Create(name)
+	if err != nil {
+		return nil, err
+	}
+	return cappedFile{f, c}, nil
+}
+
+type cappedFile struct {
+	storage.File
+	of *cappedFS
+}
+
+func (f cappedFile) Allocate(size int64) error {
+	has, err := f.Size()
+	if free, _ := f.of.Free(""); err == nil && size-has > free {
+		return syscall.ENOSPC
+	}
+	return f.File.Allocate(size)
+}
+
+// smallDisks are brokers on such disks.
+type smallDisks struct {
+	*brokers
+	*callers
+	disks []*cappedFS
+	body  []byte
+}
+
+func startOnDisks(t *testing.T, capacities ...int64) *smallDisks {
+	c := newCluster(t, 30*time.Millisecond)
+	s := &smallDisks{body: make([]byte, 64_000)}
+	_, _ = rand.Read(s.body)
+	for i, capacity := range capacities {
+		c.cfgs[i].MinFreeDisk = smallMinFree
+		s.disks = append(s.disks, &cappedFS{FS: storage.OS, dir: c.cfgs[i].Dir})
+		s.disks[i].capacity.Store(capacity)
+	}
+	c.log = func(i int, o *raftlog.Options) { o.Storage.FS = s.disks[i] }
+	s.brokers = c.startBrokers(t, func(*Node) {})
+	s.callers = &callers{T: t, ctx: ctxOf(t)}
+	return s
+}
+
+func (s *smallDisks) publish(node int, queue string) error {
+	return s.at(node).Publish(s.ctx, bourse.Message{RoutingKey: queue, Body: s.body})
+}
+
+// fill has sixteen publishers on each of the nodes send until they are refused, and returns how many messages were confirmed.
+func (s *smallDisks) fill(queue string, nodes ...int) int {
+	s.Helper()
+	var confirmed atomic.Int64
+	errs := make([]error, 16*len(nodes))
+	together(len(errs), func(i int) {
+		for errs[i] == nil && confirmed.Load() < 1000 {
+			if errs[i] = s.publish(nodes[i%len(nodes)], queue); errs[i] == nil {
+				confirmed.Add(1)
+			}
+		}
+	})
+	for _, err := range errs {
+		s.is(err, bourse.ErrDiskFull)
+	}
+	return int(confirmed.Load())
+}
+
+// settle receives so many messages at a node.
+func (s *smallDisks) settle(node int, queue string, count int, how func(*bourse.Delivery) error) {
+	s.Helper()
+	sub, err := s.at(node).Subscribe(s.ctx, queue, bourse.SubscribeOptions{Prefetch: 8})
+	s.ok(err)
+	for range count {
+		d, err := sub.Next(s.ctx)
+		s.ok(err)
+		s.ok(how(d))
+	}
+	s.ok(sub.Close())
+}
+
+func (s *smallDisks) resumes(node int, queue string) {
+	s.Helper()
+	until(s.T, fmt.Sprint("node ", node+1, " takes publishes again"), func() bool {
+		err := s.publish(node, queue)
+		if !errors.Is(err, bourse.ErrDiskFull) && !errors.Is(err, bourse.ErrUnknownOutcome) { // a snapshot may have had the answer
+			s.ok(err)
+		}
+		return err == nil
+	})
+}
+
+// reported reports whether a node has the problem of a full disk for a member.
+func (s *smallDisks) reported(at int, member uint64) bool {
+	return slices.ContainsFunc(s.nodes[at].transport.problems.all(), func(p problem) bool {
+		return p.kind == problemDiskFull && p.node == member
+	})
+}
+
+// shrink lets another program take the space of all disks down to so many bytes.
+func (s *smallDisks) shrink(left int64) {
+	for i, d := range s.disks {
+		free, _ := d.Free("")
+		d.capacity.Add(left - free)
+		until(s.T, "the disk is seen to be full", s.nodes[i].Scarce)
+	}
+}
+
+func TestFullDisksAreDrained(t *testing.T) {
+	t.Parallel()
+	s := startOnDisks(t, smallDisk, smallDisk, smallDisk)
+	s.ok(s.at(0).Declare(s.ctx, bourse.Queue{Name: "dead"}, bourse.Queue{Name: "runs"}, bourse.Queue{Name: "spare"},
+		bourse.Queue{Name: "tracked", Status: bourse.StatusMemory{Window: time.Hour}},
+		bourse.Queue{Name: "jobs", DeadLetter: bourse.DeadLetter{RoutingKey: "dead"}},
+		bourse.Schedule{Name: "minutely", Every: time.Minute, Message: bourse.Message{RoutingKey: "runs"}}))
+	s.ok(s.at(0).Publish(s.ctx, bourse.Message{RoutingKey: "tracked", ID: "job"}))
+	confirmed := s.fill("jobs", 0, 1, 2)
+	if confirmed < 30 || confirmed > 110 {
+		t.Fatalf("%d messages fit", confirmed)
+	}
+	s.shrink(smallMinFree / 2) // so that no snapshot frees just enough for one more
+
+	m := bourse.Message{RoutingKey: "jobs", Body: s.body}
+	for i := range s.nodes {
+		b := s.at(i)
+		_, enqueued := b.Enqueue(s.ctx, "jobs", bourse.Message{})
+		confirm := b.PublishAsync(s.ctx, m)
+		<-confirm.Done()
+		for _, err := range []error{
+			enqueued, confirm.Err(), b.PublishBatch(s.ctx, []bourse.Message{m, m}), b.PublishAtomic(s.ctx, []bourse.Message{m, m}),
+			b.Declare(s.ctx, bourse.Queue{Name: "new"}),
+		} {
+			s.is(err, bourse.ErrDiskFull)
+		}
+		if low, ok := errors.AsType[*storage.LowDiskError](enqueued); !ok || low.MinFree != smallMinFree {
+			t.Fatalf("the error has no figures: %v", enqueued)
+		}
+		until(t, "the problems are raised", func() bool { return s.reported(i, 0) && s.reported(i, 1) && s.reported(i, 2) })
+	}
+	for _, clock := range s.clocks {
+		clock.skip(time.Minute) // the schedule is due, and refused
+	}
+	s.ok(s.at(2).Delete(s.ctx, bourse.Queue{Name: "spare"}))
+
+	s.settle(1, "tracked", 1, func(d *bourse.Delivery) error {
+		s.is(d.AckAndPublish(s.ctx, bourse.Message{RoutingKey: "tracked"}), bourse.ErrDiskFull)
+		return errors.Join(d.SetResult([]byte("result")), d.AckSync(s.ctx))
+	})
+	status, err := s.at(1).Status(s.ctx, "tracked", "job")
+	if s.ok(err); status.State != bourse.JobDone || status.Result != nil {
+		t.Fatalf("the job is %v with the result %q", status.State, status.Result)
+	}
+
+	// Each dead letter is a copy in another group, and all of them together are more than the disks have left.
+	s.settle(2, "jobs", confirmed, func(d *bourse.Delivery) error { return d.Reject("bad") })
+	until(t, "all messages are dead letters", func() bool {
+		for _, clock := range s.clocks {
+			clock.skip(10 * time.Millisecond) // a refused move is repeated after a backoff
+		}
+		q, _ := s.at(0).QueueStats("dead")
+		return int(q.Ready) == confirmed
+	})
+	s.settle(0, "dead", confirmed, (*bourse.Delivery).Ack)
+	for i := range s.nodes {
+		s.resumes(i, "jobs")
+		until(t, "the problems are over", func() bool { return !s.reported(i, 0) && !s.reported(i, 1) && !s.reported(i, 2) })
+	}
+	s.settle(0, "runs", 1, (*bourse.Delivery).Ack)
+}
+
+// Each group would keep 64 MiB of log, which is many times the disk.
+func TestSmallDisksCarryMoreThanTheyHold(t *testing.T) {
+	t.Parallel()
+	s := startOnDisks(t, smallDisk, smallDisk, smallDisk)
+	queues := sized(4, defaultGroups)
+	for q := range queues {
+		s.ok(s.at(0).Declare(s.ctx, bourse.Queue{Name: fmt.Sprint(q)}))
+	}
+	for round := range sized(24, 320) {
+		queue := fmt.Sprint(round % queues)
+		for range 10 {
+			s.resumes(round%3, queue)
+		}
+		s.settle(0, queue, 10, (*bourse.Delivery).Ack)
+	}
+}
+
+func TestOneSmallDiskStopsNoOther(t *testing.T) {
+	t.Parallel()
+	s := startOnDisks(t, largeDisk, largeDisk, smallDisk)
+	s.ok(s.at(0).Declare(s.ctx, bourse.Queue{Name: "jobs"}))
+	shards := s.nodes[2].openLogs()
+	for _, l := range shards {
+		until(t, "the small node leads", func() bool {
+			leader := s.nodes[2].Leader(l.shard)
+			if leader != 0 && leader != 3 {
+				_ = s.nodes[leader-1].MoveLeader(l.shard, 3)
+			}
+			return leader == 3
+		})
+	}
+	const count = 2 * smallDisk / 64_000
+	for i := range count {
+		s.ok(s.publish(i%2, "jobs"))
+	}
+	until(t, "the small node is degraded", func() bool { return s.nodes[2].Degraded() != nil && s.reported(0, 3) })
+	s.is(s.publish(2, "jobs"), bourse.ErrDiskFull)
+	s.is(s.publish(2, "unknown"), bourse.ErrDiskFull) // it cannot learn whether there is such a queue
+	if s.reported(0, 0) || s.reported(0, 1) {
+		t.Fatal("more than one disk is reported")
+	}
+	for _, l := range shards {
+		until(t, "another node leads", func() bool { return s.nodes[0].Leader(l.shard)%3 != 0 })
+	}
+
+	// It cannot store the acks, and still gets rid of the messages.
+	s.settle(0, "jobs", count, (*bourse.Delivery).Ack)
+	s.resumes(2, "jobs")
+	until(t, "the problem is over", func() bool { return !s.reported(0, 3) })
+
+	// With a larger volume it catches up with a backlog.
+	for i := range count {
+		s.ok(s.publish(i%2, "jobs"))
+	}
+	until(t, "the small node is degraded again", func() bool { return s.nodes[2].Degraded() != nil })
+	s.disks[2].capacity.Store(largeDisk)
+	s.resumes(2, "jobs")
+	s.settle(2, "jobs", count, (*bourse.Delivery).Ack)
+}
+
+func TestOneSmallDiskBesideADeadNode(t *testing.T) {
+	t.Parallel()
+	s := startOnDisks(t, largeDisk, largeDisk, smallDisk)
+	s.ok(s.at(0).Declare(s.ctx, bourse.Queue{Name: "jobs"}))
+	s.close(t, 1)
+	until(t, "the node is known to be down", func() bool { return len(s.nodes[0].space.now().peers) == 1 })
+	confirmed := s.fill("jobs", 0)
+	if confirmed < 30 || confirmed > 110 || s.nodes[2].Degraded() != nil {
+		t.Fatalf("%d messages fit, and the small node says: %v", confirmed, s.nodes[2].Degraded())
+	}
+	s.settle(2, "jobs", confirmed, (*bourse.Delivery).Ack)
+	s.resumes(0, "jobs")
+}
+
+// The prepared segments take the acks when another program has taken all the rest.
+func TestDisksFilledByOthers(t *testing.T) {
+	t.Parallel()
+	s := startOnDisks(t, largeDisk, largeDisk, largeDisk)
+	s.ok(s.at(0).Declare(s.ctx, bourse.Queue{Name: "jobs"}))
+	const count = 150
+	for i := range count {
+		s.ok(s.publish(i%3, "jobs"))
+	}
+	s.shrink(0)
+	s.is(s.publish(0, "jobs"), bourse.ErrDiskFull)
+	s.settle(1, "jobs", count, (*bourse.Delivery).Ack)
+	s.resumes(0, "jobs")
+}
+
+func TestLibraryStoreRefusesPublishes(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 30*time.Millisecond)
+	c.pebble = []uint64{1, 2, 3}
+	var free atomic.Int64
+	free.Store(largeDisk)
+	s := &smallDisks{body: make([]byte, 600_000), callers: &callers{T: t, ctx: ctxOf(t)}}
+	_, _ = rand.Read(s.body)
+	s.brokers = c.startBrokers(t, func(n *Node) {
+		n.space.measuring.Lock()
+		defer n.space.measuring.Unlock()
+		n.space.probe = func(string) (int64, int64, error) { return free.Load(), largeDisk, nil }
+	})
+	s.ok(s.at(0).Declare(s.ctx, bourse.Queue{Name: "jobs"}))
+	s.ok(errors.Join(s.publish(0, "jobs"), s.publish(1, "jobs")))
+	free.Store(defaultMinFree + 1<<20) // which is too little for a snapshot with the two
+	until(t, "the disk is seen to be full", s.nodes[0].Scarce)
+	s.is(s.publish(0, "jobs"), bourse.ErrDiskFull)
+	s.settle(1, "jobs", 2, (*bourse.Delivery).Ack)
+	s.resumes(0, "jobs")
+}
+
+// sizedProposal is a publish of so many bytes.
+type sizedProposal struct {
+	bytes int
+	ctx   context.Context
+}
+
+func (p sizedProposal) AppendTo(dst []byte) []byte { return append(dst, make([]byte, p.bytes)...) }
+func (p sizedProposal) Patience() context.Context  { return p.ctx }
+func (sizedProposal) Durable() bool                { return true }
+func (sizedProposal) Done(bourse.Answer, error)    {}
+
+// Between two reports all nodes together must stay within the headroom of a majority.
+func TestEachNodeProposesItsShare(t *testing.T) {
+	const headroom = 3 << 20
+	roomy, limited := spaceReport{Total: 1, Headroom: largeDisk, Room: largeDisk}, spaceReport{Total: 1, Headroom: headroom, Room: largeDisk}
+	full, degraded := spaceReport{Total: 1, Full: true}, spaceReport{Total: 1, Headroom: largeDisk, Degraded: true}
+	up := func(r spaceReport) peerView { return peerView{contact: contactUp, hello: &hello{Space: r}} }
+	for name, c := range map[string]struct {
+		peers    [2]peerView
+		accepted int
+		err      error
+	}{
+		"all limited":     {[2]peerView{up(limited), up(limited)}, 11, context.Canceled},
+		"one full":        {[2]peerView{up(limited), up(full)}, 11, context.Canceled},
+		"one dead":        {[2]peerView{up(limited), {contact: contactGone, hello: &hello{Space: roomy}}}, 11, context.Canceled},
+		"one refused":     {[2]peerView{up(full), {contact: contactUp, hello: &hello{Space: roomy}, refusal: &refusal{}}}, 0, bourse.ErrDiskFull},
+		"full, degraded":  {[2]peerView{up(full), up(degraded)}, 0, bourse.ErrDiskFull},
+		"one has space":   {[2]peerView{up(full), up(roomy)}, 30, nil},
+		"earlier release": {[2]peerView{up(full), {contact: contactUp, earlier: true}}, 30, nil},
+		"no majority":     {[2]peerView{}, 30, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := &Node{cfg: Config{NodeID: 1, Members: map[uint64]string{1: "a:1", 2: "b:1", 3: "c:1"}}, transport: &transport{}}
+			n.prepareSpace(0, raftlog.Options{})
+			n.space.probe = func(string) (int64, int64, error) { return largeDisk, largeDisk, nil }
+			n.transport.peers.views = map[uint64]peerView{2: c.peers[0], 3: c.peers[1]}
+			n.shared.Store(true)
+			l := newShardLog(n, 1, nil)
+			n.logs = map[uint64]*shardLog{1: l}
+			ctx, cancel := context.WithCancel(t.Context())
+			cancel()
+			accepted, err := 0, error(nil)
+			for ; accepted < 30; accepted++ {
+				if accepted%4 == 0 { // what is on its way still counts after a measurement
+					n.measureSpace()
+				}
+				if err = l.Propose(sizedProposal{100_000, ctx}); err != nil {
+					break
+				}
+			}
+			if accepted != c.accepted || !errors.Is(err, c.err) {
+				t.Fatalf("%d accepted, then %v; want %d, then %v", accepted, err, c.accepted, c.err)
+			}
+		})
+	}
+}
+
+func TestBallastIsReleasedInSteps(t *testing.T) {
+	dir := t.TempDir()
+	if !claimDir(dir) {
+		t.Fatal("the directory is in use")
+	}
+	defer unclaimDir(dir)
+	benchMust(mkdirAll(filepath.Join(dir, logFolder)))
+	const size = 4 * ballastStep
+	resizeBallast(dir, func(int64) int64 { return size })
+	write := func(name string, needs int64, other error) error {
+		return withBallast(name, 0, func() error {
+			if size-ballastSize(dir) < needs {
+				return &fs.PathError{Op: "write", Err: other}
+			}
+			return nil
+		})
+	}
+	for _, c := range []struct {
+		in        string
+		needs     int64
+		err, want error
+		left      int64
+	}{
+		{t.TempDir(), 1, syscall.ENOSPC, syscall.ENOSPC, size},
+		{dir, 1, syscall.EIO, syscall.EIO, size},
+		{dir, ballastStep + 1, syscall.ENOSPC, nil, size - 2*ballastStep},
+		{dir, size + 1, syscall.EDQUOT, syscall.EDQUOT, 0},
+	} {
+		if err := write(filepath.Join(c.in, "file"), c.needs, c.err); !errors.Is(err, c.want) || ballastSize(dir) != c.left {
+			t.Errorf("%+v: %v, and %d bytes are left", c, err, ballastSize(dir))
+		}
+	}
+}
