@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"sync"
@@ -91,10 +92,27 @@ func openLog(ctx context.Context, dir string, opts LocalOptions, log storage.Opt
 	return l, err
 }
 
+// refuseNodeDir returns ErrForeignDir for the directory of a cluster's node, and for the Raft log in it. That log has the files of a
+// broker's log, so it would otherwise pass for one of a newer version, or for a corrupt one.
+func refuseNodeDir(dir string) error {
+	const raftLog, raftLibrary = "raft+log", "dragonboat.ds"
+	names, _ := storage.OS.ReadDir(dir) // the caller's next step reports an error
+	has := func(name string) bool { return slices.Contains(names, name) }
+	if has("FORMAT") && filepath.Base(dir) == raftLog || !has("FORMAT") && (has(raftLog) || has(raftLibrary)) {
+		return errorf("%w: %s belongs to a node of a cluster; open the node's directory with replicate.Start", ErrForeignDir, dir)
+	}
+	return nil
+}
+
 // openLocalEngine is NewLocalEngine. ctx limits how long it waits for the directory.
 func openLocalEngine(ctx context.Context, dir string, opts LocalOptions) (Engine, error) {
 	if opts.DirWait < 0 {
 		return nil, engine.Invalid("LocalOptions.DirWait", "%v, must not be negative", opts.DirWait)
+	}
+	if opts.FS == nil && dir != "" {
+		if err := refuseNodeDir(dir); err != nil {
+			return nil, err
+		}
 	}
 	opts.Logger = logging.Detach(opts.Logger)
 	if opts.ReadOnly {

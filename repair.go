@@ -87,6 +87,9 @@ func (l RepairLoss) String() string {
 // Errors: ErrDirInUse; ErrForeignDir if it is no broker's directory or that of a newer version; ErrDiskFull;
 // ErrStorage; or ctx.Err(). The directory is then as it was, or as damaged as before.
 func Repair(ctx context.Context, dir string) (RepairReport, error) {
+	if err := refuseNodeDir(dir); err != nil {
+		return RepairReport{}, errorf("repair: %w", err)
+	}
 	return repair(ctx, storage.OS, storage.Shadow, dir)
 }
 

@@ -86,6 +86,11 @@ func TestForeignDirectories(t *testing.T) {
 		if t.Log(err); !errors.Is(err, bourse.ErrForeignDir) {
 			t.Errorf("NewBroker in %s: %v", dir, err)
 		}
+		_, repairErr := bourse.Repair(l.ctx, dir)
+		l.is(repairErr, bourse.ErrForeignDir)
+		if dir == node || filepath.Base(dir) == "raft+log" {
+			l.equal("2", strings.Count(fmt.Sprint(err, repairErr), "replicate.Start"))
+		}
 	}
 	if after := tree(t, base) + tree(t, filepath.Dir(node)); after != before {
 		t.Errorf("the files were\n%s\nand are\n%s", before, after)
