@@ -122,10 +122,8 @@ func (t *transport) otherLibrary(h *hello) *refusal {
 // storedAddresses returns the library addresses in the node's data, or else saved. begun says that it has a replica; if not, there are none.
 func (n *Node) storedAddresses(deployment uint64, saved map[uint64]string) (names map[uint64]string, begun bool) {
 	if n.store == nil {
-		if saved == nil {
-			saved = pebbleAddresses(n.cfg.Dir, deployment)
-		}
-		return saved, saved != nil
+		names = pebbleAddresses(n.cfg.Dir, deployment)
+		return names, names != nil
 	}
 	replicas, _ := n.store.ListNodeInfo() // it never fails
 	for _, id := range replicas {

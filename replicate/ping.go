@@ -14,6 +14,9 @@ const (
 	// quickDials is how often a connection that just ends is opened again at once, after 0, 1, 3, 7 ms and so on. A process that dies may
 	// close its connections a moment before its port.
 	quickDials = 7
+
+	// quickPings is how many pings may follow each other within quickPause. Two nodes must not keep each other pinging without a break.
+	quickPings, quickPause = 16, 5 * time.Millisecond
 )
 
 func (t *transport) pingEvery() time.Duration { return min(max(pingRTT*t.rtt(), pingLeast), pingMost) }
@@ -53,16 +56,22 @@ func (t *transport) pingOver(r *remote, address string, tie *tie) (pings int, _ 
 	}
 	l.watch()
 	defer func() { l.hangUpOnly() }()
+	quick := 0
 	for pings = 1; ; pings++ {
-		pause, poked := t.pingEvery(), r.poked
+		pause, poked, begin := t.pingEvery(), r.poked, time.Now()
 		if l.answer == nil {
 			pause, poked = pingEarlier, nil
+		} else if quick >= quickPings {
+			pause, poked = pingLeast, nil
 		}
 		select {
 		case <-time.After(pause):
 		case <-poked:
 		case <-l.ended:
 			return pings, l.why
+		}
+		if quick++; time.Since(begin) > quickPause {
+			quick = 0
 		}
 		if l.answer != nil {
 			err = t.ping(r, l)

@@ -278,3 +278,16 @@ func TestPingsPassBlockedMessages(t *testing.T) {
 		}
 	})
 }
+
+func TestPingsAreBounded(t *testing.T) {
+	onWires(t, func(t *testing.T, _ *wires, one, two *wired) {
+		before := two.peers.view(1).hello.Seq
+		for range 10 * quickPings {
+			one.greetNow()
+			synctest.Wait()
+		}
+		if sent := two.peers.view(1).hello.Seq - before; sent > quickPings {
+			t.Errorf("%d pings at one moment", sent)
+		}
+	})
+}
