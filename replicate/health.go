@@ -3,6 +3,7 @@ package replicate
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -22,8 +23,9 @@ const (
 	problemGrace = 3 * time.Second
 	// startGrace takes its place for a state that has lasted since the start, because members never start at the same moment.
 	startGrace = 30 * time.Second
-	// maxToldProblems limits the problems in a hello.
+	// These limit the problems in a hello, and their texts as JSON.
 	maxToldProblems = 16
+	maxToldBytes    = helloMost / 4
 )
 
 // progressReport is the part of a hello that says how far a node has caught up, and what problems it has found.
@@ -46,11 +48,21 @@ type toldProblem struct {
 
 func (n *Node) progressReport() progressReport {
 	r := n.ownProgress(time.Now())
-	all := n.transport.problems.all()
-	for _, p := range all[:min(len(all), maxToldProblems)] {
-		r.Problems = append(r.Problems, toldProblem{p.kind, p.node, p.text})
-	}
+	r.Problems = toTell(n.transport.problems.all())
 	return r
+}
+
+// toTell returns as many of the problems as fit a hello.
+func toTell(all []problem) (told []toldProblem) {
+	size := 0
+	for _, p := range all[:min(len(all), maxToldProblems)] {
+		text, _ := json.Marshal(p.text) // a string cannot fail
+		if size += len(text); size > maxToldBytes {
+			break
+		}
+		told = append(told, toldProblem{p.kind, p.node, p.text})
+	}
+	return told
 }
 
 // ownProgress is progressReport without the problems.
@@ -165,6 +177,9 @@ func unreachableText(self uint64, v peerView) string {
 		cause = "its port refuses connections. Start its process, or check the address on which it listens"
 	} else if v.contact == contactRefused {
 		cause = "something answers there, but the handshake fails. Compare the Config of both nodes, and read the log of the other"
+	}
+	if v.failure != nil {
+		cause += fmt.Sprintf(" (%v)", v.failure)
 	}
 	return fmt.Sprintf("node %d cannot reach node %d at %s: %s", self, v.node, v.address, cause)
 }
