@@ -3,7 +3,15 @@ package admin
 import (
 	"reflect"
 	"strings"
+
+	"github.com/boursemq/bourse"
 )
+
+// ClusterAnswers returns the answer of /cluster and the problems of /overview, if b had these Stats. This module has no cluster.
+func ClusterAnswers(b *bourse.Broker, stats bourse.Stats) (cluster, overview any) {
+	problems, counts := (&snapshot{b: b, stats: stats}).problems()
+	return clusterToJSON(stats.Cluster, b.Health()), map[string]any{"problems": problems, "problem_counts": counts}
+}
 
 // RouteTable returns the query parameters of each route, by "METHOD /path".
 func RouteTable() map[string][]string {

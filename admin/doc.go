@@ -8,5 +8,7 @@
 // Options.ReadOnly refuses all changes, and still shows all messages. The package opens no port. Requests that change
 // something are refused if a browser sends them for a page of another site.
 //
+// Health serves only the probes of a scheduler, and Metrics only the metrics. Both are meant to be mounted without the login.
+//
 // The routes are described in docs/admin.md, and by the OpenAPI file that the handler serves as openapi.json.
 package admin

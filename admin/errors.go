@@ -62,6 +62,7 @@ var apiErrorTypes = []struct {
 	{"memory_full", http.StatusServiceUnavailable, bourse.ErrMemoryFull},
 	{"no_quorum", http.StatusServiceUnavailable, bourse.ErrNoQuorum},
 	{"not_leader", http.StatusServiceUnavailable, bourse.ErrNotLeader},
+	{"unhealthy", http.StatusServiceUnavailable, nil},
 	{"interrupted", http.StatusServiceUnavailable, context.Canceled},
 	{"interrupted", http.StatusServiceUnavailable, context.DeadlineExceeded},
 	{"internal", http.StatusInternalServerError, nil},

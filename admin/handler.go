@@ -98,7 +98,7 @@ func (s *server) call(w http.ResponseWriter, r *http.Request, path []string) (an
 	if err != nil {
 		return nil, err
 	}
-	if err := s.b.Check(); err != nil {
+	if !isProbe(path) && s.b.Check() != nil {
 		return nil, refusal("closed", "the broker is closed")
 	}
 	ctx, cancel := context.WithCancel(r.Context())

@@ -136,7 +136,9 @@ func TestClosedBroker(t *testing.T) {
 	f := tourFixture(t)
 	require.NoError(t, f.b.Close())
 	for _, line := range tour {
-		f.fails("closed", "", line)
+		if !strings.HasPrefix(line, "GET /health/") { // see TestProbes
+			f.fails("closed", "", line)
+		}
 	}
 }
 

@@ -12,8 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/engine"
 )
 
 func metricFile(t *testing.T, name string) string {
@@ -39,9 +39,7 @@ func metricQueries(t *testing.T) (all []string) {
 
 // metricsOfAll is a scrape with every metric, those of a cluster too.
 func metricsOfAll(t *testing.T) scraped {
-	cluster := admin.ClusterMetrics(bourse.ClusterStats{
-		Node: 1, Leader: 2, Lag: 5, Leaderless: 3, Nodes: []bourse.NodeStats{{Node: 2, Leads: 4}},
-	})
+	cluster := admin.ClusterMetrics(troubledCluster())
 	return parseScrape(t, scrape(t, admin.Metrics(busyBroker(t))).text+cluster)
 }
 
@@ -49,7 +47,15 @@ func TestMetricsInFiles(t *testing.T) {
 	s := metricsOfAll(t)
 	s.has(t, map[string]float64{
 		"cluster_has_leader": 1, "cluster_lag_entries": 5, "cluster_leaderless_queues": 3, `cluster_queues_led{node="2"}`: 4,
+		`cluster_member_up{node="1"}`: 1, `cluster_member_up{node="2"}`: 0, `cluster_member_up{node="3"}`: 0,
+		`cluster_member_lag_entries{node="2"}`: 70, `cluster_member_last_contact_seconds{node="2"}`: 1.5,
+		`cluster_member_disk_available_bytes{node="2"}`: 0, "cluster_problems": 12,
 	})
+	require.NotContains(t, s.series, `cluster_member_lag_entries{node="3"}`, "it is not known")
+	for _, kind := range engine.ProblemKinds() {
+		s.has(t, map[string]float64{`cluster_problem{kind="` + kind + `",node="3"}`: 1})
+		require.Contains(t, metricFile(t, "monitoring/alerts.yml"), `bourse_cluster_problem{kind="`+kind+`"} == 1`)
+	}
 	series := map[string]string{} // one of each name
 	for one := range s.series {
 		name, _, _ := strings.Cut(one, "{")

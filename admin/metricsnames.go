@@ -4,6 +4,7 @@ import (
 	"strconv"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 )
 
 // This file has the name and the meaning of each metric. Where RabbitMQ has the same, the name is its name with another prefix.
@@ -217,6 +218,38 @@ func (t *metricText) cluster(c *bourse.ClusterStats) {
 	t.gauge("cluster_lag_entries", "Log entries that this node has received and not applied.", float64(c.Lag))
 	t.family("cluster_queues_led", "gauge", "Queues that a node leads, as this node sees it.")
 	for _, n := range c.Nodes {
-		t.sample("", float64(n.Leads), metricLabel("node", strconv.FormatUint(n.Node, 10)))
+		t.sample("", float64(n.Leads), metricNode(n.Node))
+	}
+	t.members(c.Members)
+	t.gauge("cluster_problems", "Problems of the cluster that this node knows of.", float64(len(c.Problems)))
+	if len(c.Problems) > 0 {
+		t.family("cluster_problem", "gauge", "1 while a problem lasts. Node 0 is the whole cluster, or a process that is no member.")
+	}
+	for _, p := range c.Problems {
+		t.sample("", 1, metricLabel("kind", p.Kind), metricNode(p.Node))
+	}
+}
+
+func metricNode(node uint64) string { return metricLabel("node", strconv.FormatUint(node, 10)) }
+
+// metricMemberGauges are negative where the figure is not known.
+var metricMemberGauges = []struct {
+	name, help string
+	of         func(*engine.MemberStats) float64
+}{
+	{"up", "1 if the member votes and has caught up.", func(m *engine.MemberStats) float64 { return metricFlag(m.State == engine.MemberUp) }},
+	{"last_contact_seconds", "Time since the member last answered.", func(m *engine.MemberStats) float64 { return m.LastContact.Seconds() }},
+	{"lag_entries", "Log entries that the member has not applied.", func(m *engine.MemberStats) float64 { return float64(m.Lag) }},
+	{"disk_available_bytes", "Free space on the disk of the member.", func(m *engine.MemberStats) float64 { return float64(m.DiskFree) }},
+}
+
+func (t *metricText) members(all []engine.MemberStats) {
+	for _, g := range metricMemberGauges {
+		t.family("cluster_member_"+g.name, "gauge", g.help)
+		for i := range all {
+			if v := g.of(&all[i]); v >= 0 {
+				t.sample("", v, metricNode(all[i].Node))
+			}
+		}
 	}
 }

@@ -19,8 +19,10 @@ func (s *server) belowMount(r *http.Request) (path []string, exact bool) {
 	path = mountSegments(r.URL.EscapedPath())
 	skip, known := s.mountLength(r, path)
 	path = path[min(skip, len(path)):]
-	if i := slices.IndexFunc(path, beginsRoute); i >= 0 {
-		return path[i:], true
+	for i := range path {
+		if beginsRoute(path[i:]) {
+			return path[i:], true
+		}
 	}
 	return nil, len(path) == 0 || !known
 }

@@ -203,6 +203,7 @@ var tour = []string{
 	`POST /publish {"exchange":"e","headers":{"a":1}}`, `POST /queues/q/messages {"body":"x"}`,
 	"GET /overview", "GET /cluster", "GET /openapi.json", "GET /exchanges", "GET /exchanges/e", "GET /bindings", "GET /schedules",
 	"GET /schedules/s", "GET /queues", "GET /queues/q", "GET /queues/dead/messages", "GET /queues/dead/summary",
+	"GET /health/live", "GET /health/ready", "GET /health/safe-to-stop",
 	"GET /queues/q/arrivals", "GET /definitions", `POST /definitions {"queues":[{"name":"imported"}]}`,
 	"GET /queues/q/messages/1", "GET /queues/q/messages/2/body", `PATCH /queues/q/messages/1 {"body":"y"}`, "DELETE /queues/q/messages/1",
 	"POST /queues/later/messages/1/promote", "POST /queues/later/promote", "POST /queues/later/cancel?all=true",

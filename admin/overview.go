@@ -64,7 +64,7 @@ func (s *server) getOverview(*request) (any, error) {
 		j.Disk.Free = -1
 	}
 	if st.Cluster.Node != 0 {
-		j.Cluster = clusterToJSON(st.Cluster)
+		j.Cluster = clusterToJSON(st.Cluster, s.b.Health())
 	}
 	j.Problems, j.ProblemCounts = snap.problems()
 	for _, q := range snap.queues() {
@@ -76,44 +76,4 @@ func (s *server) getOverview(*request) (any, error) {
 		}
 	}
 	return j, nil
-}
-
-type clusterJSON struct {
-	Clustered  bool       `json:"clustered"`
-	Node       uint64     `json:"node,string,omitempty"`
-	Leader     uint64     `json:"leader,string,omitempty"`
-	Lag        uint64     `json:"lag"`
-	Leaderless int        `json:"leaderless"`
-	Nodes      []nodeJSON `json:"nodes"`
-	Busiest    []loadJSON `json:"busiest"`
-}
-
-type nodeJSON struct {
-	Node    uint64  `json:"node,string"`
-	Leads   int     `json:"leads"`
-	Load    float64 `json:"load"`
-	Session uint32  `json:"session"`
-	Lease   millis  `json:"lease_ms"`
-}
-
-type loadJSON struct {
-	Queue  string  `json:"queue"`
-	Leader uint64  `json:"leader,string,omitempty"`
-	Load   float64 `json:"load"`
-	Lag    uint64  `json:"lag"`
-}
-
-func clusterToJSON(c bourse.ClusterStats) *clusterJSON {
-	j := &clusterJSON{c.Node != 0, c.Node, c.Leader, c.Lag, c.Leaderless, []nodeJSON{}, []loadJSON{}}
-	for _, n := range c.Nodes {
-		j.Nodes = append(j.Nodes, nodeJSON{n.Node, n.Leads, n.Load, n.Session, ageMillis(n.Lease)})
-	}
-	for _, q := range c.Busiest {
-		j.Busiest = append(j.Busiest, loadJSON{q.Name, q.Leader, q.Load, q.Lag})
-	}
-	return j
-}
-
-func (s *server) getCluster(*request) (any, error) {
-	return clusterToJSON(s.history.current().stats.Cluster), nil
 }

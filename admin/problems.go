@@ -99,14 +99,20 @@ func judgeQueue(b *bourse.Broker, q *bourse.QueueStats, sources map[string][]str
 }
 
 type problemJSON struct {
-	Kind     problemKind `json:"kind"`
+	kind     problemKind // unless it is a problem of the cluster
+	Kind     string      `json:"kind"`
 	Severity string      `json:"severity"`
 	Text     string      `json:"text"`
 	Queue    string      `json:"queue,omitempty"`
 	Schedule string      `json:"schedule,omitempty"`
 	Count    int64       `json:"count,omitempty"`
 	Age      millis      `json:"age_ms,omitempty"`
+	Node     uint64      `json:"node,string,omitempty"`
+	Reporter uint64      `json:"reporter,string,omitempty"` // only problems of the cluster have one
 }
+
+// bySeverity puts errors before warnings.
+func bySeverity(a, b problemJSON) int { return cmp.Compare(a.Severity, b.Severity) }
 
 // maxProblemsOfKind keeps the overview small, however many queues there are.
 const maxProblemsOfKind = 10
@@ -117,32 +123,42 @@ func (s *snapshot) problems() (list []problemJSON, counts map[string]int) {
 	counts = map[string]int{}
 	var numbers [len(largest)]int
 	add := func(p problemJSON) {
-		numbers[p.Kind]++
-		top := largest[p.Kind]
+		numbers[p.kind]++
+		top := largest[p.kind]
 		at, _ := slices.BinarySearchFunc(top, p, func(a, b problemJSON) int { return cmp.Or(cmp.Compare(b.Count, a.Count), -1) })
 		if at < maxProblemsOfKind {
-			largest[p.Kind] = slices.Insert(top[:min(len(top), maxProblemsOfKind-1)], at, p)
+			largest[p.kind] = slices.Insert(top[:min(len(top), maxProblemsOfKind-1)], at, p)
 		}
 	}
 	s.brokerProblems(add)
 	for _, q := range s.queues() {
 		for _, kind := range q.problems {
-			add(problemJSON{Kind: kind, Queue: q.Name, Count: q.countOf(kind), Age: ageMillis(q.Oldest)})
+			add(problemJSON{kind: kind, Queue: q.Name, Count: q.countOf(kind), Age: ageMillis(q.Oldest)})
 		}
 	}
 	list = []problemJSON{}
-	for kind, top := range largest {
-		for _, p := range top {
-			counts[problemKindsInJSON[kind]] = numbers[kind]
-			if p.Severity = "error"; p.Kind >= problemNoConsumers {
-				p.Severity = "warning"
-			}
-			if p.Queue != "" {
-				p.Text = fmt.Sprintf(problemTexts[p.Kind], p.Queue, messagesInWords(p.Count))
-			}
+	for _, p := range clusterProblems(s.stats.Cluster.Problems) { // first, since they cause others
+		if counts[p.Kind]++; counts[p.Kind] <= maxProblemsOfKind {
 			list = append(list, p)
 		}
 	}
+	for kind, top := range largest {
+		for _, p := range top {
+			p.Kind = problemKindsInJSON[kind]
+			counts[p.Kind]++
+			if p.Severity = "error"; p.kind >= problemNoConsumers {
+				p.Severity = "warning"
+			}
+			if p.Queue != "" {
+				p.Text = fmt.Sprintf(problemTexts[p.kind], p.Queue, messagesInWords(p.Count))
+			}
+			list = append(list, p)
+		}
+		if more := numbers[kind] - len(top); more > 0 {
+			counts[problemKindsInJSON[kind]] += more
+		}
+	}
+	slices.SortStableFunc(list, bySeverity)
 	return list, counts
 }
 
@@ -181,28 +197,28 @@ func (q judgedQueue) countOf(kind problemKind) int64 {
 func (s *snapshot) brokerProblems(add func(problemJSON)) {
 	st := &s.stats
 	if st.Storage.DiskFull {
-		add(problemJSON{Kind: problemDiskFull, Text: "The disk is full, so publishes are refused."})
+		add(problemJSON{kind: problemDiskFull, Text: "The disk is full, so publishes are refused."})
 	} else if st.Storage.DiskLow {
-		add(problemJSON{Kind: problemDiskFull, Text: "The disk has less free space than Options.MinFreeDisk, so publishes are refused."})
+		add(problemJSON{kind: problemDiskFull, Text: "The disk has less free space than Options.MinFreeDisk, so publishes are refused."})
 	}
 	if st.Memory.Full {
-		add(problemJSON{Kind: problemMemoryFull, Text: "Options.MemoryLimit is reached, so publishers wait for consumers."})
+		add(problemJSON{kind: problemMemoryFull, Text: "Options.MemoryLimit is reached, so publishers wait for consumers."})
 	}
 	if st.Cluster.Node != 0 && st.Cluster.Leader == 0 {
-		add(problemJSON{Kind: problemNoLeader, Text: "This node knows no leader of the cluster, and shows what it last heard."})
+		add(problemJSON{kind: problemNoLeader, Text: "This node knows no leader of the cluster, and shows what it last heard."})
 	}
 	for _, f := range st.Schedules {
 		if f.Waiting != "" {
 			text := fmt.Sprintf("Schedule %q cannot fire: %s.", f.Name, f.Waiting)
-			add(problemJSON{Kind: problemScheduleWaiting, Schedule: f.Name, Text: text})
+			add(problemJSON{kind: problemScheduleWaiting, Schedule: f.Name, Text: text})
 		}
 		if f.NoRoute != "" {
 			text := fmt.Sprintf("Schedule %q reaches no queue, so its runs are dropped: %s.", f.Name, f.NoRoute)
-			add(problemJSON{Kind: problemScheduleUnroutable, Schedule: f.Name, Count: int64(f.Unroutable), Text: text})
+			add(problemJSON{kind: problemScheduleUnroutable, Schedule: f.Name, Count: int64(f.Unroutable), Text: text})
 		}
 	}
 	if n := int64(st.Unroutable); n > 0 {
-		add(problemJSON{Kind: problemUnroutable, Count: n, Text: "Since the broker was opened it dropped " + messagesInWords(n) +
+		add(problemJSON{kind: problemUnroutable, Count: n, Text: "Since the broker was opened it dropped " + messagesInWords(n) +
 			" that no queue was bound for."})
 	}
 }

@@ -190,6 +190,9 @@ func (s *server) checkReplicas(want *int) error {
 	}
 	have, why := 1, "this broker is alone"
 	if c := s.b.Stats().Cluster; c.Node != 0 {
+		if *want == len(c.Members) && *want > 0 { // also while one of them is down
+			return nil
+		}
 		have, why = len(c.Nodes), "every node of the cluster holds every queue, and "+strconv.Itoa(len(c.Nodes))+" are in touch"
 	}
 	if *want != have {

@@ -19,6 +19,9 @@ type route struct {
 var routes = []route{
 	{"GET", "overview", "", (*server).getOverview},
 	{"GET", "cluster", "", (*server).getCluster},
+	{"GET", "health/live", "", probes["live"].serve},
+	{"GET", "health/ready", "", probes["ready"].serve},
+	{"GET", "health/safe-to-stop", "", probes["safe-to-stop"].serve},
 	{"GET", "openapi.json", "", (*server).getOpenAPI},
 
 	{"GET", "definitions", "vhost", (*server).getDefinitions},
@@ -83,11 +86,15 @@ func (r *route) has(path []string) bool {
 	return slices.EqualFunc(strings.Split(r.path, "/"), path, func(own, s string) bool { return own == s || own[0] == '{' && s != "" })
 }
 
-// beginsRoute reports whether segment is the first of a route, or of the path of a file of the page.
-func beginsRoute(segment string) bool {
-	return segment == "assets" || slices.ContainsFunc(routes, func(r route) bool {
+// beginsRoute reports whether path begins with the first segment of a route, or of the path of a file of the web UI. A probe must be
+// all of path, since "health" is also a common part of a prefix.
+func beginsRoute(path []string) bool {
+	if path[0] == "health" {
+		return isProbe(path)
+	}
+	return path[0] == "assets" || slices.ContainsFunc(routes, func(r route) bool {
 		first, _, _ := strings.Cut(r.path, "/")
-		return first == segment
+		return first == path[0]
 	})
 }
 

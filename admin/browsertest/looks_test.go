@@ -65,7 +65,10 @@ func TestViews(t *testing.T) {
 		{"message", s.messageAddress(parked, "welcome-41-0"), []string{"user0@example.com"}},
 		{"exchange", "#/exchange?name=orders", []string{"order.*.paid"}},
 		{"schedules", "#/schedules", []string{"0 3 * * * Europe/Berlin", "in 13 h 55 min", "not yet", "every 2 min", "in 1 min", "1 min ago"}},
-		{"cluster", "#/cluster", []string{"Lag 1,204", "node 1 leader", "node 2 this node", "node 3 no lease", "4,100"}},
+		{"cluster", "#/cluster", []string{
+			"Lag 1,204", "node 1 leader", "node 2 this node", "node 3 no lease", "4,100", "1 of 3", "catching up", "<b>app-2</b>",
+			"Node 3 is unreachable", "<img src=x> does not answer", "no: node 3 is down", "46.6 GiB",
+		}},
 	}
 	for _, screen := range []string{"desk", "phone"} {
 		if screen == "phone" {

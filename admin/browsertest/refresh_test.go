@@ -177,11 +177,17 @@ func TestTenThousandQueues(t *testing.T) {
 	p.want(`performance.getEntriesByType("resource").every((r) => r.decodedBodySize < 50_000)`)
 }
 
-// A cluster takes seconds to start, and another module. So this answer stands for it; the tests of the API hold its form.
+// A cluster takes seconds to start, and another module. So this answer stands for it, except in TestRealCluster.
 const clusterAnswer = `{"clustered":true,"node":"2","leader":"1","lag":1204,"leaderless":1,
 	"nodes":[{"node":"1","leads":14,"load":5210.4,"session":1,"lease_ms":9200},
-		{"node":"2","leads":13,"load":880,"session":3,"lease_ms":8700},
-		{"node":"3","leads":0,"load":0,"session":0,"lease_ms":0}],
+		{"node":"2","leads":13,"load":880,"session":3,"lease_ms":8700}],
+	"members":[
+		{"node":"1","address":"app-0.app.production.svc.cluster.local:7000","state":"up","last_contact_ms":80,"lag":0,"disk_free":5e10,
+			"features":["a","b"]},
+		{"node":"2","address":"[2001:db8::2]:7000","state":"catching_up","last_contact_ms":0,"lag":1204,"disk_free":4e10,"features":["a","b"]},
+		{"node":"3","address":"<b>app-2</b>:7000","state":"down","features":[]}],
+	"problems":[{"kind":"unreachable","severity":"warning","node":"3","reporter":"2","text":"<img src=x> does not answer"}],
+	"health":{"live":true,"ready":false,"safe_to_stop":false,"why_not_ready":"it is behind","why_not_safe":"node 3 is down"},
 	"busiest":[{"queue":"mail","leader":"1","load":4100,"lag":1200},{"queue":"images","load":0,"lag":4}]}`
 
 func (s *site) pretendCluster() {

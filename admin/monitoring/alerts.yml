@@ -1,5 +1,5 @@
 # Alert rules for the metrics of admin.Metrics. The thresholds suit queues of jobs: change them for yours.
-# In a cluster every node shows every queue, so group these alerts by alertname and queue.
+# In a cluster every node shows every queue and every member, so group these alerts by alertname, queue and node.
 groups:
   - name: bourse
     rules:
@@ -107,3 +107,94 @@ groups:
         annotations:
           summary: "This node knows no leader for some queues, or for declarations."
           description: "Check that a majority of the nodes is up and in touch."
+      - alert: BourseNoMajority
+        expr: bourse_cluster_problem{kind="no_majority"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.node }} reaches no majority, so publishes and acks there wait."
+          description: "Start the missing members, or repair the network."
+      - alert: BourseClusterAtRisk
+        expr: bourse_cluster_problem{kind="at_risk"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "One more failure stops the cluster."
+          description: "Bring back the members that are not up, and stop no other. bourse cluster names them."
+      - alert: BourseMemberIsUnreachable
+        expr: bourse_cluster_problem{kind="unreachable"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.node }} does not answer."
+          description: "Check its process, its name in DNS and the network."
+      - alert: BourseCertificateIsUnusable
+        expr: bourse_cluster_problem{kind="certificate"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A certificate or a secret of node {{ $labels.node }} does not work."
+          description: "bourse cluster says what is wrong with it."
+      - alert: BourseOtherCluster
+        expr: bourse_cluster_problem{kind="other_cluster"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.node }} belongs to another cluster."
+          description: "Compare Config.Cluster and the volumes of the nodes. bourse cluster has the details."
+      - alert: BourseOtherMembers
+        expr: bourse_cluster_problem{kind="other_members"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.node }} has other members than its peers."
+          description: "Give all nodes the same Config.Members."
+      - alert: BourseDuplicateNode
+        expr: bourse_cluster_problem{kind="duplicate_node"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Two processes run as node {{ $labels.node }}."
+          description: "Stop the copy, or give it its own NodeID and directory."
+      - alert: BourseMemberHasStaleData
+        expr: bourse_cluster_problem{kind="stale_data"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.node }} has old or corrupt data, and cannot rejoin by itself."
+          description: "bourse cluster names the remedy."
+      - alert: BourseMemberDiskFull
+        expr: bourse_cluster_problem{kind="disk_full"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.node }} has no disk space for new messages."
+          description: "Enlarge its volume, or consume or purge the backlog."
+      - alert: BourseMemberIsRejoining
+        expr: bourse_cluster_problem{kind="rejoining"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.node }} has lost its data, and has not rejoined yet."
+          description: "It needs a majority of the other members. bourse cluster says what it waits for."
+      - alert: BourseMemberRunsOldRelease
+        expr: bourse_cluster_problem{kind="old_release"} == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.node }} lacks features that the other members have."
+          description: "Finish the upgrade."
+      - alert: BourseMemberIsNotUp
+        expr: bourse_cluster_member_up == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.node }} has not been up for 15 minutes."
+          description: "bourse cluster shows its state and its lag."
+      - alert: BourseMemberDiskFillsUp
+        expr: predict_linear(bourse_cluster_member_disk_available_bytes[1h], 4 * 3600) < 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "At this rate the disk of node {{ $labels.node }} is full within four hours."
+          description: "Look for a queue that grows."

@@ -210,3 +210,126 @@ tests:
             exp_annotations:
               summary: "This node knows no leader for some queues, or for declarations."
               description: "Check that a majority of the nodes is up and in touch."
+  - interval: 1m
+    input_series:
+      - {series: 'bourse_cluster_problem{instance="bad",kind="no_majority",node="3"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="no_majority",node="3"}', values: _x120 1}
+      - {series: 'bourse_cluster_problem{instance="bad",kind="at_risk",node="0"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="at_risk",node="0"}', values: _x120 1}
+      - {series: 'bourse_cluster_problem{instance="bad",kind="unreachable",node="3"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="unreachable",node="3"}', values: _x120 1}
+      - {series: 'bourse_cluster_problem{instance="bad",kind="certificate",node="3"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="certificate",node="3"}', values: _x120 1}
+      - {series: 'bourse_cluster_problem{instance="bad",kind="other_cluster",node="3"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="other_cluster",node="3"}', values: _x120 1}
+      - {series: 'bourse_cluster_problem{instance="bad",kind="other_members",node="3"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="other_members",node="3"}', values: _x120 1}
+      - {series: 'bourse_cluster_problem{instance="bad",kind="duplicate_node",node="3"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="duplicate_node",node="3"}', values: _x120 1}
+      - {series: 'bourse_cluster_problem{instance="bad",kind="stale_data",node="3"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="stale_data",node="3"}', values: _x120 1}
+      - {series: 'bourse_cluster_problem{instance="bad",kind="disk_full",node="3"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="disk_full",node="3"}', values: _x120 1}
+      - {series: 'bourse_cluster_problem{instance="bad",kind="rejoining",node="3"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="rejoining",node="3"}', values: _x120 1}
+      - {series: 'bourse_cluster_problem{instance="bad",kind="old_release",node="3"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="old_release",node="3"}', values: _x120 1}
+    alert_rule_test:
+      - alertname: BourseNoMajority
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: no_majority, node: "3", severity: critical}
+            exp_annotations:
+              summary: "Node 3 reaches no majority, so publishes and acks there wait."
+              description: "Start the missing members, or repair the network."
+      - alertname: BourseClusterAtRisk
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: at_risk, node: "0", severity: critical}
+            exp_annotations:
+              summary: "One more failure stops the cluster."
+              description: "Bring back the members that are not up, and stop no other. bourse cluster names them."
+      - alertname: BourseMemberIsUnreachable
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: unreachable, node: "3", severity: warning}
+            exp_annotations:
+              summary: "Node 3 does not answer."
+              description: "Check its process, its name in DNS and the network."
+      - alertname: BourseCertificateIsUnusable
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: certificate, node: "3", severity: critical}
+            exp_annotations:
+              summary: "A certificate or a secret of node 3 does not work."
+              description: "bourse cluster says what is wrong with it."
+      - alertname: BourseOtherCluster
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: other_cluster, node: "3", severity: critical}
+            exp_annotations:
+              summary: "Node 3 belongs to another cluster."
+              description: "Compare Config.Cluster and the volumes of the nodes. bourse cluster has the details."
+      - alertname: BourseOtherMembers
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: other_members, node: "3", severity: critical}
+            exp_annotations:
+              summary: "Node 3 has other members than its peers."
+              description: "Give all nodes the same Config.Members."
+      - alertname: BourseDuplicateNode
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: duplicate_node, node: "3", severity: critical}
+            exp_annotations:
+              summary: "Two processes run as node 3."
+              description: "Stop the copy, or give it its own NodeID and directory."
+      - alertname: BourseMemberHasStaleData
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: stale_data, node: "3", severity: critical}
+            exp_annotations:
+              summary: "Node 3 has old or corrupt data, and cannot rejoin by itself."
+              description: "bourse cluster names the remedy."
+      - alertname: BourseMemberDiskFull
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: disk_full, node: "3", severity: critical}
+            exp_annotations:
+              summary: "Node 3 has no disk space for new messages."
+              description: "Enlarge its volume, or consume or purge the backlog."
+      - alertname: BourseMemberIsRejoining
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: rejoining, node: "3", severity: warning}
+            exp_annotations:
+              summary: "Node 3 has lost its data, and has not rejoined yet."
+              description: "It needs a majority of the other members. bourse cluster says what it waits for."
+      - alertname: BourseMemberRunsOldRelease
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: old_release, node: "3", severity: warning}
+            exp_annotations:
+              summary: "Node 3 lacks features that the other members have."
+              description: "Finish the upgrade."
+  - interval: 1m
+    input_series:
+      - {series: 'bourse_cluster_member_up{instance="bad",node="3"}', values: 0x120}
+      - {series: 'bourse_cluster_member_up{instance="good",node="3"}', values: 1x110 0x9}
+      - {series: 'bourse_cluster_member_disk_available_bytes{instance="bad",node="3"}', values: 2000-10x120}
+      - {series: 'bourse_cluster_member_disk_available_bytes{instance="good",node="3"}', values: 2000-1x120}
+    alert_rule_test:
+      - alertname: BourseMemberIsNotUp
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, node: "3", severity: warning}
+            exp_annotations:
+              summary: "Node 3 has not been up for 15 minutes."
+              description: "bourse cluster shows its state and its lag."
+      - alertname: BourseMemberDiskFillsUp
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, node: "3", severity: warning}
+            exp_annotations:
+              summary: "At this rate the disk of node 3 is full within four hours."
+              description: "Look for a queue that grows."

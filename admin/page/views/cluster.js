@@ -1,9 +1,10 @@
-// The cluster as this node sees it: who leads, and how far the node lags.
+// The cluster as this node sees it: its members and problems, and who leads.
 
 import { get } from "../api.js";
 import { h } from "../dom.js";
-import { duration, number, rate } from "../format.js";
-import { badge, count, empty, heading, panel, queueLink, quiet, table, tiles } from "../parts.js";
+import { bytes, duration, number, rate, text } from "../format.js";
+import { badge, count, empty, facts, heading, panel, queueLink, quiet, table, tiles } from "../parts.js";
+import { problemRow } from "./problems.js";
 
 export function clusterView(params, signal) {
   let cluster;
@@ -12,28 +13,49 @@ export function clusterView(params, signal) {
     async load() {
       cluster = await get("cluster", {}, signal);
     },
-    draw: () => [heading("Cluster"), cluster.clustered ? members(cluster) : panel(null, alone())],
+    draw: () => [heading("Cluster"), cluster.clustered ? sections(cluster) : panel(null, alone())],
   };
 }
 
-function members({ node, leader, lag, leaderless, nodes, busiest }) {
-  const named = (id) => (id ? `node ${id}` : "none");
+const named = (id) => (id ? `node ${id}` : "none");
+const known = (figure, format) => (figure === undefined ? quiet("unknown") : format(figure));
+const tones = { up: "good", catching_up: "warning", joining: "warning", leaving: "warning" }; // all other states are errors
+
+function sections({ node, leader, lag, leaderless, nodes, busiest, members, problems, health }) {
+  const up = members.filter((m) => m.state === "up").length;
+  const majority = Math.floor(members.length / 2) + 1;
+  const sessions = new Map(nodes.map((n) => [n.node, n]));
+  // An engine of another package may list no members.
+  const rows = (members.length > 0 ? members : nodes).map((m) => ({ ...sessions.get(m.node), ...m }));
   return [
+    problems.length > 0 && panel("Needs attention", h("ul.problems", null, problems.map((p) => problemRow(p, null, { linked: false })))),
     tiles([
+      members.length > 0 &&
+        { label: "Members up", value: `${up} of ${members.length}`, note: `a majority is ${majority}`, tone: up < members.length && "error" },
       { label: "Seen from", value: named(node), note: "as it last heard" },
       { label: "Leader", value: named(leader), note: "of declarations and schedules", tone: !leader && "error" },
       { label: "Lag", value: number(lag), note: "log entries not applied here yet" },
       { label: "Leaderless queues", value: number(leaderless), tone: leaderless > 0 && "error" },
     ]),
-    panel("Nodes", table(nodes, (n) => n.node, [
-      { label: "Node", style: "main", cell: (n) => h("span.named", null, named(n.node),
-        n.node === node && badge("this node"), n.node === leader && badge("leader", "good"),
-        !(n.lease_ms > 0) && badge("no lease", "error")) },
-      { label: "Leads queues", style: "number", cell: (n) => count(n.leads) },
-      { label: "Commands/s", style: "number", cell: (n) => count(n.load, rate) },
-      { label: "Session", style: "number", cell: (n) => count(n.session) },
-      { label: "Lease left", style: "number", cell: (n) => duration(n.lease_ms) },
+    panel("This node", facts([
+      ["Ready", health.ready ? "yes" : ["no: ", text(health.why_not_ready)]],
+      ["Safe to stop", health.safe_to_stop ? "yes" : ["no: ", text(health.why_not_safe)]],
     ])),
+    panel("Members", table(rows, (m) => m.node, [
+      { label: "Node", style: "main", cell: (m) => h("span.named", null, named(m.node),
+        m.node === node && badge("this node"), m.node === leader && badge("leader", "good"),
+        !(m.lease_ms > 0) && badge("no lease", "error")) },
+      members.length > 0 && { label: "State", cell: (m) => badge(m.state.replace("_", " "), tones[m.state] ?? "error") },
+      members.length > 0 && { label: "Address", cell: (m) => h("span.clip", null, text(m.address)) },
+      { label: "Last contact", style: "number", cell: (m) => known(m.last_contact_ms, (ms) => (ms < 1000 ? "now" : `${duration(ms)} ago`)) },
+      { label: "Lag", style: "number", cell: (m) => known(m.lag, count) },
+      { label: "Free disk", style: "number", cell: (m) => known(m.disk_free, bytes) },
+      { label: "Leads queues", style: "number", cell: (m) => count(m.leads) },
+      { label: "Commands/s", style: "number", cell: (m) => count(m.load, rate) },
+      { label: "Session", style: "number", cell: (m) => count(m.session) },
+      { label: "Lease left", style: "number", cell: (m) => count(m.lease_ms, duration) },
+    ])),
+    members.length > 0 && panel("Features", facts(featuresOf(members))),
     panel("Busiest queues", busiest.length === 0 ? h("p.note", null, quiet("No queue has load or lag.")) : table(busiest, (q) => q.queue, [
       { label: "Queue", style: "main", cell: (q) => queueLink(q.queue) },
       { label: "Leader", style: "number", cell: (q) => (q.leader ? named(q.leader) : badge("none", "error")) },
@@ -41,6 +63,16 @@ function members({ node, leader, lag, leaderless, nodes, busiest }) {
       { label: "Lag", style: "number", cell: (q) => count(q.lag) },
     ])),
   ];
+}
+
+// featuresOf groups the members by their features, which differ only during an upgrade.
+function featuresOf(members) {
+  const groups = new Map();
+  for (const { node, features } of members) {
+    const list = features.join(", ");
+    groups.set(list, [...(groups.get(list) ?? []), named(node)]);
+  }
+  return [...groups].map(([list, nodes]) => [nodes.join(", "), list ? text(list) : quiet("none reported")]);
 }
 
 function alone() {

@@ -54,7 +54,8 @@ function problems({ problems, problem_counts, cluster }, causes) {
     // Without a leader of the cluster, the queues that have none are only its consequence.
     const shown = kind === "no_leader" && !cluster.leader ? [{ kind, severity: "error" }] : ofKind(problems, kind);
     const more = problem_counts[kind] - shown.length;
-    const link = kind.startsWith("schedule_") ? href("schedules") : href("queues", { problem: kind });
+    const view = shown[0].reporter ? "cluster" : kind.startsWith("schedule_") && "schedules";
+    const link = view ? href(view) : href("queues", { problem: kind });
     return [
       shown.map((problem) => problemRow(problem, details(problem))),
       more > 0 && h("li.more", { key: kind }, h("a", { href: link }, `${number(more)} more: ${kinds[kind]?.label ?? kind}`)),

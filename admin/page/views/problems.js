@@ -7,11 +7,23 @@ import { duration, number, plural, reason, text } from "../format.js";
 import { badge, change, outdated, queueLink, quiet, table } from "../parts.js";
 
 const waiting = (p) => `${plural(p.count, "message")} ready${p.age_ms ? `, the oldest for ${duration(p.age_ms)}` : ""}.`;
+const about = (p) => (p.node ? ` (node ${p.node})` : "");
 
 // A kind has a label for badges and filters, and a title that takes the problem and the link to its queue. Its advice replaces the text
 // of the API, which names the queue again. With tab it is explained on that tab of the queue.
 export const kinds = {
-  disk_full: { label: "disk full", title: () => "The disk is full" },
+  no_majority: { label: "no majority", title: (p) => `Node ${p.node} reaches no majority` },
+  at_risk: { label: "at risk", title: () => "One more failure stops the cluster" },
+  unreachable: { label: "unreachable", title: (p) => `Node ${p.node} is unreachable` },
+  certificate: { label: "certificate", title: (p) => `A certificate or secret does not work${about(p)}` },
+  other_cluster: { label: "other cluster", title: (p) => `A node belongs to another cluster${about(p)}` },
+  other_members: { label: "other members", title: (p) => `A node has other members${about(p)}` },
+  duplicate_node: { label: "duplicate node", title: (p) => `Two processes have one node ID${about(p)}` },
+  stale_data: { label: "stale data", title: (p) => `A node has old or corrupt data${about(p)}` },
+  rejoining: { label: "rejoining", title: (p) => `A node is rejoining${about(p)}` },
+  old_release: { label: "old release", title: (p) => `A node runs an older release${about(p)}` },
+  other: { label: "other", title: (p) => `Node ${p.reporter} reports a problem` },
+  disk_full: { label: "disk full", title: (p) => (p.node ? `The disk of node ${p.node} is full` : "The disk is full") },
   memory_full: { label: "memory full", title: () => "The memory is full" },
   no_leader: {
     label: "no leader", tone: "error", title: (p, queue) => (queue ? [queue, " has no leader"] : "The cluster has no leader"),
@@ -41,20 +53,21 @@ export const kinds = {
 
 export const problemBadges = (queue) => queue.problems.map((kind) => badge(kinds[kind]?.label ?? kind, kinds[kind]?.tone ?? "warning"));
 
-function placeOf({ kind, queue }) {
+function placeOf({ kind, queue, reporter }) {
+  if (reporter) return href("cluster");
   if (queue) return href("queue", { name: queue, tab: kinds[kind]?.tab, state: kind === "dying" ? "dying" : null });
   const view = { no_leader: "cluster", schedule_waiting: "schedules", schedule_unroutable: "schedules", unroutable: "exchanges" }[kind];
   return view ? href(view) : href("queues", { sort: "bytes" });
 }
 
-// problemRow shows one problem, and details below it.
-export function problemRow(problem, details) {
-  const { kind, severity, queue, schedule } = problem;
+// problemRow shows one problem, and details below it. In the view that explains it, it has no link.
+export function problemRow(problem, details, { linked = true } = {}) {
+  const { kind, severity, queue, schedule, node } = problem;
   const title = kinds[kind]?.title(problem, queue && queueLink(queue)) ?? kind;
-  return h("li.problem", { key: JSON.stringify([kind, queue, schedule]), class: severity },
+  return h("li.problem", { key: JSON.stringify([kind, queue, schedule, node, kind === "other" && problem.text]), class: severity },
     h("span.mark", { role: "img", "aria-label": severity }, "!"),
     h("div", null, h("h3", null, title), h("p", null, kinds[kind]?.advice?.(problem) || text(problem.text))),
-    h("a.button", { href: placeOf(problem) }, "Inspect"),
+    linked && h("a.button", { href: placeOf(problem) }, "Inspect"),
     details && h("div.details", null, details));
 }
 

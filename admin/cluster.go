@@ -1,0 +1,106 @@
+package admin
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+)
+
+type clusterJSON struct {
+	Clustered  bool          `json:"clustered"`
+	Node       uint64        `json:"node,string,omitempty"`
+	Leader     uint64        `json:"leader,string,omitempty"`
+	Lag        uint64        `json:"lag"`
+	Leaderless int           `json:"leaderless"`
+	Nodes      []nodeJSON    `json:"nodes"`
+	Busiest    []loadJSON    `json:"busiest"`
+	Members    []memberJSON  `json:"members"`
+	Problems   []problemJSON `json:"problems"`
+	Health     healthJSON    `json:"health"`
+}
+
+type nodeJSON struct {
+	Node    uint64  `json:"node,string"`
+	Leads   int     `json:"leads"`
+	Load    float64 `json:"load"`
+	Session uint32  `json:"session"`
+	Lease   millis  `json:"lease_ms"`
+}
+
+type loadJSON struct {
+	Queue  string  `json:"queue"`
+	Leader uint64  `json:"leader,string,omitempty"`
+	Load   float64 `json:"load"`
+	Lag    uint64  `json:"lag"`
+}
+
+// memberJSON leaves out what is not known.
+type memberJSON struct {
+	Node        uint64             `json:"node,string"`
+	Address     string             `json:"address"`
+	State       engine.MemberState `json:"state"`
+	LastContact *millis            `json:"last_contact_ms,omitempty"`
+	Lag         *int64             `json:"lag,omitempty"`
+	DiskFree    *int64             `json:"disk_free,omitempty"`
+	DiskTotal   *int64             `json:"disk_total,omitempty"`
+	Features    []string           `json:"features"`
+}
+
+func clusterToJSON(c bourse.ClusterStats, h bourse.Health) *clusterJSON {
+	j := &clusterJSON{
+		Clustered: c.Node != 0, Node: c.Node, Leader: c.Leader, Lag: c.Lag, Leaderless: c.Leaderless, Nodes: []nodeJSON{},
+		Busiest: []loadJSON{}, Members: []memberJSON{}, Problems: clusterProblems(c.Problems), Health: healthJSON(h),
+	}
+	for _, n := range c.Nodes {
+		j.Nodes = append(j.Nodes, nodeJSON{n.Node, n.Leads, n.Load, n.Session, ageMillis(n.Lease)})
+	}
+	for _, q := range c.Busiest {
+		j.Busiest = append(j.Busiest, loadJSON{q.Name, q.Leader, q.Load, q.Lag})
+	}
+	for _, m := range c.Members {
+		member := memberJSON{
+			Node: m.Node, Address: m.Address, State: m.State, Features: append([]string{}, m.Features...),
+			Lag: unlessNegative(m.Lag), DiskFree: unlessNegative(m.DiskFree), DiskTotal: unlessNegative(m.DiskTotal),
+		}
+		if m.LastContact >= 0 {
+			member.LastContact = new(ageMillis(m.LastContact))
+		}
+		j.Members = append(j.Members, member)
+	}
+	return j
+}
+
+func unlessNegative(n int64) *int64 {
+	if n < 0 {
+		return nil
+	}
+	return &n
+}
+
+// clusterWarnings are the kinds that need nobody at once. When they endanger the cluster, at_risk says so.
+var clusterWarnings = []string{"unreachable", "rejoining", "old_release"}
+
+// clusterProblems returns the problems worst first. A kind of a later release becomes "other", since the API lists its kinds.
+func clusterProblems(all []engine.Problem) []problemJSON {
+	list, kinds := []problemJSON{}, append(engine.ProblemKinds(), "other")
+	for _, p := range all {
+		j := problemJSON{Kind: p.Kind, Severity: "error", Text: p.Text, Node: p.Node, Reporter: p.Reporter}
+		if !slices.Contains(kinds, p.Kind) {
+			j.Kind, j.Text = "other", p.Kind+": "+p.Text
+		}
+		if slices.Contains(clusterWarnings, j.Kind) {
+			j.Severity = "warning"
+		}
+		list = append(list, j)
+	}
+	slices.SortStableFunc(list, func(a, b problemJSON) int {
+		return cmp.Or(bySeverity(a, b), slices.Index(kinds, a.Kind)-slices.Index(kinds, b.Kind))
+	})
+	return list
+}
+
+func (s *server) getCluster(*request) (any, error) {
+	return clusterToJSON(s.history.current().stats.Cluster, s.b.Health()), nil
+}

@@ -1,0 +1,68 @@
+package admin
+
+import (
+	"net/http"
+	"path"
+
+	"github.com/boursemq/bourse"
+)
+
+// Health returns a handler for the probes of a scheduler or a load balancer. The last segment of the path names the probe: live, ready
+// or safe-to-stop, see bourse.Health. The status is 200, or 503 with the reason in the body.
+//
+//	mux.Handle("/health/", admin.Health(b))
+//
+// Mount it outside your login and your check of the Host header, since a kubelet has no credentials and sends the pod's IP address. It
+// serves nothing else and changes nothing. A reason has node numbers and counts, but no address, name or message. It never waits for the
+// network, has no goroutine, and may be called concurrently and after b is closed.
+func Health(b *bourse.Broker) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("X-Content-Type-Options", "nosniff")
+		w.Header().Set("Cache-Control", "no-store")
+		switch probe := probes[path.Base(r.URL.Path)]; {
+		case probe == nil:
+			writeError(w, refusal("no_route", "the probes are live, ready and safe-to-stop"))
+		case r.Method != http.MethodGet && r.Method != http.MethodHead:
+			w.Header().Set("Allow", "GET, HEAD")
+			writeError(w, refusal("method_not_allowed", "a probe takes GET or HEAD"))
+		default:
+			if answer, err := probe.answer(b); err != nil {
+				writeError(w, err)
+			} else {
+				writeJSON(w, http.StatusOK, answer)
+			}
+		}
+	})
+}
+
+// probe reads one answer from a Health, and the reason if it is no.
+type probe func(bourse.Health) (ok bool, why string)
+
+var probes = map[string]probe{
+	"live":         func(h bourse.Health) (bool, string) { return h.Live, "not live: " + h.WhyNotReady },
+	"ready":        func(h bourse.Health) (bool, string) { return h.Ready, "not ready: " + h.WhyNotReady },
+	"safe-to-stop": func(h bourse.Health) (bool, string) { return h.SafeToStop, "not safe to stop: " + h.WhyNotSafe },
+}
+
+func (p probe) answer(b *bourse.Broker) (any, error) {
+	if ok, why := p(b.Health()); !ok {
+		return nil, refusal("unhealthy", "%s", why)
+	}
+	return map[string]bool{"ok": true}, nil
+}
+
+// serve is the probe as a route of Handler.
+func (p probe) serve(s *server, _ *request) (any, error) { return p.answer(s.b) }
+
+// isProbe reports whether path is all of the route of a probe.
+func isProbe(path []string) bool {
+	return len(path) == 2 && path[0] == "health" && probes[path[1]] != nil
+}
+
+type healthJSON struct {
+	Live        bool   `json:"live"`
+	Ready       bool   `json:"ready"`
+	SafeToStop  bool   `json:"safe_to_stop"`
+	WhyNotReady string `json:"why_not_ready,omitempty"`
+	WhyNotSafe  string `json:"why_not_safe,omitempty"`
+}
