@@ -157,8 +157,8 @@ func (w *healthWatch) judge(c census, views []peerView, now time.Time) {
 	})
 	key = problemKey{problemAtRisk, 0}
 	// A cluster of one promises no more than a single process does. One of two looks redundant and is not, so it is always at risk.
-	risks := w.lasts(key, len(c.members) > 1 && c.up() <= c.majority(), now)
-	w.set(key, risks && !stops && (!lacks || slices.ContainsFunc(found, isAtRisk)), c.atRisk)
+	risks := w.lasts(key, len(c.members) > 1 && c.up() <= c.majority() && !stops, now)
+	w.set(key, risks && (!lacks || slices.ContainsFunc(found, isAtRisk)), c.atRisk)
 }
 
 func isAtRisk(p problem) bool { return p.kind == problemAtRisk }

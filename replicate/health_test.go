@@ -127,7 +127,7 @@ func TestHealthWithoutNoise(t *testing.T) {
 		{"uug", problemGrace, "at_risk:0 unreachable:3"},
 		{"cgg", time.Second, "at_risk:0 unreachable:3"},
 		{"cgg", problemGrace, "no_majority:1 unreachable:2 unreachable:3"},
-		{"uuu", 0, ""},
+		{"ccc", time.Second, ""}, {"uuu", 0, ""},
 	} {
 		if i == 7 && w.log.Len() > 0 {
 			t.Errorf("a normal start logs %s", &w.log)
