@@ -15,7 +15,7 @@ import (
 // steering are the commands that work on a running program or on a closed directory, and bench.
 var steering = map[string]func(*call) error{
 	"stats": overview, "top": top, "browse": browse, "find": find, "tail": tail, "replay": replay, "cancel": cancel, "purge": purge,
-	"pause": pauseQueue, "resume": pauseQueue, "publish": publishOne, "definitions": definitions, "bench": bench,
+	"pause": pauseQueue, "resume": pauseQueue, "publish": publishOne, "definitions": definitions, "cluster": cluster, "bench": bench,
 }
 
 // console is what a command has of its process.

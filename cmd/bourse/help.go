@@ -45,12 +45,13 @@ var verbs = []verb{
 	{"resume", "DIR QUEUE", "makes a paused queue deliver again", ""},
 	{"publish", "[options] DIR QUEUE [BODY]", "publishes a message", publishHelp},
 	{"definitions", "[options] import FILE DIR | export DIR [FILE]", "reads and writes the definitions files of RabbitMQ", definitionsHelp},
+	{"cluster", "[options] -at ADDRESS", "shows the members of a cluster with state, leaders, lag and disk, or runs a probe", clusterHelp},
 	{"bench", "[options]", "measures rates and latencies of a broker on this machine", benchHelp},
 	{"help", "[COMMAND]", "explains the commands", ""},
 	{"version", "", "prints the version", ""},
 }
 
-// atHelp explains the options that stats and the commands from top to definitions have.
+// atHelp explains the options that stats and the commands from top to cluster have.
 const atHelp = `  -at ADDRESS    in place of DIR, a running program that serves admin.Handler: http://HOST/PREFIX, https://HOST/PREFIX,
                  unix:SOCKET or unix:SOCKET:/PREFIX
   -H HEADER      its login, such as "Authorization: Bearer TOKEN"; default: the variable BOURSE_HEADER, which other users
@@ -98,7 +99,7 @@ func help(args []string, out, errs io.Writer) int {
 		for _, v := range verbs {
 			text += "  " + v.line() + "\n      " + v.does + "\n"
 		}
-		text += "\nOptions of stats, and of the commands from top to definitions:\n" + atHelp + "\n" + statuses
+		text += "\nOptions of stats, and of the commands from top to cluster:\n" + atHelp + "\n" + statuses
 	case 1:
 		v := verbNamed(args[0])
 		if v.name == "" {

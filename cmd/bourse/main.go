@@ -23,7 +23,7 @@
 //	bourse publish DIR QUEUE BODY      publishes a message
 //	bourse definitions import FILE DIR declares what a file of RabbitMQ has; export writes such a file
 //
-// And bourse bench measures a broker of its own.
+// With -at, bourse cluster shows the members of a cluster or runs a probe. And bourse bench measures a broker of its own.
 //
 // The commands show what a broker would find if it opened the directory now: unacked messages are ready again, and what
 // is due has happened. Those that only look write nothing. Those that change something, such as compact and publish, open
@@ -58,6 +58,7 @@ func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
 const (
 	well    = 0
 	damaged = 1
+	unwell  = 1 // of bourse cluster
 	unknown = 2
 )
 

@@ -35,7 +35,7 @@ type picture struct {
 		Queues, Consumers int
 		Messages          struct{ Ready, Unacked, Delayed int64 }
 		DeadLetters       int64 `json:"dead_letters"`
-		Problems          []struct{ Severity, Text string }
+		Problems          []struct{ Kind, Severity, Text, Reporter string }
 		Memory            struct{ Used, Limit int64 }
 		Disk              struct{ Bytes int64 }
 		Rates             rates
@@ -81,6 +81,9 @@ func (p picture) head(out io.Writer, mostProblems int) error {
 		counted(o.Consumers, "consumer"), o.Messages.Ready, o.Messages.Unacked, o.Messages.Delayed, counted(o.DeadLetters, "dead letter"),
 		amount(o.Memory.Used), amount(o.Memory.Limit), amount(o.Disk.Bytes))
 	for _, problem := range o.Problems[:min(len(o.Problems), mostProblems)] {
+		if problem.Reporter != "" { // the text of a problem of the cluster does not name its kind
+			problem.Text = problem.Kind + ": " + problem.Text
+		}
 		lines.line("%s", harmless(problem.Severity+": "+problem.Text))
 	}
 	lines.line("")

@@ -1,0 +1,191 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const clusterHelp = `  -probe NAME  asks only one question: live, ready or safe-to-stop. -at may then also be a server that has admin.Health at
+               ADDRESS/health/, which needs no login
+  -wait TIME   asks again until all is well, for at most this time; for a preStop hook or a rolling restart
+
+The exit status is 0 if all members are up and there is no problem, or if the probe passes. It is 1 if not, and also if a
+probe gets no answer. It is 2 after any other error.
+`
+
+// clusterView is the answer of GET /cluster.
+type clusterView struct {
+	Clustered    bool
+	Node, Leader string
+	Leaderless   int
+	Nodes        []struct {
+		Node  string
+		Leads int
+	}
+	Members  []clusterMember // nil from an earlier release
+	Problems []struct{ Kind, Severity, Text string }
+	Health   *struct {
+		Ready       bool
+		SafeToStop  bool   `json:"safe_to_stop"`
+		WhyNotReady string `json:"why_not_ready"`
+		WhyNotSafe  string `json:"why_not_safe"`
+	}
+}
+
+// clusterMember has nil for what is not known.
+type clusterMember struct {
+	Node, Address, State string
+	LastContact          *float64 `json:"last_contact_ms"`
+	Lag                  *int64
+	DiskFree             *int64 `json:"disk_free"`
+	DiskTotal            *int64 `json:"disk_total"`
+	Features             []string
+}
+
+// askAgain is the pause of -wait.
+const askAgain = 250 * time.Millisecond
+
+// cluster shows the members of a cluster, or runs a probe.
+func cluster(c *call) error {
+	probe, wait := c.flags.String("probe", "", ""), c.flags.Duration("wait", 0, "")
+	if err := first(c.parse(), within("wait", *wait, 0, 1000*time.Hour)); err != nil {
+		return err
+	}
+	if !c.given("at") {
+		return errors.New("name a running program with -at; see bourse help cluster")
+	}
+	if c.given("probe") && !slices.Contains([]string{"live", "ready", "safe-to-stop"}, *probe) {
+		return fmt.Errorf("-probe is %q, want live, ready or safe-to-stop", *probe)
+	}
+	if err := c.operands(0, 0); err != nil {
+		return err
+	}
+	return c.reading(func(api *client) error {
+		if *wait > 0 && !c.given("timeout") { // or a program that hangs would hold a hook far beyond its time
+			api.timeout = min(api.timeout, max(*wait, 5*time.Second))
+		}
+		if *probe != "" {
+			return c.probe(api, *probe, *wait)
+		}
+		return c.members(api, *wait)
+	})
+}
+
+// until calls ask until it returns true, the time is over or the command is interrupted. Failing to get an answer counts as false.
+func (c *call) until(wait time.Duration, ask func() (bool, error)) (ok bool, err error) {
+	for end := time.Now().Add(wait); ; {
+		ok, err = ask()
+		refused, _ := errors.AsType[*refusal](err)
+		passing := err == nil || errors.Is(err, errUnreachable) || refused != nil && refused.Type == "closed"
+		if ok || !passing || !time.Now().Before(end) || !pause(c.ctx, askAgain) {
+			return ok, err
+		}
+	}
+}
+
+func (c *call) probe(api *client, name string, wait time.Duration) error {
+	var result struct {
+		OK     bool   `json:"ok"`
+		Reason string `json:"reason,omitempty"`
+	}
+	_, err := c.until(wait, func() (bool, error) {
+		result.OK, result.Reason = false, ""
+		err := api.getKnown("/health/"+name, nil, "ok", &result)
+		if refused, ok := errors.AsType[*refusal](err); ok && refused.Type == "unhealthy" {
+			result.Reason, err = refused.Message, nil
+		}
+		return result.OK, err
+	})
+	if errors.Is(err, errUnreachable) {
+		result.Reason, err = withoutLogins(err.Error()), nil
+	}
+	if err != nil {
+		return err
+	}
+	if !result.OK {
+		c.status = unwell
+	}
+	return c.report(result, "%s", cmp.Or(result.Reason, strings.ReplaceAll(name, "-", " ")))
+}
+
+func (c *call) members(api *client, wait time.Duration) error {
+	var view kept[clusterView]
+	ok, err := c.until(wait, func() (bool, error) {
+		view = kept[clusterView]{}
+		err := api.getKnown("/cluster", nil, "clustered", &view)
+		return err == nil && view.v.well(), err
+	})
+	if err != nil {
+		return err
+	}
+	if !ok {
+		c.status = unwell
+	}
+	if c.json {
+		return c.printJSON(view)
+	}
+	return c.printCluster(view.v)
+}
+
+func (v clusterView) well() bool {
+	return len(v.Problems) == 0 && v.Leaderless == 0 && (!v.Clustered || v.Leader != "") && (v.Health == nil || v.Health.Ready) &&
+		!slices.ContainsFunc(v.Members, func(m clusterMember) bool { return m.State != "up" })
+}
+
+func (c *call) printCluster(v clusterView) (err error) {
+	say := func(format string, args ...any) { err = first(err, c.say(format, args...)) }
+	switch {
+	case !v.Clustered:
+		say("this broker is a single process, not a member of a cluster")
+	case v.Leader == "":
+		say("seen from node %s; the metadata group has no leader; %s without a leader", v.Node, counted(v.Leaderless, "queue"))
+	default:
+		say("seen from node %s; node %s leads the metadata group; %s without a leader", v.Node, v.Leader, counted(v.Leaderless, "queue"))
+	}
+	if h := v.Health; h != nil {
+		say("ready: %s", yesOr(h.Ready, h.WhyNotReady))
+		say("safe to stop: %s", yesOr(h.SafeToStop, h.WhyNotSafe))
+	} else if v.Clustered {
+		say("this node runs an earlier release, which lists only the members that have a lease or lead a queue")
+	}
+	for _, p := range v.Problems {
+		say("%s: %s: %s", p.Severity, p.Kind, p.Text)
+	}
+	if !v.Clustered {
+		return err
+	}
+	say("")
+	leads, members := map[string]int{}, v.Members
+	for _, n := range v.Nodes {
+		if leads[n.Node] = n.Leads; len(v.Members) == 0 {
+			members = append(members, clusterMember{Node: n.Node})
+		}
+	}
+	t := newTable(c.out, "node", "address", "state", "last contact", "leads", "lag", "disk free", "disk size", "features")
+	for _, m := range members {
+		lag := known(m.Lag, func(n int64) string { return strconv.FormatInt(n, 10) })
+		t.row(m.Node, cmp.Or(m.Address, "-"), cmp.Or(m.State, "-"), known(m.LastContact, age), leads[m.Node], lag,
+			known(m.DiskFree, amount), known(m.DiskTotal, amount), cmp.Or(strings.Join(m.Features, ","), "-"))
+	}
+	return first(err, t.flush())
+}
+
+func yesOr(yes bool, whyNot string) string {
+	if yes {
+		return "yes"
+	}
+	return "no, " + whyNot
+}
+
+// known writes a figure, or "-" if there is none.
+func known[T any](figure *T, write func(T) string) string {
+	if figure == nil {
+		return "-"
+	}
+	return write(*figure)
+}
