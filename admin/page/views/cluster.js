@@ -19,6 +19,7 @@ export function clusterView(params, signal) {
 
 const named = (id) => (id ? `node ${id}` : "none");
 const known = (figure, format) => (figure === undefined ? quiet("unknown") : format(figure));
+const ago = (ms) => (ms < 1000 ? "now" : `${duration(ms)} ago`);
 const tones = { up: "good", catching_up: "warning", joining: "warning", leaving: "warning" }; // all other states are errors
 
 function sections({ node, leader, lag, leaderless, nodes, busiest, members, problems, health }) {
@@ -30,8 +31,9 @@ function sections({ node, leader, lag, leaderless, nodes, busiest, members, prob
   return [
     problems.length > 0 && panel("Needs attention", h("ul.problems", null, problems.map((p) => problemRow(p, null, { linked: false })))),
     tiles([
-      members.length > 0 &&
-        { label: "Members up", value: `${up} of ${members.length}`, note: `a majority is ${majority}`, tone: up < members.length && "error" },
+      members.length > 0 && {
+        label: "Members up", value: `${up} of ${members.length}`, note: `a majority is ${majority}`, tone: up < members.length && "error",
+      },
       { label: "Seen from", value: named(node), note: "as it last heard" },
       { label: "Leader", value: named(leader), note: "of declarations and schedules", tone: !leader && "error" },
       { label: "Lag", value: number(lag), note: "log entries not applied here yet" },
@@ -41,15 +43,17 @@ function sections({ node, leader, lag, leaderless, nodes, busiest, members, prob
       ["Ready", health.ready ? "yes" : ["no: ", text(health.why_not_ready)]],
       ["Safe to stop", health.safe_to_stop ? "yes" : ["no: ", text(health.why_not_safe)]],
     ])),
-    panel("Members", table(rows, (m) => m.node, [
-      { label: "Node", style: "main", cell: (m) => h("span.named", null, named(m.node),
-        m.node === node && badge("this node"), m.node === leader && badge("leader", "good"),
-        !(m.lease_ms > 0) && badge("no lease", "error")) },
-      members.length > 0 && { label: "State", cell: (m) => badge(m.state.replace("_", " "), tones[m.state] ?? "error") },
-      members.length > 0 && { label: "Address", cell: (m) => h("span.clip", null, text(m.address)) },
-      { label: "Last contact", style: "number", cell: (m) => known(m.last_contact_ms, (ms) => (ms < 1000 ? "now" : `${duration(ms)} ago`)) },
+    members.length > 0 && panel("Members", table(members, (m) => m.node, [
+      { label: "Node", style: "main", cell: (m) => h("span.named", null, named(m.node), m.node === node && badge("this node")) },
+      { label: "State", cell: (m) => badge(m.state.replace("_", " "), tones[m.state] ?? "error") },
+      { label: "Address", cell: (m) => text(m.address) },
+      { label: "Last contact", style: "number", cell: (m) => known(m.last_contact_ms, ago) },
       { label: "Lag", style: "number", cell: (m) => known(m.lag, count) },
       { label: "Free disk", style: "number", cell: (m) => known(m.disk_free, bytes) },
+    ])),
+    panel("Leaders and leases", table(rows, (m) => m.node, [
+      { label: "Node", style: "main", cell: (m) => h("span.named", null, named(m.node),
+        m.node === leader && badge("leader", "good"), !(m.lease_ms > 0) && badge("no lease", "error")) },
       { label: "Leads queues", style: "number", cell: (m) => count(m.leads) },
       { label: "Commands/s", style: "number", cell: (m) => count(m.load, rate) },
       { label: "Session", style: "number", cell: (m) => count(m.session) },

@@ -13,7 +13,10 @@ const about = (p) => (p.node ? ` (node ${p.node})` : "");
 // of the API, which names the queue again. With tab it is explained on that tab of the queue.
 export const kinds = {
   no_majority: { label: "no majority", title: (p) => `Node ${p.node} reaches no majority` },
-  at_risk: { label: "at risk", title: () => "One more failure stops the cluster" },
+  at_risk: {
+    label: "at risk", title: () => "One more failure stops the cluster",
+    advice: (p) => text(p.text.replace(/^one more failure[^:]*: /, "")),
+  },
   unreachable: { label: "unreachable", title: (p) => `Node ${p.node} is unreachable` },
   certificate: { label: "certificate", title: (p) => `A certificate or secret does not work${about(p)}` },
   other_cluster: { label: "other cluster", title: (p) => `A node belongs to another cluster${about(p)}` },
