@@ -237,8 +237,8 @@ var metricMemberGauges = []struct {
 	name, help string
 	of         func(*engine.MemberStats) float64
 }{
-	{"up", "1 if the member votes and has caught up.", func(m *engine.MemberStats) float64 { return metricFlag(m.State == engine.MemberUp) }},
-	{"last_contact_seconds", "Time since the member last answered.", func(m *engine.MemberStats) float64 { return m.LastContact.Seconds() }},
+	{"up", "1 if the member has caught up.", func(m *engine.MemberStats) float64 { return metricFlag(m.State == engine.MemberUp) }},
+	{"last_contact_seconds", "Time since the member answered.", func(m *engine.MemberStats) float64 { return m.LastContact.Seconds() }},
 	{"lag_entries", "Log entries that the member has not applied.", func(m *engine.MemberStats) float64 { return float64(m.Lag) }},
 	{"disk_available_bytes", "Free space on the disk of the member.", func(m *engine.MemberStats) float64 { return float64(m.DiskFree) }},
 }

@@ -202,7 +202,8 @@ func (w *healthWatch) listen(c census, views []peerView, now time.Time) {
 				continue
 			}
 			if since[key] = cmp.Or(w.heard[key], now); now.Sub(since[key]) >= w.grace {
-				lasting[key] = engine.Problem{Kind: string(p.Kind), Node: p.Node, Reporter: v.node, Text: printable(p.Text, maxProblemBytes)}
+				text := printable(p.Text, maxProblemBytes)
+				lasting[key] = engine.Problem{Kind: string(p.Kind), Node: p.Node, Reporter: v.node, Text: text}
 			}
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-const clusterHelp = `  -probe NAME  asks only one question: live, ready or safe-to-stop. -at may then also be a server that has admin.Health at
-               ADDRESS/health/, which needs no login
+const clusterHelp = `  -probe NAME  asks only one question: live, ready or safe-to-stop. -at may then also be
+               a server that has admin.Health at ADDRESS/health/, which needs no login
   -wait TIME   asks again until all is well, for at most this time; for a preStop hook or a rolling restart
 
 The exit status is 0 if all members are up and there is no problem, or if the probe passes. It is 1 if not, and also if a
