@@ -314,3 +314,18 @@ func TestHealthOfOneMember(t *testing.T) {
 		t.Errorf("the cluster is %+v", s)
 	}
 }
+
+// A replica that gets no entries has none to apply. Only what the others have stored shows that it is behind.
+func TestDoubtWhenOthersHaveMore(t *testing.T) {
+	t.Parallel()
+	n := &Node{cfg: Config{NodeID: 1, Members: map[uint64]string{1: "", 2: ""}}, transport: &transport{}}
+	log := &shardLog{replica: &replica{}}
+	check := catchUpCheck{n: n, verified: map[*shardLog]uint64{log: 0}}
+	n.transport.peers.update(2, func(v *peerView) { v.contact, v.hello = contactUp, &hello{Progress: progressReport{Stored: 9}} })
+	for round, want := range []uint64{0, 9} { // it has a round to get what the other has
+		check.measure([]*shardLog{log})
+		if _, lag := n.health.progress.figures(); lag != want || len(check.verified) != 1-round {
+			t.Errorf("round %d: the lag is %d, and %d groups are verified", round, lag, len(check.verified))
+		}
+	}
+}
