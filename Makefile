@@ -51,7 +51,7 @@ RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|machine|sim|wire|zones))(/|$$
 .PHONY: replicate long rates flaky cluster cluster-short upgrade leaders cluster-figures cluster-backlog cluster-damage raftlog
 .PHONY: watch
 .PHONY: lint zones cover windows rabbitmq otelbourse promtool
-.PHONY: browser outbox outbox-postgres watermill watermill-cluster
+.PHONY: browser browser-cluster outbox outbox-postgres watermill watermill-cluster
 
 help:             ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## */\1\t/p' Makefile | expand -t 15
@@ -219,6 +219,9 @@ promtool:         ## Prometheus's own tool checks a scrape, the alert rules and 
 
 browser:          ## the page in a real browser; needs chromium on PATH; SCREENSHOTS=folder leaves pictures
 	cd admin/browsertest && go test -count=1 . -screenshots "$(abspath $(SCREENSHOTS))"
+
+browser-cluster:  ## the web UI, the CLI and the probes against three real nodes, of which two are killed; needs chromium
+	cd admin/browsertest && go test -count=1 -run '^TestRealCluster$$' . -cluster -screenshots "$(abspath $(SCREENSHOTS))"
 
 RABBITMQ ?= /usr/lib/rabbitmq/bin
 rabbitmq:         ## definitions go to and from a real RabbitMQ; needs Debian's package rabbitmq-server; not in CI
