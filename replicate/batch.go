@@ -50,6 +50,7 @@ type batch struct {
 	props   []bourse.Proposal // one for each command
 
 	epoch, seq uint64 // set when first sent
+	copies     int    // further attempts that may be on their way into the log too; guarded by shardLog.mu
 
 	// owned by the log's goroutine
 	result *dragonboat.RequestState // the running attempt to send it; nil: there is none

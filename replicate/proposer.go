@@ -512,7 +512,7 @@ func (l *shardLog) send(now time.Time) {
 		l.resendAt = time.Time{}
 		l.streaming.changes = l.changes.Load()
 		l.attempt++
-		all := slices.Clone(l.flight)
+		all := slices.Clone(l.affordableLocked())
 		l.mu.Unlock()
 		for _, b := range all {
 			if !l.try(b, now) {

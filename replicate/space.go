@@ -166,6 +166,9 @@ func (n *Node) usage(logs []*shardLog) (u usage) {
 	for _, l := range logs {
 		l.mu.Lock()
 		u.pending += int64(l.unsent + l.flying)
+		for _, b := range l.flight {
+			u.pending += int64(b.copies * len(b.payload))
+		}
 		l.mu.Unlock()
 		next := l.replica.saved.Load()
 		if b, ok := l.replica.bodies.(*logBodies); ok {

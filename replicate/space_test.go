@@ -416,3 +416,30 @@ func TestBallastIsReleasedInSteps(t *testing.T) {
 		}
 	}
 }
+
+// A slow leader may store every attempt.
+func TestRepeatsStayWithinTheDisk(t *testing.T) {
+	p := newPuppet(t)
+	p.elect(1)
+	n, free := p.node, int64(largeDisk)
+	n.transport, n.logs = &transport{}, map[uint64]*shardLog{1: p.shardLog}
+	n.prepareSpace(0, raftlog.Options{})
+	n.space.probe = func(string) (int64, int64, error) { return free, largeDisk, nil }
+	n.measureSpace()
+	for range 6 {
+		benchMust(p.Propose(sizedProposal{1 << 20, t.Context()}))
+		p.look()
+	}
+	repeats := func() int {
+		n.measureSpace()
+		p.missing = true
+		return len(p.look())
+	}
+	if again := repeats(); again != 6 {
+		t.Fatalf("with enough space %d batches were sent again", again)
+	}
+	free = n.space.reserve()*3/2 + 15<<20 // both attempts may take 12 MiB of it
+	if again, last := repeats(), repeats(); again != 3 || last != 1 {
+		t.Fatalf("%d batches were sent again, and then %d; want 3 and 1", again, last)
+	}
+}

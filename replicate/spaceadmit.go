@@ -111,3 +111,24 @@ func (n *Node) awaitShare(ctx context.Context, late <-chan time.Time) error {
 		return bourse.ErrClosed
 	}
 }
+
+// affordableLocked returns the batches in flight that may be sent again now. An attempt that was only slow takes disk space as well as its
+// repeat does, so on a slow machine repeats could fill what is left for the acks. The first batch always goes, and the others follow it.
+func (l *shardLog) affordableLocked() []*batch {
+	const (
+		cheap      = 256 << 10 // bytes that may always be sent again
+		mostCopies = 3         // older attempts are lost
+	)
+	s, bytes := &l.node.space, 0
+	for i, b := range l.flight {
+		if bytes += len(b.payload); i > 0 && bytes > cheap && s.segment > 0 && s.spent.Load() >= s.moveLimit.Load() {
+			for _, later := range l.flight[i:] {
+				later.result = nil // so that it is sent when it is the first
+			}
+			return l.flight[:i]
+		}
+		b.copies = min(b.copies+1, mostCopies)
+		s.spent.Add(int64(len(b.payload)))
+	}
+	return l.flight
+}
