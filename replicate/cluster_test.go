@@ -33,6 +33,8 @@ type cluster struct {
 	earlier []uint64 // the nodes with the transport of the library, as in earlier releases
 	pebble  []uint64 // and those with its log store
 	log     func(i int, small *raftlog.Options)
+	prepare func(*Node) // is called before a node starts
+	hasty   bool        // start does not wait for the cluster to form
 }
 
 // ports are those of this process. They are below the ones that systems give to connections, so none is taken while its node is down.
@@ -117,21 +119,44 @@ func together(n int, f func(i int)) {
 // start starts the nodes that are down. They keep their sessions, however slow the computer is: a test ends a lease by moving a clock.
 // Nor do they give up on the others before hasten.
 func (c *cluster) start() error {
+	forms := !c.hasty && !slices.ContainsFunc(c.nodes, func(n *Node) bool { return n != nil })
 	for i, n := range c.nodes {
 		if n == nil {
-			log := raftlog.Options{Storage: storage.Options{SegmentBytes: 1 << 20}, CheckpointBytes: 2 << 20}
-			if c.log != nil {
-				c.log(i, &log)
-			}
-			var err error
-			if c.nodes[i], err = startWith(c.cfgs[i], c.host, log); err != nil {
+			if err := c.startNode(i); err != nil {
 				return err
 			}
-			c.nodes[i].lease = patience
-			c.nodes[i].patient.Store(int64(patience))
 		}
 	}
+	if forms {
+		until(c.tb, "the cluster has formed", func() bool {
+			return !slices.ContainsFunc(c.nodes, func(n *Node) bool {
+				return !n.running() && !slices.ContainsFunc(n.others(), func(id uint64) bool {
+					return n.transport.peers.view(id).contact == contactRefused // the test wants a stranger
+				})
+			})
+		})
+	}
+	c.hasty = true
 	return nil
+}
+
+func (c *cluster) startNode(i int) (err error) {
+	log := raftlog.Options{Storage: storage.Options{SegmentBytes: 1 << 20}, CheckpointBytes: 2 << 20}
+	if c.log != nil {
+		c.log(i, &log)
+	}
+	if cfg := c.cfgs[i]; len(c.earlier)+len(c.pebble) > 0 && !slices.Contains(c.pebble, cfg.NodeID) && !exists(cfg.Dir) {
+		benchMust(beginLog(cfg.Dir, owner{node: cfg.NodeID}, log)) // an earlier release has founded the cluster
+	}
+	c.nodes[i], err = startWith(c.cfgs[i], c.host, log, func(n *Node) {
+		n.lease, n.entry.probeLimit = patience, 20*time.Second
+		n.patient.Store(int64(patience))
+		n.entry.exit = func(err error) { c.tb.Errorf("the process would end: %v", err) }
+		if c.prepare != nil {
+			c.prepare(n)
+		}
+	})
+	return err
 }
 
 func (c *cluster) host(cfg Config) config.NodeHostConfig {

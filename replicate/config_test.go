@@ -139,10 +139,11 @@ func TestLimitsAreSet(t *testing.T) {
 func TestDirectory(t *testing.T) {
 	c := newCluster(t, 30*time.Millisecond)
 	cfg := c.cfgs[0]
-	n, err := Start(cfg)
-	if err != nil {
+	if err := c.start(); err != nil {
 		t.Fatal(err)
 	}
+	n := c.nodes[0]
+	_ = c.nodes[1].Close()
 	if _, err := Start(cfg); !errors.Is(err, bourse.ErrDirInUse) {
 		t.Errorf("a second start in the same directory: %v", err)
 	}

@@ -21,23 +21,26 @@ import (
 // store of the Raft library. No host has a plus in its name.
 const (
 	logFolder      = "raft+log"
-	replacedFolder = "replaced+" // and a number: all that Replace has found
-	damagedFile    = "DAMAGED"   // why the node must not start
+	replacedFolder = "replaced+"               // and a number: all that Replace has found
+	rejoinFolder   = replacedFolder + "rejoin" // the data from before the node last rejoined by itself
+	damagedFile    = "DAMAGED"                 // why the data must not vote
+	restoredFile   = "RESTORED"                // created by an operator, to accept restored copies
 	libraryFile    = "dragonboat.ds"
 )
 
-// ErrDamaged says that the data of a node has changed or is missing. Such a node must not vote, so it does not start: call Replace.
-// It matches bourse.ErrStorage.
+// ErrDamaged says that the data of a node is corrupt or missing, so that it must not vote. Usually such a node rejoins by itself. Start
+// returns ErrDamaged if it cannot: with Config.NoRejoin or Config.KeepDamaged, or with fewer than three members. It matches
+// bourse.ErrStorage.
 var ErrDamaged = fmt.Errorf("%w: the data of this node is damaged, see replicate.Replace", bourse.ErrStorage)
 
-// identity is whose a log is.
-type identity struct {
+// owner is whose a log is.
+type owner struct {
 	node    uint64
 	replica uint64   // its id in the shards of joined; in all others that is node
 	joined  []uint64 // the shards that existed when the node was last replaced
 }
 
-func (i identity) encode() []byte {
+func (i owner) encode() []byte {
 	b := wire.AppendUvarint(wire.AppendUvarint(wire.AppendUvarint(nil, i.node), i.replica), uint64(len(i.joined)))
 	for _, shard := range i.joined {
 		b = wire.AppendUvarint(b, shard)
@@ -45,8 +48,8 @@ func (i identity) encode() []byte {
 	return b
 }
 
-func decodeIdentity(r *wire.Reader) identity {
-	i := identity{node: r.Uvarint(), replica: r.Uvarint()}
+func decodeOwner(r *wire.Reader) owner {
+	i := owner{node: r.Uvarint(), replica: r.Uvarint()}
 	for range r.Count(1) {
 		i.joined = append(i.joined, r.Uvarint())
 	}
@@ -88,49 +91,80 @@ func storeError(err error) error {
 	return fmt.Errorf("%w: %w", kind, err)
 }
 
-// openStore opens the log of the node, unless the library has it. After an error the caller closes n.store.
-func (n *Node) openStore(opts raftlog.Options) (err error) {
-	dir := n.cfg.Dir
+// contents is what a directory holds.
+type contents struct {
+	store      *raftlog.Store // nil: the directory has the log store of the library
+	self       owner          // node is 0 if the log is empty
+	used       bool           // it has a log of this node
+	unverified bool           // not all of the log was read
+}
+
+// take returns c, and leaves nothing for close.
+func (c *contents) take() contents {
+	taken := *c
+	c.store = nil
+	return taken
+}
+
+// assign gives an empty log its owner.
+func (c *contents) assign(self owner) error {
+	c.self = self
+	return c.store.SetNode(self.encode())
+}
+
+func (c *contents) close() {
+	if c.store != nil {
+		_ = c.store.Close()
+		c.store = nil
+	}
+}
+
+// openContents opens the log of the node, unless the library has it. After an error the caller closes the result.
+func (n *Node) openContents() (c contents, _ error) {
+	dir, opts := n.cfg.Dir, n.entry.log
 	why, err := os.ReadFile(filepath.Join(dir, damagedFile))
 	if err == nil && (!n.cfg.KeepDamaged || string(why) == interrupted) {
-		return fmt.Errorf("%w: %s", ErrDamaged, why)
+		return c, fmt.Errorf("%w: %s", ErrDamaged, why)
 	}
-	if hasLibraryStore(dir) {
-		return nil
+	if c.used = hasLibraryStore(dir); c.used {
+		return c, nil
 	}
 	if err := checkLinks(dir); err != nil {
-		return storeError(err)
+		return c, storeError(err)
 	}
-	begun, path := exists(dir, libraryFile), filepath.Join(dir, logFolder)
-	missing := storeError(&storage.CorruptError{File: path, Wanted: "the log of the node", Found: "none"})
-	if begun && !exists(path) {
-		return missing
+	begun := exists(dir, libraryFile)
+	if begun && !exists(dir, logFolder) {
+		return c, missingLog(dir)
 	}
 	host, err := os.Hostname()
 	if err != nil {
-		return err
+		return c, err
 	}
 	opts.Root, opts.Storage.Logger, opts.Damaged = filepath.Join(dir, host), n.cfg.Logger, n.damaged
 	opts.Acked, opts.Storage.CacheBytes = n.transport.catchUps.acked, n.cfg.CacheBytes
 	opts.Storage.Soon = func(again func()) { time.AfterFunc(time.Second, again) }
-	if n.store, err = openLog(dir, opts); err != nil {
-		return storeError(err)
+	if c.store, err = openLog(dir, opts); err != nil {
+		return c, storeError(err)
 	}
-	r := wire.NewReader(n.store.Node())
+	r := wire.NewReader(c.store.Node())
 	switch {
 	case r.Len() == 0 && begun:
-		return missing
+		return c, missingLog(dir)
 	case r.Len() == 0:
-		return storeError(n.store.SetNode(identity{node: n.cfg.NodeID}.encode()))
+		return c, nil
 	}
-	if n.self = decodeIdentity(&r); r.Done() != nil || n.self.node != n.cfg.NodeID {
-		return fmt.Errorf("%w: it belongs to node %d", bourse.ErrForeignDir, n.self.node)
+	if c.self, c.used = decodeOwner(&r), true; r.Done() != nil || c.self.node != n.cfg.NodeID {
+		return c, fmt.Errorf("%w: it belongs to node %d", bourse.ErrForeignDir, c.self.node)
 	}
-	err = n.store.VerifySnapshots()
+	err = c.store.VerifySnapshots()
 	if err == nil && !n.keepsDamage() {
-		n.unverified, err = verify(n.store.Verify(), verifyAtStart, func() bool { return false })
+		c.unverified, err = verify(c.store.Verify(), verifyAtStart, func() bool { return false })
 	}
-	return storeError(err)
+	return c, storeError(err)
+}
+
+func missingLog(dir string) error {
+	return storeError(&storage.CorruptError{File: filepath.Join(dir, logFolder), Wanted: "the log of the node", Found: "none"})
 }
 
 // openLog opens the log in the directory of a node, and creates both if necessary.
@@ -191,7 +225,7 @@ func (n *Node) scrub() {
 // keepsDamage reports whether the node goes on with damaged bodies. Fewer than three cannot replace one of them.
 func (n *Node) keepsDamage() bool { return n.cfg.KeepDamaged || len(n.cfg.Members) < 3 }
 
-// damaged ends the process, and keeps the node from starting again. Its consumers would make messages fail that the others can deliver.
+// damaged ends the process, and keeps the data from being used again. Its consumers would make messages fail that the others can deliver.
 func (n *Node) damaged(err error) {
 	n.cfg.Logger.Error("the data of this node is damaged", "err", err)
 	if !n.keepsDamage() {

@@ -31,7 +31,7 @@ type Node struct {
 	host       *dragonboat.NodeHost
 	transport  *transport
 	store      *raftlog.Store // nil: the directory has the log store of the library
-	self       identity
+	self       owner
 	cache      blockCache
 	unverified bool          // Start has not read all of the log
 	idleAfter  time.Duration // see restsWithGarbage; tests change it
@@ -45,6 +45,7 @@ type Node struct {
 	stored   func(shard uint64) (before, last uint64)
 
 	hosting  atomic.Bool // see running
+	entry    entry
 	space    space
 	failover failover
 	health   health
@@ -121,13 +122,17 @@ func unclaimDir(dir string) {
 	delete(dirs.open, dir)
 }
 
-// Start starts this node for the first time or again. It does not wait for the other nodes. The error is a
-// *bourse.InvalidError for a bad Config, and a *net.OpError if the node cannot listen on RaftAddress. All other errors
-// match ErrDirInUse, ErrForeignDir or ErrStorage. ErrDamaged is such an error, and names the file and the offset.
+// Start starts this node for the first time or again. It waits up to a second for members that do not answer, and not for a majority.
+//
+// A node whose directory is empty, corrupt or an old copy starts too, but does not vote. It forms a new cluster with other empty nodes, or
+// rejoins the existing one by itself. Calls at its broker wait until then, and its log and the list of problems say what for.
+//
+// The error is a *bourse.InvalidError for a bad Config, and a *net.OpError if the node cannot listen. All other errors match ErrDirInUse,
+// ErrForeignDir or ErrStorage. ErrDamaged is such an error, and names the file and the offset.
 func Start(cfg Config) (*Node, error) { return startWith(cfg, Config.nodeHost, raftlog.Options{}) }
 
-// startWith is Start with the settings of the Raft host that host returns, and with those of the log.
-func startWith(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.Options) (*Node, error) {
+// startWith is Start with the settings of the Raft host that host returns, and with those of the log. Tests change the node in prepare.
+func startWith(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.Options, prepare ...func(*Node)) (*Node, error) {
 	cfg, err := cfg.complete()
 	if err != nil {
 		return nil, fmt.Errorf("replicate: %w", err)
@@ -143,33 +148,58 @@ func startWith(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.
 	n.sleep.open()
 	log = n.prepareSpace(cfg.MinFreeDisk, log)
 	n.idleAfter, n.transport = idleAfter, &transport{cfg: cfg, node: n}
-	if err := n.start(host(cfg), log); err != nil {
-		if n.store != nil {
-			_ = n.store.Close()
-		}
+	n.propose, n.leader, n.transfer, n.settings, n.stored = n.proposeAtHost, n.leaderOf, n.transferTo, n.cfg.replica, n.storedAt
+	n.entry.prepare(cfg, host(cfg), log)
+	for _, change := range prepare {
+		change(n)
+	}
+	if err := n.start(); err != nil {
+		n.release()
 		unclaimDir(cfg.Dir)
 		return nil, fmt.Errorf("replicate: start node %d in %s: %w", cfg.NodeID, cfg.Dir, err)
 	}
 	for _, watch := range []func(){n.spread, n.watchSpace, n.watchLeaders, n.watchHealth, n.watchFeatures} {
 		n.spreading.Go(watch) // until Close, which waits for it
 	}
-	if n.store != nil {
-		n.spreading.Go(n.scrub) // likewise
-	}
+	n.spreading.Go(n.watchRoster) // likewise
 	return n, nil
 }
 
-func (n *Node) start(hc config.NodeHostConfig, log raftlog.Options) (err error) {
-	if err := adoptDir(n.cfg.Dir); err != nil {
+func (n *Node) start() error {
+	var c contents
+	defer c.close()
+	err := adoptDir(n.cfg.Dir)
+	if err == nil || errors.Is(err, ErrDamaged) {
+		if err := n.loadFeatures(); err != nil {
+			return err
+		}
+	}
+	if err == nil {
+		c, err = n.openContents()
+	}
+	if err != nil && !(errors.Is(err, ErrDamaged) && n.mendsDamage()) {
 		return err
 	}
-	if err := n.loadFeatures(); err != nil {
-		return err
-	}
-	if err := n.openStore(log); err != nil {
-		return err
-	}
-	if n.store != nil {
+	return n.enter(&c, err)
+}
+
+// release gives up what the Raft host does not own.
+func (n *Node) release() {
+	_ = n.transport.Close()
+	n.transport.roster.file.close()
+	n.entry.blank.close()
+	n.entry.unlock()
+}
+
+// startHost starts the Raft library, which takes over the contents of the directory. After an error they are closed.
+func (n *Node) startHost(c contents) (err error) {
+	defer func() {
+		if err != nil {
+			c.close()
+		}
+	}()
+	hc := n.entry.host
+	if n.store, n.self, n.unverified = c.store, c.self, c.unverified; n.store != nil {
 		hc.Expert.LogDBFactory = n.store
 		if hc.Expert.FS == nil { // the library's own log store accepts only the default
 			hc.Expert.FS = libraryFiles
@@ -181,6 +211,7 @@ func (n *Node) start(hc config.NodeHostConfig, log raftlog.Options) (err error) 
 	if err := n.nameMembers(&hc); err != nil {
 		return err
 	}
+	n.entry.unlock() // the library takes the same lock
 	bridge(n.cfg.Logger)
 	defer func() {
 		if p := recover(); p != nil {
@@ -195,10 +226,20 @@ func (n *Node) start(hc config.NodeHostConfig, log raftlog.Options) (err error) 
 	if host == nil { // the library recovers from some of its own panics, and then returns neither a host nor an error
 		return started(errors.New("raft library: the host did not start"))
 	}
-	n.host, n.propose, n.leader = host, host.Propose, n.leaderOf
-	n.transfer, n.settings, n.stored = n.transferTo, n.cfg.replica, n.storedAt
+	n.host = host
 	n.hosting.Store(true)
+	close(n.entry.hosted)
+	if n.store != nil {
+		n.spreading.Go(n.scrub) // until Close, which waits for it
+	}
 	return nil
+}
+
+func (n *Node) proposeAtHost(s *client.Session, cmd []byte, timeout time.Duration) (*dragonboat.RequestState, error) {
+	if !n.running() || s == nil {
+		return nil, dragonboat.ErrShardNotReady
+	}
+	return n.host.Propose(s, cmd, timeout)
 }
 
 // running reports whether the Raft library has started. Until then host and store are not set; from then on they are fixed.
@@ -220,6 +261,9 @@ func (l listener) LeaderUpdated(info raftio.LeaderInfo) {
 	log.reign.end()
 	log.mu.Unlock()
 	log.poke()
+	if t := l.n.transport; t != nil { // tests have none
+		t.roster.poke()
+	}
 }
 
 // Placement implements bourse.Engine.
@@ -228,6 +272,8 @@ func (n *Node) Placement() bourse.Placement { return bourse.ShardPerQueue }
 // Open implements bourse.Engine. It starts this node's replica of the shard and returns when m is restored from the
 // newest snapshot of the node. The log behind the snapshot is applied when the members know how much of it is
 // committed, which can take a quorum. Lead(true) tells m that it has caught up and that this node accepts proposals.
+//
+// While the node waits to form a cluster or to rejoin, Open returns at once, with a log that knows no leader. Its replica starts later.
 func (n *Node) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
 	l, err := n.open(ctx, shard, m)
 	if err != nil {
@@ -257,20 +303,44 @@ func (n *Node) open(ctx context.Context, shard uint64, m bourse.Machine) (*shard
 	n.opens.Add(1)
 	n.mu.Unlock()
 	defer n.opens.Done()
-	if err := n.startReplica(ctx, l); err != nil {
+	if !n.running() {
+		l.dormant = n.entry.hosted
+	} else if err := n.attach(ctx, l); err != nil {
 		l.replica.detach()
 		n.forget(l)
 		return nil, err
 	}
-	if r, err := n.host.GetLogReader(shard); err == nil { // once, since it waits while other replicas start
+	go l.run() // until Close, which waits for it
+	l.poke()
+	return l, nil
+}
+
+// attach gives a log its replica.
+func (n *Node) attach(ctx context.Context, l *shardLog) error {
+	if n.store != nil {
+		l.replica.run.Lock()
+		l.replica.bodies = &logBodies{store: n.store, id: raftio.GetNodeInfo(l.shard, n.replicaID(l.shard)), cache: &n.cache, node: n}
+		l.replica.run.Unlock()
+	}
+	if err := n.startReplica(ctx, l); err != nil {
+		return err
+	}
+	if r, err := n.host.GetLogReader(l.shard); err == nil { // once, since it waits while other replicas start
 		n.mu.Lock()
 		l.reader = r
 		n.mu.Unlock()
 	}
-	l.session = n.host.GetNoOPSession(shard)
-	go l.run() // until Close, which waits for it
-	l.poke()
-	return l, nil
+	l.session = n.host.GetNoOPSession(l.shard)
+	return nil
+}
+
+// wakeUp starts the replica of a log that was opened before the Raft host ran. The directory is new, so there is nothing to restore.
+func (l *shardLog) wakeUp() {
+	n := l.node
+	if err := n.attach(context.Background(), l); err != nil && !errors.Is(err, bourse.ErrClosed) {
+		n.entry.exit(fmt.Errorf("replicate: open shard %d: %w", l.shard, err))
+	}
+	l.dormant = nil
 }
 
 // startReplica starts the Raft replica and waits until its snapshot is restored.
@@ -333,6 +403,10 @@ func (n *Node) stopped(l *shardLog) error {
 	if !mine {
 		return nil // closed before
 	}
+	if l.session == nil { // it never had a replica
+		n.forget(l)
+		return nil
+	}
 	err := n.host.StopShard(l.shard)
 	if err != nil && !errors.Is(err, dragonboat.ErrShardNotFound) && !errors.Is(err, dragonboat.ErrClosed) {
 		return fmt.Errorf("replicate: close shard %d: %w", l.shard, err)
@@ -391,8 +465,11 @@ func (n *Node) close() (err error) {
 				errs[len(logs)] = fmt.Errorf("replicate: close: %w: %v", bourse.ErrStorage, p)
 			}
 		}()
-		n.host.Close()
+		if n.running() {
+			n.host.Close()
+		}
 	}()
+	n.release()
 	unclaimDir(n.cfg.Dir)
 	logging.Flush(n.cfg.Logger)
 	return errors.Join(errs...)

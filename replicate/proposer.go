@@ -11,7 +11,6 @@ import (
 
 	"github.com/lni/dragonboat/v4"
 	"github.com/lni/dragonboat/v4/client"
-	"github.com/lni/dragonboat/v4/raftio"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
@@ -55,13 +54,14 @@ type shardLog struct {
 	node    *Node
 	shard   uint64
 	replica *replica
-	session *client.Session // tells the library that proposals do not use its sessions
+	session *client.Session // tells the library that proposals do not use its sessions; nil while the log is dormant
 	wake    chan struct{}   // sent by poke, received by run, never closed; capacity 1
 	ended   chan struct{}   // closed by run when it ends
 
 	readIndex func(context.Context) error // waits until the replica has applied all that is committed now; tests replace it
 
 	// owned by run
+	dormant   <-chan struct{}          // closed when the replica can start; nil: it has
 	opening   *dragonboat.RequestState // the attempt to open an epoch; nil: none is running
 	openAt    time.Time                // no further attempt before
 	resendAt  time.Time                // when to send all batches in flight again; zero: no need
@@ -119,14 +119,14 @@ func newShardLog(n *Node, shard uint64, m bourse.Machine) *shardLog {
 	}
 	l.room.L = &l.mu
 	l.readIndex = func(ctx context.Context) error {
+		if !n.running() {
+			return dragonboat.ErrShardNotReady
+		}
 		_, err := n.host.SyncRead(ctx, shard, nil)
 		return err
 	}
 	l.replica = newReplica(shard, m, l)
 	l.replica.damaged = n.damaged
-	if n.store != nil {
-		l.replica.bodies = &logBodies{store: n.store, id: raftio.GetNodeInfo(shard, n.replicaID(shard)), cache: &n.cache, node: n}
-	}
 	return l
 }
 
@@ -314,6 +314,8 @@ func (l *shardLog) run() {
 			begin = l.streaming.beginning.AppliedC()
 		}
 		select {
+		case <-l.dormant:
+			l.wakeUp()
 		case <-l.wake:
 		case <-timer.C:
 		case <-first:

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,12 +14,12 @@ import (
 	"time"
 
 	"github.com/lni/dragonboat/v4"
-	pb "github.com/lni/dragonboat/v4/raftpb"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/replicate/internal/identity"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
 
@@ -31,12 +30,13 @@ import (
 // have the plain NodeID, and all nodes begin a shard with the same members without having to agree on them.
 
 // Replace makes cfg.Dir the directory of a new node that takes the place of the member cfg.NodeID. After the next Start that node gets all
-// data from the others. It is for a node whose data is damaged, lost or restored from a copy, and for a new machine with the RaftAddress of
-// a dead one. The member must not be running. What was in Dir is moved to a folder "replaced+…" there, which can be deleted.
+// data from the others. A node does the same by itself if its directory is empty, corrupt or an old copy. Replace is for Config.NoRejoin,
+// and for data that a node does not give up by itself: that of another cluster, or data that conflicts with the majority's. What was in
+// Dir is moved to a folder "replaced+…" there, which can be deleted.
 //
-// Replace needs a majority of the members among the others, with their brokers open. It waits for that until ctx ends, and then the error
-// matches ErrNoQuorum and says what was in the way. The member may have left some queues by then, so Start refuses Dir until Replace
-// has succeeded. Other errors are those of Start.
+// Replace needs a majority of the members among the others, with their brokers open, and none of them may reach another process as that
+// member. It waits for that until ctx ends, and then the error matches ErrNoQuorum and says what was in the way. The member may have left
+// some queues by then, so the old data in Dir never votes again. Other errors are those of Start.
 func Replace(ctx context.Context, cfg Config) error {
 	if err := replace(ctx, cfg); err != nil {
 		return fmt.Errorf("replicate: replace node %d in %s: %w", cfg.NodeID, cfg.Dir, err)
@@ -69,9 +69,14 @@ func replace(ctx context.Context, cfg Config) error {
 	}
 	defer func() { _ = lock.Close() }()
 	t := &transport{cfg: cfg}
-	t.Create(cfg.nodeHost(), func(pb.MessageBatch) {}, func(pb.Chunk) bool { return false })
+	t.roster.file.dir = cfg.Dir
+	defer t.roster.file.close()
+	before, _, _ := t.roster.file.read() // only its generation counts, which the others remember too
+	lost := identity.First(cfg.NodeID, false, false, newStreamID)
+	lost.Phase, lost.Cause, lost.Generation = identity.Lost, identity.Corrupt, before.Generation
+	t.beginRoster(lost)
 	defer func() { _ = t.Close() }()
-	if err := t.Start(); err != nil { // so the member does not run, and the address is that of this machine
+	if err := t.open(); err != nil {
 		return started(err)
 	}
 	if !exists(cfg.Dir, damagedFile) {
@@ -79,11 +84,21 @@ func replace(ctx context.Context, cfg Config) error {
 			return storeError(err)
 		}
 	}
-	self, err := t.askAll(ctx)
-	if err != nil {
-		return err
+	a := application{t: t}
+	for {
+		changed := t.peers.changed()
+		stored, status := t.standing()
+		if self, record, ok := a.try(ctx, status); ok {
+			aside := replacedFolder + fmt.Sprint(self.replica>>32)
+			return storeError(renew(cfg.Dir, aside, self, raftlog.Options{}, func() error { return t.roster.file.write(record) }))
+		}
+		select {
+		case <-changed:
+		case <-time.After(cfg.election()):
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %w: %s", bourse.ErrNoQuorum, ctx.Err(), a.obstacle(stored, status))
+		}
 	}
-	return storeError(renew(cfg.Dir, self))
 }
 
 func (c Config) checkReplace() error {
@@ -116,57 +131,118 @@ const (
 	interrupted = "Replace was interrupted"
 )
 
-// renew moves the data of a node aside, and begins a log. Files of others stay.
-func renew(dir string, self identity) error {
+// nodeData returns the names of what a node keeps in its directory. Files of others are not among them.
+func nodeData(dir string) (names []string, _ error) {
 	entries, err := os.ReadDir(dir)
-	if err = cmp.Or(err, markDamaged(dir, interrupted)); err != nil {
-		return err
-	}
-	aside := filepath.Join(dir, replacedFolder+fmt.Sprint(self.replica>>32))
 	for _, e := range entries {
 		name := e.Name()
 		if name == logFolder || name == libraryFile || strings.HasPrefix(name, "NODEHOST.") || e.IsDir() && couldBeHost(name) {
-			if err := cmp.Or(mkdirAll(aside), os.Rename(filepath.Join(dir, name), filepath.Join(aside, name))); err != nil {
-				return err
-			}
+			names = append(names, name)
 		}
 	}
-	store, err := openLog(dir, raftlog.Options{})
-	if err != nil {
+	return names, err
+}
+
+// renew moves the data of a node to the folder aside, begins a log, and calls commit. Until it has ended, the directory counts as corrupt.
+// If it is interrupted, the node is admitted again and the next call does the rest.
+func renew(dir, aside string, self owner, opts raftlog.Options, commit func() error) error {
+	names, err := nodeData(dir)
+	if err = cmp.Or(err, markDamaged(dir, interrupted)); err != nil {
 		return err
 	}
-	if err := cmp.Or(store.SetNode(self.encode()), store.Close(), syncDir(dir)); err != nil {
+	for _, name := range names {
+		from, to := filepath.Join(dir, name), filepath.Join(dir, aside, name)
+		if exists(to) {
+			err = os.RemoveAll(from) // the empty log of an interrupted call
+		} else {
+			err = cmp.Or(mkdirAll(filepath.Dir(to)), os.Rename(from, to))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := beginLog(dir, self, opts); err != nil {
+		return err
+	}
+	if err := commit(); err != nil {
 		return err
 	}
 	return cmp.Or(os.Remove(filepath.Join(dir, damagedFile)), syncDir(dir))
 }
 
-// askAll asks the other members in turn to admit a new replica of this node.
-func (t *transport) askAll(ctx context.Context) (identity, error) {
-	self, failed := identity{node: t.cfg.NodeID, replica: t.cfg.NodeID ^ newStreamID()>>32<<32}, map[uint64]error{}
-	for {
-		for _, id := range slices.Sorted(maps.Keys(t.cfg.Members)) {
-			if id == self.node {
-				continue
-			}
-			admitted, err := t.ask(ctx, t.cfg.Members[id], self)
-			if err == nil {
-				return admitted, nil
-			}
-			if ctx.Err() == nil {
-				failed[id] = err
-			}
-		}
-		select {
-		case <-time.After(t.cfg.election()):
-		case <-ctx.Done():
-			return self, fmt.Errorf("%w: %w; last answers by node: %v", bourse.ErrNoQuorum, ctx.Err(), failed)
-		}
+// beginLog gives an empty log its owner.
+func beginLog(dir string, self owner, opts raftlog.Options) error {
+	store, err := openLog(dir, opts)
+	if err != nil {
+		return err
 	}
+	return cmp.Or(store.SetNode(self.encode()), store.Close(), syncDir(dir))
 }
 
+// application asks the other members to admit a new replica of this node. One goroutine uses it.
+type application struct {
+	t *transport
+	// replica is the id that is asked for. It is never stored before it is admitted: a copy of the directory would ask for it again.
+	replica uint64
+	since   time.Time // when the node became Rejoinable
+	retryAt time.Time
+	failed  map[uint64]error
+}
+
+// moveGrace is how long a member must have been unreachable before a process at another address takes its place. It may just be restarting.
+func (c Config) moveGrace() time.Duration { return 10 * c.election() }
+
+// ripe reports whether the members may be asked now.
+func (a *application) ripe(s identity.Status) bool {
+	now := time.Now()
+	if s.State != identity.Rejoinable {
+		a.since = time.Time{}
+		return false
+	}
+	a.since = cmp.Or(a.since, now)
+	return !now.Before(a.retryAt) && (s.Reached || now.Sub(a.since) >= a.t.cfg.moveGrace())
+}
+
+// try returns the owner of the new log and the record of the new directory, if the node was admitted.
+//
+// One member admits it. The others are asked too, since each answers only when it has applied the change: otherwise it could not elect
+// with this node if the first one died now. The last request must succeed, since only it covers all groups that an earlier one has changed.
+func (a *application) try(ctx context.Context, s identity.Status) (self owner, record identity.Record, admitted bool) {
+	t := a.t
+	if !a.ripe(s) {
+		return self, record, false
+	}
+	t.consult(func(rules *identity.Node) { record = rules.Admitted() })
+	a.replica, a.failed = cmp.Or(a.replica, t.cfg.NodeID^newStreamID()>>32<<32), map[uint64]error{}
+	ask := func(id uint64) {
+		var err error
+		self, err = t.ask(ctx, t.cfg.Members[id], owner{node: t.cfg.NodeID, replica: a.replica})
+		if admitted = err == nil; !admitted && ctx.Err() == nil {
+			a.failed[id] = err
+		}
+	}
+	var willing uint64
+	for _, id := range s.Voters {
+		if ask(id); admitted {
+			willing = id
+		}
+	}
+	if !admitted && willing != 0 {
+		ask(willing)
+	}
+	for _, err := range a.failed {
+		if err.Error() == errOvertaken.Error() {
+			a.replica = 0
+		}
+	}
+	a.retryAt = time.Now().Add(t.cfg.election())
+	return self, record, admitted
+}
+
+var errOvertaken = errors.New("a later Replace has taken its place")
+
 // ask sends a frameReplace: the number of the cluster, and self. The answer has the text of an error, and self with its shards.
-func (t *transport) ask(ctx context.Context, address string, self identity) (identity, error) {
+func (t *transport) ask(ctx context.Context, address string, self owner) (owner, error) {
 	ctx, cancel := context.WithTimeout(ctx, t.cfg.admitLimit()+netPatience)
 	defer cancel()
 	l, err := t.connect(ctx, address)
@@ -188,14 +264,14 @@ func (t *transport) ask(ctx context.Context, address string, self identity) (ide
 	if text := r.String(); text != "" {
 		return self, errors.New(text)
 	}
-	self = decodeIdentity(&r)
+	self = decodeOwner(&r)
 	return self, r.Done()
 }
 
 // answer serves a frameReplace, and reports whether that was in order.
 func (t *transport) answer(p *peer, body []byte) bool {
 	r := wire.NewReader(body)
-	cluster, other := r.Uint64(), decodeIdentity(&r)
+	cluster, other := r.Uint64(), decodeOwner(&r)
 	if r.Done() != nil || cluster != t.host.DeploymentID || !p.is(other.node) || t.cfg.nodeOf(other.replica) != other.node ||
 		other.node == t.cfg.NodeID || t.node == nil {
 		return false
@@ -216,11 +292,32 @@ func (t *transport) answer(p *peer, body []byte) bool {
 
 func (c Config) admitLimit() time.Duration { return max(20*time.Second, 40*c.election()) }
 
+// admits reports whether this node can replace others. Before Share some member may not know replica ids other than NodeIDs.
+func (n *Node) admits() bool { return n.running() && n.shared.Load() }
+
+// vacant returns an error if a member must not be replaced.
+func (t *transport) vacant(node uint64) (err error) {
+	t.consult(func(rules *identity.Node) {
+		if rules.Occupied(node) {
+			err = fmt.Errorf("node %d is running at %q, or was not tried there yet", node, t.peers.view(node).address)
+		}
+	})
+	return err
+}
+
+// retire notes that the replacement of a member begins. An error of the disk does not stop that: the other members note it too.
+func (t *transport) retire(node uint64) {
+	_, _ = t.storeRecord(func(rules *identity.Node) (identity.Record, bool) {
+		rules.Retire(node)
+		return rules.Next(false, uint64(time.Now().UnixMilli()))
+	}, nil)
+}
+
 // admit puts a new replica of a node in the place of the old one, in all shards. It sets other.joined.
-func (n *Node) admit(ctx context.Context, other *identity) error {
+func (n *Node) admit(ctx context.Context, other *owner) error {
 	n.mu.Lock()
 	first := n.logs[1]
-	ok := !n.closed && first != nil && n.shared.Load()
+	ok := !n.closed && first != nil && n.admits()
 	if ok {
 		n.opens.Add(1)
 		defer n.opens.Done()
@@ -228,6 +325,9 @@ func (n *Node) admit(ctx context.Context, other *identity) error {
 	n.mu.Unlock()
 	if !ok {
 		return errors.New("its broker is not open, or the cluster still needs Config.Upgraded")
+	}
+	if err := n.transport.vacant(other.node); err != nil {
+		return err
 	}
 	if err := n.swap(ctx, 1, other); err != nil {
 		return err
@@ -254,7 +354,7 @@ func (n *Node) admit(ctx context.Context, other *identity) error {
 }
 
 // swap is admit for one shard. When it returns nil, the replica here has applied all up to the change.
-func (n *Node) swap(ctx context.Context, shard uint64, other *identity) error {
+func (n *Node) swap(ctx context.Context, shard uint64, other *owner) error {
 	for {
 		done, err := n.swapStep(ctx, shard, other)
 		if done {
@@ -262,6 +362,9 @@ func (n *Node) swap(ctx context.Context, shard uint64, other *identity) error {
 		}
 		if err == nil {
 			continue
+		}
+		if errors.Is(err, errOvertaken) {
+			return err
 		}
 		select {
 		case <-time.After(n.cfg.RTT):
@@ -273,7 +376,7 @@ func (n *Node) swap(ctx context.Context, shard uint64, other *identity) error {
 	}
 }
 
-func (n *Node) swapStep(ctx context.Context, shard uint64, other *identity) (done bool, _ error) {
+func (n *Node) swapStep(ctx context.Context, shard uint64, other *owner) (done bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, n.timeout())
 	defer cancel()
 	m, err := n.host.SyncGetShardMembership(ctx, shard)
@@ -281,7 +384,10 @@ func (n *Node) swapStep(ctx context.Context, shard uint64, other *identity) (don
 		return false, err
 	}
 	if _, removed := m.Removed[other.replica]; removed {
-		return false, errors.New("a later Replace has taken its place")
+		return false, errOvertaken
+	}
+	if shard == 1 { // a majority is there, so the change begins
+		n.transport.retire(other.node)
 	}
 	for id := range m.Nodes {
 		if id == other.replica {
@@ -290,17 +396,23 @@ func (n *Node) swapStep(ctx context.Context, shard uint64, other *identity) (don
 			return false, n.host.SyncRequestDeleteReplica(ctx, shard, id, m.ConfigChangeID)
 		}
 	}
-	return false, n.host.SyncRequestAddReplica(ctx, shard, other.replica, n.cfg.Members[other.node], m.ConfigChangeID)
+	return false, n.host.SyncRequestAddReplica(ctx, shard, other.replica, n.libraryAddresses()[other.node], m.ConfigChangeID)
 }
 
 // leaderOf is NodeHost.GetLeaderID with the NodeID of the leader.
 func (n *Node) leaderOf(shard uint64) (leader, term uint64, known bool, err error) {
+	if !n.running() {
+		return 0, 0, false, nil
+	}
 	leader, term, known, err = n.host.GetLeaderID(shard)
 	return n.cfg.nodeOf(leader), term, known, err
 }
 
 // transferTo is NodeHost.RequestLeaderTransfer with a NodeID.
 func (n *Node) transferTo(shard, node uint64) error {
+	if !n.running() {
+		return dragonboat.ErrShardNotReady
+	}
 	if node == n.cfg.NodeID {
 		return n.host.RequestLeaderTransfer(shard, n.replicaID(shard))
 	}

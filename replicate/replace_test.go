@@ -133,7 +133,10 @@ func TestReplaceAllNodes(t *testing.T) {
 func TestReplaceWithoutMajority(t *testing.T) {
 	t.Parallel()
 	c, l := newCluster(t, 30*time.Millisecond), newCallers(t)
+	l.ok(c.start())
+	together(3, func(i int) { _ = c.nodes[i].Close() })
 	cfg := c.cfgs[0]
+	cfg.NoRejoin = true
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	l.is(Replace(ctx, cfg), bourse.ErrNoQuorum)
@@ -179,6 +182,9 @@ func (l *backlog) damage(dir string, rnd *rand.Rand) string {
 func TestDamagedNode(t *testing.T) {
 	t.Parallel()
 	c, rnd := newCluster(t, 30*time.Millisecond), rand.New(rand.NewPCG(1, 15))
+	for i := range c.cfgs {
+		c.cfgs[i].NoRejoin = true
+	}
 	l, rounds, told := newBacklog(t, c), 0, 0
 	l.add(0, 4000)
 	for ; rounds < *clusterDamages || told < sized(1, 4); rounds++ {

@@ -1,0 +1,301 @@
+package identity
+
+import "slices"
+
+// First returns the record of a directory that has none. used: an earlier release has stored data in it.
+func First(node uint64, used, alone bool, random func() uint64) Record {
+	r := Record{Node: node, Dir: random()}
+	switch {
+	case used:
+		r.Phase, r.Upgraded = Member, true
+	case alone:
+		r.Phase, r.Cluster = Member, random()
+	}
+	return r
+}
+
+// Pardoned returns the record of a directory whose operator has accepted restored copies.
+func (r Record) Pardoned() Record {
+	switch {
+	case r.Phase == Lost && r.Cause == Restored:
+		r.Phase, r.Cause, r.Witness = Member, 0, 0
+	case r.Blank():
+		r = Record{Node: r.Node, Dir: r.Dir}
+	case r.Phase != Member:
+		return r
+	}
+	r.Recovering, r.Vouches = true, false
+	return r
+}
+
+// Next returns the record to store, if one is due. The caller stores it durably and calls Stored, or sets Facts.Frozen; in between it may
+// call other methods, but not Next. tick is true at regular intervals. now is the wall clock, and serves only to recognise forks.
+func (n *Node) Next(tick bool, now uint64) (next Record, due bool) {
+	for _, v := range n.views {
+		if tick && v.rival != 0 {
+			if v.rivalTicks++; v.rivalTicks > rivalTicks {
+				v.rival, v.contested = 0, false
+			}
+		}
+	}
+	switch r := n.stored; {
+	case r.Phase == Member:
+		return n.nextAsMember(tick, now)
+	case r.Blank() && n.Probed() && n.displaced() == 0:
+		return n.nextAsBlank()
+	default:
+		return r, false
+	}
+}
+
+// Stored notes that a record is durable.
+func (n *Node) Stored(r Record) {
+	before := n.stored
+	n.stored, n.Facts.Frozen = r, false
+	if before.Phase == r.Phase && before.Dir == r.Dir {
+		for id, p := range r.Peers {
+			if heard := n.memory[id]; heard.Guest != p.Guest { // which is announced only now
+				heard.Guest = p.Guest
+				n.memory = with(n.memory, id, heard)
+			}
+		}
+		return
+	}
+	n.memory, n.began, n.verdict, n.Facts.Waited = r.Peers, r.Marks.Told, nil, false
+	for _, id := range n.others {
+		if c := n.views[id].claim; c != nil {
+			n.learn(c)
+		}
+	}
+}
+
+func (n *Node) nextAsMember(tick bool, now uint64) (Record, bool) {
+	r := n.stored
+	r.Peers = n.memory
+	if out := n.exclusion(); out != nil {
+		if r.Phase, r.Cause, r.Witness, r.Recovering = out.Phase, out.Cause, out.Witness, false; r.Cause == Unused {
+			r.Cluster, r.Peers = 0, nil
+		}
+		return r, true
+	}
+	due := r.Recovering && n.recovered
+	r.Recovering = r.Recovering && !n.recovered
+	if r.Cluster == 0 {
+		r.Cluster = n.clusterID()
+		due = due || r.Cluster != 0
+	}
+	serves := n.Facts.Serving && (tick || !n.served)
+	carried := 0
+	for _, id := range n.others {
+		c, p, stored := n.views[id].claim, r.Peers[id], n.stored.Peers[id]
+		due = due || p.Dir != stored.Dir || p.Retired != stored.Retired || tick && stored.Marks.behind(p.Marks)
+		if c == nil {
+			continue
+		}
+		if c.Phase != Member && p.Dir == 0 && p.Guest == 0 {
+			p.Guest = c.Dir
+			r.Peers, due = with(r.Peers, id, p), true
+		}
+		if began := c.Began[r.Node]; p.Start == c.Start && p.Marks.Told[r.Node] > began && stored.Marks.Told[r.Node] <= began {
+			due = true // Raft messages wait for that
+		}
+		if told := r.Marks.Told[id]; (tick || told == n.began[id]) && n.echoed(id) {
+			r.Marks.Told, due, n.established = with(r.Marks.Told, id, told+1), true, true
+		}
+		if n.Carries(id) {
+			carried++
+		}
+	}
+	if serves && carried+1 >= n.majority() && carried > 0 {
+		r.Marks.Served, n.served, due = max(r.Marks.Served+1, now), true, true
+	}
+	return r, due
+}
+
+// echoed reports whether a member remembers the current value of its counter.
+func (n *Node) echoed(node uint64) bool {
+	c := n.views[node].claim
+	p := c.Peers[n.stored.Node]
+	return n.Votes() && n.trusts(c) && !n.reachesAnother(c) && p.Dir == n.stored.Dir && p.Start == n.start &&
+		p.Marks.Told[node] == n.stored.Marks.Told[node]
+}
+
+// exclusion returns Phase, Cause and Witness if this member has to stop voting for good.
+func (n *Node) exclusion() *Record {
+	if n.verdict != nil {
+		return n.verdict
+	}
+	if witness, cause := n.accuser(); witness != 0 {
+		if !n.stored.Recovering || cause == Superseded || len(n.voters(&n.stored)) >= n.majority() {
+			return &Record{Phase: Lost, Cause: cause, Witness: witness}
+		}
+	}
+	// The founders gave up the proposal that this node took for settled. Without a counter it has never exchanged a Raft message.
+	if !n.stored.Upgraded && len(n.stored.Marks.Told) == 0 && !n.Facts.Frozen && n.stored.Generation == 0 {
+		if c, voters := n.majorityCluster(); voters != nil && !n.stored.sameCluster(c) {
+			return &Record{Phase: Lost, Cause: Unused, Witness: voters[0]}
+		}
+	}
+	return nil
+}
+
+// clusterID returns the id of an upgraded cluster, or 0. The lowest member chooses it when all others have sent claims without one.
+func (n *Node) clusterID() uint64 {
+	all := n.Votes()
+	for _, id := range n.others {
+		c := n.present(id)
+		if n.trusts(c) && c.Cluster != 0 && n.Votes() {
+			return c.Cluster
+		}
+		all = all && id > n.stored.Node && n.trusts(c) && c.Peers[n.stored.Node].Start == n.start
+	}
+	if all {
+		return n.random()
+	}
+	return 0
+}
+
+func (n *Node) nextAsBlank() (Record, bool) {
+	r := n.stored
+	if n.knowsCluster() {
+		if joined, ok := n.firstEntry(); ok {
+			return joined, true
+		}
+		return Record{Node: r.Node, Dir: r.Dir, Recovering: r.Recovering}, r.Phase == Founding
+	}
+	if r.Recovering {
+		return r, false
+	}
+	if r.Phase == Founding {
+		promises := 1
+		for id, v := range n.views {
+			if v.claim != nil && v.claim.Proposal == r.Proposal || r.Upgraded && n.pristine(id) {
+				promises++
+			}
+		}
+		if promises < n.majority() {
+			return Record{Node: r.Node, Dir: r.Dir}, n.Facts.Waited
+		}
+		if r.Phase, r.Vouches = Member, !r.Upgraded; !r.Upgraded {
+			r.Cluster = r.Proposal
+		}
+		r.Proposal = 0
+		return r, true
+	}
+	return n.promise()
+}
+
+// promise returns the record with which an empty directory follows a proposal, or makes one.
+func (n *Node) promise() (Record, bool) {
+	r, lowest := n.stored, true
+	r.Phase = Founding
+	for _, id := range n.others {
+		switch c := n.present(id); {
+		case c != nil && c.Phase == Founding && c.Peers[r.Node].Dir == r.Dir:
+			r.Proposal, r.Upgraded, r.Peers = c.Proposal, c.Upgraded, n.informed(map[uint64]Peer{id: {Dir: c.Dir}}, c)
+			return r, true
+		case c != nil:
+			r.Peers, lowest = with(r.Peers, id, Peer{Dir: c.Dir}), lowest && id > r.Node && c.Phase == Empty
+		case n.pristine(id):
+			r.Upgraded = true
+		}
+	}
+	founders := n.founders()
+	if !lowest || founders < n.majority() || founders <= len(n.others) && !n.Facts.Waited {
+		return n.stored, false
+	}
+	r.Proposal = n.random()
+	return r, true
+}
+
+// founders counts the members that are there and have no data, including this one.
+func (n *Node) founders() int {
+	count := 1
+	for _, id := range n.others {
+		if c := n.present(id); c != nil && c.Blank() && !c.Recovering || n.pristine(id) {
+			count++
+		}
+	}
+	return count
+}
+
+// pristine reports whether a member runs an earlier release, and has never had a leader.
+func (n *Node) pristine(node uint64) bool {
+	v := n.views[node]
+	return v.contact == Earlier && v.overheard && !v.history
+}
+
+// knowsCluster reports whether some member has, or may have, the data of a cluster.
+func (n *Node) knowsCluster() bool {
+	for id, v := range n.views {
+		if v.claim != nil && !v.claim.Blank() || v.claim == nil && (v.history || v.contact == Earlier && !n.pristine(id)) {
+			return true
+		}
+	}
+	return false
+}
+
+// firstEntry returns the record with which an empty directory enters a cluster under its plain node id, if that is safe.
+func (n *Node) firstEntry() (Record, bool) {
+	self := n.stored
+	for _, id := range n.others {
+		c := n.present(id)
+		if c == nil || c.Phase != Member {
+			continue
+		}
+		r := Record{Node: self.Node, Dir: self.Dir, Phase: Member, Cluster: c.Cluster, Upgraded: c.Upgraded}
+		r.Peers = n.inherited(&r)
+		if self.Recovering && c.Recovering && pardonable(c.Peers[r.Node], &r) && len(n.others)-n.blanks() < n.majority() {
+			r.Recovering = true // the others are no majority, so they cannot admit it
+			return r, true
+		}
+		if p := c.Peers[r.Node]; !n.accused(&r) && (p.Dir == r.Dir || n.vouchedFor(&r)) {
+			r.Vouches = c.Vouches
+			return r, true
+		}
+	}
+	return self, false
+}
+
+func (n *Node) blanks() (count int) {
+	for _, id := range n.others {
+		if c := n.present(id); c != nil && c.Blank() {
+			count++
+		}
+	}
+	return count
+}
+
+// accused reports whether any claim that was heard shows a directory to be outdated.
+func (n *Node) accused(r *Record) bool {
+	return slices.ContainsFunc(n.others, func(id uint64) bool {
+		c := n.views[id].claim
+		return c != nil && id != r.Node && accuses(c, r) != 0
+	})
+}
+
+// vouchedFor reports whether a quorum has this directory as its guest: more than half of the others, or half with the lowest of them.
+func (n *Node) vouchedFor(r *Record) bool {
+	weight := 0
+	for i, id := range n.others {
+		if c := n.present(id); c != nil && c.Voting && c.Vouches && c.sameCluster(r) && c.Peers[r.Node].Guest == r.Dir {
+			if weight += 2; i == 0 {
+				weight++
+			}
+		}
+	}
+	return weight > len(n.others)
+}
+
+// inherited returns what the members of a cluster remember of each other.
+func (n *Node) inherited(cluster *Record) (memory map[uint64]Peer) {
+	for _, id := range n.others {
+		if c := n.present(id); c != nil && c.Phase == Member && c.sameCluster(cluster) {
+			memory = n.informed(memory, c)
+			if memory[id].Dir == 0 {
+				memory = with(memory, id, Peer{Dir: c.Dir, Generation: c.Generation})
+			}
+		}
+	}
+	return memory
+}

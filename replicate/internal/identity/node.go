@@ -1,0 +1,374 @@
+package identity
+
+import (
+	"maps"
+	"slices"
+)
+
+// Contact is the result of the latest attempt to reach a member.
+type Contact int
+
+// The contacts.
+const (
+	Trying  Contact = iota // no attempt has ended yet
+	Up                     // it answers with claims
+	Earlier                // a release that sends no claims accepts connections there
+	Down
+)
+
+// Verdict is what a node makes of a claim.
+type Verdict int
+
+// The verdicts.
+const (
+	Accepted     Verdict = iota // nothing speaks against the sender; Carries says when Raft messages flow
+	Undecided                   // it is not known yet whether another process with that node id is alive
+	Duplicate                   // there is one
+	OtherCluster                // the sender's data is from another cluster
+	Rejoining                   // the sender knows that it has lost data
+	Outdated                    // the sender's data is an old copy, or was replaced
+	Conflicting                 // the sender is Diverged
+)
+
+// Facts are what the caller knows about its own process.
+type Facts struct {
+	Probed  bool // Trying has lasted so long that it counts as Down
+	Waited  bool // Status has been Forming for the time that absent members get, without a change of Phase
+	Serving bool // it knows a leader
+	Admits  bool // it can change the members of the Raft groups
+	Frozen  bool // the last attempt to store the record failed
+}
+
+// Node is the state of one process. Its methods must not be called concurrently.
+type Node struct {
+	Facts Facts
+
+	others []uint64 // fixed, as are random, start and began
+	random func() uint64
+	start  uint64
+	began  map[uint64]uint64
+
+	stored Record
+	memory map[uint64]Peer // stored.Peers, and what was heard since
+	views  map[uint64]*view
+	seq    uint64
+
+	established bool // a member has accepted this process, so a later duplicate cannot stop it
+	served      bool // Marks.Served was advanced since the start
+	recovered   bool
+	verdict     *Record // Phase, Cause and Witness that are still to be stored
+}
+
+// view is what was heard of another member since the start.
+type view struct {
+	contact  Contact
+	resident uint64 // the Start of the process that last answered
+	claim    *Claim // the last one that was not of a rival
+
+	rival      uint64 // the Start of another process
+	rivalTicks int    // since it was last heard
+	contested  bool   // the resident has answered since the rival appeared
+
+	overheard bool // an earlier release has sent Raft messages
+	history   bool // and they show that its cluster has run
+}
+
+// rivalTicks is for how many ticks a duplicate is remembered.
+const rivalTicks = 8
+
+// New returns the state of a process that starts with a stored record. random returns numbers above 2 that never repeat.
+func New(stored Record, members []uint64, random func() uint64) *Node {
+	n := &Node{random: random, start: random(), began: stored.Marks.Told, stored: stored, memory: stored.Peers, views: map[uint64]*view{}}
+	for _, id := range slices.Sorted(slices.Values(members)) {
+		if id != stored.Node {
+			n.others, n.views[id] = append(n.others, id), &view{}
+		}
+	}
+	return n
+}
+
+// Record returns the stored record.
+func (n *Node) Record() Record { return n.stored }
+
+func (n *Node) majority() int { return (len(n.others)+1)/2 + 1 }
+
+// Claim returns what to tell the others now.
+func (n *Node) Claim() Claim {
+	n.seq++
+	c := Claim{Record: n.stored, Start: n.start, Seq: n.seq, Began: n.began, Reaches: map[uint64]uint64{}, Voting: n.Votes()}
+	c.Serving, c.Admits, c.Frozen = c.Voting && n.Facts.Serving, n.Facts.Admits, n.Facts.Frozen
+	c.Peers = maps.Clone(n.memory)
+	for id, v := range n.views {
+		switch v.contact {
+		case Trying:
+			c.Reaches[id] = trying
+		case Earlier:
+			c.Reaches[id] = anonymous
+		case Up:
+			c.Reaches[id] = v.resident
+		case Down:
+		}
+		if v.contested {
+			c.Rivals = with(c.Rivals, id, v.rival)
+		}
+	}
+	return c
+}
+
+// Reach notes the result of an attempt to reach a member. Hear notes an answer.
+func (n *Node) Reach(node uint64, contact Contact) {
+	v := n.views[node]
+	if v == nil || contact == Up || contact == Trying {
+		return
+	}
+	v.contested = contact == Earlier && v.contact == Earlier && v.rival != 0
+	if v.contact = contact; contact == Earlier {
+		v.claim = nil
+	}
+}
+
+// Overhear notes a Raft message from a member of an earlier release. pristine: the sender has never had a leader.
+func (n *Node) Overhear(node uint64, pristine bool) {
+	if v := n.views[node]; v != nil {
+		v.overheard, v.history = true, v.history || !pristine
+	}
+}
+
+// Hear notes a claim. answered says that it came from the address at which this node dials the member.
+func (n *Node) Hear(c *Claim, answered bool) Verdict {
+	v := n.views[c.Node]
+	switch {
+	case v == nil:
+		return Duplicate
+	case answered:
+		v.contested = v.rival != 0 && v.rival != c.Start && v.resident == c.Start && v.contact == Up
+		if v.contact, v.resident = Up, c.Start; !v.contested {
+			v.rival = 0
+		}
+	case v.contact == Trying && !n.Facts.Probed:
+		return Undecided
+	case v.contact == Earlier, v.contact == Up && v.resident != c.Start && (n.trusts(v.claim) || !n.trusts(c)):
+		if v.rival != c.Start {
+			v.rival, v.contested = c.Start, false
+		}
+		if v.rivalTicks = 0; v.contested {
+			return Duplicate
+		}
+		return Undecided
+	}
+	if v.claim == nil || v.claim.Start != c.Start || v.claim.Seq < c.Seq {
+		v.claim = c
+		n.learn(c)
+	}
+	return n.judge(v.claim)
+}
+
+// judge compares a claim with what this node remembers.
+func (n *Node) judge(c *Claim) Verdict {
+	p := n.memory[c.Node]
+	switch {
+	case c.Phase == Diverged:
+		return Conflicting
+	case n.stored.affiliated() && c.affiliated() && !n.stored.sameCluster(&c.Record):
+		return OtherCluster
+	case c.Phase == Lost:
+		return Rejoining
+	case !n.stored.affiliated(), p.Dir == 0, c.Generation > p.Generation:
+		return Accepted
+	case c.Blank() && (c.Dir != p.Dir || c.Marks.behind(p.Marks)):
+		return Rejoining
+	case n.stored.Recovering && c.Recovering && pardonable(p, &c.Record):
+		return Accepted
+	case c.Dir != p.Dir, p.Retired, c.Start != p.Start && c.Marks.behind(p.Marks):
+		return Outdated
+	}
+	return Accepted
+}
+
+// pardonable reports whether a directory still has the replica ids that the Raft groups know for its node.
+func pardonable(p Peer, r *Record) bool { return p.Generation == r.Generation && !p.Retired }
+
+// trusts reports whether a claim is that of a member in good standing.
+func (n *Node) trusts(c *Claim) bool { return c != nil && c.Phase == Member && n.judge(c) == Accepted }
+
+// learn adds a claim to the memory.
+func (n *Node) learn(c *Claim) {
+	if n.stored.Phase != Member || n.verdict != nil || !n.stored.sameCluster(&c.Record) || c.Phase != Member {
+		return
+	}
+	pardons := n.stored.Recovering || c.Recovering
+	if !pardons && !n.Facts.Serving && n.forked(c) {
+		n.verdict = &Record{Phase: Diverged, Witness: c.Node}
+		return
+	}
+	if !n.trusts(c) {
+		return
+	}
+	p := n.memory[c.Node]
+	heard := Peer{Dir: c.Dir, Generation: c.Generation, Guest: p.Guest, Start: c.Start, Marks: c.Marks}
+	if p.Dir == c.Dir && p.Start == c.Start {
+		heard.Marks = heard.Marks.merged(p.Marks)
+	}
+	if n.memory = with(n.memory, c.Node, heard); !pardons {
+		n.memory = n.informed(n.memory, c)
+	}
+}
+
+// forked reports whether a claim shows that a restored copy has served without this node.
+func (n *Node) forked(c *Claim) bool {
+	for id, mine := range n.memory {
+		theirs := c.Peers[id]
+		if id == c.Node {
+			theirs = Peer{Dir: c.Dir, Marks: c.Marks}
+		}
+		if theirs.Dir == mine.Dir && theirs.Marks.forkOf(mine.Marks) {
+			return true
+		}
+	}
+	return false
+}
+
+// informed returns memory with what the sender of a claim remembers of third members. So a member that was away becomes a witness too.
+func (n *Node) informed(memory map[uint64]Peer, c *Claim) map[uint64]Peer {
+	for _, id := range n.others {
+		mine, theirs := memory[id], c.Peers[id]
+		switch {
+		case theirs.Dir == 0:
+			continue
+		case mine.Dir == 0, theirs.Generation > mine.Generation:
+			theirs.Guest = mine.Guest
+			mine = theirs
+		case mine.Dir != theirs.Dir, mine.Marks.forkOf(theirs.Marks):
+			continue
+		case mine.Marks.behind(theirs.Marks):
+			mine.Start, mine.Marks, mine.Retired = theirs.Start, mine.Marks.merged(theirs.Marks), mine.Retired || theirs.Retired
+		case theirs.Retired:
+			mine.Retired = true
+		default:
+			continue
+		}
+		memory = with(memory, id, mine)
+	}
+	return memory
+}
+
+// accuses returns why a claim shows that a directory must not vote; 0: it does not.
+func accuses(c *Claim, r *Record) Cause {
+	p := c.Peers[r.Node]
+	switch {
+	case c.Phase == Diverged, !c.sameCluster(r), p.Dir == 0, p.Generation < r.Generation:
+		return 0
+	case c.Recovering && r.Recovering && pardonable(p, r):
+		return 0
+	case p.Dir != r.Dir, p.Retired:
+		return Superseded
+	case r.Marks.behind(p.Marks) && (c.Serving || r.Recovering || !r.Marks.forkOf(p.Marks)):
+		return Restored
+	}
+	return 0
+}
+
+// accuser returns a member that shows this node's directory to be outdated, and why.
+func (n *Node) accuser() (uint64, Cause) {
+	for _, id := range n.others {
+		c := n.views[id].claim
+		if n.stored.Recovering { // the operator restarts the nodes one after the other
+			c = n.present(id)
+		}
+		if c != nil {
+			if cause := accuses(c, &n.stored); cause != 0 {
+				return id, cause
+			}
+		}
+	}
+	return 0, 0
+}
+
+// present returns the claim of a member that answers now, or nil.
+func (n *Node) present(node uint64) *Claim {
+	if v := n.views[node]; v.contact == Up && v.claim != nil && v.claim.Start == v.resident {
+		return v.claim
+	}
+	return nil
+}
+
+// Probed reports whether the first attempt to reach each member has ended.
+func (n *Node) Probed() bool {
+	return n.Facts.Probed || !slices.ContainsFunc(n.others, func(id uint64) bool { return n.views[id].contact == Trying })
+}
+
+// reachesAnother reports whether the sender of a claim reaches another process with this node's id.
+func (n *Node) reachesAnother(c *Claim) bool {
+	start := c.Reaches[n.stored.Node]
+	return start > trying && start != n.start
+}
+
+// displaced returns a member that reaches another process with this node's id; 0: none does.
+func (n *Node) displaced() uint64 {
+	for _, id := range n.others {
+		if c := n.present(id); c != nil && n.reachesAnother(c) && (!n.stored.affiliated() || n.stored.sameCluster(&c.Record)) {
+			return id
+		}
+	}
+	return 0
+}
+
+// Votes reports whether the node takes part in Raft.
+func (n *Node) Votes() bool {
+	witness, _ := n.accuser()
+	return n.stored.Phase == Member && n.verdict == nil && witness == 0 && (n.established || n.Probed() && n.displaced() == 0)
+}
+
+// AcceptsEarlier reports whether members may still run a release that sends no claims.
+func (n *Node) AcceptsEarlier() bool { return n.stored.Cluster == 0 || n.stored.Blank() }
+
+// Carries reports whether Raft messages may flow to and from a member.
+func (n *Node) Carries(node uint64) bool {
+	v := n.views[node]
+	switch {
+	case v == nil || !n.Votes():
+		return false
+	case v.claim == nil:
+		return v.contact != Trying && n.AcceptsEarlier()
+	}
+	c, p, self := v.claim, n.stored.Peers[node], n.stored.Node
+	return c.Voting && n.trusts(c) && !n.reachesAnother(c) && p.Dir == c.Dir &&
+		(p.Marks.Told[self] > c.Began[self] || c.Frozen || n.Facts.Frozen)
+}
+
+// Forget notes that a leader has found entries missing which this directory had acknowledged.
+func (n *Node) Forget(leader uint64) {
+	if n.stored.Phase == Member && n.verdict == nil {
+		n.verdict = &Record{Phase: Lost, Cause: Restored, Witness: leader}
+	}
+}
+
+// Occupied reports whether a member must not be replaced, since a process with its data may be alive.
+func (n *Node) Occupied(node uint64) bool {
+	c := n.present(node)
+	return n.views[node].contact == Trying || c != nil && (c.Phase == Member || c.Phase == Diverged)
+}
+
+// Retire notes that the replacement of a member's directory begins. If that directory comes back it has to rejoin, since some Raft groups
+// may have removed it.
+func (n *Node) Retire(node uint64) {
+	if p := n.memory[node]; p.Dir != 0 {
+		p.Retired = true
+		n.memory = with(n.memory, node, p)
+	}
+}
+
+// Electorate returns the members whose votes a recovering node needs: all that may have data. Of several restored copies only the most
+// complete log then wins. It is nil if the node is not recovering.
+func (n *Node) Electorate() []uint64 {
+	if !n.stored.Recovering {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(n.others), func(id uint64) bool {
+		c := n.present(id)
+		return c != nil && c.Phase != Member && c.Cause != Restored
+	})
+}
+
+// Recovered notes that the node has caught up in all Raft groups.
+func (n *Node) Recovered() { n.recovered = true }

@@ -1,0 +1,198 @@
+package identity
+
+// State is what a node is doing, or waiting for.
+type State int
+
+// The states.
+const (
+	Voting     State = iota
+	Probing          // it has not heard the others yet, or is about to store a change
+	Gathering        // it is empty, and too few members are there to form a cluster
+	Forming          // a majority is empty, and waits for the other members or for promises
+	Stranded         // it has to rejoin, and the other voters are no majority
+	Rejoinable       // it has to rejoin, and can
+	Displaced        // another process has its node id
+	Excluded         // it is Diverged
+	Unpardoned       // it is recovering, and a member that is not refuses it
+)
+
+// Status describes a node.
+type Status struct {
+	State   State
+	Witness uint64   // the member whose claim is the reason; 0: none
+	Rival   bool     // a member has heard a second process with this node id
+	Voters  []uint64 // the other members that vote; if it is Rejoinable, those that can admit it
+	Reached bool     // if it is Rejoinable: all of them reach this process at the member's address
+}
+
+// Status returns what the node is doing.
+func (n *Node) Status() (s Status) {
+	r := &n.stored
+	for _, id := range n.others {
+		if c := n.present(id); c != nil && c.Rivals[r.Node] != 0 {
+			s.Rival = true
+		}
+	}
+	accuser, _ := n.accuser()
+	switch displaced := n.displaced(); {
+	case n.Votes():
+		s.State = Voting
+	case r.Phase == Diverged:
+		s.State, s.Witness = Excluded, r.Witness
+	case displaced != 0 && s.Rival:
+		s.State, s.Witness = Displaced, displaced
+	case r.Phase == Member && r.Recovering && accuser != 0:
+		s.State, s.Witness = Unpardoned, accuser
+	case r.Phase == Member, displaced != 0, !n.Probed():
+		s.State = Probing
+	case r.Phase == Lost, r.Recovering, n.knowsCluster():
+		n.rejoinStatus(&s)
+	case r.Phase == Founding, n.founders() >= n.majority():
+		s.State = Forming
+	default:
+		s.State = Gathering
+	}
+	return s
+}
+
+func (n *Node) rejoinStatus(s *Status) {
+	s.State, s.Witness, s.Reached = Stranded, n.stored.Witness, true
+	_, voters := n.target()
+	if len(voters) < n.majority() {
+		s.Voters = voters
+		return
+	}
+	if _, enters := n.firstEntry(); enters && n.stored.Blank() {
+		s.State = Probing
+		return
+	}
+	var admit []uint64
+	claims, overheard := false, false
+	for _, id := range voters {
+		c := n.present(id)
+		if c == nil {
+			admit, overheard = append(admit, id), overheard || n.views[id].overheard
+			continue
+		}
+		p, reaches := c.Peers[n.stored.Node], c.Reaches[n.stored.Node]
+		if reaches == trying || p.Dir == 0 && p.Guest == 0 { // as a guest it keeps a later empty directory from passing for a late founder
+			s.State = Probing
+			return
+		}
+		if claims, s.Reached = true, s.Reached && reaches == n.start; c.Admits {
+			admit = append(admit, id)
+		}
+	}
+	// An earlier release admits whoever asks, and then sends to the address that it knows. So that must be the address of this process.
+	if s.Voters = voters; len(admit) > 0 && (claims || overheard) {
+		s.State, s.Voters = Rejoinable, admit
+	}
+}
+
+// target returns the cluster that this node would rejoin, and its voters.
+func (n *Node) target() (*Record, []uint64) {
+	if n.stored.affiliated() {
+		return &n.stored, n.voters(&n.stored)
+	}
+	return n.largestCluster()
+}
+
+// largestCluster returns the cluster with the most voters among the other members.
+func (n *Node) largestCluster() (cluster *Record, voters []uint64) {
+	cluster = &Record{Phase: Member, Upgraded: true} // that of members which send no claims
+	voters = n.voters(cluster)
+	for _, id := range n.others {
+		if c := n.present(id); c != nil && c.Phase == Member {
+			if its := n.voters(&c.Record); len(its) > len(voters) {
+				cluster, voters = &c.Record, its
+			}
+		}
+	}
+	return cluster, voters
+}
+
+// majorityCluster is largestCluster, if its voters are a majority and send claims.
+func (n *Node) majorityCluster() (*Record, []uint64) {
+	if cluster, voters := n.largestCluster(); len(voters) >= n.majority() && cluster.Cluster != 0 {
+		return cluster, voters
+	}
+	return nil, nil
+}
+
+// voters returns the other members that vote in a cluster, and that nobody has shown to be outdated.
+func (n *Node) voters(cluster *Record) (voters []uint64) {
+	for _, id := range n.others {
+		c := n.present(id)
+		if c == nil && n.views[id].contact == Earlier && cluster.Cluster == 0 ||
+			c != nil && c.Voting && !c.Recovering && c.sameCluster(cluster) && !n.suspected(c) {
+			voters = append(voters, id)
+		}
+	}
+	return voters
+}
+
+// suspected reports whether this node or another one remembers a later state of the sender of a claim.
+func (n *Node) suspected(c *Claim) bool {
+	for _, id := range n.others {
+		if o := n.present(id); o != nil && id != c.Node && o.Peers[c.Node].Start != c.Start && accuses(o, &c.Record) != 0 {
+			return true
+		}
+	}
+	p := n.memory[c.Node]
+	return n.judge(c) == Outdated && !(p.Dir == c.Dir && c.Marks.forkOf(p.Marks))
+}
+
+// Admitted returns the record of the new directory with which the node rejoins. It is for the state Rejoinable, and is to be stored once
+// the Raft groups have admitted a new replica id.
+func (n *Node) Admitted() Record {
+	cluster, _ := n.target()
+	r := Record{Node: n.stored.Node, Dir: n.random(), Generation: n.stored.Generation, Phase: Member}
+	r.Cluster, r.Upgraded = cluster.Cluster, cluster.Upgraded
+	for _, id := range n.others {
+		if c := n.present(id); c != nil && c.sameCluster(&r) {
+			r.Generation, r.Cluster = max(r.Generation, c.Peers[r.Node].Generation), max(r.Cluster, c.Cluster)
+		}
+	}
+	r.Generation++
+	r.Peers = n.inherited(&r)
+	return r
+}
+
+// Excluded reports whether what was heard ends the membership of this directory, even if that is not stored yet.
+func (n *Node) Excluded() bool { return n.stored.Phase != Member || n.exclusion() != nil }
+
+// Standing returns the verdict on a member that answers now, and Accepted for any other.
+func (n *Node) Standing(node uint64) Verdict {
+	if c := n.present(node); c != nil {
+		return n.judge(c)
+	}
+	return Accepted
+}
+
+// Digest changes whenever the others should get a claim at once. The regular advance of the counters does not change it.
+func (n *Node) Digest() (sum uint64) {
+	mix := func(numbers ...uint64) {
+		for _, x := range numbers {
+			sum = (sum ^ x) * 0x9e3779b97f4a7c15
+			sum ^= sum >> 29
+		}
+	}
+	flags := func(all ...bool) (bits uint64) {
+		for _, set := range all {
+			if bits <<= 1; set {
+				bits++
+			}
+		}
+		return bits
+	}
+	r := &n.stored
+	mix(uint64(r.Phase), r.Dir, r.Cluster, r.Proposal, flags(n.Votes(), n.Facts.Admits, n.Facts.Frozen))
+	for _, id := range n.others {
+		v, p := n.views[id], n.memory[id]
+		mix(uint64(v.contact), v.resident, p.Dir, p.Start, p.Guest, flags(v.contested, r.Marks.Told[id] > n.began[id]))
+		if c := v.claim; c != nil { // the answer to a claim withdraws a refusal
+			mix(c.Start, uint64(c.Phase), c.Reaches[r.Node], flags(c.Voting))
+		}
+	}
+	return sum
+}

@@ -1,0 +1,125 @@
+package replicate
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/boursemq/bourse/replicate/internal/identity"
+	"github.com/boursemq/bourse/storage"
+)
+
+// The file IDENTITY holds a node's identity.Record. It has two slots, which are overwritten in turn. So a crash leaves the previous record,
+// and a write needs no free space. A slot is:
+//
+//	magic     8 bytes; the last one is the version
+//	checksum  4 bytes, CRC-32C of the rest
+//	length    4 bytes
+//	sequence  8 bytes; the slot with the higher one counts
+//	record    JSON
+const (
+	identityFile = "IDENTITY"
+	recordMagic  = "bourseI1"
+	slotHeader   = len(recordMagic) + 16
+	slotBytes    = 8 << 10
+)
+
+// recordFile is the open file. One goroutine at a time uses it.
+type recordFile struct {
+	dir  string
+	file storage.File // nil: there is none, or it is corrupt
+	seq  uint64
+}
+
+// read opens the file. found is false if there is none.
+func (f *recordFile) read() (r identity.Record, found bool, _ error) {
+	path := filepath.Join(f.dir, identityFile)
+	file, err := inDir(path, func(root storage.Root) (storage.File, error) { return root.Open(path) })
+	if errors.Is(err, fs.ErrNotExist) {
+		return r, false, nil
+	}
+	if err != nil {
+		return r, false, err
+	}
+	b := make([]byte, 2*slotBytes)
+	if _, err = file.ReadAt(b, 0); errors.Is(err, io.EOF) {
+		err = nil // the checksums tell
+	}
+	var newest []byte
+	for _, slot := range [][]byte{b[:slotBytes], b[slotBytes:]} {
+		head := slot[len(recordMagic):]
+		length, seq := binary.LittleEndian.Uint32(head[4:]), binary.LittleEndian.Uint64(head[8:])
+		switch {
+		case !bytes.HasPrefix(slot, []byte(recordMagic[:len(recordMagic)-1])), length > uint32(slotBytes-slotHeader):
+		case crc32.Checksum(head[4:16+length], castagnoli) != binary.LittleEndian.Uint32(head):
+		case !bytes.HasPrefix(slot, []byte(recordMagic)):
+			err = fmt.Errorf("%w: %s was written by a newer release", storage.ErrForeign, path)
+		case seq > f.seq:
+			f.seq, newest = seq, head[16:16+length]
+		}
+	}
+	if err == nil && json.Unmarshal(newest, &r) != nil {
+		err = &storage.CorruptError{File: path, Wanted: "the identity of the node", Found: "no valid record"}
+	}
+	if err != nil {
+		_ = file.Close()
+		return identity.Record{}, true, err
+	}
+	f.file = file
+	return r, true, nil
+}
+
+// write stores a record durably. After an error the previous record is still valid.
+func (f *recordFile) write(r identity.Record) error {
+	text, err := json.Marshal(r)
+	if err != nil || len(text) > slotBytes-slotHeader {
+		return cmp.Or(err, fmt.Errorf("the identity of the node takes %d bytes, the limit is %d", len(text), slotBytes-slotHeader))
+	}
+	seq := f.seq + 1
+	rest := append(binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint32(nil, uint32(len(text))), seq), text...)
+	slot := append(binary.LittleEndian.AppendUint32([]byte(recordMagic), crc32.Checksum(rest, castagnoli)), rest...)
+	at := int64(seq%2) * slotBytes
+	if f.file == nil {
+		err = f.create(slot, at)
+	} else if _, err = f.file.WriteAt(slot, at); err == nil {
+		err = f.file.Sync()
+	}
+	if err == nil {
+		f.seq = seq
+	}
+	return err
+}
+
+// create writes both slots in full, so that their blocks are allocated.
+func (f *recordFile) create(slot []byte, at int64) error {
+	path, b := filepath.Join(f.dir, identityFile), make([]byte, 2*slotBytes)
+	copy(b[at:], slot)
+	file, err := createFile(path + ".tmp")
+	if err != nil {
+		return err
+	}
+	_, err = file.WriteAt(b, 0)
+	if err := cmp.Or(err, file.Sync(), file.Close()); err != nil {
+		return err
+	}
+	if err := cmp.Or(os.Rename(path+".tmp", path), syncDir(f.dir)); err != nil {
+		return err
+	}
+	f.file, err = inDir(path, func(root storage.Root) (storage.File, error) { return root.Open(path) })
+	return err
+}
+
+func (f *recordFile) close() {
+	if f.file != nil {
+		_ = f.file.Close()
+		f.file = nil
+	}
+}

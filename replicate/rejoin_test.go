@@ -1,0 +1,281 @@
+package replicate
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	pb "github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/enginetest"
+	"github.com/boursemq/bourse/replicate/internal/identity"
+)
+
+// Goal: the rules of package identity reach the directory, the Raft library and the operator. The rules themselves are tested there.
+
+func awaitProblem(t *testing.T, n *Node, kind problemKind, part string) {
+	t.Helper()
+	until(t, fmt.Sprintf("node %d has the problem %s: %s", n.cfg.NodeID, kind, part), func() bool {
+		return slices.ContainsFunc(n.transport.problems.all(), func(p problem) bool { return p.kind == kind && strings.Contains(p.text, part) })
+	})
+}
+
+func recordOf(n *Node) identity.Record {
+	r, _ := n.transport.standing()
+	return r
+}
+
+func TestLateFounder(t *testing.T) {
+	t.Parallel()
+	c, l := newCluster(t, 20*time.Millisecond), newCallers(t)
+	c.prepare = func(n *Node) { n.entry.formWait = 0 }
+	logs, ms := make([]bourse.Log, 3), make([]*enginetest.Machine, 3)
+	open := func(i int) {
+		l.ok(c.startNode(i))
+		var err error
+		ms[i] = enginetest.NewMachine()
+		logs[i], err = c.nodes[i].Open(t.Context(), 1, ms[i])
+		l.ok(err)
+	}
+	open(0)
+	n := c.nodes[0]
+	awaitProblem(t, n, problemRejoining, "to form a new cluster")
+	l.equal("false false 0 true", n.running(), accepting(logs[0]), n.Leader(1), n.MoveLeader(1, 2) != nil)
+	n.Progress(1)
+	l.ok(n.Close())
+
+	open(0)
+	open(1)
+	publish(t, newStream(t), 10, logs[:2])
+	hasten(c.nodes[1])
+	l.ok(c.nodes[1].Close())
+	open(2) // beside a bare majority, and without a broker that could admit it
+	until(t, "the late founder has caught up", func() bool { return ms[2].Count() > 0 && ms[2].Hash() == ms[0].Hash() })
+}
+
+func TestEmptyMajorityAndSurvivor(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 30*time.Millisecond)
+	l := newBacklog(t, c)
+	l.add(0, 5)
+	l.whole(2)
+	l.kill(0, 1, 2)
+	first, second := c.cfgs[0].Dir, c.cfgs[1].Dir
+	c.cfgs[0].Dir, c.cfgs[1].Dir = dataDir(t), dataDir(t)
+	c.prepare = func(n *Node) { n.entry.formWait = 0 }
+	l.only(0, 1)
+	l.ok(l.b.at(0).Declare(ctxOf(t), bourse.Queue{Name: "new"}))
+	l.only(2)
+	for _, n := range c.nodes {
+		awaitProblem(t, n, problemOtherCluster, "different clusters")
+	}
+	l.equal("0", c.nodes[2].Leader(1))
+	l.kill(0, 1)
+	c.cfgs[0].Dir, c.cfgs[1].Dir = first, second
+	l.only(0, 1)
+	l.allWhole()
+}
+
+// The copy starts while the others are down, so it has opened its replicas when it is found out.
+func TestCopyThatIsFoundLate(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 30*time.Millisecond)
+	l := newBacklog(t, c)
+	l.stop(2)
+	old := l.copyOf(2)
+	l.only(2)
+	l.stop(1)
+	l.add(2, 5)
+	l.kill(0, 2)
+	var exits atomic.Int32
+	c.cfgs[2].Dir, c.prepare = old, func(n *Node) { n.entry.exit = func(error) { exits.Add(1) } }
+	l.only(2, 0)
+	awaitProblem(t, c.nodes[2], problemStaleData, "old copy")
+	l.equal("0", exits.Load())
+	l.only(1)
+	until(t, "the process ends", func() bool { return exits.Load() > 0 })
+	l.kill(2)
+	l.only(2)
+	l.allWhole()
+	l.equal("1", exits.Load())
+}
+
+// The file of the identity is current, as in a copy that was taken a moment before the node died.
+func TestCommitBeyondTheLog(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 30*time.Millisecond)
+	l := newBacklog(t, c)
+	l.add(2, 1)
+	var exits atomic.Int32
+	c.prepare = func(n *Node) { n.entry.exit = func(error) { exits.Add(1) } }
+	l.stop(2)
+	l.only(2)
+	l.whole(2)
+	n := c.nodes[2]
+	beat := func(to, commit uint64) int {
+		return len(n.withoutForgotten([]pb.Message{{Type: pb.Heartbeat, ShardID: 1, From: 1, To: to, Commit: commit}}))
+	}
+	_, last := n.storedAt(1)
+	l.equal("1 1 true", beat(3, last), beat(3+1<<32, 1<<40), n.transport.votes())
+	l.equal("0 false", beat(3, 1<<40), n.transport.votes())
+	until(t, "the process ends", func() bool { return exits.Load() > 0 })
+	l.kill(2)
+	l.only(2)
+	l.whole(2)
+	l.equal("1", recordOf(c.nodes[2]).Generation)
+}
+
+func TestCorruptNodeRejoins(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 30*time.Millisecond)
+	l, dir := newBacklog(t, c), c.cfgs[2].Dir
+	l.add(2, 20)
+	l.stop(2)
+	l.ok(os.Truncate(filepath.Join(dir, identityFile), 10))
+	c.prepare = func(n *Node) { n.entry.free = func(string) (int64, error) { return 0, nil } }
+	l.only(2)
+	awaitProblem(t, c.nodes[2], problemStaleData, "Make room")
+	l.equal("false true", exists(dir, rejoinFolder), exists(dir, logFolder))
+	l.stop(2)
+	c.prepare = nil
+	l.only(2)
+	l.whole(2)
+
+	l.stop(2) // as if it had been killed while it moved its data aside
+	l.ok(errors.Join(markDamaged(dir, interrupted), os.WriteFile(filepath.Join(dir, rejoinFolder, logFolder, "first"), nil, 0o600)))
+	l.only(2)
+	l.whole(2)
+	l.equal("true false", exists(dir, rejoinFolder, logFolder, "first"), exists(dir, damagedFile))
+
+	l.stop(2)
+	l.ok(os.RemoveAll(filepath.Join(dir, logFolder)))
+	c.cfgs[2].NoRejoin = true
+	l.is(c.startNode(2), ErrDamaged)
+	c.cfgs[2].Dir = dataDir(t)
+	l.only(2)
+	awaitProblem(t, c.nodes[2], problemStaleData, "replicate.Replace")
+}
+
+// Nodes 1 and 2 are copies, and could elect without node 3, which alone has the last messages.
+func TestSeveralRestoredVolumes(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 30*time.Millisecond)
+	l := newBacklog(t, c)
+	l.kill(0, 1, 2)
+	first, second := l.copyOf(0), l.copyOf(1)
+	l.only(0, 1, 2)
+	l.add(2, 5)
+	l.allWhole()
+	until(t, "node 3 has exchanged messages with both", func() bool { return c.nodes[2].transport.carries(1) && c.nodes[2].transport.carries(2) })
+	l.kill(0, 1, 2)
+	c.cfgs[0].Dir, c.cfgs[1].Dir = first, second
+	l.only(2, 0, 1)
+	for i := range 2 {
+		awaitProblem(t, c.nodes[i], problemStaleData, "create the file "+restoredFile)
+		l.stop(i)
+		l.equal("false", exists(c.cfgs[i].Dir, rejoinFolder))
+	}
+	l.kill(2)
+	for _, cfg := range c.cfgs {
+		l.ok(os.WriteFile(filepath.Join(cfg.Dir, restoredFile), nil, 0o600))
+	}
+	l.only(0, 1, 2)
+	l.allWhole()
+	until(t, "all have recovered", func() bool { return !slices.ContainsFunc(c.nodes, func(n *Node) bool { return recordOf(n).Recovering }) })
+	l.kill(2)
+	l.add(0, 1)
+}
+
+func TestUnanimity(t *testing.T) {
+	l, u := newCallers(t), unanimity{electorate: []uint64{2, 3, 4, 5}, needed: 2, granted: map[uint64]grants{}}
+	l.equal("false false false false", u.counts(1, 7, 2), u.counts(1, 7, 3), u.counts(1, 7, 3), u.counts(2, 7, 4))
+	l.equal("false true true", u.counts(1, 6, 4), u.counts(1, 7, 4), u.counts(1, 7, 5))
+	l.equal("false", u.counts(1, 8, 5))
+}
+
+func TestLostVolumeInClusterOfTwo(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 30*time.Millisecond)
+	delete(c.cfgs[0].Members, 3)
+	c.cfgs, c.nodes = c.cfgs[:2], c.nodes[:2]
+	l := newBacklog(t, c)
+	l.add(0, 5)
+	l.kill(1)
+	c.cfgs[1].Dir = dataDir(t)
+	l.only(1)
+	awaitProblem(t, c.nodes[1], problemRejoining, "create the file "+restoredFile)
+	l.stop(1)
+	l.kill(0)
+	for _, cfg := range c.cfgs {
+		l.ok(os.WriteFile(filepath.Join(cfg.Dir, restoredFile), nil, 0o600))
+	}
+	l.only(0, 1)
+	l.allWhole()
+}
+
+func TestCloneEvictsNoMember(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 30*time.Millisecond)
+	l := newBacklog(t, c)
+	l.stop(2)
+	clone := elsewhereAs(t, c.cfgs[2])
+	clone.Dir = l.copyOf(2)
+	l.only(2)
+	l.add(2, 1)
+	for _, cfg := range []Config{clone, elsewhereAs(t, c.cfgs[2])} {
+		n, err := Start(cfg)
+		l.ok(err)
+		for _, side := range append(slices.Clone(c.nodes), n) {
+			awaitProblem(t, side, problemDuplicateNode, "as node 3")
+		}
+		until(t, "it gives way", func() bool { _, s := n.transport.standing(); return s.State == identity.Displaced })
+		l.add(2, 1)
+		l.ok(n.Close())
+	}
+	l.equal("0 true", recordOf(c.nodes[2]).Generation, c.nodes[2].transport.votes())
+}
+
+// Whatever a crash leaves of a write, the file holds that record or the one before.
+func TestRecordFileSurvivesTornWrites(t *testing.T) {
+	l, f := newCallers(t), recordFile{dir: t.TempDir()}
+	defer f.close()
+	path := filepath.Join(f.dir, identityFile)
+	contents := func(dir uint64) []byte {
+		l.ok(f.write(identity.Record{Node: 1, Dir: dir}))
+		b, err := os.ReadFile(path)
+		l.ok(err)
+		return b
+	}
+	contents(1)
+	before, after := contents(2), contents(3)
+	l.equal("true", len(before) == len(after))
+	for torn := slotBytes; torn < slotBytes+100; torn++ {
+		l.ok(os.WriteFile(path, slices.Concat(after[:torn], before[torn:]), 0o600))
+		again := recordFile{dir: f.dir}
+		r, _, err := again.read()
+		if again.close(); err != nil || r.Dir < 2 || torn == slotBytes+99 && r.Dir != 3 {
+			t.Fatalf("torn at %d: %+v, %v", torn, r, err)
+		}
+	}
+}
+
+// Node 3 has the transport of an earlier release, and has never had a leader.
+func TestFoundingBesideEarlierRelease(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 30*time.Millisecond)
+	for _, cfg := range c.cfgs {
+		benchMust(os.MkdirAll(cfg.Dir, 0o700))
+	}
+	c.earlier, c.hasty = []uint64{3}, true
+	benchMust(c.start())
+	logs, ms := c.openAll()
+	publish(t, newStream(t), 10, logs)
+	agree(t, ms)
+}
