@@ -96,7 +96,7 @@ func adoptionSteps(dir, host string) (steps []func() error, _ error) {
 		return nil, err
 	}
 	status, err := readLibraryFile(dir)
-	if err != nil {
+	if err != nil && !errors.Is(err, ErrDamaged) { // see checkLibraryFiles
 		return nil, err
 	}
 	for _, name := range empty {
@@ -178,21 +178,35 @@ func hasFiles(path string) bool {
 	}) != nil
 }
 
-// readLibraryFile returns the zero value if the library has not written its file yet. The file has the last 8 bytes of an MD5 sum, and
-// then the status.
+// checkLibraryFiles returns ErrDamaged if one of the two files that identify the directory to the library is corrupt. The library would
+// panic at each start.
+func checkLibraryFiles(dir string) error {
+	_, err := readSummed(filepath.Join(dir, libraryFile))
+	_, idErr := readSummed(filepath.Join(dir, "NODEHOST.ID"))
+	return cmp.Or(err, idErr)
+}
+
+// readLibraryFile returns the zero value if the library has not written its file yet.
 func readLibraryFile(dir string) (status pb.RaftDataStatus, _ error) {
-	path := filepath.Join(dir, libraryFile)
+	b, err := readSummed(filepath.Join(dir, libraryFile))
+	if err == nil {
+		err = storeError(status.Unmarshal(b))
+	}
+	return status, err
+}
+
+// readSummed returns the content of a file of the library, which follows the last 8 bytes of its MD5 sum. A missing file has none.
+func readSummed(path string) ([]byte, error) {
 	b, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return status, nil
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, nil
+	case err != nil:
+		return nil, storeError(err)
+	case len(b) < 8 || !bytes.Equal(b[:8], librarySum(b[8:])):
+		return nil, storeError(&storage.CorruptError{File: path, Wanted: "a matching checksum", Found: "another"})
 	}
-	if err != nil {
-		return status, storeError(err)
-	}
-	if len(b) < 8 || !bytes.Equal(b[:8], librarySum(b[8:])) || status.Unmarshal(b[8:]) != nil {
-		return status, storeError(&storage.CorruptError{File: path, Wanted: "a matching checksum", Found: "another"})
-	}
-	return status, nil
+	return b[8:], nil
 }
 
 func librarySum(b []byte) []byte {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -154,7 +155,11 @@ func TestAdoptionKeepsChecks(t *testing.T) {
 		_, err = Start(cfg)
 		l.is(err, bourse.ErrForeignDir)
 		l.ok(os.RemoveAll(filepath.Join(cfg.Dir, "copy")))
-		l.ok(os.WriteFile(filepath.Join(cfg.Dir, libraryFile), []byte("not what the library wrote"), 0o600))
-		l.is(adoptDir(cfg.Dir), ErrDamaged)
+		for _, name := range []string{"NODEHOST.ID", libraryFile} {
+			l.ok(os.WriteFile(filepath.Join(cfg.Dir, name), []byte("not what the library wrote"), 0o600))
+			_, err = Start(cfg) // a larger cluster would rejoin
+			l.is(err, ErrDamaged)
+			l.equal("true", strings.Contains(err.Error(), name))
+		}
 	}
 }

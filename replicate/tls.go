@@ -70,7 +70,7 @@ func hostOf(address string) string {
 }
 
 func (c Config) credentials(now func() time.Time) (*mtls.Credentials, error) {
-	first, _ := readLibraryFile(c.Dir) // has the address of the first start; adoptDir reports an error
+	first, _ := readLibraryFile(c.Dir) // has the address of the first start; Start reports an error later
 	credentials, err := mtls.New(mtls.Options{
 		Secrets: slices.DeleteFunc([]string{c.Secret, c.PreviousSecret}, func(s string) bool { return s == "" }),
 		CAFile:  c.CAFile, CertFile: c.CertFile, KeyFile: c.KeyFile, Now: now,
