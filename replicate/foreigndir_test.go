@@ -83,7 +83,7 @@ func TestForeignDirectories(t *testing.T) {
 		if err == nil {
 			_ = b.Close()
 		}
-		if t.Log(err); !errors.Is(err, bourse.ErrForeignDir) {
+		if !errors.Is(err, bourse.ErrForeignDir) {
 			t.Errorf("NewBroker in %s: %v", dir, err)
 		}
 		_, repairErr := bourse.Repair(l.ctx, dir)
