@@ -94,7 +94,7 @@ type Config struct {
 	// whose hosts in Members it names. It needs the key usages serverAuth and clientAuth. The files can be renewed while the node runs.
 	// A node with both files and Secret reaches nodes with either, so a cluster can move between the two by rolling restarts.
 	CAFile, CertFile, KeyFile string
-	// InsecureLoopback turns off TLS, for tests and for trying things out. All Members must have loopback addresses.
+	// InsecureLoopback turns off TLS, for tests and for trying things out. All Members and Listen must be loopback addresses.
 	InsecureLoopback bool
 
 	// Logger receives the log records of the node. Default: nothing is logged. The Raft library has one logger for the

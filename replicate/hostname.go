@@ -35,7 +35,10 @@ func adoptDir(dir string) error {
 	if err != nil {
 		return storeError(err)
 	}
-	return adoptDirAs(dir, host, func(step func() error) error { return step() })
+	if err := adoptDirAs(dir, host, func(step func() error) error { return step() }); err != nil {
+		return err
+	}
+	return checkLibraryFiles(dir)
 }
 
 // adoptDirAs passes each change to run. A change is atomic, and the changes are derived from what the directory holds. So after a crash
@@ -106,14 +109,8 @@ func adoptionSteps(dir, host string) (steps []func() error, _ error) {
 	if from != to && !same(from, to) { // they are the same in a file system that ignores case
 		steps = append(steps, func() error { return cmp.Or(os.Rename(from, to), syncDir(dir)) })
 	}
-	if status.Hostname != "" && status.Hostname != host {
-		status.Hostname = host // the library goes on checking the other fields
-		const temp = libraryFile + ".tmp"
-		steps = append(steps,
-			func() error { return writeLibraryFile(filepath.Join(dir, temp), &status) },
-			func() error {
-				return cmp.Or(os.Rename(filepath.Join(dir, temp), filepath.Join(dir, libraryFile)), syncDir(dir))
-			})
+	if status.Hostname != "" && strings.TrimSpace(status.Hostname) != host {
+		steps = append(steps, func() error { return renameHost(dir, status, host) })
 	}
 	for _, deployment := range deployments(from) {
 		if home := filepath.Join(to, deployment); hasStalePaths(filepath.Join(from, deployment), home) {
@@ -214,8 +211,26 @@ func librarySum(b []byte) []byte {
 	return sum[8:]
 }
 
-func writeLibraryFile(path string, status *pb.RaftDataStatus) error {
-	f, err := createFile(path)
+// renameHost changes the host name in the library's file, and keeps the other fields, which the library goes on checking.
+func renameHost(dir string, status pb.RaftDataStatus, host string) error {
+	path, temp, was := filepath.Join(dir, libraryFile), filepath.Join(dir, libraryFile+".tmp"), status.Hostname
+	status.Hostname = host
+	if writeLibraryFile(createFile, temp, &status) == nil {
+		return cmp.Or(os.Rename(temp, path), syncDir(dir))
+	}
+	// A full disk must not keep the node from starting, and one write in place needs no space. The library ignores spaces behind the name,
+	// so the file need not shrink in a second step. Only a power cut could tear that write, and the checksum would show it.
+	_ = os.Remove(temp)
+	status.Hostname = fmt.Sprintf("%-*s", len(was), host)
+	return writeLibraryFile(openFile, path, &status)
+}
+
+func openFile(name string) (storage.File, error) {
+	return inDir(name, func(root storage.Root) (storage.File, error) { return root.Open(name) })
+}
+
+func writeLibraryFile(open func(string) (storage.File, error), path string, status *pb.RaftDataStatus) error {
+	f, err := open(path)
 	if err != nil {
 		return err
 	}

@@ -27,7 +27,7 @@ func writtenOn(t *testing.T, dir, host string) {
 	status, err := readLibraryFile(dir)
 	l.equal(thisHost(t)+" <nil>", status.Hostname, err)
 	status.Hostname = host
-	l.ok(writeLibraryFile(filepath.Join(dir, libraryFile), &status))
+	l.ok(writeLibraryFile(createFile, filepath.Join(dir, libraryFile), &status))
 	l.ok(os.Rename(filepath.Join(dir, thisHost(t)), filepath.Join(dir, host)))
 }
 
@@ -114,11 +114,12 @@ func opensWhole(t *testing.T, cfg Config) {
 func TestAdoptionInterrupted(t *testing.T) {
 	t.Parallel()
 	l, killed := newCallers(t), errors.New("killed")
-	for pebble, steps := range map[bool]int{false: 4, true: 5} {
+	for pebble, steps := range map[bool]int{false: 3, true: 4} {
 		cfg := usedNode(t, pebble)
 		for last := range steps + 1 {
 			writtenOn(t, cfg.Dir, "first")
-			l.ok(os.MkdirAll(filepath.Join(cfg.Dir, "second", "00000000000000000007"), 0o700)) // of a start that the library refused
+			l.ok(os.MkdirAll(filepath.Join(cfg.Dir, "second", "00000000000000000007"), 0o700))    // of a start that the library refused
+			l.ok(os.WriteFile(filepath.Join(cfg.Dir, libraryFile+".tmp"), []byte("half"), 0o600)) // of a kill within a step
 			done := 0
 			err := adoptDirAs(cfg.Dir, "second", func(step func() error) error {
 				if done++; done > last {
@@ -132,6 +133,17 @@ func TestAdoptionInterrupted(t *testing.T) {
 			opensWhole(t, cfg)
 		}
 	}
+}
+
+// A folder in the place of the temporary file has the effect of a full disk: the file cannot be written.
+func TestAdoptionWithoutSpace(t *testing.T) {
+	t.Parallel()
+	cfg, l := usedNode(t, false), newCallers(t)
+	writtenOn(t, cfg.Dir, thisHost(t)+"-with-a-longer-name")
+	l.ok(os.MkdirAll(filepath.Join(cfg.Dir, libraryFile+".tmp", "folder"), 0o700))
+	opensWhole(t, cfg)
+	steps, err := adoptionSteps(cfg.Dir, thisHost(t))
+	l.equal("0 <nil>", len(steps), err)
 }
 
 func TestAdoptionKeepsChecks(t *testing.T) {
