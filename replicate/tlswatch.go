@@ -8,9 +8,8 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/mtls"
 )
 
-// A handshake that fails is raised as a problem of the member that was dialed, see unreached. This file raises what is wrong with the
-// node's own credentials, and faults that a handshake gets by with. Only dialed connections count. Every member dials every other, so both
-// sides of a mismatch report it, and a stranger who connects to the port causes no problem.
+// Only connections that this node has dialed raise a problem. Every member dials every other, so both sides of a mismatch report it, and
+// a stranger who connects to the port cannot cause one.
 
 // reviewEvery is how often the PEM files are read and open connections are checked against them.
 const reviewEvery = time.Second
@@ -75,10 +74,14 @@ func (t *transport) reportTLSLocked() {
 	defer func() { t.trust.raised = raised }()
 	for node := range t.cfg.Members {
 		var text string
-		if warning := t.trust.faults[node].warning; node == t.cfg.NodeID {
+		const unfit = "the credentials of node %d do not fit those of node %d: %v"
+		switch fault := t.trust.faults[node]; {
+		case node == t.cfg.NodeID:
 			text = t.ownTLSProblemLocked()
-		} else if warning != nil {
-			text = fmt.Sprintf("the credentials of node %d do not fit those of node %d: %v", node, t.cfg.NodeID, warning)
+		case fault.refusal != nil && !fault.refusal.Ours:
+			text = fmt.Sprintf(unfit, node, t.cfg.NodeID, fault.refusal)
+		case fault.warning != nil:
+			text = fmt.Sprintf(unfit, node, t.cfg.NodeID, fault.warning)
 		}
 		if text != "" {
 			t.problems.raise(problemCertificate, node, text)
