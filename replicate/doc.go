@@ -6,7 +6,7 @@
 //		RaftAddress: "a.example:7000",
 //		Members:     map[uint64]string{1: "a.example:7000", 2: "b.example:7000", 3: "c.example:7000"},
 //		Dir:         "data",
-//		CAFile:      "ca.pem", CertFile: "a.pem", KeyFile: "a.key",
+//		Secret:      os.Getenv("BOURSE_SECRET"),
 //	})
 //	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: node})
 //
@@ -33,14 +33,14 @@
 //
 // # Limits
 //
-//   - A node cannot join, leave or change its address. Every member holds a replica of every shard.
+//   - The set of members is fixed, although their addresses may change. Every member holds a replica of every shard.
 //   - A node accepts frames of up to 128 MiB, 128 connections before their handshake, and 512 after it.
 //
 // # The log store
 //
-// All shards of a node share one write-ahead log, and commands that are still referred to stay there. A node whose files
-// have changed refuses to start with ErrDamaged, and Replace brings it back. Call Replace too if the whole directory was
-// lost or restored from a copy, which a node cannot notice.
+// All shards of a node share one write-ahead log, and commands that are still referred to stay there. A node whose
+// directory is empty, corrupt or an old copy does not vote. It rejoins by itself and gets all data from the others,
+// unless Config.NoRejoin is set.
 //
 // A directory of an earlier release keeps the store of the Raft library, a Pebble of 2022, until Replace. Such a node
 // holds the commands in memory. After damage to its newest file it goes on without what was behind, and votes as if it
@@ -48,7 +48,7 @@
 //
 // # Crash-only
 //
-// The Raft library ends the process when it cannot write or sync its log, when the disk is full, and when it finds its
-// own files inconsistent. That is right: a node that goes on after a failed sync would confirm what it may not have.
-// Run nodes under a supervisor, and keep space free. Starting again is safe.
+// The Raft library ends the process when it cannot write or fsync its log, and when it finds its own files inconsistent.
+// A node that went on after a failed fsync would confirm what it may not have. A node also ends its process once if it
+// learns at run time that its data is corrupt or an old copy. So run nodes under a supervisor. Restarting is safe.
 package replicate

@@ -19,7 +19,7 @@
 //
 // The state in memory changes only when storage reports a record, by the same code as in a replay. So a checkpoint is the state at its
 // mark, and a removal is durable before its space is used again. The exception is an index of commit that comes alone. Raft can learn that
-// again, so it waits for the next step, or for Close.
+// again, so it waits for the next step, or for Close. It is written at once if it commits a membership change.
 //
 // # References
 //
