@@ -119,7 +119,7 @@ func (t *transport) otherLibrary(h *hello) *refusal {
 		"that differs from the majority, empty its Dir, and start it while the others run", h.Node, h.Library, t.cfg.NodeID, names)}
 }
 
-// storedAddresses returns the library addresses in the node's data, or else saved. begun says that it has a replica; if not, there are none.
+// storedAddresses returns the library addresses in the node's data, or else saved. begun says that the node has a replica.
 func (n *Node) storedAddresses(deployment uint64, saved map[uint64]string) (names map[uint64]string, begun bool) {
 	if n.store == nil {
 		names = pebbleAddresses(n.cfg.Dir, deployment)

@@ -14,9 +14,59 @@ import (
 // Goal: members come back at new addresses, one or all, with data of any release or with none, and the Raft library never sees a replica
 // under two addresses. Method: three brokers with numbered messages, and the golden directories.
 
+// readdress gives all nodes new Members.
+func (c *cluster) readdress(addresses ...string) {
+	members := map[uint64]string{1: addresses[0], 2: addresses[1], 3: addresses[2]}
+	for i := range c.cfgs {
+		c.cfgs[i].Members, c.cfgs[i].RaftAddress = members, addresses[i]
+	}
+}
+
+func TestMembersMove(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 30*time.Millisecond)
+	c.secure(t)
+	l := newBacklog(t, c)
+	l.add(0, 100)
+
+	l.stop(2)
+	c.cfgs[2] = movedTo(c.cfgs[2], freeAddress(t))
+	l.ok(l.resume())
+	l.stop(1)
+	l.add(0, 10) // which takes node 3
+	alone, _ := rawTransport(t, c.cfgs[1])
+	l.equal(c.cfgs[2].RaftAddress, alone.peers.view(3).address)
+	edited := movedTo(c.cfgs[1], c.cfgs[1].RaftAddress)
+	edited.Members[3] = freeAddress(t)
+	alone, _ = rawTransport(t, edited)
+	l.equal(edited.Members[3], alone.peers.view(3).address)
+
+	l.b.closeAll(t) // all move, and two take each other's address
+	clear(c.nodes)
+	c.readdress(c.cfgs[1].RaftAddress, c.cfgs[0].RaftAddress, freeAddress(t))
+	l = &backlog{callers: l.callers, b: c.startBrokers(t, func(*Node) {}), n: l.n}
+	l.add(1, 10)
+
+	for round, i := range []int{0, 1} { // a node that knows only the new addresses gets the old ones in entries, and in snapshots
+		l.stop(i)
+		if l.ok(os.RemoveAll(c.cfgs[i].Dir)); round == 1 {
+			l.cut()
+		}
+		l.ok(Replace(ctxOf(t), c.cfgs[i]))
+		l.ok(l.resume())
+		l.whole(i)
+
+		want := fmt.Sprint(c.nodes[2].libraryAddresses())
+		found, _ := c.nodes[i].storedAddresses(0, nil) // as after Replace by an earlier release, which saves no addresses
+		l.equal(want+" "+want, c.nodes[i].libraryAddresses(), found)
+	}
+	l.ok(l.b.at(0).Declare(ctxOf(t), bourse.Queue{Name: "later"}))
+	l.ok(l.b.at(1).Publish(ctxOf(t), to("later")))
+}
+
 func TestGoldenClusterMoves(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"killed", "log"} {
+	for _, name := range []string{"killed", "log"}[:sized(1, 2)] { // with the library's log store, and with this package's
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			dir, l := dataDir(t), newCallers(t)
