@@ -64,10 +64,12 @@ type Node struct {
 	closeOnce sync.Once
 	closeErr  error
 
-	mu     sync.Mutex // guards below; leaf
-	logs   map[uint64]*shardLog
-	opens  sync.WaitGroup // running calls of Open and admit; none starts once closed is true
-	closed bool
+	mu         sync.Mutex // guards below; leaf
+	logs       map[uint64]*shardLog
+	dormant    map[uint64]*shardLog  // open before the Raft host ran, and not in logs yet
+	admissions map[uint64]*admission // by node, the last one
+	opens      sync.WaitGroup        // running calls of Open and admit; none starts once closed is true
+	closed     bool
 }
 
 var _ bourse.Engine = (*Node)(nil)
@@ -145,6 +147,7 @@ func startWith(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.
 		return nil, fmt.Errorf("replicate: start node %d in %s: %w", cfg.NodeID, cfg.Dir, bourse.ErrDirInUse)
 	}
 	n := &Node{cfg: cfg, stop: make(chan struct{}), logs: map[uint64]*shardLog{}, lease: max(leastLease, 20*cfg.election())}
+	n.dormant, n.admissions = map[uint64]*shardLog{}, map[uint64]*admission{}
 	n.sleep.open()
 	log = n.prepareSpace(cfg.MinFreeDisk, log)
 	n.idleAfter, n.transport = idleAfter, &transport{cfg: cfg, node: n}
@@ -289,39 +292,46 @@ func (n *Node) open(ctx context.Context, shard uint64, m bourse.Machine) (*shard
 	if shard == 0 {
 		return nil, &bourse.InvalidError{Field: "shard", Reason: "must not be 0"}
 	}
-	l := newShardLog(n, shard, m)
+	l, into := newShardLog(n, shard, m), n.logs
+	if n.running() {
+		l.keepBodiesInLog()
+	} else {
+		l.dormant, into = n.entry.hosted, n.dormant
+	}
 	n.mu.Lock()
 	switch {
 	case n.closed:
 		n.mu.Unlock()
 		return nil, bourse.ErrClosed
-	case n.logs[shard] != nil:
+	case n.logs[shard] != nil, n.dormant[shard] != nil:
 		n.mu.Unlock()
 		return nil, errors.New("it is already open")
 	}
-	n.logs[shard] = l // before the start, so that listener misses no leader
+	into[shard] = l // before the start, so that listener misses no leader
 	n.opens.Add(1)
 	n.mu.Unlock()
 	defer n.opens.Done()
-	if !n.running() {
-		l.dormant = n.entry.hosted
-	} else if err := n.attach(ctx, l); err != nil {
-		l.replica.detach()
-		n.forget(l)
-		return nil, err
+	if l.dormant == nil {
+		if err := n.attach(ctx, l); err != nil {
+			l.replica.detach()
+			n.forget(l)
+			return nil, err
+		}
 	}
 	go l.run() // until Close, which waits for it
 	l.poke()
 	return l, nil
 }
 
+// keepBodiesInLog must be called when the node is running, and before the log is in Node.logs.
+func (l *shardLog) keepBodiesInLog() {
+	if n := l.node; n.store != nil {
+		l.replica.bodies = &logBodies{store: n.store, id: raftio.GetNodeInfo(l.shard, n.replicaID(l.shard)), cache: &n.cache, node: n}
+	}
+}
+
 // attach gives a log its replica.
 func (n *Node) attach(ctx context.Context, l *shardLog) error {
-	if n.store != nil {
-		l.replica.run.Lock()
-		l.replica.bodies = &logBodies{store: n.store, id: raftio.GetNodeInfo(l.shard, n.replicaID(l.shard)), cache: &n.cache, node: n}
-		l.replica.run.Unlock()
-	}
 	if err := n.startReplica(ctx, l); err != nil {
 		return err
 	}
@@ -337,6 +347,11 @@ func (n *Node) attach(ctx context.Context, l *shardLog) error {
 // wakeUp starts the replica of a log that was opened before the Raft host ran. The directory is new, so there is nothing to restore.
 func (l *shardLog) wakeUp() {
 	n := l.node
+	l.keepBodiesInLog()
+	n.mu.Lock()
+	n.logs[l.shard] = l
+	delete(n.dormant, l.shard)
+	n.mu.Unlock()
 	if err := n.attach(context.Background(), l); err != nil && !errors.Is(err, bourse.ErrClosed) {
 		n.entry.exit(fmt.Errorf("replicate: open shard %d: %w", l.shard, err))
 	}
@@ -398,7 +413,7 @@ func (n *Node) abandon(l *shardLog, result <-chan error, why error) error {
 // stopped stops the replica of a log that has ended.
 func (n *Node) stopped(l *shardLog) error {
 	n.mu.Lock()
-	mine := n.logs[l.shard] == l
+	mine := n.logs[l.shard] == l || n.dormant[l.shard] == l
 	n.mu.Unlock()
 	if !mine {
 		return nil // closed before
@@ -431,6 +446,9 @@ func (n *Node) forget(l *shardLog) {
 	if n.logs[l.shard] == l {
 		delete(n.logs, l.shard)
 	}
+	if n.dormant[l.shard] == l {
+		delete(n.dormant, l.shard)
+	}
 }
 
 // Close implements bourse.Engine. It closes the logs, hands over the shards that this node leads, and releases
@@ -448,7 +466,9 @@ func (n *Node) close() (err error) {
 	n.opens.Wait()
 	n.HandOver()
 	n.spreading.Wait()
-	logs := n.openLogs()
+	n.mu.Lock()
+	logs := slices.AppendSeq(slices.Collect(maps.Values(n.logs)), maps.Values(n.dormant))
+	n.mu.Unlock()
 	errs := make([]error, len(logs)+1)
 	var wg sync.WaitGroup
 	for i, l := range logs {

@@ -127,7 +127,7 @@ func (n *Node) identify(c *contents, corrupt error) (_ identity.Record, err erro
 			r.Upgraded = false // it is not known which cluster the data was from
 		}
 		if r.Phase != identity.Diverged {
-			r.Phase, r.Cause, r.Recovering = identity.Lost, identity.Corrupt, false // not stored, so that KeepDamaged can still use the data
+			r.Phase, r.Cause, r.Recovering = identity.Lost, identity.Corrupt, false // not stored: KeepDamaged can still use the data
 		}
 		return r, nil
 	}
@@ -222,6 +222,9 @@ func (w *rosterWatch) step(ctx context.Context, tick bool) {
 	if record.Phase == identity.Member && status.State == identity.Voting && !n.running() && !n.entry.exited {
 		w.host()
 	}
+	if tick && status.State == identity.Voting {
+		w.makeRoom()
+	}
 	blocked := ""
 	if status.State == identity.Rejoinable {
 		blocked = w.hindrance(record)
@@ -315,10 +318,22 @@ func (w *rosterWatch) hindrance(r identity.Record) string {
 	names, err := nodeData(dir)
 	free, unknown := n.entry.free(dir)
 	if need := sizeOf(dir, names...); err == nil && unknown == nil && !w.resumes() && free+sizeOf(dir, rejoinFolder) < need {
-		return fmt.Sprintf("To rejoin it needs room for its old data and a new copy: %d MiB more, and %d MiB are free. Make room, or stop the "+
-			"node and empty %s", need>>20+1, free>>20, dir)
+		return fmt.Sprintf("To rejoin it needs room for its old data and a new copy: %d MiB more, and %d MiB are free. Make room, or "+
+			"stop the node and empty %s", need>>20+1, free>>20, dir)
 	}
 	return ""
+}
+
+// makeRoom deletes the data from before the last rejoin if it keeps the node from storing messages. The members that admitted the node had
+// all that was confirmed.
+func (w *rosterWatch) makeRoom() {
+	n := w.n
+	full := slices.ContainsFunc(n.transport.problems.all(), func(p problem) bool {
+		return p.kind == problemDiskFull && p.node == n.cfg.NodeID
+	})
+	if path := filepath.Join(n.cfg.Dir, rejoinFolder); full && exists(path) && os.RemoveAll(path) == nil {
+		n.cfg.Logger.Warn("the disk is full, so the data from before this node rejoined was deleted", "dir", path)
+	}
 }
 
 // resumes reports whether an earlier process has begun to move the data aside.

@@ -10,8 +10,8 @@ import (
 // What a node says while it, or another member, does not vote.
 
 // recoverText is the remedy if too many members have lost data for one of them to rejoin.
-const recoverText = "If the data of a majority is gone for good, stop all nodes, create the file " + restoredFile + " in the directory of " +
-	"each, and start them all: the cluster then goes on from the most complete copy of each Raft group"
+const recoverText = "If the data of a majority is gone for good, stop all nodes, create the file " + restoredFile + " in the " +
+	"directory of each, and start them all: the cluster then goes on from the most complete copy of each Raft group"
 
 // announce logs the states that are no problem yet.
 func (w *rosterWatch) announce(r identity.Record, s identity.Status) {
@@ -19,7 +19,8 @@ func (w *rosterWatch) announce(r identity.Record, s identity.Status) {
 	case s.State == identity.Gathering:
 		log.Info("this node has no data, and waits for a majority of the members to form a cluster")
 	case s.State == identity.Forming && r.Phase == identity.Empty:
-		log.Info("a majority of the members has no data, and forms a new cluster unless another member has some", "wait", w.n.entry.formWait)
+		log.Info("a majority of the members has no data, and forms a new cluster unless another member has some",
+			"wait", w.n.entry.formWait)
 	case s.State == identity.Voting && !w.n.running():
 		log.Info("this node is a member of the cluster", "cluster", fmt.Sprintf("%016x", r.Cluster))
 	}
@@ -37,12 +38,12 @@ func (w *rosterWatch) report(r identity.Record, s identity.Status, blocked strin
 	case s.State == identity.Gathering && time.Since(w.since) >= w.n.entry.formWait:
 		raise(problemRejoining, self, fmt.Sprintf("node %d has no data and does not vote: %s", self, obstacle))
 	case s.State == identity.Excluded:
-		raise(problemStaleData, self, fmt.Sprintf("node %d does not vote: while it was away, other members went on with a restored copy, as "+
-			"node %d shows. It may have confirmed messages that they lack, and keeps them. Save a copy of its directory, then stop it and call "+
-			"replicate.Replace", self, s.Witness))
+		raise(problemStaleData, self, fmt.Sprintf("node %d does not vote: while it was away, other members went on with a restored "+
+			"copy, as node %d shows. It may have confirmed messages that they lack, and keeps them. Stop it and call replicate.Replace, "+
+			"which moves its data aside", self, s.Witness))
 	case s.State == identity.Unpardoned:
-		raise(problemStaleData, self, fmt.Sprintf("node %d is a restored copy, and node %d does not accept that. Restart node %[2]d too with the "+
-			"file %s in its directory", self, s.Witness, restoredFile))
+		raise(problemStaleData, self, fmt.Sprintf("node %d is a restored copy, and node %d does not accept that. Restart node %[2]d too "+
+			"with the file %s in its directory", self, s.Witness, restoredFile))
 	case blocked != "":
 		raise(problemStaleData, self, w.loss(r)+". "+blocked)
 	case s.State == identity.Stranded && !r.Blank():
@@ -80,7 +81,7 @@ func outsider(node uint64, verdict identity.Verdict) (kind problemKind, text str
 	case identity.Outdated:
 		return problemRejoining, fmt.Sprintf("node %d has an old copy of its data, and does not vote until it has rejoined"+more, node)
 	case identity.Conflicting:
-		return problemStaleData, fmt.Sprintf("node %d has data that conflicts with the majority's. Stop it and call replicate.Replace", node)
+		return problemStaleData, fmt.Sprintf("the data of node %d conflicts with the majority's. Stop it and call replicate.Replace", node)
 	default:
 		return "", ""
 	}
@@ -125,10 +126,13 @@ func (a *application) obstacle(r identity.Record, s identity.Status) string {
 		return fmt.Sprintf("it takes %d other members with good data to admit it, and it reaches %d%s. Start the missing members, or put "+
 			"their original volumes back. %s", majority, len(s.Voters), refused, recoverText)
 	case s.State == identity.Stranded:
-		return "no member can admit it: their brokers are not open, the cluster still needs Config.Upgraded, or they run an earlier release " +
-			"and know another address for it"
+		return "no member can admit it: their brokers are not open, the cluster still needs Config.Upgraded, or they run an earlier " +
+			"release and know another address for it"
 	case len(a.failed) > 0:
 		return fmt.Sprintf("last answers by node: %v", a.failed)
+	case s.State == identity.Rejoinable && !s.Reached:
+		return fmt.Sprintf("the others know another address for it, and it takes that place when nothing has answered there for %v",
+			a.moveGrace())
 	case s.State == identity.Rejoinable:
 		return "it asks the others to admit it"
 	}

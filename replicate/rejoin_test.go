@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "github.com/lni/dragonboat/v4/raftpb"
@@ -23,7 +25,9 @@ import (
 func awaitProblem(t *testing.T, n *Node, kind problemKind, part string) {
 	t.Helper()
 	until(t, fmt.Sprintf("node %d has the problem %s: %s", n.cfg.NodeID, kind, part), func() bool {
-		return slices.ContainsFunc(n.transport.problems.all(), func(p problem) bool { return p.kind == kind && strings.Contains(p.text, part) })
+		return slices.ContainsFunc(n.transport.problems.all(), func(p problem) bool {
+			return p.kind == kind && strings.Contains(p.text, part)
+		})
 	})
 }
 
@@ -154,6 +158,11 @@ func TestCorruptNodeRejoins(t *testing.T) {
 	l.whole(2)
 	l.equal("true false", exists(dir, rejoinFolder, logFolder, "first"), exists(dir, damagedFile))
 
+	until(t, "a full disk gets the room back", func() bool {
+		c.nodes[2].transport.problems.raise(problemDiskFull, 3, "full")
+		return !exists(dir, rejoinFolder)
+	})
+
 	l.stop(2)
 	l.ok(os.RemoveAll(filepath.Join(dir, logFolder)))
 	c.cfgs[2].NoRejoin = true
@@ -173,7 +182,9 @@ func TestSeveralRestoredVolumes(t *testing.T) {
 	l.only(0, 1, 2)
 	l.add(2, 5)
 	l.allWhole()
-	until(t, "node 3 has exchanged messages with both", func() bool { return c.nodes[2].transport.carries(1) && c.nodes[2].transport.carries(2) })
+	until(t, "node 3 has exchanged messages with both", func() bool {
+		return c.nodes[2].transport.carries(1) && c.nodes[2].transport.carries(2)
+	})
 	l.kill(0, 1, 2)
 	c.cfgs[0].Dir, c.cfgs[1].Dir = first, second
 	l.only(2, 0, 1)
@@ -188,9 +199,34 @@ func TestSeveralRestoredVolumes(t *testing.T) {
 	}
 	l.only(0, 1, 2)
 	l.allWhole()
-	until(t, "all have recovered", func() bool { return !slices.ContainsFunc(c.nodes, func(n *Node) bool { return recordOf(n).Recovering }) })
+	until(t, "all have recovered", func() bool {
+		return !slices.ContainsFunc(c.nodes, func(n *Node) bool { return recordOf(n).Recovering })
+	})
 	l.kill(2)
 	l.add(0, 1)
+}
+
+func TestLaterAdmissionEndsTheEarlierOne(t *testing.T) {
+	n := &Node{admissions: map[uint64]*admission{}}
+	first, end := n.beginAdmission(t.Context(), 3)
+	context.AfterFunc(first, end)
+	other, _ := n.beginAdmission(t.Context(), 2)
+	second, _ := n.beginAdmission(t.Context(), 3)
+	newCallers(t).equal("true <nil> <nil>", first.Err() != nil, second.Err(), other.Err())
+}
+
+func TestGraceAtAnotherAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, cfg := newCallers(t), Config{RTT: 50 * time.Millisecond}
+		waits := func(before identity.State, reached bool) time.Duration {
+			a, began := application{t: &transport{cfg: cfg}}, time.Now()
+			for a.ripe(identity.Status{State: before}); !a.ripe(identity.Status{State: identity.Rejoinable, Reached: reached}); {
+				<-time.After(time.Second)
+			}
+			return time.Since(began)
+		}
+		l.equal("0s 5s 1m0s", waits(identity.Displaced, true), waits(identity.Stranded, false), waits(identity.Displaced, false))
+	})
 }
 
 func TestUnanimity(t *testing.T) {

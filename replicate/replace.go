@@ -183,24 +183,31 @@ func beginLog(dir string, self owner, opts raftlog.Options) error {
 type application struct {
 	t *transport
 	// replica is the id that is asked for. It is never stored before it is admitted: a copy of the directory would ask for it again.
-	replica uint64
-	since   time.Time // when the node became Rejoinable
-	retryAt time.Time
-	failed  map[uint64]error
+	replica  uint64
+	since    time.Time // when the node became Rejoinable
+	rivalled bool      // it has run beside another process with its node id
+	retryAt  time.Time
+	failed   map[uint64]error
 }
 
 // moveGrace is how long a member must have been unreachable before a process at another address takes its place. It may just be restarting.
-func (c Config) moveGrace() time.Duration { return 10 * c.election() }
+// A process that has run beside the member is more likely a mistake than its successor, and waits for much longer.
+func (a *application) moveGrace() time.Duration {
+	if a.rivalled {
+		return 120 * a.t.cfg.election()
+	}
+	return 10 * a.t.cfg.election()
+}
 
 // ripe reports whether the members may be asked now.
 func (a *application) ripe(s identity.Status) bool {
 	now := time.Now()
 	if s.State != identity.Rejoinable {
-		a.since = time.Time{}
+		a.since, a.rivalled = time.Time{}, a.rivalled || s.State == identity.Displaced
 		return false
 	}
 	a.since = cmp.Or(a.since, now)
-	return !now.Before(a.retryAt) && (s.Reached || now.Sub(a.since) >= a.t.cfg.moveGrace())
+	return !now.Before(a.retryAt) && (s.Reached || now.Sub(a.since) >= a.moveGrace())
 }
 
 // try returns the owner of the new log and the record of the new directory, if the node was admitted.
@@ -313,6 +320,28 @@ func (t *transport) retire(node uint64) {
 	}, nil)
 }
 
+// admission is a running call of admit.
+type admission struct {
+	cancel context.CancelFunc
+	ended  chan struct{}
+}
+
+// beginAdmission ends an earlier admission of the node. Its applicant may have vanished without closing the connection, and it would put
+// that replica in the place of the new one.
+func (n *Node) beginAdmission(ctx context.Context, node uint64) (_ context.Context, end func()) {
+	a := &admission{ended: make(chan struct{})}
+	ctx, a.cancel = context.WithCancel(ctx)
+	n.mu.Lock()
+	earlier := n.admissions[node]
+	n.admissions[node] = a
+	n.mu.Unlock()
+	if earlier != nil {
+		earlier.cancel()
+		<-earlier.ended
+	}
+	return ctx, func() { a.cancel(); close(a.ended) }
+}
+
 // admit puts a new replica of a node in the place of the old one, in all shards. It sets other.joined.
 func (n *Node) admit(ctx context.Context, other *owner) error {
 	n.mu.Lock()
@@ -326,6 +355,8 @@ func (n *Node) admit(ctx context.Context, other *owner) error {
 	if !ok {
 		return errors.New("its broker is not open, or the cluster still needs Config.Upgraded")
 	}
+	ctx, end := n.beginAdmission(ctx, other.node)
+	defer end()
 	if err := n.transport.vacant(other.node); err != nil {
 		return err
 	}

@@ -156,9 +156,9 @@ func (t *transport) judge(h *hello, answered bool) *refusal {
 			"member at %q, and refuses another one that announces %q. Stop that process: its directory is a clone, or its NodeID is wrong",
 			h.Node, self, t.peers.view(h.Node).address, h.Address)}
 	case identity.OtherCluster:
-		return &refusal{Kind: problemOtherCluster, Text: fmt.Sprintf("nodes %d and %d have the data of different clusters named %q. One of "+
-			"them formed anew while the other's nodes were down, or a volume is misplaced. Both keep their data. Start the right volumes, or "+
-			"call replicate.Replace for a node whose data is not needed", min(self, h.Node), max(self, h.Node), t.cfg.Cluster)}
+		return &refusal{Kind: problemOtherCluster, Text: fmt.Sprintf("nodes %d and %d have the data of different clusters named %q: "+
+			"empty nodes have formed a new one, or a volume is misplaced. Both keep their data. Start the right volumes, or call "+
+			"replicate.Replace for a node whose data is not needed", min(self, h.Node), max(self, h.Node), t.cfg.Cluster)}
 	case identity.Undecided:
 		return &refusal{Kind: refusalHeld, Text: fmt.Sprintf("node %d checks whether another process runs as node %d", self, h.Node)}
 	default:
@@ -174,8 +174,8 @@ func (t *transport) judgeEarlier(node uint64) *refusal {
 	if why := t.judgeFeatures(node, nil); why != nil || accepts {
 		return why
 	}
-	return &refusal{Kind: problemOldRelease, Node: node, Text: fmt.Sprintf("node %d runs an earlier release, which cannot show whose data it "+
-		"has. Its cluster accepts that only until all members have been upgraded. Run the current release on node %[1]d", node)}
+	return &refusal{Kind: problemOldRelease, Node: node, Text: fmt.Sprintf("node %d runs an earlier release, which cannot show whose "+
+		"data it has. A cluster accepts that only until all members have been upgraded. Run the current release on node %[1]d", node)}
 }
 
 // overhear is told of the Raft messages of an earlier release that are dropped. They are the only sign of whether its cluster has run: a
@@ -231,8 +231,8 @@ func (n *Node) beyondLog(m *pb.Message) bool {
 	return true
 }
 
-// unanimity makes elections unanimous while restored copies recover. A majority of copies could elect a log that lacks what another copy has
-// applied. Its methods may be called concurrently.
+// unanimity makes elections unanimous while restored copies recover. A majority of copies could elect a log that lacks what another copy
+// has applied. Its methods may be called concurrently.
 type unanimity struct {
 	electorate []uint64 // fixed, as is needed
 	needed     int      // votes of others with which the library wins
