@@ -49,10 +49,11 @@ func TestMembersMove(t *testing.T) {
 
 	for round, i := range []int{0, 1} { // a node that knows only the new addresses gets the old ones in entries, and in snapshots
 		l.stop(i)
-		if l.ok(os.RemoveAll(c.cfgs[i].Dir)); round == 1 {
+		if l.ok(os.RemoveAll(c.cfgs[i].Dir)); round == 0 {
+			l.ok(Replace(ctxOf(t), c.cfgs[i]))
+		} else { // it rejoins by itself
 			l.cut()
 		}
-		l.ok(Replace(ctxOf(t), c.cfgs[i]))
 		l.ok(l.resume())
 		l.whole(i)
 
