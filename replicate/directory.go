@@ -126,6 +126,9 @@ func (n *Node) openContents() (c contents, _ error) {
 	if err == nil && (!n.cfg.KeepDamaged || string(why) == interrupted) {
 		return c, fmt.Errorf("%w: %s", ErrDamaged, why)
 	}
+	if err := checkLibraryFiles(dir); err != nil {
+		return c, err
+	}
 	if c.used = hasLibraryStore(dir); c.used {
 		return c, nil
 	}

@@ -35,10 +35,7 @@ func adoptDir(dir string) error {
 	if err != nil {
 		return storeError(err)
 	}
-	if err := adoptDirAs(dir, host, func(step func() error) error { return step() }); err != nil {
-		return err
-	}
-	return checkLibraryFiles(dir)
+	return adoptDirAs(dir, host, func(step func() error) error { return step() })
 }
 
 // adoptDirAs passes each change to run. A change is atomic, and the changes are derived from what the directory holds. So after a crash

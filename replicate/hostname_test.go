@@ -175,3 +175,19 @@ func TestAdoptionKeepsChecks(t *testing.T) {
 		}
 	}
 }
+
+func TestCorruptLibraryFileRejoins(t *testing.T) {
+	t.Parallel()
+	b, l := startBrokers(t), newCallers(t)
+	l.ok(b.at(0).Declare(l.ctx, bourse.Queue{Name: l.q}))
+	l.ok(b.at(0).Publish(l.ctx, bourse.Message{RoutingKey: l.q}))
+	b.close(t, 2)
+	b.nodes[2] = nil
+	l.ok(os.WriteFile(filepath.Join(b.cfgs[2].Dir, libraryFile), nil, 0o600))
+	l.ok(b.start())
+	var err error
+	b.all[2], err = bourse.NewBroker(l.ctx, bourse.Options{Engine: b.nodes[2]})
+	l.ok(err)
+	_, err = b.all[2].Get(l.ctx, l.q)
+	l.ok(err)
+}
