@@ -185,9 +185,13 @@ func unreachableText(self uint64, v peerView) string {
 }
 
 // listen takes over the problems that other members report. They too must last, since the first hello after a restart or a partition
-// still tells of that.
+// still tells of that. The time counts from when this node no longer has the problem itself.
 func (w *healthWatch) listen(c census, views []peerView, now time.Time) {
 	since, lasting := map[problemKey]time.Time{}, map[problemKey]engine.Problem{}
+	own := map[problemKey]bool{}
+	for _, p := range w.problems.all() {
+		own[problemKey{p.kind, p.node}] = true
+	}
 	for _, v := range views {
 		if v.hello == nil || v.earlier || v.contact != contactUp {
 			continue
@@ -198,7 +202,7 @@ func (w *healthWatch) listen(c census, views []peerView, now time.Time) {
 				p.Node = 0
 			}
 			key := problemKey{p.Kind, p.Node}
-			if _, had := since[key]; had || !p.Kind.wellFormed() {
+			if _, had := since[key]; had || own[key] || !p.Kind.wellFormed() {
 				continue
 			}
 			if since[key] = cmp.Or(w.heard[key], now); now.Sub(since[key]) >= w.grace {

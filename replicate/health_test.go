@@ -168,6 +168,12 @@ func TestProblemsOfPeersAreBounded(t *testing.T) {
 	if got := w.holds("ugu", 0, told...); got != "other_cluster:0" {
 		t.Errorf("the problems of a peer that is gone stay: %s", got)
 	}
+	same := toldProblem{problemOtherCluster, 0, ""}
+	w.holds("uuu", time.Hour, same)
+	w.problems.clear(problemOtherCluster, 0)
+	if got := w.holds("uuu", time.Second, same); got != "" {
+		t.Errorf("a problem returns because it ends a moment later at a peer: %s", got)
+	}
 }
 
 // A hello that is too long would cut the node off. JSON makes six bytes of some characters.
@@ -217,7 +223,7 @@ func TestHealthOfNodes(t *testing.T) {
 	sees(0, "at_risk:0 unreachable:3")
 	b.hurry(t, "its lease is over", func() bool { return len(b.at(0).Stats().Cluster.Nodes) == 2 })
 	if m := b.at(0).Stats().Cluster.Members; len(m) != 3 || m[2].State != engine.MemberDown || m[2].LastContact <= 0 ||
-		m[2].Address != b.cfgs[2].RaftAddress {
+		m[2].Address != b.cfgs[2].RaftAddress || len(m[0].Features) == 0 || strings.Contains(fmt.Sprint(m[0].Features), requiredMark) {
 		t.Errorf("the members are %+v", m)
 	}
 	until(t, "it is ready", func() bool { return b.at(0).Health().Ready })
@@ -285,6 +291,11 @@ func TestStuckReplicaIsNotReady(t *testing.T) {
 	q, _ := b.at(0).QueueStats("q")
 	b.gather(1, q.Shard)
 	until(t, "all have caught up", func() bool { return b.at(0).Health().SafeToStop && len(b.nodes[2].openLogs()) == int(q.Shard) })
+	until(t, "node 3 knows the leader", func() bool { return b.nodes[2].Leader(q.Shard) == 1 })
+	for range 2 { // so that a whole round has passed since, and left no other doubt
+		since := time.Now()
+		until(t, "a round ends", func() bool { ok, _ := b.nodes[2].health.progress.caughtUp(since, 0); return ok })
+	}
 	stuck := b.nodes[2].openLogs()[q.Shard-1].replica
 	stuck.run.Lock()
 	release := sync.OnceFunc(stuck.run.Unlock)

@@ -92,10 +92,7 @@ func (p *problems) hear(reported map[problemKey]engine.Problem) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for key, r := range reported {
-		_, own := p.open[key]
-		if _, known := p.heard[key]; own && !known {
-			delete(reported, key)
-		} else if !known {
+		if _, known := p.heard[key]; !known {
 			p.log.Warn("another member reports a problem", "kind", r.Kind, "node", r.Node, "reporter", r.Reporter, "problem", r.Text)
 		}
 	}

@@ -81,7 +81,9 @@ func standingOf(v peerView, now time.Time) standing {
 		s.DiskFree, s.DiskTotal = max(0, h.Space.Free), h.Space.Total
 	}
 	for _, feature := range h.Features[:min(len(h.Features), maxFeaturesShown)] {
-		s.Features = append(s.Features, printable(feature, maxFeatureShown))
+		if !strings.HasPrefix(feature, requiredMark) {
+			s.Features = append(s.Features, printable(feature, maxFeatureShown))
+		}
 	}
 	switch answers := v.contact == contactUp || v.contact == contactRefused; {
 	case !answers:

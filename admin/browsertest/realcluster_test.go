@@ -1,7 +1,7 @@
 package browsertest
 
 // Goal: the web UI, the CLI and the probes tell the truth about real nodes. Method: three processes of replicate/examples/probes, so that
-// this module does not depend on the Raft library. One is killed, then another, and both come back.
+// this module does not depend on the Raft library. One is killed, then another, and both come back, one without its data.
 
 import (
 	"bytes"
@@ -149,8 +149,13 @@ func TestRealCluster(t *testing.T) {
 	n.ask("GET", "/health/live", http.StatusOK)
 	equal(t, "an address in a probe", strings.Contains(n.ask("GET", "/health/ready", http.StatusServiceUnavailable), "127.0.0.1"), false)
 
-	n.start(2)
+	if err := os.RemoveAll(filepath.Join(n.dir, "3")); err != nil {
+		t.Fatal(err)
+	}
 	n.start(3)
+	n.cli(3, "", "cluster -probe live", 0)
+	n.cli(1, "/admin", "cluster", 1, "warning: rejoining:", "3 "+n.raft[3]+" joining")
+	n.start(2)
 	n.cli(1, "", "cluster -probe safe-to-stop -wait 5m", 0)
 	n.cli(3, "/admin", "cluster -json -wait 5m", 0, `"problems":[]`)
 	p.see("main", "Members up 3 of 3")
