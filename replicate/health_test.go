@@ -20,7 +20,7 @@ import (
 )
 
 // madeUp returns the census of node 1 and its views of the others. Each letter is a member: up, catching up, joining, degraded, leaving,
-// refused, an earlier release, gone, or isolated from all but node 1.
+// refused, held, an earlier release, gone, or isolated from all but node 1.
 func madeUp(states string) (census, []peerView) {
 	c, views := census{self: 1}, []peerView{}
 	for i, state := range states {
@@ -33,6 +33,8 @@ func madeUp(states string) (census, []peerView) {
 		switch state {
 		case 'r':
 			v.refusal = &refusal{Kind: problemStaleData}
+		case 'h':
+			v.refusal = &refusal{Kind: refusalHeld}
 		case 'e':
 			v.earlier, v.hello = true, nil
 		case 'g':
@@ -90,6 +92,7 @@ func TestHealthRules(t *testing.T) {
 		{"uug", "", "node 3 is down", "at_risk:0 unreachable:3"},
 		{"uuc", "", "node 3 is catching up", "at_risk:0"},
 		{"uuj", "", "node 3 is joining", "at_risk:0"},
+		{"uuh", "", "node 3 is joining", "at_risk:0"},
 		{"uud", "", "node 3 is degraded", "at_risk:0"},
 		{"uul", "", "node 3 is leaving", "at_risk:0"},
 		{"uur", "", "node 3 is refused", "at_risk:0"},

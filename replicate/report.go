@@ -56,6 +56,11 @@ func (n *Node) census(now time.Time) census {
 		} else {
 			v = n.transport.peers.view(id)
 			v.address = cmp.Or(v.address, n.cfg.Members[id])
+			if !n.transport.votes() && v.held() && v.hello != nil && v.hello.Progress.Votes {
+				v.refusal = nil // it is this node that is kept out, so the member is as well as it says
+			} else if n.transport.votes() && v.refusal == nil && !n.transport.carries(id) {
+				v.refusal = &refusal{Kind: refusalHeld}
+			}
 		}
 		c.members = append(c.members, standingOf(v, now))
 	}
@@ -64,6 +69,9 @@ func (n *Node) census(now time.Time) census {
 
 // exchanges reports whether Raft messages flow between this node and the member.
 func (v peerView) exchanges() bool { return v.contact == contactUp && v.refusal == nil }
+
+// held reports whether Raft messages wait until one of the two nodes may vote.
+func (v peerView) held() bool { return v.refusal != nil && v.refusal.Kind == refusalHeld }
 
 func standingOf(v peerView, now time.Time) standing {
 	s := standing{earlier: v.earlier, MemberStats: engine.MemberStats{
@@ -90,7 +98,7 @@ func standingOf(v peerView, now time.Time) standing {
 		s.State = engine.MemberDown
 	case v.exchanges() && v.earlier:
 		s.State, s.votes = engine.MemberUp, true
-	case v.contact == contactUp && v.hello != nil && !h.Progress.Votes && (v.refusal == nil || v.refusal.Kind == problemRejoining):
+	case v.held(), v.exchanges() && !h.Progress.Votes:
 		s.State = engine.MemberJoining
 	case !v.exchanges():
 		s.State = engine.MemberRefused

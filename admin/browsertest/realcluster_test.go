@@ -155,6 +155,7 @@ func TestRealCluster(t *testing.T) {
 	n.start(3)
 	n.cli(3, "", "cluster -probe live", 0)
 	n.cli(1, "/admin", "cluster", 1, "warning: rejoining:", "3 "+n.raft[3]+" joining")
+	n.cli(3, "/admin", "cluster", 1, "ready: no, node 3 does not vote yet", "1 "+n.raft[1]+" catching_up")
 	n.start(2)
 	n.cli(1, "", "cluster -probe safe-to-stop -wait 5m", 0)
 	n.cli(3, "/admin", "cluster -json -wait 5m", 0, `"problems":[]`)
