@@ -61,7 +61,7 @@ func (n *Node) Stored(r Record) {
 		}
 		return
 	}
-	n.memory, n.began, n.verdict, n.Facts.Waited = r.Peers, r.Marks.Told, nil, false
+	n.memory, n.began, n.served, n.verdict, n.Facts.Waited = r.Peers, r.Marks.Told, r.Marks.Served, nil, false
 	for _, id := range n.others {
 		if c := n.views[id].claim; c != nil {
 			n.learn(c)
@@ -84,7 +84,7 @@ func (n *Node) nextAsMember(tick bool, now uint64) (Record, bool) {
 		r.Cluster = n.clusterID()
 		due = due || r.Cluster != 0
 	}
-	serves := n.Facts.Serving && (tick || !n.served)
+	serves := n.Facts.Serving && (tick || r.Marks.Served == n.served)
 	carried := 0
 	for _, id := range n.others {
 		c, p, stored := n.views[id].claim, r.Peers[id], n.stored.Peers[id]
@@ -107,7 +107,7 @@ func (n *Node) nextAsMember(tick bool, now uint64) (Record, bool) {
 		}
 	}
 	if serves && carried+1 >= n.majority() && carried > 0 {
-		r.Marks.Served, n.served, due = max(r.Marks.Served+1, now), true, true
+		r.Marks.Served, due = max(r.Marks.Served+1, now), true
 	}
 	return r, due
 }

@@ -48,13 +48,14 @@ type Node struct {
 	start  uint64
 	began  map[uint64]uint64
 
+	served uint64 // Marks.Served at the start
+
 	stored Record
 	memory map[uint64]Peer // stored.Peers, and what was heard since
 	views  map[uint64]*view
 	seq    uint64
 
 	established bool // a member has accepted this process, so a later duplicate cannot stop it
-	served      bool // Marks.Served was advanced since the start
 	recovered   bool
 	verdict     *Record // Phase, Cause and Witness that are still to be stored
 }
@@ -64,6 +65,7 @@ type view struct {
 	contact  Contact
 	resident uint64 // the Start of the process that last answered
 	claim    *Claim // the last one that was not of a rival
+	trusted  uint64 // the Start of the last process that was accepted
 
 	rival      uint64 // the Start of another process
 	rivalTicks int    // since it was last heard
@@ -79,6 +81,7 @@ const rivalTicks = 8
 // New returns the state of a process that starts with a stored record. random returns numbers above 2 that never repeat.
 func New(stored Record, members []uint64, random func() uint64) *Node {
 	n := &Node{random: random, start: random(), began: stored.Marks.Told, stored: stored, memory: stored.Peers, views: map[uint64]*view{}}
+	n.served = stored.Marks.Served
 	for _, id := range slices.Sorted(slices.Values(members)) {
 		if id != stored.Node {
 			n.others, n.views[id] = append(n.others, id), &view{}
@@ -179,7 +182,11 @@ func (n *Node) judge(c *Claim) Verdict {
 		return Rejoining
 	case n.stored.Recovering && c.Recovering && pardonable(p, &c.Record):
 		return Accepted
-	case c.Dir != p.Dir, p.Retired, c.Start != p.Start && c.Marks.behind(p.Marks):
+	case c.Dir != p.Dir, p.Retired:
+		return Outdated
+	case c.Start == n.views[c.Node].trusted && c.Marks.forkOf(p.Marks):
+		return Accepted // a witness has spoken too late: this node is on the copy's side of the fork
+	case c.Start != p.Start && c.Marks.behind(p.Marks):
 		return Outdated
 	}
 	return Accepted
@@ -205,11 +212,12 @@ func (n *Node) learn(c *Claim) {
 		return
 	}
 	p := n.memory[c.Node]
+	n.views[c.Node].trusted = c.Start
 	heard := Peer{Dir: c.Dir, Generation: c.Generation, Guest: p.Guest, Start: c.Start, Marks: c.Marks}
 	if p.Dir == c.Dir && p.Start == c.Start {
 		heard.Marks = heard.Marks.merged(p.Marks)
 	}
-	if n.memory = with(n.memory, c.Node, heard); !pardons {
+	if n.memory = with(n.memory, c.Node, heard); !pardons && c.Voting {
 		n.memory = n.informed(n.memory, c)
 	}
 }
@@ -219,9 +227,9 @@ func (n *Node) forked(c *Claim) bool {
 	for id, mine := range n.memory {
 		theirs := c.Peers[id]
 		if id == c.Node {
-			theirs = Peer{Dir: c.Dir, Marks: c.Marks}
+			theirs = Peer{Dir: c.Dir, Start: c.Start, Marks: c.Marks}
 		}
-		if theirs.Dir == mine.Dir && theirs.Marks.forkOf(mine.Marks) {
+		if v := n.views[id]; v != nil && theirs.Start != v.trusted && theirs.Dir == mine.Dir && theirs.Marks.forkOf(mine.Marks) {
 			return true
 		}
 	}

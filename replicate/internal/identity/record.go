@@ -106,7 +106,9 @@ func (m Marks) behind(announced Marks) bool {
 }
 
 // forkOf reports whether m is of a copy that has served after it forgot what was announced.
-func (m Marks) forkOf(announced Marks) bool { return m.Served > announced.Served && m.behind(announced) }
+func (m Marks) forkOf(announced Marks) bool {
+	return m.Served > announced.Served && m.behind(announced)
+}
 
 func (m Marks) merged(o Marks) Marks {
 	if m.behind(o) {

@@ -186,7 +186,7 @@ func (n *Node) Digest() (sum uint64) {
 		return bits
 	}
 	r := &n.stored
-	mix(uint64(r.Phase), r.Dir, r.Cluster, r.Proposal, flags(n.Votes(), n.Facts.Admits, n.Facts.Frozen))
+	mix(uint64(r.Phase), r.Dir, r.Cluster, r.Proposal, flags(n.Votes(), n.Facts.Admits, n.Facts.Frozen, r.Marks.Served > n.served))
 	for _, id := range n.others {
 		v, p := n.views[id], n.memory[id]
 		mix(uint64(v.contact), v.resident, p.Dir, p.Start, p.Guest, flags(v.contested, r.Marks.Told[id] > n.began[id]))
