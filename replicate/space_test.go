@@ -340,7 +340,9 @@ func (sizedProposal) Done(bourse.Answer, error)    {}
 // Between two reports all nodes together must stay within the headroom of a majority.
 func TestEachNodeProposesItsShare(t *testing.T) {
 	const headroom = 3 << 20
-	roomy, limited := spaceReport{Total: 1, Headroom: largeDisk, Room: largeDisk}, spaceReport{Total: 1, Headroom: headroom, Room: largeDisk}
+	roomy := spaceReport{Total: 1, Headroom: largeDisk, Room: largeDisk}
+	limited := spaceReport{Total: 1, Headroom: headroom, Room: largeDisk}
+	refused := peerView{contact: contactUp, hello: &hello{Space: roomy}, refusal: &refusal{}}
 	full, degraded := spaceReport{Total: 1, Full: true}, spaceReport{Total: 1, Headroom: largeDisk, Degraded: true}
 	up := func(r spaceReport) peerView { return peerView{contact: contactUp, hello: &hello{Space: r}} }
 	for name, c := range map[string]struct {
@@ -351,7 +353,7 @@ func TestEachNodeProposesItsShare(t *testing.T) {
 		"all limited":     {[2]peerView{up(limited), up(limited)}, 11, context.Canceled},
 		"one full":        {[2]peerView{up(limited), up(full)}, 11, context.Canceled},
 		"one dead":        {[2]peerView{up(limited), {contact: contactGone, hello: &hello{Space: roomy}}}, 11, context.Canceled},
-		"one refused":     {[2]peerView{up(full), {contact: contactUp, hello: &hello{Space: roomy}, refusal: &refusal{}}}, 0, bourse.ErrDiskFull},
+		"one refused":     {[2]peerView{up(full), refused}, 0, bourse.ErrDiskFull},
 		"full, degraded":  {[2]peerView{up(full), up(degraded)}, 0, bourse.ErrDiskFull},
 		"one has space":   {[2]peerView{up(full), up(roomy)}, 30, nil},
 		"earlier release": {[2]peerView{up(full), {contact: contactUp, earlier: true}}, 30, nil},
