@@ -37,7 +37,7 @@ func resizeBallast(dir string, change func(size int64) int64) bool {
 	}
 	f, err := inDir(name, func(root storage.Root) (storage.File, error) { return root.Open(name) })
 	if errors.Is(err, fs.ErrNotExist) {
-		f, err = createFile(name)
+		f, err = createOwned(name)
 	}
 	if err != nil {
 		return false
@@ -121,4 +121,24 @@ func (f ballastedFile) Write(b []byte) (done int, _ error) {
 		return err
 	})
 	return done, err
+}
+
+// createFile is createOwned for the node's own small files, which must be written on a full disk too.
+func createFile(name string) (storage.File, error) {
+	f := smallFile{name: name}
+	if err := withBallast(name, 0, func() (err error) { f.File, err = createOwned(name); return err }); err != nil {
+		return nil, err
+	}
+	return f, nil
+}
+
+type smallFile struct {
+	storage.File
+	name string
+}
+
+// WriteAt implements storage.File.
+func (f smallFile) WriteAt(b []byte, at int64) (n int, _ error) {
+	err := withBallast(f.name, len(b), func() (err error) { n, err = f.File.WriteAt(b, at); return err })
+	return n, err
 }

@@ -321,3 +321,28 @@ func TestFullVolumes(t *testing.T) {
 		nodes[0].resumes()
 	})
 }
+
+func TestFilesAreWrittenOnAFullVolume(t *testing.T) {
+	n := &volumeNode{volume: t.TempDir()}
+	if err := syscall.Mount("tmpfs", n.volume, "tmpfs", 0, "size=4m"); err != nil {
+		t.Skip("no volume can be mounted:", err)
+	}
+	defer func() { benchMust(syscall.Unmount(n.volume, syscall.MNT_DETACH)) }()
+	if !claimDir(n.volume) {
+		t.Fatal("the directory is in use")
+	}
+	defer unclaimDir(n.volume)
+	benchMust(mkdirAll(filepath.Join(n.volume, logFolder)))
+	resizeBallast(n.volume, func(int64) int64 { return 2 << 20 })
+	n.occupy()
+	if err := markDamaged(n.volume, "a reason"); err != nil {
+		t.Errorf("a file of the node: %v", err)
+	}
+	n.occupy()
+	f, err := libraryFiles.Create(filepath.Join(n.volume, "snapshot"))
+	benchMust(err)
+	defer f.Close()
+	if _, err := f.Write(make([]byte, 1<<20)); err != nil {
+		t.Errorf("a file of the Raft library: %v", err)
+	}
+}

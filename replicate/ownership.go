@@ -22,8 +22,8 @@ func inDir[T any](name string, f func(storage.Root) (T, error)) (result T, _ err
 	return f(root)
 }
 
-// createFile creates an empty file, in place of an existing one.
-func createFile(name string) (storage.File, error) {
+// createOwned creates an empty file, in place of an existing one.
+func createOwned(name string) (storage.File, error) {
 	return inDir(name, func(root storage.Root) (storage.File, error) { return root.Create(name) })
 }
 
