@@ -20,7 +20,6 @@ type faultKind struct {
 	run       func(l *faultLoop, n *faultNode) // returns when the cause is gone and all processes run
 	losesData bool                             // the node may come back as a new replica
 	proves    bool                             // afterwards the cluster must work without one of the other nodes
-	scripted  bool                             // only -faults.script runs it
 }
 
 var faults = map[string]faultKind{
@@ -40,27 +39,25 @@ var faults = map[string]faultKind{
 	"backlog":        {run: (*faultLoop).backlog},
 
 	"replaced":        {run: (*faultLoop).replaced, losesData: true},
-	"wiped":           {run: (*faultLoop).wiped, losesData: true, proves: true, scripted: true},
-	"wiped witness":   {run: (*faultLoop).wipedWitness, losesData: true, scripted: true},
-	"restored":        {run: (*faultLoop).restoredStopped, losesData: true, proves: true, scripted: true},
-	"restored frozen": {run: (*faultLoop).restoredFrozen, losesData: true, proves: true, scripted: true},
-	"corrupt":         {run: (*faultLoop).corrupt, losesData: true, proves: true, scripted: true},
+	"wiped":           {run: (*faultLoop).wiped, losesData: true, proves: true},
+	"wiped witness":   {run: (*faultLoop).wipedWitness, losesData: true},
+	"restored":        {run: (*faultLoop).restoredStopped, losesData: true, proves: true},
+	"restored frozen": {run: (*faultLoop).restoredFrozen, losesData: true, proves: true},
+	"corrupt":         {run: (*faultLoop).corrupt, losesData: true, proves: true},
 
 	"new host name": {run: (*faultLoop).newHostName},
 	"new ip":        {run: (*faultLoop).newIP, proves: true},
-	"new address":   {run: (*faultLoop).newAddress, proves: true, scripted: true},
+	"new address":   {run: (*faultLoop).newAddress, proves: true},
 
 	"wrong cluster":     {run: (*faultLoop).wrongCluster},
 	"wrong members":     {run: (*faultLoop).wrongMembers},
 	"wrong certificate": {run: (*faultLoop).wrongCertificate},
 	"wrong secret":      {run: (*faultLoop).wrongSecret},
-	"duplicate id":      {run: (*faultLoop).duplicateID, scripted: true},
-	"clone":             {run: (*faultLoop).clone, scripted: true},
+	"duplicate id":      {run: (*faultLoop).duplicateID},
+	"clone":             {run: (*faultLoop).clone},
 }
 
-func defaultFaults() []string {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(faults)), func(kind string) bool { return faults[kind].scripted })
-}
+func faultKinds() []string { return slices.Sorted(maps.Keys(faults)) }
 
 func (l *faultLoop) killOne(n *faultNode) {
 	l.kill(n)

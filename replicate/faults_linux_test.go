@@ -57,7 +57,7 @@ func scriptedFaults() []string {
 // choose draws the fault with the number i. The kinds come in shuffled rounds. Each fault has its own random numbers, so that the timing of
 // one cannot change the next.
 func (l *faultLoop) choose(i int) faultStep {
-	kinds := defaultFaults()
+	kinds := faultKinds()
 	rand.New(rand.NewPCG(l.seed, ^uint64(i/len(kinds)))).Shuffle(len(kinds), func(a, b int) { kinds[a], kinds[b] = kinds[b], kinds[a] })
 	l.rnd = rand.New(rand.NewPCG(l.seed, uint64(i+1)))
 	s := faultStep{kind: kinds[i%len(kinds)], node: l.nodes[l.rnd.IntN(3)], kills: faultKills[l.rnd.IntN(len(faultKills))]}
@@ -74,7 +74,7 @@ func (l *faultLoop) choose(i int) faultStep {
 	kills := cmp.Or(fields[3], "none")
 	if faults[fields[0]].run == nil || id < 1 || id > len(l.nodes) || err != nil || !slices.Contains(faultKills, kills) {
 		l.t.Fatalf("-faults.script has %q, want one of %q, a node, a duration or nothing, and one of %q",
-			script[i], slices.Sorted(maps.Keys(faults)), faultKills)
+			script[i], faultKinds(), faultKills)
 	}
 	return faultStep{fields[0], l.nodes[id-1], given, kills}
 }
@@ -82,7 +82,7 @@ func (l *faultLoop) choose(i int) faultStep {
 func TestClusterFaults(t *testing.T) {
 	left := max(*clusterFaults, len(scriptedFaults()))
 	if *clusterFaults < 0 {
-		left = len(defaultFaults())
+		left = len(faultKinds())
 	}
 	if left == 0 {
 		t.Skip("make cluster runs it")
