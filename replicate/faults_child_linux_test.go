@@ -26,13 +26,17 @@ import (
 	"fmt"
 	"hash/fnv"
 	"log/slog"
+	"maps"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/lni/dragonboat/v4"
 
 	"github.com/boursemq/bourse"
 )
@@ -288,13 +292,22 @@ func (a *faultApp) idle(ctx context.Context) {
 
 // describe writes what the logs of a node are doing.
 func (n *Node) describe() {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for shard, l := range n.logs {
+	if !n.running() {
+		return
+	}
+	fmt.Fprintf(os.Stderr, "node %d: %+v\n", n.cfg.NodeID, n.self)
+	if info := n.host.GetNodeHostInfo(dragonboat.NodeHostInfoOption{SkipLogInfo: true}); info != nil {
+		for _, s := range info.ShardInfoList {
+			fmt.Fprintf(os.Stderr, "\tshard %d: replica %d of %v\n", s.ShardID, s.ReplicaID, slices.Sorted(maps.Keys(s.Replicas)))
+		}
+	}
+	for _, l := range n.openLogs() {
+		shard := l.shard
+		before, last := n.storedAt(shard)
 		leader, term, known, err := n.leader(shard)
 		l.mu.Lock()
-		fmt.Fprintf(os.Stderr, "node %d, shard %d: leader %d in term %d (%v, %v), epoch %d\n",
-			n.cfg.NodeID, shard, leader, term, known, err, l.epoch)
+		fmt.Fprintf(os.Stderr, "node %d, shard %d: leader %d in term %d (%v, %v), epoch %d, entries %d to %d\n",
+			n.cfg.NodeID, shard, leader, term, known, err, l.epoch, before+1, last)
 		fmt.Fprintf(os.Stderr, "\tstream %x begun %v, seq %d, %d in flight, %d wait, %d bytes unsent\n",
 			l.stream, l.begun, l.seq, len(l.flight), len(l.waiting), l.unsent)
 		l.mu.Unlock()
