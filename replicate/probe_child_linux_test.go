@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 )
 
 // hashedNode reports the states of its machines, at commands that are the same on all nodes.
@@ -21,14 +22,22 @@ type hashedNode struct {
 	a *faultApp
 }
 
-type hashedMachine struct {
+// wholeMachine has all that a node asks of a broker's machine. A wrapper that hid a part would change how nodes rejoin and upgrade.
+type wholeMachine interface {
+	engine.Catalogue
+	engine.Featured
 	bourse.Machine
+	apart
+}
+
+type hashedMachine struct {
+	wholeMachine
 	a     *faultApp
 	shard uint64
 }
 
 func (n hashedNode) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
-	return n.member.Open(ctx, shard, hashedMachine{m, n.a, shard})
+	return n.member.Open(ctx, shard, hashedMachine{m.(wholeMachine), n.a, shard})
 }
 
 func (m hashedMachine) Apply(bodies bourse.Bodies, entries []bourse.Entry) {
@@ -39,10 +48,10 @@ func (m hashedMachine) Apply(bodies bourse.Bodies, entries []bourse.Entry) {
 	for len(entries) > 0 {
 		i := slices.IndexFunc(entries, func(e bourse.Entry) bool { return e.Index%every == 0 })
 		if i < 0 {
-			m.Machine.Apply(bodies, entries)
+			m.wholeMachine.Apply(bodies, entries)
 			return
 		}
-		m.Machine.Apply(bodies, entries[:i+1])
+		m.wholeMachine.Apply(bodies, entries[:i+1])
 		index := entries[i].Index
 		entries = entries[i+1:]
 		m.a.tell(eventRises, fmt.Sprint("index/", m.a.args.Run, "/", m.shard), int(index))
