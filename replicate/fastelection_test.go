@@ -290,16 +290,18 @@ func TestElectionWithoutTimers(t *testing.T) {
 					benchMust(err)
 				}
 			}
-			until(t, "the nodes have met", func() bool {
+			until(t, "Raft messages flow between all nodes", func() bool { // without timers a lost request for a vote is never repeated
 				return !slices.ContainsFunc(c.nodes, func(n *Node) bool {
-					return slices.ContainsFunc(n.others(), func(id uint64) bool { return accepted(n.transport.peers.view(id)) == nil })
+					return slices.ContainsFunc(n.others(), func(id uint64) bool {
+						return accepted(n.transport.peers.view(id)) == nil || !n.transport.flows(id)
+					})
 				})
 			})
 			// leaders waits until the nodes have the same leader and log in each group, and counts the groups by leader.
 			leaders := func(nodes []*Node, term uint64, nudge func(shard uint64)) map[uint64]int {
 				count := map[uint64]int{}
 				for shard := uint64(1); shard <= shards; shard++ {
-					until(t, "a leader has opened its epoch", func() bool {
+					until(t, fmt.Sprint("a leader has opened its epoch in term ", term), func() bool {
 						nudge(shard)
 						return !slices.ContainsFunc(nodes, func(n *Node) bool {
 							l := n.openLogs()[shard-1]
