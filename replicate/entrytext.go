@@ -11,7 +11,8 @@ import (
 
 // recoverText is the remedy if too many members have lost data for one of them to rejoin.
 const recoverText = "If the data of a majority is gone for good, stop all nodes, create the file " + restoredFile + " in the " +
-	"directory of each, and start them all: the cluster then goes on from the most complete copy of each Raft group"
+	"directory of each, and start them all: the cluster then goes on from the most complete copy of each Raft group. " +
+	"Empty a corrupt directory first"
 
 // announce logs the states that are no problem yet.
 func (w *rosterWatch) announce(r identity.Record, s identity.Status) {
@@ -40,7 +41,7 @@ func (w *rosterWatch) report(r identity.Record, s identity.Status, blocked strin
 	case s.State == identity.Excluded:
 		raise(problemStaleData, self, fmt.Sprintf("node %d does not vote: while it was away, other members went on with a restored "+
 			"copy, as node %d shows. It may have confirmed messages that they lack, and keeps them. Stop it and call replicate.Replace, "+
-			"which moves its data aside", self, s.Witness))
+			"if the cluster can do without them", self, s.Witness))
 	case s.State == identity.Unpardoned:
 		raise(problemStaleData, self, fmt.Sprintf("node %d is a restored copy, and node %d does not accept that. Restart node %[2]d too "+
 			"with the file %s in its directory", self, s.Witness, restoredFile))
@@ -81,7 +82,8 @@ func outsider(node uint64, verdict identity.Verdict) (kind problemKind, text str
 	case identity.Outdated:
 		return problemRejoining, fmt.Sprintf("node %d has an old copy of its data, and does not vote until it has rejoined"+more, node)
 	case identity.Conflicting:
-		return problemStaleData, fmt.Sprintf("the data of node %d conflicts with the majority's. Stop it and call replicate.Replace", node)
+		return problemStaleData, fmt.Sprintf("the data of node %d conflicts with the majority's, and may hold the only copy of "+
+			"confirmed messages. replicate.Replace brings the node back without them", node)
 	default:
 		return "", ""
 	}

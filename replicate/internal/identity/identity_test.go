@@ -130,7 +130,7 @@ func TestWitnessOfForkStaysOut(t *testing.T) {
 		}
 		w.start(1)
 		w.settle(10)
-		if w.expect(1, Excluded); w.carries(3, 1) || !w.confirm(2, 0) {
+		if w.expect(1, Excluded); w.carries(3, 1) || w.running[1].Standing(2) != Accepted || !w.confirm(2, 0) {
 			t.Fatal(w)
 		}
 	}

@@ -161,9 +161,10 @@ func (n *Node) Admitted() Record {
 // Excluded reports whether what was heard ends the membership of this directory, even if that is not stored yet.
 func (n *Node) Excluded() bool { return n.stored.Phase != Member || n.exclusion() != nil }
 
-// Standing returns the verdict on a member that answers now, and Accepted for any other.
+// Standing returns the verdict on a member that answers now, and Accepted for any other. A Diverged node has none: to it the copy
+// that the majority has gone on with looks outdated for ever.
 func (n *Node) Standing(node uint64) Verdict {
-	if c := n.present(node); c != nil {
+	if c := n.present(node); c != nil && n.stored.Phase != Diverged {
 		return n.judge(c)
 	}
 	return Accepted
