@@ -283,13 +283,19 @@ func (n *Node) accuser() (uint64, Cause) {
 		if n.stored.Recovering { // the operator restarts the nodes one after the other
 			c = n.present(id)
 		}
-		if c != nil {
+		if c != nil && !n.outlived(c) {
 			if cause := accuses(c, &n.stored); cause != 0 {
 				return id, cause
 			}
 		}
 	}
 	return 0, 0
+}
+
+// outlived reports whether this node remembers a later state of the sender of a claim. Then it is the sender whose memory is out of date.
+func (n *Node) outlived(c *Claim) bool {
+	p := n.memory[c.Node]
+	return p.Dir != 0 && c.Generation <= p.Generation && (c.Dir != p.Dir || c.Start != p.Start && c.Marks.behind(p.Marks))
 }
 
 // present returns the claim of a member that answers now, or nil.
