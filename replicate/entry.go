@@ -129,6 +129,9 @@ func (n *Node) identify(c *contents, corrupt error) (_ identity.Record, err erro
 		if r.Phase != identity.Diverged {
 			r.Phase, r.Cause, r.Recovering = identity.Lost, identity.Corrupt, false // not stored: KeepDamaged can still use the data
 		}
+		if exists(dir, restoredFile) { // renew removes it
+			r = r.Pardoned()
+		}
 		return r, nil
 	}
 	pardon := exists(dir, restoredFile)

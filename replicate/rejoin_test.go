@@ -229,6 +229,28 @@ func TestGraceAtAnotherAddress(t *testing.T) {
 	})
 }
 
+// Node 1 is a copy, and node 2, which remembers a later state of it, is corrupt.
+func TestRestoredVolumeBesideCorruptOne(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 30*time.Millisecond)
+	l := newBacklog(t, c)
+	l.kill(0, 1, 2)
+	old := l.copyOf(0)
+	l.only(0, 1, 2)
+	l.add(2, 5)
+	l.allWhole()
+	until(t, "node 2 has exchanged messages with node 1", func() bool { return c.nodes[1].transport.carries(1) })
+	l.kill(0, 1, 2)
+	c.cfgs[0].Dir = old
+	l.ok(markDamaged(c.cfgs[1].Dir, "a bad sector"))
+	for _, cfg := range c.cfgs {
+		l.ok(os.WriteFile(filepath.Join(cfg.Dir, restoredFile), nil, 0o600))
+	}
+	l.only(1, 0, 2)
+	l.allWhole()
+	l.equal("false", exists(c.cfgs[1].Dir, restoredFile))
+}
+
 func TestUnanimity(t *testing.T) {
 	l, u := newCallers(t), unanimity{electorate: []uint64{2, 3, 4, 5}, needed: 2, granted: map[uint64]grants{}}
 	l.equal("false false false false", u.counts(1, 7, 2), u.counts(1, 7, 3), u.counts(1, 7, 3), u.counts(2, 7, 4))

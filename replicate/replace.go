@@ -161,7 +161,7 @@ func renew(dir, aside string, self owner, opts raftlog.Options, commit func() er
 			return err
 		}
 	}
-	if err := beginLog(dir, self, opts); err != nil {
+	if err := cmp.Or(beginLog(dir, self, opts), os.RemoveAll(filepath.Join(dir, restoredFile))); err != nil {
 		return err
 	}
 	if err := commit(); err != nil {

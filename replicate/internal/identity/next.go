@@ -14,14 +14,15 @@ func First(node uint64, used, alone bool, random func() uint64) Record {
 	return r
 }
 
-// Pardoned returns the record of a directory whose operator has accepted restored copies.
+// Pardoned returns the record of a directory whose operator has accepted restored copies. One that is Lost for another cause stays so, but
+// no longer accuses them.
 func (r Record) Pardoned() Record {
 	switch {
 	case r.Phase == Lost && r.Cause == Restored:
 		r.Phase, r.Cause, r.Witness = Member, 0, 0
 	case r.Blank():
 		r = Record{Node: r.Node, Dir: r.Dir}
-	case r.Phase != Member:
+	case r.Phase == Diverged:
 		return r
 	}
 	r.Recovering, r.Vouches = true, false

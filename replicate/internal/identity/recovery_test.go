@@ -36,3 +36,14 @@ func TestVolumeFromBeforeRecoveryEvictsNobody(t *testing.T) {
 		}
 	}
 }
+
+func TestCorruptNodeAcceptsPardonedCopy(t *testing.T) {
+	w := running(t, 3)
+	restore := w.backUp(1)
+	w.settle(4)
+	restore()
+	corrupt := *w.disks[2].record
+	corrupt.Phase, corrupt.Cause = Lost, Corrupt
+	w.disks[2].record = &corrupt
+	w.recoverAll()
+}
