@@ -109,6 +109,8 @@ func (n *Node) identify(c *contents, corrupt error) (_ identity.Record, err erro
 		corrupt, found = cmp.Or(corrupt, err), false
 	case err != nil:
 		return r, err
+	case found && r.Node != n.cfg.NodeID && r.Blank() && !c.used:
+		found = false // the NodeID was corrected before the directory got any data
 	case found && r.Node != n.cfg.NodeID:
 		return r, fmt.Errorf("%w: it belongs to node %d", bourse.ErrForeignDir, r.Node)
 	case found && r.Blank() && (exists(dir, libraryFile) || hasLibraryStore(dir)):

@@ -73,6 +73,9 @@ func (f *recordFile) read() (r identity.Record, found bool, _ error) {
 		_ = file.Close()
 		return identity.Record{}, true, err
 	}
+	// A process that was killed may have left the record in the page cache. If that were announced and then lost in a power cut, the
+	// directory would look restored. An error must not keep the node from starting; the next write reports it.
+	_ = file.Sync()
 	f.file = file
 	return r, true, nil
 }

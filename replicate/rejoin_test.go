@@ -64,6 +64,16 @@ func TestLateFounder(t *testing.T) {
 	until(t, "the late founder has caught up", func() bool { return ms[2].Count() > 0 && ms[2].Hash() == ms[0].Hash() })
 }
 
+func TestEmptyDirectoryTakesCorrectedNodeID(t *testing.T) {
+	t.Parallel()
+	c, l := newCluster(t, 20*time.Millisecond), newCallers(t)
+	l.ok(c.startNode(0))
+	l.ok(c.nodes[0].Close())
+	c.cfgs[1].Dir = c.cfgs[0].Dir
+	l.ok(c.startNode(1))
+	l.equal("2", recordOf(c.nodes[1]).Node)
+}
+
 func TestEmptyMajorityAndSurvivor(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 30*time.Millisecond)
