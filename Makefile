@@ -109,7 +109,7 @@ cluster-short:    ## the same with each kind of fault once and partitions of 20 
 	cd replicate && ../.ci/suite . '^TestCluster(Faults|Poison)$$' -faults -1 -confirmed $(CONFIRMED) -v
 
 upgrade:          ## three processes of the release RELEASED are upgraded one by one under load; fails if the clone lacks that commit
-	cd replicate && ../.ci/suite . '^TestClusterUpgrade$$' -upgrade $(RELEASED) -v | \
+	cd replicate && ../.ci/suite . '^TestClusterUpgrade' -upgrade $(RELEASED) -v | \
 		awk '{ print } /^--- PASS: TestClusterUpgrade/ { ran = 1 } /^FAIL/ { ran = 0 } END { exit !ran }'
 
 leaders:          ## the leader is killed and shut down ROUNDS times: judges losses, duplicates, pauses and needless elections
