@@ -22,7 +22,7 @@ var (
 	clusterFaults    = flag.Int("faults", 0, "faults of TestClusterFaults; -1: each kind once; 0: skip it")
 	clusterConfirmed = flag.Int("confirmed", 0, "confirmed messages that TestClusterFaults goes on for")
 	clusterSeed      = flag.Uint64("faults.seed", 0, "seed of the faults; 0: from the clock")
-	clusterScript    = flag.String("faults.script", "", `the first faults as kind:node:duration:kills, such as "cut:1:12s,wiped:2::all"`)
+	clusterScript    = flag.String("faults.script", "", `first faults as kind:node:duration:kills:file, like "cut:1:12s,wiped:2::all"`)
 	clusterCut       = flag.Duration("faults.cut", 20*time.Second, "duration of a long cut")
 	clusterBack      = flag.Duration("faults.back", 0, "limit for a node to be back after a cut or at a new address; 0: only report it")
 	clusterPatience  = flag.Duration("faults.patience", patience, "timeout of each wait")
@@ -40,6 +40,7 @@ type faultStep struct {
 	node  *faultNode
 	given time.Duration // how long it lasts; 0: that is drawn
 	kills string        // one of faultKills, until they have happened
+	file  string        // for "corrupt", how the path of the file ends; empty: it is drawn
 }
 
 // faultKills says who is killed in addition to a fault: nobody, its node, another node, or all three.
@@ -68,7 +69,7 @@ func (l *faultLoop) choose(i int) faultStep {
 	if i >= len(script) {
 		return s
 	}
-	fields := append(strings.Split(script[i], ":"), "", "", "")
+	fields := append(strings.Split(script[i], ":"), "", "", "", "")
 	id, _ := strconv.Atoi(fields[1])
 	given, err := time.ParseDuration(cmp.Or(fields[2], "0s"))
 	kills := cmp.Or(fields[3], "none")
@@ -76,7 +77,7 @@ func (l *faultLoop) choose(i int) faultStep {
 		l.t.Fatalf("-faults.script has %q, want one of %q, a node, a duration or nothing, and one of %q",
 			script[i], faultKinds(), faultKills)
 	}
-	return faultStep{fields[0], l.nodes[id-1], given, kills}
+	return faultStep{fields[0], l.nodes[id-1], given, kills, fields[4]}
 }
 
 func TestClusterFaults(t *testing.T) {

@@ -104,12 +104,15 @@ func (l *faultLoop) corrupt(n *faultNode) {
 			return err
 		}
 		data, err := os.ReadFile(path)
-		if size := len(bytes.TrimRight(data, "\x00")); size > 0 {
+		if size := len(bytes.TrimRight(data, "\x00")); size > 0 && strings.HasSuffix(path, l.step.file) {
 			written[path] = size
 		}
 		return err
 	}))
 	files := slices.Sorted(maps.Keys(written))
+	if len(files) == 0 {
+		l.fail("the node has no file %q", l.step.file)
+	}
 	file := files[int(l.rnd.Float64()*float64(len(files)))]
 	if l.rnd.IntN(2) == 0 {
 		file = slices.MaxFunc(files, func(a, b string) int { return written[a] - written[b] })
