@@ -3,6 +3,8 @@ package bourse
 import (
 	"context"
 	"errors"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -71,15 +73,17 @@ func (w *work) unsubscribe() error {
 	w.turns.close()
 	w.pool.close()
 	w.beside.Wait()
-	var errs []error
-	for _, l := range w.lanes {
-		<-l.sub.stop()
-		if err := l.sub.Close(); err != nil {
-			errs = append(errs, err)
-		}
-		l.extender.close()
+	errs := make([]error, len(w.lanes))
+	var closing sync.WaitGroup
+	for i, l := range w.lanes { // together, since each waits for a commit
+		closing.Go(func() {
+			<-l.sub.stop()
+			errs[i] = l.sub.Close()
+			l.extender.close()
+		})
 	}
-	if len(errs) == 1 {
+	closing.Wait()
+	if errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil }); len(errs) == 1 {
 		return errs[0]
 	}
 	return errors.Join(errs...)

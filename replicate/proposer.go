@@ -669,7 +669,7 @@ func (l *shardLog) giveUp() {
 // leadership. It returns true when all is done.
 func (l *shardLog) shut(term uint64, now time.Time) bool {
 	l.mu.Lock()
-	closing, pending := l.closing, len(l.waiting)+len(l.flight)
+	closing, pending, cutOff := l.closing, len(l.waiting)+len(l.flight), l.cutOff
 	l.mu.Unlock()
 	if !closing {
 		return false
@@ -678,7 +678,8 @@ func (l *shardLog) shut(term uint64, now time.Time) bool {
 		l.closeBy = now.Add(l.node.patience())
 	}
 	if pending > 0 {
-		if now.Before(l.closeBy) {
+		// The time without a leader counts as waited. A broker closes its first shard after the others, and would wait twice.
+		if now.Before(l.closeBy) && !cutOff {
 			return false
 		}
 		l.giveUp()

@@ -375,3 +375,25 @@ func TestClosing(t *testing.T) {
 		t.Fatalf("%d commands applied after Close", n)
 	}
 }
+
+// A log that has had no leader for long does not wait again when it is closed.
+func TestClosingWithoutMajority(t *testing.T) {
+	p := newPuppet(t)
+	p.node.shared.Store(true)
+	p.look()
+	a := &try{of: newStream(t)}
+	a.of.open++
+	if err := p.Propose(a); err != nil {
+		t.Fatal(err)
+	}
+	p.now = p.now.Add(p.node.patience() / 2)
+	p.mu.Lock()
+	p.closing = true
+	p.mu.Unlock()
+	p.look()
+	p.now = p.now.Add(p.node.patience() / 2)
+	if _, more := p.step(p.now); more {
+		t.Fatal("the log goes on")
+	}
+	a.ended(t, bourse.ErrClosed)
+}
