@@ -63,12 +63,12 @@ var errCutOff = errorf("%w: this node was out of touch with the others for too l
 
 // open prepares m if the engine is a member of a cluster.
 func (m *membership) open(b *Broker, e Engine) {
+	m.over, m.quit = context.WithCancel(context.Background()) // for any engine: its data may have groups from a member
 	if m.node, _ = e.(engine.Member); m.node == nil {
 		return
 	}
 	m.upgrader, _ = e.(engine.Upgrader)
 	m.b, m.told, m.turned, m.live = b, make(chan struct{}, 1), make(chan struct{}), make(chan struct{})
-	m.over, m.quit = context.WithCancel(context.Background())
 }
 
 // start starts run, which ends by stop.
@@ -79,9 +79,6 @@ func (m *membership) start() {
 
 // stop ends run and waits for it. The session stays until the consumers have left the queues.
 func (m *membership) stop() {
-	if m.node == nil {
-		return
-	}
 	m.quit()
 	if m.done != nil {
 		<-m.done
