@@ -41,8 +41,8 @@ type Options struct {
 
 	// MinFreeDisk is how many bytes of the disk stay free, in addition to the space for a checkpoint as large as the
 	// last one. While less is free, whatever uses the space, publishes and declarations get ErrDiskFull, as a
-	// *storage.LowDiskError with the figures. Deliveries, acks and deletions go on. So a broker can always be drained,
-	// and other programs are not starved. NewBroker returns the same error if Dir has no data yet.
+	// *storage.LowDiskError with the figures. Deliveries, acks, deletions and declarations that change nothing go on. So a
+	// broker can always be drained, and other programs are not starved. NewBroker returns the same error if Dir has no data yet.
 	//
 	// Free space is checked once for each file of the log, of 16 MiB, and at each refusal, so publishes work again as
 	// soon as there is space. Default 64 MiB, which is the most that acks alone write between two checkpoints of a
@@ -195,6 +195,7 @@ type Broker struct {
 	drafting  chan struct{} // capacity 1: full during a long Declare or Delete
 
 	topology   atomic.Pointer[machine.Topology] // stored by placement, loaded by all
+	redeclared atomic.Int64                     // bytes that redeclare has spent since the log last accepted a declaration
 	routeCache routeCache
 	deadEnds   atomic.Pointer[deadEnds]
 	waitings   sync.Pool // of *waiting. Each broker has its own: a channel made in a synctest bubble must stay in it

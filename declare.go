@@ -25,6 +25,8 @@ func (Schedule) declaration() {}
 // Declare, Reconcile and Delete wait for it, in a cluster at all nodes. If ctx ends during that wait nothing has changed,
 // and in a cluster the error matches ErrNoQuorum.
 //
+// On a full disk the call succeeds if it has nothing to create but Transient queues and their bindings. Otherwise the error is ErrDiskFull.
+//
 // Errors: an *InvalidError names the field that breaks a rule. A *PreconditionError names the fields in which an
 // existing declaration differs, or in which two of the same name in this call differ. ErrNotFound and ErrNoExchange say
 // that an end of a binding does not exist, and ErrTooMany that a limit is reached, such as MaxBindings, MaxBindingBytes
@@ -67,8 +69,14 @@ func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error
 	if before.Passing(ds) {
 		how = lazily
 	}
-	encode := func(dst []byte, at instant) []byte { return machine.AppendDeclare(dst, at, b.session(), limits, ds) }
-	if err := b.declareWith(ctx, how, before.IsLong(ds, false), ds, encode, func(Answer) {}); err != nil {
+	send := func(how durability, ds []machine.Declaration) error {
+		encode := func(dst []byte, at instant) []byte { return machine.AppendDeclare(dst, at, b.session(), limits, ds) }
+		return b.declareWith(ctx, how, before.IsLong(ds, false), ds, encode, func(Answer) {})
+	}
+	if err = send(how, ds); refusedForSpace(err) {
+		_, err = b.redeclare(ctx, err, machine.Reconcile{}, ds, func(rest []machine.Declaration) error { return send(freeing, rest) })
+	}
+	if err != nil {
 		return errorf("declare: %w", err)
 	}
 	b.scheduler.wait.declared(ds)
@@ -231,6 +239,9 @@ func (b *Broker) change(ctx context.Context, how durability, encode func([]byte,
 		return Answer{}, err
 	}
 	a, err := b.placement.first.call(ctx, how, encode)
+	if err == nil && how == durably {
+		b.redeclared.Store(0)
+	}
 	if err == nil && a.Code == machine.AnswerError {
 		err = machine.DecodeError(a.Data)
 	}

@@ -43,7 +43,8 @@ func (b *Broker) changeReplicas(ctx context.Context, how durability, long bool, 
 		return Answer{}, err
 	}
 	late := func() (Answer, error) { return Answer{}, errorf("%w: %w", ErrNoQuorum, ctx.Err()) } // as enter says it
-	if !long || !b.members.shared.Load() {
+	// A full disk would take the notices, and then refuse the command.
+	if !long || !b.members.shared.Load() || how == durably && s.scarce() {
 		if !s.awaitNoDraft(ctx) {
 			return late()
 		}

@@ -308,10 +308,17 @@ func (b *Broker) update(ctx context.Context, d Declaration) error {
 	}
 	end, inSteps, err := b.placement.prepareUpdates(ctx, updated)
 	defer end()
-	if err == nil {
-		_, err = b.change(ctx, durably, func(dst []byte, at instant) []byte {
+	send := func(how durability) error {
+		_, err := b.change(ctx, how, func(dst []byte, at instant) []byte {
 			return machine.AppendEvictInSteps(machine.AppendUpdate(dst, at, b.session(), ds[0]), inSteps)
 		})
+		return err
+	}
+	if err == nil {
+		err = send(durably)
+	}
+	if refusedForSpace(err) {
+		_, err = b.redeclare(ctx, err, machine.Reconcile{}, ds, func([]machine.Declaration) error { return send(freeing) })
 	}
 	if err == nil {
 		b.scheduler.wait.declared(ds)
@@ -397,7 +404,14 @@ func (p *placement) tell(ctx context.Context, name string) (code uint64, err err
 		return machine.AnswerGone, nil // deleted meanwhile
 	}
 	u := queueUpdate{p: p, def: def, revision: t.Revision(def.ID), inSteps: s.evictsMany(def)}
-	a, err := s.call(ctx, durably, func(dst []byte, _ instant) []byte { return u.AppendTo(dst) })
+	how := durably
+	if s.lacks(def.ID, u.revision) {
+		how = freeing // see queueUpdate.Frees
+	}
+	a, err := s.call(ctx, how, func(dst []byte, _ instant) []byte { return u.AppendTo(dst) })
+	if how == durably && refusedForSpace(err) {
+		return machine.AnswerOK, nil // the queue has the definition already
+	}
 	if errors.Is(err, ErrNotLeader) {
 		return machine.AnswerOK, nil // its leader follows
 	}
@@ -426,6 +440,14 @@ func (s *shard) behind(id queueID, revision uint64) bool {
 	return s.leading && s.log != nil && q != nil && q.Revision < revision
 }
 
+// lacks reports whether a queue in this replica has an older definition than revision.
+func (s *shard) lacks(id queueID, revision uint64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	q := s.m.Queues[id]
+	return q != nil && q.Revision < revision
+}
+
 // queueUpdate is the proposal of an update whose answer no caller waits for.
 type queueUpdate struct {
 	p        *placement
@@ -441,6 +463,9 @@ func (a *queueUpdate) AppendTo(dst []byte) []byte {
 
 // Durable implements Proposal.
 func (a *queueUpdate) Durable() bool { return true }
+
+// Frees implements storage.Freer. The metadata group has stored the change, so the queue follows on a full disk too.
+func (a *queueUpdate) Frees() bool { return true }
 
 // Done implements Proposal. Nothing is retried if the shard is closed or led elsewhere: tellAll runs again when it is
 // led here.
@@ -511,8 +536,8 @@ func (b *Broker) Pause(ctx context.Context, queue string) error {
 	return nil
 }
 
-// Resume makes a paused queue deliver again, at once. If the queue is not paused it changes nothing. Errors are those
-// of Pause.
+// Resume makes a paused queue deliver again, at once. If the queue is not paused it changes nothing. It works on a
+// full disk too. Errors are those of Pause.
 func (b *Broker) Resume(ctx context.Context, queue string) error {
 	if err := b.pause(ctx, queue, false); err != nil {
 		return errorf("resume %.255q: %w", queue, err)
@@ -525,9 +550,13 @@ func (b *Broker) pause(ctx context.Context, queue string, paused bool) error {
 	if err != nil {
 		return err
 	}
+	how := freeing // a paused queue could not be drained
+	if paused {
+		how = durably
+	}
 	return outcomeOfAll(b.inParallel(ctx, len(all), func(ctx context.Context, i int) error {
 		id, shard := all[i].def.ID, all[i].shard
-		a, err := shard.call(ctx, durably, func(dst []byte, at instant) []byte { return machine.AppendPause(dst, at, id, paused) })
+		a, err := shard.call(ctx, how, func(dst []byte, at instant) []byte { return machine.AppendPause(dst, at, id, paused) })
 		if err == nil && a.Code == machine.AnswerGone {
 			err = ErrNotFound
 		}

@@ -111,6 +111,9 @@ func (c Change) String() string {
 // equal declarations at the same time all succeed, one returns the changes, and the others return none. Of calls that
 // differ the last one wins, unless opts.Version says that it is from an older release.
 //
+// On a full disk the call succeeds if it changes nothing, raises opts.Version, or creates only Transient queues and their bindings. So a
+// program can start and drain the backlog. Any other change gets ErrDiskFull.
+//
 // An error that matches ErrUnknownOutcome means that all changes were made or none; call Reconcile again. After any
 // other error nothing has changed. Those are the errors of Declare, but a *PreconditionError names only fields that
 // cannot be changed: those that Update lists, and Exchange.Kind. In a cluster a dry run needs a majority too, and
@@ -153,11 +156,20 @@ func (b *Broker) reconcile(ctx context.Context, opts ReconcileOptions, declarati
 	cmd.InSteps = inSteps
 	before := b.topology.Load()
 	long := before.IsLong(ds, false) || opts.Prune && before.PruningIsLong()
-	err = b.declareWith(ctx, durably, long, ds, encode, func(a Answer) {
+	answered := func(a Answer) {
 		result, err := machine.DecodeReconciled(a.Data)
 		invariant.Check(err == nil, "decode the changes of a reconcile: %v", err)
 		done.Differences, done.Newer = append(done.Differences, result.Differences...), result.Newer
-	})
+	}
+	if err = b.declareWith(ctx, durably, long, ds, encode, answered); refusedForSpace(err) {
+		var newer uint64
+		newer, err = b.redeclare(ctx, err, cmd, ds, func(rest []machine.Declaration) error {
+			return b.declareWith(ctx, freeing, false, rest, func(dst []byte, at instant) []byte {
+				return machine.Reconcile{Version: cmd.Version}.AppendTo(dst, at, b.session(), b.topologyLimits(), rest)
+			}, answered)
+		})
+		done.Newer = max(done.Newer, newer)
+	}
 	if err != nil || done.Newer != 0 {
 		return done, err
 	}

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/storage"
 )
@@ -213,6 +214,15 @@ func TestFullDisksAreDrained(t *testing.T) {
 		until(t, "the problems are over", func() bool { return !s.reported(i, 0) && !s.reported(i, 1) && !s.reported(i, 2) })
 	}
 	s.settle(0, "runs", 1, (*bourse.Delivery).Ack)
+}
+
+func TestProgramStartsOnFullDisks(t *testing.T) {
+	t.Parallel()
+	s := startOnDisks(t, smallDisk, smallDisk, smallDisk)
+	brokertest.Install(s.ctx, t, s.at(0))
+	s.ok(s.publish(0, "q"))
+	s.shrink(smallMinFree / 2)
+	brokertest.StartOnFullDisk(s.ctx, t, s.at(1))
 }
 
 // Each group would keep 64 MiB of log, which is many times the disk.

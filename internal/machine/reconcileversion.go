@@ -42,6 +42,12 @@ func (t *Topology) newerThan(v Version) uint64 {
 	return 0
 }
 
+// Remembers reports whether t needs no command to know of v: v is no version, or t has the same or a higher one.
+func (t *Topology) Remembers(v Version) bool {
+	i, known := t.findVersion(v.Key)
+	return v.Number == 0 || known && t.versions[i].Number >= v.Number
+}
+
 // withVersion returns a topology that remembers v, which is t itself if that changes nothing.
 func (t *Topology) withVersion(v Version) (*Topology, error) {
 	i, known := t.findVersion(v.Key)
