@@ -83,6 +83,7 @@ func unlessNegative(n int64) *int64 {
 var clusterWarnings = []string{"unreachable", "rejoining", "old_release"}
 
 // clusterProblems returns the problems worst first. A kind of a later release becomes "other", since the API lists its kinds.
+// A problem between two nodes is reported for each of them with the same text, and is listed once.
 func clusterProblems(all []engine.Problem) []problemJSON {
 	list, kinds := []problemJSON{}, append(engine.ProblemKinds(), "other")
 	for _, p := range all {
@@ -93,7 +94,9 @@ func clusterProblems(all []engine.Problem) []problemJSON {
 		if slices.Contains(clusterWarnings, j.Kind) {
 			j.Severity = "warning"
 		}
-		list = append(list, j)
+		if !slices.ContainsFunc(list, func(o problemJSON) bool { return o.Kind == j.Kind && o.Text == j.Text }) {
+			list = append(list, j)
+		}
 	}
 	slices.SortStableFunc(list, func(a, b problemJSON) int {
 		return cmp.Or(bySeverity(a, b), slices.Index(kinds, a.Kind)-slices.Index(kinds, b.Kind))

@@ -32,6 +32,7 @@ func troubledCluster() bourse.ClusterStats {
 	for _, kind := range engine.ProblemKinds() {
 		c.Problems = append(c.Problems, engine.Problem{Kind: kind, Node: 3, Reporter: 1, Text: "why"})
 	}
+	c.Problems = append(c.Problems, engine.Problem{Kind: "other_cluster", Node: 1, Reporter: 3, Text: "why"}) // the other side's report
 	return c
 }
 
