@@ -152,13 +152,23 @@ func (w *healthWatch) judge(c census, views []peerView, now time.Time) {
 	}
 	key, lacks := problemKey{problemNoMajority, c.self}, c.voters() < c.majority()
 	stops := w.lasts(key, lacks, now)
-	w.set(key, stops, func() string {
-		return c.noMajority() + ". Publishes and acks at this node wait. Start the missing members, or repair the network"
-	})
+	w.set(key, stops, func() string { return c.noMajority() + ". Publishes and acks at this node wait. " + c.majorityRemedy() })
 	key = problemKey{problemAtRisk, 0}
 	// A cluster of one promises no more than a single process does. One of two looks redundant and is not, so it is always at risk.
 	risks := w.lasts(key, len(c.members) > 1 && c.up() <= c.majority() && !stops, now)
 	w.set(key, risks && (!lacks || slices.ContainsFunc(found, isAtRisk)), c.atRisk)
+}
+
+// majorityRemedy says how to get a majority back. Members that answer need neither a start nor a network.
+func (c census) majorityRemedy() string {
+	down := c.count(func(m standing) bool { return m.State == engine.MemberDown })
+	switch {
+	case down == 0:
+		return "All members answer; the other problems say why too few of them vote"
+	case c.voters()+down < len(c.members):
+		return "Start the missing members, or repair the network; the other problems say why some that answer do not vote"
+	}
+	return "Start the missing members, or repair the network"
 }
 
 func isAtRisk(p problem) bool { return p.kind == problemAtRisk }

@@ -118,6 +118,27 @@ func TestHealthRules(t *testing.T) {
 	}
 }
 
+func TestRemedyWithoutMajority(t *testing.T) {
+	for states, want := range map[string]string{
+		"ugg": "node 3 is down. Publishes and acks at this node wait. Start",
+		"uhh": "wait. All members answer",
+		"jug": "node 1, which does not vote itself, reaches 1 of 3",
+		"ujg": "network; the other problems say why",
+		"juu": "",
+	} {
+		w, got := newTestWatch(), ""
+		w.holds(states, startGrace)
+		for _, p := range w.problems.all() {
+			if p.kind == problemNoMajority {
+				got = p.text
+			}
+		}
+		if (got == "") != (want == "") || !strings.Contains(got, want) {
+			t.Errorf("%s: the text is %q, want %q", states, got, want)
+		}
+	}
+}
+
 func TestHealthWithoutNoise(t *testing.T) {
 	w := newTestWatch()
 	for i, step := range []struct {

@@ -144,8 +144,12 @@ func (c census) notUp(except uint64) string {
 }
 
 func (c census) noMajority() string {
-	return fmt.Sprintf("node %d reaches %d of %d voting members and needs %d%s",
-		c.self, c.voters(), len(c.members), c.majority(), c.notUp(c.self))
+	who := fmt.Sprintf("node %d", c.self)
+	if c.count(func(m standing) bool { return m.Node == c.self && !m.votes }) > 0 {
+		who += ", which does not vote itself,"
+	}
+	return fmt.Sprintf("%s reaches %d of %d voting members and needs %d%s",
+		who, c.voters(), len(c.members), c.majority(), c.notUp(c.self))
 }
 
 func (c census) whyNotReady() string {

@@ -235,8 +235,9 @@ func (c *inbound) deliverChunk(chunk pb.Chunk) error {
 	if n := c.t.node; !c.flows() || n != nil && !n.roomForChunk(&chunk) {
 		return errTurnedAway
 	}
-	if !c.t.chunks(chunk) {
-		return errBadFrame
+	if !c.t.chunks(chunk) { // the frame is intact: the transfer was given up, or the replica is not ready for it
+		c.t.warn("a part of a snapshot was declined; the leader sends the snapshot again", "node", c.from.node, "shard", chunk.ShardID)
+		return errTurnedAway
 	}
 	return nil
 }
