@@ -40,7 +40,18 @@ type movedMember struct{ Configured, Address string }
 
 func (s savedAddresses) encode() []byte {
 	body, _ := json.Marshal(s) // it has only strings and numbers
+	return withChecksum(body)
+}
+
+// withChecksum puts a line with the CRC-32 of body before it.
+func withChecksum(body []byte) []byte {
 	return fmt.Appendf(nil, "%08x\n%s", crc32.ChecksumIEEE(body), body)
+}
+
+// checked undoes withChecksum.
+func checked(file []byte) (body []byte, ok bool) {
+	_, body, _ = bytes.Cut(file, []byte("\n"))
+	return body, bytes.Equal(file, withChecksum(body))
 }
 
 func readAddresses(dir string) (s savedAddresses, _ error) {
@@ -51,8 +62,7 @@ func readAddresses(dir string) (s savedAddresses, _ error) {
 	if err != nil {
 		return s, err
 	}
-	sum, body, _ := bytes.Cut(b, []byte("\n"))
-	if string(sum) != fmt.Sprintf("%08x", crc32.ChecksumIEEE(body)) || json.Unmarshal(body, &s) != nil {
+	if body, ok := checked(b); !ok || json.Unmarshal(body, &s) != nil {
 		return savedAddresses{}, fmt.Errorf("%s is corrupt", addressFile)
 	}
 	return s, nil

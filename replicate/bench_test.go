@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	mathrand "math/rand/v2"
+	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -134,9 +135,10 @@ func (s side) alone(n int) (took []float64) {
 }
 
 func startOnDisk(b *testing.B) *cluster {
+	dir := b.TempDir() // first, so that it is removed after the nodes are closed
 	c := newCluster(b, 50*time.Millisecond)
 	for i := range c.cfgs {
-		c.cfgs[i].Dir = b.TempDir()
+		c.cfgs[i].Dir = filepath.Join(dir, fmt.Sprint(i))
 	}
 	c.log = func(_ int, o *raftlog.Options) { *o = raftlog.Options{} }
 	benchMust(c.start())

@@ -146,8 +146,9 @@ func (n *Node) openContents() (c contents, _ error) {
 	opts.Root, opts.Storage.Logger, opts.Damaged = filepath.Join(dir, host), n.cfg.Logger, n.damaged
 	opts.Acked, opts.Storage.CacheBytes = n.transport.catchUps.acked, n.cfg.CacheBytes
 	opts.Storage.Soon = func(again func()) { time.AfterFunc(time.Second, again) }
+	dropLoneBallast(dir)
 	if c.store, err = openLog(dir, opts); err != nil {
-		return c, storeError(err)
+		return c, storeError(explainRemains(dir, err))
 	}
 	r := wire.NewReader(c.store.Node())
 	switch {

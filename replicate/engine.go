@@ -125,12 +125,14 @@ func unclaimDir(dir string) {
 }
 
 // Start starts this node for the first time or again. It waits up to a second for members that do not answer, and not for a majority.
+// If the host name in RaftAddress does not lead to this machine yet, Start succeeds, and the node waits for the name in the background.
 //
 // A node whose directory is empty, corrupt or an old copy starts too, but does not vote. It forms a new cluster with other empty nodes, or
 // rejoins the existing one by itself. Calls at its broker wait until then, and its log and the list of problems say what for.
 //
 // The error is a *bourse.InvalidError for a bad Config, and a *net.OpError if the node cannot listen. All other errors match ErrDirInUse,
-// ErrForeignDir or ErrStorage. ErrDamaged is such an error, and names the file and the offset.
+// ErrForeignDir or ErrStorage. ErrDamaged is such an error, and names the file and the offset. Start returns it only for a corrupt
+// node that may not rejoin: with Config.NoRejoin or Config.KeepDamaged, or with fewer than three members.
 func Start(cfg Config) (*Node, error) { return startWith(cfg, Config.nodeHost, raftlog.Options{}) }
 
 // startWith is Start with the settings of the Raft host that host returns, and with those of the log. Tests change the node in prepare.
@@ -344,7 +346,8 @@ func (n *Node) attach(ctx context.Context, l *shardLog) error {
 	return nil
 }
 
-// wakeUp starts the replica of a log that was opened before the Raft host ran. The directory is new, so there is nothing to restore.
+// wakeUp starts the replica of a log that was opened before the Raft host ran. Its machine gets the directory's data, if any, as a
+// follower gets a leader's.
 func (l *shardLog) wakeUp() {
 	n := l.node
 	l.keepBodiesInLog()
@@ -381,7 +384,7 @@ func (n *Node) startReplica(ctx context.Context, l *shardLog) error {
 			return nil
 		}
 		if !errors.Is(err, dragonboat.ErrShardAlreadyExist) {
-			return opened(err)
+			return n.opened(err)
 		}
 		// The library has not finished closing the previous replica.
 		select {

@@ -117,6 +117,8 @@ func (n *Node) identify(c *contents, corrupt error) (_ identity.Record, err erro
 		found = false // an earlier release has run here since
 	case found && r.Phase == identity.Member && !c.used:
 		corrupt = cmp.Or(corrupt, missingLog(dir))
+	case !found && c.used:
+		corrupt = cmp.Or(corrupt, n.lostIdentity())
 	}
 	if !found {
 		r = identity.First(n.cfg.NodeID, c.used, len(n.cfg.Members) == 1, newStreamID)
@@ -184,6 +186,7 @@ type rosterWatch struct {
 	since       time.Time // when state or phase last changed
 	failed      error     // why the record cannot be stored, or the node cannot rejoin; nil: no such thing has happened since
 	raised      map[problemKey]bool
+	files       dirWatch
 }
 
 // watchRoster stores what the rules decide, forms or rejoins the cluster, and reports what is in the way, until Close.
@@ -216,6 +219,10 @@ func (n *Node) watchRoster() {
 
 func (w *rosterWatch) step(ctx context.Context, tick bool) {
 	n, t := w.n, w.n.transport
+	if err := w.files.check(n); err != nil {
+		w.leave(err)
+		return
+	}
 	if tick || w.failed == nil {
 		w.store(tick)
 	}
@@ -263,6 +270,10 @@ func (w *rosterWatch) store(tick bool) {
 			if blank = r.Blank(); recovered {
 				rules.Recovered()
 			}
+			if r.Phase == identity.Diverged && n.entry.corrupt == nil && n.transport.othersGaveWay() {
+				r.Phase, r.Witness = identity.Member, 0
+				return r.Pardoned(), true
+			}
 			return rules.Next(tick, uint64(now.UnixMilli()))
 		}, func(next identity.Record) error {
 			if blank && next.Phase == identity.Member { // the log comes first, since a member without one counts as corrupt
@@ -279,7 +290,7 @@ func (w *rosterWatch) store(tick bool) {
 	}
 }
 
-// host starts the Raft library in a directory that has just become that of a member.
+// host starts the Raft library in a directory that has just become that of a member, or has become it again.
 func (w *rosterWatch) host() {
 	n := w.n
 	var err error

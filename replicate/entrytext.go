@@ -12,7 +12,12 @@ import (
 // recoverText is the remedy if too many members have lost data for one of them to rejoin.
 const recoverText = "If the data of a majority is gone for good, stop all nodes, create the file " + restoredFile + " in the " +
 	"directory of each, and start them all: the cluster then goes on from the most complete copy of each Raft group. " +
-	"Empty a corrupt directory first"
+	"If two nodes are corrupt, empty a corrupt directory first"
+
+// choiceText has both remedies for a node whose data cannot be merged with that of the others.
+const choiceText = "To give up that node's messages, stop it and call replicate.Replace. To keep them and give up the other members' " +
+	"instead, stop all nodes, move the others' data out of their directories, create the file " + restoredFile + " in the directory of " +
+	"each node, and start them all; that works only if the others have never rejoined or been replaced"
 
 // announce logs the states that are no problem yet.
 func (w *rosterWatch) announce(r identity.Record, s identity.Status) {
@@ -40,8 +45,7 @@ func (w *rosterWatch) report(r identity.Record, s identity.Status, blocked strin
 		raise(problemRejoining, self, fmt.Sprintf("node %d has no data and does not vote: %s", self, obstacle))
 	case s.State == identity.Excluded:
 		raise(problemStaleData, self, fmt.Sprintf("node %d does not vote: while it was away, other members went on with a restored "+
-			"copy, as node %d shows. It may have confirmed messages that they lack, and keeps them. Stop it and call replicate.Replace, "+
-			"if the cluster can do without them", self, s.Witness))
+			"copy, as node %d shows. It may hold the only copy of confirmed messages, and keeps them. %s", self, s.Witness, choiceText))
 	case s.State == identity.Unpardoned:
 		raise(problemStaleData, self, fmt.Sprintf("node %d is a restored copy, and node %d does not accept that. Restart node %[2]d too "+
 			"with the file %s in its directory", self, s.Witness, restoredFile))
@@ -83,7 +87,7 @@ func outsider(node uint64, verdict identity.Verdict) (kind problemKind, text str
 		return problemRejoining, fmt.Sprintf("node %d has an old copy of its data, and does not vote until it has rejoined"+more, node)
 	case identity.Conflicting:
 		return problemStaleData, fmt.Sprintf("the data of node %d conflicts with the majority's, and may hold the only copy of "+
-			"confirmed messages. replicate.Replace brings the node back without them", node)
+			"confirmed messages. %s", node, choiceText)
 	default:
 		return "", ""
 	}
@@ -128,8 +132,8 @@ func (a *application) obstacle(r identity.Record, s identity.Status) string {
 		return fmt.Sprintf("it takes %d other members with good data to admit it, and it reaches %d%s. Start the missing members, or put "+
 			"their original volumes back. %s", majority, len(s.Voters), refused, recoverText)
 	case s.State == identity.Stranded:
-		return "no member can admit it: their brokers are not open, the cluster still needs Config.Upgraded, or they run an earlier " +
-			"release and know another address for it"
+		return "no member can admit it: their brokers are not open, the cluster has not started the feature any_node yet, or they " +
+			"run an earlier release and know another address for it"
 	case len(a.failed) > 0:
 		return fmt.Sprintf("last answers by node: %v", a.failed)
 	case s.State == identity.Rejoinable && !s.Reached:

@@ -30,7 +30,7 @@ import (
 // a restart. A member that was down learns of the requirement from its first hello, before any Raft message.
 
 const (
-	featuresFile = "FEATURES" // the required features, one a line
+	featuresFile = "FEATURES" // the required features, one a line; see withChecksum
 	requiredMark = "!"        // in a hello, before the name of a required feature
 
 	// foundLimit is how long a new cluster waits for members that answer but cannot store their features.
@@ -72,8 +72,16 @@ func (n *Node) loadFeatures() error {
 	}
 	path := filepath.Join(n.cfg.Dir, featuresFile)
 	text, err := os.ReadFile(path)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
 		return storeError(err)
+	}
+	text, ok := checked(text)
+	if !ok { // the first hello of a member says the same, before any Raft message
+		n.cfg.Logger.Warn("the list of required features is corrupt; the node learns them again and rewrites the file", "file", path)
+		return nil
 	}
 	stored := strings.Fields(string(text))
 	if unknown := missing(stored, f.own); unknown != nil {
@@ -98,7 +106,7 @@ func (n *Node) storeFeatures() error {
 	if err != nil {
 		return err
 	}
-	_, err = file.WriteAt([]byte(strings.Join(required, "\n")+"\n"), 0)
+	_, err = file.WriteAt(withChecksum([]byte(strings.Join(required, "\n")+"\n")), 0)
 	if err := cmp.Or(err, file.Sync(), file.Close()); err != nil {
 		return err
 	}

@@ -67,12 +67,17 @@ func brokerFile(dir string) (name string) {
 	}
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
-		number, kind, _ := strings.Cut(e.Name(), ".")
-		if len(number) == 16 && strings.Trim(number, "0123456789") == "" && (kind == "log" || kind == "ckpt") {
+		if isNumberedFile(e.Name()) {
 			return e.Name()
 		}
 	}
 	return ""
+}
+
+// isNumberedFile reports whether name is that of a segment or a checkpoint.
+func isNumberedFile(name string) bool {
+	number, kind, _ := strings.Cut(name, ".")
+	return len(number) == 16 && strings.Trim(number, "0123456789") == "" && (kind == "log" || kind == "ckpt")
 }
 
 // isBackup reports whether path is an archive that Broker.Backup has written.

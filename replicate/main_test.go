@@ -2,11 +2,13 @@ package replicate
 
 import (
 	"flag"
+	"fmt"
 	"os"
 	"runtime"
 	"runtime/debug"
 	"slices"
 	"strconv"
+	"sync"
 	"testing"
 )
 
@@ -24,18 +26,30 @@ func sized(usual, full int) int {
 // this process loses nothing either way, and dozens of nodes on one disk mostly wait for each other's syncs.
 var inMemory string
 
-// dataDir returns a new directory for the nodes of a test.
+// dataRoots has the directory in memory of each testing.TB.
+var dataRoots sync.Map
+
+// dataDir returns a new directory for the nodes of a test. As with TempDir, the first call registers the removal of all. So a directory
+// that a node gets later is not deleted before that node is closed.
 func dataDir(tb testing.TB) string {
 	tb.Helper()
 	if inMemory == "" {
 		return tb.TempDir()
 	}
-	dir, err := os.MkdirTemp(inMemory, "bourse-test-")
-	if err != nil {
-		tb.Fatal(err)
+	mkdir := func(in string) string {
+		dir, err := os.MkdirTemp(in, "bourse-test-")
+		if err != nil {
+			tb.Fatal(err)
+		}
+		return dir
 	}
-	tb.Cleanup(func() { _ = os.RemoveAll(dir) })
-	return dir
+	if root, ok := dataRoots.Load(tb); ok {
+		return mkdir(fmt.Sprint(root))
+	}
+	root := mkdir(inMemory)
+	dataRoots.Store(tb, root)
+	tb.Cleanup(func() { dataRoots.Delete(tb); _ = os.RemoveAll(root) })
+	return mkdir(root)
 }
 
 // faultEnv has the arguments of a child, a faultArgs as JSON.

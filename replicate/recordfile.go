@@ -86,6 +86,9 @@ func (f *recordFile) write(r identity.Record) error {
 	if err != nil || len(text) > slotBytes-slotHeader {
 		return cmp.Or(err, fmt.Errorf("the identity of the node takes %d bytes, the limit is %d", len(text), slotBytes-slotHeader))
 	}
+	if f.overwritten() { // a new record would make the copy look current
+		return fmt.Errorf("another program has overwritten %s", filepath.Join(f.dir, identityFile))
+	}
 	seq := f.seq + 1
 	rest := append(binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint32(nil, uint32(len(text))), seq), text...)
 	slot := append(binary.LittleEndian.AppendUint32([]byte(recordMagic), crc32.Checksum(rest, castagnoli)), rest...)
@@ -99,6 +102,16 @@ func (f *recordFile) write(r identity.Record) error {
 		f.seq = seq
 	}
 	return err
+}
+
+// overwritten reports whether the open file lacks the last record, as it does after a backup was copied over it.
+func (f *recordFile) overwritten() bool {
+	if f.file == nil {
+		return false
+	}
+	var seq [8]byte
+	_, err := f.file.ReadAt(seq[:], int64(f.seq%2)*slotBytes+int64(slotHeader-len(seq)))
+	return errors.Is(err, io.EOF) || err == nil && binary.LittleEndian.Uint64(seq[:]) != f.seq
 }
 
 // create writes both slots in full, so that their blocks are allocated.

@@ -32,7 +32,8 @@ import (
 // Replace makes cfg.Dir the directory of a new node that takes the place of the member cfg.NodeID. After the next Start that node gets all
 // data from the others. A node does the same by itself if its directory is empty, corrupt or an old copy. Replace is for Config.NoRejoin,
 // and for data that a node does not give up by itself: that of another cluster, or data that conflicts with the majority's. What was in
-// Dir is moved to a folder "replaced+…" there, which can be deleted.
+// Dir is moved to a folder "replaced+…" there, which can be deleted. Such data may be the only copy of confirmed messages,
+// and the cluster goes on without them; the node's problem text says how to keep that data instead.
 //
 // Replace needs a majority of the members among the others, with their brokers open, and none of them may reach another process as that
 // member. It waits for that until ctx ends, and then the error matches ErrNoQuorum and says what was in the way. The member may have left
@@ -353,7 +354,7 @@ func (n *Node) admit(ctx context.Context, other *owner) error {
 	}
 	n.mu.Unlock()
 	if !ok {
-		return errors.New("its broker is not open, or the cluster still needs Config.Upgraded")
+		return errors.New("its broker is not open, or the cluster has not started the feature any_node yet")
 	}
 	ctx, end := n.beginAdmission(ctx, other.node)
 	defer end()

@@ -122,6 +122,17 @@ func (t *transport) storeRecord(next func(*identity.Node) (identity.Record, bool
 	return err == nil, err
 }
 
+// othersGaveWay reports whether all other members answer with an empty directory and RESTORED. No data that conflicts with this node's is
+// left then, and the operator wants the cluster to go on from this node's.
+func (t *transport) othersGaveWay() bool {
+	for id := range t.remotes {
+		if v := t.peers.view(id); v.contact != contactUp || v.hello == nil || !v.hello.Claim.Blank() || !v.hello.Claim.Recovering {
+			return false
+		}
+	}
+	return true
+}
+
 // standing returns the stored record, and what the node is doing.
 func (t *transport) standing() (r identity.Record, s identity.Status) {
 	t.consult(func(rules *identity.Node) { r, s = rules.Record(), rules.Status() })
@@ -157,8 +168,9 @@ func (t *transport) judge(h *hello, answered bool) *refusal {
 			h.Node, self, t.peers.view(h.Node).address, h.Address)}
 	case identity.OtherCluster:
 		return &refusal{Kind: problemOtherCluster, Text: fmt.Sprintf("nodes %d and %d have the data of different clusters named %q: "+
-			"empty nodes have formed a new one, or a volume is misplaced. Both keep their data. Start the right volumes, or call "+
-			"replicate.Replace for a node whose data is not needed", min(self, h.Node), max(self, h.Node), t.cfg.Cluster)}
+			"empty nodes have formed a new one, a volume is misplaced, or a file %s was deleted. Both keep their data, and each may hold "+
+			"the only copy of confirmed messages. Start the right volumes if they exist. Otherwise choose one node. %s",
+			min(self, h.Node), max(self, h.Node), t.cfg.Cluster, identityFile, choiceText)}
 	case identity.Undecided:
 		return &refusal{Kind: refusalHeld, Text: fmt.Sprintf("node %d checks whether another process runs as node %d", self, h.Node)}
 	default:

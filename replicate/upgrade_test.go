@@ -177,7 +177,7 @@ func TestRequiredFeaturesOutlastARestart(t *testing.T) {
 		t.Errorf("a member that requires a later feature gets %+v", r)
 	}
 	c.ok(n.Close())
-	c.ok(os.WriteFile(filepath.Join(cfg.Dir, featuresFile), []byte("any_node\njob_rules\nlater\n"), 0o600))
+	c.ok(os.WriteFile(filepath.Join(cfg.Dir, featuresFile), withChecksum([]byte("any_node\njob_rules\nlater\n")), 0o600))
 	_, err = Start(cfg)
 	c.is(err, bourse.ErrForeignDir)
 	c.equal("true", strings.Contains(err.Error(), `"later"`))

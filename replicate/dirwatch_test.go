@@ -1,0 +1,187 @@
+package replicate
+
+import (
+	"bytes"
+	"errors"
+	"maps"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+)
+
+// Goal: whatever is deleted from a directory, and whenever, the node notices it and heals, or names the true cause and a safe remedy.
+
+func (l *backlog) awaitFeatures(i int) {
+	until(l.T, "the features are stored", func() bool {
+		b, _ := os.ReadFile(filepath.Join(l.b.cfgs[i].Dir, featuresFile))
+		_, ok := checked(b)
+		return ok
+	})
+}
+
+func TestDirectoryChangesUnderRunningNode(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("open files cannot be deleted")
+	}
+	t.Parallel()
+	c, exits := newCluster(t, 30*time.Millisecond), make(chan error, 1)
+	l, dir := newBacklog(t, c), c.cfgs[2].Dir
+	log := filepath.Join(dir, logFolder)
+	c.prepare = func(n *Node) { n.entry.exit = func(err error) { exits <- err } }
+	l.add(0, 5)
+	l.stop(2)
+	oldIdentity, err := os.ReadFile(filepath.Join(dir, identityFile))
+	l.ok(err)
+	l.only(2)
+	for _, change := range []func() error{
+		func() error { return os.WriteFile(filepath.Join(dir, identityFile), oldIdentity, 0o600) },
+		func() error { return os.Remove(filepath.Join(dir, identityFile)) },
+		func() error { return os.Remove(filepath.Join(log, logFormatFile)) },
+	} {
+		l.whole(2)
+		l.awaitFeatures(2)
+		c.nodes[2].transport.roster.storing.Lock()
+		err := change()
+		c.nodes[2].transport.roster.storing.Unlock()
+		l.ok(err)
+		until(t, "the process ends", func() bool { return len(exits) > 0 })
+		l.equal("true", strings.Contains((<-exits).Error(), "was deleted, moved or replaced"))
+		l.kill(2)
+		l.only(2)
+	}
+	l.whole(2)
+	l.equal("3", recordOf(c.nodes[2]).Generation)
+}
+
+func TestDirWatch(t *testing.T) {
+	l, dir := newCallers(t), t.TempDir()
+	path := filepath.Join(dir, "1"+segmentSuffix)
+	l.ok(errors.Join(os.WriteFile(path, nil, 0o600), os.WriteFile(path+".copy", nil, 0o600)))
+	var d dirWatch
+	l.equal("false false true", d.replaced(path), d.replaced(path), d.hasSegment(dir))
+	l.ok(os.Rename(path+".copy", path))
+	l.equal("true true", d.replaced(path), d.hasSegment(dir))
+	l.ok(os.Remove(path))
+	l.equal("true false", d.replaced(path), d.hasSegment(dir))
+}
+
+func TestRemainsOfDeletion(t *testing.T) {
+	t.Parallel()
+	for files, want := range map[string]error{
+		"ballast":                           nil,
+		"ballast LOCK reserve":              ErrDamaged,
+		"0000000000000007.log":              ErrDamaged,
+		"0000000000000007.ckpt.tmp":         ErrDamaged,
+		"0000000000000007.log somebody.txt": bourse.ErrForeignDir,
+	} {
+		l, cfg := newCallers(t), newCluster(t, 30*time.Millisecond).cfgs[0]
+		log := filepath.Join(cfg.Dir, logFolder)
+		l.ok(os.MkdirAll(log, 0o700))
+		for name := range strings.FieldsSeq(files) {
+			l.ok(os.WriteFile(filepath.Join(log, name), nil, 0o600))
+		}
+		for _, cfg.NoRejoin = range []bool{true, false} {
+			if errors.Is(want, ErrDamaged) && !cfg.NoRejoin {
+				want = nil
+			}
+			n, err := Start(cfg)
+			if !errors.Is(err, want) {
+				t.Errorf("%s, NoRejoin %v: %v, want %v", files, cfg.NoRejoin, err, want)
+			}
+			if err == nil {
+				l.ok(n.Close())
+			}
+		}
+		l.equal("true", exists(log, "somebody.txt") == strings.Contains(files, "somebody"))
+	}
+}
+
+func TestWrongSettingsAndCorruptFeatures(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 30*time.Millisecond)
+	l, good := newBacklog(t, c), c.cfgs[2]
+	l.add(2, 5)
+	l.awaitFeatures(2)
+	l.stop(2)
+	names := func(err error, part string) {
+		t.Helper()
+		if l.is(err, bourse.ErrForeignDir); !strings.Contains(err.Error(), part) || !strings.Contains(err.Error(), "data is unharmed") {
+			t.Errorf("%v, want %q", err, part)
+		}
+	}
+	cfg := good
+	cfg.Cluster = "other"
+	_, err := Start(cfg)
+	names(err, "Config.Cluster")
+
+	cfg = good
+	cfg.Members = maps.Clone(good.Members)
+	cfg.Members[4] = freeAddress(t)
+	n, err := Start(cfg)
+	l.ok(err)
+	_, err = bourse.NewBroker(ctxOf(t), bourse.Options{Engine: n})
+	l.ok(n.Close())
+	names(err, "Config.Members has the ids [1 2 3 4], but the cluster in this directory was formed with the ids [1 2 3]")
+
+	path := filepath.Join(good.Dir, featuresFile)
+	text, err := os.ReadFile(path)
+	l.ok(err)
+	l.ok(os.WriteFile(path, bytes.Replace(text, []byte("job"), []byte("kob"), 1), 0o600))
+	l.only(2)
+	l.awaitFeatures(2)
+	l.whole(2)
+	l.equal("0", recordOf(c.nodes[2]).Generation)
+}
+
+// Nodes 1 and 2 are copies that have gone on without node 3, which alone has the last messages.
+func TestKeepingTheConflictingNode(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 30*time.Millisecond)
+	l := newBacklog(t, c)
+	l.kill(0, 1, 2)
+	first, second := l.copyOf(0), l.copyOf(1)
+	l.only(0, 1, 2)
+	l.add(2, 5)
+	l.allWhole()
+	l.cut()
+	l.add(2, 5)
+	until(t, "node 3 has exchanged messages with both", func() bool {
+		return c.nodes[2].transport.carries(1) && c.nodes[2].transport.carries(2)
+	})
+	l.kill(0, 1, 2)
+	c.cfgs[0].Dir, c.cfgs[1].Dir = first, second
+	l.only(0, 1)
+	l.ok(l.b.at(0).Declare(ctxOf(t), bourse.Queue{Name: "fork"}))
+	served := uint64(time.Now().UnixMilli())
+	until(t, "the copies have noted that they serve", func() bool {
+		return recordOf(c.nodes[0]).Marks.Served > served && recordOf(c.nodes[1]).Marks.Served > served
+	})
+	l.only(2)
+	for _, n := range c.nodes {
+		awaitProblem(t, n, problemStaleData, "only copy of confirmed messages")
+		awaitProblem(t, n, problemStaleData, choiceText)
+	}
+	until(t, "node 3 shows the members that vote as up", func() bool {
+		m := c.nodes[2].Report().Members
+		return m[0].State == engine.MemberUp && m[1].State == engine.MemberUp && len(c.nodes[2].transport.problems.all()) == 1
+	})
+
+	l.stop(2)
+	l.kill(0, 1)
+	c.cfgs[0].Dir, c.cfgs[1].Dir = dataDir(t), dataDir(t)
+	for _, cfg := range c.cfgs {
+		l.ok(os.WriteFile(filepath.Join(cfg.Dir, restoredFile), nil, 0o600))
+	}
+	l.only(2, 0)
+	awaitProblem(t, c.nodes[2], problemStaleData, "only copy") // node 2 might still have the other history
+	l.only(1)
+	l.allWhole()
+	l.add(2, 1)
+	l.allWhole()
+}
