@@ -18,7 +18,8 @@
 //     that node finds none.
 //  6. The process that answers at a member's address is its resident. Another process with that node id neither votes nor rejoins.
 //  7. If a restored copy was part of a working majority before any witness could tell, history has forked. The witness keeps its data and
-//     stays out, since its committed entries conflict with those of the majority.
+//     stays out, since its committed entries conflict with those of the majority. It votes again only after a pardon, and only if all
+//     other directories are empty.
 //
 // A copy cannot be detected if no reachable member has heard of the directory since the copy was taken.
 package identity

@@ -15,15 +15,13 @@ func First(node uint64, used, alone bool, random func() uint64) Record {
 }
 
 // Pardoned returns the record of a directory whose operator has accepted restored copies. One that is Lost for another cause stays so, but
-// no longer accuses them.
+// no longer accuses them. One that is Diverged stays so until all other directories are empty.
 func (r Record) Pardoned() Record {
 	switch {
 	case r.Phase == Lost && r.Cause == Restored:
 		r.Phase, r.Cause, r.Witness = Member, 0, 0
 	case r.Blank():
 		r = Record{Node: r.Node, Dir: r.Dir}
-	case r.Phase == Diverged:
-		return r
 	}
 	r.Recovering, r.Vouches = true, false
 	return r
@@ -44,9 +42,20 @@ func (n *Node) Next(tick bool, now uint64) (next Record, due bool) {
 		return n.nextAsMember(tick, now)
 	case r.Blank() && n.Probed() && n.displaced() == 0:
 		return n.nextAsBlank()
+	case r.Phase == Diverged && r.Recovering && n.soleCopy():
+		r.Phase, r.Witness = Member, 0
+		return r, true
 	default:
 		return r, false
 	}
+}
+
+// soleCopy reports whether the operator has emptied and pardoned all other directories, so that no log is left to conflict with this one.
+func (n *Node) soleCopy() bool {
+	return n.displaced() == 0 && !slices.ContainsFunc(n.others, func(id uint64) bool {
+		c := n.present(id)
+		return c == nil || !c.Blank() || !c.Recovering
+	})
 }
 
 // Stored notes that a record is durable.

@@ -203,8 +203,7 @@ func (n *Node) learn(c *Claim) {
 	if n.stored.Phase != Member || n.verdict != nil || !n.stored.sameCluster(&c.Record) || c.Phase != Member {
 		return
 	}
-	pardons := n.stored.Recovering || c.Recovering
-	if !pardons && !n.Facts.Serving && n.forked(c) {
+	if !n.Facts.Serving && n.forked(c) { // a pardon is for logs that are short, not for logs that conflict
 		n.verdict = &Record{Phase: Diverged, Witness: c.Node}
 		return
 	}
@@ -217,7 +216,7 @@ func (n *Node) learn(c *Claim) {
 	if p.Dir == c.Dir && p.Start == c.Start {
 		heard.Marks = heard.Marks.merged(p.Marks)
 	}
-	if n.memory = with(n.memory, c.Node, heard); !pardons && c.Voting {
+	if n.memory = with(n.memory, c.Node, heard); !n.stored.Recovering && !c.Recovering && c.Voting {
 		n.memory = n.informed(n.memory, c)
 	}
 }

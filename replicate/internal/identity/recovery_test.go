@@ -5,13 +5,24 @@ import "testing"
 // recoverAll does what an operator does who accepts restored copies, and waits until all nodes vote again.
 func (w *world) recoverAll() {
 	w.t.Helper()
+	w.pardonAll()
+	w.lenient = true
+	w.finishRecovery()
+}
+
+// pardonAll stops all nodes, and creates the file RESTORED in each directory.
+func (w *world) pardonAll() {
 	w.kill(w.members...)
-	for id, d := range w.disks {
+	for _, id := range w.members {
+		d := w.disks[id]
 		w.launch(id, d) // which gives an empty directory its record
 		pardoned := d.record.Pardoned()
 		d.record = &pardoned
 	}
-	w.lenient = true
+}
+
+func (w *world) finishRecovery() {
+	w.t.Helper()
 	w.start(w.members...)
 	if w.settle(10); !w.confirm(3, 0) {
 		w.t.Fatalf("no majority:%s", w)
@@ -46,4 +57,107 @@ func TestCorruptNodeAcceptsPardonedCopy(t *testing.T) {
 	corrupt.Phase, corrupt.Cause = Lost, Corrupt
 	w.disks[2].record = &corrupt
 	w.recoverAll()
+}
+
+// fork lets copies of nodes 1 and 2 go on without node 3, which is down and alone has the last confirmed message.
+func (w *world) fork() {
+	w.t.Helper()
+	restore1, restore2 := w.backUp(1), w.backUp(2)
+	w.settle(50)
+	w.confirm(3, 0)
+	w.kill(3)
+	restore1()
+	restore2()
+	w.lenient = true
+	w.start(1, 2)
+	if w.settle(6); !w.confirm(1, 0) {
+		w.t.Fatal(w)
+	}
+}
+
+func (w *world) diverge() {
+	w.t.Helper()
+	w.fork()
+	w.start(3)
+	w.settle(5)
+	w.expect(3, Excluded)
+}
+
+func TestRecoveryFromDivergedNode(t *testing.T) {
+	for seed := range uint64(*seeds) {
+		w := newWorld(t, 3, seed)
+		w.heal()
+		w.diverge()
+		dir, forked, putBack := w.disks[3].record.Dir, w.disks[1].record.Dir, w.backUp(1)
+		w.wipe(1)
+		w.wipe(2)
+		w.pardonAll()
+		w.confirmed, w.lenient = w.disks[3].has, false
+		for range 300 {
+			if w.stir(true); w.carries(1, 2) && w.disks[3].record.Phase != Member {
+				t.Fatalf("the empty nodes go on alone:%s", w)
+			}
+		}
+		clear(w.cut)
+		w.finishRecovery()
+		putBack()
+		w.start(1)
+		if w.settle(10); w.disks[3].record.Dir != dir || !w.confirm(3, 1) || w.disks[1].record.Dir == forked && w.carries(3, 1) {
+			t.Fatal(w)
+		}
+	}
+}
+
+func TestPardonKeepsForksApart(t *testing.T) {
+	for name, prepare := range map[string]func(*world){
+		"none emptied":          (*world).diverge,
+		"one emptied":           func(w *world) { w.diverge(); w.wipe(1) },
+		"fork not yet detected": (*world).fork,
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := running(t, 3)
+			prepare(w)
+			dir := w.disks[3].record.Dir
+			w.pardonAll()
+			w.start(1, 3) // a member that does not answer may have data
+			for round := range 20 {
+				if round == 10 {
+					w.start(2)
+				}
+				if w.settle(1); w.carries(3, 1) || w.carries(3, 2) {
+					t.Fatalf("conflicting logs meet:%s", w)
+				}
+			}
+			if w.expect(3, Excluded); w.disks[3].record.Dir != dir || w.confirm(2, 0) == (name == "one emptied") {
+				t.Fatal(w)
+			}
+		})
+	}
+}
+
+func TestNoRecoveryWithoutPlainReplicaIDs(t *testing.T) {
+	for _, diverged := range []bool{false, true} {
+		for rejoined := range uint64(3) {
+			w := running(t, 3)
+			for id := range rejoined {
+				w.wipe(id + 1)
+				w.heal()
+			}
+			stuck := rejoined == 2
+			if diverged {
+				if w.diverge(); w.running[3].Status().Unrecoverable != stuck {
+					t.Fatal(rejoined, w)
+				}
+			}
+			w.wipe(1)
+			w.wipe(2)
+			w.start(1, 2)
+			if w.settle(10); w.running[1].Status().Unrecoverable != stuck || w.running[2].Status().Unrecoverable != stuck {
+				t.Fatal(rejoined, w)
+			}
+			if !stuck {
+				w.recoverAll()
+			}
+		}
+	}
 }

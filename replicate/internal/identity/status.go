@@ -23,6 +23,11 @@ type Status struct {
 	Rival   bool     // a member has heard a second process with this node id
 	Voters  []uint64 // the other members that vote; if it is Rejoinable, those that can admit it
 	Reached bool     // if it is Rejoinable: all of them reach this process at the member's address
+
+	// Unrecoverable says that a pardon cannot help. An empty directory can only take the replica id that its node had at first, and too
+	// many nodes have rejoined since. If the node is Stranded, that is about the directories that have lost their data; if it is Excluded,
+	// about all others, were they emptied.
+	Unrecoverable bool
 }
 
 // Status returns what the node is doing.
@@ -39,6 +44,7 @@ func (n *Node) Status() (s Status) {
 		s.State = Voting
 	case r.Phase == Diverged:
 		s.State, s.Witness = Excluded, r.Witness
+		s.Unrecoverable = n.noMajorityWithout(func(id uint64) bool { return id != r.Node && !pardonable(r.Peers[id], &Record{}) })
 	case displaced != 0 && s.Rival:
 		s.State, s.Witness = Displaced, displaced
 	case r.Phase == Member && r.Recovering && accuser != 0:
@@ -59,7 +65,7 @@ func (n *Node) rejoinStatus(s *Status) {
 	s.State, s.Witness, s.Reached = Stranded, n.stored.Witness, true
 	_, voters := n.target()
 	if len(voters) < n.majority() {
-		s.Voters = voters
+		s.Voters, s.Unrecoverable = voters, n.noMajorityWithout(n.irreplaceable)
 		return
 	}
 	if _, enters := n.firstEntry(); enters && n.stored.Blank() {
@@ -87,6 +93,39 @@ func (n *Node) rejoinStatus(s *Status) {
 	if s.Voters = voters; len(admit) > 0 && (claims || overheard) {
 		s.State, s.Voters = Rejoinable, admit
 	}
+}
+
+// noMajorityWithout reports whether too few members are left if those for which out is true cannot vote.
+func (n *Node) noMajorityWithout(out func(node uint64) bool) bool {
+	left := 0
+	for _, id := range append([]uint64{n.stored.Node}, n.others...) {
+		if !out(id) {
+			left++
+		}
+	}
+	return left < n.majority()
+}
+
+// irreplaceable reports whether a member is known to have no usable data, and no member with data would let an empty directory stand in.
+func (n *Node) irreplaceable(node uint64) bool {
+	records := []*Record{&n.stored}
+	for _, id := range n.others {
+		if c := n.present(id); c != nil {
+			records = append(records, &c.Record)
+		}
+	}
+	lost, refused := false, false
+	for _, r := range records {
+		switch usable := !r.Blank() && (r.Phase != Lost || r.Cause == Restored); {
+		case r.Node == node:
+			lost = !usable
+		case usable && pardonable(r.Peers[node], &Record{}):
+			return false
+		case usable:
+			refused = true
+		}
+	}
+	return lost && refused
 }
 
 // target returns the cluster that this node would rejoin, and its voters.
