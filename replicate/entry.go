@@ -130,9 +130,11 @@ func (n *Node) identify(c *contents, corrupt error) (_ identity.Record, err erro
 		if n.entry.corrupt = corrupt; !found {
 			r.Upgraded = false // it is not known which cluster the data was from
 		}
-		if r.Phase != identity.Diverged {
-			r.Phase, r.Cause, r.Recovering = identity.Lost, identity.Corrupt, false // not stored: KeepDamaged can still use the data
+		if r.Recovering = false; r.Phase == identity.Diverged {
+			return r, nil // without a pardon, since the cluster cannot go on from corrupt data
 		}
+		r.Phase, r.Cause = identity.Lost, identity.Corrupt // not stored: KeepDamaged can still use the data
+
 		if exists(dir, restoredFile) { // renew removes it
 			r = r.Pardoned()
 		}
@@ -269,10 +271,6 @@ func (w *rosterWatch) store(tick bool) {
 			f.Waited = w.state == identity.Forming && w.phase == r.Phase && now.Sub(w.since) >= n.entry.formWait
 			if blank = r.Blank(); recovered {
 				rules.Recovered()
-			}
-			if r.Phase == identity.Diverged && n.entry.corrupt == nil && n.transport.othersGaveWay() {
-				r.Phase, r.Witness = identity.Member, 0
-				return r.Pardoned(), true
 			}
 			return rules.Next(tick, uint64(now.UnixMilli()))
 		}, func(next identity.Record) error {

@@ -19,6 +19,10 @@ const choiceText = "To give up that node's messages, stop it and call replicate.
 	"instead, stop all nodes, move the others' data out of their directories, create the file " + restoredFile + " in the directory of " +
 	"each node, and start them all; that works only if the others have never rejoined or been replaced"
 
+// noRecoveryText takes the place of a remedy with RESTORED where that cannot work.
+const noRecoveryText = "An empty directory cannot stand in for a node that has rejoined or was replaced before, and too many have, so " +
+	"the file " + restoredFile + " does not help"
+
 // announce logs the states that are no problem yet.
 func (w *rosterWatch) announce(r identity.Record, s identity.Status) {
 	switch log := w.n.cfg.Logger; {
@@ -43,6 +47,10 @@ func (w *rosterWatch) report(r identity.Record, s identity.Status, blocked strin
 	switch obstacle := w.application.obstacle(r, s); {
 	case s.State == identity.Gathering && time.Since(w.since) >= w.n.entry.formWait:
 		raise(problemRejoining, self, fmt.Sprintf("node %d has no data and does not vote: %s", self, obstacle))
+	case s.State == identity.Excluded && s.Unrecoverable:
+		raise(problemStaleData, self, fmt.Sprintf("node %d does not vote: while it was away, other members went on with a restored "+
+			"copy. It may hold the only copy of confirmed messages, and keeps them. To give them up, stop it and call replicate.Replace. "+
+			"Do not empty the other members: there is no way yet to go on from this node's data. %s", self, noRecoveryText))
 	case s.State == identity.Excluded:
 		raise(problemStaleData, self, fmt.Sprintf("node %d does not vote: while it was away, other members went on with a restored "+
 			"copy, as node %d shows. It may hold the only copy of confirmed messages, and keeps them. %s", self, s.Witness, choiceText))
@@ -126,6 +134,9 @@ func (a *application) obstacle(r identity.Record, s identity.Status) string {
 	case s.State == identity.Gathering:
 		return fmt.Sprintf("it needs %d of the %d members to form a new cluster, or the others to admit it. Start them%s",
 			majority, len(cfg.Members), refused)
+	case s.State == identity.Stranded && s.Unrecoverable:
+		return "too few members have data to admit it. Put the original volumes back, or copies from after their last rejoin; without " +
+			"them this state has no remedy yet. " + noRecoveryText
 	case s.State == identity.Stranded && len(cfg.Members) < 3:
 		return "one member of two cannot admit the other. Put the right volume back. " + recoverText
 	case s.State == identity.Stranded && len(s.Voters) < majority:

@@ -122,17 +122,6 @@ func (t *transport) storeRecord(next func(*identity.Node) (identity.Record, bool
 	return err == nil, err
 }
 
-// othersGaveWay reports whether all other members answer with an empty directory and RESTORED. No data that conflicts with this node's is
-// left then, and the operator wants the cluster to go on from this node's.
-func (t *transport) othersGaveWay() bool {
-	for id := range t.remotes {
-		if v := t.peers.view(id); v.contact != contactUp || v.hello == nil || !v.hello.Claim.Blank() || !v.hello.Claim.Recovering {
-			return false
-		}
-	}
-	return true
-}
-
 // standing returns the stored record, and what the node is doing.
 func (t *transport) standing() (r identity.Record, s identity.Status) {
 	t.consult(func(rules *identity.Node) { r, s = rules.Record(), rules.Status() })
