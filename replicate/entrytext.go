@@ -96,9 +96,9 @@ func outsider(node uint64, verdict identity.Verdict) (kind problemKind, text str
 	case identity.Conflicting:
 		return problemStaleData, fmt.Sprintf("the data of node %d conflicts with the majority's, and may hold the only copy of "+
 			"confirmed messages. %s", node, choiceText)
-	default:
-		return "", ""
+	case identity.Accepted, identity.Undecided, identity.Duplicate, identity.OtherCluster:
 	}
+	return "", ""
 }
 
 // loss says why the node has to rejoin.

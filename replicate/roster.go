@@ -162,10 +162,10 @@ func (t *transport) judge(h *hello, answered bool) *refusal {
 			min(self, h.Node), max(self, h.Node), t.cfg.Cluster, identityFile, choiceText)}
 	case identity.Undecided:
 		return &refusal{Kind: refusalHeld, Text: fmt.Sprintf("node %d checks whether another process runs as node %d", self, h.Node)}
-	default:
-		_, text := outsider(h.Node, verdict)
-		return &refusal{Kind: refusalHeld, Text: text}
+	case identity.Rejoining, identity.Outdated, identity.Conflicting:
 	}
+	_, text := outsider(h.Node, verdict)
+	return &refusal{Kind: refusalHeld, Text: text}
 }
 
 // judgeEarlier decides about a member that sends no hello, as earlier releases do. It is asked for each connection.

@@ -107,7 +107,7 @@ func (n *Node) withoutUnstorable(all []pb.Message) []pb.Message {
 	state, kept := s.now(), 0
 	for i := range all {
 		m := &all[i]
-		switch m.Type {
+		switch m.Type { //nolint:exhaustive // the library's other messages take no space
 		case pb.Replicate, pb.Propose:
 			if state.dropping && m.Type == pb.Propose {
 				continue
