@@ -22,7 +22,8 @@ import (
 // off, it ends its consumers itself. That is before the others take back what those hold. Then it joins again.
 //
 // The catalogue also has the time of the cluster. Its leader proposes a tick each second, from which every node knows
-// how far its own clock is from that time. So the clock of one node, whatever it shows, moves no deadline.
+// how far its own clock is from that time. So the clock of one node, whatever it shows, moves no deadline. Without a leader
+// the time in the log stands still, so the nodes that stayed up report theirs to a leader that has just started, see reportTime.
 type membership struct {
 	b        *Broker         // fixed, as are all above ready
 	node     engine.Member   // nil: see above
@@ -34,6 +35,8 @@ type membership struct {
 	live     chan struct{} // closed, under the shard.mu of the catalogue, when that has the time of a running cluster
 
 	listens atomic.Bool   // the catalogue here has caught up, so further commands are news
+	running atomic.Bool   // such a command came from a node that knows the time
+	ticks   atomic.Uint64 // number of such commands that carried a time
 	doubted atomic.Uint32 // a session for which holds has found the lease over
 	ready   atomic.Bool   // calls need not wait any more, see enter
 	timely  atomic.Bool   // this node has heard the time of the cluster since it started
@@ -213,6 +216,7 @@ func (m *membership) learn() bool {
 // join gets a session from the catalogue. asked is when it was asked for, on the broker's own clock.
 func (m *membership) join() (session uint32, asked instant, ok bool) {
 	start, first := randomID(), m.b.placement.first
+	reported, ticks := false, uint64(0)
 	for m.over.Err() == nil {
 		asked = m.own()
 		ctx, end := m.patience(m.trust() / 2) // for a lease that has half of its time left, at least
@@ -229,7 +233,12 @@ func (m *membership) join() (session uint32, asked instant, ok bool) {
 		}
 		late := ctx.Err() != nil
 		end()
-		if err == nil && a.Code > machine.AnswerNumber {
+		joined := err == nil && a.Code > machine.AnswerNumber
+		if heard := m.ticks.Load(); joined && (!reported || heard == ticks) { // after a report, wait for the time that the leader chooses
+			reported, ticks = first.reportTime(instant(m.b.clock.skew.Load())), heard
+			joined = !reported
+		}
+		if joined {
 			first.takeTime()
 			m.b.placement.owe()
 			m.until.Store(int64(asked + m.trust()))
@@ -283,6 +292,7 @@ func (m *membership) stay(session uint32, asked instant) {
 			continue
 		}
 		reroutes = m.b.placement.excuse(reroutes)
+		skew := instant(m.b.clock.skew.Load()) // the answer may bring the time at which an outage began
 		ctx, end := m.patience(asked + trust - now)
 		a, err := first.call(ctx, lazily, func(dst []byte, _ instant) []byte { return machine.AppendStay(dst, session, lease) })
 		end()
@@ -290,6 +300,7 @@ func (m *membership) stay(session uint32, asked instant) {
 		case err == nil && a.Code == machine.AnswerOK:
 			asked = now
 			m.until.Store(int64(asked + trust))
+			first.reportTime(skew)
 		case m.over.Err() != nil:
 			return
 		case err == nil, m.own() >= asked+trust:
@@ -462,16 +473,53 @@ func (s *shard) takeTime() {
 	s.b.members.timely.Store(true)
 }
 
-// listenLocked looks at the commands of the catalogue until one shows that the cluster is running.
+// reportAfter is how far the time in the log must be behind that of a node to show that ticks are missing.
+const reportAfter = instant(memberPause * 3 / 2)
+
+// reportTime proposes this node's time, which is skew ahead of its own clock, if the log is behind it. It returns whether it did. It is
+// called right after an answer, since a report that waited for a majority would be out of date. A clock without a monotonic reading may
+// have been set meanwhile, and reports nothing.
+func (s *shard) reportTime(skew instant) bool {
+	k := s.b.clock
+	if !s.b.members.timely.Load() || !k.corrects() || s.leads.Load() {
+		return false
+	}
+	now := k.own() + skew
+	s.mu.Lock()
+	behind := now - (s.m.Now - s.m.Ahead)
+	s.mu.Unlock()
+	return behind > reportAfter && s.post(func(dst []byte, _ instant) []byte { return machine.AppendTimeReport(dst, now) }) == nil
+}
+
+// listenLocked looks for the time of a running cluster in the commands of the catalogue.
 func (s *shard) listenLocked(entries []Entry) {
 	m := &s.b.members
-	if s.number != 1 || !s.m.Shared || !m.listens.Load() || m.isLive() {
+	if s.number != 1 || !s.m.Shared || !m.listens.Load() {
 		return
 	}
-	if slices.ContainsFunc(entries, func(e Entry) bool { return machine.KnowsTime(e.Cmd) }) {
-		close(m.live)
+	if !m.isLive() {
+		defer s.turnLocked() // for findTime
 	}
-	s.turnLocked() // for findTime
+	elected := s.leads.Load() && !s.leading // then a command may have waited for a leader since an outage began
+	for i := range entries {
+		cmd := entries[i].Cmd
+		if machine.KnowsTime(cmd) {
+			m.running.Store(true)
+		}
+		if now, ok := machine.ReportedTime(cmd); ok && elected && !m.timely.Load() {
+			s.b.clock.follow(now, true)
+			m.timely.Store(true)
+		}
+		if elected || !machine.CarriesTime(cmd) {
+			continue
+		}
+		m.ticks.Add(1)
+		if !m.isLive() {
+			close(m.live)
+		} else if m.waits() {
+			m.wake() // for join
+		}
+	}
 }
 
 func (m *membership) isLive() bool {
@@ -480,8 +528,9 @@ func (m *membership) isLive() bool {
 }
 
 // findTime sets the time of a node that is to lead the catalogue right after its start. If another node is running, the time comes from
-// the log. If all were down, it comes from the wall clock. That is assumed when the given sessions have ended, or have been silent for
-// too long. If the two times are close, findTime takes the wall clock at once. It returns false if the broker closes.
+// the ticks that this node has heard, or from that node's report. Earlier releases send no report, and then the time in the log has to do.
+// If all were down, it comes from the wall clock. That is assumed when the given sessions have ended, or have been silent for too long.
+// If the wall clock is close to the time in the log, findTime takes it at once. It returns false if the broker closes.
 func (s *shard) findTime(sessions []uint32) bool {
 	m, k := &s.b.members, s.b.clock
 	ctx, end := m.patience(m.trust())
@@ -494,10 +543,10 @@ func (s *shard) findTime(sessions []uint32) bool {
 		sessions = slices.DeleteFunc(sessions, s.m.Over)
 		switch {
 		case m.timely.Load() || !s.leads.Load():
-		case m.isLive():
+		case m.isLive(), m.running.Load() && ctx.Err() != nil:
 			k.follow(s.m.Now-s.m.Ahead, true)
 			m.timely.Store(true)
-		case now+ahead-s.m.Now <= m.trust()/2 || len(sessions) == 0 || ctx.Err() != nil:
+		case now+ahead-s.m.Now <= m.trust()/2 || len(sessions) == 0 && !m.running.Load() || ctx.Err() != nil:
 			k.setSkew(ahead - s.m.Ahead + instant(k.skew.Load()))
 			m.timely.Store(true)
 		default:

@@ -61,6 +61,58 @@ func TestTimeAfterARestart(t *testing.T) {
 	}
 }
 
+// Goal: an outage counts in full if one node stays up, and a wrong clock on the new leader adds nothing to it. Method: the leader and
+// node 2 are down for 30 minutes by the clock of node 3, while messages with TTLs of 29 and 40 minutes wait. Node 1 is elected again.
+func TestTimeAfterAnOutage(t *testing.T) {
+	t.Parallel()
+	const outage = 30 * time.Minute
+	for name, wrong := range map[string]time.Duration{"right clocks": 0, "clocks ahead": time.Hour} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b, ctx := startBrokersWith(t, firstLeads), ctxOf(t)
+			ttls := map[string]time.Duration{"short": outage - time.Minute, "long": outage + 10*time.Minute}
+			for queue, ttl := range ttls {
+				for i := range 3 {
+					if err := b.at(i).Declare(ctx, bourse.Queue{Name: queue, TTL: ttl}); err != nil {
+						t.Fatal(err)
+					}
+				}
+				if _, err := b.at(0).Enqueue(ctx, queue, bourse.Message{}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			together(2, func(i int) { b.drop(i)() })
+			b.clocks[2].skip(outage)
+			clear(b.nodes[:2])
+			if err := b.start(); err != nil {
+				t.Fatal(err)
+			}
+			for i, n := range b.nodes[:2] {
+				firstLeads(n)
+				b.clocks[i] = &steppedClock{start: time.Now()}
+				b.clocks[i].by.Store(int64(outage + wrong))
+				var err error
+				if b.all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: n, Clock: b.clocks[i]}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if _, err := b.at(1).Get(ctx, "short"); !errors.Is(err, bourse.ErrEmpty) {
+				t.Errorf("Get of a message that expired during the outage: %v, want ErrEmpty", err)
+			}
+			// A node that took calls before it had the time would count this delay from the start of the outage.
+			if _, err := b.at(2).Enqueue(ctx, "long", bourse.Message{Delay: outage / 2}); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := b.at(0).Get(ctx, "long"); err != nil {
+				t.Errorf("Get of a message whose TTL outlasts the outage: %v", err)
+			}
+			if _, err := b.at(0).Get(ctx, "long"); !errors.Is(err, bourse.ErrEmpty) {
+				t.Errorf("Get of a delayed message: %v, want ErrEmpty", err)
+			}
+		})
+	}
+}
+
 // firstLeads keeps all nodes but the first from standing for election.
 func firstLeads(n *Node) {
 	n.failover.off.Store(true)

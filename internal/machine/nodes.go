@@ -138,6 +138,34 @@ func AppendStay(dst []byte, session uint32, lease time.Duration) []byte {
 	return wire.AppendUint64(wire.AppendUint32(dst, session), uint64(lease))
 }
 
+// reportUnit splits the time of a report into two numbers that fit the fields of a renewal.
+const reportUnit = Instant(time.Hour)
+
+// AppendTimeReport appends a command with which a node tells the other brokers its time. It changes no machine, so a report that comes
+// late or is wrong moves no deadline. Every release can apply it: it is the renewal of a session that cannot exist, since its number lacks
+// nodeSession. That number holds the hours, and the lease holds the rest.
+func AppendTimeReport(dst []byte, now Instant) []byte {
+	now = max(now, 0)
+	return AppendStay(dst, uint32(now/reportUnit), time.Duration(now%reportUnit))
+}
+
+// ReportedTime returns the time in a command of AppendTimeReport. ok is false for any other command.
+func ReportedTime(cmd []byte) (now Instant, ok bool) {
+	r := wire.NewReader(cmd)
+	kind, _, verb := CommandKind(r.Byte()), r.Uint64(), memberVerb(r.Byte())
+	if kind != CmdMember || verb != memberStays {
+		return 0, false
+	}
+	hours := r.Uint32()
+	if hours&nodeSession != 0 {
+		return 0, false
+	}
+	return Instant(hours)*reportUnit + Instant(r.Uint64()), true
+}
+
+// CarriesTime reports whether a command to a shared catalogue has the time of the cluster in it. Joins and renewals do not.
+func CarriesTime(cmd []byte) bool { return KnowsTime(cmd) && TimeOf(cmd) > 1 }
+
 // AppendLeave appends the command with which a node ends its session.
 func AppendLeave(dst []byte, session uint32) []byte {
 	return wire.AppendUint32(append(AppendHeader(dst, CmdMember, 0), byte(memberLeaves)), session)

@@ -224,6 +224,25 @@ func TestNodesThatKnowTheTime(t *testing.T) {
 	require.Equal(t, []uint32{nodeSession | 2}, m.SessionsBeside(1))
 }
 
+func TestTimeReportChangesNothing(t *testing.T) {
+	s := newShared(t, NewMachine(RoleCatalogue, NewTopology(TopologyLimits{})))
+	s.apply(AppendJoin(nil, 1, 7, time.Second))
+	before := s.m.AppendTo(nil)
+	for _, now := range []Instant{0, Instant(time.Hour), firstRight + 1, LastShown} {
+		cmd := AppendTimeReport(nil, now)
+		got, ok := ReportedTime(cmd)
+		require.True(t, ok)
+		require.Equal(t, now, got)
+		require.Equal(t, AnswerStale, s.apply(cmd))
+		require.Equal(t, before, s.m.AppendTo(nil))
+	}
+	for _, cmd := range [][]byte{AppendStay(nil, nodeSession|1, time.Second), AppendRejoin(nil, 1, 7, time.Second), AppendLeave(nil, 1)} {
+		_, ok := ReportedTime(cmd)
+		require.False(t, ok)
+		require.False(t, CarriesTime(cmd))
+	}
+}
+
 // The log alone prepares a replica. One that drops its preparation comes to the same state, with the work in one piece.
 func TestReplicasPrepareByTheLog(t *testing.T) {
 	for work := range works {
