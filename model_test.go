@@ -656,6 +656,7 @@ var undrawn = map[string]string{
 	"Broker.WorkOne":          "likewise",
 	"Message.Timeout":         "only Work acts on it: messagetimeout_test.go",
 	"Broker.StartWork":        "likewise",
+	"Broker.Health":           "it changes nothing, and is about the process and its peers: health_test.go",
 	"Delivery.Redelivered":    "it is Deliveries, which is compared",
 	"Subscription.All":        "it calls Next: example_consume_test.go",
 	"Subscription.ID":         "a name without meaning",
