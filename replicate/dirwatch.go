@@ -32,7 +32,8 @@ type dirWatch struct {
 func (d *dirWatch) check(n *Node) error {
 	dir, log := n.cfg.Dir, filepath.Join(n.cfg.Dir, logFolder)
 	open, overwritten := n.transport.roster.inspectFile()
-	hasLog := n.entry.blank.store != nil || n.running() && n.store != nil
+	onDisk := n.entry.log.Storage.FS == nil // tests of power cuts keep the log in a file system of their own
+	hasLog := onDisk && (n.entry.blank.store != nil || n.running() && n.store != nil)
 	var gone string
 	switch {
 	case open && (overwritten || d.replaced(filepath.Join(dir, identityFile))):

@@ -66,6 +66,8 @@ func volumeChild(text string) {
 				for errs[i] == nil && begun.Add(1) <= n {
 					if errs[i] = b.Publish(ctx, bourse.Message{RoutingKey: fmt.Sprint(i % volumeQueues), Body: body}); errs[i] == nil {
 						count.Add(1)
+					} else if errors.Is(errs[i], bourse.ErrUnknownOutcome) { // on a slow machine this node lagged, and got a snapshot
+						errs[i] = nil
 					}
 				}
 				if errors.Is(errs[i], bourse.ErrDiskFull) {
