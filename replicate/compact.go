@@ -106,7 +106,7 @@ func (l *shardLog) cutForSpace(b *logBodies, space *spaceState, index uint64, no
 	// A degraded member cannot store the entries that would free its messages. A small snapshot does that, and the library sends one only
 	// if the log is cut.
 	if len(space.degraded) > 0 {
-		slack := int64(idleLog)
+		slack := l.node.space.segment / 16 // twice this must fit into the one segment that such a member has left
 		if l.resting.episode != space.episode {
 			slack = 0
 		}

@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lni/dragonboat/v4"
+
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
@@ -270,8 +272,22 @@ func TestOneSmallDiskStopsNoOther(t *testing.T) {
 		until(t, "another node leads", func() bool { return s.nodes[0].Leader(l.shard)%3 != 0 })
 	}
 
-	// It cannot store the acks, and still gets rid of the messages.
-	s.settle(0, "jobs", count, (*bourse.Delivery).Ack)
+	// It cannot store the acks, and still gets rid of the messages. The leader's last snapshot has a few that are acked
+	// later, and is too large for the small node.
+	const last = 14
+	s.settle(0, "jobs", count-last, (*bourse.Delivery).Ack)
+	stats, _ := s.at(0).QueueStats("jobs")
+	for _, n := range s.nodes[:2] {
+		l := n.logOf(uint64(stats.Shard))
+		s.ok(l.CatchUp(s.ctx))
+		index := l.replica.index.Load()
+		until(t, "the group has taken a snapshot", func() bool {
+			cut := dragonboat.SnapshotOption{CompactionIndex: index - 1, OverrideCompactionOverhead: true}
+			_, _ = n.host.RequestSnapshot(l.shard, cut, patience)
+			return l.replica.snapped.Load() >= index
+		})
+	}
+	s.settle(0, "jobs", last, (*bourse.Delivery).Ack)
 	s.resumes(2, "jobs")
 	until(t, "the problem is over", func() bool { return !s.reported(0, 3) })
 
