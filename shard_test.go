@@ -472,6 +472,7 @@ func TestNoTickBeforeTheSession(t *testing.T) {
 		s.run(nil, []machine.Effect{{Kind: machine.EffectWake, At: s.b.now() + instant(time.Hour)}})
 		return s.stopWake != nil
 	}
+	s.m.Offset = -instant(72 * time.Hour)
 	s.opened(log)
 	s.Lead(true)
 	open := <-log.asked
