@@ -291,7 +291,7 @@ func recipe(t *testing.T, word string, edit *strings.Replacer) string {
 	}
 	page, err := os.ReadFile("../docs/cluster-tls.md")
 	newCallers(t).ok(err)
-	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
+	for _, block := range regexp.MustCompile("(?s)```bash\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
 		if strings.Contains(block[1], word) {
 			sh := exec.Command("sh", "-euc", edit.Replace(block[1]))
 			sh.Dir = t.TempDir()
