@@ -539,6 +539,10 @@ func (s *shard) wind(at instant) {
 	for done := false; !done; runtime.Gosched() {
 		set, now := s.b.lookAtClock(), s.b.now()
 		s.mu.Lock()
+		if s.resuming && !s.m.Shared { // the offset would be that of the previous session, and the open brings the right one
+			s.mu.Unlock()
+			return
+		}
 		offset, _ = s.m.Behind(set)
 		if done = s.over || !s.alone(); !done {
 			since, done = s.m.PrepareWall(offset, now, each)

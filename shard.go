@@ -46,7 +46,7 @@ type shard struct {
 	out        []machine.Effect // reused
 	index      uint64           // of the last command; 0: none was applied since the start or a snapshot
 	leading    bool
-	resuming   bool // the clock of the machine is wrong for this broker, and leadLocked is about to correct it
+	resuming   bool // the clock of the machine may be wrong for this broker, and leadLocked is about to correct it
 	metered    bool // what m counts is for Activity, and not of a replay
 	subs       map[machine.ConsumerID]*Subscription
 	fullQueues map[queueID]*fullQueue          // where publishes wait; removed when they are empty
@@ -439,6 +439,7 @@ func (s *shard) Lead(leading bool) {
 // so the messages would fail.
 func (s *shard) leadLocked() {
 	s.turns++
+	s.resuming = s.m.Opened()
 	turn := s.turns
 	s.starts.Go(func() { // ends with the answer, which comes at the latest when the log is closed
 		s.beginRules()
@@ -447,7 +448,7 @@ func (s *shard) leadLocked() {
 		shared := s.leadsSharedLocked()
 		before, now := s.m.Clock, s.resumeLocked(set)
 		if turn == s.turns {
-			s.resuming = now != before
+			s.resuming = s.resuming || now != before
 		}
 		s.mu.Unlock()
 		if by := time.Duration(now.Offset - before.Offset); s == s.b.placement.first && by.Abs() > time.Second {
