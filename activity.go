@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/meter"
 )
 
 // Activity is what has happened since the broker was opened, and how long it took. No figure in it ever falls, so the
@@ -53,7 +54,7 @@ func (b *Broker) Activity(queues ...string) Activity {
 		s.collect()
 	}
 	m := &b.meters
-	out := Activity{Confirmed: b.published.Load(), Failed: m.failed.Load(), Confirm: m.confirms.read(), Kinds: m.kinds.read()}
+	out := Activity{Confirmed: b.published.Load(), Failed: m.failed.Load(), Confirm: Histogram{m.confirms.Read()}, Kinds: m.kinds.read()}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	t := b.topology.Load()
@@ -64,7 +65,7 @@ func (b *Broker) Activity(queues ...string) Activity {
 	out.Total, out.Queues = m.total.activity(), slices.Grow(out.Queues, len(queues))
 	for _, name := range queues {
 		if def, ok := t.Named(name); ok {
-			var sum meter
+			var sum queueMeter
 			for _, part := range t.QueuesOf(name) {
 				if q := m.queues[part.ID]; q != nil {
 					sum.Merge(&q.Activity)
@@ -83,24 +84,24 @@ func (b *Broker) Activity(queues ...string) Activity {
 // asks, and before they go, to its queue and to the total in one step.
 type meters struct {
 	opened   instant // by the broker's own clock; fixed
-	confirms stopwatch
+	confirms meter.Stopwatch
 	failed   atomic.Uint64
 	kinds    kindMeters
 
 	mu     sync.Mutex // guards below; taken under shard.mu, before stopwatch.mu
-	queues map[queueID]*meter
+	queues map[queueID]*queueMeter
 	kept   int // queues after the last pruning
-	total  meter
+	total  queueMeter
 }
 
-// meter has the figures of one queue, or of all.
-type meter struct {
+// queueMeter has the figures of one queue, or of all.
+type queueMeter struct {
 	machine.Activity
 	handled  machine.Histogram
-	handlers *stopwatch // nil until the queue has a Work
+	handlers *meter.Stopwatch // nil until the queue has a Work
 }
 
-func (m *meter) activity() QueueActivity {
+func (m *queueMeter) activity() QueueActivity {
 	return QueueActivity{
 		Enqueued: m.Enqueued, Delivered: m.Delivered, Acked: m.Acked, Failed: m.Failed, Released: m.Released, TimedOut: m.TimedOut,
 		Rejected: m.Rejected, Duplicates: m.Duplicates, Discarded: m.Discarded,
@@ -113,16 +114,16 @@ func (m *meter) activity() QueueActivity {
 }
 
 // meterLocked returns the meter of a queue, and makes it if necessary.
-func (b *Broker) meterLocked(id queueID) *meter {
+func (b *Broker) meterLocked(id queueID) *queueMeter {
 	m := &b.meters
 	if m.queues[id] == nil {
 		if m.queues == nil {
-			m.queues = map[queueID]*meter{}
+			m.queues = map[queueID]*queueMeter{}
 		}
 		if len(m.queues) > 2*m.kept+16 { // queues may come and go while nobody calls Activity
 			m.pruneLocked(b.topology.Load())
 		}
-		m.queues[id] = new(meter)
+		m.queues[id] = new(queueMeter)
 	}
 	return m.queues[id]
 }
@@ -138,13 +139,11 @@ func (m *meters) pruneLocked(t *machine.Topology) {
 	m.kept = len(m.queues)
 }
 
-func (m *meters) collectHandledLocked(q *meter) {
+func (m *meters) collectHandledLocked(q *queueMeter) {
 	if s := q.handlers; s != nil {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		q.handled.Merge(&s.h)
-		m.total.handled.Merge(&s.h)
-		s.h = machine.Histogram{}
+		h := s.Take()
+		q.handled.Merge(&h)
+		m.total.handled.Merge(&h)
 	}
 }
 
@@ -188,7 +187,7 @@ func (s *shard) meterFromLocked(cmd []byte) {
 	b := s.b
 	current := cmd == nil
 	if b.members.node != nil {
-		current = cmd != nil && machine.TimeOf(cmd) >= b.meters.opened+instant(b.clock.skew.Load())
+		current = cmd != nil && machine.TimeOf(cmd) >= b.meters.opened+b.clock.Skew()
 	}
 	if current {
 		s.metered = true
@@ -198,8 +197,8 @@ func (s *shard) meterFromLocked(cmd []byte) {
 
 // timeConfirm records the time that a publish took, which is the one with that number to be confirmed.
 func (b *Broker) timeConfirm(number uint64, began instant) {
-	if weight := b.meters.confirms.weight(number, began); weight != 0 && began != 0 {
-		b.meters.confirms.add(began, b.now(), began, weight)
+	if weight := b.meters.confirms.Weight(number, began); weight != 0 && began != 0 {
+		b.meters.confirms.Add(began, b.now(), began, weight)
 	}
 }
 
@@ -216,22 +215,22 @@ func (b *Broker) countAtomic(messages int, began instant, err error) {
 }
 
 // handlerTimes returns the stopwatch for the handlers of a queue.
-func (b *Broker) handlerTimes(id queueID) *stopwatch {
+func (b *Broker) handlerTimes(id queueID) *meter.Stopwatch {
 	b.meters.mu.Lock()
 	defer b.meters.mu.Unlock()
 	q := b.meterLocked(id)
 	if q.handlers == nil {
-		q.handlers = new(stopwatch)
+		q.handlers = new(meter.Stopwatch)
 	}
 	return q.handlers
 }
 
 // timedCall is call, and records how long that takes. The deadline serves as the stamp: it tells when the message was sent.
-func (w *work) timedCall(times *stopwatch, limit *timeLimit, d *Delivery, j *job, r *result) {
+func (w *work) timedCall(times *meter.Stopwatch, limit *timeLimit, d *Delivery, j *job, r *result) {
 	stamp := instant(d.loan.deadline.Load())
-	if weight := times.weight(d.Tag, stamp); weight != 0 {
-		begin := w.b.clock.own()
-		defer func() { times.add(begin, w.b.clock.own(), stamp, weight) }()
+	if weight := times.Weight(d.Tag, stamp); weight != 0 {
+		begin := w.b.clock.Own()
+		defer func() { times.Add(begin, w.b.clock.Own(), stamp, weight) }()
 	}
 	w.call(limit, d, j, r)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -132,7 +133,7 @@ func (s *shard) follow(id queueID) arrived {
 	if q == nil {
 		return arrived{}
 	}
-	if _, local := s.log.(*localShard); local {
+	if _, isLocal := s.log.(*local.Log); isLocal {
 		now += s.m.Ahead
 		maps.DeleteFunc(s.followed, func(_ queueID, f *followed) bool { return f.until < now })
 		if s.followed == nil {

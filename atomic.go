@@ -9,6 +9,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
 )
 
 // Limits of a PublishAtomic and of an AckAndPublish. The messages of one call are one record of the log, and reading
@@ -100,12 +101,12 @@ func (b *Broker) commitAtomic(ctx context.Context, ms []Message, acked *Delivery
 		err = ctx.Err()
 	}
 	if err == nil {
-		err = b.inFlight.acquire(b.shield(ctx), bytes, acked != nil) // a panic in ctx would leave the waiter in line
+		err = b.inFlight.Acquire(b.guard.Shield(ctx), bytes, acked != nil) // a panic in ctx would leave the waiter in line
 	}
 	if err != nil {
 		return err
 	}
-	defer b.inFlight.release(bytes)
+	defer b.inFlight.Release(bytes)
 	for sure := !b.members.shared.Load(); ; sure = true {
 		a.complete()
 		again, err := a.try(ctx)
@@ -313,6 +314,6 @@ func (a *atomically) encode(ctx context.Context, p *publication) ([]byte, error)
 	}
 	a.comeBack(m, targets)
 	c := a.shard.compress(m.Body)
-	defer release(c)
+	defer payload.Release(c)
 	return appendMessage(machine.AppendTargets(nil, targets), m, c, p.id(), nil), nil
 }

@@ -138,7 +138,7 @@ func (x *extender) extend(by time.Duration, limit instant) {
 // limit. Otherwise the message would be redelivered while the handler still runs, and its result would not count.
 func (x *extender) outlast(d *Delivery, limit *timeLimit) {
 	b, whole := x.sub.b, x.deadline()
-	left := min(limit.most.Sub(b.clock.Now()), MaxAckDeadline)
+	left := min(limit.most.Sub(b.clock.Time()), MaxAckDeadline)
 	has := time.Duration(instant(d.loan.deadline.Load()) - b.now())
 	if has >= left+max(whole/3, returnTime) {
 		return

@@ -5,8 +5,11 @@ import (
 	"context"
 	"errors"
 
+	"github.com/boursemq/bourse/internal/admit"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
 )
 
 // fullQueue is where publishes wait for room in one queue, in the order of their turns. It is guarded by shard.mu.
@@ -44,7 +47,7 @@ type waiter struct {
 }
 
 // Patience implements storage.Impatient.
-func (w *waiter) Patience() context.Context { return w.p.b.shield(w.patience) }
+func (w *waiter) Patience() context.Context { return w.p.b.guard.Shield(w.patience) }
 
 // AppendTo implements Proposal. The caller holds p.mu.
 func (w *waiter) AppendTo(dst []byte) []byte {
@@ -172,8 +175,8 @@ func (s *shard) leaveLocked(d *fullQueue, w *waiter) {
 func (s *shard) removeLocked(d *fullQueue) {
 	delete(s.fullQueues, d.queue)
 	for e := d.outside.Front(); e != nil; e = e.Next() {
-		if o, _ := e.Value.(*outsider); s.b.inFlight.leaveOutside(o) { // it holds nothing else
-			o.goOn <- false
+		if o, _ := e.Value.(*admit.Outsider); s.b.inFlight.LeaveOutside(o) { // it holds nothing else
+			o.GoOn <- false
 		}
 	}
 }
@@ -195,12 +198,12 @@ func (s *shard) approach(ctx context.Context, queue queueID, n int64) (near bool
 		d = &fullQueue{queue: queue}
 		s.fullQueues[queue] = d
 	}
-	o := &outsider{bytes: n, goOn: make(chan bool, 1)}
+	o := &admit.Outsider{Bytes: n, GoOn: make(chan bool, 1)}
 	place := d.outside.PushBack(o)
-	s.b.inFlight.stayOutside(o)
+	s.b.inFlight.StayOutside(o)
 	s.mu.Unlock()
-	s.b.inFlight.letNear()
-	near, known := await(ctx, o.goOn)
+	s.b.inFlight.LetNear()
+	near, known := chans.Await(ctx, o.GoOn)
 	s.mu.Lock()
 	d.outside.Remove(place)
 	if s.fullQueues[queue] == d {
@@ -210,8 +213,8 @@ func (s *shard) approach(ctx context.Context, queue queueID, n int64) (near bool
 	if known {
 		return near, nil
 	}
-	if !s.b.inFlight.leaveOutside(o) && <-o.goOn { // admitted at the same moment
-		s.b.inFlight.came(n)
+	if !s.b.inFlight.LeaveOutside(o) && <-o.GoOn { // admitted at the same moment
+		s.b.inFlight.Came(n)
 	}
 	return false, errorf("%w: %w", ErrQueueFull, ctx.Err())
 }
@@ -231,7 +234,7 @@ func (s *shard) letInLocked(d *fullQueue) {
 	q := s.m.Queues[d.queue]
 	if d.waiters.Len() == 0 { // it exists for the outsiders, if there are any
 		if e := d.outside.Front(); e != nil && q != nil {
-			if o, _ := e.Value.(*outsider); q.HoldsUp(o.bytes) { // it holds nothing else
+			if o, _ := e.Value.(*admit.Outsider); q.HoldsUp(o.Bytes) { // it holds nothing else
 				return
 			}
 		}
@@ -268,7 +271,7 @@ func (s *shard) proposeTogether(batch []*waiter) {
 			w.first, w.body = first, s.compress(w.p.message.Body)
 			c := w.body
 			err = s.log.Propose(w)
-			release(c) // w.body must not be used for this: w may be proposed again by now
+			payload.Release(c) // w.body must not be used for this: w may be proposed again by now
 			if w.patience != nil && err != nil && errors.Is(err, w.Patience().Err()) {
 				err = errorf("%w: %w", ErrQueueFull, err)
 			}

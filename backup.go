@@ -4,10 +4,9 @@ import (
 	"context"
 	"errors"
 	"io"
-	"sync"
-	"sync/atomic"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -25,7 +24,7 @@ import (
 // Errors: a *storage.CorruptError, an *InvalidError if the Engine is not a local one, ErrClosed, ErrStorage, ctx.Err(),
 // or the error of w. Restore refuses what was written before the error.
 func (b *Broker) Backup(ctx context.Context, w io.Writer) error {
-	err := b.backup(b.shield(ctx), w) // a panic in ctx would leave the files of the log pinned
+	err := b.backup(b.guard.Shield(ctx), w) // a panic in ctx would leave the files of the log pinned
 	if err != nil {
 		return errorf("backup: %w", err)
 	}
@@ -33,27 +32,22 @@ func (b *Broker) Backup(ctx context.Context, w io.Writer) error {
 }
 
 func (b *Broker) backup(ctx context.Context, w io.Writer) error {
-	e, local := b.engine.(*localEngine)
-	if !local {
+	e, isLocal := b.engine.(*local.Engine)
+	if !isLocal {
 		return engine.Invalid("Options.Engine", "is not a local one: back up what it keeps by its own means")
 	}
 	if err := b.open(); err != nil {
 		return err
 	}
-	p, err := e.pin(ctx)
-	if err != nil {
-		return err
-	}
-	defer p.pinned.Unpin()
 	out := &backupWriter{ctx: ctx, b: b, w: w}
-	err = p.pinned.Backup(p.state, out)
-	switch {
+	switch err := e.Backup(ctx, out); {
 	case out.err != nil:
 		return out.err // as it is
 	case err != nil && b.open() != nil:
 		return ErrClosed // the files were closed with the broker
+	default:
+		return err
 	}
-	return storageError(err)
 }
 
 // backupWriter ends a backup when its context or its broker does, and keeps the error.
@@ -87,90 +81,8 @@ var errBackup = errors.New("the backup cannot be written")
 // cause: a *storage.BackupError if the backup is damaged or incomplete, fs.ErrExist if dir is not empty, or the error
 // of from or of the disk.
 func Restore(dir string, from io.Reader) error {
-	if err := storageError(storage.Restore(storage.OS, dir, from)); err != nil {
+	if err := local.StorageError(storage.Restore(storage.OS, dir, from)); err != nil {
 		return errorf("%w", err)
 	}
 	return nil
-}
-
-// pins are the backups and compactions that wait for the commit goroutine to capture the state.
-type pins struct {
-	waiting atomic.Int64
-	mu      sync.Mutex // guards list; leaf lock, but for that of the store
-	list    []*pin
-}
-
-type pin struct {
-	state  *checkpoint
-	pinned *storage.Pinned
-	err    error
-	done   chan struct{} // closed when the other fields are set
-}
-
-// pin captures the state of all shards at one moment, and keeps the files that it needs. The caller must call Unpin.
-func (e *localEngine) pin(ctx context.Context) (*pin, error) {
-	p := &pin{done: make(chan struct{})}
-	e.pins.mu.Lock()
-	e.pins.list = append(e.pins.list, p)
-	e.pins.waiting.Add(1)
-	e.pins.mu.Unlock()
-	e.store.Poke()
-	e.mu.Lock()
-	closed := e.closed
-	e.mu.Unlock()
-	if closed {
-		e.endPins(ErrClosed)
-	} else if e.store.Stats().Failed {
-		e.endPins(ErrStorage)
-	}
-	select {
-	case <-p.done:
-		return p, p.err
-	case <-ctx.Done():
-	}
-	gaveUp := ctx.Err() // not under the lock, which the log takes: ctx may be the caller's own type
-	e.pins.mu.Lock()
-	defer e.pins.mu.Unlock()
-	select {
-	case <-p.done: // the state was captured at the same moment
-		if p.err == nil {
-			p.pinned.Unpin()
-		}
-	default:
-		p.err = gaveUp // takePins skips it
-	}
-	return nil, gaveUp
-}
-
-// takePins captures the state for the waiting pins. It runs between two batches.
-func (e *localEngine) takePins() {
-	e.pins.mu.Lock()
-	defer e.pins.mu.Unlock()
-	for _, p := range e.pins.list {
-		if p.err == nil {
-			if p.state, p.err = e.capture(); p.state != nil {
-				e.saving.Done() // Close need not wait for it
-				p.pinned = e.store.Pin()
-			} else if p.err == nil {
-				p.err = ErrClosed
-			}
-		}
-		close(p.done)
-	}
-	e.pins.waiting.Store(0)
-	e.pins.list = nil
-}
-
-// endPins ends the waiting pins with an error.
-func (e *localEngine) endPins(why error) {
-	e.pins.mu.Lock()
-	defer e.pins.mu.Unlock()
-	for _, p := range e.pins.list {
-		if p.err == nil {
-			p.err = why
-		}
-		close(p.done)
-	}
-	e.pins.waiting.Store(0)
-	e.pins.list = nil
 }

@@ -14,7 +14,12 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/admit"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/guard"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
 )
@@ -143,10 +148,10 @@ func (o Options) withDefaults() (Options, error) {
 		o.Compression = CompressOff
 	}
 	if o.MemoryLimit == 0 {
-		o.MemoryLimit = defaultMemory
+		o.MemoryLimit = admit.DefaultMemory
 	}
-	if o.MemoryLimit < leastMemory {
-		return o, engine.Invalid("Options.MemoryLimit", "%d, must be at least %d, or 0", o.MemoryLimit, int64(leastMemory))
+	if o.MemoryLimit < admit.LeastMemory {
+		return o, engine.Invalid("Options.MemoryLimit", "%d, must be at least %d, or 0", o.MemoryLimit, int64(admit.LeastMemory))
 	}
 	if o.DirWait < 0 {
 		return o, engine.Invalid("Options.DirWait", "%v, must not be negative", o.DirWait)
@@ -178,21 +183,23 @@ type Broker struct {
 	// work.mu, which comes after Subscription.mu, and timeLimit.mu, which comes after work.mu. No lock is held while a
 	// command is proposed or user code runs.
 
-	opts      Options // fixed after NewBroker, as all above mu
-	clock     *timekeeper
-	log       *slog.Logger
-	engine    Engine
-	placement *placement
-	forwarder *forwarder
-	scheduler *scheduler
-	expirer   *expirer
-	members   membership
-	deaths    deathLog
-	inFlight  inFlight
-	instance  uint64        // random; the first half of the message ids that this broker generates
-	lostLog   error         // the error of subscriptions that end because the log is lost
-	draining  chan struct{} // closed when Work must stop
-	drafting  chan struct{} // capacity 1: full during a long Declare or Delete
+	opts       Options // fixed after NewBroker, as all above mu
+	clock      *clock.Keeper
+	log        *slog.Logger
+	guard      guard.Guard
+	engine     Engine
+	placement  *placement
+	forwarder  *forwarder
+	scheduler  *scheduler
+	expirer    *expirer
+	members    membership
+	deaths     deathLog
+	inFlight   admit.Gate
+	instance   uint64        // random; the first half of the message ids that this broker generates
+	lostLog    error         // the error of subscriptions that end because the log is lost
+	unregister func()        // from a TestClock
+	draining   chan struct{} // closed when Work must stop
+	drafting   chan struct{} // capacity 1: full during a long Declare or Delete
 
 	topology   atomic.Pointer[machine.Topology] // stored by placement, loaded by all
 	redeclared atomic.Int64                     // bytes that redeclare has spent since the log last accepted a declaration
@@ -235,11 +242,11 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 	}
 	defer logging.Flush(opts.Logger)
 	b := &Broker{
-		opts: opts, clock: newTimekeeper(opts.Clock), log: opts.Logger, engine: opts.Engine, lostLog: ErrNotLeader,
+		opts: opts, clock: clock.New(sourceOf(opts.Clock), opts.Logger), log: opts.Logger, guard: guard.Guard{Log: opts.Logger},
+		engine: opts.Engine, lostLog: ErrNotLeader,
 		draining: make(chan struct{}), drafting: make(chan struct{}, 1), pullers: make(map[pulled]*Subscription),
-		inFlight: inFlight{maxCount: int64(opts.MaxPending), maxBytes: opts.MaxPendingBytes},
 	}
-	b.inFlight.memory.open(opts.MemoryLimit)
+	b.inFlight.Open(opts.MaxPending, opts.MaxPendingBytes, opts.MemoryLimit)
 	var seed [8]byte
 	if _, err := rand.Read(seed[:]); err != nil {
 		return nil, errorf("open: %w", err)
@@ -250,16 +257,19 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 	b.scheduler = newScheduler(b)
 	b.expirer = newExpirer(b)
 	b.deaths.b = b
-	b.meters.opened = b.clock.own()
+	b.meters.opened = b.clock.Own()
+	if e, ok := b.engine.(statsEngine); ok {
+		b.engine = e.Engine
+	}
 	if b.engine == nil {
-		if b.engine, err = openLocalEngine(ctx, opts.Dir, LocalOptions{
+		if b.engine, err = local.Open(ctx, opts.Dir, local.Options{
 			DirWait: opts.DirWait, Clock: opts.Clock,
-			Logger: opts.Logger, Preallocate: opts.Preallocate, MinFreeDisk: opts.MinFreeDisk, CacheBytes: cacheOf(opts.MemoryLimit),
+			Logger: opts.Logger, Preallocate: opts.Preallocate, MinFreeDisk: opts.MinFreeDisk, CacheBytes: admit.CacheOf(opts.MemoryLimit),
 		}); err != nil {
 			return nil, errorf("open: %w", err)
 		}
 	}
-	if _, local := b.engine.(*localEngine); local {
+	if _, isLocal := b.engine.(*local.Engine); isLocal {
 		b.lostLog = ErrStorage
 	}
 	kind := b.engine.Placement()
@@ -278,9 +288,7 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 	go b.forwarder.run(b.forwarder.move) // ends by forwarder.stop in Close, which waits for it
 	go b.scheduler.run(b.scheduler.fire) // ends by scheduler.stop, likewise
 	go b.expirer.run(b.expirer.expire)   // ends by expirer.stop, likewise
-	if c, ok := opts.Clock.(*TestClock); ok {
-		c.serve(b)
-	}
+	b.unregister = b.clock.Register(clock.Follower{CatchUp: b.catchUp, Corrected: b.keepTime})
 	return b, nil
 }
 
@@ -308,7 +316,7 @@ func (b *Broker) queue(name string) (machine.QueueDef, error) {
 }
 
 // now is the broker's time.
-func (b *Broker) now() instant { return b.clock.now() }
+func (b *Broker) now() instant { return b.clock.Now() }
 
 // open returns ErrClosed once Close has begun.
 func (b *Broker) open() error {
@@ -357,7 +365,7 @@ func (b *Broker) worksDone() <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.works == 0 {
-		return closedChannel
+		return chans.Closed
 	}
 	if b.idle == nil {
 		b.idle = make(chan struct{})
@@ -403,7 +411,8 @@ func (b *Broker) Close() error {
 	b.mu.Unlock()
 
 	b.drain() // after closing is set, by which Work distinguishes Close from Shutdown
-	b.inFlight.close()
+	b.unregister()
+	b.inFlight.Close()
 	b.watch.close()
 	b.members.stop()
 	b.placement.stop()
@@ -479,10 +488,7 @@ func (e *background[T]) add(t T) {
 	e.waiting = append(e.waiting, t)
 	e.added++
 	e.mu.Unlock()
-	select {
-	case e.signal <- struct{}{}:
-	default:
-	}
+	chans.Notify(e.signal)
 }
 
 // progress returns how many tasks are done, and whether that is all of them.

@@ -218,7 +218,7 @@ func (w *browsing) moveOn() bool {
 func (b *Broker) find(ctx context.Context, queue string, id queueID) (machine.QueueDef, *shard, error) {
 	err := b.open()
 	if err == nil && b.members.waits() {
-		err = b.members.enter(b.shield(ctx))
+		err = b.members.enter(b.guard.Shield(ctx))
 	}
 	if err != nil {
 		return machine.QueueDef{}, nil, err
@@ -254,7 +254,7 @@ func (b *Broker) findCurrent(ctx context.Context, queue string, id queueID) (mac
 // current returns when this replica has all that was confirmed before the call, at whichever node.
 func (s *shard) current(ctx context.Context) error {
 	if f, ok := s.log.(engine.Follower); ok && s.b.members.shared.Load() {
-		return s.orGone(f.CatchUp(s.b.shield(ctx)))
+		return s.orGone(f.CatchUp(s.b.guard.Shield(ctx)))
 	}
 	return nil
 }
@@ -328,10 +328,10 @@ func (w *browsing) read(s *machine.Item) (*Browsed, error) {
 	case StateDying:
 		m.DiedAt, m.Reason, m.Note = at, s.Reason.String(), s.Note
 	}
-	var d Delivery
-	err := w.shard.read(nil, s.Entry.Ref, s.Entry.Part, s.Entry.Size, &d)
+	var read Message
+	deaths, err := w.shard.read(nil, s.Entry.Ref, s.Entry.Part, s.Entry.Size, (*machine.Message)(&read))
 	if err == nil {
-		m.Message, m.Deaths = d.Message, d.Deaths
+		m.Message, m.Deaths = read, deathsOf(deaths)
 		return m, nil
 	}
 	// The message may be gone, or may have changed.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
 )
@@ -152,10 +153,7 @@ func (m *membership) notice(shared bool) {
 }
 
 func (m *membership) wake() {
-	select {
-	case m.told <- struct{}{}:
-	default:
-	}
+	chans.Notify(m.told)
 }
 
 // rest waits for so long, or until wake. It returns false if run is to stop.
@@ -227,7 +225,7 @@ func (m *membership) join() (session uint32, asked instant, ok bool) {
 			return machine.AppendJoin(dst, m.node.Node(), start, m.node.Lease())
 		})
 		if err == nil {
-			if _, live := await(ctx, m.live); !live {
+			if _, live := chans.Await(ctx, m.live); !live {
 				err = ctx.Err()
 			}
 		}
@@ -235,7 +233,7 @@ func (m *membership) join() (session uint32, asked instant, ok bool) {
 		end()
 		joined := err == nil && a.Code > machine.AnswerNumber
 		if heard := m.ticks.Load(); joined && (!reported || heard == ticks) { // after a report, wait for the time that the leader chooses
-			reported, ticks = first.reportTime(instant(m.b.clock.skew.Load())), heard
+			reported, ticks = first.reportTime(m.b.clock.Skew()), heard
 			joined = !reported
 		}
 		if joined {
@@ -292,7 +290,7 @@ func (m *membership) stay(session uint32, asked instant) {
 			continue
 		}
 		reroutes = m.b.placement.excuse(reroutes)
-		skew := instant(m.b.clock.skew.Load()) // the answer may bring the time at which an outage began
+		skew := m.b.clock.Skew() // the answer may bring the time at which an outage began
 		ctx, end := m.patience(asked + trust - now)
 		a, err := first.call(ctx, lazily, func(dst []byte, _ instant) []byte { return machine.AppendStay(dst, session, lease) })
 		end()
@@ -323,7 +321,7 @@ func (m *membership) holds(consumer machine.ConsumerID, deadline instant) bool {
 }
 
 // own is the time by which this node judges its lease. It goes on while the computer is suspended, as that of the others does.
-func (m *membership) own() instant { return m.b.clock.own() + instant(m.node.Slept()) }
+func (m *membership) own() instant { return m.b.clock.Own() + instant(m.node.Slept()) }
 
 // unsure reports whether the others may have ended the session of this node.
 func (m *membership) unsure() bool { return m.shared.Load() && m.own() >= instant(m.until.Load()) }
@@ -400,17 +398,10 @@ func (m *membership) lifetime(id machine.ConsumerID) context.Context {
 		if m.session == id.Session() {
 			return m.life
 		}
-		return closedContext
+		return chans.Ended
 	}
 	return context.Background()
 }
-
-// closedContext has ended.
-var closedContext = func() context.Context {
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	return ctx
-}()
 
 // share makes the shards that are led here by the old rules follow the new ones.
 func (p *placement) share() {
@@ -468,7 +459,7 @@ func (s *shard) takeTime() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.leading {
-		s.b.clock.follow(s.m.Now-s.m.Ahead, true)
+		s.b.clock.Follow(s.m.Now-s.m.Ahead, true)
 	}
 	s.b.members.timely.Store(true)
 }
@@ -481,10 +472,10 @@ const reportAfter = instant(memberPause * 3 / 2)
 // have been set meanwhile, and reports nothing.
 func (s *shard) reportTime(skew instant) bool {
 	k := s.b.clock
-	if !s.b.members.timely.Load() || !k.corrects() || s.leads.Load() {
+	if !s.b.members.timely.Load() || !k.Corrects() || s.leads.Load() {
 		return false
 	}
-	now := k.own() + skew
+	now := k.Own() + skew
 	s.mu.Lock()
 	behind := now - (s.m.Now - s.m.Ahead)
 	s.mu.Unlock()
@@ -507,7 +498,7 @@ func (s *shard) listenLocked(entries []Entry) {
 			m.running.Store(true)
 		}
 		if now, ok := machine.ReportedTime(cmd); ok && elected && !m.timely.Load() {
-			s.b.clock.follow(now, true)
+			s.b.clock.Follow(now, true)
 			m.timely.Store(true)
 		}
 		if elected || !machine.CarriesTime(cmd) {
@@ -523,7 +514,7 @@ func (s *shard) listenLocked(entries []Entry) {
 }
 
 func (m *membership) isLive() bool {
-	_, live := await(closedContext, m.live)
+	_, live := chans.Await(chans.Ended, m.live)
 	return live
 }
 
@@ -536,18 +527,18 @@ func (s *shard) findTime(sessions []uint32) bool {
 	ctx, end := m.patience(m.trust())
 	defer end()
 	for m.over.Err() == nil {
-		set := s.b.lookAtClock()
+		set := s.b.clock.Correction()
 		s.mu.Lock()
 		now, turned, found := s.b.now(), s.turned, true
-		ahead := s.m.Resume(now, set, k.corrects()).Ahead
+		ahead := s.m.Resume(now, set, k.Corrects()).Ahead
 		sessions = slices.DeleteFunc(sessions, s.m.Over)
 		switch {
 		case m.timely.Load() || !s.leads.Load():
 		case m.isLive(), m.running.Load() && ctx.Err() != nil:
-			k.follow(s.m.Now-s.m.Ahead, true)
+			k.Follow(s.m.Now-s.m.Ahead, true)
 			m.timely.Store(true)
 		case now+ahead-s.m.Now <= m.trust()/2 || len(sessions) == 0 && !m.running.Load() || ctx.Err() != nil:
-			k.setSkew(ahead - s.m.Ahead + instant(k.skew.Load()))
+			k.SetSkew(ahead - s.m.Ahead + k.Skew())
 			m.timely.Store(true)
 		default:
 			found = false
@@ -556,7 +547,7 @@ func (s *shard) findTime(sessions []uint32) bool {
 		if found {
 			return true
 		}
-		await(ctx, turned)
+		chans.Await(ctx, turned)
 	}
 	return false
 }
@@ -579,7 +570,7 @@ func (s *shard) noteSharingLocked() {
 		m.notice(s.m.Shared)
 	}
 	if s.m.Shared && !s.leading {
-		s.b.clock.follow(s.m.Now-s.m.Ahead, s.b.members.ready.Load())
+		s.b.clock.Follow(s.m.Now-s.m.Ahead, s.b.members.ready.Load())
 	}
 }
 
@@ -627,7 +618,7 @@ func (s *shard) leadsSharedLocked() bool {
 // resumeLocked returns the clock with which the machine goes on under this broker.
 func (s *shard) resumeLocked(set instant) machine.Clock {
 	if !s.m.Shared {
-		return s.m.Resume(s.b.now(), set, s.b.clock.corrects())
+		return s.m.Resume(s.b.now(), set, s.b.clock.Corrects())
 	}
 	now := s.m.Clock
 	if !s.m.WallIsLong() {
@@ -683,7 +674,7 @@ func (s *shard) prepareReplicas(ctx context.Context, work machine.Work, id queue
 	left := s.m.MostSteps() // two updates at a time would make each other begin again for ever
 	s.mu.Unlock()
 	for ; more && left > 0; left-- {
-		err := s.serves(s.b.shield(ctx))
+		err := s.serves(s.b.guard.Shield(ctx))
 		if err == nil {
 			_, err = s.call(ctx, lazily, step)
 		}
@@ -699,7 +690,7 @@ func (s *shard) prepareReplicas(ctx context.Context, work machine.Work, id queue
 
 // windReplicas is wind for a long queue to which all nodes propose. It returns at once, and false for any other shard.
 func (s *shard) windReplicas() bool {
-	set := s.b.lookAtClock()
+	set := s.b.clock.Correction()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.m.Shared || !s.m.WallIsLong() {

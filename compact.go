@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/storage"
+	"github.com/boursemq/bourse/internal/local"
 )
 
 // Compact shrinks the directory of the broker to about the size of its contents. An idle broker does that by itself as
@@ -25,41 +25,16 @@ func (b *Broker) Compact(ctx context.Context) error {
 }
 
 func (b *Broker) compact(ctx context.Context) error {
-	e, local := b.engine.(*localEngine)
-	if !local {
+	e, isLocal := b.engine.(*local.Engine)
+	if !isLocal {
 		return engine.Invalid("Options.Engine", "is not a local one: compact what it keeps by its own means")
 	}
 	if err := errors.Join(b.open(), ctx.Err()); err != nil {
 		return err
 	}
-	var own error // the error of the checkpoint
-	err := e.store.Shrink(func() error {
-		own = e.save(ctx)
-		return own
-	})
-	switch {
-	case own != nil:
-		return own
-	case err != nil && b.open() != nil:
+	err := e.Compact(ctx)
+	if err != nil && b.open() != nil {
 		return ErrClosed
 	}
-	return storageError(err)
-}
-
-// save writes a checkpoint of the state during the call. If a later checkpoint is being written it waits for that
-// instead.
-func (e *localEngine) save(ctx context.Context) error {
-	p, err := e.pin(ctx)
-	if err != nil {
-		return err
-	}
-	p.pinned.Unpin()
-	switch err = e.store.WriteCheckpoint(p.pinned.Mark, p.state); {
-	case err == nil:
-		e.size.Store(p.state.bytes)
-		e.saved.Add(1)
-	case errors.Is(err, storage.ErrSuperseded):
-		err = nil
-	}
-	return storageError(err)
+	return err
 }

@@ -20,61 +20,14 @@ import (
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/patience"
-	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/internal/payload"
+	"github.com/boursemq/bourse/internal/sample"
 	"github.com/boursemq/bourse/storage"
 )
 
 // Goal: a body is what it was on every way through a broker, is kept compressed where that pays and nowhere else, counts as published,
 // and a block that is not what its message says is an error that costs no memory. Method: one broker with compression and one
 // without do the same and must look the same; envelopes that lie; a fuzz target for the decoder.
-
-func testText(n int) []byte {
-	r := rand.New(rand.NewPCG(1, uint64(n)))
-	var b []byte
-	for len(b) < n {
-		b = append(b, []string{"order ", "invoice ", "customer ", "address ", "paid, ", "sent. "}[r.IntN(6)]...)
-	}
-	return b[:n]
-}
-
-func testNoise(n int) []byte {
-	r := rand.New(rand.NewPCG(2, uint64(n)))
-	b := make([]byte, n)
-	for i := range b {
-		b[i] = byte(r.Uint32())
-	}
-	return b
-}
-
-func TestCompressWhenItPays(t *testing.T) {
-	mixed := func(noise, text int) []byte { return append(testNoise(noise), testText(text)...) }
-	for _, c := range []struct {
-		name string
-		body []byte
-		pays bool
-	}{
-		{"none", nil, false},
-		{"text below the threshold", testText(compressLeast - 1), false},
-		{"text", testText(compressLeast), true},
-		{"zeros", make([]byte, 1<<20), true},
-		{"noise", testNoise(1 << 20), false},
-		{"noise at the threshold", testNoise(compressLeast), false},
-		{"a tenth can be saved", mixed(85_000, 15_000), false},
-		{"a sixth can be saved", mixed(75_000, 25_000), true},
-	} {
-		z := compress(c.body)
-		require.Equal(t, c.pays, z != nil, c.name)
-		if z == nil {
-			continue
-		}
-		require.Equal(t, len(c.body), len(z.Block)+z.Saved, c.name)
-		require.GreaterOrEqual(t, z.Saved, len(c.body)/compressPart, c.name)
-		got, err := s2.Decode(nil, z.Block)
-		require.NoError(t, err)
-		require.True(t, bytes.Equal(c.body, got), c.name)
-		release(z)
-	}
-}
 
 // openCompressing opens a broker on fs.
 func openCompressing(t *testing.T, fs *storage.MemFS, how Compression) *Broker {
@@ -94,10 +47,9 @@ func keptCompressed(t *testing.T, b *Broker, queue string) (all []bool) {
 		s := b.placement.holding(m.Locator.id, m.Seq)
 		now, err := s.see(m.Locator.id, m.Locator.at())
 		require.NoError(t, err)
-		var env machine.Envelope
-		_, err = s.readEnvelope(&env, nil, now.Entry.Ref, now.Entry.Part, now.Entry.Size)
+		block, _, err := s.reader.ReadCompressed(now.Entry.Ref, now.Entry.Part, now.Entry.Size, new(machine.Message))
 		require.NoError(t, err)
-		all = append(all, env.Saved != 0)
+		all = append(all, block != nil)
 	}
 	return all
 }
@@ -117,7 +69,7 @@ func TestCompressEveryWay(t *testing.T) {
 			Queue{Name: "memory", Transient: true},
 			Queue{Name: "block", MaxBytes: 60_000, Overflow: Block}, Queue{Name: "parts"},
 		))
-		bodies := [][]byte{testText(2500), testNoise(2500), testText(40_000), testText(100)}
+		bodies := [][]byte{sample.Text(2500), sample.Noise(2500), sample.Text(40_000), sample.Text(100)}
 		message := func(exchange, key string, k int) Message {
 			return Message{Exchange: exchange, RoutingKey: key, ID: fmt.Sprintf("%s%s%d", exchange, key, k), Body: bodies[k%len(bodies)]}
 		}
@@ -140,8 +92,8 @@ func TestCompressEveryWay(t *testing.T) {
 		require.NoError(t, d.AckSync(ctx))
 		require.NoError(t, waiting.Wait(ctx))
 		require.Equal(t, []bool{i == 0}, keptCompressed(t, b, "block"))
-		require.ErrorIs(t, b.Publish(ctx, Message{RoutingKey: "other", Body: testText(60_000)}), ErrQueueFull, "it counts as published")
-		require.ErrorIs(t, b.Publish(ctx, Message{RoutingKey: "other", Body: testText(100_000)}), ErrInvalid)
+		require.ErrorIs(t, b.Publish(ctx, Message{RoutingKey: "other", Body: sample.Text(60_000)}), ErrQueueFull, "it counts as published")
+		require.ErrorIs(t, b.Publish(ctx, Message{RoutingKey: "other", Body: sample.Text(100_000)}), ErrInvalid)
 
 		for k := range 3 { // to the dead
 			d, err := b.Get(ctx, "q")
@@ -152,7 +104,7 @@ func TestCompressEveryWay(t *testing.T) {
 		patience.Until(t, func() bool { return len(browseWhole(t, b, "graves")) == 3 })
 		graves := browseWhole(t, b, "graves")
 		require.Equal(t, []bool{i == 0, false, i == 0}, keptCompressed(t, b, "graves"))
-		require.NoError(t, b.Edit(ctx, graves[1].Locator, func(m *Message) error { m.Body = testText(3000); return nil }))
+		require.NoError(t, b.Edit(ctx, graves[1].Locator, func(m *Message) error { m.Body = sample.Text(3000); return nil }))
 		require.Equal(t, []bool{i == 0, i == 0, i == 0}, keptCompressed(t, b, "graves"))
 
 		done, err := b.Replay(ctx, "graves", ReplayOptions{})
@@ -189,7 +141,7 @@ func TestCompressedMovesAsItIs(t *testing.T) {
 	fs := new(storage.MemFS)
 	b := openCompressing(t, fs, CompressAuto)
 	require.NoError(t, b.Declare(ctx, Queue{Name: "q", MaxRetries: NoRetry}))
-	require.NoError(t, b.Publish(ctx, Message{RoutingKey: "q", Body: testText(5000)}))
+	require.NoError(t, b.Publish(ctx, Message{RoutingKey: "q", Body: sample.Text(5000)}))
 	require.NoError(t, b.Close())
 	b = openCompressing(t, fs, CompressOff)
 	d, err := b.Get(ctx, "q")
@@ -199,60 +151,9 @@ func TestCompressedMovesAsItIs(t *testing.T) {
 	require.Equal(t, []bool{true}, keptCompressed(t, b, ParkingQueue))
 	d, err = b.Get(ctx, ParkingQueue)
 	require.NoError(t, err)
-	require.Equal(t, testText(5000), d.Body)
+	require.Equal(t, sample.Text(5000), d.Body)
 	require.Len(t, d.Deaths, 1)
 	require.NoError(t, b.Close())
-}
-
-// compressedCommand is an enqueue whose body is block, which is to be longer by saved.
-func compressedCommand(block []byte, saved int) []byte {
-	cmd := machine.AppendTargets(machine.AppendHeader(nil, machine.CmdEnqueue, 1), []queueID{1})
-	body := &machine.Compressed{Block: block, Saved: saved}
-	return machine.AppendCompressed(cmd, &machine.Message{RoutingKey: "key"}, body, machine.MessageID{Instance: 1, Number: 2}, nil)
-}
-
-func TestCompressedRefused(t *testing.T) {
-	body := testText(2000)
-	block := s2.Encode(nil, body)
-	saved := len(body) - len(block)
-	bad := append([]byte(nil), block...)
-	bad[len(bad)/2] ^= 0x55
-	huge := s2.Encode(nil, make([]byte, 1<<20))
-	for _, c := range []struct {
-		name   string
-		cmd    []byte
-		broken bool // already for a machine
-	}{
-		{"nothing saved", compressedCommand(block, 0), true},
-		{"less saved than it costs", compressedCommand(block, 2), true},
-		{"more saved than a body can have", compressedCommand(block, MaxBodyBytes+1), true},
-		{"too little", compressedCommand(block, saved-1), false},
-		{"too much", compressedCommand(block, saved+1), false},
-		{"a block of more than it says", compressedCommand(huge, 100), false},
-		{"no block", compressedCommand(nil, 100), false},
-		{"half a block", compressedCommand(block[:len(block)/2], saved+len(block)-len(block)/2), false},
-		{"no block, with the length of one", compressedCommand(append(wire.AppendUvarint(nil, 2000), make([]byte, 30)...), 2000-32), false},
-	} {
-		env, err := foundIn(c.cmd)
-		if c.broken {
-			require.ErrorIs(t, err, wire.ErrMalformed, c.name)
-			continue
-		}
-		require.NoError(t, err, c.name)
-		_, err = expand(&env, c.cmd)
-		require.ErrorIs(t, err, wire.ErrMalformed, c.name)
-	}
-	good := compressedCommand(block, saved)
-	env, err := foundIn(good)
-	require.NoError(t, err)
-	size := env.Plain(len(good))
-	plain := machine.AppendTargets(machine.AppendHeader(nil, machine.CmdEnqueue, 1), []queueID{1})
-	plain = machine.AppendMessage(plain, &machine.Message{RoutingKey: "key", Body: body}, machine.MessageID{Instance: 1, Number: 2}, nil)
-	require.Equal(t, size, uint32(len(plain)), "it counts as if it was not compressed")
-	whole, err := expand(&env, append(make([]byte, 0, int(size)+machine.MessageRoom), good...))
-	require.NoError(t, err)
-	require.Equal(t, body, env.Body)
-	require.Equal(t, body, whole[len(whole)-len(body):])
 }
 
 // TestCompressedDamaged: a message whose block is none any more is unreadable, and the others are not.
@@ -261,14 +162,14 @@ func TestCompressedDamaged(t *testing.T) {
 	b := openCompressing(t, new(storage.MemFS), CompressAuto)
 	require.NoError(t, b.Declare(ctx, Queue{Name: "q"}))
 	def, _ := b.topology.Load().Queue("q")
-	block := s2.Encode(nil, testText(5000))
+	block := s2.Encode(nil, sample.Text(5000))
 	_, err := b.placement.first.call(ctx, durably, func(dst []byte, at instant) []byte { // a log never holds this
 		dst = machine.AppendTargets(machine.AppendHeader(dst, machine.CmdEnqueue, at), []queueID{def.ID})
 		body := &machine.Compressed{Block: block, Saved: 100 << 20}
 		return machine.AppendCompressed(dst, &machine.Message{ID: "lies"}, body, machine.MessageID{}, nil)
 	})
 	require.NoError(t, err)
-	require.NoError(t, b.Publish(ctx, Message{RoutingKey: "q", ID: "good", Body: testText(5000)}))
+	require.NoError(t, b.Publish(ctx, Message{RoutingKey: "q", ID: "good", Body: sample.Text(5000)}))
 	_, err = b.Get(ctx, "q")
 	require.ErrorIs(t, err, ErrStorage)
 	d, err := b.Get(ctx, "q")
@@ -288,7 +189,7 @@ func TestTransientUnreadable(t *testing.T) {
 	require.NoError(t, b.Publish(ctx, Message{RoutingKey: "q", ID: "first", Transient: true}))
 	_, err = b.placement.transientPart(s.queue.ID).call(ctx, lazily, func(dst []byte, at instant) []byte {
 		dst = machine.AppendTargets(machine.AppendHeader(dst, machine.CmdEnqueue, at), []queueID{s.queue.ID})
-		lies := &machine.Compressed{Block: s2.Encode(nil, testText(5000)), Saved: 1 << 20}
+		lies := &machine.Compressed{Block: s2.Encode(nil, sample.Text(5000)), Saved: 1 << 20}
 		return machine.AppendCompressed(dst, &machine.Message{ID: "lies"}, lies, machine.MessageID{}, nil)
 	})
 	require.NoError(t, err)
@@ -306,37 +207,6 @@ func TestTransientUnreadable(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-func FuzzExpand(f *testing.F) {
-	f.Add(s2.Encode(nil, testText(2000)), 1900, 0)
-	f.Add(s2.Encode(nil, make([]byte, 5000)), 4900, 5000)
-	f.Add([]byte{}, 10, 10)
-	f.Fuzz(func(t *testing.T, block []byte, saved, room int) {
-		saved, room = min(max(saved, 0), 1<<20), min(max(room, 0), 1<<20)
-		cmd := compressedCommand(block, saved)
-		cmd = append(make([]byte, 0, len(cmd)+room), cmd...)
-		env, err := foundIn(cmd)
-		if err != nil {
-			return
-		}
-		head := bytes.Clone(cmd[:len(cmd)-len(block)])
-		whole, err := expand(&env, cmd)
-		if err != nil {
-			require.ErrorIs(t, err, wire.ErrMalformed)
-			return
-		}
-		want, err := s2.Decode(nil, block)
-		require.NoError(t, err)
-		require.Len(t, want, len(block)+saved)
-		require.True(t, bytes.Equal(want, env.Body))
-		require.True(t, bytes.Equal(head, whole[:len(head)]), "it wrote over what comes before the body")
-	})
-}
-
-func foundIn(cmd []byte) (m machine.Envelope, err error) {
-	err = m.Find(cmd)
-	return m, err
-}
-
 // Goal: compression takes no memory for each message. Method: means over many. Under the race detector pools lose what they are given.
 
 // TestCompressDoesNotAllocate: neither on the way in nor on the way out.
@@ -344,23 +214,23 @@ func TestCompressDoesNotAllocate(t *testing.T) {
 	if invariant.Costly || raceDetected() {
 		t.Skip("checks and the race detector allocate")
 	}
-	body, noise := testText(64<<10), testNoise(64<<10)
+	body, noise := sample.Text(64<<10), sample.Noise(64<<10)
 	require.Less(t, testing.AllocsPerRun(500, func() {
-		release(compress(body))
-		release(compress(noise))
+		payload.Release(payload.Compress(body))
+		payload.Release(payload.Compress(noise))
 	}), 0.2)
-	z := compress(body)
-	cmd := compressedCommand(z.Block, z.Saved)
+	z := payload.Compress(body)
+	cmd := sample.CompressedCommand(z.Block, z.Saved)
 	memory := make([]byte, len(cmd), len(body)+200)
 	require.Less(t, testing.AllocsPerRun(500, func() {
 		copy(memory, cmd)
 		var env machine.Envelope
 		err := env.Find(memory)
 		if err == nil {
-			_, err = expand(&env, memory)
+			_, err = payload.Expand(&env, memory)
 		}
 		if err != nil || len(env.Body) != len(body) {
-			t.Error(len(env.Body), cmp.Or(err, errCompressed))
+			t.Error(len(env.Body), cmp.Or(err, payload.ErrCompressed))
 		}
 	}), 0.2)
 }
@@ -394,8 +264,8 @@ func BenchmarkCompression(b *testing.B) {
 	for _, kind := range []struct {
 		name string
 		body func(int) []byte
-	}{{"text", testText}, {"json", testJSON}, {"random", testNoise}} {
-		for _, size := range []int{compressLeast, 4 << 10, 16 << 10, 256 << 10, 1 << 20} {
+	}{{"text", sample.Text}, {"json", testJSON}, {"random", sample.Noise}} {
+		for _, size := range []int{payload.LeastCompressed, 4 << 10, 16 << 10, 256 << 10, 1 << 20} {
 			for _, disk := range []int64{0, 500, 125} {
 				name := fmt.Sprintf("%s/%d/", kind.name, size)
 				if disk == 0 {
@@ -531,24 +401,6 @@ func (f *slowFile) Sync() error {
 	err := f.File.Sync()
 	<-time.After(time.Until(ready))
 	return err
-}
-
-// Rooms are cut from one slab; none may reach into another, also when it grows.
-func TestRoom(t *testing.T) {
-	var in space
-	var rooms [][]byte
-	for i := range 1000 {
-		n := i * 37 % (slabMost + 100)
-		b := in.room(n)
-		require.Empty(t, b)
-		require.GreaterOrEqual(t, cap(b), n)
-		rooms = append(rooms, append(b, bytes.Repeat([]byte{byte(i)}, n)...))
-	}
-	for i, b := range rooms {
-		_ = append(b, 0xFF)
-		n := i * 37 % (slabMost + 100)
-		require.True(t, bytes.Equal(bytes.Repeat([]byte{byte(i)}, n), b), "room %d", i)
-	}
 }
 
 // Goal: a body is its receiver's, and nobody else sees what he does to it: not who gets the message after a failure, nor who gets it from

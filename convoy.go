@@ -7,8 +7,12 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/boursemq/bourse/internal/admit"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
 )
 
 // Many callers of Publish at once, in one process. With a thousand of them the time goes to cache misses: on the stack of each caller,
@@ -28,7 +32,7 @@ const (
 // convoys is where callers join a convoy. When they are many, each processor uses a stop of its own. With one stop for all, its lock
 // and its seats would move between the caches of the processors all the time.
 type convoys struct {
-	log     *localShard   // nil: there are no convoys; fixed by start, as from and each are
+	log     *local.Log    // nil: there are no convoys; fixed by start, as from and each are
 	from    int64         // convoyFrom; tests set it lower
 	each    int64         // stopEach; likewise
 	seats   sync.Pool     // of *[convoySeats]seat, cleared
@@ -91,16 +95,16 @@ type convoy struct {
 
 // start allows convoys if the engine is the local one and the clock that of the system. The clock of a program must not run on the writer.
 func (v *convoys) start(b *Broker) {
-	if _, local := b.engine.(*localEngine); local && b.clock.keeps == keepsSystem {
-		v.log, _ = b.placement.first.log.(*localShard)
+	if _, isLocal := b.engine.(*local.Engine); isLocal && b.clock.IsSystem() {
+		v.log, _ = b.placement.first.log.(*local.Log)
 		v.from, v.each = convoyFrom, stopEach
 	}
 }
 
 // takes reports whether a convoy is worth trying for m. A body that may be compressed stays with its caller, who does that work.
 func (v *convoys) takes(b *Broker, m *Message) bool {
-	return v.log != nil && len(m.Body) < compressLeast && !m.Transient && m.Delay == 0 && m.DeliverAt.IsZero() &&
-		(v.served.Load() > 0 || b.inFlight.loaded().count() >= v.from) // the first is cheaper, since it seldom changes
+	return v.log != nil && len(m.Body) < payload.LeastCompressed && !m.Transient && m.Delay == 0 && m.DeliverAt.IsZero() &&
+		(v.served.Load() > 0 || b.inFlight.Loaded().Count() >= v.from) // the first is cheaper, since it seldom changes
 }
 
 // near returns the stop for the caller's processor.
@@ -160,7 +164,7 @@ func (b *Broker) takeSeat(ctx context.Context, m *Message) (t ticket) {
 		return t
 	}
 	t.done = ctx.Done()
-	if b.inFlight.crowded() || !b.inFlight.enter(int64(len(m.Body)), false) {
+	if b.inFlight.Crowded() || !b.inFlight.Enter(int64(len(m.Body)), false) {
 		return t
 	}
 
@@ -188,7 +192,7 @@ func (b *Broker) takeSeat(ctx context.Context, m *Message) (t ticket) {
 		return t
 	}
 	at.mu.Unlock()
-	if t.seat == 0 && !b.convoys.log.beforeWrite(c.depart) {
+	if t.seat == 0 && !b.convoys.log.BeforeWrite(c.depart) {
 		c.depart(refuseAll)
 	}
 	return t
@@ -205,7 +209,7 @@ func (b *Broker) durableTargets(m *Message, made machine.MessageID) []queueID {
 
 // adapt sets the number of stops by the load.
 func (v *convoys) adapt(b *Broker) {
-	if served := uint32(min(b.inFlight.loaded().count()/v.each, stopsMost)); served != v.served.Load() {
+	if served := uint32(min(b.inFlight.Loaded().Count()/v.each, stopsMost)); served != v.served.Load() {
 		v.served.Store(served)
 	}
 }
@@ -260,7 +264,7 @@ func (c *convoy) outcome(ctx context.Context, m *Message, i int) error {
 	switch {
 	case w != nil:
 		if refused {
-			if err := c.b.shield(ctx).Err(); err != nil {
+			if err := c.b.guard.Shield(ctx).Err(); err != nil {
 				w.pub.finish(err)
 			} else {
 				w.pub.submit()
@@ -278,7 +282,7 @@ func (c *convoy) outcome(ctx context.Context, m *Message, i int) error {
 
 // depart closes the convoy and proposes its messages. It runs on the log's writer, so no answer comes before it has returned. From the
 // first message that the log does not take at once, the callers propose their messages themselves: they can wait, or get the error.
-func (c *convoy) depart(propose proposeMany) {
+func (c *convoy) depart(propose local.ProposeMany) {
 	c.stop.mu.Lock()
 	if c.stop.open == c {
 		c.stop.open = nil
@@ -319,14 +323,8 @@ func (c *convoy) AppendTo(dst []byte) []byte {
 // Durable implements Proposal.
 func (c *convoy) Durable() bool { return true }
 
-var endedContext = func() context.Context {
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	return ctx
-}()
-
 // Patience implements storage.Impatient. The writer must not wait for room, since it is the one that makes it.
-func (c *convoy) Patience() context.Context { return endedContext }
+func (c *convoy) Patience() context.Context { return chans.Ended }
 
 // Done implements Proposal. Answers come in the order of the seats.
 func (c *convoy) Done(a Answer, err error) {
@@ -363,17 +361,17 @@ func (c *convoy) end() {
 	b, seats := c.b, c.seats
 	stored := uint64(bits.OnesCount64(c.stored))
 	number := b.published.Add(stored) - stored
-	var leaves load
+	var leaves admit.Load
 	for i := range c.n {
 		if c.alone == nil || c.alone[i] == nil {
-			leaves += loadOf(int64(len(seats[i].message.Body)))
+			leaves += admit.LoadOf(int64(len(seats[i].message.Body)))
 		}
 		if c.stored&(1<<i) != 0 {
 			number++
 			b.timeConfirm(number, c.began)
 		}
 	}
-	b.inFlight.releaseAll(leaves)
+	b.inFlight.ReleaseAll(leaves)
 
 	c.mu.Lock()
 	c.seats = nil
@@ -384,3 +382,6 @@ func (c *convoy) end() {
 	clear(seats[:c.n])
 	b.convoys.seats.Put(seats)
 }
+
+// Wakes implements local.Waker.
+func (c *convoy) Wakes() bool { return true }

@@ -336,10 +336,8 @@ func (p *forwarding) forward() error {
 	return err
 }
 
-func (p *forwarding) read() error {
-	var d Delivery
-	body, err := p.source.readCompressed(p.order.Ref, p.order.Part, p.order.Size, &d)
-	p.body, p.message, p.deaths = body, d.Message, history(d.Deaths)
+func (p *forwarding) read() (err error) {
+	p.body, p.deaths, err = p.source.reader.ReadCompressed(p.order.Ref, p.order.Part, p.order.Size, (*machine.Message)(&p.message))
 	return err
 }
 

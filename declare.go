@@ -3,6 +3,7 @@ package bourse
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
@@ -115,7 +116,7 @@ func (b *Broker) checkPlacement(ctx context.Context, ds []machine.Declaration) e
 	if b.placement.kind == OneShard {
 		return nil
 	}
-	if err := b.members.enter(b.shield(ctx)); err != nil {
+	if err := b.members.enter(b.guard.Shield(ctx)); err != nil {
 		return err
 	}
 	for _, d := range ds {
@@ -193,12 +194,12 @@ const mostDrafts = 3
 func (b *Broker) changeMany(ctx context.Context, how durability, long bool, encode func([]byte, instant) []byte) (Answer, error) {
 	s := b.placement.first
 	if !s.alone() {
-		return b.changeReplicas(b.shield(ctx), how, long, encode)
+		return b.changeReplicas(b.guard.Shield(ctx), how, long, encode)
 	}
 	if !long && len(b.drafting) == 0 {
 		return b.change(ctx, how, encode)
 	}
-	ctx = b.shield(ctx)
+	ctx = b.guard.Shield(ctx)
 	select {
 	case b.drafting <- struct{}{}:
 	case <-ctx.Done():
@@ -235,7 +236,7 @@ func (s *shard) draft(d *machine.Draft) bool {
 
 // change proposes a change of the topology, and waits until the broker routes by it.
 func (b *Broker) change(ctx context.Context, how durability, encode func([]byte, instant) []byte) (Answer, error) {
-	if err := b.members.enter(b.shield(ctx)); err != nil {
+	if err := b.members.enter(b.guard.Shield(ctx)); err != nil {
 		return Answer{}, err
 	}
 	a, err := b.placement.first.call(ctx, how, encode)
@@ -356,4 +357,19 @@ func converted(ds []Declaration) ([]machine.Declaration, error) {
 		}
 	}
 	return out, nil
+}
+
+// spell replaces each cron expression in ds by that of the existing schedule of the same name if they differ only in
+// capitals or white space. Such a difference is no change of the schedule.
+func spell(t *machine.Topology, ds []machine.Declaration) {
+	for i, d := range ds {
+		s, ok := d.(machine.Schedule)
+		if !ok {
+			continue
+		}
+		if have, ok := t.Schedule(s.Name); ok && strings.EqualFold(strings.Join(strings.Fields(have.Cron), " "), s.Cron) {
+			s.Cron = have.Cron
+			ds[i] = s
+		}
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -103,7 +104,7 @@ func (s *shard) awaitNoDraft(ctx context.Context) bool {
 		if d == nil {
 			return true
 		}
-		if _, ok := await(ctx, turned); !ok {
+		if _, ok := chans.Await(ctx, turned); !ok {
 			return false
 		}
 	}

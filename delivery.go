@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -97,7 +99,7 @@ func (l *settlement) Patience() context.Context {
 	if l.awaited == nil {
 		return nil
 	}
-	return l.sub.b.shield(l.awaited.ctx)
+	return l.sub.b.guard.Shield(l.awaited.ctx)
 }
 
 // Frees implements storage.Freer.
@@ -134,7 +136,7 @@ func (l *settlement) send(v machine.Verdict, pause time.Duration, note string, a
 		l.spareDisk()
 	}
 	if v == machine.VerdictAck && awaited == nil && l.result.Load() == nil {
-		if log, ok := l.sub.shard.log.(*localShard); ok {
+		if log, ok := l.sub.shard.log.(*local.Log); ok {
 			return l.sub.ackLate(log, l.tag, l.slot)
 		}
 	}
@@ -251,13 +253,13 @@ func (d *Delivery) Deadline() time.Time {
 		return time.Unix(0, 0)
 	}
 	b := d.loan.sub.b
-	b.lookAtClock()
-	return b.clock.timeOf(instant(d.loan.deadline.Load()))
+	b.clock.Correction()
+	return b.clock.TimeOf(instant(d.loan.deadline.Load()))
 }
 
 // ends is Deadline on the time of timekeeper.Now, which no correction of the clock changes.
 func (d *Delivery) ends() time.Time {
-	return time.Unix(0, d.loan.deadline.Load()-d.loan.sub.b.clock.skew.Load())
+	return time.Unix(0, d.loan.deadline.Load()-int64(d.loan.sub.b.clock.Skew()))
 }
 
 // Epoch is a fencing token for the effects of a consumer outside of the broker. It is 0 unless
@@ -297,7 +299,7 @@ func (d *Delivery) settleSync(ctx context.Context, op string, v machine.Verdict,
 	if err := d.settle(op, v, 0, note, awaited); err != nil {
 		return err
 	}
-	a, known := await(ctx, awaited.outcome)
+	a, known := chans.Await(ctx, awaited.outcome)
 	if !known {
 		return d.describe(op, errorf("%w: %w", ErrUnknownOutcome, ctx.Err()))
 	}
@@ -460,7 +462,7 @@ func (r *ackRecord) add(tag uint64, slot machine.SlotID) bool {
 }
 
 // ackLate puts an ack into the log whose caller does not wait.
-func (s *Subscription) ackLate(log *localShard, tag uint64, slot machine.SlotID) error {
+func (s *Subscription) ackLate(log *local.Log, tag uint64, slot machine.SlotID) error {
 	a := &s.acks
 	a.mu.Lock()
 	if r := a.open; r != nil {

@@ -6,13 +6,14 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
 // scarce reports whether publishes get ErrDiskFull now.
 func (s *shard) scarce() bool {
-	if log, ok := s.log.(*localShard); ok {
-		return log.e.store.Scarce()
+	if log, ok := s.log.(*local.Log); ok {
+		return log.Store().Scarce()
 	}
 	node, ok := s.b.members.node.(engine.Limited)
 	return ok && !s.inMemory && node.Scarce()

@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
 )
 
 // Cancel removes one message in any state, and returns when that is durable. The message is counted and not
@@ -109,33 +110,34 @@ func (b *Broker) edit(ctx context.Context, l Locator, change func(m *Message) er
 		if now.Position.State != machine.StateReady && now.Position.State != machine.StateDelayed {
 			return ErrNotWaiting
 		}
-		var d Delivery
-		if err := shard.read(nil, now.Entry.Ref, now.Entry.Part, now.Entry.Size, &d); err != nil {
+		var m Message
+		deaths, err := shard.read(nil, now.Entry.Ref, now.Entry.Part, now.Entry.Size, (*machine.Message)(&m))
+		if err != nil {
 			if again, gone := shard.see(def.ID, now.Position); gone != nil || again.Entry.Ref != now.Entry.Ref {
 				continue // it was moved or changed meanwhile
 			}
 			return errorf("%w: %w", errUnreadable, err)
 		}
-		before := d.Message
+		before := m
 		var refused error
-		if err := b.protected("the change of an Edit", l.Queue, before.ID, func() { refused = change(&d.Message) }); err != nil {
+		if err := b.guard.Call("the change of an Edit", l.Queue, before.ID, func() { refused = change(&m) }); err != nil {
 			return err
 		}
 		if refused != nil {
 			return refused
 		}
-		if err := checkEdit(&before, &d.Message); err != nil {
+		if err := checkEdit(&before, &m); err != nil {
 			return err
 		}
-		if err := b.checkMessage(&d.Message); err != nil {
+		if err := b.checkMessage(&m); err != nil {
 			return err
 		}
 		c := machine.Change{Queue: def.ID, Position: now.Position, What: machine.ChangeEdit, Ref: now.Entry.Ref}
-		body, deaths := shard.compress(d.Body), history(d.Deaths)
+		body := shard.compress(m.Body)
 		a, err := shard.call(ctx, durably, func(dst []byte, at instant) []byte {
-			return appendMessage(machine.AppendTargets(c.AppendTo(dst, at), nil), &d.Message, body, machine.MessageID{}, deaths)
+			return appendMessage(machine.AppendTargets(c.AppendTo(dst, at), nil), &m, body, machine.MessageID{}, deaths)
 		})
-		release(body)
+		payload.Release(body)
 		if err != nil {
 			return err
 		}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
 )
 
@@ -21,11 +22,11 @@ var (
 	// ErrNotFound: there is no queue of that name, or no such message in it.
 	ErrNotFound = engine.ErrNotFound
 	// ErrNotWaiting: the operation needs a ready or delayed message, and this one is unacked or dying.
-	ErrNotWaiting = errors.New("bourse: message is not waiting")
+	ErrNotWaiting = backend.ErrNotWaiting
 	// ErrNoExchange: there is no exchange of that name. Declare it first.
 	ErrNoExchange = engine.ErrNoExchange
 	// ErrUnroutable: no binding and no alternate exchange leads this mandatory message to a queue. Nothing was stored.
-	ErrUnroutable = errors.New("bourse: unroutable")
+	ErrUnroutable = backend.ErrUnroutable
 	// ErrPrecondition: a queue, exchange or schedule exists with other settings. The error is a *PreconditionError that
 	// names the fields.
 	ErrPrecondition = engine.ErrPrecondition
@@ -37,31 +38,31 @@ var (
 	// ErrNotEmpty: DeleteIf with IfEmpty was called for a queue that holds messages.
 	ErrNotEmpty = engine.ErrNotEmpty
 	// ErrEmpty: Get found no ready message.
-	ErrEmpty = errors.New("bourse: queue is empty")
+	ErrEmpty = backend.ErrEmpty
 	// ErrHeldBack: Get was refused because the queue delivers nothing now: it is paused, or Queue.Rate is used up.
-	ErrHeldBack = errors.New("bourse: queue holds its messages back")
+	ErrHeldBack = backend.ErrHeldBack
 	// ErrQueueFull: a queue has no room, see Queue.Overflow. The error is a *RejectedError that names the queue. That
 	// queue has not stored the message.
-	ErrQueueFull = errors.New("bourse: queue full")
+	ErrQueueFull = backend.ErrQueueFull
 	// ErrMemoryFull: Options.MemoryLimit was reached until the context of the publish ended. The error matches that of
 	// the context, too. Nothing is stored. Consume what waits, or publish again later.
-	ErrMemoryFull = errors.New("bourse: memory full")
+	ErrMemoryFull = backend.ErrMemoryFull
 	// ErrQueueGone: the queue was deleted, and with it the message or the subscription.
 	ErrQueueGone = engine.ErrQueueGone
 	// ErrUnknownDelivery: the delivery is already settled, does not belong to this subscription, or its subscription is
 	// closed.
-	ErrUnknownDelivery = errors.New("bourse: unknown delivery")
+	ErrUnknownDelivery = backend.ErrUnknownDelivery
 	// ErrStaleDelivery: the delivery was taken back, because its deadline passed or its consumer was given up. Another
 	// consumer may have the message by now.
-	ErrStaleDelivery = errors.New("bourse: stale delivery")
+	ErrStaleDelivery = backend.ErrStaleDelivery
 	// ErrAborted: Broker.Abort has removed the message. It is the cause with which the ctx of its handler ends, and the
 	// error of settling its delivery matches it beside ErrStaleDelivery.
-	ErrAborted = errors.New("bourse: aborted")
+	ErrAborted = backend.ErrAborted
 	// ErrUnknownKind: a Mux has no handler for the kind of a message, and has put it back. That is no failure of the message.
-	ErrUnknownKind = errors.New("bourse: unknown kind")
+	ErrUnknownKind = backend.ErrUnknownKind
 	// ErrAutoAck: deliveries of an AutoAck subscription are settled when they are handed over, and cannot be settled
 	// again.
-	ErrAutoAck = errors.New("bourse: subscription acks automatically")
+	ErrAutoAck = backend.ErrAutoAck
 	// ErrTooMany: a limit is reached: on the number of queues, exchanges, bindings, schedules or consumers, on the bytes
 	// of all bindings (MaxBindingBytes), on the declarations in one call (MaxDeclarations), or on the exchanges that one
 	// publish may visit (MaxExchangeHops).
@@ -74,7 +75,7 @@ var (
 	ErrForeignDir = engine.ErrForeignDir
 	// ErrNotAtomic: the queues of a PublishAtomic or an AckAndPublish do not share one log, so there can be no common
 	// commit. Some of the queues are transient, or in a cluster they are not of one Queue.AtomicSet. Nothing was stored.
-	ErrNotAtomic = errors.New("bourse: queues are not in one log")
+	ErrNotAtomic = backend.ErrNotAtomic
 	// ErrNotLeader: another node of the cluster leads the queue. Make the call there. It comes only from an Engine whose
 	// nodes do not all take calls, such as a cluster that is being upgraded.
 	ErrNotLeader = engine.ErrNotLeader

@@ -469,7 +469,7 @@ func TestErrorsNameThePackage(t *testing.T) {
 // What errors.As finds and errors.Is compares is printed by itself too.
 func TestPartsOfErrorsNameThePackage(t *testing.T) {
 	var variables [][]string
-	for _, file := range []string{"errors.go", "engine/errors.go"} {
+	for _, file := range []string{"internal/backend/errors.go", "engine/errors.go"} {
 		text, err := os.ReadFile(file)
 		require.NoError(t, err)
 		variables = append(variables, regexp.MustCompile(`(?m)^\t(Err\w+) += errors\.New\("(.*?)"\)`).FindAllStringSubmatch(string(text),

@@ -5,8 +5,10 @@ import (
 	"encoding/binary"
 	"flag"
 	"os"
+	"reflect"
 	"testing"
 
+	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/storage"
@@ -92,10 +94,7 @@ func (b *Broker) Served(ctx context.Context) {
 
 // Crowd is what is at the doors of full queues or near them, and how many stand outside. At rest there are none, and no doors.
 func Crowd(b *Broker) (near int64, outside, doors int) {
-	g := &b.inFlight
-	g.outsideMu.Lock()
-	near, outside = g.atFullQueues.Load()+g.coming.Load(), g.outside.Len()
-	g.outsideMu.Unlock()
+	near, outside = b.inFlight.Crowd()
 	for _, s := range b.placement.all() {
 		s.mu.Lock()
 		doors += len(s.fullQueues)
@@ -106,8 +105,8 @@ func Crowd(b *Broker) (near int64, outside, doors int) {
 
 // Weighed is what the budget counts of messages and ids.
 func (b *Broker) Weighed() int64 {
-	m := &b.inFlight.memory
-	return m.messages.Load() + m.bodies.Load() + m.ids.Load()
+	m := b.inFlight.Usage()
+	return m.Waiting + m.Transient + m.IDs
 }
 
 // Rewrite reports whether what is in testdata is to be made anew.
@@ -138,7 +137,7 @@ func (m *Browsed) Home() (segment, offset int) { return int(m.ref >> 32), int(ui
 
 // RepairOn is Repair on a file system of which shadow gives a copy.
 func RepairOn(ctx context.Context, files storage.FS, shadow func() storage.FS, dir string) (RepairReport, error) {
-	return repair(ctx, files, shadow, dir)
+	return repairOn(ctx, files, shadow, dir)
 }
 
 // TestMain makes blocks small, but where it matters how large they are.
@@ -185,8 +184,8 @@ func Meters(b *Broker) int {
 // Untimed switches the histograms of confirms and of a queue off, or on again.
 func Untimed(b *Broker, queue string, off bool) {
 	def, _ := b.topology.Load().Queue(queue)
-	b.meters.confirms.off.Store(off)
-	b.handlerTimes(def.ID).off.Store(off)
+	b.meters.confirms.Off.Store(off)
+	b.handlerTimes(def.ID).Off.Store(off)
 	s := b.placement.of(def.ID)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -215,7 +214,7 @@ func HasConvoys(b *Broker) bool { return b.convoys.log != nil }
 // HoldWriter stops the log's writer, so that no convoy departs until release. It returns when the writer stands still.
 func HoldWriter(b *Broker) (release func()) {
 	held, free := make(chan struct{}), make(chan struct{})
-	b.convoys.log.e.store.BeforeWrite(func() { close(held); <-free })
+	b.convoys.log.BeforeWrite(func(local.ProposeMany) { close(held); <-free })
 	<-held
 	return func() { close(free) }
 }
@@ -234,13 +233,11 @@ func Seated(b *Broker) (n int) {
 }
 
 // RefuseProposals makes the log refuse as it does during Close.
-func RefuseProposals(b *Broker) { b.convoys.log.closed.Store(true) }
+func RefuseProposals(b *Broker) { b.convoys.log.Refuse() }
 
 // HasSlab reports whether a transient queue has taken a slab for its commands.
 func HasSlab(b *Broker, queue string) bool {
 	def, _ := b.topology.Load().Queue(queue)
-	l, _ := b.placement.of(def.ID).log.(*memoryLog)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.open != nil
+	l, _ := b.placement.of(def.ID).log.(*local.MemoryLog)
+	return !reflect.ValueOf(l).Elem().FieldByName("open").IsNil()
 }

@@ -88,7 +88,7 @@ func (b *Broker) need(ctx context.Context, f engine.Feature, field string) error
 	if first.alone() || m.node == nil && f == engine.FeatureAnyNode {
 		return nil
 	}
-	ctx = b.shield(ctx)
+	ctx = b.guard.Shield(ctx)
 	for current := false; ; current = true {
 		first.mu.Lock()
 		started, turned := slices.Contains(first.m.Features(), f), first.turned

@@ -16,7 +16,7 @@ import (
 // nothing now, because it is paused or by its Rate (QueueStats.HeldUntil says until when); an *InvalidError if the
 // queue has a SingleActiveConsumer.
 func (b *Broker) Get(ctx context.Context, queue string) (*Delivery, error) {
-	ctx = b.shield(ctx) // a panic in ctx would leave the message unacked, with nothing that knows of it
+	ctx = b.guard.Shield(ctx) // a panic in ctx would leave the message unacked, with nothing that knows of it
 	def, shard, err := b.find(ctx, queue, 0)
 	var d *Delivery
 	for again := err == nil; again; again = errors.Is(err, ErrNotFound) && b.replaced(ctx, &def, &shard) {
@@ -118,7 +118,7 @@ func (t *taking) AppendTo(dst []byte) []byte {
 func (t *taking) Durable() bool { return false }
 
 // Patience implements storage.Impatient.
-func (t *taking) Patience() context.Context { return t.sub.b.shield(t.ctx) }
+func (t *taking) Patience() context.Context { return t.sub.b.guard.Shield(t.ctx) }
 
 func (t *taking) Done(a Answer, err error) {
 	switch {

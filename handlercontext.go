@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/invariant"
 )
 
@@ -17,7 +18,7 @@ import (
 // timer, is made when somebody first asks for more.
 type timeLimit struct {
 	values context.Context // without an end; fixed, as are clock, most and auto
-	clock  *timekeeper     // of the broker
+	clock  *clock.Keeper   // of the broker
 	most   time.Time       // the end by a timeout; zero: none
 	auto   bool            // WorkOptions.AutoExtend
 	loan   *settlement     // of the delivery; set before it is in work.running
@@ -42,10 +43,10 @@ type timeLimit struct {
 }
 
 // newTimeLimit returns the ctx of a handler. The time starts with the first move.
-func newTimeLimit(values context.Context, clock *timekeeper, timeout time.Duration, auto bool) *timeLimit {
+func newTimeLimit(values context.Context, clock *clock.Keeper, timeout time.Duration, auto bool) *timeLimit {
 	t := &timeLimit{values: values, clock: clock, auto: auto}
 	if timeout > 0 {
-		t.most = clock.Now().Add(timeout)
+		t.most = clock.Time().Add(timeout)
 	}
 	return t
 }
@@ -58,7 +59,7 @@ func (t *timeLimit) Deadline() (time.Time, bool) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	now := t.clock.Now()
+	now := t.clock.Time()
 	return now.Add(t.deadline.Sub(now)), true // with a monotonic reading, which others use to measure the remaining time
 }
 
@@ -140,7 +141,7 @@ func (t *timeLimit) context() context.Context {
 		ctx, cancel := context.WithCancelCause(ending{t}) // calls AfterFunc
 		t.mu.Lock()
 		t.ctx, t.cancel, t.started = ctx, cancel, true
-		if !t.ended && !t.deadline.After(t.clock.Now()) {
+		if !t.ended && !t.deadline.After(t.clock.Time()) {
 			t.err, t.ended = context.DeadlineExceeded, true
 		}
 		late, ended, cause := t.err != nil, t.ended, t.cause
@@ -210,14 +211,14 @@ func (t *timeLimit) startLocked() {
 	}
 	t.turn++
 	turn := t.turn
-	t.stop = t.clock.at(t.deadline, func() { t.expire(turn) })
+	t.stop = t.clock.At(t.deadline, func() { t.expire(turn) })
 }
 
 // late reports whether the time is over.
 func (t *timeLimit) late() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.err != nil || !t.deadline.After(t.clock.Now())
+	return t.err != nil || !t.deadline.After(t.clock.Time())
 }
 
 // expire ends the ctx because its time is over. If turn is not 0 it does so only if the limit was not moved since.

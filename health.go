@@ -4,6 +4,8 @@ import (
 	"cmp"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/local"
 )
 
 // Health answers the three questions of a scheduler or a load balancer. Package admin serves it over HTTP.
@@ -28,7 +30,7 @@ func (b *Broker) Health() Health {
 	if b.closing.Load() {
 		return Health{SafeToStop: true, WhyNotReady: "the broker is closed"}
 	}
-	if _, local := b.engine.(*localEngine); local && !b.placement.first.leads.Load() {
+	if _, isLocal := b.engine.(*local.Engine); isLocal && !b.placement.first.leads.Load() {
 		return Health{SafeToStop: true, WhyNotReady: "the log has failed: check the disk, then restart the process"}
 	}
 	var report engine.Report
@@ -36,7 +38,7 @@ func (b *Broker) Health() Health {
 		report = monitor.Report()
 	}
 	why := cmp.Or(report.NotReady, b.members.whyNotReady())
-	if _, draining := await(closedContext, b.draining); draining {
+	if _, draining := chans.Await(chans.Ended, b.draining); draining {
 		why = "the broker is shutting down"
 	}
 	return Health{Live: true, Ready: why == "", SafeToStop: report.NotSafeToStop == "", WhyNotReady: why, WhyNotSafe: report.NotSafeToStop}

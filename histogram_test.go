@@ -1,12 +1,7 @@
 package bourse
 
-// Goal: a duration lands in its bucket, and the sample that a stopwatch takes says the same as all events would. Method: events with known
-// durations, compared with a histogram that has them all.
-
 import (
 	"math"
-	"math/rand/v2"
-	"slices"
 	"testing"
 	"time"
 
@@ -14,6 +9,9 @@ import (
 
 	"github.com/boursemq/bourse/internal/machine"
 )
+
+// Goal: a duration lands in its bucket, and the sample that a stopwatch takes says the same as all events would. Method: events with known
+// durations, compared with a histogram that has them all.
 
 func TestHistogramBuckets(t *testing.T) {
 	ds := []time.Duration{math.MinInt64, -1, 0, math.MaxInt64}
@@ -47,42 +45,4 @@ func TestHistogramQuantiles(t *testing.T) {
 	}
 	require.Equal(t, 48*time.Hour, h.Since(earlier).Mean())
 	require.Zero(t, earlier.Since(h))
-}
-
-func TestStopwatch(t *testing.T) {
-	random := rand.New(rand.NewPCG(1, 2))
-	for name, took := range map[string]func(i uint64) time.Duration{
-		"at random":     func(uint64) time.Duration { return time.Duration(random.ExpFloat64() * 1e6) },
-		"every second":  func(i uint64) time.Duration { return time.Duration(1+i%2*100) * time.Microsecond },
-		"in each batch": func(i uint64) time.Duration { return time.Duration(1+i%64) * 10 * time.Microsecond },
-	} {
-		var s stopwatch
-		var all Histogram
-		number, now := uint64(0), instant(1e18)
-		run := func(events int, apart time.Duration) (got, want Histogram, timed int) {
-			gotBefore, wantBefore := s.read(), all
-			for range events {
-				number++
-				now += instant(apart)
-				d := took(number)
-				all.h.Add(d, 1)
-				if weight := s.weight(number, now-instant(d)); weight != 0 {
-					s.add(now-instant(d), now, now-instant(d), weight)
-					timed++
-				}
-			}
-			return s.read().Since(gotBefore), all.Since(wantBefore), timed
-		}
-		const many = 1_000_000
-		got, want, timed := run(many, time.Microsecond)
-		require.Less(t, timed, many/30, name)
-		require.InEpsilon(t, many, got.Count(), 0.002, name)
-		require.InEpsilon(t, want.Seconds(), got.Seconds(), 0.02, name)
-		for i, n := range want.h.Counts {
-			require.InDelta(t, n, got.h.Counts[i], many/100, name)
-		}
-		now += 2 * exactPeriod
-		got, want, _ = run(20_000, 101*time.Microsecond) // just below the rate up to which all are timed
-		require.True(t, slices.Equal(want.h.Counts[:], got.h.Counts[:]), name)
-	}
 }

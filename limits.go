@@ -76,7 +76,7 @@ func (b *Broker) checkTimes(m *Message) error {
 		return nil
 	case !time.Unix(0, m.DeliverAt.UnixNano()).Equal(m.DeliverAt):
 		return engine.Invalid("Message.DeliverAt", "is %v, want a time in the years 1678 to 2261", m.DeliverAt)
-	case m.DeliverAt.Sub(b.clock.shown()) > MaxDelay:
+	case m.DeliverAt.Sub(b.clock.Shown()) > MaxDelay:
 		return engine.Invalid("Message.DeliverAt", "is %v, more than %v ahead", m.DeliverAt, time.Duration(MaxDelay))
 	}
 	return nil

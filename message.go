@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -130,16 +131,10 @@ func newConfirm() *Confirm {
 	return c
 }
 
-var closedChannel = func() chan struct{} {
-	c := make(chan struct{})
-	close(c)
-	return c
-}()
-
 // Done returns a channel that is closed once the outcome is known.
 func (c *Confirm) Done() <-chan struct{} {
 	if c.done.Load() {
-		return closedChannel
+		return chans.Closed
 	}
 	w := c.wait.Load()
 	if w == nil {
@@ -148,7 +143,7 @@ func (c *Confirm) Done() <-chan struct{} {
 		}
 	}
 	if c.done.Load() {
-		return closedChannel
+		return chans.Closed
 	}
 	return w.done
 }
@@ -168,7 +163,7 @@ func (c *Confirm) Wait(ctx context.Context) error {
 	if c.done.Load() {
 		return c.err
 	}
-	if _, known := await(ctx, c.Done()); !known {
+	if _, known := chans.Await(ctx, c.Done()); !known {
 		return errorf("wait for a confirm: %w: %w", ErrUnknownOutcome, ctx.Err())
 	}
 	return c.Err()
@@ -200,14 +195,14 @@ func (w *waiting) wait(ctx context.Context, b *Broker) (known bool, err error) {
 	if w.last != done {
 		w.last, w.calls = done, 0
 	}
-	if w.calls++; w.calls%watchEvery == 0 && w.watched == nil && done != nil && b.inFlight.loaded().count() >= watchFrom {
+	if w.calls++; w.calls%watchEvery == 0 && w.watched == nil && done != nil && b.inFlight.Loaded().Count() >= watchFrom {
 		b.watch.add(w, done)
 	}
 	for {
 		if done == nil || done == w.watched {
 			err, known = <-w.outcome, true
 		} else {
-			err, known = await(ctx, w.outcome)
+			err, known = chans.Await(ctx, w.outcome)
 		}
 		if !errors.Is(err, errUnwatched) {
 			return known, err

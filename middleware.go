@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -46,7 +47,7 @@ func (c *MiddlewareChain) Wrap(h Handler) Handler {
 
 // wrap is Wrap for a Work.
 func (b *Broker) wrap(c *MiddlewareChain, queue string, h Handler) (Handler, error) {
-	if err := b.protected("a Middleware", queue, "", func() { h = c.Wrap(h) }); err != nil {
+	if err := b.guard.Call("a Middleware", queue, "", func() { h = c.Wrap(h) }); err != nil {
 		return nil, err
 	}
 	if h == nil {
@@ -56,9 +57,9 @@ func (b *Broker) wrap(c *MiddlewareChain, queue string, h Handler) (Handler, err
 }
 
 // clock is that of the broker of d, or the system's if a test has made d.
-func (d *Delivery) clock() *timekeeper {
+func (d *Delivery) clock() *clock.Keeper {
 	if d.loan.sub == nil {
-		return newTimekeeper(nil)
+		return clock.New(nil, nil)
 	}
 	return d.loan.sub.b.clock
 }
@@ -72,9 +73,9 @@ func observed(report func(ctx context.Context, j observation)) Middleware {
 		return func(ctx context.Context, d *Delivery) error {
 			clock := d.clock()
 			j := observation{job: job{d.Queue, d.ID, d.Failures + 1}, kind: d.Kind(), sub: d.loan.sub, err: errNoReturn}
-			begin := clock.Now()
+			begin := clock.Time()
 			defer func() {
-				j.took = clock.Now().Sub(begin)
+				j.took = clock.Time().Sub(begin)
 				j.judge(&d.loan)
 				report(ctx, j)
 			}()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -133,7 +134,7 @@ func (l *lane) handOver(ctx context.Context, d *Delivery) bool {
 	}) == nil {
 		return false
 	}
-	_, done := await(ctx, released)
+	_, done := chans.Await(ctx, released)
 	return done
 }
 

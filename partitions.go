@@ -93,7 +93,7 @@ func (b *Broker) inParallel(ctx context.Context, n int, f func(ctx context.Conte
 	if n == 1 {
 		return []error{f(ctx, 0)}
 	}
-	errs, safe := make([]error, n), b.shield(ctx)
+	errs, safe := make([]error, n), b.guard.Shield(ctx)
 	var calls sync.WaitGroup
 	for i := range n {
 		calls.Go(func() { errs[i] = f(safe, i) }) // ends as f does with ctx

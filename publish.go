@@ -13,8 +13,11 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
 )
 
 // publisher gets the outcome of a publication.
@@ -69,8 +72,14 @@ func (p *publication) AppendTo(dst []byte) []byte {
 // Durable implements Proposal.
 func (p *publication) Durable() bool { return true }
 
+// Wakes implements local.Waker.
+func (p *publication) Wakes() bool {
+	_, waits := p.owner.(*waiting)
+	return waits
+}
+
 // Patience implements storage.Impatient.
-func (p *publication) Patience() context.Context { return p.b.shield(p.ctx) }
+func (p *publication) Patience() context.Context { return p.b.guard.Shield(p.ctx) }
 
 // Done implements Proposal.
 func (p *publication) Done(a Answer, err error) {
@@ -113,7 +122,7 @@ func (p *publication) refusedBy(of *parts, a Answer) {
 	p.waitsForRoom = p.waitsForRoom || leaves
 	of.mu.Unlock()
 	if leaves {
-		p.b.inFlight.toFullQueue(p.cost())
+		p.b.inFlight.ToFullQueue(p.cost())
 		p.came()
 	}
 	for _, w := range waiters {
@@ -230,9 +239,9 @@ func (p *publication) finish(err error) {
 	b := p.b
 	if p.waitsForRoom {
 		p.waitsForRoom = false
-		b.inFlight.fromFullQueue(p.cost())
+		b.inFlight.FromFullQueue(p.cost())
 	} else {
-		b.inFlight.release(p.cost())
+		b.inFlight.Release(p.cost())
 	}
 	p.came()
 	if err == nil {
@@ -251,7 +260,7 @@ func (p *publication) finish(err error) {
 func (p *publication) came() {
 	if p.near {
 		p.near = false
-		p.b.inFlight.came(p.cost())
+		p.b.inFlight.Came(p.cost())
 	}
 }
 
@@ -280,7 +289,7 @@ func (p *publication) proposeTo(s *shard) {
 	c := s.compress(p.message.Body)
 	p.body = c
 	err := s.propose(p)
-	release(c) // p must not be used for this: it may have been reused
+	payload.Release(c) // p must not be used for this: it may have been reused
 	if err != nil {
 		p.proposed(err)
 	}
@@ -396,7 +405,7 @@ func (p *publication) submitParts() {
 	of.left = len(all)
 	p.parts.Store(of)
 	c := p.b.compress(p.message.Body)
-	defer release(c)
+	defer payload.Release(c)
 	for i := range all {
 		t := &all[i]
 		shard, err := p.b.placement.within(t.shard, &p.message, t.targets[0])
@@ -426,7 +435,7 @@ func (t *part) AppendTo(dst []byte) []byte {
 func (t *part) Durable() bool { return true }
 
 // Patience implements storage.Impatient.
-func (t *part) Patience() context.Context { return t.p.b.shield(t.p.ctx) }
+func (t *part) Patience() context.Context { return t.p.b.guard.Shield(t.p.ctx) }
 
 // Done implements Proposal.
 func (t *part) Done(a Answer, err error) {
@@ -457,18 +466,18 @@ func (p *publication) start(ctx context.Context, before *publishGroup) error {
 	if p.message.ID == "" {
 		p.made = p.b.made.Add(1)
 	}
-	if p.began = 0; p.b.inFlight.crowded() {
+	if p.began = 0; p.b.inFlight.Crowded() {
 		p.began = p.b.now()
 		before.submit()
-		if err := p.approach(p.b.shield(ctx)); err != nil {
+		if err := p.approach(p.b.guard.Shield(ctx)); err != nil {
 			return p.describe(err)
 		}
 	}
-	if !p.b.inFlight.enter(p.cost(), false) {
+	if !p.b.inFlight.Enter(p.cost(), false) {
 		p.began = cmp.Or(p.began, p.b.now())
 		before.submit()
 		// Without the shield a panic in ctx would leave the waiter in the line.
-		if err := p.b.inFlight.acquire(p.b.shield(ctx), p.cost(), false); err != nil {
+		if err := p.b.inFlight.Acquire(p.b.guard.Shield(ctx), p.cost(), false); err != nil {
 			p.came()
 			return p.describe(err)
 		}
@@ -578,27 +587,6 @@ func unknownOutcome(ctx context.Context, m *Message) error {
 	return errorf("publish to %.255q: %w: %w", m.Exchange, ErrUnknownOutcome, ctx.Err())
 }
 
-// await returns the value that outcome brings, or false if ctx ends first. A value that is already there wins even if
-// ctx has ended too; a plain select would choose at random.
-func await[T any](ctx context.Context, outcome <-chan T) (got T, known bool) {
-	select {
-	case got = <-outcome:
-		return got, true
-	default:
-	}
-	select {
-	case got = <-outcome:
-		return got, true
-	case <-ctx.Done():
-	}
-	select {
-	case got = <-outcome:
-		return got, true
-	default:
-		return got, false
-	}
-}
-
 // PublishAsync is Publish without the wait for durability. The Confirm is never nil, and has the error if m is refused.
 // The Confirms of one goroutine's publishes to the same queues are done in order.
 //
@@ -649,8 +637,8 @@ func (t *batch) published(p *publication, err error) {
 // publishGroup collects consecutive publications of a batch that go to the same transient queue. They are proposed together.
 type publishGroup struct {
 	shard *shard
-	log   *memoryLog // of shard; nil: the company is empty
-	ps    []Proposal // each a publication
+	log   *local.MemoryLog // of shard; nil: the company is empty
+	ps    []Proposal       // each a publication
 }
 
 // add routes p. It joins the company if it goes to the same queue; otherwise it is submitted by itself.
@@ -659,7 +647,7 @@ func (c *publishGroup) add(p *publication) {
 	if shard == nil {
 		return
 	}
-	log, _ := shard.log.(*memoryLog)
+	log, _ := shard.log.(*local.MemoryLog)
 	if log != c.log {
 		c.submit()
 	}
@@ -668,7 +656,7 @@ func (c *publishGroup) add(p *publication) {
 		return
 	}
 	c.shard, c.log, c.ps = shard, log, append(c.ps, p)
-	if len(c.ps) == memoryAtOnce {
+	if len(c.ps) == local.MemoryAtOnce {
 		c.submit()
 	}
 }
@@ -726,7 +714,7 @@ func (b *Broker) PublishBatch(ctx context.Context, ms []Message) error {
 		together.add(p)
 	}
 	together.submit()
-	_, known := await(ctx, t.outcome)
+	_, known := chans.Await(ctx, t.outcome)
 	if known && !t.failed.Load() {
 		return nil
 	}

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
 )
 
 // ReplayOptions say which messages Replay moves, and how fast. The zero value is all messages, at once.
@@ -182,7 +184,7 @@ func (r *replay) wanted(m *Browsed) (yes bool, err error) {
 	if r.opts.Filter == nil {
 		return true, nil
 	}
-	err = r.b.protected("ReplayOptions.Filter", m.Queue, m.ID, func() { yes = r.opts.Filter(m) })
+	err = r.b.guard.Call("ReplayOptions.Filter", m.Queue, m.ID, func() { yes = r.opts.Filter(m) })
 	return yes, err
 }
 
@@ -242,7 +244,7 @@ func (r *replay) move(ctx context.Context, m *Browsed) error {
 	c := machine.Change{Queue: m.Locator.id, Position: m.Locator.at(), What: machine.ChangeReplay, Ref: m.ref}
 	call := &calling{ctx: ctx, done: make(chan struct{})}
 	body := source.compress(m.Body)
-	defer release(body)
+	defer payload.Release(body)
 	call.posting = posting{b: r.b, how: durably, encode: func(dst []byte, at instant) []byte {
 		return m.appendReplay(machine.AppendTargets(c.AppendTo(dst, at), []queueID{target.ID}), body)
 	}}
@@ -264,7 +266,7 @@ func (m *Browsed) appendReplay(dst []byte, body *machine.Compressed) []byte {
 // settle waits for the outcome of the oldest move under way.
 func (r *replay) settle(ctx context.Context) error {
 	w := r.waiting[0]
-	if _, known := await(ctx, w.call.done); !known {
+	if _, known := chans.Await(ctx, w.call.done); !known {
 		r.waiting = nil // the others are not waited for either
 		return errorf("%w: %w", ErrUnknownOutcome, ctx.Err())
 	}
@@ -322,7 +324,7 @@ func (r *replay) again(ctx context.Context, m *Browsed) error {
 // interrupted the message is in both queues.
 func (r *replay) copyTo(ctx context.Context, m *Browsed, target machine.QueueDef, source, there *shard) error {
 	body := there.compress(m.Body)
-	defer release(body)
+	defer payload.Release(body)
 	a, err := source.transfer(ctx, machine.ReplayDebt(m.Locator.id, m.Seq, m.ref), there, target.ID, func(dst []byte) []byte {
 		return m.appendReplay(dst, body)
 	})

@@ -9,10 +9,12 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/cron"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
 )
 
 // Schedule publishes a message repeatedly, at the times of a cron expression or at a fixed rate. It starts when it is
@@ -228,9 +230,9 @@ func (v *scheduler) waiting(a *machine.ScheduleState) string {
 }
 
 // times returns the fire times of a schedule. Each time zone that the system does not know is logged once.
-func (v *scheduler) times(d machine.Schedule, since instant) (fireTimes, *InvalidError) {
-	tt, bad := newFireTimes(d, since)
-	if tt.own && v.aged.First(d.TimeZone) {
+func (v *scheduler) times(d machine.Schedule, since instant) (cron.Times, *InvalidError) {
+	tt, bad := cron.New(d, since)
+	if tt.Own && v.aged.First(d.TimeZone) {
 		v.b.log.Warn("this system does not know a time zone, and schedules follow the rules that are built in",
 			"zone", d.TimeZone, "cure", "install the tzdata package of the system")
 	}
@@ -244,7 +246,7 @@ func (v *scheduler) fire(id *machine.ScheduleID) {
 	if !ok || !a.Asked || v.b.elsewhere(first) {
 		return // deleted; or the order came twice, which happens at a change of the leader
 	}
-	if early := v.b.clock.early(a.Due); a.Cron != "" && early > 0 {
+	if early := v.b.clock.Early(a.Due); a.Cron != "" && early > 0 {
 		again := *id
 		v.b.clock.AfterFunc(early, func() { v.add(again) })
 		return
@@ -262,13 +264,13 @@ func (v *scheduler) fire(id *machine.ScheduleID) {
 		v.later(p, retryZone, bad)
 		return
 	}
-	p.command = decide(&a, &tt, asOf)
+	p.command = cron.Decide(&a, &tt, asOf)
 	if p.command.Next == machine.Never {
 		v.b.log.Warn("a schedule has no more fires", "schedule", a.Name)
 	}
 	if p.command.Outcome == machine.OutcomeHere {
 		p.body = v.b.compress(a.Message.Body)
-		defer release(p.body) // no proposal is encoded after fire returns
+		defer payload.Release(p.body) // no proposal is encoded after fire returns
 		if err := p.address(&a); errors.Is(err, errPaid) {
 			v.add(*id) // it may be due for another time
 			return
@@ -376,7 +378,7 @@ func (b *Broker) checkSchedules(ds []machine.Declaration) error {
 		if wrong != nil && !b.hasTimes(s) {
 			return wrong
 		}
-		if wrong == nil && tt.after(now) == machine.Never {
+		if wrong == nil && tt.After(now) == machine.Never {
 			return engine.Invalid("Schedule.Cron", "%q: there is no such time before the year 2262", s.Cron)
 		}
 		var bad *InvalidError
@@ -394,53 +396,6 @@ func (b *Broker) checkSchedules(ds []machine.Declaration) error {
 func (b *Broker) hasTimes(s machine.Schedule) bool {
 	have, ok := b.topology.Load().Schedule(s.Name)
 	return ok && have.Cron == s.Cron && have.TimeZone == s.WithDefaults().TimeZone
-}
-
-// missedAfter is how late a fire may be before CatchUpSkip skips it.
-const missedAfter = time.Minute
-
-// maxCounted is the maximum number of fires that are counted in a gap.
-const maxCounted = 10_000
-
-// decide returns what a schedule does now that a.Due has come. If a.Due is not known yet it returns the first fire
-// time.
-func decide(a *machine.ScheduleState, tt *fireTimes, now instant) machine.Fire {
-	c := machine.Fire{Schedule: a.ID, Due: a.Due}
-	if a.Due == 0 {
-		c.Next = tt.after(a.Since)
-		if c.Next <= a.Last && time.Duration(a.Last-a.Since) <= tt.repeats() {
-			c.Next = tt.after(a.Last)
-		}
-		return c
-	}
-	happen := func(tick instant) machine.Fire {
-		c.Outcome, c.Fire, c.Next = machine.OutcomeHere, tick, tt.after(tick)
-		return c
-	}
-	last := a.Due
-	if tt.after(a.Due) <= now {
-		last = tt.lastUntil(a.Due, now)
-	}
-	if a.CatchUp == machine.CatchUpAll {
-		if n := tt.count(a.Due, now, MaxCatchUp+1); n > MaxCatchUp {
-			c.Next = last
-			for range MaxCatchUp - 1 {
-				c.Next = tt.lastUntil(a.Due, c.Next-1)
-			}
-			c.Skipped = uint64(tt.count(a.Due, c.Next-1, maxCounted))
-			return c
-		}
-		return happen(a.Due)
-	}
-	if last > a.Due {
-		c.Skipped = uint64(tt.count(a.Due, last-1, maxCounted))
-	}
-	if a.CatchUp == machine.CatchUpSkip && time.Duration(now-last) > missedAfter {
-		c.Skipped++
-		c.Next = tt.after(last)
-		return c
-	}
-	return happen(last)
 }
 
 // fireID is the id of the message of a fire.

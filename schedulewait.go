@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/boursemq/bourse/internal/cron"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
 )
@@ -47,7 +48,7 @@ type awaitedSchedule struct {
 // start begins the wait. In a cluster the time runs only once this node has joined: a declaration blocks until then, and after a restart
 // of all nodes that may take any time.
 func (w *scheduleWait) start(v *scheduler) {
-	w.v, w.limit, w.opened, w.begun = v, v.b.opts.ScheduleWait, v.b.clock.own(), make(chan struct{})
+	w.v, w.limit, w.opened, w.begun = v, v.b.opts.ScheduleWait, v.b.clock.Own(), make(chan struct{})
 	w.awaited = make(map[string]*awaitedSchedule)
 	if v.b.members.waits() {
 		go w.begin() // ends with the join or with scheduler.stop; stop waits for it
@@ -61,7 +62,7 @@ func (w *scheduleWait) begin() {
 	if w.limit == NoWait || w.v.b.members.enter(w.v.over) != nil {
 		return
 	}
-	ends := w.v.b.clock.own() + instant(w.limit)
+	ends := w.v.b.clock.Own() + instant(w.limit)
 	w.mu.Lock()
 	w.ends = ends
 	w.mu.Unlock()
@@ -83,7 +84,7 @@ func (w *scheduleWait) stop() {
 // released.
 func (w *scheduleWait) admit(a *machine.ScheduleState, ahead instant) (asOf instant, ok bool) {
 	clock := w.v.b.clock
-	now, shift := clock.own(), instant(clock.skew.Load())+ahead
+	now, shift := clock.Own(), clock.Skew()+ahead
 	if w.limit == NoWait || a.Due == 0 { // 0 asks for the time of the first run, and publishes nothing
 		return now + shift, true
 	}
@@ -105,7 +106,7 @@ func (w *scheduleWait) admit(a *machine.ScheduleState, ahead instant) (asOf inst
 	}
 	defer w.mu.Unlock()
 	// The allowance ends after missedAfter: a run that is still due by then is late for another reason, such as a full queue.
-	if s != nil && s.id != 0 && a.Due <= s.until+shift && time.Duration(now-s.until) <= missedAfter {
+	if s != nil && s.id != 0 && a.Due <= s.until+shift && time.Duration(now-s.until) <= cron.MissedAfter {
 		return min(max(a.Due, s.since+shift), now+shift), true
 	}
 	return now + shift, true
@@ -158,7 +159,7 @@ func (w *scheduleWait) wake() {
 
 // declared releases the schedules among ds. The broker must have them as they are given there.
 func (w *scheduleWait) declared(ds []machine.Declaration) {
-	if w.limit != NoWait && w.releaseAll(ds, w.v.b.clock.own()) {
+	if w.limit != NoWait && w.releaseAll(ds, w.v.b.clock.Own()) {
 		w.wake()
 	}
 }

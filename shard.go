@@ -12,16 +12,20 @@ import (
 
 	"github.com/google/btree"
 
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
 )
 
 // shard is the environment of a machine: it applies the commands of the log to the machine, and carries out the effects
 // that the machine orders. It implements Machine.
 type shard struct {
-	b    *Broker // fixed, as are number and lost
-	log  Log     // set by opened, before which nothing is proposed; fixed after that
-	lost bool    // consumers of an earlier session were lost with their process
+	b      *Broker        // fixed, as are number and lost
+	log    Log            // set by opened, before which nothing is proposed; fixed after that
+	reader payload.Reader // of log
+	lost   bool           // consumers of an earlier session were lost with their process
 
 	number uint64
 	group  bool // it is a Raft group, which any number of queues share
@@ -80,12 +84,12 @@ type shard struct {
 }
 
 func newShard(b *Broker, number uint64, m *machine.Machine) *shard {
-	_, local := b.engine.(*localEngine)
-	if local && m.Role == machine.RoleQueue { // its log is in memory, and is never replayed
+	_, isLocal := b.engine.(*local.Engine)
+	if isLocal && m.Role == machine.RoleQueue { // its log is in memory, and is never replayed
 		m.SetRules(machine.RulesLatest)
 	}
 	return &shard{
-		b: b, number: number, group: m.Role == machine.RoleGroup, lost: local, m: m, subs: make(map[machine.ConsumerID]*Subscription),
+		b: b, number: number, group: m.Role == machine.RoleGroup, lost: isLocal, m: m, subs: make(map[machine.ConsumerID]*Subscription),
 		fullQueues: make(map[queueID]*fullQueue), draining: make(map[*Subscription]chan struct{}),
 		serving: errNoSession, turned: make(chan struct{}), alarms: btree.NewG(16, byAlarm), preparing: make(chan struct{}, 1),
 	}
@@ -244,7 +248,7 @@ func (s *shard) wakeTouchedLocked() {
 // setTimerLocked sets the timer to the next tick, alarm or check of the clock.
 func (s *shard) setTimerLocked() {
 	at := s.wake
-	if s.looks = s.m.WaitsForDay(); s.looks && at != 0 && s.b.clock.silent() {
+	if s.looks = s.m.WaitsForDay(); s.looks && at != 0 && s.b.clock.Silent() {
 		at = min(at, s.looked+instant(lookPause))
 	}
 	if first, ok := s.alarms.Min(); ok && (at == 0 || first.at < at) {
@@ -270,7 +274,7 @@ const retryRing = time.Second
 
 // ring does what is due when the timer that was set to at fires.
 func (s *shard) ring(at instant) {
-	set := s.b.lookAtClock()
+	set := s.b.clock.Correction()
 	s.mu.Lock()
 	if s.rings == at {
 		s.rings, s.stopWake = 0, nil
@@ -301,8 +305,8 @@ func (s *shard) ring(at instant) {
 
 // alone reports whether the shard has no replicas. They would gain nothing by what is prepared here, see prepareReplicas.
 func (s *shard) alone() bool {
-	_, local := s.b.engine.(*localEngine)
-	return local || s.inMemory
+	_, isLocal := s.b.engine.(*local.Engine)
+	return isLocal || s.inMemory
 }
 
 // prepare calls step until the machine has prepared a command for queues, if that is long. Other commands are applied in between.
@@ -316,7 +320,7 @@ func (s *shard) prepare(ctx context.Context, ids []queueID, long, step func(*mac
 	if s == nil || !s.alone() || !slices.ContainsFunc(ids, func(id queueID) bool { return ask(long, id) }) {
 		return func() {}, nil
 	}
-	ctx = s.b.shield(ctx)
+	ctx = s.b.guard.Shield(ctx)
 	select {
 	case s.preparing <- struct{}{}:
 	case <-ctx.Done():
@@ -396,7 +400,10 @@ func (s *shard) tick(at instant, back []machine.Recall) {
 func (s *shard) opened(log Log) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.log = log
+	s.log, s.reader.Log = log, log
+	if l, ok := log.(*local.Log); ok {
+		s.reader.Store = l.Store()
+	}
 	s.meterFromLocked(nil)
 	s.reportEnding()
 	if s.leading {
@@ -443,7 +450,7 @@ func (s *shard) leadLocked() {
 	turn := s.turns
 	s.starts.Go(func() { // ends with the answer, which comes at the latest when the log is closed
 		s.beginRules()
-		set := s.b.lookAtClock()
+		set := s.b.clock.Correction()
 		s.mu.Lock()
 		shared := s.leadsSharedLocked()
 		before, now := s.m.Clock, s.resumeLocked(set)
@@ -659,7 +666,7 @@ type calling struct {
 }
 
 // Patience implements storage.Impatient.
-func (c *calling) Patience() context.Context { return c.b.shield(c.ctx) }
+func (c *calling) Patience() context.Context { return c.b.guard.Shield(c.ctx) }
 
 func (c *calling) Done(a Answer, err error) {
 	c.answer, c.err = Answer{Code: a.Code, Data: append([]byte(nil), a.Data...)}, err
@@ -675,7 +682,7 @@ func (s *shard) call(ctx context.Context, how durability, encode func([]byte, in
 	if err := s.propose(c); err != nil {
 		return Answer{}, err
 	}
-	if _, known := await(ctx, c.done); !known {
+	if _, known := chans.Await(ctx, c.done); !known {
 		return Answer{}, errorf("%w: %w", ErrUnknownOutcome, ctx.Err())
 	}
 	return c.answer, c.err
@@ -745,7 +752,7 @@ func (s *shard) part() {
 		}
 		return
 	}
-	set := s.b.lookAtClock()
+	set := s.b.clock.Correction()
 	s.mu.Lock()
 	before := s.m.Clock
 	s.mu.Unlock()

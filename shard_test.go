@@ -12,8 +12,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/internal/payload"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -425,7 +427,7 @@ func (l askedLog) Propose(p Proposal) error {
 }
 
 func newTestShard() *shard {
-	b := &Broker{clock: newTimekeeper(nil), log: slog.New(slog.DiscardHandler), lostLog: ErrNotLeader}
+	b := &Broker{clock: clock.New(nil, nil), log: slog.New(slog.DiscardHandler), lostLog: ErrNotLeader}
 	b.placement = newPlacement(b, OneShard)
 	return b.placement.first
 }
@@ -734,7 +736,7 @@ func TestConfirmBlocks(t *testing.T) {
 	var in space
 	confirms, deliveries := make(map[*Confirm]bool), make(map[*Delivery]bool)
 	for i := range 5 * blockConfirms {
-		c, d := newConfirm(), in.delivery(slabMost)
+		c, d := newConfirm(), in.delivery(payload.MostInSlab)
 		require.False(t, c.done.Load())
 		require.Nil(t, c.wait.Load())
 		require.Zero(t, d.Tag)
@@ -746,7 +748,7 @@ func TestConfirmBlocks(t *testing.T) {
 	require.Len(t, confirms, 5*blockConfirms)
 	require.Len(t, deliveries, 5*blockConfirms)
 	var large *Delivery // where it escapes to
-	alone := testing.AllocsPerRun(100, func() { large = in.delivery(slabMost + 1) })
+	alone := testing.AllocsPerRun(100, func() { large = in.delivery(payload.MostInSlab + 1) })
 	require.Zero(t, large.Tag)
 	require.InDelta(t, 1, alone, 0.1)
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
 )
@@ -78,7 +79,7 @@ func (p *placement) start(ctx context.Context) error {
 		return err
 	}
 	if p.kind == ShardPerQueue {
-		if err := p.follow(ctx, closedContext); err != nil { // run waits for groups, which takes a majority
+		if err := p.follow(ctx, chans.Ended); err != nil { // run waits for groups, which takes a majority
 			return err
 		}
 		for _, s := range p.all() { // otherwise a publish could come before the command that sets the time
@@ -167,10 +168,7 @@ func (p *placement) changed(t *machine.Topology) {
 }
 
 func (p *placement) wake() {
-	select {
-	case p.signal <- struct{}{}:
-	default:
-	}
+	chans.Notify(p.signal)
 }
 
 // settled waits until the broker routes by the topology that the first shard has now.
@@ -231,7 +229,7 @@ func (p *placement) current(ctx context.Context) error {
 	if p.follower == nil {
 		return nil
 	}
-	ctx = p.b.shield(ctx) // the log waits for it on goroutines of its own
+	ctx = p.b.guard.Shield(ctx) // the log waits for it on goroutines of its own
 	if err := p.b.members.enter(ctx); err != nil {
 		return err
 	}

@@ -11,33 +11,12 @@ import (
 func (s *shard) Snapshot() (io.WriterTo, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return snapshot{s.m.View()}, nil
-}
-
-// snapshot writes the state of a machine.
-type snapshot struct{ view *machine.View }
-
-func (s snapshot) WriteTo(w io.Writer) (n int64, err error) {
-	err = s.view.Write(func(piece []byte) error {
-		k, err := w.Write(piece)
-		n += int64(k)
-		return err
-	})
-	return n, err
-}
-
-// snapshotReader reads r as a stream if r reports its length, as a bytes.Reader does, and otherwise into memory.
-func snapshotReader(r io.Reader) (wire.Reader, error) {
-	if sized, ok := r.(interface{ Len() int }); ok {
-		return wire.NewStreamReader(r, sized.Len()), nil
-	}
-	b, err := io.ReadAll(r)
-	return wire.NewReader(b), err
+	return s.m.View(), nil
 }
 
 // Restore implements Machine.
 func (s *shard) Restore(bodies Bodies, r io.Reader) error {
-	input, err := snapshotReader(r)
+	input, err := wire.ReaderOf(r)
 	if err != nil {
 		return errorf("restore: %w", err)
 	}

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/cron"
+	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
 )
@@ -121,7 +123,7 @@ type flow struct {
 }
 
 func (t *traffic) measure(b *Broker) {
-	now := b.clock.own()
+	now := b.clock.Own()
 	if now-t.at < instant(memberPause) {
 		return
 	}
@@ -226,8 +228,8 @@ func (b *Broker) scheduleStats() (all []ScheduleStats) {
 		s := ScheduleStats{Name: a.Name, Fired: a.Fired, Skipped: a.Skipped, Unroutable: a.Unroutable, Waiting: b.scheduler.waiting(a)}
 		s.NoRoute, s.Held = b.noRoute(&a.Schedule), b.scheduler.wait.holds(a)
 		if a.Due == 0 { // the scheduler has not come to it yet; this may read the file of a time zone
-			if tt, bad := newFireTimes(a.Schedule, a.Since); bad == nil {
-				a.Due = decide(a, &tt, a.Since).Next
+			if tt, bad := cron.New(a.Schedule, a.Since); bad == nil {
+				a.Due = cron.Decide(a, &tt, a.Since).Next
 			}
 		}
 		if a.Due != 0 && a.Due != machine.Never {
@@ -311,14 +313,14 @@ type QueueStats struct {
 func (b *Broker) Stats() Stats {
 	now := b.now()
 	out := Stats{Published: b.published.Load(), Unroutable: b.unroutable.Load(), Parked: b.forwarder.parked.Load()}
-	out.Pending = int(b.inFlight.pending().count())
+	out.Pending = int(b.inFlight.Pending().Count())
 	out.Memory = b.memoryStats()
 	out.LogDropped = logging.Dropped(b.log)
-	if e, ok := b.engine.(*localEngine); ok {
-		if e.log != b.log {
-			out.LogDropped += logging.Dropped(e.log)
+	if e, ok := b.engine.(*local.Engine); ok {
+		if e.Logger() != b.log {
+			out.LogDropped += logging.Dropped(e.Logger())
 		}
-		out.Storage = e.Stats()
+		out.Storage = StorageStats(e.Stats())
 	}
 	out.Schedules = b.scheduleStats()
 	out.Cluster = b.clusterStats(now)

@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/storage"
 )
@@ -141,7 +143,7 @@ func (b *Broker) subscribe(ctx context.Context, queue string, opts SubscribeOpti
 	if opts.Prefetch == 0 {
 		opts.Prefetch = defaultPrefetch
 	}
-	ctx = b.shield(ctx) // a panic in ctx would leave a consumer behind that nothing knows of
+	ctx = b.guard.Shield(ctx) // a panic in ctx would leave a consumer behind that nothing knows of
 	def, shard, err := b.find(ctx, queue, 0)
 	var s *Subscription
 	for again := err == nil; again; again = errors.Is(err, ErrNotFound) && b.replaced(ctx, &def, &shard) {
@@ -281,10 +283,7 @@ func (s *Subscription) withdrawn(tag uint64) bool {
 }
 
 func (s *Subscription) wake() {
-	select {
-	case s.signal <- struct{}{}:
-	default:
-	}
+	chans.Notify(s.signal)
 }
 
 // passOn wakes another waiting goroutine if there is something to wake it for. A goroutine that leaves because its ctx
@@ -510,11 +509,12 @@ func (s *Subscription) deliver(in *space, l *lent) (*Delivery, error) {
 	}
 	d := in.delivery(l.size)
 	d.Queue, d.Tag, d.Deliveries, d.Failures = s.queue.WholeName(), public, int(l.deliveries), int(l.failures)
-	d.EnqueuedAt = s.b.clock.timeOf(l.arrived)
+	d.EnqueuedAt = s.b.clock.TimeOf(l.arrived)
 	d.loan.sub, d.loan.tag, d.loan.slot = from, l.tag, l.slot
 	d.loan.deadline.Store(int64(l.deadline))
-	in.close = from.beside(l.ref)
-	if err := from.shard.read(in, l.ref, l.part, l.size, d); err != nil {
+	in.Close = from.beside(l.ref)
+	deaths, err := from.shard.read(&in.Slab, l.ref, l.part, l.size, (*machine.Message)(&d.Message))
+	if d.Deaths = deathsOf(deaths); err != nil {
 		from.mu.Lock()
 		over, ended := from.overLocked(l.tag), from.ended
 		from.mu.Unlock()
@@ -529,8 +529,8 @@ func (s *Subscription) deliver(in *space, l *lent) (*Delivery, error) {
 		d.loan.unreadable(err)
 		return nil, errorf("message %d: %w: %w", seq, errUnreadable, err)
 	}
-	if !d.DeliverAt.IsZero() && s.b.lookAtClock() != 0 { // if it followed from a Delay it is by the broker's time
-		if now := s.b.clock.shown(); d.DeliverAt.After(now) {
+	if !d.DeliverAt.IsZero() && s.b.clock.Correction() != 0 { // if it followed from a Delay it is by the broker's time
+		if now := s.b.clock.Shown(); d.DeliverAt.After(now) {
 			d.DeliverAt = now.Round(0)
 		}
 	}
@@ -583,7 +583,7 @@ func (s *Subscription) beside(ref Ref) bool {
 func (l *settlement) unreadable(cause error) {
 	b := l.sub.b
 	switch l.sub.shard.log.(type) {
-	case *localShard, *memoryLog:
+	case *local.Log, *local.MemoryLog:
 	default:
 		return
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync/atomic"
 
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -31,10 +32,7 @@ func (v *verdicts) leave() {
 }
 
 func (v *verdicts) tell() {
-	select {
-	case v.none <- struct{}{}:
-	default:
-	}
+	chans.Notify(v.none)
 }
 
 // wait returns when every verdict that found the subscription open is in the log. The subscription must be marked as
@@ -102,7 +100,7 @@ func (s *Subscription) stop() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ended != nil && s.stopped == nil {
-		return closedChannel // an attach after the detach would bring the consumer back
+		return chans.Closed // an attach after the detach would bring the consumer back
 	}
 	if s.stopped == nil {
 		stopped := make(chan struct{})
@@ -197,7 +195,7 @@ func (s *shard) idle(sub *Subscription) <-chan struct{} {
 	case s.subs[sub.id] != sub:
 		return nil
 	case !s.lendsLocked(sub):
-		return closedChannel
+		return chans.Closed
 	}
 	idle := s.draining[sub]
 	if idle == nil {

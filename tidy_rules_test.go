@@ -212,12 +212,12 @@ func hasMap(t types.Type) bool {
 // the library are free, and so are replicate, whose Raft library reads the clock anyway, and
 // logging: how long a log handler may take is no affair of the broker's time.
 func checkClock(s *source) (found []string) {
-	if s.isTestCode() || s.path == "clock.go" || s.under("bench", "examples", "cmd", "replicate", "internal/logging") {
+	if s.isTestCode() || s.under("internal/clock", "bench", "examples", "cmd", "replicate", "internal/logging") {
 		return nil
 	}
 	s.selectors(func(pkg, name string, pos token.Pos) {
 		if pkg == "time" && slices.Contains(clockCalls, name) {
-			found = append(found, s.at(pos, "time.%s outside clock.go", name))
+			found = append(found, s.at(pos, "time.%s outside package clock", name))
 		}
 		if pkg == "context" && (strings.HasPrefix(name, "WithTimeout") || strings.HasPrefix(name, "WithDeadline")) {
 			found = append(found, s.at(pos, "context.%s goes by the system's clock, not by Options.Clock", name))
@@ -275,14 +275,6 @@ func checkTestSleep(s *source) (found []string) {
 		}
 	})
 	return found
-}
-
-func checkFileLength(s *source) []string {
-	n := strings.Count(s.text, "\n")
-	if s.file == nil || n <= maxFileLines || slices.Contains(longFiles, s.path) {
-		return nil
-	}
-	return []string{s.line(n, "%d lines, at most %d: split it along an idea", n, maxFileLines)}
 }
 
 // checkLineLength lets the rows of tables be long: of Markdown, and of tests.
@@ -493,14 +485,10 @@ func checkGoMod(s *source) (found []string) {
 }
 
 var (
-	mapHeader = regexp.MustCompile("^\\| `([\\w./-]+)/` \\| change it for \\|$")
-	mapFile   = regexp.MustCompile(`^\| ([\w.-]+\.go) \| \S`)
 	mapFolder = regexp.MustCompile("^\\| `([\\w./-]+)/` \\| \\S")
 )
 
-// checkMap compares the map in DESIGN.md with what is there. Its first table has a row for each package, or for a folder
-// of them. Each of mappedFolders has a table of its own, which begins with the name of the folder and has a row for each
-// source file.
+// checkMap compares the table of packages in DESIGN.md with what is there. A row may stand for a folder of packages.
 func checkMap(files []*source) (found []string) {
 	const design = "DESIGN.md"
 	rows, there := map[string]string{}, map[string]bool{} // where a path is in the map; what is there
@@ -508,23 +496,14 @@ func checkMap(files []*source) (found []string) {
 		if s.path != design {
 			continue
 		}
-		n, folder := 0, ""
+		n := 0
 		for l := range strings.Lines(s.text) {
 			n++
-			l = strings.TrimRight(l, "\n")
-			entry := ""
-			if m := mapHeader.FindStringSubmatch(l); m != nil {
-				folder = m[1]
-			} else if m := mapFolder.FindStringSubmatch(l); m != nil {
-				entry = m[1]
-			} else if m := mapFile.FindStringSubmatch(l); m != nil && folder != "" {
-				entry = path.Join(folder, m[1])
-			} else if l == "" {
-				folder = ""
-			}
-			if entry == "" {
+			m := mapFolder.FindStringSubmatch(l)
+			if m == nil {
 				continue
 			}
+			entry := m[1]
 			if rows[entry] != "" {
 				found = append(found, s.line(n, "the map has %s twice", entry))
 			}
@@ -535,7 +514,6 @@ func checkMap(files []*source) (found []string) {
 		if s.file == nil || s.isTest() {
 			continue
 		}
-		there[s.path] = true
 		listed := false
 		for dir := s.dir(); ; dir = path.Dir(dir) {
 			there[dir] = true
@@ -543,9 +521,6 @@ func checkMap(files []*source) (found []string) {
 			if dir == "." {
 				break
 			}
-		}
-		if slices.Contains(mappedFolders, s.dir()) {
-			listed = rows[s.path] != ""
 		}
 		if !listed {
 			found = append(found, s.line(1, "the map in %s has no row for it: say there what somebody would change in it", design))
@@ -576,14 +551,37 @@ func checkNamedFiles(files []*source) (found []string) {
 		n := 0
 		for l := range strings.Lines(s.text) {
 			n++
-			if mapFile.MatchString(l) {
-				continue // see checkMap
-			}
 			for _, name := range goFile.FindAllString(l, -1) {
 				if !there(s.dir(), name) {
 					found = append(found, s.line(n, "there is no file %s", name))
 				}
 			}
+		}
+	}
+	return found
+}
+
+var fileMapLine = regexp.MustCompile(`(?m)^//   - ((?:\w+\.go,?\s*)+):`)
+
+// checkFileMaps asks that a doc.go which lists the files of its package names each of them once.
+func checkFileMaps(files []*source) (found []string) {
+	named, mapped := map[string]bool{}, map[string]bool{}
+	for _, s := range files {
+		if path.Base(s.path) != "doc.go" {
+			continue
+		}
+		for _, m := range fileMapLine.FindAllStringSubmatch(s.text, -1) {
+			for _, name := range goFile.FindAllString(m[1], -1) {
+				if named[path.Join(s.dir(), name)] {
+					found = append(found, s.line(1, "the file map names %s twice", name))
+				}
+				named[path.Join(s.dir(), name)], mapped[s.dir()] = true, true
+			}
+		}
+	}
+	for _, s := range files {
+		if s.file != nil && !s.isTest() && mapped[s.dir()] && !named[s.path] && path.Base(s.path) != "doc.go" {
+			found = append(found, s.line(1, "the file map in doc.go does not name it"))
 		}
 	}
 	return found

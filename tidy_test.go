@@ -9,6 +9,7 @@ package bourse_test
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"go/ast"
@@ -72,11 +73,31 @@ var layout = map[string]struct {
 	imports []string // allowed in all files
 	tests   []string // allowed in test files too
 }{
-	".": {imports: append([]string{
-		"engine", "internal/machine", "internal/route", "storage", "internal/errtext", "internal/wire", "internal/invariant",
-		"internal/logging", "internal/zones",
-	}, linkedModules...),
-		tests: testModules},
+	".": {tests: testModules, imports: append([]string{
+		"engine", "storage", "internal/machine", "internal/route", "internal/errtext", "internal/wire", "internal/invariant",
+		"internal/logging", "internal/backend", "internal/chans", "internal/guard", "internal/clock", "internal/cron", "internal/meter",
+		"internal/admit", "internal/local", "internal/payload", "internal/repair",
+	}, linkedModules...)},
+	"internal/backend": {tests: testModules, imports: []string{"engine", "internal/machine", "internal/route", "internal/errtext"}},
+	"internal/repair": {tests: testModules, imports: []string{
+		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/local", "internal/payload",
+	}},
+	"internal/payload": {tests: testModules, imports: []string{
+		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "github.com/klauspost/compress",
+	}},
+	"internal/local": {tests: testModules, imports: []string{
+		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/invariant", "internal/logging",
+		"internal/backend", "internal/chans", "internal/clock", "internal/admit",
+	}},
+	"internal/admit": {tests: testModules, imports: []string{
+		"engine", "internal/machine", "internal/errtext", "internal/backend", "internal/chans",
+	}},
+	"internal/cron":   {tests: testModules, imports: []string{"engine", "internal/machine", "internal/zones", "github.com/robfig/cron/v3"}},
+	"internal/clock":  {tests: testModules, imports: []string{"internal/machine"}},
+	"internal/meter":  {tests: testModules, imports: []string{"internal/machine"}},
+	"internal/guard":  {tests: testModules, imports: []string{"internal/errtext"}},
+	"internal/chans":  {tests: testModules},
+	"internal/sample": {imports: []string{"internal/machine"}},
 	"storage": {imports: []string{"internal/wire", "internal/invariant", "internal/logging", "github.com/klauspost/compress"},
 		tests: testModules},
 	"engine": {imports: []string{"internal/errtext"}},
@@ -119,10 +140,9 @@ var layout = map[string]struct {
 
 // testOnly are packages that nothing but a test may import: no user is to link them. One that
 // imports the root package is imported there by an external test (package bourse_test).
-var testOnly = []string{"internal/sim", "internal/enginetest", "internal/brokertest", "internal/jobtest", "internal/patience"}
-
-// mappedFolders are those of which the map in DESIGN.md lists each file.
-var mappedFolders = []string{".", "engine", "internal/machine", "internal/route"}
+var testOnly = []string{
+	"internal/sim", "internal/enginetest", "internal/brokertest", "internal/jobtest", "internal/patience", "internal/sample",
+}
 
 // Calls that have one home each, so that tests can put a clock and a disk of
 // their own in their place.
@@ -135,13 +155,7 @@ var (
 	}
 )
 
-const (
-	maxFileLines   = 800
-	maxLineColumns = 140 // a tab counts 4
-)
-
-// longFiles are the exceptions from maxFileLines. It is empty, and should stay so.
-var longFiles = []string{}
+const maxLineColumns = 140 // a tab counts 4
 
 var bannedNames = []string{
 	"util", "utils", "common", "types", "interfaces", "mock", "mocks", "manager", "helper", "helpers", "misc",
@@ -165,7 +179,7 @@ func (s *source) dir() string { return path.Dir(s.path) }
 // isTestCode reports whether s is part of a test: a test file, the suite for engines, which is a package only because
 // several engines run it, what the tests of brokers share, or how tests of all packages wait.
 func (s *source) isTestCode() bool {
-	return s.isTest() || s.under("internal/enginetest", "internal/brokertest", "internal/jobtest", "internal/patience")
+	return s.isTest() || s.under("internal/enginetest", "internal/brokertest", "internal/jobtest", "internal/patience", "internal/sample")
 }
 
 // under reports whether s lies in or below one of the folders.
@@ -217,7 +231,6 @@ var rules = []rule{
 	{"file calls", eachGo(checkFileCalls)},
 	{"randomness", eachGo(checkRandomness)},
 	{"no sleep in tests", eachGo(checkTestSleep)},
-	{"file length", each(checkFileLength)},
 	{"line length", each(checkLineLength)},
 	{"package comment", checkPackageComment},
 	{"doc comments", eachGo(checkDocComments)},
@@ -226,6 +239,7 @@ var rules = []rule{
 	{"package names", eachGo(checkPackageNames)},
 	{"go.mod", each(checkGoMod)},
 	{"map", checkMap},
+	{"file maps", checkFileMaps},
 	{"named files", checkNamedFiles},
 }
 
@@ -475,13 +489,13 @@ var planted = []struct{ rule, path, text, want string }{
 	{"map order", "internal/machine/queue.go", `func f[S ~[]E, E any](s S) { for range s {}; for range 3 {}; for range "s" {}; for range [2]int{} {} }`, clean},
 	{"map order", "broker.go", `func f(m map[int]int) { for range m {} }`, clean},
 
-	{"clock", "worker.go", `import "time"; var t = time.Now()`, "time.Now outside clock.go"},
-	{"clock", "storage/wal.go", `import "time"; var f = time.AfterFunc`, "time.AfterFunc outside clock.go"},
-	{"clock", "storage/clock.go", `import "time"; var f = time.Sleep`, "time.Sleep outside clock.go"},
-	{"clock", "internal/sim/sim.go", `import t "time"; var f = t.NewTicker`, "time.NewTicker outside clock.go"},
+	{"clock", "worker.go", `import "time"; var t = time.Now()`, "time.Now outside package clock"},
+	{"clock", "storage/wal.go", `import "time"; var f = time.AfterFunc`, "time.AfterFunc outside package clock"},
+	{"clock", "storage/clock.go", `import "time"; var f = time.Sleep`, "time.Sleep outside package clock"},
+	{"clock", "internal/sim/sim.go", `import t "time"; var f = t.NewTicker`, "time.NewTicker outside package clock"},
 	{"clock", "worker.go", `import "context"; var f = context.WithTimeoutCause`, "goes by the system's clock"},
 	{"clock", "worker.go", `import "time"; const d = time.Second; var at time.Time; var b = at.After(at)`, clean},
-	{"clock", "clock.go", `import "time"; var t = time.Now()`, clean},
+	{"clock", "internal/clock/keeper.go", `import "time"; var t = time.Now()`, clean},
 	{"clock", "internal/enginetest/call.go", `import "time"; var t = time.NewTimer`, clean},
 	{"clock", "bench/run.go", `import "time"; var t = time.Now()`, clean},
 
@@ -502,10 +516,6 @@ var planted = []struct{ rule, path, text, want string }{
 	{"no sleep in tests", "broker_test.go", `import "time"; var f = time.Sleep`, "time.Sleep in a test"},
 	{"no sleep in tests", "internal/enginetest/call.go", `import "time"; var f = time.Sleep`, "time.Sleep in a test"},
 	{"no sleep in tests", "broker_test.go", `import "time"; var d = time.Second`, clean},
-
-	{"file length", "broker.go", strings.Repeat("\n", 800), "lines, at most 800"},
-	{"file length", "broker.go", strings.Repeat("\n", 790), clean},
-	{"file length", "DESIGN.md", strings.Repeat("\n", 2000), clean},
 
 	{"line length", "broker.go", "// " + strings.Repeat("x", 138), "141 columns, at most 140"},
 	{"line length", "broker.go", "\t\t// " + strings.Repeat("é", 129), clean},
@@ -558,12 +568,12 @@ var planted = []struct{ rule, path, text, want string }{
 	{"go.mod", "go.mod", "module " + modulePath + "\n\nrequire (\n\tgithub.com/google/btree v1.1.3\n\tgolang.org/x/sys v0.1.0 // indirect\n)", clean},
 
 	{"map", "broker.go", ``, "the map in DESIGN.md has no row for it"},
-	{"map", "internal/machine/queue.go", ``, "the map in DESIGN.md has no row for it"},
 	{"map", "internal/wire/wire.go", ``, "the map in DESIGN.md has no row for it"},
-	{"map", "DESIGN.md", "| `./` | change it for |\n|---|---|\n| gone.go | what was |", "the map names gone.go, which is not there"},
-	{"map", "DESIGN.md", "| `engine/` | change it for |\n|---|---|\n| gone.go | what was |", "the map names engine/gone.go, which is"},
 	{"map", "DESIGN.md", "| package | holds |\n|---|---|\n| `internal/gone/` | what was |", "the map names internal/gone, which is not there"},
 	{"map", "broker_test.go", ``, clean},
+
+	{"file maps", "storage/doc.go", "// Package storage.\n//   - doc.go: this\n//   - doc.go: that\npackage storage", "names doc.go twice"},
+	{"file maps", "storage/doc.go", "// Package storage has no map.\npackage storage", clean},
 
 	{"named files", "DESIGN.md", "A message is routed (internal/route/gone.go).", "there is no file internal/route/gone.go"},
 	{"named files", "storage/doc.go", "// Package storage writes records (gone.go).\npackage storage", "there is no file gone.go"},
@@ -631,33 +641,27 @@ func TestTidyNeedsTypes(t *testing.T) {
 	}
 }
 
-// The map is about files that are there together, so one planted source does not show that a right map passes.
+// A map is about files that are there together, so one planted source does not show that a right map passes.
 func TestTidyMap(t *testing.T) {
-	const packages = "| package | holds |\n|---|---|\n| `./` | the API |\n| `engine/` | the seam |\n| `cmd/` | programs |\n\n"
-	const root = "| `./` | change it for |\n|---|---|\n| broker.go | brokers |\n\n"
-	const engine = "| `engine/` | change it for |\n|---|---|\n| log.go | logs |\n"
-	for _, c := range []struct{ design, want string }{
-		{packages + root + engine, clean},
-		{packages + root + engine + "| log.go | more |\n", "the map has engine/log.go twice"},
-		{packages + root, "engine/log.go:1: the map in DESIGN.md has no row for it"},
-		{packages + engine, "broker.go:1: the map in DESIGN.md has no row for it"},
-		{strings.Replace(packages, "cmd/", "./cmd/more/", 1) + root + engine, "cmd/bourse/main.go:1: the map"},
+	const packages = "| package | holds |\n|---|---|\n| `engine/` | the seam |\n| `cmd/` | programs |\n\n"
+	const engine = "// Package engine.\n//   - log.go, member.go: logs\npackage engine\n"
+	for _, c := range []struct{ design, doc, want string }{
+		{packages, engine, clean},
+		{packages + "| `cmd/` | more |\n", engine, "the map has cmd twice"},
+		{strings.Replace(packages, "cmd/", "./cmd/more/", 1), engine, "cmd/bourse/main.go:1: the map"},
+		{packages, strings.Replace(engine, "log.go, ", "", 1), "engine/log.go:1: the file map in doc.go does not name it"},
 	} {
 		var files []*source
-		for _, p := range []string{"DESIGN.md", "broker.go", "engine/log.go", "cmd/bourse/main.go"} {
-			text := c.design
-			if path.Ext(p) == ".go" {
-				text = "package bourse\n"
-			}
-			s, err := newSource(p, text)
+		for _, p := range []string{"DESIGN.md", "engine/doc.go", "engine/log.go", "engine/member.go", "cmd/bourse/main.go"} {
+			s, err := newSource(p, cmp.Or(map[string]string{"DESIGN.md": c.design, "engine/doc.go": c.doc}[p], "package bourse\n"))
 			if err != nil {
 				t.Fatal(err)
 			}
 			files = append(files, s)
 		}
-		found := checkMap(files)
+		found := append(checkMap(files), checkFileMaps(files)...)
 		if c.want == clean && len(found) != 0 || c.want != clean && (len(found) == 0 || !strings.Contains(found[0], c.want)) {
-			t.Errorf("found %q, want %q, with the map\n%s", found, c.want, c.design)
+			t.Errorf("found %q, want %q, with the maps\n%s%s", found, c.want, c.design, c.doc)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -123,8 +124,7 @@ func (p *placement) makeTransientPart(def machine.QueueDef, base *shard) (s *sha
 	m := machine.NewQueueMachine(transientSettings(def), transientSeq+1)
 	s = newShard(p.b, machine.OwnShard(def.ID), m)
 	s.base, s.inMemory = base, true
-	log := newMemoryLog(s)
-	log.inFlight = &p.b.inFlight
+	log := local.NewMemoryLog(s, &p.b.inFlight)
 	s.Lead(true)
 	s.opened(log)
 	now := make(shardsByQueue, len(open)+1)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -283,7 +284,7 @@ func (c *credit) send(patience context.Context) {
 		return // an attach would bring the consumer back
 	}
 	p := &crediting{c: c, prefetch: n, patience: patience}
-	if _, local := s.shard.log.(*localShard); local {
+	if _, isLocal := s.shard.log.(*local.Log); isLocal {
 		c.mu.Lock()
 		c.open = p
 		c.mu.Unlock()
@@ -365,7 +366,7 @@ func (p *crediting) Durable() bool { return false }
 func (p *crediting) Frees() bool { return true }
 
 // Patience implements storage.Impatient.
-func (p *crediting) Patience() context.Context { return p.c.sub.b.shield(p.patience) }
+func (p *crediting) Patience() context.Context { return p.c.sub.b.guard.Shield(p.patience) }
 
 // Done implements Proposal.
 func (p *crediting) Done(_ Answer, err error) {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
 )
@@ -235,7 +237,7 @@ func (w *Worker) Err() error {
 // Wait waits for Done and returns Err. If ctx ends first it returns an error that matches ctx.Err(), and the Work goes
 // on.
 func (w *Worker) Wait(ctx context.Context) error {
-	if _, known := await(ctx, w.done); !known {
+	if _, known := chans.Await(ctx, w.done); !known {
 		return errorf("wait for a worker: %w", ctx.Err())
 	}
 	return w.err
@@ -283,7 +285,7 @@ func (b *Broker) startWork(ctx context.Context, queues []weighted, h Handler, op
 
 // beginWork subscribes. It returns nil without an error if ctx has ended.
 func (b *Broker) beginWork(ctx context.Context, a assignment) (*work, error) {
-	safe := b.shield(ctx)
+	safe := b.guard.Shield(ctx)
 	if safe.Err() != nil {
 		return nil, nil
 	}
@@ -306,7 +308,7 @@ func (b *Broker) beginWork(ctx context.Context, a assignment) (*work, error) {
 		}
 		return nil, err
 	}
-	b.clock.watch(w)
+	w.unregister = b.clock.Register(clock.Follower{Idle: w.caughtUp})
 	return w, nil
 }
 
@@ -322,6 +324,7 @@ type work struct {
 
 	intake     context.Context // ends when no more deliveries are to be taken
 	stopIntake context.CancelFunc
+	unregister func()      // from a TestClock
 	stopping   atomic.Bool // the timer of the grace is set
 
 	told   chan struct{}  // closed when the handlers are told to stop
@@ -343,7 +346,7 @@ const returnTime = time.Second
 
 func (w *work) run() error {
 	defer w.b.workEnds()
-	defer w.b.clock.unwatch(w)
+	defer w.unregister()
 	intake, stopIntake := w.intake, w.stopIntake
 	defer stopIntake()
 

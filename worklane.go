@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/meter"
 )
 
 // lane is one subscription of a Work.
@@ -17,7 +18,7 @@ type lane struct {
 	name     string // that the caller has given
 	sub      *Subscription
 	extender *extender
-	times    *stopwatch // of the handlers
+	times    *meter.Stopwatch // of the handlers
 
 	stoodAside atomic.Int64 // the last period in which it did so for an unknown kind, see handOver
 

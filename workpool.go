@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/invariant"
 )
 
@@ -112,7 +113,7 @@ func (p *pool) close() {
 		return
 	}
 	p.closed = true
-	notify(p.more)
+	chans.Notify(p.more)
 	for _, stop := range p.timers {
 		if stop != nil {
 			stop()
@@ -120,14 +121,7 @@ func (p *pool) close() {
 	}
 }
 
-func (p *pool) wake() { notify(p.signal) }
-
-func notify(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
+func (p *pool) wake() { chans.Notify(p.signal) }
 
 // take waits for a job, and returns false when there will be none. A handler that is running takes the next job before a
 // sleeping one is woken for it. With a channel of jobs each ack would wake the log, and throughput would be halved.
@@ -141,7 +135,7 @@ func (p *pool) take() (a assigned, ok bool) {
 		closed, more := p.closed, p.taken < len(p.ready)
 		p.mu.Unlock()
 		if closed || more {
-			notify(p.more)
+			chans.Notify(p.more)
 		}
 		if ok || closed {
 			return a, ok
@@ -236,7 +230,7 @@ func (p *pool) step() bool {
 			p.ready = append(p.ready, a)
 		}
 		p.mu.Unlock()
-		notify(p.more)
+		chans.Notify(p.more)
 	}
 	return len(p.started)+len(excess) > 0
 }
@@ -405,7 +399,7 @@ func (p *pool) trimLocked(idle, n int) {
 	if p.timers[timerTrim] != nil {
 		return
 	}
-	now := p.w.b.clock.own()
+	now := p.w.b.clock.Own()
 	if p.trimmed > now {
 		p.afterLocked(timerTrim, time.Duration(p.trimmed-now), nil)
 		return

@@ -54,7 +54,7 @@ func (b *Broker) WorkOne(ctx context.Context, queue string, h Handler, opts Work
 		return err
 	}
 	a.once, a.pooled, a.opts.Concurrency, a.opts.Prefetch = true, false, 1, 1
-	safe := b.shield(ctx)
+	safe := b.guard.Shield(ctx)
 	names, err := b.queuesOf(safe, queue)
 	if err != nil {
 		return a.describe(err)

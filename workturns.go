@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
 )
@@ -93,10 +94,7 @@ func (t *turns) wait(ctx context.Context, last *lane) (l *lane, got lent, err er
 }
 
 func (t *turns) wake() {
-	select {
-	case t.signal <- struct{}{}:
-	default:
-	}
+	chans.Notify(t.signal)
 }
 
 // takeLocked takes the delivery whose turn it is. The lane is nil if the handlers have to wait.

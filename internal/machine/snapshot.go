@@ -2,6 +2,7 @@ package machine
 
 import (
 	"cmp"
+	"io"
 	"math"
 	"slices"
 	"time"
@@ -727,4 +728,14 @@ func (q *Queue) decodeLoans(r *wire.Reader, take func() Entry) {
 		}
 		l.linkToHolder(h.slot)
 	}
+}
+
+// WriteTo implements io.WriterTo.
+func (v *View) WriteTo(w io.Writer) (n int64, err error) {
+	err = v.Write(func(piece []byte) error {
+		k, err := w.Write(piece)
+		n += int64(k)
+		return err
+	})
+	return n, err
 }

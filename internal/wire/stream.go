@@ -66,3 +66,12 @@ func (r *Reader) unread() int {
 	}
 	return r.stream.left
 }
+
+// ReaderOf reads r as a stream if r reports its length, as a bytes.Reader does, and otherwise into memory.
+func ReaderOf(r io.Reader) (Reader, error) {
+	if sized, ok := r.(interface{ Len() int }); ok {
+		return NewStreamReader(r, sized.Len()), nil
+	}
+	b, err := io.ReadAll(r)
+	return NewReader(b), err
+}

@@ -1,4 +1,4 @@
-package bourse
+package cron
 
 import (
 	"errors"
@@ -9,14 +9,10 @@ import (
 	"time"
 
 	"github.com/robfig/cron/v3"
-
-	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/machine"
-	"github.com/boursemq/bourse/internal/zones"
 )
 
-// cronTimes are the times of a cron expression, on a calendar without time zones.
-type cronTimes struct{ cron.SpecSchedule }
+// expression are the times of a cron expression, on a calendar without time zones.
+type expression struct{ cron.SpecSchedule }
 
 // starBit is set by the parser in a field that is *. In the hour field it selects every hour that passes
 // (fireTimes.hourly). If one of the two day fields has it a day must match both, otherwise one of them.
@@ -27,7 +23,7 @@ const lastYear = 2261
 
 // Next is the first of the times after t, or the zero time if there is none. One search of the parser ends after five
 // years, but the next February 29th that is a Monday can be forty years away.
-func (c *cronTimes) Next(t time.Time) time.Time {
+func (c *expression) Next(t time.Time) time.Time {
 	for t.Year() <= lastYear {
 		if next := c.SpecSchedule.Next(t); !next.IsZero() {
 			return next
@@ -64,7 +60,7 @@ var (
 )
 
 // parseCron parses five fields, six with seconds, or a name such as @daily. An error says what to write instead.
-func parseCron(text string) (*cronTimes, error) {
+func parseCron(text string) (*expression, error) {
 	fields := strings.Fields(text)
 	if len(fields) == 0 {
 		return nil, errors.New("want five fields, such as 30 3 * * MON-FRI, or @daily")
@@ -102,7 +98,7 @@ func behindTimes(rest []string) error {
 
 func startsWithDigit(s string) bool { return s != "" && '0' <= s[0] && s[0] <= '9' }
 
-func parseFields(texts []string) (*cronTimes, error) {
+func parseFields(texts []string) (*expression, error) {
 	hint := ""
 	switch len(texts) {
 	case 5:
@@ -134,7 +130,7 @@ func parseFields(texts []string) (*cronTimes, error) {
 }
 
 // parseAs parses text with p.
-func parseAs(p cron.Parser, text string) (*cronTimes, error) {
+func parseAs(p cron.Parser, text string) (*expression, error) {
 	parsed, err := p.Parse(text)
 	if err != nil {
 		return nil, err
@@ -143,7 +139,7 @@ func parseAs(p cron.Parser, text string) (*cronTimes, error) {
 	if !ok {
 		return nil, errors.New("not a time of day") // for the fixed rate of @every
 	}
-	return &cronTimes{*times}, nil
+	return &expression{*times}, nil
 }
 
 // star is the starBit of a day field. The parser does not set it for */2.
@@ -244,159 +240,4 @@ func (f *cronField) wrong(text string) error {
 		return errors.New("one of the weekdays of a month is not supported: want all of them, such as MON" + looks)
 	}
 	return errors.New("want " + f.form)
-}
-
-// spell replaces each cron expression in ds by that of the existing schedule of the same name if they differ only in
-// capitals or white space. Such a difference is no change of the schedule.
-func spell(t *machine.Topology, ds []machine.Declaration) {
-	for i, d := range ds {
-		s, ok := d.(machine.Schedule)
-		if !ok {
-			continue
-		}
-		if have, ok := t.Schedule(s.Name); ok && strings.EqualFold(strings.Join(strings.Fields(have.Cron), " "), s.Cron) {
-			s.Cron = have.Cron
-			ds[i] = s
-		}
-	}
-}
-
-// fireTimes computes the times at which a schedule fires. Only the proposer of a fire uses it, never the machine.
-type fireTimes struct {
-	every  time.Duration // 0: spec is used
-	anchor instant       // the start of every
-
-	spec   *cronTimes
-	loc    *time.Location
-	own    bool // this system does not know the time zone, and loc comes from the table in package zones
-	hourly bool // the hour field is *: it fires in every hour that passes
-}
-
-// newFireTimes returns the fire times of d, which was declared at since. It fails if the cron expression is invalid, or
-// if neither this system nor package zones knows the time zone.
-func newFireTimes(d machine.Schedule, since instant) (fireTimes, *InvalidError) {
-	if d.Every != 0 {
-		return fireTimes{every: d.Every, anchor: since}, nil
-	}
-	spec, err := parseCron(d.Cron)
-	if err != nil {
-		return fireTimes{}, engine.Invalid("Schedule.Cron", "%q: %v", d.Cron, err)
-	}
-	zone := d.WithDefaults().TimeZone
-	loc, own, err := zones.Load(zone)
-	if err == nil && zone == "Local" {
-		err = errors.New("it means another zone on another computer")
-	}
-	if err != nil {
-		return fireTimes{}, engine.Invalid("Schedule.TimeZone", "%q: %v", zone, err)
-	}
-	return fireTimes{spec: spec, loc: loc, own: own, hourly: spec.Hour&starBit != 0}, nil
-}
-
-// after is the first fire time after t, or never.
-//
-// A time zone consists of spans with a constant offset from UTC. Within a span the wall clock is a plain calendar, and
-// that is what the parser computes with, so it gets one span at a time. An hourly schedule fires at every match in
-// every span. Any other schedule fires once for each time that the wall clock shows. So a match that the previous span
-// has already shown is left out. A match that no span shows, because the clocks were put forward over it, fires at that
-// moment.
-func (tt *fireTimes) after(t instant) instant {
-	if tt.every != 0 {
-		n := int64(0)
-		if t >= tt.anchor {
-			n = int64(t-tt.anchor) / int64(tt.every)
-		}
-		next := tt.anchor + instant(n+1)*instant(tt.every)
-		if next < t {
-			return machine.Never
-		}
-		return next
-	}
-	span := tt.spanAt(t)
-	for {
-		wall := tt.spec.Next(time.Unix(0, int64(t)).UTC().Add(span.offset))
-		if wall.IsZero() || wall.Year() > lastYear {
-			return machine.Never
-		}
-		at := instant(wall.Add(-span.offset).UnixNano())
-		if span.end != 0 && at >= span.end {
-			next := tt.spanAt(span.end)
-			skipped := instant(wall.Add(-next.offset).UnixNano()) < span.end
-			if skipped && !tt.hourly {
-				return span.end
-			}
-			t, span = span.end-1, next
-			continue
-		}
-		if shown := span.start != 0 && at+instant(span.offset) < span.start+instant(span.before); shown && !tt.hourly {
-			t = at
-			continue
-		}
-		return at
-	}
-}
-
-// span is a period in which a time zone has one offset.
-type span struct {
-	start, end instant       // 0: none
-	offset     time.Duration // of the wall clock from UTC
-	before     time.Duration // offset of the previous span
-}
-
-func (tt *fireTimes) spanAt(t instant) span {
-	at := time.Unix(0, int64(t)).In(tt.loc)
-	s := span{offset: offsetOf(at)}
-	start, end := at.ZoneBounds()
-	if !end.IsZero() && !end.After(at) {
-		// Beyond the table of a zone, package time ends each year after 365 days. So the last day of a leap year is
-		// outside of its year, and becomes a span of its own.
-		end = time.Date(at.UTC().Year()+1, 1, 1, 0, 0, 0, 0, time.UTC)
-	}
-	if !start.IsZero() && start.Year() > 1678 {
-		s.start, s.before = instant(start.UnixNano()), offsetOf(start.Add(-1))
-	}
-	if !end.IsZero() && end.Year() < 2262 {
-		s.end = instant(end.UnixNano())
-	}
-	return s
-}
-
-func offsetOf(t time.Time) time.Duration {
-	_, seconds := t.Zone()
-	return time.Duration(seconds) * time.Second
-}
-
-// lastUntil is the last fire time that is not after limit. low must be before it.
-func (tt *fireTimes) lastUntil(low, limit instant) instant {
-	for high := limit; low+1 < high; { // after(low) <= limit < after(high)
-		middle := low + (high-low)/2
-		if tt.after(middle) <= limit {
-			low = middle
-		} else {
-			high = middle
-		}
-	}
-	return tt.after(low)
-}
-
-// count is the number of fire times from first up to limit, at most most.
-func (tt *fireTimes) count(first, limit instant, most int) int {
-	if tt.every != 0 {
-		return int(min(int64(limit-first)/int64(tt.every)+1, int64(most)))
-	}
-	n := 0
-	for t := first; t <= limit && n < most; t = tt.after(t) {
-		n++
-	}
-	return n
-}
-
-// repeats is how far the wall clock must be set back so that times which have fired fire again. The rule is that for
-// the end of summer time: every hour that passes counts, and other times fire once. A clock that is set back further
-// was wrong before.
-func (tt *fireTimes) repeats() time.Duration {
-	if tt.hourly {
-		return time.Minute
-	}
-	return machine.Overlap
 }

@@ -1,0 +1,2 @@
+// Package admit limits the unconfirmed publishes and the memory of a broker.
+package admit

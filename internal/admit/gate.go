@@ -1,0 +1,201 @@
+package admit
+
+import (
+	"container/list"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/errtext"
+)
+
+// Gate limits the unconfirmed publishes, in messages and in bytes, and keeps the broker to its memory limit. A
+// publish that does not fit waits in line, and later ones queue up behind it. Operations that free memory never block
+// on the memory limit, so they are admitted ahead of the publishes that might.
+//
+// A publish that is in the log and finds its queue full leaves the in-flight limit, and waits at that queue
+// (backpressure.go). What stays inside needs no consumer to finish, so a queue without consumers does not block
+// publishes to other queues.
+//
+// A publish that need not wait takes no lock. No waiter is forgotten while there is room: a waiter first counts in
+// waits and then looks for room, while release first makes room and then looks at waits, so one of them sees the other.
+type Gate struct {
+	maxCount     int64 // fixed, as maxBytes is
+	maxBytes     int64
+	memory       memoryLimit
+	waits        atomic.Int64 // publishes in line, plus one if the limit is closed
+	atFullQueues atomic.Int64 // a load: publishes that wait at full queues
+	coming       atomic.Int64 // a load: publishes that were admitted to a full queue and have not reached it yet
+
+	// in minus out is what is inside; both only grow. Publishers change one and the log changes the other, all the time
+	// and on different processors, so each has its own cache line.
+	_    [64]byte
+	in   atomic.Int64 // loads, as out is
+	seen atomic.Int64 // an earlier value of out, which is often enough to know that there is room
+	_    [64]byte
+	out  atomic.Int64
+	_    [64]byte
+
+	mu     sync.Mutex // guards below; leaf lock
+	line   []*inFlightWaiter
+	closed bool
+
+	outsideMu sync.Mutex // guards outside, and outsider.place; leaf lock, taken under shard.mu
+	outside   list.List  // of *outsider, in order of arrival: publishes to full queues while too many wait there
+}
+
+type inFlightWaiter struct {
+	bytes int64
+	frees bool
+	let   chan error // capacity 1
+}
+
+// Load is a number of publications, in the bits above bytesBits, and their bytes, in the bits below. For a moment it
+// also counts publications that are about to be refused, and those that come at the same time. So there are at most a
+// million publications with one GiB, plus one for each goroutine. Sums of loads may wrap; their differences are right.
+type Load int64
+
+const bytesBits = 40
+
+func LoadOf(n int64) Load { return 1<<bytesBits + Load(n) }
+
+func (l Load) Count() int64 { return int64(l >> bytesBits) }
+
+func (l Load) bytes() int64 { return int64(l & (1<<bytesBits - 1)) }
+
+// Loaded is what is inside. Changes during the call may or may not be counted.
+func (g *Gate) Loaded() Load {
+	out := g.out.Load() // before in, see take
+	return Load(g.in.Load() - out)
+}
+
+// take adds a publication of n bytes, and reports whether there is room for it. If not, the caller must call undo. As
+// far as memory allows, one publication of any size may always enter an empty limit.
+func (g *Gate) take(n int64, frees bool) bool {
+	// out is read before in, here and below. In the other order a publication that comes and goes in between would be
+	// subtracted and not added.
+	seen := g.seen.Load()
+	most, waiting := Load(g.in.Add(int64(LoadOf(n)))-seen), Load(g.atFullQueues.Load())
+	if most.Count() <= g.maxCount && most.bytes() <= g.maxBytes &&
+		(frees || g.memory.roomy((most+waiting).Count(), (most+waiting).bytes())) {
+		return true
+	}
+	out := g.out.Load()
+	all := Load(g.in.Load() - out)
+	g.seen.Store(out)
+	return (all.Count() == 1 || all.Count() <= g.maxCount && all.bytes() <= g.maxBytes) &&
+		(frees || g.memory.admits((all+waiting).Count(), (all+waiting).bytes(), n))
+}
+
+func (g *Gate) undo(n int64) { g.out.Add(int64(LoadOf(n))) }
+
+// Enter admits n bytes if they need not wait.
+func (g *Gate) Enter(n int64, frees bool) bool {
+	if g.waits.Load() != 0 {
+		return false
+	}
+	if g.take(n, frees) {
+		return true
+	}
+	g.Release(n) // for a moment it may have taken the room of a publish that is in line since then
+	return false
+}
+
+// Acquire admits n bytes, and waits for room until ctx ends. frees is true for operations that free memory as well.
+// Errors: ErrClosed, ctx.Err(), and with that ErrMemoryFull if memory was the reason.
+func (g *Gate) Acquire(ctx context.Context, n int64, frees bool) error {
+	if g.Enter(n, frees) {
+		return nil
+	}
+	w := &inFlightWaiter{bytes: n, frees: frees, let: make(chan error, 1)}
+	g.mu.Lock()
+	if g.closed {
+		g.mu.Unlock()
+		return engine.ErrClosed
+	}
+	place := len(g.line)
+	if frees {
+		if place = slices.IndexFunc(g.line, func(o *inFlightWaiter) bool { return !o.frees }); place < 0 {
+			place = len(g.line)
+		}
+	}
+	g.line = slices.Insert(g.line, place, w)
+	g.waits.Add(1)
+	g.letLocked()
+	g.mu.Unlock()
+	if err, known := chans.Await(ctx, w.let); known {
+		return err
+	}
+	g.mu.Lock()
+	if i := slices.Index(g.line, w); i >= 0 {
+		g.line = slices.Delete(g.line, i, i+1)
+		g.waits.Add(-1)
+		full := !frees && g.memory.shut.Load()
+		g.letLocked() // the next one may be smaller
+		g.mu.Unlock()
+		if full {
+			return errtext.Errorf("%w: %w", backend.ErrMemoryFull, ctx.Err())
+		}
+		return ctx.Err()
+	}
+	g.mu.Unlock()
+	// It was admitted, or the limit was closed, at the same moment.
+	if err := <-w.let; err != nil {
+		return errors.Join(err, ctx.Err())
+	}
+	g.Release(n)
+	return ctx.Err()
+}
+
+// Release removes n bytes, and admits waiting publishes.
+func (g *Gate) Release(n int64) { g.ReleaseAll(LoadOf(n)) }
+
+// ReleaseAll is release for any number of publications.
+func (g *Gate) ReleaseAll(l Load) {
+	g.out.Add(int64(l))
+	if g.waits.Load() != 0 {
+		g.mu.Lock()
+		g.letLocked()
+		g.mu.Unlock()
+	}
+}
+
+// Pending is what is published and not confirmed.
+func (g *Gate) Pending() Load { return g.Loaded() + Load(g.atFullQueues.Load()) }
+
+// letLocked admits publishes from the head of the line, as long as they fit.
+func (g *Gate) letLocked() {
+	for len(g.line) > 0 {
+		w := g.line[0]
+		if !g.take(w.bytes, w.frees) {
+			g.undo(w.bytes)
+			return
+		}
+		g.line = g.line[1:]
+		g.waits.Add(-1)
+		w.let <- nil
+	}
+}
+
+// Close refuses all publishes that wait in line, and all later ones. Those inside are not affected.
+func (g *Gate) Close() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.closed = true
+	for _, w := range g.line {
+		w.let <- engine.ErrClosed
+	}
+	g.waits.Add(1 - int64(len(g.line)))
+	g.line = nil
+}
+
+// Open sets the limits, before the first use.
+func (g *Gate) Open(pending int, pendingBytes, memory int64) {
+	g.maxCount, g.maxBytes = int64(pending), pendingBytes
+	g.memory.open(memory)
+}

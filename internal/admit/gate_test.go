@@ -1,0 +1,142 @@
+package admit
+
+import (
+	"context"
+	"errors"
+	"math/rand"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+func TestBudgetShares(t *testing.T) {
+	for _, limit := range []int64{LeastMemory, 100_000_000, DefaultMemory, 1 << 50} {
+		var b memoryLimit
+		b.open(limit)
+		require.Positive(t, b.low)
+		require.Less(t, b.low, b.high)
+		require.LessOrEqual(t, b.high+int64(CacheOf(limit))+limit/AheadShare+limit/slackShare, limit)
+		require.Positive(t, CacheOf(limit))
+	}
+	var b memoryLimit
+	b.open(DefaultMemory)
+	require.Greater(t, b.high, int64(9_000_000*(machine.EntryBytes+machine.RecordBytes)),
+		"the default is for nine million messages")
+	require.Greater(t, b.high, 7_000_000*(machine.ReturnedBytes+machine.RecordBytes), "and for seven million that have come back")
+}
+
+// A broker full of ids, which no consumer frees, lets one message in at a time.
+func TestBudgetOfIDs(t *testing.T) {
+	g := &Gate{maxCount: 100, maxBytes: 1 << 30}
+	g.memory.open(LeastMemory)
+	g.Weighs(machine.Weight{IDs: LeastMemory})
+	require.NoError(t, g.Acquire(context.Background(), 1, false))
+	require.False(t, g.Enter(1, false))
+	g.Weighs(machine.Weight{Messages: 50})
+	g.Release(1)
+	require.False(t, g.Enter(1, false))
+	require.True(t, g.Enter(1, true), "it frees")
+	g.Release(1)
+	ended, cancel := context.WithCancel(context.Background())
+	cancel()
+	require.ErrorIs(t, g.Acquire(ended, 1, false), backend.ErrMemoryFull)
+	g.Weighs(machine.Weight{Messages: -50})
+	require.True(t, g.Enter(1, false))
+	g.Release(1)
+	g.Weighs(machine.Weight{IDs: -LeastMemory})
+	require.True(t, g.Enter(1, false))
+	require.True(t, g.Enter(1, false))
+}
+
+// What frees memory waits for its turn among those that do, and for nobody else.
+func TestGateFreesFirst(t *testing.T) {
+	g := &Gate{maxCount: 1, maxBytes: 1 << 30}
+	g.memory.open(LeastMemory)
+	ctx := context.Background()
+	require.NoError(t, g.Acquire(ctx, 1, false))
+	var order []string
+	var mu sync.Mutex
+	var all sync.WaitGroup
+	for i, name := range []string{"a", "b", "frees 1", "frees 2"} {
+		all.Go(func() {
+			if err := g.Acquire(ctx, 1, i > 1); err != nil {
+				t.Error(err)
+			}
+			mu.Lock()
+			order = append(order, name)
+			mu.Unlock()
+			g.Release(1)
+		})
+		for g.waiting() <= i {
+			runtime.Gosched()
+		}
+	}
+	g.Release(1)
+	all.Wait()
+	require.Equal(t, []string{"frees 1", "frees 2", "a", "b"}, order)
+}
+
+// Publishers come, wait, give up and get in, while consumers free what they brought: what is stored and on its way is never more than
+// high, and nobody is left at the end.
+func TestGateWithinBudget(t *testing.T) {
+	const publishers, each = 8, 1500
+	g := &Gate{maxCount: 6, maxBytes: 1 << 30}
+	g.memory.open(LeastMemory)
+	var all, consumers sync.WaitGroup
+	var gaveUp, inside atomic.Int64
+	stored := make(chan int64, publishers*each)
+	for p := range publishers {
+		all.Go(func() {
+			rng := rand.New(rand.NewSource(int64(p)))
+			for range each {
+				ctx, cancel := context.WithCancel(context.Background())
+				if rng.Intn(8) == 0 {
+					cancel()
+				}
+				n := int64(rng.Intn(LeastMemory / 8))
+				err := g.Acquire(ctx, n, false)
+				cancel()
+				if err != nil {
+					if !errors.Is(err, context.Canceled) {
+						t.Error(err)
+					}
+					gaveUp.Add(1)
+					continue
+				}
+				if now := inside.Add(1); now > g.maxCount {
+					t.Errorf("%d on their way, more than %d", now, g.maxCount)
+				}
+				// In this order, as a shard does: what is stored is counted, then no more as being on its way.
+				if total := g.memory.messages.Load() + n; total > g.memory.high {
+					t.Errorf("%d in memory with one of %d on its way, more than %d", total, n, g.memory.high)
+				}
+				g.Weighs(machine.Weight{Messages: n})
+				inside.Add(-1)
+				g.Release(n)
+				stored <- n
+			}
+		})
+	}
+	for range 2 {
+		consumers.Go(func() {
+			for n := range stored {
+				g.Weighs(machine.Weight{Messages: -n})
+			}
+		})
+	}
+	all.Wait()
+	close(stored)
+	consumers.Wait()
+	require.Zero(t, g.memory.messages.Load())
+	require.Zero(t, g.Loaded().Count())
+	require.Zero(t, g.Loaded().bytes())
+	require.Zero(t, g.waiting())
+	require.True(t, g.Enter(1, false))
+	require.Positive(t, gaveUp.Load())
+}

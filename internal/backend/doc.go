@@ -1,0 +1,2 @@
+// Package backend is the interface between the API and the place where queues live.
+package backend

@@ -1,0 +1,54 @@
+package cron
+
+import (
+	"time"
+
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// MissedAfter is how late a fire may be before CatchUpSkip skips it.
+const MissedAfter = time.Minute
+
+// maxCounted is the maximum number of fires that are counted in a gap.
+const maxCounted = 10_000
+
+// Decide returns what a schedule does now that a.Due has come. If a.Due is not known yet it returns the first fire
+// time.
+func Decide(a *machine.ScheduleState, tt *Times, now machine.Instant) machine.Fire {
+	c := machine.Fire{Schedule: a.ID, Due: a.Due}
+	if a.Due == 0 {
+		c.Next = tt.After(a.Since)
+		if c.Next <= a.Last && time.Duration(a.Last-a.Since) <= tt.repeats() {
+			c.Next = tt.After(a.Last)
+		}
+		return c
+	}
+	happen := func(tick machine.Instant) machine.Fire {
+		c.Outcome, c.Fire, c.Next = machine.OutcomeHere, tick, tt.After(tick)
+		return c
+	}
+	last := a.Due
+	if tt.After(a.Due) <= now {
+		last = tt.lastUntil(a.Due, now)
+	}
+	if a.CatchUp == machine.CatchUpAll {
+		if n := tt.count(a.Due, now, machine.MaxCatchUp+1); n > machine.MaxCatchUp {
+			c.Next = last
+			for range machine.MaxCatchUp - 1 {
+				c.Next = tt.lastUntil(a.Due, c.Next-1)
+			}
+			c.Skipped = uint64(tt.count(a.Due, c.Next-1, maxCounted))
+			return c
+		}
+		return happen(a.Due)
+	}
+	if last > a.Due {
+		c.Skipped = uint64(tt.count(a.Due, last-1, maxCounted))
+	}
+	if a.CatchUp == machine.CatchUpSkip && time.Duration(now-last) > MissedAfter {
+		c.Skipped++
+		c.Next = tt.After(last)
+		return c
+	}
+	return happen(last)
+}

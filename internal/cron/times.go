@@ -1,0 +1,150 @@
+package cron
+
+import (
+	"errors"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/zones"
+)
+
+// Times computes the times at which a schedule fires. Only the proposer of a fire uses it, never the machine.
+type Times struct {
+	every  time.Duration   // 0: spec is used
+	anchor machine.Instant // the start of every
+
+	spec   *expression
+	loc    *time.Location
+	Own    bool // this system does not know the time zone, and loc comes from the table in package zones
+	hourly bool // the hour field is *: it fires in every hour that passes
+}
+
+// New returns the fire times of d, which was declared at since. It fails if the cron expression is invalid, or
+// if neither this system nor package zones knows the time zone.
+func New(d machine.Schedule, since machine.Instant) (Times, *engine.InvalidError) {
+	if d.Every != 0 {
+		return Times{every: d.Every, anchor: since}, nil
+	}
+	spec, err := parseCron(d.Cron)
+	if err != nil {
+		return Times{}, engine.Invalid("Schedule.Cron", "%q: %v", d.Cron, err)
+	}
+	zone := d.WithDefaults().TimeZone
+	loc, own, err := zones.Load(zone)
+	if err == nil && zone == "Local" {
+		err = errors.New("it means another zone on another computer")
+	}
+	if err != nil {
+		return Times{}, engine.Invalid("Schedule.TimeZone", "%q: %v", zone, err)
+	}
+	return Times{spec: spec, loc: loc, Own: own, hourly: spec.Hour&starBit != 0}, nil
+}
+
+// After is the first fire time after t, or never.
+//
+// A time zone consists of spans with a constant offset from UTC. Within a span the wall clock is a plain calendar, and
+// that is what the parser computes with, so it gets one span at a time. An hourly schedule fires at every match in
+// every span. Any other schedule fires once for each time that the wall clock shows. So a match that the previous span
+// has already shown is left out. A match that no span shows, because the clocks were put forward over it, fires at that
+// moment.
+func (tt *Times) After(t machine.Instant) machine.Instant {
+	if tt.every != 0 {
+		n := int64(0)
+		if t >= tt.anchor {
+			n = int64(t-tt.anchor) / int64(tt.every)
+		}
+		next := tt.anchor + machine.Instant(n+1)*machine.Instant(tt.every)
+		if next < t {
+			return machine.Never
+		}
+		return next
+	}
+	span := tt.spanAt(t)
+	for {
+		wall := tt.spec.Next(time.Unix(0, int64(t)).UTC().Add(span.offset))
+		if wall.IsZero() || wall.Year() > lastYear {
+			return machine.Never
+		}
+		at := machine.Instant(wall.Add(-span.offset).UnixNano())
+		if span.end != 0 && at >= span.end {
+			next := tt.spanAt(span.end)
+			skipped := machine.Instant(wall.Add(-next.offset).UnixNano()) < span.end
+			if skipped && !tt.hourly {
+				return span.end
+			}
+			t, span = span.end-1, next
+			continue
+		}
+		if shown := span.start != 0 && at+machine.Instant(span.offset) < span.start+machine.Instant(span.before); shown && !tt.hourly {
+			t = at
+			continue
+		}
+		return at
+	}
+}
+
+func (tt *Times) spanAt(t machine.Instant) span {
+	at := time.Unix(0, int64(t)).In(tt.loc)
+	s := span{offset: offsetOf(at)}
+	start, end := at.ZoneBounds()
+	if !end.IsZero() && !end.After(at) {
+		// Beyond the table of a zone, package time ends each year after 365 days. So the last day of a leap year is
+		// outside of its year, and becomes a span of its own.
+		end = time.Date(at.UTC().Year()+1, 1, 1, 0, 0, 0, 0, time.UTC)
+	}
+	if !start.IsZero() && start.Year() > 1678 {
+		s.start, s.before = machine.Instant(start.UnixNano()), offsetOf(start.Add(-1))
+	}
+	if !end.IsZero() && end.Year() < 2262 {
+		s.end = machine.Instant(end.UnixNano())
+	}
+	return s
+}
+
+// lastUntil is the last fire time that is not after limit. low must be before it.
+func (tt *Times) lastUntil(low, limit machine.Instant) machine.Instant {
+	for high := limit; low+1 < high; { // after(low) <= limit < after(high)
+		middle := low + (high-low)/2
+		if tt.After(middle) <= limit {
+			low = middle
+		} else {
+			high = middle
+		}
+	}
+	return tt.After(low)
+}
+
+// count is the number of fire times from first up to limit, at most most.
+func (tt *Times) count(first, limit machine.Instant, most int) int {
+	if tt.every != 0 {
+		return int(min(int64(limit-first)/int64(tt.every)+1, int64(most)))
+	}
+	n := 0
+	for t := first; t <= limit && n < most; t = tt.After(t) {
+		n++
+	}
+	return n
+}
+
+// repeats is how far the wall clock must be set back so that times which have fired fire again. The rule is that for
+// the end of summer time: every hour that passes counts, and other times fire once. A clock that is set back further
+// was wrong before.
+func (tt *Times) repeats() time.Duration {
+	if tt.hourly {
+		return time.Minute
+	}
+	return machine.Overlap
+}
+
+// span is a period in which a time zone has one offset.
+type span struct {
+	start, end machine.Instant // 0: none
+	offset     time.Duration   // of the wall clock from UTC
+	before     time.Duration   // offset of the previous span
+}
+
+func offsetOf(t time.Time) time.Duration {
+	_, seconds := t.Zone()
+	return time.Duration(seconds) * time.Second
+}

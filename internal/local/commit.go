@@ -1,0 +1,126 @@
+package local
+
+import (
+	"runtime"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/storage"
+)
+
+// commit applies a batch to the machines, in runs of one shard, and calls Done of the proposals. It runs on the log's
+// commit goroutine.
+func (e *Engine) commit(batch []storage.Committed, err error) {
+	if err != nil {
+		e.fail(batch, err)
+		e.endPins(StorageError(err))
+		e.last.end()
+		return
+	}
+	for woken := 0; len(batch) > 0; {
+		n := 1
+		for n < min(len(batch), applyAtOnce) && batch[n].Stream == batch[0].Stream {
+			n++
+		}
+		woken += e.apply(batch[:n])
+		if batch = batch[n:]; woken >= wokenAtOnce || len(batch) == 0 && woken > applyAtOnce/2 {
+			e.turn.give(runtime.Gosched)
+			woken = 0
+		}
+	}
+	if e.pins.waiting.Load() > 0 {
+		e.takePins()
+	}
+	e.last.take(e.store)
+	if e.checkpointDue() {
+		e.checkpoint()
+	}
+}
+
+// proposalOf is the proposal of a record: the log returns what Propose gave it.
+func proposalOf(c *storage.Committed) engine.Proposal {
+	p, ok := c.Owner.(engine.Proposal)
+	invariant.Check(ok, "a record in the log is no proposal")
+	return p
+}
+
+// applyAtOnce is how many commands are applied before Done is called for them. It is small, so that publishers and
+// consumers can go on while the rest of a large batch is applied.
+const applyAtOnce = 64
+
+// wokenAtOnce is how many callers of Publish are woken before they get a turn within a batch. So they mostly fit into the run queue of a
+// processor, which holds 256 goroutines.
+const wokenAtOnce = 192
+
+// Waker is a proposal whose Done may wake a publisher. The engine yields to publishers after it has woken many.
+type Waker interface {
+	engine.Proposal
+	Wakes() bool
+}
+
+// opened is the open shard with that number.
+func (e *Engine) opened(shard uint64) *Log {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.shards[shard]
+}
+
+// apply returns how many callers of Publish it has woken.
+func (e *Engine) apply(batch []storage.Committed) (woken int) {
+	s := e.opened(batch[0].Stream)
+	e.entries = slices.Grow(e.entries[:0], len(batch))[:len(batch)]
+	for i := range batch {
+		c, entry := &batch[i], &e.entries[i]
+		entry.Index, entry.Ref, entry.Cmd, entry.Answer = c.Sequence, engine.Ref(c.Pos), c.Data, engine.Answer{}
+	}
+	s.m.Apply(&e.bodies, e.entries)
+	e.bodies.flush()
+	for i := range batch {
+		switch answer := e.entries[i].Answer; p := batch[i].Owner.(type) {
+		case Waker:
+			if p.Wakes() {
+				woken++
+			}
+			p.Done(answer, nil)
+		default:
+			proposalOf(&batch[i]).Done(answer, nil)
+		}
+	}
+	s.left(int64(len(batch)))
+	return woken
+}
+
+// publishersTurn lets callers of Publish run that the commit goroutine has just woken. They are queued on its processor, and their next
+// messages would else miss the next sync. In a program that keeps all processors busy it takes long to get one back. So long turns get
+// a twentieth of the time at most, counted over the last second.
+type publishersTurn struct {
+	clock *clock.Keeper
+	next  machine.Instant // no turn before
+}
+
+func (t *publishersTurn) give(yield func()) {
+	if begin := t.clock.Own(); begin >= t.next {
+		yield()
+		if took := t.clock.Own() - begin; took > longTurn {
+			t.next = max(t.next, begin-machine.Instant(time.Second)) + 20*took
+		}
+	}
+}
+
+const longTurn = machine.Instant(2 * time.Millisecond)
+
+// fail calls Done for the proposals of a batch after the log has failed. It is not known whether they are on disk.
+func (e *Engine) fail(batch []storage.Committed, err error) {
+	err = errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, StorageError(err))
+	for i := range batch {
+		s := e.opened(batch[i].Stream)
+		s.m.Lead(false)
+		proposalOf(&batch[i]).Done(engine.Answer{}, err)
+		s.left(1)
+	}
+}

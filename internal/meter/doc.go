@@ -1,0 +1,2 @@
+// Package meter measures latencies by sampling.
+package meter

@@ -1,0 +1,127 @@
+package payload
+
+import (
+	"sync"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/storage"
+)
+
+// Small bodies of deliveries are cut from slabs, unless the log gives away the memory that they are in. One allocation
+// for each would cost more than everything else that is done for it. Whoever keeps one body keeps its slab in memory.
+const (
+	slabBytes  = 128 << 10
+	MostInSlab = 4 << 10 // maximum size of a body in a slab
+)
+
+// Slab is memory for small bodies. With a nil Slab each body has memory of its own.
+type Slab struct {
+	slab []byte
+
+	// Close says that the next message follows the previous one in the log. Memory that the log gives away then holds messages of this
+	// consumer only.
+	Close bool
+}
+
+// room returns an empty slice with a capacity of n bytes that nothing else uses.
+func (s *Slab) room(n int) []byte {
+	if s == nil || n > MostInSlab {
+		return make([]byte, 0, n)
+	}
+	if len(s.slab) < n {
+		s.slab = wire.Unzeroed(slabBytes)
+	}
+	b := s.slab[:0:n]
+	s.slab = s.slab[n:]
+	return b
+}
+
+// Reader reads messages from a log.
+type Reader struct {
+	Log interface {
+		Read(ref engine.Ref, size int, dst []byte) ([]byte, error)
+	}
+	Store *storage.Log // behind Log, if that is the local one; else nil
+}
+
+// sureBytes is the size up to which a command is read without looking up its length first. A longer one may be
+// compressed, and reading as much as its size says would then cost more than the lookup.
+const sureBytes = 32 << 10
+
+// Read fills m with the message in the command at ref, or in a part of it, and returns its deaths. The body is stored in memory from in.
+func (r *Reader) Read(in *Slab, ref engine.Ref, part uint8, size uint32, m *machine.Message) ([]machine.Death, error) {
+	var env machine.Envelope
+	cmd, err := r.readEnvelope(&env, in, ref, part, size)
+	if err == nil && env.Saved != 0 {
+		cmd, err = Expand(&env, cmd)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return fill(m, cmd, &env)
+}
+
+// ReadCompressed is Read, but returns a compressed body as it is.
+func (r *Reader) ReadCompressed(ref engine.Ref, part uint8, size uint32, m *machine.Message) (*machine.Compressed, []machine.Death, error) {
+	var env machine.Envelope
+	cmd, err := r.readEnvelope(&env, nil, ref, part, size)
+	if err != nil {
+		return nil, nil, err
+	}
+	deaths, err := fill(m, cmd, &env)
+	if err != nil || env.Saved == 0 {
+		return nil, deaths, err
+	}
+	return &machine.Compressed{Block: env.Body, Saved: env.Saved}, deaths, nil
+}
+
+// readEnvelope reads the command at ref, or a part of it, and finds the message in it. The memory is not shared, and
+// has room for the body as it was published. A small message for a consumer is not copied if the log can give its
+// memory away. The returned slice has room for an id at its end.
+func (r *Reader) readEnvelope(env *machine.Envelope, in *Slab, ref engine.Ref, part uint8, size uint32) (cmd []byte, err error) {
+	if part != 0 {
+		return r.readPart(env, in, ref, part, size)
+	}
+	if in != nil && in.Close && size <= MostInSlab && r.Store != nil {
+		if _, ok := r.Store.Take(storage.Position(ref), int(size), env.FindPlain); ok {
+			return in.room(2 * machine.MadeIDBytes), nil
+		}
+	}
+	known := int(size)
+	if known > sureBytes {
+		known = 0
+	}
+	if cmd, err = r.Log.Read(ref, known, in.room(int(size)+machine.MessageRoom)); err == nil {
+		err = env.Find(cmd)
+	}
+	return cmd, err
+}
+
+// readPart reads a part of a transaction into memory of its own.
+func (r *Reader) readPart(env *machine.Envelope, in *Slab, ref engine.Ref, part uint8, size uint32) (b []byte, err error) {
+	whole, _ := transactionBuffers.Get().(*[]byte) // the pool holds nothing else
+	defer transactionBuffers.Put(whole)
+	if *whole, err = r.Log.Read(ref, 0, (*whole)[:0]); err != nil {
+		return nil, err
+	}
+	found, err := machine.PartOf(*whole, part)
+	if err != nil {
+		return nil, err
+	}
+	b = append(in.room(max(len(found), int(size))+machine.MessageRoom), found...)
+	return b, env.FindIn(b)
+}
+
+func fill(m *machine.Message, cmd []byte, env *machine.Envelope) (deaths []machine.Death, err error) {
+	if len(env.Deaths) > 0 {
+		if deaths, err = machine.DecodeDeaths(env.Deaths); err != nil {
+			return nil, err
+		}
+	}
+	return deaths, env.Message(cmd, m)
+}
+
+// transactionBuffers has buffers for reading transactions, of which only a part is needed.
+var transactionBuffers = sync.Pool{New: func() any { return new([]byte) }}

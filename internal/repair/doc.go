@@ -1,0 +1,2 @@
+// Package repair salvages a corrupt data directory.
+package repair

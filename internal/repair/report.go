@@ -1,0 +1,75 @@
+package repair
+
+import (
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/storage"
+)
+
+// Report is bourse.RepairReport.
+type Report struct {
+	Kept                              string
+	Losses                            []Loss
+	Mended, Messages, Repeats, Parked int
+}
+
+// Loss is bourse.RepairLoss.
+type Loss struct {
+	File      string
+	Offset    int64
+	Queue, ID string
+	Records   int
+}
+
+// note adds what is lost at d: one entry for each message whose id can be read there.
+func (r *Report) note(t *machine.Topology, d storage.Damage) {
+	told := len(r.Losses)
+	add := func(id string, targets []byte) {
+		if id != "" {
+			r.Losses = append(r.Losses, Loss{File: d.File, Offset: d.Offset, Queue: firstTarget(t, targets), ID: id, Records: 1})
+		}
+	}
+	for _, cmd := range d.Payloads() {
+		if len(cmd) > machine.CommandHeader && machine.CommandKind(cmd[0]) == machine.CmdTransaction {
+			for part := uint8(1); part <= machine.MaxParts; part++ {
+				b, err := machine.PartOf(cmd, part)
+				if err != nil {
+					break
+				}
+				add(idIn(cmd, part), b)
+			}
+		} else if len(cmd) > machine.CommandHeader && machine.CommandKind(cmd[0]) == machine.CmdEnqueue {
+			add(idIn(cmd, 0), cmd[machine.CommandHeader:])
+		} else {
+			add(idIn(cmd, 0), nil)
+		}
+	}
+	if len(r.Losses) == told {
+		r.Losses = append(r.Losses, Loss{File: d.File, Offset: d.Offset, Records: int(d.Records)})
+	}
+}
+
+// idIn is the id of the message in a command, or in part of one; empty if it cannot be read.
+func idIn(cmd []byte, part uint8) string {
+	var e machine.Envelope
+	err := error(nil)
+	if part == 0 {
+		err = e.Find(cmd)
+	} else if cmd, err = machine.PartOf(cmd, part); err == nil {
+		err = e.FindIn(cmd)
+	}
+	if err != nil {
+		return ""
+	}
+	return e.IDText()
+}
+
+// firstTarget is the name of the first queue in the targets at the start of b, or empty.
+func firstTarget(t *machine.Topology, b []byte) string {
+	r := wire.NewReader(b)
+	if r.Count(1) == 0 {
+		return ""
+	}
+	def, _ := t.QueueByID(machine.QueueID(r.Uvarint()))
+	return def.Name
+}

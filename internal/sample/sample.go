@@ -1,0 +1,35 @@
+// Package sample makes message bodies for tests.
+package sample
+
+import (
+	"math/rand/v2"
+
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// Text returns n bytes that compress well.
+func Text(n int) []byte {
+	r := rand.New(rand.NewPCG(1, uint64(n)))
+	var b []byte
+	for len(b) < n {
+		b = append(b, []string{"order ", "invoice ", "customer ", "address ", "paid, ", "sent. "}[r.IntN(6)]...)
+	}
+	return b[:n]
+}
+
+// Noise returns n bytes that do not compress.
+func Noise(n int) []byte {
+	r := rand.New(rand.NewPCG(2, uint64(n)))
+	b := make([]byte, n)
+	for i := range b {
+		b[i] = byte(r.Uint32())
+	}
+	return b
+}
+
+// CompressedCommand returns an enqueue command whose body is block, and claims to expand by saved bytes.
+func CompressedCommand(block []byte, saved int) []byte {
+	cmd := machine.AppendTargets(machine.AppendHeader(nil, machine.CmdEnqueue, 1), []machine.QueueID{1})
+	body := &machine.Compressed{Block: block, Saved: saved}
+	return machine.AppendCompressed(cmd, &machine.Message{RoutingKey: "key"}, body, machine.MessageID{Instance: 1, Number: 2}, nil)
+}
