@@ -34,7 +34,7 @@ func (b *Broker) Abort(ctx context.Context, queue, id string) error {
 }
 
 // locate finds a message by its id. It reads messages only if the queue does not know them all.
-func (b *Broker) locate(ctx context.Context, queue, id string) (Locator, error) {
+func (b *node) locate(ctx context.Context, queue, id string) (Locator, error) {
 	t, err := b.tracked(ctx, queue, id)
 	switch {
 	case err != nil:

@@ -114,7 +114,7 @@ func (m *queueMeter) activity() QueueActivity {
 }
 
 // meterLocked returns the meter of a queue, and makes it if necessary.
-func (b *Broker) meterLocked(id queueID) *queueMeter {
+func (b *node) meterLocked(id queueID) *queueMeter {
 	m := &b.meters
 	if m.queues[id] == nil {
 		if m.queues == nil {
@@ -196,14 +196,14 @@ func (s *shard) meterFromLocked(cmd []byte) {
 }
 
 // timeConfirm records the time that a publish took, which is the one with that number to be confirmed.
-func (b *Broker) timeConfirm(number uint64, began instant) {
+func (b *node) timeConfirm(number uint64, began instant) {
 	if weight := b.meters.confirms.Weight(number, began); weight != 0 && began != 0 {
 		b.meters.confirms.Add(began, b.now(), began, weight)
 	}
 }
 
 // countAtomic counts the messages of a transaction that has ended with err.
-func (b *Broker) countAtomic(messages int, began instant, err error) {
+func (b *node) countAtomic(messages int, began instant, err error) {
 	if err != nil {
 		b.meters.failed.Add(uint64(messages))
 		return
@@ -215,7 +215,7 @@ func (b *Broker) countAtomic(messages int, began instant, err error) {
 }
 
 // handlerTimes returns the stopwatch for the handlers of a queue.
-func (b *Broker) handlerTimes(id queueID) *meter.Stopwatch {
+func (b *node) handlerTimes(id queueID) *meter.Stopwatch {
 	b.meters.mu.Lock()
 	defer b.meters.mu.Unlock()
 	q := b.meterLocked(id)

@@ -49,7 +49,7 @@ type arrived struct{ seq, count uint64 }
 
 const arrivalsToken = "a%x-%x-%x-%x-%x"
 
-func (b *Broker) arrivals(ctx context.Context, queue, after string, limit int) (a Arrivals, err error) {
+func (b *node) arrivals(ctx context.Context, queue, after string, limit int) (a Arrivals, err error) {
 	if limit < 0 || limit > MaxArrivals {
 		return a, engine.Invalid("limit", "is %d, want 0 to %d", limit, MaxArrivals)
 	}

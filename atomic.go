@@ -81,14 +81,14 @@ func (d *Delivery) AckAndPublish(ctx context.Context, ms ...Message) error {
 }
 
 // publishAtomic publishes ms, and acks the delivery acked unless that is nil.
-func (b *Broker) publishAtomic(ctx context.Context, ms []Message, acked *Delivery) error {
+func (b *node) publishAtomic(ctx context.Context, ms []Message, acked *Delivery) error {
 	began := b.now()
 	err := b.commitAtomic(ctx, ms, acked)
 	b.countAtomic(len(ms), began, err)
 	return err
 }
 
-func (b *Broker) commitAtomic(ctx context.Context, ms []Message, acked *Delivery) error {
+func (b *node) commitAtomic(ctx context.Context, ms []Message, acked *Delivery) error {
 	a := &atomically{b: b, pubs: make([]publication, min(len(ms), MaxAtomicMessages))}
 	if acked != nil {
 		a.ack, a.deaths = &acked.loan, acked.Deaths
@@ -132,7 +132,7 @@ func (b *Broker) commitAtomic(ctx context.Context, ms []Message, acked *Delivery
 
 // atomically is a transaction on its way into a log.
 type atomically struct {
-	b      *Broker
+	b      *node
 	ack    *settlement // nil: none
 	deaths []Death     // of the message that is acked
 	pubs   []publication

@@ -31,7 +31,7 @@ func (b *Broker) Backup(ctx context.Context, w io.Writer) error {
 	return nil
 }
 
-func (b *Broker) backup(ctx context.Context, w io.Writer) error {
+func (b *node) backup(ctx context.Context, w io.Writer) error {
 	e, isLocal := b.engine.(*local.Engine)
 	if !isLocal {
 		return engine.Invalid("Options.Engine", "is not a local one: back up what it keeps by its own means")
@@ -53,7 +53,7 @@ func (b *Broker) backup(ctx context.Context, w io.Writer) error {
 // backupWriter ends a backup when its context or its broker does, and keeps the error.
 type backupWriter struct {
 	ctx context.Context
-	b   *Broker
+	b   *node
 	w   io.Writer
 	err error
 }

@@ -105,7 +105,7 @@ func (b *Broker) Browse(ctx context.Context, queue string, opts BrowseOptions) i
 	}
 }
 
-func (b *Broker) browse(ctx context.Context, queue string, opts BrowseOptions) iter.Seq2[*Browsed, error] {
+func (b *node) browse(ctx context.Context, queue string, opts BrowseOptions) iter.Seq2[*Browsed, error] {
 	return func(yield func(*Browsed, error) bool) {
 		w, err := b.lookOver(ctx, queue, opts)
 		left := opts.Limit
@@ -144,7 +144,7 @@ func (b *Broker) browse(ctx context.Context, queue string, opts BrowseOptions) i
 
 // browsing is the state of a Browse.
 type browsing struct {
-	b      *Broker
+	b      *node
 	shard  *shard
 	queue  machine.QueueDef
 	states uint8
@@ -155,7 +155,7 @@ type browsing struct {
 	wall   instant // Clock.Offset of the machine when page was read
 }
 
-func (b *Broker) lookOver(ctx context.Context, queue string, opts BrowseOptions) (*browsing, error) {
+func (b *node) lookOver(ctx context.Context, queue string, opts BrowseOptions) (*browsing, error) {
 	w := &browsing{b: b, states: 255, since: opts.Since, after: machine.FirstPosition(machine.StateReady)}
 	if opts.Limit < 0 {
 		return nil, engine.Invalid("BrowseOptions.Limit", "is %d, which is negative", opts.Limit)
@@ -190,7 +190,7 @@ func (b *Broker) lookOver(ctx context.Context, queue string, opts BrowseOptions)
 var errNoTransientPart = errorf("transient: %w", ErrNotFound)
 
 // findMessage returns the queue of a message and the shard that holds it.
-func (b *Broker) findMessage(ctx context.Context, l Locator) (machine.QueueDef, *shard, error) {
+func (b *node) findMessage(ctx context.Context, l Locator) (machine.QueueDef, *shard, error) {
 	def, shard, err := b.findCurrent(ctx, l.Queue, l.id)
 	if err == nil {
 		err = shard.current(ctx)
@@ -210,82 +210,6 @@ func (w *browsing) moveOn() bool {
 		return false
 	}
 	w.shard, w.after, w.end = transient, machine.FirstPosition(machine.StateReady), 0
-	return true
-}
-
-// find returns a queue by name, and its shard. If id is not 0 the queue must be the one with that id, and not a later
-// one of the same name. For the name of a whole id says which partition; without one the error is a wholeError.
-func (b *Broker) find(ctx context.Context, queue string, id queueID) (machine.QueueDef, *shard, error) {
-	err := b.open()
-	if err == nil && b.members.waits() {
-		err = b.members.enter(b.guard.Shield(ctx))
-	}
-	if err != nil {
-		return machine.QueueDef{}, nil, err
-	}
-	def, shard, err := b.known(queue, id)
-	if err != nil && b.placement.lags() {
-		if err := b.placement.current(ctx); err != nil {
-			return machine.QueueDef{}, nil, err
-		}
-		def, shard, err = b.known(queue, id)
-	}
-	switch {
-	case id != 0 && def.ID != id:
-		return machine.QueueDef{}, nil, ErrQueueGone
-	case err != nil:
-		return machine.QueueDef{}, nil, err
-	}
-	return def, shard, nil
-}
-
-// findCurrent is find for calls that would not notice that another node has replaced the queue. It costs a round trip in a cluster.
-func (b *Broker) findCurrent(ctx context.Context, queue string, id queueID) (machine.QueueDef, *shard, error) {
-	err := b.open()
-	if err == nil && (b.members.waits() || b.members.shared.Load()) {
-		err = b.placement.current(ctx)
-	}
-	if err != nil {
-		return machine.QueueDef{}, nil, err
-	}
-	return b.find(ctx, queue, id)
-}
-
-// current returns when this replica has all that was confirmed before the call, at whichever node.
-func (s *shard) current(ctx context.Context) error {
-	if f, ok := s.log.(engine.Follower); ok && s.b.members.shared.Load() {
-		return s.orGone(f.CatchUp(s.b.guard.Shield(ctx)))
-	}
-	return nil
-}
-
-// known is find by what this broker knows now. A queue without a shard is being deleted.
-func (b *Broker) known(queue string, id queueID) (machine.QueueDef, *shard, error) {
-	def, err := b.queue(queue)
-	if err != nil {
-		if w := wholeIn(err); w != nil && w.Has(id) {
-			return b.partition(queue, id)
-		}
-		return def, nil, err
-	}
-	s := b.placement.of(def.ID)
-	if s == nil {
-		return machine.QueueDef{}, nil, ErrNotFound
-	}
-	return def, s, nil
-}
-
-// replaced is called when a queue turns out to be deleted. It reports whether there is another one of that name by now, of
-// which this node of a cluster may not have heard, and puts that in place of the other.
-func (b *Broker) replaced(ctx context.Context, def *machine.QueueDef, s **shard) bool {
-	if !b.placement.lags() || b.placement.current(ctx) != nil {
-		return false
-	}
-	now, its, err := b.find(ctx, def.Name, 0)
-	if err != nil || now.ID == def.ID {
-		return false
-	}
-	*def, *s = now, its
 	return true
 }
 
@@ -380,7 +304,7 @@ func (b *Broker) Find(ctx context.Context, queue, id string) (*Browsed, error) {
 }
 
 // search is Find among the messages that Browse returns with opts.
-func (b *Broker) search(ctx context.Context, queue, id string, opts BrowseOptions) (*Browsed, error) {
+func (b *node) search(ctx context.Context, queue, id string, opts BrowseOptions) (*Browsed, error) {
 	var unreadable error
 	for m, err := range b.browse(ctx, queue, opts) {
 		switch {

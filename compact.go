@@ -24,7 +24,7 @@ func (b *Broker) Compact(ctx context.Context) error {
 	return nil
 }
 
-func (b *Broker) compact(ctx context.Context) error {
+func (b *node) compact(ctx context.Context) error {
 	e, isLocal := b.engine.(*local.Engine)
 	if !isLocal {
 		return engine.Invalid("Options.Engine", "is not a local one: compact what it keeps by its own means")

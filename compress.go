@@ -1,10 +1,5 @@
 package bourse
 
-import (
-	"github.com/boursemq/bourse/internal/machine"
-	"github.com/boursemq/bourse/internal/payload"
-)
-
 // Compression says which bodies a broker stores compressed. It applies to what this broker writes to its log; every
 // broker can read both kinds. Queue.MaxBytes, Options.MaxBodyBytes and Stats count bodies as they were published.
 type Compression uint8
@@ -18,19 +13,3 @@ const (
 	// does not matter.
 	CompressOff
 )
-
-// compress compresses the body if Options.Compression says so.
-func (b *Broker) compress(body []byte) *machine.Compressed {
-	if b.opts.Compression == CompressOff {
-		return nil
-	}
-	return payload.Compress(body)
-}
-
-// compress compresses the body for the log of this shard.
-func (s *shard) compress(body []byte) *machine.Compressed {
-	if s.inMemory {
-		return nil
-	}
-	return s.b.compress(body)
-}

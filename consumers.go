@@ -20,7 +20,7 @@ func (b *Broker) Consumers(queue string) (all []ConsumerStats) {
 	return all
 }
 
-func (b *Broker) consumersOf(def *machine.QueueDef) (all []ConsumerStats) {
+func (b *node) consumersOf(def *machine.QueueDef) (all []ConsumerStats) {
 	s := b.placement.of(def.ID)
 	if s == nil {
 		return nil

@@ -70,7 +70,7 @@ type seat struct {
 // A seat counts at the in-flight limit until the convoy ends, or until it becomes a publication. That holds for an abandoned one too, or
 // convoys would pile up without a limit before a disk that hangs.
 type convoy struct {
-	b       *Broker
+	b       *node
 	stop    *stop
 	made    uint64          // the ids that the broker makes for its seats begin behind this number
 	began   instant         // when the first seat was taken. A reading of the clock for each would cost a twelfth of the speed
@@ -94,7 +94,7 @@ type convoy struct {
 }
 
 // start allows convoys if the engine is the local one and the clock that of the system. The clock of a program must not run on the writer.
-func (v *convoys) start(b *Broker) {
+func (v *convoys) start(b *node) {
 	if _, isLocal := b.engine.(*local.Engine); isLocal && b.clock.IsSystem() {
 		v.log, _ = b.placement.first.log.(*local.Log)
 		v.from, v.each = convoyFrom, stopEach
@@ -102,7 +102,7 @@ func (v *convoys) start(b *Broker) {
 }
 
 // takes reports whether a convoy is worth trying for m. A body that may be compressed stays with its caller, who does that work.
-func (v *convoys) takes(b *Broker, m *Message) bool {
+func (v *convoys) takes(b *node, m *Message) bool {
 	return v.log != nil && len(m.Body) < payload.LeastCompressed && !m.Transient && m.Delay == 0 && m.DeliverAt.IsZero() &&
 		(v.served.Load() > 0 || b.inFlight.Loaded().Count() >= v.from) // the first is cheaper, since it seldom changes
 }
@@ -144,7 +144,7 @@ const (
 //
 // Without a seat nothing has happened, and the caller must publish m alone. That is so for all messages that are refused, go nowhere or
 // into memory, or must wait at a limit.
-func (b *Broker) takeSeat(ctx context.Context, m *Message) (t ticket) {
+func (b *node) takeSeat(ctx context.Context, m *Message) (t ticket) {
 	if b.checkMessage(m) != nil || ctx.Err() != nil {
 		return t
 	}
@@ -199,7 +199,7 @@ func (b *Broker) takeSeat(ctx context.Context, m *Message) (t ticket) {
 }
 
 // durableTargets routes m. It returns nil unless all queues that m goes to are in the log on disk.
-func (b *Broker) durableTargets(m *Message, made machine.MessageID) []queueID {
+func (b *node) durableTargets(m *Message, made machine.MessageID) []queueID {
 	targets, err := b.route(m, made, nil)
 	if err != nil || slices.ContainsFunc(targets, func(id queueID) bool { return b.placement.of(id) != b.placement.first }) {
 		return nil
@@ -208,13 +208,13 @@ func (b *Broker) durableTargets(m *Message, made machine.MessageID) []queueID {
 }
 
 // adapt sets the number of stops by the load.
-func (v *convoys) adapt(b *Broker) {
+func (v *convoys) adapt(b *node) {
 	if served := uint32(min(b.inFlight.Loaded().Count()/v.each, stopsMost)); served != v.served.Load() {
 		v.served.Store(served)
 	}
 }
 
-func (b *Broker) newConvoy(at *stop) *convoy {
+func (b *node) newConvoy(at *stop) *convoy {
 	b.convoys.adapt(b)
 	seats, ok := b.convoys.seats.Get().(*[convoySeats]seat)
 	if !ok {

@@ -50,7 +50,7 @@ func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error
 	if err := b.checkSchedules(ds); err != nil {
 		return errorf("declare: %w", err)
 	}
-	limits, before := b.topologyLimits(), b.topology.Load()
+	limits, before := b.opts.limits, b.topology.Load()
 	admitted, err := before.Admit(limits, ds)
 	if errors.Is(err, ErrTooMany) && !b.placement.first.leads.Load() { // other nodes may know of deletions that have not come here
 		if !b.members.shared.Load() {
@@ -85,13 +85,9 @@ func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error
 	return nil
 }
 
-func (b *Broker) topologyLimits() machine.TopologyLimits {
-	return machine.TopologyLimits{Queues: b.opts.MaxQueues, Bindings: b.opts.MaxBindings, Schedules: b.opts.MaxSchedules}
-}
-
 // declareWith proposes the command of encode, which declares ds, and gives the answer to done. It does so again if one of the queues
 // was about to be deleted.
-func (b *Broker) declareWith(
+func (b *node) declareWith(
 	ctx context.Context, how durability, long bool, ds []machine.Declaration, encode func([]byte, instant) []byte, done func(Answer),
 ) error {
 	for again, changed := true, false; again; {
@@ -112,7 +108,7 @@ func (b *Broker) declareWith(
 }
 
 // checkPlacement refuses queues that the engine cannot hold. In a cluster it waits until it is known which rules that follows.
-func (b *Broker) checkPlacement(ctx context.Context, ds []machine.Declaration) error {
+func (b *node) checkPlacement(ctx context.Context, ds []machine.Declaration) error {
 	if b.placement.kind == OneShard {
 		return nil
 	}
@@ -186,12 +182,9 @@ func (b *Broker) Check(declarations ...Declaration) error {
 	return nil
 }
 
-// mostDrafts is how often changeMany begins again because the topology has changed meanwhile.
-const mostDrafts = 3
-
 // changeMany is change for a declaration or a removal. If that is long it is prepared first, while messages go on. Other such calls
 // wait for that, since they would make it begin again.
-func (b *Broker) changeMany(ctx context.Context, how durability, long bool, encode func([]byte, instant) []byte) (Answer, error) {
+func (b *node) changeMany(ctx context.Context, how durability, long bool, encode func([]byte, instant) []byte) (Answer, error) {
 	s := b.placement.first
 	if !s.alone() {
 		return b.changeReplicas(b.guard.Shield(ctx), how, long, encode)
@@ -220,22 +213,8 @@ func (b *Broker) changeMany(ctx context.Context, how durability, long bool, enco
 	return b.change(ctx, how, retimed(cmd))
 }
 
-// retimed returns a function that encodes cmd with another time.
-func retimed(cmd []byte) func([]byte, instant) []byte {
-	return func(dst []byte, at instant) []byte {
-		return append(machine.AppendHeader(dst, machine.CommandKind(cmd[0]), at), cmd[machine.CommandHeader:]...)
-	}
-}
-
-// draft is machine.Machine.Prepare.
-func (s *shard) draft(d *machine.Draft) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.m.Prepare(d, s.yieldLocked)
-}
-
 // change proposes a change of the topology, and waits until the broker routes by it.
-func (b *Broker) change(ctx context.Context, how durability, encode func([]byte, instant) []byte) (Answer, error) {
+func (b *node) change(ctx context.Context, how durability, encode func([]byte, instant) []byte) (Answer, error) {
 	if err := b.members.enter(b.guard.Shield(ctx)); err != nil {
 		return Answer{}, err
 	}

@@ -29,7 +29,7 @@ func TestSecondBeginOfADraft(t *testing.T) {
 		"another proposer":  {other, cmd[part:]},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b := &Broker{clock: clock.New(sourceOf(NewTestClock(time.Unix(0, 0))), nil)}
+			b := &node{clock: clock.New(sourceOf(NewTestClock(time.Unix(0, 0))), nil)}
 			s := newShard(b, 1, machine.NewMachine(machine.RoleCatalogue, machine.NewTopology(machine.TopologyLimits{})))
 			apply := func(cmd []byte) Answer {
 				s.mu.Lock()

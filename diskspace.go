@@ -5,27 +5,8 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
 )
-
-// scarce reports whether publishes get ErrDiskFull now.
-func (s *shard) scarce() bool {
-	if log, ok := s.log.(*local.Log); ok {
-		return log.Store().Scarce()
-	}
-	node, ok := s.b.members.node.(engine.Limited)
-	return ok && !s.inMemory && node.Scarce()
-}
-
-// degraded returns an ErrDiskFull while this node has no disk space to follow the cluster, and else nil.
-func (m *membership) degraded() error {
-	if node, ok := m.node.(engine.Limited); ok {
-		return node.Degraded()
-	}
-	return nil
-}
 
 const (
 	// redeclareBytes is how much of the disk's reserve a broker spends on redeclare, until the log accepts a declaration again.
@@ -44,7 +25,7 @@ func refusedForSpace(err error) bool {
 //
 // Mostly nothing is written. Otherwise send must propose, as freeing, a command that prunes nothing, with want.Version and the declarations
 // in rest: queues whose lifetime a declaration renews, and missing transient ones. newer is that of machine.Reconciled.
-func (b *Broker) redeclare(
+func (b *node) redeclare(
 	ctx context.Context, refusal error, want machine.Reconcile, ds []machine.Declaration, send func(rest []machine.Declaration) error,
 ) (newer uint64, err error) {
 	if err := b.placement.current(ctx); err != nil {
@@ -67,7 +48,7 @@ func (b *Broker) redeclare(
 		if b.redeclared.Load() >= redeclareBytes {
 			return 0, refusal
 		}
-		b.redeclared.Add(int64(len(want.AppendTo(nil, 0, 0, b.topologyLimits(), rest)) + redeclareOverhead))
+		b.redeclared.Add(int64(len(want.AppendTo(nil, 0, 0, b.opts.limits, rest)) + redeclareOverhead))
 		if err := send(rest); err != nil {
 			return 0, err
 		}
@@ -84,10 +65,10 @@ func (b *Broker) redeclare(
 }
 
 // missingTransient returns the transient queues and their bindings that want would create. It returns refusal if want would do more.
-func (b *Broker) missingTransient(
+func (b *node) missingTransient(
 	refusal error, want machine.Reconcile, ds []machine.Declaration,
 ) (missing []machine.Declaration, newer uint64, err error) {
-	cmd := want.AppendTo(nil, 0, b.session(), b.topologyLimits(), ds)
+	cmd := want.AppendTo(nil, 0, b.session(), b.opts.limits, ds)
 	planned, _, err := b.placement.first.rehearse(machine.NewDraft(machine.RoleAll, cmd))
 	if err != nil {
 		return nil, 0, err

@@ -63,7 +63,7 @@ func (l Locator) at() machine.Position {
 }
 
 // change proposes the change c for the message of l, and waits for the outcome.
-func (b *Broker) changeMessage(ctx context.Context, op string, l Locator, how durability, c machine.Change) error {
+func (b *node) changeMessage(ctx context.Context, op string, l Locator, how durability, c machine.Change) error {
 	def, shard, err := b.findMessage(ctx, l)
 	if err == nil {
 		c.Queue, c.Position = def.ID, l.at()
@@ -97,7 +97,7 @@ func changeError(a Answer) error {
 	return nil
 }
 
-func (b *Broker) edit(ctx context.Context, l Locator, change func(m *Message) error) error {
+func (b *node) edit(ctx context.Context, l Locator, change func(m *Message) error) error {
 	def, shard, err := b.findMessage(ctx, l)
 	if err != nil {
 		return err

@@ -10,9 +10,6 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 )
 
-// errorf is fmt.Errorf for the errors of this package: it makes the text begin with the name of the package, once.
-func errorf(format string, args ...any) error { return errtext.Errorf(format, args...) }
-
 // Refusals: the call changed nothing, and the caller can act. Test for them with errors.Is.
 var (
 	// ErrClosed: the broker or the subscription was closed, before the call or during it.

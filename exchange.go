@@ -91,7 +91,7 @@ func (p *publication) route(dst []queueID) ([]queueID, error) {
 
 // route appends the queues that m goes to. made is its id if it has none. A remembered route is never to a whole, so it needs no more
 // than the look-up.
-func (b *Broker) route(m *Message, made machine.MessageID, dst []queueID) (_ []queueID, err error) {
+func (b *node) route(m *Message, made machine.MessageID, dst []queueID) (_ []queueID, err error) {
 	s, t := &b.routeCache, b.topology.Load()
 	if m.Exchange != "" {
 		dst, err = t.Route(m.Exchange, m.RoutingKey, m.Headers, dst)

@@ -35,7 +35,7 @@ func (b *Broker) Get(ctx context.Context, queue string) (*Delivery, error) {
 	return d, nil
 }
 
-func (b *Broker) get(ctx context.Context, def machine.QueueDef, shard *shard) (*Delivery, error) {
+func (b *node) get(ctx context.Context, def machine.QueueDef, shard *shard) (*Delivery, error) {
 	transient := b.placement.transientPart(def.ID)
 	if transient == nil {
 		return b.getFrom(ctx, def, shard)
@@ -65,7 +65,7 @@ func (s *shard) foremost(id queueID) *lent {
 }
 
 // getFrom is Get from the shard of a queue, or from that of its transient part.
-func (b *Broker) getFrom(ctx context.Context, def machine.QueueDef, shard *shard) (*Delivery, error) {
+func (b *node) getFrom(ctx context.Context, def machine.QueueDef, shard *shard) (*Delivery, error) {
 	s, err := b.puller(ctx, def, shard)
 	if err != nil {
 		return nil, err
@@ -162,7 +162,7 @@ type pulled struct {
 
 // puller returns the consumer that Get uses. There is one for each queue and one for each transient part. It is
 // attached by the first Get, and stays until the queue or the session ends.
-func (b *Broker) puller(ctx context.Context, def machine.QueueDef, shard *shard) (*Subscription, error) {
+func (b *node) puller(ctx context.Context, def machine.QueueDef, shard *shard) (*Subscription, error) {
 	if def.SingleActiveConsumer {
 		return nil, engine.Invalid("Queue.SingleActiveConsumer", "is set, so only a subscription can have messages")
 	}
@@ -199,7 +199,7 @@ func (b *Broker) puller(ctx context.Context, def machine.QueueDef, shard *shard)
 }
 
 // forgetPuller removes a puller that has ended with its queue or with the session. The next Get attaches another one.
-func (b *Broker) forgetPuller(s *Subscription) {
+func (b *node) forgetPuller(s *Subscription) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if key := (pulled{s.shard, s.queue.ID}); b.pullers[key] == s {

@@ -43,15 +43,3 @@ func (b *Broker) Health() Health {
 	}
 	return Health{Live: true, Ready: why == "", SafeToStop: report.NotSafeToStop == "", WhyNotReady: why, WhyNotSafe: report.NotSafeToStop}
 }
-
-// whyNotReady says what calls at this node would wait for, apart from the engine.
-func (m *membership) whyNotReady() string {
-	switch {
-	case m.node == nil:
-	case m.waits(), m.unsure():
-		return "this node has no session in the cluster yet"
-	case m.b.placement.owes.Load():
-		return "this node is still opening its queues"
-	}
-	return ""
-}

@@ -39,7 +39,7 @@ type InboxMemory struct {
 //
 // Each queue has one inbox, which all its consumers share. The methods may be called concurrently.
 type Inbox struct {
-	b     *Broker
+	b     *node
 	queue machine.QueueDef
 	// queues is 1, or for a whole the number of its partitions. Their ids follow that of queue.
 	queues queueID
@@ -66,7 +66,7 @@ func (b *Broker) Inbox(queue string) (*Inbox, error) {
 	if err != nil {
 		return nil, errorf("inbox of %.255q: %w", queue, err)
 	}
-	return &Inbox{b: b, queue: def, queues: queueID(n)}, nil
+	return &Inbox{b: b.node, queue: def, queues: queueID(n)}, nil
 }
 
 // errNoInbox is the error for a queue without an inbox.

@@ -39,7 +39,7 @@ const MaxConsumerPriority = 1000
 
 // checkMessage returns an *InvalidError if m breaks a rule or a limit. The name of the exchange is checked when the
 // message is routed.
-func (b *Broker) checkMessage(m *Message) error {
+func (b *node) checkMessage(m *Message) error {
 	if err := route.ValidateKey("Message.RoutingKey", m.RoutingKey); err != nil {
 		return err
 	}
@@ -51,8 +51,8 @@ func (b *Broker) checkMessage(m *Message) error {
 	if err := route.ValidateKey("Message.GroupID", m.GroupID); err != nil {
 		return err
 	}
-	if len(m.Body) > b.opts.MaxBodyBytes {
-		return &InvalidError{Field: "Message.Body", Reason: fmt.Sprintf("%d bytes, limit %d", len(m.Body), b.opts.MaxBodyBytes)}
+	if len(m.Body) > b.opts.maxBodyBytes {
+		return &InvalidError{Field: "Message.Body", Reason: fmt.Sprintf("%d bytes, limit %d", len(m.Body), b.opts.maxBodyBytes)}
 	}
 	if t := m.Timestamp; !t.IsZero() && !time.Unix(0, t.UnixNano()).Equal(t) {
 		return engine.Invalid("Message.Timestamp", "is %v, want a time in the years 1678 to 2261", t)
@@ -66,7 +66,7 @@ func (b *Broker) checkMessage(m *Message) error {
 }
 
 // checkTimes checks the fields of m that are times.
-func (b *Broker) checkTimes(m *Message) error {
+func (b *node) checkTimes(m *Message) error {
 	switch {
 	case m.TTL < NoWait || m.TTL > MaxDelay:
 		return engine.Invalid("Message.TTL", "is %v, want 0 to %v, or NoWait", m.TTL, time.Duration(MaxDelay))

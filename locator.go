@@ -43,7 +43,7 @@ func ParseLocator(queue, token string) (Locator, error) {
 func (b *Broker) Peek(ctx context.Context, l Locator) (*Browsed, error) {
 	def, shard, err := b.findMessage(ctx, l)
 	for err == nil {
-		w := &browsing{b: b, shard: shard, queue: def}
+		w := &browsing{b: b.node, shard: shard, queue: def}
 		if err = w.lookAt(l.at()); err != nil {
 			break
 		}

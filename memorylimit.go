@@ -1,33 +1,6 @@
 package bourse
 
-import (
-	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/local"
-	"github.com/boursemq/bourse/internal/machine"
-)
-
-// weighLocked reports to the memory limit what the last commands have changed.
-func (s *shard) weighLocked(change machine.Weight) {
-	if change != (machine.Weight{}) {
-		s.weight = s.weight.Plus(change)
-		s.b.inFlight.Weighs(change)
-	}
-	if change.Outcomes == 0 {
-		return
-	}
-	if e, ok := s.b.engine.(*local.Engine); ok && !s.inMemory {
-		e.Store().Foresee(change.Outcomes)
-	}
-	if limit, first := s.b.inFlight.OutcomesExceed(); first {
-		s.b.log.Warn("the outcomes of jobs and generated ids take more than half of the memory limit, and the rest comes on top of it",
-			"limit", limit, "cure", "a lower StatusMemory.MaxBytes or Dedup.MaxIDs, or a higher Options.MemoryLimit")
-	}
-}
-
-// weighNothingLocked gives back the memory of a machine that is closed or replaced.
-func (s *shard) weighNothingLocked() {
-	s.weighLocked(machine.Weight{}.Minus(s.weight))
-}
+import "github.com/boursemq/bourse/internal/local"
 
 // MemoryStats is what a broker uses of Options.MemoryLimit, in bytes and by purpose. It counts what grows with
 // messages, not code, topology or what callers hold. The garbage collector needs about as much again.
@@ -44,7 +17,7 @@ type MemoryStats struct {
 	Waiters   int   // publishes that block before anything of them is stored, because of memory or Options.MaxPending
 }
 
-func (b *Broker) memoryStats() MemoryStats {
+func (b *node) memoryStats() MemoryStats {
 	s := b.inFlight.Usage()
 	if e, ok := b.engine.(*local.Engine); ok {
 		st := e.Store().Stats()
@@ -52,12 +25,4 @@ func (b *Broker) memoryStats() MemoryStats {
 	}
 	s.Used = s.Waiting + s.Transient + s.IDs + s.Pending + s.Cached + s.ReadAhead
 	return MemoryStats(s)
-}
-
-func (s *shard) weighBodiesLocked(bodies Bodies) {
-	if w, ok := bodies.(engine.Weighed); ok {
-		before := s.kept
-		s.kept = w.Memory()
-		s.weighLocked(machine.Weight{Messages: s.kept - before})
-	}
 }

@@ -190,7 +190,7 @@ type waiting struct {
 func (w *waiting) published(_ *publication, err error) { w.outcome <- err }
 
 // wait is await for the outcome.
-func (w *waiting) wait(ctx context.Context, b *Broker) (known bool, err error) {
+func (w *waiting) wait(ctx context.Context, b *node) (known bool, err error) {
 	done := ctx.Done()
 	if w.last != done {
 		w.last, w.calls = done, 0

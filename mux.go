@@ -101,7 +101,7 @@ func (s *Subscription) unknownSpacing(d *Delivery) time.Duration {
 
 // rateSpacing is the time between two deliveries to each consumer with which all together take a sixth of Queue.Rate; 0 without one.
 // Pauses and hand-overs each keep to it.
-func (b *Broker) rateSpacing(def *machine.QueueDef) time.Duration {
+func (b *node) rateSpacing(def *machine.QueueDef) time.Duration {
 	r := def.Rate
 	if r.Deliveries == 0 {
 		return 0
@@ -155,7 +155,7 @@ func queueKindOf(queue, kind string) queueKind {
 // mostUnknownKinds is how many kinds a broker tells of.
 const mostUnknownKinds = 1000
 
-func (u *unknownKinds) tell(b *Broker, queue, kind, id string) {
+func (u *unknownKinds) tell(b *node, queue, kind, id string) {
 	key := queueKindOf(queue, kind)
 	u.mu.Lock()
 	before := len(u.told)

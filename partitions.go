@@ -10,9 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -31,77 +29,6 @@ const (
 // to that shard whatever its key, and is out of order with the others of its key.
 func ShardName(queue string, shard int) string { return machine.PartitionName(queue, shard) }
 
-// wholeError is the error of find for the name of a whole. So a call refuses that name unless it looks for this error.
-type wholeError struct{ *machine.Whole }
-
-func (e wholeError) Error() string { return e.Unwrap().Error() }
-
-func (e wholeError) Unwrap() error {
-	return engine.Invalid("Queue.Shards", "is %d, and this call is for one shard: name one, %q to %q, see ShardName. "+
-		"Work, Get and Browse are for all shards, and a Locator from Browse knows its own",
-		e.Partitions, ShardName(e.Name, 0), ShardName(e.Name, e.Partitions-1))
-}
-
-// wholeIn returns the whole that err is about, or nil.
-func wholeIn(err error) *machine.Whole {
-	e, _ := errors.AsType[wholeError](err)
-	return e.Whole
-}
-
-// located is a queue with the shard that holds it.
-type located struct {
-	def   machine.QueueDef
-	shard *shard
-}
-
-// partition returns a partition of the whole with that name. It has the name of the whole. The error is ErrQueueGone.
-func (b *Broker) partition(whole string, id queueID) (machine.QueueDef, *shard, error) {
-	def, ok := b.topology.Load().QueueByID(id)
-	s := b.placement.of(id)
-	if !ok || s == nil || def.WholeName() != whole {
-		return machine.QueueDef{}, nil, ErrQueueGone
-	}
-	def.Name = whole
-	return def, s, nil
-}
-
-// partitionsOf returns all partitions of w, as partition does. The error is ErrNotFound.
-func (b *Broker) partitionsOf(w *machine.Whole) ([]located, error) {
-	all := make([]located, w.Partitions)
-	for i := range all {
-		var err error
-		if all[i].def, all[i].shard, err = b.partition(w.Name, w.First+queueID(i)); err != nil {
-			return nil, ErrNotFound
-		}
-	}
-	return all, nil
-}
-
-// findAll is findCurrent for a name that may be that of a whole. It returns the queue, or the partitions.
-func (b *Broker) findAll(ctx context.Context, queue string) ([]located, error) {
-	def, s, err := b.findCurrent(ctx, queue, 0)
-	if w := wholeIn(err); w != nil {
-		return b.partitionsOf(w)
-	} else if err != nil {
-		return nil, err
-	}
-	return []located{{def, s}}, nil
-}
-
-// inParallel calls f with 0 to n-1 at the same time, so that the calls share syncs and round trips. It returns their errors.
-func (b *Broker) inParallel(ctx context.Context, n int, f func(ctx context.Context, i int) error) []error {
-	if n == 1 {
-		return []error{f(ctx, 0)}
-	}
-	errs, safe := make([]error, n), b.guard.Shield(ctx)
-	var calls sync.WaitGroup
-	for i := range n {
-		calls.Go(func() { errs[i] = f(safe, i) }) // ends as f does with ctx
-	}
-	calls.Wait()
-	return errs
-}
-
 // outcomeOfAll returns the first of errs, which are those of one change in each partition. If others have changed it says so.
 func outcomeOfAll(errs []error) error {
 	err := cmp.Or(errs...)
@@ -109,15 +36,6 @@ func outcomeOfAll(errs []error) error {
 		return halfDone(err)
 	}
 	return err
-}
-
-// findAllMessages is findAll for a call that looks at messages: the replicas here have all that was confirmed before.
-func (b *Broker) findAllMessages(ctx context.Context, queue string) ([]located, error) {
-	all, err := b.findAll(ctx, queue)
-	if err != nil || !b.members.shared.Load() {
-		return all, err
-	}
-	return all, cmp.Or(b.inParallel(ctx, len(all), func(ctx context.Context, i int) error { return all[i].shard.current(ctx) })...)
 }
 
 // pick replaces the wholes among the targets that t has given m by their partitions.
@@ -130,7 +48,7 @@ func pick(t *machine.Topology, m *Message, made machine.MessageID, targets []que
 }
 
 // getFromWhole is Get from the partition whose next message comes first, or from another one if that has none to give.
-func (b *Broker) getFromWhole(ctx context.Context, w *machine.Whole) (*Delivery, error) {
+func (b *node) getFromWhole(ctx context.Context, w *machine.Whole) (*Delivery, error) {
 	all, err := b.partitionsOf(w)
 	if err != nil {
 		return nil, err
@@ -182,7 +100,7 @@ func (w *browsing) nextPartition(ctx context.Context) (more bool, err error) {
 }
 
 // browseFromNow is browse without the messages that come to a later partition of a whole while it is in an earlier one.
-func (b *Broker) browseFromNow(ctx context.Context, queue string, opts BrowseOptions) iter.Seq2[*Browsed, error] {
+func (b *node) browseFromNow(ctx context.Context, queue string, opts BrowseOptions) iter.Seq2[*Browsed, error] {
 	return func(yield func(*Browsed, error) bool) {
 		all, err := b.findAllMessages(ctx, queue)
 		if err != nil {
@@ -224,7 +142,7 @@ func (m Mark) of(id queueID) Mark {
 }
 
 // arrivalsOfWhole is arrivals over all partitions. Its token has theirs, with dots between.
-func (b *Broker) arrivalsOfWhole(ctx context.Context, w *machine.Whole, after string, limit int) (all Arrivals, err error) {
+func (b *node) arrivalsOfWhole(ctx context.Context, w *machine.Whole, after string, limit int) (all Arrivals, err error) {
 	tokens, bytes := strings.Split(after, "."), 0
 	if len(tokens) != w.Partitions { // the first call, or another queue of that name
 		tokens = slices.Repeat(tokens[:1], w.Partitions)
@@ -251,7 +169,7 @@ func (b *Broker) arrivalsOfWhole(ctx context.Context, w *machine.Whole, after st
 }
 
 // namedStats returns the figures of a result of Topology.Named.
-func (b *Broker) namedStats(def *machine.QueueDef, now instant) (QueueStats, bool) {
+func (b *node) namedStats(def *machine.QueueDef, now instant) (QueueStats, bool) {
 	if !def.IsWhole() {
 		return b.queueStats(def.ID, now)
 	}
@@ -296,12 +214,3 @@ func sumOf(name string, parts []QueueStats) QueueStats {
 
 // addCapped adds two numbers that are not negative. Limits may be as high as the type allows.
 func addCapped(a, b int64) int64 { return a + min(b, math.MaxInt64-a) }
-
-// Apart returns sets of shards whose leaders should be on different nodes: for each whole the Raft groups of its partitions. The engine
-// on Raft asks the catalogue for them.
-func (s *shard) Apart() [][]uint64 {
-	s.mu.Lock()
-	t := s.m.Topology
-	s.mu.Unlock()
-	return t.Apart()
-}

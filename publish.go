@@ -27,7 +27,7 @@ type publisher interface {
 
 // publication is one message on its way into the log.
 type publication struct {
-	b       *Broker
+	b       *node
 	owner   publisher
 	message Message
 	made    uint64  // second half of the message id that the broker generates for it
@@ -172,11 +172,6 @@ func (p *publication) partDone(of *parts, note func()) {
 	default:
 		go p.again() // ends as in Done
 	}
-}
-
-// queueName is the name of a queue; empty if the queue is gone.
-func (b *Broker) queueName(id queueID) string {
-	return b.topology.Load().NameOf(id)
 }
 
 // again submits p once more. It copies body and headers, because they belong to the caller again as soon as that gives
@@ -355,7 +350,7 @@ func (p *publication) routeAgain() ([]queueID, error) {
 
 // nowhere counts a message that no queue gets. With the default exchange the routing key is a queue name, so there the
 // name is wrong: the first message with each wrong name is logged.
-func (b *Broker) nowhere(m *Message) {
+func (b *node) nowhere(m *Message) {
 	b.unroutable.Add(1)
 	if m.Exchange == "" && b.strays.First(strings.Clone(m.RoutingKey)) {
 		b.log.Warn("a message is dropped, since there is no queue of that name", "queue", m.RoutingKey)
@@ -526,7 +521,7 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 }
 
 // publish is Publish. made is the id that m gets if it has none.
-func (b *Broker) publish(ctx context.Context, m *Message) (made machine.MessageID, err error) {
+func (b *node) publish(ctx context.Context, m *Message) (made machine.MessageID, err error) {
 	var t ticket
 	if b.convoys.takes(b, m) {
 		t = b.takeSeat(ctx, m)
@@ -543,7 +538,7 @@ func (b *Broker) publish(ctx context.Context, m *Message) (made machine.MessageI
 	return made, t.await(ctx, m)
 }
 
-func (b *Broker) publishAlone(ctx context.Context, m *Message) (made machine.MessageID, err error) {
+func (b *node) publishAlone(ctx context.Context, m *Message) (made machine.MessageID, err error) {
 	w := b.newWaiting(m)
 	p := &w.pub
 	if err := p.start(ctx, nil); err != nil {
@@ -556,7 +551,7 @@ func (b *Broker) publishAlone(ctx context.Context, m *Message) (made machine.Mes
 	return made, w.result(ctx, m)
 }
 
-func (b *Broker) newWaiting(m *Message) *waiting {
+func (b *node) newWaiting(m *Message) *waiting {
 	w, ok := b.waitings.Get().(*waiting)
 	if !ok {
 		w = &waiting{outcome: make(chan error, 2)}
@@ -599,7 +594,7 @@ func unknownOutcome(ctx context.Context, m *Message) error {
 func (b *Broker) PublishAsync(ctx context.Context, m Message) *Confirm {
 	c := newConfirm()
 	p := &c.pub
-	p.b, p.owner, p.message = b, c, m
+	p.b, p.owner, p.message = b.node, c, m
 	if err := p.start(ctx, nil); err != nil {
 		p.message = Message{}
 		c.published(p, err)
@@ -706,7 +701,7 @@ func (b *Broker) PublishBatch(ctx context.Context, ms []Message) error {
 	var together publishGroup
 	for i := range ms {
 		p := &t.pubs[i]
-		p.b, p.owner, p.message, p.index = b, t, ms[i], int32(i)
+		p.b, p.owner, p.message, p.index = b.node, t, ms[i], int32(i)
 		if err := p.start(ctx, &together); err != nil {
 			t.published(p, err)
 			continue

@@ -1,11 +1,7 @@
 package bourse
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"maps"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -281,7 +277,7 @@ func (b *Broker) Update(ctx context.Context, d Declaration) error {
 	return nil
 }
 
-func (b *Broker) update(ctx context.Context, d Declaration) error {
+func (b *node) update(ctx context.Context, d Declaration) error {
 	q, isQueue := d.(Queue)
 	if _, isSchedule := d.(Schedule); !isQueue && !isSchedule {
 		return engine.Invalid("Declaration", "is of type %T, want a Queue or Schedule value", d)
@@ -333,149 +329,6 @@ func (b *Broker) update(ctx context.Context, d Declaration) error {
 	return nil
 }
 
-// awaitUpdates returns when queues and their transient messages have the settings of the catalogue.
-func (p *placement) awaitUpdates(ctx context.Context, defs []machine.QueueDef) error {
-	return cmp.Or(p.b.inParallel(ctx, len(defs), func(ctx context.Context, i int) error {
-		if p.kind == ShardPerQueue || defs[i].Transient {
-			if _, err := p.tell(ctx, defs[i].Name); err != nil {
-				return err
-			}
-		}
-		p.syncTransientPart(defs[i].ID)
-		return nil
-	})...)
-}
-
-// prepareUpdates prepares queues, and their transient messages, for the settings of defs, which have their defaults. inSteps is for
-// the command. The other results are those of shard.prepare.
-func (p *placement) prepareUpdates(ctx context.Context, defs []machine.QueueDef) (end func(), inSteps bool, err error) {
-	var ends []func()
-	end = func() {
-		for _, end := range ends {
-			end()
-		}
-	}
-	wanted := map[*shard]map[queueID]machine.Settings{}
-	want := func(s *shard, def machine.QueueDef) {
-		if s != nil && wanted[s] == nil {
-			wanted[s] = map[queueID]machine.Settings{}
-		}
-		if s != nil {
-			wanted[s][def.ID] = def.Settings
-		}
-	}
-	for _, def := range defs {
-		want(p.of(def.ID), def)
-		want(p.transientPart(def.ID), transientSettings(def))
-	}
-	// A shard prepares for one call at a time, so all calls must take them in one order.
-	for _, s := range slices.SortedFunc(maps.Keys(wanted), func(a, b *shard) int { return cmp.Compare(a.number, b.number) }) {
-		ids := slices.Sorted(maps.Keys(wanted[s]))
-		endOne, err := s.prepare(ctx, ids, (*machine.Machine).UpdateIsLong, func(m *machine.Machine, id queueID) bool {
-			return m.PrepareUpdate(id, wanted[s][id], p.b.now())
-		})
-		if ends = append(ends, endOne); err != nil {
-			return end, false, err
-		}
-	}
-	for _, def := range defs {
-		step := func(dst []byte, at instant) []byte { return machine.AppendPrepareUpdate(dst, at, def) }
-		if err := p.of(def.ID).prepareReplicas(ctx, machine.WorkUpdate, def.ID, step); err != nil {
-			return end, false, err
-		}
-		inSteps = inSteps || p.first.evictsMany(def)
-	}
-	return end, inSteps, nil
-}
-
-// evictsMany reports whether an update to def should make the queue evict in steps.
-func (s *shard) evictsMany(def machine.QueueDef) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return (s.alone() || s.m.Shared) && s.m.EvictsMany(def.ID, def.Settings)
-}
-
-// tell sends the current definition of a queue to the queue's shard, if that is led here, and waits for the answer.
-func (p *placement) tell(ctx context.Context, name string) (code uint64, err error) {
-	t := p.b.topology.Load()
-	def, ok := t.Queue(name)
-	s := p.of(def.ID)
-	if !ok || s == nil {
-		return machine.AnswerGone, nil // deleted meanwhile
-	}
-	u := queueUpdate{p: p, def: def, revision: t.Revision(def.ID), inSteps: s.evictsMany(def)}
-	how := durably
-	if s.lacks(def.ID, u.revision) {
-		how = freeing // see queueUpdate.Frees
-	}
-	a, err := s.call(ctx, how, func(dst []byte, _ instant) []byte { return u.AppendTo(dst) })
-	if how == durably && refusedForSpace(err) {
-		return machine.AnswerOK, nil // the queue has the definition already
-	}
-	if errors.Is(err, ErrNotLeader) {
-		return machine.AnswerOK, nil // its leader follows
-	}
-	return a.Code, err
-}
-
-// tellAll sends changed queue definitions to the shards that are led here and have not got them yet. That happens if a
-// crash or a change of leader came between the change of the catalogue and that of the queue. It is called whenever the
-// catalogue has changed, and whenever a shard begins to lead.
-func (p *placement) tellAll(t *machine.Topology) {
-	for def, revision := range t.Changes {
-		if s := p.of(def.ID); s != nil && s.behind(def.ID, revision) {
-			a := &queueUpdate{p: p, def: def, revision: revision, inSteps: s.evictsMany(def)}
-			if err := s.log.Propose(a); err != nil {
-				a.Done(Answer{}, err)
-			}
-		}
-	}
-}
-
-// behind reports whether this shard is led here and a queue in it has an older definition than revision.
-func (s *shard) behind(id queueID, revision uint64) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	q := s.m.Queues[id]
-	return s.leading && s.log != nil && q != nil && q.Revision < revision
-}
-
-// lacks reports whether a queue in this replica has an older definition than revision.
-func (s *shard) lacks(id queueID, revision uint64) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	q := s.m.Queues[id]
-	return q != nil && q.Revision < revision
-}
-
-// queueUpdate is the proposal of an update whose answer no caller waits for.
-type queueUpdate struct {
-	p        *placement
-	def      machine.QueueDef
-	revision uint64
-	inSteps  bool
-}
-
-// AppendTo implements Proposal.
-func (a *queueUpdate) AppendTo(dst []byte) []byte {
-	return machine.AppendEvictInSteps(machine.AppendQueueUpdate(dst, a.p.b.now(), a.def, a.revision), a.inSteps)
-}
-
-// Durable implements Proposal.
-func (a *queueUpdate) Durable() bool { return true }
-
-// Frees implements storage.Freer. The metadata group has stored the change, so the queue follows on a full disk too.
-func (a *queueUpdate) Frees() bool { return true }
-
-// Done implements Proposal. Nothing is retried if the shard is closed or led elsewhere: tellAll runs again when it is
-// led here.
-func (a *queueUpdate) Done(_ Answer, err error) {
-	a.p.syncTransientPart(a.def.ID)
-	if err != nil && !errors.Is(err, ErrNotLeader) && !errors.Is(err, ErrClosed) {
-		a.p.b.clock.AfterFunc(retryOpen, a.p.wake)
-	}
-}
-
 // Purge removes all ready and delayed messages of a queue for good, and returns how many there were. Unacked messages
 // stay. Purge returns when that is durable. Each shard of Queue.Shards is purged in a step of its own: after
 // ErrUnknownOutcome some may be purged and others not.
@@ -496,7 +349,7 @@ func (b *Broker) Purge(ctx context.Context, queue string) (int, error) {
 }
 
 // purge empties a queue and its transient part.
-func (b *Broker) purge(ctx context.Context, q located) (int, error) {
+func (b *node) purge(ctx context.Context, q located) (int, error) {
 	a, err := q.shard.purge(ctx, q.def.ID)
 	if err == nil && a.Code == machine.AnswerGone {
 		err = ErrNotFound
@@ -506,21 +359,6 @@ func (b *Broker) purge(ctx context.Context, q located) (int, error) {
 	}
 	beside, err := b.placement.purgeTransientPart(ctx, q.def.ID)
 	return int(a.Code-machine.AnswerNumber) + beside, err
-}
-
-// purge empties a queue of s.
-func (s *shard) purge(ctx context.Context, id queueID) (Answer, error) {
-	end, err := s.prepare(ctx, []queueID{id}, (*machine.Machine).PurgeIsLong, (*machine.Machine).PreparePurge)
-	defer end()
-	if err == nil {
-		err = s.prepareReplicas(ctx, machine.WorkPurge, id, func(dst []byte, at instant) []byte {
-			return machine.AppendPreparePurge(dst, at, id)
-		})
-	}
-	if err != nil {
-		return Answer{}, err
-	}
-	return s.call(ctx, freeing, func(dst []byte, at instant) []byte { return machine.AppendPurge(dst, at, id) })
 }
 
 // Pause stops the deliveries of a queue to subscriptions and to Get, which returns ErrHeldBack. Publishing goes on.
@@ -545,7 +383,7 @@ func (b *Broker) Resume(ctx context.Context, queue string) error {
 	return nil
 }
 
-func (b *Broker) pause(ctx context.Context, queue string, paused bool) error {
+func (b *node) pause(ctx context.Context, queue string, paused bool) error {
 	all, err := b.findAll(ctx, queue)
 	if err != nil {
 		return err

@@ -133,7 +133,7 @@ func (b *Broker) Reconcile(ctx context.Context, opts ReconcileOptions, declarati
 	return changes, nil
 }
 
-func (b *Broker) reconcile(ctx context.Context, opts ReconcileOptions, declarations []Declaration) (done machine.Reconciled, _ error) {
+func (b *node) reconcile(ctx context.Context, opts ReconcileOptions, declarations []Declaration) (done machine.Reconciled, _ error) {
 	ds, err := b.checkReconcile(ctx, opts, declarations)
 	if err != nil {
 		return done, err
@@ -142,7 +142,7 @@ func (b *Broker) reconcile(ctx context.Context, opts ReconcileOptions, declarati
 		Pruning: machine.Pruning{On: opts.Prune, Prefix: opts.PrunePrefix},
 		Version: machine.Version{Key: cmp.Or(opts.VersionKey, opts.PrunePrefix), Number: opts.Version},
 	}
-	encode := func(dst []byte, at instant) []byte { return cmd.AppendTo(dst, at, b.session(), b.topologyLimits(), ds) }
+	encode := func(dst []byte, at instant) []byte { return cmd.AppendTo(dst, at, b.session(), b.opts.limits, ds) }
 	// The rehearsal says which long queues to prepare. The command decides anew, and does itself what is not prepared.
 	planned, updated, err := b.placement.first.rehearse(machine.NewDraft(machine.RoleAll, encode(nil, 0)))
 	if err != nil || opts.DryRun {
@@ -165,7 +165,7 @@ func (b *Broker) reconcile(ctx context.Context, opts ReconcileOptions, declarati
 		var newer uint64
 		newer, err = b.redeclare(ctx, err, cmd, ds, func(rest []machine.Declaration) error {
 			return b.declareWith(ctx, freeing, false, rest, func(dst []byte, at instant) []byte {
-				return machine.Reconcile{Version: cmd.Version}.AppendTo(dst, at, b.session(), b.topologyLimits(), rest)
+				return machine.Reconcile{Version: cmd.Version}.AppendTo(dst, at, b.session(), b.opts.limits, rest)
 			}, answered)
 		})
 		done.Newer = max(done.Newer, newer)
@@ -182,7 +182,7 @@ func (b *Broker) reconcile(ctx context.Context, opts ReconcileOptions, declarati
 }
 
 // checkReconcile returns the declarations for the command. After it the catalogue here is current.
-func (b *Broker) checkReconcile(ctx context.Context, opts ReconcileOptions, declarations []Declaration) ([]machine.Declaration, error) {
+func (b *node) checkReconcile(ctx context.Context, opts ReconcileOptions, declarations []Declaration) ([]machine.Declaration, error) {
 	if opts.PrunePrefix != "" && !opts.Prune {
 		return nil, engine.Invalid("ReconcileOptions.PrunePrefix", "is set without Prune")
 	}
@@ -223,13 +223,6 @@ func (b *Broker) checkReconcile(ctx context.Context, opts ReconcileOptions, decl
 		return nil, err
 	}
 	return t.Distinct(ds)
-}
-
-// rehearse is machine.Machine.Rehearse.
-func (s *shard) rehearse(d *machine.Draft) (machine.Reconciled, []machine.QueueDef, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.m.Rehearse(d, s.yieldLocked)
 }
 
 // everUpdated returns the queues of ds that were changed since they were declared. Another call may have done that just now, and their

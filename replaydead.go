@@ -245,7 +245,7 @@ func (r *replay) move(ctx context.Context, m *Browsed) error {
 	call := &calling{ctx: ctx, done: make(chan struct{})}
 	body := source.compress(m.Body)
 	defer payload.Release(body)
-	call.posting = posting{b: r.b, how: durably, encode: func(dst []byte, at instant) []byte {
+	call.posting = posting{b: r.b.node, how: durably, encode: func(dst []byte, at instant) []byte {
 		return m.appendReplay(machine.AppendTargets(c.AppendTo(dst, at), []queueID{target.ID}), body)
 	}}
 	if err := source.log.Propose(call); err != nil {

@@ -427,7 +427,7 @@ func (l askedLog) Propose(p Proposal) error {
 }
 
 func newTestShard() *shard {
-	b := &Broker{clock: clock.New(nil, nil), log: slog.New(slog.DiscardHandler), lostLog: ErrNotLeader}
+	b := &node{clock: clock.New(nil, nil), log: slog.New(slog.DiscardHandler), lostLog: ErrNotLeader}
 	b.placement = newPlacement(b, OneShard)
 	return b.placement.first
 }

@@ -3,7 +3,6 @@ package bourse
 import (
 	"cmp"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -70,7 +69,7 @@ type QueueLoad struct {
 // mostBusiest is the highest length of ClusterStats.Busiest.
 const mostBusiest = 10
 
-func (b *Broker) clusterStats(now instant) ClusterStats {
+func (b *node) clusterStats(now instant) ClusterStats {
 	node, first := b.members.node, b.placement.first
 	if node == nil {
 		return ClusterStats{}
@@ -100,71 +99,6 @@ func (b *Broker) clusterStats(now instant) ClusterStats {
 	slices.SortStableFunc(c.Busiest, func(a, b QueueLoad) int { return cmp.Compare(b.Load, a.Load) })
 	c.Busiest = c.Busiest[:min(len(c.Busiest), mostBusiest)]
 	return c
-}
-
-// progress is engine.Balancer.Progress, if the engine has that.
-func (m *membership) progress(s *shard) (load float64, lag uint64) {
-	if balancer, ok := m.node.(engine.Balancer); ok {
-		return balancer.Progress(s.number)
-	}
-	return 0, 0
-}
-
-// traffic divides the load of each Raft group among its queues, by the messages that have lately arrived and were delivered.
-type traffic struct {
-	at    instant                          // of the last measure; owned by membership.run
-	flows atomic.Pointer[map[queueID]flow] // of the queues that are not alone in their shards; a stored map is never changed
-}
-
-type flow struct {
-	total  uint64
-	recent float64 // each measure halves it, and adds what is new
-	share  float64
-}
-
-func (t *traffic) measure(b *Broker) {
-	now := b.clock.Own()
-	if now-t.at < instant(memberPause) {
-		return
-	}
-	var before map[queueID]flow
-	if t.at = now; t.flows.Load() != nil {
-		before = *t.flows.Load()
-	}
-	flows := make(map[queueID]flow, len(before))
-	for _, s := range b.placement.all() {
-		s.measure(before, flows)
-	}
-	t.flows.Store(&flows)
-}
-
-func (s *shard) measure(before, flows map[queueID]flow) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if len(s.m.Order) < 2 {
-		return
-	}
-	all, sum := make([]flow, len(s.m.Order)), 0.0
-	for i, q := range s.m.Order {
-		was, total := before[q.Def.ID], q.Count.Enqueued+q.Count.Delivered
-		all[i] = flow{total: total, recent: was.recent/2 + float64(total-was.total)}
-		sum += all[i].recent
-	}
-	for i, f := range all {
-		if f.recent > sum/1e6 {
-			f.share = f.recent / sum
-		}
-		flows[s.m.Order[i].Def.ID] = f
-	}
-}
-
-func (t *traffic) share(id queueID) float64 {
-	if flows := t.flows.Load(); flows != nil {
-		if f, ok := (*flows)[id]; ok {
-			return f.share
-		}
-	}
-	return 1
 }
 
 func (c *ClusterStats) add(q QueueLoad) {
@@ -221,7 +155,7 @@ type ScheduleStats struct {
 	Held bool
 }
 
-func (b *Broker) scheduleStats() (all []ScheduleStats) {
+func (b *node) scheduleStats() (all []ScheduleStats) {
 	states, offset := b.placement.first.scheduleStates()
 	for i := range states {
 		a := &states[i]
@@ -239,16 +173,6 @@ func (b *Broker) scheduleStats() (all []ScheduleStats) {
 		all = append(all, s)
 	}
 	return all
-}
-
-// scheduleStates returns copies of the states of all schedules, by name, and the Offset of the machine.
-func (s *shard) scheduleStates() (all []machine.ScheduleState, offset instant) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for def := range s.m.Topology.Schedules {
-		all = append(all, *s.m.Schedule(def.ID))
-	}
-	return all, s.m.Offset
 }
 
 // QueueStats is the state of one queue. Its totals count from the declaration, and survive restarts.
@@ -343,7 +267,7 @@ func (b *Broker) QueueStats(queue string) (QueueStats, bool) {
 	return b.namedStats(&def, b.now())
 }
 
-func (b *Broker) queueStats(id queueID, now instant) (QueueStats, bool) {
+func (b *node) queueStats(id queueID, now instant) (QueueStats, bool) {
 	shard := b.placement.of(id)
 	if shard == nil {
 		return QueueStats{}, false

@@ -149,7 +149,7 @@ type tracking struct {
 }
 
 // tracked looks up an id in a queue. Of a whole it asks each partition, since the group of a message decides where that is.
-func (b *Broker) tracked(ctx context.Context, queue, id string) (best tracking, err error) {
+func (b *node) tracked(ctx context.Context, queue, id string) (best tracking, err error) {
 	if err := ctx.Err(); err != nil {
 		return best, err
 	}
@@ -184,7 +184,7 @@ func (t *tracking) newer(other *tracking) bool {
 	return t.At+t.wall > other.At+other.wall
 }
 
-func (b *Broker) trackedIn(in located, id string) (t tracking, err error) {
+func (b *node) trackedIn(in located, id string) (t tracking, err error) {
 	t.queue, t.shard = in.def, in.shard
 	s := t.shard
 	s.mu.Lock()

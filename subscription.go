@@ -45,8 +45,8 @@ const defaultPrefetch = 256
 // So only a delivery that Next has returned can miss its deadline. Delivery.Deliveries counts messages that went back,
 // and Delivery.Failures does not.
 type Subscription struct {
-	b     *Broker // fixed after Subscribe, as all above once
-	shard *shard  // of its queue
+	b     *node  // fixed after Subscribe, as all above once
+	shard *shard // of its queue
 	queue machine.QueueDef
 	id    machine.ConsumerID
 	auto  bool
@@ -131,7 +131,7 @@ func (b *Broker) Subscribe(ctx context.Context, queue string, opts SubscribeOpti
 }
 
 // subscribe is Subscribe with this Subscription.signal, which the subscriptions of one Work share. p may be nil.
-func (b *Broker) subscribe(ctx context.Context, queue string, opts SubscribeOptions, signal chan struct{}, p *pool) (*Subscription, error) {
+func (b *node) subscribe(ctx context.Context, queue string, opts SubscribeOptions, signal chan struct{}, p *pool) (*Subscription, error) {
 	if opts.Prefetch < 0 || opts.Prefetch > MaxPrefetch {
 		return nil, errorf("subscribe to %.255q: %w", queue,
 			&InvalidError{Field: "SubscribeOptions.Prefetch", Reason: fmt.Sprintf("%d, must be 0 to %d", opts.Prefetch, MaxPrefetch)})
@@ -170,7 +170,7 @@ func attachment(d *machine.QueueDef) durability {
 
 // attach registers a subscription here and then in the log, in this order because deliveries may come before the
 // answer.
-func (b *Broker) attach(
+func (b *node) attach(
 	ctx context.Context, def machine.QueueDef, shard *shard, prefetch, priority int32, signal chan struct{}, p *pool,
 ) (*Subscription, error) {
 	if err := shard.serves(ctx); errors.Is(err, ErrQueueGone) {

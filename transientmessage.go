@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -18,185 +17,6 @@ import (
 //
 // A queue has no transient part if one of its features needs all messages in one place, see admits, or if all nodes of a
 // cluster take calls. Transient messages are then stored as durable ones.
-
-// transientSeq separates the numbers of messages: those in a transient part are higher, all others are lower.
-const transientSeq = 1 << 62
-
-// shardsByQueue maps queues to their transient parts. A stored map is never changed.
-type shardsByQueue map[queueID]*shard
-
-// transientParts are the open transient parts.
-type transientParts struct {
-	open atomic.Pointer[shardsByQueue] // nil: none. Stored under mu
-	mu   invariant.Mutex               // taken after the shard.mu of a durable queue, and before that of a transient part
-}
-
-// admits reports whether the transient message m may be kept in the transient part of this queue.
-func admits(d *machine.QueueDef, m *Message) bool {
-	return !d.Transient && m.GroupID == "" && !d.Limited() && !d.SingleActiveConsumer && d.Expires == 0 &&
-		d.Dedup == (machine.Dedup{}) && d.Inbox == (machine.InboxMemory{}) && d.Fairness == (machine.Fairness{}) &&
-		d.Rate == (machine.Rate{}) && d.Status.Window == 0 && d.Shards == 0
-}
-
-// transientSettings returns the settings for the transient part. Features that need all messages of the queue are off.
-func transientSettings(d machine.QueueDef) machine.QueueDef {
-	d.MaxMessages, d.MaxBytes, d.Overflow, d.Expires = 0, 0, 0, 0
-	d.Dedup, d.Inbox, d.Status = machine.Dedup{}, machine.InboxMemory{}, machine.StatusMemory{}
-	d.Fairness, d.Rate = machine.Fairness{}, machine.Rate{}
-	return machine.QueueDef{ID: d.ID, Settings: d.Settings.WithDefaults()}
-}
-
-// transientPart returns the transient part of a queue, or nil if it is not open.
-func (p *placement) transientPart(id queueID) *shard {
-	if open := p.transientParts.open.Load(); open != nil {
-		return (*open)[id]
-	}
-	return nil
-}
-
-// holding returns the shard that has message seq of a queue, or nil if that is not known here.
-func (p *placement) holding(id queueID, seq uint64) *shard {
-	if seq > transientSeq {
-		return p.transientPart(id)
-	}
-	return p.of(id)
-}
-
-// toward returns the shard in which m is stored for a queue. The error is ErrQueueGone if the queue is not known here.
-func (p *placement) toward(m *Message, id queueID) (*shard, error) { return p.within(p.of(id), m, id) }
-
-// within is toward for a queue whose shard was looked up before.
-func (p *placement) within(s *shard, m *Message, id queueID) (*shard, error) {
-	if s == nil {
-		return nil, ErrQueueGone
-	}
-	if m.Transient && !p.b.members.shared.Load() {
-		if def, ok := p.b.topology.Load().QueueByID(id); ok && admits(&def, m) {
-			var err error
-			if s, err = p.openTransientPart(def, s); err != nil {
-				return nil, err
-			}
-		}
-	}
-	if m.timed() {
-		s.keepTime()
-	}
-	return s, nil
-}
-
-// openTransientPart returns the transient part of a queue, whose own shard is base, and opens it if necessary.
-func (p *placement) openTransientPart(def machine.QueueDef, base *shard) (*shard, error) {
-	if s := p.transientPart(def.ID); s != nil {
-		return s, nil
-	}
-	s, made, err := p.makeTransientPart(def, base)
-	if err != nil || !made {
-		return s, err
-	}
-	p.syncTransientPart(def.ID)
-	// Later subscriptions find the transient part by themselves, and earlier ones are found here.
-	for _, sub := range base.subscriptions(def.ID) {
-		sub.mergeWith(s)
-	}
-	return s, nil
-}
-
-func (p *placement) makeTransientPart(def machine.QueueDef, base *shard) (s *shard, made bool, err error) {
-	a := &p.transientParts
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	open := shardsByQueue{}
-	if before := a.open.Load(); before != nil {
-		open = *before
-	}
-	if s := open[def.ID]; s != nil {
-		return s, false, nil
-	}
-	// closeTransientParts is called after these conditions have changed, and waits for mu.
-	switch _, ok := p.b.topology.Load().QueueByID(def.ID); {
-	case p.b.closing.Load():
-		return nil, false, ErrClosed
-	case !ok:
-		return nil, false, ErrQueueGone
-	case !base.leads.Load():
-		return nil, false, p.b.lostLog
-	}
-	m := machine.NewQueueMachine(transientSettings(def), transientSeq+1)
-	s = newShard(p.b, machine.OwnShard(def.ID), m)
-	s.base, s.inMemory = base, true
-	log := local.NewMemoryLog(s, &p.b.inFlight)
-	s.Lead(true)
-	s.opened(log)
-	now := make(shardsByQueue, len(open)+1)
-	for id, other := range open {
-		now[id] = other
-	}
-	now[def.ID] = s
-	a.open.Store(&now)
-	return s, true, nil
-}
-
-// closeTransientParts closes the transient parts for which gone returns true.
-func (p *placement) closeTransientParts(why error, gone func(id queueID, s *shard) bool) {
-	p.transientParts.mu.Lock()
-	defer p.transientParts.mu.Unlock()
-	before := p.transientParts.open.Load()
-	if before == nil {
-		return
-	}
-	stay := make(shardsByQueue, len(*before))
-	for id, s := range *before {
-		if gone(id, s) {
-			p.closeShard(s, why)
-		} else {
-			stay[id] = s
-		}
-	}
-	if len(stay) < len(*before) {
-		p.transientParts.open.Store(&stay)
-	}
-}
-
-// closeTransientPartsBut closes the transient parts of queues that are not in t. The broker must already route by t.
-func (p *placement) closeTransientPartsBut(t *machine.Topology) {
-	p.closeTransientParts(ErrQueueGone, func(id queueID, _ *shard) bool {
-		_, ok := t.QueueByID(id)
-		return !ok
-	})
-}
-
-// syncTransientPart copies the settings of a queue, and whether it is paused, to its transient part. It is called
-// whenever one of them may have changed, and may be called concurrently.
-func (p *placement) syncTransientPart(id queueID) {
-	s := p.transientPart(id)
-	if s == nil {
-		return
-	}
-	s.syncing.Lock()
-	defer s.syncing.Unlock()
-	s.base.mu.Lock()
-	q := s.base.m.Queues[id]
-	var def machine.QueueDef
-	paused := false
-	if q != nil {
-		def, paused = transientSettings(q.Def), q.Paused()
-	}
-	s.base.mu.Unlock()
-	if q == nil {
-		return // the queue was deleted, and its transient part will be closed
-	}
-	s.mu.Lock()
-	own := s.m.Queues[id]
-	sameDef, samePause, revision := own.Def.Settings.Equal(def.Settings), own.Paused() == paused, own.Revision+1
-	s.mu.Unlock()
-	// An error means that the transient part has been closed.
-	if !sameDef {
-		_ = s.post(func(dst []byte, at instant) []byte { return machine.AppendQueueUpdate(dst, at, def, revision) })
-	}
-	if !samePause {
-		_ = s.post(func(dst []byte, at instant) []byte { return machine.AppendPause(dst, at, id, paused) })
-	}
-}
 
 // subscriptions returns the subscriptions of a queue, without those that Get uses.
 func (s *shard) subscriptions(id queueID) (all []*Subscription) {
@@ -210,22 +30,8 @@ func (s *shard) subscriptions(id queueID) (all []*Subscription) {
 	return all
 }
 
-// purgeTransientPart purges the transient part of a queue, and returns the number of removed messages.
-func (p *placement) purgeTransientPart(ctx context.Context, id queueID) (int, error) {
-	s := p.transientPart(id)
-	if s == nil {
-		return 0, nil
-	}
-	a, err := s.purge(ctx, id)
-	if err != nil {
-		return 0, err
-	}
-	invariant.Check(a.Code >= machine.AnswerNumber, "the transient part of a queue does not know it")
-	return int(a.Code - machine.AnswerNumber), nil
-}
-
 // noTransientMessages returns an error if one of the queues in ds holds transient messages.
-func (b *Broker) noTransientMessages(ds []machine.Declaration) error {
+func (b *node) noTransientMessages(ds []machine.Declaration) error {
 	for _, d := range ds {
 		d, isQueue := d.(machine.Settings)
 		def, ok := b.topology.Load().Queue(d.Name)

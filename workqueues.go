@@ -77,7 +77,7 @@ func (b *Broker) WorkOne(ctx context.Context, queue string, h Handler, opts Work
 }
 
 // queuesOf returns the queues that a Work on name subscribes to. They share the weight of the name, and take turns.
-func (b *Broker) queuesOf(ctx context.Context, name string) (names []string, _ error) {
+func (b *node) queuesOf(ctx context.Context, name string) (names []string, _ error) {
 	all, err := b.findAll(ctx, name)
 	if w := b.topology.Load().Whole(name); err != nil && w != nil { // the error may pass, and Subscribe would then refuse this name
 		for i := range w.Partitions {

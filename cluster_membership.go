@@ -26,7 +26,7 @@ import (
 // how far its own clock is from that time. So the clock of one node, whatever it shows, moves no deadline. Without a leader
 // the time in the log stands still, so the nodes that stayed up report theirs to a leader that has just started, see reportTime.
 type membership struct {
-	b        *Broker         // fixed, as are all above ready
+	b        *node           // fixed, as are all above ready
 	node     engine.Member   // nil: see above
 	upgrader engine.Upgrader // node, if it is one; else nil
 	over     context.Context
@@ -66,7 +66,7 @@ const (
 var errCutOff = errorf("%w: this node was out of touch with the others for too long, so its messages went back", ErrNoQuorum)
 
 // open prepares m if the engine is a member of a cluster.
-func (m *membership) open(b *Broker, e Engine) {
+func (m *membership) open(b *node, e Engine) {
 	m.over, m.quit = context.WithCancel(context.Background()) // for any engine: its data may have groups from a member
 	if m.node, _ = e.(engine.Member); m.node == nil {
 		return
@@ -410,14 +410,6 @@ func (p *placement) share() {
 	}
 }
 
-func (s *shard) share() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.leading && !s.m.Shared && s.log != nil && !s.over {
-		s.leadLocked()
-	}
-}
-
 // partWithLost removes the consumers of nodes that are gone from the queues that are led here. It is repeated, since a
 // command of such a node may still come after that.
 func (p *placement) partWithLost() {
@@ -440,298 +432,27 @@ func (p *placement) partWithLost() {
 	}
 }
 
-// isOver reports whether the session of a node has ended, as far as the catalogue here knows.
-func (s *shard) isOver(session uint32) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.m.Over(session)
-}
-
-// wasOpened reports whether a broker has led this shard by the rules of earlier releases, and none by the new ones.
-func (s *shard) wasOpened() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return !s.m.Shared && s.m.Opened()
-}
-
-// takeTime makes the broker's time that of the cluster, as this shard, the catalogue, has it.
-func (s *shard) takeTime() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !s.leading {
-		s.b.clock.Follow(s.m.Now-s.m.Ahead, true)
-	}
-	s.b.members.timely.Store(true)
-}
-
-// reportAfter is how far the time in the log must be behind that of a node to show that ticks are missing.
-const reportAfter = instant(memberPause * 3 / 2)
-
-// reportTime proposes this node's time, which is skew ahead of its own clock, if the log is behind it. It returns whether it did. It is
-// called right after an answer, since a report that waited for a majority would be out of date. A clock without a monotonic reading may
-// have been set meanwhile, and reports nothing.
-func (s *shard) reportTime(skew instant) bool {
-	k := s.b.clock
-	if !s.b.members.timely.Load() || !k.Corrects() || s.leads.Load() {
-		return false
-	}
-	now := k.Own() + skew
-	s.mu.Lock()
-	behind := now - (s.m.Now - s.m.Ahead)
-	s.mu.Unlock()
-	return behind > reportAfter && s.post(func(dst []byte, _ instant) []byte { return machine.AppendTimeReport(dst, now) }) == nil
-}
-
-// listenLocked looks for the time of a running cluster in the commands of the catalogue.
-func (s *shard) listenLocked(entries []Entry) {
-	m := &s.b.members
-	if s.number != 1 || !s.m.Shared || !m.listens.Load() {
-		return
-	}
-	if !m.isLive() {
-		defer s.turnLocked() // for findTime
-	}
-	elected := s.leads.Load() && !s.leading // then a command may have waited for a leader since an outage began
-	for i := range entries {
-		cmd := entries[i].Cmd
-		if machine.KnowsTime(cmd) {
-			m.running.Store(true)
-		}
-		if now, ok := machine.ReportedTime(cmd); ok && elected && !m.timely.Load() {
-			s.b.clock.Follow(now, true)
-			m.timely.Store(true)
-		}
-		if elected || !machine.CarriesTime(cmd) {
-			continue
-		}
-		m.ticks.Add(1)
-		if !m.isLive() {
-			close(m.live)
-		} else if m.waits() {
-			m.wake() // for join
-		}
-	}
-}
-
 func (m *membership) isLive() bool {
 	_, live := chans.Await(chans.Ended, m.live)
 	return live
 }
 
-// findTime sets the time of a node that is to lead the catalogue right after its start. If another node is running, the time comes from
-// the ticks that this node has heard, or from that node's report. Earlier releases send no report, and then the time in the log has to do.
-// If all were down, it comes from the wall clock. That is assumed when the given sessions have ended, or have been silent for too long.
-// If the wall clock is close to the time in the log, findTime takes it at once. It returns false if the broker closes.
-func (s *shard) findTime(sessions []uint32) bool {
-	m, k := &s.b.members, s.b.clock
-	ctx, end := m.patience(m.trust())
-	defer end()
-	for m.over.Err() == nil {
-		set := s.b.clock.Correction()
-		s.mu.Lock()
-		now, turned, found := s.b.now(), s.turned, true
-		ahead := s.m.Resume(now, set, k.Corrects()).Ahead
-		sessions = slices.DeleteFunc(sessions, s.m.Over)
-		switch {
-		case m.timely.Load() || !s.leads.Load():
-		case m.isLive(), m.running.Load() && ctx.Err() != nil:
-			k.Follow(s.m.Now-s.m.Ahead, true)
-			m.timely.Store(true)
-		case now+ahead-s.m.Now <= m.trust()/2 || len(sessions) == 0 && !m.running.Load() || ctx.Err() != nil:
-			k.SetSkew(ahead - s.m.Ahead + k.Skew())
-			m.timely.Store(true)
-		default:
-			found = false
-		}
-		s.mu.Unlock()
-		if found {
-			return true
-		}
-		chans.Await(ctx, turned)
-	}
-	return false
-}
-
-// noteSharingLocked is called in a cluster when commands were applied, or a snapshot was restored.
-func (s *shard) noteSharingLocked() {
-	if s.m.Shared && !s.shared {
-		s.shared = true
-		s.turnLocked()
-	}
-	if s.number != 1 {
-		return
-	}
-	if rules := s.m.Rules(); rules != s.ruled {
-		s.ruled = rules
-		s.turnLocked()
-		s.b.members.wake() // the groups that are led here follow
-	}
-	if m := &s.b.members; !m.shared.Load() {
-		m.notice(s.m.Shared)
-	}
-	if s.m.Shared && !s.leading {
-		s.b.clock.Follow(s.m.Now-s.m.Ahead, s.b.members.ready.Load())
-	}
-}
-
-// beginLocked makes this replica act as the leader. In a cluster it must know the time first.
-func (s *shard) beginLocked() {
-	m := &s.b.members
-	waits, wait := m.waits(), func() bool { return m.enter(context.Background()) == nil }
-	if s.number == 1 && m.node != nil {
-		m.listens.Store(true)
-		sessions := s.m.SessionsBeside(m.node.Node())
-		waits, wait = s.m.Shared && !m.timely.Load(), func() bool { return s.findTime(sessions) }
-	}
-	if !waits {
-		s.leading = true
-		if s.log != nil {
-			s.leadLocked()
-		}
-		return
-	}
-	s.starts.Go(func() { // ends when the node knows the time, or with the broker
-		if !wait() {
-			return
-		}
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if s.leads.Load() && !s.leading && !s.over {
-			s.beginLocked()
-		}
-	})
-}
-
-// leadsSharedLocked reports whether this broker leads the shard by the rules for clusters whose nodes all take calls. A
-// new cluster starts with them.
-func (s *shard) leadsSharedLocked() bool {
-	m := &s.b.members
-	switch {
-	case m.node == nil:
-		return false
-	case s.number == 1:
-		return s.m.Shared || !s.m.Opened() || m.node.Upgraded() || slices.Contains(m.agreed(), engine.FeatureAnyNode)
-	}
-	return m.shared.Load()
-}
-
-// resumeLocked returns the clock with which the machine goes on under this broker.
-func (s *shard) resumeLocked(set instant) machine.Clock {
-	if !s.m.Shared {
-		return s.m.Resume(s.b.now(), set, s.b.clock.Corrects())
-	}
-	now := s.m.Clock
-	if !s.m.WallIsLong() {
-		now.Offset, _ = now.Behind(set)
-	}
-	return now
-}
-
-// resyncLocked brings the subscriptions of this node in line with a snapshot that has replaced the state. Commands that
-// lent or took back messages may have been skipped.
-func (s *shard) resyncLocked() {
-	for id, sub := range s.subs {
-		q := s.m.Queues[sub.queue.ID]
-		if q == nil {
-			s.endLocked(sub, ErrQueueGone)
-		}
-		if q == nil || !id.OfNode() || sub.prefetch == 0 { // a Get takes its message from the answer
-			continue
-		}
-		var attached bool
-		if s.out, attached = q.Held(id, 0, s.out[:0]); !attached {
-			continue // the attach is still to come, or the session is over
-		}
-		held := make(map[uint64]bool, len(s.out))
-		for i := range s.out {
-			held[s.out[i].Tag] = true
-		}
-		if epoch := q.EpochOf(id); epoch != 0 {
-			sub.epoch.Store(epoch)
-		}
-		sub.push()
-		s.endUnseenHoldsLocked(q, sub)
-		sub.keepOnly(held)
-		for i := range s.out {
-			if s.out[i].Tag > sub.lastTag {
-				s.lendLocked(sub, &s.out[i])
-			}
-		}
-	}
-	s.wakeTouchedLocked()
-	s.letAllInLocked()
-	s.tellIdleLocked()
-}
-
-// prepareReplicas is prepare for a shard to which all nodes propose: it proposes step until the work is done, if that is long. Nodes of
-// earlier releases would not know these commands. s may be nil.
-func (s *shard) prepareReplicas(ctx context.Context, work machine.Work, id queueID, step func([]byte, instant) []byte) error {
-	if s == nil || !s.b.members.shared.Load() {
-		return nil
-	}
-	s.mu.Lock()
-	more := work == machine.WorkWall || work == machine.WorkUpdate && s.m.UpdateIsLong(id) || s.m.PurgeIsLong(id)
-	left := s.m.MostSteps() // two updates at a time would make each other begin again for ever
-	s.mu.Unlock()
-	for ; more && left > 0; left-- {
-		err := s.serves(s.b.guard.Shield(ctx))
-		if err == nil {
-			_, err = s.call(ctx, lazily, step)
-		}
-		if err != nil {
-			return ctx.Err() // a step changes nothing, and the command itself finds any other error
-		}
-		s.mu.Lock()
-		more = !s.m.StepsDone(work, id) && (work != machine.WorkWall || s.leading) // the clock that counts is the leader's
-		s.mu.Unlock()
+// degraded returns an ErrDiskFull while this node has no disk space to follow the cluster, and else nil.
+func (m *membership) degraded() error {
+	if node, ok := m.node.(engine.Limited); ok {
+		return node.Degraded()
 	}
 	return nil
 }
 
-// windReplicas is wind for a long queue to which all nodes propose. It returns at once, and false for any other shard.
-func (s *shard) windReplicas() bool {
-	set := s.b.clock.Correction()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !s.m.Shared || !s.m.WallIsLong() {
-		return false
+// whyNotReady says what calls at this node would wait for, apart from the engine.
+func (m *membership) whyNotReady() string {
+	switch {
+	case m.node == nil:
+	case m.waits(), m.unsure():
+		return "this node has no session in the cluster yet"
+	case m.b.placement.owes.Load():
+		return "this node is still opening its queues"
 	}
-	if s.winding || s.over || !s.leading {
-		return true
-	}
-	s.winding = true
-	offset, _ := s.m.Behind(set)
-	s.starts.Go(func() { // ends with the work, or with the log
-		over := s.b.members.over
-		_ = s.prepareReplicas(over, machine.WorkWall, 0, func(dst []byte, at instant) []byte {
-			return machine.AppendPrepareWall(dst, at, offset)
-		})
-		s.mu.Lock()
-		since, leading := s.m.Steps.Since, s.leading
-		s.mu.Unlock()
-		if leading { // after an error the next look at the clock tries again
-			_, _ = s.call(over, lazily, func(dst []byte, at instant) []byte { return machine.AppendWallTickSince(dst, at, offset, since) })
-		}
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.winding = false
-	})
-	return true
-}
-
-// keepPrepared is how long a replica keeps a preparation after its last step. Its proposer may have given up, or died.
-const keepPrepared = time.Minute
-
-func (s *shard) watchStepsLocked() {
-	if s.steps == s.m.Steps.Count || s.over {
-		return
-	}
-	if s.steps = s.m.Steps.Count; s.stopSteps != nil {
-		s.stopSteps()
-	}
-	s.stopSteps = s.b.clock.AfterFunc(keepPrepared, func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.m.UnprepareAll()
-	})
+	return ""
 }

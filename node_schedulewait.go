@@ -11,9 +11,6 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// DefaultScheduleWait is the default of Options.ScheduleWait.
-const DefaultScheduleWait = 10 * time.Second
-
 // scheduleWait holds back the runs of stored schedules after a start, until the program has declared them or Options.ScheduleWait is
 // over. Without it a schedule that the new release has changed or removed would run once more by its old definition.
 //
@@ -36,19 +33,10 @@ type scheduleWait struct {
 	awaited map[string]*awaitedSchedule
 }
 
-// awaitedSchedule is a schedule that was declared during the wait, or had a run due. It is kept by name, because an update changes the id.
-type awaitedSchedule struct {
-	id       machine.ScheduleID // of the definition whose run was held; 0: none was
-	parked   bool               // the scheduler must be told to look at id again
-	released bool
-	since    instant // when the run was first held
-	until    instant // when the schedule was released
-}
-
 // start begins the wait. In a cluster the time runs only once this node has joined: a declaration blocks until then, and after a restart
 // of all nodes that may take any time.
 func (w *scheduleWait) start(v *scheduler) {
-	w.v, w.limit, w.opened, w.begun = v, v.b.opts.ScheduleWait, v.b.clock.Own(), make(chan struct{})
+	w.v, w.limit, w.opened, w.begun = v, v.b.opts.scheduleWait, v.b.clock.Own(), make(chan struct{})
 	w.awaited = make(map[string]*awaitedSchedule)
 	if v.b.members.waits() {
 		go w.begin() // ends with the join or with scheduler.stop; stop waits for it
@@ -127,13 +115,6 @@ func (w *scheduleWait) parkLocked(a *machine.ScheduleState, now instant) time.Du
 	return time.Duration(w.ends - now)
 }
 
-// release ends the wait of s, which may be nil.
-func (s *awaitedSchedule) release(at instant) {
-	if s != nil && !s.released {
-		s.released, s.until = true, at
-	}
-}
-
 func (w *scheduleWait) ring() {
 	w.mu.Lock()
 	w.timed = false
@@ -191,4 +172,20 @@ func (w *scheduleWait) holds(a *machine.ScheduleState) bool {
 	defer w.mu.Unlock()
 	s := w.awaited[a.Name]
 	return a.Asked && s != nil && s.parked && !s.released && s.id == a.ID
+}
+
+// awaitedSchedule is a schedule that was declared during the wait, or had a run due. It is kept by name, because an update changes the id.
+type awaitedSchedule struct {
+	id       machine.ScheduleID // of the definition whose run was held; 0: none was
+	parked   bool               // the scheduler must be told to look at id again
+	released bool
+	since    instant // when the run was first held
+	until    instant // when the schedule was released
+}
+
+// release ends the wait of s, which may be nil.
+func (s *awaitedSchedule) release(at instant) {
+	if s != nil && !s.released {
+		s.released, s.until = true, at
+	}
 }

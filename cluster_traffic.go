@@ -1,0 +1,72 @@
+package bourse
+
+import (
+	"sync/atomic"
+
+	"github.com/boursemq/bourse/engine"
+)
+
+// traffic divides the load of each Raft group among its queues, by the messages that have lately arrived and were delivered.
+type traffic struct {
+	at    instant                          // of the last measure; owned by membership.run
+	flows atomic.Pointer[map[queueID]flow] // of the queues that are not alone in their shards; a stored map is never changed
+}
+
+func (t *traffic) measure(b *node) {
+	now := b.clock.Own()
+	if now-t.at < instant(memberPause) {
+		return
+	}
+	var before map[queueID]flow
+	if t.at = now; t.flows.Load() != nil {
+		before = *t.flows.Load()
+	}
+	flows := make(map[queueID]flow, len(before))
+	for _, s := range b.placement.all() {
+		s.measure(before, flows)
+	}
+	t.flows.Store(&flows)
+}
+
+func (t *traffic) share(id queueID) float64 {
+	if flows := t.flows.Load(); flows != nil {
+		if f, ok := (*flows)[id]; ok {
+			return f.share
+		}
+	}
+	return 1
+}
+
+type flow struct {
+	total  uint64
+	recent float64 // each measure halves it, and adds what is new
+	share  float64
+}
+
+func (s *shard) measure(before, flows map[queueID]flow) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.m.Order) < 2 {
+		return
+	}
+	all, sum := make([]flow, len(s.m.Order)), 0.0
+	for i, q := range s.m.Order {
+		was, total := before[q.Def.ID], q.Count.Enqueued+q.Count.Delivered
+		all[i] = flow{total: total, recent: was.recent/2 + float64(total-was.total)}
+		sum += all[i].recent
+	}
+	for i, f := range all {
+		if f.recent > sum/1e6 {
+			f.share = f.recent / sum
+		}
+		flows[s.m.Order[i].Def.ID] = f
+	}
+}
+
+// progress is engine.Balancer.Progress, if the engine has that.
+func (m *membership) progress(s *shard) (load float64, lag uint64) {
+	if balancer, ok := m.node.(engine.Balancer); ok {
+		return balancer.Progress(s.number)
+	}
+	return 0, 0
+}

@@ -1,0 +1,4 @@
+package backend
+
+// Source attaches consumers to queues.
+type Source interface{}

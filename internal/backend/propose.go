@@ -1,0 +1,4 @@
+package backend
+
+// Proposer changes queues and declarations.
+type Proposer interface{}

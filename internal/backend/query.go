@@ -1,0 +1,4 @@
+package backend
+
+// Querier looks at queues and changes nothing.
+type Querier interface{}

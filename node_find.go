@@ -1,0 +1,179 @@
+package bourse
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// queue returns the queue of that name. The error is ErrLocked if it is exclusive to another broker, and a wholeError if it has Shards.
+func (b *node) queue(name string) (machine.QueueDef, error) {
+	t := b.topology.Load()
+	def, ok := t.Queue(name)
+	switch {
+	case !ok && t.Whole(name) != nil:
+		return def, wholeError{t.Whole(name)}
+	case !ok:
+		return def, ErrNotFound
+	case def.Exclusive && t.LockedFor(b.session(), def) != nil:
+		return def, ErrLocked
+	}
+	return def, nil
+}
+
+// find returns a queue by name, and its shard. If id is not 0 the queue must be the one with that id, and not a later
+// one of the same name. For the name of a whole id says which partition; without one the error is a wholeError.
+func (b *node) find(ctx context.Context, queue string, id queueID) (machine.QueueDef, *shard, error) {
+	err := b.open()
+	if err == nil && b.members.waits() {
+		err = b.members.enter(b.guard.Shield(ctx))
+	}
+	if err != nil {
+		return machine.QueueDef{}, nil, err
+	}
+	def, shard, err := b.known(queue, id)
+	if err != nil && b.placement.lags() {
+		if err := b.placement.current(ctx); err != nil {
+			return machine.QueueDef{}, nil, err
+		}
+		def, shard, err = b.known(queue, id)
+	}
+	switch {
+	case id != 0 && def.ID != id:
+		return machine.QueueDef{}, nil, ErrQueueGone
+	case err != nil:
+		return machine.QueueDef{}, nil, err
+	}
+	return def, shard, nil
+}
+
+// findCurrent is find for calls that would not notice that another node has replaced the queue. It costs a round trip in a cluster.
+func (b *node) findCurrent(ctx context.Context, queue string, id queueID) (machine.QueueDef, *shard, error) {
+	err := b.open()
+	if err == nil && (b.members.waits() || b.members.shared.Load()) {
+		err = b.placement.current(ctx)
+	}
+	if err != nil {
+		return machine.QueueDef{}, nil, err
+	}
+	return b.find(ctx, queue, id)
+}
+
+// known is find by what this broker knows now. A queue without a shard is being deleted.
+func (b *node) known(queue string, id queueID) (machine.QueueDef, *shard, error) {
+	def, err := b.queue(queue)
+	if err != nil {
+		if w := wholeIn(err); w != nil && w.Has(id) {
+			return b.partition(queue, id)
+		}
+		return def, nil, err
+	}
+	s := b.placement.of(def.ID)
+	if s == nil {
+		return machine.QueueDef{}, nil, ErrNotFound
+	}
+	return def, s, nil
+}
+
+// replaced is called when a queue turns out to be deleted. It reports whether there is another one of that name by now, of
+// which this node of a cluster may not have heard, and puts that in place of the other.
+func (b *node) replaced(ctx context.Context, def *machine.QueueDef, s **shard) bool {
+	if !b.placement.lags() || b.placement.current(ctx) != nil {
+		return false
+	}
+	now, its, err := b.find(ctx, def.Name, 0)
+	if err != nil || now.ID == def.ID {
+		return false
+	}
+	*def, *s = now, its
+	return true
+}
+
+// wholeError is the error of find for the name of a whole. So a call refuses that name unless it looks for this error.
+type wholeError struct{ *machine.Whole }
+
+func (e wholeError) Error() string { return e.Unwrap().Error() }
+
+func (e wholeError) Unwrap() error {
+	return engine.Invalid("Queue.Shards", "is %d, and this call is for one shard: name one, %q to %q, see ShardName. "+
+		"Work, Get and Browse are for all shards, and a Locator from Browse knows its own",
+		e.Partitions, ShardName(e.Name, 0), ShardName(e.Name, e.Partitions-1))
+}
+
+// wholeIn returns the whole that err is about, or nil.
+func wholeIn(err error) *machine.Whole {
+	e, _ := errors.AsType[wholeError](err)
+	return e.Whole
+}
+
+// located is a queue with the shard that holds it.
+type located struct {
+	def   machine.QueueDef
+	shard *shard
+}
+
+// partition returns a partition of the whole with that name. It has the name of the whole. The error is ErrQueueGone.
+func (b *node) partition(whole string, id queueID) (machine.QueueDef, *shard, error) {
+	def, ok := b.topology.Load().QueueByID(id)
+	s := b.placement.of(id)
+	if !ok || s == nil || def.WholeName() != whole {
+		return machine.QueueDef{}, nil, ErrQueueGone
+	}
+	def.Name = whole
+	return def, s, nil
+}
+
+// partitionsOf returns all partitions of w, as partition does. The error is ErrNotFound.
+func (b *node) partitionsOf(w *machine.Whole) ([]located, error) {
+	all := make([]located, w.Partitions)
+	for i := range all {
+		var err error
+		if all[i].def, all[i].shard, err = b.partition(w.Name, w.First+queueID(i)); err != nil {
+			return nil, ErrNotFound
+		}
+	}
+	return all, nil
+}
+
+// findAll is findCurrent for a name that may be that of a whole. It returns the queue, or the partitions.
+func (b *node) findAll(ctx context.Context, queue string) ([]located, error) {
+	def, s, err := b.findCurrent(ctx, queue, 0)
+	if w := wholeIn(err); w != nil {
+		return b.partitionsOf(w)
+	} else if err != nil {
+		return nil, err
+	}
+	return []located{{def, s}}, nil
+}
+
+// findAllMessages is findAll for a call that looks at messages: the replicas here have all that was confirmed before.
+func (b *node) findAllMessages(ctx context.Context, queue string) ([]located, error) {
+	all, err := b.findAll(ctx, queue)
+	if err != nil || !b.members.shared.Load() {
+		return all, err
+	}
+	return all, cmp.Or(b.inParallel(ctx, len(all), func(ctx context.Context, i int) error { return all[i].shard.current(ctx) })...)
+}
+
+// queueName is the name of a queue; empty if the queue is gone.
+func (b *node) queueName(id queueID) string {
+	return b.topology.Load().NameOf(id)
+}
+
+// inParallel calls f with 0 to n-1 at the same time, so that the calls share syncs and round trips. It returns their errors.
+func (b *node) inParallel(ctx context.Context, n int, f func(ctx context.Context, i int) error) []error {
+	if n == 1 {
+		return []error{f(ctx, 0)}
+	}
+	errs, safe := make([]error, n), b.guard.Shield(ctx)
+	var calls sync.WaitGroup
+	for i := range n {
+		calls.Go(func() { errs[i] = f(safe, i) }) // ends as f does with ctx
+	}
+	calls.Wait()
+	return errs
+}

@@ -1,0 +1,323 @@
+package bourse
+
+import (
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse/internal/logging"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/storage"
+)
+
+// forwarder moves dying messages to their dead-letter queues. The machine orders that with a forward effect, and
+// forgets the message only when the move is in the log.
+type forwarder struct {
+	background[order]
+	b *node
+
+	parked atomic.Uint64 // see Stats.Parked
+	told   logging.Once[misled]
+}
+
+// misled is a queue whose dead letters are parked, and why.
+type misled struct {
+	queue  queueID
+	reason string
+}
+
+func newForwarder(b *node) *forwarder {
+	v := &forwarder{b: b}
+	v.prepare()
+	return v
+}
+
+// A move is repeated if the log refuses it, for example on a full disk, or if a target has no room: after retryMove,
+// and then each time after twice as long, up to retryMoveMost.
+const (
+	retryMove     = time.Second
+	retryMoveMost = 32 * time.Second
+)
+
+// order is a forward effect with what was done for it so far. It may also be a withdraw effect, of whose message only
+// the id is logged.
+type order struct {
+	machine.Effect
+	tries  int       // failed attempts
+	missed bool      // its targets were deleted, which the catalogue here may not know
+	copied []queueID // targets in other shards that already hold the message
+}
+
+// forwarding is the proposal of a move.
+type forwarding struct {
+	v       *forwarder
+	source  *shard
+	order   order
+	from    machine.QueueDef // where it died; set before address
+	message Message
+	body    *machine.Compressed // the body as it is in the log, if it is compressed there; else nil
+	deaths  []machine.Death
+	made    machine.MessageID
+	targets []queueID
+	astray  string // why it is parked in spite of a DeadLetter: ReasonUnroutable or ReasonCycle; empty: it is not
+}
+
+func (p *forwarding) AppendTo(dst []byte) []byte {
+	dst = machine.AppendMove(dst, p.v.b.now(), p.order.Queue, p.order.Seq)
+	dst = machine.AppendTargets(dst, p.targets)
+	return appendMessage(dst, &p.message, p.body, p.made, p.deaths)
+}
+
+func (p *forwarding) Durable() bool { return true }
+
+// Moves implements storage.Mover.
+func (p *forwarding) Moves() bool { return true }
+
+// Done tries again if the targets were deleted meanwhile, or if the outcome is unknown: repeating a move that has
+// happened does nothing.
+func (p *forwarding) Done(a Answer, err error) {
+	switch {
+	case err == nil && a.Code == machine.AnswerOK:
+		p.moved()
+	case err == nil && a.Code == machine.AnswerGone:
+		again := p.order
+		again.missed = true
+		p.v.add(again)
+	case err == nil && a.Code == machine.AnswerFull:
+		p.v.later(&p.order, p.v.b.fullError(a))
+	case err != nil:
+		p.v.refused(&p.order, err)
+	}
+}
+
+// moved counts and logs a message that has left the queue where it died.
+func (p *forwarding) moved() {
+	if p.astray != "" {
+		p.v.parked.Add(1)
+	}
+	what := "a message is dead-lettered"
+	if p.astray != "" || !p.from.DeadLetter.Leads() {
+		what = "a message is parked"
+	}
+	p.v.b.deaths.died(what, p.from, p.message.ID, &p.order.Effect)
+}
+
+// tell logs that the DeadLetter of a queue leads nowhere. It does so once for each queue and reason, not for each
+// message.
+func (p *forwarding) tell(def machine.QueueDef) {
+	if p.astray == "" || !p.v.told.First(misled{def.ID, p.astray}) {
+		return
+	}
+	if def.DeadLetter.Exchange == "" {
+		p.v.b.log.Warn("dead messages are parked, since the queue for them does not exist or leads back",
+			"queue", def.Name, "key", def.DeadLetter.RoutingKey, "reason", p.astray)
+		return
+	}
+	p.v.b.log.Warn("dead messages are parked, since their dead-letter exchange does not bring them to a queue",
+		"queue", def.Name, "exchange", def.DeadLetter.Exchange, "reason", p.astray)
+}
+
+// forward moves the message to targets in other shards. It first stores a copy in each of them, see shard.transfer, and
+// then removes the message here. Targets in the same Raft group get it in that last step.
+func (p *forwarding) forward() error {
+	var near []queueID
+	tracked := p.from.Status.Window != 0 // then the last step has to name all targets
+	for _, id := range p.targets {
+		target := p.v.b.placement.of(id)
+		switch {
+		case slices.Contains(p.order.copied, id):
+			continue // stored by an earlier attempt, in which another target had no room
+		case target == nil:
+			return ErrQueueGone
+		case target == p.source && target.group && !tracked:
+			near = append(near, id)
+			continue
+		}
+		a, err := p.source.transfer(p.v.over, machine.DeadDebt(p.order.Queue, p.order.Seq), target, id, func(dst []byte) []byte {
+			return appendMessage(dst, &p.message, p.body, p.made, p.deaths)
+		})
+		if err == nil && a.Code == machine.AnswerGone {
+			err = ErrQueueGone
+		}
+		if err == nil && a.Code == machine.AnswerFull {
+			err = p.v.b.fullError(a)
+		}
+		if err != nil {
+			return err
+		}
+		p.order.copied = append(p.order.copied, id)
+	}
+	if p.targets = near; len(near) > 0 {
+		return p.source.log.Propose(p)
+	}
+	a, err := p.source.call(p.v.over, lazily, func(dst []byte, at instant) []byte {
+		if dst = machine.AppendForwarded(dst, at, p.order.Queue, p.order.Seq); tracked {
+			dst = machine.AppendTargets(dst, p.order.copied)
+		}
+		return dst
+	})
+	if err == nil && a.Code == machine.AnswerOK {
+		p.moved()
+	}
+	return err
+}
+
+func (p *forwarding) read() (err error) {
+	p.body, p.deaths, err = p.source.reader.ReadCompressed(p.order.Ref, p.order.Part, p.order.Size, (*machine.Message)(&p.message))
+	return err
+}
+
+// isLost reports whether the dead-letter exchange leads to no queue in t.
+func (p *forwarding) isLost(t *machine.Topology) bool {
+	found, _ := t.Route(p.from.DeadLetter.Exchange, p.key(p.from), p.message.Headers, nil)
+	return p.from.DeadLetter.Leads() && len(found) == 0
+}
+
+// key is the routing key of the message when it has died in the queue of def.
+func (p *forwarding) key(def machine.QueueDef) string {
+	if key := def.DeadLetter.RoutingKey; key != "" {
+		return key
+	}
+	return p.message.RoutingKey
+}
+
+// address finds the queues for the dead message and adds this death to its history. The message is parked if the
+// dead-letter exchange does not exist, leads to no queue, or leads round in a cycle.
+func (p *forwarding) address(t *machine.Topology, def machine.QueueDef) {
+	death := machine.Death{
+		Queue: def.WholeName(), Reason: p.order.Reason.String(), Count: 1, Failures: int(p.order.Failures),
+		Exchange: p.message.Exchange, RoutingKey: p.message.RoutingKey, Note: p.order.Note,
+	}
+	death.TTL, p.message.TTL = p.message.TTL, 0
+	p.message.DeliverAt = time.Time{} // that time has passed, or a consumer got the message early
+	death.First = timeOf(p.order.At, instant(p.source.offset.Load()))
+	death.Last = death.First
+	p.deaths = machine.Bury(p.deaths, death)
+	if !def.DeadLetter.Leads() {
+		p.targets = []queueID{machine.ParkingID}
+		return
+	}
+	key := p.key(def)
+	found, err := t.RouteMessage(def.DeadLetter.Exchange, key, (*machine.Message)(&p.message))
+	if err != nil || len(found) == 0 {
+		p.park(death, ReasonUnroutable)
+		return
+	}
+	circle := false
+	for _, id := range found {
+		if death.Reason != ReasonRejected && machine.Cycles(p.deaths, t.NameOf(id)) {
+			circle = true
+			continue
+		}
+		p.targets = append(p.targets, id)
+	}
+	if circle {
+		p.park(death, ReasonCycle)
+	}
+	if len(found) > 0 && !(circle && len(p.targets) == 1) {
+		p.message.Exchange, p.message.RoutingKey = def.DeadLetter.Exchange, key
+	}
+}
+
+func (p *forwarding) park(death machine.Death, reason string) {
+	death.Reason, p.astray = reason, reason
+	p.deaths = machine.Bury(p.deaths, death)
+	p.targets = append(p.targets, machine.ParkingID)
+}
+
+// late logs a missed deadline. The message is ready again or dead; it is read to learn its id.
+func (p *forwarding) late(def machine.QueueDef) {
+	id := ""
+	if p.read() == nil {
+		id = p.message.ID
+	}
+	p.v.b.log.Debug("a deadline was missed", "queue", def.Name, "id", id, "attempt", p.order.Failures)
+}
+
+// refused repeats a refused order later, unless the machine will order it again.
+func (v *forwarder) refused(order *order, err error) {
+	if !orderedAnew(err) {
+		v.later(order, err)
+	}
+}
+
+// later repeats an order after a pause.
+func (v *forwarder) later(order *order, err error) {
+	if v.over.Err() != nil {
+		return
+	}
+	if order.tries == 0 {
+		v.b.log.Warn("a dead message cannot be moved now", "queue", order.Queue, "msg", order.Seq, "err", err)
+	}
+	again := *order
+	again.tries++
+	v.b.clock.AfterFunc(min(retryMove<<min(order.tries, 10), retryMoveMost), func() { v.add(again) })
+}
+
+func (v *forwarder) move(order *order) {
+	if t := v.b.topology.Load(); v.b.placement.lags() && !t.Deleted(order.Queue) {
+		if _, ok := t.QueueByID(order.Queue); !ok && v.b.placement.current(v.over) != nil { // its shard is ahead of the catalogue here
+			return // the broker closes
+		}
+	}
+	t := v.b.topology.Load()
+	p := &forwarding{v: v, order: *order, source: v.b.placement.holding(order.Queue, order.Seq)}
+	def, ok := t.QueueByID(order.Queue)
+	if !ok || p.source == nil {
+		return // deleted, and its messages with it
+	}
+	if v.b.members.shared.Load() {
+		def = p.source.settingsOr(def)
+	}
+	if order.Kind == machine.EffectWithdraw {
+		p.late(def)
+		return
+	}
+	if !p.source.isDying(order.Queue, order.Seq) || v.b.elsewhere(p.source) {
+		return // the order came twice, which happens at a change of the leader; the body may be gone by now
+	}
+	if err := p.read(); err != nil {
+		if !p.source.isDying(order.Queue, order.Seq) {
+			return // it was cancelled meanwhile
+		}
+		if errors.Is(err, storage.ErrNoDescriptor) {
+			v.later(&p.order, err)
+			return
+		}
+		v.b.log.Error("a dead message cannot be read and stays where it died",
+			"queue", def.Name, "msg", order.Seq, "err", err)
+		return
+	}
+	p.from = def
+	behind := v.b.placement.behind() // asked first: it says nothing of an earlier topology
+	if t = v.b.topology.Load(); behind || v.b.placement.lags() && (order.missed || p.isLost(t)) {
+		if err := v.b.placement.current(v.over); err != nil {
+			v.later(&p.order, err)
+			return
+		}
+		t = v.b.topology.Load()
+	}
+	p.address(t, def)
+	p.tell(def)
+	for _, id := range p.targets {
+		if v.b.placement.of(id) != p.source {
+			if err := p.forward(); err != nil && !errors.Is(err, errPaid) {
+				v.later(&p.order, err)
+			}
+			return
+		}
+	}
+	if err := p.source.log.Propose(p); err != nil {
+		v.refused(order, err)
+	}
+}
+
+// fullError converts the answer of full queues to an error that names them.
+func (b *node) fullError(a Answer) error {
+	_, refused, err := machine.DecodeRefused(a.Data)
+	for _, no := range refused {
+		err = errors.Join(err, errorf("queue %q: %w", b.queueName(no.Queue), ErrQueueFull))
+	}
+	return err
+}

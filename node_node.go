@@ -1,0 +1,190 @@
+package bourse
+
+import (
+	"context"
+	"errors"
+	"hash/maphash"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/admit"
+	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/guard"
+	"github.com/boursemq/bourse/internal/local"
+	"github.com/boursemq/bourse/internal/logging"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
+)
+
+// nodeOptions are the settings of a node, with their defaults filled in. bourse.Options describes them.
+type nodeOptions struct {
+	clock                        *clock.Keeper
+	log                          *slog.Logger
+	compress                     bool
+	scheduleWait                 time.Duration
+	maxPending, maxBodyBytes     int
+	maxPendingBytes, memoryLimit int64
+	limits                       machine.TopologyLimits
+}
+
+// node is the backend whose queues are in this process. It implements backend.Backend.
+type node struct {
+	opts       nodeOptions // fixed after openNode, as all above topology
+	clock      *clock.Keeper
+	log        *slog.Logger
+	guard      guard.Guard
+	engine     Engine
+	placement  *placement
+	forwarder  *forwarder
+	scheduler  *scheduler
+	expirer    *expirer
+	members    membership
+	deaths     deathLog
+	inFlight   admit.Gate
+	instance   uint64        // random; the first half of the message ids that this node generates
+	lostLog    error         // the error of subscriptions that end because the log is lost
+	unregister func()        // from a TestClock
+	drafting   chan struct{} // capacity 1: full during a long Declare or Delete
+
+	topology   atomic.Pointer[machine.Topology] // stored by placement, loaded by all
+	redeclared atomic.Int64                     // bytes that redeclare has spent since the log last accepted a declaration
+	routeCache routeCache
+	waitings   sync.Pool // of *waiting. Each node has its own: a channel made in a synctest bubble must stay in it
+	watch      contextWatch
+	_          [64]byte
+	convoys    convoys
+	_          [64]byte      // each counter changes with each message, so it has a cache line of its own
+	made       atomic.Uint64 // message ids generated; by publishers
+	_          [64]byte
+	published  atomic.Uint64 // by the log
+	_          [64]byte
+	unroutable atomic.Uint64
+	strays     logging.Once[string] // queue names of dropped messages that no queue has
+	closing    atomic.Bool
+	meters     meters
+
+	resultless   logging.Once[string] // queues without a Status in which WithResult has discarded a result
+	unknownKinds unknownKinds
+
+	mu      sync.Mutex // guards pullers; leaf lock
+	pullers map[pulled]*Subscription
+}
+
+// openNode recovers the queues of e. After an error the caller must close e.
+func openNode(ctx context.Context, e Engine, opts nodeOptions) (*node, error) {
+	kind := e.Placement()
+	if kind != OneShard && kind != ShardPerQueue {
+		return nil, engine.Invalid("Options.Engine", "its placement is %d, which is neither OneShard nor ShardPerQueue", kind)
+	}
+	b := &node{
+		opts: opts, clock: opts.clock, log: opts.log, guard: guard.Guard{Log: opts.log}, engine: e, lostLog: ErrNotLeader,
+		instance: randomID(), drafting: make(chan struct{}, 1), pullers: make(map[pulled]*Subscription),
+	}
+	b.inFlight.Open(opts.maxPending, opts.maxPendingBytes, opts.memoryLimit)
+	b.routeCache.seed = maphash.MakeSeed()
+	b.forwarder = newForwarder(b)
+	b.scheduler = newScheduler(b)
+	b.expirer = newExpirer(b)
+	b.deaths.b = b
+	b.meters.opened = b.clock.Own()
+	if _, isLocal := e.(*local.Engine); isLocal {
+		b.lostLog = ErrStorage
+	}
+	b.members.open(b, e)
+	b.placement = newPlacement(b, kind)
+	if err := b.placement.start(ctx); err != nil {
+		b.members.stop()
+		return nil, err
+	}
+	b.convoys.start(b)
+	b.scheduler.wait.start(b.scheduler)
+	go b.forwarder.run(b.forwarder.move) // ends by forwarder.stop in Close, which waits for it
+	go b.scheduler.run(b.scheduler.fire) // ends by scheduler.stop, likewise
+	go b.expirer.run(b.expirer.expire)   // ends by expirer.stop, likewise
+	b.unregister = b.clock.Register(clock.Follower{CatchUp: b.catchUp, Corrected: b.keepTime})
+	return b, nil
+}
+
+// Topology implements backend.Follower.
+func (b *node) Topology() (*machine.Topology, machine.SessionID) {
+	return b.topology.Load(), b.session()
+}
+
+// HandOver implements backend.Backend.
+func (b *node) HandOver() { b.members.handOver() }
+
+// Close implements backend.Backend.
+func (b *node) Close() error {
+	b.closing.Store(true)
+	b.unregister()
+	b.inFlight.Close()
+	b.watch.close()
+	b.members.stop()
+	b.placement.stop()
+	b.forwarder.stop()
+	b.scheduler.stop()
+	b.scheduler.wait.stop()
+	b.expirer.stop()
+	defer b.deaths.count()
+	return errors.Join(b.placement.close(), b.engine.Close())
+}
+
+// session identifies this broker as the owner of the exclusive queues that it declares.
+func (b *node) session() machine.SessionID {
+	if b.members.shared.Load() {
+		return machine.SessionID(b.members.current())
+	}
+	return machine.SessionID(b.instance | 1)
+}
+
+// now is the broker's time.
+func (b *node) now() instant { return b.clock.Now() }
+
+// open returns ErrClosed once Close has begun.
+func (b *node) open() error {
+	if b.closing.Load() {
+		return ErrClosed
+	}
+	return nil
+}
+
+// catchUp returns when all earlier proposals have been applied. It reports whether that left nothing more to do.
+func (b *node) catchUp() bool {
+	before, idle := b.backgroundDone()
+	if _, isLocal := b.engine.(*local.Engine); !isLocal {
+		return idle // an engine of several nodes may be without a leader
+	}
+	for _, s := range b.placement.all() { // an error means that nothing happens there any more
+		if s.serves(context.Background()) == nil {
+			_, _ = s.call(context.Background(), lazily, machine.AppendTick)
+		}
+	}
+	done, still := b.backgroundDone()
+	return idle && still && done == before
+}
+
+// backgroundDone returns how many background tasks are done, and whether that is all of them.
+func (b *node) backgroundDone() (done uint64, all bool) {
+	moved, allMoved := b.forwarder.progress()
+	fired, allFired := b.scheduler.progress()
+	retired, allRetired := b.expirer.progress()
+	return moved + fired + retired, allMoved && allFired && allRetired
+}
+
+// keepTime tells all machines of a correction of the clock.
+func (b *node) keepTime() {
+	for _, s := range b.placement.all() {
+		s.keepTime()
+	}
+}
+
+// compress compresses the body if Options.Compression says so.
+func (b *node) compress(body []byte) *machine.Compressed {
+	if !b.opts.compress {
+		return nil
+	}
+	return payload.Compress(body)
+}

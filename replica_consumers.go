@@ -1,0 +1,116 @@
+package bourse
+
+import "github.com/boursemq/bourse/internal/machine"
+
+// newConsumer returns an id that was never used before. It is 0 if the node has just lost its session.
+func (s *shard) newConsumer() machine.ConsumerID {
+	if s.b.members.shared.Load() {
+		return s.b.members.newConsumer()
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.consumers++
+	return machine.ConsumerID(s.session)<<32 | machine.ConsumerID(s.consumers)
+}
+
+func (s *shard) register(sub *Subscription) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.over {
+		s.endLocked(sub, s.serving)
+		return
+	}
+	s.subs[sub.id], s.consumed = sub, true
+	s.prefetch += int(sub.prefetch)
+}
+
+func (s *shard) unregister(sub *Subscription) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.forgetLocked(sub)
+}
+
+// endLocked ends a subscription whose consumer the machine has removed, or will remove, without a Detach.
+func (s *shard) endLocked(sub *Subscription, err error) {
+	sub.end(err)
+	s.forgetLocked(sub)
+}
+
+func (s *shard) forgetLocked(sub *Subscription) {
+	if s.subs[sub.id] == sub {
+		s.prefetch -= int(sub.prefetch)
+	}
+	delete(s.subs, sub.id)
+	delete(s.draining, sub)
+	s.setAlarmLocked(sub, machine.Never)
+}
+
+// endAll ends all subscriptions and returns them.
+func (s *shard) endAll(err error) (all []*Subscription) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, sub := range s.subs {
+		s.endLocked(sub, err)
+		all = append(all, sub)
+	}
+	return all
+}
+
+// lendLocked sends a delivery to its subscription.
+func (s *shard) lendLocked(sub *Subscription, e *machine.Effect) {
+	if len(sub.incoming) == 0 {
+		s.touched = append(s.touched, sub)
+	}
+	sub.incoming = append(sub.incoming, lentBy(e, s.m.Ahead))
+	sub.lastTag = e.Tag
+	l := &sub.incoming[len(sub.incoming)-1]
+	if l.recall = recallAt(l.deadline, e.At-s.m.Now); l.recall < sub.alarm {
+		s.setAlarmLocked(sub, l.recall)
+	}
+}
+
+// wakeTouchedLocked wakes each consumer once for everything that a batch brought it.
+func (s *shard) wakeTouchedLocked() {
+	for i, sub := range s.touched {
+		sub.push()
+		sub.wake()
+		s.touched[i] = nil
+	}
+	s.touched = s.touched[:0]
+}
+
+// resyncLocked brings the subscriptions of this node in line with a snapshot that has replaced the state. Commands that
+// lent or took back messages may have been skipped.
+func (s *shard) resyncLocked() {
+	for id, sub := range s.subs {
+		q := s.m.Queues[sub.queue.ID]
+		if q == nil {
+			s.endLocked(sub, ErrQueueGone)
+		}
+		if q == nil || !id.OfNode() || sub.prefetch == 0 { // a Get takes its message from the answer
+			continue
+		}
+		var attached bool
+		if s.out, attached = q.Held(id, 0, s.out[:0]); !attached {
+			continue // the attach is still to come, or the session is over
+		}
+		held := make(map[uint64]bool, len(s.out))
+		for i := range s.out {
+			held[s.out[i].Tag] = true
+		}
+		if epoch := q.EpochOf(id); epoch != 0 {
+			sub.epoch.Store(epoch)
+		}
+		sub.push()
+		s.endUnseenHoldsLocked(q, sub)
+		sub.keepOnly(held)
+		for i := range s.out {
+			if s.out[i].Tag > sub.lastTag {
+				s.lendLocked(sub, &s.out[i])
+			}
+		}
+	}
+	s.wakeTouchedLocked()
+	s.letAllInLocked()
+	s.tellIdleLocked()
+}

@@ -1,0 +1,88 @@
+package bourse
+
+import (
+	"context"
+	"errors"
+
+	"github.com/boursemq/bourse/internal/chans"
+)
+
+// posting is a proposal whose outcome is not needed.
+type posting struct {
+	b      *node
+	how    durability
+	encode func(dst []byte, at instant) []byte
+}
+
+func (p *posting) AppendTo(dst []byte) []byte { return p.encode(dst, p.b.now()) }
+
+func (p *posting) Durable() bool { return p.how == durably || p.how == freeing || p.how == moving }
+
+func (p *posting) Moves() bool { return p.how == moving } // for storage.Mover
+
+func (p *posting) Frees() bool { return p.how == freeing || p.how == passing } // for storage.Freer
+
+func (p *posting) Done(Answer, error) {}
+
+// durability is what a command requires of the log.
+type durability byte
+
+const (
+	lazily  durability = iota // written before it is applied, and synced with the next durable command
+	durably                   // synced before it is applied
+	freeing                   // as durably, and also accepted on a full disk because it frees space
+	passing                   // as lazily, and also accepted on a full disk
+	moving                    // as durably, and also accepted below MinFreeDisk because the original is removed next
+)
+
+// calling is a proposal whose caller waits for the answer.
+type calling struct {
+	posting
+	ctx    context.Context
+	answer Answer
+	err    error
+	done   chan struct{} // closed by Done
+}
+
+// Patience implements storage.Impatient.
+func (c *calling) Patience() context.Context { return c.b.guard.Shield(c.ctx) }
+
+func (c *calling) Done(a Answer, err error) {
+	c.answer, c.err = Answer{Code: a.Code, Data: append([]byte(nil), a.Data...)}, err
+	close(c.done)
+}
+
+// call proposes a command and waits for the answer.
+func (s *shard) call(ctx context.Context, how durability, encode func([]byte, instant) []byte) (Answer, error) {
+	if err := ctx.Err(); err != nil {
+		return Answer{}, err
+	}
+	c := &calling{posting: posting{b: s.b, how: how, encode: encode}, ctx: ctx, done: make(chan struct{})}
+	if err := s.propose(c); err != nil {
+		return Answer{}, err
+	}
+	if _, known := chans.Await(ctx, c.done); !known {
+		return Answer{}, errorf("%w: %w", ErrUnknownOutcome, ctx.Err())
+	}
+	return c.answer, c.err
+}
+
+// post proposes a command and does not wait.
+func (s *shard) post(encode func([]byte, instant) []byte) error {
+	return s.propose(&posting{b: s.b, encode: encode})
+}
+
+// propose passes p to the log. The error is ErrQueueGone if the log is closed because its queue was deleted.
+func (s *shard) propose(p Proposal) error { return s.orGone(s.log.Propose(p)) }
+
+// orGone returns err, or a better error where err is ErrClosed: ErrQueueGone if the queue was deleted, and that of a
+// lost log if this is a transient part whose queue is no longer led here.
+func (s *shard) orGone(err error) error {
+	if errors.Is(err, ErrClosed) && s.gone.Load() {
+		return ErrQueueGone
+	}
+	if s.base != nil && errors.Is(err, ErrClosed) && !s.b.closing.Load() {
+		return s.b.lostLog
+	}
+	return err
+}
