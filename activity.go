@@ -224,13 +224,3 @@ func (b *node) handlerTimes(id queueID) *meter.Stopwatch {
 	}
 	return q.handlers
 }
-
-// timedCall is call, and records how long that takes. The deadline serves as the stamp: it tells when the message was sent.
-func (w *work) timedCall(times *meter.Stopwatch, limit *timeLimit, d *Delivery, j *job, r *result) {
-	stamp := instant(d.loan.deadline.Load())
-	if weight := times.Weight(d.Tag, stamp); weight != 0 {
-		begin := w.b.clock.Own()
-		defer func() { times.Add(begin, w.b.clock.Own(), stamp, weight) }()
-	}
-	w.call(limit, d, j, r)
-}

@@ -1,6 +1,7 @@
 package bourse
 
 import (
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
 )
@@ -12,3 +13,5 @@ type (
 
 // errorf is fmt.Errorf for the errors of this package: it makes the text begin with the name of the package, once.
 func errorf(format string, args ...any) error { return errtext.Errorf(format, args...) }
+
+var errUnreadable, errCutOff = backend.ErrUnreadable, backend.ErrCutOff

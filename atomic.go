@@ -43,43 +43,6 @@ func (b *Broker) PublishAtomic(ctx context.Context, ms []Message) error {
 	return nil
 }
 
-// AckAndPublish acks the message and publishes ms in one commit: both happen, or neither. It returns when that is
-// durable.
-//
-// Errors:
-//
-//   - ErrStaleDelivery: the delivery was taken back before, and nothing is published.
-//   - An *AtomicError, see PublishAtomic: a message was refused. Nothing is acked, and the delivery can be tried again
-//     or settled in another way.
-//   - ErrNotAtomic: the messages go to a log other than that of this delivery's queue, or this message is in memory
-//     only and they are not.
-//   - ErrUnknownOutcome: both have happened, or neither, and then the message is redelivered.
-//
-// The acked message may itself be among ms, unchanged or changed: to process it again later, or to return it to the
-// queue where it died. See Message and Dedup.
-func (d *Delivery) AckAndPublish(ctx context.Context, ms ...Message) error {
-	l := &d.loan
-	err := l.tooLate(l.known())
-	if err == nil && !l.state.CompareAndSwap(loanOpen, loanSettled) {
-		err = ErrUnknownDelivery
-	}
-	if err != nil {
-		return d.describe("ack and publish", err)
-	}
-	l.leave(ctx)
-	if err = l.sub.b.publishAtomic(ctx, ms, d); err == nil {
-		l.sub.returned(l.tag)
-		return nil
-	}
-	l.stay()
-	var refused *AtomicError
-	over := errors.Is(err, ErrUnknownOutcome) || errors.Is(err, ErrStaleDelivery) || errors.Is(err, ErrQueueGone)
-	if errors.As(err, &refused) || !over {
-		l.state.Store(loanOpen) // nothing was said
-	}
-	return d.describe("ack and publish", err)
-}
-
 // publishAtomic publishes ms, and acks the delivery acked unless that is nil.
 func (b *node) publishAtomic(ctx context.Context, ms []Message, acked *Delivery) error {
 	began := b.now()

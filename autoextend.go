@@ -16,8 +16,8 @@ const defaultRuntime = 24 * time.Hour
 // handler that returns before that costs nothing in the log. If an extension fails, on a full disk for example, there
 // is time for two more. Without AutoExtend it does nothing.
 type extender struct {
-	sub  *Subscription // fixed, as auto is
-	auto bool          // WorkOptions.AutoExtend
+	sub  *consumer // fixed, as auto is
+	auto bool      // WorkOptions.AutoExtend
 
 	mu      sync.Mutex // guards below; leaf lock
 	running []*extendable
@@ -33,7 +33,7 @@ type extendable struct {
 	place int        // in extender.running
 }
 
-func newExtender(sub *Subscription, auto bool) *extender {
+func newExtender(sub *consumer, auto bool) *extender {
 	x := &extender{sub: sub, auto: auto}
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -158,7 +158,7 @@ func (x *extender) outlast(d *Delivery, limit *timeLimit) {
 }
 
 // extendWaiting extends the deliveries in the buffer whose deadline is at limit or before.
-func (s *Subscription) extendWaiting(by time.Duration, limit instant) {
+func (s *consumer) extendWaiting(by time.Duration, limit instant) {
 	if j := s.merged.Load(); j != nil {
 		j.part.extendWaiting(by, limit)
 	}

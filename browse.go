@@ -289,9 +289,6 @@ func timeOf(at, offset instant) time.Time {
 	return time.Unix(0, int64(at+offset))
 }
 
-// ID identifies the subscription among those of its queue, as Browsed.Holder does.
-func (s *Subscription) ID() string { return s.id.String() }
-
 // Find returns the message of queue with that Message.ID, in any state. If there are several it returns the first in
 // the order of Browse, and if there is none ErrNotFound. There is no index of ids: Find reads the messages of the queue
 // one by one.

@@ -62,9 +62,6 @@ const (
 	trustTwo   = 3
 )
 
-// errCutOff ends the consumers of a node whose session has ended.
-var errCutOff = errorf("%w: this node was out of touch with the others for too long, so its messages went back", ErrNoQuorum)
-
 // open prepares m if the engine is a member of a cluster.
 func (m *membership) open(b *node, e Engine) {
 	m.over, m.quit = context.WithCancel(context.Background()) // for any engine: its data may have groups from a member

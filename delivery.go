@@ -1,6 +1,7 @@
 package bourse
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,7 +48,7 @@ const (
 
 // settlement is the consumer's side of a delivery, and the proposal of its verdict.
 type settlement struct {
-	sub      *Subscription
+	sub      *consumer
 	tag      uint64
 	deadline atomic.Int64 // an instant
 	slot     machine.SlotID
@@ -442,7 +443,7 @@ const (
 
 // ackRecord is the proposal of several acks.
 type ackRecord struct {
-	sub  *Subscription
+	sub  *consumer
 	turn uint64 // counts its uses; guarded by acks.mu, as are the fields below
 	open bool   // it can still be filled
 	room int
@@ -462,7 +463,7 @@ func (r *ackRecord) add(tag uint64, slot machine.SlotID) bool {
 }
 
 // ackLate puts an ack into the log whose caller does not wait.
-func (s *Subscription) ackLate(log *local.Log, tag uint64, slot machine.SlotID) error {
+func (s *consumer) ackLate(log *local.Log, tag uint64, slot machine.SlotID) error {
 	a := &s.acks
 	a.mu.Lock()
 	if r := a.open; r != nil {
@@ -488,7 +489,7 @@ func (s *Subscription) ackLate(log *local.Log, tag uint64, slot machine.SlotID) 
 	return err
 }
 
-func (a *acks) takeLocked(s *Subscription) *ackRecord {
+func (a *acks) takeLocked(s *consumer) *ackRecord {
 	r := &ackRecord{sub: s}
 	if n := len(a.idle); n > 0 {
 		r, a.idle = a.idle[n-1], a.idle[:n-1]
@@ -543,4 +544,85 @@ func (r *ackRecord) Done(Answer, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.putLocked(r)
+}
+
+// SetResult leaves up to MaxResultBytes for Broker.Status. It copies result, which replaces an earlier one. The result is
+// stored in the same commit as the ack of this delivery: by Ack, AckSync, AckAndPublish, Inbox.Done, or a Handler that
+// returns nil. Subscription.AckUpTo and all other verdicts drop it.
+//
+// While publishes get ErrDiskFull the ack is stored without its result, because acks are what frees the disk.
+// Options.Logger is told, at most once a minute.
+//
+// Errors: an *InvalidError if result is too long or the queue has no Queue.Status; those of Ack if the delivery is over.
+func (d *Delivery) SetResult(result []byte) error {
+	err := d.loan.known()
+	switch s := d.loan.sub; {
+	case err != nil:
+	case len(result) > MaxResultBytes:
+		err = engine.Invalid("result", "has %d bytes, the limit is %d", len(result), MaxResultBytes)
+	case cmp.Or(s.shard.base, s.shard).settingsOr(s.queue).Status.Window == 0:
+		err = errNoStatus
+	}
+	if err != nil {
+		return d.describe("set the result of", err)
+	}
+	text := string(result)
+	d.loan.result.Store(&text)
+	return nil
+}
+
+// spareDisk drops the result if the disk is full. Results can be larger than the messages that their acks free.
+func (l *settlement) spareDisk() {
+	s := l.sub.shard
+	if !s.scarce() {
+		return
+	}
+	l.result.Store(nil)
+	if minute := 1 + int64(s.b.now()/instant(time.Minute)); s.resultsDropped.Swap(minute) != minute {
+		s.b.log.Warn("jobs are acked without their results, since the disk is full", "queue", l.sub.queue.WholeName())
+	}
+}
+
+func (l *settlement) resultText() string {
+	if text := l.result.Load(); text != nil {
+		return *text
+	}
+	return ""
+}
+
+// AckAndPublish acks the message and publishes ms in one commit: both happen, or neither. It returns when that is
+// durable.
+//
+// Errors:
+//
+//   - ErrStaleDelivery: the delivery was taken back before, and nothing is published.
+//   - An *AtomicError, see PublishAtomic: a message was refused. Nothing is acked, and the delivery can be tried again
+//     or settled in another way.
+//   - ErrNotAtomic: the messages go to a log other than that of this delivery's queue, or this message is in memory
+//     only and they are not.
+//   - ErrUnknownOutcome: both have happened, or neither, and then the message is redelivered.
+//
+// The acked message may itself be among ms, unchanged or changed: to process it again later, or to return it to the
+// queue where it died. See Message and Dedup.
+func (d *Delivery) AckAndPublish(ctx context.Context, ms ...Message) error {
+	l := &d.loan
+	err := l.tooLate(l.known())
+	if err == nil && !l.state.CompareAndSwap(loanOpen, loanSettled) {
+		err = ErrUnknownDelivery
+	}
+	if err != nil {
+		return d.describe("ack and publish", err)
+	}
+	l.leave(ctx)
+	if err = l.sub.b.publishAtomic(ctx, ms, d); err == nil {
+		l.sub.returned(l.tag)
+		return nil
+	}
+	l.stay()
+	var refused *AtomicError
+	over := errors.Is(err, ErrUnknownOutcome) || errors.Is(err, ErrStaleDelivery) || errors.Is(err, ErrQueueGone)
+	if errors.As(err, &refused) || !over {
+		l.state.Store(loanOpen) // nothing was said
+	}
+	return d.describe("ack and publish", err)
 }

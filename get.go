@@ -1,8 +1,10 @@
 package bourse
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
@@ -79,7 +81,7 @@ func (b *node) getFrom(ctx context.Context, def machine.QueueDef, shard *shard) 
 
 var errLater = errors.New("steps are left before a message can be lent")
 
-func (s *Subscription) take(ctx context.Context) (*Delivery, error) {
+func (s *consumer) take(ctx context.Context) (*Delivery, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -104,7 +106,7 @@ func (s *Subscription) take(ctx context.Context) (*Delivery, error) {
 
 // taking is the proposal of a take.
 type taking struct {
-	sub  *Subscription
+	sub  *consumer
 	ctx  context.Context
 	loan machine.Effect
 	err  error
@@ -162,7 +164,7 @@ type pulled struct {
 
 // puller returns the consumer that Get uses. There is one for each queue and one for each transient part. It is
 // attached by the first Get, and stays until the queue or the session ends.
-func (b *node) puller(ctx context.Context, def machine.QueueDef, shard *shard) (*Subscription, error) {
+func (b *node) puller(ctx context.Context, def machine.QueueDef, shard *shard) (*consumer, error) {
 	if def.SingleActiveConsumer {
 		return nil, engine.Invalid("Queue.SingleActiveConsumer", "is set, so only a subscription can have messages")
 	}
@@ -199,10 +201,43 @@ func (b *node) puller(ctx context.Context, def machine.QueueDef, shard *shard) (
 }
 
 // forgetPuller removes a puller that has ended with its queue or with the session. The next Get attaches another one.
-func (b *node) forgetPuller(s *Subscription) {
+func (b *node) forgetPuller(s *consumer) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if key := (pulled{s.shard, s.queue.ID}); b.pullers[key] == s {
 		delete(b.pullers, key)
 	}
+}
+
+// getFromWhole is Get from the partition whose next message comes first, or from another one if that has none to give.
+func (b *node) getFromWhole(ctx context.Context, w *machine.Whole) (*Delivery, error) {
+	all, err := b.partitionsOf(w)
+	if err != nil {
+		return nil, err
+	}
+	sortByNextMessage(all)
+	none := ErrEmpty
+	for _, q := range all {
+		switch d, err := b.getFrom(ctx, q.def, q.shard); {
+		case errors.Is(err, ErrHeldBack):
+			none = err
+		case errors.Is(err, ErrQueueGone):
+			return nil, ErrNotFound
+		case !errors.Is(err, ErrEmpty):
+			return d, err
+		}
+	}
+	return nil, none
+}
+
+// sortByNextMessage puts first the partition whose next message one queue would deliver first.
+func sortByNextMessage(all []located) {
+	heads := map[queueID]*lent{}
+	for _, q := range all {
+		heads[q.def.ID] = q.shard.foremost(q.def.ID)
+	}
+	slices.SortStableFunc(all, func(x, y located) int {
+		first, second := heads[x.def.ID], heads[y.def.ID]
+		return cmp.Or(cmp.Compare(second.level, first.level), cmp.Compare(first.arrived, second.arrived))
+	})
 }

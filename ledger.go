@@ -21,7 +21,7 @@ import (
 // alarm is the time at which the shard looks at a subscription.
 type alarm struct {
 	at  instant
-	sub *Subscription
+	sub *consumer
 }
 
 func byAlarm(a, b alarm) bool { return a.at < b.at || a.at == b.at && a.sub.id < b.sub.id }
@@ -38,7 +38,7 @@ func (l *lent) extend(deadline, by instant) {
 }
 
 // setAlarmLocked makes the shard look at sub at that time.
-func (s *shard) setAlarmLocked(sub *Subscription, at instant) {
+func (s *shard) setAlarmLocked(sub *consumer, at instant) {
 	if sub.alarm == at {
 		return
 	}
@@ -53,7 +53,7 @@ func (s *shard) setAlarmLocked(sub *Subscription, at instant) {
 
 // overdueLocked returns what goes back at now.
 func (s *shard) overdueLocked(now instant) (back []machine.Recall) {
-	var due []*Subscription
+	var due []*consumer
 	for a, ok := s.alarms.Min(); ok && a.at <= now; a, ok = s.alarms.Min() {
 		s.alarms.DeleteMin()
 		a.sub.alarm = machine.Never
@@ -71,7 +71,7 @@ func (s *shard) overdueLocked(now instant) (back []machine.Recall) {
 }
 
 // overdue removes from the buffer what goes back at now. If there is nothing, next is when there will be, or never.
-func (s *Subscription) overdue(now instant) (c machine.Recall, next instant) {
+func (s *consumer) overdue(now instant) (c machine.Recall, next instant) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// What putBack has returned to the buffer stays there. It lies before everything that was never taken, and the tags
@@ -94,7 +94,7 @@ func (s *Subscription) overdue(now instant) (c machine.Recall, next instant) {
 
 // recalled records that the deliveries from a tag on have returned to the queue, and whether the prefetch was reduced
 // because of that.
-func (s *Subscription) recalled(from uint64, cut bool) {
+func (s *consumer) recalled(from uint64, cut bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.leaving == from {
@@ -108,7 +108,7 @@ func (s *Subscription) recalled(from uint64, cut bool) {
 
 // regain asks for the full prefetch again, if it was reduced. Next calls it when it finds nothing, which means that the
 // consumer is faster than its deliveries.
-func (s *Subscription) regain() {
+func (s *consumer) regain() {
 	if !s.cut.Load() {
 		return
 	}

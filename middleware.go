@@ -101,7 +101,7 @@ const (
 type observation struct {
 	job
 	kind string
-	sub  *Subscription // nil if a test has made the delivery
+	sub  *consumer // nil if a test has made the delivery
 	took time.Duration
 	err  error
 	end  jobEnd

@@ -77,7 +77,7 @@ const (
 	mostUnknownSpacing  = time.Second
 )
 
-func (s *Subscription) unknownPause(d *Delivery) time.Duration {
+func (s *consumer) unknownPause(d *Delivery) time.Duration {
 	round := max(d.Deliveries-d.Failures, 1)
 	half := min(firstUnknownPause<<min(round-1, 16), mostUnknownPause) / 2
 	// The pauses differ, or all would come back together while the process that knows them has room for few.
@@ -92,7 +92,7 @@ func (s *Subscription) unknownPause(d *Delivery) time.Duration {
 }
 
 // unknownSpacing is long enough that messages like d fill a third of the prefetch, by the time that d has taken since it was sent.
-func (s *Subscription) unknownSpacing(d *Delivery) time.Duration {
+func (s *consumer) unknownSpacing(d *Delivery) time.Duration {
 	def := s.shard.settingsOr(s.queue)
 	took := time.Duration(s.b.now()-instant(d.loan.deadline.Load())) + def.AckDeadline
 	spacing := min(max(3*took/time.Duration(max(s.prefetch, 1)), leastUnknownSpacing), mostUnknownSpacing)

@@ -70,7 +70,7 @@ type node struct {
 	unknownKinds unknownKinds
 
 	mu      sync.Mutex // guards pullers; leaf lock
-	pullers map[pulled]*Subscription
+	pullers map[pulled]*consumer
 }
 
 // openNode recovers the queues of e. After an error the caller must close e.
@@ -81,7 +81,7 @@ func openNode(ctx context.Context, e Engine, opts nodeOptions) (*node, error) {
 	}
 	b := &node{
 		opts: opts, clock: opts.clock, log: opts.log, guard: guard.Guard{Log: opts.log}, engine: e, lostLog: ErrNotLeader,
-		instance: randomID(), drafting: make(chan struct{}, 1), pullers: make(map[pulled]*Subscription),
+		instance: randomID(), drafting: make(chan struct{}, 1), pullers: make(map[pulled]*consumer),
 	}
 	b.inFlight.Open(opts.maxPending, opts.maxPendingBytes, opts.memoryLimit)
 	b.routeCache.seed = maphash.MakeSeed()

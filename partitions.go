@@ -47,39 +47,6 @@ func pick(t *machine.Topology, m *Message, made machine.MessageID, targets []que
 	t.Pick(targets, m.GroupID, id)
 }
 
-// getFromWhole is Get from the partition whose next message comes first, or from another one if that has none to give.
-func (b *node) getFromWhole(ctx context.Context, w *machine.Whole) (*Delivery, error) {
-	all, err := b.partitionsOf(w)
-	if err != nil {
-		return nil, err
-	}
-	sortByNextMessage(all)
-	none := ErrEmpty
-	for _, q := range all {
-		switch d, err := b.getFrom(ctx, q.def, q.shard); {
-		case errors.Is(err, ErrHeldBack):
-			none = err
-		case errors.Is(err, ErrQueueGone):
-			return nil, ErrNotFound
-		case !errors.Is(err, ErrEmpty):
-			return d, err
-		}
-	}
-	return nil, none
-}
-
-// sortByNextMessage puts first the partition whose next message one queue would deliver first.
-func sortByNextMessage(all []located) {
-	heads := map[queueID]*lent{}
-	for _, q := range all {
-		heads[q.def.ID] = q.shard.foremost(q.def.ID)
-	}
-	slices.SortStableFunc(all, func(x, y located) int {
-		first, second := heads[x.def.ID], heads[y.def.ID]
-		return cmp.Or(cmp.Compare(second.level, first.level), cmp.Compare(first.arrived, second.arrived))
-	})
-}
-
 // nextPartition continues the Browse of a whole in its next partition. It returns false if there is none, or after an error.
 func (w *browsing) nextPartition(ctx context.Context) (more bool, err error) {
 	if !w.queue.IsWhole() {

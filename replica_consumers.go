@@ -13,7 +13,7 @@ func (s *shard) newConsumer() machine.ConsumerID {
 	return machine.ConsumerID(s.session)<<32 | machine.ConsumerID(s.consumers)
 }
 
-func (s *shard) register(sub *Subscription) {
+func (s *shard) register(sub *consumer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.over {
@@ -24,19 +24,19 @@ func (s *shard) register(sub *Subscription) {
 	s.prefetch += int(sub.prefetch)
 }
 
-func (s *shard) unregister(sub *Subscription) {
+func (s *shard) unregister(sub *consumer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.forgetLocked(sub)
 }
 
 // endLocked ends a subscription whose consumer the machine has removed, or will remove, without a Detach.
-func (s *shard) endLocked(sub *Subscription, err error) {
+func (s *shard) endLocked(sub *consumer, err error) {
 	sub.end(err)
 	s.forgetLocked(sub)
 }
 
-func (s *shard) forgetLocked(sub *Subscription) {
+func (s *shard) forgetLocked(sub *consumer) {
 	if s.subs[sub.id] == sub {
 		s.prefetch -= int(sub.prefetch)
 	}
@@ -46,7 +46,7 @@ func (s *shard) forgetLocked(sub *Subscription) {
 }
 
 // endAll ends all subscriptions and returns them.
-func (s *shard) endAll(err error) (all []*Subscription) {
+func (s *shard) endAll(err error) (all []*consumer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, sub := range s.subs {
@@ -57,7 +57,7 @@ func (s *shard) endAll(err error) (all []*Subscription) {
 }
 
 // lendLocked sends a delivery to its subscription.
-func (s *shard) lendLocked(sub *Subscription, e *machine.Effect) {
+func (s *shard) lendLocked(sub *consumer, e *machine.Effect) {
 	if len(sub.incoming) == 0 {
 		s.touched = append(s.touched, sub)
 	}

@@ -49,32 +49,32 @@ type shard struct {
 	leading    bool
 	resuming   bool // the clock of the machine may be wrong for this broker, and leadLocked is about to correct it
 	metered    bool // what m counts is for Activity, and not of a replay
-	subs       map[machine.ConsumerID]*Subscription
-	fullQueues map[queueID]*fullQueue          // where publishes wait; removed when they are empty
-	draining   map[*Subscription]chan struct{} // closed when the subscription has no unacked deliveries left, see idle
-	followed   map[queueID]*followed           // by callers of Arrivals; nil: none
-	followEnds instant                         // of the machine: when the last of them is over
-	prefetch   int                             // of all subs
-	consumers  uint32                          // consumers attached in this session
+	subs       map[machine.ConsumerID]*consumer
+	fullQueues map[queueID]*fullQueue      // where publishes wait; removed when they are empty
+	draining   map[*consumer]chan struct{} // closed when the subscription has no unacked deliveries left, see idle
+	followed   map[queueID]*followed       // by callers of Arrivals; nil: none
+	followEnds instant                     // of the machine: when the last of them is over
+	prefetch   int                         // of all subs
+	consumers  uint32                      // consumers attached in this session
 	session    uint32
-	serving    error           // why consumers cannot attach; nil while a session is open
-	turned     chan struct{}   // closed and replaced when serving, leading, shared, members or placed queues change
-	shared     bool            // m.Shared, as noteSharingLocked has told
-	ruled      machine.Rules   // m.Rules, likewise
-	consumed   bool            // there was a subscription
-	winding    bool            // windReplicas is at work
-	steps      uint64          // m.Steps.Count, as watchStepsLocked has seen it
-	stopSteps  func() bool     // stops its timer; nil: there was none
-	drafted    *replicaDraft   // nil: none
-	over       bool            // close has begun, and serving no longer changes
-	starts     sync.WaitGroup  // goroutines that open a session, end a preparation, or propose publishes that waited
-	turns      uint64          // how often it began to lead
-	touched    []*Subscription // subscriptions that got something in this Apply
-	weight     machine.Weight  // of m, as last reported to the memory limit
-	kept       int64           // the part of it that is for an engine.Weighed
-	wake       instant         // when the machine needs a tick; 0: never. On the broker's clock, as are the fields below
-	looked     instant         // when the clock was last checked
-	looks      bool            // m.WaitsForDay when the timer was set
+	serving    error          // why consumers cannot attach; nil while a session is open
+	turned     chan struct{}  // closed and replaced when serving, leading, shared, members or placed queues change
+	shared     bool           // m.Shared, as noteSharingLocked has told
+	ruled      machine.Rules  // m.Rules, likewise
+	consumed   bool           // there was a subscription
+	winding    bool           // windReplicas is at work
+	steps      uint64         // m.Steps.Count, as watchStepsLocked has seen it
+	stopSteps  func() bool    // stops its timer; nil: there was none
+	drafted    *replicaDraft  // nil: none
+	over       bool           // close has begun, and serving no longer changes
+	starts     sync.WaitGroup // goroutines that open a session, end a preparation, or propose publishes that waited
+	turns      uint64         // how often it began to lead
+	touched    []*consumer    // subscriptions that got something in this Apply
+	weight     machine.Weight // of m, as last reported to the memory limit
+	kept       int64          // the part of it that is for an engine.Weighed
+	wake       instant        // when the machine needs a tick; 0: never. On the broker's clock, as are the fields below
+	looked     instant        // when the clock was last checked
+	looks      bool           // m.WaitsForDay when the timer was set
 	alarms     *btree.BTreeG[alarm]
 	rings      instant     // when the timer fires, for the next tick or alarm; 0: it is not set
 	stopWake   func() bool // stops the timer
@@ -86,8 +86,8 @@ func newShard(b *node, number uint64, m *machine.Machine) *shard {
 		m.SetRules(machine.RulesLatest)
 	}
 	return &shard{
-		b: b, number: number, group: m.Role == machine.RoleGroup, lost: isLocal, m: m, subs: make(map[machine.ConsumerID]*Subscription),
-		fullQueues: make(map[queueID]*fullQueue), draining: make(map[*Subscription]chan struct{}),
+		b: b, number: number, group: m.Role == machine.RoleGroup, lost: isLocal, m: m, subs: make(map[machine.ConsumerID]*consumer),
+		fullQueues: make(map[queueID]*fullQueue), draining: make(map[*consumer]chan struct{}),
 		serving: errNoSession, turned: make(chan struct{}), alarms: btree.NewG(16, byAlarm), preparing: make(chan struct{}, 1),
 	}
 }

@@ -1,7 +1,6 @@
 package bourse
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"time"
@@ -235,48 +234,4 @@ func (s *shard) secure(ctx context.Context, done instant) error {
 		s.synced.Store(int64(at) + s.ahead.Load()) // no command behind the tick has an earlier time
 	}
 	return err
-}
-
-// SetResult leaves up to MaxResultBytes for Broker.Status. It copies result, which replaces an earlier one. The result is
-// stored in the same commit as the ack of this delivery: by Ack, AckSync, AckAndPublish, Inbox.Done, or a Handler that
-// returns nil. Subscription.AckUpTo and all other verdicts drop it.
-//
-// While publishes get ErrDiskFull the ack is stored without its result, because acks are what frees the disk.
-// Options.Logger is told, at most once a minute.
-//
-// Errors: an *InvalidError if result is too long or the queue has no Queue.Status; those of Ack if the delivery is over.
-func (d *Delivery) SetResult(result []byte) error {
-	err := d.loan.known()
-	switch s := d.loan.sub; {
-	case err != nil:
-	case len(result) > MaxResultBytes:
-		err = engine.Invalid("result", "has %d bytes, the limit is %d", len(result), MaxResultBytes)
-	case cmp.Or(s.shard.base, s.shard).settingsOr(s.queue).Status.Window == 0:
-		err = errNoStatus
-	}
-	if err != nil {
-		return d.describe("set the result of", err)
-	}
-	text := string(result)
-	d.loan.result.Store(&text)
-	return nil
-}
-
-// spareDisk drops the result if the disk is full. Results can be larger than the messages that their acks free.
-func (l *settlement) spareDisk() {
-	s := l.sub.shard
-	if !s.scarce() {
-		return
-	}
-	l.result.Store(nil)
-	if minute := 1 + int64(s.b.now()/instant(time.Minute)); s.resultsDropped.Swap(minute) != minute {
-		s.b.log.Warn("jobs are acked without their results, since the disk is full", "queue", l.sub.queue.WholeName())
-	}
-}
-
-func (l *settlement) resultText() string {
-	if text := l.result.Load(); text != nil {
-		return *text
-	}
-	return ""
 }

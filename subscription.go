@@ -44,7 +44,7 @@ const defaultPrefetch = 256
 // to another consumer that has room, or to this one again, which then gets fewer at a time until it has taken them all.
 // So only a delivery that Next has returned can miss its deadline. Delivery.Deliveries counts messages that went back,
 // and Delivery.Failures does not.
-type Subscription struct {
+type consumer struct {
 	b     *node  // fixed after Subscribe, as all above once
 	shard *shard // of its queue
 	queue machine.QueueDef
@@ -56,11 +56,11 @@ type Subscription struct {
 	acks     acks     // acks that are on their way into the log
 	verdicts verdicts // all verdicts that are, those on transient messages too
 
-	outer  *Subscription // set if this is the part of outer for the transient messages of the queue; else nil
-	lane   *lane         // set if this belongs to a Work, before its first delivery is taken; else nil
-	credit *credit       // set if that Work has a pool, which then changes the prefetch of the consumer; else nil
-	once   sync.Once     // of Close
-	err    error         // of that Close; written by once
+	outer  *consumer // set if this is the part of outer for the transient messages of the queue; else nil
+	lane   *lane     // set if this belongs to a Work, before its first delivery is taken; else nil
+	credit *credit   // set if that Work has a pool, which then changes the prefetch of the consumer; else nil
+	once   sync.Once // of Close
+	err    error     // of that Close; written by once
 
 	handed  atomic.Uint64         // highest tag that Next has returned
 	region  atomic.Uint64         // where in the log the last message was that was read
@@ -126,12 +126,12 @@ func lentBy(e *machine.Effect, ahead instant) lent {
 // Subscribe attaches a consumer to queue, until the Subscription is closed. Ready messages are delivered at once, up to
 // the prefetch. Errors: ErrNotFound, ErrLocked, ErrTooMany (a queue can have 1,000 consumers), an *InvalidError,
 // ErrClosed, ErrStorage, ErrNotLeader or ctx.Err(). Of a queue with Shards it takes one shard, see ShardName.
-func (b *Broker) Subscribe(ctx context.Context, queue string, opts SubscribeOptions) (*Subscription, error) {
+func (b *Broker) Subscribe(ctx context.Context, queue string, opts SubscribeOptions) (*consumer, error) {
 	return b.subscribe(ctx, queue, opts, make(chan struct{}, 1), nil)
 }
 
 // subscribe is Subscribe with this Subscription.signal, which the subscriptions of one Work share. p may be nil.
-func (b *node) subscribe(ctx context.Context, queue string, opts SubscribeOptions, signal chan struct{}, p *pool) (*Subscription, error) {
+func (b *node) subscribe(ctx context.Context, queue string, opts SubscribeOptions, signal chan struct{}, p *pool) (*consumer, error) {
 	if opts.Prefetch < 0 || opts.Prefetch > MaxPrefetch {
 		return nil, errorf("subscribe to %.255q: %w", queue,
 			&InvalidError{Field: "SubscribeOptions.Prefetch", Reason: fmt.Sprintf("%d, must be 0 to %d", opts.Prefetch, MaxPrefetch)})
@@ -145,7 +145,7 @@ func (b *node) subscribe(ctx context.Context, queue string, opts SubscribeOption
 	}
 	ctx = b.guard.Shield(ctx) // a panic in ctx would leave a consumer behind that nothing knows of
 	def, shard, err := b.find(ctx, queue, 0)
-	var s *Subscription
+	var s *consumer
 	for again := err == nil; again; again = errors.Is(err, ErrNotFound) && b.replaced(ctx, &def, &shard) {
 		s, err = b.attach(ctx, def, shard, int32(opts.Prefetch), int32(opts.Priority), signal, p)
 	}
@@ -172,7 +172,7 @@ func attachment(d *machine.QueueDef) durability {
 // answer.
 func (b *node) attach(
 	ctx context.Context, def machine.QueueDef, shard *shard, prefetch, priority int32, signal chan struct{}, p *pool,
-) (*Subscription, error) {
+) (*consumer, error) {
 	if err := shard.serves(ctx); errors.Is(err, ErrQueueGone) {
 		return nil, ErrNotFound
 	} else if err != nil {
@@ -182,7 +182,7 @@ func (b *node) attach(
 	if id == 0 {
 		return nil, errCutOff
 	}
-	s := &Subscription{
+	s := &consumer{
 		b: b, shard: shard, queue: def, id: id, signal: signal,
 		done: make(chan struct{}), prefetch: prefetch, priority: priority, alarm: machine.Never, verdicts: newVerdicts(),
 	}
@@ -223,7 +223,7 @@ func (b *node) attach(
 
 // push moves what the shard has sent to the buffer of Next. The shard calls it under its lock, once for several
 // commands, and wakes the subscription afterwards.
-func (s *Subscription) push() {
+func (s *consumer) push() {
 	if len(s.incoming) == 0 {
 		return
 	}
@@ -244,7 +244,7 @@ func (s *Subscription) push() {
 }
 
 // keepOnly drops the deliveries in the buffer whose tags are not in held, since they were taken back.
-func (s *Subscription) keepOnly(held map[uint64]bool) {
+func (s *consumer) keepOnly(held map[uint64]bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.buffer = slices.DeleteFunc(s.buffer[s.first:], func(l lent) bool { return !held[l.tag] })
@@ -259,7 +259,7 @@ func (s *Subscription) keepOnly(held map[uint64]bool) {
 }
 
 // withdraw records that a delivery was taken back.
-func (s *Subscription) withdraw(tag uint64) {
+func (s *consumer) withdraw(tag uint64) {
 	if !s.withdrawn(tag) {
 		s.returned(tag)
 		s.credit.doubt()
@@ -267,7 +267,7 @@ func (s *Subscription) withdraw(tag uint64) {
 }
 
 // withdrawn removes a delivery that was taken back, and reports whether Next had not taken it.
-func (s *Subscription) withdrawn(tag uint64) bool {
+func (s *consumer) withdrawn(tag uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if i, found := slices.BinarySearchFunc(s.buffer[s.first:], tag, lent.compareTag); found {
@@ -282,7 +282,7 @@ func (s *Subscription) withdrawn(tag uint64) bool {
 	return false
 }
 
-func (s *Subscription) wake() {
+func (s *consumer) wake() {
 	chans.Notify(s.signal)
 }
 
@@ -293,7 +293,7 @@ func (s *Subscription) wake() {
 //  2. A message comes, and A receives the signal.
 //  3. A sees that its ctx has ended, and leaves.
 //  4. B sleeps although the buffer is not empty.
-func (s *Subscription) passOn() {
+func (s *consumer) passOn() {
 	s.mu.Lock()
 	more := s.first < len(s.buffer) || s.ended != nil || s.stopped != nil || s.merged.Load() != nil
 	s.mu.Unlock()
@@ -303,7 +303,7 @@ func (s *Subscription) passOn() {
 }
 
 // pop takes up to limit deliveries from the buffer, and appends them to dst.
-func (s *Subscription) pop(dst []lent, limit int) ([]lent, error) {
+func (s *consumer) pop(dst []lent, limit int) ([]lent, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -329,14 +329,14 @@ func (s *Subscription) pop(dst []lent, limit int) ([]lent, error) {
 }
 
 // buffered returns how many deliveries wait in the buffer of this consumer.
-func (s *Subscription) buffered() int {
+func (s *consumer) buffered() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.buffer) - s.first
 }
 
 // popAll takes all deliveries from the buffer of this consumer alone, and appends them to dst.
-func (s *Subscription) popAll(dst []lent) []lent {
+func (s *consumer) popAll(dst []lent) []lent {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	dst = append(dst, s.buffer[s.first:]...)
@@ -346,7 +346,7 @@ func (s *Subscription) popAll(dst []lent) []lent {
 
 // putBack returns deliveries to the buffer that were popped and not given to the caller. They need not come before all
 // others there, because another goroutine may have done the same.
-func (s *Subscription) putBack(rest []lent) {
+func (s *consumer) putBack(rest []lent) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if j := s.merged.Load(); j != nil {
@@ -365,7 +365,7 @@ func (s *Subscription) putBack(rest []lent) {
 }
 
 // handOver records that deliveries up to tag were returned to the caller.
-func (s *Subscription) handOver(tag uint64) {
+func (s *consumer) handOver(tag uint64) {
 	for {
 		before := s.handed.Load()
 		if tag <= before || s.handed.CompareAndSwap(before, tag) {
@@ -375,14 +375,14 @@ func (s *Subscription) handOver(tag uint64) {
 }
 
 // overLocked reports whether a delivery that was popped is over: taken back, or acked by AckUpTo.
-func (s *Subscription) overLocked(tag uint64) bool {
+func (s *consumer) overLocked(tag uint64) bool {
 	_, stale := s.stale[tag]
 	return stale || tag <= s.ackedTo
 }
 
 // wait takes between 1 and limit deliveries and appends them to dst. It blocks until there is one, or until ctx or the
 // subscription ends.
-func (s *Subscription) wait(ctx context.Context, dst []lent, limit int) ([]lent, error) {
+func (s *consumer) wait(ctx context.Context, dst []lent, limit int) ([]lent, error) {
 	for {
 		if err := ctx.Err(); err != nil {
 			s.passOn()
@@ -418,7 +418,7 @@ func (s *Subscription) wait(ctx context.Context, dst []lent, limit int) ([]lent,
 // Errors: ctx.Err(); ErrClosed after Close or Drain; ErrQueueGone if the queue was deleted; ErrStorage if the message
 // cannot be read. An unreadable message is reported once, and the next call continues with the following ones.
 // ErrStorage describes what happens to the message.
-func (s *Subscription) Next(ctx context.Context) (*Delivery, error) {
+func (s *consumer) Next(ctx context.Context) (*Delivery, error) {
 	for {
 		var one [1]lent
 		got, err := s.wait(ctx, one[:0], 1)
@@ -441,7 +441,7 @@ func (s *Subscription) Next(ctx context.Context) (*Delivery, error) {
 // NextBatch returns between 1 and limit deliveries, as many as are there, and blocks until there is one. It returns at
 // most 4,096 at a time. Errors are those of Next. Deliveries may come together with an error; the messages after the
 // failed one come with the next call.
-func (s *Subscription) NextBatch(ctx context.Context, limit int) ([]*Delivery, error) {
+func (s *consumer) NextBatch(ctx context.Context, limit int) ([]*Delivery, error) {
 	if limit < 1 {
 		return nil, s.describe("next", &InvalidError{Field: "limit", Reason: fmt.Sprintf("%d, must be at least 1", limit)})
 	}
@@ -481,7 +481,7 @@ func (s *Subscription) NextBatch(ctx context.Context, limit int) ([]*Delivery, e
 
 // All iterates over the deliveries. It ends without an error when the subscription is closed. Otherwise it ends with
 // the error of Next, together with a nil delivery.
-func (s *Subscription) All(ctx context.Context) iter.Seq2[*Delivery, error] {
+func (s *consumer) All(ctx context.Context) iter.Seq2[*Delivery, error] {
 	return func(yield func(*Delivery, error) bool) {
 		for {
 			d, err := s.Next(ctx)
@@ -495,11 +495,8 @@ func (s *Subscription) All(ctx context.Context) iter.Seq2[*Delivery, error] {
 	}
 }
 
-// errUnreadable is an ErrStorage that concerns one message; the log continues to work.
-var errUnreadable = errorf("%w: unreadable", ErrStorage)
-
 // deliver reads the message of l into in. It returns nil without an error if the delivery has ended meanwhile.
-func (s *Subscription) deliver(in *space, l *lent) (*Delivery, error) {
+func (s *consumer) deliver(in *space, l *lent) (*Delivery, error) {
 	if s.id.OfNode() && !s.b.members.holds(s.id, l.deadline) {
 		return nil, nil
 	}
@@ -550,7 +547,7 @@ func (s *Subscription) deliver(in *space, l *lent) (*Delivery, error) {
 }
 
 // seq is the number of the message in the queue; 0 if the delivery is over.
-func (s *Subscription) seq(l *lent) uint64 {
+func (s *consumer) seq(l *lent) uint64 {
 	s.shard.mu.Lock()
 	defer s.shard.mu.Unlock()
 	if q := s.shard.m.Queues[s.queue.ID]; q != nil {
@@ -560,7 +557,7 @@ func (s *Subscription) seq(l *lent) uint64 {
 }
 
 // beside reports whether the message at ref is close to the one that was read before.
-func (s *Subscription) beside(ref Ref) bool {
+func (s *consumer) beside(ref Ref) bool {
 	const near = 1 << 18 // the size of the blocks of memory that the log gives away
 	here := uint64(ref) / near
 	before := s.region.Load()
@@ -607,7 +604,7 @@ func (l *settlement) unreadable(cause error) {
 // AckUpTo acks all unsettled deliveries of this subscription with a tag up to and including tag. 0 means all that were
 // returned so far. If no delivery with that tag was returned yet the error is ErrUnknownDelivery, and nothing is
 // settled. More than 2,048 deliveries are acked in steps, and the call waits for all but the last.
-func (s *Subscription) AckUpTo(tag uint64) error {
+func (s *consumer) AckUpTo(tag uint64) error {
 	s.verdicts.enter()
 	defer s.verdicts.leave()
 	s.mu.Lock()
@@ -651,7 +648,7 @@ func (s *Subscription) AckUpTo(tag uint64) error {
 //
 // For the first subscription of a queue this is known when Subscribe returns, and for the next one when the Close of
 // its predecessor returns.
-func (s *Subscription) Active() (epoch uint64, active bool) {
+func (s *consumer) Active() (epoch uint64, active bool) {
 	s.mu.Lock()
 	ended := s.ended
 	s.mu.Unlock()
@@ -664,7 +661,7 @@ func (s *Subscription) Active() (epoch uint64, active bool) {
 
 // acking is the proposal of an AckUpTo.
 type acking struct {
-	sub *Subscription
+	sub *consumer
 	tag uint64
 }
 
@@ -697,6 +694,12 @@ func (a *acking) Frees() bool { return true }
 // Done implements Proposal.
 func (a *acking) Done(Answer, error) { a.sub.returnedUpTo(a.tag) }
 
-func (s *Subscription) describe(op string, err error) error {
+func (s *consumer) describe(op string, err error) error {
 	return errorf("subscription to %.255q: %s: %w", s.queue.Name, op, err)
 }
+
+// ID identifies the subscription among those of its queue, as Browsed.Holder does.
+func (s *consumer) ID() string { return s.id.String() }
+
+// Subscription is an alias until the API has a type of its own.
+type Subscription = consumer

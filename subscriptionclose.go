@@ -48,18 +48,18 @@ func (v *verdicts) wait() {
 // Done returns a channel that is closed when the subscription has ended: by Close or Drain, with the broker, or because
 // its queue is gone. A goroutine that works on deliveries, and is not in Next, learns from it that other consumers have
 // or will get its messages.
-func (s *Subscription) Done() <-chan struct{} { return s.done }
+func (s *consumer) Done() <-chan struct{} { return s.done }
 
 // Err returns nil until Done is closed, and then the reason: ErrClosed, ErrQueueGone, ErrStorage, ErrNotLeader
 // or ErrNoQuorum.
-func (s *Subscription) Err() error {
+func (s *consumer) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.why
 }
 
 // endLocked marks the subscription as ended, and drops what Next has not taken.
-func (s *Subscription) endLocked(why error) {
+func (s *consumer) endLocked(why error) {
 	if s.ended == nil {
 		s.why = why
 		close(s.done)
@@ -70,7 +70,7 @@ func (s *Subscription) endLocked(why error) {
 }
 
 // end makes Next return err from now on, unless the subscription has already ended.
-func (s *Subscription) end(err error) {
+func (s *consumer) end(err error) {
 	s.mu.Lock()
 	if s.ended == nil {
 		s.endLocked(err)
@@ -86,7 +86,7 @@ func (s *Subscription) end(err error) {
 // onEnd sets a function that is called with the reason when the subscription ends other than by its Close, before its
 // messages can go to other consumers. If that has already happened it is called at once. It is called under locks and
 // must not block.
-func (s *Subscription) onEnd(lose func(error)) {
+func (s *consumer) onEnd(lose func(error)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lose = lose
@@ -96,7 +96,7 @@ func (s *Subscription) onEnd(lose func(error)) {
 }
 
 // stop makes Next return ErrClosed from now on, and begins to pause. The channel is closed when that is done.
-func (s *Subscription) stop() <-chan struct{} {
+func (s *consumer) stop() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ended != nil && s.stopped == nil {
@@ -115,14 +115,14 @@ func (s *Subscription) stop() <-chan struct{} {
 }
 
 // pause stops the queue from sending more, and releases what Next has not taken. It returns when the log has answered.
-func (s *Subscription) pause() {
+func (s *consumer) pause() {
 	s.halted.Store(true)
 	s.pauseMerged()
 	s.shut()
 }
 
 // shut is pause for one consumer: that of the queue, or that of its transient part.
-func (s *Subscription) shut() {
+func (s *consumer) shut() {
 	s.credit.close()
 	// An error means that nothing is sent any more in any case.
 	_, _ = s.shard.call(s.b.members.lifetime(s.id), lazily, func(dst []byte, at instant) []byte {
@@ -138,14 +138,14 @@ func (s *Subscription) shut() {
 //
 // If ctx ends first the error matches ctx.Err(), and unsettled deliveries stay unacked: call Drain again, or Close,
 // which returns them to the queue. If the subscription ends in another way the error is that of Err.
-func (s *Subscription) Drain(ctx context.Context) error {
+func (s *consumer) Drain(ctx context.Context) error {
 	if err := s.drain(ctx); err != nil {
 		return s.describe("drain", err)
 	}
 	return s.Close()
 }
 
-func (s *Subscription) drain(ctx context.Context) error {
+func (s *consumer) drain(ctx context.Context) error {
 	if s.drained.Load() {
 		return nil // it was drained before
 	}
@@ -168,7 +168,7 @@ func (s *Subscription) drain(ctx context.Context) error {
 }
 
 // until waits for c, or until ctx or the subscription ends.
-func (s *Subscription) until(ctx context.Context, c <-chan struct{}) error {
+func (s *consumer) until(ctx context.Context, c <-chan struct{}) error {
 	select {
 	case <-c:
 		return nil
@@ -188,7 +188,7 @@ func (s *Subscription) until(ctx context.Context, c <-chan struct{}) error {
 }
 
 // idle returns a channel that is closed when sub has no unacked deliveries left. It stays open if sub ends before.
-func (s *shard) idle(sub *Subscription) <-chan struct{} {
+func (s *shard) idle(sub *consumer) <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -205,7 +205,7 @@ func (s *shard) idle(sub *Subscription) <-chan struct{} {
 	return idle
 }
 
-func (s *shard) lendsLocked(sub *Subscription) bool {
+func (s *shard) lendsLocked(sub *consumer) bool {
 	q := s.m.Queues[sub.queue.ID]
 	return q != nil && q.HasLoans(sub.id)
 }
@@ -223,12 +223,12 @@ func (s *shard) tellIdleLocked() {
 // Close ends the subscription. Its unacked messages, whether Next has returned them or not, go back to their places
 // without a failure. After Close has returned nothing more is sent to the subscription, and settling one of its
 // deliveries is ErrUnknownDelivery. Closing again returns the result of the first Close.
-func (s *Subscription) Close() error {
+func (s *consumer) Close() error {
 	s.once.Do(func() { s.err = s.close() })
 	return s.err
 }
 
-func (s *Subscription) close() error {
+func (s *consumer) close() error {
 	s.mu.Lock()
 	before, stopped := s.ended, s.stopped
 	s.endLocked(ErrClosed)

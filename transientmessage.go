@@ -19,7 +19,7 @@ import (
 // cluster take calls. Transient messages are then stored as durable ones.
 
 // subscriptions returns the subscriptions of a queue, without those that Get uses.
-func (s *shard) subscriptions(id queueID) (all []*Subscription) {
+func (s *shard) subscriptions(id queueID) (all []*consumer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, sub := range s.subs {
@@ -61,7 +61,7 @@ func (b *node) noTransientMessages(ds []machine.Declaration) error {
 //  2. base counts those of the queue itself.
 //  3. The tags that Next has returned are all different, and ascend.
 type merge struct {
-	part     *Subscription // the consumer in the transient part; fixed
+	part     *consumer // the consumer in the transient part; fixed
 	prefetch int
 	attached atomic.Bool // the transient part knows its consumer
 
@@ -82,13 +82,13 @@ type shownLoan struct {
 
 // mergeWith makes s also consume from the transient part of its queue. It does nothing if s is closed or already does
 // so.
-func (s *Subscription) mergeWith(transient *shard) {
+func (s *consumer) mergeWith(transient *shard) {
 	s.merging.Lock()
 	defer s.merging.Unlock()
 	if s.merged.Load() != nil || transient.serves(context.Background()) != nil {
 		return
 	}
-	part := &Subscription{
+	part := &consumer{
 		b: s.b, shard: transient, queue: s.queue, id: transient.newConsumer(), prefetch: s.prefetch, priority: s.priority,
 		outer: s, signal: s.signal, done: make(chan struct{}), alarm: machine.Never, verdicts: newVerdicts(),
 	}
@@ -120,7 +120,7 @@ func (s *Subscription) mergeWith(transient *shard) {
 }
 
 // connect counts the unacked deliveries of s, and makes j its merge from then on.
-func (s *Subscription) connect(j *merge) bool {
+func (s *consumer) connect(j *merge) bool {
 	s.shard.mu.Lock()
 	defer s.shard.mu.Unlock()
 	s.mu.Lock()
@@ -147,7 +147,7 @@ func (s *Subscription) connect(j *merge) bool {
 }
 
 // popMerged takes up to limit deliveries from both buffers, and appends them to dst. The caller holds s.mu.
-func (s *Subscription) popMerged(j *merge, dst []lent, limit int) []lent {
+func (s *consumer) popMerged(j *merge, dst []lent, limit int) []lent {
 	part := j.part
 	part.mu.Lock()
 	defer part.mu.Unlock()
@@ -185,7 +185,7 @@ func (l *lent) before(m *lent) bool {
 }
 
 // origin returns the consumer of a delivery that was popped, and its Delivery.Tag.
-func (s *Subscription) origin(j *merge, l *lent) (*Subscription, uint64) {
+func (s *consumer) origin(j *merge, l *lent) (*consumer, uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	from := s
@@ -201,7 +201,7 @@ func (s *Subscription) origin(j *merge, l *lent) (*Subscription, uint64) {
 
 // putBackMerged returns transient deliveries to the buffer of the transient part, and removes all of rest from shown.
 // It returns the deliveries of the queue itself. The caller holds s.mu.
-func (s *Subscription) putBackMerged(j *merge, rest []lent) (own []lent) {
+func (s *consumer) putBackMerged(j *merge, rest []lent) (own []lent) {
 	var beside []lent
 	for _, l := range rest {
 		j.drop(shownLoan{l.transient, l.tag})
@@ -216,7 +216,7 @@ func (s *Subscription) putBackMerged(j *merge, rest []lent) (own []lent) {
 }
 
 // returned records that a delivery is over: it was settled or taken back.
-func (s *Subscription) returned(tag uint64) {
+func (s *consumer) returned(tag uint64) {
 	o, transient := s.whole()
 	j := o.merged.Load()
 	if j == nil {
@@ -229,7 +229,7 @@ func (s *Subscription) returned(tag uint64) {
 }
 
 // returnedUpTo is returned for all deliveries with a tag up to this one.
-func (s *Subscription) returnedUpTo(tag uint64) {
+func (s *consumer) returnedUpTo(tag uint64) {
 	o, transient := s.whole()
 	j := o.merged.Load()
 	if j == nil {
@@ -246,7 +246,7 @@ func (s *Subscription) returnedUpTo(tag uint64) {
 }
 
 // whole returns the subscription that the user has: s itself or, if transient is true, the one that s is a part of.
-func (s *Subscription) whole() (o *Subscription, transient bool) {
+func (s *consumer) whole() (o *consumer, transient bool) {
 	if s.outer != nil {
 		return s.outer, true
 	}
@@ -264,7 +264,7 @@ func (j *merge) drop(l shownLoan) {
 }
 
 // upToMerged splits an AckUpTo between the two consumers. The caller holds s.mu.
-func (s *Subscription) upToMerged(j *merge, tag uint64) (own uint64, beside *acking) {
+func (s *consumer) upToMerged(j *merge, tag uint64) (own uint64, beside *acking) {
 	beside = &acking{sub: j.part}
 	for l, t := range j.shown {
 		switch {
@@ -288,7 +288,7 @@ func (s *Subscription) upToMerged(j *merge, tag uint64) (own uint64, beside *ack
 // balance stops the consumer in the transient part while durable messages fill the prefetch, so that its messages go to
 // other consumers, and starts it again later. It is called before and after deliveries are taken, without the lock of a
 // shard.
-func (s *Subscription) balance(j *merge) {
+func (s *consumer) balance(j *merge) {
 	if s.credit != nil {
 		return // the pool sets both prefetches
 	}
@@ -320,7 +320,7 @@ func (s *Subscription) balance(j *merge) {
 }
 
 // giveBack releases what Next has not taken.
-func (s *Subscription) giveBack() {
+func (s *consumer) giveBack() {
 	s.mu.Lock()
 	rest := slices.Clone(s.buffer[s.first:])
 	s.buffer, s.first = s.buffer[:0], 0
@@ -339,7 +339,7 @@ func (s *Subscription) giveBack() {
 }
 
 // pauseMerged stops the consumer in the transient part for good.
-func (s *Subscription) pauseMerged() {
+func (s *consumer) pauseMerged() {
 	j := s.merged.Load()
 	if j == nil {
 		return

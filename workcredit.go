@@ -21,7 +21,7 @@ import (
 // the delivery is settled.
 type credit struct {
 	p   *pool // fixed, as sub is
-	sub *Subscription
+	sub *consumer
 
 	lane    *lane                     // set when the pool adopts it; guarded by pool.mu, as all above want
 	held    map[uint64]machine.SlotID // deliveries, by tag, that went to a handler and are unacked
@@ -49,7 +49,7 @@ type credit struct {
 }
 
 // newCredit returns the credit of a consumer that is about to attach with p.first. It is nil if p is.
-func (p *pool) newCredit(sub *Subscription) *credit {
+func (p *pool) newCredit(sub *consumer) *credit {
 	if p == nil {
 		return nil
 	}
@@ -59,7 +59,7 @@ func (p *pool) newCredit(sub *Subscription) *credit {
 }
 
 // firstPrefetch is the prefetch with which the consumer attaches.
-func (s *Subscription) firstPrefetch() int32 {
+func (s *consumer) firstPrefetch() int32 {
 	if s.credit != nil {
 		return s.credit.p.first
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/meter"
 )
 
 // Handler processes one delivery. Its result settles the delivery: nil acks it, an error nacks it, Reject(err) rejects
@@ -658,5 +659,26 @@ func (w *work) settle(l *lane, d *Delivery, j *job, r *result, told bool) {
 			return
 		}
 		w.b.log.Debug("a result came too late", "queue", j.queue, "id", j.id, "attempt", j.attempt, "err", err)
+	}
+}
+
+// timedCall is call, and records how long that takes. The deadline serves as the stamp: it tells when the message was sent.
+func (w *work) timedCall(times *meter.Stopwatch, limit *timeLimit, d *Delivery, j *job, r *result) {
+	stamp := instant(d.loan.deadline.Load())
+	if weight := times.Weight(d.Tag, stamp); weight != 0 {
+		begin := w.b.clock.Own()
+		defer func() { times.Add(begin, w.b.clock.Own(), stamp, weight) }()
+	}
+	w.call(limit, d, j, r)
+}
+
+// abort ends the ctx of the handler that has a delivery. It is an abortFunc.
+func (w *work) abort(of *consumer, tag uint64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, limit := range w.running {
+		if limit.loan.sub == of && limit.loan.tag == tag {
+			limit.end(ErrAborted)
+		}
 	}
 }

@@ -16,7 +16,7 @@ import (
 type lane struct {
 	w        *work  // fixed, as all above stoodAside
 	name     string // that the caller has given
-	sub      *Subscription
+	sub      *consumer
 	extender *extender
 	times    *meter.Stopwatch // of the handlers
 
@@ -139,7 +139,7 @@ func (l *lane) head() (first lent, ok bool) {
 	return first, ok
 }
 
-func (s *Subscription) head() (first lent, ok bool) {
+func (s *consumer) head() (first lent, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.first == len(s.buffer) {

@@ -1,6 +1,11 @@
 package backend
 
-import "errors"
+import (
+	"errors"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/errtext"
+)
 
 // The errors of the API that package engine does not define. Package bourse documents them.
 var (
@@ -16,4 +21,11 @@ var (
 	ErrUnknownKind     = errors.New("bourse: unknown kind")
 	ErrAutoAck         = errors.New("bourse: subscription acks automatically")
 	ErrNotAtomic       = errors.New("bourse: queues are not in one log")
+)
+
+var (
+	// ErrUnreadable is an engine.ErrStorage that concerns one message; the log continues to work.
+	ErrUnreadable = errtext.Errorf("%w: unreadable", engine.ErrStorage)
+	// ErrCutOff ends the consumers of a node whose session has ended.
+	ErrCutOff = errtext.Errorf("%w: this node was out of touch with the others for too long, so its messages went back", engine.ErrNoQuorum)
 )
