@@ -482,6 +482,17 @@ func (t *Topology) AppendTo(dst []byte) []byte {
 	return t.appendSchedules(t.AppendBindings(dst))
 }
 
+// DecodeTopology is the inverse of AppendTo, for a reader of the declarations. The result has default limits, and neither Raft groups nor
+// the versions of Reconcile, which a checkpoint stores separately.
+func DecodeTopology(b []byte) (*Topology, error) {
+	r := wire.NewReader(b)
+	t, err := decodeTopology(&r, TopologyLimits{})
+	if err != nil {
+		return nil, err
+	}
+	return t, r.Done()
+}
+
 // decodeTopology reads what AppendTo wrote. What could not have been declared, or is not in the one order, is wire.ErrMalformed. limits
 // hold for later declarations: what was declared under higher limits is kept, as a broker must open what it stored.
 func decodeTopology(r *wire.Reader, limits TopologyLimits) (*Topology, error) {
