@@ -258,7 +258,7 @@ type submittedContext struct {
 func (c submittedContext) Done() <-chan struct{} {
 	var caller [1]uintptr
 	runtime.Callers(2, caller[:])
-	if f, _ := runtime.CallersFrames(caller[:]).Next(); strings.Contains(f.Function, ".await[") {
+	if f, _ := runtime.CallersFrames(caller[:]).Next(); strings.Contains(f.Function, "chans.Await[") {
 		select {
 		case c.asked <- struct{}{}:
 		default:
