@@ -182,58 +182,6 @@ func (b *Broker) Check(declarations ...Declaration) error {
 	return nil
 }
 
-// changeMany is change for a declaration or a removal. If that is long it is prepared first, while messages go on. Other such calls
-// wait for that, since they would make it begin again.
-func (b *node) changeMany(ctx context.Context, how durability, long bool, encode func([]byte, instant) []byte) (Answer, error) {
-	s := b.placement.first
-	if !s.alone() {
-		return b.changeReplicas(b.guard.Shield(ctx), how, long, encode)
-	}
-	if !long && len(b.drafting) == 0 {
-		return b.change(ctx, how, encode)
-	}
-	ctx = b.guard.Shield(ctx)
-	select {
-	case b.drafting <- struct{}{}:
-	case <-ctx.Done():
-		return Answer{}, ctx.Err()
-	}
-	if !long {
-		<-b.drafting
-		return b.change(ctx, how, encode)
-	}
-	defer func() { s.draft(nil); <-b.drafting }()
-	cmd := encode(nil, 0)
-	d := machine.NewDraft(machine.RoleAll, cmd)
-	for range mostDrafts {
-		if ctx.Err() != nil || s.draft(d) {
-			break
-		}
-	}
-	return b.change(ctx, how, retimed(cmd))
-}
-
-// change proposes a change of the topology, and waits until the broker routes by it.
-func (b *node) change(ctx context.Context, how durability, encode func([]byte, instant) []byte) (Answer, error) {
-	if err := b.members.enter(b.guard.Shield(ctx)); err != nil {
-		return Answer{}, err
-	}
-	a, err := b.placement.first.call(ctx, how, encode)
-	if err == nil && how == durably {
-		b.redeclared.Store(0)
-	}
-	if err == nil && a.Code == machine.AnswerError {
-		err = machine.DecodeError(a.Data)
-	}
-	if err == nil && a.Code > machine.AnswerNumber {
-		err = b.members.awaitRoutes(ctx, a.Code-machine.AnswerNumber)
-	}
-	if err != nil {
-		return a, err
-	}
-	return a, b.placement.settled(ctx)
-}
-
 // DeleteOnly is a condition for DeleteIf.
 type DeleteOnly struct {
 	// IfUnused deletes only if none of the queues has consumers, and no bindings lead from any of the exchanges.
