@@ -113,7 +113,7 @@ func (a *atomically) check(ms []Message) (bytes int64, err error) {
 	}
 	for i := range ms {
 		p := &a.pubs[i]
-		p.b, p.message = a.b, ms[i]
+		p.b, p.message = a.b, machine.Message(ms[i])
 		if err := a.b.checkMessage(&p.message); err != nil {
 			return 0, refusedBy(i, p, err)
 		}
@@ -196,7 +196,7 @@ func (a *atomically) try(ctx context.Context) (again bool, err error) {
 // comeBack records where the next part, which goes to targets, is the acked message itself, so that no Dedup treats it
 // as a duplicate. That is so in the queue that the delivery came from and in those where the message died before, all
 // of which may remember its id. A second part with that id is a duplicate.
-func (a *atomically) comeBack(m *Message, targets []queueID) {
+func (a *atomically) comeBack(m *machine.Message, targets []queueID) {
 	if a.ack == nil || m.ID == "" || m.ID != a.ack.id {
 		return
 	}
@@ -214,7 +214,7 @@ func (a *atomically) comeBack(m *Message, targets []queueID) {
 
 // shardFor is the shard in which m is stored for a queue. It is the one in the log even if m is transient. The
 // exception is a message that is acked from the transient part of a queue: it may go back there.
-func (a *atomically) shardFor(m *Message, id queueID) *shard {
+func (a *atomically) shardFor(m *machine.Message, id queueID) *shard {
 	if a.ack != nil && m.Transient && a.b.placement.transientPart(id) == a.ack.sub.shard {
 		if def, ok := a.b.topology.Load().QueueByID(id); ok && admits(&def, m) {
 			return a.ack.sub.shard
@@ -259,7 +259,7 @@ func (a *atomically) encode(ctx context.Context, p *publication) ([]byte, error)
 	case err != nil:
 		return nil, err
 	case len(targets) == 0:
-		return nil, m.unrouted()
+		return nil, unrouted(m)
 	}
 	for _, id := range targets {
 		s := a.shardFor(m, id)
@@ -272,11 +272,11 @@ func (a *atomically) encode(ctx context.Context, p *publication) ([]byte, error)
 			return nil, ErrNotAtomic
 		}
 	}
-	if m.timed() {
+	if m.Timed() {
 		a.shard.keepTime()
 	}
 	a.comeBack(m, targets)
 	c := a.shard.compress(m.Body)
 	defer payload.Release(c)
-	return appendMessage(machine.AppendTargets(nil, targets), m, c, p.id(), nil), nil
+	return machine.AppendCompressed(machine.AppendTargets(nil, targets), m, c, p.id(), nil), nil
 }

@@ -53,7 +53,7 @@ func (w *waiter) Patience() context.Context { return w.p.b.guard.Shield(w.patien
 func (w *waiter) AppendTo(dst []byte) []byte {
 	dst = machine.AppendEnter(dst, w.p.b.now(), w.turn, w.first)
 	dst = machine.AppendTargets(dst, []queueID{w.queue})
-	return appendMessage(dst, &w.p.message, w.body, w.p.id(), nil)
+	return machine.AppendCompressed(dst, &w.p.message, w.body, w.p.id(), nil)
 }
 
 // Durable implements Proposal.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
@@ -341,7 +342,7 @@ func (m *membership) awaitRoutes(ctx context.Context, reroutes uint64) error {
 		select {
 		case <-turned:
 		case <-m.over.Done():
-			return halfDone(ErrClosed)
+			return backend.HalfDone(ErrClosed)
 		case <-ctx.Done():
 			return errorf("%w: the change is stored, but not all nodes route by it yet: %w", ErrUnknownOutcome, ctx.Err())
 		}

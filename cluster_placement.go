@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
@@ -190,7 +191,7 @@ func (p *placement) settled(ctx context.Context) error {
 	}
 	defer p.mu.Unlock()
 	if p.shown < want {
-		return halfDone(ErrClosed)
+		return backend.HalfDone(ErrClosed)
 	}
 	return nil
 }

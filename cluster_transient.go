@@ -23,7 +23,7 @@ type transientParts struct {
 }
 
 // admits reports whether the transient message m may be kept in the transient part of this queue.
-func admits(d *machine.QueueDef, m *Message) bool {
+func admits(d *machine.QueueDef, m *machine.Message) bool {
 	return !d.Transient && m.GroupID == "" && !d.Limited() && !d.SingleActiveConsumer && d.Expires == 0 &&
 		d.Dedup == (machine.Dedup{}) && d.Inbox == (machine.InboxMemory{}) && d.Fairness == (machine.Fairness{}) &&
 		d.Rate == (machine.Rate{}) && d.Status.Window == 0 && d.Shards == 0
@@ -54,10 +54,12 @@ func (p *placement) holding(id queueID, seq uint64) *shard {
 }
 
 // toward returns the shard in which m is stored for a queue. The error is ErrQueueGone if the queue is not known here.
-func (p *placement) toward(m *Message, id queueID) (*shard, error) { return p.within(p.of(id), m, id) }
+func (p *placement) toward(m *machine.Message, id queueID) (*shard, error) {
+	return p.within(p.of(id), m, id)
+}
 
 // within is toward for a queue whose shard was looked up before.
-func (p *placement) within(s *shard, m *Message, id queueID) (*shard, error) {
+func (p *placement) within(s *shard, m *machine.Message, id queueID) (*shard, error) {
 	if s == nil {
 		return nil, ErrQueueGone
 	}
@@ -69,7 +71,7 @@ func (p *placement) within(s *shard, m *Message, id queueID) (*shard, error) {
 			}
 		}
 	}
-	if m.timed() {
+	if m.Timed() {
 		s.keepTime()
 	}
 	return s, nil

@@ -57,7 +57,7 @@ func (s *leavesStop) Unlock() { s.mu.Unlock() }
 
 // seat is one message of a convoy.
 type seat struct {
-	message   Message
+	message   machine.Message
 	ctx       context.Context // the caller's; a convoy never calls it
 	made      uint64          // this field and those below are as in publication
 	targets   []queueID
@@ -102,7 +102,7 @@ func (v *convoys) start(b *node) {
 }
 
 // takes reports whether a convoy is worth trying for m. A body that may be compressed stays with its caller, who does that work.
-func (v *convoys) takes(b *node, m *Message) bool {
+func (v *convoys) takes(b *node, m *machine.Message) bool {
 	return v.log != nil && len(m.Body) < payload.LeastCompressed && !m.Transient && m.Delay == 0 && m.DeliverAt.IsZero() &&
 		(v.served.Load() > 0 || b.inFlight.Loaded().Count() >= v.from) // the first is cheaper, since it seldom changes
 }
@@ -144,7 +144,7 @@ const (
 //
 // Without a seat nothing has happened, and the caller must publish m alone. That is so for all messages that are refused, go nowhere or
 // into memory, or must wait at a limit.
-func (b *node) takeSeat(ctx context.Context, m *Message) (t ticket) {
+func (b *node) takeSeat(ctx context.Context, m *machine.Message) (t ticket) {
 	if b.checkMessage(m) != nil || ctx.Err() != nil {
 		return t
 	}
@@ -199,7 +199,7 @@ func (b *node) takeSeat(ctx context.Context, m *Message) (t ticket) {
 }
 
 // durableTargets routes m. It returns nil unless all queues that m goes to are in the log on disk.
-func (b *node) durableTargets(m *Message, made machine.MessageID) []queueID {
+func (b *node) durableTargets(m *machine.Message, made machine.MessageID) []queueID {
 	targets, err := b.route(m, made, nil)
 	if err != nil || slices.ContainsFunc(targets, func(id queueID) bool { return b.placement.of(id) != b.placement.first }) {
 		return nil
@@ -231,7 +231,7 @@ func refuseAll(Proposal, int) int { return 0 }
 func (c *convoy) allStored() bool { return c.over.Load() && c.alone == nil }
 
 // await waits for the end of the convoy or of the caller's context, and returns what Publish does.
-func (t ticket) await(ctx context.Context, m *Message) error {
+func (t ticket) await(ctx context.Context, m *machine.Message) error {
 	c := t.convoy
 	select {
 	case <-c.ended:
@@ -250,7 +250,7 @@ func (t ticket) await(ctx context.Context, m *Message) error {
 }
 
 // outcome is what Publish returns for seat i, after the convoy or ctx has ended.
-func (c *convoy) outcome(ctx context.Context, m *Message, i int) error {
+func (c *convoy) outcome(ctx context.Context, m *machine.Message, i int) error {
 	var w *waiting
 	c.mu.Lock()
 	over, departed, refused := c.over.Load(), c.departed, c.refused&(1<<i) != 0
@@ -317,7 +317,7 @@ func (c *convoy) AppendTo(dst []byte) []byte {
 	c.coming &= c.coming - 1
 	dst = machine.AppendHeader(dst, machine.CmdEnqueue, c.at)
 	dst = machine.AppendTargets(dst, s.targets)
-	return appendMessage(dst, &s.message, nil, machine.MessageID{Instance: c.b.instance, Number: s.made}, nil)
+	return machine.AppendCompressed(dst, &s.message, nil, machine.MessageID{Instance: c.b.instance, Number: s.made}, nil)
 }
 
 // Durable implements Proposal.

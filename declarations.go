@@ -46,11 +46,11 @@ func declarationOf(d machine.Declaration) Declaration {
 	case machine.Settings:
 		return queueOf(d)
 	case route.Binding:
-		d.Headers = cloneHeaders(d.Headers)
+		d.Headers = machine.CloneHeaders(d.Headers)
 		return Binding(d)
 	case machine.Schedule:
 		m := Message(d.Message)
-		m.Headers, m.Body = cloneHeaders(m.Headers), bytes.Clone(m.Body)
+		m.Headers, m.Body = machine.CloneHeaders(m.Headers), bytes.Clone(m.Body)
 		return Schedule{Name: d.Name, Cron: d.Cron, Every: d.Every, TimeZone: d.TimeZone, CatchUp: CatchUp(d.CatchUp), Message: m}
 	}
 	return nil

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/route"
 )
@@ -99,7 +100,7 @@ func (b *node) declareWith(
 			again, err = b.placement.renew(ctx, had, ds)
 		}
 		if err != nil && changed {
-			return halfDone(err)
+			return backend.HalfDone(err)
 		} else if err != nil {
 			return err
 		}
@@ -147,14 +148,6 @@ func sharedField(q *machine.Settings) string {
 		return "Queue.AtomicSet"
 	}
 	return ""
-}
-
-// halfDone returns err for a call that has already changed something. By itself err would say that nothing was changed.
-func halfDone(err error) error {
-	if !errors.Is(err, ErrUnknownOutcome) {
-		err = errorf("%w: %w", ErrUnknownOutcome, err)
-	}
-	return err
 }
 
 // Check returns nil if all declarations exist as given, and changes nothing. Otherwise the error is that of the first

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -55,7 +56,7 @@ func (b *node) redeclare(
 	}
 	if raises { // an older release, at a node with space, may have changed something before the version was stored
 		if _, _, err := b.missingTransient(refusal, want, ds); err != nil {
-			return 0, halfDone(err)
+			return 0, backend.HalfDone(err)
 		}
 	}
 	if b.members.shared.Load() { // another call may just have made the bindings

@@ -129,13 +129,13 @@ func (b *node) edit(ctx context.Context, l Locator, change func(m *Message) erro
 		if err := checkEdit(&before, &m); err != nil {
 			return err
 		}
-		if err := b.checkMessage(&m); err != nil {
+		if err := b.checkMessage((*machine.Message)(&m)); err != nil {
 			return err
 		}
 		c := machine.Change{Queue: def.ID, Position: now.Position, What: machine.ChangeEdit, Ref: now.Entry.Ref}
 		body := shard.compress(m.Body)
 		a, err := shard.call(ctx, durably, func(dst []byte, at instant) []byte {
-			return appendMessage(machine.AppendTargets(c.AppendTo(dst, at), nil), &m, body, machine.MessageID{}, deaths)
+			return machine.AppendCompressed(machine.AppendTargets(c.AppendTo(dst, at), nil), (*machine.Message)(&m), body, machine.MessageID{}, deaths)
 		})
 		payload.Release(body)
 		if err != nil {

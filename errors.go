@@ -3,7 +3,6 @@ package bourse
 import (
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
@@ -122,55 +121,18 @@ type PreconditionError = engine.PreconditionError
 type FieldDiff = engine.FieldDiff
 
 // AtomicError says which message made a PublishAtomic or an AckAndPublish fail, and why. No message of the call is
-// stored.
-type AtomicError struct {
-	Index int // of the message
-	Err   error
-}
+// stored. Index is the position of the message in the call. Err is the reason, which the AtomicError matches.
+type AtomicError = backend.AtomicError
 
-func (e *AtomicError) Error() string {
-	return errtext.Named(fmt.Sprintf("nothing is stored: message %d: %v", e.Index, e.Err))
-}
+// RejectedError names the queues that refused a message: Refusals has a Refusal for each, sorted by name. Stored counts
+// the other queues that the message was routed to. They hold it durably, so publishing it again gives them a second
+// copy. A RejectedError matches the errors of its refusals, most often ErrQueueFull.
+type RejectedError = backend.RejectedError
 
-// Unwrap returns why the message was refused.
-func (e *AtomicError) Unwrap() error { return e.Err }
-
-// RejectedError names the queues that refused a message. All other queues that it was routed to have stored it, so
-// publishing it again gives them a second copy. It matches the errors of its refusals, most often ErrQueueFull.
-type RejectedError struct {
-	Refusals []Refusal // by name
-	Stored   int       // queues that hold the message durably
-}
-
-// Refusal says why a queue refused a message. Err is ErrQueueFull, joined with the error of the context if the publish
-// waited for room until that ended. If the message is larger than Queue.MaxBytes it is an *InvalidError.
-type Refusal struct {
-	Queue string
-	Err   error
-}
-
-func (e *RejectedError) Error() string {
-	var b strings.Builder
-	for i, r := range e.Refusals {
-		if i > 0 {
-			b.WriteString("; ")
-		}
-		fmt.Fprintf(&b, "queue %q: %v", r.Queue, r.Err)
-	}
-	if e.Stored > 0 {
-		fmt.Fprintf(&b, "; stored in %d others", e.Stored)
-	}
-	return errtext.Named(b.String())
-}
-
-// Unwrap returns the errors of the refusals.
-func (e *RejectedError) Unwrap() []error {
-	errs := make([]error, len(e.Refusals))
-	for i, r := range e.Refusals {
-		errs[i] = r.Err
-	}
-	return errs
-}
+// Refusal says why a queue refused a message. Queue is its name. Err is ErrQueueFull, joined with the error of the
+// context if the publish waited for room until that ended. If the message is larger than Queue.MaxBytes, Err is an
+// *InvalidError.
+type Refusal = backend.Refusal
 
 // BatchError has the outcome of each message of a PublishBatch in which at least one message was not stored, or may not
 // be. Errs[i] belongs to message i, and is nil if that is stored durably. A BatchError matches everything that one of

@@ -1,13 +1,6 @@
 package bourse
 
-import (
-	"hash/maphash"
-	"strings"
-	"sync/atomic"
-
-	"github.com/boursemq/bourse/internal/machine"
-	"github.com/boursemq/bourse/internal/route"
-)
+import "github.com/boursemq/bourse/internal/route"
 
 // ExchangeKind says how an exchange selects bindings for a message.
 type ExchangeKind uint8
@@ -52,82 +45,3 @@ type Binding struct {
 	// exists, whatever its other bindings say.
 	Weight int
 }
-
-// routeCache remembers where routing keys of the default exchange led. Most publishes go to few queues, and a lookup by
-// name takes longer than encoding the message. It is read and changed without a lock.
-type routeCache struct {
-	seed   maphash.Seed
-	places [64]atomic.Pointer[cachedRoute]
-}
-
-// forget drops all entries, and with them the references to earlier topologies.
-func (s *routeCache) forget() {
-	for i := range s.places {
-		s.places[i].Store(nil)
-	}
-}
-
-// cachedRoute is the queue that a topology gives for a key. Topologies are immutable, so it holds as long as that
-// topology is the current one.
-type cachedRoute struct {
-	topology *machine.Topology
-	key      string
-	queue    queueID
-	durable  bool // the queue is not transient
-}
-
-func (s *routeCache) place(key string) *atomic.Pointer[cachedRoute] {
-	return &s.places[maphash.String(s.seed, key)%uint64(len(s.places))]
-}
-
-// is reports whether r, which may be nil, is the route of key in t.
-func (r *cachedRoute) is(t *machine.Topology, key string) bool {
-	return r != nil && r.topology == t && r.key == key
-}
-
-func (p *publication) route(dst []queueID) ([]queueID, error) {
-	return p.b.route(&p.message, p.id(), dst)
-}
-
-// route appends the queues that m goes to. made is its id if it has none. A remembered route is never to a whole, so it needs no more
-// than the look-up.
-func (b *node) route(m *Message, made machine.MessageID, dst []queueID) (_ []queueID, err error) {
-	s, t := &b.routeCache, b.topology.Load()
-	if m.Exchange != "" {
-		dst, err = t.Route(m.Exchange, m.RoutingKey, m.Headers, dst)
-	} else {
-		place := s.place(m.RoutingKey)
-		known := place.Load()
-		if known.is(t, m.RoutingKey) {
-			return append(dst, known.queue), nil
-		}
-		dst, err = t.Route("", m.RoutingKey, nil, dst)
-		if len(dst) == 1 && !machine.AnyWhole(dst) && (known == nil || known.topology != t) { // two keys do not take turns in a place
-			def, _ := t.QueueByID(dst[0])
-			place.Store(&cachedRoute{topology: t, key: strings.Clone(m.RoutingKey), queue: dst[0], durable: !def.Transient})
-		}
-	}
-	if machine.AnyWhole(dst) {
-		pick(t, m, made, dst)
-	}
-	return dst, err
-}
-
-// unrouted returns the error for m if no queue gets it, or nil if m is dropped.
-//
-// A job is recognised by its header, and not by a field that Kind.Message sets. So the rule also holds for a job that was stored in an
-// outbox or delivered, and Kind.Message returns a value that a Schedule accepts.
-func (m *Message) unrouted() error {
-	job := m.Exchange == "" && m.Kind() != ""
-	switch {
-	case job && m.Mandatory:
-		return errorf("%w: %w", ErrUnroutable, noQueue(m.RoutingKey))
-	case job:
-		return noQueue(m.RoutingKey)
-	case m.Mandatory:
-		return ErrUnroutable
-	}
-	return nil
-}
-
-func noQueue(name string) error { return errorf("queue %.255q: %w", name, ErrNotFound) }

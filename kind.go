@@ -9,6 +9,7 @@ import (
 	"reflect"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/route"
 )
 
@@ -149,18 +150,7 @@ func (k Kind[T]) codec() Codec[T] {
 func (k Kind[T]) describe(err error) error { return errorf("kind %.255q: %w", k.Name, err) }
 
 // Kind returns the Kind.Name of m, which is its KindHeader as text, or "" if it has none.
-func (m Message) Kind() string {
-	switch v := m.Headers[KindHeader].(type) {
-	case nil:
-		return ""
-	case string:
-		return v
-	case []byte: // as bridges from other brokers write it
-		return string(v)
-	default:
-		return fmt.Sprint(v)
-	}
-}
+func (m Message) Kind() string { return (*machine.Message)(&m).Kind() }
 
 // WithResult adapts a function that has a result for Kind.Handle or Handle. If h succeeds, its result is stored as JSON for
 // Broker.Status. For another encoding call Delivery.SetResult.

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/chans"
-	"github.com/boursemq/bourse/internal/machine"
 )
 
 // Message is what a publisher sends and what a consumer receives.
@@ -89,14 +88,6 @@ type Message struct {
 // NoWait is a value for Message.TTL and Queue.TTL: a message is delivered when it arrives, to a consumer that has room
 // then, or it expires. As Options.ScheduleWait it lets schedules run as soon as the broker is open.
 const NoWait time.Duration = -1
-
-// timed reports whether m waits for a time of day.
-func (m *Message) timed() bool { return (*machine.Message)(m).Timed() }
-
-// appendMessage appends m to a command. c is the compressed body; if it is nil the body is that of m.
-func appendMessage(dst []byte, m *Message, c *machine.Compressed, made machine.MessageID, deaths []machine.Death) []byte {
-	return machine.AppendCompressed(dst, (*machine.Message)(m), c, made, deaths)
-}
 
 // Confirm is the outcome of a PublishAsync, which may still be to come. Its methods may be called concurrently.
 type Confirm struct {

@@ -55,7 +55,7 @@ type forwarding struct {
 	source  *shard
 	order   order
 	from    machine.QueueDef // where it died; set before address
-	message Message
+	message machine.Message
 	body    *machine.Compressed // the body as it is in the log, if it is compressed there; else nil
 	deaths  []machine.Death
 	made    machine.MessageID
@@ -66,7 +66,7 @@ type forwarding struct {
 func (p *forwarding) AppendTo(dst []byte) []byte {
 	dst = machine.AppendMove(dst, p.v.b.now(), p.order.Queue, p.order.Seq)
 	dst = machine.AppendTargets(dst, p.targets)
-	return appendMessage(dst, &p.message, p.body, p.made, p.deaths)
+	return machine.AppendCompressed(dst, &p.message, p.body, p.made, p.deaths)
 }
 
 func (p *forwarding) Durable() bool { return true }
@@ -135,7 +135,7 @@ func (p *forwarding) forward() error {
 			continue
 		}
 		a, err := p.source.transfer(p.v.over, machine.DeadDebt(p.order.Queue, p.order.Seq), target, id, func(dst []byte) []byte {
-			return appendMessage(dst, &p.message, p.body, p.made, p.deaths)
+			return machine.AppendCompressed(dst, &p.message, p.body, p.made, p.deaths)
 		})
 		if err == nil && a.Code == machine.AnswerGone {
 			err = ErrQueueGone
@@ -164,7 +164,7 @@ func (p *forwarding) forward() error {
 }
 
 func (p *forwarding) read() (err error) {
-	p.body, p.deaths, err = p.source.reader.ReadCompressed(p.order.Ref, p.order.Part, p.order.Size, (*machine.Message)(&p.message))
+	p.body, p.deaths, err = p.source.reader.ReadCompressed(p.order.Ref, p.order.Part, p.order.Size, &p.message)
 	return err
 }
 
@@ -199,7 +199,7 @@ func (p *forwarding) address(t *machine.Topology, def machine.QueueDef) {
 		return
 	}
 	key := p.key(def)
-	found, err := t.RouteMessage(def.DeadLetter.Exchange, key, (*machine.Message)(&p.message))
+	found, err := t.RouteMessage(def.DeadLetter.Exchange, key, &p.message)
 	if err != nil || len(found) == 0 {
 		p.park(death, ReasonUnroutable)
 		return

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/cron"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
@@ -161,7 +162,7 @@ type firing struct {
 	ahead   instant // by how much the schedule's times are ahead of the broker's, see shard.appointment; shown likewise
 	shown   instant
 	name    string // of the schedule
-	message Message
+	message machine.Message
 	body    *machine.Compressed // the compressed body; nil: not compressed
 	targets []queueID
 }
@@ -173,7 +174,7 @@ func (p *firing) AppendTo(dst []byte) []byte {
 	if p.command.Outcome != machine.OutcomeHere {
 		return dst
 	}
-	return appendMessage(machine.AppendTargets(dst, p.targets), &p.message, p.body, machine.MessageID{}, nil)
+	return machine.AppendCompressed(machine.AppendTargets(dst, p.targets), &p.message, p.body, machine.MessageID{}, nil)
 }
 
 // Durable implements Proposal.
@@ -203,10 +204,10 @@ func (p *firing) address(a *machine.ScheduleState) error {
 	if err := b.placement.settled(p.v.over); err != nil { // after a start the shards of its queues may not be open yet
 		return err
 	}
-	p.message = Message(a.Message)
+	p.message = a.Message
 	p.message.ID = fireID(a.Name, p.command.Fire+p.shown)
 	p.message.Timestamp = timeOf(p.command.Fire, p.shown)
-	targets, err := b.topology.Load().RouteMessage(p.message.Exchange, p.message.RoutingKey, (*machine.Message)(&p.message))
+	targets, err := b.topology.Load().RouteMessage(p.message.Exchange, p.message.RoutingKey, &p.message)
 	if err != nil || len(targets) == 0 {
 		p.command.Outcome = machine.OutcomeUnroutable
 		if p.v.astray.First(a.Name) {
@@ -241,7 +242,7 @@ func (p *firing) address(a *machine.ScheduleState) error {
 			body = nil
 		}
 		answer, err := b.placement.first.transfer(p.v.over, machine.FireDebt(a.Name, p.command.Fire), shard, id, func(dst []byte) []byte {
-			return appendMessage(dst, &p.message, body, machine.MessageID{}, nil)
+			return machine.AppendCompressed(dst, &p.message, body, machine.MessageID{}, nil)
 		})
 		if err == nil && answer.Code == machine.AnswerFull {
 			err = b.fullError(answer)
@@ -274,7 +275,7 @@ func (b *node) noRoute(s *machine.Schedule) string {
 	case len(targets) > 0:
 		return ""
 	case m.Exchange == "":
-		err = noQueue(m.RoutingKey)
+		err = backend.NoQueue(m.RoutingKey)
 	default:
 		err = errorf("exchange %q: no binding leads to a queue for key %q", m.Exchange, m.RoutingKey)
 	}
@@ -300,7 +301,7 @@ func (b *node) checkSchedules(ds []machine.Declaration) error {
 			return engine.Invalid("Schedule.Cron", "%q: there is no such time before the year 2262", s.Cron)
 		}
 		var bad *InvalidError
-		if err := b.checkMessage((*Message)(&s.Message)); errors.As(err, &bad) {
+		if err := b.checkMessage(&s.Message); errors.As(err, &bad) {
 			return engine.Invalid("Schedule."+bad.Field, "%s", bad.Reason)
 		} else if err != nil {
 			return err

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -33,18 +34,9 @@ func ShardName(queue string, shard int) string { return machine.PartitionName(qu
 func outcomeOfAll(errs []error) error {
 	err := cmp.Or(errs...)
 	if err != nil && slices.ContainsFunc(errs, func(err error) bool { return err == nil || errors.Is(err, ErrUnknownOutcome) }) {
-		return halfDone(err)
+		return backend.HalfDone(err)
 	}
 	return err
-}
-
-// pick replaces the wholes among the targets that t has given m by their partitions.
-func pick(t *machine.Topology, m *Message, made machine.MessageID, targets []queueID) {
-	id := m.ID
-	if id == "" && m.GroupID == "" {
-		id = made.String()
-	}
-	t.Pick(targets, m.GroupID, id)
 }
 
 // nextPartition continues the Browse of a whole in its next partition. It returns false if there is none, or after an error.

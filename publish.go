@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/local"
@@ -29,7 +29,7 @@ type publisher interface {
 type publication struct {
 	b       *node
 	owner   publisher
-	message Message
+	message machine.Message
 	made    uint64  // second half of the message id that the broker generates for it
 	at      instant // time of the command. It is read before the log's lock is taken, so it may be before that of an earlier command
 	began   instant // when it first waited, or else its first at; 0: neither has come yet
@@ -66,7 +66,7 @@ func (p *publication) id() machine.MessageID {
 func (p *publication) AppendTo(dst []byte) []byte {
 	dst = machine.AppendHeader(dst, machine.CmdEnqueue, p.at)
 	dst = machine.AppendTargets(dst, p.targets)
-	return appendMessage(dst, &p.message, p.body, p.id(), nil)
+	return machine.AppendCompressed(dst, &p.message, p.body, p.id(), nil)
 }
 
 // Durable implements Proposal.
@@ -182,7 +182,7 @@ func (p *publication) again() {
 	abandoned := p.abandoned.Load()
 	if !abandoned {
 		p.message.Body = bytes.Clone(p.message.Body)
-		p.message.Headers = cloneHeaders(p.message.Headers)
+		p.message.Headers = machine.CloneHeaders(p.message.Headers)
 	}
 	p.mu.Unlock()
 	if abandoned {
@@ -196,17 +196,6 @@ func (p *publication) again() {
 		}
 	}
 	p.submit()
-}
-
-// cloneHeaders copies h and the values in it.
-func cloneHeaders(h map[string]any) map[string]any {
-	h = maps.Clone(h)
-	for name, v := range h {
-		if b, ok := v.([]byte); ok {
-			h[name] = bytes.Clone(b)
-		}
-	}
-	return h
 }
 
 // abandon gives body and headers back to the caller, which no longer waits for the outcome. Waits for room in full
@@ -268,7 +257,7 @@ func (p *publication) describe(err error) error {
 	return publishError(&p.message, err)
 }
 
-func publishError(m *Message, err error) error {
+func publishError(m *machine.Message, err error) error {
 	return errorf("publish to %.255q with key %.255q: %w", m.Exchange, m.RoutingKey, err)
 }
 
@@ -304,7 +293,7 @@ func (p *publication) aim(before *publishGroup) *shard {
 		targets, err = p.routeAgain()
 	}
 	if err == nil && len(targets) == 0 {
-		if err = p.message.unrouted(); err == nil {
+		if err = unrouted(&p.message); err == nil {
 			p.b.nowhere(&p.message)
 			p.began = 0
 			p.finish(nil)
@@ -346,15 +335,6 @@ func (p *publication) routeAgain() ([]queueID, error) {
 		return nil, err
 	}
 	return p.route(p.few[:0])
-}
-
-// nowhere counts a message that no queue gets. With the default exchange the routing key is a queue name, so there the
-// name is wrong: the first message with each wrong name is logged.
-func (b *node) nowhere(m *Message) {
-	b.unroutable.Add(1)
-	if m.Exchange == "" && b.strays.First(strings.Clone(m.RoutingKey)) {
-		b.log.Warn("a message is dropped, since there is no queue of that name", "queue", m.RoutingKey)
-	}
 }
 
 // proposed handles the error of a proposal. After nil, Done has been or will be called.
@@ -423,7 +403,7 @@ func (p *publication) submitParts() {
 func (t *part) AppendTo(dst []byte) []byte {
 	dst = machine.AppendHeader(dst, machine.CmdEnqueue, t.p.at)
 	dst = machine.AppendTargets(dst, t.targets)
-	return appendMessage(dst, &t.p.message, t.body, t.p.id(), nil)
+	return machine.AppendCompressed(dst, &t.p.message, t.body, t.p.id(), nil)
 }
 
 // Durable implements Proposal.
@@ -516,12 +496,12 @@ func (p *publication) approach(ctx context.Context) error {
 // *InvalidError, ErrDiskFull, ErrMemoryFull with ctx.Err(), ErrClosed, ErrStorage, ErrNotLeader, ErrQueueGone or
 // ctx.Err().
 func (b *Broker) Publish(ctx context.Context, m Message) error {
-	_, err := b.publish(ctx, &m)
+	_, err := b.publish(ctx, (*machine.Message)(&m))
 	return err
 }
 
 // publish is Publish. made is the id that m gets if it has none.
-func (b *node) publish(ctx context.Context, m *Message) (made machine.MessageID, err error) {
+func (b *node) publish(ctx context.Context, m *machine.Message) (made machine.MessageID, err error) {
 	var t ticket
 	if b.convoys.takes(b, m) {
 		t = b.takeSeat(ctx, m)
@@ -538,11 +518,11 @@ func (b *node) publish(ctx context.Context, m *Message) (made machine.MessageID,
 	return made, t.await(ctx, m)
 }
 
-func (b *node) publishAlone(ctx context.Context, m *Message) (made machine.MessageID, err error) {
+func (b *node) publishAlone(ctx context.Context, m *machine.Message) (made machine.MessageID, err error) {
 	w := b.newWaiting(m)
 	p := &w.pub
 	if err := p.start(ctx, nil); err != nil {
-		p.message = Message{}
+		p.message = machine.Message{}
 		b.waitings.Put(w)
 		return made, err
 	}
@@ -551,7 +531,7 @@ func (b *node) publishAlone(ctx context.Context, m *Message) (made machine.Messa
 	return made, w.result(ctx, m)
 }
 
-func (b *node) newWaiting(m *Message) *waiting {
+func (b *node) newWaiting(m *machine.Message) *waiting {
 	w, ok := b.waitings.Get().(*waiting)
 	if !ok {
 		w = &waiting{outcome: make(chan error, 2)}
@@ -561,7 +541,7 @@ func (b *node) newWaiting(m *Message) *waiting {
 }
 
 // result waits for the outcome of m, which was submitted. w must not be used afterwards.
-func (w *waiting) result(ctx context.Context, m *Message) error {
+func (w *waiting) result(ctx context.Context, m *machine.Message) error {
 	b := w.pub.b
 	known, err := w.wait(ctx, b)
 	if !known {
@@ -578,7 +558,7 @@ func (w *waiting) result(ctx context.Context, m *Message) error {
 	return err
 }
 
-func unknownOutcome(ctx context.Context, m *Message) error {
+func unknownOutcome(ctx context.Context, m *machine.Message) error {
 	return errorf("publish to %.255q: %w: %w", m.Exchange, ErrUnknownOutcome, ctx.Err())
 }
 
@@ -594,9 +574,9 @@ func unknownOutcome(ctx context.Context, m *Message) error {
 func (b *Broker) PublishAsync(ctx context.Context, m Message) *Confirm {
 	c := newConfirm()
 	p := &c.pub
-	p.b, p.owner, p.message = b.node, c, m
+	p.b, p.owner, p.message = b.node, c, machine.Message(m)
 	if err := p.start(ctx, nil); err != nil {
-		p.message = Message{}
+		p.message = machine.Message{}
 		c.published(p, err)
 		return c
 	}
@@ -701,7 +681,7 @@ func (b *Broker) PublishBatch(ctx context.Context, ms []Message) error {
 	var together publishGroup
 	for i := range ms {
 		p := &t.pubs[i]
-		p.b, p.owner, p.message, p.index = b.node, t, ms[i], int32(i)
+		p.b, p.owner, p.message, p.index = b.node, t, machine.Message(ms[i]), int32(i)
 		if err := p.start(ctx, &together); err != nil {
 			t.published(p, err)
 			continue
@@ -739,11 +719,11 @@ func (b *Broker) PublishBatch(ctx context.Context, ms []Message) error {
 // name of the queue and Mandatory to true. A wrong name is then ErrUnroutable. The result of Kind.Message needs neither.
 func (b *Broker) Enqueue(ctx context.Context, queue string, m Message) (id string, err error) {
 	m.Exchange, m.RoutingKey, m.Mandatory = "", queue, true
-	made, err := b.publish(ctx, &m)
+	made, err := b.publish(ctx, (*machine.Message)(&m))
 	var wrong *InvalidError
 	switch {
 	case errors.Is(err, ErrUnroutable), errors.As(err, &wrong) && wrong.Field == "Message.RoutingKey": // no queue can have such a name
-		return "", errorf("enqueue: %w", noQueue(queue))
+		return "", errorf("enqueue: %w", backend.NoQueue(queue))
 	case err != nil && !errors.Is(err, ErrUnknownOutcome):
 		return "", err
 	case m.ID != "":

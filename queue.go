@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -324,7 +325,7 @@ func (b *node) update(ctx context.Context, d Declaration) error {
 	}
 	b.warnOfDeadEnds(before, ds)
 	if err := b.placement.awaitUpdates(ctx, b.topology.Load().QueuesOf(q.Name)); err != nil {
-		return halfDone(err)
+		return backend.HalfDone(err)
 	}
 	return nil
 }

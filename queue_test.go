@@ -407,7 +407,7 @@ func TestShortcutsFollowTheTopology(t *testing.T) {
 	defer func() { require.NoError(t, b.Close()) }()
 	route := func(name string) []queueID {
 		m := Message{RoutingKey: name}
-		got, err := (&publication{b: b.node, message: m}).route(nil)
+		got, err := (&publication{b: b.node, message: machine.Message(m)}).route(nil)
 		require.NoError(t, err)
 		want, err := b.topology.Load().Route("", name, nil, nil)
 		require.NoError(t, err)

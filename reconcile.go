@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/route"
@@ -176,7 +177,7 @@ func (b *node) reconcile(ctx context.Context, opts ReconcileOptions, declaration
 	b.scheduler.wait.declared(ds)
 	b.warnOfDeadEnds(before, ds)
 	if err := b.placement.awaitUpdates(ctx, everUpdated(b.topology.Load(), ds)); err != nil {
-		return done, halfDone(err)
+		return done, backend.HalfDone(err)
 	}
 	return done, nil
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/payload"
@@ -106,7 +107,7 @@ func (r *replay) run(ctx context.Context, from string) error {
 		case err == nil:
 			err = failed
 		case errors.Is(failed, ErrUnknownOutcome):
-			err = halfDone(err)
+			err = backend.HalfDone(err)
 		}
 	}
 	if err == nil && !r.full() {
@@ -260,7 +261,7 @@ func (m *Browsed) appendReplay(dst []byte, body *machine.Compressed) []byte {
 	before := m.Message
 	before.Exchange, before.RoutingKey = m.Deaths[0].Exchange, m.Deaths[0].RoutingKey
 	before.DeliverAt = time.Time{}
-	return appendMessage(dst, &before, body, machine.MessageID{}, history(m.Deaths))
+	return machine.AppendCompressed(dst, (*machine.Message)(&before), body, machine.MessageID{}, history(m.Deaths))
 }
 
 // settle waits for the outcome of the oldest move under way.
@@ -339,7 +340,7 @@ func (r *replay) copyTo(ctx context.Context, m *Browsed, target machine.QueueDef
 	}
 	c := machine.Change{Queue: m.Locator.id, Position: m.Locator.at(), What: machine.ChangeReplayed}
 	if a, err = source.call(ctx, freeing, func(dst []byte, at instant) []byte { return c.AppendTo(dst, at) }); err != nil {
-		return halfDone(err)
+		return backend.HalfDone(err)
 	}
 	if a.Code == machine.AnswerAbsent && r.b.members.shared.Load() { // another Replay has made the same copy, and counts it
 		r.done.Skipped++

@@ -3,6 +3,9 @@ package backend
 import (
 	"errors"
 
+	"fmt"
+	"strings"
+
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
 )
@@ -29,3 +32,62 @@ var (
 	// ErrCutOff ends the consumers of a node whose session has ended.
 	ErrCutOff = errtext.Errorf("%w: this node was out of touch with the others for too long, so its messages went back", engine.ErrNoQuorum)
 )
+
+// NoQueue returns ErrNotFound with the name of the queue.
+func NoQueue(name string) error { return errtext.Errorf("queue %.255q: %w", name, engine.ErrNotFound) }
+
+// HalfDone returns err for a call that has already changed something. By itself err would say that nothing was changed.
+func HalfDone(err error) error {
+	if !errors.Is(err, engine.ErrUnknownOutcome) {
+		err = errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, err)
+	}
+	return err
+}
+
+// AtomicError is bourse.AtomicError.
+type AtomicError struct {
+	Index int // of the message
+	Err   error
+}
+
+func (e *AtomicError) Error() string {
+	return errtext.Named(fmt.Sprintf("nothing is stored: message %d: %v", e.Index, e.Err))
+}
+
+// Unwrap returns why the message was refused.
+func (e *AtomicError) Unwrap() error { return e.Err }
+
+// RejectedError is bourse.RejectedError.
+type RejectedError struct {
+	Refusals []Refusal // by name
+	Stored   int       // queues that hold the message durably
+}
+
+// Refusal is bourse.Refusal.
+type Refusal struct {
+	Queue string
+	Err   error
+}
+
+func (e *RejectedError) Error() string {
+	var b strings.Builder
+	for i, r := range e.Refusals {
+		if i > 0 {
+			b.WriteString("; ")
+		}
+		fmt.Fprintf(&b, "queue %q: %v", r.Queue, r.Err)
+	}
+	if e.Stored > 0 {
+		fmt.Fprintf(&b, "; stored in %d others", e.Stored)
+	}
+	return errtext.Named(b.String())
+}
+
+// Unwrap returns the errors of the refusals.
+func (e *RejectedError) Unwrap() []error {
+	errs := make([]error, len(e.Refusals))
+	for i, r := range e.Refusals {
+		errs[i] = r.Err
+	}
+	return errs
+}
