@@ -1,10 +1,6 @@
 package bourse
 
-import (
-	"context"
-
-	"github.com/boursemq/bourse/internal/machine"
-)
+import "context"
 
 // Limits of a PublishAtomic and of an AckAndPublish. The messages of one call are one record of the log, and reading
 // any of them reads the whole record.
@@ -12,8 +8,6 @@ const (
 	MaxAtomicMessages = 255
 	MaxAtomicBytes    = 4 << 20 // of all messages together, as they are stored; a single message may be larger
 )
-
-const _ = uint(machine.MaxParts - MaxAtomicMessages) // a part of a transaction must have a number
 
 // PublishAtomic publishes all messages of ms or none, in one commit. They become durable and visible to consumers
 // together, and after a crash either all are there or none. Within each queue they are in the order of ms.
@@ -30,8 +24,7 @@ const _ = uint(machine.MaxParts - MaxAtomicMessages) // a part of a transaction 
 //
 // ErrUnknownOutcome means that either all or none are stored: try again with the same Message.IDs.
 func (b *Broker) PublishAtomic(ctx context.Context, ms []Message) error {
-	err := b.publishAtomic(ctx, ms, nil)
-	if err != nil {
+	if err := b.backend.PublishAtomic(ctx, plainMessages(ms)); err != nil {
 		return errorf("publish %d messages atomically: %w", len(ms), err)
 	}
 	return nil

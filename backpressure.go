@@ -91,7 +91,7 @@ func (w *waiter) Done(a Answer, err error) {
 	case err != nil:
 		w.end(err)
 	case no.Why != 0:
-		w.p.partDone(w.of, func() { w.of.refused = append(w.of.refused, w.p.refusal(no)) })
+		w.p.partDone(w.of, func() { w.of.refused = append(w.of.refused, w.p.b.refusal(no)) })
 	case a.Code == machine.AnswerOK:
 		w.p.partDone(w.of, func() { w.of.taken++ })
 	default: // the queue is gone

@@ -157,7 +157,7 @@ func (b *node) takeSeat(ctx context.Context, m *machine.Message) (t ticket) {
 		if m.ID == "" { // the route may depend on it
 			t.made = b.made.Add(1)
 		}
-		targets = b.durableTargets(m, machine.MessageID{Instance: b.instance, Number: t.made})
+		targets = b.durableTargets(m, b.messageID(t.made))
 	}
 	if len(targets) == 0 {
 		b.convoys.adapt(b) // no convoy may follow for long
@@ -317,7 +317,7 @@ func (c *convoy) AppendTo(dst []byte) []byte {
 	c.coming &= c.coming - 1
 	dst = machine.AppendHeader(dst, machine.CmdEnqueue, c.at)
 	dst = machine.AppendTargets(dst, s.targets)
-	return machine.AppendCompressed(dst, &s.message, nil, machine.MessageID{Instance: c.b.instance, Number: s.made}, nil)
+	return machine.AppendCompressed(dst, &s.message, nil, c.b.messageID(s.made), nil)
 }
 
 // Durable implements Proposal.

@@ -614,7 +614,13 @@ func (d *Delivery) AckAndPublish(ctx context.Context, ms ...Message) error {
 		return d.describe("ack and publish", err)
 	}
 	l.leave(ctx)
-	if err = l.sub.b.publishAtomic(ctx, ms, d); err == nil {
+	ack := atomicAck{replica: l.sub.shard, messageID: l.id, settle: machine.Settle{
+		Queue: l.sub.queue.ID, Consumer: l.sub.id, Tag: l.tag, Slot: l.slot, Result: l.resultText(),
+	}}
+	for _, death := range d.Deaths {
+		ack.diedIn = append(ack.diedIn, death.Queue)
+	}
+	if err = l.sub.b.publishAtomic(ctx, plainMessages(ms), &ack); err == nil {
 		l.sub.returned(l.tag)
 		return nil
 	}

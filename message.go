@@ -6,8 +6,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"unsafe"
 
 	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/machine"
 )
 
 // Message is what a publisher sends and what a consumer receives.
@@ -83,6 +85,11 @@ type Message struct {
 	// Body is the payload. The broker does not change Body or Headers, and does not keep them after Publish has
 	// returned or the Confirm is done.
 	Body []byte
+}
+
+// plainMessages returns ms as the backend takes them, without a copy. The conversion compiles only if both types have the same fields.
+func plainMessages(ms []Message) []machine.Message {
+	return unsafe.Slice((*machine.Message)(unsafe.SliceData(ms)), len(ms))
 }
 
 // NoWait is a value for Message.TTL and Queue.TTL: a message is delivered when it arrives, to a consumer that has room

@@ -1,6 +1,7 @@
 package bourse
 
 import (
+	"context"
 	"hash/maphash"
 	"strings"
 	"sync/atomic"
@@ -76,6 +77,17 @@ func pick(t *machine.Topology, m *machine.Message, made machine.MessageID, targe
 		id = made.String()
 	}
 	t.Pick(targets, m.GroupID, id)
+}
+
+// routeCurrent is route after this node has caught up with the declarations, since another node may have declared the queues of m.
+func (b *node) routeCurrent(ctx context.Context, m *machine.Message, made machine.MessageID, dst []queueID) ([]queueID, error) {
+	if err := b.members.degraded(); err != nil { // it would wait in vain
+		return nil, err
+	}
+	if err := b.placement.current(ctx); err != nil {
+		return nil, err
+	}
+	return b.route(m, made, dst)
 }
 
 // unrouted returns the error for m if no queue gets it, or nil if m is dropped.

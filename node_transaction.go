@@ -4,28 +4,57 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/payload"
 )
 
-// publishAtomic publishes ms, and acks the delivery acked unless that is nil.
-func (b *node) publishAtomic(ctx context.Context, ms []Message, acked *Delivery) error {
-	began := b.now()
-	err := b.commitAtomic(ctx, ms, acked)
+// atomicAck is the delivery that a transaction acks.
+type atomicAck struct {
+	replica   *shard         // that delivered it; nil: the transaction acks nothing
+	settle    machine.Settle // Queue, Consumer, Tag, Slot and Result
+	messageID string
+	diedIn    []string // names of the queues where the message died before
+}
+
+// transaction is the messages of one atomic publish on their way into a log.
+type transaction struct {
+	b        *node
+	ack      atomicAck
+	messages []machine.Message // the caller's, so they are never changed
+	made     uint64            // the ids that the broker generates for them begin after this number
+
+	// The fields below are set anew by each try.
+	parts   [][]byte            // the encoded messages that go to a queue
+	places  []int               // for each of parts its index in messages
+	again   []machine.ComesBack // see comeBack
+	replica *shard              // that has all queues; nil: no message goes to a queue
+	queue   queueID             // the first of these queues
+	few     [2]queueID          // memory for the targets of one message
+}
+
+// PublishAtomic implements backend.Proposer.
+func (b *node) PublishAtomic(ctx context.Context, ms []machine.Message) error {
+	return b.publishAtomic(ctx, ms, nil)
+}
+
+// publishAtomic publishes ms and, unless ack is nil, acks that delivery in the same commit.
+func (b *node) publishAtomic(ctx context.Context, ms []machine.Message, ack *atomicAck) error {
+	began, a := b.now(), &transaction{b: b, messages: ms}
+	if ack != nil {
+		a.ack = *ack
+	}
+	err := a.commit(ctx)
 	b.countAtomic(len(ms), began, err)
 	return err
 }
 
-func (b *node) commitAtomic(ctx context.Context, ms []Message, acked *Delivery) error {
-	a := &atomically{b: b, pubs: make([]publication, min(len(ms), MaxAtomicMessages))}
-	if acked != nil {
-		a.ack, a.deaths = &acked.loan, acked.Deaths
-	}
-	bytes, err := a.check(ms)
+func (a *transaction) commit(ctx context.Context) error {
+	b := a.b
+	bytes, err := a.check()
 	if err == nil {
 		err = b.open()
 	}
@@ -33,23 +62,23 @@ func (b *node) commitAtomic(ctx context.Context, ms []Message, acked *Delivery) 
 		err = ctx.Err()
 	}
 	if err == nil {
-		err = b.inFlight.Acquire(b.guard.Shield(ctx), bytes, acked != nil) // a panic in ctx would leave the waiter in line
+		err = b.inFlight.Acquire(b.guard.Shield(ctx), bytes, a.ack.replica != nil) // a panic in ctx would leave the waiter in line
 	}
 	if err != nil {
 		return err
 	}
 	defer b.inFlight.Release(bytes)
+	a.made = b.made.Add(uint64(len(a.messages))) - uint64(len(a.messages))
 	for sure := !b.members.shared.Load(); ; sure = true {
-		a.complete()
 		again, err := a.try(ctx)
 		switch {
 		case errors.Is(err, ErrNotAtomic) && !sure: // another node may have replaced the queues
 		case err != nil:
 			return err
 		case !again:
-			for i := range a.pubs {
+			for i := range a.messages {
 				if !slices.Contains(a.places, i) {
-					b.nowhere(&a.pubs[i].message)
+					b.nowhere(&a.messages[i])
 				}
 			}
 			return nil
@@ -62,86 +91,55 @@ func (b *node) commitAtomic(ctx context.Context, ms []Message, acked *Delivery) 
 	}
 }
 
-// atomically is a transaction on its way into a log.
-type atomically struct {
-	b      *node
-	ack    *settlement // nil: none
-	deaths []Death     // of the message that is acked
-	pubs   []publication
-	parts  [][]byte            // the encoded messages that go to a queue
-	places []int               // for each of parts its index in pubs
-	again  []machine.ComesBack // see comeBack
-	shard  *shard              // that has all queues; nil: no message goes to a queue
-	queue  queueID             // the first of these
-}
-
-// check validates ms one by one and together, and returns the bytes of their bodies.
-func (a *atomically) check(ms []Message) (bytes int64, err error) {
-	if len(ms) > MaxAtomicMessages {
-		return 0, engine.Invalid("Messages", "has %d messages, the limit is %d", len(ms), MaxAtomicMessages)
+// check validates the messages one by one and together, and returns the bytes of their bodies.
+func (a *transaction) check() (bytes int64, err error) {
+	if len(a.messages) > backend.MaxAtomicMessages {
+		return 0, engine.Invalid("Messages", "has %d messages, the limit is %d", len(a.messages), backend.MaxAtomicMessages)
 	}
-	for i := range ms {
-		p := &a.pubs[i]
-		p.b, p.message = a.b, machine.Message(ms[i])
-		if err := a.b.checkMessage(&p.message); err != nil {
-			return 0, refusedBy(i, p, err)
+	for i := range a.messages {
+		if err := a.b.checkMessage(&a.messages[i]); err != nil {
+			return 0, a.refusedBy(i, err)
 		}
-		bytes += p.cost()
+		bytes += int64(len(a.messages[i].Body))
 	}
 	return bytes, a.fits(bytes)
 }
 
+// refusedBy is the error for the refusal of message i.
+func (a *transaction) refusedBy(i int, err error) error {
+	m := &a.messages[i]
+	return &backend.AtomicError{Index: i, Err: errorf("exchange %.255q, key %.255q: %w", m.Exchange, m.RoutingKey, err)}
+}
+
 // fits returns an error if a transaction has too many bytes.
-func (a *atomically) fits(bytes int64) error {
-	if len(a.pubs) > 1 && bytes > MaxAtomicBytes {
-		return engine.Invalid("Messages", "has %d bytes together, the limit is %d", bytes, MaxAtomicBytes)
+func (a *transaction) fits(bytes int64) error {
+	if len(a.messages) > 1 && bytes > backend.MaxAtomicBytes {
+		return engine.Invalid("Messages", "has %d bytes together, the limit is %d", bytes, backend.MaxAtomicBytes)
 	}
 	return nil
 }
 
-// complete sets what messages get only once, and after all checks: ids and the end of their delays.
-func (a *atomically) complete() {
-	for i := range a.pubs {
-		m := &a.pubs[i].message
-		if m.Delay > 0 {
-			m.DeliverAt = time.Unix(0, int64(a.b.now())).Add(m.Delay) // Delay stays, as in publication.start
-		}
-		if m.ID == "" && a.pubs[i].made == 0 {
-			a.pubs[i].made = a.b.made.Add(1)
-		}
-	}
-}
-
 // try routes the messages and proposes the transaction. If again is true a queue was deleted in between, and the
 // messages must be routed once more.
-func (a *atomically) try(ctx context.Context) (again bool, err error) {
-	var loan *machine.Settle
-	if a.shard, a.parts, a.places, a.again = nil, a.parts[:0], a.places[:0], a.again[:0]; a.ack != nil {
-		a.shard, a.queue = a.ack.sub.shard, a.ack.sub.queue.ID
-		loan = &machine.Settle{Queue: a.ack.sub.queue.ID, Consumer: a.ack.sub.id, Tag: a.ack.tag, Slot: a.ack.slot}
-		loan.Result = a.ack.resultText()
-	}
+func (a *transaction) try(ctx context.Context) (again bool, err error) {
+	a.parts, a.places, a.again = a.parts[:0], a.places[:0], a.again[:0]
+	a.replica, a.queue = a.ack.replica, a.ack.settle.Queue
 	total := int64(0)
-	for i := range a.pubs {
-		p := &a.pubs[i]
-		part, err := a.encode(ctx, p)
+	for i, m := range a.messages {
+		a.b.startDelay(&m)
+		part, err := a.encode(ctx, &m, a.b.messageID(a.made+1+uint64(i)))
 		if err != nil {
-			return false, refusedBy(i, p, err)
+			return false, a.refusedBy(i, err)
 		}
 		if part != nil {
 			a.parts, a.places = append(a.parts, part), append(a.places, i)
 			total += int64(len(part))
 		}
 	}
-	if err := a.fits(total); err != nil {
+	if err := a.fits(total); err != nil || a.replica == nil {
 		return false, err
 	}
-	if a.shard == nil {
-		return false, nil
-	}
-	answer, err := a.shard.call(ctx, durably, func(dst []byte, at instant) []byte {
-		return machine.AppendTransaction(machine.AppendHeader(dst, machine.CmdTransaction, at), loan, a.again, a.parts)
-	})
+	answer, err := a.replica.call(ctx, durably, a.appendTo)
 	switch {
 	case err != nil:
 		return false, err
@@ -157,11 +155,19 @@ func (a *atomically) try(ctx context.Context) (again bool, err error) {
 	return false, nil
 }
 
+func (a *transaction) appendTo(dst []byte, at instant) []byte {
+	var settle *machine.Settle
+	if a.ack.replica != nil {
+		settle = &a.ack.settle
+	}
+	return machine.AppendTransaction(machine.AppendHeader(dst, machine.CmdTransaction, at), settle, a.again, a.parts)
+}
+
 // comeBack records where the next part, which goes to targets, is the acked message itself, so that no Dedup treats it
 // as a duplicate. That is so in the queue that the delivery came from and in those where the message died before, all
 // of which may remember its id. A second part with that id is a duplicate.
-func (a *atomically) comeBack(m *machine.Message, targets []queueID) {
-	if a.ack == nil || m.ID == "" || m.ID != a.ack.id {
+func (a *transaction) comeBack(m *machine.Message, targets []queueID) {
+	if m.ID == "" || m.ID != a.ack.messageID {
 		return
 	}
 	t := a.b.topology.Load()
@@ -169,26 +175,25 @@ func (a *atomically) comeBack(m *machine.Message, targets []queueID) {
 		if slices.ContainsFunc(a.again, func(c machine.ComesBack) bool { return c.Queue == id }) {
 			continue
 		}
-		name := t.NameOf(id)
-		if id == a.ack.sub.queue.ID || slices.ContainsFunc(a.deaths, func(d Death) bool { return d.Queue == name }) {
+		if id == a.ack.settle.Queue || slices.Contains(a.ack.diedIn, t.NameOf(id)) {
 			a.again = append(a.again, machine.ComesBack{Part: uint8(len(a.parts) + 1), Queue: id})
 		}
 	}
 }
 
-// shardFor is the shard in which m is stored for a queue. It is the one in the log even if m is transient. The
-// exception is a message that is acked from the transient part of a queue: it may go back there.
-func (a *atomically) shardFor(m *machine.Message, id queueID) *shard {
-	if a.ack != nil && m.Transient && a.b.placement.transientPart(id) == a.ack.sub.shard {
+// replicaFor is the replica in which m is stored for a queue. It is the one in the log even if m is transient. The
+// exception is a message that is acked from the overlay of a queue: it may go back there.
+func (a *transaction) replicaFor(m *machine.Message, id queueID) *shard {
+	if a.ack.replica != nil && m.Transient && a.b.placement.transientPart(id) == a.ack.replica {
 		if def, ok := a.b.topology.Load().QueueByID(id); ok && admits(&def, m) {
-			return a.ack.sub.shard
+			return a.ack.replica
 		}
 	}
 	return a.b.placement.of(id)
 }
 
-// byChance reports whether a queue shares the group of the first one without being declared so. A program must not come to rely on that.
-func (a *atomically) byChance(id queueID) bool {
+// byChance reports whether a queue shares the Raft group of the first one without being declared so. A program must not come to rely on that.
+func (a *transaction) byChance(id queueID) bool {
 	t := a.b.topology.Load()
 	first, known := t.QueueByID(a.queue)
 	def, ok := t.QueueByID(id)
@@ -196,28 +201,19 @@ func (a *atomically) byChance(id queueID) bool {
 }
 
 // refused is the error for an answer that a queue has no room.
-func (a *atomically) refused(answer Answer) error {
+func (a *transaction) refused(answer Answer) error {
 	_, refused, err := machine.DecodeRefused(answer.Data)
 	invariant.Check(err == nil && len(refused) == 1, "decode the refusal of a transaction: %v", err)
-	i := a.places[refused[0].Turn]
-	p := &a.pubs[i]
-	return refusedBy(i, p, &RejectedError{Refusals: []Refusal{p.refusal(refused[0])}})
+	return a.refusedBy(a.places[refused[0].Turn], &backend.RejectedError{Refusals: []backend.Refusal{a.b.refusal(refused[0])}})
 }
 
 // encode routes a message and encodes it with its targets. It returns nil if the message goes to no queue and may be
 // dropped.
-func (a *atomically) encode(ctx context.Context, p *publication) ([]byte, error) {
-	m := &p.message
+func (a *transaction) encode(ctx context.Context, m *machine.Message, made machine.MessageID) ([]byte, error) {
 	behind := a.b.placement.behind() // asked first: it says nothing of an earlier topology
-	targets, err := p.route(p.few[:0])
+	targets, err := a.b.route(m, made, a.few[:0])
 	if len(targets) == 0 && a.b.placement.lags() || behind {
-		if err := a.b.members.degraded(); err != nil { // it would wait in vain
-			return nil, err
-		}
-		if err := a.b.placement.current(ctx); err != nil {
-			return nil, err
-		}
-		targets, err = p.route(p.few[:0])
+		targets, err = a.b.routeCurrent(ctx, m, made, a.few[:0])
 	}
 	switch {
 	case err != nil:
@@ -226,23 +222,23 @@ func (a *atomically) encode(ctx context.Context, p *publication) ([]byte, error)
 		return nil, unrouted(m)
 	}
 	for _, id := range targets {
-		s := a.shardFor(m, id)
+		s := a.replicaFor(m, id)
 		switch {
 		case s == nil:
 			return nil, ErrQueueGone
-		case a.shard == nil:
-			a.shard, a.queue = s, id
-		case a.shard != s, s.group && a.byChance(id):
+		case a.replica == nil:
+			a.replica, a.queue = s, id
+		case a.replica != s, s.group && a.byChance(id):
 			return nil, ErrNotAtomic
 		}
 	}
 	if m.Timed() {
-		a.shard.keepTime()
+		a.replica.keepTime()
 	}
 	a.comeBack(m, targets)
-	c := a.shard.compress(m.Body)
+	c := a.replica.compress(m.Body)
 	defer payload.Release(c)
-	return machine.AppendCompressed(machine.AppendTargets(nil, targets), m, c, p.id(), nil), nil
+	return machine.AppendCompressed(machine.AppendTargets(nil, targets), m, c, made, nil), nil
 }
 
 // refusedBy is the error for the refusal of one message.

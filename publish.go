@@ -58,8 +58,18 @@ type parts struct {
 }
 
 // id is the id that the broker generates for a message without one.
-func (p *publication) id() machine.MessageID {
-	return machine.MessageID{Instance: p.b.instance, Number: p.made}
+func (p *publication) id() machine.MessageID { return p.b.messageID(p.made) }
+
+// messageID is the generated message id with that number.
+func (b *node) messageID(number uint64) machine.MessageID {
+	return machine.MessageID{Instance: b.instance, Number: number}
+}
+
+// startDelay sets the time at which the Delay of m ends. Delay stays set, so that no correction of the clock moves that time.
+func (b *node) startDelay(m *machine.Message) {
+	if m.Delay > 0 {
+		m.DeliverAt = time.Unix(0, int64(b.now())).Add(m.Delay)
+	}
 }
 
 // AppendTo implements Proposal.
@@ -109,7 +119,7 @@ func (p *publication) refusedBy(of *parts, a Answer) {
 		shard := p.b.placement.of(no.Queue)
 		switch {
 		case no.Why != machine.RefusedWaits:
-			of.refused = append(of.refused, p.refusal(no))
+			of.refused = append(of.refused, p.b.refusal(no))
 		case shard != nil: // otherwise the queue is gone
 			size := uint32(len(p.message.Body)) // too little; the first attempt brings the right size
 			w := &waiter{p: p, of: of, shard: shard, queue: no.Queue, turn: no.Turn, size: size, patience: patience}
@@ -141,8 +151,8 @@ func (p *publication) waitsWith() context.Context {
 }
 
 // refusal converts a queue's refusal for the caller.
-func (p *publication) refusal(no machine.Refusal) Refusal {
-	r := Refusal{Queue: p.b.queueName(no.Queue), Err: ErrQueueFull}
+func (b *node) refusal(no machine.Refusal) backend.Refusal {
+	r := backend.Refusal{Queue: b.queueName(no.Queue), Err: ErrQueueFull}
 	if no.Why == machine.RefusedLarge {
 		r.Err = engine.Invalid("Message.Body", "takes %d bytes with headers and names, more than Queue.MaxBytes", no.Size)
 	}
@@ -328,13 +338,7 @@ func (p *publication) routeAgain() ([]queueID, error) {
 	if p.ctx != nil {
 		ctx = p.ctx
 	}
-	if err := p.b.members.degraded(); err != nil { // it would wait in vain
-		return nil, err
-	}
-	if err := p.b.placement.current(ctx); err != nil {
-		return nil, err
-	}
-	return p.route(p.few[:0])
+	return p.b.routeCurrent(ctx, &p.message, p.id(), p.few[:0])
 }
 
 // proposed handles the error of a proposal. After nil, Done has been or will be called.
@@ -457,9 +461,7 @@ func (p *publication) start(ctx context.Context, before *publishGroup) error {
 			return p.describe(err)
 		}
 	}
-	if p.message.Delay > 0 {
-		p.message.DeliverAt = time.Unix(0, int64(p.b.now())).Add(p.message.Delay) // Delay stays set: no clock correction moves it
-	}
+	p.b.startDelay(&p.message)
 	p.ctx = ctx
 	return nil
 }
@@ -509,7 +511,7 @@ func (b *node) publish(ctx context.Context, m *machine.Message) (made machine.Me
 	if t.convoy == nil {
 		return b.publishAlone(ctx, m)
 	}
-	made = machine.MessageID{Instance: b.instance, Number: t.made}
+	made = b.messageID(t.made)
 	if t.role == sleeps { // here and no deeper: each frame costs a cache miss when the caller is woken
 		if t.convoy.woken.Wait(); t.convoy.allStored() {
 			return made, nil

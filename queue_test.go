@@ -1,8 +1,5 @@
 package bourse
 
-// Goal: an exclusive queue belongs to the session that declared it, by SEMANTICS 6. Method: a broker beside the commands of another
-// one, as a log with several proposers would bring them, and each call that a queue can be named in.
-
 import (
 	"context"
 	"fmt"
@@ -13,10 +10,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/storage"
 )
+
+// Goal: an exclusive queue belongs to the session that declared it, by SEMANTICS 6. Method: a broker beside the commands of another
+// one, as a log with several proposers would bring them, and each call that a queue can be named in.
 
 func TestSemanticsExclusive(t *testing.T) {
 	ctx := context.Background()
@@ -342,6 +343,8 @@ func TestLimitsAreThoseOfTheMachine(t *testing.T) {
 		"DefaultDedupIDs":     {DefaultDedupIDs, machine.DefaultDedupIDs},
 		"DefaultRetries":      {DefaultRetries, machine.DefaultRetries},
 		"Direct":              {Direct, route.Direct},
+		"MaxAtomicBytes":      {MaxAtomicBytes, backend.MaxAtomicBytes},
+		"MaxAtomicMessages":   {MaxAtomicMessages, backend.MaxAtomicMessages},
 		"DropHead":            {DropHead, machine.DropHead},
 		"Fanout":              {Fanout, route.Fanout},
 		"HeadersMatch":        {HeadersMatch, route.HeadersMatch},
