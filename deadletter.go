@@ -72,25 +72,3 @@ func deathsOf(history []machine.Death) []Death {
 	}
 	return out
 }
-
-// warnOfDeadEnds logs which new or changed queues have a dead-letter exchange or queue that does not exist. It may be
-// declared later; until then dead messages are parked.
-func (b *node) warnOfDeadEnds(before *machine.Topology, ds []machine.Declaration) {
-	now := b.topology.Load()
-	for _, d := range ds {
-		q, ok := d.(machine.Settings)
-		if have, had := before.Named(q.Name); !ok || had && have.DeadLetter == q.DeadLetter || !q.DeadLetter.Leads() {
-			continue
-		}
-		if to := q.DeadLetter.RoutingKey; q.DeadLetter.Exchange == "" {
-			if _, there := now.Named(to); !there {
-				b.log.Warn("a queue was declared whose dead messages go to a queue that does not exist", "queue", q.Name, "key", to)
-			}
-			continue
-		}
-		if !now.HasExchange(q.DeadLetter.Exchange) {
-			b.log.Warn("a queue was declared whose dead-letter exchange does not exist",
-				"queue", q.Name, "exchange", q.DeadLetter.Exchange)
-		}
-	}
-}

@@ -3,10 +3,8 @@ package bourse
 import (
 	"context"
 	"errors"
-	"strings"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/route"
 )
@@ -84,70 +82,6 @@ func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error
 	b.scheduler.wait.declared(ds)
 	b.warnOfDeadEnds(before, ds)
 	return nil
-}
-
-// declareWith proposes the command of encode, which declares ds, and gives the answer to done. It does so again if one of the queues
-// was about to be deleted.
-func (b *node) declareWith(
-	ctx context.Context, how durability, long bool, ds []machine.Declaration, encode func([]byte, instant) []byte, done func(Answer),
-) error {
-	for again, changed := true, false; again; {
-		had, grouping := b.topology.Load(), b.placement.grouping()
-		a, err := b.changeMany(ctx, how, long, func(dst []byte, at instant) []byte { return grouping.AppendTo(encode(dst, at)) })
-		if err == nil {
-			changed = true
-			done(a)
-			again, err = b.placement.renew(ctx, had, ds)
-		}
-		if err != nil && changed {
-			return backend.HalfDone(err)
-		} else if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// checkPlacement refuses queues that the engine cannot hold. In a cluster it waits until it is known which rules that follows.
-func (b *node) checkPlacement(ctx context.Context, ds []machine.Declaration) error {
-	if b.placement.kind == OneShard {
-		return nil
-	}
-	if err := b.members.enter(b.guard.Shield(ctx)); err != nil {
-		return err
-	}
-	for _, d := range ds {
-		q, _ := d.(machine.Settings)
-		if field := sharedField(&q); field != "" {
-			if err := b.need(ctx, engine.FeatureAnyNode, field); err != nil {
-				return err
-			}
-		}
-		switch {
-		case q.Transient && !b.members.shared.Load():
-			return engine.Invalid("Queue.Transient", "is set, but the engine spreads queues over instances")
-		case q.Transient && !q.Exclusive && !q.AutoDelete:
-			return engine.Invalid("Queue.Transient", "is set without Exclusive or AutoDelete, so the queue would never end in a cluster")
-		case q.AtomicSet != "" && !b.members.shared.Load():
-			return engine.Invalid("Queue.AtomicSet", "is set, but the engine gives each queue a log of its own")
-		}
-	}
-	return nil
-}
-
-// sharedField names a setting of q that a cluster has only with engine.FeatureAnyNode; "": there is none.
-func sharedField(q *machine.Settings) string {
-	switch {
-	case q.Transient:
-		return "Queue.Transient"
-	case q.Shards != 0:
-		return "Queue.Shards"
-	case q.Status.Window != 0:
-		return "Queue.Status"
-	case q.AtomicSet != "":
-		return "Queue.AtomicSet"
-	}
-	return ""
 }
 
 // Check returns nil if all declarations exist as given, and changes nothing. Otherwise the error is that of the first
@@ -277,19 +211,4 @@ func converted(ds []Declaration) ([]machine.Declaration, error) {
 		}
 	}
 	return out, nil
-}
-
-// spell replaces each cron expression in ds by that of the existing schedule of the same name if they differ only in
-// capitals or white space. Such a difference is no change of the schedule.
-func spell(t *machine.Topology, ds []machine.Declaration) {
-	for i, d := range ds {
-		s, ok := d.(machine.Schedule)
-		if !ok {
-			continue
-		}
-		if have, ok := t.Schedule(s.Name); ok && strings.EqualFold(strings.Join(strings.Fields(have.Cron), " "), s.Cron) {
-			s.Cron = have.Cron
-			ds[i] = s
-		}
-	}
 }

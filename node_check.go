@@ -1,6 +1,8 @@
 package bourse
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -52,4 +54,81 @@ func (b *node) checkTimes(m *machine.Message) error {
 		return engine.Invalid("Message.DeliverAt", "is %v, more than %v ahead", m.DeliverAt, time.Duration(MaxDelay))
 	}
 	return nil
+}
+
+// checkPlacement refuses queues that the engine cannot hold. In a cluster it waits until it is known which rules that follows.
+func (b *node) checkPlacement(ctx context.Context, ds []machine.Declaration) error {
+	if b.placement.kind == OneShard {
+		return nil
+	}
+	if err := b.members.enter(b.guard.Shield(ctx)); err != nil {
+		return err
+	}
+	for _, d := range ds {
+		q, _ := d.(machine.Settings)
+		if field := sharedField(&q); field != "" {
+			if err := b.need(ctx, engine.FeatureAnyNode, field); err != nil {
+				return err
+			}
+		}
+		switch {
+		case q.Transient && !b.members.shared.Load():
+			return engine.Invalid("Queue.Transient", "is set, but the engine spreads queues over instances")
+		case q.Transient && !q.Exclusive && !q.AutoDelete:
+			return engine.Invalid("Queue.Transient", "is set without Exclusive or AutoDelete, so the queue would never end in a cluster")
+		case q.AtomicSet != "" && !b.members.shared.Load():
+			return engine.Invalid("Queue.AtomicSet", "is set, but the engine gives each queue a log of its own")
+		}
+	}
+	return nil
+}
+
+// sharedField names a setting of q that a cluster has only with engine.FeatureAnyNode; "": there is none.
+func sharedField(q *machine.Settings) string {
+	switch {
+	case q.Transient:
+		return "Queue.Transient"
+	case q.Shards != 0:
+		return "Queue.Shards"
+	case q.Status.Window != 0:
+		return "Queue.Status"
+	case q.AtomicSet != "":
+		return "Queue.AtomicSet"
+	}
+	return ""
+}
+
+// checkSchedules checks the times of the schedules among ds, and their messages by the limits of this broker.
+func (b *node) checkSchedules(ds []machine.Declaration) error {
+	for _, d := range ds {
+		s, ok := d.(machine.Schedule)
+		if !ok {
+			continue
+		}
+		if s.Cron != "" {
+			b.placement.first.keepTime()
+		}
+		now := b.now()
+		tt, wrong := b.scheduler.times(s, now)
+		if wrong != nil && !b.hasTimes(s) {
+			return wrong
+		}
+		if wrong == nil && tt.After(now) == machine.Never {
+			return engine.Invalid("Schedule.Cron", "%q: there is no such time before the year 2262", s.Cron)
+		}
+		var bad *InvalidError
+		if err := b.checkMessage(&s.Message); errors.As(err, &bad) {
+			return engine.Invalid("Schedule."+bad.Field, "%s", bad.Reason)
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// hasTimes reports whether a schedule of that name exists with the times of s. They were valid when they were declared.
+// If they cannot be computed now, that is no reason to refuse them: programs declare their schedules at each start.
+func (b *node) hasTimes(s machine.Schedule) bool {
+	have, ok := b.topology.Load().Schedule(s.Name)
+	return ok && have.Cron == s.Cron && have.TimeZone == s.WithDefaults().TimeZone
 }

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/cron"
 	"github.com/boursemq/bourse/internal/errtext"
@@ -280,39 +279,4 @@ func (b *node) noRoute(s *machine.Schedule) string {
 		err = errorf("exchange %q: no binding leads to a queue for key %q", m.Exchange, m.RoutingKey)
 	}
 	return errtext.Unnamed(err.Error())
-}
-
-// checkSchedules checks the times of the schedules among ds, and their messages by the limits of this broker.
-func (b *node) checkSchedules(ds []machine.Declaration) error {
-	for _, d := range ds {
-		s, ok := d.(machine.Schedule)
-		if !ok {
-			continue
-		}
-		if s.Cron != "" {
-			b.placement.first.keepTime()
-		}
-		now := b.now()
-		tt, wrong := b.scheduler.times(s, now)
-		if wrong != nil && !b.hasTimes(s) {
-			return wrong
-		}
-		if wrong == nil && tt.After(now) == machine.Never {
-			return engine.Invalid("Schedule.Cron", "%q: there is no such time before the year 2262", s.Cron)
-		}
-		var bad *InvalidError
-		if err := b.checkMessage(&s.Message); errors.As(err, &bad) {
-			return engine.Invalid("Schedule."+bad.Field, "%s", bad.Reason)
-		} else if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// hasTimes reports whether a schedule of that name exists with the times of s. They were valid when they were declared.
-// If they cannot be computed now, that is no reason to refuse them: programs declare their schedules at each start.
-func (b *node) hasTimes(s machine.Schedule) bool {
-	have, ok := b.topology.Load().Schedule(s.Name)
-	return ok && have.Cron == s.Cron && have.TimeZone == s.WithDefaults().TimeZone
 }

@@ -1,9 +1,7 @@
 package bourse
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"iter"
 	"math"
 	"reflect"
@@ -11,7 +9,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -29,15 +26,6 @@ const (
 // and Pause. It cannot be declared, updated, bound or deleted by itself. A message that is published to this name goes
 // to that shard whatever its key, and is out of order with the others of its key.
 func ShardName(queue string, shard int) string { return machine.PartitionName(queue, shard) }
-
-// outcomeOfAll returns the first of errs, which are those of one change in each partition. If others have changed it says so.
-func outcomeOfAll(errs []error) error {
-	err := cmp.Or(errs...)
-	if err != nil && slices.ContainsFunc(errs, func(err error) bool { return err == nil || errors.Is(err, ErrUnknownOutcome) }) {
-		return backend.HalfDone(err)
-	}
-	return err
-}
 
 // nextPartition continues the Browse of a whole in its next partition. It returns false if there is none, or after an error.
 func (w *browsing) nextPartition(ctx context.Context) (more bool, err error) {

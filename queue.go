@@ -5,8 +5,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -278,58 +276,6 @@ func (b *Broker) Update(ctx context.Context, d Declaration) error {
 	return nil
 }
 
-func (b *node) update(ctx context.Context, d Declaration) error {
-	q, isQueue := d.(Queue)
-	if _, isSchedule := d.(Schedule); !isQueue && !isSchedule {
-		return engine.Invalid("Declaration", "is of type %T, want a Queue or Schedule value", d)
-	}
-	ds, err := declared([]Declaration{d})
-	if err == nil {
-		err = b.open()
-	}
-	if err == nil {
-		spell(b.topology.Load(), ds)
-		err = b.checkSchedules(ds)
-	}
-	if err == nil && q.Status.Window != 0 { // the other fields that an engine may refuse cannot be changed
-		err = b.checkPlacement(ctx, ds)
-	}
-	if err != nil {
-		return err
-	}
-	before := b.topology.Load()
-	updated := before.QueuesOf(q.Name)
-	for i, def := range updated {
-		updated[i].Settings = q.settings().WithDefaults()
-		updated[i].Name, updated[i].Shards = def.Name, def.Shards
-	}
-	end, inSteps, err := b.placement.prepareUpdates(ctx, updated)
-	defer end()
-	send := func(how durability) error {
-		_, err := b.change(ctx, how, func(dst []byte, at instant) []byte {
-			return machine.AppendEvictInSteps(machine.AppendUpdate(dst, at, b.session(), ds[0]), inSteps)
-		})
-		return err
-	}
-	if err == nil {
-		err = send(durably)
-	}
-	if refusedForSpace(err) {
-		_, err = b.redeclare(ctx, err, machine.Reconcile{}, ds, func([]machine.Declaration) error { return send(freeing) })
-	}
-	if err == nil {
-		b.scheduler.wait.declared(ds)
-	}
-	if err != nil || !isQueue {
-		return err
-	}
-	b.warnOfDeadEnds(before, ds)
-	if err := b.placement.awaitUpdates(ctx, b.topology.Load().QueuesOf(q.Name)); err != nil {
-		return backend.HalfDone(err)
-	}
-	return nil
-}
-
 // Purge removes all ready and delayed messages of a queue for good, and returns how many there were. Unacked messages
 // stay. Purge returns when that is durable. Each shard of Queue.Shards is purged in a step of its own: after
 // ErrUnknownOutcome some may be purged and others not.
@@ -347,19 +293,6 @@ func (b *Broker) Purge(ctx context.Context, queue string) (int, error) {
 		return 0, errorf("purge %.255q: %w", queue, err)
 	}
 	return int(purged.Load()), nil
-}
-
-// purge empties a queue and its transient part.
-func (b *node) purge(ctx context.Context, q located) (int, error) {
-	a, err := q.shard.purge(ctx, q.def.ID)
-	if err == nil && a.Code == machine.AnswerGone {
-		err = ErrNotFound
-	}
-	if err != nil {
-		return 0, err
-	}
-	beside, err := b.placement.purgeTransientPart(ctx, q.def.ID)
-	return int(a.Code-machine.AnswerNumber) + beside, err
 }
 
 // Pause stops the deliveries of a queue to subscriptions and to Get, which returns ErrHeldBack. Publishing goes on.
@@ -382,25 +315,4 @@ func (b *Broker) Resume(ctx context.Context, queue string) error {
 		return errorf("resume %.255q: %w", queue, err)
 	}
 	return nil
-}
-
-func (b *node) pause(ctx context.Context, queue string, paused bool) error {
-	all, err := b.findAll(ctx, queue)
-	if err != nil {
-		return err
-	}
-	how := freeing // a paused queue could not be drained
-	if paused {
-		how = durably
-	}
-	return outcomeOfAll(b.inParallel(ctx, len(all), func(ctx context.Context, i int) error {
-		id, shard := all[i].def.ID, all[i].shard
-		a, err := shard.call(ctx, how, func(dst []byte, at instant) []byte { return machine.AppendPause(dst, at, id, paused) })
-		if err == nil && a.Code == machine.AnswerGone {
-			err = ErrNotFound
-		}
-		b.placement.syncTransientPart(id)
-		shard.finish(ctx, id)
-		return err
-	}))
 }

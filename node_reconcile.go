@@ -1,0 +1,116 @@
+package bourse
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/route"
+)
+
+func (b *node) reconcile(ctx context.Context, opts ReconcileOptions, declarations []Declaration) (done machine.Reconciled, _ error) {
+	ds, err := b.checkReconcile(ctx, opts, declarations)
+	if err != nil {
+		return done, err
+	}
+	cmd := machine.Reconcile{
+		Pruning: machine.Pruning{On: opts.Prune, Prefix: opts.PrunePrefix},
+		Version: machine.Version{Key: cmp.Or(opts.VersionKey, opts.PrunePrefix), Number: opts.Version},
+	}
+	encode := func(dst []byte, at instant) []byte { return cmd.AppendTo(dst, at, b.session(), b.opts.limits, ds) }
+	// The rehearsal says which long queues to prepare. The command decides anew, and does itself what is not prepared.
+	planned, updated, err := b.placement.first.rehearse(machine.NewDraft(machine.RoleAll, encode(nil, 0)))
+	if err != nil || opts.DryRun {
+		return planned, err
+	}
+	end, inSteps, err := b.placement.prepareUpdates(ctx, updated)
+	defer end()
+	if err != nil {
+		return done, err
+	}
+	cmd.InSteps = inSteps
+	before := b.topology.Load()
+	long := before.IsLong(ds, false) || opts.Prune && before.PruningIsLong()
+	answered := func(a Answer) {
+		result, err := machine.DecodeReconciled(a.Data)
+		invariant.Check(err == nil, "decode the changes of a reconcile: %v", err)
+		done.Differences, done.Newer = append(done.Differences, result.Differences...), result.Newer
+	}
+	if err = b.declareWith(ctx, durably, long, ds, encode, answered); refusedForSpace(err) {
+		var newer uint64
+		newer, err = b.redeclare(ctx, err, cmd, ds, func(rest []machine.Declaration) error {
+			return b.declareWith(ctx, freeing, false, rest, func(dst []byte, at instant) []byte {
+				return machine.Reconcile{Version: cmd.Version}.AppendTo(dst, at, b.session(), b.opts.limits, rest)
+			}, answered)
+		})
+		done.Newer = max(done.Newer, newer)
+	}
+	if err != nil || done.Newer != 0 {
+		return done, err
+	}
+	b.scheduler.wait.declared(ds)
+	b.warnOfDeadEnds(before, ds)
+	if err := b.placement.awaitUpdates(ctx, everUpdated(b.topology.Load(), ds)); err != nil {
+		return done, backend.HalfDone(err)
+	}
+	return done, nil
+}
+
+// checkReconcile returns the declarations for the command. After it the catalogue here is current.
+func (b *node) checkReconcile(ctx context.Context, opts ReconcileOptions, declarations []Declaration) ([]machine.Declaration, error) {
+	if opts.PrunePrefix != "" && !opts.Prune {
+		return nil, engine.Invalid("ReconcileOptions.PrunePrefix", "is set without Prune")
+	}
+	if err := route.ValidateKey("ReconcileOptions.PrunePrefix", opts.PrunePrefix); err != nil {
+		return nil, err
+	}
+	if err := route.ValidateKey("ReconcileOptions.VersionKey", opts.VersionKey); err != nil {
+		return nil, err
+	}
+	if opts.VersionKey != "" && opts.Version == 0 {
+		return nil, engine.Invalid("ReconcileOptions.VersionKey", "is set without Version")
+	}
+	if err := countDeclarations(declarations); err != nil {
+		return nil, err
+	}
+	ds, err := declared(declarations)
+	if err == nil {
+		err = b.open()
+	}
+	if err == nil {
+		err = cmp.Or(ctx.Err(), b.placement.current(ctx))
+	}
+	if err == nil {
+		err = b.checkPlacement(ctx, ds)
+	}
+	if err == nil {
+		err = b.need(ctx, engine.FeatureAnyNode, "Reconcile")
+	}
+	if err == nil && opts.Version != 0 {
+		err = b.need(ctx, engine.FeatureJobRules, "ReconcileOptions.Version")
+	}
+	if err != nil {
+		return nil, err
+	}
+	t := b.topology.Load()
+	spell(t, ds)
+	if err := b.checkSchedules(ds); err != nil {
+		return nil, err
+	}
+	return t.Distinct(ds)
+}
+
+// everUpdated returns the queues of ds that were changed since they were declared. Another call may have done that just now, and their
+// shards may not know yet.
+func everUpdated(t *machine.Topology, ds []machine.Declaration) (all []machine.QueueDef) {
+	for _, d := range ds {
+		if q, ok := d.(machine.Settings); ok {
+			all = append(all, t.QueuesOf(q.Name)...)
+		}
+	}
+	return slices.DeleteFunc(all, func(def machine.QueueDef) bool { return t.Revision(def.ID) == 0 })
+}
