@@ -12,7 +12,8 @@ import (
 type bytesBackend struct {
 	backend.Backend // until all calls are covered
 
-	far backend.Backend
+	far      backend.Backend
+	confirms pendingConfirms
 
 	mu        sync.Mutex        // guards below
 	farLatest *machine.Topology // the last one that far has returned

@@ -14,7 +14,7 @@ import (
 // The default exchange and ParkingQueue are left out, and so are the Exclusive queues of other brokers with their
 // bindings. A node of a cluster returns what it knows. No queue is stopped for the call.
 func (b *Broker) Declarations() []Declaration {
-	t, session := b.topology.Load(), b.session()
+	t, session := b.backend.Topology()
 	var all []Declaration
 	for ex := range t.Exchanges {
 		all = append(all, declarationOf(ex))
@@ -59,7 +59,8 @@ func declarationOf(d machine.Declaration) Declaration {
 // Queue returns the declaration of one queue with its defaults filled in, or false if there is none of that name. It is
 // what an Update starts from.
 func (b *Broker) Queue(name string) (Queue, bool) {
-	def, ok := b.topology.Load().Named(name)
+	t, _ := b.backend.Topology()
+	def, ok := t.Named(name)
 	if def.IsPartition() {
 		def.Shards = 0 // it has none itself
 	}

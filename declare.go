@@ -2,7 +2,6 @@ package bourse
 
 import (
 	"context"
-	"errors"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
@@ -32,55 +31,13 @@ func (Schedule) declaration() {}
 // that an end of a binding does not exist, and ErrTooMany that a limit is reached, such as MaxBindings, MaxBindingBytes
 // or MaxDeclarations.
 func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error {
-	if err := countDeclarations(declarations); err != nil {
-		return errorf("declare: %w", err)
-	}
-	ds, err := declared(declarations)
-	if err != nil {
-		return errorf("declare: %w", err)
-	}
-	spell(b.topology.Load(), ds)
-	if err := b.open(); err != nil {
-		return errorf("declare: %w", err)
-	}
-	if err := b.checkPlacement(ctx, ds); err != nil {
-		return errorf("declare: %w", err)
-	}
-	if err := b.checkSchedules(ds); err != nil {
-		return errorf("declare: %w", err)
-	}
-	limits, before := b.opts.limits, b.topology.Load()
-	admitted, err := before.Admit(limits, ds)
-	if errors.Is(err, ErrTooMany) && !b.placement.first.leads.Load() { // other nodes may know of deletions that have not come here
-		if !b.members.shared.Load() {
-			return errorf("declare: %w", b.lostLog)
-		}
-		if err := b.placement.current(ctx); err != nil {
-			return errorf("declare: %w", err)
-		}
-		before = b.topology.Load()
-		admitted, err = before.Admit(limits, ds)
+	ds, err := validated(declarations, machine.ValidateDeclarations)
+	if err == nil {
+		err = b.backend.Declare(ctx, ds)
 	}
 	if err != nil {
 		return errorf("declare: %w", err)
 	}
-	ds = admitted
-	how := durably
-	if before.Passing(ds) {
-		how = lazily
-	}
-	send := func(how durability, ds []machine.Declaration) error {
-		encode := func(dst []byte, at instant) []byte { return machine.AppendDeclare(dst, at, b.session(), limits, ds) }
-		return b.declareWith(ctx, how, before.IsLong(ds, false), ds, encode, func(Answer) {})
-	}
-	if err = send(how, ds); refusedForSpace(err) {
-		_, err = b.redeclare(ctx, err, machine.Reconcile{}, ds, func(rest []machine.Declaration) error { return send(freeing, rest) })
-	}
-	if err != nil {
-		return errorf("declare: %w", err)
-	}
-	b.scheduler.wait.declared(ds)
-	b.warnOfDeadEnds(before, ds)
 	return nil
 }
 
@@ -89,19 +46,9 @@ func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error
 // cluster asks a majority before it says so, and returns ErrNoQuorum if it reaches none within some seconds. It may
 // still return nil for what another node has just changed or deleted.
 func (b *Broker) Check(declarations ...Declaration) error {
-	ds, err := declared(declarations)
+	ds, err := converted(declarations, machine.ValidateDeclarations)
 	if err == nil {
-		err = b.open()
-	}
-	if err == nil {
-		err = b.members.ascertain(func() error {
-			t := b.topology.Load()
-			spell(t, ds)
-			if err := t.AnyLockedFor(b.session(), ds); err != nil {
-				return err
-			}
-			return t.Missing(ds)
-		})
+		err = b.backend.Check(ds)
 	}
 	if err != nil {
 		return errorf("check: %w", err)
@@ -135,66 +82,34 @@ func (b *Broker) Delete(ctx context.Context, ds ...Declaration) error {
 // *InvalidError if one of the queues is Transient, or if the engine gives each queue a log of its own; ErrTooMany above
 // MaxDeclarations.
 func (b *Broker) DeleteIf(ctx context.Context, only DeleteOnly, declarations ...Declaration) error {
-	if err := countDeclarations(declarations); err != nil {
-		return errorf("delete: %w", err)
-	}
-	ds, err := removed(declarations)
-	if err == nil {
-		err = b.topology.Load().AdmitRemoval(ds)
-	}
-	if err != nil {
-		return errorf("delete: %w", err)
-	}
-	if err := b.open(); err != nil {
-		return errorf("delete: %w", err)
-	}
-	if only != (DeleteOnly{}) && b.placement.kind != OneShard {
-		// The catalogue does not see into the queues, so the check and the delete would be two steps.
-		return errorf("delete: %w", engine.Invalid("DeleteOnly", "is set, but the engine gives each queue a log of its own"))
-	}
 	var conditions machine.RemoveOnly
 	if only.IfUnused {
 		conditions |= machine.OnlyUnused
 	}
 	if only.IfEmpty {
 		conditions |= machine.OnlyEmpty
-		if err := b.noTransientMessages(ds); err != nil {
-			return errorf("delete: %w", err)
-		}
 	}
-	how := freeing
-	if b.topology.Load().Passing(ds) {
-		how = passing
+	ds, err := validated(declarations, machine.ValidateRemovals)
+	if err == nil {
+		err = b.backend.Delete(ctx, conditions, ds)
 	}
-	_, err = b.changeMany(ctx, how, b.topology.Load().IsLong(ds, true), func(dst []byte, at instant) []byte {
-		return machine.AppendRemove(dst, at, b.session(), conditions, ds)
-	})
 	if err != nil {
 		return errorf("delete: %w", err)
 	}
 	return nil
 }
 
-// declared converts ds for the machine, if each is valid by itself. The slice is new, so changing it changes nothing of the caller's.
-func declared(ds []Declaration) ([]machine.Declaration, error) {
-	out, none := converted(ds)
-	if err := machine.ValidateDeclarations(out); err != nil {
-		return nil, err
+// validated is converted for a call that changes the topology, and so takes at most MaxDeclarations.
+func validated(ds []Declaration, validate func([]machine.Declaration) error) ([]machine.Declaration, error) {
+	if len(ds) > MaxDeclarations {
+		return nil, errorf("%d declarations in one call, the limit is %d: %w", len(ds), MaxDeclarations, ErrTooMany)
 	}
-	return out, none
+	return converted(ds, validate)
 }
 
-// removed is declared for what is to be deleted, of which only the names count.
-func removed(ds []Declaration) ([]machine.Declaration, error) {
-	out, none := converted(ds)
-	if err := machine.ValidateRemovals(out); err != nil {
-		return nil, err
-	}
-	return out, none
-}
-
-// converted stops at the first value that is no Declaration, such as nil or a pointer, and returns that as the error.
-func converted(ds []Declaration) ([]machine.Declaration, error) {
+// converted returns ds in a new slice for the backend. The error is about the first one that is invalid, or no Declaration
+// at all, such as nil or a pointer.
+func converted(ds []Declaration, validate func([]machine.Declaration) error) ([]machine.Declaration, error) {
 	out := make([]machine.Declaration, 0, len(ds))
 	for _, d := range ds {
 		switch d := d.(type) {
@@ -207,8 +122,11 @@ func converted(ds []Declaration) ([]machine.Declaration, error) {
 		case Schedule:
 			out = append(out, d.settings())
 		default:
-			return out, engine.Invalid("Declaration", "is of type %T, want an Exchange, Queue, Binding or Schedule value", d)
+			if err := validate(out); err != nil {
+				return nil, err
+			}
+			return nil, engine.Invalid("Declaration", "is of type %T, want an Exchange, Queue, Binding or Schedule value", d)
 		}
 	}
-	return out, nil
+	return out, validate(out)
 }

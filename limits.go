@@ -29,11 +29,3 @@ const MaxGroupConcurrency = MaxPrefetch
 
 // MaxConsumerPriority is the highest SubscribeOptions.Priority. The lowest is -MaxConsumerPriority.
 const MaxConsumerPriority = 1000
-
-// countDeclarations returns ErrTooMany for more than one call may have.
-func countDeclarations(ds []Declaration) error {
-	if len(ds) > MaxDeclarations {
-		return errorf("%d declarations in one call, the limit is %d: %w", len(ds), MaxDeclarations, ErrTooMany)
-	}
-	return nil
-}

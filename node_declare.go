@@ -1,13 +1,101 @@
 package bourse
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"strings"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
 )
+
+// Declare implements backend.Declarer.
+func (b *node) Declare(ctx context.Context, ds []machine.Declaration) error {
+	spell(b.topology.Load(), ds)
+	if err := b.open(); err != nil {
+		return err
+	}
+	if err := b.checkPlacement(ctx, ds); err != nil {
+		return err
+	}
+	if err := b.checkSchedules(ds); err != nil {
+		return err
+	}
+	limits, before := b.opts.limits, b.topology.Load()
+	admitted, err := before.Admit(limits, ds)
+	if errors.Is(err, ErrTooMany) && !b.placement.first.leads.Load() { // other nodes may know of deletions that have not come here
+		if !b.members.shared.Load() {
+			return b.lostLog
+		}
+		if err := b.placement.current(ctx); err != nil {
+			return err
+		}
+		before = b.topology.Load()
+		admitted, err = before.Admit(limits, ds)
+	}
+	if err != nil {
+		return err
+	}
+	ds = admitted
+	how := durably
+	if before.Passing(ds) {
+		how = lazily
+	}
+	send := func(how durability, ds []machine.Declaration) error {
+		encode := func(dst []byte, at instant) []byte { return machine.AppendDeclare(dst, at, b.session(), limits, ds) }
+		return b.declareWith(ctx, how, before.IsLong(ds, false), ds, encode, func(Answer) {})
+	}
+	if err = send(how, ds); refusedForSpace(err) {
+		_, err = b.redeclare(ctx, err, machine.Reconcile{}, ds, func(rest []machine.Declaration) error { return send(freeing, rest) })
+	}
+	if err != nil {
+		return err
+	}
+	b.scheduler.wait.declared(ds)
+	b.warnOfDeadEnds(before, ds)
+	return nil
+}
+
+// Check implements backend.Declarer.
+func (b *node) Check(ds []machine.Declaration) error {
+	if err := b.open(); err != nil {
+		return err
+	}
+	return b.members.ascertain(func() error {
+		t := b.topology.Load()
+		spell(t, ds)
+		if err := t.AnyLockedFor(b.session(), ds); err != nil {
+			return err
+		}
+		return t.Missing(ds)
+	})
+}
+
+// Delete implements backend.Declarer.
+func (b *node) Delete(ctx context.Context, only machine.RemoveOnly, ds []machine.Declaration) error {
+	if err := cmp.Or(b.topology.Load().AdmitRemoval(ds), b.open()); err != nil {
+		return err
+	}
+	if only != 0 && b.placement.kind != OneShard {
+		// The metadata group does not see into the queues, so the check and the delete would be two steps.
+		return engine.Invalid("DeleteOnly", "is set, but the engine gives each queue a log of its own")
+	}
+	if only&machine.OnlyEmpty != 0 {
+		if err := b.noTransientMessages(ds); err != nil {
+			return err
+		}
+	}
+	t, how := b.topology.Load(), freeing
+	if t.Passing(ds) {
+		how = passing
+	}
+	_, err := b.changeMany(ctx, how, t.IsLong(ds, true), func(dst []byte, at instant) []byte {
+		return machine.AppendRemove(dst, at, b.session(), only, ds)
+	})
+	return err
+}
 
 // declareWith proposes the command of encode, which declares ds, and gives the answer to done. It does so again if one of the queues
 // was about to be deleted.
@@ -31,15 +119,11 @@ func (b *node) declareWith(
 	return nil
 }
 
-func (b *node) update(ctx context.Context, d Declaration) error {
-	q, isQueue := d.(Queue)
-	if _, isSchedule := d.(Schedule); !isQueue && !isSchedule {
-		return engine.Invalid("Declaration", "is of type %T, want a Queue or Schedule value", d)
-	}
-	ds, err := declared([]Declaration{d})
-	if err == nil {
-		err = b.open()
-	}
+// Update implements backend.Declarer.
+func (b *node) Update(ctx context.Context, d machine.Declaration) error {
+	q, isQueue := d.(machine.Settings)
+	ds := []machine.Declaration{d}
+	err := b.open()
 	if err == nil {
 		spell(b.topology.Load(), ds)
 		err = b.checkSchedules(ds)
@@ -53,7 +137,7 @@ func (b *node) update(ctx context.Context, d Declaration) error {
 	before := b.topology.Load()
 	updated := before.QueuesOf(q.Name)
 	for i, def := range updated {
-		updated[i].Settings = q.settings().WithDefaults()
+		updated[i].Settings = q.WithDefaults()
 		updated[i].Name, updated[i].Shards = def.Name, def.Shards
 	}
 	end, inSteps, err := b.placement.prepareUpdates(ctx, updated)

@@ -14,49 +14,80 @@ import (
 	"github.com/boursemq/bourse/internal/payload"
 )
 
-// parts collects the outcomes of the parts of a publication: of its commands to several shards, and of its waits for
-// room.
-type parts struct {
+// tally collects the outcomes of a publication that is not decided by one command: those of its legs, and of its waits for room.
+// It implements blockedPublish.
+type tally struct {
+	p *publication // fixed
+
 	mu      sync.Mutex // guards below; leaf lock
-	left    int        // parts without an outcome
+	left    int        // legs and waits without an outcome
 	taken   int        // queues that stored it
 	failed  error
-	refused []Refusal
+	refused []backend.Refusal
 	waiters []*waiter // all that there were, finished ones too
 }
 
-// refusedBy records that some queues did not take a part, and waits at those that block publishers.
-func (p *publication) refusedBy(of *parts, a Answer) {
+// Pin implements blockedPublish.
+func (t *tally) Pin() { t.p.mu.Lock() }
+
+// Unpin implements blockedPublish.
+func (t *tally) Unpin() { t.p.mu.Unlock() }
+
+// Abandoned implements blockedPublish.
+func (t *tally) Abandoned() bool { return t.p.abandoned.Load() }
+
+// WaitEnded implements blockedPublish.
+func (t *tally) WaitEnded(queue queueID, stored bool, no machine.Refusal, err error) {
+	t.record(func() {
+		switch {
+		case errors.Is(err, ErrQueueGone):
+		case errors.Is(err, ErrQueueFull):
+			t.refused = append(t.refused, backend.Refusal{Queue: t.p.b.queueName(queue), Err: err})
+		case err != nil:
+			t.failLocked(queue, err)
+		case no.Why != 0:
+			t.refused = append(t.refused, t.p.b.refusal(no))
+		case stored:
+			t.taken++
+		}
+	})
+}
+
+func (t *tally) failLocked(queue queueID, err error) {
+	t.failed = errors.Join(t.failed, errorf("queue %q: %w", t.p.b.queueName(queue), err))
+}
+
+// refusedBy records that some queues did not take the message, and waits at those that block publishers.
+func (t *tally) refusedBy(a Answer) {
+	p := t.p
 	kept, refused, err := machine.DecodeRefused(a.Data)
 	invariant.Check(err == nil, "decode the refusals of a publish: %v", err)
 	var waiters []*waiter
 	patience := p.waitsWith()
-	of.mu.Lock()
-	of.taken += kept
+	t.mu.Lock()
+	t.taken += kept
 	for _, no := range refused {
-		shard := p.b.placement.of(no.Queue)
+		s := p.b.placement.of(no.Queue)
 		switch {
 		case no.Why != machine.RefusedWaits:
-			of.refused = append(of.refused, p.b.refusal(no))
-		case shard != nil: // otherwise the queue is gone
-			size := uint32(len(p.message.Body)) // too little; the first attempt brings the right size
-			w := &waiter{p: p, of: of, shard: shard, queue: no.Queue, turn: no.Turn, size: size, patience: patience}
-			waiters = append(waiters, w)
+			t.refused = append(t.refused, p.b.refusal(no))
+		case s != nil: // otherwise the queue is gone
+			waiters = append(waiters, s.newWaiter(patience, t, &p.message, p.id(), no))
 		}
 	}
-	of.waiters = append(of.waiters, waiters...)
-	of.left += len(waiters)
+	t.waiters = append(t.waiters, waiters...)
+	t.left += len(waiters)
 	leaves := len(waiters) > 0 && !p.waitsForRoom
 	p.waitsForRoom = p.waitsForRoom || leaves
-	of.mu.Unlock()
+	t.mu.Unlock()
 	if leaves {
 		p.b.inFlight.ToFullQueue(p.cost())
 		p.came()
 	}
 	for _, w := range waiters {
-		w.shard.wait(w)
+		w.wait()
 	}
-	p.partDone(of, func() {})
+	t.record(func() {})
 }
 
 // refusal converts a queue's refusal for the caller.
@@ -68,43 +99,44 @@ func (b *node) refusal(no machine.Refusal) backend.Refusal {
 	return r
 }
 
-// partDone records the outcome of a part. The last part decides that of the publication: nil if at least one target
+// record notes the outcome of a leg or a wait. The last one decides that of the publication: nil if at least one target
 // took the message and all others are gone. If some took it and others failed the error matches ErrUnknownOutcome,
 // because "not stored" would be false.
-func (p *publication) partDone(of *parts, note func()) {
-	of.mu.Lock()
+func (t *tally) record(note func()) {
+	p := t.p
+	t.mu.Lock()
 	note()
-	of.left--
-	left := of.left
-	of.mu.Unlock()
+	t.left--
+	left := t.left
+	t.mu.Unlock()
 	switch {
 	case left > 0:
-	case of.failed != nil && of.taken > 0:
-		p.finish(errorf("%w: stored in %d of %d queues: %w", ErrUnknownOutcome, of.taken, len(p.targets), of.failed))
-	case of.failed != nil:
-		p.finish(of.failed)
-	case len(of.refused) > 0:
-		slices.SortFunc(of.refused, func(a, b Refusal) int { return strings.Compare(a.Queue, b.Queue) })
-		p.finish(&RejectedError{Refusals: of.refused, Stored: of.taken})
-	case of.taken > 0:
+	case t.failed != nil && t.taken > 0:
+		p.finish(errorf("%w: stored in %d of %d queues: %w", ErrUnknownOutcome, t.taken, len(p.targets), t.failed))
+	case t.failed != nil:
+		p.finish(t.failed)
+	case len(t.refused) > 0:
+		slices.SortFunc(t.refused, func(a, b backend.Refusal) int { return strings.Compare(a.Queue, b.Queue) })
+		p.finish(&backend.RejectedError{Refusals: t.refused, Stored: t.taken})
+	case t.taken > 0:
 		p.finish(nil)
 	default:
-		go p.again() // ends as in Done
+		go p.again() // ends as in publication.Done
 	}
 }
 
-// part is the share of one target, or of those in one Raft group, in a publication whose targets are in more than one shard.
-type part struct {
-	p       *publication
-	of      *parts
+// leg is one command of a publication whose targets are in several replicas. It has one target, or all that share a Raft group.
+type leg struct {
+	tally   *tally
 	targets []queueID
-	shard   *shard              // of the targets; nil: they are gone
+	replica *shard              // of the targets; nil: they are gone
 	body    *machine.Compressed // as in publication
 }
 
-// split returns the parts of p.
-func (p *publication) split(of *parts) []part {
-	all, groups := make([]part, 0, len(p.targets)), map[*shard]int{}
+// split returns the legs of the publication.
+func (t *tally) split() []leg {
+	p := t.p
+	all, groups := make([]leg, 0, len(p.targets)), map[*shard]int{}
 	for i, id := range p.targets {
 		s := p.b.placement.of(id)
 		if at, ok := groups[s]; ok {
@@ -114,63 +146,62 @@ func (p *publication) split(of *parts) []part {
 		if s != nil && s.group {
 			groups[s] = len(all)
 		}
-		all = append(all, part{p: p, of: of, shard: s, targets: p.targets[i : i+1 : i+1]})
+		all = append(all, leg{tally: t, replica: s, targets: p.targets[i : i+1 : i+1]})
 	}
 	return all
 }
 
-// submitParts proposes one command for each part. They succeed or fail independently.
-func (p *publication) submitParts() {
-	of := new(parts)
-	all := p.split(of)
-	of.left = len(all)
-	p.parts.Store(of)
+// submitLegs proposes one command for each leg. They succeed or fail independently.
+func (p *publication) submitLegs() {
+	t := &tally{p: p}
+	all := t.split()
+	t.left = len(all)
+	p.tally.Store(t)
 	c := p.b.compress(p.message.Body)
 	defer payload.Release(c)
 	for i := range all {
-		t := &all[i]
-		shard, err := p.b.placement.within(t.shard, &p.message, t.targets[0])
+		l := &all[i]
+		s, err := p.b.placement.within(l.replica, &p.message, l.targets[0])
 		if err == nil {
-			if !shard.inMemory {
-				t.body = c
+			if !s.inMemory {
+				l.body = c
 			}
-			err = shard.propose(t)
+			err = s.propose(l)
 		}
 		switch {
 		case errors.Is(err, ErrQueueGone):
-			t.Done(Answer{Code: machine.AnswerGone}, nil)
+			l.Done(Answer{Code: machine.AnswerGone}, nil)
 		case err != nil:
-			t.Done(Answer{}, err)
+			l.Done(Answer{}, err)
 		}
 	}
 }
 
 // AppendTo implements Proposal.
-func (t *part) AppendTo(dst []byte) []byte {
-	dst = machine.AppendHeader(dst, machine.CmdEnqueue, t.p.at)
-	dst = machine.AppendTargets(dst, t.targets)
-	return machine.AppendCompressed(dst, &t.p.message, t.body, t.p.id(), nil)
+func (l *leg) AppendTo(dst []byte) []byte {
+	p := l.tally.p
+	dst = machine.AppendHeader(dst, machine.CmdEnqueue, p.at)
+	dst = machine.AppendTargets(dst, l.targets)
+	return machine.AppendCompressed(dst, &p.message, l.body, p.id(), nil)
 }
 
 // Durable implements Proposal.
-func (t *part) Durable() bool { return true }
+func (l *leg) Durable() bool { return true }
 
 // Patience implements storage.Impatient.
-func (t *part) Patience() context.Context { return t.p.b.guard.Shield(t.p.ctx) }
+func (l *leg) Patience() context.Context { return l.tally.p.Patience() }
 
 // Done implements Proposal.
-func (t *part) Done(a Answer, err error) {
-	p, of := t.p, t.of
+func (l *leg) Done(a Answer, err error) {
+	t := l.tally
 	switch {
 	case err != nil:
-		p.partDone(of, func() {
-			of.failed = errors.Join(of.failed, errorf("queue %q: %w", p.b.queueName(t.targets[0]), err))
-		})
+		t.record(func() { t.failLocked(l.targets[0], err) })
 	case a.Code == machine.AnswerFull:
-		p.refusedBy(of, a)
+		t.refusedBy(a)
 	case a.Code == machine.AnswerOK:
-		p.partDone(of, func() { of.taken += len(t.targets) })
+		t.record(func() { t.taken += len(l.targets) })
 	default: // the queue is gone
-		p.partDone(of, func() {})
+		t.record(func() {})
 	}
 }

@@ -32,10 +32,10 @@ type publication struct {
 	body    *machine.Compressed // the compressed body while p is proposed; nil: message.Body is used
 	ctx     context.Context     // the caller's, while it proposes p; nil: the caller does not wait for that
 
-	parts        atomic.Pointer[parts] // nil if one command decides the outcome
+	tally        atomic.Pointer[tally] // nil if one command decides the outcome
 	index        int32                 // its place in a batch
-	waitsForRoom bool                  // it waits at a full queue, and has left the in-flight limit; guarded by parts.mu
-	near         bool                  // it counts in inFlight.coming, until came; see shard.approach. Owned by the goroutine that has p
+	waitsForRoom bool                  // it waits at a full queue, and has left the in-flight limit; guarded by tally.mu
+	near         bool                  // it counts in inFlight.coming, until came; see approach. Owned by the goroutine that has p
 	abandoned    atomic.Bool           // set under mu: body and headers belong to the caller again
 	mu           sync.Mutex            // guards body and headers when they are read again after submit
 }
@@ -68,9 +68,9 @@ func (p *publication) Done(a Answer, err error) {
 	case err != nil || a.Code == machine.AnswerOK:
 		p.finish(err)
 	case a.Code == machine.AnswerFull:
-		of := &parts{left: 1}
-		p.parts.Store(of)
-		p.refusedBy(of, a)
+		t := &tally{p: p, left: 1}
+		p.tally.Store(t)
+		t.refusedBy(a)
 	default:
 		// The queues were deleted after the message was routed. Route it again, but not here, on the log's goroutine.
 		// The new goroutine ends when the publication is proposed or has its outcome.
@@ -81,7 +81,7 @@ func (p *publication) Done(a Answer, err error) {
 // waitsWith returns the context of a caller that waits for the outcome, which ends its waits for room too. It is nil
 // for a caller with a Confirm: after p was proposed nothing makes that caller wait.
 func (p *publication) waitsWith() context.Context {
-	if _, async := p.owner.(*Confirm); async {
+	if _, async := p.owner.(*asyncPublish); async {
 		return nil
 	}
 	return p.ctx
@@ -120,15 +120,15 @@ func (p *publication) abandon(why error) {
 	p.mu.Lock()
 	p.abandoned.Store(true)
 	p.mu.Unlock()
-	of := p.parts.Load()
-	if of == nil {
+	t := p.tally.Load()
+	if t == nil {
 		return
 	}
-	of.mu.Lock()
-	waiters := slices.Clone(of.waiters)
-	of.mu.Unlock()
+	t.mu.Lock()
+	waiters := slices.Clone(t.waiters)
+	t.mu.Unlock()
 	for _, w := range waiters {
-		w.shard.leave(w, errorf("%w: %w", ErrQueueFull, why))
+		w.leave(errorf("%w: %w", ErrQueueFull, why))
 	}
 }
 
@@ -147,8 +147,8 @@ func (p *publication) finish(err error) {
 		err = p.describe(err)
 	}
 	p.message.Body, p.message.Headers, p.ctx = nil, nil, nil // they belong to the caller again
-	if p.parts.Load() != nil {
-		p.parts.Store(nil)
+	if p.tally.Load() != nil {
+		p.tally.Store(nil)
 	}
 	p.owner.published(p, err)
 }
@@ -176,12 +176,12 @@ func publishError(m *machine.Message, err error) error {
 
 // submit routes p and proposes it. Its owner gets the outcome, now or later.
 func (p *publication) submit() {
-	if shard := p.aim(nil); shard != nil {
-		p.proposeTo(shard)
+	if s := p.aim(nil); s != nil {
+		p.proposeTo(s)
 	}
 }
 
-// proposeTo proposes p to the shard that has all its targets.
+// proposeTo proposes p to the replica that has all its targets.
 func (p *publication) proposeTo(s *shard) {
 	c := s.compress(p.message.Body)
 	p.body = c
@@ -192,9 +192,9 @@ func (p *publication) proposeTo(s *shard) {
 	}
 }
 
-// aim routes p and returns the shard that p must be proposed to. If it returns nil then p has its outcome already, or
-// was proposed in parts, after what had been collected in before.
-func (p *publication) aim(before *publishGroup) *shard {
+// aim routes p and returns the replica that p must be proposed to. If it returns nil then p has its outcome already, or
+// was proposed in legs, after what had been collected in before.
+func (p *publication) aim(before *memoryRun) *shard {
 	var targets []queueID
 	var err error
 	behind := p.b.placement.behind() // then even a binding that is not known here would cost a copy
@@ -216,17 +216,17 @@ func (p *publication) aim(before *publishGroup) *shard {
 	if err == nil {
 		p.targets, p.at = targets, p.b.now()
 		p.began = cmp.Or(p.began, p.at)
-		var shard, other *shard
-		shard, err = p.b.placement.toward(&p.message, targets[0])
+		var s, other *shard
+		s, err = p.b.placement.toward(&p.message, targets[0])
 		for _, id := range targets[1:] {
-			if other, _ = p.b.placement.toward(&p.message, id); other != shard {
+			if other, _ = p.b.placement.toward(&p.message, id); other != s {
 				before.submit()
-				p.submitParts()
+				p.submitLegs()
 				return nil
 			}
 		}
 		if err == nil {
-			return shard
+			return s
 		}
 		p.proposed(err)
 		return nil
@@ -235,7 +235,7 @@ func (p *publication) aim(before *publishGroup) *shard {
 	return nil
 }
 
-// routeAgain routes p by a current catalogue: another node may have declared its queues.
+// routeAgain routes p by current declarations: another node may have declared its queues.
 func (p *publication) routeAgain() ([]queueID, error) {
 	ctx := context.Background() // nobody waits for p, which may wait until the broker is closed
 	if p.ctx != nil {
@@ -256,7 +256,7 @@ func (p *publication) proposed(err error) {
 
 // start validates p and waits at the in-flight limit. After an error p must not be submitted. Before it waits it
 // submits the publications in before, because those may be what fills the limit.
-func (p *publication) start(ctx context.Context, before *publishGroup) error {
+func (p *publication) start(ctx context.Context, before *memoryRun) error {
 	if err := p.b.checkMessage(&p.message); err != nil {
 		return p.describe(err)
 	}
@@ -292,8 +292,8 @@ func (p *publication) approach(ctx context.Context) error {
 	// A routing error is ignored here. It is returned when p is routed for good.
 	targets, _ := p.route(nil)
 	for _, id := range targets {
-		if shard := p.b.placement.of(id); shard != nil {
-			near, err := shard.approach(ctx, id, p.cost())
+		if s := p.b.placement.of(id); s != nil {
+			near, err := s.approach(ctx, id, p.cost())
 			if p.near = near; near || err != nil {
 				return err
 			}

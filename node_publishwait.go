@@ -60,14 +60,14 @@ func (w *waiting) result(ctx context.Context, m *machine.Message) error {
 	return err
 }
 
-// publish is Publish. made is the id that m gets if it has none.
-func (b *node) publish(ctx context.Context, m *machine.Message) (made machine.MessageID, err error) {
+// Publish implements backend.Proposer.
+func (b *node) Publish(ctx context.Context, m machine.Message) (made machine.MessageID, err error) {
 	var t ticket
-	if b.convoys.takes(b, m) {
-		t = b.takeSeat(ctx, m)
+	if b.convoys.takes(b, &m) {
+		t = b.takeSeat(ctx, &m)
 	}
 	if t.convoy == nil {
-		return b.publishAlone(ctx, m)
+		return b.publishAlone(ctx, &m)
 	}
 	made = b.messageID(t.made)
 	if t.role == sleeps { // here and no deeper: each frame costs a cache miss when the caller is woken
@@ -75,7 +75,7 @@ func (b *node) publish(ctx context.Context, m *machine.Message) (made machine.Me
 			return made, nil
 		}
 	}
-	return made, t.await(ctx, m)
+	return made, t.await(ctx, &m)
 }
 
 func (b *node) publishAlone(ctx context.Context, m *machine.Message) (made machine.MessageID, err error) {

@@ -9,11 +9,11 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
-	"github.com/boursemq/bourse/internal/route"
 )
 
-func (b *node) reconcile(ctx context.Context, opts ReconcileOptions, declarations []Declaration) (done machine.Reconciled, _ error) {
-	ds, err := b.checkReconcile(ctx, opts, declarations)
+// Reconcile implements backend.Declarer.
+func (b *node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds []machine.Declaration) (done machine.Reconciled, _ error) {
+	ds, err := b.checkReconcile(ctx, opts, ds)
 	if err != nil {
 		return done, err
 	}
@@ -60,27 +60,9 @@ func (b *node) reconcile(ctx context.Context, opts ReconcileOptions, declaration
 	return done, nil
 }
 
-// checkReconcile returns the declarations for the command. After it the catalogue here is current.
-func (b *node) checkReconcile(ctx context.Context, opts ReconcileOptions, declarations []Declaration) ([]machine.Declaration, error) {
-	if opts.PrunePrefix != "" && !opts.Prune {
-		return nil, engine.Invalid("ReconcileOptions.PrunePrefix", "is set without Prune")
-	}
-	if err := route.ValidateKey("ReconcileOptions.PrunePrefix", opts.PrunePrefix); err != nil {
-		return nil, err
-	}
-	if err := route.ValidateKey("ReconcileOptions.VersionKey", opts.VersionKey); err != nil {
-		return nil, err
-	}
-	if opts.VersionKey != "" && opts.Version == 0 {
-		return nil, engine.Invalid("ReconcileOptions.VersionKey", "is set without Version")
-	}
-	if err := countDeclarations(declarations); err != nil {
-		return nil, err
-	}
-	ds, err := declared(declarations)
-	if err == nil {
-		err = b.open()
-	}
+// checkReconcile returns the declarations for the command. After it this node has caught up with the declarations.
+func (b *node) checkReconcile(ctx context.Context, opts backend.ReconcileOptions, ds []machine.Declaration) ([]machine.Declaration, error) {
+	err := b.open()
 	if err == nil {
 		err = cmp.Or(ctx.Err(), b.placement.current(ctx))
 	}
@@ -105,7 +87,7 @@ func (b *node) checkReconcile(ctx context.Context, opts ReconcileOptions, declar
 }
 
 // everUpdated returns the queues of ds that were changed since they were declared. Another call may have done that just now, and their
-// shards may not know yet.
+// replicas may not know yet.
 func everUpdated(t *machine.Topology, ds []machine.Declaration) (all []machine.QueueDef) {
 	for _, d := range ds {
 		if q, ok := d.(machine.Settings); ok {

@@ -3,10 +3,8 @@ package bourse
 import (
 	"context"
 	"errors"
-	"sync/atomic"
 
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -27,7 +25,7 @@ import (
 // *InvalidError, ErrDiskFull, ErrMemoryFull with ctx.Err(), ErrClosed, ErrStorage, ErrNotLeader, ErrQueueGone or
 // ctx.Err().
 func (b *Broker) Publish(ctx context.Context, m Message) error {
-	_, err := b.publish(ctx, (*machine.Message)(&m))
+	_, err := b.backend.Publish(ctx, machine.Message(m))
 	return err
 }
 
@@ -41,16 +39,7 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 // of them, further publishes to full queues block, and no others. Those that wait stay until they are stored, even if
 // ctx ends.
 func (b *Broker) PublishAsync(ctx context.Context, m Message) *Confirm {
-	c := newConfirm()
-	p := &c.pub
-	p.b, p.owner, p.message = b.node, c, machine.Message(m)
-	if err := p.start(ctx, nil); err != nil {
-		p.message = machine.Message{}
-		c.published(p, err)
-		return c
-	}
-	p.submit()
-	return c
+	return (*Confirm)(b.backend.PublishAsync(ctx, machine.Message(m)))
 }
 
 // PublishBatch publishes all messages of ms in order, and waits once for all of them. If any of them is not stored, or
@@ -62,33 +51,10 @@ func (b *Broker) PublishBatch(ctx context.Context, ms []Message) error {
 	if len(ms) == 0 {
 		return nil
 	}
-	t := &batch{pubs: make([]publication, len(ms)), told: make([]atomic.Pointer[error], len(ms)), outcome: make(chan struct{})}
-	t.left.Store(int64(len(ms)))
-	var together publishGroup
-	for i := range ms {
-		p := &t.pubs[i]
-		p.b, p.owner, p.message, p.index = b.node, t, machine.Message(ms[i]), int32(i)
-		if err := p.start(ctx, &together); err != nil {
-			t.published(p, err)
-			continue
-		}
-		together.add(p)
+	if errs := b.backend.PublishBatch(ctx, plainMessages(ms)); errs != nil {
+		return errorf("publish a batch: %w", &BatchError{Errs: errs})
 	}
-	together.submit()
-	_, known := chans.Await(ctx, t.outcome)
-	if known && !t.failed.Load() {
-		return nil
-	}
-	if !known {
-		for i := range t.pubs {
-			t.pubs[i].abandon(ctx.Err())
-		}
-	}
-	errs, failed := t.outcomes(ctx.Err())
-	if !failed {
-		return nil // the last outcome came just as ctx ended
-	}
-	return errorf("publish a batch: %w", &BatchError{Errs: errs})
+	return nil
 }
 
 // Enqueue puts m into the queue of that name, and returns its Message.ID: that of m, or the one that the broker
@@ -105,7 +71,7 @@ func (b *Broker) PublishBatch(ctx context.Context, ms []Message) error {
 // name of the queue and Mandatory to true. A wrong name is then ErrUnroutable. The result of Kind.Message needs neither.
 func (b *Broker) Enqueue(ctx context.Context, queue string, m Message) (id string, err error) {
 	m.Exchange, m.RoutingKey, m.Mandatory = "", queue, true
-	made, err := b.publish(ctx, (*machine.Message)(&m))
+	made, err := b.backend.Publish(ctx, machine.Message(m))
 	var wrong *InvalidError
 	switch {
 	case errors.Is(err, ErrUnroutable), errors.As(err, &wrong) && wrong.Field == "Message.RoutingKey": // no queue can have such a name

@@ -2,9 +2,9 @@ package bourse
 
 import (
 	"context"
-	"sync/atomic"
 	"time"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -270,7 +270,16 @@ func (a DuplicateAction) String() string { return machine.DuplicateAction(a).Str
 // If the engine gives each queue a log of its own, Check and Declare see the change first, and the queue follows as
 // soon as the node that leads it learns of it. If that is this node Update waits for it.
 func (b *Broker) Update(ctx context.Context, d Declaration) error {
-	if err := b.update(ctx, d); err != nil {
+	switch d.(type) {
+	case Queue, Schedule:
+	default:
+		return errorf("update: %w", engine.Invalid("Declaration", "is of type %T, want a Queue or Schedule value", d))
+	}
+	ds, err := converted([]Declaration{d}, machine.ValidateDeclarations)
+	if err == nil {
+		err = b.backend.Update(ctx, ds[0])
+	}
+	if err != nil {
 		return errorf("update: %w", err)
 	}
 	return nil
@@ -280,19 +289,11 @@ func (b *Broker) Update(ctx context.Context, d Declaration) error {
 // stay. Purge returns when that is durable. Each shard of Queue.Shards is purged in a step of its own: after
 // ErrUnknownOutcome some may be purged and others not.
 func (b *Broker) Purge(ctx context.Context, queue string) (int, error) {
-	all, err := b.findAll(ctx, queue)
-	var purged atomic.Int64
-	if err == nil {
-		err = outcomeOfAll(b.inParallel(ctx, len(all), func(ctx context.Context, i int) error {
-			n, err := b.purge(ctx, all[i])
-			purged.Add(int64(n))
-			return err
-		}))
-	}
+	n, err := b.backend.Purge(ctx, queue)
 	if err != nil {
 		return 0, errorf("purge %.255q: %w", queue, err)
 	}
-	return int(purged.Load()), nil
+	return n, nil
 }
 
 // Pause stops the deliveries of a queue to subscriptions and to Get, which returns ErrHeldBack. Publishing goes on.
@@ -302,7 +303,7 @@ func (b *Broker) Purge(ctx context.Context, queue string) (int, error) {
 //
 // Each shard of Queue.Shards is paused in a step of its own: after ErrUnknownOutcome some may be paused and others not.
 func (b *Broker) Pause(ctx context.Context, queue string) error {
-	if err := b.pause(ctx, queue, true); err != nil {
+	if err := b.backend.Pause(ctx, queue, true); err != nil {
 		return errorf("pause %.255q: %w", queue, err)
 	}
 	return nil
@@ -311,7 +312,7 @@ func (b *Broker) Pause(ctx context.Context, queue string) error {
 // Resume makes a paused queue deliver again, at once. If the queue is not paused it changes nothing. It works on a
 // full disk too. Errors are those of Pause.
 func (b *Broker) Resume(ctx context.Context, queue string) error {
-	if err := b.pause(ctx, queue, false); err != nil {
+	if err := b.backend.Pause(ctx, queue, false); err != nil {
 		return errorf("resume %.255q: %w", queue, err)
 	}
 	return nil

@@ -42,7 +42,7 @@ func TestSemanticsExclusive(t *testing.T) {
 		return nil
 	}
 	declares := func(declarations ...Declaration) error {
-		ds, err := declared(declarations)
+		ds, err := converted(declarations, machine.ValidateDeclarations)
 		require.NoError(t, err)
 		return stranger(func(dst []byte, at instant, session machine.SessionID) []byte {
 			return machine.AppendDeclare(dst, at, session, machine.TopologyLimits{}, ds)
@@ -292,7 +292,7 @@ func TestSettingsAreWhole(t *testing.T) {
 	v := reflect.New(reflect.TypeFor[Exchange]()).Elem()
 	next := 0
 	number(t, v, &next)
-	ds, err := converted([]Declaration{v.Interface().(Exchange)})
+	ds, err := converted([]Declaration{v.Interface().(Exchange)}, func([]machine.Declaration) error { return nil })
 	require.NoError(t, err)
 	require.Equal(t, fmt.Sprintf("%+v", v), fmt.Sprintf("%+v", ds[0]))
 }

@@ -6,6 +6,9 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/route"
 )
 
@@ -31,6 +34,22 @@ type ReconcileOptions struct {
 	// VersionKey keeps the versions of several programs apart, or of parts of one. Default: PrunePrefix. It has at most
 	// MaxNameBytes, and a broker remembers up to 1,000 keys.
 	VersionKey string
+}
+
+func (opts ReconcileOptions) check() error {
+	if opts.PrunePrefix != "" && !opts.Prune {
+		return engine.Invalid("ReconcileOptions.PrunePrefix", "is set without Prune")
+	}
+	if err := route.ValidateKey("ReconcileOptions.PrunePrefix", opts.PrunePrefix); err != nil {
+		return err
+	}
+	if err := route.ValidateKey("ReconcileOptions.VersionKey", opts.VersionKey); err != nil {
+		return err
+	}
+	if opts.VersionKey != "" && opts.Version == 0 {
+		return engine.Invalid("ReconcileOptions.VersionKey", "is set without Version")
+	}
+	return nil
 }
 
 // Change is one thing that Reconcile did, or would do.
@@ -114,7 +133,14 @@ func (c Change) String() string {
 // cannot be changed: those that Update lists, and Exchange.Kind. In a cluster a dry run needs a majority too, and
 // ErrOldMember names a member whose release could not apply the call.
 func (b *Broker) Reconcile(ctx context.Context, opts ReconcileOptions, declarations ...Declaration) ([]Change, error) {
-	done, err := b.reconcile(ctx, opts, declarations)
+	if err := opts.check(); err != nil {
+		return nil, errorf("reconcile: %w", err)
+	}
+	ds, err := validated(declarations, machine.ValidateDeclarations)
+	if err != nil {
+		return nil, errorf("reconcile: %w", err)
+	}
+	done, err := b.backend.Reconcile(ctx, backend.ReconcileOptions(opts), ds)
 	if err != nil {
 		return nil, errorf("reconcile: %w", err)
 	}

@@ -14,7 +14,7 @@ import (
 
 // fullQueue is where publishes wait for room in one queue, in the order of their turns. It is guarded by shard.mu.
 //
-// No wake-up can be lost: after each Apply, and after each change of the waiters, the shard checks whether the first of
+// No wake-up can be lost: after each Apply, and after each change of the waiters, the replica checks whether the first of
 // them fits into the queue as it is then. All that fit are proposed together, and the next check follows when the last
 // of them has its answer.
 type fullQueue struct {
@@ -27,44 +27,63 @@ type fullQueue struct {
 // atOnce is the maximum number of waiters that are proposed together.
 const atOnce = 256
 
+// blockedPublish is the publish behind a waiter.
+type blockedPublish interface {
+	// Pin keeps the caller from taking its message back until Unpin.
+	Pin()
+	Unpin()
+	// Abandoned reports whether the caller has taken its message back. Then the message must not be read.
+	Abandoned() bool
+	// WaitEnded is called once for each waiter, without a lock. If stored is false and no and err are zero, the queue is gone.
+	WaitEnded(queue queueID, stored bool, no machine.Refusal, err error)
+}
+
 // waiter is a publish that waits for room in one queue. It is proposed when there seems to be room, and waits on if
 // there is none after all.
 type waiter struct {
-	p     *publication // fixed, as all above first
-	of    *parts
-	shard *shard
-	queue queueID
-	turn  uint64
+	replica  *shard // fixed, as all above first
+	publish  blockedPublish
+	message  *machine.Message // its body and headers may be read only while publish is pinned
+	made     machine.MessageID
+	queue    queueID
+	turn     uint64
+	patience context.Context // of a caller that waits for the outcome, and ends this wait; nil: the caller has a Confirm
+
 	first bool                // the first of those proposed together; written and read inside the propose that takes it
-	body  *machine.Compressed // the same; see publication.body
-	// patience is the context of a caller that waits for the outcome, and ends this wait. Nil: the caller has a
-	// Confirm.
-	patience context.Context
+	body  *machine.Compressed // likewise; nil: the body is not compressed
 
 	size   uint32        // of its command, as far as it is known; guarded by shard.mu, as are the fields below
 	place  *list.Element // in fullQueue.waiters; nil: not there
 	flying bool
 }
 
-// Patience implements storage.Impatient.
-func (w *waiter) Patience() context.Context { return w.p.b.guard.Shield(w.patience) }
+// newWaiter returns the waiter for a message that a queue has refused with machine.RefusedWaits. It does not wait yet.
+func (s *shard) newWaiter(
+	patience context.Context, p blockedPublish, m *machine.Message, made machine.MessageID, no machine.Refusal,
+) *waiter {
+	size := uint32(len(m.Body)) // too little; the first attempt brings the right size
+	return &waiter{replica: s, publish: p, message: m, made: made, queue: no.Queue, turn: no.Turn, patience: patience, size: size}
+}
 
-// AppendTo implements Proposal. The caller holds p.mu.
+// Patience implements storage.Impatient.
+func (w *waiter) Patience() context.Context { return w.replica.b.guard.Shield(w.patience) }
+
+// AppendTo implements Proposal. The publish is pinned.
 func (w *waiter) AppendTo(dst []byte) []byte {
-	dst = machine.AppendEnter(dst, w.p.b.now(), w.turn, w.first)
+	dst = machine.AppendEnter(dst, w.replica.b.now(), w.turn, w.first)
 	dst = machine.AppendTargets(dst, []queueID{w.queue})
-	return machine.AppendCompressed(dst, &w.p.message, w.body, w.p.id(), nil)
+	return machine.AppendCompressed(dst, w.message, w.body, w.made, nil)
 }
 
 // Durable implements Proposal.
 func (w *waiter) Durable() bool { return true }
 
 // errGaveUp says that the caller no longer waits.
-var errGaveUp = errors.New("the caller gave up")
+var errGaveUp = errorf("%w: the caller gave up", ErrQueueFull)
 
 // Done implements Proposal.
 func (w *waiter) Done(a Answer, err error) {
-	s := w.shard
+	s := w.replica
 	var no machine.Refusal
 	if err == nil && a.Code == machine.AnswerFull {
 		_, refused, bad := machine.DecodeRefused(a.Data)
@@ -86,35 +105,17 @@ func (w *waiter) Done(a Answer, err error) {
 	}
 	s.letInLocked(d)
 	s.mu.Unlock()
-	switch {
-	case stays:
-	case err != nil:
-		w.end(err)
-	case no.Why != 0:
-		w.p.partDone(w.of, func() { w.of.refused = append(w.of.refused, w.p.b.refusal(no)) })
-	case a.Code == machine.AnswerOK:
-		w.p.partDone(w.of, func() { w.of.taken++ })
-	default: // the queue is gone
-		w.p.partDone(w.of, func() {})
+	if !stays {
+		w.publish.WaitEnded(w.queue, err == nil && a.Code == machine.AnswerOK, no, err)
 	}
 }
 
 // end ends the wait without an answer from the queue.
-func (w *waiter) end(why error) {
-	name := w.p.b.queueName(w.queue)
-	w.p.partDone(w.of, func() {
-		switch {
-		case errors.Is(why, ErrQueueGone):
-		case errors.Is(why, ErrQueueFull):
-			w.of.refused = append(w.of.refused, Refusal{Queue: name, Err: why})
-		default:
-			w.of.failed = errors.Join(w.of.failed, errorf("queue %q: %w", name, why))
-		}
-	})
-}
+func (w *waiter) end(why error) { w.publish.WaitEnded(w.queue, false, machine.Refusal{}, why) }
 
 // wait appends w to the waiters of its queue.
-func (s *shard) wait(w *waiter) {
+func (w *waiter) wait() {
+	s := w.replica
 	s.mu.Lock()
 	err := s.closedToWaitersLocked(w)
 	if err == nil {
@@ -142,14 +143,15 @@ func (s *shard) closedToWaitersLocked(w *waiter) error {
 		return s.serving
 	case !s.takesLocked():
 		return s.b.lostLog
-	case w.p.abandoned.Load():
-		return errorf("%w: %w", ErrQueueFull, errGaveUp)
+	case w.publish.Abandoned():
+		return errGaveUp
 	}
 	return nil
 }
 
 // leave removes w, whose caller no longer waits, unless w is proposed at this moment.
-func (s *shard) leave(w *waiter, why error) {
+func (w *waiter) leave(why error) {
+	s := w.replica
 	s.mu.Lock()
 	leaves := w.place != nil && !w.flying
 	if leaves {
@@ -186,7 +188,7 @@ func (s *shard) removeLocked(d *fullQueue) {
 // continues when one of the publishes at full queues is done, or when its own queue has room and no waiters. Publishes
 // to other queues do not wait.
 //
-// If near is true the publish counts in inFlight.coming, until inFlight.came.
+// If near is true the publish counts in inFlight.coming, until inFlight.Came.
 func (s *shard) approach(ctx context.Context, queue queueID, n int64) (near bool, err error) {
 	s.mu.Lock()
 	d := s.fullQueues[queue]
@@ -260,15 +262,15 @@ func (s *shard) letInLocked(d *fullQueue) {
 	s.starts.Go(func() { s.proposeTogether(batch) })
 }
 
-// proposeTogether proposes waiters in their order. It holds p.mu meanwhile, because the caller of a publication may
-// take its message back at any time. Nothing that a log waits for takes p.mu.
+// proposeTogether proposes waiters in their order. It pins each meanwhile, because its caller may take the
+// message back at any time. Nothing that a log waits for pins a publish.
 func (s *shard) proposeTogether(batch []*waiter) {
 	first := true
 	for _, w := range batch {
-		w.p.mu.Lock()
-		err := errorf("%w: %w", ErrQueueFull, errGaveUp)
-		if !w.p.abandoned.Load() {
-			w.first, w.body = first, s.compress(w.p.message.Body)
+		w.publish.Pin()
+		err := errGaveUp
+		if !w.publish.Abandoned() {
+			w.first, w.body = first, s.compress(w.message.Body)
 			c := w.body
 			err = s.log.Propose(w)
 			payload.Release(c) // w.body must not be used for this: w may be proposed again by now
@@ -276,7 +278,7 @@ func (s *shard) proposeTogether(batch []*waiter) {
 				err = errorf("%w: %w", ErrQueueFull, err)
 			}
 		}
-		w.p.mu.Unlock()
+		w.publish.Unpin()
 		if err != nil {
 			w.Done(Answer{}, err)
 			continue

@@ -12,8 +12,56 @@ const (
 	MaxAtomicBytes    = 4 << 20
 )
 
-// Proposer changes queues and declarations.
+// Proposer publishes messages, and changes queues and declarations. The methods of bourse.Broker with the same names document the
+// results. No method changes a message, or keeps it after its outcome is known or the caller has given up.
+//
+// Messages are passed by value, because a pointer that goes through an interface would cost each publish an allocation.
 type Proposer interface {
+	// Publish routes m and waits for its outcome. made is the id that m has if its ID is empty.
+	Publish(ctx context.Context, m machine.Message) (made machine.MessageID, err error)
+
+	// PublishAsync returns as soon as the order of m among the caller's publishes is fixed.
+	PublishAsync(ctx context.Context, m machine.Message) *Confirm
+
+	// PublishBatch publishes ms, of which there is at least one, in order. It returns nil if all are stored, and else the outcome of each.
+	PublishBatch(ctx context.Context, ms []machine.Message) []error
+
 	// PublishAtomic stores all messages in one commit, or none.
 	PublishAtomic(ctx context.Context, ms []machine.Message) error
+
+	// Purge removes the ready and delayed messages of a queue, and returns their number.
+	Purge(ctx context.Context, queue string) (int, error)
+
+	// Pause stops or resumes the deliveries of a queue.
+	Pause(ctx context.Context, queue string, paused bool) error
+
+	Declarer
+}
+
+// Declarer changes the topology. The declarations of a call have passed machine.ValidateDeclarations, or for Delete
+// machine.ValidateRemovals. The call may overwrite the slice.
+type Declarer interface {
+	// Declare creates what is missing, and requires the rest to be equal.
+	Declare(ctx context.Context, ds []machine.Declaration) error
+
+	// Check returns nil if Declare would succeed without creating anything.
+	Check(ds []machine.Declaration) error
+
+	// Update changes an existing queue or schedule.
+	Update(ctx context.Context, d machine.Declaration) error
+
+	// Reconcile creates, updates and prunes in one commit, and returns the differences.
+	Reconcile(ctx context.Context, opts ReconcileOptions, ds []machine.Declaration) (machine.Reconciled, error)
+
+	// Delete removes all of ds, or nothing if one of them does not meet the conditions.
+	Delete(ctx context.Context, only machine.RemoveOnly, ds []machine.Declaration) error
+}
+
+// ReconcileOptions is bourse.ReconcileOptions.
+type ReconcileOptions struct {
+	Prune       bool
+	PrunePrefix string
+	DryRun      bool
+	Version     uint64
+	VersionKey  string
 }

@@ -1,0 +1,93 @@
+package bourse
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// pendingConfirms are the asynchronous publishes of a bytesBackend whose outcomes have not come back yet, oldest first.
+type pendingConfirms struct {
+	mu  sync.Mutex
+	all []confirmPair
+}
+
+type confirmPair struct{ far, near *backend.Confirm }
+
+// forward resolves the near confirms whose far ones are done, in the order of their publishes. It looks at the newest first: if one is
+// done, then so are the earlier ones of its queue.
+func (p *pendingConfirms) forward() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	var done, rest []confirmPair
+	for _, c := range slices.Backward(p.all) {
+		if known, _ := c.far.Outcome(); known {
+			done = append(done, c)
+		} else {
+			rest = append(rest, c)
+		}
+	}
+	slices.Reverse(rest)
+	p.all = rest
+	for _, c := range slices.Backward(done) {
+		_, err := c.far.Outcome()
+		c.near.Resolve(viaBytes(err))
+	}
+}
+
+func (w *bytesBackend) PublishAsync(ctx context.Context, m machine.Message) *backend.Confirm {
+	c := confirmPair{far: w.far.PublishAsync(ctx, viaBytes(m)), near: new(backend.Confirm)}
+	w.confirms.mu.Lock()
+	w.confirms.all = append(w.confirms.all, c)
+	w.confirms.mu.Unlock()
+	go func() { // ends with the outcome, which Close brings at the latest
+		<-c.far.Done()
+		if known, _ := c.near.Outcome(); !known {
+			w.confirms.forward()
+		}
+	}()
+	return c.near
+}
+
+func (w *bytesBackend) Publish(ctx context.Context, m machine.Message) (machine.MessageID, error) {
+	return resultViaBytes(w.far.Publish(ctx, viaBytes(m)))
+}
+
+func (w *bytesBackend) PublishBatch(ctx context.Context, ms []machine.Message) []error {
+	return viaBytes(w.far.PublishBatch(ctx, viaBytes(ms)))
+}
+
+func (w *bytesBackend) PublishAtomic(ctx context.Context, ms []machine.Message) error {
+	return viaBytes(w.far.PublishAtomic(ctx, viaBytes(ms)))
+}
+
+func (w *bytesBackend) Purge(ctx context.Context, queue string) (int, error) {
+	return resultViaBytes(w.far.Purge(ctx, viaBytes(queue)))
+}
+
+func (w *bytesBackend) Pause(ctx context.Context, queue string, paused bool) error {
+	return viaBytes(w.far.Pause(ctx, viaBytes(queue), viaBytes(paused)))
+}
+
+func (w *bytesBackend) Declare(ctx context.Context, ds []machine.Declaration) error {
+	return viaBytes(w.far.Declare(ctx, viaBytes(ds)))
+}
+
+func (w *bytesBackend) Check(ds []machine.Declaration) error {
+	return viaBytes(w.far.Check(viaBytes(ds)))
+}
+
+func (w *bytesBackend) Update(ctx context.Context, d machine.Declaration) error {
+	return viaBytes(w.far.Update(ctx, viaBytes(d)))
+}
+
+func (w *bytesBackend) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds []machine.Declaration) (machine.Reconciled, error) {
+	return resultViaBytes(w.far.Reconcile(ctx, viaBytes(opts), viaBytes(ds)))
+}
+
+func (w *bytesBackend) Delete(ctx context.Context, only machine.RemoveOnly, ds []machine.Declaration) error {
+	return viaBytes(w.far.Delete(ctx, viaBytes(only), viaBytes(ds)))
+}
