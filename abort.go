@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -29,22 +30,22 @@ func (b *Broker) Abort(ctx context.Context, queue, id string) error {
 	if err != nil {
 		return errorf("abort %.255q in %.255q: %w", id, queue, err)
 	}
-	return b.changeMessage(ctx, "abort", l, freeing, machine.Change{What: machine.ChangeCancel, Abort: true})
+	return l.describe("abort", b.backend.Change(ctx, l.plain(), backend.Change{What: machine.ChangeCancel, Abort: true}))
 }
 
 // locate finds a message by its id. It reads messages only if the queue does not know them all.
-func (b *node) locate(ctx context.Context, queue, id string) (Locator, error) {
-	t, err := b.tracked(ctx, queue, id)
+func (b *Broker) locate(ctx context.Context, queue, id string) (Locator, error) {
+	t, err := b.backend.Track(ctx, queue, id, false)
 	switch {
 	case err != nil:
 		return Locator{}, err
 	case t.Position.State != 0:
-		return Locator{Queue: t.queue.Name, Seq: t.Position.Number(), id: t.queue.ID, position: t.Position}, nil
-	case t.knowsAll && b.placement.transientPart(t.queue.ID) == nil:
+		return locatorAt(queue, t.QueueID, t.Position), nil
+	case t.KnowsAll:
 		return Locator{}, ErrNotFound
 	}
 	m, err := b.search(ctx, queue, id, BrowseOptions{States: []State{StateUnacked}})
-	if errors.Is(err, ErrNotFound) || errors.Is(err, errUnreadable) {
+	if errors.Is(err, ErrNotFound) || errors.Is(err, backend.ErrUnreadable) {
 		m, err = b.search(ctx, queue, id, BrowseOptions{})
 	}
 	if err != nil {

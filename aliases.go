@@ -1,6 +1,8 @@
 package bourse
 
 import (
+	"time"
+
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
@@ -15,3 +17,5 @@ type (
 func errorf(format string, args ...any) error { return errtext.Errorf(format, args...) }
 
 var errUnreadable, errCutOff = backend.ErrUnreadable, backend.ErrCutOff
+
+func timeOf(at, offset instant) time.Time { return machine.WallTime(at, offset) }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/storage"
 )
@@ -24,36 +23,21 @@ import (
 // Errors: a *storage.CorruptError, an *InvalidError if the Engine is not a local one, ErrClosed, ErrStorage, ctx.Err(),
 // or the error of w. Restore refuses what was written before the error.
 func (b *Broker) Backup(ctx context.Context, w io.Writer) error {
-	err := b.backup(b.guard.Shield(ctx), w) // a panic in ctx would leave the files of the log pinned
+	out := &backupWriter{ctx: b.guard.Shield(ctx), b: b, w: w} // a panic in ctx would leave the files of the log pinned
+	err := b.backend.Backup(out.ctx, out)
+	if out.err != nil {
+		err = out.err // with its identity
+	}
 	if err != nil {
 		return errorf("backup: %w", err)
 	}
 	return nil
 }
 
-func (b *node) backup(ctx context.Context, w io.Writer) error {
-	e, isLocal := b.engine.(*local.Engine)
-	if !isLocal {
-		return engine.Invalid("Options.Engine", "is not a local one: back up what it keeps by its own means")
-	}
-	if err := b.open(); err != nil {
-		return err
-	}
-	out := &backupWriter{ctx: ctx, b: b, w: w}
-	switch err := e.Backup(ctx, out); {
-	case out.err != nil:
-		return out.err // as it is
-	case err != nil && b.open() != nil:
-		return ErrClosed // the files were closed with the broker
-	default:
-		return err
-	}
-}
-
 // backupWriter ends a backup when its context or its broker does, and keeps the error.
 type backupWriter struct {
 	ctx context.Context
-	b   *node
+	b   *Broker
 	w   io.Writer
 	err error
 }

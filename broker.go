@@ -16,6 +16,7 @@ import (
 	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/meter"
 )
 
 // Broker routes messages to queues and delivers them to consumers. While a delivery is unacked its message stays in the
@@ -31,6 +32,7 @@ type Broker struct {
 
 	closing  atomic.Bool
 	deadEnds atomic.Pointer[deadEnds]
+	handlers meter.Handlers
 
 	mu      sync.Mutex    // guards below; leaf lock
 	works   int           // calls of Work that are running

@@ -1,13 +1,13 @@
 package bourse
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"iter"
-	"slices"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -60,8 +60,7 @@ type Browsed struct {
 	Reason string    // such as ReasonRejected
 	Note   string    // the consumer's reason, see Death.Note
 
-	ref  Ref
-	size uint32
+	ref Ref
 }
 
 // BrowseOptions say which messages Browse returns. The zero value is all.
@@ -84,9 +83,9 @@ type BrowseOptions struct {
 //
 // A queue with Shards is browsed shard after shard, each in that order and from when its turn comes.
 //
-// The queue goes on working meanwhile. Browse looks at 64 messages at a time and then reads their bodies from the log
-// one by one, so its cost for the queue does not depend on the number of messages. A result shows its message as it was
-// when Browse looked. Messages that arrive after the start, or can no longer be read because they are gone, are left
+// The queue goes on working meanwhile. Browse reads a page of up to 64 messages at a time, which ends early at 256 KiB, so
+// neither its memory nor its cost for the queue depends on the number of messages. A result shows its message as it was
+// when its page was read. Messages that arrive after the start, or can no longer be read because they are gone, are left
 // out. A message that changes its state during the iteration may come twice or not at all; all others come once.
 //
 // A message that cannot be read comes with an error that matches ErrStorage, without its Message and Deaths, and the
@@ -105,36 +104,20 @@ func (b *Broker) Browse(ctx context.Context, queue string, opts BrowseOptions) i
 	}
 }
 
-func (b *node) browse(ctx context.Context, queue string, opts BrowseOptions) iter.Seq2[*Browsed, error] {
+// browse is Browse without the name of the call in its errors.
+func (b *Broker) browse(ctx context.Context, queue string, opts BrowseOptions) iter.Seq2[*Browsed, error] {
 	return func(yield func(*Browsed, error) bool) {
-		w, err := b.lookOver(ctx, queue, opts)
-		left := opts.Limit
-		for err == nil {
-			if w.after.State > machine.StateDying && !w.moveOn() {
-				var more bool
-				if more, err = w.nextPartition(ctx); !more {
-					break
-				}
-			}
-			if err = ctx.Err(); err == nil {
-				err = w.look()
-			}
-			for i := range w.page {
-				if err != nil {
-					break
-				}
-				m, failed := w.read(&w.page[i])
-				if m == nil {
-					continue
-				}
-				if !yield(m, failed) {
+		r, err := opts.request(queue)
+		var page []backend.Browsed
+		for err == nil && !r.Cursor.Done {
+			page, r.Cursor, err = b.backend.Browse(ctx, r, page[:0])
+			for i := 0; i < len(page) && err == nil; i++ {
+				if !yield(browsedOf(queue, &page[i])) || r.Limit == 1 {
 					return
 				}
-				if left--; left == 0 {
-					return
-				}
-				err = ctx.Err()
+				r.Limit, err = max(0, r.Limit-1), ctx.Err()
 			}
+			clear(page) // a shorter page would keep the bodies of this one alive
 		}
 		if err != nil {
 			yield(nil, err)
@@ -142,108 +125,41 @@ func (b *node) browse(ctx context.Context, queue string, opts BrowseOptions) ite
 	}
 }
 
-// browsing is the state of a Browse.
-type browsing struct {
-	b      *node
-	shard  *shard
-	queue  machine.QueueDef
-	states uint8
-	after  machine.Position
-	since  Mark
-	end    uint64 // seq of the first message that arrived too late; 0: not known yet
-	page   []machine.Item
-	wall   instant // Clock.Offset of the machine when page was read
-}
-
-func (b *node) lookOver(ctx context.Context, queue string, opts BrowseOptions) (*browsing, error) {
-	w := &browsing{b: b, states: 255, since: opts.Since, after: machine.FirstPosition(machine.StateReady)}
+// request checks the options, and returns the request for the first page.
+func (opts BrowseOptions) request(queue string) (backend.BrowseRequest, error) {
+	r := backend.BrowseRequest{Queue: queue, States: 255, Since: backend.Mark(opts.Since), Limit: opts.Limit}
 	if opts.Limit < 0 {
-		return nil, engine.Invalid("BrowseOptions.Limit", "is %d, which is negative", opts.Limit)
+		return r, engine.Invalid("BrowseOptions.Limit", "is %d, which is negative", opts.Limit)
 	}
 	if len(opts.States) > 0 {
-		w.states = 0
+		r.States = 0
 	}
 	for _, s := range opts.States {
 		if s < StateReady || s > StateDying {
-			return nil, engine.Invalid("BrowseOptions.States", "has %d, which is no state", s)
+			return r, engine.Invalid("BrowseOptions.States", "has %d, which is no state", s)
 		}
-		w.states |= 1 << s
+		r.States |= 1 << s
 	}
-	if opts.After != (Locator{}) {
-		if opts.After.Queue != queue || opts.After.position.State == 0 {
-			return nil, engine.Invalid("BrowseOptions.After", "is not of a message that Browse has given of %q", queue)
-		}
-		w.after = opts.After.position
+	switch after := opts.After; {
+	case after == Locator{}:
+		r.Cursor.After = machine.FirstPosition(machine.StateReady)
+	case after.Queue != queue || after.position.State == 0:
+		return r, engine.Invalid("BrowseOptions.After", "is not of a message that Browse has given of %q", queue)
+	default:
+		r.Cursor = backend.Cursor{QueueID: after.id, After: after.position}
 	}
-	var err error
-	w.queue, w.shard, err = b.findMessage(ctx, Locator{Queue: queue, id: opts.After.id, Seq: opts.After.Seq})
-	if whole := wholeIn(err); whole != nil {
-		w.queue, w.shard, err = b.findMessage(ctx, Locator{Queue: queue, id: whole.First})
-	}
-	if errors.Is(err, errNoTransientPart) {
-		w.after.State, err = machine.StateDying+1, nil // all messages after it are gone
-	}
-	return w, err
+	return r, nil
 }
 
-// errNoTransientPart means that a message is gone because its queue has no transient part any more.
-var errNoTransientPart = errorf("transient: %w", ErrNotFound)
-
-// findMessage returns the queue of a message and the shard that holds it.
-func (b *node) findMessage(ctx context.Context, l Locator) (machine.QueueDef, *shard, error) {
-	def, shard, err := b.findCurrent(ctx, l.Queue, l.id)
-	if err == nil {
-		err = shard.current(ctx)
-	}
-	if err == nil && l.Seq > transientSeq {
-		if shard = b.placement.transientPart(def.ID); shard == nil {
-			err = errNoTransientPart
-		}
-	}
-	return def, shard, err
-}
-
-// moveOn continues in the transient part of the queue. It returns false if there is none, or if Browse has been there.
-func (w *browsing) moveOn() bool {
-	transient := w.b.placement.transientPart(w.queue.ID)
-	if transient == nil || w.shard == transient || w.shard.base != nil {
-		return false
-	}
-	w.shard, w.after, w.end = transient, machine.FirstPosition(machine.StateReady), 0
-	return true
-}
-
-// look reads the next page.
-func (w *browsing) look() error {
-	if err := w.b.open(); err != nil {
-		return err
-	}
-	s := w.shard
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	q := s.m.Queues[w.queue.ID]
-	if q == nil {
-		return ErrQueueGone
-	}
-	if w.end == 0 {
-		w.end = q.NextSeq
-	}
-	w.wall = s.m.Offset
-	since := w.since.of(w.queue.ID).among(w.end)
-	w.page, w.after = q.Look(w.after.SkipTo(since), w.states, machine.BrowsePage, w.page[:0])
-	w.page = slices.DeleteFunc(w.page, func(s machine.Item) bool { return s.Entry.Seq >= w.end || s.Position.Number() <= since })
-	return nil
-}
-
-// read makes a Browsed of an item. It returns nil if the message is gone.
-func (w *browsing) read(s *machine.Item) (*Browsed, error) {
+// browsedOf converts a message of the backend. The error says that it is unreadable.
+func browsedOf(queue string, s *backend.Browsed) (*Browsed, error) {
 	m := &Browsed{
-		Locator: Locator{Queue: w.queue.Name, Seq: s.Position.Number(), id: w.queue.ID, position: s.Position},
-		State:   State(s.Position.State), Level: int(s.Entry.Level),
-		EnqueuedAt: timeOf(s.Entry.Arrived, w.wall), ExpiresAt: timeOf(s.Expires, w.wall),
-		Deliveries: int(s.Entry.Deliveries), Failures: int(s.Entry.Failures), LastError: s.Error, ref: s.Entry.Ref, size: s.Entry.Size,
+		Message: Message(s.Message), Deaths: deathsOf(s.Deaths), Locator: locatorAt(queue, s.QueueID, s.Position),
+		State: State(s.Position.State), Level: int(s.Entry.Level),
+		EnqueuedAt: timeOf(s.Entry.Arrived, s.Offset), ExpiresAt: timeOf(s.Expires, s.Offset),
+		Deliveries: int(s.Entry.Deliveries), Failures: int(s.Entry.Failures), LastError: s.Error, ref: s.Entry.Ref,
 	}
-	switch at := timeOf(s.At, w.wall); m.State {
+	switch at := timeOf(s.At, s.Offset); m.State {
 	case StateReady:
 	case StateDelayed:
 		m.ReadyAt = at
@@ -251,42 +167,13 @@ func (w *browsing) read(s *machine.Item) (*Browsed, error) {
 		m.Deadline, m.Holder, m.Tag = at, s.Holder.String(), s.Tag
 	case StateDying:
 		m.DiedAt, m.Reason, m.Note = at, s.Reason.String(), s.Note
+	default: // Arrivals shows it as it was at its delivery
+		m.State = StateUnacked
 	}
-	var read Message
-	deaths, err := w.shard.read(nil, s.Entry.Ref, s.Entry.Part, s.Entry.Size, (*machine.Message)(&read))
-	if err == nil {
-		m.Message, m.Deaths = read, deathsOf(deaths)
-		return m, nil
+	if s.Err != nil {
+		return m, errorf("message %d: %w", m.Seq, s.Err)
 	}
-	// The message may be gone, or may have changed.
-	if now, err := w.shard.see(w.queue.ID, s.Position); err != nil || now.Entry.Ref != s.Entry.Ref {
-		return nil, nil
-	}
-	return m, errorf("message %d: %w: %w", m.Seq, errUnreadable, err)
-}
-
-// see returns the message that was at p, as it is now.
-func (s *shard) see(queue queueID, p machine.Position) (machine.Item, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	q := s.m.Queues[queue]
-	if q == nil {
-		return machine.Item{}, ErrQueueGone
-	}
-	p, e, ok := q.Locate(p)
-	if !ok {
-		return machine.Item{}, ErrNotFound
-	}
-	return machine.Item{Position: p, Entry: e}, nil
-}
-
-// timeOf converts an instant of a machine to the time on the wall clock; offset is Clock.Offset of that machine. 0
-// becomes the zero time.
-func timeOf(at, offset instant) time.Time {
-	if at == 0 {
-		return time.Time{}
-	}
-	return time.Unix(0, int64(at+offset))
+	return m, nil
 }
 
 // Find returns the message of queue with that Message.ID, in any state. If there are several it returns the first in
@@ -301,7 +188,7 @@ func (b *Broker) Find(ctx context.Context, queue, id string) (*Browsed, error) {
 }
 
 // search is Find among the messages that Browse returns with opts.
-func (b *node) search(ctx context.Context, queue, id string, opts BrowseOptions) (*Browsed, error) {
+func (b *Broker) search(ctx context.Context, queue, id string, opts BrowseOptions) (*Browsed, error) {
 	var unreadable error
 	for m, err := range b.browse(ctx, queue, opts) {
 		switch {
@@ -313,8 +200,5 @@ func (b *node) search(ctx context.Context, queue, id string, opts BrowseOptions)
 			return m, nil
 		}
 	}
-	if unreadable == nil { // otherwise an unreadable message may be the one
-		unreadable = ErrNotFound
-	}
-	return nil, unreadable
+	return nil, cmp.Or(unreadable, ErrNotFound) // an unreadable message may be the one
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -136,6 +137,9 @@ func (c *byteCodec) known() any {
 var (
 	timeType        = reflect.TypeFor[time.Time]()
 	unmarshalerType = reflect.TypeFor[encoding.BinaryUnmarshaler]()
+
+	// partlyPrivate are the types whose unexported fields are left out, because only their machine reads them.
+	partlyPrivate = []reflect.Type{reflect.TypeFor[machine.Entry](), reflect.TypeFor[machine.Counters]()}
 )
 
 func (c *byteCodec) encode(v reflect.Value) {
@@ -165,10 +169,11 @@ func (c *byteCodec) encode(v reflect.Value) {
 		c.each(v, c.encode)
 	case kind == reflect.Struct:
 		for field, value := range v.Fields() {
-			if !field.IsExported() {
+			if field.IsExported() {
+				c.encode(value)
+			} else if !slices.Contains(partlyPrivate, t) {
 				panic(fmt.Sprintf("%v has the unexported field %s", t, field.Name))
 			}
-			c.encode(value)
 		}
 	case c.putFlag(!v.IsNil()):
 		c.encodeReference(v)
@@ -230,8 +235,10 @@ func (c *byteCodec) decode(v reflect.Value) {
 	case kind == reflect.Array:
 		c.each(v, c.decode)
 	case kind == reflect.Struct:
-		for _, value := range v.Fields() {
-			c.decode(value)
+		for field, value := range v.Fields() {
+			if field.IsExported() {
+				c.decode(value)
+			}
 		}
 	case c.flag():
 		c.decodeReference(v)

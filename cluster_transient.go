@@ -5,13 +5,11 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
 )
-
-// transientSeq separates the numbers of messages: those in a transient part are higher, all others are lower.
-const transientSeq = 1 << 62
 
 // shardsByQueue maps queues to their transient parts. A stored map is never changed.
 type shardsByQueue map[queueID]*shard
@@ -47,7 +45,7 @@ func (p *placement) transientPart(id queueID) *shard {
 
 // holding returns the shard that has message seq of a queue, or nil if that is not known here.
 func (p *placement) holding(id queueID, seq uint64) *shard {
-	if seq > transientSeq {
+	if seq > backend.TransientSeq {
 		return p.transientPart(id)
 	}
 	return p.of(id)
@@ -114,7 +112,7 @@ func (p *placement) makeTransientPart(def machine.QueueDef, base *shard) (s *sha
 	case !base.leads.Load():
 		return nil, false, p.b.lostLog
 	}
-	m := machine.NewQueueMachine(transientSettings(def), transientSeq+1)
+	m := machine.NewQueueMachine(transientSettings(def), backend.TransientSeq+1)
 	s = newShard(p.b, machine.OwnShard(def.ID), m)
 	s.base, s.inMemory = base, true
 	log := local.NewMemoryLog(s, &p.b.inFlight)

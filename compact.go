@@ -1,12 +1,6 @@
 package bourse
 
-import (
-	"context"
-	"errors"
-
-	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/local"
-)
+import "context"
 
 // Compact shrinks the directory of the broker to about the size of its contents. An idle broker does that by itself as
 // far as it pays. Compact also copies files of which an eighth or more is garbage, and makes Close remove the files
@@ -17,24 +11,8 @@ import (
 // *InvalidError if the Engine is not a local one, ErrDiskFull, ErrClosed, ErrStorage, a *storage.CorruptError for data
 // that it could not copy, or ctx.Err().
 func (b *Broker) Compact(ctx context.Context) error {
-	err := b.compact(ctx)
-	if err != nil {
+	if err := b.backend.Compact(ctx); err != nil {
 		return errorf("compact: %w", err)
 	}
 	return nil
-}
-
-func (b *node) compact(ctx context.Context) error {
-	e, isLocal := b.engine.(*local.Engine)
-	if !isLocal {
-		return engine.Invalid("Options.Engine", "is not a local one: compact what it keeps by its own means")
-	}
-	if err := errors.Join(b.open(), ctx.Err()); err != nil {
-		return err
-	}
-	err := e.Compact(ctx)
-	if err != nil && b.open() != nil {
-		return ErrClosed
-	}
-	return err
 }

@@ -45,7 +45,7 @@ func keptCompressed(t *testing.T, b *Broker, queue string) (all []bool) {
 	for m, err := range b.Browse(context.Background(), queue, BrowseOptions{}) {
 		require.NoError(t, err)
 		s := b.placement.holding(m.Locator.id, m.Seq)
-		now, err := s.see(m.Locator.id, m.Locator.at())
+		now, err := s.see(m.Locator.id, m.position)
 		require.NoError(t, err)
 		block, _, err := s.reader.ReadCompressed(now.Entry.Ref, now.Entry.Part, now.Entry.Size, new(machine.Message))
 		require.NoError(t, err)

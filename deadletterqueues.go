@@ -13,7 +13,7 @@ import (
 //
 // The result is shared until the declarations change, and must not be changed.
 func (b *Broker) DeadLetterQueues() map[string][]string {
-	t := b.topology.Load()
+	t, _ := b.backend.Topology()
 	known := b.deadEnds.Load()
 	if known == nil || known.of.Value() != t {
 		known = &deadEnds{weak.Make(t), findDeadEnds(t)}

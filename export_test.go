@@ -175,11 +175,7 @@ func Commands(b *Broker) int {
 }
 
 // Meters returns for how many queues figures are kept.
-func Meters(b *Broker) int {
-	b.meters.mu.Lock()
-	defer b.meters.mu.Unlock()
-	return len(b.meters.queues)
-}
+func Meters(b *Broker) int { return max(b.meters.queues.Len(), b.handlers.Len()) }
 
 // Untimed switches the histograms of confirms and of a queue off, or on again.
 func Untimed(b *Broker, queue string, off bool) {

@@ -1,12 +1,6 @@
 package bourse
 
-import (
-	"cmp"
-
-	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/chans"
-	"github.com/boursemq/bourse/internal/local"
-)
+import "github.com/boursemq/bourse/internal/chans"
 
 // Health answers the three questions of a scheduler or a load balancer. Package admin serves it over HTTP.
 type Health struct {
@@ -30,16 +24,9 @@ func (b *Broker) Health() Health {
 	if b.closing.Load() {
 		return Health{SafeToStop: true, WhyNotReady: "the broker is closed"}
 	}
-	if _, isLocal := b.engine.(*local.Engine); isLocal && !b.placement.first.leads.Load() {
-		return Health{SafeToStop: true, WhyNotReady: "the log has failed: check the disk, then restart the process"}
+	h := Health(b.backend.Health())
+	if _, draining := chans.Await(chans.Ended, b.draining); draining && h.Live {
+		h.Ready, h.WhyNotReady = false, "the broker is shutting down"
 	}
-	var report engine.Report
-	if monitor, ok := b.engine.(engine.Monitor); ok {
-		report = monitor.Report()
-	}
-	why := cmp.Or(report.NotReady, b.members.whyNotReady())
-	if _, draining := chans.Await(chans.Ended, b.draining); draining {
-		why = "the broker is shutting down"
-	}
-	return Health{Live: true, Ready: why == "", SafeToStop: report.NotSafeToStop == "", WhyNotReady: why, WhyNotSafe: report.NotSafeToStop}
+	return h
 }

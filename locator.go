@@ -8,8 +8,21 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
 )
+
+func locatorAt(queue string, id queueID, p machine.Position) Locator {
+	return Locator{Queue: queue, Seq: p.Number(), id: id, position: p}
+}
+
+// plain returns l for the backend. The position counts only if the caller has not changed Seq.
+func (l Locator) plain() backend.Locator {
+	if l.position.Number() != l.Seq {
+		l.position = machine.Position{Seq: l.Seq}
+	}
+	return backend.Locator{Queue: l.Queue, QueueID: l.id, Position: l.position}
+}
 
 // Token returns l without its Queue as a short text that needs no escaping in a URL. ParseLocator makes the Locator of it
 // again, also in another process. A token is not meant to be kept over an upgrade.
@@ -31,7 +44,7 @@ func ParseLocator(queue, token string) (Locator, error) {
 		b, err := base64.RawURLEncoding.DecodeString(text)
 		if id, size := binary.Uvarint(b); err == nil && size > 0 && uint64(queueID(id)) == id {
 			if p, ok := machine.DecodePosition(b[size:]); ok {
-				return Locator{Queue: queue, Seq: p.Number(), id: queueID(id), position: p}, nil
+				return locatorAt(queue, queueID(id), p), nil
 			}
 		}
 	}
@@ -41,38 +54,12 @@ func ParseLocator(queue, token string) (Locator, error) {
 // Peek returns one message as it is now, in any state, and does not take it. If the message cannot be read the result
 // is that of Browse. Any other error comes with nil: ErrNotFound, ErrQueueGone, ErrClosed, ctx.Err().
 func (b *Broker) Peek(ctx context.Context, l Locator) (*Browsed, error) {
-	def, shard, err := b.findMessage(ctx, l)
-	for err == nil {
-		w := &browsing{b: b.node, shard: shard, queue: def}
-		if err = w.lookAt(l.at()); err != nil {
-			break
-		}
-		if m, err := w.read(&w.page[0]); err != nil {
-			return m, l.describe("peek at", err)
-		} else if m != nil {
-			return m, nil
-		}
-		if err = b.open(); err == nil { // it was changed or removed meanwhile
-			err = ctx.Err()
-		}
+	var m *Browsed
+	found, err := b.backend.Peek(ctx, l.plain())
+	if err == nil {
+		m, err = browsedOf(l.Queue, &found)
 	}
-	return nil, l.describe("peek at", err)
-}
-
-// lookAt makes a page of the message that was seen at p.
-func (w *browsing) lookAt(p machine.Position) error {
-	w.shard.mu.Lock()
-	defer w.shard.mu.Unlock()
-	q := w.shard.m.Queues[w.queue.ID]
-	if q == nil {
-		return ErrQueueGone
-	}
-	p, _, ok := q.Locate(p)
-	if !ok {
-		return ErrNotFound
-	}
-	w.wall, w.page = w.shard.m.Offset, []machine.Item{q.ItemAt(p)}
-	return nil
+	return m, l.describe("peek at", err)
 }
 
 // Mark divides the messages of a queue into those that had arrived at one moment, and later ones. Its fields are the
@@ -84,39 +71,22 @@ type Mark struct {
 }
 
 // Covers reports whether the message of l had arrived at m.
-func (m Mark) Covers(l Locator) bool { return l.Seq <= m.of(l.id).among(l.Seq) }
-
-// among returns the part of m for the messages that are numbered like seq.
-func (m Mark) among(seq uint64) uint64 {
-	if seq > transientSeq {
-		return m.TransientSeq
-	}
-	return m.Seq
-}
+func (m Mark) Covers(l Locator) bool { return l.Seq <= backend.Mark(m).Last(l.id, l.Seq) }
 
 // Mark returns the end of a queue as it is now. With BrowseOptions.Since a program sees what has arrived after that,
 // and reads no older message. Errors: ErrNotFound, ErrLocked, ErrClosed, ctx.Err().
 func (b *Broker) Mark(ctx context.Context, queue string) (Mark, error) {
-	all, err := b.findAllMessages(ctx, queue)
+	m, err := b.backend.Mark(ctx, queue)
 	if err != nil {
 		return Mark{}, errorf("queue %.255q: %w", queue, err)
 	}
-	def, shard := all[0].def, all[0].shard
-	if def.IsWhole() {
-		return markOfWhole(all), nil
-	}
-	return Mark{Seq: shard.lastSeq(def.ID), TransientSeq: b.placement.transientPart(def.ID).lastSeq(def.ID)}, nil
+	return Mark(m), nil
 }
 
-// lastSeq returns the highest seq that a queue has given. s may be nil.
-func (s *shard) lastSeq(id queueID) uint64 {
-	if s == nil {
-		return 0
+// describe adds the call and the message to err, unless that is nil.
+func (l Locator) describe(op string, err error) error {
+	if err == nil {
+		return nil
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if q := s.m.Queues[id]; q != nil {
-		return q.NextSeq - 1
-	}
-	return 0
+	return errorf("%s message %d of %.255q: %w", op, l.Seq, l.Queue, err)
 }

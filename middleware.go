@@ -229,7 +229,7 @@ func (s shortened) Deadline() (time.Time, bool) {
 func Metrics() Middleware {
 	return observed(func(_ context.Context, j observation) {
 		if j.sub != nil {
-			j.sub.b.meters.kinds.add(&j)
+			j.sub.b.kinds.add(&j)
 		}
 	})
 }

@@ -106,7 +106,7 @@ func (b *node) rateSpacing(def *machine.QueueDef) time.Duration {
 	if r.Deliveries == 0 {
 		return 0
 	}
-	shares := time.Duration(6 * max(len(b.consumersOf(def)), 1))
+	shares := time.Duration(6 * max(len(b.placement.of(def.ID).consumerStats(def.ID)), 1))
 	return min(r.Per/time.Duration(r.Deliveries), MaxDelay/shares) * shares
 }
 

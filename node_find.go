@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -63,6 +64,41 @@ func (b *node) findCurrent(ctx context.Context, queue string, id queueID) (machi
 	return b.find(ctx, queue, id)
 }
 
+// findMessages is findCurrent for a call that looks at messages: the replica has all that was confirmed before.
+func (b *node) findMessages(ctx context.Context, queue string, id queueID) (machine.QueueDef, *shard, error) {
+	def, s, err := b.findCurrent(ctx, queue, id)
+	if err == nil {
+		err = s.current(ctx)
+	}
+	return def, s, err
+}
+
+// errNoOverlay means that a transient message is gone because its queue has no overlay any more.
+var errNoOverlay = errorf("transient: %w", ErrNotFound)
+
+// findMessage returns the queue of a message, and the replica that holds the message.
+func (b *node) findMessage(ctx context.Context, l backend.Locator) (queueID, *shard, error) {
+	def, s, err := b.findMessages(ctx, l.Queue, l.QueueID)
+	if err == nil && l.Position.Number() > backend.TransientSeq {
+		if s = b.placement.transientPart(def.ID); s == nil {
+			err = errNoOverlay
+		}
+	}
+	return def.ID, s, err
+}
+
+// findAgain returns a queue that an earlier call has found. It asks no other node.
+func (b *node) findAgain(queue string, id queueID) (machine.QueueDef, *shard, error) {
+	if err := b.open(); err != nil {
+		return machine.QueueDef{}, nil, err
+	}
+	def, s, err := b.known(queue, id)
+	if err != nil || def.ID != id {
+		return machine.QueueDef{}, nil, ErrQueueGone
+	}
+	return def, s, nil
+}
+
 // known is find by what this broker knows now. A queue without a shard is being deleted.
 func (b *node) known(queue string, id queueID) (machine.QueueDef, *shard, error) {
 	def, err := b.queue(queue)
@@ -101,7 +137,7 @@ func (e wholeError) Error() string { return e.Unwrap().Error() }
 func (e wholeError) Unwrap() error {
 	return engine.Invalid("Queue.Shards", "is %d, and this call is for one shard: name one, %q to %q, see ShardName. "+
 		"Work, Get and Browse are for all shards, and a Locator from Browse knows its own",
-		e.Partitions, ShardName(e.Name, 0), ShardName(e.Name, e.Partitions-1))
+		e.Partitions, machine.PartitionName(e.Name, 0), machine.PartitionName(e.Name, e.Partitions-1))
 }
 
 // wholeIn returns the whole that err is about, or nil.

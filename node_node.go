@@ -68,6 +68,7 @@ type node struct {
 
 	resultless   logging.Once[string] // queues without a Status in which WithResult has discarded a result
 	unknownKinds unknownKinds
+	kinds        kindMeters
 
 	mu      sync.Mutex // guards pullers; leaf lock
 	pullers map[pulled]*consumer

@@ -22,9 +22,3 @@ type Fairness struct {
 
 // MaxLowerOneIn is the maximum of Fairness.LowerOneIn.
 const MaxLowerOneIn = 1_000_000
-
-// LevelStats is the state of one priority level of a queue.
-type LevelStats struct {
-	Ready  int           // messages that wait for a consumer
-	Oldest time.Duration // how long the first of them has been in the queue; 0 if there is none
-}

@@ -5,13 +5,12 @@ import (
 	"errors"
 	"iter"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/machine"
-	"github.com/boursemq/bourse/internal/payload"
 )
 
 // ReplayOptions say which messages Replay moves, and how fast. The zero value is all messages, at once.
@@ -74,20 +73,21 @@ func (b *Broker) Replay(ctx context.Context, from string, opts ReplayOptions) (R
 
 // replay is the state of a Replay.
 type replay struct {
-	b       *Broker
-	opts    ReplayOptions
-	rest    []string // ids that were not found yet
-	start   instant
-	tried   int // messages that were proposed
-	waiting []*replaying
-	done    Replayed
+	b     *Broker
+	opts  ReplayOptions
+	rest  []string // ids that were not found yet
+	start instant
+	tried int // messages that were proposed
+	done  Replayed
+
+	waiting []*Browsed            // moves under way, oldest first; at most replayWindow
+	moves   chan backend.Revision // to send
+	results chan replayResult     // from send, one for each move
 }
 
-// replaying is a move that is under way.
-type replaying struct {
-	m      *Browsed
-	target machine.QueueDef
-	call   *calling
+type replayResult struct {
+	backend.ReplayOutcome
+	err error // that ends the Replay
 }
 
 func (r *replay) run(ctx context.Context, from string) error {
@@ -99,11 +99,14 @@ func (r *replay) run(ctx context.Context, from string) error {
 	case r.opts.Only != Locator{} && r.opts.Only.Queue != from:
 		return engine.Invalid("ReplayOptions.Only", "is a message of %.255q", r.opts.Only.Queue)
 	}
-	r.start = r.b.now()
+	r.start, r.moves, r.results = r.b.clock.Now(), make(chan backend.Revision, replayWindow), make(chan replayResult, replayWindow)
+	var sending sync.WaitGroup
+	sending.Go(func() { r.send(r.b.guard.Shield(ctx)) }) // ends when moves is closed and empty
+	defer sending.Wait()
+	defer close(r.moves)
 	err := r.all(ctx, from)
 	for len(r.waiting) > 0 { // also after an error, because these messages may have moved
-		failed := r.settle(ctx)
-		switch {
+		switch failed := r.settle(); {
 		case err == nil:
 			err = failed
 		case errors.Is(failed, ErrUnknownOutcome):
@@ -120,14 +123,24 @@ func (r *replay) run(ctx context.Context, from string) error {
 
 // candidates yields the messages to choose from, as Browse does.
 func (r *replay) candidates(ctx context.Context, from string) iter.Seq2[*Browsed, error] {
-	if r.opts.Only == (Locator{}) {
-		return r.b.browseFromNow(ctx, from, BrowseOptions{States: []State{StateReady, StateDelayed}})
-	}
 	return func(yield func(*Browsed, error) bool) {
-		if m, err := r.b.Peek(ctx, r.opts.Only); m == nil || m.State == StateReady || m.State == StateDelayed {
-			yield(m, err)
-		} else {
-			r.done.Skipped++
+		if r.opts.Only != (Locator{}) {
+			if m, err := r.b.Peek(ctx, r.opts.Only); m == nil || m.State == StateReady || m.State == StateDelayed {
+				yield(m, err)
+			} else {
+				r.done.Skipped++
+			}
+			return
+		}
+		end, err := r.b.backend.Mark(ctx, from) // Browse would show what comes to a later shard while it is in an earlier one
+		if err != nil {
+			yield(nil, err)
+			return
+		}
+		for m, err := range r.b.browse(ctx, from, BrowseOptions{States: []State{StateReady, StateDelayed}}) {
+			if (m == nil || end.Shards == "" || Mark(end).Covers(m.Locator)) && !yield(m, err) {
+				return
+			}
 		}
 	}
 }
@@ -149,9 +162,8 @@ func (r *replay) all(ctx context.Context, from string) error {
 		} else if !wanted {
 			continue
 		}
-		// If the moves under way could reach the limit, wait for their outcome.
-		for len(r.waiting) > 0 && (len(r.waiting) == replayWindow || r.opts.Limit > 0 && r.done.Moved+len(r.waiting) >= r.opts.Limit) {
-			if err := r.settle(ctx); err != nil {
+		for r.mustSettle() {
+			if err := r.settle(); err != nil {
 				return err
 			}
 		}
@@ -165,9 +177,9 @@ func (r *replay) all(ctx context.Context, from string) error {
 		if err := r.pace(ctx); err != nil {
 			return err
 		}
-		if err := r.move(ctx, m); err != nil {
-			return err
-		}
+		r.tried++
+		r.waiting = append(r.waiting, m)
+		r.moves <- backend.Revision{Locator: m.plain(), Ref: m.ref, Message: machine.Message(m.Message), Deaths: history(m.Deaths)}
 	}
 	return nil
 }
@@ -203,7 +215,7 @@ func (r *replay) pace(ctx context.Context) error {
 	}
 	due := r.start + instant(r.tried/r.opts.Rate)*instant(time.Second) +
 		instant(r.tried%r.opts.Rate)*instant(time.Second)/instant(r.opts.Rate)
-	pause := time.Duration(due - r.b.now())
+	pause := time.Duration(due - r.b.clock.Now())
 	if pause <= 0 {
 		return nil
 	}
@@ -221,131 +233,44 @@ func (r *replay) pace(ctx context.Context) error {
 	}
 }
 
-// move starts the move of m.
-func (r *replay) move(ctx context.Context, m *Browsed) error {
-	r.tried++
-	t, target, ok := r.b.topology.Load(), machine.QueueDef{}, false
-	if found, _ := t.RouteMessage("", m.Deaths[0].Queue, (*machine.Message)(&m.Message)); len(found) == 1 {
-		target, ok = t.QueueByID(found[0])
+// send passes the moves to the backend, while the caller of Replay reads, filters and paces the next ones. Those that gather during one
+// call form the next batch. After an error it sends no more.
+func (r *replay) send(ctx context.Context) {
+	var err error
+	for first := range r.moves {
+		batch := append(make([]backend.Revision, 0, 1+len(r.moves)), first)
+		for len(r.moves) > 0 {
+			batch = append(batch, <-r.moves)
+		}
+		var outcomes []backend.ReplayOutcome
+		if err == nil {
+			outcomes, err = r.b.backend.Replay(ctx, batch)
+		} else {
+			outcomes = make([]backend.ReplayOutcome, len(batch))
+		}
+		for _, o := range outcomes {
+			r.results <- replayResult{o, err}
+		}
 	}
-	if !ok {
-		r.failed(m, errorf("queue %q, where it died: %w", m.Deaths[0].Queue, ErrQueueGone))
-		return nil
-	}
-	source, there := r.b.placement.holding(m.Locator.id, m.Seq), r.b.placement.of(target.ID)
-	switch {
-	case source == nil:
-		return ErrQueueGone
-	case there == nil:
-		r.failed(m, errorf("queue %q, where it died: %w", target.Name, ErrQueueGone))
-		return nil
-	case source != there:
-		return r.copyTo(ctx, m, target, source, there)
-	}
-	c := machine.Change{Queue: m.Locator.id, Position: m.Locator.at(), What: machine.ChangeReplay, Ref: m.ref}
-	call := &calling{ctx: ctx, done: make(chan struct{})}
-	body := source.compress(m.Body)
-	defer payload.Release(body)
-	call.posting = posting{b: r.b.node, how: durably, encode: func(dst []byte, at instant) []byte {
-		return m.appendReplay(machine.AppendTargets(c.AppendTo(dst, at), []queueID{target.ID}), body)
-	}}
-	if err := source.log.Propose(call); err != nil {
-		return err
-	}
-	r.waiting = append(r.waiting, &replaying{m, target, call})
-	return nil
 }
 
-// appendReplay appends the message as it was before it died.
-func (m *Browsed) appendReplay(dst []byte, body *machine.Compressed) []byte {
-	before := m.Message
-	before.Exchange, before.RoutingKey = m.Deaths[0].Exchange, m.Deaths[0].RoutingKey
-	before.DeliverAt = time.Time{}
-	return machine.AppendCompressed(dst, (*machine.Message)(&before), body, machine.MessageID{}, history(m.Deaths))
+// mustSettle reports whether a result has come, or must come before the next move: the window is full, or the limit could be reached.
+func (r *replay) mustSettle() bool {
+	n := len(r.waiting)
+	return len(r.results) > 0 || n == replayWindow || n > 0 && r.opts.Limit > 0 && r.done.Moved+n >= r.opts.Limit
 }
 
-// settle waits for the outcome of the oldest move under way.
-func (r *replay) settle(ctx context.Context) error {
-	w := r.waiting[0]
-	if _, known := chans.Await(ctx, w.call.done); !known {
-		r.waiting = nil // the others are not waited for either
-		return errorf("%w: %w", ErrUnknownOutcome, ctx.Err())
-	}
+// settle waits for the result of the oldest move under way, and counts it.
+func (r *replay) settle() error {
+	m, result := r.waiting[0], <-r.results
 	r.waiting = r.waiting[1:]
-	if w.call.err != nil {
-		return w.call.err
-	}
-	return r.outcome(ctx, w.m, w.target, w.call.answer)
-}
-
-// outcome counts the answer to a move.
-func (r *replay) outcome(ctx context.Context, m *Browsed, target machine.QueueDef, a Answer) error {
-	switch a.Code {
-	case machine.AnswerOK:
-		r.done.Moved++
-	case machine.AnswerAbsent, machine.AnswerNotWaiting:
-		r.done.Skipped++
-	case machine.AnswerStale: // it was edited after it was read
-		return r.again(ctx, m)
-	case machine.AnswerFull:
-		r.failed(m, r.b.fullError(a))
-	default:
-		r.failed(m, errorf("queue %q, where it died: %w", target.Name, ErrQueueGone))
-	}
-	return nil
-}
-
-// again moves a message that has changed since it was read.
-func (r *replay) again(ctx context.Context, m *Browsed) error {
-	w, err := r.b.lookOver(ctx, m.Queue, BrowseOptions{After: m.Locator})
-	if err != nil {
-		return err
-	}
-	now, err := w.shard.see(w.queue.ID, m.Locator.at())
-	if errors.Is(err, ErrNotFound) {
-		r.done.Skipped++
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	changed, err := w.read(&now)
 	switch {
-	case changed == nil:
+	case result.Moved:
+		r.done.Moved++
+	case result.Skipped:
 		r.done.Skipped++
-		return nil
-	case err != nil:
-		r.failed(m, err)
-		return nil
+	case result.Failure != nil:
+		r.failed(m, result.Failure)
 	}
-	return r.move(ctx, changed)
-}
-
-// copyTo moves m to a queue in another shard. It stores the message there first, and then removes it here. If that is
-// interrupted the message is in both queues.
-func (r *replay) copyTo(ctx context.Context, m *Browsed, target machine.QueueDef, source, there *shard) error {
-	body := there.compress(m.Body)
-	defer payload.Release(body)
-	a, err := source.transfer(ctx, machine.ReplayDebt(m.Locator.id, m.Seq, m.ref), there, target.ID, func(dst []byte) []byte {
-		return m.appendReplay(dst, body)
-	})
-	if errors.Is(err, errPaid) {
-		return r.again(ctx, m)
-	}
-	if err != nil {
-		return err
-	}
-	if a.Code != machine.AnswerOK {
-		return r.outcome(ctx, m, target, a)
-	}
-	c := machine.Change{Queue: m.Locator.id, Position: m.Locator.at(), What: machine.ChangeReplayed}
-	if a, err = source.call(ctx, freeing, func(dst []byte, at instant) []byte { return c.AppendTo(dst, at) }); err != nil {
-		return backend.HalfDone(err)
-	}
-	if a.Code == machine.AnswerAbsent && r.b.members.shared.Load() { // another Replay has made the same copy, and counts it
-		r.done.Skipped++
-		return nil
-	}
-	r.done.Moved++
-	return nil
+	return result.err
 }

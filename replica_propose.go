@@ -57,12 +57,25 @@ func (s *shard) call(ctx context.Context, how durability, encode func([]byte, in
 	if err := ctx.Err(); err != nil {
 		return Answer{}, err
 	}
-	c := &calling{posting: posting{b: s.b, how: how, encode: encode}, ctx: ctx, done: make(chan struct{})}
-	if err := s.propose(c); err != nil {
+	c, err := s.begin(ctx, how, encode)
+	if err != nil {
 		return Answer{}, err
 	}
-	if _, known := chans.Await(ctx, c.done); !known {
-		return Answer{}, errorf("%w: %w", ErrUnknownOutcome, ctx.Err())
+	return c.wait()
+}
+
+// begin proposes a command whose answer the caller waits for later.
+func (s *shard) begin(ctx context.Context, how durability, encode func([]byte, instant) []byte) (*calling, error) {
+	c := &calling{posting: posting{b: s.b, how: how, encode: encode}, ctx: ctx, done: make(chan struct{})}
+	if err := s.propose(c); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+func (c *calling) wait() (Answer, error) {
+	if _, known := chans.Await(c.ctx, c.done); !known {
+		return Answer{}, errorf("%w: %w", ErrUnknownOutcome, c.ctx.Err())
 	}
 	return c.answer, c.err
 }

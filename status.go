@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -120,88 +121,25 @@ var errNoStatus = engine.Invalid("Queue.Status", "is not set")
 // StatusMemory.Window, for a message that Purge, Replay or Repair has taken out, and for one that came before Update
 // first set Queue.Status. An *InvalidError if Queue.Status is not set; ErrClosed, ErrStorage, ErrNoQuorum or ctx.Err().
 func (b *Broker) Status(ctx context.Context, queue, id string) (Status, error) {
-	t, err := b.tracked(ctx, queue, id)
+	t, err := b.backend.Track(ctx, queue, id, true)
 	switch {
 	case err != nil:
-	case !t.tracks:
+	case !t.Tracks:
 		err = errNoStatus
-	case !t.found:
+	case !t.Found:
 		err = ErrNotFound
-	case t.Fate != 0 || t.Position.State == machine.StateDying:
-		err = t.shard.secure(ctx, t.At)
+	default:
+		names, _ := b.backend.Topology()
+		return statusOf(&t, names), nil
 	}
-	if err != nil {
-		return Status{}, errorf("status of %.255q in %.255q: %w", id, queue, err)
-	}
-	return t.status(b.topology.Load()), nil
+	return Status{}, errorf("status of %.255q in %.255q: %w", id, queue, err)
 }
 
-// tracking is what a queue knew of an id at one moment.
-type tracking struct {
-	machine.Status
-	queue    machine.QueueDef
-	shard    *shard
-	wall     instant // Clock.Offset of the machine
-	tracks   bool    // the queue has Queue.Status
-	knowsAll bool    // it knows each of its messages by id
-	found    bool
-}
-
-// tracked looks up an id in a queue. Of a whole it asks each partition, since the group of a message decides where that is.
-func (b *node) tracked(ctx context.Context, queue, id string) (best tracking, err error) {
-	if err := ctx.Err(); err != nil {
-		return best, err
-	}
-	all, err := b.findAllMessages(ctx, queue)
-	if err != nil {
-		return best, err
-	}
-	knowsAll := true
-	for i, q := range all {
-		t, err := b.trackedIn(q, id)
-		if err != nil {
-			return t, err
-		}
-		if knowsAll = knowsAll && t.knowsAll; i == 0 || t.newer(&best) {
-			best = t
-		}
-	}
-	best.knowsAll = knowsAll
-	return best, nil
-}
-
-// newer reports whether t counts in place of other: a message before an outcome, and of two of a kind the later one.
-func (t *tracking) newer(other *tracking) bool {
-	switch {
-	case !t.found || !other.found:
-		return t.found
-	case (t.Fate == 0) != (other.Fate == 0):
-		return t.Fate == 0
-	case t.Fate == 0:
-		return t.Arrived+t.wall > other.Arrived+other.wall
-	}
-	return t.At+t.wall > other.At+other.wall
-}
-
-func (b *node) trackedIn(in located, id string) (t tracking, err error) {
-	t.queue, t.shard = in.def, in.shard
-	s := t.shard
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	q := s.m.Queues[t.queue.ID]
-	if q == nil {
-		return t, ErrNotFound
-	}
-	t.wall, t.tracks, t.knowsAll = s.m.Offset, q.Def.Status.Window != 0, q.KnowsAll()
-	t.Status, t.found = q.Status(id, max(s.m.Now, b.now()+s.m.Ahead))
-	return t, nil
-}
-
-func (t *tracking) status(names *machine.Topology) Status {
-	s := Status{Attempt: int(t.Attempts), Since: timeOf(t.At, t.wall)}
+func statusOf(t *backend.Tracked, names *machine.Topology) Status {
+	s := Status{Attempt: int(t.Attempts), Since: timeOf(t.At, t.Offset)}
 	switch at := t.Position.State; {
 	case at == machine.StateReady || at == machine.StateDelayed:
-		s.State, s.Place, s.Due, s.Since = JobWaiting, t.Place, s.Since, timeOf(t.Arrived, t.wall)
+		s.State, s.Place, s.Due, s.Since = JobWaiting, t.Place, s.Since, timeOf(t.Arrived, t.Offset)
 		s.LastError = t.Error
 	case at == machine.StateUnacked:
 		s.State, s.LastError = JobRunning, t.Error
@@ -220,18 +158,4 @@ func (t *tracking) status(names *machine.Topology) Status {
 		}
 	}
 	return s
-}
-
-// secure returns when what the machine has done at a time is on stable storage. A local log applies verdicts before it
-// syncs them. That of a cluster syncs everything first.
-func (s *shard) secure(ctx context.Context, done instant) error {
-	if s.inMemory || s.b.members.node != nil || !s.leads.Load() || int64(done) < s.synced.Load() {
-		return nil
-	}
-	at := s.b.now()
-	_, err := s.call(ctx, freeing, func(dst []byte, _ instant) []byte { return machine.AppendTick(dst, at) })
-	if err == nil {
-		s.synced.Store(int64(at) + s.ahead.Load()) // no command behind the tick has an earlier time
-	}
-	return err
 }

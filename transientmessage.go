@@ -38,8 +38,8 @@ func (b *node) noTransientMessages(ds []machine.Declaration) error {
 		if !isQueue || !ok {
 			continue
 		}
-		if stats, _ := b.queueStats(def.ID, b.now()); stats.Transient > 0 {
-			return errorf("queue %q holds %d messages: %w", d.Name, stats.Transient, ErrNotEmpty)
+		if n := b.placement.transientPart(def.ID).messages(def.ID); n > 0 {
+			return errorf("queue %q holds %d messages: %w", d.Name, n, ErrNotEmpty)
 		}
 	}
 	return nil

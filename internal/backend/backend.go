@@ -7,6 +7,7 @@ type Backend interface {
 	Proposer
 	Source
 	Querier
+	Maintainer
 	Follower
 
 	// HandOver says that the broker is about to close. A node of a cluster lets others lead its Raft groups. It may be called again.

@@ -1,4 +1,121 @@
 package backend
 
-// Querier looks at queues and changes nothing.
-type Querier interface{}
+import (
+	"context"
+	"strconv"
+	"strings"
+
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// Querier looks at queues and changes no message. A queue is named as its users know it, so a name may stand for several shards.
+type Querier interface {
+	// Browse appends the next page of a queue to page. It keeps no state: the caller passes the cursor to the next call until that is
+	// Done. A page may be empty before the end.
+	Browse(ctx context.Context, r BrowseRequest, page []Browsed) ([]Browsed, Cursor, error)
+	// Peek returns one message as it is now.
+	Peek(ctx context.Context, l Locator) (Browsed, error)
+	// Mark returns the current end of a queue.
+	Mark(ctx context.Context, queue string) (Mark, error)
+	// Arrivals is bourse.Broker.Arrivals. The caller has checked limit.
+	Arrivals(ctx context.Context, queue, after string, limit int) (Arrivals, error)
+	// Track returns what a queue knows of a message id, without reading a message. With durable it waits until the end of the message,
+	// if it reports one, is on stable storage.
+	Track(ctx context.Context, queue, id string, durable bool) (Tracked, error)
+
+	// Stats returns the state of the broker and of all its queues.
+	Stats() Stats
+	// QueueStats returns the state of one queue, or false if it does not exist.
+	QueueStats(queue string) (QueueStats, bool)
+	// Activity returns the counters of the broker, and of those of the named queues that exist.
+	Activity(queues []string) Activity
+	// Consumers returns the consumers of a queue, shard after shard.
+	Consumers(queue string) []machine.ConsumerStats
+	// Health never waits.
+	Health() Health
+}
+
+// Locator names a message.
+type Locator struct {
+	Queue    string
+	QueueID  machine.QueueID  // if not 0, the queue or its shard must have this id
+	Position machine.Position // where the message was seen, or only its Seq
+}
+
+// Browsed is a message as it was seen in a queue.
+type Browsed struct {
+	machine.Item // Position.State is 0 for a message of Arrivals that has left the queue
+	QueueID      machine.QueueID
+	Offset       machine.Instant // converts the instants of Item to wall-clock time
+	Message      machine.Message
+	Deaths       []machine.Death
+	Err          error // matches ErrUnreadable; Message and Deaths are then empty
+}
+
+// PageBytes ends a page of Browse: the message that reaches it is the last. A page also has at most machine.BrowsePage messages.
+const PageBytes = 256 << 10
+
+// BrowseRequest asks for a page of a queue.
+type BrowseRequest struct {
+	Queue  string
+	States uint8 // a bit for each machine.State
+	Since  Mark  // leaves out the messages that it covers
+	Limit  int   // of this page; 0: none
+	Cursor Cursor
+}
+
+// Cursor says how far a Browse has come. The first one has only After, and QueueID if After is the position of a message.
+type Cursor struct {
+	QueueID machine.QueueID
+	After   machine.Position
+	End     uint64 // seq of the first message that arrived too late; 0 in the first cursor
+	Done    bool
+}
+
+// TransientSeq separates the numbers of messages: those in the overlay of a durable queue are higher, all others are lower.
+const TransientSeq = 1 << 62
+
+// Mark is bourse.Mark. Shards has the id of the first shard and then the last seq of each, with dots between.
+type Mark struct {
+	Seq, TransientSeq uint64
+	Shards            string
+}
+
+// Last returns the highest seq that m covers among the messages of a queue that are numbered like seq. The mark of another sharded queue
+// covers none.
+func (m Mark) Last(queue machine.QueueID, seq uint64) uint64 {
+	switch {
+	case m.Shards == "" && seq > TransientSeq:
+		return m.TransientSeq
+	case m.Shards == "":
+		return m.Seq
+	case seq > TransientSeq:
+		return 0
+	}
+	first, rest, _ := strings.Cut(m.Shards, ".")
+	id, _ := strconv.ParseUint(first, 10, 64)
+	for text := range strings.SplitSeq(rest, ".") {
+		if last, err := strconv.ParseUint(text, 10, 63); machine.QueueID(id) == queue && err == nil {
+			return last
+		}
+		id++
+	}
+	return 0
+}
+
+// Arrivals is bourse.Arrivals.
+type Arrivals struct {
+	Messages []Browsed
+	Missed   uint64
+	Next     string
+}
+
+// Tracked is what a queue knew of a message id at one moment.
+type Tracked struct {
+	machine.Status
+	QueueID  machine.QueueID
+	Offset   machine.Instant // converts the instants of Status to wall-clock time
+	Tracks   bool            // the queue has Queue.Status
+	KnowsAll bool            // it knows each of its messages by id
+	Found    bool
+}

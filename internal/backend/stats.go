@@ -1,5 +1,98 @@
 package backend
 
+import (
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// Stats is the source of bourse.Stats, which describes the fields.
+type Stats struct {
+	Queues                        []QueueStats
+	Schedules                     []ScheduleStats
+	Published, Unroutable, Parked uint64
+	Pending                       int
+	LogDropped                    uint64 // by a logger of the engine that is not the broker's
+	Storage                       StorageStats
+	Memory                        MemoryStats
+	Cluster                       ClusterStats
+}
+
+// QueueStats is the source of bourse.QueueStats. A queue with shards has only Name and Shards.
+type QueueStats struct {
+	machine.Stats
+	Name                                       string
+	Count                                      machine.Counters
+	Levels                                     []machine.LevelStats
+	Length, LengthBytes, MaxMessages, MaxBytes int64
+	Oldest                                     time.Duration
+	HeldUntil                                  time.Time
+	Paused                                     bool
+	Waiting                                    int
+	Epoch, Leader, Group                       uint64
+
+	Overlay *QueueStats // the transient messages of a durable queue, which the fields above leave out
+	Shards  []QueueStats
+}
+
+// ScheduleStats is bourse.ScheduleStats.
+type ScheduleStats struct {
+	Name                       string
+	Next, Last                 time.Time
+	Fired, Skipped, Unroutable uint64
+	Waiting, NoRoute           string
+	Held                       bool
+}
+
+// ClusterStats is bourse.ClusterStats.
+type ClusterStats struct {
+	Node, Leader, Lag uint64
+	Leaderless        int
+	Nodes             []NodeStats
+	Busiest           []QueueLoad
+	Members           []engine.MemberStats
+	Problems          []engine.Problem
+}
+
+// NodeStats is bourse.NodeStats.
+type NodeStats struct {
+	Node    uint64
+	Leads   int
+	Load    float64
+	Session uint32
+	Lease   time.Duration
+}
+
+// QueueLoad is bourse.QueueLoad.
+type QueueLoad struct {
+	Name   string
+	Leader uint64
+	Load   float64
+	Lag    uint64
+}
+
+// Health is bourse.Health.
+type Health struct {
+	Live, Ready, SafeToStop bool
+	WhyNotReady, WhyNotSafe string
+}
+
+// Activity is bourse.Activity without the figures of handlers, which the process that runs them counts.
+type Activity struct {
+	Confirmed, Failed uint64
+	Confirm           machine.Histogram
+	Total             machine.Activity
+	Queues            []QueueActivity
+}
+
+// QueueActivity is the activity of one queue, summed over its shards.
+type QueueActivity struct {
+	machine.Activity
+	Name string
+	ID   machine.QueueID
+}
+
 // MemoryStats is bourse.MemoryStats.
 type MemoryStats struct {
 	Limit, Used, Waiting, Transient, IDs, Pending, Cached, ReadAhead int64

@@ -281,18 +281,29 @@ func (p Position) AppendTo(dst []byte) []byte {
 }
 
 // DecodePosition is the inverse of Position.AppendTo. It returns false for all that is not the position of a message.
-func DecodePosition(b []byte) (Position, bool) {
+func DecodePosition(b []byte) (p Position, ok bool) {
+	if p.UnmarshalBinary(b) != nil || p.Seq == 0 || p.Seq > math.MaxInt64 || p.slot < 0 {
+		return Position{}, false
+	}
+	return p, p.State >= StateReady && p.State <= StateDying
+}
+
+// MarshalBinary implements encoding.BinaryMarshaler.
+func (p Position) MarshalBinary() ([]byte, error) { return p.AppendTo(nil), nil }
+
+// UnmarshalBinary implements encoding.BinaryUnmarshaler. Unlike DecodePosition it also accepts the positions between messages.
+func (p *Position) UnmarshalBinary(b []byte) error {
 	var n [4]uint64
 	for i := range n {
 		var size int
 		if n[i], size = binary.Uvarint(b); size <= 0 {
-			return Position{}, false
+			return wire.ErrMalformed
 		}
 		b = b[size:]
 	}
-	if len(b) != 2 || n[0] == 0 || n[0] > math.MaxInt64 || n[3] > math.MaxInt32-lookSlots {
-		return Position{}, false
+	if slot := int64(n[3]); len(b) != 2 || slot < -1 || slot > math.MaxInt32-lookSlots {
+		return wire.ErrMalformed
 	}
-	p := Position{Seq: n[0], first: n[1], at: Instant(n[2]), slot: SlotID(n[3]), State: State(b[0]), level: b[1]}
-	return p, p.State >= StateReady && p.State <= StateDying
+	*p = Position{Seq: n[0], first: n[1], at: Instant(n[2]), slot: SlotID(n[3]), State: State(b[0]), level: b[1]}
+	return nil
 }

@@ -1,7 +1,5 @@
 package bourse
 
-import "github.com/boursemq/bourse/internal/local"
-
 // MemoryStats is what a broker uses of Options.MemoryLimit, in bytes and by purpose. It counts what grows with
 // messages, not code, topology or what callers hold. The garbage collector needs about as much again.
 type MemoryStats struct {
@@ -15,14 +13,4 @@ type MemoryStats struct {
 	ReadAhead int64 // records of the local log that are likely to be read next
 	Full      bool  // publishers block until less is used
 	Waiters   int   // publishes that block before anything of them is stored, because of memory or Options.MaxPending
-}
-
-func (b *node) memoryStats() MemoryStats {
-	s := b.inFlight.Usage()
-	if e, ok := b.engine.(*local.Engine); ok {
-		st := e.Store().Stats()
-		s.Cached, s.ReadAhead = st.Cached, st.Ahead
-	}
-	s.Used = s.Waiting + s.Transient + s.IDs + s.Pending + s.Cached + s.ReadAhead
-	return MemoryStats(s)
 }

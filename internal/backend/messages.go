@@ -1,0 +1,47 @@
+package backend
+
+import (
+	"context"
+	"io"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// Maintainer has the calls of an operator: it changes single messages, and works on the broker's files. A change is durable when its call
+// returns.
+type Maintainer interface {
+	// Change cancels, aborts, promotes or reprioritizes a message.
+	Change(ctx context.Context, l Locator, c Change) error
+	// Replace stores new content for a ready or delayed message. It returns false if the message has changed since it was read.
+	Replace(ctx context.Context, r Revision) (replaced bool, err error)
+	// Replay moves dead letters, in order, to the queues of their newest deaths. It returns an outcome for each, also with an error.
+	Replay(ctx context.Context, moves []Revision) ([]ReplayOutcome, error)
+
+	// Backup streams an archive of the broker to w.
+	Backup(ctx context.Context, w io.Writer) error
+	// Compact shrinks the broker's directory.
+	Compact(ctx context.Context) error
+}
+
+// Change is a machine.Change that carries no content: ChangeCancel, ChangePromote or ChangePriority.
+type Change struct {
+	What     machine.ChangeKind
+	Priority uint8
+	Abort    bool
+}
+
+// Revision is the content to store for a message that Browse or Peek has returned.
+type Revision struct {
+	Locator
+	Ref     engine.Ref // that was read, which reveals a concurrent change
+	Message machine.Message
+	Deaths  []machine.Death
+}
+
+// ReplayOutcome is the result of one move. It is zero if an error of the whole call has prevented the move, or leaves it open.
+type ReplayOutcome struct {
+	Moved   bool
+	Skipped bool  // the message was delivered or removed meanwhile
+	Failure error // why this message stays
+}

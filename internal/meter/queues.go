@@ -1,0 +1,144 @@
+package meter
+
+import (
+	"maps"
+	"sync"
+
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// perQueue has a value for each queue, and forgets those of deleted queues.
+type perQueue[T any] struct {
+	all  map[machine.QueueID]*T
+	kept int // values after the last pruning
+}
+
+// get returns the value of a queue, and makes it if necessary.
+func (p *perQueue[T]) get(id machine.QueueID) *T {
+	if p.all[id] == nil {
+		if p.all == nil {
+			p.all = map[machine.QueueID]*T{}
+		}
+		p.all[id] = new(T)
+	}
+	return p.all[id]
+}
+
+// grown reports whether a pruning is due. Queues may come and go while nobody reads their figures.
+func (p *perQueue[T]) grown() bool { return len(p.all) > 2*p.kept+16 }
+
+func (p *perQueue[T]) prune(t *machine.Topology) {
+	maps.DeleteFunc(p.all, func(id machine.QueueID, _ *T) bool { return t.Deleted(id) })
+	p.kept = len(p.all)
+}
+
+// Queues sums up what machines have counted, for each queue and in total. The total keeps the figures of deleted queues.
+type Queues struct {
+	mu     sync.Mutex // guards below; leaf lock
+	queues perQueue[machine.Activity]
+	total  machine.Activity
+}
+
+// Collect moves the counters of some queues of m here, and those of the queues that m has deleted. The caller has locked m.
+func (q *Queues) Collect(t *machine.Topology, m *machine.Machine, queues []*machine.Queue) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.queues.grown() {
+		q.queues.prune(t)
+	}
+	q.total.Merge(&m.Deleted)
+	m.Deleted = machine.Activity{}
+	var news machine.Activity
+	for _, queue := range queues {
+		if queue.Collect(&news) {
+			q.queues.get(queue.Def.ID).Merge(&news)
+			q.total.Merge(&news)
+			news = machine.Activity{}
+		}
+	}
+}
+
+// Total returns the figures of all queues, and forgets the queues that were deleted.
+func (q *Queues) Total(t *machine.Topology) machine.Activity {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.queues.prune(t)
+	return q.total
+}
+
+// Of returns the sum of the figures of some queues.
+func (q *Queues) Of(queues []machine.QueueDef) (sum machine.Activity) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for i := range queues {
+		if a := q.queues.all[queues[i].ID]; a != nil {
+			sum.Merge(a)
+		}
+	}
+	return sum
+}
+
+// Len returns for how many queues figures are kept.
+func (q *Queues) Len() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.queues.all)
+}
+
+// Handlers has the times that handlers took, for each queue and in total. The total keeps the times of deleted queues.
+type Handlers struct {
+	mu     sync.Mutex // guards below; taken before Stopwatch.mu
+	queues perQueue[handled]
+	total  machine.Histogram
+}
+
+type handled struct {
+	watch Stopwatch
+	times machine.Histogram // taken from watch
+}
+
+// Stopwatch returns the stopwatch for the handlers of a queue.
+func (h *Handlers) Stopwatch(t *machine.Topology, id machine.QueueID) *Stopwatch {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.queues.grown() {
+		h.collectLocked(t)
+	}
+	return &h.queues.get(id).watch
+}
+
+func (h *Handlers) collectLocked(t *machine.Topology) {
+	for _, q := range h.queues.all {
+		news := q.watch.Take()
+		q.times.Merge(&news)
+		h.total.Merge(&news)
+	}
+	h.queues.prune(t)
+}
+
+// Collect reads all stopwatches, and returns the total.
+func (h *Handlers) Collect(t *machine.Topology) machine.Histogram {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.collectLocked(t)
+	return h.total
+}
+
+// Of returns the collected times of some queues together.
+func (h *Handlers) Of(queues []machine.QueueDef) (sum machine.Histogram) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for i := range queues {
+		if q := h.queues.all[queues[i].ID]; q != nil {
+			sum.Merge(&q.times)
+		}
+	}
+	return sum
+}
+
+// Len returns for how many queues times are kept.
+func (h *Handlers) Len() int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return len(h.queues.all)
+}

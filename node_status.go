@@ -1,0 +1,48 @@
+package bourse
+
+import (
+	"context"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// Track implements backend.Querier. It asks each shard of a queue, because the message group decides where a message is.
+func (b *node) Track(ctx context.Context, queue, id string, durable bool) (best backend.Tracked, err error) {
+	if err := ctx.Err(); err != nil {
+		return best, err
+	}
+	all, err := b.findAllMessages(ctx, queue)
+	if err != nil {
+		return best, err
+	}
+	var holder *shard
+	knowsAll := true
+	for _, q := range all {
+		t, ok := q.shard.track(q.def.ID, id)
+		if !ok {
+			return t, ErrNotFound
+		}
+		if knowsAll = knowsAll && t.KnowsAll; holder == nil || supersedes(&t, &best) {
+			best, holder = t, q.shard
+		}
+	}
+	best.KnowsAll = knowsAll && b.placement.transientPart(best.QueueID) == nil
+	if durable && best.Tracks && best.Found && (best.Fate != 0 || best.Position.State == machine.StateDying) {
+		err = holder.secure(ctx, best.At)
+	}
+	return best, err
+}
+
+// supersedes reports whether t counts in place of other: a message before an outcome, and of two of a kind the later one.
+func supersedes(t, other *backend.Tracked) bool {
+	switch {
+	case !t.Found || !other.Found:
+		return t.Found
+	case (t.Fate == 0) != (other.Fate == 0):
+		return t.Fate == 0
+	case t.Fate == 0:
+		return t.Arrived+t.Offset > other.Arrived+other.Offset
+	}
+	return t.At+t.Offset > other.At+other.Offset
+}

@@ -1,0 +1,51 @@
+package bourse
+
+import (
+	"sync/atomic"
+
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/meter"
+)
+
+// meters has the figures of backend.Activity. Machines count by themselves; their counts are moved here on request, and before they close.
+type meters struct {
+	opened   instant // by the broker's own clock; fixed
+	confirms meter.Stopwatch
+	failed   atomic.Uint64
+	queues   meter.Queues
+}
+
+// collectAtOnce is how many queues collect looks at while it holds the lock.
+const collectAtOnce = 64
+
+// collect moves what the machine has counted to the meters. If queues are deleted meanwhile it may pass over another one,
+// whose figures come the next time.
+func (s *shard) collect() {
+	for from, more := 0, true; more; from += collectAtOnce {
+		s.mu.Lock()
+		more = from+collectAtOnce < len(s.m.Order)
+		s.collectLocked(s.m.Order[min(from, len(s.m.Order)):min(from+collectAtOnce, len(s.m.Order))])
+		s.mu.Unlock()
+	}
+}
+
+// collectLocked is collect for some queues, and for those that were deleted.
+func (s *shard) collectLocked(queues []*machine.Queue) {
+	if s.metered {
+		s.b.meters.queues.Collect(s.b.topology.Load(), s.m, queues)
+	}
+}
+
+// meterFromLocked begins to count unless the log is still replayed. A local log is replayed before it is open. A node of a cluster
+// replays afterwards, so there the time of the next command decides. cmd is nil when the log has just been opened.
+func (s *shard) meterFromLocked(cmd []byte) {
+	b := s.b
+	current := cmd == nil
+	if b.members.node != nil {
+		current = cmd != nil && machine.TimeOf(cmd) >= b.meters.opened+b.clock.Skew()
+	}
+	if current {
+		s.metered = true
+		s.m.ForgetActivity()
+	}
+}
