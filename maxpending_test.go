@@ -124,52 +124,34 @@ func BenchmarkDrain(b *testing.B) {
 // Goal: a memory log writes to no memory that somebody reads, and a Ref stands for one command for ever. Method: a reader that is
 // stopped in the middle of a Read, while what it reads is freed and much else is written.
 
-// Callers of Publish whose context is watched for them get their own outcomes, and give up with the context, whatever the watch does.
+// Callers of Publish that share a context and take no convoy get their own outcomes, and give up with the context.
 func TestPublishersShareAContext(t *testing.T) {
-	for name, meanwhile := range map[string]func(*contextWatch){
-		"it goes on":   func(*contextWatch) {},
-		"it is closed": (*contextWatch).close,
-		"another context has its turn": func(c *contextWatch) {
-			for other := make(chan struct{}); c.done != other; {
-				c.add(&waiting{outcome: make(chan error, 2)}, other)
-			}
-		},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			b, err := NewBroker(context.Background(), Options{})
-			require.NoError(t, err)
-			defer func() { require.NoError(t, b.Close()) }()
-			b.convoys.log = nil // as in a cluster
-			const publishers, room = 4 * watchFrom, 5000
-			require.NoError(t, b.Declare(context.Background(), Queue{Name: "q", MaxMessages: room, Overflow: Block}))
-			for range watchFrom { // so that it is crowded however the goroutines run
-				require.True(t, b.inFlight.Enter(0, false))
-				defer b.inFlight.Release(0)
-			}
-			ctx, cancel := context.WithCancel(context.Background())
-			defer cancel()
-			var confirmed atomic.Int64
-			ends := make(chan error, publishers)
-			for range publishers {
-				go func() { // ends with ctx
-					for ; ; confirmed.Add(1) {
-						if err := b.Publish(ctx, Message{RoutingKey: "q"}); err != nil {
-							ends <- err
-							return
-						}
+	synctest.Test(t, func(t *testing.T) {
+		b, err := NewBroker(context.Background(), Options{})
+		require.NoError(t, err)
+		defer func() { require.NoError(t, b.Close()) }()
+		const publishers, room = 128, 5000
+		require.NoError(t, b.Declare(context.Background(), Queue{Name: "q", MaxMessages: room, Overflow: Block}))
+		ctx, cancel := context.WithCancel(context.Background())
+		defer cancel()
+		var confirmed atomic.Int64
+		ends := make(chan error, publishers)
+		for range publishers {
+			go func() { // ends with ctx
+				for ; ; confirmed.Add(1) {
+					if err := b.Publish(ctx, Message{RoutingKey: "q", Transient: true}); err != nil { // no convoy takes a transient message
+						ends <- err
+						return
 					}
-				}()
-			}
-			synctest.Wait()
-			require.NotEmpty(t, b.watch.all, name)
-			meanwhile(&b.watch)
-			synctest.Wait()
-			require.Empty(t, ends, name)
-			cancel()
-			for range publishers {
-				require.ErrorIs(t, <-ends, context.Canceled, name)
-			}
-			require.EqualValues(t, room, confirmed.Load(), name)
-		})
-	}
+				}
+			}()
+		}
+		synctest.Wait()
+		require.Empty(t, ends)
+		cancel()
+		for range publishers {
+			require.ErrorIs(t, <-ends, context.Canceled)
+		}
+		require.EqualValues(t, room, confirmed.Load())
+	})
 }

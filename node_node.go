@@ -53,7 +53,6 @@ type node struct {
 	redeclared atomic.Int64                     // bytes that redeclare has spent since the log last accepted a declaration
 	routeCache routeCache
 	waitings   sync.Pool // of *waiting. Each node has its own: a channel made in a synctest bubble must stay in it
-	watch      contextWatch
 	_          [64]byte
 	convoys    convoys
 	_          [64]byte      // each counter changes with each message, so it has a cache line of its own
@@ -122,7 +121,6 @@ func (b *node) Close() error {
 	b.closing.Store(true)
 	b.unregister()
 	b.inFlight.Close()
-	b.watch.close()
 	b.members.stop()
 	b.placement.stop()
 	b.forwarder.stop()

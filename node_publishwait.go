@@ -2,8 +2,6 @@ package bourse
 
 import (
 	"context"
-	"errors"
-	"sync"
 
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/machine"
@@ -11,53 +9,31 @@ import (
 
 // waiting is the publisher of Publish: a Confirm that is used again.
 type waiting struct {
-	outcome chan error      // capacity 2: one from published, and errUnwatched; never closed
-	watched <-chan struct{} // of the context for which errUnwatched will come; nil: none
-	last    <-chan struct{} // of the context of the last calls,
-	calls   uint            // and how many these were
+	outcome chan error // capacity 1; never closed
 	pub     publication
 }
 
 func (w *waiting) published(_ *publication, err error) { w.outcome <- err }
 
-// wait is await for the outcome.
-func (w *waiting) wait(ctx context.Context, b *node) (known bool, err error) {
-	done := ctx.Done()
-	if w.last != done {
-		w.last, w.calls = done, 0
-	}
-	if w.calls++; w.calls%watchEvery == 0 && w.watched == nil && done != nil && b.inFlight.Loaded().Count() >= watchFrom {
-		b.watch.add(w, done)
-	}
-	for {
-		if done == nil || done == w.watched {
-			err, known = <-w.outcome, true
-		} else {
-			err, known = chans.Await(ctx, w.outcome)
-		}
-		if !errors.Is(err, errUnwatched) {
-			return known, err
-		}
-		w.watched = nil
-	}
-}
-
 // result waits for the outcome of m, which was submitted. w must not be used afterwards.
 func (w *waiting) result(ctx context.Context, m *machine.Message) error {
-	b := w.pub.b
-	known, err := w.wait(ctx, b)
-	if !known {
-		// w does not return to the pool, because its outcome is still to come.
-		w.pub.abandon(ctx.Err())
-		for len(w.outcome) > 0 {
-			if err = <-w.outcome; !errors.Is(err, errUnwatched) {
-				return err
-			}
-		}
-		return unknownOutcome(ctx, m)
+	var err error
+	known := ctx.Done() == nil
+	if known {
+		err = <-w.outcome // cheaper than a select
+	} else {
+		err, known = chans.Await(ctx, w.outcome)
 	}
-	b.waitings.Put(w)
-	return err
+	if known {
+		w.pub.b.waitings.Put(w)
+		return err
+	}
+	// w does not return to the pool, because its outcome may be still to come.
+	w.pub.abandon(ctx.Err())
+	if len(w.outcome) > 0 {
+		return <-w.outcome
+	}
+	return unknownOutcome(ctx, m)
 }
 
 // Publish implements backend.Proposer.
@@ -94,7 +70,7 @@ func (b *node) publishAlone(ctx context.Context, m *machine.Message) (made machi
 func (b *node) newWaiting(m *machine.Message) *waiting {
 	w, ok := b.waitings.Get().(*waiting)
 	if !ok {
-		w = &waiting{outcome: make(chan error, 2)}
+		w = &waiting{outcome: make(chan error, 1)}
 	}
 	w.pub.b, w.pub.owner, w.pub.message = b, w, *m
 	return w
@@ -103,69 +79,3 @@ func (b *node) newWaiting(m *machine.Message) *waiting {
 func unknownOutcome(ctx context.Context, m *machine.Message) error {
 	return errorf("publish to %.255q: %w: %w", m.Exchange, ErrUnknownOutcome, ctx.Err())
 }
-
-// contextWatch waits for the end of a context that many callers of Publish share, in their place. If each did that itself, all would take
-// the lock of its channel twice for each message.
-type contextWatch struct {
-	mu      sync.Mutex      // guards below; leaf lock
-	done    <-chan struct{} // of the context; nil: none is watched
-	quit    chan struct{}   // closed when the watch of that context ends
-	all     []*waiting
-	asked   int // calls of add since it began
-	closed  bool
-	running sync.WaitGroup
-}
-
-// add watches done for w, unless another context is watched.
-func (c *contextWatch) add(w *waiting, done <-chan struct{}) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.asked++; c.asked > watchAsked {
-		c.endLocked()
-	}
-	if c.done == nil && !c.closed {
-		quit := make(chan struct{})
-		c.done, c.quit = done, quit
-		c.running.Go(func() { // ends with the context or the watch; close waits for it
-			select {
-			case <-done:
-			case <-quit:
-			}
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			if c.quit == quit {
-				c.endLocked()
-			}
-		})
-	}
-	if c.done == done {
-		c.all, w.watched = append(c.all, w), done
-	}
-}
-
-func (c *contextWatch) endLocked() {
-	if c.done != nil {
-		close(c.quit)
-	}
-	for _, w := range c.all {
-		w.outcome <- errUnwatched
-	}
-	c.done, c.quit, c.all, c.asked = nil, nil, nil, 0
-}
-
-func (c *contextWatch) close() {
-	c.mu.Lock()
-	c.closed = true
-	c.endLocked()
-	c.mu.Unlock()
-	c.running.Wait()
-}
-
-const (
-	watchFrom  = 32   // unconfirmed publishes; with fewer a context is not worth watching
-	watchEvery = 4    // calls in a row with one context, after which a waiting asks for it
-	watchAsked = 8192 // then a watch begins anew: that frees what the pool has dropped, and gives other contexts a turn
-)
-
-// errUnwatched tells a waiting to look at its context itself. It is sent once for each time that add has taken it.
-var errUnwatched = errors.New("the context is not watched any more")

@@ -19,7 +19,7 @@ import (
 // on the memory limit, so they are admitted ahead of the publishes that might.
 //
 // A publish that is in the log and finds its queue full leaves the in-flight limit, and waits at that queue
-// (backpressure.go). What stays inside needs no consumer to finish, so a queue without consumers does not block
+// (see package replica). What stays inside needs no consumer to finish, so a queue without consumers does not block
 // publishes to other queues.
 //
 // A publish that need not wait takes no lock. No waiter is forgotten while there is room: a waiter first counts in
