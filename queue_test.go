@@ -3,6 +3,7 @@ package bourse
 import (
 	"context"
 	"fmt"
+	"math"
 	"reflect"
 	"sync/atomic"
 	"testing"
@@ -398,7 +399,6 @@ func TestLimitsAreThoseOfTheMachine(t *testing.T) {
 	} {
 		require.Equal(t, fmt.Sprintf("%d", pair[0]), fmt.Sprintf("%d", pair[1]), name)
 	}
-	require.Equal(t, machine.DefaultBackoff, machine.Backoff(DefaultBackoff))
 }
 
 // Goal: a key leads where the topology says, whatever it led to before. Method: more keys than there are shortcuts, while their
@@ -522,4 +522,24 @@ func TestLongQueueIsPrepared(t *testing.T) {
 			}
 		})
 	}
+}
+
+// With DefaultBackoff a message survives an outage of half an hour however the pauses vary, and no pause is longer than 5 minutes.
+// This is the formula of Backoff, which the tests of package machine hold the code to.
+func TestDefaultBackoffOutlasts(t *testing.T) {
+	q := Queue{Name: "q", Retry: DefaultBackoff}.settings()
+	require.Nil(t, q.Validate())
+	b := q.WithDefaults().Retry
+	require.Empty(t, b.Pauses)
+	require.Positive(t, b.Jitter)
+	pause := func(n int, jitter float64) time.Duration {
+		return time.Duration(math.Round(min(float64(b.Min)*math.Pow(b.Factor, float64(n-1)), float64(b.Max)) * (1 + jitter)))
+	}
+	var least time.Duration
+	for n := range DefaultRetries {
+		least += pause(n+1, -b.Jitter)
+	}
+	require.Greater(t, least, 30*time.Minute)
+	require.Equal(t, 80*time.Millisecond, pause(1, -b.Jitter))
+	require.Equal(t, 288*time.Second, pause(DefaultRetries, b.Jitter))
 }

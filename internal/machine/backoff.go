@@ -34,9 +34,6 @@ type Backoff struct {
 	AtTail bool            // after its pause a message joins the end of its level, instead of its place by arrival
 }
 
-// DefaultBackoff is bourse.DefaultBackoff.
-var DefaultBackoff = Backoff{Min: 100 * time.Millisecond, Max: 4 * time.Minute, Jitter: 0.2} // so jitter passes no 5 minutes
-
 // Validate checks the fields, as those of Queue.Retry.
 func (b Backoff) Validate() *engine.InvalidError {
 	switch {

@@ -52,23 +52,6 @@ func TestBackoffPause(t *testing.T) {
 	require.Equal(t, time.Duration(MaxDelay), Backoff{Pauses: []time.Duration{1, MaxDelay}}.pause(math.MaxUint32))
 }
 
-// What a newcomer copies bears an outage of half an hour, however the pauses vary, and no pause is longer than 5 minutes.
-func TestDefaultBackoffOutlasts(t *testing.T) {
-	require.Nil(t, Settings{Name: "q", Retry: DefaultBackoff}.Validate())
-	b := DefaultBackoff.withDefaults()
-	least, most := time.Duration(0), time.Duration(0)
-	for n := range uint32(DefaultRetries) {
-		pause := b.pause(n + 1)
-		spread := uint64(2 * (pause - b.vary(pause, 0)))
-		least += b.vary(pause, 0)
-		most = max(most, b.vary(pause, spread))
-	}
-	require.Greater(t, least, 30*time.Minute)
-	require.Equal(t, 288*time.Second, most)
-	require.Equal(t, 80*time.Millisecond, b.vary(b.pause(1), 0))
-	require.Positive(t, b.Jitter)
-}
-
 func TestBackoffVaries(t *testing.T) {
 	b := Backoff{Min: time.Second, Jitter: 0.25}.withDefaults()
 	require.EqualValues(t, 750*time.Millisecond, b.vary(time.Second, 0))
