@@ -46,7 +46,7 @@ type order struct {
 	machine.Effect
 	tries  int       // failed attempts
 	missed bool      // its targets were deleted, which the catalogue here may not know
-	copied []queueID // targets in other shards that already hold the message
+	copied []queueID // targets in other replicas that already hold the message
 }
 
 // forwarding is the proposal of a move.
@@ -118,7 +118,7 @@ func (p *forwarding) tell(def machine.QueueDef) {
 		"queue", def.Name, "exchange", def.DeadLetter.Exchange, "reason", p.astray)
 }
 
-// forward moves the message to targets in other shards. It first stores a copy in each of them, see shard.transfer, and
+// forward moves the message to targets in other replicas. It first stores a copy in each of them, see transfer, and
 // then removes the message here. Targets in the same Raft group get it in that last step.
 func (p *forwarding) forward() error {
 	var near []queueID
@@ -191,7 +191,7 @@ func (p *forwarding) address(t *machine.Topology, def machine.QueueDef) {
 	}
 	death.TTL, p.message.TTL = p.message.TTL, 0
 	p.message.DeliverAt = time.Time{} // that time has passed, or a consumer got the message early
-	death.First = timeOf(p.order.At, instant(p.source.offset.Load()))
+	death.First = machine.WallTime(p.order.At, instant(p.source.offset.Load()))
 	death.Last = death.First
 	p.deaths = machine.Bury(p.deaths, death)
 	if !def.DeadLetter.Leads() {
@@ -257,7 +257,7 @@ func (v *forwarder) later(order *order, err error) {
 
 func (v *forwarder) move(order *order) {
 	if t := v.b.topology.Load(); v.b.placement.lags() && !t.Deleted(order.Queue) {
-		if _, ok := t.QueueByID(order.Queue); !ok && v.b.placement.current(v.over) != nil { // its shard is ahead of the catalogue here
+		if _, ok := t.QueueByID(order.Queue); !ok && v.b.placement.current(v.over) != nil { // its replica is ahead of the topology here
 			return // the broker closes
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// waiting is the publisher of Publish: a Confirm that is used again.
+// waiting is the publisher of a Publish that takes no convoy. It is used again for later calls.
 type waiting struct {
 	outcome chan error // capacity 1; never closed
 	pub     publication

@@ -59,7 +59,7 @@ func (b *node) route(m *machine.Message, made machine.MessageID, dst []queueID) 
 			return append(dst, known.queue), nil
 		}
 		dst, err = t.Route("", m.RoutingKey, nil, dst)
-		if len(dst) == 1 && !machine.AnyWhole(dst) && (known == nil || known.topology != t) { // two keys do not take turns in a place
+		if len(dst) == 1 && !machine.AnyWhole(dst) && (known == nil || known.topology != t) { // two keys do not evict each other
 			def, _ := t.QueueByID(dst[0])
 			place.Store(&cachedRoute{topology: t, key: strings.Clone(m.RoutingKey), queue: dst[0], durable: !def.Transient})
 		}

@@ -134,7 +134,7 @@ type held struct {
 	reason   string
 }
 
-// copies lists the queues in other shards that already have the message of an unfinished fire, by the time of the fire.
+// copies lists the queues in other replicas that already have the message of an unfinished fire, by the time of the fire.
 // A fire is unfinished if another queue had no room. There may be several of them, because CatchUpOne goes on to a
 // later fire, and an Update of CatchUp may return to an earlier one. Forgetting an entry only causes a duplicate.
 type copies map[instant][]queueID
@@ -158,7 +158,7 @@ const (
 type firing struct {
 	v       *scheduler
 	command machine.Fire
-	ahead   instant // by how much the schedule's times are ahead of the broker's, see shard.appointment; shown likewise
+	ahead   instant // by how much the schedule's times are ahead of the broker's, see scheduleState; shown likewise
 	shown   instant
 	name    string // of the schedule
 	message machine.Message
@@ -197,15 +197,15 @@ func (p *firing) Done(a Answer, err error) {
 	}
 }
 
-// address makes the message of the fire and finds its queues. Queues in other shards get it at once, see shard.transfer.
+// address makes the message of the fire and finds its queues. Queues in other replicas get it at once, see transfer.
 func (p *firing) address(a *machine.ScheduleState) error {
 	b := p.v.b
-	if err := b.placement.settled(p.v.over); err != nil { // after a start the shards of its queues may not be open yet
+	if err := b.placement.settled(p.v.over); err != nil { // after a start the replicas of its queues may not be open yet
 		return err
 	}
 	p.message = a.Message
 	p.message.ID = fireID(a.Name, p.command.Fire+p.shown)
-	p.message.Timestamp = timeOf(p.command.Fire, p.shown)
+	p.message.Timestamp = machine.WallTime(p.command.Fire, p.shown)
 	targets, err := b.topology.Load().RouteMessage(p.message.Exchange, p.message.RoutingKey, &p.message)
 	if err != nil || len(targets) == 0 {
 		p.command.Outcome = machine.OutcomeUnroutable
@@ -228,19 +228,19 @@ func (p *firing) address(a *machine.ScheduleState) error {
 		if slices.Contains(have[p.command.Fire], id) {
 			continue
 		}
-		shard := b.placement.of(id)
-		if shard == b.placement.first {
+		target := b.placement.of(id)
+		if target == b.placement.first {
 			p.targets = append(p.targets, id)
 			continue
 		}
-		if shard == nil {
+		if target == nil {
 			return ErrQueueGone
 		}
 		body := p.body
-		if shard.inMemory {
+		if target.inMemory {
 			body = nil
 		}
-		answer, err := b.placement.first.transfer(p.v.over, machine.FireDebt(a.Name, p.command.Fire), shard, id, func(dst []byte) []byte {
+		answer, err := b.placement.first.transfer(p.v.over, machine.FireDebt(a.Name, p.command.Fire), target, id, func(dst []byte) []byte {
 			return machine.AppendCompressed(dst, &p.message, body, machine.MessageID{}, nil)
 		})
 		if err == nil && answer.Code == machine.AnswerFull {

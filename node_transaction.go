@@ -192,7 +192,8 @@ func (a *transaction) replicaFor(m *machine.Message, id queueID) *shard {
 	return a.b.placement.of(id)
 }
 
-// byChance reports whether a queue shares the Raft group of the first one without being declared so. A program must not come to rely on that.
+// byChance reports whether a queue shares the Raft group of the first one without being declared so.
+// A program must not come to rely on that.
 func (a *transaction) byChance(id queueID) bool {
 	t := a.b.topology.Load()
 	first, known := t.QueueByID(a.queue)

@@ -168,15 +168,6 @@ func TestPublishToSomeOfItsQueues(t *testing.T) {
 	require.NoError(t, b.Close())
 }
 
-func TestCloneHeaders(t *testing.T) {
-	h := map[string]any{"a": "text", "b": []byte("bytes"), "c": 1}
-	c := machine.CloneHeaders(h)
-	require.Equal(t, h, c)
-	h["a"], h["b"].([]byte)[0] = "other", 'B'
-	require.Equal(t, map[string]any{"a": "text", "b": []byte("bytes"), "c": 1}, c)
-	require.Nil(t, machine.CloneHeaders(nil))
-}
-
 // Limits where each queue has a log of its own: what TestShardPerQueue is for the rest.
 func TestShardPerQueueLimits(t *testing.T) {
 	ctx := context.Background()

@@ -14,20 +14,15 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Goal: a schedule fires when its expression and its time zone say, over every change of the clocks, and catch-up chooses
-// what it says among the missed. Method: years of real minutes, each of which is asked what the clock on the wall shows, and
-// expressions that are matched field by field; the decisions in a table.
-
+// The id of a run names its schedule and its time, and is a valid Message.ID even for the longest name.
 func TestFireID(t *testing.T) {
 	at := time.Date(2030, 3, 1, 3, 0, 0, 0, time.UTC)
 	require.Equal(t, "nightly@2030-03-01T03:00:00Z", fireID("nightly", instant(at.UnixNano())))
 	require.Equal(t, "r@2030-03-01T03:00:00.000000001Z", fireID("r", instant(at.UnixNano()+1)))
-	longest := fireID(strings.Repeat("n", MaxScheduleName), instant(time.Date(2261, 12, 31, 23, 59, 59, 999_999_999, time.UTC).UnixNano()))
+	last := time.Date(2261, 12, 31, 23, 59, 59, 999_999_999, time.UTC)
+	longest := fireID(strings.Repeat("n", machine.MaxScheduleName), instant(last.UnixNano()))
 	require.Nil(t, route.ValidateName("Message.ID", longest), fmt.Sprint(len(longest)))
 }
-
-// Goal: lines as they stand in crontabs mean what they mean there, and what cannot be meant is refused with the field and a right form.
-// Method: tables of real lines, and drawn expressions that a calendar of days and minutes judges, which has never seen their text.
 
 // A clock that is set back between the decision and the command does not make the fire come before its time.
 func TestFiringOutlivesAClock(t *testing.T) {
