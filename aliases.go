@@ -3,7 +3,6 @@ package bourse
 import (
 	"time"
 
-	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
 )
@@ -15,7 +14,5 @@ type (
 
 // errorf is fmt.Errorf for the errors of this package: it makes the text begin with the name of the package, once.
 func errorf(format string, args ...any) error { return errtext.Errorf(format, args...) }
-
-var errUnreadable, errCutOff = backend.ErrUnreadable, backend.ErrCutOff
 
 func timeOf(at, offset instant) time.Time { return machine.WallTime(at, offset) }

@@ -10,7 +10,6 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/admit"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/guard"
 	"github.com/boursemq/bourse/internal/local"
@@ -28,18 +27,20 @@ type Broker struct {
 	clock    *clock.Keeper
 	log      *slog.Logger
 	guard    guard.Guard
+	workers  *workers
 	draining chan struct{} // closed when Work must stop
 
 	closing  atomic.Bool
 	deadEnds atomic.Pointer[deadEnds]
 	handlers meter.Handlers
 
-	mu      sync.Mutex    // guards below; leaf lock
-	works   int           // calls of Work that are running
-	idle    chan struct{} // closed when works is 0; nil: nothing waits for that
-	drained bool          // draining is closed
-	closed  chan struct{} // closed when Close has finished; nil before the first Close
-	err     error         // of that Close
+	kinds        kindMeters
+	resultless   logging.Once[string] // queues without a Status in which WithResult has discarded a result
+	unknownKinds unknownKinds
+
+	mu     sync.Mutex    // guards below; leaf lock
+	closed chan struct{} // closed when Close has finished; nil before the first Close
+	err    error         // of that Close
 }
 
 // NewBroker opens a broker and recovers what opts.Dir holds. ctx limits the recovery, not the lifetime of the broker.
@@ -79,7 +80,12 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 
 // brokerOn returns the API for a backend, wherever that keeps its queues.
 func brokerOn(on backend.Backend, keeper *clock.Keeper, log *slog.Logger) *Broker {
-	return &Broker{backend: on, clock: keeper, log: log, guard: guard.Guard{Log: log}, draining: make(chan struct{})}
+	b := &Broker{backend: on, clock: keeper, log: log, guard: guard.Guard{Log: log}, draining: make(chan struct{})}
+	b.workers = &workers{workEnv: workEnv{
+		source: on, follower: on, clock: keeper, log: log, guard: b.guard, draining: b.draining,
+		open: b.open, handlerTimes: b.handlerTimes, read: b.readJob,
+	}}
+	return b
 }
 
 // open returns ErrClosed once Close has begun.
@@ -100,7 +106,7 @@ func (b *Broker) Shutdown(ctx context.Context) error {
 	b.drain()
 	var late error
 	select {
-	case <-b.worksDone():
+	case <-b.workers.done():
 	case <-ctx.Done():
 		late = errorf("shutdown: handlers still run: %w", ctx.Err())
 	}
@@ -109,53 +115,7 @@ func (b *Broker) Shutdown(ctx context.Context) error {
 
 func (b *Broker) drain() {
 	b.backend.HandOver()
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if !b.drained {
-		b.drained = true
-		close(b.draining)
-	}
-}
-
-// isDrained reports whether the broker has begun to shut down.
-func (b *Broker) isDrained() bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.drained
-}
-
-// worksDone returns a channel that is closed when no Work is running.
-func (b *Broker) worksDone() <-chan struct{} {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.works == 0 {
-		return chans.Closed
-	}
-	if b.idle == nil {
-		b.idle = make(chan struct{})
-	}
-	return b.idle
-}
-
-// workStarts counts a Work as running, unless the broker is draining. workEnds is its end.
-func (b *Broker) workStarts() bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.drained {
-		return false
-	}
-	b.works++
-	return true
-}
-
-func (b *Broker) workEnds() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.works--
-	if b.works == 0 && b.idle != nil {
-		close(b.idle)
-		b.idle = nil
-	}
+	b.workers.drain()
 }
 
 // Close closes the broker now. Publishes that were accepted are finished first; those that wait for room end with

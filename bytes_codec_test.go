@@ -41,7 +41,7 @@ var sentinels = []error{
 	ErrEmpty, ErrHeldBack, ErrQueueFull, ErrMemoryFull, ErrQueueGone, ErrUnknownDelivery, ErrStaleDelivery, ErrAborted, ErrUnknownKind,
 	ErrAutoAck, ErrTooMany, ErrDirInUse, ErrForeignDir, ErrNotAtomic, ErrNotLeader, ErrOldMember, ErrStorage, ErrDiskFull,
 	ErrUnknownOutcome, ErrNoQuorum,
-	backend.ErrUnreadable, backend.ErrCutOff,
+	backend.ErrUnreadable, backend.ErrCutOff, backend.ErrNoInbox,
 	context.Canceled, context.DeadlineExceeded, fs.ErrExist, fs.ErrNotExist,
 	storage.ErrDiskFull, storage.ErrFailed, storage.ErrNoDescriptor,
 }

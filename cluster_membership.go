@@ -281,7 +281,7 @@ func (m *membership) stay(session uint32, asked instant) {
 		m.traffic.measure(m.b)
 		now := m.own()
 		if now >= asked+trust || m.doubted.Load() == session { // deliveries may have been dropped, even if a renewal came after that
-			m.lose(errCutOff)
+			m.lose(backend.ErrCutOff)
 			return
 		}
 		if now-asked < instant(lease)/renewAfter {
@@ -363,7 +363,7 @@ func (m *membership) lose(why error) {
 		s.mu.Lock()
 		for id, sub := range s.subs {
 			if id.OfNode() {
-				s.endLocked(sub, errCutOff)
+				s.endLocked(sub, backend.ErrCutOff)
 			}
 		}
 		s.mu.Unlock()

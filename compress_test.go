@@ -187,8 +187,8 @@ func TestTransientUnreadable(t *testing.T) {
 	s, err := b.Subscribe(ctx, "q", SubscribeOptions{Prefetch: 1})
 	require.NoError(t, err)
 	require.NoError(t, b.Publish(ctx, Message{RoutingKey: "q", ID: "first", Transient: true}))
-	_, err = b.placement.transientPart(s.queue.ID).call(ctx, lazily, func(dst []byte, at instant) []byte {
-		dst = machine.AppendTargets(machine.AppendHeader(dst, machine.CmdEnqueue, at), []queueID{s.queue.ID})
+	_, err = b.placement.transientPart(s.from.info.Queue.ID).call(ctx, lazily, func(dst []byte, at instant) []byte {
+		dst = machine.AppendTargets(machine.AppendHeader(dst, machine.CmdEnqueue, at), []queueID{s.from.info.Queue.ID})
 		lies := &machine.Compressed{Block: s2.Encode(nil, sample.Text(5000)), Saved: 1 << 20}
 		return machine.AppendCompressed(dst, &machine.Message{ID: "lies"}, lies, machine.MessageID{}, nil)
 	})

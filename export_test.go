@@ -21,9 +21,9 @@ func (b *Broker) EncodedTopology() []byte { return b.topology.Load().AppendTo(ni
 
 // Pullers is how many queues a consumer for Get is kept for.
 func (b *Broker) Pullers() int {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return len(b.pullers)
+	b.pullers.mu.Lock()
+	defer b.pullers.mu.Unlock()
+	return len(b.pullers.all)
 }
 
 // Resting reports whether nobody who waited for room is on the way into a queue, and each schedule has its time in the log. What was
@@ -77,7 +77,12 @@ func (b *Broker) TransientParts() int {
 }
 
 // Pause is what Work does when it stops.
-func (s *Subscription) Pause() { s.pause() }
+func (s *Subscription) Pause() { s.local().pause() }
+
+func (s *Subscription) local() *consumer {
+	c, _ := s.from.consumer.(*consumer)
+	return c
+}
 
 // Routes reports whether the broker routes to a queue of that name.
 func (b *Broker) Routes(queue string) bool {

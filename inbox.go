@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -39,38 +40,21 @@ type InboxMemory struct {
 //
 // Each queue has one inbox, which all its consumers share. The methods may be called concurrently.
 type Inbox struct {
-	b     *node
-	queue machine.QueueDef
-	// queues is 1, or for a whole the number of its partitions. Their ids follow that of queue.
-	queues queueID
+	b    *Broker
+	name string
+	// The queue has the id first, or its shards have n consecutive ids from there.
+	first, n queueID
 }
 
 // Inbox returns the inbox of a queue. Errors: ErrNotFound if there is no such queue, an *InvalidError if its
 // Queue.Inbox is not set; in a cluster ErrNoQuorum, as for Check.
 func (b *Broker) Inbox(queue string) (*Inbox, error) {
-	var def machine.QueueDef
-	var n int
-	err := b.members.ascertain(func() (err error) {
-		def, err = b.queue(queue)
-		if w := wholeIn(err); w != nil {
-			def, _, err = b.partition(queue, w.First)
-			n = w.Partitions
-		} else {
-			n = 1
-		}
-		if err == nil && def.Inbox.Window == 0 {
-			return errNoInbox
-		}
-		return err
-	})
+	first, n, err := b.backend.FindInbox(queue)
 	if err != nil {
 		return nil, errorf("inbox of %.255q: %w", queue, err)
 	}
-	return &Inbox{b: b.node, queue: def, queues: queueID(n)}, nil
+	return &Inbox{b: b, name: queue, first: first, n: queueID(n)}, nil
 }
-
-// errNoInbox is the error for a queue without an inbox.
-var errNoInbox = engine.Invalid("Queue.Inbox", "is not set")
 
 // Seen reports whether a message with the ID of d was ended with Done before. It returns an error if ctx has ended, or
 // if d is not a delivery of this queue. It reads memory and does not block.
@@ -78,14 +62,8 @@ func (i *Inbox) Seen(ctx context.Context, d *Delivery) (bool, error) {
 	if err := i.check(ctx, d); err != nil {
 		return false, d.describe("look up", err)
 	}
-	shard := d.loan.sub.shard
-	shard.mu.Lock()
-	defer shard.mu.Unlock()
-	q := shard.m.Queues[d.loan.sub.queue.ID]
-	if q == nil {
-		return false, d.describe("look up", ErrQueueGone)
-	}
-	return q.IsDone(d.ID, max(shard.m.Now, i.b.now()+shard.m.Ahead)), nil
+	seen, err := d.lease.consumer.Seen(d.ID)
+	return seen, d.describe("look up", err)
 }
 
 // Done acks the message like AckSync, and makes Seen true for its ID from now on. It returns when both are durable.
@@ -101,22 +79,23 @@ func (i *Inbox) Done(ctx context.Context, d *Delivery) error {
 // check returns why d cannot be looked up or ended here.
 func (i *Inbox) check(ctx context.Context, d *Delivery) error {
 	switch {
-	case d.loan.sub == nil:
+	case d.b == nil:
 		return ErrUnknownDelivery
-	case d.loan.sub.queue.ID-i.queue.ID < i.queues:
-		if def, ok := i.b.topology.Load().QueueByID(i.queue.ID); ok && def.Inbox.Window == 0 {
-			return errNoInbox // Update has removed it
+	case d.lease.consumer.Info().Queue.ID-i.first < i.n:
+		t, _ := i.b.backend.Topology()
+		if def, ok := t.QueueByID(i.first); ok && def.Inbox.Window == 0 {
+			return backend.ErrNoInbox // Update has removed it
 		}
-		if d.loan.sub.shard.base != nil {
+		if d.lease.ticket.Overlay {
 			// The message came before Update gave the queue an inbox. It is in memory only, and so the record of a Done
 			// would be.
 			return engine.Invalid("Delivery", "is of a transient message in a durable queue")
 		}
 		return ctx.Err()
-	case d.Queue == i.queue.Name:
+	case d.Queue == i.name:
 		return ErrQueueGone // there is a new queue of that name now
 	}
-	return engine.Invalid("Delivery", "is of queue %q, the inbox is of %q", d.Queue, i.queue.Name)
+	return engine.Invalid("Delivery", "is of queue %q, the inbox is of %q", d.Queue, i.name)
 }
 
 // Handle returns a Handler for Work. It acks messages that were seen before, and gives the others to h. If h returns

@@ -176,8 +176,8 @@ func WithResult[T, R any](h func(ctx context.Context, v T, d *Delivery) (R, erro
 		if !errors.Is(err, errNoStatus) && !errors.Is(d.SetResult(nil), errNoStatus) {
 			return Reject(err)
 		}
-		if b, queue := d.loan.sub.b, d.loan.sub.queue.WholeName(); b.resultless.First(queue) {
-			b.log.Warn("results of jobs are discarded, since their queue has no Status", "queue", queue, "cure", "Queue.Status")
+		if b, queue := d.b, d.lease.consumer.Info().Queue; b.resultless.First(queue.WholeName()) {
+			b.log.Warn("results of jobs are discarded, since their queue has no Status", "queue", queue.WholeName(), "cure", "Queue.Status")
 		}
 		return nil
 	}

@@ -1,125 +1,164 @@
 package bourse
 
-// Deliveries that a consumer has been lent and has not come for: when they return to the queue.
-
 import (
-	"math"
+	"cmp"
+	"context"
+	"fmt"
+	"time"
 
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Prefetched messages that Next does not take return to the queue. While they wait in a buffer no consumer works on
-// them, and at their deadline they would count as failed without having been processed. So when the oldest of them has
-// waited for two thirds of its deadline all of them are taken back. Taking back only one would put it behind those that
-// were delivered after it.
+// This file has the calls on unacked deliveries: settling them, and reading and extending their deadlines.
+
+// settle settles the delivery, once.
+func (d *Delivery) settle(op string, v machine.Verdict, pause time.Duration, note string) error {
+	return d.describe(op, d.lease.settle(v, pause, note))
+}
+
+// Deadline is when the message returns to its queue unless the delivery is settled or extended, as the broker's clock
+// shows it.
+func (d *Delivery) Deadline() time.Time {
+	if d.b == nil {
+		return time.Unix(0, 0)
+	}
+	d.b.clock.Correction()
+	return d.b.clock.TimeOf(d.lease.until())
+}
+
+// Ack says that the message is done, and removes it.
+func (d *Delivery) Ack() error { return d.settle("ack", machine.VerdictAck, 0, "") }
+
+// AckSync is Ack, and returns when that is durable: the message will not come back, whatever crashes. If the delivery
+// had been taken back before, the error is certain to be ErrStaleDelivery.
 //
-// The shard does this for all its subscriptions, with the timer that it has for ticks and in one command, so that the
-// order of simultaneous events does not depend on which goroutine runs first. It looks at a subscription only when the
-// oldest delivery of the last look would be due, and not at all if there was none. So a message that is taken in time
-// costs one comparison.
-
-// alarm is the time at which the shard looks at a subscription.
-type alarm struct {
-	at  instant
-	sub *consumer
+// If ctx ends while the ack is on its way the error matches ErrUnknownOutcome. If it ends earlier, before the call or
+// before the log has room, the error matches only ctx.Err(). Then nothing was sent to the log, and the delivery can
+// still be settled.
+func (d *Delivery) AckSync(ctx context.Context) error {
+	return d.settleSync(ctx, "ack", machine.VerdictAck, "")
 }
 
-func byAlarm(a, b alarm) bool { return a.at < b.at || a.at == b.at && a.sub.id < b.sub.id }
-
-// recallAt is when a delivery that Next has not taken goes back, if its deadline was length away at first.
-func recallAt(deadline, length instant) instant { return deadline - length/3 }
-
-// extend moves the deadline of a delivery that waits in a buffer. by is its distance from now.
-func (l *lent) extend(deadline, by instant) {
-	l.deadline = deadline
-	if l.recall != machine.Never {
-		l.recall = recallAt(deadline, by)
+// settleSync settles the delivery and waits until that is durable.
+func (d *Delivery) settleSync(ctx context.Context, op string, v machine.Verdict, note string) error {
+	if err := ctx.Err(); err != nil {
+		return d.describe(op, err)
 	}
+	return d.describe(op, d.lease.send(ctx, &backend.Settlement{Verdict: v, Note: note, Sync: true}))
 }
 
-// setAlarmLocked makes the shard look at sub at that time.
-func (s *shard) setAlarmLocked(sub *consumer, at instant) {
-	if sub.alarm == at {
-		return
+// AckAndPublish acks the message and publishes ms in one commit: both happen, or neither. It returns when that is
+// durable.
+//
+// Errors:
+//
+//   - ErrStaleDelivery: the delivery was taken back before, and nothing is published.
+//   - An *AtomicError, see PublishAtomic: a message was refused. Nothing is acked, and the delivery can be tried again
+//     or settled in another way.
+//   - ErrNotAtomic: the messages go to a log other than that of this delivery's queue, or this message is in memory
+//     only and they are not.
+//   - ErrUnknownOutcome: both have happened, or neither, and then the message is redelivered.
+//
+// The acked message may itself be among ms, unchanged or changed: to process it again later, or to return it to the
+// queue where it died. See Message and Dedup.
+func (d *Delivery) AckAndPublish(ctx context.Context, ms ...Message) error {
+	if d.b == nil {
+		return d.describe("ack and publish", ErrUnknownDelivery)
 	}
-	if sub.alarm != machine.Never {
-		s.alarms.Delete(alarm{sub.alarm, sub})
+	var diedIn []string
+	for _, death := range d.Deaths {
+		diedIn = append(diedIn, death.Queue)
 	}
-	if sub.alarm = at; at != machine.Never {
-		s.alarms.ReplaceOrInsert(alarm{at, sub})
-	}
-	s.setTimerLocked()
+	return d.describe("ack and publish", d.lease.ackAndPublish(ctx, d.b.backend, diedIn, plainMessages(ms)))
 }
 
-// overdueLocked returns what goes back at now.
-func (s *shard) overdueLocked(now instant) (back []machine.Recall) {
-	var due []*consumer
-	for a, ok := s.alarms.Min(); ok && a.at <= now; a, ok = s.alarms.Min() {
-		s.alarms.DeleteMin()
-		a.sub.alarm = machine.Never
-		due = append(due, a.sub)
+// SetResult leaves up to MaxResultBytes for Broker.Status. It copies result, which replaces an earlier one. The result is
+// stored in the same commit as the ack of this delivery: by Ack, AckSync, AckAndPublish, Inbox.Done, or a Handler that
+// returns nil. Subscription.AckUpTo and all other verdicts drop it.
+//
+// While publishes get ErrDiskFull the ack is stored without its result, because acks are what frees the disk.
+// Options.Logger is told, at most once a minute.
+//
+// Errors: an *InvalidError if result is too long or the queue has no Queue.Status; those of Ack if the delivery is over.
+func (d *Delivery) SetResult(result []byte) error {
+	err := d.lease.check()
+	switch {
+	case err != nil:
+	case len(result) > MaxResultBytes:
+		err = engine.Invalid("result", "has %d bytes, the limit is %d", len(result), MaxResultBytes)
+	case d.lease.consumer.Settings().Status.Window == 0:
+		err = errNoStatus
 	}
-	for _, sub := range due {
-		c, next := sub.overdue(now)
-		if next > now {
-			s.setAlarmLocked(sub, next)
-		} else {
-			back = append(back, c)
-		}
+	if err != nil {
+		return d.describe("set the result of", err)
 	}
-	return back
+	text := string(result)
+	d.lease.result.Store(&text)
+	return nil
 }
 
-// overdue removes from the buffer what goes back at now. If there is nothing, next is when there will be, or never.
-func (s *consumer) overdue(now instant) (c machine.Recall, next instant) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	// What putBack has returned to the buffer stays there. It lies before everything that was never taken, and the tags
-	// between may belong to messages that the consumer has.
-	first := s.first
-	for first < len(s.buffer) && s.buffer[first].recall == machine.Never {
-		first++
+// Nack says that the delivery failed. The message is ready again after the pause of Queue.Retry, at its old place or at
+// the end of its level (see Backoff.AtTail). If that was one failure more than Queue.MaxRetries allows it is dead.
+func (d *Delivery) Nack() error { return d.settle("nack", machine.VerdictNack, -1, "") }
+
+// NackAfter is Nack with this pause instead of that of Queue.Retry, at most MaxDelay.
+func (d *Delivery) NackAfter(pause time.Duration) error {
+	if err := checkPause("pause", pause); err != nil {
+		return d.describe("nack", err)
 	}
-	next = machine.Never
-	for i := first; i < len(s.buffer); i++ {
-		next = min(next, s.buffer[i].recall)
-	}
-	if next > now {
-		return c, next
-	}
-	s.leaving = s.buffer[first].tag
-	s.buffer = s.buffer[:first]
-	return machine.Recall{Queue: s.queue.ID, Consumer: s.id, From: s.leaving, Most: s.prefetch}, next
+	return d.settle("nack", machine.VerdictNack, pause, "")
 }
 
-// recalled records that the deliveries from a tag on have returned to the queue, and whether the prefetch was reduced
-// because of that.
-func (s *consumer) recalled(from uint64, cut bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.leaving == from {
-		s.leaving = 0
-	}
-	if cut {
-		s.cut.Store(true)
-	}
-	s.credit.resend()
+// Reject says that the message must not be tried again. It is dead, and goes where Queue.DeadLetter says. Its history
+// keeps the reason, up to 255 bytes.
+func (d *Delivery) Reject(reason string) error {
+	return d.settle("reject", machine.VerdictReject, 0, reason)
 }
 
-// regain asks for the full prefetch again, if it was reduced. Next calls it when it finds nothing, which means that the
-// consumer is faster than its deliveries.
-func (s *consumer) regain() {
-	if !s.cut.Load() {
-		return
+// Release returns the message without a failure. It is ready at its old place, at once or after a time of at most
+// MaxDelay.
+func (d *Delivery) Release(after time.Duration) error {
+	if err := checkPause("after", after); err != nil {
+		return d.describe("release", err)
 	}
-	s.mu.Lock()
-	slow := s.leaving != 0 || s.first < len(s.buffer) || s.ended != nil
-	s.mu.Unlock()
-	if slow || !s.cut.CompareAndSwap(true, false) {
-		return
+	return d.settle("release", machine.VerdictRelease, after, "")
+}
+
+// Extend moves the deadline of the delivery to by from now, at most MaxAckDeadline. The ctx of a Handler that processes
+// it ends then, too, unless WorkOptions.Timeout ends it earlier. Extend may be called any number of times until the
+// delivery is settled.
+func (d *Delivery) Extend(by time.Duration) error {
+	if by <= 0 || by > MaxAckDeadline {
+		return d.describe("extend", engine.Invalid("by", "%v, must be more than 0 and at most %v", by, MaxAckDeadline))
 	}
-	all := []machine.Recall{{Queue: s.queue.ID, Consumer: s.id, From: math.MaxUint64, Most: s.prefetch}}
-	if s.shard.post(func(dst []byte, at instant) []byte { return machine.AppendRecalls(dst, at, all) }) != nil {
-		s.cut.Store(true)
+	return d.describe("extend", d.lease.extend(by))
+}
+
+func checkPause(field string, d time.Duration) error {
+	if d < 0 || d > MaxDelay {
+		return &InvalidError{Field: field, Reason: fmt.Sprintf("%v, must be 0 to %v", d, time.Duration(MaxDelay))}
 	}
+	return nil
+}
+
+// AckUpTo acks all unsettled deliveries of this subscription with a tag up to and including tag. 0 means all that were
+// returned so far. If no delivery with that tag was returned yet the error is ErrUnknownDelivery, and nothing is
+// settled. More than 2,048 deliveries are acked in steps, and the call waits for all but the last.
+func (s *Subscription) AckUpTo(tag uint64) error {
+	var err error
+	switch handed := s.handed.Load(); {
+	case s.auto:
+		err = cmp.Or(s.from.consumer.AckUpTo(0), ErrAutoAck)
+	case tag > handed:
+		err = cmp.Or(s.from.consumer.AckUpTo(0), ErrUnknownDelivery)
+	default:
+		tag = cmp.Or(tag, handed)
+		err = s.from.consumer.AckUpTo(tag)
+	}
+	if err != nil {
+		return s.from.describe(fmt.Sprintf("ack up to %d", tag), err)
+	}
+	return nil
 }

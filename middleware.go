@@ -11,7 +11,6 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/clock"
-	"github.com/boursemq/bourse/internal/machine"
 )
 
 // Middleware wraps a Handler, as in net/http. It is called once, when a Work starts. The Handler that it returns runs for
@@ -58,10 +57,10 @@ func (b *Broker) wrap(c *MiddlewareChain, queue string, h Handler) (Handler, err
 
 // clock is that of the broker of d, or the system's if a test has made d.
 func (d *Delivery) clock() *clock.Keeper {
-	if d.loan.sub == nil {
+	if d.b == nil {
 		return clock.New(nil, nil)
 	}
-	return d.loan.sub.b.clock
+	return d.b.clock
 }
 
 // errNoReturn is the result of a handler that has none. Work logs the panic itself, with its stack.
@@ -72,11 +71,11 @@ func observed(report func(ctx context.Context, j observation)) Middleware {
 	return func(next Handler) Handler {
 		return func(ctx context.Context, d *Delivery) error {
 			clock := d.clock()
-			j := observation{job: job{d.Queue, d.ID, d.Failures + 1}, kind: d.Kind(), sub: d.loan.sub, err: errNoReturn}
+			j := observation{b: d.b, queue: d.Queue, id: d.ID, attempt: d.Failures + 1, kind: d.Kind(), err: errNoReturn}
 			begin := clock.Time()
 			defer func() {
 				j.took = clock.Time().Sub(begin)
-				j.judge(&d.loan)
+				j.end, j.err = d.lease.judge(j.err)
 				report(ctx, j)
 			}()
 			j.err = next(ctx, d)
@@ -85,69 +84,14 @@ func observed(report func(ctx context.Context, j observation)) Middleware {
 	}
 }
 
-// jobEnd is what a call of a handler has meant for its message.
-type jobEnd byte
-
-const (
-	endDone jobEnd = iota
-	endFailed
-	endRejected
-	endReleased
-	endAborted
-	endUnknownKind
-)
-
 // observation is one call of a handler.
 type observation struct {
-	job
-	kind string
-	sub  *consumer // nil if a test has made the delivery
-	took time.Duration
-	err  error
-	end  jobEnd
-}
-
-// errTooLate is the error of a handler that returned nil when its message had been requeued already.
-var errTooLate = errors.New("the handler returned after the deadline of the delivery")
-
-// judge sets end. The handler's error decides only if nothing has ended the delivery before, as in work.settle.
-func (j *observation) judge(l *settlement) {
-	var why withdrawal
-	var in *lane
-	if j.sub != nil {
-		whole, _ := j.sub.whole()
-		in = whole.lane
-		why = l.takenBack()
-	}
-	r := result{verdict: machine.VerdictAck}
-	switch {
-	case why.removed():
-		j.end = endAborted
-		return
-	case why == byDeadline:
-		if r.verdict = machine.VerdictNack; j.err == nil {
-			j.err = errTooLate
-		}
-	case l.unacked.Load():
-		if r.verdict = l.verdict; j.err == nil && l.note != "" {
-			j.err = errors.New(l.note)
-		}
-	case j.err != nil && l.state.Load() != loanSettled:
-		r = result{verdict: machine.VerdictNack, pause: -1}
-		if r.classify(j.err); in != nil && (in.w.isTold() || in.w.stopped(&r, j.err)) {
-			r.verdict = machine.VerdictRelease
-		}
-	}
-	switch {
-	case r.verdict == machine.VerdictNack:
-		j.end = endFailed
-	case r.verdict == machine.VerdictReject:
-		j.end = endRejected
-	case r.verdict == machine.VerdictRelease && errors.Is(j.err, ErrUnknownKind):
-		j.end = endUnknownKind
-	case r.verdict == machine.VerdictRelease:
-		j.end = endReleased
-	}
+	b               *Broker // nil if a test has made the delivery
+	queue, id, kind string
+	attempt         int
+	took            time.Duration
+	err             error
+	end             jobEnd
 }
 
 // Logging returns a Middleware that writes one record for each call of a handler, when it has returned. The record says
@@ -197,39 +141,17 @@ func Timeout(limit time.Duration) Middleware {
 			if limit <= 0 || d.Timeout > 0 {
 				return next(ctx, d)
 			}
-			t := newTimeLimit(context.WithoutCancel(ctx), d.clock(), limit, true)
-			t.move(t.most)
-			defer t.end(nil)
-			if outer := d.loan.limit; outer != nil && outer.most.IsZero() { // otherwise Work keeps the delivery for its timeout
-				whole, _ := d.loan.sub.whole()
-				whole.lane.extender.outlast(d, t)
-			}
-			defer t.follow(ctx)()
-			return next(shortened{t, ctx}, d)
+			return d.lease.within(ctx, d.clock(), limit, func(ctx context.Context) error { return next(ctx, d) })
 		}
 	}
-}
-
-// shortened is the ctx of a handler behind Timeout.
-type shortened struct {
-	*timeLimit
-	outer context.Context
-}
-
-// Deadline implements context.Context: the earlier of the two ends.
-func (s shortened) Deadline() (time.Time, bool) {
-	if outer, ok := s.outer.Deadline(); ok && outer.Before(s.most) {
-		return outer, true
-	}
-	return s.most, true
 }
 
 // Metrics returns a Middleware that counts the results and times of handlers by queue and kind. Activity.Kinds has the
 // figures, and admin.Metrics writes them for Prometheus. Those of whole queues are there without it.
 func Metrics() Middleware {
 	return observed(func(_ context.Context, j observation) {
-		if j.sub != nil {
-			j.sub.b.kinds.add(&j)
+		if j.b != nil {
+			j.b.kinds.add(&j)
 		}
 	})
 }

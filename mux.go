@@ -3,14 +3,11 @@ package bourse
 import (
 	"context"
 	"fmt"
-	"hash/crc32"
+	"log/slog"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/chans"
-	"github.com/boursemq/bourse/internal/machine"
 )
 
 // KindHandler is the Handler of one kind, for Mux. Kind.Handle makes a typed one.
@@ -50,92 +47,12 @@ func Mux(handlers ...KindHandler) Handler {
 		if h := byKind[kind]; h != nil {
 			return h(ctx, d)
 		}
-		if d.loan.sub != nil { // otherwise a test has made d
-			putBack(ctx, d, kind)
+		if d.b != nil { // otherwise a test has made d
+			d.b.unknownKinds.tell(d.b.log, d.Queue, kind, d.ID)
+			d.lease.putBack(ctx, d.b.clock, max(d.Deliveries-d.Failures, 1))
 		}
 		return fmt.Errorf("%w %.255q", ErrUnknownKind, kind)
 	}
-}
-
-// putBack releases a delivery of an unknown kind. After an error it is over already, or Work releases it for ErrUnknownKind.
-func putBack(ctx context.Context, d *Delivery, kind string) {
-	s, _ := d.loan.sub.whole()
-	s.b.unknownKinds.tell(s.b, d.Queue, kind, d.ID)
-	if s.lane == nil || !s.lane.handOver(ctx, d) {
-		_ = d.loan.settle(machine.VerdictRelease, s.unknownPause(d), "", nil)
-	}
-}
-
-// The pauses of messages of an unknown kind.
-const (
-	firstUnknownPause = 100 * time.Millisecond
-	mostUnknownPause  = 30 * time.Second
-	// A message returns to its old place, ahead of newer ones. So with a fixed pause enough of them would keep a consumer busy, and starve
-	// the others. After freeUnknownRounds they come back one in each unknownSpacing.
-	freeUnknownRounds   = 3
-	leastUnknownSpacing = 10 * time.Millisecond
-	mostUnknownSpacing  = time.Second
-)
-
-func (s *consumer) unknownPause(d *Delivery) time.Duration {
-	round := max(d.Deliveries-d.Failures, 1)
-	half := min(firstUnknownPause<<min(round-1, 16), mostUnknownPause) / 2
-	// The pauses differ, or all would come back together while the process that knows them has room for few.
-	pause := half + half>>8*time.Duration(crc32.ChecksumIEEE([]byte(d.loan.id))>>(round%24)&0xff)
-	for now := int64(s.b.now()); round > freeUnknownRounds; {
-		last := s.unknownUntil.Load()
-		if next := min(max(last, now)+int64(s.unknownSpacing(d)), now+int64(MaxDelay)); s.unknownUntil.CompareAndSwap(last, next) {
-			return min(max(pause, time.Duration(next-now)), MaxDelay)
-		}
-	}
-	return pause
-}
-
-// unknownSpacing is long enough that messages like d fill a third of the prefetch, by the time that d has taken since it was sent.
-func (s *consumer) unknownSpacing(d *Delivery) time.Duration {
-	def := s.shard.settingsOr(s.queue)
-	took := time.Duration(s.b.now()-instant(d.loan.deadline.Load())) + def.AckDeadline
-	spacing := min(max(3*took/time.Duration(max(s.prefetch, 1)), leastUnknownSpacing), mostUnknownSpacing)
-	return max(spacing, s.b.rateSpacing(&def))
-}
-
-// rateSpacing is the time between two deliveries to each consumer with which all together take a sixth of Queue.Rate; 0 without one.
-// Pauses and hand-overs each keep to it.
-func (b *node) rateSpacing(def *machine.QueueDef) time.Duration {
-	r := def.Rate
-	if r.Deliveries == 0 {
-		return 0
-	}
-	shares := time.Duration(6 * max(len(b.placement.of(def.ID).consumerStats(def.ID)), 1))
-	return min(r.Per/time.Duration(r.Deliveries), MaxDelay/shares) * shares
-}
-
-// A Work stands aside for handOverTime, at most once in each handOverPeriod. The periods are the same for all nodes. So a message can
-// pass several consumers that do not know it, before the first is back.
-const (
-	handOverTime   = 200 * time.Millisecond
-	handOverPeriod = instant(time.Second)
-)
-
-// handOver releases d while this consumer gets nothing, if another one has room. With a pause alone the queue might choose this one each
-// time, for its priority or because it holds fewer messages. It reports whether d was released.
-func (l *lane) handOver(ctx context.Context, d *Delivery) bool {
-	def := l.sub.shard.settingsOr(l.sub.queue)
-	period := int64(l.w.b.now() / max(handOverPeriod, instant(l.w.b.rateSpacing(&def))))
-	if l.stoodAside.Load() == period || l.sub.halted.Load() || !l.othersHaveRoom() {
-		return false
-	}
-	released := make(chan struct{})
-	if l.standAside(func() {
-		l.stoodAside.Store(period)
-		_ = d.loan.settle(machine.VerdictRelease, 0, "", nil) // as in putBack
-		close(released)
-		l.w.pause(handOverTime)
-	}) == nil {
-		return false
-	}
-	_, done := chans.Await(ctx, released)
-	return done
 }
 
 // unknownKinds is the kinds that the log was told of. It forgets none, or a stream of new names would fill the log.
@@ -155,7 +72,7 @@ func queueKindOf(queue, kind string) queueKind {
 // mostUnknownKinds is how many kinds a broker tells of.
 const mostUnknownKinds = 1000
 
-func (u *unknownKinds) tell(b *node, queue, kind, id string) {
+func (u *unknownKinds) tell(log *slog.Logger, queue, kind, id string) {
 	key := queueKindOf(queue, kind)
 	u.mu.Lock()
 	before := len(u.told)
@@ -170,8 +87,8 @@ func (u *unknownKinds) tell(b *node, queue, kind, id string) {
 	switch {
 	case !first:
 	case before == mostUnknownKinds:
-		b.log.Warn("further kinds that no handler knows are not logged", "queue", queue, "kinds", before)
+		log.Warn("further kinds that no handler knows are not logged", "queue", queue, "kinds", before)
 	default:
-		b.log.Warn("messages of a kind that no handler here knows are put back", "queue", queue, "kind", key.kind, "id", strings.Clone(id))
+		log.Warn("messages of a kind that no handler here knows are put back", "queue", queue, "kind", key.kind, "id", strings.Clone(id))
 	}
 }

@@ -203,3 +203,18 @@ func (b *node) warnOfDeadEnds(before *machine.Topology, ds []machine.Declaration
 		}
 	}
 }
+
+// noTransientMessages returns an error if one of the queues in ds holds transient messages.
+func (b *node) noTransientMessages(ds []machine.Declaration) error {
+	for _, d := range ds {
+		d, isQueue := d.(machine.Settings)
+		def, ok := b.topology.Load().Queue(d.Name)
+		if !isQueue || !ok {
+			continue
+		}
+		if n := b.placement.transientPart(def.ID).messages(def.ID); n > 0 {
+			return errorf("queue %q holds %d messages: %w", d.Name, n, ErrNotEmpty)
+		}
+	}
+	return nil
+}

@@ -65,12 +65,7 @@ type node struct {
 	closing    atomic.Bool
 	meters     meters
 
-	resultless   logging.Once[string] // queues without a Status in which WithResult has discarded a result
-	unknownKinds unknownKinds
-	kinds        kindMeters
-
-	mu      sync.Mutex // guards pullers; leaf lock
-	pullers map[pulled]*consumer
+	pullers pullers
 }
 
 // openNode recovers the queues of e. After an error the caller must close e.
@@ -81,7 +76,7 @@ func openNode(ctx context.Context, e Engine, opts nodeOptions) (*node, error) {
 	}
 	b := &node{
 		opts: opts, clock: opts.clock, log: opts.log, guard: guard.Guard{Log: opts.log}, engine: e, lostLog: ErrNotLeader,
-		instance: randomID(), drafting: make(chan struct{}, 1), pullers: make(map[pulled]*consumer),
+		instance: randomID(), drafting: make(chan struct{}, 1), pullers: pullers{all: make(map[pullerKey]*puller)},
 	}
 	b.inFlight.Open(opts.maxPending, opts.maxPendingBytes, opts.memoryLimit)
 	b.routeCache.seed = maphash.MakeSeed()

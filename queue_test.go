@@ -259,8 +259,8 @@ func TestDeclareEndsWhatWasLeft(t *testing.T) {
 	was, _ := b.topology.Load().Queue("q")
 	s, err := b.Subscribe(ctx, "q", SubscribeOptions{})
 	require.NoError(t, err)
-	_, err = s.shard.call(ctx, lazily, func(dst []byte, at instant) []byte {
-		return machine.Detach{Queue: was.ID, Consumer: s.id}.AppendTo(dst, at)
+	_, err = s.local().shard.call(ctx, lazily, func(dst []byte, at instant) []byte {
+		return machine.Detach{Queue: was.ID, Consumer: s.from.info.ID}.AppendTo(dst, at)
 	})
 	require.NoError(t, err)
 	require.NoError(t, b.Check(q), "nobody has told the catalogue")

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
 )
@@ -97,7 +98,7 @@ func (s *shard) run(bodies Bodies, effects []machine.Effect) {
 			if sub := s.subs[e.Consumer]; sub != nil {
 				sub.push() // the delivery may be in incoming
 				if sub.withdraw(e.Tag); e.Ref == 0 {
-					sub.removedBy(byCancel, e.Tag)
+					sub.removedBy(backend.ByCancel, e.Tag)
 				}
 			}
 			if e.Ref != 0 && s.leading && s.b.log.Enabled(context.Background(), slog.LevelDebug) {

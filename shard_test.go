@@ -551,9 +551,9 @@ func TestAcksGoTogether(t *testing.T) {
 		}
 	}
 	acked(n + 100)
-	s.acks.mu.Lock()
-	require.Equal(t, leastAckRoom, max(s.acks.room, leastAckRoom))
-	s.acks.mu.Unlock()
+	s.local().acks.mu.Lock()
+	require.Equal(t, leastAckRoom, max(s.local().acks.room, leastAckRoom))
+	s.local().acks.mu.Unlock()
 	image := fs.Crash(storage.CrashModes[0], func(int) int { return 0 })
 	require.NoError(t, b.Close())
 	for _, fs := range []*storage.MemFS{fs, image} {
@@ -687,8 +687,8 @@ func TestDeliveryBlocks(t *testing.T) {
 	for i := range 100 {
 		d := in.delivery(payload.MostInSlab)
 		require.Zero(t, d.Tag)
-		require.Nil(t, d.loan.sub)
-		d.Tag, d.loan.sub = uint64(i), new(Subscription)
+		require.Nil(t, d.b)
+		d.Tag, d.b = uint64(i), new(Broker)
 		deliveries[d] = true
 	}
 	require.Len(t, deliveries, 100)

@@ -2,10 +2,8 @@ package bourse
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/boursemq/bourse/engine"
 )
@@ -31,8 +29,7 @@ const MaxQueueWeight = 1_000_000
 //
 // It stops as Work does. If one of the subscriptions ends by itself all of them end, and the error names that queue.
 func (b *Broker) WorkQueues(ctx context.Context, weights map[string]int, h Handler, opts WorkOptions) error {
-	w, err := b.startWork(ctx, byName(weights), h, opts)
-	return b.work(ctx, w, err)
+	return b.work(ctx, byName(weights), h, opts)
 }
 
 // StartWorkQueues runs WorkQueues in the background, as StartWork runs Work. It returns when all queues deliver to it.
@@ -53,53 +50,7 @@ func (b *Broker) WorkOne(ctx context.Context, queue string, h Handler, opts Work
 	if err != nil {
 		return err
 	}
-	a.once, a.pooled, a.opts.Concurrency, a.opts.Prefetch = true, false, 1, 1
-	safe := b.guard.Shield(ctx)
-	names, err := b.queuesOf(safe, queue)
-	if err != nil {
-		return a.describe(err)
-	}
-	for _, name := range names {
-		one := a
-		one.queues = []weighted{{name, 1}}
-		w, err := b.beginWork(ctx, one)
-		if w != nil {
-			err = w.run()
-		}
-		if err != nil || w != nil && w.handled {
-			return err
-		}
-	}
-	if err := safe.Err(); err != nil {
-		return a.describe(err)
-	}
-	return a.describe(ErrEmpty)
-}
-
-// queuesOf returns the queues that a Work on name subscribes to. They share the weight of the name, and take turns.
-func (b *node) queuesOf(ctx context.Context, name string) (names []string, _ error) {
-	all, err := b.findAll(ctx, name)
-	if w := b.topology.Load().Whole(name); err != nil && w != nil { // the error may pass, and Subscribe would then refuse this name
-		for i := range w.Partitions {
-			names = append(names, ShardName(name, i))
-		}
-		return names, nil
-	}
-	if err != nil || !all[0].def.IsWhole() {
-		return []string{name}, nil // Subscribe finds the error too
-	}
-	first := all[0].def.ID
-	sortByNextMessage(all) // for WorkOne
-	for _, q := range all {
-		names = append(names, ShardName(name, int(q.def.ID-first)))
-	}
-	return names, nil
-}
-
-// weighted is the name of a queue with its weight.
-type weighted struct {
-	name   string
-	weight int
+	return b.workers.runOnce(ctx, a)
 }
 
 func byName(weights map[string]int) (all []weighted) {
@@ -119,21 +70,4 @@ func checkWeights(queues []weighted) error {
 		}
 	}
 	return nil
-}
-
-// quoted names queues for an error: the first few of them.
-func quoted(queues []weighted) string {
-	const most = 3
-	var names []string
-	for _, q := range queues[:min(len(queues), most)] {
-		names = append(names, fmt.Sprintf("%.255q", q.name))
-	}
-	switch text := strings.Join(names, ", "); {
-	case len(queues) == 0:
-		return "queues"
-	case len(queues) > most:
-		return fmt.Sprintf("%s and %d more", text, len(queues)-most)
-	default:
-		return text
-	}
 }

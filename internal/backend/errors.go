@@ -29,6 +29,8 @@ var (
 var (
 	// ErrUnreadable is an engine.ErrStorage that concerns one message; the log continues to work.
 	ErrUnreadable = errtext.Errorf("%w: unreadable", engine.ErrStorage)
+	// ErrNoInbox is the error for a queue without an inbox.
+	ErrNoInbox = engine.Invalid("Queue.Inbox", "is not set")
 	// ErrCutOff ends the consumers of a node whose session has ended.
 	ErrCutOff = errtext.Errorf("%w: this node was out of touch with the others for too long, so its messages went back", engine.ErrNoQuorum)
 )

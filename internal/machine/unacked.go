@@ -255,10 +255,12 @@ func (q *Queue) missDeadlines(out []Effect) []Effect {
 	return out
 }
 
-// HasLoans reports whether a consumer holds messages of q.
-func (q *Queue) HasLoans(id ConsumerID) bool {
-	c := q.roster.find(id)
-	return c != nil && c.outstanding > 0
+// UnackedOf returns how many unacked deliveries a consumer has.
+func (q *Queue) UnackedOf(id ConsumerID) int {
+	if c := q.roster.find(id); c != nil {
+		return int(c.outstanding)
+	}
+	return 0
 }
 
 // Tags returns the last tag that q gave to a consumer, and the tags of the loans that it holds, oldest first. Without such a consumer

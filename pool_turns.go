@@ -6,9 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/machine"
 )
 
 // turns decides which lane a free handler serves next, in a Work with several lanes and an explicit prefetch. Deliveries wait in the
@@ -17,10 +16,10 @@ import (
 // An empty buffer does not mean an empty queue: the next delivery comes only when the log has the verdict on an earlier one. If the turn
 // passed on then, a Work with one handler would serve two queues alternately, whatever their weights. So the handlers wait for that.
 type turns struct {
-	w      *work         // fixed, as signal is
-	signal chan struct{} // that of all its subscriptions
+	w      *work          // fixed, as signal is
+	signal backend.Signal // that of all its subscriptions
 
-	mu       invariant.Mutex // guards below, and the laneTurn of each lane; taken before shard.mu and Subscription.mu
+	mu       invariant.Mutex // guards below, and the laneTurn of each lane; taken before the locks of the backend
 	shares   shares
 	starting []*lane     // those that have not had a whole prefetch yet
 	parked   []*lane     // those that stand aside until a handler is free
@@ -35,7 +34,7 @@ type laneTurn struct {
 	settled bool            // a handler has returned since the queue was last asked
 	asking  bool            // a goroutine waits for the log
 	awaited bool            // and the handlers wait for that goroutine
-	seen    uint64          // tag of the head of the buffer at the last look
+	seen    backend.Ticket  // the head of the buffer at the last look
 	wanted  chan struct{}   // of a parked lane; closed when a handler is free
 	back    <-chan struct{} // of a parked lane; see standAside
 }
@@ -43,29 +42,29 @@ type laneTurn struct {
 // turnPatience is how long the handlers wait for the log of one queue while another has messages. It is also the time between two looks.
 const turnPatience = time.Second
 
-func newTurns(w *work, order shares, signal chan struct{}) *turns {
+func newTurns(w *work, order shares, signal backend.Signal) *turns {
 	starting := slices.Clone(w.lanes) // in the same order in each process, see suspectLocked
-	slices.SortFunc(starting, func(a, b *lane) int { return cmp.Compare(a.sub.queue.ID, b.sub.queue.ID) })
+	slices.SortFunc(starting, func(a, b *lane) int { return cmp.Compare(a.info.Queue.ID, b.info.Queue.ID) })
 	return &turns{w: w, signal: signal, shares: order, starting: starting}
 }
 
-// next is Subscription.Next for all lanes. last is the lane that this handler has served before, or nil. An error comes with its lane,
+// next is lane.next for all lanes. last is the lane that this handler has served before, or nil. An error comes with its lane,
 // unless it is that of ctx.
-func (t *turns) next(ctx context.Context, last *lane) (*lane, *Delivery, error) {
+func (t *turns) next(ctx context.Context, last *lane) (*lane, job, error) {
 	for {
 		l, got, err := t.wait(ctx, last)
 		if err != nil {
-			return l, nil, err
+			return l, job{}, err
 		}
-		if d, err := l.read(&got); d != nil || err != nil {
-			return l, d, err
+		if j, err := l.read(got); j.lease != nil || err != nil {
+			return l, j, err
 		}
 		last = l
 	}
 }
 
-func (t *turns) wait(ctx context.Context, last *lane) (l *lane, got lent, err error) {
-	defer t.wake() // there may be more, for another handler
+func (t *turns) wait(ctx context.Context, last *lane) (l *lane, got backend.Delivery, err error) {
+	defer t.signal.Wake() // there may be more, for another handler
 	if err := ctx.Err(); err != nil {
 		return nil, got, err
 	}
@@ -88,17 +87,13 @@ func (t *turns) wait(ctx context.Context, last *lane) (l *lane, got lent, err er
 		}
 	}
 	if t.free--; t.free == 0 && t.stop == nil && !t.closed {
-		t.stop = t.w.b.clock.AfterFunc(turnPatience, t.look)
+		t.stop = t.w.clock.AfterFunc(turnPatience, t.look)
 	}
 	return l, got, err
 }
 
-func (t *turns) wake() {
-	chans.Notify(t.signal)
-}
-
 // takeLocked takes the delivery whose turn it is. The lane is nil if the handlers have to wait.
-func (t *turns) takeLocked() (*lane, lent, error) {
+func (t *turns) takeLocked() (*lane, backend.Delivery, error) {
 	if l := t.suspectLocked(); l != nil {
 		if got, ok, err := t.pollLocked(l); ok || err != nil {
 			return l, got, err
@@ -108,8 +103,8 @@ func (t *turns) takeLocked() (*lane, lent, error) {
 		for range s.lanes {
 			l := s.lanes[s.next]
 			if i > 0 {
-				if _, has := l.head(); has && t.awaitsLocked(t.shares[:i]) {
-					return nil, lent{}, nil
+				if _, has := l.consumer.Peek(); has && t.awaitsLocked(t.shares[:i]) {
+					return nil, backend.Delivery{}, nil
 				}
 			}
 			s.next = (s.next + 1) % len(s.lanes)
@@ -119,13 +114,13 @@ func (t *turns) takeLocked() (*lane, lent, error) {
 			}
 		}
 	}
-	return nil, lent{}, nil
+	return nil, backend.Delivery{}, nil
 }
 
-func (t *turns) pollLocked(l *lane) (lent, bool, error) {
+func (t *turns) pollLocked(l *lane) (backend.Delivery, bool, error) {
 	got, ok, err := l.poll()
-	if ok && l.taken < l.sub.prefetch {
-		if l.taken++; l.taken == l.sub.prefetch {
+	if ok && l.taken < l.info.Prefetch {
+		if l.taken++; l.taken == l.info.Prefetch {
 			t.starting = slices.DeleteFunc(t.starting, func(other *lane) bool { return other == l })
 		}
 	}
@@ -138,8 +133,8 @@ func (t *turns) pollLocked(l *lane) (lent, bool, error) {
 func (t *turns) suspectLocked() (first *lane) {
 	var fewest uint32
 	for _, l := range t.starting {
-		if h, ok := l.head(); ok && h.failures > 0 && (first == nil || h.failures < fewest || h.failures == fewest && fewest%2 == 1) {
-			first, fewest = l, h.failures
+		if h, ok := l.consumer.Peek(); ok && h.Failures > 0 && (first == nil || h.Failures < fewest || h.Failures == fewest && fewest%2 == 1) {
+			first, fewest = l, h.Failures
 		}
 	}
 	return first
@@ -151,21 +146,12 @@ func (t *turns) awaitsLocked(before shares) (awaits bool) {
 		for _, l := range s.lanes {
 			if l.settled && !l.asking {
 				l.settled = false
-				t.awaitLocked(l, l.catchUp)
+				t.awaitLocked(l, l.consumer.CatchUp)
 			}
 			awaits = awaits || l.awaited
 		}
 	}
 	return awaits
-}
-
-// catchUp returns when the queue has sent what the verdicts so far have made room for.
-func (l *lane) catchUp() {
-	ready := false
-	l.look(func(q *machine.Queue) { ready = q.Stats().Ready > 0 })
-	if s := l.sub; ready {
-		_, _ = s.shard.call(s.b.members.lifetime(s.id), passing, machine.AppendTick) // after an error the turn passes on
-	}
 }
 
 // awaitLocked keeps the turn for l until f has returned, for at most turnPatience.
@@ -174,10 +160,10 @@ func (t *turns) awaitLocked(l *lane, f func()) {
 		t.mu.Lock()
 		l.awaited, l.asking = false, l.asking && !returned
 		t.mu.Unlock()
-		t.wake()
+		t.signal.Wake()
 	}
 	l.asking = t.w.spawn(func() {
-		stop := t.w.b.clock.AfterFunc(turnPatience, func() { end(false) })
+		stop := t.w.clock.AfterFunc(turnPatience, func() { end(false) })
 		f()
 		stop()
 		end(true)
@@ -194,20 +180,20 @@ func (t *turns) look() {
 		return
 	}
 	for _, l := range t.w.lanes {
-		h, has := l.head()
-		if has && h.tag == l.seen && l.othersHaveRoom() {
+		h, has := l.consumer.Peek()
+		if has && h.Ticket == l.seen && l.othersHaveRoom() {
 			t.parkLocked(l)
 		}
-		l.seen = h.tag
+		l.seen = h.Ticket
 	}
-	t.stop = t.w.b.clock.AfterFunc(turnPatience, t.look)
+	t.stop = t.w.clock.AfterFunc(turnPatience, t.look)
 }
 
 // parkLocked gives back what waits in l, which gets nothing more until a handler is free.
 func (t *turns) parkLocked(l *lane) {
 	wanted := make(chan struct{})
 	if back := l.standAside(func() {
-		l.sub.giveBack()
+		l.consumer.GiveBack()
 		select {
 		case <-wanted:
 		case <-t.w.over:

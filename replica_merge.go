@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
 )
@@ -18,33 +19,6 @@ import (
 // A queue has no transient part if one of its features needs all messages in one place, see admits, or if all nodes of a
 // cluster take calls. Transient messages are then stored as durable ones.
 
-// subscriptions returns the subscriptions of a queue, without those that Get uses.
-func (s *shard) subscriptions(id queueID) (all []*consumer) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, sub := range s.subs {
-		if sub.queue.ID == id && sub.prefetch > 0 {
-			all = append(all, sub)
-		}
-	}
-	return all
-}
-
-// noTransientMessages returns an error if one of the queues in ds holds transient messages.
-func (b *node) noTransientMessages(ds []machine.Declaration) error {
-	for _, d := range ds {
-		d, isQueue := d.(machine.Settings)
-		def, ok := b.topology.Load().Queue(d.Name)
-		if !isQueue || !ok {
-			continue
-		}
-		if n := b.placement.transientPart(def.ID).messages(def.ID); n > 0 {
-			return errorf("queue %q holds %d messages: %w", d.Name, n, ErrNotEmpty)
-		}
-	}
-	return nil
-}
-
 // merge combines two consumers into one subscription: that of the queue, and one in its transient part. Each of them
 // has up to the prefetch unacked. Next returns at most that many of both together, by level and then by arrival.
 //
@@ -54,30 +28,30 @@ func (b *node) noTransientMessages(ds []machine.Declaration) error {
 //
 // A pool does none of this: it takes from both buffers itself, and gives each consumer its own credit.
 //
-// Invariants, where Subscription.mu is free:
+// Invariants, where consumer.mu is free:
 //
 //  1. shown has the unsettled deliveries of both consumers that are not in a buffer. It may contain some that have
 //     just ended.
 //  2. base counts those of the queue itself.
 //  3. The tags that Next has returned are all different, and ascend.
 type merge struct {
-	part     *consumer // the consumer in the transient part; fixed
+	overlay  *consumer // the consumer in the transient part; fixed
 	prefetch int
 	attached atomic.Bool // the transient part knows its consumer
 
-	order invariant.Mutex // held while part is opened or shut; taken before Subscription.mu
+	order invariant.Mutex // held while overlay is opened or shut; taken before consumer.mu
 
-	shown  map[shownLoan]uint64 // the Delivery.Tag of each; guarded by Subscription.mu of the outer subscription, as are the fields below
+	shown  map[shownLoan]uint64 // the Delivery.Tag of each; guarded by consumer.mu of the outer subscription, as are the fields below
 	base   int
 	tag    uint64 // the latest Delivery.Tag
-	shut   bool   // part gets no messages for now
-	paused bool   // part gets no messages any more
+	shut   bool   // overlay gets no messages for now
+	paused bool   // overlay gets no messages any more
 }
 
 // shownLoan identifies a delivery by its tag in the ledger.
 type shownLoan struct {
-	transient bool // it is in the transient part
-	tag       uint64
+	overlay bool // it is in the transient part
+	tag     uint64
 }
 
 // mergeWith makes s also consume from the transient part of its queue. It does nothing if s is closed or already does
@@ -88,30 +62,24 @@ func (s *consumer) mergeWith(transient *shard) {
 	if s.merged.Load() != nil || transient.serves(context.Background()) != nil {
 		return
 	}
-	part := &consumer{
-		b: s.b, shard: transient, queue: s.queue, id: transient.newConsumer(), prefetch: s.prefetch, priority: s.priority,
-		outer: s, signal: s.signal, done: make(chan struct{}), alarm: machine.Never, verdicts: newVerdicts(),
-	}
-	if s.credit != nil {
-		part.credit = s.credit.p.newCredit(part)
-	}
-	j := &merge{part: part, prefetch: int(s.prefetch), shown: make(map[shownLoan]uint64)}
-	transient.register(part) // before Drain can ask for its unacked deliveries
+	overlay := transient.makeConsumer(s.queue, backend.AttachOptions{Prefetch: s.prefetch, Priority: s.priority, Credit: s.credit}, s.listener)
+	overlay.outer = s
+	j := &merge{overlay: overlay, prefetch: int(s.prefetch), shown: make(map[shownLoan]uint64)}
+	transient.register(overlay) // before Drain can ask for its unacked deliveries
 	if !s.connect(j) {
-		transient.unregister(part)
+		transient.unregister(overlay)
 		return
 	}
 	// An error means that the transient part is being closed, and the part with it.
-	_, _ = transient.call(context.Background(), lazily, func(dst []byte, at instant) []byte {
-		return machine.Attach{Queue: s.queue.ID, Consumer: part.id, Prefetch: s.firstPrefetch(), Priority: s.priority}.AppendTo(dst, at)
-	})
+	_, _ = transient.call(context.Background(), lazily, overlay.attachCommand().AppendTo)
+	s.listener.Notify(backend.OverlayAttached, overlay.ticket(0, 0))
 	j.attached.Store(true)
 	s.wake()
 	s.mu.Lock()
 	closed := s.ended != nil
 	s.mu.Unlock()
 	if closed {
-		_ = part.Close() // Close of s may have come before part was attached
+		_ = overlay.Close() // Close of s may have come before overlay was attached
 		return
 	}
 	if s.halted.Load() {
@@ -136,7 +104,7 @@ func (s *consumer) connect(j *merge) bool {
 		}
 	}
 	for _, l := range slices.Concat(s.buffer[s.first:], s.incoming) {
-		delete(j.shown, shownLoan{tag: l.tag})
+		delete(j.shown, shownLoan{tag: l.Tag})
 	}
 	if s.leaving != 0 {
 		maps.DeleteFunc(j.shown, func(l shownLoan, _ uint64) bool { return l.tag >= s.leaving })
@@ -147,52 +115,55 @@ func (s *consumer) connect(j *merge) bool {
 }
 
 // popMerged takes up to limit deliveries from both buffers, and appends them to dst. The caller holds s.mu.
-func (s *consumer) popMerged(j *merge, dst []lent, limit int) []lent {
-	part := j.part
-	part.mu.Lock()
-	defer part.mu.Unlock()
+func (s *consumer) popMerged(j *merge, dst []backend.Delivery, limit int) []backend.Delivery {
+	j.overlay.mu.Lock()
+	defer j.overlay.mu.Unlock()
 	for range limit {
-		if len(j.shown) >= j.prefetch {
+		from := j.nextLocked(s)
+		if from == nil || len(j.shown) >= j.prefetch {
 			return dst
 		}
-		from := s
-		switch own, beside := s.first < len(s.buffer), part.first < len(part.buffer); {
-		case !own && !beside:
-			return dst
-		case !own || beside && part.buffer[part.first].before(&s.buffer[s.first]):
-			from = part
-		}
-		l := from.buffer[from.first]
-		from.first++
-		if from.first == len(from.buffer) {
-			from.buffer, from.first = from.buffer[:0], 0
-		}
-		l.transient = from == part
+		dst = from.popLocked(dst, 1)
 		j.tag++
-		j.shown[shownLoan{l.transient, l.tag}] = j.tag
-		if !l.transient {
+		j.shown[shownLoan{from != s, dst[len(dst)-1].Tag}] = j.tag
+		if from == s {
 			j.base++
 		}
-		dst = append(dst, l)
 	}
 	s.wake() // there may be more, for another goroutine
 	return dst
 }
 
-// before reports whether l comes before m, which is a delivery of the queue itself.
-func (l *lent) before(m *lent) bool {
-	return l.level > m.level || l.level == m.level && l.arrived < m.arrived
+// nextLocked returns the consumer whose buffer has the next delivery, or nil if both are empty. The caller holds the locks of both.
+func (j *merge) nextLocked(s *consumer) *consumer {
+	o := j.overlay
+	switch own, beside := s.first < len(s.buffer), o.first < len(o.buffer); {
+	case beside && (!own || o.buffer[o.first].Before(&s.buffer[s.first])):
+		return o
+	case own:
+		return s
+	}
+	return nil
+}
+
+// of returns the consumer that has a delivery: s, or the one that serves it in the overlay. The consumer of a Get is never merged, and
+// may itself be in an overlay.
+func (s *consumer) of(overlay bool) *consumer {
+	if j := s.merged.Load(); overlay && j != nil {
+		return j.overlay
+	}
+	return s
 }
 
 // origin returns the consumer of a delivery that was popped, and its Delivery.Tag.
-func (s *consumer) origin(j *merge, l *lent) (*consumer, uint64) {
+func (s *consumer) origin(j *merge, l *backend.Delivery) (*consumer, uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	from := s
-	if l.transient {
-		from = j.part
+	if l.Overlay {
+		from = j.overlay
 	}
-	if tag, ok := j.shown[shownLoan{l.transient, l.tag}]; ok {
+	if tag, ok := j.shown[shownLoan{l.Overlay, l.Tag}]; ok {
 		return from, tag
 	}
 	j.tag++ // it was taken back meanwhile
@@ -201,23 +172,23 @@ func (s *consumer) origin(j *merge, l *lent) (*consumer, uint64) {
 
 // putBackMerged returns transient deliveries to the buffer of the transient part, and removes all of rest from shown.
 // It returns the deliveries of the queue itself. The caller holds s.mu.
-func (s *consumer) putBackMerged(j *merge, rest []lent) (own []lent) {
-	var beside []lent
+func (s *consumer) putBackMerged(j *merge, rest []backend.Delivery) (own []backend.Delivery) {
+	var beside []backend.Delivery
 	for _, l := range rest {
-		j.drop(shownLoan{l.transient, l.tag})
-		if l.transient {
+		j.drop(shownLoan{l.Overlay, l.Tag})
+		if l.Overlay {
 			beside = append(beside, l)
 		} else {
 			own = append(own, l)
 		}
 	}
-	j.part.putBack(beside)
+	j.overlay.putBack(beside)
 	return own
 }
 
 // returned records that a delivery is over: it was settled or taken back.
 func (s *consumer) returned(tag uint64) {
-	o, transient := s.whole()
+	o, transient := s.owner()
 	j := o.merged.Load()
 	if j == nil {
 		return
@@ -230,14 +201,14 @@ func (s *consumer) returned(tag uint64) {
 
 // returnedUpTo is returned for all deliveries with a tag up to this one.
 func (s *consumer) returnedUpTo(tag uint64) {
-	o, transient := s.whole()
+	o, transient := s.owner()
 	j := o.merged.Load()
 	if j == nil {
 		return
 	}
 	o.mu.Lock()
 	for l := range j.shown {
-		if l.transient == transient && l.tag <= tag {
+		if l.overlay == transient && l.tag <= tag {
 			j.drop(l)
 		}
 	}
@@ -245,8 +216,8 @@ func (s *consumer) returnedUpTo(tag uint64) {
 	o.wake()
 }
 
-// whole returns the subscription that the user has: s itself or, if transient is true, the one that s is a part of.
-func (s *consumer) whole() (o *consumer, transient bool) {
+// owner returns the subscription that the user has: s itself or, if transient is true, the one that s is a part of.
+func (s *consumer) owner() (o *consumer, transient bool) {
 	if s.outer != nil {
 		return s.outer, true
 	}
@@ -258,18 +229,18 @@ func (j *merge) drop(l shownLoan) {
 		return
 	}
 	delete(j.shown, l)
-	if !l.transient {
+	if !l.overlay {
 		j.base--
 	}
 }
 
 // upToMerged splits an AckUpTo between the two consumers. The caller holds s.mu.
 func (s *consumer) upToMerged(j *merge, tag uint64) (own uint64, beside *acking) {
-	beside = &acking{sub: j.part}
+	beside = &acking{sub: j.overlay}
 	for l, t := range j.shown {
 		switch {
 		case t > tag:
-		case l.transient:
+		case l.overlay:
 			beside.tag = max(beside.tag, l.tag)
 		default:
 			own = max(own, l.tag)
@@ -278,10 +249,10 @@ func (s *consumer) upToMerged(j *merge, tag uint64) (own uint64, beside *acking)
 	if beside.tag == 0 {
 		return own, nil
 	}
-	j.part.mu.Lock()
-	j.part.ackedTo = max(j.part.ackedTo, beside.tag)
-	j.part.marked.Store(true)
-	j.part.mu.Unlock()
+	j.overlay.mu.Lock()
+	j.overlay.ackedTo = max(j.overlay.ackedTo, beside.tag)
+	j.overlay.marked.Store(true)
+	j.overlay.mu.Unlock()
 	return own, beside
 }
 
@@ -289,13 +260,13 @@ func (s *consumer) upToMerged(j *merge, tag uint64) (own uint64, beside *acking)
 // other consumers, and starts it again later. It is called before and after deliveries are taken, without the lock of a
 // shard.
 func (s *consumer) balance(j *merge) {
-	if s.credit != nil {
+	if s.credit != 0 {
 		return // the pool sets both prefetches
 	}
 	j.order.Lock()
 	defer j.order.Unlock()
 	s.mu.Lock()
-	if s.ended != nil { // part is detached, or will be, and an attach would bring it back
+	if s.ended != nil { // overlay is detached, or will be, and an attach would bring it back
 		s.mu.Unlock()
 		return
 	}
@@ -311,30 +282,18 @@ func (s *consumer) balance(j *merge) {
 		prefetch = 0
 	}
 	// An error, here and below, means that the transient part is being closed.
-	_ = j.part.shard.post(func(dst []byte, at instant) []byte {
-		return machine.Attach{Queue: s.queue.ID, Consumer: j.part.id, Prefetch: prefetch}.AppendTo(dst, at)
+	_ = j.overlay.shard.post(func(dst []byte, at instant) []byte {
+		return machine.Attach{Queue: s.queue.ID, Consumer: j.overlay.id, Prefetch: prefetch}.AppendTo(dst, at)
 	})
 	if shut {
-		j.part.giveBack()
+		j.overlay.GiveBack()
 	}
 }
 
-// giveBack releases what Next has not taken.
-func (s *consumer) giveBack() {
-	s.mu.Lock()
-	rest := slices.Clone(s.buffer[s.first:])
-	s.buffer, s.first = s.buffer[:0], 0
-	s.mu.Unlock()
-	for i := range rest {
-		c := machine.Settle{Queue: s.queue.ID, Consumer: s.id, Tag: rest[i].tag, Slot: rest[i].slot, Verdict: machine.VerdictRelease}
-		if s.credit != nil {
-			c.Pause = machine.NotStarted
-		}
-		if i%1024 == 1023 { // so that others get into the log
-			_, _ = s.shard.call(s.b.members.lifetime(s.id), lazily, c.AppendTo)
-		} else {
-			_ = s.shard.post(c.AppendTo)
-		}
+// rebalance is balance if s has an overlay.
+func (s *consumer) rebalance() {
+	if j := s.merged.Load(); j != nil {
+		s.balance(j)
 	}
 }
 
@@ -348,5 +307,5 @@ func (s *consumer) pauseMerged() {
 	j.paused = true
 	s.mu.Unlock()
 	s.balance(j)
-	j.part.shut()
+	j.overlay.shut()
 }

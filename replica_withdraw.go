@@ -1,40 +1,41 @@
 package bourse
 
 import (
-	"errors"
 	"slices"
 
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
 // errAbortedDelivery is why the delivery of an aborted message cannot be settled.
 var errAbortedDelivery = errorf("%w: %w", ErrStaleDelivery, ErrAborted)
 
-// abortFunc is told of a delivery whose message is aborted after Next has taken it. of is the subscription, or its part for
-// transient messages. The function is called under locks and must not block.
-type abortFunc func(of *consumer, tag uint64)
-
-func (s *consumer) onAbort(abort abortFunc) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.abort = abort
+// withdraw records that a delivery was taken back.
+func (s *consumer) withdraw(tag uint64) {
+	if !s.unbuffer(tag) {
+		s.returned(tag)
+		s.notify(backend.Withdrew)
+	}
 }
 
-// withdrawal says why a queue has ended a delivery that its consumer had taken.
-type withdrawal byte
-
-const (
-	notWithdrawn withdrawal = iota
-	byDeadline
-	byCancel
-	byAbort
-)
-
-// removed reports whether the message is gone, so that no other consumer gets it.
-func (w withdrawal) removed() bool { return w >= byCancel }
+// unbuffer removes a delivery that was taken back, and reports whether Next had not taken it.
+func (s *consumer) unbuffer(tag uint64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if i, found := s.findLocked(tag); found {
+		s.buffer = slices.Delete(s.buffer, i, i+1)
+		return true
+	}
+	s.marked.Store(true)
+	if s.stale == nil {
+		s.stale = make(map[uint64]backend.Withdrawal)
+	}
+	s.stale[tag] = backend.ByDeadline
+	return false
+}
 
 // removedBy records why a delivery was just withdrawn, and reports whether Next had taken it.
-func (s *consumer) removedBy(why withdrawal, tag uint64) (taken bool) {
+func (s *consumer) removedBy(why backend.Withdrawal, tag uint64) (taken bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, taken = s.stale[tag]; taken {
@@ -45,19 +46,29 @@ func (s *consumer) removedBy(why withdrawal, tag uint64) (taken bool) {
 
 // aborted records that Abort is why a delivery was just withdrawn.
 func (s *consumer) aborted(tag uint64) {
-	taken := s.removedBy(byAbort, tag)
-	whole, _ := s.whole()
-	whole.mu.Lock()
-	defer whole.mu.Unlock()
-	if taken && whole.abort != nil {
-		whole.abort(s, tag)
+	if s.removedBy(backend.ByAbort, tag) {
+		s.listener.Notify(backend.Aborted, s.ticket(tag, 0))
 	}
 }
+
+// Withdrawn implements backend.Settler.
+func (s *consumer) Withdrawn(t backend.Ticket) backend.Withdrawal {
+	from := s.of(t.Overlay)
+	if !from.marked.Load() {
+		return backend.NotWithdrawn
+	}
+	from.mu.Lock()
+	defer from.mu.Unlock()
+	return from.stale[t.Tag]
+}
+
+// Abandon implements backend.Settler.
+func (s *consumer) Abandon(t backend.Ticket) { s.of(t.Overlay).endHold(t.Tag) }
 
 // heldLocked is called for a delivery that was just withdrawn and still holds its group. If Next had not taken it, no consumer will
 // ever settle it.
 func (s *shard) heldLocked(sub *consumer, tag uint64) {
-	if !sub.removedBy(byCancel, tag) { // an EffectAbort comes afterwards
+	if !sub.removedBy(backend.ByCancel, tag) { // an EffectAbort comes afterwards
 		s.b.clock.AfterFunc(0, func() { sub.endHold(tag) }) // nothing is proposed under the lock, and a TestClock waits for its timers
 	}
 }
@@ -66,21 +77,12 @@ func (s *shard) heldLocked(sub *consumer, tag uint64) {
 func (s *shard) endUnseenHoldsLocked(q *machine.Queue, sub *consumer) {
 	for _, tag := range q.HoldsOf(sub.id) {
 		sub.mu.Lock()
-		_, buffered := slices.BinarySearchFunc(sub.buffer[sub.first:], tag, lent.compareTag)
+		_, buffered := sub.findLocked(tag)
 		sub.mu.Unlock()
 		if buffered || tag > sub.lastTag {
 			s.b.clock.AfterFunc(0, func() { sub.endHold(tag) })
 		}
 	}
-}
-
-// tooLate returns err, the result of known for a delivery that its consumer wants to settle. If the delivery was withdrawn, this is the
-// moment at which its group is free.
-func (l *settlement) tooLate(err error) error {
-	if errors.Is(err, ErrStaleDelivery) {
-		l.sub.endHold(l.tag)
-	}
-	return err
 }
 
 // endHold tells the queue that the consumer is done with a withdrawn delivery, if that still holds its group. After an error the hold

@@ -45,13 +45,10 @@ func (v *verdicts) wait() {
 	v.tell() // for another waiting goroutine
 }
 
-// Done returns a channel that is closed when the subscription has ended: by Close or Drain, with the broker, or because
-// its queue is gone. A goroutine that works on deliveries, and is not in Next, learns from it that other consumers have
-// or will get its messages.
+// Done implements backend.Consumer.
 func (s *consumer) Done() <-chan struct{} { return s.done }
 
-// Err returns nil until Done is closed, and then the reason: ErrClosed, ErrQueueGone, ErrStorage, ErrNotLeader
-// or ErrNoQuorum.
+// Err implements backend.Consumer.
 func (s *consumer) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -74,29 +71,16 @@ func (s *consumer) end(err error) {
 	s.mu.Lock()
 	if s.ended == nil {
 		s.endLocked(err)
-		if s.lose != nil {
-			s.lose(err)
+		if s.attached {
+			s.listener.Ended(err)
 		}
 	}
 	s.mu.Unlock()
-	s.b.forgetPuller(s)
 	s.wake()
 }
 
-// onEnd sets a function that is called with the reason when the subscription ends other than by its Close, before its
-// messages can go to other consumers. If that has already happened it is called at once. It is called under locks and
-// must not block.
-func (s *consumer) onEnd(lose func(error)) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.lose = lose
-	if s.ended != nil {
-		lose(s.ended)
-	}
-}
-
-// stop makes Next return ErrClosed from now on, and begins to pause. The channel is closed when that is done.
-func (s *consumer) stop() <-chan struct{} {
+// Stop makes Next return ErrClosed from now on, and begins to pause. The channel is closed when that is done.
+func (s *consumer) Stop() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ended != nil && s.stopped == nil {
@@ -123,43 +107,28 @@ func (s *consumer) pause() {
 
 // shut is pause for one consumer: that of the queue, or that of its transient part.
 func (s *consumer) shut() {
-	s.credit.close()
+	s.prefetches.close()
 	// An error means that nothing is sent any more in any case.
-	_, _ = s.shard.call(s.b.members.lifetime(s.id), lazily, func(dst []byte, at instant) []byte {
-		return machine.Attach{Queue: s.queue.ID, Consumer: s.id}.AppendTo(dst, at)
-	})
-	s.giveBack()
+	_ = s.awaitPrefetch(0)
+	s.GiveBack()
 }
 
-// Drain ends the subscription in good order. The queue sends it nothing more, and Next returns ErrClosed. Messages that
-// Next has not returned go back without a failure. Deliveries that Next has returned can still be settled: Drain waits
-// until all of them are, or have missed their deadlines, and then closes the subscription. So the goroutine that
-// settles them must not call Drain.
-//
-// If ctx ends first the error matches ctx.Err(), and unsettled deliveries stay unacked: call Drain again, or Close,
-// which returns them to the queue. If the subscription ends in another way the error is that of Err.
+// Drain implements backend.Consumer.
 func (s *consumer) Drain(ctx context.Context) error {
-	if err := s.drain(ctx); err != nil {
-		return s.describe("drain", err)
-	}
-	return s.Close()
-}
-
-func (s *consumer) drain(ctx context.Context) error {
 	if s.drained.Load() {
 		return nil // it was drained before
 	}
 	if err := s.Err(); err != nil {
 		return err
 	}
-	if err := s.until(ctx, s.stop()); err != nil {
+	if err := s.until(ctx, s.Stop()); err != nil {
 		return err
 	}
 	if err := s.until(ctx, s.shard.idle(s)); err != nil {
 		return err
 	}
 	if j := s.merged.Load(); j != nil {
-		if err := s.until(ctx, j.part.shard.idle(j.part)); err != nil {
+		if err := s.until(ctx, j.overlay.shard.idle(j.overlay)); err != nil {
 			return err
 		}
 	}
@@ -207,7 +176,7 @@ func (s *shard) idle(sub *consumer) <-chan struct{} {
 
 func (s *shard) lendsLocked(sub *consumer) bool {
 	q := s.m.Queues[sub.queue.ID]
-	return q != nil && q.HasLoans(sub.id)
+	return q != nil && q.UnackedOf(sub.id) > 0
 }
 
 // tellIdleLocked closes the channels of idle for the subscriptions that have no unacked deliveries left.
@@ -220,9 +189,7 @@ func (s *shard) tellIdleLocked() {
 	}
 }
 
-// Close ends the subscription. Its unacked messages, whether Next has returned them or not, go back to their places
-// without a failure. After Close has returned nothing more is sent to the subscription, and settling one of its
-// deliveries is ErrUnknownDelivery. Closing again returns the result of the first Close.
+// Close implements backend.Consumer.
 func (s *consumer) Close() error {
 	s.once.Do(func() { s.err = s.close() })
 	return s.err
@@ -235,7 +202,7 @@ func (s *consumer) close() error {
 	j := s.merged.Load()
 	s.mu.Unlock()
 	s.wake()
-	s.credit.close()
+	s.prefetches.close()
 	s.verdicts.wait()
 	if stopped != nil {
 		<-stopped // as there
@@ -247,7 +214,7 @@ func (s *consumer) close() error {
 			defer s.merging.Unlock()
 			j.order.Lock()
 			defer j.order.Unlock()
-			_ = j.part.Close()
+			_ = j.overlay.Close()
 		}()
 	}
 	if before != nil {
@@ -258,7 +225,7 @@ func (s *consumer) close() error {
 		return machine.Detach{Queue: s.queue.ID, Consumer: s.id}.AppendTo(dst, at)
 	})
 	if err != nil && !errors.Is(err, ErrClosed) && life.Err() == nil {
-		return s.describe("close", err)
+		return errorf("subscription to %.255q: close: %w", s.queue.Name, err)
 	}
 	s.shard.finish(life, s.queue.ID)
 	if s.queue.AutoDelete {

@@ -61,11 +61,11 @@ func (s *shard) lendLocked(sub *consumer, e *machine.Effect) {
 	if len(sub.incoming) == 0 {
 		s.touched = append(s.touched, sub)
 	}
-	sub.incoming = append(sub.incoming, lentBy(e, s.m.Ahead))
+	sub.incoming = append(sub.incoming, sub.deliveryOf(e, s.m.Ahead))
 	sub.lastTag = e.Tag
 	l := &sub.incoming[len(sub.incoming)-1]
-	if l.recall = recallAt(l.deadline, e.At-s.m.Now); l.recall < sub.alarm {
-		s.setAlarmLocked(sub, l.recall)
+	if l.Recall = recallAt(l.Deadline, e.At-s.m.Now); l.Recall < sub.alarm {
+		s.setAlarmLocked(sub, l.Recall)
 	}
 }
 
@@ -113,4 +113,16 @@ func (s *shard) resyncLocked() {
 	s.wakeTouchedLocked()
 	s.letAllInLocked()
 	s.tellIdleLocked()
+}
+
+// subscriptions returns the subscriptions of a queue, without those that Get uses.
+func (s *shard) subscriptions(id queueID) (all []*consumer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, sub := range s.subs {
+		if sub.queue.ID == id && sub.prefetch > 0 {
+			all = append(all, sub)
+		}
+	}
+	return all
 }

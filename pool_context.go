@@ -11,8 +11,7 @@ import (
 )
 
 // timeLimit is the ctx of a handler. It ends with context.DeadlineExceeded at the deadline of the delivery, which the
-// contexts of the standard library cannot do: theirs can neither be moved nor follow a Clock. A nil *timeLimit does
-// nothing.
+// contexts of the standard library cannot do: theirs can neither be moved nor follow a Clock.
 //
 // Most handlers are quick and only ask for the Deadline, if anything. So what ends, a context with its channel and a
 // timer, is made when somebody first asks for more.
@@ -21,7 +20,7 @@ type timeLimit struct {
 	clock  *clock.Keeper   // of the broker
 	most   time.Time       // the end by a timeout; zero: none
 	auto   bool            // WorkOptions.AutoExtend
-	loan   *settlement     // of the delivery; set before it is in work.running
+	lease  *lease          // of the delivery; set before it is in work.running
 	place  int             // in work.running; guarded by work.mu
 
 	once sync.Once
@@ -31,7 +30,7 @@ type timeLimit struct {
 	mu       invariant.Mutex // guards below; leaf lock
 	deadline time.Time
 	started  bool // there is a ctx, so there is a timer until ended
-	turn     int  // counts moves, so that a timer that was moved just as it fired does nothing
+	moves    int  // counts moves, so that a timer that was moved just as it fired does nothing
 	stop     func() bool
 	err      error                   // not nil: the time is over
 	tell     func()                  // ends ctx with err
@@ -191,9 +190,6 @@ func (t *timeLimit) tellEnd() {
 
 // move sets the end of the ctx to deadline, or to most if that comes first.
 func (t *timeLimit) move(deadline time.Time) {
-	if t == nil {
-		return
-	}
 	if !t.most.IsZero() && t.most.Before(deadline) {
 		deadline = t.most
 	}
@@ -209,9 +205,9 @@ func (t *timeLimit) startLocked() {
 	if t.stop != nil {
 		t.stop()
 	}
-	t.turn++
-	turn := t.turn
-	t.stop = t.clock.At(t.deadline, func() { t.expire(turn) })
+	t.moves++
+	move := t.moves
+	t.stop = t.clock.At(t.deadline, func() { t.expire(move) })
 }
 
 // late reports whether the time is over.
@@ -221,13 +217,10 @@ func (t *timeLimit) late() bool {
 	return t.err != nil || !t.deadline.After(t.clock.Time())
 }
 
-// expire ends the ctx because its time is over. If turn is not 0 it does so only if the limit was not moved since.
-func (t *timeLimit) expire(turn int) {
-	if t == nil {
-		return
-	}
+// expire ends the ctx because its time is over. If move is not 0 it does so only if the limit was not moved since.
+func (t *timeLimit) expire(move int) {
 	t.mu.Lock()
-	if t.ended || turn != 0 && turn != t.turn {
+	if t.ended || move != 0 && move != t.moves {
 		t.mu.Unlock()
 		return
 	}
@@ -263,4 +256,30 @@ func (t *timeLimit) endLocked() {
 	if t.stop != nil {
 		t.stop()
 	}
+}
+
+// within calls run with a ctx that also ends after timeout, and extends the delivery if its deadline is too early for that.
+func (l *lease) within(ctx context.Context, clock *clock.Keeper, timeout time.Duration, run func(context.Context) error) error {
+	t := newTimeLimit(context.WithoutCancel(ctx), clock, timeout, true)
+	t.move(t.most)
+	defer t.end(nil)
+	if l.limit != nil && l.limit.most.IsZero() { // otherwise Work keeps the delivery for its timeout
+		l.lane.extender.outlast(l, t)
+	}
+	defer t.follow(ctx)()
+	return run(shortened{t, ctx})
+}
+
+// shortened is the ctx of a handler behind Timeout.
+type shortened struct {
+	*timeLimit
+	outer context.Context
+}
+
+// Deadline implements context.Context: the earlier of the two ends.
+func (s shortened) Deadline() (time.Time, bool) {
+	if outer, ok := s.outer.Deadline(); ok && outer.Before(s.most) {
+		return outer, true
+	}
+	return s.most, true
 }

@@ -2,9 +2,11 @@ package bourse
 
 import (
 	"context"
+	"math"
 	"slices"
 	"time"
 
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/invariant"
 )
@@ -22,17 +24,17 @@ import (
 // Spare credit can bring more deliveries than there are idle handlers. This excess is requeued at once, and its queue
 // loses its spare credit first, so the message does not come back until a handler is free.
 type pool struct {
-	w      *work         // fixed, as all above stepping
-	signal chan struct{} // that of all its subscriptions
-	first  int32         // the prefetch with which a consumer attaches
-	more   chan struct{} // capacity 1: ready has a job, or the pool is closed
+	w      *work          // fixed, as all above stepping
+	signal backend.Signal // that of all its subscriptions
+	first  int32          // the prefetch with which a consumer attaches
+	more   chan struct{}  // capacity 1: ready has a job, or the pool is closed
 
 	stepping invariant.Mutex // held by step; guards the slices below; taken before all other locks
 	started  []assigned
 	offered  []assigned
-	popped   [2][]lent
+	popped   []backend.Delivery
 
-	mu      invariant.Mutex // guards below, and parts of each credit; taken under credit.sending, before shard.mu
+	mu      invariant.Mutex // guards below, and parts of each credit; taken under credit.sending, before the locks of the backend
 	shares  shares
 	credits []*credit
 	changed []*credit  // those whose prefetch must be sent, see unlock
@@ -43,13 +45,14 @@ type pool struct {
 	served  uint64  // counts claims, for lane.served
 	trimmed instant // see trimLocked
 	timers  [poolTimers]func() bool
+	tickets []backend.Ticket // reused by reviewLocked
 	closed  bool
 }
 
 // assigned is a delivery with the consumer that has got it.
 type assigned struct {
 	from  *credit
-	got   lent
+	got   backend.Delivery
 	after <-chan struct{} // closed when the handler may start; nil: at once
 }
 
@@ -62,8 +65,8 @@ const (
 	poolTimers
 )
 
-func newPool(w *work, lanes int, signal chan struct{}) *pool {
-	n := w.opts.Concurrency
+func newPool(w *work, lanes int, signal backend.Signal) *pool {
+	n := w.concurrency
 	p := &pool{w: w, signal: signal, first: 1, more: make(chan struct{}, 1), free: n} // a consumer without a prefetch is one of Get
 	if lanes == 1 {
 		p.first = int32(n)
@@ -76,14 +79,14 @@ func (p *pool) open(all shares) {
 	p.mu.Lock()
 	p.shares = all
 	for _, l := range p.w.lanes {
-		p.adoptLocked(l, l.sub.credit)
+		p.adoptLocked(l.both[0])
 	}
 	p.mu.Unlock()
 	p.step()
 }
 
-func (p *pool) adoptLocked(l *lane, c *credit) {
-	c.lane, l.credits, p.credits = l, append(l.credits, c), append(p.credits, c)
+func (p *pool) adoptLocked(c *credit) {
+	c.lane.credits, p.credits = append(c.lane.credits, c), append(p.credits, c)
 	c.lookLocked()
 }
 
@@ -121,7 +124,7 @@ func (p *pool) close() {
 	}
 }
 
-func (p *pool) wake() { chans.Notify(p.signal) }
+func (p *pool) wake() { p.signal.Wake() }
 
 // take waits for a job, and returns false when there will be none. A handler that is running takes the next job before a
 // sleeping one is woken for it. With a channel of jobs each ack would wake the log, and throughput would be halved.
@@ -148,9 +151,9 @@ func (p *pool) take() (a assigned, ok bool) {
 	}
 }
 
-// next waits for the job of a free handler. The lane is nil when the pool is closed. If the delivery is nil the handler
+// next waits for the job of a free handler. The lane is nil when the pool is closed. If the job has no lease the handler
 // is free again.
-func (p *pool) next(intake context.Context) (*lane, *Delivery, error) {
+func (p *pool) next(intake context.Context) (*lane, job, error) {
 	for a, ok := p.take(); ok; a, ok = p.take() {
 		c := a.from
 		if a.after != nil {
@@ -158,30 +161,30 @@ func (p *pool) next(intake context.Context) (*lane, *Delivery, error) {
 		}
 		if intake.Err() != nil {
 			if p.w.paused(c.lane) {
-				c.requeue(&a.got)
+				c.lane.consumer.Requeue(a.got.Ticket)
 			}
 			continue
 		}
-		d, err := c.lane.read(&a.got)
-		if d == nil {
+		j, err := c.lane.read(a.got)
+		if j.lease == nil {
 			c.doubt() // the queue may count the delivery until its deadline
 			p.finished(c, nil)
 		}
-		if d != nil || err != nil {
-			return c.lane, d, err
+		if j.lease != nil || err != nil {
+			return c.lane, j, err
 		}
 	}
-	return nil, nil, nil
+	return nil, job{}, nil
 }
 
 // finished makes a handler free that had a job of c. It is called before the result is proposed, so that the room which
-// the result makes in the queue goes to the queue whose turn it is. loan is nil if there will be no result.
-func (p *pool) finished(c *credit, loan *settlement) {
-	leaves := loan != nil && !loan.left.Swap(true)
+// the result makes in the queue goes to the queue whose turn it is. l is nil if there will be no result.
+func (p *pool) finished(c *credit, l *lease) {
+	leaves := l != nil && !l.left.Swap(true)
 	p.mu.Lock()
 	p.free++
 	if leaves {
-		delete(c.held, loan.tag)
+		delete(c.held, l.ticket)
 	}
 	p.planLocked(c)
 	c.updateLocked()
@@ -237,23 +240,12 @@ func (p *pool) step() bool {
 
 // collectLocked empties the buffers of a lane. Deliveries that were claimed start, and the others are offered.
 func (p *pool) collectLocked(l *lane) {
-	j := l.sub.merged.Load()
-	if j != nil && len(l.credits) == 1 && j.attached.Load() {
-		p.adoptLocked(l, j.part.credit)
+	p.popped, _ = l.consumer.NextBatch(p.popped[:0], math.MaxInt) // with credit there is no error
+	if len(l.credits) == 1 && l.hasOverlay.Load() {
+		p.adoptLocked(l.both[1])
 	}
-	var got [2][]lent
-	for i, c := range l.credits {
-		p.popped[i] = c.sub.popAll(p.popped[i][:0])
-		got[i] = p.popped[i]
-	}
-	for len(got[0])+len(got[1]) > 0 {
-		i := 0
-		if len(got[0]) == 0 || len(got[1]) > 0 && got[1][0].before(&got[0][0]) {
-			i = 1
-		}
-		a := assigned{from: l.credits[i], got: got[i][0]}
-		a.got.transient, got[i] = i == 1, got[i][1:]
-		if a.from.claims > 0 {
+	for _, got := range p.popped {
+		if a := (assigned{from: l.creditOf(got.Ticket), got: got}); a.from.claims > 0 {
 			a.from.claimLocked(-1)
 			p.startLocked(a)
 		} else {
@@ -264,7 +256,7 @@ func (p *pool) collectLocked(l *lane) {
 
 func (p *pool) startLocked(a assigned) {
 	p.free--
-	a.from.held[a.got.tag] = a.got.slot
+	a.from.held[a.got.Ticket] = struct{}{}
 	a.from.silent.Store(0)
 	p.started = append(p.started, a)
 }
@@ -295,23 +287,19 @@ func (p *pool) requeue(excess []assigned) <-chan struct{} {
 	if len(excess) == 0 {
 		return nil
 	}
-	calls, done := make([]*calling, len(excess)), make(chan struct{})
-	excess = slices.Clone(excess)
-	for i := range excess {
-		excess[i].from.send(context.Background()) // another goroutine may have lowered the prefetch, and not sent it yet
-		calls[i] = excess[i].from.requeue(&excess[i].got)
+	answers, done := make([]<-chan struct{}, len(excess)), make(chan struct{})
+	for i, a := range excess {
+		a.from.send(context.Background()) // another goroutine may have lowered the prefetch, and not sent it yet
+		answers[i] = a.from.lane.consumer.Requeue(a.got.Ticket)
 	}
 	if !p.w.spawn(func() {
 		defer close(done)
 		defer p.wake()
 		late := make(chan struct{})
-		defer p.w.b.clock.AfterFunc(turnPatience, func() { close(late) })()
-		for i, call := range calls {
+		defer p.w.clock.AfterFunc(turnPatience, func() { close(late) })()
+		for _, answered := range answers {
 			select {
-			case <-call.done:
-				if call.err != nil {
-					excess[i].from.stays(excess[i].got.tag, excess[i].got.slot)
-				}
+			case <-answered:
 			case <-late:
 				return
 			case <-p.w.over:
@@ -342,7 +330,7 @@ func (p *pool) planLocked(last *credit) {
 	for _, c := range p.credits {
 		switch {
 		case c.standby():
-		case c.lane.sub.aside.Load():
+		case c.lane.aside.Load():
 			c.spare = 0
 		case c.polled:
 			if c.spare = 0; idle > 0 {
@@ -399,7 +387,7 @@ func (p *pool) trimLocked(idle, n int) {
 	if p.timers[timerTrim] != nil {
 		return
 	}
-	now := p.w.b.clock.Own()
+	now := p.w.clock.Own()
 	if p.trimmed > now {
 		p.afterLocked(timerTrim, time.Duration(p.trimmed-now), nil)
 		return
@@ -430,7 +418,7 @@ func (p *pool) afterLocked(timer int, d time.Duration, f func()) {
 	if p.timers[timer] != nil || p.closed {
 		return
 	}
-	p.timers[timer] = p.w.b.clock.AfterFunc(d, func() {
+	p.timers[timer] = p.w.clock.AfterFunc(d, func() {
 		p.mu.Lock()
 		if p.timers[timer] = nil; f != nil {
 			f()
@@ -443,7 +431,7 @@ func (p *pool) afterLocked(timer int, d time.Duration, f func()) {
 // laneCredit is what a pool knows of a lane.
 type laneCredit struct {
 	share   *share
-	credits []*credit // that of the queue, and then that of its transient part
+	credits []*credit // those of both that the pool has adopted
 	served  uint64    // pool.served at its last job
 }
 
@@ -455,9 +443,8 @@ func (l *lane) precedesLocked(other *lane) bool {
 
 // backloggedLocked returns the credit through which the next message of the lane would come, or nil if there is none.
 func (l *lane) backloggedLocked(last *credit) (found *credit) {
-	id := l.sub.queue.ID
 	for _, c := range l.credits {
-		if c.backloggedLocked(c == last) && (found == nil || c.sub.shard.foremost(id).before(found.sub.shard.foremost(id))) {
+		if c.backloggedLocked(c == last) && (found == nil || c.precedes(found)) {
 			found = c
 		}
 	}

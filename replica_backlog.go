@@ -1,0 +1,108 @@
+package bourse
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// foremost is what a queue would deliver next, with its level and arrival. If there is nothing it comes after
+// everything else.
+func (s *shard) foremost(id queueID) backend.Delivery {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.foremostLocked(id)
+}
+
+func (s *shard) foremostLocked(id queueID) backend.Delivery {
+	if q := s.m.Queues[id]; q != nil {
+		if e, ok := q.Foremost(s.m.Now); ok {
+			return backend.Delivery{Level: e.Level, Arrived: e.Arrived - s.m.Ahead}
+		}
+	}
+	return backend.Delivery{Arrived: machine.Never}
+}
+
+// inQueue calls f with the state of the queue under the lock of the replica. It returns false if the queue is gone.
+func (s *consumer) inQueue(f func(m *machine.Machine, q *machine.Queue)) bool {
+	s.shard.mu.Lock()
+	defer s.shard.mu.Unlock()
+	q := s.shard.m.Queues[s.queue.ID]
+	if q != nil {
+		f(s.shard.m, q)
+	}
+	return q != nil
+}
+
+// Backlog implements backend.Regulator.
+func (s *consumer) Backlog(overlay bool) (b backend.Backlog, ok bool) {
+	from := s.of(overlay)
+	ok = from.inQueue(func(m *machine.Machine, q *machine.Queue) {
+		now, rate := m.Now, q.Def.Rate
+		if rate.Deliveries != 0 {
+			now = max(now, s.b.now()+m.Ahead)
+		}
+		b.Deliverable, b.Buffered, b.Unacked, b.NoWait = q.Deliverable(now), from.buffered(), q.UnackedOf(from.id), q.Def.TTL == machine.NoWait
+		if b.Opens = q.HeldUntil(now); b.Opens != 0 {
+			b.Opens -= m.Ahead
+		}
+		if b.Deliverable == 0 && b.Opens == 0 && !q.Paused() {
+			_, b.Grouped = q.Foremost(now)
+		}
+		if b.Charged = rate.Deliveries != 0 && m.Rules() < machine.RulesJobs; b.Charged {
+			b.Refill = time.Duration(min(float64(rate.Per)*float64(rate.Burst)/float64(rate.Deliveries), float64(MaxDelay)))
+		}
+		if s.merged.Load() != nil {
+			b.Next = from.shard.foremostLocked(s.queue.ID)
+		}
+	})
+	return b, ok
+}
+
+// Ended implements backend.Regulator.
+func (s *consumer) Ended(held []backend.Ticket) (ended []backend.Ticket) {
+	if len(held) > 0 {
+		from := s.of(held[0].Overlay)
+		from.inQueue(func(_ *machine.Machine, q *machine.Queue) {
+			ended = slices.DeleteFunc(held, func(t backend.Ticket) bool { return q.Lent(from.id, t.Tag, t.Slot) != 0 })
+		})
+	}
+	return ended
+}
+
+// Peers implements backend.Regulator.
+func (s *consumer) Peers() (n int, room bool) {
+	base := cmp.Or(s.shard.base, s.shard)
+	base.mu.Lock()
+	defer base.mu.Unlock()
+	if q := base.m.Queues[s.queue.ID]; q != nil {
+		for c := range q.Consumers {
+			n++
+			room = room || c.ID != s.id && !c.Standby && c.Unacked < c.Prefetch
+		}
+	}
+	return n, room
+}
+
+// Seen implements backend.Settler.
+func (s *consumer) Seen(id string) (seen bool, err error) {
+	if !s.inQueue(func(m *machine.Machine, q *machine.Queue) { seen = q.IsDone(id, max(m.Now, s.b.now()+m.Ahead)) }) {
+		return false, ErrQueueGone
+	}
+	return seen, nil
+}
+
+// CatchUp implements backend.Regulator.
+func (s *consumer) CatchUp() {
+	ready := false
+	s.inQueue(func(_ *machine.Machine, q *machine.Queue) { ready = q.Stats().Ready > 0 })
+	if ready {
+		_, _ = s.shard.call(s.b.members.lifetime(s.id), passing, machine.AppendTick) // after an error there is nothing to wait for
+	}
+}
+
+// AwaitSteps implements backend.Regulator.
+func (s *consumer) AwaitSteps() { s.shard.finish(s.b.members.lifetime(s.id), s.queue.ID) }
