@@ -133,7 +133,8 @@ func (t *turns) pollLocked(l *lane) (backend.Delivery, bool, error) {
 func (t *turns) suspectLocked() (first *lane) {
 	var fewest uint32
 	for _, l := range t.starting {
-		if h, ok := l.consumer.Peek(); ok && h.Failures > 0 && (first == nil || h.Failures < fewest || h.Failures == fewest && fewest%2 == 1) {
+		h, ok := l.consumer.Peek()
+		if ok && h.Failures > 0 && (first == nil || h.Failures < fewest || h.Failures == fewest && fewest%2 == 1) {
 			first, fewest = l, h.Failures
 		}
 	}

@@ -127,7 +127,9 @@ func (ws *workers) start(ctx context.Context, a assignment) (*work, error) {
 	if !ws.count() {
 		return nil, a.describe(ErrClosed)
 	}
-	w := &work{workers: ws, assignment: a, ctx: safe, from: context.WithoutCancel(ctx), told: make(chan struct{}), over: make(chan struct{})}
+	w := &work{
+		workers: ws, assignment: a, ctx: safe, from: context.WithoutCancel(ctx), told: make(chan struct{}), over: make(chan struct{}),
+	}
 	w.intake, w.stopIntake = context.WithCancel(safe)
 	subscribing, end := ws.untilDraining(safe)
 	err := w.subscribe(subscribing)

@@ -45,7 +45,8 @@ func (s *consumer) Backlog(overlay bool) (b backend.Backlog, ok bool) {
 		if rate.Deliveries != 0 {
 			now = max(now, s.b.now()+m.Ahead)
 		}
-		b.Deliverable, b.Buffered, b.Unacked, b.NoWait = q.Deliverable(now), from.buffered(), q.UnackedOf(from.id), q.Def.TTL == machine.NoWait
+		b.Deliverable, b.NoWait = q.Deliverable(now), q.Def.TTL == machine.NoWait
+		b.Buffered, b.Unacked = from.buffered(), q.UnackedOf(from.id)
 		if b.Opens = q.HeldUntil(now); b.Opens != 0 {
 			b.Opens -= m.Ahead
 		}

@@ -100,13 +100,13 @@ func attachment(d *machine.QueueDef) durability {
 
 // attach registers a subscription here and then in the log, in this order because deliveries may come before the
 // answer.
-func (s *shard) attach(ctx context.Context, def machine.QueueDef, opts backend.AttachOptions, listener backend.Listener) (*consumer, error) {
+func (s *shard) attach(ctx context.Context, def machine.QueueDef, opts backend.AttachOptions, to backend.Listener) (*consumer, error) {
 	if err := s.serves(ctx); errors.Is(err, ErrQueueGone) {
 		return nil, ErrNotFound
 	} else if err != nil {
 		return nil, err
 	}
-	c := s.makeConsumer(def, opts, listener)
+	c := s.makeConsumer(def, opts, to)
 	if c.id == 0 {
 		return nil, backend.ErrCutOff
 	}

@@ -62,7 +62,8 @@ func (s *consumer) mergeWith(transient *shard) {
 	if s.merged.Load() != nil || transient.serves(context.Background()) != nil {
 		return
 	}
-	overlay := transient.makeConsumer(s.queue, backend.AttachOptions{Prefetch: s.prefetch, Priority: s.priority, Credit: s.credit}, s.listener)
+	opts := backend.AttachOptions{Prefetch: s.prefetch, Priority: s.priority, Credit: s.credit}
+	overlay := transient.makeConsumer(s.queue, opts, s.listener)
 	overlay.outer = s
 	j := &merge{overlay: overlay, prefetch: int(s.prefetch), shown: make(map[shownLoan]uint64)}
 	transient.register(overlay) // before Drain can ask for its unacked deliveries

@@ -126,7 +126,9 @@ type settling struct {
 
 func (p *settling) set(s *consumer, v *backend.Settlement) {
 	p.sub, p.at = s, s.b.now()
-	p.command = machine.Settle{Queue: s.queue.ID, Consumer: s.id, Tag: v.Tag, Slot: v.Slot, Verdict: v.Verdict, Pause: v.Pause, Note: v.Note}
+	p.command = machine.Settle{
+		Queue: s.queue.ID, Consumer: s.id, Tag: v.Tag, Slot: v.Slot, Verdict: v.Verdict, Pause: v.Pause, Note: v.Note,
+	}
 	if v.Verdict == machine.VerdictDone {
 		p.command.Key = machine.KeyOf([]byte(v.Note))
 	}
