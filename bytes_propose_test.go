@@ -4,6 +4,9 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
@@ -90,4 +93,49 @@ func (w *bytesBackend) Reconcile(ctx context.Context, opts backend.ReconcileOpti
 
 func (w *bytesBackend) Delete(ctx context.Context, only machine.RemoveOnly, ds []machine.Declaration) error {
 	return viaBytes(w.far.Delete(ctx, viaBytes(only), viaBytes(ds)))
+}
+
+// Each call of backend.Proposer gives the caller its result and its typed error through bytes.
+func TestProposeThroughBytes(t *testing.T) {
+	ctx := t.Context()
+	far, err := NewBroker(ctx, Options{})
+	require.NoError(t, err)
+	b := ThroughBytes(far)
+	defer func() { require.NoError(t, b.Close()) }()
+
+	q, m := Queue{Name: "q", MaxMessages: 3}, Message{RoutingKey: "q", Headers: map[string]any{"n": 1}, Body: []byte("body")}
+	require.NoError(t, b.Declare(ctx, Queue{Name: "q"}, Exchange{Name: "x"}, Binding{Exchange: "x", Queue: "q"}))
+	require.ErrorIs(t, b.Check(q), ErrPrecondition)
+	require.NoError(t, b.Update(ctx, q))
+	q.MaxMessages = 4
+	changes, err := b.Reconcile(ctx, ReconcileOptions{Prune: true}, q, Schedule{Name: "s", Cron: "@yearly", Message: m})
+	require.NoError(t, err)
+	require.Len(t, changes, 3)
+	require.Equal(t, `update queue "q": MaxMessages from 3 to 4`, changes[0].String())
+
+	id, err := b.Enqueue(ctx, "q", m)
+	require.NoError(t, err)
+	require.NotEmpty(t, id)
+	first, second := b.PublishAsync(ctx, m), b.PublishAsync(ctx, m)
+	require.NoError(t, second.Wait(ctx))
+	known, _ := (*backend.Confirm)(first).Outcome()
+	require.True(t, known, "confirms are done in order")
+	var refused *AtomicError
+	require.ErrorAs(t, b.PublishAtomic(ctx, []Message{m, m}), &refused)
+	require.Equal(t, 1, refused.Index)
+	var batch *BatchError
+	require.ErrorAs(t, b.PublishBatch(ctx, []Message{m, m}), &batch)
+	require.NoError(t, batch.Errs[0])
+	var rejected *RejectedError
+	require.ErrorAs(t, batch.Errs[1], &rejected)
+	require.Equal(t, []Refusal{{Queue: "q", Err: ErrQueueFull}}, rejected.Refusals)
+	require.ErrorIs(t, b.PublishAsync(ctx, m).Wait(ctx), ErrQueueFull)
+
+	require.NoError(t, b.Pause(ctx, "q"))
+	require.ErrorIs(t, b.DeleteIf(ctx, DeleteOnly{IfEmpty: true}, q), ErrNotEmpty)
+	purged, err := b.Purge(ctx, "q")
+	require.NoError(t, err)
+	require.Equal(t, 4, purged)
+	require.NoError(t, b.Delete(ctx, q))
+	require.ErrorIs(t, b.Resume(ctx, "q"), ErrNotFound)
 }
