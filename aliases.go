@@ -15,4 +15,3 @@ type (
 // errorf is fmt.Errorf for the errors of this package: it makes the text begin with the name of the package, once.
 func errorf(format string, args ...any) error { return errtext.Errorf(format, args...) }
 
-func timeOf(at, offset instant) time.Time { return machine.WallTime(at, offset) }

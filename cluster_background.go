@@ -78,9 +78,6 @@ func (e *background[T]) run(do func(*T)) {
 	}
 }
 
-// elsewhere reports whether another node does what the machine of s orders. By the rules for leaders the log says so.
-func (b *node) elsewhere(s *shard) bool { return b.members.shared.Load() && !s.leads.Load() }
-
 // orderedAnew reports whether a task that failed with err need not be repeated, because the machine will order it
 // again: when this node leads again, or when the broker is opened again.
 func orderedAnew(err error) bool {

@@ -13,15 +13,16 @@ import (
 // expirer hears of it, and the one whose node leads the catalogue makes the proposal.
 type expirer struct {
 	background[queueID]
-	b *node
+	b *env
+	p *placement
 }
 
 // expire removes a queue from the catalogue, or tries again later.
 func (j *expirer) expire(id *queueID) {
-	if j.b.elsewhere(j.b.placement.first) {
+	if j.p.first.elsewhere() {
 		return // the node that leads the catalogue does it
 	}
-	if j.b.members.enter(j.over) != nil { // its command has the time of the cluster
+	if j.b.mode.enter(j.over) != nil { // its command has the time of the cluster
 		return
 	}
 	err := j.retire(j.over, *id)
@@ -36,7 +37,7 @@ func (j *expirer) expire(id *queueID) {
 // retire removes a queue from the catalogue if it is ending, and returns when that has taken effect here. If another
 // node leads the catalogue, that node does it.
 func (j *expirer) retire(ctx context.Context, id queueID) error {
-	shard := j.b.placement.of(id)
+	shard := j.p.of(id)
 	if shard == nil {
 		return nil // gone already
 	}
@@ -48,26 +49,26 @@ func (j *expirer) retire(ctx context.Context, id queueID) error {
 	if def, ok := j.b.topology.Load().QueueByID(id); ok && def.Transient {
 		how = passing
 	}
-	a, err := j.b.placement.first.call(ctx, how, func(dst []byte, at instant) []byte {
+	a, err := j.p.first.call(ctx, how, func(dst []byte, at instant) []byte {
 		return machine.AppendRetire(dst, at, id, why, revision)
 	})
 	if orderedAnew(err) {
 		return nil
 	}
 	if err == nil && a.Code == machine.AnswerStale {
-		_, err = j.b.placement.tell(ctx, j.b.queueName(id))
+		_, err = j.p.tell(ctx, j.b.queueName(id))
 	}
 	if err != nil {
 		return err
 	}
-	return j.b.placement.settled(ctx)
+	return j.p.settled(ctx)
 }
 
 // retryRetire is the pause after a failed attempt.
 const retryRetire = time.Second
 
-func newExpirer(b *node) *expirer {
-	j := &expirer{b: b}
+func newExpirer(p *placement) *expirer {
+	j := &expirer{b: p.b, p: p}
 	j.prepare()
 	return j
 }
@@ -76,9 +77,7 @@ func newExpirer(b *node) *expirer {
 func (p *placement) reportAllEnding() {
 	for _, s := range p.all() {
 		if s != p.first {
-			s.mu.Lock()
 			s.reportEnding()
-			s.mu.Unlock()
 		}
 	}
 }
@@ -97,7 +96,7 @@ func (p *placement) renew(ctx context.Context, had *machine.Topology, ds []machi
 		s := p.of(def.ID)
 		if !ok || def.Transient && s == p.first {
 			_, known := had.Queue(q.Name)
-			again = again || known && (q.Transient || p.kind == ShardPerQueue)
+			again = again || known && (q.Transient || p.separate)
 			continue
 		}
 		if s == nil || s == p.first {
@@ -123,7 +122,7 @@ func (p *placement) renew(ctx context.Context, had *machine.Topology, ds []machi
 			}
 		}
 		if _, why := s.ending(def.ID); why == machine.EndsLeft {
-			if err := p.b.expirer.retire(ctx, def.ID); err != nil {
+			if err := p.expirer.retire(ctx, def.ID); err != nil {
 				return false, err
 			}
 			again = true

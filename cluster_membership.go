@@ -3,8 +3,6 @@ package bourse
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
-	"encoding/binary"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -16,8 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// membership is the place of this broker in a cluster whose nodes all take calls. Its zero value is that of a broker
-// that is alone, or whose engine takes calls only where a queue is led.
+// membership is the mode of a node in a cluster. Until all nodes take calls it falls back on leaderOnly.
 //
 // The catalogue gives the node a session with a lease, which run renews. The consumers of this broker belong to that
 // session, so they stay when a leader changes. If the node cannot renew the lease in time, because it was paused or cut
@@ -27,14 +24,13 @@ import (
 // how far its own clock is from that time. So the clock of one node, whatever it shows, moves no deadline. Without a leader
 // the time in the log stands still, so the nodes that stayed up report theirs to a leader that has just started, see reportTime.
 type membership struct {
-	b        *node           // fixed, as are all above ready
-	node     engine.Member   // nil: see above
+	leaderOnly
+	node     engine.Member   // fixed, as are all above listens
 	upgrader engine.Upgrader // node, if it is one; else nil
-	over     context.Context
-	quit     context.CancelFunc
-	done     chan struct{} // closed when run has returned; nil: it was not started
-	told     chan struct{} // capacity 1; sent by notice and wake, received by run
-	live     chan struct{} // closed, under the shard.mu of the catalogue, when that has the time of a running cluster
+	started  instant         // on the own clock
+	done     chan struct{}   // closed when run has returned; nil: it was not started
+	told     chan struct{}   // capacity 1; sent by notice and wake, received by run
+	live     chan struct{}   // closed, under the shard.mu of the catalogue, when that has the time of a running cluster
 
 	listens atomic.Bool   // the catalogue here has caught up, so further commands are news
 	running atomic.Bool   // such a command came from a node that knows the time
@@ -45,13 +41,14 @@ type membership struct {
 	shared  atomic.Bool   // all nodes take calls
 	until   atomic.Int64  // when the lease is no longer trusted, on the broker's own clock
 
-	traffic traffic
-
-	mu        invariant.Mutex // guards below; a leaf
-	turned    chan struct{}   // closed and replaced when ready changes
-	session   uint32          // 0: none
-	consumers uint32          // ids given in the session
-	life      context.Context // ends with the session; nil before the first
+	traffic   traffic
+	rules     machine.Rules              // of the metadata group, as applied has last seen them; guarded by the lock of that
+	audited   map[uint64]machine.Receipt // by replica: where dropReceipts goes on; owned by run
+	mu        invariant.Mutex            // guards below; a leaf
+	turned    chan struct{}              // closed and replaced when ready changes
+	joined    uint32                     // the session; 0: none
+	consumers uint32                     // ids given in the session
+	life      context.Context            // ends with the session; nil before the first
 	end       context.CancelFunc
 }
 
@@ -63,14 +60,74 @@ const (
 	trustTwo   = 3
 )
 
-// open prepares m if the engine is a member of a cluster.
-func (m *membership) open(b *node, e Engine) {
-	m.over, m.quit = context.WithCancel(context.Background()) // for any engine: its data may have groups from a member
-	if m.node, _ = e.(engine.Member); m.node == nil {
-		return
+func newMembership(base leaderOnly, node engine.Member) *membership {
+	m := &membership{
+		leaderOnly: base, node: node, started: base.b.clock.Own(), audited: map[uint64]machine.Receipt{},
+		told: make(chan struct{}, 1), turned: make(chan struct{}), live: make(chan struct{}),
 	}
-	m.upgrader, _ = e.(engine.Upgrader)
-	m.b, m.told, m.turned, m.live = b, make(chan struct{}, 1), make(chan struct{}), make(chan struct{})
+	m.upgrader, _ = node.(engine.Upgrader)
+	return m
+}
+
+func (m *membership) anyNode() bool  { return m.shared.Load() }
+func (*membership) syncsFirst() bool { return true }
+
+func (m *membership) traits() backend.Traits { return backend.Traits{Waits: true, Resumes: m.shared.Load()} }
+
+// awaitServing does not wait, since that may take a majority.
+func (*membership) awaitServing(context.Context, *shard) error { return nil }
+
+// isNew goes by the time of cmd, since a node replays its logs after they are open.
+func (m *membership) isNew(cmd []byte) bool {
+	return cmd != nil && machine.TimeOf(cmd) >= m.started+m.b.clock.Skew()
+}
+
+func (m *membership) scarce() bool {
+	node, ok := m.node.(engine.Limited)
+	return ok && node.Scarce()
+}
+
+// lease is not 0 for a new cluster, and for an old one as soon as all its members could follow.
+func (m *membership) lease(number uint64, state *machine.Machine) time.Duration {
+	shared := m.shared.Load()
+	if number == 1 {
+		shared = state.Shared || !state.Opened() || m.node.Upgraded() || slices.Contains(m.agreed(), engine.FeatureAnyNode)
+	}
+	if !shared {
+		return 0
+	}
+	return m.node.Lease()
+}
+
+func (m *membership) leave(s *shard) {
+	switch session := m.current(); {
+	case !m.shared.Load():
+		m.leaderOnly.leave(s)
+	case session != 0:
+		if s.removeNode(session); s == m.p.first {
+			_ = s.post(func(dst []byte, _ instant) []byte { return machine.AppendLeave(dst, session) })
+		}
+	}
+}
+
+func (m *membership) session() machine.SessionID {
+	if !m.shared.Load() {
+		return m.leaderOnly.session()
+	}
+	return machine.SessionID(m.current())
+}
+
+func (m *membership) grouping() (g machine.Grouping) {
+	if !m.shared.Load() || !m.p.separate {
+		return g
+	}
+	g.Most = m.node.Groups()
+	for _, s := range m.p.all() {
+		if load, _ := m.progress(s); s.group && load >= 1 {
+			g.Loads = append(g.Loads, machine.Load{Group: s.number, Commands: uint32(load)})
+		}
+	}
+	return g
 }
 
 // start starts run, which ends by stop.
@@ -79,9 +136,8 @@ func (m *membership) start() {
 	go m.run()
 }
 
-// stop ends run and waits for it. The session stays until the consumers have left the queues.
+// stop waits for run, which ends with env.over. The session stays until the consumers have left the queues.
 func (m *membership) stop() {
-	m.quit()
 	if m.done != nil {
 		<-m.done
 	}
@@ -97,7 +153,7 @@ func (m *membership) handOver() {
 // enter returns when calls can be made at this node: when it is known whether all nodes take calls and, if so, this one
 // has joined. Without a majority it waits until ctx ends.
 func (m *membership) enter(ctx context.Context) error {
-	for m.node != nil && !m.ready.Load() {
+	for !m.ready.Load() {
 		m.mu.Lock()
 		turned, ready := m.turned, m.ready.Load()
 		m.mu.Unlock()
@@ -106,7 +162,7 @@ func (m *membership) enter(ctx context.Context) error {
 		}
 		select {
 		case <-turned:
-		case <-m.over.Done():
+		case <-m.b.over.Done():
 			return ErrClosed
 		case <-ctx.Done():
 			if full := m.degraded(); full != nil {
@@ -120,19 +176,19 @@ func (m *membership) enter(ctx context.Context) error {
 
 // ascertain returns the result of a look at the topology, for calls without a context. An error counts only from a current catalogue.
 func (m *membership) ascertain(look func() error) error {
-	if err := look(); err == nil || m.node == nil {
+	if err := look(); err == nil {
 		return err
 	}
 	ctx, end := m.patience(m.trust())
 	defer end()
-	if m.b.placement.current(ctx) != nil {
+	if m.p.current(ctx) != nil {
 		return cmp.Or(m.b.open(), ErrNoQuorum)
 	}
 	return look()
 }
 
 // waits reports whether enter would wait.
-func (m *membership) waits() bool { return m.node != nil && !m.ready.Load() }
+func (m *membership) waits() bool { return !m.ready.Load() }
 
 func (m *membership) turn(ready bool) {
 	m.mu.Lock()
@@ -142,28 +198,20 @@ func (m *membership) turn(ready bool) {
 	m.turned = make(chan struct{})
 }
 
-// notice is called when the catalogue has changed, until it is shared.
-func (m *membership) notice(shared bool) {
-	if shared {
-		m.shared.Store(true)
-	}
-	m.wake()
-}
-
 func (m *membership) wake() {
 	chans.Notify(m.told)
 }
 
 // rest waits for so long, or until wake. It returns false if run is to stop.
 func (m *membership) rest(pause time.Duration) bool {
-	ctx, cancel := context.WithCancel(m.over)
+	ctx, cancel := context.WithCancel(m.b.over)
 	defer cancel()
 	defer m.b.clock.AfterFunc(pause, cancel)()
 	select {
 	case <-ctx.Done():
 	case <-m.told:
 	}
-	return m.over.Err() == nil
+	return m.b.over.Err() == nil
 }
 
 // run joins the cluster, again and again, until stop.
@@ -174,10 +222,12 @@ func (m *membership) run() {
 	}
 	m.node.Share()
 	m.confirmRoutes(0) // so that the catalogue counts them
-	for first := true; m.over.Err() == nil; first = false {
+	for first := true; m.b.over.Err() == nil; first = false {
 		session, asked, ok := m.join()
 		if ok && first {
-			m.b.placement.share() // now that this node knows the time of the cluster
+			for _, s := range m.p.all() {
+				s.share() // now that this node knows the time of the cluster
+			}
 		}
 		if ok {
 			m.stay(session, asked)
@@ -188,15 +238,15 @@ func (m *membership) run() {
 // learn returns true when all nodes take calls. Until then, and once it is certain that they do not yet, calls are made
 // where a queue is led. It returns false if run is to stop.
 func (m *membership) learn() bool {
-	if f := m.b.placement.follower; f != nil && f.CatchUp(m.over) != nil {
+	if f := m.p.follower; f != nil && f.CatchUp(m.b.over) != nil {
 		return false
 	}
 	m.listens.Store(true)
-	for first, agreed := m.b.placement.first, false; !m.shared.Load(); {
+	for first, agreed := m.p.first, false; !m.shared.Load(); {
 		if !m.ready.Load() && first.wasOpened() {
 			m.turn(true)
 		}
-		if !agreed && m.ready.Load() && first.leads.Load() {
+		if !agreed && m.ready.Load() && first.isLeader() {
 			if agreed = slices.Contains(m.agreed(), engine.FeatureAnyNode); agreed { // a later lead finds that by itself
 				first.share()
 			}
@@ -211,9 +261,9 @@ func (m *membership) learn() bool {
 
 // join gets a session from the catalogue. asked is when it was asked for, on the broker's own clock.
 func (m *membership) join() (session uint32, asked instant, ok bool) {
-	start, first := randomID(), m.b.placement.first
+	start, first := RandomID(), m.p.first
 	reported, ticks := false, uint64(0)
-	for m.over.Err() == nil {
+	for m.b.over.Err() == nil {
 		asked = m.own()
 		ctx, end := m.patience(m.trust() / 2) // for a lease that has half of its time left, at least
 		a, err := first.call(ctx, lazily, func(dst []byte, _ instant) []byte {
@@ -231,17 +281,17 @@ func (m *membership) join() (session uint32, asked instant, ok bool) {
 		end()
 		joined := err == nil && a.Code > machine.AnswerNumber
 		if heard := m.ticks.Load(); joined && (!reported || heard == ticks) { // after a report, wait for the time that the leader chooses
-			reported, ticks = first.reportTime(m.b.clock.Skew()), heard
+			reported, ticks = m.reportTime(m.b.clock.Skew()), heard
 			joined = !reported
 		}
 		if joined {
-			first.takeTime()
-			m.b.placement.owe()
+			m.takeTime()
+			m.p.owe()
 			m.until.Store(int64(asked + m.trust()))
 			session = uint32(a.Code - machine.AnswerNumber)
 			m.mu.Lock()
-			m.session, m.consumers = session, 0
-			m.life, m.end = context.WithCancel(m.over)
+			m.joined, m.consumers = session, 0
+			m.life, m.end = context.WithCancel(m.b.over)
 			m.mu.Unlock()
 			m.turn(true)
 			return session, asked, true
@@ -253,16 +303,9 @@ func (m *membership) join() (session uint32, asked instant, ok bool) {
 	return 0, 0, false
 }
 
-// randomID returns a number that no other node or process has.
-func randomID() uint64 {
-	var seed [8]byte
-	_, _ = rand.Read(seed[:]) // it never fails
-	return binary.LittleEndian.Uint64(seed[:])
-}
-
 // patience returns a context that ends after so long, or when run is to stop.
 func (m *membership) patience(most instant) (ctx context.Context, end func()) {
-	ctx, cancel := context.WithCancel(m.over)
+	ctx, cancel := context.WithCancel(m.b.over)
 	stop := m.b.clock.AfterFunc(time.Duration(most), cancel)
 	return ctx, func() { stop(); cancel() }
 }
@@ -270,15 +313,19 @@ func (m *membership) patience(most instant) (ctx context.Context, end func()) {
 // stay renews the lease of a session until it is lost. asked is when the last renewal that succeeded was proposed.
 func (m *membership) stay(session uint32, asked instant) {
 	lease, trust := m.node.Lease(), m.trust()
-	first := m.b.placement.first
+	first := m.p.first
 	for reroutes := uint64(0); m.rest(memberPause); {
-		if first.leads.Load() {
+		if first.isLeader() {
 			_ = first.post(machine.AppendTick) // an error means that the log is closed
 		}
-		m.b.placement.raiseRules()
-		m.b.placement.partWithLost()
-		m.b.placement.dropReceipts()
-		m.traffic.measure(m.b)
+		for _, s := range m.p.all() {
+			if s.isLeader() {
+				m.raiseRules(s)
+				m.removeLost(s)
+				m.dropReceipts(s)
+			}
+		}
+		m.traffic.measure(m.p)
 		now := m.own()
 		if now >= asked+trust || m.doubted.Load() == session { // deliveries may have been dropped, even if a renewal came after that
 			m.lose(backend.ErrCutOff)
@@ -287,7 +334,7 @@ func (m *membership) stay(session uint32, asked instant) {
 		if now-asked < instant(lease)/renewAfter {
 			continue
 		}
-		reroutes = m.b.placement.excuse(reroutes)
+		reroutes = m.p.excuse(reroutes)
 		skew := m.b.clock.Skew() // the answer may bring the time at which an outage began
 		ctx, end := m.patience(asked + trust - now)
 		a, err := first.call(ctx, lazily, func(dst []byte, _ instant) []byte { return machine.AppendStay(dst, session, lease) })
@@ -296,8 +343,8 @@ func (m *membership) stay(session uint32, asked instant) {
 		case err == nil && a.Code == machine.AnswerOK:
 			asked = now
 			m.until.Store(int64(asked + trust))
-			first.reportTime(skew)
-		case m.over.Err() != nil:
+			m.reportTime(skew)
+		case m.b.over.Err() != nil:
 			return
 		case err == nil, m.own() >= asked+trust:
 			m.lose(err)
@@ -311,7 +358,7 @@ func (m *membership) trust() instant { return instant(m.node.Lease()) * 2 / trus
 
 // holds reports whether a delivery that ends at deadline is still this node's. A process that was paused may not know yet that it is not.
 func (m *membership) holds(consumer machine.ConsumerID, deadline instant) bool {
-	if m.unsure() {
+	if m.leaseOver() {
 		m.doubted.Store(consumer.Session())
 		return false
 	}
@@ -321,27 +368,28 @@ func (m *membership) holds(consumer machine.ConsumerID, deadline instant) bool {
 // own is the time by which this node judges its lease. It goes on while the computer is suspended, as that of the others does.
 func (m *membership) own() instant { return m.b.clock.Own() + instant(m.node.Slept()) }
 
-// unsure reports whether the others may have ended the session of this node.
-func (m *membership) unsure() bool { return m.shared.Load() && m.own() >= instant(m.until.Load()) }
+// leaseOver reports whether the others may have ended the session of this node.
+func (m *membership) leaseOver() bool { return m.shared.Load() && m.own() >= instant(m.until.Load()) }
+
+func (m *membership) unsure() bool { return m.waits() || m.leaseOver() }
 
 // confirmRoutes tells the catalogue that this node routes by a topology with so many Reroutes.
 func (m *membership) confirmRoutes(reroutes uint64) {
 	// An error means that the log is closed, or that this node has yet to join, which says as much.
-	_ = m.b.placement.first.post(func(dst []byte, _ instant) []byte { return machine.AppendRoutes(dst, m.node.Node(), reroutes) })
+	_ = m.p.first.post(func(dst []byte, _ instant) []byte { return machine.AppendRoutes(dst, m.node.Node(), reroutes) })
 }
 
 // awaitRoutes returns when all nodes with a session have confirmed so many Reroutes. A dead node has one until its lease is over.
 func (m *membership) awaitRoutes(ctx context.Context, reroutes uint64) error {
-	for first := m.b.placement.first; ; {
-		first.mu.Lock()
-		done, turned := first.m.AllRoute(reroutes), first.turned
-		first.mu.Unlock()
+	for first := m.p.first; ; {
+		var done bool
+		turned := first.look(func(state *machine.Machine) { done = state.AllRoute(reroutes) })
 		if done {
 			return nil
 		}
 		select {
 		case <-turned:
-		case <-m.over.Done():
+		case <-m.b.over.Done():
 			return backend.HalfDone(ErrClosed)
 		case <-ctx.Done():
 			return errorf("%w: the change is stored, but not all nodes route by it yet: %w", ErrUnknownOutcome, ctx.Err())
@@ -353,39 +401,36 @@ func (m *membership) awaitRoutes(ctx context.Context, reroutes uint64) error {
 func (m *membership) lose(why error) {
 	m.turn(false)
 	m.mu.Lock()
-	m.session = 0
+	m.joined = 0
 	end := m.end
 	m.mu.Unlock()
 	end()
 	m.b.log.Warn("this node was out of touch with the others for too long: its consumers have ended, and it joins again",
 		"node", m.node.Node(), "err", why)
-	for _, s := range m.b.placement.all() {
-		s.mu.Lock()
-		for id, sub := range s.subs {
-			if id.OfNode() {
-				s.endLocked(sub, backend.ErrCutOff)
-			}
-		}
-		s.mu.Unlock()
+	for _, s := range m.p.all() {
+		s.cutOff()
 	}
 }
 
 // newConsumer returns an id that was never used before. It is 0 if there is no session.
-func (m *membership) newConsumer() machine.ConsumerID {
+func (m *membership) newConsumer(s *shard) machine.ConsumerID {
+	if !m.shared.Load() {
+		return m.leaderOnly.newConsumer(s)
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.session == 0 {
+	if m.joined == 0 {
 		return 0
 	}
 	m.consumers++
-	return machine.ConsumerID(m.session)<<32 | machine.ConsumerID(m.consumers)
+	return machine.ConsumerID(m.joined)<<32 | machine.ConsumerID(m.consumers)
 }
 
 // current returns the session of this node; 0: none.
 func (m *membership) current() uint32 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.session
+	return m.joined
 }
 
 // lifetime returns a context for calls that concern one consumer. It ends with the session, and the consumer with it.
@@ -393,7 +438,7 @@ func (m *membership) lifetime(id machine.ConsumerID) context.Context {
 	if id.OfNode() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if m.session == id.Session() {
+		if m.joined == id.Session() {
 			return m.life
 		}
 		return chans.Ended
@@ -401,38 +446,20 @@ func (m *membership) lifetime(id machine.ConsumerID) context.Context {
 	return context.Background()
 }
 
-// share makes the shards that are led here by the old rules follow the new ones.
-func (p *placement) share() {
-	for _, s := range p.all() {
-		s.share()
-	}
-}
-
-// partWithLost removes the consumers of nodes that are gone from the queues that are led here. It is repeated, since a
-// command of such a node may still come after that.
-func (p *placement) partWithLost() {
+// removeLost removes the consumers of nodes that are gone from a replica that is led here. It is repeated, since a command of such a node
+// may still come after that.
+func (m *membership) removeLost(s *shard) {
 	var sessions []uint32
-	for _, s := range p.all() {
-		if s == p.first || !s.leads.Load() {
-			continue
+	s.look(func(state *machine.Machine) {
+		if s != m.p.first && s.leadingLocked() {
+			sessions = state.Sessions(nil)
 		}
-		s.mu.Lock()
-		sessions = sessions[:0]
-		if s.leading {
-			sessions = s.m.Sessions(sessions)
-		}
-		s.mu.Unlock()
-		for _, session := range sessions {
-			if p.first.isOver(session) {
-				_ = s.post(func(dst []byte, at instant) []byte { return machine.AppendPart(dst, at, session, true) })
-			}
+	})
+	for _, session := range sessions {
+		if m.p.first.isOver(session) {
+			_ = s.post(func(dst []byte, at instant) []byte { return machine.AppendPart(dst, at, session, true) })
 		}
 	}
-}
-
-func (m *membership) isLive() bool {
-	_, live := chans.Await(chans.Ended, m.live)
-	return live
 }
 
 // degraded returns an ErrDiskFull while this node has no disk space to follow the cluster, and else nil.
@@ -441,16 +468,4 @@ func (m *membership) degraded() error {
 		return node.Degraded()
 	}
 	return nil
-}
-
-// whyNotReady says what calls at this node would wait for, apart from the engine.
-func (m *membership) whyNotReady() string {
-	switch {
-	case m.node == nil:
-	case m.waits(), m.unsure():
-		return "this node has no session in the cluster yet"
-	case m.b.placement.owes.Load():
-		return "this node is still opening its queues"
-	}
-	return ""
 }

@@ -21,10 +21,15 @@ import (
 // closes that of each deleted queue. In a cluster it brings queues into their Raft groups and out of them instead. The
 // broker routes by a topology only when all its queues are here.
 type placement struct {
-	b     *node // fixed, as are kind and first
-	kind  Placement
-	first *shard
-	done  chan struct{} // closed when run has returned
+	b        *env // fixed, as are all above follower
+	engine   Engine
+	mode     mode
+	separate bool   // the engine is ShardPerQueue
+	rerouted func() // called when the broker routes by another topology
+	expirer  *expirer
+	quit     context.CancelFunc // ends env.over
+	first    *shard
+	done     chan struct{} // closed when run has returned
 	// follower is the log of the first shard if other nodes have it too; else nil. Set by start.
 	follower engine.Follower
 
@@ -49,56 +54,66 @@ type placement struct {
 // retryOpen is the pause after a failed attempt to open a shard.
 const retryOpen = time.Second
 
-func newPlacement(b *node, kind Placement) *placement {
+// newPlacement completes b for the replicas of e. Nothing is opened before start.
+func newPlacement(b *env, e Engine, rerouted func()) *placement {
 	p := &placement{
-		b: b, kind: kind, queues: make(map[queueID]*shard), shards: make(map[uint64]*shard), done: make(chan struct{}),
+		b: b, engine: e, separate: e.Placement() == ShardPerQueue, rerouted: rerouted,
+		queues: make(map[queueID]*shard), shards: make(map[uint64]*shard), done: make(chan struct{}),
 		moved: make(chan struct{}), signal: make(chan struct{}, 1),
 	}
-	role := machine.RoleAll
-	if kind == ShardPerQueue {
+	p.mode, p.expirer = modeOf(p), newExpirer(p)
+	b.mode, b.on.declared, b.on.ending, b.on.led = p.mode, p.changed, p.expirer.add, p.wake
+	b.on.retire = p.expirer.retire
+	b.on.deposed = func(base *shard) {
+		p.closeTransientParts(b.lostLog, func(_ queueID, s *shard) bool { return s.base == base })
+	}
+	b.over, p.quit = context.WithCancel(context.Background())
+	role, empty := machine.RoleAll, machine.NewTopology(machine.TopologyLimits{})
+	if p.separate {
 		role = machine.RoleCatalogue
 	}
-	p.first = newShard(b, 1, machine.NewMachine(role, machine.NewTopology(machine.TopologyLimits{})))
-	b.topology.Store(p.first.m.Topology)
-	p.changed(p.first.m.Topology)
+	p.first = newShard(b, 1, machine.NewMachine(role, empty))
+	b.topology.Store(empty)
+	p.changed(empty)
 	return p
 }
 
 // start opens the first shard and, with ShardPerQueue, the shards of all queues in its catalogue.
-func (p *placement) start(ctx context.Context) error {
-	log, err := p.b.engine.Open(ctx, 1, p.first)
+func (p *placement) start(ctx context.Context) (err error) {
+	defer func() {
+		if err != nil {
+			p.quit()
+			p.mode.stop()
+		}
+	}()
+	log, err := p.engine.Open(ctx, 1, p.first)
 	if err != nil {
 		return err
 	}
 	p.first.opened(log)
 	p.follower, _ = log.(engine.Follower)
-	if p.b.members.node != nil {
-		p.b.members.start()
-	} else if err := p.first.serves(ctx); err != nil && (p.first.lost || ctx.Err() != nil) {
-		// A local log leads from the start, and must be ready for consumers when the broker is. Another one may lead
-		// later, or never.
+	p.mode.start()
+	if err := p.mode.awaitServing(ctx, p.first); err != nil {
 		return err
 	}
-	if p.kind == ShardPerQueue {
-		if err := p.follow(ctx, chans.Ended); err != nil { // run waits for groups, which takes a majority
+	if p.separate {
+		if err := p.follow(ctx, chans.Ended); err != nil { // run waits for Raft groups, which takes a majority
 			return err
 		}
-		for _, s := range p.all() { // otherwise a publish could come before the command that sets the time
-			if p.b.members.node != nil {
-				break // that may take a majority
-			}
-			if err := s.serves(ctx); err != nil && p.first.lost {
+		for _, s := range p.all() {
+			if err := p.mode.awaitServing(ctx, s); err != nil {
 				return err
 			}
 		}
 	}
-	go p.run() // ends by stop, which waits for it
+	go p.expirer.run(p.expirer.expire) // ends by close, which waits for it
+	go p.run()                         // ends by stop, which waits for it
 	return nil
 }
 
 // of returns the shard of a queue, or nil if the queue is not known here.
 func (p *placement) of(id queueID) *shard {
-	if p.kind == OneShard {
+	if !p.separate {
 		if s := p.transientShards.of(id); s != nil {
 			return s
 		}
@@ -137,27 +152,12 @@ func (p *placement) numbered(number uint64) *shard {
 	return p.shards[number]
 }
 
-// grouping returns what the catalogue needs to choose groups for new queues.
-func (p *placement) grouping() (g machine.Grouping) {
-	m := &p.b.members
-	if !m.shared.Load() || p.kind == OneShard {
-		return g
-	}
-	g.Most = m.node.Groups()
-	for _, s := range p.all() {
-		if load, _ := m.progress(s); s.group && load >= 1 {
-			g.Loads = append(g.Loads, machine.Load{Group: s.number, Commands: uint32(load)})
-		}
-	}
-	return g
-}
-
 // changed is called with each new topology of the first shard.
 func (p *placement) changed(t *machine.Topology) {
-	if p.kind == OneShard {
+	if !p.separate {
 		p.followTransient(t)
 		p.b.topology.Store(t)
-		p.b.routeCache.forget()
+		p.rerouted()
 		p.closeTransientPartsBut(t)
 		return
 	}
@@ -174,7 +174,7 @@ func (p *placement) wake() {
 
 // settled waits until the broker routes by the topology that the first shard has now.
 func (p *placement) settled(ctx context.Context) error {
-	if p.kind == OneShard {
+	if !p.separate {
 		return nil
 	}
 	p.mu.Lock()
@@ -209,7 +209,7 @@ func (p *placement) owe() {
 func (p *placement) excuse(due uint64) (next uint64) {
 	if due > p.b.topology.Load().Reroutes {
 		p.owe()
-		p.b.members.confirmRoutes(due)
+		p.mode.confirmRoutes(due)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -221,7 +221,7 @@ func (p *placement) lags() bool { return p.follower != nil }
 
 // behind reports whether the catalogue may have missed much, since this node has just started or was cut off.
 func (p *placement) behind() bool {
-	return p.follower != nil && (p.b.members.waits() || p.b.members.unsure() || p.owes.Load() || p.follower.Behind())
+	return p.follower != nil && (p.mode.unsure() || p.owes.Load() || p.follower.Behind())
 }
 
 // current returns when the broker routes by a catalogue that has all that was declared before the call. Until then
@@ -231,7 +231,7 @@ func (p *placement) current(ctx context.Context) error {
 		return nil
 	}
 	ctx = p.b.guard.Shield(ctx) // the log waits for it on goroutines of its own
-	if err := p.b.members.enter(ctx); err != nil {
+	if err := p.b.mode.enter(ctx); err != nil {
 		return err
 	}
 	if err := p.follower.CatchUp(ctx); err != nil {
@@ -257,10 +257,10 @@ func (p *placement) run() {
 		if ended {
 			return
 		}
-		if p.kind == OneShard {
+		if !p.separate {
 			continue
 		}
-		if err := p.follow(context.Background(), p.b.members.over); err != nil {
+		if err := p.follow(context.Background(), p.b.over); err != nil {
 			p.b.log.Error("the shard of a queue cannot be opened", "err", err)
 			p.b.clock.AfterFunc(retryOpen, p.wake)
 		}
@@ -284,9 +284,9 @@ func (p *placement) follow(ctx, patience context.Context) error {
 		return nil
 	}
 	before := p.b.topology.Swap(t)
-	p.b.routeCache.forget()
+	p.rerouted()
 	if t.Reroutes > before.Reroutes {
-		p.b.members.confirmRoutes(t.Reroutes)
+		p.mode.confirmRoutes(t.Reroutes)
 	}
 	p.closeTransientPartsBut(t)
 	p.tellAll(t)
@@ -345,7 +345,7 @@ func (p *placement) openGroups(ctx context.Context, plans []machine.Plan) error 
 
 func (p *placement) open(ctx context.Context, number uint64, m *machine.Machine) error {
 	s := newShard(p.b, number, m)
-	log, err := p.b.engine.Open(ctx, number, s)
+	log, err := p.engine.Open(ctx, number, s)
 	if err != nil {
 		return err
 	}
@@ -382,39 +382,10 @@ func (p *placement) placeAll(ctx context.Context, plans []machine.Plan) bool {
 	return !late.Load()
 }
 
-// place proposes what a group lacks until this replica has it, by whichever command. It returns false if ctx ends or the log is closed.
-func (s *shard) place(ctx context.Context, plan machine.Plan) bool {
-	var answered chan struct{} // of the command under way; nil: none is
-	for ready := false; ; {
-		s.mu.Lock()
-		step, turned := s.m.Toward(plan), s.turned
-		s.mu.Unlock()
-		switch {
-		case step == nil:
-			return true
-		case !ready:
-			if ready = ctx.Err() == nil && s.serves(ctx) == nil; !ready {
-				return false
-			}
-			continue
-		case answered == nil:
-			answered = make(chan struct{})
-			if s.propose(&calling{posting: posting{b: s.b, how: freeing, encode: step.AppendTo}, ctx: ctx, done: answered}) != nil {
-				return false
-			}
-		}
-		select {
-		case <-turned:
-		case <-answered:
-			answered = nil
-		case <-ctx.Done():
-			return false
-		}
-	}
-}
-
 // stop ends run and waits for it.
 func (p *placement) stop() {
+	p.quit()
+	p.mode.stop()
 	p.mu.Lock()
 	p.ended = true
 	close(p.moved)
@@ -428,11 +399,12 @@ func (p *placement) stop() {
 // close closes all shards. The first one is the last. In a cluster each of the others may have to wait for other nodes,
 // so they are closed together.
 func (p *placement) close() error {
+	p.expirer.stop()
 	all := p.all()
 	errs := make([]error, len(all))
 	var closing sync.WaitGroup
 	for i, s := range all[:len(all)-1] {
-		if p.kind == OneShard {
+		if !p.separate {
 			errs[i] = s.close(ErrClosed)
 			continue
 		}

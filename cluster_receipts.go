@@ -9,27 +9,21 @@ import (
 // receiptsAtOnce is how many receipts of a shard dropReceipts looks at. It is more than arrive between two calls.
 const receiptsAtOnce = 8192
 
-// dropReceipts makes the shards that are led here forget the receipts for messages that are not owed any more.
-func (p *placement) dropReceipts() {
-	for _, s := range p.all() {
-		if !s.leads.Load() {
-			continue
+// dropReceipts makes a replica that is led here forget the receipts for messages that are not owed any more.
+func (m *membership) dropReceipts(s *shard) {
+	var some []machine.Receipt
+	s.look(func(state *machine.Machine) { some = state.Receipts(m.audited[s.number], receiptsAtOnce) })
+	if delete(m.audited, s.number); len(some) == receiptsAtOnce {
+		m.audited[s.number] = some[len(some)-1]
+	}
+	paid := some[:0]
+	for _, c := range some {
+		if c.Seen = m.p.paidAt(c); c.Seen != 0 {
+			paid = append(paid, c)
 		}
-		s.mu.Lock()
-		some := s.m.Receipts(s.audited, receiptsAtOnce)
-		s.mu.Unlock()
-		if s.audited = (machine.Receipt{}); len(some) == receiptsAtOnce {
-			s.audited = some[len(some)-1]
-		}
-		paid := some[:0]
-		for _, c := range some {
-			if c.Seen = p.paidAt(c); c.Seen != 0 {
-				paid = append(paid, c)
-			}
-		}
-		if len(paid) > 0 { // an error means that the log is closed
-			_ = s.post(func(dst []byte, at instant) []byte { return machine.AppendForget(dst, at, paid) })
-		}
+	}
+	if len(paid) > 0 { // an error means that the log is closed
+		_ = s.post(func(dst []byte, at instant) []byte { return machine.AppendForget(dst, at, paid) })
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
 )
 
 // traffic divides the load of each Raft group among its queues, by the messages that have lately arrived and were delivered.
@@ -12,8 +13,8 @@ type traffic struct {
 	flows atomic.Pointer[map[queueID]flow] // of the queues that are not alone in their shards; a stored map is never changed
 }
 
-func (t *traffic) measure(b *node) {
-	now := b.clock.Own()
+func (t *traffic) measure(p *placement) {
+	now := p.b.clock.Own()
 	if now-t.at < instant(memberPause) {
 		return
 	}
@@ -22,8 +23,8 @@ func (t *traffic) measure(b *node) {
 		before = *t.flows.Load()
 	}
 	flows := make(map[queueID]flow, len(before))
-	for _, s := range b.placement.all() {
-		s.measure(before, flows)
+	for _, s := range p.all() {
+		s.look(func(m *machine.Machine) { divide(m.Order, before, flows) })
 	}
 	t.flows.Store(&flows)
 }
@@ -43,14 +44,13 @@ type flow struct {
 	share  float64
 }
 
-func (s *shard) measure(before, flows map[queueID]flow) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if len(s.m.Order) < 2 {
+// divide sets the flows of the queues of one replica.
+func divide(queues []*machine.Queue, before, flows map[queueID]flow) {
+	if len(queues) < 2 {
 		return
 	}
-	all, sum := make([]flow, len(s.m.Order)), 0.0
-	for i, q := range s.m.Order {
+	all, sum := make([]flow, len(queues)), 0.0
+	for i, q := range queues {
 		was, total := before[q.Def.ID], q.Count.Enqueued+q.Count.Delivered
 		all[i] = flow{total: total, recent: was.recent/2 + float64(total-was.total)}
 		sum += all[i].recent
@@ -59,7 +59,7 @@ func (s *shard) measure(before, flows map[queueID]flow) {
 		if f.recent > sum/1e6 {
 			f.share = f.recent / sum
 		}
-		flows[s.m.Order[i].Def.ID] = f
+		flows[queues[i].Def.ID] = f
 	}
 }
 

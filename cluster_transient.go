@@ -7,7 +7,6 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -25,14 +24,6 @@ func admits(d *machine.QueueDef, m *machine.Message) bool {
 	return !d.Transient && m.GroupID == "" && !d.Limited() && !d.SingleActiveConsumer && d.Expires == 0 &&
 		d.Dedup == (machine.Dedup{}) && d.Inbox == (machine.InboxMemory{}) && d.Fairness == (machine.Fairness{}) &&
 		d.Rate == (machine.Rate{}) && d.Status.Window == 0 && d.Shards == 0
-}
-
-// transientSettings returns the settings for the transient part. Features that need all messages of the queue are off.
-func transientSettings(d machine.QueueDef) machine.QueueDef {
-	d.MaxMessages, d.MaxBytes, d.Overflow, d.Expires = 0, 0, 0, 0
-	d.Dedup, d.Inbox, d.Status = machine.Dedup{}, machine.InboxMemory{}, machine.StatusMemory{}
-	d.Fairness, d.Rate = machine.Fairness{}, machine.Rate{}
-	return machine.QueueDef{ID: d.ID, Settings: d.Settings.WithDefaults()}
 }
 
 // transientPart returns the transient part of a queue, or nil if it is not open.
@@ -61,7 +52,7 @@ func (p *placement) within(s *shard, m *machine.Message, id queueID) (*shard, er
 	if s == nil {
 		return nil, ErrQueueGone
 	}
-	if m.Transient && !p.b.members.shared.Load() {
+	if m.Transient && !p.b.mode.anyNode() {
 		if def, ok := p.b.topology.Load().QueueByID(id); ok && admits(&def, m) {
 			var err error
 			if s, err = p.openTransientPart(def, s); err != nil {
@@ -109,15 +100,10 @@ func (p *placement) makeTransientPart(def machine.QueueDef, base *shard) (s *sha
 		return nil, false, ErrClosed
 	case !ok:
 		return nil, false, ErrQueueGone
-	case !base.leads.Load():
+	case !base.isLeader():
 		return nil, false, p.b.lostLog
 	}
-	m := machine.NewQueueMachine(transientSettings(def), backend.TransientSeq+1)
-	s = newShard(p.b, machine.OwnShard(def.ID), m)
-	s.base, s.inMemory = base, true
-	log := local.NewMemoryLog(s, &p.b.inFlight)
-	s.Lead(true)
-	s.opened(log)
+	s = openInMemory(p.b, def.ID, machine.NewQueueMachine(transientSettings(def), backend.TransientSeq+1), base)
 	now := make(shardsByQueue, len(open)+1)
 	for id, other := range open {
 		now[id] = other
@@ -159,33 +145,8 @@ func (p *placement) closeTransientPartsBut(t *machine.Topology) {
 // syncTransientPart copies the settings of a queue, and whether it is paused, to its transient part. It is called
 // whenever one of them may have changed, and may be called concurrently.
 func (p *placement) syncTransientPart(id queueID) {
-	s := p.transientPart(id)
-	if s == nil {
-		return
-	}
-	s.syncing.Lock()
-	defer s.syncing.Unlock()
-	s.base.mu.Lock()
-	q := s.base.m.Queues[id]
-	var def machine.QueueDef
-	paused := false
-	if q != nil {
-		def, paused = transientSettings(q.Def), q.Paused()
-	}
-	s.base.mu.Unlock()
-	if q == nil {
-		return // the queue was deleted, and its transient part will be closed
-	}
-	s.mu.Lock()
-	own := s.m.Queues[id]
-	sameDef, samePause, revision := own.Def.Settings.Equal(def.Settings), own.Paused() == paused, own.Revision+1
-	s.mu.Unlock()
-	// An error means that the transient part has been closed.
-	if !sameDef {
-		_ = s.post(func(dst []byte, at instant) []byte { return machine.AppendQueueUpdate(dst, at, def, revision) })
-	}
-	if !samePause {
-		_ = s.post(func(dst []byte, at instant) []byte { return machine.AppendPause(dst, at, id, paused) })
+	if s := p.transientPart(id); s != nil {
+		s.followBase(id)
 	}
 }
 
@@ -232,18 +193,13 @@ func (t *transientShards) all(yield func(queueID, *shard) bool) {
 // followTransient opens a shard for each new transient queue of t, and closes those of deleted queues. It is called
 // under the lock of the first shard, or before anything runs.
 func (p *placement) followTransient(t *machine.Topology) {
-	if p.first.log == nil {
+	if !p.first.isOpen() {
 		return // the log is being replayed, and this queue ended with an earlier process
 	}
 	open := &p.transientShards
 	newer, count := t.TransientsAfter(open.newest)
 	for _, def := range newer {
-		s := newShard(p.b, machine.OwnShard(def.ID), machine.NewQueueMachine(def, 1))
-		s.inMemory = true
-		log := local.NewMemoryLog(s, &p.b.inFlight)
-		s.Lead(true)
-		s.opened(log)
-		open.byQueue.Store(def.ID, s)
+		open.byQueue.Store(def.ID, openInMemory(p.b, def.ID, machine.NewQueueMachine(def, 1), nil))
 		open.count.Add(1)
 		open.newest = def.ID
 	}

@@ -10,19 +10,6 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// awaitUpdates returns when queues and their transient messages have the settings of the catalogue.
-func (p *placement) awaitUpdates(ctx context.Context, defs []machine.QueueDef) error {
-	return cmp.Or(p.b.inParallel(ctx, len(defs), func(ctx context.Context, i int) error {
-		if p.kind == ShardPerQueue || defs[i].Transient {
-			if _, err := p.tell(ctx, defs[i].Name); err != nil {
-				return err
-			}
-		}
-		p.syncTransientPart(defs[i].ID)
-		return nil
-	})...)
-}
-
 // prepareUpdates prepares queues, and their transient messages, for the settings of defs, which have their defaults. inSteps is for
 // the command. The other results are those of shard.prepare.
 func (p *placement) prepareUpdates(ctx context.Context, defs []machine.QueueDef) (end func(), inSteps bool, err error) {
@@ -32,37 +19,23 @@ func (p *placement) prepareUpdates(ctx context.Context, defs []machine.QueueDef)
 			end()
 		}
 	}
-	wanted := map[*shard]map[queueID]machine.Settings{}
-	want := func(s *shard, def machine.QueueDef) {
-		if s != nil && wanted[s] == nil {
-			wanted[s] = map[queueID]machine.Settings{}
-		}
-		if s != nil {
-			wanted[s][def.ID] = def.Settings
-		}
-	}
+	wanted := map[*shard][]machine.QueueDef{}
 	for _, def := range defs {
-		want(p.of(def.ID), def)
-		want(p.transientPart(def.ID), transientSettings(def))
+		if s := p.of(def.ID); s != nil {
+			wanted[s] = append(wanted[s], def)
+		}
+		if s := p.transientPart(def.ID); s != nil {
+			wanted[s] = append(wanted[s], transientSettings(def))
+		}
 	}
-	// A shard prepares for one call at a time, so all calls must take them in one order.
+	// A replica prepares for one call at a time, so all calls must take them in one order.
 	for _, s := range slices.SortedFunc(maps.Keys(wanted), func(a, b *shard) int { return cmp.Compare(a.number, b.number) }) {
-		ids := slices.Sorted(maps.Keys(wanted[s]))
-		endOne, err := s.prepare(ctx, ids, (*machine.Machine).UpdateIsLong, func(m *machine.Machine, id queueID) bool {
-			return m.PrepareUpdate(id, wanted[s][id], p.b.now())
-		})
+		endOne, err := s.prepareUpdates(ctx, wanted[s])
 		if ends = append(ends, endOne); err != nil {
 			return end, false, err
 		}
 	}
-	for _, def := range defs {
-		step := func(dst []byte, at instant) []byte { return machine.AppendPrepareUpdate(dst, at, def) }
-		if err := p.of(def.ID).prepareReplicas(ctx, machine.WorkUpdate, def.ID, step); err != nil {
-			return end, false, err
-		}
-		inSteps = inSteps || p.first.evictsMany(def)
-	}
-	return end, inSteps, nil
+	return end, slices.ContainsFunc(defs, p.first.evictsMany), nil
 }
 
 // tell sends the current definition of a queue to the queue's shard, if that is led here, and waits for the answer.

@@ -58,25 +58,25 @@ func (b *node) checkTimes(m *machine.Message) error {
 
 // checkPlacement refuses queues that the engine cannot hold. In a cluster it waits until it is known which rules that follows.
 func (b *node) checkPlacement(ctx context.Context, ds []machine.Declaration) error {
-	if b.placement.kind == OneShard {
+	if !b.placement.separate {
 		return nil
 	}
-	if err := b.members.enter(b.guard.Shield(ctx)); err != nil {
+	if err := b.mode.enter(b.guard.Shield(ctx)); err != nil {
 		return err
 	}
 	for _, d := range ds {
 		q, _ := d.(machine.Settings)
 		if field := sharedField(&q); field != "" {
-			if err := b.need(ctx, engine.FeatureAnyNode, field); err != nil {
+			if err := b.mode.need(ctx, engine.FeatureAnyNode, field); err != nil {
 				return err
 			}
 		}
 		switch {
-		case q.Transient && !b.members.shared.Load():
+		case q.Transient && !b.mode.anyNode():
 			return engine.Invalid("Queue.Transient", "is set, but the engine spreads queues over instances")
 		case q.Transient && !q.Exclusive && !q.AutoDelete:
 			return engine.Invalid("Queue.Transient", "is set without Exclusive or AutoDelete, so the queue would never end in a cluster")
-		case q.AtomicSet != "" && !b.members.shared.Load():
+		case q.AtomicSet != "" && !b.mode.anyNode():
 			return engine.Invalid("Queue.AtomicSet", "is set, but the engine gives each queue a log of its own")
 		}
 	}

@@ -55,7 +55,7 @@ func (b *node) queuesOf(ctx context.Context, name string) (names []string) {
 
 // FindInbox implements backend.Source.
 func (b *node) FindInbox(queue string) (first queueID, n int, err error) {
-	err = b.members.ascertain(func() error {
+	err = b.mode.ascertain(func() error {
 		def, err := b.queue(queue)
 		n = 1
 		if w := wholeIn(err); w != nil {
@@ -80,5 +80,5 @@ func (b *node) AckAndPublish(ctx context.Context, c backend.Consumer, ack backen
 
 // Traits implements backend.Source.
 func (b *node) Traits() backend.Traits {
-	return backend.Traits{Waits: b.members.node != nil, Resumes: b.members.shared.Load()}
+	return b.mode.traits()
 }

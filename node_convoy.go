@@ -95,8 +95,8 @@ type convoy struct {
 
 // start allows convoys if the engine is the local one and the clock that of the system. The clock of a program must not run on the writer.
 func (v *convoys) start(b *node) {
-	if _, isLocal := b.engine.(*local.Engine); isLocal && b.clock.IsSystem() {
-		v.log, _ = b.placement.first.log.(*local.Log)
+	if b.mode.alone() && b.clock.IsSystem() {
+		v.log = b.placement.first.local
 		v.from, v.each = convoyFrom, stopEach
 	}
 }

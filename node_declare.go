@@ -26,7 +26,7 @@ func (b *node) Declare(ctx context.Context, ds []machine.Declaration) error {
 	limits, before := b.opts.limits, b.topology.Load()
 	admitted, err := before.Admit(limits, ds)
 	if errors.Is(err, ErrTooMany) && !b.placement.first.leads.Load() { // other nodes may know of deletions that have not come here
-		if !b.members.shared.Load() {
+		if !b.mode.anyNode() {
 			return b.lostLog
 		}
 		if err := b.placement.current(ctx); err != nil {
@@ -44,7 +44,9 @@ func (b *node) Declare(ctx context.Context, ds []machine.Declaration) error {
 		how = lazily
 	}
 	send := func(how durability, ds []machine.Declaration) error {
-		encode := func(dst []byte, at instant) []byte { return machine.AppendDeclare(dst, at, b.session(), limits, ds) }
+		encode := func(dst []byte, at instant) []byte {
+			return machine.AppendDeclare(dst, at, b.mode.session(), limits, ds)
+		}
 		return b.declareWith(ctx, how, before.IsLong(ds, false), ds, encode, func(Answer) {})
 	}
 	if err = send(how, ds); refusedForSpace(err) {
@@ -63,10 +65,10 @@ func (b *node) Check(ds []machine.Declaration) error {
 	if err := b.open(); err != nil {
 		return err
 	}
-	return b.members.ascertain(func() error {
+	return b.mode.ascertain(func() error {
 		t := b.topology.Load()
 		spell(t, ds)
-		if err := t.AnyLockedFor(b.session(), ds); err != nil {
+		if err := t.AnyLockedFor(b.mode.session(), ds); err != nil {
 			return err
 		}
 		return t.Missing(ds)
@@ -78,7 +80,7 @@ func (b *node) Delete(ctx context.Context, only machine.RemoveOnly, ds []machine
 	if err := cmp.Or(b.topology.Load().AdmitRemoval(ds), b.open()); err != nil {
 		return err
 	}
-	if only != 0 && b.placement.kind != OneShard {
+	if only != 0 && b.placement.separate {
 		// The metadata group does not see into the queues, so the check and the delete would be two steps.
 		return engine.Invalid("DeleteOnly", "is set, but the engine gives each queue a log of its own")
 	}
@@ -92,7 +94,7 @@ func (b *node) Delete(ctx context.Context, only machine.RemoveOnly, ds []machine
 		how = passing
 	}
 	_, err := b.changeMany(ctx, how, t.IsLong(ds, true), func(dst []byte, at instant) []byte {
-		return machine.AppendRemove(dst, at, b.session(), only, ds)
+		return machine.AppendRemove(dst, at, b.mode.session(), only, ds)
 	})
 	return err
 }
@@ -100,10 +102,10 @@ func (b *node) Delete(ctx context.Context, only machine.RemoveOnly, ds []machine
 // declareWith proposes the command of encode, which declares ds, and gives the answer to done. It does so again if one of the queues
 // was about to be deleted.
 func (b *node) declareWith(
-	ctx context.Context, how durability, long bool, ds []machine.Declaration, encode func([]byte, instant) []byte, done func(Answer),
+	ctx context.Context, how durability, long bool, ds []machine.Declaration, encode encoder, done func(Answer),
 ) error {
 	for again, changed := true, false; again; {
-		had, grouping := b.topology.Load(), b.placement.grouping()
+		had, grouping := b.topology.Load(), b.mode.grouping()
 		a, err := b.changeMany(ctx, how, long, func(dst []byte, at instant) []byte { return grouping.AppendTo(encode(dst, at)) })
 		if err == nil {
 			changed = true
@@ -144,7 +146,7 @@ func (b *node) Update(ctx context.Context, d machine.Declaration) error {
 	defer end()
 	send := func(how durability) error {
 		_, err := b.change(ctx, how, func(dst []byte, at instant) []byte {
-			return machine.AppendEvictInSteps(machine.AppendUpdate(dst, at, b.session(), ds[0]), inSteps)
+			return machine.AppendEvictInSteps(machine.AppendUpdate(dst, at, b.mode.session(), ds[0]), inSteps)
 		})
 		return err
 	}
@@ -161,7 +163,7 @@ func (b *node) Update(ctx context.Context, d machine.Declaration) error {
 		return err
 	}
 	b.warnOfDeadEnds(before, ds)
-	if err := b.placement.awaitUpdates(ctx, b.topology.Load().QueuesOf(q.Name)); err != nil {
+	if err := b.awaitUpdates(ctx, b.topology.Load().QueuesOf(q.Name)); err != nil {
 		return backend.HalfDone(err)
 	}
 	return nil

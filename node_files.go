@@ -26,8 +26,8 @@ func (b *node) Compact(ctx context.Context) error {
 
 // onFiles runs a job that needs the local engine.
 func (b *node) onFiles(verb string, job func(*local.Engine) error) error {
-	e, isLocal := b.engine.(*local.Engine)
-	if !isLocal {
+	e := b.mode.files()
+	if e == nil {
 		return engine.Invalid("Options.Engine", "is not a local one: %s what it keeps by its own means", verb)
 	}
 	if err := b.open(); err != nil {

@@ -20,7 +20,7 @@ func (b *node) queue(name string) (machine.QueueDef, error) {
 		return def, wholeError{t.Whole(name)}
 	case !ok:
 		return def, ErrNotFound
-	case def.Exclusive && t.LockedFor(b.session(), def) != nil:
+	case def.Exclusive && t.LockedFor(b.mode.session(), def) != nil:
 		return def, ErrLocked
 	}
 	return def, nil
@@ -30,8 +30,8 @@ func (b *node) queue(name string) (machine.QueueDef, error) {
 // one of the same name. For the name of a whole id says which partition; without one the error is a wholeError.
 func (b *node) find(ctx context.Context, queue string, id queueID) (machine.QueueDef, *shard, error) {
 	err := b.open()
-	if err == nil && b.members.waits() {
-		err = b.members.enter(b.guard.Shield(ctx))
+	if err == nil && b.mode.waits() {
+		err = b.mode.enter(b.guard.Shield(ctx))
 	}
 	if err != nil {
 		return machine.QueueDef{}, nil, err
@@ -55,7 +55,7 @@ func (b *node) find(ctx context.Context, queue string, id queueID) (machine.Queu
 // findCurrent is find for calls that would not notice that another node has replaced the queue. It costs a round trip in a cluster.
 func (b *node) findCurrent(ctx context.Context, queue string, id queueID) (machine.QueueDef, *shard, error) {
 	err := b.open()
-	if err == nil && (b.members.waits() || b.members.shared.Load()) {
+	if err == nil && (b.mode.waits() || b.mode.anyNode()) {
 		err = b.placement.current(ctx)
 	}
 	if err != nil {
@@ -189,15 +189,10 @@ func (b *node) findAll(ctx context.Context, queue string) ([]located, error) {
 // findAllMessages is findAll for a call that looks at messages: the replicas here have all that was confirmed before.
 func (b *node) findAllMessages(ctx context.Context, queue string) ([]located, error) {
 	all, err := b.findAll(ctx, queue)
-	if err != nil || !b.members.shared.Load() {
+	if err != nil || !b.mode.anyNode() {
 		return all, err
 	}
 	return all, cmp.Or(b.inParallel(ctx, len(all), func(ctx context.Context, i int) error { return all[i].shard.current(ctx) })...)
-}
-
-// queueName is the name of a queue; empty if the queue is gone.
-func (b *node) queueName(id queueID) string {
-	return b.topology.Load().NameOf(id)
 }
 
 // inParallel calls f with 0 to n-1 at the same time, so that the calls share syncs and round trips. It returns their errors.
@@ -212,4 +207,17 @@ func (b *node) inParallel(ctx context.Context, n int, f func(ctx context.Context
 	}
 	calls.Wait()
 	return errs
+}
+
+// awaitUpdates returns when queues and their transient messages have the settings of the catalogue.
+func (b *node) awaitUpdates(ctx context.Context, defs []machine.QueueDef) error {
+	return cmp.Or(b.inParallel(ctx, len(defs), func(ctx context.Context, i int) error {
+		if b.placement.separate || defs[i].Transient {
+			if _, err := b.placement.tell(ctx, defs[i].Name); err != nil {
+				return err
+			}
+		}
+		b.placement.syncTransientPart(defs[i].ID)
+		return nil
+	})...)
 }

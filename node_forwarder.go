@@ -267,14 +267,14 @@ func (v *forwarder) move(order *order) {
 	if !ok || p.source == nil {
 		return // deleted, and its messages with it
 	}
-	if v.b.members.shared.Load() {
+	if v.b.mode.anyNode() {
 		def = p.source.settingsOr(def)
 	}
 	if order.Kind == machine.EffectWithdraw {
 		p.late(def)
 		return
 	}
-	if !p.source.isDying(order.Queue, order.Seq) || v.b.elsewhere(p.source) {
+	if !p.source.isDying(order.Queue, order.Seq) || p.source.elsewhere() {
 		return // the order came twice, which happens at a change of the leader; the body may be gone by now
 	}
 	if err := p.read(); err != nil {

@@ -10,13 +10,10 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/admit"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/guard"
-	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
-	"github.com/boursemq/bourse/internal/payload"
 )
 
 // nodeOptions are the settings of a node, with their defaults filled in. bourse.Options describes them.
@@ -32,25 +29,18 @@ type nodeOptions struct {
 
 // node is the backend whose queues are in this process. It implements backend.Backend.
 type node struct {
-	opts       nodeOptions // fixed after openNode, as all above topology
-	clock      *clock.Keeper
-	log        *slog.Logger
-	guard      guard.Guard
+	env
+	opts       nodeOptions // fixed after openNode, as all above redeclared
+	mode       mode
 	engine     Engine
 	placement  *placement
 	forwarder  *forwarder
 	scheduler  *scheduler
-	expirer    *expirer
-	members    membership
 	deaths     deathLog
-	inFlight   admit.Gate
-	instance   uint64        // random; the first half of the message ids that this node generates
-	lostLog    error         // the error of subscriptions that end because the log is lost
-	unregister func()        // from a TestClock
-	drafting   chan struct{} // capacity 1: full during a long Declare or Delete
+	instance   uint64 // random; the first half of the message ids that this node generates
+	unregister func() // from a TestClock
 
-	topology   atomic.Pointer[machine.Topology] // stored by placement, loaded by all
-	redeclared atomic.Int64                     // bytes that redeclare has spent since the log last accepted a declaration
+	redeclared atomic.Int64 // bytes that redeclare has spent since the log last accepted a declaration
 	routeCache routeCache
 	waitings   sync.Pool // of *waiting. Each node has its own: a channel made in a synctest bubble must stay in it
 	_          [64]byte
@@ -62,8 +52,6 @@ type node struct {
 	_          [64]byte
 	unroutable atomic.Uint64
 	strays     logging.Once[string] // queue names of dropped messages that no queue has
-	closing    atomic.Bool
-	meters     meters
 
 	pullers pullers
 }
@@ -74,81 +62,56 @@ func openNode(ctx context.Context, e Engine, opts nodeOptions) (*node, error) {
 	if kind != OneShard && kind != ShardPerQueue {
 		return nil, engine.Invalid("Options.Engine", "its placement is %d, which is neither OneShard nor ShardPerQueue", kind)
 	}
-	b := &node{
-		opts: opts, clock: opts.clock, log: opts.log, guard: guard.Guard{Log: opts.log}, engine: e, lostLog: ErrNotLeader,
-		instance: randomID(), drafting: make(chan struct{}, 1), pullers: pullers{all: make(map[pullerKey]*puller)},
-	}
+	b := &node{opts: opts, engine: e, instance: RandomID(), pullers: pullers{all: make(map[pullerKey]*puller)}}
+	b.clock, b.log, b.guard, b.compresses = opts.clock, opts.log, guard.Guard{Log: opts.log}, opts.compress
 	b.inFlight.Open(opts.maxPending, opts.maxPendingBytes, opts.memoryLimit)
 	b.routeCache.seed = maphash.MakeSeed()
 	b.forwarder = newForwarder(b)
 	b.scheduler = newScheduler(b)
-	b.expirer = newExpirer(b)
 	b.deaths.b = b
-	b.meters.opened = b.clock.Own()
-	if _, isLocal := e.(*local.Engine); isLocal {
-		b.lostLog = ErrStorage
+	b.on.dying = func(e *machine.Effect) { b.forwarder.add(order{Effect: *e}) }
+	b.on.dropped = func(def machine.QueueDef, e *machine.Effect) {
+		b.deaths.died("a message is dropped, since its queue discards what dies", def, "", e)
 	}
-	b.members.open(b, e)
-	b.placement = newPlacement(b, kind)
+	b.on.due = b.scheduler.add
+	b.placement = newPlacement(&b.env, e, b.routeCache.forget)
+	b.mode = b.placement.mode
 	if err := b.placement.start(ctx); err != nil {
-		b.members.stop()
 		return nil, err
 	}
 	b.convoys.start(b)
 	b.scheduler.wait.start(b.scheduler)
 	go b.forwarder.run(b.forwarder.move) // ends by forwarder.stop in Close, which waits for it
 	go b.scheduler.run(b.scheduler.fire) // ends by scheduler.stop, likewise
-	go b.expirer.run(b.expirer.expire)   // ends by expirer.stop, likewise
 	b.unregister = b.clock.Register(clock.Follower{CatchUp: b.catchUp, Corrected: b.keepTime})
 	return b, nil
 }
 
 // Topology implements backend.Follower.
 func (b *node) Topology() (*machine.Topology, machine.SessionID) {
-	return b.topology.Load(), b.session()
+	return b.topology.Load(), b.mode.session()
 }
 
 // HandOver implements backend.Backend.
-func (b *node) HandOver() { b.members.handOver() }
+func (b *node) HandOver() { b.mode.handOver() }
 
 // Close implements backend.Backend.
 func (b *node) Close() error {
 	b.closing.Store(true)
 	b.unregister()
 	b.inFlight.Close()
-	b.members.stop()
 	b.placement.stop()
 	b.forwarder.stop()
 	b.scheduler.stop()
 	b.scheduler.wait.stop()
-	b.expirer.stop()
 	defer b.deaths.count()
 	return errors.Join(b.placement.close(), b.engine.Close())
-}
-
-// session identifies this broker as the owner of the exclusive queues that it declares.
-func (b *node) session() machine.SessionID {
-	if b.members.shared.Load() {
-		return machine.SessionID(b.members.current())
-	}
-	return machine.SessionID(b.instance | 1)
-}
-
-// now is the broker's time.
-func (b *node) now() instant { return b.clock.Now() }
-
-// open returns ErrClosed once Close has begun.
-func (b *node) open() error {
-	if b.closing.Load() {
-		return ErrClosed
-	}
-	return nil
 }
 
 // catchUp returns when all earlier proposals have been applied. It reports whether that left nothing more to do.
 func (b *node) catchUp() bool {
 	before, idle := b.backgroundDone()
-	if _, isLocal := b.engine.(*local.Engine); !isLocal {
+	if !b.mode.alone() {
 		return idle // an engine of several nodes may be without a leader
 	}
 	for _, s := range b.placement.all() { // an error means that nothing happens there any more
@@ -164,7 +127,7 @@ func (b *node) catchUp() bool {
 func (b *node) backgroundDone() (done uint64, all bool) {
 	moved, allMoved := b.forwarder.progress()
 	fired, allFired := b.scheduler.progress()
-	retired, allRetired := b.expirer.progress()
+	retired, allRetired := b.placement.expirer.progress()
 	return moved + fired + retired, allMoved && allFired && allRetired
 }
 
@@ -173,12 +136,4 @@ func (b *node) keepTime() {
 	for _, s := range b.placement.all() {
 		s.keepTime()
 	}
-}
-
-// compress compresses the body if Options.Compression says so.
-func (b *node) compress(body []byte) *machine.Compressed {
-	if !b.opts.compress {
-		return nil
-	}
-	return payload.Compress(body)
 }

@@ -21,7 +21,7 @@ func (b *node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds 
 		Pruning: machine.Pruning{On: opts.Prune, Prefix: opts.PrunePrefix},
 		Version: machine.Version{Key: cmp.Or(opts.VersionKey, opts.PrunePrefix), Number: opts.Version},
 	}
-	encode := func(dst []byte, at instant) []byte { return cmd.AppendTo(dst, at, b.session(), b.opts.limits, ds) }
+	encode := func(dst []byte, at instant) []byte { return cmd.AppendTo(dst, at, b.mode.session(), b.opts.limits, ds) }
 	// The rehearsal says which long queues to prepare. The command decides anew, and does itself what is not prepared.
 	planned, updated, err := b.placement.first.rehearse(machine.NewDraft(machine.RoleAll, encode(nil, 0)))
 	if err != nil || opts.DryRun {
@@ -44,7 +44,7 @@ func (b *node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds 
 		var newer uint64
 		newer, err = b.redeclare(ctx, err, cmd, ds, func(rest []machine.Declaration) error {
 			return b.declareWith(ctx, freeing, false, rest, func(dst []byte, at instant) []byte {
-				return machine.Reconcile{Version: cmd.Version}.AppendTo(dst, at, b.session(), b.opts.limits, rest)
+				return machine.Reconcile{Version: cmd.Version}.AppendTo(dst, at, b.mode.session(), b.opts.limits, rest)
 			}, answered)
 		})
 		done.Newer = max(done.Newer, newer)
@@ -54,7 +54,7 @@ func (b *node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds 
 	}
 	b.scheduler.wait.declared(ds)
 	b.warnOfDeadEnds(before, ds)
-	if err := b.placement.awaitUpdates(ctx, everUpdated(b.topology.Load(), ds)); err != nil {
+	if err := b.awaitUpdates(ctx, everUpdated(b.topology.Load(), ds)); err != nil {
 		return done, backend.HalfDone(err)
 	}
 	return done, nil
@@ -70,10 +70,10 @@ func (b *node) checkReconcile(ctx context.Context, opts backend.ReconcileOptions
 		err = b.checkPlacement(ctx, ds)
 	}
 	if err == nil {
-		err = b.need(ctx, engine.FeatureAnyNode, "Reconcile")
+		err = b.mode.need(ctx, engine.FeatureAnyNode, "Reconcile")
 	}
 	if err == nil && opts.Version != 0 {
-		err = b.need(ctx, engine.FeatureJobRules, "ReconcileOptions.Version")
+		err = b.mode.need(ctx, engine.FeatureJobRules, "ReconcileOptions.Version")
 	}
 	if err != nil {
 		return nil, err

@@ -59,8 +59,8 @@ func (b *node) redeclare(
 			return 0, backend.HalfDone(err)
 		}
 	}
-	if b.members.shared.Load() { // another call may just have made the bindings
-		err = b.members.awaitRoutes(ctx, t.Reroutes)
+	if b.mode.anyNode() { // another call may just have made the bindings
+		err = b.mode.awaitRoutes(ctx, t.Reroutes)
 	}
 	return 0, err
 }
@@ -69,7 +69,7 @@ func (b *node) redeclare(
 func (b *node) missingTransient(
 	refusal error, want machine.Reconcile, ds []machine.Declaration,
 ) (missing []machine.Declaration, newer uint64, err error) {
-	cmd := want.AppendTo(nil, 0, b.session(), b.opts.limits, ds)
+	cmd := want.AppendTo(nil, 0, b.mode.session(), b.opts.limits, ds)
 	planned, _, err := b.placement.first.rehearse(machine.NewDraft(machine.RoleAll, cmd))
 	if err != nil {
 		return nil, 0, err

@@ -138,7 +138,7 @@ func (m *replayMove) copyTo(ctx context.Context, there *shard, target queueID, b
 	if err != nil {
 		return backend.HalfDone(err)
 	}
-	m.outcome.Skipped = a.Code == machine.AnswerAbsent && m.b.members.shared.Load() // another Replay has made the same copy, and counts it
+	m.outcome.Skipped = a.Code == machine.AnswerAbsent && m.b.mode.anyNode() // another Replay has made the same copy, and counts it
 	m.outcome.Moved = !m.outcome.Skipped
 	return nil
 }

@@ -81,7 +81,7 @@ func pick(t *machine.Topology, m *machine.Message, made machine.MessageID, targe
 
 // routeCurrent is route after this node has caught up with the declarations, since another node may have declared the queues of m.
 func (b *node) routeCurrent(ctx context.Context, m *machine.Message, made machine.MessageID, dst []queueID) ([]queueID, error) {
-	if err := b.members.degraded(); err != nil { // it would wait in vain
+	if err := b.mode.degraded(); err != nil { // it would wait in vain
 		return nil, err
 	}
 	if err := b.placement.current(ctx); err != nil {

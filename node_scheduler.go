@@ -86,7 +86,7 @@ func (v *scheduler) times(d machine.Schedule, since instant) (cron.Times, *Inval
 func (v *scheduler) fire(id *machine.ScheduleID) {
 	first := v.b.placement.first
 	a, ahead, shown, ok := first.scheduleState(*id)
-	if !ok || !a.Asked || v.b.elsewhere(first) {
+	if !ok || !a.Asked || first.elsewhere() {
 		return // deleted; or the order came twice, which happens at a change of the leader
 	}
 	if early := v.b.clock.Early(a.Due); a.Cron != "" && early > 0 {

@@ -26,7 +26,7 @@ func TestFireID(t *testing.T) {
 
 // A clock that is set back between the decision and the command does not make the fire come before its time.
 func TestFiringOutlivesAClock(t *testing.T) {
-	v := &scheduler{b: &node{clock: clock.New(stoppedClock(time.Hour), nil)}}
+	v := &scheduler{b: &node{env: env{clock: clock.New(stoppedClock(time.Hour), nil)}}}
 	for _, c := range []machine.Fire{
 		{
 			Schedule: 3, Due: instant(2 * time.Hour), Outcome: machine.OutcomeUnroutable, Fire: instant(3 * time.Hour),

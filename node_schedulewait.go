@@ -38,7 +38,7 @@ type scheduleWait struct {
 func (w *scheduleWait) start(v *scheduler) {
 	w.v, w.limit, w.opened, w.begun = v, v.b.opts.scheduleWait, v.b.clock.Own(), make(chan struct{})
 	w.awaited = make(map[string]*awaitedSchedule)
-	if v.b.members.waits() {
+	if v.b.mode.waits() {
 		go w.begin() // ends with the join or with scheduler.stop; stop waits for it
 	} else {
 		w.begin()
@@ -47,7 +47,7 @@ func (w *scheduleWait) start(v *scheduler) {
 
 func (w *scheduleWait) begin() {
 	defer close(w.begun)
-	if w.limit == NoWait || w.v.b.members.enter(w.v.over) != nil {
+	if w.limit == NoWait || w.v.b.mode.enter(w.v.over) != nil {
 		return
 	}
 	ends := w.v.b.clock.Own() + instant(w.limit)

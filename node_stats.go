@@ -3,8 +3,6 @@ package bourse
 import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/cron"
-	"github.com/boursemq/bourse/internal/local"
-	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -13,14 +11,11 @@ func (b *node) Stats() backend.Stats {
 	now := b.now()
 	out := backend.Stats{
 		Published: b.published.Load(), Unroutable: b.unroutable.Load(), Parked: b.forwarder.parked.Load(),
-		Pending: int(b.inFlight.Pending().Count()), Memory: b.memoryStats(), Schedules: b.scheduleStats(), Cluster: b.clusterStats(now),
+		Pending: int(b.inFlight.Pending().Count()), Memory: b.inFlight.Usage(), Schedules: b.scheduleStats(),
 	}
-	if e, ok := b.engine.(*local.Engine); ok {
-		if e.Logger() != b.log {
-			out.LogDropped = logging.Dropped(e.Logger())
-		}
-		out.Storage = e.Stats()
-	}
+	b.mode.report(&out, now)
+	m := &out.Memory
+	m.Used = m.Waiting + m.Transient + m.IDs + m.Pending + m.Cached + m.ReadAhead
 	t := b.topology.Load()
 	out.Queues = make([]backend.QueueStats, 0, t.QueueCount())
 	for def := range t.AllNamed {
@@ -60,7 +55,7 @@ func (b *node) queueStats(id queueID, now instant) (stats backend.QueueStats, ok
 	if !s.queueStats(id, now, &stats) {
 		return stats, false
 	}
-	stats.Leader, stats.Group = b.groupOf(s)
+	stats.Leader, stats.Group = b.mode.groupOf(s)
 	if overlay := b.placement.transientPart(id); overlay != nil {
 		stats.Overlay = new(backend.QueueStats)
 		overlay.queueStats(id, now, stats.Overlay)
@@ -80,16 +75,6 @@ func (b *node) Consumers(queue string) (all []machine.ConsumerStats) {
 	return all
 }
 
-func (b *node) memoryStats() backend.MemoryStats {
-	s := b.inFlight.Usage()
-	if e, ok := b.engine.(*local.Engine); ok {
-		st := e.Store().Stats()
-		s.Cached, s.ReadAhead = st.Cached, st.Ahead
-	}
-	s.Used = s.Waiting + s.Transient + s.IDs + s.Pending + s.Cached + s.ReadAhead
-	return s
-}
-
 func (b *node) scheduleStats() (all []backend.ScheduleStats) {
 	states, offset := b.placement.first.scheduleStates()
 	for i := range states {
@@ -102,10 +87,13 @@ func (b *node) scheduleStats() (all []backend.ScheduleStats) {
 			}
 		}
 		if a.Due != 0 && a.Due != machine.Never {
-			s.Next = timeOf(a.Due, offset-a.Wall(offset))
+			s.Next = machine.WallTime(a.Due, offset-a.Wall(offset))
 		}
-		s.Last = timeOf(a.Last, offset-a.Wall(offset))
+		s.Last = machine.WallTime(a.Last, offset-a.Wall(offset))
 		all = append(all, s)
 	}
 	return all
 }
+
+// Health implements backend.Querier.
+func (b *node) Health() backend.Health { return b.mode.health() }

@@ -69,7 +69,7 @@ func (a *transaction) commit(ctx context.Context) error {
 	}
 	defer b.inFlight.Release(bytes)
 	a.made = b.made.Add(uint64(len(a.messages))) - uint64(len(a.messages))
-	for sure := !b.members.shared.Load(); ; sure = true {
+	for sure := !b.mode.anyNode(); ; sure = true {
 		again, err := a.try(ctx)
 		switch {
 		case errors.Is(err, ErrNotAtomic) && !sure: // another node may have replaced the queues

@@ -34,7 +34,7 @@ func TestSemanticsExclusive(t *testing.T) {
 	b := start()
 	// stranger proposes what another broker would.
 	stranger := func(encode func(dst []byte, at instant, session machine.SessionID) []byte) error {
-		a, err := b.placement.first.call(ctx, durably, func(dst []byte, at instant) []byte { return encode(dst, at, b.session()+2) })
+		a, err := b.placement.first.call(ctx, durably, func(dst []byte, at instant) []byte { return encode(dst, at, b.mode.session()+2) })
 		require.NoError(t, err)
 		if a.Code == machine.AnswerError {
 			return machine.DecodeError(a.Data)
@@ -129,7 +129,7 @@ func TestSemanticsExclusive(t *testing.T) {
 	m, err := machine.DecodeMachine(b.placement.first.m.AppendTo(nil), func(Ref) {})
 	require.NoError(t, err)
 	def, _ := m.Topology.Queue("theirs")
-	require.Equal(t, b.session()+2, m.Topology.Owner(def.ID))
+	require.Equal(t, b.mode.session()+2, m.Topology.Owner(def.ID))
 	owned := 0
 	for def := range m.Topology.Queues {
 		if m.Topology.Owner(def.ID) != 0 {
@@ -193,7 +193,7 @@ func TestLeaseWhereCatalogueIsLedElsewhere(t *testing.T) {
 	require.NoError(t, err)
 	_, why := own.ending(def.ID)
 	require.Equal(t, machine.EndsUnused, why)
-	require.NoError(t, b.expirer.retire(ctx, def.ID))
+	require.NoError(t, b.placement.expirer.retire(ctx, def.ID))
 	require.NoError(t, b.Check(Queue{Name: "q", Expires: MaxDelay}))
 	_, err = b.Subscribe(ctx, "q", SubscribeOptions{})
 	require.ErrorIs(t, err, ErrNotFound)
@@ -253,7 +253,7 @@ func TestDeclareEndsWhatWasLeft(t *testing.T) {
 	ctx := context.Background()
 	b, err := NewBroker(ctx, Options{})
 	require.NoError(t, err)
-	b.expirer.stop()
+	b.placement.expirer.stop()
 	q := Queue{Name: "q", Transient: true, AutoDelete: true}
 	require.NoError(t, b.Declare(ctx, q))
 	was, _ := b.topology.Load().Queue("q")

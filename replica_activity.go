@@ -9,7 +9,6 @@ import (
 
 // meters has the figures of backend.Activity. Machines count by themselves; their counts are moved here on request, and before they close.
 type meters struct {
-	opened   instant // by the broker's own clock; fixed
 	confirms meter.Stopwatch
 	failed   atomic.Uint64
 	queues   meter.Queues
@@ -36,15 +35,9 @@ func (s *shard) collectLocked(queues []*machine.Queue) {
 	}
 }
 
-// meterFromLocked begins to count unless the log is still replayed. A local log is replayed before it is open. A node of a cluster
-// replays afterwards, so there the time of the next command decides. cmd is nil when the log has just been opened.
+// meterFromLocked begins to count unless the log is still replayed. cmd is nil when the log has just been opened.
 func (s *shard) meterFromLocked(cmd []byte) {
-	b := s.b
-	current := cmd == nil
-	if b.members.node != nil {
-		current = cmd != nil && machine.TimeOf(cmd) >= b.meters.opened+b.clock.Skew()
-	}
-	if current {
+	if s.b.mode.isNew(cmd) {
 		s.metered = true
 		s.m.ForgetActivity()
 	}

@@ -6,7 +6,6 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -38,12 +37,9 @@ func (s *shard) Apply(bodies Bodies, entries []Entry) {
 	s.wakeTouchedLocked()
 	s.reckonLocked()
 	s.weighLocked(s.m.Weigh())
-	if s.b.members.node != nil {
-		s.noteSharingLocked()
-		s.listenLocked(entries)
-		s.weighBodiesLocked(bodies)
-		s.watchStepsLocked()
-	}
+	s.weighBodiesLocked(bodies)
+	s.watchStepsLocked()
+	s.noteChangesLocked(entries)
 	if len(s.fullQueues) > 0 {
 		s.letAllInLocked()
 	}
@@ -65,17 +61,17 @@ func (s *shard) run(bodies Bodies, effects []machine.Effect) {
 		case e.Kind == machine.EffectFree:
 			bodies.Free(e.Ref)
 			if q := s.m.Queues[e.Queue]; q != nil && e.Reason != 0 && s.leading && s.log != nil {
-				s.b.deaths.died("a message is dropped, since its queue discards what dies", q.Def, "", e)
+				s.b.on.dropped(q.Def, e)
 			}
 			continue
 		case e.Kind == machine.EffectTopology:
-			s.b.placement.changed(s.m.Topology)
+			s.b.on.declared(s.m.Topology)
 			continue
 		case e.Kind == machine.EffectRetire: // the node that leads the catalogue acts on it
-			s.b.expirer.add(e.Queue)
+			s.b.on.ending(e.Queue)
 			continue
 		case e.Kind == machine.EffectMembers:
-			s.b.members.wake()
+			s.b.on.members()
 			s.turnLocked()
 			continue
 		case e.Kind == machine.EffectPlaced:
@@ -102,7 +98,7 @@ func (s *shard) run(bodies Bodies, effects []machine.Effect) {
 				}
 			}
 			if e.Ref != 0 && s.leading && s.b.log.Enabled(context.Background(), slog.LevelDebug) {
-				s.b.forwarder.add(order{Effect: *e}) // the forwarder reads the id of the message
+				s.b.on.dying(e) // the forwarder reads the id of the message
 			}
 		case machine.EffectAbort:
 			if sub := s.subs[e.Consumer]; sub != nil {
@@ -122,9 +118,9 @@ func (s *shard) run(bodies Bodies, effects []machine.Effect) {
 				s.endLocked(sub, ErrQueueGone)
 			}
 		case machine.EffectForward:
-			s.b.forwarder.add(order{Effect: *e})
+			s.b.on.dying(e)
 		case machine.EffectFire:
-			s.b.scheduler.add(machine.ScheduleID(e.Seq))
+			s.b.on.due(machine.ScheduleID(e.Seq))
 		case machine.EffectWake:
 			if s.resuming { // a tick would go by the clock of the previous session; leadLocked makes the machine ask again
 				continue
@@ -146,8 +142,8 @@ func (s *shard) weighLocked(change machine.Weight) {
 	if change.Outcomes == 0 {
 		return
 	}
-	if e, ok := s.b.engine.(*local.Engine); ok && !s.inMemory {
-		e.Store().Foresee(change.Outcomes)
+	if !s.inMemory {
+		s.b.mode.foresee(change.Outcomes)
 	}
 	if limit, first := s.b.inFlight.OutcomesExceed(); first {
 		s.b.log.Warn("the outcomes of jobs and generated ids take more than half of the memory limit, and the rest comes on top of it",
@@ -173,5 +169,17 @@ func (s *shard) reckonLocked() {
 	if c := s.m.Clock; int64(c.Ahead) != s.ahead.Load() || int64(c.Offset) != s.offset.Load() {
 		s.ahead.Store(int64(c.Ahead))
 		s.offset.Store(int64(c.Offset))
+	}
+}
+
+// noteChangesLocked wakes those who wait for what commands, or a snapshot, have just changed.
+func (s *shard) noteChangesLocked(entries []Entry) {
+	changed := s.m.Shared && !s.shared
+	s.shared = s.shared || s.m.Shared
+	if s.number == 1 {
+		changed = s.b.mode.applied(s.m, entries, s.leading) || changed
+	}
+	if changed {
+		s.turnLocked()
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -31,7 +30,7 @@ func (s *shard) follow(id queueID) arrived {
 	if q == nil {
 		return arrived{}
 	}
-	if _, isLocal := s.log.(*local.Log); isLocal {
+	if s.local != nil {
 		now += s.m.Ahead
 		maps.DeleteFunc(s.followed, func(_ queueID, f *followed) bool { return f.until < now })
 		if s.followed == nil {

@@ -101,9 +101,9 @@ func (s *consumer) CatchUp() {
 	ready := false
 	s.inQueue(func(_ *machine.Machine, q *machine.Queue) { ready = q.Stats().Ready > 0 })
 	if ready {
-		_, _ = s.shard.call(s.b.members.lifetime(s.id), passing, machine.AppendTick) // after an error there is nothing to wait for
+		_, _ = s.shard.call(s.b.mode.lifetime(s.id), passing, machine.AppendTick) // after an error there is nothing to wait for
 	}
 }
 
 // AwaitSteps implements backend.Regulator.
-func (s *consumer) AwaitSteps() { s.shard.finish(s.b.members.lifetime(s.id), s.queue.ID) }
+func (s *consumer) AwaitSteps() { s.shard.finish(s.b.mode.lifetime(s.id), s.queue.ID) }

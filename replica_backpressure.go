@@ -134,7 +134,7 @@ func (w *waiter) wait() {
 }
 
 // takesLocked reports whether publishes can be made here.
-func (s *shard) takesLocked() bool { return s.leading || s.b.members.shared.Load() }
+func (s *shard) takesLocked() bool { return s.leading || s.b.mode.anyNode() }
 
 // closedToWaitersLocked returns why w must not wait here, or nil.
 func (s *shard) closedToWaitersLocked(w *waiter) error {

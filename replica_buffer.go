@@ -191,7 +191,7 @@ func (s *consumer) GiveBack() {
 			c.Pause = machine.NotStarted
 		}
 		if i%1024 == 1023 { // so that others get into the log
-			_, _ = s.shard.call(s.b.members.lifetime(s.id), lazily, c.AppendTo)
+			_, _ = s.shard.call(s.b.mode.lifetime(s.id), lazily, c.AppendTo)
 		} else {
 			_ = s.shard.post(c.AppendTo)
 		}

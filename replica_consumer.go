@@ -14,7 +14,7 @@ import (
 
 // consumer is a consumer of one queue in this replica. It implements backend.Consumer.
 type consumer struct {
-	b        *node  // fixed after attach, as all above acks
+	b        *env   // fixed after attach, as all above acks
 	shard    *shard // of its queue
 	queue    machine.QueueDef
 	id       machine.ConsumerID
@@ -117,7 +117,7 @@ func (s *shard) attach(ctx context.Context, def machine.QueueDef, opts backend.A
 		switch answer.Code {
 		case machine.AnswerOK:
 			s.finish(ctx, def.ID)
-			if s.b.members.lifetime(c.id).Err() != nil { // the session ended meanwhile
+			if s.b.mode.lifetime(c.id).Err() != nil { // the session ended meanwhile
 				s.unregister(c)
 				return nil, backend.ErrCutOff
 			}

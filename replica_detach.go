@@ -220,7 +220,7 @@ func (s *consumer) close() error {
 	if before != nil {
 		return nil // the consumer is already gone, with its queue, its broker or its log
 	}
-	life := s.b.members.lifetime(s.id)
+	life := s.b.mode.lifetime(s.id)
 	_, err := s.shard.call(life, attachment(&s.queue), func(dst []byte, at instant) []byte {
 		return machine.Detach{Queue: s.queue.ID, Consumer: s.id}.AppendTo(dst, at)
 	})
@@ -230,7 +230,7 @@ func (s *consumer) close() error {
 	s.shard.finish(life, s.queue.ID)
 	if s.queue.AutoDelete {
 		// An error means that the expirer will try again.
-		_ = s.b.expirer.retire(life, s.queue.ID)
+		_ = s.b.on.retire(life, s.queue.ID)
 	}
 	return nil
 }

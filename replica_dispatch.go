@@ -1,12 +1,15 @@
 package bourse
 
-import "github.com/boursemq/bourse/internal/machine"
+import (
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+)
 
 // newConsumer returns an id that was never used before. It is 0 if the node has just lost its session.
-func (s *shard) newConsumer() machine.ConsumerID {
-	if s.b.members.shared.Load() {
-		return s.b.members.newConsumer()
-	}
+func (s *shard) newConsumer() machine.ConsumerID { return s.b.mode.newConsumer(s) }
+
+// nextConsumer returns an id in the session that this broker has opened as the leader.
+func (s *shard) nextConsumer() machine.ConsumerID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.consumers++
@@ -113,6 +116,17 @@ func (s *shard) resyncLocked() {
 	s.wakeTouchedLocked()
 	s.letAllInLocked()
 	s.tellIdleLocked()
+}
+
+// cutOff ends the consumers that belong to this node's session, which is lost.
+func (s *shard) cutOff() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for id, sub := range s.subs {
+		if id.OfNode() {
+			s.endLocked(sub, backend.ErrCutOff)
+		}
+	}
 }
 
 // subscriptions returns the subscriptions of a queue, without those that Get uses.

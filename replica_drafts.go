@@ -10,6 +10,10 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
+// A large Declare, Reconcile or Delete works out the next topology in steps, before its command. That work is a draft. In a cluster every
+// replica of the metadata group needs one, so the proposer directs it by notices: first they carry a copy of the command, and then each
+// orders one step. A draft is no part of the state: a replica without one applies the command in one piece, with the same result.
+
 const (
 	noticeBytes = 256 << 10 // of the command in one notice
 	// mostNoticed is the length of the longest command that is sent ahead. Package replicate refuses a longer one.
@@ -25,7 +29,7 @@ const (
 const mostDrafts = 3
 
 // retimed returns a function that encodes cmd with another time.
-func retimed(cmd []byte) func([]byte, instant) []byte {
+func retimed(cmd []byte) encoder {
 	return func(dst []byte, at instant) []byte {
 		return append(machine.AppendHeader(dst, machine.CommandKind(cmd[0]), at), cmd[machine.CommandHeader:]...)
 	}
@@ -42,49 +46,77 @@ type replicaDraft struct {
 	stop   func() bool   // stops the timer for keepDraft
 }
 
-// draftReplicas returns when all replicas have drafted cmd, or when that has failed. The command itself finds any error.
-func (s *shard) draftReplicas(ctx context.Context, id uint64, cmd []byte) {
-	send := func(verb machine.NoticeVerb, piece []byte) bool {
-		_, err := s.call(ctx, lazily, machine.Notice{Verb: verb, ID: id, Piece: piece}.AppendTo)
-		return err == nil
+// draft prepares a change of the declarations, if that is long, and returns the encoder to propose it with. Other changes wait meanwhile,
+// since they would make the draft begin again. The caller must call end after the answer, or after an error.
+func (s *shard) draft(ctx context.Context, long bool, encode encoder) (_ encoder, end func(), err error) {
+	if !long || !s.alone() && !s.b.mode.anyNode() {
+		return encode, func() {}, s.awaitNoDraft(ctx)
 	}
-	for range mostAttempts {
-		ok := len(cmd) <= mostNoticed && s.awaitNoDraft(ctx) && send(machine.NoticeBegin, nil)
-		ours, done := s.drafts(id)
-		for rest := cmd; ok && ours && !done; ours, done = s.drafts(id) {
-			if n := min(len(rest), noticeBytes); n > 0 {
-				ok, rest = send(machine.NoticePiece, rest[:n]), rest[n:]
-			} else {
-				ok = send(machine.NoticeStep, nil)
+	if err := acquire(ctx, s.drafting); err != nil {
+		return nil, func() {}, err
+	}
+	cmd := encode(nil, 0)
+	if s.alone() {
+		d, tries := machine.NewDraft(machine.RoleAll, cmd), 0
+		err = s.drive(ctx, lazily, func() (encoder, bool) {
+			tries++
+			return nil, s.m.Prepare(d, s.yieldLocked) || tries == mostDrafts
+		})
+		return retimed(cmd), func() { s.look(func(m *machine.Machine) { m.Prepare(nil, nil) }); <-s.drafting }, err
+	}
+	id := RandomID()
+	s.draftEverywhere(ctx, id, cmd)
+	return retimed(cmd), func() {
+		_ = s.post(machine.Notice{Verb: machine.NoticeEnd, ID: id}.AppendTo) // an error means that the log is closed
+		<-s.drafting
+	}, ctx.Err()
+}
+
+// draftEverywhere returns when all replicas have drafted cmd, or when that has failed. The command itself finds any error.
+func (s *shard) draftEverywhere(ctx context.Context, id uint64, cmd []byte) {
+	for attempt, lost := 0, true; lost && attempt < mostAttempts && len(cmd) <= mostNoticed && s.awaitNoDraft(ctx) == nil; attempt++ {
+		begun, rest := false, cmd
+		if s.drive(ctx, lazily, func() (encoder, bool) {
+			notice := machine.Notice{Verb: machine.NoticeStep, ID: id}
+			switch lost = s.drafted == nil || s.drafted.id != id; {
+			case !begun:
+				notice.Verb, begun = machine.NoticeBegin, true
+			case lost || s.drafted.done:
+				return nil, true
+			case len(rest) > 0:
+				n := min(len(rest), noticeBytes)
+				notice.Verb, notice.Piece, rest = machine.NoticePiece, rest[:n], rest[n:]
 			}
-		}
-		if !ok || ours {
+			return notice.AppendTo, false
+		}) != nil {
 			return
 		}
 	}
 }
 
-// drafts reports whether this replica has the draft with that id, and whether that is complete.
-func (s *shard) drafts(id uint64) (ours, done bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	d := s.drafted
-	return d != nil && d.id == id, d != nil && d.done
-}
-
-// awaitNoDraft waits until this replica has no draft, since a change of the topology would spoil it. It returns false if ctx ends.
-func (s *shard) awaitNoDraft(ctx context.Context) bool {
-	for {
-		s.mu.Lock()
-		d, turned := s.drafted, s.turned
-		s.mu.Unlock()
-		if d == nil {
-			return true
+// awaitNoDraft waits until this replica has no draft, since a change of the topology would spoil it.
+func (s *shard) awaitNoDraft(ctx context.Context) error {
+	if s.alone() && len(s.drafting) > 0 {
+		if err := acquire(ctx, s.drafting); err != nil {
+			return err
 		}
-		if _, ok := chans.Await(ctx, turned); !ok {
-			return false
+		<-s.drafting
+	}
+	for {
+		drafted := false
+		if changed := s.look(func(*machine.Machine) { drafted = s.drafted != nil }); !drafted {
+			return nil
+		} else if _, ok := chans.Await(ctx, changed); !ok {
+			return ctx.Err()
 		}
 	}
+}
+
+// rehearse is machine.Machine.Rehearse.
+func (s *shard) rehearse(d *machine.Draft) (machine.Reconciled, []machine.QueueDef, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.m.Rehearse(d, s.yieldLocked)
 }
 
 // followDraftLocked is called with each command that the catalogue of a cluster has applied.

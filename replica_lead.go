@@ -3,10 +3,8 @@ package bourse
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -15,10 +13,10 @@ func (s *shard) Lead(leading bool) {
 	s.leads.Store(leading)
 	if !leading {
 		defer func() { // when mu is free
-			if !s.b.members.shared.Load() {
+			if !s.b.mode.anyNode() {
 				s.endWaits(s.b.lostLog)
 			}
-			s.b.placement.closeTransientParts(s.b.lostLog, func(_ queueID, transient *shard) bool { return transient.base == s })
+			s.b.on.deposed(s)
 		}()
 	}
 	s.mu.Lock()
@@ -42,14 +40,8 @@ func (s *shard) Lead(leading bool) {
 
 // beginLocked makes this replica act as the leader. In a cluster it must know the time first.
 func (s *shard) beginLocked() {
-	m := &s.b.members
-	waits, wait := m.waits(), func() bool { return m.enter(context.Background()) == nil }
-	if s.number == 1 && m.node != nil {
-		m.listens.Store(true)
-		sessions := s.m.SessionsBeside(m.node.Node())
-		waits, wait = s.m.Shared && !m.timely.Load(), func() bool { return s.findTime(sessions) }
-	}
-	if !waits {
+	wait := s.b.mode.beforeLead(s.number, s.m)
+	if wait == nil {
 		s.leading = true
 		if s.log != nil {
 			s.leadLocked()
@@ -76,27 +68,29 @@ func (s *shard) leadLocked() {
 	s.resuming = s.m.Opened()
 	turn := s.turns
 	s.starts.Go(func() { // ends with the answer, which comes at the latest when the log is closed
-		s.beginRules()
+		if !s.inMemory {
+			s.b.mode.setRules(s)
+		}
 		set := s.b.clock.Correction()
 		s.mu.Lock()
-		shared := s.leadsSharedLocked()
+		lease := s.b.mode.lease(s.number, s.m)
 		before, now := s.m.Clock, s.resumeLocked(set)
 		if turn == s.turns {
 			s.resuming = s.resuming || now != before
 		}
 		s.mu.Unlock()
-		if by := time.Duration(now.Offset - before.Offset); s == s.b.placement.first && by.Abs() > time.Second {
+		if by := time.Duration(now.Offset - before.Offset); s.number == 1 && by.Abs() > time.Second {
 			s.b.log.Warn("the clock was set since it was last looked at: times of day follow it, durations do not", "by", by)
 		}
 		answer, err := s.call(context.Background(), lazily, func(dst []byte, at instant) []byte {
-			if shared {
-				return machine.AppendLead(dst, at, now, s.b.members.node.Lease())
+			if lease != 0 {
+				return machine.AppendLead(dst, at, now, lease)
 			}
-			return machine.AppendOpenWithClock(dst, at, s.lost, before, now)
+			return machine.AppendOpenWithClock(dst, at, s.b.mode.alone(), before, now)
 		})
 		if err != nil {
 			s.b.log.Warn("consumers cannot attach, since no session was opened", "shard", s.number, "err", err)
-		} else if shared {
+		} else if lease != 0 {
 			s.keepTime() // which resumeLocked leaves undone for a long queue
 		}
 		s.mu.Lock()
@@ -129,16 +123,16 @@ func (s *shard) leadLocked() {
 			}
 		}
 		s.serveLocked(nil)
-		s.b.placement.wake() // the shard may have missed a change of its queue
+		s.b.on.led() // the shard may have missed a change of its queue
 	})
 }
 
 // leadAgainLocked tries again later to share a shard that still has to be. Otherwise calls would wait for that.
 func (s *shard) leadAgainLocked(turn uint64) {
-	if s.over || !s.leadsSharedLocked() {
+	if s.over || s.b.mode.lease(s.number, s.m) == 0 {
 		return
 	}
-	s.b.clock.AfterFunc(retryOpen, func() {
+	s.b.clock.AfterFunc(retryPause, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if turn == s.turns && s.leading && !s.over {
@@ -160,10 +154,10 @@ func (s *shard) serveLocked(err error) {
 
 // serves waits until consumers can attach here.
 func (s *shard) serves(ctx context.Context) error {
-	if err := s.b.members.enter(ctx); err != nil {
+	if err := s.b.mode.enter(ctx); err != nil {
 		return err
 	}
-	anywhere := s.b.members.shared.Load()
+	anywhere := s.b.mode.anyNode()
 	for {
 		s.mu.Lock()
 		serving, leading, shared, over, turned := s.serving, s.leading, s.shared, s.over, s.turned
@@ -195,19 +189,6 @@ func (s *shard) share() {
 	}
 }
 
-// leadsSharedLocked reports whether this broker leads the shard by the rules for clusters whose nodes all take calls. A
-// new cluster starts with them.
-func (s *shard) leadsSharedLocked() bool {
-	m := &s.b.members
-	switch {
-	case m.node == nil:
-		return false
-	case s.number == 1:
-		return s.m.Shared || !s.m.Opened() || m.node.Upgraded() || slices.Contains(m.agreed(), engine.FeatureAnyNode)
-	}
-	return m.shared.Load()
-}
-
 // resumeLocked returns the clock with which the machine goes on under this broker.
 func (s *shard) resumeLocked(set instant) machine.Clock {
 	if !s.m.Shared {
@@ -224,37 +205,5 @@ func (s *shard) resumeLocked(set instant) machine.Clock {
 func (s *shard) setRules(r machine.Rules) {
 	if !s.inMemory {
 		_ = s.propose(&posting{b: s.b, how: passing, encode: r.AppendTo}) // the next command finds an error too
-	}
-}
-
-// beginRules is called before the command with which this broker begins to lead the shard. An engine that does not know its replicas keeps
-// machine.RulesFirst, because a replica of an earlier release would stop at the command.
-func (s *shard) beginRules() {
-	m := &s.b.members
-	if s.alone() {
-		s.setRules(machine.RulesLatest)
-		return
-	}
-	s.mu.Lock()
-	founds := s.number == 1 && !s.m.Opened()
-	s.mu.Unlock()
-	if founds && m.upgrader != nil {
-		m.upgrader.Found(m.over)
-	}
-	s.raiseRules()
-}
-
-// raiseRules proposes newer rules for a shard that is led here, if the cluster allows them.
-func (s *shard) raiseRules() {
-	have := s.rules()
-	if have == machine.RulesLatest {
-		return
-	}
-	want := s.b.placement.first.rules()
-	if s.number == 1 {
-		want = machine.RulesOf(s.b.members.agreed())
-	}
-	if want > have {
-		s.setRules(want)
 	}
 }

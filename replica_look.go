@@ -48,12 +48,12 @@ func (s *shard) ending(id queueID) (revision uint64, why machine.Ending) {
 	return 0, machine.EndsNot
 }
 
-// reportEnding tells the expirer of the queues of this shard that are ending. It is for states that were not reached by
+// reportEndingLocked tells the expirer of the queues of this shard that are ending. It is for states that were not reached by
 // applying commands, and so gave no effect.
-func (s *shard) reportEnding() {
+func (s *shard) reportEndingLocked() {
 	for _, q := range s.m.Order {
 		if q.Ending() != machine.EndsNot {
-			s.b.expirer.add(q.Def.ID)
+			s.b.on.ending(q.Def.ID)
 		}
 	}
 }
@@ -87,3 +87,6 @@ func (s *shard) wasOpened() bool {
 	defer s.mu.Unlock()
 	return !s.m.Shared && s.m.Opened()
 }
+
+// reportEnding is reportEndingLocked for a node that may have begun to lead the metadata group.
+func (s *shard) reportEnding() { s.look(func(*machine.Machine) { s.reportEndingLocked() }) }

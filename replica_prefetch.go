@@ -37,11 +37,11 @@ func (s *consumer) SetPrefetch(ctx context.Context, overlay bool, n int32, resen
 	if c.closed || !resend && c.amend(n) {
 		return
 	}
-	if s.Err() != nil || s.b.members.lifetime(s.id).Err() != nil {
+	if s.Err() != nil || s.b.mode.lifetime(s.id).Err() != nil {
 		return // an attach would bring the consumer back
 	}
 	p := &crediting{sub: s, prefetch: n, patience: ctx}
-	if _, isLocal := s.shard.log.(*local.Log); isLocal {
+	if s.shard.local != nil {
 		c.mu.Lock()
 		c.open = p
 		c.mu.Unlock()
@@ -141,6 +141,6 @@ func (s *consumer) StandAside(aside bool) error {
 
 // awaitPrefetch sets the prefetch and waits for the answer.
 func (s *consumer) awaitPrefetch(n int32) error {
-	_, err := s.shard.call(s.b.members.lifetime(s.id), lazily, machine.Attach{Queue: s.queue.ID, Consumer: s.id, Prefetch: n}.AppendTo)
+	_, err := s.shard.call(s.b.mode.lifetime(s.id), lazily, machine.Attach{Queue: s.queue.ID, Consumer: s.id, Prefetch: n}.AppendTo)
 	return err
 }

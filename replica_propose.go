@@ -7,11 +7,14 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 )
 
+// encoder appends a command with the time at.
+type encoder = func(dst []byte, at instant) []byte
+
 // posting is a proposal whose outcome is not needed.
 type posting struct {
-	b      *node
+	b      *env
 	how    durability
-	encode func(dst []byte, at instant) []byte
+	encode encoder
 }
 
 func (p *posting) AppendTo(dst []byte) []byte { return p.encode(dst, p.b.now()) }
@@ -53,7 +56,7 @@ func (c *calling) Done(a Answer, err error) {
 }
 
 // call proposes a command and waits for the answer.
-func (s *shard) call(ctx context.Context, how durability, encode func([]byte, instant) []byte) (Answer, error) {
+func (s *shard) call(ctx context.Context, how durability, encode encoder) (Answer, error) {
 	if err := ctx.Err(); err != nil {
 		return Answer{}, err
 	}
@@ -65,7 +68,7 @@ func (s *shard) call(ctx context.Context, how durability, encode func([]byte, in
 }
 
 // begin proposes a command whose answer the caller waits for later.
-func (s *shard) begin(ctx context.Context, how durability, encode func([]byte, instant) []byte) (*calling, error) {
+func (s *shard) begin(ctx context.Context, how durability, encode encoder) (*calling, error) {
 	c := &calling{posting: posting{b: s.b, how: how, encode: encode}, ctx: ctx, done: make(chan struct{})}
 	if err := s.propose(c); err != nil {
 		return nil, err
@@ -81,7 +84,7 @@ func (c *calling) wait() (Answer, error) {
 }
 
 // post proposes a command and does not wait.
-func (s *shard) post(encode func([]byte, instant) []byte) error {
+func (s *shard) post(encode encoder) error {
 	return s.propose(&posting{b: s.b, encode: encode})
 }
 

@@ -13,7 +13,7 @@ import (
 
 // Read implements backend.Receiver.
 func (s *consumer) Read(d backend.Delivery, in *payload.Slab, m *machine.Message) (backend.Details, error) {
-	if s.id.OfNode() && !s.b.members.holds(s.id, d.Deadline) {
+	if s.id.OfNode() && !s.b.mode.holds(s.id, d.Deadline) {
 		return backend.Details{}, ErrStaleDelivery
 	}
 	from, public := s, d.Tag
@@ -79,9 +79,7 @@ func (s *consumer) beside(ref Ref) bool {
 // message stays unacked until its deadline.
 func (s *consumer) unreadable(d *backend.Delivery, cause error) {
 	b := s.b
-	switch s.shard.log.(type) {
-	case *local.Log, *local.MemoryLog:
-	default:
+	if s.shard.local == nil && !s.shard.inMemory {
 		return
 	}
 	def, ok := b.topology.Load().QueueByID(s.queue.ID)

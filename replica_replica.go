@@ -3,7 +3,6 @@ package bourse
 import (
 	"context"
 	"errors"
-	"runtime"
 	"sync"
 	"sync/atomic"
 
@@ -19,10 +18,10 @@ import (
 // shard is the environment of a machine: it applies the commands of the log to the machine, and carries out the effects
 // that the machine orders. It implements Machine.
 type shard struct {
-	b      *node          // fixed, as are number and lost
+	b      *env           // fixed, as is number
 	log    Log            // set by opened, before which nothing is proposed; fixed after that
+	local  *local.Log     // log, if that is the write-ahead log of this process, whose records can be filled until they are written
 	reader payload.Reader // of log
-	lost   bool           // consumers of an earlier session were lost with their process
 
 	number uint64
 	group  bool // it is a Raft group, which any number of queues share
@@ -36,8 +35,8 @@ type shard struct {
 	offset  atomic.Int64    // m.Offset, likewise
 	syncing invariant.Mutex // held by syncTransientPart
 
-	preparing chan struct{}   // capacity 1: full from the preparation of an update or a purge until its answer
-	audited   machine.Receipt // the last one that dropReceipts has looked at; owned by membership.run
+	preparing chan struct{} // capacity 1: full from the preparation of an update or a purge until its answer
+	drafting  chan struct{} // likewise for a long change of the declarations; nil if the machine has none
 
 	synced         atomic.Int64 // an instant of the machine; what happened before it is on stable storage, see secure
 	resultsDropped atomic.Int64 // the last minute in which spareDisk has done so
@@ -59,8 +58,7 @@ type shard struct {
 	session    uint32
 	serving    error          // why consumers cannot attach; nil while a session is open
 	turned     chan struct{}  // closed and replaced when serving, leading, shared, members or placed queues change
-	shared     bool           // m.Shared, as noteSharingLocked has told
-	ruled      machine.Rules  // m.Rules, likewise
+	shared     bool           // m.Shared, as noteChangesLocked has told
 	consumed   bool           // there was a subscription
 	winding    bool           // windReplicas is at work
 	steps      uint64         // m.Steps.Count, as watchStepsLocked has seen it
@@ -80,15 +78,19 @@ type shard struct {
 	stopWake   func() bool // stops the timer
 }
 
-func newShard(b *node, number uint64, m *machine.Machine) *shard {
-	_, isLocal := b.engine.(*local.Engine)
-	if isLocal && m.Role == machine.RoleQueue { // its log is in memory, and is never replayed
+func newShard(b *env, number uint64, m *machine.Machine) *shard {
+	if b.mode.alone() && m.Role == machine.RoleQueue { // its log is in memory, and is never replayed
 		m.SetRules(machine.RulesLatest)
 	}
+	var drafting chan struct{}
+	if m.Role.Declares() {
+		drafting = make(chan struct{}, 1)
+	}
 	return &shard{
-		b: b, number: number, group: m.Role == machine.RoleGroup, lost: isLocal, m: m, subs: make(map[machine.ConsumerID]*consumer),
+		b: b, number: number, group: m.Role == machine.RoleGroup, m: m, subs: make(map[machine.ConsumerID]*consumer),
 		fullQueues: make(map[queueID]*fullQueue), draining: make(map[*consumer]chan struct{}),
 		serving: errNoSession, turned: make(chan struct{}), alarms: btree.NewG(16, byAlarm), preparing: make(chan struct{}, 1),
+		drafting: drafting,
 	}
 }
 
@@ -98,10 +100,10 @@ func (s *shard) opened(log Log) {
 	defer s.mu.Unlock()
 	s.log, s.reader.Log = log, log
 	if l, ok := log.(*local.Log); ok {
-		s.reader.Store = l.Store()
+		s.local, s.reader.Store = l, l.Store()
 	}
 	s.meterFromLocked(nil)
-	s.reportEnding()
+	s.reportEndingLocked()
 	if s.leading {
 		s.leadLocked()
 	}
@@ -112,18 +114,8 @@ func (s *shard) turnLocked() {
 	s.turned = make(chan struct{})
 }
 
-// yieldLocked lets others have mu for a moment.
-func (s *shard) yieldLocked() {
-	s.mu.Unlock()
-	runtime.Gosched() // as in prepare
-	s.mu.Lock()
-}
-
-// alone reports whether the shard has no replicas. They would gain nothing by what is prepared here, see prepareReplicas.
-func (s *shard) alone() bool {
-	_, isLocal := s.b.engine.(*local.Engine)
-	return isLocal || s.inMemory
-}
+// alone reports whether the shard is the only copy of its state.
+func (s *shard) alone() bool { return s.inMemory || s.b.mode.alone() }
 
 // close ends the consumers in good order, and closes the log. One command ends all consumers together: if they were
 // detached one by one, the messages of the first would be delivered to the next. That command opens another session, so
@@ -144,7 +136,7 @@ func (s *shard) close(why error) error {
 	for _, sub := range s.endAll(why) {
 		sub.verdicts.wait()
 	}
-	s.part()
+	s.b.mode.leave(s)
 	err := s.log.Close()
 	s.starts.Wait()
 	s.mu.Lock()
@@ -154,46 +146,39 @@ func (s *shard) close(why error) error {
 	return err
 }
 
-// part removes the consumers of this broker from the queues of the shard, with one command.
-func (s *shard) part() {
-	if m := &s.b.members; m.shared.Load() {
-		session := m.current()
-		s.mu.Lock()
-		consumed := s.consumed // some may have ended just now, without a word to the queue
-		s.mu.Unlock()
-		if consumed && session != 0 && !s.gone.Load() {
-			_ = s.post(func(dst []byte, at instant) []byte { return machine.AppendPart(dst, at, session, false) })
-		}
-		if s.number == 1 && session != 0 {
-			_ = s.post(func(dst []byte, _ instant) []byte { return machine.AppendLeave(dst, session) })
-		}
-		return
-	}
+// endSession removes all consumers with one command, by opening another session.
+func (s *shard) endSession() {
 	set := s.b.clock.Correction()
 	s.mu.Lock()
 	before := s.m.Clock
 	s.mu.Unlock()
 	now := before
 	now.Offset, _ = before.Behind(set)
-	// An error means that the log has failed or is led elsewhere. The messages return to the queue from there.
+	// An error means that the log has failed or is led elsewhere. The messages are requeued from there.
 	_ = s.post(func(dst []byte, at instant) []byte { return machine.AppendOpenWithClock(dst, at, false, before, now) })
-	if s.alone() {
-		s.setRules(machine.RulesFirst)
+}
+
+// removeNode removes the consumers of this node's session, and leaves those of other nodes.
+func (s *shard) removeNode(session uint32) {
+	s.mu.Lock()
+	consumed := s.consumed // some may have ended just now, without a word to the queue
+	s.mu.Unlock()
+	if consumed && !s.gone.Load() {
+		_ = s.post(func(dst []byte, at instant) []byte { return machine.AppendPart(dst, at, session, false) })
 	}
 }
 
 // scarce reports whether publishes get ErrDiskFull now.
 func (s *shard) scarce() bool {
-	if log, ok := s.log.(*local.Log); ok {
-		return log.Store().Scarce()
+	if s.local != nil {
+		return s.local.Store().Scarce()
 	}
-	node, ok := s.b.members.node.(engine.Limited)
-	return ok && !s.inMemory && node.Scarce()
+	return !s.inMemory && s.b.mode.scarce()
 }
 
 // current returns when this replica has all that was confirmed before the call, at whichever node.
 func (s *shard) current(ctx context.Context) error {
-	if f, ok := s.log.(engine.Follower); ok && s.b.members.shared.Load() {
+	if f, ok := s.log.(engine.Follower); ok && s.b.mode.anyNode() {
 		return s.orGone(f.CatchUp(s.b.guard.Shield(ctx)))
 	}
 	return nil
@@ -244,3 +229,33 @@ func (s *shard) Apart() [][]uint64 {
 	s.mu.Unlock()
 	return t.Apart()
 }
+
+// openInMemory returns a replica of m on a log in memory, which it leads. base is the replica whose overlay this is, or nil.
+func openInMemory(b *env, id queueID, m *machine.Machine, base *shard) *shard {
+	s := newShard(b, machine.OwnShard(id), m)
+	s.base, s.inMemory = base, true
+	s.Lead(true)
+	s.opened(local.NewMemoryLog(s, &b.inFlight))
+	return s
+}
+
+// look calls f with the machine, under the lock. The channel is closed when the leader, the sessions, the rules or the placed queues
+// change afterwards.
+func (s *shard) look(f func(m *machine.Machine)) (changed <-chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f(s.m)
+	return s.turned
+}
+
+// leadingLocked reports whether this replica acts as the leader. That begins a while after isLeader, when the node knows the time.
+func (s *shard) leadingLocked() bool { return s.leading }
+
+// isLeader reports whether the engine has made this replica the leader.
+func (s *shard) isLeader() bool { return s.leads.Load() }
+
+// elsewhere reports whether another node carries out what the machine orders. Where only leaders propose, the log says so instead.
+func (s *shard) elsewhere() bool { return s.b.mode.anyNode() && !s.leads.Load() }
+
+// isOpen reports whether the replay is over. It is for events, which are called under the lock.
+func (s *shard) isOpen() bool { return s.log != nil }

@@ -106,7 +106,7 @@ func (s *consumer) sparesDisk() bool {
 
 // send proposes a verdict whose caller does not wait.
 func (s *consumer) send(v *backend.Settlement) error {
-	if log, ok := s.shard.log.(*local.Log); ok && v.Verdict == machine.VerdictAck && v.Result == nil {
+	if log := s.shard.local; log != nil && v.Verdict == machine.VerdictAck && v.Result == nil {
 		return s.ackLate(log, v.Tag, v.Slot)
 	}
 	p, _ := settlings.Get().(*settling) // the pool holds nothing else
@@ -293,7 +293,7 @@ func (a *acking) propose(long bool) error {
 		step := machine.AckUpTo{Queue: s.queue.ID, Consumer: s.id, Tag: s.shard.m.StepUpTo(s.queue.ID, s.id, a.tag)}
 		s.shard.mu.Unlock()
 		if long = step.Tag < a.tag; long {
-			_, err := s.shard.call(s.b.members.lifetime(s.id), passing, step.AppendTo)
+			_, err := s.shard.call(s.b.mode.lifetime(s.id), passing, step.AppendTo)
 			long = err == nil
 		}
 	}

@@ -37,13 +37,11 @@ func (s *shard) Restore(bodies Bodies, r io.Reader) error {
 	s.reckonLocked()
 	s.weighNothingLocked()
 	s.weighLocked(m.Weigh())
-	s.reportEnding()
+	s.reportEndingLocked()
 	if m.Role.Declares() {
-		s.b.placement.changed(m.Topology)
+		s.b.on.declared(m.Topology)
 	}
-	if s.b.members.node != nil {
-		s.noteSharingLocked()
-		s.resyncLocked()
-	}
+	s.noteChangesLocked(nil)
+	s.resyncLocked()
 	return nil
 }

@@ -27,7 +27,7 @@ func (s *shard) queueStats(id queueID, now instant, stats *backend.QueueStats) b
 		now += s.m.Ahead
 		*stats = backend.QueueStats{
 			Stats: q.Stats(), Name: q.Def.Name, Count: q.Count, Levels: q.Levels(now), MaxMessages: q.Def.MaxMessages, MaxBytes: q.Def.MaxBytes,
-			Oldest: q.Oldest(now), HeldUntil: timeOf(q.HeldUntil(now), s.m.Offset), Paused: q.Paused(), Waiting: s.waitersLocked(id),
+			Oldest: q.Oldest(now), HeldUntil: machine.WallTime(q.HeldUntil(now), s.m.Offset), Paused: q.Paused(), Waiting: s.waitersLocked(id),
 			Epoch: q.Epoch(),
 		}
 		stats.Length, stats.LengthBytes = q.Length()

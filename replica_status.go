@@ -10,7 +10,7 @@ import (
 // secure returns when what the machine has done at a time is on stable storage. A local log applies verdicts before it
 // syncs them. That of a cluster syncs everything first.
 func (s *shard) secure(ctx context.Context, done instant) error {
-	if s.inMemory || s.b.members.node != nil || !s.leads.Load() || int64(done) < s.synced.Load() {
+	if s.inMemory || s.b.mode.syncsFirst() || !s.leads.Load() || int64(done) < s.synced.Load() {
 		return nil
 	}
 	at := s.b.now()

@@ -9,94 +9,109 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// prepare calls step until the machine has prepared a command for queues, if that is long. Other commands are applied in between.
-// The caller must call end after the answer to the command, or after an error. s may be nil.
-func (s *shard) prepare(ctx context.Context, ids []queueID, long, step func(*machine.Machine, queueID) bool) (end func(), err error) {
-	ask := func(f func(*machine.Machine, queueID) bool, id queueID) bool {
+// A command on a queue of millions would hold the lock for seconds, and stop all other queues of its log. So such work is done in bounded
+// steps, before the command (prepare, draft, wind) or behind it (pace, finish). drive takes the steps for all of them.
+
+// step does or plans a bounded piece of work, under the lock. A command that it returns is proposed, so that all replicas do the piece.
+type step func() (cmd encoder, done bool)
+
+// drive takes steps until one is done. Other commands are applied in between. It returns the error of ctx or of a command.
+func (s *shard) drive(ctx context.Context, how durability, next step) error {
+	for ctx.Err() == nil {
 		s.mu.Lock()
-		defer s.mu.Unlock()
-		return s.over || f(s.m, id)
-	}
-	if s == nil || !s.alone() || !slices.ContainsFunc(ids, func(id queueID) bool { return ask(long, id) }) {
-		return func() {}, nil
-	}
-	ctx = s.b.guard.Shield(ctx)
-	select {
-	case s.preparing <- struct{}{}:
-	case <-ctx.Done():
-		return func() {}, ctx.Err()
-	}
-	for _, id := range ids {
-		for ctx.Err() == nil && !ask(step, id) {
+		cmd, done := next()
+		s.mu.Unlock()
+		if done {
+			return nil
+		}
+		if cmd == nil {
 			runtime.Gosched() // or this goroutine would have mu again before one that waits for it runs
+		} else if _, err := s.call(ctx, how, cmd); err != nil {
+			return err
 		}
 	}
-	return func() { s.unprepare(ids, ctx.Err() != nil) }, ctx.Err()
+	return ctx.Err()
 }
 
-// unprepare ends what prepare has begun. If the caller gave up, its command may still be on its way and need it.
-func (s *shard) unprepare(ids []queueID, gaveUp bool) {
+// yieldLocked lets others have mu for a moment. It is for steps that the machine takes by itself.
+func (s *shard) yieldLocked() {
+	s.mu.Unlock()
+	runtime.Gosched()
+	s.mu.Lock()
+}
+
+// preparation is the work that a long command needs first. It changes no state, so the command is right without it, only slower.
+type preparation struct {
+	work    machine.Work
+	queue   queueID
+	long    func() bool        // under the lock, as inPlace
+	inPlace func() (done bool) // takes a step in this replica alone
+	command encoder            // takes a step in all replicas
+}
+
+// prepare does the preparations, if one of them is long. The caller must call end after the answer to its command, or after an error.
+func (s *shard) prepare(ctx context.Context, all ...preparation) (end func(), err error) {
+	end, ctx = func() {}, s.b.guard.Shield(ctx)
+	long := false
+	s.look(func(*machine.Machine) { long = slices.ContainsFunc(all, func(p preparation) bool { return p.long() }) })
+	switch {
+	case !long:
+	case s.alone():
+		if err := acquire(ctx, s.preparing); err != nil {
+			return end, err
+		}
+		for _, p := range all {
+			err = s.drive(ctx, passing, func() (encoder, bool) { return nil, s.over || p.inPlace() })
+		}
+		end = func() { s.unprepare(all, ctx.Err() != nil) }
+	case s.b.mode.anyNode(): // nodes of earlier releases would not know the commands
+		for _, p := range all {
+			err = s.prepareEverywhere(ctx, p)
+		}
+	}
+	return end, err
+}
+
+func acquire(ctx context.Context, token chan<- struct{}) error {
+	select {
+	case token <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// prepareEverywhere proposes the steps of p. It returns only the error of ctx: the command itself finds any other.
+func (s *shard) prepareEverywhere(ctx context.Context, p preparation) error {
+	left := -1
+	if s.serves(ctx) == nil {
+		_ = s.drive(ctx, lazily, func() (encoder, bool) {
+			if left < 0 {
+				left = s.m.MostSteps() // two updates at a time would make each other begin again for ever
+				return p.command, !p.long()
+			}
+			left--
+			return p.command, left == 0 || s.m.StepsDone(p.work, p.queue) || p.work == machine.WorkWall && !s.leading
+		})
+	}
+	return ctx.Err()
+}
+
+// unprepare drops what was prepared in place. If the caller gave up, its command may still be on its way and need it.
+func (s *shard) unprepare(all []preparation, gaveUp bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if gaveUp && !s.over {
 		s.starts.Go(func() { // ends with the answer, which comes at the latest when the log is closed
 			_, _ = s.call(context.Background(), passing, machine.AppendTick)
-			s.unprepare(ids, false)
+			s.unprepare(all, false)
 		})
 		return
 	}
-	for _, id := range ids {
-		s.m.Unprepare(id)
+	for _, p := range all {
+		s.m.Unprepare(p.queue)
 	}
 	<-s.preparing
-}
-
-// pace makes the machine work in steps, if a command at that time may be long. Nodes of earlier releases would not know the command.
-func (s *shard) pace(at instant) {
-	s.mu.Lock()
-	needed := !s.over && (s.alone() || s.m.Shared) && s.m.NeedsPace(at, s.prefetch)
-	s.mu.Unlock()
-	if needed {
-		_ = s.propose(&posting{b: s.b, how: passing, encode: machine.AppendPace}) // the next command finds an error too
-	}
-}
-
-// finish waits for the steps that a command has left in a queue. After an error they go on without the caller.
-func (s *shard) finish(ctx context.Context, id queueID) {
-	for until, more := uint64(0), true; more; {
-		s.mu.Lock()
-		more, until = s.m.StepsLeft(id, until)
-		s.mu.Unlock()
-		if more {
-			_, err := s.call(ctx, passing, machine.AppendTick)
-			more = err == nil
-		}
-	}
-}
-
-// prepareReplicas is prepare for a shard to which all nodes propose: it proposes step until the work is done, if that is long. Nodes of
-// earlier releases would not know these commands. s may be nil.
-func (s *shard) prepareReplicas(ctx context.Context, work machine.Work, id queueID, step func([]byte, instant) []byte) error {
-	if s == nil || !s.b.members.shared.Load() {
-		return nil
-	}
-	s.mu.Lock()
-	more := work == machine.WorkWall || work == machine.WorkUpdate && s.m.UpdateIsLong(id) || s.m.PurgeIsLong(id)
-	left := s.m.MostSteps() // two updates at a time would make each other begin again for ever
-	s.mu.Unlock()
-	for ; more && left > 0; left-- {
-		err := s.serves(s.b.guard.Shield(ctx))
-		if err == nil {
-			_, err = s.call(ctx, lazily, step)
-		}
-		if err != nil {
-			return ctx.Err() // a step changes nothing, and the command itself finds any other error
-		}
-		s.mu.Lock()
-		more = !s.m.StepsDone(work, id) && (work != machine.WorkWall || s.leading) // the clock that counts is the leader's
-		s.mu.Unlock()
-	}
-	return nil
 }
 
 // keepPrepared is how long a replica keeps a preparation after its last step. Its proposer may have given up, or died.
@@ -109,45 +124,64 @@ func (s *shard) watchStepsLocked() {
 	if s.steps = s.m.Steps.Count; s.stopSteps != nil {
 		s.stopSteps()
 	}
-	s.stopSteps = s.b.clock.AfterFunc(keepPrepared, func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.m.UnprepareAll()
-	})
+	s.stopSteps = s.b.clock.AfterFunc(keepPrepared, func() { s.look((*machine.Machine).UnprepareAll) })
 }
 
-// draft is machine.Machine.Prepare.
-func (s *shard) draft(d *machine.Draft) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.m.Prepare(d, s.yieldLocked)
-}
-
-// rehearse is machine.Machine.Rehearse.
-func (s *shard) rehearse(d *machine.Draft) (machine.Reconciled, []machine.QueueDef, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.m.Rehearse(d, s.yieldLocked)
+// prepareUpdates is prepare for new settings of queues, which have their defaults.
+func (s *shard) prepareUpdates(ctx context.Context, defs []machine.QueueDef) (end func(), err error) {
+	all := make([]preparation, len(defs))
+	for i, def := range defs {
+		all[i] = preparation{
+			work: machine.WorkUpdate, queue: def.ID,
+			long:    func() bool { return s.m.UpdateIsLong(def.ID) || !s.alone() && s.m.PurgeIsLong(def.ID) },
+			inPlace: func() bool { return s.m.PrepareUpdate(def.ID, def.Settings, s.b.now()) },
+			command: func(dst []byte, at instant) []byte { return machine.AppendPrepareUpdate(dst, at, def) },
+		}
+	}
+	return s.prepare(ctx, all...)
 }
 
 // purge empties a queue of s.
 func (s *shard) purge(ctx context.Context, id queueID) (Answer, error) {
-	end, err := s.prepare(ctx, []queueID{id}, (*machine.Machine).PurgeIsLong, (*machine.Machine).PreparePurge)
+	end, err := s.prepare(ctx, preparation{
+		work: machine.WorkPurge, queue: id,
+		long:    func() bool { return s.m.PurgeIsLong(id) },
+		inPlace: func() bool { return s.m.PreparePurge(id) },
+		command: func(dst []byte, at instant) []byte { return machine.AppendPreparePurge(dst, at, id) },
+	})
 	defer end()
-	if err == nil {
-		err = s.prepareReplicas(ctx, machine.WorkPurge, id, func(dst []byte, at instant) []byte {
-			return machine.AppendPreparePurge(dst, at, id)
-		})
-	}
 	if err != nil {
 		return Answer{}, err
 	}
 	return s.call(ctx, freeing, func(dst []byte, at instant) []byte { return machine.AppendPurge(dst, at, id) })
 }
 
+// knowsStepsLocked reports whether all replicas know the commands that work in steps. Nodes of earlier releases do not.
+func (s *shard) knowsStepsLocked() bool { return s.alone() || s.m.Shared }
+
 // evictsMany reports whether an update to def should make the queue evict in steps.
 func (s *shard) evictsMany(def machine.QueueDef) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return (s.alone() || s.m.Shared) && s.m.EvictsMany(def.ID, def.Settings)
+	return s.knowsStepsLocked() && s.m.EvictsMany(def.ID, def.Settings)
+}
+
+// pace tells the machine to leave the rest of long commands to ticks, if a command at that time may be long.
+func (s *shard) pace(at instant) {
+	s.mu.Lock()
+	needed := !s.over && s.knowsStepsLocked() && s.m.NeedsPace(at, s.prefetch)
+	s.mu.Unlock()
+	if needed {
+		_ = s.propose(&posting{b: s.b, how: passing, encode: machine.AppendPace}) // the next command finds an error too
+	}
+}
+
+// finish waits for the steps that a command has left in a queue. After an error they go on without the caller.
+func (s *shard) finish(ctx context.Context, id queueID) {
+	var until uint64
+	_ = s.drive(ctx, passing, func() (encoder, bool) {
+		var more bool
+		more, until = s.m.StepsLeft(id, until)
+		return machine.AppendTick, !more
+	})
 }

@@ -1,8 +1,8 @@
 package bourse
 
 import (
+	"context"
 	"errors"
-	"runtime"
 	"time"
 
 	"github.com/boursemq/bourse/internal/machine"
@@ -32,8 +32,8 @@ func (s *shard) setTimerLocked() {
 	}
 }
 
-// retryRing is the pause after a tick that was refused because the disk is full.
-const retryRing = time.Second
+// retryPause is the pause before a refused command of the replica itself is proposed again.
+const retryPause = time.Second
 
 // ring does what is due when the timer that was set to at fires.
 func (s *shard) ring(at instant) {
@@ -77,7 +77,7 @@ func (s *shard) tick(at instant, back []machine.Recall) {
 		return machine.AppendRecalls(dst, max(now, at), back)
 	})
 	if errors.Is(err, ErrDiskFull) {
-		s.b.clock.AfterFunc(retryRing, func() { s.tick(at, back) })
+		s.b.clock.AfterFunc(retryPause, func() { s.tick(at, back) })
 	}
 }
 
@@ -102,24 +102,24 @@ func (s *shard) wind(at instant) {
 	if !s.b.clock.Silent() {
 		each = 0 // a TestClock stands still meanwhile
 	}
-	for done := false; !done; runtime.Gosched() {
+	stale := false
+	_ = s.drive(context.Background(), passing, func() (_ encoder, done bool) { // it proposes nothing, so it cannot fail
 		set, now := s.b.clock.Correction(), s.b.now()
-		s.mu.Lock()
-		if s.resuming && !s.m.Shared { // the offset would be that of the previous session, and the open brings the right one
-			s.mu.Unlock()
-			return
-		}
+		stale = s.resuming && !s.m.Shared
 		offset, _ = s.m.Behind(set)
-		if done = s.over || !s.alone(); !done {
+		if done = stale || s.over || !s.alone(); !done {
 			since, done = s.m.PrepareWall(offset, now, each)
 		}
-		s.mu.Unlock()
+		return nil, done
+	})
+	if stale {
+		return // the offset would be that of the previous session, and the open brings the right one
 	}
 	err := s.post(func(dst []byte, now instant) []byte {
 		return machine.AppendWallTickSince(dst, max(now, at), offset, since)
 	})
 	if errors.Is(err, ErrDiskFull) {
-		s.b.clock.AfterFunc(retryRing, func() { s.wind(at) })
+		s.b.clock.AfterFunc(retryPause, func() { s.wind(at) })
 	}
 }
 
@@ -128,7 +128,7 @@ func (s *shard) wind(at instant) {
 func (s *shard) keepTime() {
 	set := s.b.clock.Correction()
 	if now := (machine.Clock{Ahead: instant(s.ahead.Load()), Offset: instant(s.offset.Load())}); s.leads.Load() {
-		if _, late := now.Behind(set); late && !s.b.members.waits() { // a node that has not joined may not know the time
+		if _, late := now.Behind(set); late && !s.b.mode.waits() { // a node that has not joined may not know the time
 			s.wind(0)
 		}
 	}
@@ -148,9 +148,10 @@ func (s *shard) windReplicas() bool {
 	s.winding = true
 	offset, _ := s.m.Behind(set)
 	s.starts.Go(func() { // ends with the work, or with the log
-		over := s.b.members.over
-		_ = s.prepareReplicas(over, machine.WorkWall, 0, func(dst []byte, at instant) []byte {
-			return machine.AppendPrepareWall(dst, at, offset)
+		over := s.b.over
+		_ = s.prepareEverywhere(over, preparation{
+			work: machine.WorkWall, long: func() bool { return true },
+			command: func(dst []byte, at instant) []byte { return machine.AppendPrepareWall(dst, at, offset) },
 		})
 		s.mu.Lock()
 		since, leading := s.m.Steps.Since, s.leading

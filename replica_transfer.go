@@ -7,6 +7,9 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
+// Dead letters, replays and runs of schedules may go from one replica to another. The source keeps each until all its targets have it, and
+// sends it again after an interruption. internal/machine/receipts.go has the side of the targets.
+
 // errPaid means that the source has ended the message meanwhile.
 var errPaid = errors.New("the message is not owed any more")
 
@@ -17,7 +20,7 @@ func (s *shard) transfer(ctx context.Context, d machine.Debt, to *shard, queue q
 	if d.IsDead() { // else rejected messages would keep a drained disk full
 		how = moving
 	}
-	if !s.b.members.shared.Load() || s.inMemory { // a transient part may be left from before an upgrade
+	if !s.b.mode.anyNode() || s.inMemory { // a transient part may be left from before an upgrade
 		return to.call(ctx, how, func(dst []byte, at instant) []byte {
 			return message(machine.AppendTargets(machine.AppendHeader(dst, machine.CmdEnqueue, at), []queueID{queue}))
 		})

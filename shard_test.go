@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -12,7 +11,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/internal/payload"
@@ -404,77 +402,6 @@ func TestAtomicShardPerQueue(t *testing.T) {
 
 // Goal: a shard serves consumers when, and only when, it leads and its session is open. Method: a log whose proposals the
 // test answers, in the order that does most harm.
-
-// askedLog hands its proposals to the test.
-type askedLog struct {
-	Log
-	asked chan Proposal
-}
-
-func (l askedLog) Propose(p Proposal) error {
-	p.AppendTo(nil)
-	l.asked <- p
-	return nil
-}
-
-func newTestShard() *shard {
-	b := &node{clock: clock.New(nil, nil), log: slog.New(slog.DiscardHandler), lostLog: ErrNotLeader}
-	b.placement = newPlacement(b, OneShard)
-	return b.placement.first
-}
-
-// 1. It leads, and loses and wins the lead again. 2. The second session is open. 3. The goroutine that hears that the first
-// was not comes late: it does not close the second.
-func TestSessionRefusedLate(t *testing.T) {
-	s, log := newTestShard(), askedLog{asked: make(chan Proposal)}
-	s.opened(log)
-	s.Lead(true)
-	first := <-log.asked
-	s.Lead(false)
-	s.Lead(true)
-	second := <-log.asked
-	second.Done(Answer{Code: machine.AnswerNumber + 1}, nil)
-	require.NoError(t, s.serves(context.Background()))
-	first.Done(Answer{}, ErrNotLeader)
-	s.starts.Wait()
-	require.NoError(t, s.serves(context.Background()))
-}
-
-// The lead, and commands, may come before the log is known.
-func TestLeadBeforeOpened(t *testing.T) {
-	s, log := newTestShard(), askedLog{asked: make(chan Proposal)}
-	s.Lead(true)
-	s.mu.Lock()
-	s.run(nil, []machine.Effect{{Kind: machine.EffectWake, At: 1}})
-	set := s.stopWake != nil
-	s.mu.Unlock()
-	require.False(t, set, "a tick without a log")
-	s.opened(log)
-	(<-log.asked).Done(Answer{Code: machine.AnswerNumber + 1}, nil)
-	require.NoError(t, s.serves(context.Background()))
-	s.starts.Wait()
-}
-
-// The command that switches the rules precedes the one that opens the session, and may ask for a tick. After a correction of the clock
-// that tick would undo the correction: messages with DeliverAt would come early, and schedules would skip runs.
-func TestNoTickBeforeTheSession(t *testing.T) {
-	s, log := newTestShard(), askedLog{asked: make(chan Proposal)}
-	wakes := func() bool {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.run(nil, []machine.Effect{{Kind: machine.EffectWake, At: s.b.now() + instant(time.Hour)}})
-		return s.stopWake != nil
-	}
-	s.m.Offset = -instant(72 * time.Hour)
-	s.opened(log)
-	s.Lead(true)
-	open := <-log.asked
-	require.False(t, wakes())
-	open.Done(Answer{Code: machine.AnswerNumber + 1}, nil)
-	s.starts.Wait()
-	require.True(t, wakes())
-	s.Lead(false)
-}
 
 // Goal: acks that come together are one record, none is lost or counted twice, and they take effect before what the same goroutine
 // does next. Method: brokers on a file system whose writes can be held up, so that acks pile up, and whose syncs can fail.

@@ -136,10 +136,10 @@ func (b *Broker) Status(ctx context.Context, queue, id string) (Status, error) {
 }
 
 func statusOf(t *backend.Tracked, names *machine.Topology) Status {
-	s := Status{Attempt: int(t.Attempts), Since: timeOf(t.At, t.Offset)}
+	s := Status{Attempt: int(t.Attempts), Since: machine.WallTime(t.At, t.Offset)}
 	switch at := t.Position.State; {
 	case at == machine.StateReady || at == machine.StateDelayed:
-		s.State, s.Place, s.Due, s.Since = JobWaiting, t.Place, s.Since, timeOf(t.Arrived, t.Offset)
+		s.State, s.Place, s.Due, s.Since = JobWaiting, t.Place, s.Since, machine.WallTime(t.Arrived, t.Offset)
 		s.LastError = t.Error
 	case at == machine.StateUnacked:
 		s.State, s.LastError = JobRunning, t.Error

@@ -29,7 +29,7 @@ func TestSecondBeginOfADraft(t *testing.T) {
 		"another proposer":  {other, cmd[part:]},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b := &node{clock: clock.New(sourceOf(NewTestClock(time.Unix(0, 0))), nil)}
+			b := &env{clock: clock.New(clock.NewManual(time.Unix(0, 0)), nil), mode: followerMode{}}
 			s := newShard(b, 1, machine.NewMachine(machine.RoleCatalogue, machine.NewTopology(machine.TopologyLimits{})))
 			apply := func(cmd []byte) Answer {
 				s.mu.Lock()
@@ -47,9 +47,8 @@ func TestSecondBeginOfADraft(t *testing.T) {
 			send(machine.NoticePiece, ours, c.rest)
 			for done := false; !done; {
 				send(machine.NoticeStep, ours, nil)
-				var kept bool
-				kept, done = s.drafts(ours)
-				require.True(t, kept)
+				require.EqualValues(t, ours, s.drafted.id)
+				done = s.drafted.done
 			}
 			require.NotEqual(t, machine.AnswerError, apply(cmd).Code)
 			require.Zero(t, s.m.Undrafted())

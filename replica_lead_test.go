@@ -1,0 +1,101 @@
+package bourse
+
+import (
+	"context"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// askedLog hands its proposals to the test.
+type askedLog struct {
+	Log
+	asked chan Proposal
+}
+
+func (l askedLog) Propose(p Proposal) error {
+	p.AppendTo(nil)
+	l.asked <- p
+	return nil
+}
+
+// followerMode is the little that these tests need of a mode: an engine on which leaders come and go.
+type followerMode struct{ replicaMode }
+
+func (followerMode) alone() bool { return false }
+
+func (followerMode) anyNode() bool { return false }
+
+func (followerMode) enter(context.Context) error { return nil }
+
+func (followerMode) beforeLead(uint64, *machine.Machine) func() bool { return nil }
+
+func (followerMode) setRules(*shard) {}
+
+func (followerMode) lease(uint64, *machine.Machine) time.Duration { return 0 }
+
+func (followerMode) isNew([]byte) bool { return true }
+
+func newTestShard() *shard {
+	b := &env{clock: clock.New(nil, nil), log: slog.New(slog.DiscardHandler), lostLog: ErrNotLeader, mode: followerMode{}}
+	b.on = events{led: func() {}, deposed: func(*shard) {}}
+	return newShard(b, 1, machine.NewMachine(machine.RoleAll, machine.NewTopology(machine.TopologyLimits{})))
+}
+
+// 1. It leads, and loses and wins the lead again. 2. The second session is open. 3. The goroutine that hears that the first
+// was not comes late: it does not close the second.
+func TestSessionRefusedLate(t *testing.T) {
+	s, log := newTestShard(), askedLog{asked: make(chan Proposal)}
+	s.opened(log)
+	s.Lead(true)
+	first := <-log.asked
+	s.Lead(false)
+	s.Lead(true)
+	second := <-log.asked
+	second.Done(Answer{Code: machine.AnswerNumber + 1}, nil)
+	require.NoError(t, s.serves(context.Background()))
+	first.Done(Answer{}, ErrNotLeader)
+	s.starts.Wait()
+	require.NoError(t, s.serves(context.Background()))
+}
+
+// The lead, and commands, may come before the log is known.
+func TestLeadBeforeOpened(t *testing.T) {
+	s, log := newTestShard(), askedLog{asked: make(chan Proposal)}
+	s.Lead(true)
+	s.mu.Lock()
+	s.run(nil, []machine.Effect{{Kind: machine.EffectWake, At: 1}})
+	set := s.stopWake != nil
+	s.mu.Unlock()
+	require.False(t, set, "a tick without a log")
+	s.opened(log)
+	(<-log.asked).Done(Answer{Code: machine.AnswerNumber + 1}, nil)
+	require.NoError(t, s.serves(context.Background()))
+	s.starts.Wait()
+}
+
+// The command that switches the rules precedes the one that opens the session, and may ask for a tick. After a correction of the clock
+// that tick would undo the correction: messages with DeliverAt would come early, and schedules would skip runs.
+func TestNoTickBeforeTheSession(t *testing.T) {
+	s, log := newTestShard(), askedLog{asked: make(chan Proposal)}
+	wakes := func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.run(nil, []machine.Effect{{Kind: machine.EffectWake, At: s.b.now() + instant(time.Hour)}})
+		return s.stopWake != nil
+	}
+	s.m.Offset = -instant(72 * time.Hour)
+	s.opened(log)
+	s.Lead(true)
+	open := <-log.asked
+	require.False(t, wakes())
+	open.Done(Answer{Code: machine.AnswerNumber + 1}, nil)
+	s.starts.Wait()
+	require.True(t, wakes())
+	s.Lead(false)
+}
