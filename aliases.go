@@ -1,8 +1,6 @@
 package bourse
 
 import (
-	"time"
-
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
 )
@@ -14,4 +12,3 @@ type (
 
 // errorf is fmt.Errorf for the errors of this package: it makes the text begin with the name of the package, once.
 func errorf(format string, args ...any) error { return errtext.Errorf(format, args...) }
-

@@ -52,7 +52,7 @@ func (*leaderOnly) foresee(int64)   {}
 
 func (*leaderOnly) report(*backend.Stats, instant)        {}
 func (*leaderOnly) groupOf(*shard) (leader, group uint64) { return 0, 0 }
-func (*leaderOnly) traits() backend.Traits { return backend.Traits{} }
+func (*leaderOnly) traits() backend.Traits                { return backend.Traits{} }
 func (*leaderOnly) files() *local.Engine                  { return nil }
 
 func (m *leaderOnly) health() backend.Health {

@@ -72,7 +72,9 @@ func newMembership(base leaderOnly, node engine.Member) *membership {
 func (m *membership) anyNode() bool  { return m.shared.Load() }
 func (*membership) syncsFirst() bool { return true }
 
-func (m *membership) traits() backend.Traits { return backend.Traits{Waits: true, Resumes: m.shared.Load()} }
+func (m *membership) traits() backend.Traits {
+	return backend.Traits{Waits: true, Resumes: m.shared.Load()}
+}
 
 // awaitServing does not wait, since that may take a majority.
 func (*membership) awaitServing(context.Context, *shard) error { return nil }

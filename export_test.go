@@ -79,6 +79,14 @@ func (b *Broker) TransientParts() int {
 // Pause is what Work does when it stops.
 func (s *Subscription) Pause() { s.local().pause() }
 
+// ackRoom is the room for acks in the next record of s, and the least that there can be.
+func (s *Subscription) ackRoom() (room, least int) {
+	a := &s.local().acks
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.room, leastAckRoom
+}
+
 func (s *Subscription) local() *consumer {
 	c, _ := s.from.consumer.(*consumer)
 	return c

@@ -72,7 +72,10 @@ func (b *node) FindInbox(queue string) (first queueID, n int, err error) {
 
 // AckAndPublish implements backend.Source.
 func (b *node) AckAndPublish(ctx context.Context, c backend.Consumer, ack backend.AtomicAck, ms []machine.Message) error {
-	own, _ := c.(*consumer) // Attach and Get return nothing else
+	own, ok := c.(*consumer)
+	if !ok {
+		return ErrUnknownDelivery
+	}
 	return own.ackAtomically(&ack, func(in *shard, settle machine.Settle) error {
 		return b.publishAtomic(ctx, ms, &atomicAck{replica: in, settle: settle, messageID: ack.MessageID, diedIn: ack.DiedIn})
 	})

@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/invariant"
 )
 
-// credit is the prefetch of one consumer of a pool: that in a queue, or that in the transient part of a queue.
+// credit is the prefetch of one consumer of a pool: that in a queue, or that in the overlay of a queue.
 //
 //	prefetch = len(held) + claims + spare
 //

@@ -13,41 +13,6 @@ import (
 	"github.com/boursemq/bourse/internal/meter"
 )
 
-// call runs the handler, and makes a result of its error. A panic is a failure, also one in a method of that error. If
-// the handler ends its goroutine call does not return, and r stays as it was.
-func (w *work) call(ctx context.Context, j *job, r *result) {
-	var err error
-	returned := false
-	defer func() {
-		p := recover()
-		switch {
-		case p != nil:
-			r.note = "panic: " + guard.Printed(p)
-			if err != nil {
-				r.note += ", in the error that the handler returned: " + guard.Typed(err)
-			}
-			w.log.Error("a handler panicked",
-				"queue", j.queue, "id", j.id, "attempt", j.attempt, "err", r.note, "stack", string(debug.Stack()))
-		case !returned:
-			w.log.Error("a handler ended its goroutine", "queue", j.queue, "id", j.id, "attempt", j.attempt)
-		}
-	}()
-	if err = w.handler(ctx, j.delivery); err == nil {
-		*r = result{verdict: machine.VerdictAck}
-	} else {
-		r.classify(err)
-		r.note = err.Error() // last: if Error panics, the verdict still holds
-		if guard.NilPointer(err) {
-			w.hollow.Do(func() {
-				w.log.Warn("a handler returned a nil pointer as its error, which counts as a failure: return nil itself",
-					"queue", j.queue, "id", j.id, "attempt", j.attempt, "err", guard.Typed(err))
-			})
-		}
-		r.stopped = w.stopped(r, err)
-	}
-	returned = true
-}
-
 // job is a delivery whose message has been read. The fields below delivery are copies, because the handler may change the delivery.
 type job struct {
 	lease     *lease
@@ -243,4 +208,39 @@ func (l *lease) judge(err error) (jobEnd, error) {
 		return endReleased, err
 	}
 	return endDone, err
+}
+
+// call runs the handler, and makes a result of its error. A panic is a failure, also one in a method of that error. If
+// the handler ends its goroutine call does not return, and r stays as it was.
+func (w *work) call(ctx context.Context, j *job, r *result) {
+	var err error
+	returned := false
+	defer func() {
+		p := recover()
+		switch {
+		case p != nil:
+			r.note = "panic: " + guard.Printed(p)
+			if err != nil {
+				r.note += ", in the error that the handler returned: " + guard.Typed(err)
+			}
+			w.log.Error("a handler panicked",
+				"queue", j.queue, "id", j.id, "attempt", j.attempt, "err", r.note, "stack", string(debug.Stack()))
+		case !returned:
+			w.log.Error("a handler ended its goroutine", "queue", j.queue, "id", j.id, "attempt", j.attempt)
+		}
+	}()
+	if err = w.handler(ctx, j.delivery); err == nil {
+		*r = result{verdict: machine.VerdictAck}
+	} else {
+		r.classify(err)
+		r.note = err.Error() // last: if Error panics, the verdict still holds
+		if guard.NilPointer(err) {
+			w.hollow.Do(func() {
+				w.log.Warn("a handler returned a nil pointer as its error, which counts as a failure: return nil itself",
+					"queue", j.queue, "id", j.id, "attempt", j.attempt, "err", guard.Typed(err))
+			})
+		}
+		r.stopped = w.stopped(r, err)
+	}
+	returned = true
 }

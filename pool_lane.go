@@ -66,11 +66,12 @@ func (l *lane) Ended(err error) {
 
 // Notify implements backend.Listener.
 func (l *lane) Notify(e backend.Event, t backend.Ticket) {
-	if e == backend.Aborted {
+	switch c := l.creditOf(t); {
+	case e == backend.Aborted:
 		l.withHandler(t, func(limit *timeLimit) { limit.end(ErrAborted) })
-	} else if e == backend.NotExtended {
+	case e == backend.NotExtended:
 		l.withHandler(t, func(limit *timeLimit) { limit.expire(0) })
-	} else if c := l.creditOf(t); c != nil {
+	case c != nil:
 		c.notify(e, t)
 	}
 }

@@ -105,7 +105,7 @@ func (s *consumer) pause() {
 	s.shut()
 }
 
-// shut is pause for one consumer: that of the queue, or that of its transient part.
+// shut is pause for one consumer: that of the queue, or that of its overlay.
 func (s *consumer) shut() {
 	s.prefetches.close()
 	// An error means that nothing is sent any more in any case.
@@ -209,7 +209,7 @@ func (s *consumer) close() error {
 	}
 	defer s.shard.unregister(s)
 	if j != nil {
-		defer func() { // detach the consumer of the transient part, whose messages are in memory
+		defer func() { // detach the consumer of the overlay, whose messages are in memory
 			s.merging.Lock() // after the attach of mergeWith, and after those of balance
 			defer s.merging.Unlock()
 			j.order.Lock()

@@ -11,18 +11,18 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// The transient part of a durable queue holds its transient messages. It is a machine of its own on a memoryLog, with
+// The overlay of a durable queue holds its transient messages. It is a machine of its own on a memoryLog, with
 // the settings of the queue. It is opened for the first transient message, and closed when the queue is deleted, the
 // broker is closed, or another node becomes the leader of the queue. Nothing that the queue's own log determines
 // depends on it.
 //
-// A queue has no transient part if one of its features needs all messages in one place, see admits, or if all nodes of a
+// A queue has no overlay if one of its features needs all messages in one place, see admits, or if all nodes of a
 // cluster take calls. Transient messages are then stored as durable ones.
 
-// merge combines two consumers into one subscription: that of the queue, and one in its transient part. Each of them
+// merge combines two consumers into one subscription: that of the queue, and one in its overlay. Each of them
 // has up to the prefetch unacked. Next returns at most that many of both together, by level and then by arrival.
 //
-// Transient messages that wait behind unacked durable ones are returned to the transient part, where other consumers
+// Transient messages that wait behind unacked durable ones are returned to the overlay, where other consumers
 // can get them. The reverse would need the log, so it is not done: while a consumer processes transient messages,
 // durable ones up to its prefetch may wait for it.
 //
@@ -35,9 +35,9 @@ import (
 //  2. base counts those of the queue itself.
 //  3. The tags that Next has returned are all different, and ascend.
 type merge struct {
-	overlay  *consumer // the consumer in the transient part; fixed
+	overlay  *consumer // the consumer in the overlay; fixed
 	prefetch int
-	attached atomic.Bool // the transient part knows its consumer
+	attached atomic.Bool // the overlay knows its consumer
 
 	order invariant.Mutex // held while overlay is opened or shut; taken before consumer.mu
 
@@ -50,11 +50,11 @@ type merge struct {
 
 // shownLoan identifies a delivery by its tag in the ledger.
 type shownLoan struct {
-	overlay bool // it is in the transient part
+	overlay bool // it is in the overlay
 	tag     uint64
 }
 
-// mergeWith makes s also consume from the transient part of its queue. It does nothing if s is closed or already does
+// mergeWith makes s also consume from the overlay of its queue. It does nothing if s is closed or already does
 // so.
 func (s *consumer) mergeWith(transient *shard) {
 	s.merging.Lock()
@@ -71,7 +71,7 @@ func (s *consumer) mergeWith(transient *shard) {
 		transient.unregister(overlay)
 		return
 	}
-	// An error means that the transient part is being closed, and the part with it.
+	// An error means that the overlay is being closed, and its consumer with it.
 	_, _ = transient.call(context.Background(), lazily, overlay.attachCommand().AppendTo)
 	s.listener.Notify(backend.OverlayAttached, overlay.ticket(0, 0))
 	j.attached.Store(true)
@@ -171,7 +171,7 @@ func (s *consumer) origin(j *merge, l *backend.Delivery) (*consumer, uint64) {
 	return from, j.tag
 }
 
-// putBackMerged returns transient deliveries to the buffer of the transient part, and removes all of rest from shown.
+// putBackMerged returns transient deliveries to the buffer of the overlay, and removes all of rest from shown.
 // It returns the deliveries of the queue itself. The caller holds s.mu.
 func (s *consumer) putBackMerged(j *merge, rest []backend.Delivery) (own []backend.Delivery) {
 	var beside []backend.Delivery
@@ -257,7 +257,7 @@ func (s *consumer) upToMerged(j *merge, tag uint64) (own uint64, beside *acking)
 	return own, beside
 }
 
-// balance stops the consumer in the transient part while durable messages fill the prefetch, so that its messages go to
+// balance stops the consumer in the overlay while durable messages fill the prefetch, so that its messages go to
 // other consumers, and starts it again later. It is called before and after deliveries are taken, without the lock of a
 // shard.
 func (s *consumer) balance(j *merge) {
@@ -282,7 +282,7 @@ func (s *consumer) balance(j *merge) {
 	if shut {
 		prefetch = 0
 	}
-	// An error, here and below, means that the transient part is being closed.
+	// An error, here and below, means that the overlay is being closed.
 	_ = j.overlay.shard.post(func(dst []byte, at instant) []byte {
 		return machine.Attach{Queue: s.queue.ID, Consumer: j.overlay.id, Prefetch: prefetch}.AppendTo(dst, at)
 	})
@@ -298,7 +298,7 @@ func (s *consumer) rebalance() {
 	}
 }
 
-// pauseMerged stops the consumer in the transient part for good.
+// pauseMerged stops the consumer in the overlay for good.
 func (s *consumer) pauseMerged() {
 	j := s.merged.Load()
 	if j == nil {

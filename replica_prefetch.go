@@ -8,7 +8,6 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/invariant"
-	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
 )
 

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/payload"
 	"github.com/boursemq/bourse/storage"

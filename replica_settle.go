@@ -9,7 +9,6 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
-	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
 )
 

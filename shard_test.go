@@ -478,9 +478,8 @@ func TestAcksGoTogether(t *testing.T) {
 		}
 	}
 	acked(n + 100)
-	s.local().acks.mu.Lock()
-	require.Equal(t, leastAckRoom, max(s.local().acks.room, leastAckRoom))
-	s.local().acks.mu.Unlock()
+	room, least := s.ackRoom()
+	require.LessOrEqual(t, room, least)
 	image := fs.Crash(storage.CrashModes[0], func(int) int { return 0 })
 	require.NoError(t, b.Close())
 	for _, fs := range []*storage.MemFS{fs, image} {

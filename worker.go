@@ -108,7 +108,7 @@ func Reject(err error) error {
 	if err == nil {
 		err = errors.New("rejected")
 	}
-	return rejection{err}
+	return rejection{cause: err}
 }
 
 // RetryAfter wraps a handler's error so that the message fails and is ready again after pause, whatever Queue.Retry
@@ -117,7 +117,7 @@ func RetryAfter(err error, pause time.Duration) error {
 	if err == nil {
 		err = errors.New("retry")
 	}
-	return retryAfter{err, min(max(pause, 0), MaxDelay)}
+	return retryAfter{cause: err, pause: min(max(pause, 0), MaxDelay)}
 }
 
 // Work runs h on the deliveries of queue until ctx ends or the broker shuts down. It then stops in these steps:
@@ -142,7 +142,7 @@ func RetryAfter(err error, pause time.Duration) error {
 //
 // StartWork returns the errors that come before the first delivery early. WorkQueues serves several queues.
 func (b *Broker) Work(ctx context.Context, queue string, h Handler, opts WorkOptions) error {
-	return b.work(ctx, []weighted{{queue, 1}}, h, opts)
+	return b.work(ctx, []weighted{{name: queue, weight: 1}}, h, opts)
 }
 
 func (b *Broker) work(ctx context.Context, queues []weighted, h Handler, opts WorkOptions) error {
@@ -163,7 +163,7 @@ type Worker struct {
 // prevents that, such as ErrNotFound or ErrTooMany. The Work stops when ctx ends or the broker shuts down. The Worker
 // tells when it has stopped, and its error.
 func (b *Broker) StartWork(ctx context.Context, queue string, h Handler, opts WorkOptions) (*Worker, error) {
-	return b.startWorker(ctx, []weighted{{queue, 1}}, h, opts)
+	return b.startWorker(ctx, []weighted{{name: queue, weight: 1}}, h, opts)
 }
 
 func (b *Broker) startWorker(ctx context.Context, queues []weighted, h Handler, opts WorkOptions) (*Worker, error) {

@@ -46,7 +46,7 @@ func (b *Broker) StartWorkQueues(ctx context.Context, weights map[string]int, h 
 //
 // The error is not that of h. Other errors are those of Work, and ctx.Err() if ctx ends before there is a message.
 func (b *Broker) WorkOne(ctx context.Context, queue string, h Handler, opts WorkOptions) error {
-	a, err := b.assign([]weighted{{queue, 1}}, h, opts)
+	a, err := b.assign([]weighted{{name: queue, weight: 1}}, h, opts)
 	if err != nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func (b *Broker) WorkOne(ctx context.Context, queue string, h Handler, opts Work
 
 func byName(weights map[string]int) (all []weighted) {
 	for _, name := range slices.Sorted(maps.Keys(weights)) {
-		all = append(all, weighted{name, weights[name]})
+		all = append(all, weighted{name: name, weight: weights[name]})
 	}
 	return all
 }
