@@ -133,10 +133,10 @@ model:            ## machine and public API in step with naive models
 	.ci/suite . "$(MODEL_TESTS)" -sequences $(SEQUENCES)
 
 sim:              ## queues among consumers, clocks and crashes that one seed decides, judged from outside
-	.ci/suite . "$(SIM_TESTS)" -sim.seeds $(RUNS) -v
+	.ci/suite ./internal/node "$(SIM_TESTS)" -sim.seeds $(RUNS) -v
 
 planted:          ## mistakes planted in the machine and in the log store of a node: the tests find each
-	.ci/suite . '^TestSimPlanted$$' -sim.planted -v
+	.ci/suite ./internal/node '^TestSimPlanted$$' -sim.planted -v
 	cd replicate && ../.ci/suite ./internal/raftlog '^TestPlanted$$' -planted -v
 
 crash:            ## power cuts at every write and sync, of the log and of the broker

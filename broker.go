@@ -21,8 +21,6 @@ import (
 // Broker routes messages to queues and delivers them to consumers. While a delivery is unacked its message stays in the
 // queue, and no other consumer gets it. All methods may be called concurrently.
 type Broker struct {
-	*node // only until all calls go through backend
-
 	backend  backend.Backend // fixed after NewBroker, as all above closing
 	clock    *clock.Keeper
 	log      *slog.Logger
@@ -73,9 +71,7 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 	if err != nil {
 		return nil, errorf("open: %w", errors.Join(err, e.Close()))
 	}
-	b := brokerOn(n, keeper, opts.Logger)
-	b.node = n
-	return b, nil
+	return brokerOn(n, keeper, opts.Logger), nil
 }
 
 // brokerOn returns the API for a backend, wherever that keeps its queues.

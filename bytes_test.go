@@ -22,9 +22,7 @@ type bytesBackend struct {
 
 // ThroughBytes returns a broker that reaches the backend of b through a bytesBackend. Close it in place of b.
 func ThroughBytes(b *Broker) *Broker {
-	near := brokerOn(&bytesBackend{Backend: b.backend, far: b.backend}, b.clock, b.log)
-	near.node = b.node
-	return near
+	return brokerOn(&bytesBackend{Backend: b.backend, far: b.backend}, b.clock, b.log)
 }
 
 func (w *bytesBackend) HandOver() { w.far.HandOver() }

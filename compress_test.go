@@ -44,7 +44,7 @@ func keptCompressed(t *testing.T, b *Broker, queue string) (all []bool) {
 	t.Helper()
 	for m, err := range b.Browse(context.Background(), queue, BrowseOptions{}) {
 		require.NoError(t, err)
-		s := b.placement.holding(m.Locator.id, m.Seq)
+		s := b.inner().placement.holding(m.Locator.id, m.Seq)
 		now, err := s.see(m.Locator.id, m.position)
 		require.NoError(t, err)
 		block, _, err := s.reader.ReadCompressed(now.Entry.Ref, now.Entry.Part, now.Entry.Size, new(machine.Message))
@@ -161,9 +161,9 @@ func TestCompressedDamaged(t *testing.T) {
 	ctx := context.Background()
 	b := openCompressing(t, new(storage.MemFS), CompressAuto)
 	require.NoError(t, b.Declare(ctx, Queue{Name: "q"}))
-	def, _ := b.topology.Load().Queue("q")
+	def, _ := b.inner().topology.Load().Queue("q")
 	block := s2.Encode(nil, sample.Text(5000))
-	_, err := b.placement.first.call(ctx, durably, func(dst []byte, at instant) []byte { // a log never holds this
+	_, err := b.inner().placement.first.call(ctx, durably, func(dst []byte, at instant) []byte { // a log never holds this
 		dst = machine.AppendTargets(machine.AppendHeader(dst, machine.CmdEnqueue, at), []queueID{def.ID})
 		body := &machine.Compressed{Block: block, Saved: 100 << 20}
 		return machine.AppendCompressed(dst, &machine.Message{ID: "lies"}, body, machine.MessageID{}, nil)
@@ -187,7 +187,7 @@ func TestTransientUnreadable(t *testing.T) {
 	s, err := b.Subscribe(ctx, "q", SubscribeOptions{Prefetch: 1})
 	require.NoError(t, err)
 	require.NoError(t, b.Publish(ctx, Message{RoutingKey: "q", ID: "first", Transient: true}))
-	_, err = b.placement.transientPart(s.from.info.Queue.ID).call(ctx, lazily, func(dst []byte, at instant) []byte {
+	_, err = b.inner().placement.transientPart(s.from.info.Queue.ID).call(ctx, lazily, func(dst []byte, at instant) []byte {
 		dst = machine.AppendTargets(machine.AppendHeader(dst, machine.CmdEnqueue, at), []queueID{s.from.info.Queue.ID})
 		lies := &machine.Compressed{Block: s2.Encode(nil, sample.Text(5000)), Saved: 1 << 20}
 		return machine.AppendCompressed(dst, &machine.Message{ID: "lies"}, lies, machine.MessageID{}, nil)

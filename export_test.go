@@ -6,6 +6,9 @@ import (
 	"flag"
 	"os"
 	"reflect"
+	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/boursemq/bourse/internal/local"
@@ -17,75 +20,93 @@ import (
 // Goal: tests from outside can compare whole topologies, and see what must not grow. Method: the encoding, which is equal for
 // equal topologies; counts.
 
-func (b *Broker) EncodedTopology() []byte { return b.topology.Load().AppendTo(nil) }
+// inner returns the backend of a broker in this process.
+func (b *Broker) inner() *node {
+	on := b.backend
+	if bytes, ok := on.(*bytesBackend); ok {
+		on = bytes.far
+	}
+	n, _ := on.(*node)
+	return n
+}
+
+// private returns a field of another package's struct by its path, so that no package has to export something for these tests alone.
+func private(of any, path ...string) reflect.Value {
+	v := reflect.ValueOf(of)
+	for _, name := range path {
+		v = reflect.Indirect(v).FieldByName(name)
+	}
+	return reflect.NewAt(v.Type(), v.Addr().UnsafePointer()).Elem()
+}
+
+// privateAs returns the address of such a field as a T.
+func privateAs[T any](of any, path ...string) T {
+	v, _ := private(of, path...).Addr().Interface().(T)
+	return v
+}
+
+// replicaOf returns the replica that has a queue, and the id of the queue.
+func (b *Broker) replicaOf(queue string) (*shard, queueID) {
+	def, _ := b.inner().topology.Load().Queue(queue)
+	return b.inner().placement.of(def.ID), def.ID
+}
+
+func (b *Broker) EncodedTopology() []byte { return b.inner().topology.Load().AppendTo(nil) }
 
 // Pullers is how many queues a consumer for Get is kept for.
 func (b *Broker) Pullers() int {
-	b.pullers.mu.Lock()
-	defer b.pullers.mu.Unlock()
-	return len(b.pullers.all)
+	mu := privateAs[sync.Locker](b.inner(), "pullers", "mu")
+	mu.Lock()
+	defer mu.Unlock()
+	return private(b.inner(), "pullers", "all").Len()
 }
 
 // Resting reports whether nobody who waited for room is on the way into a queue, and each schedule has its time in the log. What was
 // logged has come to the handler then.
 func (b *Broker) Resting() bool {
-	states, _ := b.placement.first.scheduleStates()
-	for i := range states {
-		if states[i].Due == 0 && b.scheduler.waiting(&states[i]) == "" {
-			return false
-		}
+	busy := anySchedule(b, func(a *machine.ScheduleState, s ScheduleStats) bool { return a.Due == 0 && s.Waiting == "" })
+	for _, s := range b.inner().placement.all() {
+		s.look(func(*machine.Machine) {
+			for _, full := range private(s, "fullQueues").Seq2() {
+				busy = busy || full.Elem().FieldByName("flying").Int() > 0
+			}
+		})
 	}
-	for def := range b.topology.Load().Queues {
-		shard := b.placement.of(def.ID)
-		if shard == nil {
-			continue
-		}
-		shard.mu.Lock()
-		door := shard.fullQueues[def.ID]
-		flying := door != nil && door.flying > 0
-		shard.mu.Unlock()
-		if flying {
-			return false
-		}
+	if !busy {
+		logging.Flush(b.log)
 	}
-	logging.Flush(b.log)
-	return true
+	return !busy
+}
+
+func anySchedule(b *Broker, is func(*machine.ScheduleState, ScheduleStats) bool) bool {
+	states, _ := b.inner().placement.first.scheduleStates()
+	return len(states) > 0 && slices.ContainsFunc(b.Stats().Schedules, func(s ScheduleStats) bool {
+		return slices.ContainsFunc(states, func(a machine.ScheduleState) bool { return a.Name == s.Name && is(&a, s) })
+	})
 }
 
 // StopScheduler leaves schedules as they are when they have just been declared.
-func StopScheduler(b *Broker) { b.scheduler.stop() }
+func StopScheduler(b *Broker) {
+	privateAs[interface{ Stop() }](b.inner(), "scheduler", "Background").Stop()
+}
 
 // Asks reports whether a schedule is at work. One whose run is held until the program declares it is not.
 func Asks(b *Broker) bool {
-	first := b.placement.first
-	first.mu.Lock()
-	defer first.mu.Unlock()
-	for def := range first.m.Topology.Schedules {
-		if a := first.m.Schedule(def.ID); a.Asked && !b.scheduler.wait.holds(a) {
-			return true
-		}
-	}
-	return false
+	return anySchedule(b, func(a *machine.ScheduleState, s ScheduleStats) bool { return a.Asked && !s.Held })
 }
 
 // TransientParts is how many queues have one.
-func (b *Broker) TransientParts() int {
-	if open := b.placement.transientParts.open.Load(); open != nil {
-		return len(*open)
+func (b *Broker) TransientParts() (n int) {
+	for _, s := range b.inner().placement.all() {
+		if s.base != nil {
+			n++
+		}
 	}
-	return 0
+	return n
 }
 
 // Pause is what Work does when it stops.
 func (s *Subscription) Pause() { s.local().pause() }
-
-// ackRoom is the room for acks in the next record of s, and the least that there can be.
-func (s *Subscription) ackRoom() (room, least int) {
-	a := &s.local().acks
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.room, leastAckRoom
-}
 
 func (s *Subscription) local() *consumer {
 	c, _ := s.from.consumer.(*consumer)
@@ -94,31 +115,29 @@ func (s *Subscription) local() *consumer {
 
 // Routes reports whether the broker routes to a queue of that name.
 func (b *Broker) Routes(queue string) bool {
-	_, ok := b.topology.Load().Queue(queue)
+	_, ok := b.inner().topology.Load().Queue(queue)
 	return ok
 }
 
 // Served waits until consumers can attach to every queue that is led here.
 func (b *Broker) Served(ctx context.Context) {
-	for _, s := range b.placement.all() {
+	for _, s := range b.inner().placement.all() {
 		_ = s.serves(ctx) // an error: it is led elsewhere
 	}
 }
 
 // Crowd is what is at the doors of full queues or near them, and how many stand outside. At rest there are none, and no doors.
 func Crowd(b *Broker) (near int64, outside, doors int) {
-	near, outside = b.inFlight.Crowd()
-	for _, s := range b.placement.all() {
-		s.mu.Lock()
-		doors += len(s.fullQueues)
-		s.mu.Unlock()
+	near, outside = b.inner().inFlight.Crowd()
+	for _, s := range b.inner().placement.all() {
+		s.look(func(*machine.Machine) { doors += private(s, "fullQueues").Len() })
 	}
 	return near, outside, doors
 }
 
 // Weighed is what the budget counts of messages and ids.
 func (b *Broker) Weighed() int64 {
-	m := b.inFlight.Usage()
+	m := b.inner().inFlight.Usage()
 	return m.Waiting + m.Transient + m.IDs
 }
 
@@ -129,7 +148,7 @@ var rewriteGolden = flag.Bool("rewrite", false, "make the answers beside the gol
 
 // LaterCommands are commands that a later version could have written, by what is new in them.
 func LaterCommands(queue string, b *Broker) map[string][]byte {
-	def, _ := b.topology.Load().Queue(queue)
+	def, _ := b.inner().topology.Load().Queue(queue)
 	m := machine.AppendMessage(nil, &machine.Message{Body: []byte("later")}, machine.MessageID{Instance: 1, Number: 2}, nil)
 	flags, n := binary.Uvarint(m)
 	enqueue := machine.AppendTargets(machine.AppendHeader(nil, machine.CmdEnqueue, 1), []queueID{def.ID})
@@ -163,90 +182,87 @@ func TestMain(m *testing.M) {
 }
 
 // Unprepared is how many messages of a queue its commands have gone over themselves.
-func Unprepared(b *Broker, queue string) int {
-	def, _ := b.topology.Load().Queue(queue)
-	s := b.placement.of(def.ID)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.m.Queues[def.ID].Unprepared()
+func Unprepared(b *Broker, queue string) (n int) {
+	s, id := b.replicaOf(queue)
+	s.look(func(m *machine.Machine) { n = m.Queues[id].Unprepared() })
+	return n
 }
 
 // Undrafted is how many declarations and bindings commands have gone over themselves.
-func Undrafted(b *Broker) int {
-	s := b.placement.first
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.m.Undrafted()
+func Undrafted(b *Broker) (n int) {
+	b.inner().placement.first.look(func(m *machine.Machine) { n = m.Undrafted() })
+	return n
 }
 
 // Commands returns the index of the last command of the first shard.
-func Commands(b *Broker) int {
-	s := b.placement.first
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return int(s.index)
+func Commands(b *Broker) (n int) {
+	s := b.inner().placement.first
+	s.look(func(*machine.Machine) { n = int(private(s, "index").Uint()) })
+	return n
 }
 
 // Meters returns for how many queues figures are kept.
-func Meters(b *Broker) int { return max(b.meters.queues.Len(), b.handlers.Len()) }
+func Meters(b *Broker) int { return max(b.inner().meters.queues.Len(), b.handlers.Len()) }
 
 // Untimed switches the histograms of confirms and of a queue off, or on again.
 func Untimed(b *Broker, queue string, off bool) {
-	def, _ := b.topology.Load().Queue(queue)
-	b.meters.confirms.Off.Store(off)
-	b.handlerTimes(def.ID).Off.Store(off)
-	s := b.placement.of(def.ID)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.m.Queues[def.ID].Untimed(off)
+	s, id := b.replicaOf(queue)
+	b.inner().meters.confirms.Off.Store(off)
+	b.handlerTimes(id).Off.Store(off)
+	s.look(func(m *machine.Machine) { m.Queues[id].Untimed(off) })
 }
 
 // ConvoysAlways lets each Publish that suits a convoy take one, also a lone one. Call it before b is used.
-func ConvoysAlways(b *Broker) { b.convoys.from = 0 }
+func ConvoysAlways(b *Broker) { private(b.inner(), "convoys", "from").SetInt(0) }
 
 // StopsAlways lets convoys use several stops as soon as there are several callers. Call it before b is used.
-func StopsAlways(b *Broker) { b.convoys.each = 1 }
+func StopsAlways(b *Broker) { private(b.inner(), "convoys", "each").SetInt(1) }
 
 // StopsServed is how many stops callers go to.
-func StopsServed(b *Broker) int { return int(b.convoys.served.Load()) }
+func StopsServed(b *Broker) int {
+	return int(privateAs[*atomic.Uint32](b.inner(), "convoys", "served").Load())
+}
 
 // ForgetStop makes the caller draw another stop, as if it ran on another processor.
 func ForgetStop(b *Broker) {
-	for b.convoys.numbers.Get() != nil {
+	for privateAs[*sync.Pool](b.inner(), "convoys", "numbers").Get() != nil {
 		continue
 	}
 }
 
 // HasConvoys reports whether a Publish can take a convoy.
-func HasConvoys(b *Broker) bool { return b.convoys.log != nil }
+func HasConvoys(b *Broker) bool { return b.convoyLog() != nil }
 
 // HoldWriter stops the log's writer, so that no convoy departs until release. It returns when the writer stands still.
 func HoldWriter(b *Broker) (release func()) {
 	held, free := make(chan struct{}), make(chan struct{})
-	b.convoys.log.BeforeWrite(func(local.ProposeMany) { close(held); <-free })
+	b.convoyLog().BeforeWrite(func(local.ProposeMany) { close(held); <-free })
 	<-held
 	return func() { close(free) }
 }
 
 // Seated is how many seats are taken in the convoys that are open.
 func Seated(b *Broker) (n int) {
-	for i := range b.convoys.stops {
-		at := &b.convoys.stops[i]
-		at.mu.Lock()
-		if at.open != nil {
-			n += at.open.n
+	stops := private(b.inner(), "convoys", "stops")
+	for i := range stops.Len() {
+		at := stops.Index(i).Addr().Interface()
+		mu := privateAs[sync.Locker](at, "mu")
+		mu.Lock()
+		if !private(at, "open").IsNil() {
+			n += int(private(at, "open", "n").Int())
 		}
-		at.mu.Unlock()
+		mu.Unlock()
 	}
 	return n
 }
 
 // RefuseProposals makes the log refuse as it does during Close.
-func RefuseProposals(b *Broker) { b.convoys.log.Refuse() }
+func RefuseProposals(b *Broker) { b.convoyLog().Refuse() }
 
 // HasSlab reports whether a transient queue has taken a slab for its commands.
 func HasSlab(b *Broker, queue string) bool {
-	def, _ := b.topology.Load().Queue(queue)
-	l, _ := b.placement.of(def.ID).log.(*local.MemoryLog)
-	return !reflect.ValueOf(l).Elem().FieldByName("open").IsNil()
+	s, _ := b.replicaOf(queue)
+	return !private(private(s, "log").Interface(), "open").IsNil()
 }
+
+func (b *Broker) convoyLog() *local.Log { return *privateAs[**local.Log](b.inner(), "convoys", "log") }

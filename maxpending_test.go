@@ -30,15 +30,16 @@ func TestBudgetFollowsQueues(t *testing.T) {
 	}
 	weighs := func(b *Broker, least int64) {
 		t.Helper()
-		s := b.placement.all()[0]       // there is one
-		patience.Until(t, func() bool { // the session that gives loans back is opened beside
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			sum := int64(0)
-			for _, q := range s.m.Queues {
-				sum += q.Weight().Messages
-			}
-			return sum >= least && sum == b.inFlight.Usage().Waiting && sum == s.weight.Messages
+		s := b.inner().placement.all()[0] // there is one
+		patience.Until(t, func() bool {   // the session that gives loans back is opened beside
+			sum, same := int64(0), false
+			s.look(func(m *machine.Machine) {
+				for _, q := range m.Queues {
+					sum += q.Weight().Messages
+				}
+				same = sum == b.inner().inFlight.Usage().Waiting && sum == private(s, "weight", "Messages").Int()
+			})
+			return sum >= least && same
 		})
 	}
 	b := open()

@@ -2,7 +2,6 @@ package bourse
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/boursemq/bourse/internal/backend"
@@ -15,11 +14,6 @@ const (
 	// redeclareOverhead is what the records of one call take beyond its command.
 	redeclareOverhead = 256
 )
-
-// refusedForSpace reports whether err says that a call has changed nothing, because the disk is full.
-func refusedForSpace(err error) bool {
-	return errors.Is(err, ErrDiskFull) && !errors.Is(err, ErrUnknownOutcome) && !errors.Is(err, ErrNoQuorum)
-}
 
 // redeclare completes a call whose command was refused on a full disk, if the durable declarations already match ds. A program makes such
 // calls at each start, and could not drain the backlog if they failed. If something durable would change, it returns refusal.

@@ -437,7 +437,7 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	{"a dead message is moved twice", "internal/machine/dyingstate.go", "\tif res.Kept > 0 {\n\t\t_, out = source.moved(seq, where, out)", "\tif res.Kept > 1 {\n\t\t_, out = source.moved(seq, where, out)"},
 	{"a move forgets its queue that is gone", "internal/machine/dyingstate.go", "\tif res.Kept > 0 {\n\t\t_, out = source.moved(seq, where, out)", "\t{\n\t\t_, out = source.moved(seq, where, out)"},
 	{"a circle of the dead is not seen", "internal/machine/deathhistory.go", "\t\tif h.Queue == target {\n", "\t\tif h.Queue == target+target {\n"},
-	{"a moved message keeps its TTL", "deadletter.go", "death.TTL, p.message.TTL = p.message.TTL, 0", "death.TTL = p.message.TTL"},
+	{"a moved message keeps its TTL", "internal/node/forwarder.go", "death.TTL, p.message.TTL = p.message.TTL, 0", "death.TTL = p.message.TTL"},
 	{"a new leader orders no moves", "internal/machine/machine.go", "more && !q.dropped", "more && q.dropped"},
 	{"a body is freed while its message is dead", "internal/machine/dyingstate.go", "\tq.dyingBytes += int64(e.Size)\n\treturn append(out, q.forwardEffect(d))", "\tq.dyingBytes += int64(e.Size)\n\treturn append(out, q.forwardEffect(d), Effect{Kind: EffectFree, Ref: e.Ref})"},
 	{"purged bodies are kept", "internal/machine/purge.go", "\t\tq.undelayed(&d)\n\t\tout = q.gone(d.Entry, out)", "\t\tq.undelayed(&d)\n\t\tq.gone(d.Entry, nil)"},
@@ -473,7 +473,7 @@ var mistakes = []struct{ name, file, right, wrong string }{
 // mistaken is the text of file with the mistake in it.
 func mistaken(t *testing.T, file, right, wrong string) string {
 	t.Helper()
-	text, err := os.ReadFile(file)
+	text, err := os.ReadFile(filepath.Join("..", "..", file))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -500,7 +500,7 @@ func plant(t *testing.T, file, right, wrong string) string {
 	}
 	dir := t.TempDir()
 	planted := filepath.Join(dir, filepath.Base(file))
-	replace := map[string]string{filepath.Join(root, filepath.FromSlash(file)): planted}
+	replace := map[string]string{filepath.Join(root, "..", "..", filepath.FromSlash(file)): planted}
 	if err := os.WriteFile(planted, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}

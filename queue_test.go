@@ -34,7 +34,7 @@ func TestSemanticsExclusive(t *testing.T) {
 	b := start()
 	// stranger proposes what another broker would.
 	stranger := func(encode func(dst []byte, at instant, session machine.SessionID) []byte) error {
-		a, err := b.placement.first.call(ctx, durably, func(dst []byte, at instant) []byte { return encode(dst, at, b.mode.session()+2) })
+		a, err := b.inner().placement.first.call(ctx, durably, func(dst []byte, at instant) []byte { return encode(dst, at, b.inner().mode.session()+2) })
 		require.NoError(t, err)
 		if a.Code == machine.AnswerError {
 			return machine.DecodeError(a.Data)
@@ -125,11 +125,12 @@ func TestSemanticsExclusive(t *testing.T) {
 	require.ErrorIs(t, b.Declare(ctx, mine), ErrLocked)
 
 	// The state with its owners comes through a checkpoint, and is gone with the session.
-	b.placement.first.mu.Lock()
-	m, err := machine.DecodeMachine(b.placement.first.m.AppendTo(nil), func(Ref) {})
+	var state []byte
+	b.inner().placement.first.look(func(m *machine.Machine) { state = m.AppendTo(nil) })
+	m, err := machine.DecodeMachine(state, func(Ref) {})
 	require.NoError(t, err)
 	def, _ := m.Topology.Queue("theirs")
-	require.Equal(t, b.mode.session()+2, m.Topology.Owner(def.ID))
+	require.Equal(t, b.inner().mode.session()+2, m.Topology.Owner(def.ID))
 	owned := 0
 	for def := range m.Topology.Queues {
 		if m.Topology.Owner(def.ID) != 0 {
@@ -137,7 +138,6 @@ func TestSemanticsExclusive(t *testing.T) {
 		}
 	}
 	require.Equal(t, 2, owned)
-	b.placement.first.mu.Unlock()
 	require.NoError(t, b.Close())
 	b = start()
 	for _, q := range []Queue{mine, theirs} {
@@ -186,14 +186,14 @@ func TestLeaseWhereCatalogueIsLedElsewhere(t *testing.T) {
 	b, err := NewBroker(ctx, Options{Engine: catalogue})
 	require.NoError(t, err)
 	require.NoError(t, b.Declare(ctx, Queue{Name: "q", Expires: MaxDelay}))
-	def, _ := b.topology.Load().Queue("q")
-	own := b.placement.of(def.ID)
+	def, _ := b.inner().topology.Load().Queue("q")
+	own := b.inner().placement.of(def.ID)
 	catalogue.away.Store(true)
 	_, err = own.call(ctx, lazily, func(dst []byte, at instant) []byte { return machine.AppendTick(dst, at+instant(MaxDelay)) })
 	require.NoError(t, err)
 	_, why := own.ending(def.ID)
 	require.Equal(t, machine.EndsUnused, why)
-	require.NoError(t, b.placement.expirer.retire(ctx, def.ID))
+	require.NoError(t, b.inner().on.retire(ctx, def.ID))
 	require.NoError(t, b.Check(Queue{Name: "q", Expires: MaxDelay}))
 	_, err = b.Subscribe(ctx, "q", SubscribeOptions{})
 	require.ErrorIs(t, err, ErrNotFound)
@@ -203,7 +203,7 @@ func TestLeaseWhereCatalogueIsLedElsewhere(t *testing.T) {
 
 	catalogue.away.Store(false)
 	require.NoError(t, b.Declare(ctx, Queue{Name: "q", Expires: MaxDelay}), "which keeps it")
-	again, _ := b.topology.Load().Queue("q")
+	again, _ := b.inner().topology.Load().Queue("q")
 	require.Equal(t, def.ID, again.ID)
 	d, err := b.Get(ctx, "q")
 	require.NoError(t, err)
@@ -213,11 +213,11 @@ func TestLeaseWhereCatalogueIsLedElsewhere(t *testing.T) {
 	_, err = own.call(ctx, lazily, func(dst []byte, at instant) []byte { return machine.AppendTick(dst, at+2*instant(MaxDelay)) })
 	require.NoError(t, err)
 	catalogue.away.Store(false)
-	b.placement.wake() // as when it begins to be led here
+	b.inner().on.led() // as when it begins to be led here
 	for b.Check(Queue{Name: "q", Expires: MaxDelay}) == nil {
 		require.NoError(t, b.Declare(ctx))
 	}
-	require.Nil(t, b.placement.of(def.ID))
+	require.Nil(t, b.inner().placement.of(def.ID))
 	require.NoError(t, b.Close())
 }
 
@@ -233,8 +233,8 @@ func TestLaneIsGone(t *testing.T) {
 	require.Nil(t, d)
 	_, err = b.Get(ctx, "q")
 	require.ErrorIs(t, err, ErrEmpty)
-	def, _ := b.topology.Load().Queue("q")
-	require.NoError(t, b.placement.of(def.ID).close(ErrQueueGone)) // the topology still has it, as it has for a moment
+	def, _ := b.inner().topology.Load().Queue("q")
+	require.NoError(t, b.inner().placement.of(def.ID).close(ErrQueueGone)) // the topology still has it, as it has for a moment
 	require.NoError(t, b.Publish(ctx, Message{Exchange: "e"}))
 	kept, _ := b.QueueStats("kept")
 	require.Equal(t, 1, kept.Ready)
@@ -253,10 +253,10 @@ func TestDeclareEndsWhatWasLeft(t *testing.T) {
 	ctx := context.Background()
 	b, err := NewBroker(ctx, Options{})
 	require.NoError(t, err)
-	b.placement.expirer.stop()
+	privateAs[interface{ Stop() }](b.inner().placement, "expirer", "Background").Stop()
 	q := Queue{Name: "q", Transient: true, AutoDelete: true}
 	require.NoError(t, b.Declare(ctx, q))
-	was, _ := b.topology.Load().Queue("q")
+	was, _ := b.inner().topology.Load().Queue("q")
 	s, err := b.Subscribe(ctx, "q", SubscribeOptions{})
 	require.NoError(t, err)
 	_, err = s.local().shard.call(ctx, lazily, func(dst []byte, at instant) []byte {
@@ -267,7 +267,7 @@ func TestDeclareEndsWhatWasLeft(t *testing.T) {
 	_, err = b.Subscribe(ctx, "q", SubscribeOptions{})
 	require.ErrorIs(t, err, ErrNotFound)
 	require.NoError(t, b.Declare(ctx, q))
-	is, _ := b.topology.Load().Queue("q")
+	is, _ := b.inner().topology.Load().Queue("q")
 	require.NotEqual(t, was.ID, is.ID)
 	_, err = b.Subscribe(ctx, "q", SubscribeOptions{})
 	require.NoError(t, err)
@@ -427,7 +427,7 @@ func TestLongQueueIsPrepared(t *testing.T) {
 				}
 			}
 			require.NoError(t, b.PublishBatch(ctx, ms))
-			def, _ := b.topology.Load().Queue("q")
+			def, _ := b.inner().topology.Load().Queue("q")
 			expect := func(b *Broker, ready, delayed int64) {
 				t.Helper()
 				clock.Advance(0)
@@ -445,12 +445,12 @@ func TestLongQueueIsPrepared(t *testing.T) {
 			clock.Set(clock.Now().Add(2 * time.Hour))
 			expect(b, n, 0)
 			missed := 0
-			for _, s := range b.placement.all() {
-				s.mu.Lock()
-				if q := s.m.Queues[def.ID]; q != nil {
-					missed += q.Unprepared()
-				}
-				s.mu.Unlock()
+			for _, s := range b.inner().placement.all() {
+				s.look(func(m *machine.Machine) {
+					if q := m.Queues[def.ID]; q != nil {
+						missed += q.Unprepared()
+					}
+				})
 			}
 			require.Zero(t, missed, "commands went over so many messages")
 			if where == "transient messages" {
@@ -459,10 +459,9 @@ func TestLongQueueIsPrepared(t *testing.T) {
 
 			q.MaxMessages, q.Overflow = 10, DropHead
 			require.NoError(t, b.Update(ctx, q))
-			s := b.placement.of(def.ID)
-			s.mu.Lock()
-			version := s.m.AppendTo(nil)[0]
-			s.mu.Unlock()
+			s := b.inner().placement.of(def.ID)
+			var version byte
+			s.look(func(m *machine.Machine) { version = m.AppendTo(nil)[0] })
 			require.NotZero(t, version&8, "the queue does not evict in steps")
 			expect(b, n, 0)
 			require.NoError(t, b.Publish(ctx, Message{RoutingKey: "q", Priority: 1}))

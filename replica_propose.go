@@ -102,3 +102,8 @@ func (s *shard) orGone(err error) error {
 	}
 	return err
 }
+
+// refusedForSpace reports whether err says that a call has changed nothing, because the disk is full.
+func refusedForSpace(err error) bool {
+	return errors.Is(err, ErrDiskFull) && !errors.Is(err, ErrUnknownOutcome) && !errors.Is(err, ErrNoQuorum)
+}

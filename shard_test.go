@@ -235,7 +235,7 @@ type standingClock struct{ timers chan func() }
 func (c *standingClock) Now() time.Time { return time.Unix(1_700_000_000, 0) }
 
 func (c *standingClock) AfterFunc(d time.Duration, f func()) (stop func() bool) {
-	if d <= retryMoveMost {
+	if d <= 32*time.Second {
 		c.timers <- f
 	}
 	return func() bool { return true }
@@ -287,12 +287,12 @@ func TestUpdateShardPerQueue(t *testing.T) {
 		return b
 	}
 	inForce := func(b *Broker) machine.Settings {
-		def, ok := b.topology.Load().Queue("q")
+		def, ok := b.inner().topology.Load().Queue("q")
 		require.True(t, ok)
-		s := b.placement.of(def.ID)
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		return s.m.Queues[def.ID].Def.Settings
+		s := b.inner().placement.of(def.ID)
+		var settings machine.Settings
+		s.look(func(m *machine.Machine) { settings = m.Queues[def.ID].Def.Settings })
+		return settings
 	}
 	follows := func(b *Broker, want Queue) {
 		t.Helper()
@@ -303,12 +303,13 @@ func TestUpdateShardPerQueue(t *testing.T) {
 	require.NoError(t, b.Declare(ctx, q))
 	require.NoError(t, b.Publish(ctx, Message{RoutingKey: "q", Priority: 2}))
 	level := func(b *Broker) (l uint8) {
-		def, _ := b.topology.Load().Queue("q")
-		s := b.placement.of(def.ID)
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		e, _ := s.m.Queues[def.ID].Foremost(0)
-		return e.Level
+		def, _ := b.inner().topology.Load().Queue("q")
+		s := b.inner().placement.of(def.ID)
+		s.look(func(m *machine.Machine) {
+			e, _ := m.Queues[def.ID].Foremost(0)
+			l = e.Level
+		})
+		return l
 	}
 
 	q.Priorities = 3
@@ -323,9 +324,9 @@ func TestUpdateShardPerQueue(t *testing.T) {
 	require.NoError(t, b.Check(q), "in the catalogue it is")
 	require.True(t, inForce(b).Equal(declared.settings().WithDefaults()))
 	refuse.Store(deafness{})
-	led, _ := b.topology.Load().Queue("q")
-	b.placement.of(led.ID).Lead(false)
-	b.placement.of(led.ID).Lead(true)
+	led, _ := b.inner().topology.Load().Queue("q")
+	b.inner().placement.of(led.ID).Lead(false)
+	b.inner().placement.of(led.ID).Lead(true)
 	follows(b, q)
 
 	// The queue could not be reached, and then the process died.
@@ -344,8 +345,8 @@ func TestUpdateShardPerQueue(t *testing.T) {
 	require.Zero(t, level(b), "it came when the queue had one level, and the log is replayed from there")
 
 	// A replica whose catalogue lags has nothing to say.
-	def, _ := b.topology.Load().Queue("q")
-	s := b.placement.of(def.ID)
+	def, _ := b.inner().topology.Load().Queue("q")
+	s := b.inner().placement.of(def.ID)
 	a, err := s.call(ctx, durably, func(dst []byte, at instant) []byte {
 		return machine.AppendQueueUpdate(dst, at, machine.QueueDef{ID: def.ID, Settings: declared.settings()}, 1)
 	})
@@ -354,8 +355,8 @@ func TestUpdateShardPerQueue(t *testing.T) {
 	require.True(t, inForce(b).Equal(q.settings().WithDefaults()))
 
 	// Each start replays the log of the shard from the queue as it was declared.
-	require.EqualValues(t, 3, b.topology.Load().Revision(def.ID))
-	require.True(t, b.topology.Load().Declared(def).Equal(machine.Settings{Name: "q"}.WithDefaults()))
+	require.EqualValues(t, 3, b.inner().topology.Load().Revision(def.ID))
+	require.True(t, b.inner().topology.Load().Declared(def).Equal(machine.Settings{Name: "q"}.WithDefaults()))
 	require.NoError(t, b.Close())
 	b = open()
 	follows(b, q)
@@ -478,8 +479,10 @@ func TestAcksGoTogether(t *testing.T) {
 		}
 	}
 	acked(n + 100)
-	room, least := s.ackRoom()
-	require.LessOrEqual(t, room, least)
+	mu := privateAs[sync.Locker](s.local(), "acks", "mu")
+	mu.Lock()
+	require.LessOrEqual(t, private(s.local(), "acks", "room").Int(), int64(16), "records for acks stay larger than the least")
+	mu.Unlock()
 	image := fs.Crash(storage.CrashModes[0], func(int) int { return 0 })
 	require.NoError(t, b.Close())
 	for _, fs := range []*storage.MemFS{fs, image} {
