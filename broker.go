@@ -16,6 +16,8 @@ import (
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/meter"
+	"github.com/boursemq/bourse/internal/node"
+	"github.com/boursemq/bourse/internal/pool"
 )
 
 // Broker routes messages to queues and delivers them to consumers. While a delivery is unacked its message stays in the
@@ -25,7 +27,7 @@ type Broker struct {
 	clock    *clock.Keeper
 	log      *slog.Logger
 	guard    guard.Guard
-	workers  *workers
+	workers  *pool.Workers
 	draining chan struct{} // closed when Work must stop
 
 	closing  atomic.Bool
@@ -63,10 +65,10 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 		}
 	}
 	keeper := clock.New(sourceOf(opts.Clock), opts.Logger)
-	n, err := openNode(ctx, e, nodeOptions{
-		clock: keeper, log: opts.Logger, compress: opts.Compression == CompressAuto, scheduleWait: opts.ScheduleWait,
-		maxPending: opts.MaxPending, maxPendingBytes: opts.MaxPendingBytes, memoryLimit: opts.MemoryLimit, maxBodyBytes: opts.MaxBodyBytes,
-		limits: machine.TopologyLimits{Queues: opts.MaxQueues, Bindings: opts.MaxBindings, Schedules: opts.MaxSchedules},
+	n, err := node.Open(ctx, e, node.Options{
+		Clock: keeper, Log: opts.Logger, Compress: opts.Compression == CompressAuto, ScheduleWait: opts.ScheduleWait,
+		MaxPending: opts.MaxPending, MaxPendingBytes: opts.MaxPendingBytes, MemoryLimit: opts.MemoryLimit, MaxBodyBytes: opts.MaxBodyBytes,
+		Limits: machine.TopologyLimits{Queues: opts.MaxQueues, Bindings: opts.MaxBindings, Schedules: opts.MaxSchedules},
 	})
 	if err != nil {
 		return nil, errorf("open: %w", errors.Join(err, e.Close()))
@@ -77,9 +79,9 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 // brokerOn returns the API for a backend, wherever that keeps its queues.
 func brokerOn(on backend.Backend, keeper *clock.Keeper, log *slog.Logger) *Broker {
 	b := &Broker{backend: on, clock: keeper, log: log, guard: guard.Guard{Log: log}, draining: make(chan struct{})}
-	b.workers = &workers{workEnv: workEnv{
-		source: on, follower: on, clock: keeper, log: log, guard: b.guard, draining: b.draining,
-		open: b.open, handlerTimes: b.handlerTimes, read: b.readJob,
+	b.workers = &pool.Workers{WorkEnv: pool.WorkEnv{
+		Source: on, Follower: on, Clock: keeper, Log: log, Guard: b.guard, Draining: b.draining,
+		Open: b.open, HandlerTimes: b.handlerTimes, Read: b.readJob,
 	}}
 	return b
 }
@@ -102,7 +104,7 @@ func (b *Broker) Shutdown(ctx context.Context) error {
 	b.drain()
 	var late error
 	select {
-	case <-b.workers.done():
+	case <-b.workers.Done():
 	case <-ctx.Done():
 		late = errorf("shutdown: handlers still run: %w", ctx.Err())
 	}
@@ -111,7 +113,7 @@ func (b *Broker) Shutdown(ctx context.Context) error {
 
 func (b *Broker) drain() {
 	b.backend.HandOver()
-	b.workers.drain()
+	b.workers.Drain()
 }
 
 // Close closes the broker now. Publishes that were accepted are finished first; those that wait for room end with

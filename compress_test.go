@@ -21,6 +21,7 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/internal/payload"
+	"github.com/boursemq/bourse/internal/replica"
 	"github.com/boursemq/bourse/internal/sample"
 	"github.com/boursemq/bourse/storage"
 )
@@ -44,10 +45,10 @@ func keptCompressed(t *testing.T, b *Broker, queue string) (all []bool) {
 	t.Helper()
 	for m, err := range b.Browse(context.Background(), queue, BrowseOptions{}) {
 		require.NoError(t, err)
-		s := b.inner().placement.holding(m.Locator.id, m.Seq)
-		now, err := s.see(m.Locator.id, m.position)
+		s := b.inner().Placement.Holding(m.Locator.id, m.Seq)
+		now, err := s.See(m.Locator.id, m.position)
 		require.NoError(t, err)
-		block, _, err := s.reader.ReadCompressed(now.Entry.Ref, now.Entry.Part, now.Entry.Size, new(machine.Message))
+		block, _, err := s.Reader.ReadCompressed(now.Entry.Ref, now.Entry.Part, now.Entry.Size, new(machine.Message))
 		require.NoError(t, err)
 		all = append(all, block != nil)
 	}
@@ -161,9 +162,9 @@ func TestCompressedDamaged(t *testing.T) {
 	ctx := context.Background()
 	b := openCompressing(t, new(storage.MemFS), CompressAuto)
 	require.NoError(t, b.Declare(ctx, Queue{Name: "q"}))
-	def, _ := b.inner().topology.Load().Queue("q")
+	def, _ := b.inner().Routes.Load().Queue("q")
 	block := s2.Encode(nil, sample.Text(5000))
-	_, err := b.inner().placement.first.call(ctx, durably, func(dst []byte, at instant) []byte { // a log never holds this
+	_, err := b.inner().Placement.First.Call(ctx, replica.Durably, func(dst []byte, at instant) []byte { // a log never holds this
 		dst = machine.AppendTargets(machine.AppendHeader(dst, machine.CmdEnqueue, at), []queueID{def.ID})
 		body := &machine.Compressed{Block: block, Saved: 100 << 20}
 		return machine.AppendCompressed(dst, &machine.Message{ID: "lies"}, body, machine.MessageID{}, nil)
@@ -187,8 +188,8 @@ func TestTransientUnreadable(t *testing.T) {
 	s, err := b.Subscribe(ctx, "q", SubscribeOptions{Prefetch: 1})
 	require.NoError(t, err)
 	require.NoError(t, b.Publish(ctx, Message{RoutingKey: "q", ID: "first", Transient: true}))
-	_, err = b.inner().placement.transientPart(s.from.info.Queue.ID).call(ctx, lazily, func(dst []byte, at instant) []byte {
-		dst = machine.AppendTargets(machine.AppendHeader(dst, machine.CmdEnqueue, at), []queueID{s.from.info.Queue.ID})
+	_, err = b.inner().Placement.Overlay(s.from.Info.Queue.ID).Call(ctx, replica.Lazily, func(dst []byte, at instant) []byte {
+		dst = machine.AppendTargets(machine.AppendHeader(dst, machine.CmdEnqueue, at), []queueID{s.from.Info.Queue.ID})
 		lies := &machine.Compressed{Block: s2.Encode(nil, sample.Text(5000)), Saved: 1 << 20}
 		return machine.AppendCompressed(dst, &machine.Message{ID: "lies"}, lies, machine.MessageID{}, nil)
 	})

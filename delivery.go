@@ -7,6 +7,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/payload"
+	"github.com/boursemq/bourse/internal/pool"
 )
 
 // Delivery is a message that was delivered to a consumer. The message is unacked until the consumer settles the
@@ -31,7 +32,7 @@ type Delivery struct {
 	Deaths     []Death   // its history of deaths, newest first
 
 	b     *Broker // nil if a test has made the delivery
-	lease lease
+	lease pool.Lease
 }
 
 // describe adds the delivery and the operation to err, unless that is nil.
@@ -57,7 +58,7 @@ func (d *Delivery) Epoch() uint64 {
 	if d.b == nil {
 		return 0
 	}
-	return d.lease.consumer.Epoch()
+	return d.lease.Consumer.Epoch()
 }
 
 // blockDeliveries is how many deliveries are allocated together, since one allocation for each would cost more than reading the message.
@@ -104,7 +105,7 @@ func (b *Broker) read(in *space, c backend.Consumer, got *backend.Delivery) (*De
 	}
 	d.Queue, d.Tag, d.Deliveries, d.Failures = details.Queue, details.Tag, int(got.Deliveries), int(got.Failures)
 	d.b, d.EnqueuedAt, d.Deaths = b, b.clock.TimeOf(got.Arrived), deathsOf(details.Deaths)
-	d.lease.open(c, got, d.ID)
+	d.lease.Open(c, got, d.ID)
 	return d, nil
 }
 

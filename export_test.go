@@ -14,6 +14,8 @@ import (
 	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/node"
+	"github.com/boursemq/bourse/internal/replica"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -21,12 +23,12 @@ import (
 // equal topologies; counts.
 
 // inner returns the backend of a broker in this process.
-func (b *Broker) inner() *node {
+func (b *Broker) inner() *node.Node {
 	on := b.backend
 	if bytes, ok := on.(*bytesBackend); ok {
 		on = bytes.far
 	}
-	n, _ := on.(*node)
+	n, _ := on.(*node.Node)
 	return n
 }
 
@@ -46,12 +48,12 @@ func privateAs[T any](of any, path ...string) T {
 }
 
 // replicaOf returns the replica that has a queue, and the id of the queue.
-func (b *Broker) replicaOf(queue string) (*shard, queueID) {
-	def, _ := b.inner().topology.Load().Queue(queue)
-	return b.inner().placement.of(def.ID), def.ID
+func (b *Broker) replicaOf(queue string) (*replica.Replica, queueID) {
+	def, _ := b.inner().Routes.Load().Queue(queue)
+	return b.inner().Placement.Of(def.ID), def.ID
 }
 
-func (b *Broker) EncodedTopology() []byte { return b.inner().topology.Load().AppendTo(nil) }
+func (b *Broker) EncodedTopology() []byte { return b.inner().Routes.Load().AppendTo(nil) }
 
 // Pullers is how many queues a consumer for Get is kept for.
 func (b *Broker) Pullers() int {
@@ -65,8 +67,8 @@ func (b *Broker) Pullers() int {
 // logged has come to the handler then.
 func (b *Broker) Resting() bool {
 	busy := anySchedule(b, func(a *machine.ScheduleState, s ScheduleStats) bool { return a.Due == 0 && s.Waiting == "" })
-	for _, s := range b.inner().placement.all() {
-		s.look(func(*machine.Machine) {
+	for _, s := range b.inner().Placement.All() {
+		s.Look(func(*machine.Machine) {
 			for _, full := range private(s, "fullQueues").Seq2() {
 				busy = busy || full.Elem().FieldByName("flying").Int() > 0
 			}
@@ -79,7 +81,7 @@ func (b *Broker) Resting() bool {
 }
 
 func anySchedule(b *Broker, is func(*machine.ScheduleState, ScheduleStats) bool) bool {
-	states, _ := b.inner().placement.first.scheduleStates()
+	states, _ := b.inner().Placement.First.ScheduleStates()
 	return len(states) > 0 && slices.ContainsFunc(b.Stats().Schedules, func(s ScheduleStats) bool {
 		return slices.ContainsFunc(states, func(a machine.ScheduleState) bool { return a.Name == s.Name && is(&a, s) })
 	})
@@ -97,8 +99,8 @@ func Asks(b *Broker) bool {
 
 // TransientParts is how many queues have one.
 func (b *Broker) TransientParts() (n int) {
-	for _, s := range b.inner().placement.all() {
-		if s.base != nil {
+	for _, s := range b.inner().Placement.All() {
+		if s.Base != nil {
 			n++
 		}
 	}
@@ -106,38 +108,38 @@ func (b *Broker) TransientParts() (n int) {
 }
 
 // Pause is what Work does when it stops.
-func (s *Subscription) Pause() { s.local().pause() }
+func (s *Subscription) Pause() { s.local().Pause() }
 
-func (s *Subscription) local() *consumer {
-	c, _ := s.from.consumer.(*consumer)
+func (s *Subscription) local() *replica.Consumer {
+	c, _ := s.from.Consumer.(*replica.Consumer)
 	return c
 }
 
 // Routes reports whether the broker routes to a queue of that name.
 func (b *Broker) Routes(queue string) bool {
-	_, ok := b.inner().topology.Load().Queue(queue)
+	_, ok := b.inner().Routes.Load().Queue(queue)
 	return ok
 }
 
 // Served waits until consumers can attach to every queue that is led here.
 func (b *Broker) Served(ctx context.Context) {
-	for _, s := range b.inner().placement.all() {
-		_ = s.serves(ctx) // an error: it is led elsewhere
+	for _, s := range b.inner().Placement.All() {
+		_ = s.Serves(ctx) // an error: it is led elsewhere
 	}
 }
 
 // Crowd is what is at the doors of full queues or near them, and how many stand outside. At rest there are none, and no doors.
 func Crowd(b *Broker) (near int64, outside, doors int) {
-	near, outside = b.inner().inFlight.Crowd()
-	for _, s := range b.inner().placement.all() {
-		s.look(func(*machine.Machine) { doors += private(s, "fullQueues").Len() })
+	near, outside = b.inner().Gate.Crowd()
+	for _, s := range b.inner().Placement.All() {
+		s.Look(func(*machine.Machine) { doors += private(s, "fullQueues").Len() })
 	}
 	return near, outside, doors
 }
 
 // Weighed is what the budget counts of messages and ids.
 func (b *Broker) Weighed() int64 {
-	m := b.inner().inFlight.Usage()
+	m := b.inner().Gate.Usage()
 	return m.Waiting + m.Transient + m.IDs
 }
 
@@ -148,7 +150,7 @@ var rewriteGolden = flag.Bool("rewrite", false, "make the answers beside the gol
 
 // LaterCommands are commands that a later version could have written, by what is new in them.
 func LaterCommands(queue string, b *Broker) map[string][]byte {
-	def, _ := b.inner().topology.Load().Queue(queue)
+	def, _ := b.inner().Routes.Load().Queue(queue)
 	m := machine.AppendMessage(nil, &machine.Message{Body: []byte("later")}, machine.MessageID{Instance: 1, Number: 2}, nil)
 	flags, n := binary.Uvarint(m)
 	enqueue := machine.AppendTargets(machine.AppendHeader(nil, machine.CmdEnqueue, 1), []queueID{def.ID})
@@ -184,32 +186,32 @@ func TestMain(m *testing.M) {
 // Unprepared is how many messages of a queue its commands have gone over themselves.
 func Unprepared(b *Broker, queue string) (n int) {
 	s, id := b.replicaOf(queue)
-	s.look(func(m *machine.Machine) { n = m.Queues[id].Unprepared() })
+	s.Look(func(m *machine.Machine) { n = m.Queues[id].Unprepared() })
 	return n
 }
 
 // Undrafted is how many declarations and bindings commands have gone over themselves.
 func Undrafted(b *Broker) (n int) {
-	b.inner().placement.first.look(func(m *machine.Machine) { n = m.Undrafted() })
+	b.inner().Placement.First.Look(func(m *machine.Machine) { n = m.Undrafted() })
 	return n
 }
 
 // Commands returns the index of the last command of the first shard.
 func Commands(b *Broker) (n int) {
-	s := b.inner().placement.first
-	s.look(func(*machine.Machine) { n = int(private(s, "index").Uint()) })
+	s := b.inner().Placement.First
+	s.Look(func(*machine.Machine) { n = int(private(s, "index").Uint()) })
 	return n
 }
 
 // Meters returns for how many queues figures are kept.
-func Meters(b *Broker) int { return max(b.inner().meters.queues.Len(), b.handlers.Len()) }
+func Meters(b *Broker) int { return max(b.inner().Meters.Queues.Len(), b.handlers.Len()) }
 
 // Untimed switches the histograms of confirms and of a queue off, or on again.
 func Untimed(b *Broker, queue string, off bool) {
 	s, id := b.replicaOf(queue)
-	b.inner().meters.confirms.Off.Store(off)
+	b.inner().Meters.Confirms.Off.Store(off)
 	b.handlerTimes(id).Off.Store(off)
-	s.look(func(m *machine.Machine) { m.Queues[id].Untimed(off) })
+	s.Look(func(m *machine.Machine) { m.Queues[id].Untimed(off) })
 }
 
 // ConvoysAlways lets each Publish that suits a convoy take one, also a lone one. Call it before b is used.

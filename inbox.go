@@ -62,7 +62,7 @@ func (i *Inbox) Seen(ctx context.Context, d *Delivery) (bool, error) {
 	if err := i.check(ctx, d); err != nil {
 		return false, d.describe("look up", err)
 	}
-	seen, err := d.lease.consumer.Seen(d.ID)
+	seen, err := d.lease.Consumer.Seen(d.ID)
 	return seen, d.describe("look up", err)
 }
 
@@ -81,12 +81,12 @@ func (i *Inbox) check(ctx context.Context, d *Delivery) error {
 	switch {
 	case d.b == nil:
 		return ErrUnknownDelivery
-	case d.lease.consumer.Info().Queue.ID-i.first < i.n:
+	case d.lease.Consumer.Info().Queue.ID-i.first < i.n:
 		t, _ := i.b.backend.Topology()
 		if def, ok := t.QueueByID(i.first); ok && def.Inbox.Window == 0 {
 			return backend.ErrNoInbox // Update has removed it
 		}
-		if d.lease.ticket.Overlay {
+		if d.lease.Ticket.Overlay {
 			// The message came before Update gave the queue an inbox. It is in memory only, and so the record of a Done
 			// would be.
 			return engine.Invalid("Delivery", "is of a transient message in a durable queue")

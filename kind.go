@@ -176,7 +176,7 @@ func WithResult[T, R any](h func(ctx context.Context, v T, d *Delivery) (R, erro
 		if !errors.Is(err, errNoStatus) && !errors.Is(d.SetResult(nil), errNoStatus) {
 			return Reject(err)
 		}
-		if b, queue := d.b, d.lease.consumer.Info().Queue; b.resultless.First(queue.WholeName()) {
+		if b, queue := d.b, d.lease.Consumer.Info().Queue; b.resultless.First(queue.WholeName()) {
 			b.log.Warn("results of jobs are discarded, since their queue has no Status", "queue", queue.WholeName(), "cure", "Queue.Status")
 		}
 		return nil

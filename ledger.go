@@ -15,7 +15,7 @@ import (
 
 // settle settles the delivery, once.
 func (d *Delivery) settle(op string, v machine.Verdict, pause time.Duration, note string) error {
-	return d.describe(op, d.lease.settle(v, pause, note))
+	return d.describe(op, d.lease.Settle(v, pause, note))
 }
 
 // Deadline is when the message returns to its queue unless the delivery is settled or extended, as the broker's clock
@@ -25,7 +25,7 @@ func (d *Delivery) Deadline() time.Time {
 		return time.Unix(0, 0)
 	}
 	d.b.clock.Correction()
-	return d.b.clock.TimeOf(d.lease.until())
+	return d.b.clock.TimeOf(d.lease.Until())
 }
 
 // Ack says that the message is done, and removes it.
@@ -46,7 +46,7 @@ func (d *Delivery) settleSync(ctx context.Context, op string, v machine.Verdict,
 	if err := ctx.Err(); err != nil {
 		return d.describe(op, err)
 	}
-	return d.describe(op, d.lease.send(ctx, &backend.Settlement{Verdict: v, Note: note, Sync: true}))
+	return d.describe(op, d.lease.Send(ctx, &backend.Settlement{Verdict: v, Note: note, Sync: true}))
 }
 
 // AckAndPublish acks the message and publishes ms in one commit: both happen, or neither. It returns when that is
@@ -71,7 +71,7 @@ func (d *Delivery) AckAndPublish(ctx context.Context, ms ...Message) error {
 	for _, death := range d.Deaths {
 		diedIn = append(diedIn, death.Queue)
 	}
-	return d.describe("ack and publish", d.lease.ackAndPublish(ctx, d.b.backend, diedIn, plainMessages(ms)))
+	return d.describe("ack and publish", d.lease.AckAndPublish(ctx, d.b.backend, diedIn, plainMessages(ms)))
 }
 
 // SetResult leaves up to MaxResultBytes for Broker.Status. It copies result, which replaces an earlier one. The result is
@@ -83,19 +83,19 @@ func (d *Delivery) AckAndPublish(ctx context.Context, ms ...Message) error {
 //
 // Errors: an *InvalidError if result is too long or the queue has no Queue.Status; those of Ack if the delivery is over.
 func (d *Delivery) SetResult(result []byte) error {
-	err := d.lease.check()
+	err := d.lease.Check()
 	switch {
 	case err != nil:
 	case len(result) > MaxResultBytes:
 		err = engine.Invalid("result", "has %d bytes, the limit is %d", len(result), MaxResultBytes)
-	case d.lease.consumer.Settings().Status.Window == 0:
+	case d.lease.Consumer.Settings().Status.Window == 0:
 		err = errNoStatus
 	}
 	if err != nil {
 		return d.describe("set the result of", err)
 	}
 	text := string(result)
-	d.lease.result.Store(&text)
+	d.lease.Result.Store(&text)
 	return nil
 }
 
@@ -133,7 +133,7 @@ func (d *Delivery) Extend(by time.Duration) error {
 	if by <= 0 || by > MaxAckDeadline {
 		return d.describe("extend", engine.Invalid("by", "%v, must be more than 0 and at most %v", by, MaxAckDeadline))
 	}
-	return d.describe("extend", d.lease.extend(by))
+	return d.describe("extend", d.lease.Extend(by))
 }
 
 func checkPause(field string, d time.Duration) error {
@@ -150,15 +150,15 @@ func (s *Subscription) AckUpTo(tag uint64) error {
 	var err error
 	switch handed := s.handed.Load(); {
 	case s.auto:
-		err = cmp.Or(s.from.consumer.AckUpTo(0), ErrAutoAck)
+		err = cmp.Or(s.from.Consumer.AckUpTo(0), ErrAutoAck)
 	case tag > handed:
-		err = cmp.Or(s.from.consumer.AckUpTo(0), ErrUnknownDelivery)
+		err = cmp.Or(s.from.Consumer.AckUpTo(0), ErrUnknownDelivery)
 	default:
 		tag = cmp.Or(tag, handed)
-		err = s.from.consumer.AckUpTo(tag)
+		err = s.from.Consumer.AckUpTo(tag)
 	}
 	if err != nil {
-		return s.from.describe(fmt.Sprintf("ack up to %d", tag), err)
+		return s.from.Describe(fmt.Sprintf("ack up to %d", tag), err)
 	}
 	return nil
 }

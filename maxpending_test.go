@@ -30,14 +30,14 @@ func TestBudgetFollowsQueues(t *testing.T) {
 	}
 	weighs := func(b *Broker, least int64) {
 		t.Helper()
-		s := b.inner().placement.all()[0] // there is one
+		s := b.inner().Placement.All()[0] // there is one
 		patience.Until(t, func() bool {   // the session that gives loans back is opened beside
 			sum, same := int64(0), false
-			s.look(func(m *machine.Machine) {
+			s.Look(func(m *machine.Machine) {
 				for _, q := range m.Queues {
 					sum += q.Weight().Messages
 				}
-				same = sum == b.inner().inFlight.Usage().Waiting && sum == private(s, "weight", "Messages").Int()
+				same = sum == b.inner().Gate.Usage().Waiting && sum == private(s, "weight", "Messages").Int()
 			})
 			return sum >= least && same
 		})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/pool"
 )
 
 // Middleware wraps a Handler, as in net/http. It is called once, when a Work starts. The Handler that it returns runs for
@@ -75,7 +76,7 @@ func observed(report func(ctx context.Context, j observation)) Middleware {
 			begin := clock.Time()
 			defer func() {
 				j.took = clock.Time().Sub(begin)
-				j.end, j.err = d.lease.judge(j.err)
+				j.end, j.err = d.lease.Judge(j.err)
 				report(ctx, j)
 			}()
 			j.err = next(ctx, d)
@@ -91,7 +92,7 @@ type observation struct {
 	attempt         int
 	took            time.Duration
 	err             error
-	end             jobEnd
+	end             pool.JobEnd
 }
 
 // Logging returns a Middleware that writes one record for each call of a handler, when it has returned. The record says
@@ -109,21 +110,21 @@ func Logging(logger *slog.Logger) Middleware {
 	return observed(func(ctx context.Context, j observation) {
 		level, text := slog.LevelInfo, "job done"
 		switch j.end {
-		case endDone:
-		case endFailed, endRejected:
+		case pool.EndDone:
+		case pool.EndFailed, pool.EndRejected:
 			level, text = slog.LevelWarn, "job failed"
-		case endReleased:
+		case pool.EndReleased:
 			text = "job released"
-		case endAborted:
+		case pool.EndAborted:
 			text = "job aborted"
-		case endUnknownKind:
+		case pool.EndUnknownKind:
 			level, text = slog.LevelDebug, "job put back"
 		}
 		attrs := []slog.Attr{
 			slog.String("queue", j.queue), slog.String("kind", j.kind[:min(len(j.kind), MaxNameBytes)]), slog.String("id", j.id),
 			slog.Int("attempt", j.attempt), slog.Duration("took", j.took),
 		}
-		if j.err != nil && j.end != endUnknownKind {
+		if j.err != nil && j.end != pool.EndUnknownKind {
 			attrs = append(attrs, slog.Any("err", j.err))
 		}
 		cmp.Or(logger, slog.Default()).LogAttrs(ctx, level, text, attrs...)
@@ -141,7 +142,7 @@ func Timeout(limit time.Duration) Middleware {
 			if limit <= 0 || d.Timeout > 0 {
 				return next(ctx, d)
 			}
-			return d.lease.within(ctx, d.clock(), limit, func(ctx context.Context) error { return next(ctx, d) })
+			return d.lease.Within(ctx, d.clock(), limit, func(ctx context.Context) error { return next(ctx, d) })
 		}
 	}
 }
@@ -187,7 +188,7 @@ type kindMeters struct {
 
 func (m *kindMeters) add(j *observation) {
 	key := queueKind{j.queue, j.kind}
-	if j.end == endUnknownKind {
+	if j.end == pool.EndUnknownKind {
 		key.kind = OtherKinds
 	}
 	m.mu.Lock()
@@ -197,18 +198,18 @@ func (m *kindMeters) add(j *observation) {
 		a = m.makeLocked(queueKindOf(key.queue, key.kind))
 	}
 	switch j.end {
-	case endUnknownKind:
+	case pool.EndUnknownKind:
 		a.Unknown++
 		return
-	case endDone:
+	case pool.EndDone:
 		a.Done++
-	case endFailed:
+	case pool.EndFailed:
 		a.Failed++
-	case endRejected:
+	case pool.EndRejected:
 		a.Rejected++
-	case endReleased:
+	case pool.EndReleased:
 		a.Released++
-	case endAborted:
+	case pool.EndAborted:
 		a.Aborted++
 	}
 	a.Handled.h.Add(j.took, 1)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/replica"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/storage"
 )
@@ -34,7 +35,7 @@ func TestSemanticsExclusive(t *testing.T) {
 	b := start()
 	// stranger proposes what another broker would.
 	stranger := func(encode func(dst []byte, at instant, session machine.SessionID) []byte) error {
-		a, err := b.inner().placement.first.call(ctx, durably, func(dst []byte, at instant) []byte { return encode(dst, at, b.inner().mode.session()+2) })
+		a, err := b.inner().Placement.First.Call(ctx, replica.Durably, func(dst []byte, at instant) []byte { return encode(dst, at, b.inner().Mode.Session()+2) })
 		require.NoError(t, err)
 		if a.Code == machine.AnswerError {
 			return machine.DecodeError(a.Data)
@@ -126,11 +127,11 @@ func TestSemanticsExclusive(t *testing.T) {
 
 	// The state with its owners comes through a checkpoint, and is gone with the session.
 	var state []byte
-	b.inner().placement.first.look(func(m *machine.Machine) { state = m.AppendTo(nil) })
+	b.inner().Placement.First.Look(func(m *machine.Machine) { state = m.AppendTo(nil) })
 	m, err := machine.DecodeMachine(state, func(Ref) {})
 	require.NoError(t, err)
 	def, _ := m.Topology.Queue("theirs")
-	require.Equal(t, b.inner().mode.session()+2, m.Topology.Owner(def.ID))
+	require.Equal(t, b.inner().Mode.Session()+2, m.Topology.Owner(def.ID))
 	owned := 0
 	for def := range m.Topology.Queues {
 		if m.Topology.Owner(def.ID) != 0 {
@@ -186,14 +187,14 @@ func TestLeaseWhereCatalogueIsLedElsewhere(t *testing.T) {
 	b, err := NewBroker(ctx, Options{Engine: catalogue})
 	require.NoError(t, err)
 	require.NoError(t, b.Declare(ctx, Queue{Name: "q", Expires: MaxDelay}))
-	def, _ := b.inner().topology.Load().Queue("q")
-	own := b.inner().placement.of(def.ID)
+	def, _ := b.inner().Routes.Load().Queue("q")
+	own := b.inner().Placement.Of(def.ID)
 	catalogue.away.Store(true)
-	_, err = own.call(ctx, lazily, func(dst []byte, at instant) []byte { return machine.AppendTick(dst, at+instant(MaxDelay)) })
+	_, err = own.Call(ctx, replica.Lazily, func(dst []byte, at instant) []byte { return machine.AppendTick(dst, at+instant(MaxDelay)) })
 	require.NoError(t, err)
-	_, why := own.ending(def.ID)
+	_, why := own.Ending(def.ID)
 	require.Equal(t, machine.EndsUnused, why)
-	require.NoError(t, b.inner().on.retire(ctx, def.ID))
+	require.NoError(t, b.inner().On.Retire(ctx, def.ID))
 	require.NoError(t, b.Check(Queue{Name: "q", Expires: MaxDelay}))
 	_, err = b.Subscribe(ctx, "q", SubscribeOptions{})
 	require.ErrorIs(t, err, ErrNotFound)
@@ -203,21 +204,21 @@ func TestLeaseWhereCatalogueIsLedElsewhere(t *testing.T) {
 
 	catalogue.away.Store(false)
 	require.NoError(t, b.Declare(ctx, Queue{Name: "q", Expires: MaxDelay}), "which keeps it")
-	again, _ := b.inner().topology.Load().Queue("q")
+	again, _ := b.inner().Routes.Load().Queue("q")
 	require.Equal(t, def.ID, again.ID)
 	d, err := b.Get(ctx, "q")
 	require.NoError(t, err)
 	require.NoError(t, d.AckSync(ctx))
 
 	catalogue.away.Store(true)
-	_, err = own.call(ctx, lazily, func(dst []byte, at instant) []byte { return machine.AppendTick(dst, at+2*instant(MaxDelay)) })
+	_, err = own.Call(ctx, replica.Lazily, func(dst []byte, at instant) []byte { return machine.AppendTick(dst, at+2*instant(MaxDelay)) })
 	require.NoError(t, err)
 	catalogue.away.Store(false)
-	b.inner().on.led() // as when it begins to be led here
+	b.inner().On.Led() // as when it begins to be led here
 	for b.Check(Queue{Name: "q", Expires: MaxDelay}) == nil {
 		require.NoError(t, b.Declare(ctx))
 	}
-	require.Nil(t, b.inner().placement.of(def.ID))
+	require.Nil(t, b.inner().Placement.Of(def.ID))
 	require.NoError(t, b.Close())
 }
 
@@ -233,8 +234,8 @@ func TestLaneIsGone(t *testing.T) {
 	require.Nil(t, d)
 	_, err = b.Get(ctx, "q")
 	require.ErrorIs(t, err, ErrEmpty)
-	def, _ := b.inner().topology.Load().Queue("q")
-	require.NoError(t, b.inner().placement.of(def.ID).close(ErrQueueGone)) // the topology still has it, as it has for a moment
+	def, _ := b.inner().Routes.Load().Queue("q")
+	require.NoError(t, b.inner().Placement.Of(def.ID).Close(ErrQueueGone)) // the topology still has it, as it has for a moment
 	require.NoError(t, b.Publish(ctx, Message{Exchange: "e"}))
 	kept, _ := b.QueueStats("kept")
 	require.Equal(t, 1, kept.Ready)
@@ -253,21 +254,21 @@ func TestDeclareEndsWhatWasLeft(t *testing.T) {
 	ctx := context.Background()
 	b, err := NewBroker(ctx, Options{})
 	require.NoError(t, err)
-	privateAs[interface{ Stop() }](b.inner().placement, "expirer", "Background").Stop()
+	privateAs[interface{ Stop() }](b.inner().Placement, "expirer", "Background").Stop()
 	q := Queue{Name: "q", Transient: true, AutoDelete: true}
 	require.NoError(t, b.Declare(ctx, q))
-	was, _ := b.inner().topology.Load().Queue("q")
+	was, _ := b.inner().Routes.Load().Queue("q")
 	s, err := b.Subscribe(ctx, "q", SubscribeOptions{})
 	require.NoError(t, err)
-	_, err = s.local().shard.call(ctx, lazily, func(dst []byte, at instant) []byte {
-		return machine.Detach{Queue: was.ID, Consumer: s.from.info.ID}.AppendTo(dst, at)
+	_, err = s.local().Replica.Call(ctx, replica.Lazily, func(dst []byte, at instant) []byte {
+		return machine.Detach{Queue: was.ID, Consumer: s.from.Info.ID}.AppendTo(dst, at)
 	})
 	require.NoError(t, err)
 	require.NoError(t, b.Check(q), "nobody has told the catalogue")
 	_, err = b.Subscribe(ctx, "q", SubscribeOptions{})
 	require.ErrorIs(t, err, ErrNotFound)
 	require.NoError(t, b.Declare(ctx, q))
-	is, _ := b.inner().topology.Load().Queue("q")
+	is, _ := b.inner().Routes.Load().Queue("q")
 	require.NotEqual(t, was.ID, is.ID)
 	_, err = b.Subscribe(ctx, "q", SubscribeOptions{})
 	require.NoError(t, err)
@@ -427,7 +428,7 @@ func TestLongQueueIsPrepared(t *testing.T) {
 				}
 			}
 			require.NoError(t, b.PublishBatch(ctx, ms))
-			def, _ := b.inner().topology.Load().Queue("q")
+			def, _ := b.inner().Routes.Load().Queue("q")
 			expect := func(b *Broker, ready, delayed int64) {
 				t.Helper()
 				clock.Advance(0)
@@ -445,8 +446,8 @@ func TestLongQueueIsPrepared(t *testing.T) {
 			clock.Set(clock.Now().Add(2 * time.Hour))
 			expect(b, n, 0)
 			missed := 0
-			for _, s := range b.inner().placement.all() {
-				s.look(func(m *machine.Machine) {
+			for _, s := range b.inner().Placement.All() {
+				s.Look(func(m *machine.Machine) {
 					if q := m.Queues[def.ID]; q != nil {
 						missed += q.Unprepared()
 					}
@@ -459,9 +460,9 @@ func TestLongQueueIsPrepared(t *testing.T) {
 
 			q.MaxMessages, q.Overflow = 10, DropHead
 			require.NoError(t, b.Update(ctx, q))
-			s := b.inner().placement.of(def.ID)
+			s := b.inner().Placement.Of(def.ID)
 			var version byte
-			s.look(func(m *machine.Machine) { version = m.AppendTo(nil)[0] })
+			s.Look(func(m *machine.Machine) { version = m.AppendTo(nil)[0] })
 			require.NotZero(t, version&8, "the queue does not evict in steps")
 			expect(b, n, 0)
 			require.NoError(t, b.Publish(ctx, Message{RoutingKey: "q", Priority: 1}))

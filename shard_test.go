@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/internal/payload"
+	"github.com/boursemq/bourse/internal/replica"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -287,11 +288,11 @@ func TestUpdateShardPerQueue(t *testing.T) {
 		return b
 	}
 	inForce := func(b *Broker) machine.Settings {
-		def, ok := b.inner().topology.Load().Queue("q")
+		def, ok := b.inner().Routes.Load().Queue("q")
 		require.True(t, ok)
-		s := b.inner().placement.of(def.ID)
+		s := b.inner().Placement.Of(def.ID)
 		var settings machine.Settings
-		s.look(func(m *machine.Machine) { settings = m.Queues[def.ID].Def.Settings })
+		s.Look(func(m *machine.Machine) { settings = m.Queues[def.ID].Def.Settings })
 		return settings
 	}
 	follows := func(b *Broker, want Queue) {
@@ -303,9 +304,9 @@ func TestUpdateShardPerQueue(t *testing.T) {
 	require.NoError(t, b.Declare(ctx, q))
 	require.NoError(t, b.Publish(ctx, Message{RoutingKey: "q", Priority: 2}))
 	level := func(b *Broker) (l uint8) {
-		def, _ := b.inner().topology.Load().Queue("q")
-		s := b.inner().placement.of(def.ID)
-		s.look(func(m *machine.Machine) {
+		def, _ := b.inner().Routes.Load().Queue("q")
+		s := b.inner().Placement.Of(def.ID)
+		s.Look(func(m *machine.Machine) {
 			e, _ := m.Queues[def.ID].Foremost(0)
 			l = e.Level
 		})
@@ -324,9 +325,9 @@ func TestUpdateShardPerQueue(t *testing.T) {
 	require.NoError(t, b.Check(q), "in the catalogue it is")
 	require.True(t, inForce(b).Equal(declared.settings().WithDefaults()))
 	refuse.Store(deafness{})
-	led, _ := b.inner().topology.Load().Queue("q")
-	b.inner().placement.of(led.ID).Lead(false)
-	b.inner().placement.of(led.ID).Lead(true)
+	led, _ := b.inner().Routes.Load().Queue("q")
+	b.inner().Placement.Of(led.ID).Lead(false)
+	b.inner().Placement.Of(led.ID).Lead(true)
 	follows(b, q)
 
 	// The queue could not be reached, and then the process died.
@@ -345,9 +346,9 @@ func TestUpdateShardPerQueue(t *testing.T) {
 	require.Zero(t, level(b), "it came when the queue had one level, and the log is replayed from there")
 
 	// A replica whose catalogue lags has nothing to say.
-	def, _ := b.inner().topology.Load().Queue("q")
-	s := b.inner().placement.of(def.ID)
-	a, err := s.call(ctx, durably, func(dst []byte, at instant) []byte {
+	def, _ := b.inner().Routes.Load().Queue("q")
+	s := b.inner().Placement.Of(def.ID)
+	a, err := s.Call(ctx, replica.Durably, func(dst []byte, at instant) []byte {
 		return machine.AppendQueueUpdate(dst, at, machine.QueueDef{ID: def.ID, Settings: declared.settings()}, 1)
 	})
 	require.NoError(t, err)
@@ -355,8 +356,8 @@ func TestUpdateShardPerQueue(t *testing.T) {
 	require.True(t, inForce(b).Equal(q.settings().WithDefaults()))
 
 	// Each start replays the log of the shard from the queue as it was declared.
-	require.EqualValues(t, 3, b.inner().topology.Load().Revision(def.ID))
-	require.True(t, b.inner().topology.Load().Declared(def).Equal(machine.Settings{Name: "q"}.WithDefaults()))
+	require.EqualValues(t, 3, b.inner().Routes.Load().Revision(def.ID))
+	require.True(t, b.inner().Routes.Load().Declared(def).Equal(machine.Settings{Name: "q"}.WithDefaults()))
 	require.NoError(t, b.Close())
 	b = open()
 	follows(b, q)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/pool"
 )
 
 // SubscribeOptions are the options of a consumer.
@@ -39,7 +40,7 @@ const defaultPrefetch = 256
 // and Delivery.Failures does not.
 type Subscription struct {
 	b      *Broker
-	from   receiver
+	from   pool.Receiver
 	auto   bool
 	handed atomic.Uint64 // highest tag that Next has returned
 }
@@ -56,9 +57,9 @@ func (b *Broker) Subscribe(ctx context.Context, queue string, opts SubscribeOpti
 		return nil, errorf("subscribe to %.255q: %w", queue, engine.Invalid("SubscribeOptions.Priority",
 			"%d, must be %d to %d", opts.Priority, -MaxConsumerPriority, MaxConsumerPriority))
 	}
-	s := &Subscription{b: b, from: receiver{signal: make(backend.Signal, 1)}, auto: opts.AutoAck}
+	s := &Subscription{b: b, from: pool.Receiver{Signal: make(backend.Signal, 1)}, auto: opts.AutoAck}
 	attach := backend.AttachOptions{Prefetch: int32(cmp.Or(opts.Prefetch, defaultPrefetch)), Priority: int32(opts.Priority)}
-	if err := s.from.attach(ctx, b.backend, queue, attach, s.from.signal); err != nil {
+	if err := s.from.Attach(ctx, b.backend, queue, attach, s.from.Signal); err != nil {
 		return nil, err
 	}
 	return s, nil
@@ -71,7 +72,7 @@ func (b *Broker) Subscribe(ctx context.Context, queue string, opts SubscribeOpti
 // ErrStorage describes what happens to the message.
 func (s *Subscription) Next(ctx context.Context) (*Delivery, error) {
 	for {
-		got, err := s.from.awaitOne(ctx)
+		got, err := s.from.AwaitOne(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -93,12 +94,12 @@ func (s *Subscription) Next(ctx context.Context) (*Delivery, error) {
 // failed one come with the next call.
 func (s *Subscription) NextBatch(ctx context.Context, limit int) ([]*Delivery, error) {
 	if limit < 1 {
-		return nil, s.from.describe("next", &InvalidError{Field: "limit", Reason: fmt.Sprintf("%d, must be at least 1", limit)})
+		return nil, s.from.Describe("next", &InvalidError{Field: "limit", Reason: fmt.Sprintf("%d, must be at least 1", limit)})
 	}
 	for {
 		got := make([]backend.Delivery, 0, min(limit, 64))
-		err := s.from.await(ctx, func() (ok bool, err error) {
-			got, err = s.from.consumer.NextBatch(got, min(limit, 4096))
+		err := s.from.Await(ctx, func() (ok bool, err error) {
+			got, err = s.from.Consumer.NextBatch(got, min(limit, 4096))
 			return len(got) > 0, err
 		})
 		if err != nil {
@@ -109,7 +110,7 @@ func (s *Subscription) NextBatch(ctx context.Context, limit int) ([]*Delivery, e
 		for i := range got {
 			var d *Delivery
 			if d, err = s.deliver(in, &got[i]); err != nil {
-				s.from.consumer.PutBack(got[i+1:])
+				s.from.Consumer.PutBack(got[i+1:])
 				break
 			}
 			if d != nil {
@@ -128,9 +129,9 @@ func (s *Subscription) NextBatch(ctx context.Context, limit int) ([]*Delivery, e
 
 // deliver reads the message of got into in. It returns nil without an error if the delivery has ended meanwhile.
 func (s *Subscription) deliver(in *space, got *backend.Delivery) (*Delivery, error) {
-	d, err := s.b.read(in, s.from.consumer, got)
+	d, err := s.b.read(in, s.from.Consumer, got)
 	if err == nil && s.auto {
-		err = d.lease.autoAck()
+		err = d.lease.AutoAck()
 	}
 	switch {
 	case err == nil:
@@ -140,7 +141,7 @@ func (s *Subscription) deliver(in *space, got *backend.Delivery) (*Delivery, err
 	case errors.Is(err, ErrUnknownDelivery):
 		err = ErrClosed
 	}
-	return nil, s.from.describe("next", err)
+	return nil, s.from.Describe("next", err)
 }
 
 // handOver records that deliveries up to tag were returned to the caller.
@@ -179,21 +180,21 @@ func (s *Subscription) Active() (epoch uint64, active bool) {
 	if s.Err() != nil {
 		return 0, false
 	}
-	epoch = s.from.consumer.Epoch()
-	return epoch, epoch != 0 || !s.from.info.Queue.SingleActiveConsumer
+	epoch = s.from.Consumer.Epoch()
+	return epoch, epoch != 0 || !s.from.Info.Queue.SingleActiveConsumer
 }
 
 // ID identifies the subscription among those of its queue, as Browsed.Holder does.
-func (s *Subscription) ID() string { return s.from.info.ID.String() }
+func (s *Subscription) ID() string { return s.from.Info.ID.String() }
 
 // Done returns a channel that is closed when the subscription has ended: by Close or Drain, with the broker, or because
 // its queue is gone. A goroutine that works on deliveries, and is not in Next, learns from it that other consumers have
 // or will get its messages.
-func (s *Subscription) Done() <-chan struct{} { return s.from.consumer.Done() }
+func (s *Subscription) Done() <-chan struct{} { return s.from.Consumer.Done() }
 
 // Err returns nil until Done is closed, and then the reason: ErrClosed, ErrQueueGone, ErrStorage, ErrNotLeader
 // or ErrNoQuorum.
-func (s *Subscription) Err() error { return s.from.consumer.Err() }
+func (s *Subscription) Err() error { return s.from.Consumer.Err() }
 
 // Drain ends the subscription in good order. The queue sends it nothing more, and Next returns ErrClosed. Messages that
 // Next has not returned go back without a failure. Deliveries that Next has returned can still be settled: Drain waits
@@ -203,8 +204,8 @@ func (s *Subscription) Err() error { return s.from.consumer.Err() }
 // If ctx ends first the error matches ctx.Err(), and unsettled deliveries stay unacked: call Drain again, or Close,
 // which returns them to the queue. If the subscription ends in another way the error is that of Err.
 func (s *Subscription) Drain(ctx context.Context) error {
-	if err := s.from.consumer.Drain(ctx); err != nil {
-		return s.from.describe("drain", err)
+	if err := s.from.Consumer.Drain(ctx); err != nil {
+		return s.from.Describe("drain", err)
 	}
 	return s.Close()
 }
@@ -212,4 +213,4 @@ func (s *Subscription) Drain(ctx context.Context) error {
 // Close ends the subscription. Its unacked messages, whether Next has returned them or not, go back to their places
 // without a failure. After Close has returned nothing more is sent to the subscription, and settling one of its
 // deliveries is ErrUnknownDelivery. Closing again returns the result of the first Close.
-func (s *Subscription) Close() error { return s.from.consumer.Close() }
+func (s *Subscription) Close() error { return s.from.Consumer.Close() }

@@ -63,6 +63,24 @@ func checkImports(s *source) (found []string) {
 	return found
 }
 
+// checkBackend keeps the API and the pool on their side of package backend. Only the files that open a broker or a directory know what is
+// behind it, and none holds the state of a machine.
+func checkBackend(s *source) (found []string) {
+	if s.isTest() || s.dir() != "." && !s.under("internal/pool", "internal/backend") {
+		return nil
+	}
+	opens := slices.Contains([]string{"broker.go", "options.go", "localengine.go", "repair.go", "backup.go"}, s.path)
+	s.selectors(func(pkg, name string, pos token.Pos) {
+		switch pkg = strings.TrimPrefix(pkg, modulePath+"/internal/"); {
+		case pkg == "machine" && (name == "Machine" || name == "Queue"):
+			found = append(found, s.at(pos, "machine.%s is the state of a replica", name))
+		case !opens && slices.Contains([]string{"node", "admit", "local", "repair"}, pkg):
+			found = append(found, s.at(pos, "%s.%s goes around the backend", pkg, name))
+		}
+	})
+	return found
+}
+
 // checkPure keeps pure files from everything that could differ between two replicas, except
 // the order of maps, which takes types to find: see checkMapOrder.
 func checkPure(s *source) (found []string) {

@@ -73,12 +73,34 @@ var layout = map[string]struct {
 	imports []string // allowed in all files
 	tests   []string // allowed in test files too
 }{
-	".": {tests: testModules, imports: append([]string{
-		"engine", "storage", "internal/machine", "internal/route", "internal/errtext", "internal/wire", "internal/invariant",
-		"internal/logging", "internal/backend", "internal/chans", "internal/guard", "internal/clock", "internal/cron", "internal/meter",
-		"internal/admit", "internal/local", "internal/payload", "internal/repair",
-	}, linkedModules...)},
-	"internal/backend": {tests: testModules, imports: []string{"engine", "internal/machine", "internal/route", "internal/errtext"}},
+	".": {
+		tests: slices.Concat([]string{"internal/replica", "internal/wire", "internal/invariant"}, testModules, linkedModules),
+		imports: []string{
+			"engine", "storage", "internal/machine", "internal/route", "internal/errtext", "internal/logging", "internal/backend",
+			"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/payload", "internal/pool",
+			"internal/node", "internal/admit", "internal/local", "internal/repair", // only to open a backend, see checkBackend
+		}},
+	"internal/pool": {tests: testModules, imports: []string{
+		"engine", "internal/machine", "internal/errtext", "internal/invariant", "internal/backend", "internal/chans", "internal/clock",
+		"internal/guard", "internal/meter",
+	}},
+	"internal/node": {tests: append([]string{"internal/wire"}, testModules...), imports: []string{
+		"engine", "storage", "internal/machine", "internal/route", "internal/errtext", "internal/invariant", "internal/logging",
+		"internal/backend", "internal/chans", "internal/guard", "internal/clock", "internal/cron", "internal/admit", "internal/local",
+		"internal/payload", "internal/replica", "internal/cluster",
+	}},
+	"internal/cluster": {tests: testModules, imports: []string{
+		"engine", "internal/machine", "internal/errtext", "internal/invariant", "internal/logging", "internal/backend", "internal/chans",
+		"internal/local", "internal/replica",
+	}},
+	"internal/replica": {tests: append([]string{"internal/route"}, testModules...), imports: []string{
+		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/invariant", "internal/backend",
+		"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/admit", "internal/local", "internal/payload",
+		"github.com/google/btree",
+	}},
+	"internal/backend": {tests: testModules, imports: []string{
+		"engine", "internal/machine", "internal/errtext", "internal/chans", "internal/payload",
+	}},
 	"internal/repair": {tests: testModules, imports: []string{
 		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/local", "internal/payload",
 	}},
@@ -225,6 +247,7 @@ type rule struct {
 
 var rules = []rule{
 	{"imports", eachGo(checkImports)},
+	{"backend", eachGo(checkBackend)},
 	{"pure files", eachGo(checkPure)},
 	{"map order", eachGo(checkMapOrder)},
 	{"clock", eachGo(checkClock)},
@@ -498,6 +521,13 @@ var planted = []struct{ rule, path, text, want string }{
 	{"clock", "internal/clock/keeper.go", `import "time"; var t = time.Now()`, clean},
 	{"clock", "internal/enginetest/call.go", `import "time"; var t = time.NewTimer`, clean},
 	{"clock", "bench/run.go", `import "time"; var t = time.Now()`, clean},
+
+	{"backend", "queue.go", `import "` + modulePath + `/internal/node"; var n *node.Node`, "node.Node goes around the backend"},
+	{"backend", "stats.go", `import "` + modulePath + `/internal/machine"; var m *machine.Machine`, "machine.Machine is the state of a replica"},
+	{"backend", "internal/pool/lane.go", `import "` + modulePath + `/internal/machine"; var q *machine.Queue`, "machine.Queue is the state of a replica"},
+	{"backend", "internal/backend/query.go", `import "` + modulePath + `/internal/machine"; var q *machine.Queue`, "machine.Queue is the state of a replica"},
+	{"backend", "broker.go", `import "` + modulePath + `/internal/node"; var f = node.Open`, clean},
+	{"backend", "internal/replica/apply.go", `import "` + modulePath + `/internal/machine"; var m *machine.Machine`, clean},
 
 	{"file calls", "broker.go", `import "os"; var f = os.Open`, "os.Open outside storage/fs*.go"},
 	{"file calls", "storage/wal.go", `import "os"; var f = os.Rename`, "os.Rename outside storage/fs*.go"},

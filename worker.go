@@ -8,6 +8,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/pool"
 )
 
 // Handler processes one delivery. Its result settles the delivery: nil acks it, an error nacks it, Reject(err) rejects
@@ -108,7 +109,7 @@ func Reject(err error) error {
 	if err == nil {
 		err = errors.New("rejected")
 	}
-	return rejection{cause: err}
+	return pool.Rejection{Cause: err}
 }
 
 // RetryAfter wraps a handler's error so that the message fails and is ready again after pause, whatever Queue.Retry
@@ -117,7 +118,7 @@ func RetryAfter(err error, pause time.Duration) error {
 	if err == nil {
 		err = errors.New("retry")
 	}
-	return retryAfter{cause: err, pause: min(max(pause, 0), MaxDelay)}
+	return pool.RetryAfter{Cause: err, Pause: min(max(pause, 0), MaxDelay)}
 }
 
 // Work runs h on the deliveries of queue until ctx ends or the broker shuts down. It then stops in these steps:
@@ -142,15 +143,15 @@ func RetryAfter(err error, pause time.Duration) error {
 //
 // StartWork returns the errors that come before the first delivery early. WorkQueues serves several queues.
 func (b *Broker) Work(ctx context.Context, queue string, h Handler, opts WorkOptions) error {
-	return b.work(ctx, []weighted{{name: queue, weight: 1}}, h, opts)
+	return b.work(ctx, []pool.Weighted{{Name: queue, Weight: 1}}, h, opts)
 }
 
-func (b *Broker) work(ctx context.Context, queues []weighted, h Handler, opts WorkOptions) error {
+func (b *Broker) work(ctx context.Context, queues []pool.Weighted, h Handler, opts WorkOptions) error {
 	w, err := b.startWork(ctx, queues, h, opts)
 	if err != nil {
 		return err
 	}
-	return b.workers.keepRunning(ctx, w)
+	return b.workers.KeepRunning(ctx, w)
 }
 
 // Worker is a Work in the background, started by StartWork.
@@ -163,10 +164,10 @@ type Worker struct {
 // prevents that, such as ErrNotFound or ErrTooMany. The Work stops when ctx ends or the broker shuts down. The Worker
 // tells when it has stopped, and its error.
 func (b *Broker) StartWork(ctx context.Context, queue string, h Handler, opts WorkOptions) (*Worker, error) {
-	return b.startWorker(ctx, []weighted{{name: queue, weight: 1}}, h, opts)
+	return b.startWorker(ctx, []pool.Weighted{{Name: queue, Weight: 1}}, h, opts)
 }
 
-func (b *Broker) startWorker(ctx context.Context, queues []weighted, h Handler, opts WorkOptions) (*Worker, error) {
+func (b *Broker) startWorker(ctx context.Context, queues []pool.Weighted, h Handler, opts WorkOptions) (*Worker, error) {
 	w, err := b.startWork(ctx, queues, h, opts)
 	if err != nil {
 		return nil, err
@@ -174,7 +175,7 @@ func (b *Broker) startWorker(ctx context.Context, queues []weighted, h Handler, 
 	worker := &Worker{done: make(chan struct{})}
 	go func() { // ends as a Work does; Shutdown waits for it, and so do callers of Wait
 		defer close(worker.done)
-		worker.err = b.workers.keepRunning(ctx, w)
+		worker.err = b.workers.KeepRunning(ctx, w)
 	}()
 	return worker, nil
 }
@@ -202,8 +203,8 @@ func (w *Worker) Wait(ctx context.Context) error {
 }
 
 // assign checks the arguments of a Work.
-func (b *Broker) assign(queues []weighted, h Handler, opts WorkOptions) (a assignment, err error) {
-	a = assignment{queues: queues, pooled: opts.Prefetch == 0}
+func (b *Broker) assign(queues []pool.Weighted, h Handler, opts WorkOptions) (a pool.Assignment, err error) {
+	a = pool.Assignment{Queues: queues, Pooled: opts.Prefetch == 0}
 	if opts, err = opts.withDefaults(); err == nil {
 		err = checkWeights(queues)
 	}
@@ -211,34 +212,34 @@ func (b *Broker) assign(queues []weighted, h Handler, opts WorkOptions) (a assig
 		err = engine.Invalid("Handler", "is nil")
 	}
 	if err == nil {
-		h, err = b.wrap(opts.Middleware, queues[0].name, h)
+		h, err = b.wrap(opts.Middleware, queues[0].Name, h)
 	}
 	if err != nil {
-		return a, a.describe(err)
+		return a, a.Describe(err)
 	}
-	a.handler = func(ctx context.Context, delivery any) error {
+	a.Handler = func(ctx context.Context, delivery any) error {
 		d, _ := delivery.(*Delivery) // readJob makes nothing else
 		return h(ctx, d)
 	}
-	a.concurrency, a.prefetch, a.priority = opts.Concurrency, opts.Prefetch, opts.Priority
-	a.timeout, a.grace, a.autoExtend = opts.Timeout, opts.Grace, opts.AutoExtend
+	a.Concurrency, a.Prefetch, a.Priority = opts.Concurrency, opts.Prefetch, opts.Priority
+	a.Timeout, a.Grace, a.AutoExtend = opts.Timeout, opts.Grace, opts.AutoExtend
 	return a, nil
 }
 
 // startWork checks the arguments and subscribes. It returns nil without an error if ctx has ended.
-func (b *Broker) startWork(ctx context.Context, queues []weighted, h Handler, opts WorkOptions) (*work, error) {
+func (b *Broker) startWork(ctx context.Context, queues []pool.Weighted, h Handler, opts WorkOptions) (*pool.Work, error) {
 	a, err := b.assign(queues, h, opts)
 	if err != nil {
 		return nil, err
 	}
-	return b.workers.start(ctx, a)
+	return b.workers.Start(ctx, a)
 }
 
 // readJob reads a delivery for a Work.
-func (b *Broker) readJob(c backend.Consumer, got backend.Delivery) (job, error) {
+func (b *Broker) readJob(c backend.Consumer, got backend.Delivery) (pool.Job, error) {
 	d, err := b.readOne(c, &got)
 	if err != nil {
-		return job{}, err
+		return pool.Job{}, err
 	}
-	return job{lease: &d.lease, delivery: d, queue: d.Queue, id: d.ID, attempt: d.Failures + 1, tag: d.Tag, timeout: d.Timeout}, nil
+	return pool.Job{Lease: &d.lease, Delivery: d, Queue: d.Queue, ID: d.ID, Attempt: d.Failures + 1, Tag: d.Tag, Timeout: d.Timeout}, nil
 }

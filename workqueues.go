@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/pool"
 )
 
 // MaxQueueWeight is the highest weight of a queue in WorkQueues.
@@ -46,27 +47,27 @@ func (b *Broker) StartWorkQueues(ctx context.Context, weights map[string]int, h 
 //
 // The error is not that of h. Other errors are those of Work, and ctx.Err() if ctx ends before there is a message.
 func (b *Broker) WorkOne(ctx context.Context, queue string, h Handler, opts WorkOptions) error {
-	a, err := b.assign([]weighted{{name: queue, weight: 1}}, h, opts)
+	a, err := b.assign([]pool.Weighted{{Name: queue, Weight: 1}}, h, opts)
 	if err != nil {
 		return err
 	}
-	return b.workers.runOnce(ctx, a)
+	return b.workers.RunOnce(ctx, a)
 }
 
-func byName(weights map[string]int) (all []weighted) {
+func byName(weights map[string]int) (all []pool.Weighted) {
 	for _, name := range slices.Sorted(maps.Keys(weights)) {
-		all = append(all, weighted{name: name, weight: weights[name]})
+		all = append(all, pool.Weighted{Name: name, Weight: weights[name]})
 	}
 	return all
 }
 
-func checkWeights(queues []weighted) error {
+func checkWeights(queues []pool.Weighted) error {
 	if len(queues) == 0 {
 		return engine.Invalid("weights", "names no queue")
 	}
 	for _, q := range queues {
-		if q.weight < 1 || q.weight > MaxQueueWeight {
-			return engine.Invalid("weights", "queue %.255q has %d, must be 1 to %d", q.name, q.weight, MaxQueueWeight)
+		if q.Weight < 1 || q.Weight > MaxQueueWeight {
+			return engine.Invalid("weights", "queue %.255q has %d, must be 1 to %d", q.Name, q.Weight, MaxQueueWeight)
 		}
 	}
 	return nil

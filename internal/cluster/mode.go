@@ -1,0 +1,75 @@
+package cluster
+
+import (
+	"context"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/local"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/replica"
+)
+
+// Mode is what differs between a single process, a cluster, and an engine that takes calls only at the leader of a queue. modeOf chooses it
+// once, and no other code asks what kind of engine there is.
+type Mode interface {
+	replica.Mode
+
+	// start is called when the first replica is open, and stop when the broker closes.
+	start()
+	stop()
+
+	// awaitServing waits for a replica that was opened at the start, if the broker must not be used before.
+	awaitServing(ctx context.Context, s *replica.Replica) error
+
+	// HandOver lets other nodes take the lead, since this broker is about to close.
+	HandOver()
+
+	// Session identifies this broker as the owner of exclusive queues.
+	Session() machine.SessionID
+
+	// Grouping is what the metadata group needs to choose Raft groups for new queues.
+	Grouping() machine.Grouping
+
+	// unsure reports whether this node may have missed much, because it has not joined or its lease may be over.
+	unsure() bool
+
+	// Ascertain returns the result of a look at the topology, for calls without a context. An error counts only if that is current.
+	Ascertain(look func() error) error
+
+	// confirmRoutes says that this node routes by a topology with so many changes of bindings. awaitRoutes waits until all nodes do.
+	confirmRoutes(reroutes uint64)
+	AwaitRoutes(ctx context.Context, reroutes uint64) error
+
+	// Need returns nil if the broker can use a feature for field. It is called after enter.
+	Need(ctx context.Context, f engine.Feature, field string) error
+
+	// Degraded returns an ErrDiskFull while this node has no disk space to follow its cluster.
+	Degraded() error
+
+	// Report adds the figures of the engine to stats, and groupOf those of a replica: its leader and its Raft group, or zeros.
+	Report(stats *backend.Stats, now machine.Instant)
+	GroupOf(s *replica.Replica) (leader, group uint64)
+
+	Health() backend.Health
+	Traits() backend.Traits
+
+	// Files returns the engine whose files can be backed up and compacted here, or nil.
+	Files() *local.Engine
+}
+
+// modeOf returns the mode for the engine of p, and sets what the replicas need to know of it.
+func modeOf(p *Placement) Mode {
+	base := leaderOnly{env: p.env, p: p, id: machine.SessionID(replica.RandomID() | 1)}
+	p.env.LostLog, p.env.On.Members = engine.ErrNotLeader, func() {}
+	switch e := p.engine.(type) {
+	case *local.Engine:
+		p.env.LostLog = engine.ErrStorage
+		return &single{base, e}
+	case engine.Member:
+		m := newMembership(base, e)
+		p.env.On.Members = m.wake
+		return m
+	}
+	return &base
+}

@@ -1,0 +1,52 @@
+package cluster
+
+import (
+	"context"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/local"
+	"github.com/boursemq/bourse/internal/logging"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/replica"
+)
+
+// single is the mode of one process on the local engine. It is the leader of everything, from the start and until its log fails.
+type single struct {
+	leaderOnly
+	engine *local.Engine
+}
+
+func (*single) Alone() bool { return true }
+
+// awaitServing waits, or a publish could come before the command that sets the time.
+func (*single) awaitServing(ctx context.Context, s *replica.Replica) error { return s.Serves(ctx) }
+
+func (*single) SetRules(s *replica.Replica) { s.SetRules(machine.RulesLatest) }
+
+// Leave returns to the first rules, so that an earlier release can open a directory that was closed in good order.
+func (*single) Leave(s *replica.Replica) {
+	s.EndSession()
+	s.SetRules(machine.RulesFirst)
+}
+
+func (*single) Need(context.Context, engine.Feature, string) error { return nil }
+
+func (m *single) Foresee(bytes int64) { m.engine.Store().Foresee(bytes) }
+
+func (m *single) Files() *local.Engine { return m.engine }
+
+func (m *single) Report(stats *backend.Stats, _ machine.Instant) {
+	if log := m.engine.Logger(); log != m.env.Log {
+		stats.LogDropped = logging.Dropped(log)
+	}
+	store := m.engine.Store().Stats()
+	stats.Storage, stats.Memory.Cached, stats.Memory.ReadAhead = m.engine.Stats(), store.Cached, store.Ahead
+}
+
+func (m *single) Health() backend.Health {
+	if !m.p.First.IsLeader() {
+		return backend.Health{SafeToStop: true, WhyNotReady: "the log has failed: check the disk, then restart the process"}
+	}
+	return m.leaderOnly.Health()
+}

@@ -1,0 +1,134 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/route"
+)
+
+// checkMessage returns an *InvalidError if m breaks a rule or a limit. The name of the exchange is checked when the
+// message is routed.
+func (b *Node) checkMessage(m *machine.Message) error {
+	if err := route.ValidateKey("Message.RoutingKey", m.RoutingKey); err != nil {
+		return err
+	}
+	if m.ID != "" {
+		if err := route.ValidateName("Message.ID", m.ID); err != nil {
+			return err
+		}
+	}
+	if err := route.ValidateKey("Message.GroupID", m.GroupID); err != nil {
+		return err
+	}
+	if len(m.Body) > b.opts.MaxBodyBytes {
+		return &engine.InvalidError{Field: "Message.Body", Reason: fmt.Sprintf("%d bytes, limit %d", len(m.Body), b.opts.MaxBodyBytes)}
+	}
+	if t := m.Timestamp; !t.IsZero() && !time.Unix(0, t.UnixNano()).Equal(t) {
+		return engine.Invalid("Message.Timestamp", "is %v, want a time in the years 1678 to 2261", t)
+	}
+	if len(m.Headers) > 0 || m.Timeout != 0 {
+		if err := m.ValidateHeaders(""); err != nil {
+			return err
+		}
+	}
+	return b.checkTimes(m)
+}
+
+// checkTimes checks the fields of m that are times.
+func (b *Node) checkTimes(m *machine.Message) error {
+	switch {
+	case m.TTL < machine.NoWait || m.TTL > machine.MaxDelay:
+		return engine.Invalid("Message.TTL", "is %v, want 0 to %v, or NoWait", m.TTL, time.Duration(machine.MaxDelay))
+	case m.Delay < 0 || m.Delay > machine.MaxDelay:
+		return engine.Invalid("Message.Delay", "is %v, want 0 to %v", m.Delay, time.Duration(machine.MaxDelay))
+	case m.DeliverAt.IsZero() || m.Delay != 0: // a message that was delivered has an old DeliverAt, and Delay takes precedence
+		return nil
+	case !time.Unix(0, m.DeliverAt.UnixNano()).Equal(m.DeliverAt):
+		return engine.Invalid("Message.DeliverAt", "is %v, want a time in the years 1678 to 2261", m.DeliverAt)
+	case m.DeliverAt.Sub(b.Clock.Shown()) > machine.MaxDelay:
+		return engine.Invalid("Message.DeliverAt", "is %v, more than %v ahead", m.DeliverAt, time.Duration(machine.MaxDelay))
+	}
+	return nil
+}
+
+// checkPlacement refuses queues that the engine cannot hold. In a cluster it waits until it is known which rules that follows.
+func (b *Node) checkPlacement(ctx context.Context, ds []machine.Declaration) error {
+	if !b.Placement.Separate {
+		return nil
+	}
+	if err := b.Mode.Enter(b.Guard.Shield(ctx)); err != nil {
+		return err
+	}
+	for _, d := range ds {
+		q, _ := d.(machine.Settings)
+		if field := sharedField(&q); field != "" {
+			if err := b.Mode.Need(ctx, engine.FeatureAnyNode, field); err != nil {
+				return err
+			}
+		}
+		switch {
+		case q.Transient && !b.Mode.AnyNode():
+			return engine.Invalid("Queue.Transient", "is set, but the engine spreads queues over instances")
+		case q.Transient && !q.Exclusive && !q.AutoDelete:
+			return engine.Invalid("Queue.Transient", "is set without Exclusive or AutoDelete, so the queue would never end in a cluster")
+		case q.AtomicSet != "" && !b.Mode.AnyNode():
+			return engine.Invalid("Queue.AtomicSet", "is set, but the engine gives each queue a log of its own")
+		}
+	}
+	return nil
+}
+
+// sharedField names a setting of q that a cluster has only with engine.FeatureAnyNode; "": there is none.
+func sharedField(q *machine.Settings) string {
+	switch {
+	case q.Transient:
+		return "Queue.Transient"
+	case q.Shards != 0:
+		return "Queue.Shards"
+	case q.Status.Window != 0:
+		return "Queue.Status"
+	case q.AtomicSet != "":
+		return "Queue.AtomicSet"
+	}
+	return ""
+}
+
+// checkSchedules checks the times of the schedules among ds, and their messages by the limits of this broker.
+func (b *Node) checkSchedules(ds []machine.Declaration) error {
+	for _, d := range ds {
+		s, ok := d.(machine.Schedule)
+		if !ok {
+			continue
+		}
+		if s.Cron != "" {
+			b.Placement.First.KeepTime()
+		}
+		now := b.Now()
+		tt, wrong := b.scheduler.times(s, now)
+		if wrong != nil && !b.hasTimes(s) {
+			return wrong
+		}
+		if wrong == nil && tt.After(now) == machine.Never {
+			return engine.Invalid("Schedule.Cron", "%q: there is no such time before the year 2262", s.Cron)
+		}
+		var bad *engine.InvalidError
+		if err := b.checkMessage(&s.Message); errors.As(err, &bad) {
+			return engine.Invalid("Schedule."+bad.Field, "%s", bad.Reason)
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// hasTimes reports whether a schedule of that name exists with the times of s. They were valid when they were declared.
+// If they cannot be computed now, that is no reason to refuse them: programs declare their schedules at each start.
+func (b *Node) hasTimes(s machine.Schedule) bool {
+	have, ok := b.Routes.Load().Schedule(s.Name)
+	return ok && have.Cron == s.Cron && have.TimeZone == s.WithDefaults().TimeZone
+}

@@ -1,0 +1,40 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"io"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/local"
+)
+
+// Backup implements backend.Maintainer.
+func (b *Node) Backup(ctx context.Context, w io.Writer) error {
+	return b.onFiles("back up", func(e *local.Engine) error { return e.Backup(ctx, w) })
+}
+
+// Compact implements backend.Maintainer.
+func (b *Node) Compact(ctx context.Context) error {
+	return b.onFiles("compact", func(e *local.Engine) error {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		return e.Compact(ctx)
+	})
+}
+
+// onFiles runs a job that needs the local engine.
+func (b *Node) onFiles(verb string, job func(*local.Engine) error) error {
+	e := b.Mode.Files()
+	if e == nil {
+		return engine.Invalid("Options.Engine", "is not a local one: %s what it keeps by its own means", verb)
+	}
+	if err := b.CheckOpen(); err != nil {
+		return err
+	}
+	if err := job(e); err != nil {
+		return cmp.Or(b.CheckOpen(), err) // the files are closed with the broker
+	}
+	return nil
+}

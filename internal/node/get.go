@@ -1,0 +1,163 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/replica"
+)
+
+// Get implements backend.Source.
+func (b *Node) Get(ctx context.Context, queue string) (backend.Consumer, backend.Delivery, error) {
+	ctx = b.Guard.Shield(ctx) // a panic in ctx would leave the message unacked, with nothing that knows of it
+	def, shard, err := b.find(ctx, queue, 0)
+	var got pulled
+	for again := err == nil; again; again = errors.Is(err, engine.ErrNotFound) && b.replaced(ctx, &def, &shard) {
+		if got, err = b.get(ctx, def, shard); errors.Is(err, engine.ErrQueueGone) {
+			err = engine.ErrNotFound // it was deleted meanwhile
+		}
+	}
+	if wholeIn(err) != nil || errors.Is(err, engine.ErrNotFound) { // a whole may have replaced the queue
+		if w := b.Routes.Load().Whole(queue); w != nil {
+			got, err = b.getFromWhole(ctx, w)
+		}
+	}
+	if err != nil {
+		return nil, backend.Delivery{}, err
+	}
+	return got.from, got.Delivery, nil
+}
+
+// pulled is the result of a Get.
+type pulled struct {
+	backend.Delivery
+	from *replica.Consumer
+}
+
+func (b *Node) get(ctx context.Context, def machine.QueueDef, shard *replica.Replica) (pulled, error) {
+	overlay := b.Placement.Overlay(def.ID)
+	if overlay == nil {
+		return b.getFrom(ctx, def, shard)
+	}
+	first, second := shard, overlay
+	if def.Expires == 0 { // a Get from the queue's own replica restarts Expires
+		if transient, durable := overlay.Foremost(def.ID), shard.Foremost(def.ID); transient.Before(&durable) {
+			first, second = overlay, shard
+		}
+	}
+	got, err := b.getFrom(ctx, def, first)
+	if errors.Is(err, backend.ErrEmpty) {
+		got, err = b.getFrom(ctx, def, second)
+	}
+	return got, err
+}
+
+// getFrom is Get from the replica of a queue, or from that of its overlay.
+func (b *Node) getFrom(ctx context.Context, def machine.QueueDef, shard *replica.Replica) (got pulled, err error) {
+	if got.from, err = b.pullers.consumer(ctx, def, shard); err == nil {
+		got.Delivery, err = got.from.Pull(ctx)
+	}
+	return got, err
+}
+
+// getFromWhole is Get from the partition whose next message comes first, or from another one if that has none to give.
+func (b *Node) getFromWhole(ctx context.Context, w *machine.Whole) (pulled, error) {
+	all, err := b.partitionsOf(w)
+	if err != nil {
+		return pulled{}, err
+	}
+	sortByNextMessage(all)
+	none := backend.ErrEmpty
+	for _, q := range all {
+		switch d, err := b.getFrom(ctx, q.def, q.shard); {
+		case errors.Is(err, backend.ErrHeldBack):
+			none = err
+		case errors.Is(err, engine.ErrQueueGone):
+			return pulled{}, engine.ErrNotFound
+		case !errors.Is(err, backend.ErrEmpty):
+			return d, err
+		}
+	}
+	return pulled{}, none
+}
+
+// sortByNextMessage puts first the partition whose next message one queue would deliver first.
+func sortByNextMessage(all []located) {
+	heads := map[machine.QueueID]backend.Delivery{}
+	for _, q := range all {
+		heads[q.def.ID] = q.shard.Foremost(q.def.ID)
+	}
+	slices.SortStableFunc(all, func(x, y located) int {
+		first, second := heads[x.def.ID], heads[y.def.ID]
+		return cmp.Or(cmp.Compare(second.Level, first.Level), cmp.Compare(first.Arrived, second.Arrived))
+	})
+}
+
+// pullers has the consumers that Get uses: one for each queue and one for each overlay. Each is attached by the first Get, and stays
+// until the queue or the session ends.
+type pullers struct {
+	mu  sync.Mutex // guards all; leaf lock
+	all map[pullerKey]*puller
+}
+
+type pullerKey struct {
+	shard *replica.Replica
+	queue machine.QueueID
+}
+
+// puller is the consumer of Get, and its listener.
+type puller struct {
+	backend.Signal // nil, since Get takes its message from the answer
+	in             *pullers
+	key            pullerKey
+	consumer       *replica.Consumer
+}
+
+// Ended implements backend.Listener. The next Get attaches another consumer.
+func (p *puller) Ended(error) {
+	p.in.mu.Lock()
+	defer p.in.mu.Unlock()
+	if p.in.all[p.key] == p {
+		delete(p.in.all, p.key)
+	}
+}
+
+// consumer returns the consumer for a queue in a replica, and attaches it if necessary.
+func (ps *pullers) consumer(ctx context.Context, def machine.QueueDef, shard *replica.Replica) (_ *replica.Consumer, err error) {
+	if def.SingleActiveConsumer {
+		return nil, engine.Invalid("Queue.SingleActiveConsumer", "is set, so only a subscription can have messages")
+	}
+	key := pullerKey{shard, def.ID}
+	ps.mu.Lock()
+	p := ps.all[key]
+	ps.mu.Unlock()
+	if p != nil {
+		return p.consumer, nil
+	}
+	p = &puller{in: ps, key: key}
+	if p.consumer, err = shard.Attach(ctx, def, backend.AttachOptions{}, p); err != nil {
+		return nil, err
+	}
+	ps.mu.Lock()
+	other := ps.all[key]
+	if other == nil {
+		ps.all[key] = p
+	}
+	ps.mu.Unlock()
+	if other != nil {
+		// Another Get has attached one at the same time. This one holds nothing, so nothing waits for its end.
+		go func() { _ = p.consumer.Close() }()
+		return other.consumer, nil
+	}
+	if err := p.consumer.Err(); err != nil {
+		p.Ended(err) // it ended before it was stored
+		return nil, err
+	}
+	return p.consumer, nil
+}

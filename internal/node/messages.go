@@ -1,0 +1,71 @@
+package node
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
+	"github.com/boursemq/bourse/internal/replica"
+)
+
+// Change implements backend.Maintainer.
+func (b *Node) Change(ctx context.Context, l backend.Locator, c backend.Change) error {
+	id, s, err := b.findMessage(ctx, l)
+	if err != nil {
+		return err
+	}
+	how := replica.Durably
+	if c.What == machine.ChangeCancel {
+		how = replica.Freeing
+	}
+	a, err := s.Call(ctx, how, machine.Change{Queue: id, Position: l.Position, What: c.What, Priority: c.Priority, Abort: c.Abort}.AppendTo)
+	return cmp.Or(err, changeError(a))
+}
+
+// Replace implements backend.Maintainer.
+func (b *Node) Replace(ctx context.Context, r backend.Revision) (bool, error) {
+	if err := b.checkMessage(&r.Message); err != nil {
+		return false, err
+	}
+	s, err := b.holderOf(r.Locator)
+	if err != nil {
+		return false, err
+	}
+	c := machine.Change{Queue: r.QueueID, Position: r.Position, What: machine.ChangeEdit, Ref: r.Ref}
+	body := s.Compress(r.Message.Body)
+	defer payload.Release(body)
+	a, err := s.Call(ctx, replica.Durably, func(dst []byte, at machine.Instant) []byte {
+		return machine.AppendCompressed(machine.AppendTargets(c.AppendTo(dst, at), nil), &r.Message, body, machine.MessageID{}, r.Deaths)
+	})
+	err = cmp.Or(err, changeError(a))
+	return err == nil && a.Code != machine.AnswerStale, err
+}
+
+// holderOf returns the replica of a message that an earlier call has returned.
+func (b *Node) holderOf(l backend.Locator) (*replica.Replica, error) {
+	if _, _, err := b.findAgain(l.Queue, l.QueueID); err != nil {
+		return nil, err
+	}
+	if s := b.Placement.Holding(l.QueueID, l.Position.Number()); s != nil {
+		return s, nil
+	}
+	return nil, engine.ErrQueueGone
+}
+
+// changeError is the error for the answer to a change. AnswerStale is none: the caller reads the message again.
+func changeError(a engine.Answer) error {
+	switch a.Code {
+	case machine.AnswerGone:
+		return engine.ErrQueueGone
+	case machine.AnswerAbsent:
+		return engine.ErrNotFound
+	case machine.AnswerNotWaiting:
+		return backend.ErrNotWaiting
+	case machine.AnswerFull:
+		return backend.ErrQueueFull
+	}
+	return nil
+}

@@ -1,0 +1,23 @@
+package node
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/backend"
+)
+
+// Confirms that are allocated in one block do not share their state.
+func TestConfirmBlocks(t *testing.T) {
+	seen := make(map[*backend.Confirm]bool)
+	for range 5 * blockConfirms {
+		c := &newAsyncPublish().confirm
+		require.Equal(t, new(backend.Confirm), c)
+		c.Done()
+		c.Resolve(errors.New("its own"))
+		seen[c] = true
+	}
+	require.Len(t, seen, 5*blockConfirms)
+}

@@ -1,0 +1,147 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
+	"github.com/boursemq/bourse/internal/replica"
+)
+
+// replayMove is the move of one dead letter back to the queue where it died.
+type replayMove struct {
+	backend.Revision
+	b       *Node
+	source  *replica.Replica
+	call    *replica.Calling // not nil while the answer is outstanding
+	outcome *backend.ReplayOutcome
+}
+
+// Replay implements backend.Maintainer. It proposes all moves before it waits for the first, so that they share an fsync.
+func (b *Node) Replay(ctx context.Context, revisions []backend.Revision) (outcomes []backend.ReplayOutcome, err error) {
+	outcomes = make([]backend.ReplayOutcome, len(revisions))
+	moves := make([]replayMove, len(revisions))
+	for i := 0; i < len(moves) && err == nil; i++ {
+		moves[i] = replayMove{Revision: revisions[i], b: b, outcome: &outcomes[i]}
+		err = moves[i].start(ctx)
+	}
+	for i := range moves { // also after an error, because these messages may have moved
+		switch failed := moves[i].wait(ctx); {
+		case err == nil:
+			err = failed
+		case errors.Is(failed, engine.ErrUnknownOutcome):
+			err = backend.HalfDone(err)
+		}
+	}
+	return outcomes, err
+}
+
+// start proposes the move. If the target is in another log it also completes the move.
+func (m *replayMove) start(ctx context.Context) (err error) {
+	var target machine.QueueID
+	var there *replica.Replica
+	if found, _ := m.b.Routes.Load().RouteMessage("", m.Deaths[0].Queue, &m.Message); len(found) == 1 {
+		target, there = found[0], m.b.Placement.Of(found[0])
+	}
+	if there == nil {
+		return m.answered(ctx, engine.Answer{Code: machine.AnswerGone})
+	}
+	if m.source, err = m.b.holderOf(m.Locator); err != nil {
+		return err
+	}
+	body := there.Compress(m.Message.Body)
+	defer payload.Release(body)
+	if m.source != there {
+		return m.copyTo(ctx, there, target, body)
+	}
+	c := machine.Change{Queue: m.QueueID, Position: m.Position, What: machine.ChangeReplay, Ref: m.Ref}
+	m.call, err = m.source.Begin(ctx, replica.Durably, func(dst []byte, at machine.Instant) []byte {
+		return m.appendMessage(machine.AppendTargets(c.AppendTo(dst, at), []machine.QueueID{target}), body)
+	})
+	return err
+}
+
+// appendMessage appends the message as it was before it died.
+func (m *replayMove) appendMessage(dst []byte, body *machine.Compressed) []byte {
+	before := m.Message
+	before.Exchange, before.RoutingKey, before.DeliverAt = m.Deaths[0].Exchange, m.Deaths[0].RoutingKey, time.Time{}
+	return machine.AppendCompressed(dst, &before, body, machine.MessageID{}, m.Deaths)
+}
+
+// wait returns when no answer is outstanding.
+func (m *replayMove) wait(ctx context.Context) error {
+	for m.call != nil {
+		a, err := m.call.Wait()
+		if m.call = nil; err == nil {
+			err = m.answered(ctx, a)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// answered sets the outcome, or starts again if the message was edited after it was read.
+func (m *replayMove) answered(ctx context.Context, a engine.Answer) error {
+	switch a.Code {
+	case machine.AnswerOK:
+		m.outcome.Moved = true
+	case machine.AnswerAbsent, machine.AnswerNotWaiting:
+		m.outcome.Skipped = true
+	case machine.AnswerStale:
+		return m.again(ctx)
+	case machine.AnswerFull:
+		m.outcome.Failure = m.b.fullError(a)
+	default:
+		m.outcome.Failure = errtext.Errorf("queue %q, where it died: %w", m.Deaths[0].Queue, engine.ErrQueueGone)
+	}
+	return nil
+}
+
+// again reads a message that has changed, and starts its move anew.
+func (m *replayMove) again(ctx context.Context) error {
+	now, err := m.b.Peek(ctx, m.Locator)
+	switch {
+	case errors.Is(err, engine.ErrNotFound):
+		m.outcome.Skipped = true
+	case err != nil:
+		return err
+	case now.Err != nil:
+		m.outcome.Failure = errtext.Errorf("message %d: %w", now.Position.Number(), now.Err)
+	default:
+		m.Position, m.Ref, m.Message, m.Deaths = now.Position, now.Entry.Ref, now.Message, now.Deaths
+		return m.start(ctx)
+	}
+	return nil
+}
+
+// copyTo moves the message to a queue in another log. It stores the message there first, and then removes it from the source. If that is
+// interrupted the message is in both queues.
+func (m *replayMove) copyTo(ctx context.Context, there *replica.Replica, target machine.QueueID, body *machine.Compressed) error {
+	if now, err := m.source.See(m.QueueID, m.Position); err != nil || now.Entry.Ref != m.Ref { // the other log cannot check this
+		return m.again(ctx)
+	}
+	debt := machine.ReplayDebt(m.QueueID, m.Position.Number(), m.Ref)
+	a, err := m.source.Transfer(ctx, debt, there, target, func(dst []byte) []byte { return m.appendMessage(dst, body) })
+	switch {
+	case errors.Is(err, replica.ErrPaid):
+		return m.again(ctx)
+	case err != nil:
+		return err
+	case a.Code != machine.AnswerOK:
+		return m.answered(ctx, a)
+	}
+	a, err = m.source.Call(ctx, replica.Freeing, machine.Change{Queue: m.QueueID, Position: m.Position, What: machine.ChangeReplayed}.AppendTo)
+	if err != nil {
+		return backend.HalfDone(err)
+	}
+	m.outcome.Skipped = a.Code == machine.AnswerAbsent && m.b.Mode.AnyNode() // another Replay has made the same copy, and counts it
+	m.outcome.Moved = !m.outcome.Skipped
+	return nil
+}

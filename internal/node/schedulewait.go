@@ -1,0 +1,191 @@
+package node
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/internal/cron"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// scheduleWait holds back the runs of stored schedules after a start, until the program has declared them or Options.ScheduleWait is
+// over. Without it a schedule that the new release has changed or removed would run once more by its old definition.
+//
+// Each schedule is released by itself, because no call says that the program has declared everything. Reconcile with Prune needs no rule
+// of its own: whatever it does not name is deleted.
+//
+// The machine knows nothing of the wait: it has asked about a run, and gets the answer later. All instants here are on the broker's own
+// clock, which neither a correction nor the time of a cluster moves.
+type scheduleWait struct {
+	v      *scheduler    // fixed by start, as are all fields above stopTimer
+	limit  time.Duration // Options.ScheduleWait
+	opened machine.Instant
+	begun  chan struct{} // closed when begin has returned
+
+	stopTimer func() bool // nil: no timer was set; owned by the scheduler's goroutine, and by stop after that
+
+	mu      invariant.Mutex // guards below; a leaf
+	ends    machine.Instant // 0: the program cannot declare yet, so the time is not running
+	timed   bool            // a timer is set for ends
+	awaited map[string]*awaitedSchedule
+}
+
+// start begins the wait. In a cluster the time runs only once this node has joined: a declaration blocks until then, and after a restart
+// of all nodes that may take any time.
+func (w *scheduleWait) start(v *scheduler) {
+	w.v, w.limit, w.opened, w.begun = v, v.b.opts.ScheduleWait, v.b.Clock.Own(), make(chan struct{})
+	w.awaited = make(map[string]*awaitedSchedule)
+	if v.b.Mode.Waits() {
+		go w.begin() // ends with the join or with scheduler.stop; stop waits for it
+	} else {
+		w.begin()
+	}
+}
+
+func (w *scheduleWait) begin() {
+	defer close(w.begun)
+	if w.limit == machine.NoWait || w.v.b.Mode.Enter(w.v.Over) != nil {
+		return
+	}
+	ends := w.v.b.Clock.Own() + machine.Instant(w.limit)
+	w.mu.Lock()
+	w.ends = ends
+	w.mu.Unlock()
+	w.wake() // so that admit sets the timer
+}
+
+// stop must be called after the scheduler has stopped.
+func (w *scheduleWait) stop() {
+	<-w.begun
+	if w.stopTimer != nil {
+		w.stopTimer()
+	}
+}
+
+// admit reports whether the run that is due for a may happen, and returns the time to decide it by. That is the present, except for
+// runs that were held: each is decided as it would have been without the wait, so that CatchUp skips none because of it.
+//
+// ahead is by how much the schedule's times are ahead of the broker's. After false the scheduler gets the schedule again when it is
+// released.
+func (w *scheduleWait) admit(a *machine.ScheduleState, ahead machine.Instant) (asOf machine.Instant, ok bool) {
+	clock := w.v.b.Clock
+	now, shift := clock.Own(), clock.Skew()+ahead
+	if w.limit == machine.NoWait || a.Due == 0 { // 0 asks for the time of the first run, and publishes nothing
+		return now + shift, true
+	}
+	w.mu.Lock()
+	s := w.awaited[a.Name]
+	switch {
+	case s != nil && s.released:
+	case w.overLocked(now):
+		s.release(w.ends)
+	case a.Since > w.opened+shift, s != nil && s.id != a.ID: // it was created or changed since the start, maybe at another node
+		s.release(now)
+	default:
+		pause := w.parkLocked(a, now)
+		w.mu.Unlock()
+		if pause > 0 {
+			w.stopTimer = clock.AfterFunc(pause, w.ring)
+		}
+		return 0, false
+	}
+	defer w.mu.Unlock()
+	// The allowance ends after missedAfter: a run that is still due by then is late for another reason, such as a full queue.
+	if s != nil && s.id != 0 && a.Due <= s.until+shift && time.Duration(now-s.until) <= cron.MissedAfter {
+		return min(max(a.Due, s.since+shift), now+shift), true
+	}
+	return now + shift, true
+}
+
+func (w *scheduleWait) overLocked(now machine.Instant) bool { return w.ends != 0 && now >= w.ends }
+
+// parkLocked holds the run of a. It returns the duration of the timer that the caller must set, or 0.
+func (w *scheduleWait) parkLocked(a *machine.ScheduleState, now machine.Instant) time.Duration {
+	if w.awaited[a.Name] == nil {
+		w.awaited[a.Name] = &awaitedSchedule{id: a.ID, since: now}
+	}
+	w.awaited[a.Name].parked = true
+	if w.timed || w.ends == 0 {
+		return 0
+	}
+	w.timed = true
+	return time.Duration(w.ends - now)
+}
+
+func (w *scheduleWait) ring() {
+	w.mu.Lock()
+	w.timed = false
+	w.mu.Unlock()
+	w.wake()
+}
+
+// wake gives all parked schedules back to the scheduler.
+func (w *scheduleWait) wake() {
+	var parked []machine.ScheduleID
+	w.mu.Lock()
+	for _, s := range w.awaited {
+		if s.parked {
+			s.parked, parked = false, append(parked, s.id)
+		}
+	}
+	w.mu.Unlock()
+	slices.Sort(parked) // the order in which the machine asks
+	for _, id := range parked {
+		w.v.Add(id)
+	}
+}
+
+// declared releases the schedules among ds. The broker must have them as they are given there.
+func (w *scheduleWait) declared(ds []machine.Declaration) {
+	if w.limit != machine.NoWait && w.releaseAll(ds, w.v.b.Clock.Own()) {
+		w.wake()
+	}
+}
+
+// releaseAll reports whether one of the schedules is parked.
+func (w *scheduleWait) releaseAll(ds []machine.Declaration, now machine.Instant) (parked bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.overLocked(now) {
+		return false
+	}
+	for _, d := range ds {
+		if d, ok := d.(machine.Schedule); ok {
+			s := cmp.Or(w.awaited[d.Name], new(awaitedSchedule))
+			s.release(now)
+			w.awaited[d.Name], parked = s, parked || s.parked
+		}
+	}
+	if len(w.awaited) > 2*machine.MaxSchedules {
+		t := w.v.b.Routes.Load()
+		maps.DeleteFunc(w.awaited, func(name string, _ *awaitedSchedule) bool { _, exists := t.Schedule(name); return !exists })
+	}
+	return parked
+}
+
+// holds reports whether a run of a is due and held.
+func (w *scheduleWait) holds(a *machine.ScheduleState) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	s := w.awaited[a.Name]
+	return a.Asked && s != nil && s.parked && !s.released && s.id == a.ID
+}
+
+// awaitedSchedule is a schedule that was declared during the wait, or had a run due. It is kept by name, because an update changes the id.
+type awaitedSchedule struct {
+	id       machine.ScheduleID // of the definition whose run was held; 0: none was
+	parked   bool               // the scheduler must be told to look at id again
+	released bool
+	since    machine.Instant // when the run was first held
+	until    machine.Instant // when the schedule was released
+}
+
+// release ends the wait of s, which may be nil.
+func (s *awaitedSchedule) release(at machine.Instant) {
+	if s != nil && !s.released {
+		s.released, s.until = true, at
+	}
+}

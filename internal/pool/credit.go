@@ -1,0 +1,235 @@
+package pool
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// credit is the prefetch of one consumer of a pool: that in a queue, or that in the overlay of a queue.
+//
+//	prefetch = len(held) + claims + spare
+//
+// A queue fills the room that an ack makes at once. So a delivery leaves held, and a lower prefetch is proposed, before
+// the delivery is settled.
+type credit struct {
+	p       *pool // fixed, as lane and overlay are
+	lane    *lane
+	overlay bool
+
+	held    map[backend.Ticket]struct{} // deliveries that went to a handler and are unacked; guarded by pool.mu, as all above want
+	claims  int                         // free handlers that wait for this queue
+	spare   int                         // credit for idle handlers, which other queues have too
+	backlog int                         // messages without a claim, as of the last look
+	opens   machine.Instant             // when its Rate allows the next delivery, as of the last look; 0: now
+	costs   int                         // 1 if requeueing costs a delivery of its Rate, else 0
+	eager   bool                        // it has spare credit for every idle handler, not a share of them
+	polled  bool                        // it has no spare credit, and idle handlers look for a backlog instead
+
+	want    atomic.Int32 // the prefetch; stored under pool.mu
+	claimed atomic.Bool  // claims > 0; likewise
+	dry     atomic.Bool  // the queue had nothing to deliver when its log last answered
+	doubted atomic.Bool  // held may have deliveries that the queue has ended
+	silent  atomic.Int32 // calls of pool.passStalledLocked since the log last answered
+	unsure  atomic.Bool  // the queue may have another prefetch than sent
+
+	sending invariant.Mutex // held while a prefetch is proposed; guards sent
+	sent    int32
+}
+
+// newCredit returns the credit of a consumer that is about to attach with p.first.
+func (p *pool) newCredit(l *lane, overlay bool) *credit {
+	c := &credit{p: p, lane: l, overlay: overlay, held: map[backend.Ticket]struct{}{}, spare: int(p.first), sent: p.first}
+	c.want.Store(p.first)
+	return c
+}
+
+// standby reports whether another consumer is the active one. This one then keeps its prefetch, without which it could
+// not be elected.
+func (c *credit) standby() bool {
+	return c.lane.Info.Queue.SingleActiveConsumer && (c.overlay || c.lane.Consumer.Epoch() == 0)
+}
+
+// inQueue returns the state of the queue, and false if that is gone.
+func (c *credit) inQueue() (backend.Backlog, bool) { return c.lane.Consumer.Backlog(c.overlay) }
+
+const (
+	// trustedBacklog is how many claims one look at a queue is good for.
+	trustedBacklog = 64
+	// pollEvery is how often idle handlers look at a queue that is polled.
+	pollEvery = 20 * time.Millisecond
+	// leastPolledBurst is the time that a Rate must take to allow its Burst again for its queue to be polled. A faster
+	// one would lose more deliveries while the credit is on its way than by a requeue.
+	leastPolledBurst = 100 * time.Millisecond
+)
+
+// lookLocked reads the state of the queue. It reports whether messages wait for nothing but their groups.
+func (c *credit) lookLocked() (grouped bool) {
+	b, ok := c.inQueue()
+	if c.backlog = 0; !ok {
+		return false
+	}
+	c.backlog, c.opens = min(b.Deliverable-max(c.claims-b.Buffered, 0), trustedBacklog), b.Opens
+	// A message that must not wait dies without credit, and one for a consumer with priority goes to another.
+	c.eager = len(c.p.w.lanes) == 1 || b.NoWait || c.p.w.Priority > 0
+	c.costs, c.polled = 0, false
+	if b.Charged {
+		c.costs, c.polled = 1, !c.eager && b.Refill >= leastPolledBurst
+	}
+	return b.Grouped
+}
+
+// precedes reports whether the next message of c comes before that of other.
+func (c *credit) precedes(other *credit) bool {
+	a, ok := c.inQueue()
+	b, otherOK := other.inQueue()
+	return ok && (!otherOK || a.Next.Before(&b.Next))
+}
+
+// nextPoll returns in how long a polled queue is looked at again.
+func (c *credit) nextPoll() time.Duration {
+	if c.opens == 0 {
+		return pollEvery
+	}
+	return min(max(time.Duration(c.opens-c.p.w.Clock.Now()), time.Millisecond), pollEvery)
+}
+
+// backloggedLocked reports whether a claim would bring a delivery. settling says that one of its deliveries is about to
+// be settled, which may let the next message of its group go.
+func (c *credit) backloggedLocked(settling bool) bool {
+	if c.spare > 0 || c.silent.Load() >= stalledAfter || c.standby() || c.lane.aside.Load() {
+		return false // with spare credit it delivers unasked
+	}
+	if c.backlog > 0 {
+		return true
+	}
+	grouped := c.lookLocked()
+	return c.backlog > 0 || grouped && settling && c.claims == 0
+}
+
+// claimLocked adds n claims.
+func (c *credit) claimLocked(n int) {
+	if was := c.claims > 0; was != (c.claims+n > 0) {
+		c.claimed.Store(!was)
+	}
+	c.claims += n
+	c.p.claims += n
+}
+
+// dropClaimsLocked lets the handlers that wait for this queue turn to others.
+func (c *credit) dropClaimsLocked() {
+	c.backlog, c.spare = 0, c.spare+c.claims
+	c.claimLocked(-c.claims)
+}
+
+// reviewLocked compares the credit with the queue, if there is a reason to.
+func (c *credit) reviewLocked() {
+	if c.unsure.Load() {
+		c.p.afterLocked(timerResend, retryPrefetch/10, func() { c.p.changed = append(c.p.changed, c.p.credits...) })
+	}
+	if c.lane.aside.Load() {
+		c.dropClaimsLocked()
+	}
+	if c.doubted.Load() && c.doubted.Swap(false) {
+		c.p.tickets = slices.AppendSeq(c.p.tickets[:0], maps.Keys(c.held))
+		for _, t := range c.lane.Consumer.Ended(c.p.tickets) {
+			delete(c.held, t)
+		}
+		c.lookLocked()
+	}
+	if !c.dry.Load() || !c.dry.Swap(false) || c.claims == 0 {
+		return
+	}
+	switch b, ok := c.inQueue(); {
+	case !ok || b.Deliverable > 0:
+	case b.Unacked > len(c.held):
+		c.backlog = 0
+		c.dry.Store(true) // a delivery or an ack is on its way, and causes another step
+	default:
+		c.dropClaimsLocked()
+	}
+}
+
+func (c *credit) prefetchLocked() int32 {
+	return int32(min(len(c.held)+c.claims+c.spare, machine.MaxPrefetch))
+}
+
+// updateLocked makes pool.unlock send the prefetch, if that has changed.
+func (c *credit) updateLocked() {
+	if n := c.prefetchLocked(); n != c.want.Load() {
+		c.want.Store(n)
+		c.p.changed = append(c.p.changed, c)
+	}
+}
+
+// leaves stops counting a delivery that is about to be settled while its handler is not free yet. The caller must then call send.
+func (c *credit) leaves(t backend.Ticket) {
+	c.p.mu.Lock()
+	defer c.p.mu.Unlock()
+	delete(c.held, t)
+	c.want.Store(c.prefetchLocked())
+}
+
+// stays counts a delivery as held for as long as the queue does.
+func (c *credit) stays(t backend.Ticket) {
+	c.p.mu.Lock()
+	c.held[t] = struct{}{}
+	c.p.mu.Unlock()
+	c.doubt()
+}
+
+// doubt is called when the queue may have ended a delivery that a handler has. It takes no lock.
+func (c *credit) doubt() {
+	c.doubted.Store(true)
+	c.p.wake()
+}
+
+// notify receives the events of the consumer that concern its credit.
+func (c *credit) notify(e backend.Event, t backend.Ticket) {
+	switch e {
+	case backend.Aborted, backend.NotExtended: // they concern the handler
+	case backend.NotSettled:
+		c.stays(t)
+	case backend.Discarding:
+		c.leaves(t)
+		c.send(context.Background())
+	case backend.Withdrew:
+		c.doubt()
+	case backend.Answered:
+		c.answered()
+	case backend.PrefetchUnknown:
+		c.unsure.Store(true) // reviewLocked sends it again after a while
+		c.p.wake()
+	case backend.OverlayAttached:
+		c.lane.hasOverlay.Store(true)
+	}
+}
+
+// answered is called when the queue has applied a command of this consumer.
+func (c *credit) answered() {
+	c.silent.Store(0)
+	if !c.claimed.Load() {
+		return
+	}
+	if b, ok := c.inQueue(); ok && b.Deliverable == 0 {
+		c.dry.Store(true)
+		c.p.wake()
+	}
+}
+
+// send makes sure that the prefetch is in the log before whatever the caller proposes next. ctx ends the wait for room there.
+func (c *credit) send(ctx context.Context) {
+	c.sending.Lock()
+	defer c.sending.Unlock()
+	n, unsure := c.want.Load(), c.unsure.Load() && c.unsure.Swap(false)
+	if n != c.sent || unsure {
+		c.sent = n
+		c.lane.Consumer.SetPrefetch(ctx, c.overlay, n, unsure)
+	}
+}

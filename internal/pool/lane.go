@@ -1,0 +1,184 @@
+package pool
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/meter"
+)
+
+// lane is one consumer of a Work, and its listener.
+type lane struct {
+	Receiver // fixed after attach, as all above aside
+	w        *Work
+	name     string // that the caller has given
+	extender *extender
+	times    *meter.Stopwatch // of the handlers
+	both     [2]*credit       // of the queue and of its overlay; nil without a pool
+
+	aside      atomic.Bool  // by standAside, for a while
+	stopped    atomic.Bool  // by stop
+	hasOverlay atomic.Bool  // by the event OverlayAttached
+	stoodAside atomic.Int64 // the last period in which it did so for an unknown kind, see handOver
+
+	laneTurn   // guarded by turns.mu
+	laneCredit // guarded by pool.mu
+}
+
+// newLane attaches a consumer to queue, which is name or one of its shards.
+func (w *Work) newLane(ctx context.Context, name, queue string, signal backend.Signal) (*lane, error) {
+	l := &lane{Receiver: Receiver{Signal: signal}, w: w, name: name}
+	opts := backend.AttachOptions{Prefetch: int32(w.Prefetch), Priority: int32(w.Priority)}
+	if p := w.pool; p != nil {
+		opts.Credit, l.both = p.first, [2]*credit{p.newCredit(l, false), p.newCredit(l, true)}
+	}
+	if err := l.Attach(ctx, w.Source, queue, opts, l); err != nil {
+		return nil, err
+	}
+	l.extender, l.times = newExtender(l), w.HandlerTimes(l.Info.Queue.ID)
+	return l, nil
+}
+
+// creditOf returns the credit that counts a delivery, or nil if the Work has no pool.
+func (l *lane) creditOf(t backend.Ticket) *credit {
+	if t.Overlay {
+		return l.both[1]
+	}
+	return l.both[0]
+}
+
+// Wake implements backend.Listener.
+func (l *lane) Wake() { l.Signal.Wake() }
+
+// Ended implements backend.Listener. The deliveries of the lane are lost, or will be now.
+func (l *lane) Ended(err error) {
+	w := l.w
+	w.mu.Lock()
+	if w.lost == nil {
+		w.lost, w.lostIn, w.cut = err, l, len(w.running) > 0
+	}
+	w.mu.Unlock()
+	w.stop(err)
+}
+
+// Notify implements backend.Listener.
+func (l *lane) Notify(e backend.Event, t backend.Ticket) {
+	switch c := l.creditOf(t); {
+	case e == backend.Aborted:
+		l.withHandler(t, func(limit *timeLimit) { limit.end(backend.ErrAborted) })
+	case e == backend.NotExtended:
+		l.withHandler(t, func(limit *timeLimit) { limit.expire(0) })
+	case c != nil:
+		c.notify(e, t)
+	}
+}
+
+// withHandler calls f with the ctx of the handler that has a delivery, if there is one.
+func (l *lane) withHandler(t backend.Ticket, f func(*timeLimit)) {
+	l.w.mu.Lock()
+	defer l.w.mu.Unlock()
+	for _, limit := range l.w.running {
+		if has := limit.lease; has.lane == l && has.Ticket.Tag == t.Tag && has.Ticket.Overlay == t.Overlay {
+			f(limit)
+		}
+	}
+}
+
+// stop ends the flow of deliveries. The channel is closed when the queue has been told.
+func (l *lane) stop() <-chan struct{} {
+	l.stopped.Store(true)
+	return l.Consumer.Stop()
+}
+
+// poll takes a delivery from the buffer, if there is one.
+func (l *lane) poll() (got backend.Delivery, ok bool, err error) {
+	got, ok, err = l.Consumer.Next()
+	return got, ok, l.Describe("next", err)
+}
+
+// read reads the message of a delivery. If that has ended meanwhile the job has no lease, and there is no error.
+func (l *lane) read(got backend.Delivery) (Job, error) {
+	j, err := l.w.Read(l.Consumer, got)
+	if err == nil {
+		j.Lease.lane = l
+	} else if errors.Is(err, backend.ErrStaleDelivery) {
+		err = nil
+	}
+	return j, l.Describe("next", err)
+}
+
+// next waits for the next job of a Work that has no other lane and no pool.
+func (l *lane) next(ctx context.Context) (j Job, err error) {
+	for j.Lease == nil && err == nil {
+		var got backend.Delivery
+		if got, err = l.AwaitOne(ctx); err == nil {
+			j, err = l.read(got)
+		}
+	}
+	return j, err
+}
+
+// only returns the one job of a WorkOne, if there is one. The queue sends no other after it.
+func (l *lane) only() (Job, error) {
+	l.Consumer.AwaitSteps()
+	got, ok, err := l.poll()
+	if !ok {
+		return Job{}, err
+	}
+	<-l.stop()
+	j, err := l.read(got)
+	if j.Lease != nil {
+		l.w.mu.Lock()
+		l.w.handled = true
+		l.w.mu.Unlock()
+	}
+	return j, err
+}
+
+// renew gives a delivery a whole deadline again if it has spent a tenth of it waiting for a handler.
+func (l *lane) renew(d *Lease) {
+	if whole := l.extender.deadline(); d.Until()-l.w.Clock.Now() < machine.Instant(whole-whole/10) {
+		_ = d.Extend(whole) // after an error the old deadline holds
+	}
+}
+
+// othersHaveRoom reports whether the queue could deliver to another consumer now.
+func (l *lane) othersHaveRoom() bool {
+	_, room := l.Consumer.Peers()
+	return room
+}
+
+// standAside makes the queue send this consumer nothing for a while, so that what it gives back goes to others. When the queue knows
+// that, it calls meanwhile on a goroutine of its own. When that has returned, the consumer gets messages again and back is closed. It
+// returns nil if the consumer stands aside already, or the Work is over.
+func (l *lane) standAside(meanwhile func()) (back <-chan struct{}) {
+	if !l.aside.CompareAndSwap(false, true) {
+		return nil
+	}
+	done := make(chan struct{})
+	if !l.w.spawn(func() {
+		defer close(done)
+		if p := l.w.pool; p != nil { // which gives no credit to a lane that stands aside
+			p.step()
+			meanwhile()
+			l.aside.Store(false)
+			p.wake()
+			return
+		}
+		_ = l.Consumer.StandAside(true) // after an error this consumer may get the same messages again
+		meanwhile()
+		for l.Consumer.StandAside(false) != nil && l.w.pause(retryPrefetch) {
+		}
+		l.aside.Store(false)
+	}) {
+		return nil
+	}
+	return done
+}
+
+// retryPrefetch is the pause after the log has not taken the prefetch of a consumer that comes back.
+const retryPrefetch = time.Second

@@ -1,0 +1,453 @@
+package pool
+
+import (
+	"context"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// pool feeds the handlers of a Work with the default prefetch. No delivery waits for a handler, so Rate, TTL, Pause and
+// all else that a queue does apply to a job until its handler starts.
+//
+// The pool sets the prefetch of each consumer, see credit. A free handler is in one of two states:
+//
+//   - It has a claim: the local replica showed a backlog in the queue whose turn it is, and that queue got credit for
+//     one more delivery. Claims never exceed the free handlers.
+//   - It is idle, since no queue had a backlog. Every queue then has spare credit, so that the next message is
+//     delivered at once, wherever it arrives.
+//
+// Spare credit can bring more deliveries than there are idle handlers. This excess is requeued at once, and its queue
+// loses its spare credit first, so the message does not come back until a handler is free.
+type pool struct {
+	w      *Work          // fixed, as all above stepping
+	signal backend.Signal // that of all its subscriptions
+	first  int32          // the prefetch with which a consumer attaches
+	more   chan struct{}  // capacity 1: ready has a job, or the pool is closed
+
+	stepping invariant.Mutex // held by step; guards the slices below; taken before all other locks
+	started  []assigned
+	offered  []assigned
+	popped   []backend.Delivery
+
+	mu      invariant.Mutex // guards below, and parts of each credit; taken under credit.sending, before the locks of the backend
+	shares  shares
+	credits []*credit
+	changed []*credit  // those whose prefetch must be sent, see unlock
+	ready   []assigned // ready[taken:] are the jobs that free handlers are about to take
+	taken   int
+	free    int             // handlers without a job
+	claims  int             // of all credits
+	served  uint64          // counts claims, for lane.served
+	trimmed machine.Instant // see trimLocked
+	timers  [poolTimers]func() bool
+	tickets []backend.Ticket // reused by reviewLocked
+	closed  bool
+}
+
+// assigned is a delivery with the consumer that has got it.
+type assigned struct {
+	from  *credit
+	got   backend.Delivery
+	after <-chan struct{} // closed when the handler may start; nil: at once
+}
+
+// The timers of a pool.
+const (
+	timerStall = iota
+	timerTrim
+	timerPoll
+	timerResend
+	poolTimers
+)
+
+func newPool(w *Work, lanes int, signal backend.Signal) *pool {
+	n := w.Concurrency
+	p := &pool{w: w, signal: signal, first: 1, more: make(chan struct{}, 1), free: n} // a consumer without a prefetch is one of Get
+	if lanes == 1 {
+		p.first = int32(n)
+	}
+	return p
+}
+
+// open begins to serve the lanes, which are all subscribed, and requeues what they have got in excess.
+func (p *pool) open(all shares) {
+	p.mu.Lock()
+	p.shares = all
+	for _, l := range p.w.lanes {
+		p.adoptLocked(l.both[0])
+	}
+	p.mu.Unlock()
+	p.step()
+}
+
+func (p *pool) adoptLocked(c *credit) {
+	c.lane.credits, p.credits = append(c.lane.credits, c), append(p.credits, c)
+	c.lookLocked()
+}
+
+// dispatch takes the steps that no free handler takes, until intake ends.
+func (p *pool) dispatch(intake context.Context) {
+	for {
+		select {
+		case <-p.signal:
+			p.step()
+		case <-intake.Done():
+			p.close()
+			return
+		}
+	}
+}
+
+// close ends the changes of credit, and lets the handlers end. p may be nil.
+func (p *pool) close() {
+	if p == nil {
+		return
+	}
+	p.stepping.Lock()
+	defer p.stepping.Unlock()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.closed {
+		return
+	}
+	p.closed = true
+	chans.Notify(p.more)
+	for _, stop := range p.timers {
+		if stop != nil {
+			stop()
+		}
+	}
+}
+
+func (p *pool) wake() { p.signal.Wake() }
+
+// take waits for a job, and returns false when there will be none. A handler that is running takes the next job before a
+// sleeping one is woken for it. With a channel of jobs each ack would wake the log, and throughput would be halved.
+func (p *pool) take() (a assigned, ok bool) {
+	for {
+		p.mu.Lock()
+		if ok = p.taken < len(p.ready); ok {
+			a = p.ready[p.taken]
+			p.taken++
+		}
+		closed, more := p.closed, p.taken < len(p.ready)
+		p.mu.Unlock()
+		if closed || more {
+			chans.Notify(p.more)
+		}
+		if ok || closed {
+			return a, ok
+		}
+		select {
+		case <-p.signal:
+			p.step()
+		case <-p.more:
+		}
+	}
+}
+
+// next waits for the job of a free handler. The lane is nil when the pool is closed. If the job has no lease the handler
+// is free again.
+func (p *pool) next(intake context.Context) (*lane, Job, error) {
+	for a, ok := p.take(); ok; a, ok = p.take() {
+		c := a.from
+		if a.after != nil {
+			<-a.after
+		}
+		if intake.Err() != nil {
+			if p.w.paused(c.lane) {
+				c.lane.Consumer.Requeue(a.got.Ticket)
+			}
+			continue
+		}
+		j, err := c.lane.read(a.got)
+		if j.Lease == nil {
+			c.doubt() // the queue may count the delivery until its deadline
+			p.finished(c, nil)
+		}
+		if j.Lease != nil || err != nil {
+			return c.lane, j, err
+		}
+	}
+	return nil, Job{}, nil
+}
+
+// finished makes a handler free that had a job of c. It is called before the result is proposed, so that the room which
+// the result makes in the queue goes to the queue whose turn it is. l is nil if there will be no result.
+func (p *pool) finished(c *credit, l *Lease) {
+	leaves := l != nil && !l.left.Swap(true)
+	p.mu.Lock()
+	p.free++
+	if leaves {
+		delete(c.held, l.Ticket)
+	}
+	p.planLocked(c)
+	c.updateLocked()
+	p.unlock()
+}
+
+// unlock unlocks mu, and then sends the prefetches that have changed.
+func (p *pool) unlock() {
+	var room [4]*credit
+	changed := append(room[:0], p.changed...)
+	p.changed = p.changed[:0]
+	p.mu.Unlock()
+	for _, c := range changed {
+		c.send(context.Background())
+	}
+}
+
+// step gives the deliveries that have come to handlers, requeues the excess, and renews the credit. It reports whether
+// there were any.
+func (p *pool) step() bool {
+	p.stepping.Lock()
+	defer p.stepping.Unlock()
+	p.mu.Lock()
+	if p.closed {
+		p.mu.Unlock()
+		return false
+	}
+	p.started, p.offered = p.started[:0], p.offered[:0]
+	for _, s := range p.shares {
+		for _, l := range s.lanes {
+			p.collectLocked(l)
+		}
+	}
+	excess := p.admitLocked()
+	for _, c := range p.credits {
+		c.reviewLocked()
+	}
+	p.planLocked(nil)
+	p.unlock()
+	after := p.requeue(excess)
+	if len(p.started) > 0 {
+		p.mu.Lock()
+		p.ready, p.taken = slices.Delete(p.ready, 0, p.taken), 0
+		for _, a := range p.started {
+			a.after = after
+			p.ready = append(p.ready, a)
+		}
+		p.mu.Unlock()
+		chans.Notify(p.more)
+	}
+	return len(p.started)+len(excess) > 0
+}
+
+// collectLocked empties the buffers of a lane. Deliveries that were claimed start, and the others are offered.
+func (p *pool) collectLocked(l *lane) {
+	p.popped, _ = l.Consumer.NextBatch(p.popped[:0], math.MaxInt) // with credit there is no error
+	if len(l.credits) == 1 && l.hasOverlay.Load() {
+		p.adoptLocked(l.both[1])
+	}
+	for _, got := range p.popped {
+		if a := (assigned{from: l.creditOf(got.Ticket), got: got}); a.from.claims > 0 {
+			a.from.claimLocked(-1)
+			p.startLocked(a)
+		} else {
+			p.offered = append(p.offered, a)
+		}
+	}
+}
+
+func (p *pool) startLocked(a assigned) {
+	p.free--
+	a.from.held[a.got.Ticket] = struct{}{}
+	a.from.silent.Store(0)
+	p.started = append(p.started, a)
+}
+
+// admitLocked starts an offered delivery for each idle handler, and returns the excess.
+func (p *pool) admitLocked() (excess []assigned) {
+	n := min(p.free-p.claims, len(p.offered))
+	if n < len(p.offered) { // those first whose requeueing would cost a delivery of their Rate
+		slices.SortStableFunc(p.offered, func(a, b assigned) int { return b.from.costs - a.from.costs })
+	}
+	for _, a := range p.offered[:n] {
+		a.from.spare = max(a.from.spare-1, 0)
+		p.served++
+		a.from.lane.served = p.served
+		p.shares.servedEarly(a.from.lane.share)
+		p.startLocked(a)
+	}
+	for _, a := range p.offered[n:] {
+		a.from.spare = 0
+		a.from.doubted.Store(true) // a running job may have ended in the queue, and left room there
+	}
+	return p.offered[n:]
+}
+
+// requeue returns the excess to its queues. The channel is closed when their logs have that, or after turnPatience. The
+// jobs that came with the excess wait for it: if one of them kills the process, no other job counts a failure.
+func (p *pool) requeue(excess []assigned) <-chan struct{} {
+	if len(excess) == 0 {
+		return nil
+	}
+	answers, done := make([]<-chan struct{}, len(excess)), make(chan struct{})
+	for i, a := range excess {
+		a.from.send(context.Background()) // another goroutine may have lowered the prefetch, and not sent it yet
+		answers[i] = a.from.lane.Consumer.Requeue(a.got.Ticket)
+	}
+	if !p.w.spawn(func() {
+		defer close(done)
+		defer p.wake()
+		late := make(chan struct{})
+		defer p.w.Clock.AfterFunc(turnPatience, func() { close(late) })()
+		for _, answered := range answers {
+			select {
+			case <-answered:
+			case <-late:
+				return
+			case <-p.w.over:
+				return
+			}
+		}
+	}) {
+		return nil
+	}
+	return done
+}
+
+// planLocked finds a use for each free handler that has no claim. last is the credit whose handler has just become
+// free, or nil.
+func (p *pool) planLocked(last *credit) {
+	if p.closed || p.w.intake.Err() != nil {
+		return
+	}
+	for len(p.credits) > 1 && p.claims < p.free && p.claimLocked(last) {
+	}
+	if p.claims > 0 {
+		p.afterLocked(timerStall, turnPatience/stalledAfter, p.passStalledLocked)
+	}
+	idle, surplus := p.free-p.claims, 0
+	if last != nil && last.spare < min(idle, max(idle/len(p.credits), 2)) {
+		last.spare++ // its prefetch stays as it is; with 2, a trickle of jobs needs no command at all
+	}
+	for _, c := range p.credits {
+		switch {
+		case c.standby():
+		case c.lane.aside.Load():
+			c.spare = 0
+		case c.polled:
+			if c.spare = 0; idle > 0 {
+				p.afterLocked(timerPoll, c.nextPoll(), nil)
+			}
+		case c.spare > idle:
+			surplus++
+		case c.eager:
+			c.spare = idle
+		case c.spare == 0 && idle > 0:
+			c.spare = max(idle/len(p.credits), 1)
+		}
+		c.updateLocked()
+	}
+	if surplus > 0 {
+		p.trimLocked(idle, surplus)
+	}
+}
+
+// claimLocked makes a claim on the queue whose turn it is, and returns false if none has a backlog. Of the shards of one
+// queue it chooses the one with the fewest jobs here, which is often that of last and then needs no command.
+func (p *pool) claimLocked(last *credit) bool {
+	for i, s := range p.shares {
+		var best *credit
+		for _, l := range s.lanes {
+			if best != nil && !l.precedesLocked(best.lane) {
+				continue
+			}
+			if c := l.backloggedLocked(last); c != nil {
+				best = c
+			}
+		}
+		if best != nil {
+			p.served++
+			best.lane.served = p.served
+			best.backlog--
+			best.claimLocked(1)
+			p.shares.served(i)
+			return true
+		}
+	}
+	return false
+}
+
+// Taking back spare credit costs a command for each queue, and giving it again another. A pool with many shards and few
+// handlers would pay that for every job. So it trims one queue in each trimEach on average, and at once up to trimBurst.
+const (
+	trimEach  = machine.Instant(time.Millisecond)
+	trimBurst = 256 * trimEach
+)
+
+// trimLocked lowers the spare credit of the n queues that have more than there are idle handlers.
+func (p *pool) trimLocked(idle, n int) {
+	if p.timers[timerTrim] != nil {
+		return
+	}
+	now := p.w.Clock.Own()
+	if p.trimmed > now {
+		p.afterLocked(timerTrim, time.Duration(p.trimmed-now), nil)
+		return
+	}
+	p.trimmed = max(p.trimmed, now-trimBurst) + machine.Instant(n)*trimEach
+	for _, c := range p.credits {
+		if !c.standby() {
+			c.spare = min(c.spare, idle)
+			c.updateLocked()
+		}
+	}
+}
+
+// stalledAfter is at which call of passStalledLocked without an answer of its log a queue loses its claims.
+const stalledAfter = 2
+
+// passStalledLocked frees the handlers that wait for a log which does not answer. The queue gets no claims until it does.
+func (p *pool) passStalledLocked() {
+	for _, c := range p.credits {
+		if c.claims > 0 && c.silent.Add(1) >= stalledAfter {
+			c.dropClaimsLocked()
+		}
+	}
+}
+
+// afterLocked sets one of the timers, unless that is set. It calls f, if there is one, with mu held, and causes a step.
+func (p *pool) afterLocked(timer int, d time.Duration, f func()) {
+	if p.timers[timer] != nil || p.closed {
+		return
+	}
+	p.timers[timer] = p.w.Clock.AfterFunc(d, func() {
+		p.mu.Lock()
+		if p.timers[timer] = nil; f != nil {
+			f()
+		}
+		p.mu.Unlock()
+		p.wake()
+	})
+}
+
+// laneCredit is what a pool knows of a lane.
+type laneCredit struct {
+	share   *share
+	credits []*credit // those of both that the pool has adopted
+	served  uint64    // pool.served at its last job
+}
+
+func (l *lane) precedesLocked(other *lane) bool {
+	a, b := l.credits[0], other.credits[0]
+	n, m := len(a.held)+a.claims, len(b.held)+b.claims
+	return n < m || n == m && l.served < other.served
+}
+
+// backloggedLocked returns the credit through which the next message of the lane would come, or nil if there is none.
+func (l *lane) backloggedLocked(last *credit) (found *credit) {
+	for _, c := range l.credits {
+		if c.backloggedLocked(c == last) && (found == nil || c.precedes(found)) {
+			found = c
+		}
+	}
+	return found
+}

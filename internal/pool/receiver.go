@@ -1,0 +1,62 @@
+package pool
+
+import (
+	"context"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/errtext"
+)
+
+// Receiver is a consumer with the signal that wakes the goroutines which wait for its deliveries.
+type Receiver struct {
+	Consumer backend.Consumer
+	Info     backend.ConsumerInfo
+	Signal   backend.Signal
+}
+
+// Attach attaches the consumer. The Wake of the listener must be that of r.signal.
+func (r *Receiver) Attach(ctx context.Context, source backend.Source, queue string, opts backend.AttachOptions, to backend.Listener) error {
+	c, err := source.Attach(ctx, queue, opts, to)
+	if err != nil {
+		return errtext.Errorf("subscribe to %.255q: %w", queue, err)
+	}
+	r.Consumer, r.Info = c, c.Info()
+	return nil
+}
+
+// Await calls take each time that there may be a delivery, until it has one or fails, or ctx ends.
+//
+// A goroutine whose ctx has ended may just have received the signal. It passes that on, or another one could sleep although the buffer
+// is not empty.
+func (r *Receiver) Await(ctx context.Context, take func() (bool, error)) error {
+	for {
+		if err := ctx.Err(); err != nil {
+			r.Signal.Wake()
+			return r.Describe("next", err)
+		}
+		if ok, err := take(); ok || err != nil {
+			return r.Describe("next", err)
+		}
+		select {
+		case <-r.Signal:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// AwaitOne waits for a delivery and takes it.
+func (r *Receiver) AwaitOne(ctx context.Context) (got backend.Delivery, err error) {
+	err = r.Await(ctx, func() (ok bool, err error) {
+		got, ok, err = r.Consumer.Next()
+		return ok, err
+	})
+	return got, err
+}
+
+// Describe adds the queue and the operation to err, unless that is nil.
+func (r *Receiver) Describe(op string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return errtext.Errorf("subscription to %.255q: %s: %w", r.Info.Queue.Name, op, err)
+}

@@ -1,0 +1,318 @@
+package pool
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/invariant"
+)
+
+// Work is one call of Work.
+type Work struct {
+	*Workers
+	Assignment
+	ctx   context.Context // of the caller, shielded
+	from  context.Context // handlers get its values
+	lanes []*lane         // one for each subscription
+	pool  *pool           // nil unless pooled
+	turns *turns          // nil if pooled, or if there is one lane
+
+	intake     context.Context // ends when no more deliveries are to be taken
+	stopIntake context.CancelFunc
+	unregister func()      // from a TestClock
+	stopping   atomic.Bool // the timer of the grace is set
+
+	told    chan struct{}  // closed when the handlers are told to stop
+	over    chan struct{}  // closed under mu when the subscriptions are about to be closed
+	spawned sync.WaitGroup // the goroutines of spawn
+	hollow  sync.Once      // to log only once that a handler returned a nil pointer as its error
+
+	mu      invariant.Mutex // guards below; taken under the locks of the backend, before timeLimit.mu
+	running []*timeLimit
+	why     error // why the handlers were told to stop; nil before
+	lost    error // with which a subscription ended by itself
+	lostIn  *lane // that of lost
+	cut     bool  // a handler was running at that moment
+	handled bool  // WorkOne has got its message
+}
+
+// returnTime is how long a Work waits for handlers to return after it has ended their ctx.
+const returnTime = time.Second
+
+func (w *Work) run() error {
+	defer w.uncount()
+	defer w.unregister()
+	intake, stopIntake := w.intake, w.stopIntake
+	defer stopIntake()
+
+	var handlers sync.WaitGroup
+	var start func()
+	start = func() {
+		// Each goroutine ends when intake or the subscription does and its handler has returned. run waits for them,
+		// but no longer than the grace and returnTime. If a handler ends its goroutine a new one takes its place.
+		handlers.Go(func() {
+			returned := false
+			defer func() {
+				if w.once {
+					stopIntake()
+				} else if !returned {
+					start()
+				}
+			}()
+			w.loop(intake)
+			returned = true
+		})
+	}
+	for range w.Concurrency {
+		start()
+	}
+	if w.pool != nil {
+		handlers.Go(func() { w.pool.dispatch(intake) }) // ends with intake
+	}
+	done := make(chan struct{})
+	go func() { // ends with the handlers
+		handlers.Wait()
+		close(done)
+	}()
+	select {
+	case <-intake.Done():
+	case <-w.Draining:
+	case <-w.told:
+	}
+	stopIntake()
+	for _, l := range w.lanes {
+		l.stop()
+	}
+	stopGrace := w.Clock.AfterFunc(w.Grace, func() { w.stop(errtext.Errorf("the grace of %v is over", w.Grace)) })
+	defer stopGrace()
+	w.stopping.Store(true)
+	select {
+	case <-done:
+	case <-w.told:
+	}
+	last := make(chan struct{})
+	stopLast := w.Clock.AfterFunc(returnTime, func() { close(last) })
+	defer stopLast()
+	deaf := false
+	select {
+	case <-done:
+	case <-last:
+		deaf = true
+	}
+	closed := w.unsubscribe()
+	w.mu.Lock()
+	why, lost, lostIn, cut := w.why, w.lost, w.lostIn, w.cut
+	w.mu.Unlock()
+	if lost == nil {
+		lost = w.Open()
+	}
+	switch {
+	case deaf:
+		return errors.Join(w.Describe(errtext.Errorf("handlers still run: %w", why)), closed)
+	case lost == nil || !cut && w.ctx.Err() != nil:
+		return closed
+	case lostIn != nil:
+		return errtext.Errorf("work on %.255q: %w", lostIn.name, lost)
+	}
+	return w.Describe(lost)
+}
+
+// caughtUp reports whether the Work has reacted to all that has happened, so that a TestClock may move on.
+func (w *Work) caughtUp() bool {
+	if w.pool != nil && w.pool.step() {
+		return false
+	}
+	return w.stopping.Load() || w.intake.Err() == nil && !w.isDraining()
+}
+
+// stop ends the ctx of every handler.
+func (w *Work) stop(why error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.why != nil {
+		return
+	}
+	w.why = why
+	close(w.told)
+	for _, limit := range w.running {
+		limit.end(why)
+	}
+}
+
+// begin records that a handler runs, and returns false if the handlers were told to stop. end is its counterpart, and
+// returns true if they were.
+func (w *Work) begin(limit *timeLimit) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.why == nil {
+		limit.place = len(w.running)
+		w.running = append(w.running, limit)
+	}
+	return w.why == nil
+}
+
+func (w *Work) end(limit *timeLimit) (told bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	last := len(w.running) - 1
+	w.running[limit.place] = w.running[last]
+	w.running[limit.place].place = limit.place
+	w.running[last] = nil
+	w.running = w.running[:last]
+	return w.why != nil
+}
+
+// loop processes deliveries one after the other, until intake or a subscription ends.
+func (w *Work) loop(intake context.Context) {
+	var l *lane
+	for {
+		var j Job
+		var err error
+		switch {
+		case w.pool != nil:
+			l, j, err = w.pool.next(intake)
+		case w.turns != nil:
+			l, j, err = w.turns.next(intake, l)
+		case w.once:
+			l = w.lanes[0]
+			j, err = l.only()
+		default:
+			l = w.lanes[0]
+			j, err = l.next(intake)
+		}
+		switch {
+		case err == nil && j.Lease == nil:
+			return // WorkOne has found nothing, or the pool is closed
+		case err == nil:
+			w.handle(l, &j)
+		case intake.Err() != nil:
+			return
+		case errors.Is(err, backend.ErrUnreadable):
+			// The broker has settled this delivery, and the others go on.
+			w.Log.Error("a message cannot be read", "queue", l.name, "err", err)
+		case l.Consumer.Err() == nil:
+			return // the subscription has been stopped, and intake is about to end
+		default:
+			l.Ended(err)
+			return
+		}
+	}
+}
+
+// isTold reports whether the handlers were told to stop.
+func (w *Work) isTold() bool {
+	select {
+	case <-w.told:
+		return true
+	default:
+		return false
+	}
+}
+
+// paused waits until the queue sends this Work nothing more. It returns false if the handlers are told to stop before
+// that.
+func (w *Work) paused(l *lane) bool {
+	paused := l.stop()
+	select {
+	case <-paused:
+		return true
+	default:
+	}
+	select {
+	case <-paused:
+		return true
+	case <-w.told:
+		return false
+	}
+}
+
+// subscribe makes the lanes. After an error there are none.
+func (w *Work) subscribe(ctx context.Context) error {
+	all, lanes := make([][]string, len(w.Queues)), 0
+	for i, q := range w.Queues {
+		var err error
+		// A missing queue is reported before any other one has sent messages.
+		if all[i], err = w.Source.Resolve(ctx, q.Name, len(w.Queues) > 1); err != nil {
+			return errtext.Errorf("work on %.255q: %w", q.Name, err)
+		}
+		lanes += len(all[i])
+	}
+	signal := make(backend.Signal, 1)
+	if w.Pooled {
+		w.pool = newPool(w, lanes, signal)
+	}
+	order := make(shares, len(w.Queues))
+	for i, q := range w.Queues {
+		order[i] = &share{stride: wholeTurn / int64(q.Weight)}
+		for _, name := range all[i] {
+			l, err := w.newLane(ctx, q.Name, name, signal)
+			if err != nil {
+				_ = w.unsubscribe() // the first error says more
+				return err
+			}
+			l.share, w.lanes, order[i].lanes = order[i], append(w.lanes, l), append(order[i].lanes, l)
+		}
+	}
+	if order.begin(); w.pool != nil {
+		w.pool.open(order)
+	} else if lanes > 1 {
+		w.turns = newTurns(w, order, signal)
+	}
+	return nil
+}
+
+// unsubscribe closes the subscriptions. It waits for the goroutines of spawn first, because an attach after the detach would bring a
+// consumer back.
+func (w *Work) unsubscribe() error {
+	w.mu.Lock()
+	close(w.over)
+	w.mu.Unlock()
+	w.turns.close()
+	w.pool.close()
+	w.spawned.Wait()
+	errs := make([]error, len(w.lanes))
+	var closing sync.WaitGroup
+	for i, l := range w.lanes { // together, since each waits for a commit
+		closing.Go(func() {
+			<-l.stop()
+			errs[i] = l.Consumer.Close()
+			l.extender.close()
+		})
+	}
+	closing.Wait()
+	if errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil }); len(errs) == 1 {
+		return errs[0]
+	}
+	return errors.Join(errs...)
+}
+
+// spawn runs f on a goroutine, unless the Work is over. f must return with an answer of the log, or when over is closed.
+func (w *Work) spawn(f func()) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	select {
+	case <-w.over:
+		return false
+	default:
+		w.spawned.Go(f) // unsubscribe waits for it
+		return true
+	}
+}
+
+// pause waits for d, and returns false if the Work is over before.
+func (w *Work) pause(d time.Duration) bool {
+	passed := make(chan struct{})
+	defer w.Clock.AfterFunc(d, func() { close(passed) })()
+	select {
+	case <-passed:
+		return true
+	case <-w.over:
+		return false
+	}
+}

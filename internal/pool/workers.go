@@ -1,0 +1,226 @@
+package pool
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/guard"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/meter"
+)
+
+// WorkEnv is what a Work needs of its broker.
+type WorkEnv struct {
+	Source   backend.Source
+	Follower backend.Follower
+	Clock    *clock.Keeper
+	Log      *slog.Logger
+	Guard    guard.Guard
+	Draining chan struct{} // closed by workers.drain
+
+	Open         func() error // ErrClosed once Close has begun
+	HandlerTimes func(machine.QueueID) *meter.Stopwatch
+	// Read reads the message of a delivery, and fails as backend.Receiver.Read does.
+	Read func(backend.Consumer, backend.Delivery) (Job, error)
+}
+
+// Workers runs the calls of Work of one broker.
+type Workers struct {
+	WorkEnv
+
+	mu      sync.Mutex    // guards below; leaf lock
+	n       int           // calls of Work that are running
+	idle    chan struct{} // closed when n is 0; nil: nothing waits for that
+	drained bool          // draining is closed
+}
+
+// Assignment is what a Work was asked to do. Its options are those of WorkOptions, with their defaults filled in.
+type Assignment struct {
+	Queues  []Weighted // by name
+	Handler func(ctx context.Context, delivery any) error
+
+	Concurrency, Prefetch, Priority int
+	Timeout, Grace                  time.Duration
+	AutoExtend                      bool
+
+	once   bool // WorkOne
+	Pooled bool // the default prefetch, and not WorkOne
+}
+
+func (a *Assignment) Describe(err error) error {
+	return errtext.Errorf("work on %s: %w", quoted(a.Queues), err)
+}
+
+// Weighted is the name of a queue with its weight.
+type Weighted struct {
+	Name   string
+	Weight int
+}
+
+// quoted names queues for an error: the first few of them.
+func quoted(queues []Weighted) string {
+	const most = 3
+	var names []string
+	for _, q := range queues[:min(len(queues), most)] {
+		names = append(names, fmt.Sprintf("%.255q", q.Name))
+	}
+	switch text := strings.Join(names, ", "); {
+	case len(queues) == 0:
+		return "queues"
+	case len(queues) > most:
+		return fmt.Sprintf("%s and %d more", text, len(queues)-most)
+	default:
+		return text
+	}
+}
+
+// KeepRunning runs w, which may be nil. Where all nodes of a cluster take calls it begins again after this node has lost its session.
+func (ws *Workers) KeepRunning(ctx context.Context, w *Work) (err error) {
+	for w != nil {
+		if err = w.run(); !errors.Is(err, backend.ErrCutOff) && !(ws.Source.Traits().Resumes && errors.Is(err, engine.ErrNotLeader)) {
+			return err
+		}
+		for before := w; ; { // again if the session is lost while it subscribes
+			w, err = ws.Start(ctx, before.Assignment)
+			if err != nil && ws.isDraining() {
+				return ws.Open() // nil in a Shutdown, which a node without the others ends like this
+			}
+			if !errors.Is(err, backend.ErrCutOff) && !errors.Is(err, engine.ErrUnknownOutcome) || before.ctx.Err() != nil {
+				break
+			}
+		}
+	}
+	return err
+}
+
+// untilDraining returns a context that also ends when the broker begins to shut down. In a cluster a call may wait for
+// the other nodes, and Shutdown waits for the Work that makes it. end must be called.
+func (ws *Workers) untilDraining(ctx context.Context) (_ context.Context, end context.CancelFunc) {
+	if !ws.Source.Traits().Waits {
+		return ctx, func() {}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	go func() { // ends with ctx
+		select {
+		case <-ws.Draining:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, cancel
+}
+
+// Start subscribes. It returns nil without an error if ctx has ended.
+func (ws *Workers) Start(ctx context.Context, a Assignment) (*Work, error) {
+	safe := ws.Guard.Shield(ctx)
+	if safe.Err() != nil {
+		return nil, nil
+	}
+	if !ws.count() {
+		return nil, a.Describe(engine.ErrClosed)
+	}
+	w := &Work{
+		Workers: ws, Assignment: a, ctx: safe, from: context.WithoutCancel(ctx), told: make(chan struct{}), over: make(chan struct{}),
+	}
+	w.intake, w.stopIntake = context.WithCancel(safe)
+	subscribing, end := ws.untilDraining(safe)
+	err := w.subscribe(subscribing)
+	end()
+	if err != nil && ws.isDraining() {
+		err = a.Describe(engine.ErrClosed)
+	}
+	if err != nil {
+		w.stopIntake()
+		ws.uncount()
+		if ended := safe.Err(); ended != nil && errors.Is(err, ended) {
+			return nil, nil
+		}
+		return nil, err
+	}
+	w.unregister = ws.Clock.Register(clock.Follower{Idle: w.caughtUp})
+	return w, nil
+}
+
+// isDraining reports whether the broker has begun to shut down.
+func (ws *Workers) isDraining() bool {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	return ws.drained
+}
+
+// Done returns a channel that is closed when no Work is running.
+func (ws *Workers) Done() <-chan struct{} {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	if ws.n == 0 {
+		return chans.Closed
+	}
+	if ws.idle == nil {
+		ws.idle = make(chan struct{})
+	}
+	return ws.idle
+}
+
+// count counts a Work as running, unless the broker is draining. uncount is its end.
+func (ws *Workers) count() bool {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	if ws.drained {
+		return false
+	}
+	ws.n++
+	return true
+}
+
+func (ws *Workers) uncount() {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	ws.n--
+	if ws.n == 0 && ws.idle != nil {
+		close(ws.idle)
+		ws.idle = nil
+	}
+}
+
+// Drain makes every Work stop, and refuses new ones.
+func (ws *Workers) Drain() {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	if !ws.drained {
+		ws.drained = true
+		close(ws.Draining)
+	}
+}
+
+// RunOnce handles the next message of the one queue of a. Of a queue with shards it tries one after the other.
+func (ws *Workers) RunOnce(ctx context.Context, a Assignment) error {
+	a.once, a.Pooled, a.Concurrency, a.Prefetch = true, false, 1, 1
+	safe := ws.Guard.Shield(ctx)
+	names, err := ws.Source.Resolve(safe, a.Queues[0].Name, false)
+	if err != nil {
+		return a.Describe(err)
+	}
+	for _, name := range names {
+		one := a
+		one.Queues = []Weighted{{name, 1}}
+		w, err := ws.Start(ctx, one)
+		if w != nil {
+			err = w.run()
+		}
+		if err != nil || w != nil && w.handled {
+			return err
+		}
+	}
+	return a.Describe(cmp.Or(safe.Err(), backend.ErrEmpty))
+}

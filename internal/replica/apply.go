@@ -1,0 +1,185 @@
+package replica
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// Apply implements Machine. It runs on the log's goroutine.
+func (s *Replica) Apply(bodies engine.Bodies, entries []engine.Entry) {
+	s.mu.Lock()
+	for i := range entries {
+		e := &entries[i]
+		if !s.metered {
+			s.meterFromLocked(e.Cmd)
+		}
+		var res machine.Applied
+		res, s.out = s.m.Apply(e.Ref, e.Cmd, s.out[:0])
+		e.Answer, s.index = res.Answer, e.Index
+		if res.Kept > 0 {
+			bodies.Keep(e.Ref, res.Kept)
+		}
+		s.run(bodies, s.out)
+		if s.m.Shared && s.Number == 1 {
+			s.followDraftLocked(e.Cmd)
+		}
+	}
+	if cap(s.out) > 1<<16 {
+		s.out = nil
+	}
+	if !s.looks && s.m.WaitsForDay() {
+		s.setTimerLocked()
+	}
+	s.wakeTouchedLocked()
+	s.reckonLocked()
+	s.weighLocked(s.m.Weigh())
+	s.weighBodiesLocked(bodies)
+	s.watchStepsLocked()
+	s.noteChangesLocked(entries)
+	if len(s.fullQueues) > 0 {
+		s.letAllInLocked()
+	}
+	if len(s.draining) > 0 {
+		s.tellIdleLocked()
+	}
+	s.mu.Unlock()
+}
+
+// run carries out the effects. If this replica does not lead, it carries out only those that concern its own store, and
+// its own consumers in a cluster where those need not be at the leader.
+func (s *Replica) run(bodies engine.Bodies, effects []machine.Effect) {
+	if s.followed != nil {
+		s.noteDeliveriesLocked(effects)
+	}
+	for i := range effects {
+		e := &effects[i]
+		switch {
+		case e.Kind == machine.EffectFree:
+			bodies.Free(e.Ref)
+			if q := s.m.Queues[e.Queue]; q != nil && e.Reason != 0 && s.leading && s.Log != nil {
+				s.env.On.Dropped(q.Def, e)
+			}
+			continue
+		case e.Kind == machine.EffectTopology:
+			s.env.On.Declared(s.m.Topology)
+			continue
+		case e.Kind == machine.EffectRetire: // the node that leads the catalogue acts on it
+			s.env.On.Ending(e.Queue)
+			continue
+		case e.Kind == machine.EffectMembers:
+			s.env.On.Members()
+			s.announceLocked()
+			continue
+		case e.Kind == machine.EffectPlaced:
+			s.announceLocked()
+			continue
+		case s.Log == nil || !s.leading && !(e.Kind.ForConsumer() && e.Consumer.OfNode()): // leadLocked makes the machine order it again
+			continue
+		}
+		switch e.Kind {
+		case machine.EffectFree, machine.EffectTopology, machine.EffectRetire, machine.EffectMembers, machine.EffectPlaced: // done above
+		case machine.EffectDeliver:
+			if sub := s.subs[e.Consumer]; sub != nil {
+				s.lendLocked(sub, e)
+			}
+		case machine.EffectActive:
+			if sub := s.subs[e.Consumer]; sub != nil {
+				sub.epoch.Store(e.Seq)
+			}
+		case machine.EffectWithdraw:
+			if sub := s.subs[e.Consumer]; sub != nil {
+				sub.push() // the delivery may be in incoming
+				if sub.withdraw(e.Tag); e.Ref == 0 {
+					sub.removedBy(backend.ByCancel, e.Tag)
+				}
+			}
+			if e.Ref != 0 && s.leading && s.env.Log.Enabled(context.Background(), slog.LevelDebug) {
+				s.env.On.Dying(e) // the forwarder reads the id of the message
+			}
+		case machine.EffectAbort:
+			if sub := s.subs[e.Consumer]; sub != nil {
+				sub.aborted(e.Tag)
+			}
+		case machine.EffectHold:
+			if sub := s.subs[e.Consumer]; sub != nil {
+				s.heldLocked(sub, e.Tag)
+			}
+		case machine.EffectRecall:
+			if sub := s.subs[e.Consumer]; sub != nil {
+				sub.push() // these deliveries were taken back, too
+				sub.recalled(e.Tag, e.Seq > 0)
+			}
+		case machine.EffectGone:
+			if sub := s.subs[e.Consumer]; sub != nil {
+				s.endLocked(sub, engine.ErrQueueGone)
+			}
+		case machine.EffectForward:
+			s.env.On.Dying(e)
+		case machine.EffectFire:
+			s.env.On.Due(machine.ScheduleID(e.Seq))
+		case machine.EffectWake:
+			if s.resuming { // a tick would go by the clock of the previous session; leadLocked makes the machine ask again
+				continue
+			}
+			if s.wake = e.At; s.wake != 0 {
+				s.wake -= s.m.Ahead
+			}
+			s.setTimerLocked()
+		}
+	}
+}
+
+// weighLocked reports to the memory limit what the last commands have changed.
+func (s *Replica) weighLocked(change machine.Weight) {
+	if change != (machine.Weight{}) {
+		s.weight = s.weight.Plus(change)
+		s.env.Gate.Weighs(change)
+	}
+	if change.Outcomes == 0 {
+		return
+	}
+	if !s.InMemory {
+		s.env.Mode.Foresee(change.Outcomes)
+	}
+	if limit, first := s.env.Gate.OutcomesExceed(); first {
+		s.env.Log.Warn("the outcomes of jobs and generated ids take more than half of the memory limit, and the rest comes on top of it",
+			"limit", limit, "cure", "a lower StatusMemory.MaxBytes or Dedup.MaxIDs, or a higher Options.MemoryLimit")
+	}
+}
+
+// weighNothingLocked gives back the memory of a machine that is closed or replaced.
+func (s *Replica) weighNothingLocked() {
+	s.weighLocked(machine.Weight{}.Minus(s.weight))
+}
+
+func (s *Replica) weighBodiesLocked(bodies engine.Bodies) {
+	if w, ok := bodies.(engine.Weighed); ok {
+		before := s.kept
+		s.kept = w.Memory()
+		s.weighLocked(machine.Weight{Messages: s.kept - before})
+	}
+}
+
+// reckonLocked copies the clock of the machine for code that must not take mu.
+func (s *Replica) reckonLocked() {
+	if c := s.m.Clock; int64(c.Ahead) != s.ahead.Load() || int64(c.Offset) != s.Offset.Load() {
+		s.ahead.Store(int64(c.Ahead))
+		s.Offset.Store(int64(c.Offset))
+	}
+}
+
+// noteChangesLocked wakes those who wait for what commands, or a snapshot, have just changed.
+func (s *Replica) noteChangesLocked(entries []engine.Entry) {
+	changed := s.m.Shared && !s.shared
+	s.shared = s.shared || s.m.Shared
+	if s.Number == 1 {
+		changed = s.env.Mode.Applied(s.m, entries, s.leading) || changed
+	}
+	if changed {
+		s.announceLocked()
+	}
+}

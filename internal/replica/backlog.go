@@ -1,0 +1,110 @@
+package replica
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// Foremost is what a queue would deliver next, with its level and arrival. If there is nothing it comes after
+// everything else.
+func (s *Replica) Foremost(id machine.QueueID) backend.Delivery {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.foremostLocked(id)
+}
+
+func (s *Replica) foremostLocked(id machine.QueueID) backend.Delivery {
+	if q := s.m.Queues[id]; q != nil {
+		if e, ok := q.Foremost(s.m.Now); ok {
+			return backend.Delivery{Level: e.Level, Arrived: e.Arrived - s.m.Ahead}
+		}
+	}
+	return backend.Delivery{Arrived: machine.Never}
+}
+
+// inQueue calls f with the state of the queue under the lock of the replica. It returns false if the queue is gone.
+func (s *Consumer) inQueue(f func(m *machine.Machine, q *machine.Queue)) bool {
+	s.Replica.mu.Lock()
+	defer s.Replica.mu.Unlock()
+	q := s.Replica.m.Queues[s.queue.ID]
+	if q != nil {
+		f(s.Replica.m, q)
+	}
+	return q != nil
+}
+
+// Backlog implements backend.Regulator.
+func (s *Consumer) Backlog(overlay bool) (b backend.Backlog, ok bool) {
+	from := s.of(overlay)
+	ok = from.inQueue(func(m *machine.Machine, q *machine.Queue) {
+		now, rate := m.Now, q.Def.Rate
+		if rate.Deliveries != 0 {
+			now = max(now, s.env.Now()+m.Ahead)
+		}
+		b.Deliverable, b.NoWait = q.Deliverable(now), q.Def.TTL == machine.NoWait
+		b.Buffered, b.Unacked = from.buffered(), q.UnackedOf(from.id)
+		if b.Opens = q.HeldUntil(now); b.Opens != 0 {
+			b.Opens -= m.Ahead
+		}
+		if b.Deliverable == 0 && b.Opens == 0 && !q.Paused() {
+			_, b.Grouped = q.Foremost(now)
+		}
+		if b.Charged = rate.Deliveries != 0 && m.Rules() < machine.RulesJobs; b.Charged {
+			b.Refill = time.Duration(min(float64(rate.Per)*float64(rate.Burst)/float64(rate.Deliveries), float64(machine.MaxDelay)))
+		}
+		if s.merged.Load() != nil {
+			b.Next = from.Replica.foremostLocked(s.queue.ID)
+		}
+	})
+	return b, ok
+}
+
+// Ended implements backend.Regulator.
+func (s *Consumer) Ended(held []backend.Ticket) (ended []backend.Ticket) {
+	if len(held) > 0 {
+		from := s.of(held[0].Overlay)
+		from.inQueue(func(_ *machine.Machine, q *machine.Queue) {
+			ended = slices.DeleteFunc(held, func(t backend.Ticket) bool { return q.Lent(from.id, t.Tag, t.Slot) != 0 })
+		})
+	}
+	return ended
+}
+
+// Peers implements backend.Regulator.
+func (s *Consumer) Peers() (n int, room bool) {
+	base := cmp.Or(s.Replica.Base, s.Replica)
+	base.mu.Lock()
+	defer base.mu.Unlock()
+	if q := base.m.Queues[s.queue.ID]; q != nil {
+		for c := range q.Consumers {
+			n++
+			room = room || c.ID != s.id && !c.Standby && c.Unacked < c.Prefetch
+		}
+	}
+	return n, room
+}
+
+// Seen implements backend.Settler.
+func (s *Consumer) Seen(id string) (seen bool, err error) {
+	if !s.inQueue(func(m *machine.Machine, q *machine.Queue) { seen = q.IsDone(id, max(m.Now, s.env.Now()+m.Ahead)) }) {
+		return false, engine.ErrQueueGone
+	}
+	return seen, nil
+}
+
+// CatchUp implements backend.Regulator.
+func (s *Consumer) CatchUp() {
+	ready := false
+	s.inQueue(func(_ *machine.Machine, q *machine.Queue) { ready = q.Stats().Ready > 0 })
+	if ready {
+		_, _ = s.Replica.Call(s.env.Mode.Lifetime(s.id), Passing, machine.AppendTick) // after an error there is nothing to wait for
+	}
+}
+
+// AwaitSteps implements backend.Regulator.
+func (s *Consumer) AwaitSteps() { s.Replica.Finish(s.env.Mode.Lifetime(s.id), s.queue.ID) }

@@ -1,0 +1,322 @@
+package replica
+
+import (
+	"container/list"
+	"context"
+	"errors"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/admit"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
+)
+
+// fullQueue is where publishes wait for room in one queue, in the order of their turns. It is guarded by shard.mu.
+//
+// No wake-up can be lost: after each Apply, and after each change of the waiters, the replica checks whether the first of
+// them fits into the queue as it is then. All that fit are proposed together, and the next check follows when the last
+// of them has its answer.
+type fullQueue struct {
+	queue   machine.QueueID
+	waiters list.List // of *waiter
+	flying  int       // waiters that are proposed and have no answer yet
+	outside list.List // of *outsider: publishes to this queue while too many publishes wait, see approach
+}
+
+// atOnce is the maximum number of waiters that are proposed together.
+const atOnce = 256
+
+// blockedPublish is the publish behind a waiter.
+type blockedPublish interface {
+	// Pin keeps the caller from taking its message back until Unpin.
+	Pin()
+	Unpin()
+	// Abandoned reports whether the caller has taken its message back. Then the message must not be read.
+	Abandoned() bool
+	// WaitEnded is called once for each waiter, without a lock. If stored is false and no and err are zero, the queue is gone.
+	WaitEnded(queue machine.QueueID, stored bool, no machine.Refusal, err error)
+}
+
+// Waiter is a publish that waits for room in one queue. It is proposed when there seems to be room, and waits on if
+// there is none after all.
+type Waiter struct {
+	replica  *Replica // fixed, as all above first
+	publish  blockedPublish
+	message  *machine.Message // its body and headers may be read only while publish is pinned
+	made     machine.MessageID
+	queue    machine.QueueID
+	turn     uint64
+	patience context.Context // of a caller that waits for the outcome, and ends this wait; nil: the caller has a Confirm
+
+	first bool                // the first of those proposed together; written and read inside the propose that takes it
+	body  *machine.Compressed // likewise; nil: the body is not compressed
+
+	size   uint32        // of its command, as far as it is known; guarded by shard.mu, as are the fields below
+	place  *list.Element // in fullQueue.waiters; nil: not there
+	flying bool
+}
+
+// NewWaiter returns the waiter for a message that a queue has refused with machine.RefusedWaits. It does not wait yet.
+func (s *Replica) NewWaiter(
+	patience context.Context, p blockedPublish, m *machine.Message, made machine.MessageID, no machine.Refusal,
+) *Waiter {
+	size := uint32(len(m.Body)) // too little; the first attempt brings the right size
+	return &Waiter{replica: s, publish: p, message: m, made: made, queue: no.Queue, turn: no.Turn, patience: patience, size: size}
+}
+
+// Patience implements storage.Impatient.
+func (w *Waiter) Patience() context.Context { return w.replica.env.Guard.Shield(w.patience) }
+
+// AppendTo implements Proposal. The publish is pinned.
+func (w *Waiter) AppendTo(dst []byte) []byte {
+	dst = machine.AppendEnter(dst, w.replica.env.Now(), w.turn, w.first)
+	dst = machine.AppendTargets(dst, []machine.QueueID{w.queue})
+	return machine.AppendCompressed(dst, w.message, w.body, w.made, nil)
+}
+
+// Durable implements Proposal.
+func (w *Waiter) Durable() bool { return true }
+
+// errGaveUp says that the caller no longer waits.
+var errGaveUp = errtext.Errorf("%w: the caller gave up", backend.ErrQueueFull)
+
+// Done implements Proposal.
+func (w *Waiter) Done(a engine.Answer, err error) {
+	s := w.replica
+	var no machine.Refusal
+	if err == nil && a.Code == machine.AnswerFull {
+		_, refused, bad := machine.DecodeRefused(a.Data)
+		invariant.Check(bad == nil && len(refused) == 1, "a publish that waited was refused by %d queues", len(refused))
+		no = refused[0]
+	}
+	s.mu.Lock()
+	d := s.fullQueues[w.queue]
+	d.flying--
+	w.flying = false
+	stays := false
+	if no.Why == machine.RefusedWaits {
+		w.size = no.Size
+		err = s.closedToWaitersLocked(w)
+		stays = err == nil
+	}
+	if !stays {
+		s.leaveLocked(d, w)
+	}
+	s.letInLocked(d)
+	s.mu.Unlock()
+	if !stays {
+		w.publish.WaitEnded(w.queue, err == nil && a.Code == machine.AnswerOK, no, err)
+	}
+}
+
+// end ends the wait without an answer from the queue.
+func (w *Waiter) end(why error) { w.publish.WaitEnded(w.queue, false, machine.Refusal{}, why) }
+
+// Wait appends w to the waiters of its queue.
+func (w *Waiter) Wait() {
+	s := w.replica
+	s.mu.Lock()
+	err := s.closedToWaitersLocked(w)
+	if err == nil {
+		d := s.fullQueues[w.queue]
+		if d == nil {
+			d = &fullQueue{queue: w.queue}
+			s.fullQueues[w.queue] = d
+		}
+		w.place = d.waiters.PushBack(w)
+		s.letInLocked(d)
+	}
+	s.mu.Unlock()
+	if err != nil {
+		w.end(err)
+	}
+}
+
+// takesLocked reports whether publishes can be made here.
+func (s *Replica) takesLocked() bool { return s.leading || s.env.Mode.AnyNode() }
+
+// closedToWaitersLocked returns why w must not wait here, or nil.
+func (s *Replica) closedToWaitersLocked(w *Waiter) error {
+	switch {
+	case s.over:
+		return s.serving
+	case !s.takesLocked():
+		return s.env.LostLog
+	case w.publish.Abandoned():
+		return errGaveUp
+	}
+	return nil
+}
+
+// Leave removes w, whose caller no longer waits, unless w is proposed at this moment.
+func (w *Waiter) Leave(why error) {
+	s := w.replica
+	s.mu.Lock()
+	leaves := w.place != nil && !w.flying
+	if leaves {
+		d := s.fullQueues[w.queue]
+		s.leaveLocked(d, w)
+		s.letInLocked(d) // the next one may be smaller
+	}
+	s.mu.Unlock()
+	if leaves {
+		w.end(why)
+	}
+}
+
+func (s *Replica) leaveLocked(d *fullQueue, w *Waiter) {
+	d.waiters.Remove(w.place)
+	w.place = nil
+	if d.waiters.Len() == 0 {
+		s.removeLocked(d)
+	}
+}
+
+// removeLocked removes a fullQueue without waiters. Its outsiders may continue.
+func (s *Replica) removeLocked(d *fullQueue) {
+	delete(s.fullQueues, d.queue)
+	for e := d.outside.Front(); e != nil; e = e.Next() {
+		if o, _ := e.Value.(*admit.Outsider); s.env.Gate.LeaveOutside(o) { // it holds nothing else
+			o.GoOn <- false
+		}
+	}
+}
+
+// Approach keeps the number of publishes that wait at full queues below the limit for pending publishes. Once the limit
+// is reached, a publish of n bytes to a full queue, or to one with waiters, waits here before anything is proposed. It
+// continues when one of the publishes at full queues is done, or when its own queue has room and no waiters. Publishes
+// to other queues do not wait.
+//
+// If near is true the publish counts in inFlight.coming, until inFlight.Came.
+func (s *Replica) Approach(ctx context.Context, queue machine.QueueID, n int64) (near bool, err error) {
+	s.mu.Lock()
+	d := s.fullQueues[queue]
+	if d == nil {
+		if q := s.m.Queues[queue]; s.over || !s.takesLocked() || q == nil || !q.HoldsUp(n) {
+			s.mu.Unlock()
+			return false, nil
+		}
+		d = &fullQueue{queue: queue}
+		s.fullQueues[queue] = d
+	}
+	o := &admit.Outsider{Bytes: n, GoOn: make(chan bool, 1)}
+	place := d.outside.PushBack(o)
+	s.env.Gate.StayOutside(o)
+	s.mu.Unlock()
+	s.env.Gate.LetNear()
+	near, known := chans.Await(ctx, o.GoOn)
+	s.mu.Lock()
+	d.outside.Remove(place)
+	if s.fullQueues[queue] == d {
+		s.letInLocked(d) // the next may be smaller, or this was the last
+	}
+	s.mu.Unlock()
+	if known {
+		return near, nil
+	}
+	if !s.env.Gate.LeaveOutside(o) && <-o.GoOn { // admitted at the same moment
+		s.env.Gate.Came(n)
+	}
+	return false, errtext.Errorf("%w: %w", backend.ErrQueueFull, ctx.Err())
+}
+
+// letAllInLocked calls letInLocked for all full queues.
+func (s *Replica) letAllInLocked() {
+	for _, d := range s.fullQueues {
+		s.letInLocked(d)
+	}
+}
+
+// letInLocked proposes waiters in order, as many as there is room for. If the queue is gone that is all of them.
+func (s *Replica) letInLocked(d *fullQueue) {
+	if d.flying > 0 || s.over || !s.takesLocked() {
+		return
+	}
+	q := s.m.Queues[d.queue]
+	if d.waiters.Len() == 0 { // it exists for the outsiders, if there are any
+		if e := d.outside.Front(); e != nil && q != nil {
+			if o, _ := e.Value.(*admit.Outsider); q.HoldsUp(o.Bytes) { // it holds nothing else
+				return
+			}
+		}
+		s.removeLocked(d)
+		return
+	}
+	var batch []*Waiter
+	messages, bytes := int64(0), int64(0) // of the batch and the next
+	for e := d.waiters.Front(); e != nil && len(batch) < atOnce; e = e.Next() {
+		w, _ := e.Value.(*Waiter) // it holds nothing else
+		messages, bytes = messages+1, bytes+int64(w.size)
+		if q != nil && !q.HasRoom(messages, bytes) {
+			break
+		}
+		w.flying = true
+		batch = append(batch, w)
+	}
+	if len(batch) == 0 {
+		return
+	}
+	d.flying = len(batch)
+	// The goroutine ends when it has proposed them, which a closed log refuses. shard.close waits for it.
+	s.starts.Go(func() { s.proposeTogether(batch) })
+}
+
+// proposeTogether proposes waiters in their order. It pins each meanwhile, because its caller may take the
+// message back at any time. Nothing that a log waits for pins a publish.
+func (s *Replica) proposeTogether(batch []*Waiter) {
+	first := true
+	for _, w := range batch {
+		w.publish.Pin()
+		err := errGaveUp
+		if !w.publish.Abandoned() {
+			w.first, w.body = first, s.Compress(w.message.Body)
+			c := w.body
+			err = s.Log.Propose(w)
+			payload.Release(c) // w.body must not be used for this: w may be proposed again by now
+			if w.patience != nil && err != nil && errors.Is(err, w.Patience().Err()) {
+				err = errtext.Errorf("%w: %w", backend.ErrQueueFull, err)
+			}
+		}
+		w.publish.Unpin()
+		if err != nil {
+			w.Done(engine.Answer{}, err)
+			continue
+		}
+		first = false
+	}
+}
+
+// endWaits ends all waits, except those that are proposed at this moment, which end with their answers.
+func (s *Replica) endWaits(why error) {
+	s.mu.Lock()
+	var ended []*Waiter
+	for _, d := range s.fullQueues {
+		for e := d.waiters.Front(); e != nil; {
+			w, _ := e.Value.(*Waiter)
+			e = e.Next()
+			if !w.flying {
+				s.leaveLocked(d, w)
+				ended = append(ended, w)
+			}
+		}
+		if d.waiters.Len() == 0 {
+			s.removeLocked(d)
+		}
+	}
+	s.mu.Unlock()
+	for _, w := range ended {
+		w.end(why)
+	}
+}
+
+// waitersLocked is the number of publishes that wait for room in a queue.
+func (s *Replica) waitersLocked(queue machine.QueueID) int {
+	if d := s.fullQueues[queue]; d != nil {
+		return d.waiters.Len() + d.outside.Len()
+	}
+	return 0
+}

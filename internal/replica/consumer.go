@@ -1,0 +1,160 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// Consumer is a consumer of one queue in this replica. It implements backend.Consumer.
+type Consumer struct {
+	env      *Env     // fixed after attach, as all above acks
+	Replica  *Replica // of its queue
+	queue    machine.QueueDef
+	id       machine.ConsumerID
+	listener backend.Listener
+	outer    *Consumer // set if this serves outer in the overlay of the queue; else nil
+	// prefetch and priority are 0 for the consumer of Get. credit is AttachOptions.Credit.
+	prefetch, priority, credit int32
+
+	acks       acks     // acks that are on their way into the log
+	verdicts   verdicts // all verdicts that are, those on transient messages too
+	prefetches prefetches
+
+	once sync.Once // of Close
+	err  error     // of that Close; written by once
+
+	region  atomic.Uint64         // where in the log the last message was that was read
+	epoch   atomic.Uint64         // set once, before the first delivery
+	merging invariant.Mutex       // held by mergeWith
+	merged  atomic.Pointer[merge] // nil: the queue has no overlay
+	halted  atomic.Bool           // by pause
+	aside   atomic.Bool           // by StandAside, for a while
+	drained atomic.Bool           // by Drain
+	marked  atomic.Bool           // set with ackedTo, stale and ended; until then no delivery is known to be over
+	cut     atomic.Bool           // its prefetch was reduced, see regain
+	spaced  atomic.Int64          // an instant: when the last message returns that was released with a Spacing
+
+	mu       invariant.Mutex    // guards below; taken under shard.mu, never around a proposal
+	buffer   []backend.Delivery // deliveries that Next has not taken, by tag: buffer[first:]
+	first    int
+	ackedTo  uint64                        // highest tag that AckUpTo has settled
+	stale    map[uint64]backend.Withdrawal // tags that were taken back after they had left buffer; nil until there is one
+	leaving  uint64                        // deliveries from this tag on are being returned, and are not buffered; 0: none are
+	attached bool                          // attach has succeeded, so the listener is told of the end
+	ended    error                         // why nothing comes any more; after Close ErrClosed
+	why      error                         // the first value of ended
+	done     chan struct{}                 // closed when ended is set
+	stopped  chan struct{}                 // closed when the queue sends nothing more; nil: Stop was not called
+
+	_        [64]byte           // keeps the fields of Next on another cache line
+	incoming []backend.Delivery // guarded by shard.mu: sent in this Apply and not in buffer yet; while not empty, s is in shard.touched
+	alarm    machine.Instant    // guarded by shard.mu: its time in shard.alarms; never: it is not there
+	lastTag  uint64             // guarded by shard.mu: of the last delivery that was sent
+}
+
+// makeConsumer returns a consumer that is not registered yet. Its id is 0 if the node has just lost its session.
+func (s *Replica) makeConsumer(def machine.QueueDef, opts backend.AttachOptions, listener backend.Listener) *Consumer {
+	return &Consumer{
+		env: s.env, Replica: s, queue: def, id: s.newConsumer(), listener: listener,
+		prefetch: opts.Prefetch, priority: opts.Priority, credit: opts.Credit,
+		done: make(chan struct{}), alarm: machine.Never, verdicts: newVerdicts(),
+	}
+}
+
+// Info implements backend.Consumer.
+func (s *Consumer) Info() backend.ConsumerInfo {
+	return backend.ConsumerInfo{ID: s.id, Queue: s.queue, Prefetch: s.prefetch}
+}
+
+// Settings implements backend.Consumer.
+func (s *Consumer) Settings() machine.QueueDef {
+	return cmp.Or(s.Replica.Base, s.Replica).SettingsOr(s.queue)
+}
+
+// Epoch implements backend.Consumer.
+func (s *Consumer) Epoch() uint64 { return s.epoch.Load() }
+
+// ticket identifies a delivery of s outside of the replica.
+func (s *Consumer) ticket(tag uint64, slot machine.SlotID) backend.Ticket {
+	return backend.Ticket{Tag: tag, Slot: slot, Overlay: s.Replica.Base != nil}
+}
+
+// notify reports an event that is not about a single delivery.
+func (s *Consumer) notify(e backend.Event) { s.listener.Notify(e, s.ticket(0, 0)) }
+
+// attachment is the durability of attaching and detaching a consumer. With a single active consumer these commands are
+// durable. They are then admitted on a full disk too, as they are otherwise, because a consumer is what frees space.
+func attachment(d *machine.QueueDef) Durability {
+	if d.SingleActiveConsumer {
+		return Freeing
+	}
+	return Lazily
+}
+
+// Attach registers a subscription here and then in the log, in this order because deliveries may come before the
+// answer.
+func (s *Replica) Attach(ctx context.Context, def machine.QueueDef, opts backend.AttachOptions, to backend.Listener) (*Consumer, error) {
+	if err := s.Serves(ctx); errors.Is(err, engine.ErrQueueGone) {
+		return nil, engine.ErrNotFound
+	} else if err != nil {
+		return nil, err
+	}
+	c := s.makeConsumer(def, opts, to)
+	if c.id == 0 {
+		return nil, backend.ErrCutOff
+	}
+	s.register(c)
+	s.pace(s.env.Now())
+	answer, err := s.Call(ctx, attachment(&def), c.attachCommand().AppendTo)
+	if err == nil {
+		switch answer.Code {
+		case machine.AnswerOK:
+			s.Finish(ctx, def.ID)
+			if s.env.Mode.Lifetime(c.id).Err() != nil { // the session ended meanwhile
+				s.unregister(c)
+				return nil, backend.ErrCutOff
+			}
+			c.announce()
+			return c, nil
+		case machine.AnswerGone:
+			err = engine.ErrNotFound
+		case machine.AnswerTooMany:
+			err = errtext.Errorf("%w consumers, limit %d", engine.ErrTooMany, machine.MaxConsumers)
+		default:
+			err = engine.ErrClosed
+		}
+	}
+	if errors.Is(err, engine.ErrUnknownOutcome) && !s.gone.Load() {
+		// It may be attached, now or later. Detach it whenever that is.
+		go func() { _ = c.Close() }()
+		return nil, err
+	}
+	s.unregister(c)
+	if err = s.OrGone(err); errors.Is(err, engine.ErrQueueGone) || s.gone.Load() {
+		err = engine.ErrNotFound
+	}
+	return nil, err
+}
+
+func (s *Consumer) attachCommand() machine.Attach {
+	return machine.Attach{Queue: s.queue.ID, Consumer: s.id, Prefetch: cmp.Or(s.credit, s.prefetch), Priority: s.priority}
+}
+
+// announce lets the listener hear of the end of s. It must not hear of a consumer whose attach failed, because the node may try again
+// with the same listener.
+func (s *Consumer) announce() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.attached = true; s.ended != nil {
+		s.listener.Ended(s.ended)
+	}
+}

@@ -1,0 +1,60 @@
+package replica
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/route"
+)
+
+// Goal: a proposer can begin its draft again, and the begin of another proposer leaves that draft alone. Method: one replica gets a part
+// of a command, a second begin and the rest. If its draft is right, the command does no work itself.
+func TestSecondBeginOfADraft(t *testing.T) {
+	ds := []machine.Declaration{route.Exchange{Name: "x", Kind: route.Topic}, machine.Settings{Name: "q"}}
+	for i := range 1100 {
+		ds = append(ds, route.Binding{Exchange: "x", Queue: "q", Key: fmt.Sprint("a.", i)})
+	}
+	cmd := machine.AppendDeclare(nil, 0, 0, machine.TopologyLimits{}, ds)
+	const ours, other, part = 1, 2, 100
+	for name, c := range map[string]struct {
+		id   uint64
+		rest []byte
+	}{
+		"the same proposer": {ours, cmd},
+		"another proposer":  {other, cmd[part:]},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := &Env{Clock: clock.New(clock.NewManual(time.Unix(0, 0)), nil), Mode: followerMode{}}
+			s := New(b, 1, machine.NewMachine(machine.RoleCatalogue, machine.NewTopology(machine.TopologyLimits{})))
+			apply := func(cmd []byte) engine.Answer {
+				s.mu.Lock()
+				defer s.mu.Unlock()
+				res, _ := s.m.Apply(1, cmd, nil)
+				s.followDraftLocked(cmd)
+				return res.Answer
+			}
+			send := func(verb machine.NoticeVerb, id uint64, piece []byte) {
+				apply(machine.Notice{Verb: verb, ID: id, Piece: piece}.AppendTo(nil, 0))
+			}
+			send(machine.NoticeBegin, ours, nil)
+			send(machine.NoticePiece, ours, cmd[:part])
+			send(machine.NoticeBegin, c.id, nil)
+			send(machine.NoticePiece, ours, c.rest)
+			for done := false; !done; {
+				send(machine.NoticeStep, ours, nil)
+				require.EqualValues(t, ours, s.drafted.id)
+				done = s.drafted.done
+			}
+			require.NotEqual(t, machine.AnswerError, apply(cmd).Code)
+			require.Zero(t, s.m.Undrafted())
+			require.Nil(t, s.drafted)
+			s.starts.Wait()
+		})
+	}
+}

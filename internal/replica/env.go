@@ -1,0 +1,128 @@
+package replica
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/admit"
+	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/guard"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
+)
+
+// Env is what the replicas of one broker share. All fields but the atomics are fixed before the first replica is opened.
+type Env struct {
+	Clock      *clock.Keeper
+	Log        *slog.Logger
+	Guard      guard.Guard
+	Gate       admit.Gate
+	Meters     meters
+	Compresses bool  // bodies that go to a log on disk
+	LostLog    error // ends consumers when their log has failed or is led elsewhere
+	Mode       Mode
+	On         events
+	Over       context.Context // ends when the broker stops its background work
+
+	Routes  atomic.Pointer[machine.Topology] // the one that the broker routes by
+	Closing atomic.Bool
+}
+
+// events are how a replica passes on work that it cannot do itself. All but deposed and retire are called under its lock, so they must not block.
+type events struct {
+	Declared func(*machine.Topology)                 // the declarations have changed
+	Ending   func(machine.QueueID)                   // a queue has expired or lost its last consumer
+	Dying    func(*machine.Effect)                   // a message waits to be dead-lettered, or has missed its deadline
+	Dropped  func(machine.QueueDef, *machine.Effect) // a dead message was discarded
+	Due      func(machine.ScheduleID)                // a schedule asks what to run
+	Members  func()                                  // the sessions of the nodes, or the rules, have changed
+	Led      func()                                  // this broker has opened a session as the leader
+	Deposed  func(*Replica)                          // another node leads now
+
+	// Retire deletes a queue that is ending, and waits for that.
+	Retire func(context.Context, machine.QueueID) error
+}
+
+// Mode is what differs for a replica between a single process, a cluster, and an engine that takes calls only at the leader. Package
+// cluster has the three implementations. Methods that get a machine are called under the lock of its replica.
+type Mode interface {
+	// Alone reports whether no other copy of a log exists. Long commands are then prepared in place.
+	Alone() bool
+
+	// AnyNode reports whether all nodes take calls, and not only the leader. It changes from false to true at most once.
+	AnyNode() bool
+
+	// SyncsFirst reports whether the log fsyncs every command before it applies it.
+	SyncsFirst() bool
+
+	// Enter returns when this node takes calls. waits reports whether it would block.
+	Enter(ctx context.Context) error
+	Waits() bool
+
+	// BeforeLead returns nil if a replica that was elected may act as the leader now. Otherwise it returns a function that waits for
+	// that, and returns false if the broker closes.
+	BeforeLead(number uint64, m *machine.Machine) (wait func() bool)
+
+	// SetRules is called before the command with which this broker begins to lead s.
+	SetRules(s *Replica)
+
+	// Lease is the lease of node sessions if this broker is to lead a replica for all nodes. With 0 it leads for its own consumers.
+	Lease(number uint64, m *machine.Machine) time.Duration
+
+	// Leave removes the consumers of this broker from s, which is about to close.
+	Leave(s *Replica)
+
+	// Applied is called for the first replica after commands, and with none after a snapshot. It reports whether waiters must look again.
+	Applied(m *machine.Machine, entries []engine.Entry, leading bool) (changed bool)
+
+	// IsNew reports whether cmd is not from a replay. cmd is nil when the log has just been opened.
+	IsNew(cmd []byte) bool
+
+	// NewConsumer returns an id that was never used before. It is 0 while this node has no session.
+	NewConsumer(s *Replica) machine.ConsumerID
+
+	// Lifetime returns a context that ends when a consumer's session does.
+	Lifetime(machine.ConsumerID) context.Context
+
+	// Holds reports whether a delivery with that deadline still belongs to a consumer of a node.
+	Holds(consumer machine.ConsumerID, deadline machine.Instant) bool
+
+	// Scarce reports whether the disks of a cluster refuse publishes.
+	Scarce() bool
+
+	// Foresee says that the next checkpoint grows by so many bytes.
+	Foresee(bytes int64)
+}
+
+func (e *Env) Now() machine.Instant { return e.Clock.Now() }
+
+// CheckOpen returns ErrClosed once Close has begun.
+func (e *Env) CheckOpen() error {
+	if e.Closing.Load() {
+		return engine.ErrClosed
+	}
+	return nil
+}
+
+// QueueName returns "" if the queue is gone.
+func (e *Env) QueueName(id machine.QueueID) string { return e.Routes.Load().NameOf(id) }
+
+// Compress returns nil if body is to be stored as it is.
+func (e *Env) Compress(body []byte) *machine.Compressed {
+	if !e.Compresses {
+		return nil
+	}
+	return payload.Compress(body)
+}
+
+// RandomID returns a number that no other node or process has.
+func RandomID() uint64 {
+	var seed [8]byte
+	_, _ = rand.Read(seed[:]) // it never fails
+	return binary.LittleEndian.Uint64(seed[:])
+}

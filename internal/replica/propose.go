@@ -1,0 +1,112 @@
+package replica
+
+import (
+	"context"
+	"errors"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// Encoder appends a command with the time at.
+type Encoder = func(dst []byte, at machine.Instant) []byte
+
+// posting is a proposal whose outcome is not needed.
+type posting struct {
+	env    *Env
+	how    Durability
+	encode Encoder
+}
+
+func (p *posting) AppendTo(dst []byte) []byte { return p.encode(dst, p.env.Now()) }
+
+func (p *posting) Durable() bool { return p.how == Durably || p.how == Freeing || p.how == moving }
+
+func (p *posting) Moves() bool { return p.how == moving } // for storage.Mover
+
+func (p *posting) Frees() bool { return p.how == Freeing || p.how == Passing } // for storage.Freer
+
+func (p *posting) Done(engine.Answer, error) {}
+
+// Durability is what a command requires of the log.
+type Durability byte
+
+const (
+	Lazily  Durability = iota // written before it is applied, and synced with the next durable command
+	Durably                   // synced before it is applied
+	Freeing                   // as durably, and also accepted on a full disk because it frees space
+	Passing                   // as lazily, and also accepted on a full disk
+	moving                    // as durably, and also accepted below MinFreeDisk because the original is removed next
+)
+
+// Calling is a proposal whose caller waits for the answer.
+type Calling struct {
+	posting
+	ctx    context.Context
+	answer engine.Answer
+	err    error
+	done   chan struct{} // closed by Done
+}
+
+// Patience implements storage.Impatient.
+func (c *Calling) Patience() context.Context { return c.env.Guard.Shield(c.ctx) }
+
+func (c *Calling) Done(a engine.Answer, err error) {
+	c.answer, c.err = engine.Answer{Code: a.Code, Data: append([]byte(nil), a.Data...)}, err
+	close(c.done)
+}
+
+// Call proposes a command and waits for the answer.
+func (s *Replica) Call(ctx context.Context, how Durability, encode Encoder) (engine.Answer, error) {
+	if err := ctx.Err(); err != nil {
+		return engine.Answer{}, err
+	}
+	c, err := s.Begin(ctx, how, encode)
+	if err != nil {
+		return engine.Answer{}, err
+	}
+	return c.Wait()
+}
+
+// Begin proposes a command whose answer the caller waits for later.
+func (s *Replica) Begin(ctx context.Context, how Durability, encode Encoder) (*Calling, error) {
+	c := &Calling{posting: posting{env: s.env, how: how, encode: encode}, ctx: ctx, done: make(chan struct{})}
+	if err := s.Propose(c); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+func (c *Calling) Wait() (engine.Answer, error) {
+	if _, known := chans.Await(c.ctx, c.done); !known {
+		return engine.Answer{}, errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, c.ctx.Err())
+	}
+	return c.answer, c.err
+}
+
+// Post proposes a command and does not wait.
+func (s *Replica) Post(encode Encoder) error {
+	return s.Propose(&posting{env: s.env, encode: encode})
+}
+
+// Propose passes p to the log. The error is ErrQueueGone if the log is closed because its queue was deleted.
+func (s *Replica) Propose(p engine.Proposal) error { return s.OrGone(s.Log.Propose(p)) }
+
+// OrGone returns err, or a better error where err is ErrClosed: ErrQueueGone if the queue was deleted, and that of a
+// lost log if this is a transient part whose queue is no longer led here.
+func (s *Replica) OrGone(err error) error {
+	if errors.Is(err, engine.ErrClosed) && s.gone.Load() {
+		return engine.ErrQueueGone
+	}
+	if s.Base != nil && errors.Is(err, engine.ErrClosed) && !s.env.Closing.Load() {
+		return s.env.LostLog
+	}
+	return err
+}
+
+// RefusedForSpace reports whether err says that a call has changed nothing, because the disk is full.
+func RefusedForSpace(err error) bool {
+	return errors.Is(err, engine.ErrDiskFull) && !errors.Is(err, engine.ErrUnknownOutcome) && !errors.Is(err, engine.ErrNoQuorum)
+}

@@ -1,0 +1,89 @@
+package replica
+
+import (
+	"context"
+	"errors"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+var errLater = errors.New("steps are left before a message can be lent")
+
+// Pull takes one message for Get.
+func (s *Consumer) Pull(ctx context.Context) (backend.Delivery, error) {
+	for {
+		if d, err := s.take(ctx); !errors.Is(err, errLater) {
+			return d, err
+		}
+	}
+}
+
+func (s *Consumer) take(ctx context.Context) (backend.Delivery, error) {
+	if err := ctx.Err(); err != nil {
+		return backend.Delivery{}, err
+	}
+	t := &taking{sub: s, ctx: ctx, done: make(chan struct{})}
+	if err := s.Replica.Propose(t); err != nil {
+		return backend.Delivery{}, err
+	}
+	select {
+	case <-t.done:
+	case <-ctx.Done():
+		// The message may still be delivered, and is then released at once.
+		go func() {
+			<-t.done
+			if d, err := t.delivery(); err == nil {
+				_ = s.accept(&backend.Settlement{Ticket: d.Ticket, Verdict: machine.VerdictRelease}, nil)
+			}
+		}()
+		return backend.Delivery{}, ctx.Err()
+	}
+	return t.delivery()
+}
+
+// taking is the proposal of a take.
+type taking struct {
+	sub  *Consumer
+	ctx  context.Context
+	loan machine.Effect
+	err  error
+	done chan struct{} // closed by Done
+}
+
+func (t *taking) AppendTo(dst []byte) []byte {
+	return machine.Take{Queue: t.sub.queue.ID, Consumer: t.sub.id}.AppendTo(dst, t.sub.env.Now())
+}
+
+func (t *taking) Durable() bool { return false }
+
+// Patience implements storage.Impatient.
+func (t *taking) Patience() context.Context { return t.sub.env.Guard.Shield(t.ctx) }
+
+func (t *taking) Done(a engine.Answer, err error) {
+	switch {
+	case err != nil:
+		t.err = err
+	case a.Code == machine.AnswerOK:
+		t.loan, t.err = machine.DecodeLoanEffect(a.Data)
+	case a.Code == machine.AnswerEmpty:
+		t.err = backend.ErrEmpty
+	case a.Code == machine.AnswerLater:
+		t.err = errLater
+	case a.Code == machine.AnswerHeld:
+		t.err = backend.ErrHeldBack
+	case a.Code == machine.AnswerGone:
+		t.err = engine.ErrNotFound
+	default:
+		t.err = engine.ErrClosed
+	}
+	close(t.done)
+}
+
+func (t *taking) delivery() (backend.Delivery, error) {
+	if t.err != nil {
+		return backend.Delivery{}, t.sub.Replica.OrGone(t.err)
+	}
+	return t.sub.deliveryOf(&t.loan, machine.Instant(t.sub.Replica.ahead.Load())), nil
+}

@@ -1,0 +1,111 @@
+package replica
+
+import (
+	"errors"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
+	"github.com/boursemq/bourse/storage"
+)
+
+// Read implements backend.Receiver.
+func (s *Consumer) Read(d backend.Delivery, in *payload.Slab, m *machine.Message) (backend.Details, error) {
+	if s.id.OfNode() && !s.env.Mode.Holds(s.id, d.Deadline) {
+		return backend.Details{}, backend.ErrStaleDelivery
+	}
+	from, public := s, d.Tag
+	if j := s.merged.Load(); j != nil {
+		from, public = s.origin(j, &d)
+	}
+	in.Close = from.beside(d.Ref)
+	deaths, err := from.Replica.read(in, d.Ref, d.Part, d.Size, m)
+	if err != nil {
+		return backend.Details{}, from.readFailed(&d, err)
+	}
+	if !m.DeliverAt.IsZero() && s.env.Clock.Correction() != 0 { // if it followed from a Delay it is by the broker's time
+		if now := s.env.Clock.Shown(); m.DeliverAt.After(now) {
+			m.DeliverAt = now.Round(0)
+		}
+	}
+	return backend.Details{Queue: s.queue.WholeName(), Tag: public, Deaths: deaths}, nil
+}
+
+// readFailed returns the error of Read. The message of a delivery that has ended may have been freed, which is no damage.
+func (s *Consumer) readFailed(d *backend.Delivery, cause error) error {
+	s.mu.Lock()
+	over, ended := s.overLocked(d.Tag), s.ended
+	s.mu.Unlock()
+	switch {
+	case ended != nil:
+		return ended
+	case over:
+		s.endHold(d.Tag)
+		return backend.ErrStaleDelivery
+	}
+	seq := s.seq(d)
+	s.unreadable(d, cause)
+	return errtext.Errorf("message %d: %w: %w", seq, backend.ErrUnreadable, cause)
+}
+
+// seq is the number of the message in the queue; 0 if the delivery is over.
+func (s *Consumer) seq(d *backend.Delivery) (seq uint64) {
+	s.inQueue(func(_ *machine.Machine, q *machine.Queue) { seq = q.Lent(s.id, d.Tag, d.Slot) })
+	return seq
+}
+
+// beside reports whether the message at ref is close to the one that was read before.
+func (s *Consumer) beside(ref engine.Ref) bool {
+	const near = 1 << 18 // the size of the blocks of memory that the log gives away
+	here := uint64(ref) / near
+	before := s.region.Load()
+	if before != here {
+		s.region.Store(here)
+	}
+	return here-before <= 1
+}
+
+// unreadable settles a delivery whose message cannot be read. Otherwise it would count against the prefetch until its
+// deadline, and a few of them would hold up the queue.
+//
+// If the record is damaged the message is rejected. The forwarder cannot read it either, so it stays in its queue,
+// dying. Any other error may be temporary, and a queue that discards dead messages would drop one that no consumer has
+// seen. So the message is then released, and redelivered when its deadline would have passed, without a failure. If the
+// log is closed or has failed it accepts nothing, and the delivery ends with the session.
+//
+// An engine of several nodes reads the copy of this node, and does not tell whether another copy is intact. There the
+// message stays unacked until its deadline.
+func (s *Consumer) unreadable(d *backend.Delivery, cause error) {
+	b := s.env
+	if s.Replica.Local == nil && !s.Replica.InMemory {
+		return
+	}
+	def, ok := b.Routes.Load().QueueByID(s.queue.ID)
+	if !ok {
+		return
+	}
+	left := time.Duration(d.Deadline - b.Now())
+	v, pause := machine.VerdictRelease, min(max(left, 0), def.AckDeadline) // the clock may have been set back
+	if errors.Is(cause, storage.ErrNoDescriptor) {
+		pause = min(pause, time.Second) // it passes soon, and meanwhile it hits one message after another
+	}
+	var damage *storage.CorruptError
+	if !def.DeadLetter.Discard && errors.As(cause, &damage) {
+		v, pause = machine.VerdictReject, 0
+	}
+	note := machine.ClipNote("it cannot be read: " + cause.Error())
+	s.listener.Notify(backend.Discarding, d.Ticket)
+	if s.send(&backend.Settlement{Ticket: d.Ticket, Verdict: v, Pause: pause, Note: note}) != nil { // the log takes nothing any more
+		s.listener.Notify(backend.NotSettled, d.Ticket)
+	}
+}
+
+// read is payload.Reader.Read for this log.
+func (s *Replica) read(in *payload.Slab, ref engine.Ref, part uint8, size uint32, m *machine.Message) ([]machine.Death, error) {
+	deaths, err := s.Reader.Read(in, ref, part, size, m)
+	m.Transient = s.InMemory && err == nil
+	return deaths, err
+}

@@ -1,0 +1,60 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// UnackedByOwner returns how many messages of the overlay s each consumer of its queue holds. s may be nil.
+func (s *Replica) UnackedByOwner(id machine.QueueID) map[machine.ConsumerID]int {
+	held := map[machine.ConsumerID]int{}
+	s.inQueue(id, func(q *machine.Queue) {
+		for c := range q.Consumers {
+			if part := s.subs[c.ID]; part != nil && part.outer != nil {
+				held[part.outer.id] = c.Unacked
+			}
+		}
+	})
+	return held
+}
+
+// QueueStats fills in the statistics of a queue. It returns false if the replica does not have the queue. s may be nil.
+func (s *Replica) QueueStats(id machine.QueueID, now machine.Instant, stats *backend.QueueStats) bool {
+	return s.inQueue(id, func(q *machine.Queue) {
+		now += s.m.Ahead
+		*stats = backend.QueueStats{
+			Stats: q.Stats(), Name: q.Def.Name, Count: q.Count, Levels: q.Levels(now), MaxMessages: q.Def.MaxMessages, MaxBytes: q.Def.MaxBytes,
+			Oldest: q.Oldest(now), HeldUntil: machine.WallTime(q.HeldUntil(now), s.m.Offset), Paused: q.Paused(), Waiting: s.waitersLocked(id),
+			Epoch: q.Epoch(),
+		}
+		stats.Length, stats.LengthBytes = q.Length()
+	})
+}
+
+// Messages returns how many messages a queue holds, in any state. s may be nil.
+func (s *Replica) Messages(id machine.QueueID) (n int) {
+	s.inQueue(id, func(q *machine.Queue) {
+		holds := q.Stats()
+		n = holds.Ready + holds.Unacked + holds.Delayed + holds.Dying
+	})
+	return n
+}
+
+// ConsumerStats returns the consumers of a queue. s may be nil.
+func (s *Replica) ConsumerStats(id machine.QueueID) (all []machine.ConsumerStats) {
+	s.inQueue(id, func(q *machine.Queue) { all = slices.Collect(q.Consumers) })
+	return all
+}
+
+// NodeStats returns the nodes that have a session in the metadata group, by ascending number.
+func (s *Replica) NodeStats(now machine.Instant) (all []backend.NodeStats) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.m.Leases(func(node uint64, session uint32, until machine.Instant) {
+		all = append(all, backend.NodeStats{Node: node, Session: session, Lease: max(0, time.Duration(until-now-s.m.Ahead))})
+	})
+	return all
+}

@@ -1,0 +1,188 @@
+package replica
+
+import (
+	"context"
+	"runtime"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// A command on a queue of millions would hold the lock for seconds, and stop all other queues of its log. So such work is done in bounded
+// steps, before the command (prepare, draft, wind) or behind it (pace, finish). drive takes the steps for all of them.
+
+// step does or plans a bounded piece of work, under the lock. A command that it returns is proposed, so that all replicas do the piece.
+type step func() (cmd Encoder, done bool)
+
+// drive takes steps until one is done. Other commands are applied in between. It returns the error of ctx or of a command.
+func (s *Replica) drive(ctx context.Context, how Durability, next step) error {
+	for ctx.Err() == nil {
+		s.mu.Lock()
+		cmd, done := next()
+		s.mu.Unlock()
+		if done {
+			return nil
+		}
+		if cmd == nil {
+			runtime.Gosched() // or this goroutine would have mu again before one that waits for it runs
+		} else if _, err := s.Call(ctx, how, cmd); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// yieldLocked lets others have mu for a moment. It is for steps that the machine takes by itself.
+func (s *Replica) yieldLocked() {
+	s.mu.Unlock()
+	runtime.Gosched()
+	s.mu.Lock()
+}
+
+// preparation is the work that a long command needs first. It changes no state, so the command is right without it, only slower.
+type preparation struct {
+	work    machine.Work
+	queue   machine.QueueID
+	long    func() bool        // under the lock, as inPlace
+	inPlace func() (done bool) // takes a step in this replica alone
+	command Encoder            // takes a step in all replicas
+}
+
+// prepare does the preparations, if one of them is long. The caller must call end after the answer to its command, or after an error.
+func (s *Replica) prepare(ctx context.Context, all ...preparation) (end func(), err error) {
+	end, ctx = func() {}, s.env.Guard.Shield(ctx)
+	long := false
+	s.Look(func(*machine.Machine) { long = slices.ContainsFunc(all, func(p preparation) bool { return p.long() }) })
+	switch {
+	case !long:
+	case s.Alone():
+		if err := acquire(ctx, s.preparing); err != nil {
+			return end, err
+		}
+		for _, p := range all {
+			err = s.drive(ctx, Passing, func() (Encoder, bool) { return nil, s.over || p.inPlace() })
+		}
+		end = func() { s.unprepare(all, ctx.Err() != nil) }
+	case s.env.Mode.AnyNode(): // nodes of earlier releases would not know the commands
+		for _, p := range all {
+			err = s.prepareEverywhere(ctx, p)
+		}
+	}
+	return end, err
+}
+
+func acquire(ctx context.Context, token chan<- struct{}) error {
+	select {
+	case token <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// prepareEverywhere proposes the steps of p. It returns only the error of ctx: the command itself finds any other.
+func (s *Replica) prepareEverywhere(ctx context.Context, p preparation) error {
+	left := -1
+	if s.Serves(ctx) == nil {
+		_ = s.drive(ctx, Lazily, func() (Encoder, bool) {
+			if left < 0 {
+				left = s.m.MostSteps() // two updates at a time would make each other begin again for ever
+				return p.command, !p.long()
+			}
+			left--
+			return p.command, left == 0 || s.m.StepsDone(p.work, p.queue) || p.work == machine.WorkWall && !s.leading
+		})
+	}
+	return ctx.Err()
+}
+
+// unprepare drops what was prepared in place. If the caller gave up, its command may still be on its way and need it.
+func (s *Replica) unprepare(all []preparation, gaveUp bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if gaveUp && !s.over {
+		s.starts.Go(func() { // ends with the answer, which comes at the latest when the log is closed
+			_, _ = s.Call(context.Background(), Passing, machine.AppendTick)
+			s.unprepare(all, false)
+		})
+		return
+	}
+	for _, p := range all {
+		s.m.Unprepare(p.queue)
+	}
+	<-s.preparing
+}
+
+// keepPrepared is how long a replica keeps a preparation after its last step. Its proposer may have given up, or died.
+const keepPrepared = time.Minute
+
+func (s *Replica) watchStepsLocked() {
+	if s.steps == s.m.Steps.Count || s.over {
+		return
+	}
+	if s.steps = s.m.Steps.Count; s.stopSteps != nil {
+		s.stopSteps()
+	}
+	s.stopSteps = s.env.Clock.AfterFunc(keepPrepared, func() { s.Look((*machine.Machine).UnprepareAll) })
+}
+
+// PrepareUpdates is prepare for new settings of queues, which have their defaults.
+func (s *Replica) PrepareUpdates(ctx context.Context, defs []machine.QueueDef) (end func(), err error) {
+	all := make([]preparation, len(defs))
+	for i, def := range defs {
+		all[i] = preparation{
+			work: machine.WorkUpdate, queue: def.ID,
+			long:    func() bool { return s.m.UpdateIsLong(def.ID) || !s.Alone() && s.m.PurgeIsLong(def.ID) },
+			inPlace: func() bool { return s.m.PrepareUpdate(def.ID, def.Settings, s.env.Now()) },
+			command: func(dst []byte, at machine.Instant) []byte { return machine.AppendPrepareUpdate(dst, at, def) },
+		}
+	}
+	return s.prepare(ctx, all...)
+}
+
+// Purge empties a queue of s.
+func (s *Replica) Purge(ctx context.Context, id machine.QueueID) (engine.Answer, error) {
+	end, err := s.prepare(ctx, preparation{
+		work: machine.WorkPurge, queue: id,
+		long:    func() bool { return s.m.PurgeIsLong(id) },
+		inPlace: func() bool { return s.m.PreparePurge(id) },
+		command: func(dst []byte, at machine.Instant) []byte { return machine.AppendPreparePurge(dst, at, id) },
+	})
+	defer end()
+	if err != nil {
+		return engine.Answer{}, err
+	}
+	return s.Call(ctx, Freeing, func(dst []byte, at machine.Instant) []byte { return machine.AppendPurge(dst, at, id) })
+}
+
+// knowsStepsLocked reports whether all replicas know the commands that work in steps. Nodes of earlier releases do not.
+func (s *Replica) knowsStepsLocked() bool { return s.Alone() || s.m.Shared }
+
+// EvictsMany reports whether an update to def should make the queue evict in steps.
+func (s *Replica) EvictsMany(def machine.QueueDef) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.knowsStepsLocked() && s.m.EvictsMany(def.ID, def.Settings)
+}
+
+// pace tells the machine to leave the rest of long commands to ticks, if a command at that time may be long.
+func (s *Replica) pace(at machine.Instant) {
+	s.mu.Lock()
+	needed := !s.over && s.knowsStepsLocked() && s.m.NeedsPace(at, s.prefetch)
+	s.mu.Unlock()
+	if needed {
+		_ = s.Propose(&posting{env: s.env, how: Passing, encode: machine.AppendPace}) // the next command finds an error too
+	}
+}
+
+// Finish waits for the steps that a command has left in a queue. After an error they go on without the caller.
+func (s *Replica) Finish(ctx context.Context, id machine.QueueID) {
+	var until uint64
+	_ = s.drive(ctx, Passing, func() (Encoder, bool) {
+		var more bool
+		more, until = s.m.StepsLeft(id, until)
+		return machine.AppendTick, !more
+	})
+}

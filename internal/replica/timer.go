@@ -1,0 +1,170 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// setTimerLocked sets the timer to the next tick, alarm or check of the clock.
+func (s *Replica) setTimerLocked() {
+	at := s.wake
+	if s.looks = s.m.WaitsForDay(); s.looks && at != 0 && s.env.Clock.Silent() {
+		at = min(at, s.looked+machine.Instant(lookPause))
+	}
+	if first, ok := s.alarms.Min(); ok && (at == 0 || first.at < at) {
+		at = first.at
+	}
+	if s.env.Closing.Load() {
+		at = 0
+	}
+	if at == s.rings {
+		return
+	}
+	if s.stopWake != nil {
+		s.stopWake()
+		s.stopWake = nil
+	}
+	if s.rings = at; at != 0 {
+		s.stopWake = s.env.Clock.AfterFunc(time.Duration(at-s.env.Now()), func() { s.ring(at) })
+	}
+}
+
+// retryPause is the pause before a refused command of the replica itself is proposed again.
+const retryPause = time.Second
+
+// ring does what is due when the timer that was set to at fires.
+func (s *Replica) ring(at machine.Instant) {
+	set := s.env.Clock.Correction()
+	s.mu.Lock()
+	if s.rings == at {
+		s.rings, s.stopWake = 0, nil
+	}
+	at = max(at, s.env.Now())
+	s.looked = at
+	_, late := s.m.Behind(set)
+	late = late && s.leading
+	due := s.wake != 0 && s.wake <= at
+	if due {
+		s.wake = 0 // the machine says when the next one is
+	} else {
+		s.m.Review()
+	}
+	back := s.overdueLocked(at)
+	s.setTimerLocked()
+	s.mu.Unlock()
+	if due || late {
+		s.pace(at)
+	}
+	if due && !late || len(back) > 0 {
+		s.tick(at, back)
+	}
+	if late { // after the recalls, which must not be delayed
+		s.wind(at)
+	}
+}
+
+// tick proposes the tick that was due at that time, and returns deliveries to the queue. Each is requested only once,
+// so the proposal is repeated if the disk is full. After any other error nothing is due here any more, because the log
+// is closed, has failed or is led elsewhere.
+func (s *Replica) tick(at machine.Instant, back []machine.Recall) {
+	err := s.Post(func(dst []byte, now machine.Instant) []byte {
+		if len(back) == 0 {
+			return machine.AppendTick(dst, max(now, at))
+		}
+		return machine.AppendRecalls(dst, max(now, at), back)
+	})
+	if errors.Is(err, engine.ErrDiskFull) {
+		s.env.Clock.AfterFunc(retryPause, func() { s.tick(at, back) })
+	}
+}
+
+// lookPause is how often the clock is checked while the machine waits for a time of day. There is no notification when
+// the clock is corrected, or when the computer has slept, which its monotonic clock may not count.
+const lookPause = 15 * time.Second
+
+// windEach is how long wind may take for each message, generously. If the clock was set forward, messages come due later by up to that.
+const windEach = 10 * time.Microsecond
+
+// wind tells the machine the time on the wall clock. That is also a tick. Where many messages move by it, it prepares that first, and
+// concurrent calls share the work.
+func (s *Replica) wind(at machine.Instant) {
+	if s.windReplicas() {
+		if at != 0 {
+			s.tick(at, nil)
+		}
+		return
+	}
+	var offset, since machine.Instant
+	each := windEach
+	if !s.env.Clock.Silent() {
+		each = 0 // a TestClock stands still meanwhile
+	}
+	stale := false
+	_ = s.drive(context.Background(), Passing, func() (_ Encoder, done bool) { // it proposes nothing, so it cannot fail
+		set, now := s.env.Clock.Correction(), s.env.Now()
+		stale = s.resuming && !s.m.Shared
+		offset, _ = s.m.Behind(set)
+		if done = stale || s.over || !s.Alone(); !done {
+			since, done = s.m.PrepareWall(offset, now, each)
+		}
+		return nil, done
+	})
+	if stale {
+		return // the offset would be that of the previous session, and the open brings the right one
+	}
+	err := s.Post(func(dst []byte, now machine.Instant) []byte {
+		return machine.AppendWallTickSince(dst, max(now, at), offset, since)
+	})
+	if errors.Is(err, engine.ErrDiskFull) {
+		s.env.Clock.AfterFunc(retryPause, func() { s.wind(at) })
+	}
+}
+
+// KeepTime makes sure that the machine knows the time on the wall clock before it gets the next proposal. A long queue of a
+// cluster learns it later, see windReplicas.
+func (s *Replica) KeepTime() {
+	set := s.env.Clock.Correction()
+	if now := (machine.Clock{Ahead: machine.Instant(s.ahead.Load()), Offset: machine.Instant(s.Offset.Load())}); s.Leads.Load() {
+		if _, late := now.Behind(set); late && !s.env.Mode.Waits() { // a node that has not joined may not know the time
+			s.wind(0)
+		}
+	}
+}
+
+// windReplicas is wind for a long queue to which all nodes propose. It returns at once, and false for any other shard.
+func (s *Replica) windReplicas() bool {
+	set := s.env.Clock.Correction()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.m.Shared || !s.m.WallIsLong() {
+		return false
+	}
+	if s.winding || s.over || !s.leading {
+		return true
+	}
+	s.winding = true
+	offset, _ := s.m.Behind(set)
+	s.starts.Go(func() { // ends with the work, or with the log
+		over := s.env.Over
+		_ = s.prepareEverywhere(over, preparation{
+			work: machine.WorkWall, long: func() bool { return true },
+			command: func(dst []byte, at machine.Instant) []byte { return machine.AppendPrepareWall(dst, at, offset) },
+		})
+		s.mu.Lock()
+		since, leading := s.m.Steps.Since, s.leading
+		s.mu.Unlock()
+		if leading { // after an error the next look at the clock tries again
+			_, _ = s.Call(over, Lazily, func(dst []byte, at machine.Instant) []byte {
+				return machine.AppendWallTickSince(dst, at, offset, since)
+			})
+		}
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.winding = false
+	})
+	return true
+}
