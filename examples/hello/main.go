@@ -1,25 +1,42 @@
-// Hello puts a message into a durable queue and works it off.
+// Hello enqueues one message in a durable queue and processes it.
 package main
 
 import (
 	"context"
+	"fmt"
+	"log"
 	"log/slog"
 
 	"github.com/boursemq/bourse"
 )
 
 func main() {
-	ctx, stop := context.WithCancel(context.Background())
-	b := must(bourse.NewBroker(ctx, bourse.Options{Dir: "hello-data", Logger: slog.Default()}))
-	defer b.Close()
-	check(b.Declare(ctx, bourse.Queue{Name: "mail", Retry: bourse.DefaultBackoff}))
-	must(b.Enqueue(ctx, "mail", bourse.Message{Body: []byte("hello, world")}))
-	send := func(_ context.Context, d *bourse.Delivery) error { slog.Info(string(d.Body)); stop(); return nil }
-	check(b.Work(ctx, "mail", send, bourse.WorkOptions{})) // until stop; nil acks, an error retries
-}
-func must[T any](v T, err error) T { check(err); return v }
-func check(err error) {
-	if err != nil {
-		panic(err)
+	if err := run(context.Background()); err != nil {
+		log.Fatal(err)
 	}
+}
+
+func run(ctx context.Context) error {
+	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: "hello-data", Logger: slog.Default()})
+	if err != nil {
+		return err
+	}
+	defer b.Close()
+
+	if err := b.Declare(ctx, bourse.Queue{Name: "mail", Retry: bourse.DefaultBackoff}); err != nil {
+		return err
+	}
+	if _, err := b.Enqueue(ctx, "mail", bourse.Message{Body: []byte("hello, world")}); err != nil {
+		return err
+	}
+
+	// Work runs until its context ends. A real service would use signal.NotifyContext.
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	handle := func(_ context.Context, d *bourse.Delivery) error {
+		fmt.Println(string(d.Body))
+		stop()
+		return nil // nil acks the message; an error retries it
+	}
+	return b.Work(ctx, "mail", handle, bourse.WorkOptions{})
 }
