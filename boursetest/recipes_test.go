@@ -349,9 +349,9 @@ func TestRecipeTest(t *testing.T) {
 	boursetest.RequirePublished(broker, remind, "ann")
 
 	broker.Handle("mail", send, bourse.WorkOptions{})
-	runs := broker.RunAll() // a day passes, and the pauses of all retries
+	runs := broker.RunAll() // skips the day's delay and any retry backoff
 	t.Log(runs)
-	broker.RequireEmpty() // fails with what is left, and why a dead job died
+	broker.RequireEmpty() // fails if a job is left, and shows why a dead letter died
 	require.Len(t, runs, 4)
 	require.Equal(t, "`\"ann\"` of the kind \"remind\" in \"mail\" at 2030-01-02 00:00:00, attempt 1: no luck", runs[0].String())
 }
