@@ -193,7 +193,7 @@ func ExampleQueue_exclusive() {
 	check(b.Publish(ctx, bourse.Message{RoutingKey: "replies", Body: []byte("yes")}))
 	show(b, "replies")
 	// Output:
-	// bourse: declare: Queue.Exclusive: is set, but the queue is not Transient: it would outlive the broker that it belongs to
+	// bourse: declare: Queue.Exclusive: is set, but the queue is not Transient: a durable queue would outlive its owner
 	// replies: yes
 }
 

@@ -68,7 +68,7 @@ func TestMessageTimeoutLimits(t *testing.T) {
 		"Message.Timeout: is -1ns":                  {Timeout: -1},
 		"want 0 to 168h0m0s":                        {Timeout: bourse.MaxAckDeadline + 1},
 		"stored as a header, it has 65 headers":     {Timeout: 1, Headers: headers(bourse.MaxHeaders)},
-		"is where Message.Timeout is stored":        {Headers: map[string]any{"bourse.timeout": uint8(5)}},
+		"is reserved: set Message.Timeout":          {Headers: map[string]any{"bourse.timeout": uint8(5)}},
 		`Message.Headers: header "bourse.timeout" `: {Timeout: 1, Headers: map[string]any{"bourse.timeout": "soon"}},
 	} {
 		m.RoutingKey = "q"

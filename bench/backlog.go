@@ -12,14 +12,14 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Backlog is one round with a deep queue. It measures how fast the queue fills without a consumer, how fast it drains one message
-// at a time, and how fast a publisher and a consumer are while the backlog waits.
+// Backlog is one round with a deep queue. It measures the throughput of filling the queue without a consumer, of draining it one message
+// at a time, and of publishing and consuming while the backlog remains.
 type Backlog struct {
 	Fill, Drain Round // without a bare log
-	Cycle       Round // W2/Next with the backlog; its Floor is also the broker, with an empty queue
+	Cycle       Round // W2/Next with the backlog; its Floor is the broker with an empty queue
 }
 
-// Backlog measures a queue of n waiting messages, first in the floor and then in the broker.
+// Backlog measures a backlog of n messages, first in the floor and then in the broker.
 func (b *Bench) Backlog(n int) (d Backlog, err error) {
 	b.floor.log.startOver()
 	for _, step := range []struct {
@@ -108,7 +108,7 @@ func (f *floor) scan(n int, to chan<- delivery) error {
 				return nil
 			}
 			if binary.LittleEndian.Uint32(r) != crc32.Checksum(r[4:size], castagnoli) {
-				return fmt.Errorf("message %d of the floor is damaged", seq)
+				return fmt.Errorf("message %d of the floor is corrupt", seq)
 			}
 			body := r[logHeader:]
 			to <- delivery{seq: seq, body: append([]byte(nil), body[:binary.LittleEndian.Uint32(r[4:])]...)}
@@ -125,7 +125,7 @@ func (f *floor) scan(n int, to chan<- delivery) error {
 func (b *Bench) brokerDrain(limit) (int, []time.Duration, error) {
 	stats, ok := b.broker.QueueStats(wideName(0))
 	if !ok || stats.Ready == 0 {
-		return 0, nil, errors.New("nothing waits in the queue")
+		return 0, nil, errors.New("the queue is empty")
 	}
 	s, err := b.broker.Subscribe(b.ctx, wideName(0), bourse.SubscribeOptions{Prefetch: b.cfg.Prefetch})
 	if err != nil {
@@ -168,7 +168,7 @@ var backlogRows = []struct {
 
 // Write prints the medians in Markdown.
 func (bs Backlogs) Write(w io.Writer) {
-	fmt.Fprint(w, "| with a deep queue | messages | yardstick, msgs/s | bourse, msgs/s | ratio |\n|---|---:|---:|---:|---:|\n")
+	fmt.Fprint(w, "| with a deep queue | messages | baseline, msgs/s | bourse, msgs/s | ratio |\n|---|---:|---:|---:|---:|\n")
 	for _, row := range backlogRows {
 		of := func(f func(Round) float64) float64 {
 			return median(bs, func(d Backlog) float64 { return f(row.of(d)) })

@@ -11,14 +11,14 @@ import (
 	"time"
 )
 
-// Machine describes the machine and the disk of a run. Figures can only be compared with this information.
+// Machine describes the hardware of a run. Results cannot be compared without it.
 type Machine struct {
 	Processor  string
 	Cores      int
 	Go         string
 	System     string
 	FileSystem string        // of the directory of the log
-	Sync4K     time.Duration // median time to write and sync 4 KiB into blocks that were written before
+	Sync4K     time.Duration // median time to write and fsync 4 KiB to previously written blocks
 	Sync64K    time.Duration // the same for 64 KiB
 	Sync1M     time.Duration // the same for 1 MiB
 	Commit     string        // of bourse, if it is known
@@ -87,17 +87,17 @@ func commit() string {
 	return strings.TrimSpace(string(out))
 }
 
-// String is one line for the top of a table.
+// String returns a one-line summary for a table heading.
 func (m Machine) String() string {
-	return fmt.Sprintf("%s, %d cores, %s %s, %s, write and sync %.2f ms for 4 KiB, %.2f for 64 KiB, %.2f for 1 MiB, commit %s",
+	return fmt.Sprintf("%s, %d cores, %s %s, %s, write and fsync %.2f ms for 4 KiB, %.2f for 64 KiB, %.2f for 1 MiB, commit %s",
 		m.Processor, m.Cores, m.Go, m.System, m.FileSystem, milliseconds(m.Sync4K), milliseconds(m.Sync64K),
 		milliseconds(m.Sync1M), m.Commit)
 }
 
 func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
-// Dir creates a new directory for a run in parent. If parent is empty, it uses the directory for temporary files. A file
-// system in memory would give useless figures, so Dir then avoids it if it finds another.
+// Dir creates a directory for a run in parent, or in the temporary directory if parent is empty. In the latter case it avoids an
+// in-memory file system if it finds an alternative, because fsync costs nothing there.
 func Dir(parent string) (string, error) {
 	if parent == "" {
 		parent = os.TempDir()

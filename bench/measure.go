@@ -11,24 +11,24 @@ import (
 type Sample struct {
 	Messages   int
 	Elapsed    time.Duration
-	Processor  time.Duration // user and system, of the whole process
+	Processor  time.Duration // CPU time of the whole process, user plus system
 	Allocs     uint64
 	AllocBytes uint64
-	P50, P99   time.Duration // of the scenarios that measure latency
+	P50, P99   time.Duration // only in latency scenarios
 }
 
-// Rate is messages per second.
+// Rate returns the throughput in messages per second.
 func (s Sample) Rate() float64 { return float64(s.Messages) / s.Elapsed.Seconds() }
 
 func (s Sample) perMessage(v float64) float64 { return v / float64(max(s.Messages, 1)) }
 
-// AllocsPerMessage is allocations, of publisher and consumer together, per message.
+// AllocsPerMessage returns the allocations per message, for publisher and consumer together.
 func (s Sample) AllocsPerMessage() float64 { return s.perMessage(float64(s.Allocs)) }
 
-// BytesPerMessage is bytes allocated per message.
+// BytesPerMessage returns the bytes allocated per message.
 func (s Sample) BytesPerMessage() float64 { return s.perMessage(float64(s.AllocBytes)) }
 
-// MicrosPerMessage is microseconds of processor time per message.
+// MicrosPerMessage returns the CPU time per message, in microseconds.
 func (s Sample) MicrosPerMessage() float64 {
 	return s.perMessage(float64(s.Processor) / float64(time.Microsecond))
 }

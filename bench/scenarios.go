@@ -16,15 +16,15 @@ import (
 
 // Config holds the sizes and limits of a benchmark. A zero field means its default.
 type Config struct {
-	Dir      string        // of all files; must exist
-	Payload  int           // bytes of a body; default 1,024
+	Dir      string        // directory for all files; must exist
+	Payload  int           // body size in bytes; default 1,024
 	InFlight int           // maximum unconfirmed publishes per publisher; default 1,000
-	Prefetch int           // of a consumer; default 1,000
-	Batch    int           // messages of a PublishBatch of W6; default 256
+	Prefetch int           // per consumer; default 1,000
+	Batch    int           // messages per PublishBatch in W6; default 256
 	Ahead    int           // maximum messages per queue that are published and not acked; default 10,000
-	Rate     int           // messages per second of W5; default 1,000
+	Rate     int           // messages per second in W5; default 1,000
 	Duration time.Duration // of one run of one side; default 2 seconds
-	Messages int           // of one run of one side, instead of Duration
+	Messages int           // messages per run of one side; overrides Duration
 }
 
 func (c Config) withDefaults() Config {
@@ -42,18 +42,18 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// String is one line for the top of a table.
+// String returns a one-line summary for a table heading.
 func (c Config) String() string {
-	return fmt.Sprintf("bodies of %d bytes, durable (synced before the confirm) except in W6, prefetch %d, %d in flight per publisher, "+
+	return fmt.Sprintf("bodies of %d bytes, durable (fsynced before the confirm) except in W6, prefetch %d, %d in flight per publisher, "+
 		"batches of %d, at most %d published and not acked per queue", c.Payload, c.Prefetch, c.InFlight, c.Batch, c.Ahead)
 }
 
 // wideQueues is the number of queues of W3 and W6, each with a publisher and a consumer.
 const wideQueues = 8
 
-// Scenario is one way to use a queue.
+// Scenario is a benchmark workload.
 type Scenario struct {
-	Name    string // W1 to W6, and the style
+	Name    string // W1 to W6, and the API used
 	Title   string
 	Latency bool // measures latency, not throughput
 	Memory  bool // neither the broker nor the floor uses a log
@@ -159,7 +159,7 @@ func (b *Bench) Close() error {
 	return errors.Join(err, b.floor.log.close(), b.bare.log.close())
 }
 
-// Sizes describes how many bytes a publish and an ack write. They are measured on the broker, and the other two write as many.
+// Sizes describes the log bytes written per publish and per ack. They are measured on the broker; the baselines write the same amounts.
 func (b *Bench) Sizes() string {
 	return fmt.Sprintf("%d bytes of log for a publish, %d for an ack; a run of the floor ends when its file of %d MiB is full",
 		b.floor.sizes.publish, b.floor.sizes.ack, b.floor.log.size>>20)
@@ -241,10 +241,10 @@ func (b *Bench) Reset() error {
 // Round is a run of each side, one after the other.
 type Round struct{ Floor, Bare, Broker Sample }
 
-// Ratio is the broker's rate, or the median of its latencies, as a multiple of the floor's.
+// Ratio returns the broker's throughput, or its median latency, divided by the floor's.
 func (r Round) Ratio() float64 { return r.Broker.over(r.Floor) }
 
-// BareRatio is the same as a multiple of the bare log's.
+// BareRatio is like Ratio, relative to the bare log.
 func (r Round) BareRatio() float64 { return r.Broker.over(r.Bare) }
 
 func (s Sample) over(other Sample) float64 {

@@ -5,8 +5,8 @@ import (
 	"io"
 )
 
-// yardsticks explains the floor and the bare log to the reader of the tables.
-const yardsticks = `Floor: a minimal durable queue in Go without a broker. It has a preallocated log with group commit, a channel for the
+// baselines explains the floor and the bare log to the reader of the tables.
+const baselines = `Floor: a minimal durable queue in Go without a broker. It has a preallocated log with group commit, a channel for the
 outcome of each publish, a channel of messages to the consumer, a copy of each body, and a record for each ack.
 Bare log: only the disk and the checksums. It counts confirms instead of returning each one, delivers all ready messages
 at once, and overwrites old records.
@@ -15,7 +15,7 @@ W6: the floor is a Go channel for each queue, the bare log a slice under a lock.
 
 // Header prints the configuration, the machine and the explanation of the baselines.
 func (b *Bench) Header(w io.Writer, m Machine) {
-	fmt.Fprintf(w, "%v.\n%s.\n%v.\n\n%s\n", b.cfg, b.Sizes(), m, yardsticks)
+	fmt.Fprintf(w, "%v.\n%s.\n%v.\n\n%s\n", b.cfg, b.Sizes(), m, baselines)
 }
 
 const (

@@ -1,5 +1,5 @@
-// Package boursetest is a broker for the tests of a program. It lives in memory, its clock stands still until the test moves it, and
-// jobs run only when the test says so. So no test sleeps or polls.
+// Package boursetest provides an in-memory broker with a fake clock, for testing programs that use bourse. Time passes and jobs run only
+// when the test asks for it, so tests need no sleeps or polling.
 //
 //	func TestSignUp(t *testing.T) {
 //		b := boursetest.New(t, bourse.Queue{Name: "mail", Retry: bourse.DefaultBackoff})
@@ -7,12 +7,12 @@
 //		boursetest.RequirePublished(b, Welcome, Email{To: "ann@example.com"})
 //
 //		b.Handle("mail", bourse.Mux(Welcome.Handle(sendWelcome)), bourse.WorkOptions{})
-//		b.RunAll() // with all delays and retries, at once
+//		b.RunAll() // skips ahead through all delays and retries
 //		b.RequireEmpty()
 //	}
 //
-// What this package adds to a bourse.Broker must be called on the goroutine of the test. It ends the test with Fatalf if it fails, and
-// the text shows what was there instead.
+// Call this package's functions and methods on the test's goroutine. On failure they call t.Fatalf with the expected and the actual
+// state.
 package boursetest
 
 import (
@@ -27,7 +27,7 @@ import (
 // Broker is a bourse.Broker for one test.
 type Broker struct {
 	*bourse.Broker
-	// Clock is that of the broker. It shows midnight UTC of Tuesday, 1 January 2030, at first.
+	// Clock is the broker's fake clock. It starts at midnight UTC on Tuesday, 1 January 2030.
 	Clock *bourse.TestClock
 
 	t        testing.TB
@@ -36,7 +36,7 @@ type Broker struct {
 	history  map[string]*history // by queue
 }
 
-// New opens a broker and declares ds. Its warnings and errors go to the log of the test, and it is closed when the test ends.
+// New opens a broker and declares ds. The broker logs warnings and errors to t, and is closed when the test ends.
 func New(t testing.TB, ds ...bourse.Declaration) *Broker {
 	t.Helper()
 	clock := bourse.NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))
@@ -83,7 +83,7 @@ func (b *Broker) stats(queue string) bourse.QueueStats {
 		for _, q := range b.Stats().Queues {
 			names = append(names, q.Name)
 		}
-		b.t.Fatalf("boursetest: there is no queue %q; there are %q", queue, names)
+		b.t.Fatalf("boursetest: queue %q does not exist; the queues are %q", queue, names)
 	}
 	return s
 }

@@ -176,8 +176,9 @@ func TestFailuresShowWhatWasThere(t *testing.T) {
 			put(t, b, "r", "hello", bourse.Message{})
 			_ = b.Publish(ctx, bourse.Message{RoutingKey: "typo"})
 			b.RequirePublished("q", "hello")
-		}, "want:\n\t\"hello\"\ngot: nothing\npublished to \"r\":\n\t`hello`\ndropped, since no queue was bound for them: 1"},
-		"no such queue": {func(b *boursetest.Broker) { b.RequireEmpty("typo") }, `no queue "typo"; there are ["bourse.parked" "q" "r"]`},
+		}, "want:\n\t\"hello\"\ngot: nothing\npublished to \"r\":\n\t`hello`\ndropped as unroutable: 1"},
+		"no such queue": {func(b *boursetest.Broker) { b.RequireEmpty("typo") },
+			`queue "typo" does not exist; the queues are ["bourse.parked" "q" "r"]`},
 		"a dead letter": {func(b *boursetest.Broker) {
 			put(t, b, "r", "bad", bourse.Message{})
 			b.Handle("r", fails, none)
@@ -219,6 +220,6 @@ func TestRunAllNoticesAQueueThatGoes(t *testing.T) {
 			put(t, b, "q", "job", bourse.Message{})
 			b.Handle("q", fails, none)
 			b.RunAll()
-		}, q), `"q" has a handler and is gone`)
+		}, q), `"q" has a handler but was deleted`)
 	}
 }

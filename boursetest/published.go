@@ -63,14 +63,12 @@ func (b *Broker) noteQueue(s *bourse.QueueStats, again bool) *history {
 	return h
 }
 
-// Published returns the messages that have come into a queue, in that order: those that it holds, and those that RunAll
-// and RunFor have worked off. Dead letters and the messages of schedules count, and a duplicate that Queue.Dedup has
-// dropped does not. In a queue with Shards, the order holds for each key. Transient messages and durable ones
-// that came at the same time of the Clock may be in another order.
+// Published returns the messages that have entered a queue, in order of arrival: those still in it, and those that RunAll and RunFor have
+// processed. It includes dead letters and messages from schedules, but not duplicates that Queue.Dedup dropped. In a queue with Shards
+// the order holds per key. Transient and durable messages that arrived at the same Clock time may be reordered.
 //
-// This package looks at the queues before each job and in each of its calls. A message that is cancelled, purged or
-// expired in between is left out. If a consumer of the test itself has acked messages, and some were never seen, the test
-// fails.
+// The package inspects the queues before each job and in each of its calls, so it misses a message that is cancelled, purged or expires
+// between two inspections. The test fails if one of its own consumers has acked messages before they were seen.
 func (b *Broker) Published(queue string) []bourse.Message {
 	b.t.Helper()
 	b.note()
@@ -87,8 +85,8 @@ func (b *Broker) Published(queue string) []bourse.Message {
 	return all
 }
 
-// Published returns the arguments of the jobs of a kind among Broker.Published of its Queue. For a kind that goes to an
-// exchange, set Queue in a copy of it.
+// Published returns the arguments of the jobs of kind k in Broker.Published(k.Queue). For a kind that publishes to an exchange, pass a
+// copy with Queue set.
 func Published[T any](b *Broker, k bourse.Kind[T]) []T {
 	b.t.Helper()
 	var all []T
@@ -104,8 +102,8 @@ func Published[T any](b *Broker, k bourse.Kind[T]) []T {
 	return all
 }
 
-// RequirePublished fails the test unless the jobs of a kind that were published have exactly these arguments, in this order.
-// They are compared as the Codec of the kind returns them, so a time need not have lost its monotonic reading.
+// RequirePublished fails the test unless the published jobs of kind k have exactly these arguments, in this order. Arguments are compared
+// after a round trip through the kind's Codec, so the monotonic reading of a time.Time makes no difference.
 func RequirePublished[T any](b *Broker, k bourse.Kind[T], want ...T) {
 	b.t.Helper()
 	got := Published(b, k)
@@ -122,7 +120,7 @@ func RequirePublished[T any](b *Broker, k bourse.Kind[T], want ...T) {
 	}
 }
 
-// RequirePublished fails the test unless the messages of Published have exactly these bodies, in this order.
+// RequirePublished fails the test unless the messages from Published have exactly these bodies, in this order.
 func (b *Broker) RequirePublished(queue string, bodies ...string) {
 	b.t.Helper()
 	var got []string
@@ -135,8 +133,8 @@ func (b *Broker) RequirePublished(queue string, bodies ...string) {
 	}
 }
 
-// RequireEmpty fails the test if one of these queues holds a message, in any state. Without names it checks all queues, those
-// of dead letters too.
+// RequireEmpty fails the test if any of the queues holds a message, in any state. Without arguments it checks all queues, including
+// dead-letter queues.
 func (b *Broker) RequireEmpty(queues ...string) {
 	b.t.Helper()
 	b.note()
@@ -144,7 +142,7 @@ func (b *Broker) RequireEmpty(queues ...string) {
 		b.stats(queue)
 	}
 	if text := b.contents(queues); text != "" {
-		b.t.Fatalf("boursetest: messages are left%s", text)
+		b.t.Fatalf("boursetest: queues are not empty%s", text)
 	}
 }
 
@@ -167,7 +165,7 @@ func (b *Broker) seen() (text string) {
 		}
 	}
 	if n := b.Stats().Unroutable; n > 0 {
-		text += fmt.Sprintf("\ndropped, since no queue was bound for them: %d", n)
+		text += fmt.Sprintf("\ndropped as unroutable: %d", n)
 	}
 	return text
 }

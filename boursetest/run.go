@@ -12,22 +12,22 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// MaxRuns is how many handlers one call of RunAll or RunFor runs. One more fails the test.
+// MaxRuns limits the handler calls in one RunAll or RunFor. Exceeding it fails the test.
 const MaxRuns = 10_000
 
-// Run is one call of a handler.
+// Run records one handler call.
 type Run struct {
 	bourse.Message // as it was delivered
 
 	Queue   string
 	Attempt int       // from 1
-	At      time.Time // on the Clock, when it began
+	At      time.Time // the Clock's time when the call began
 	Err     error     // what the handler and its middleware returned; a panic is an error too
 
 	unacked string // what has happened instead of an ack, if Err is nil
 }
 
-// String describes r in a line.
+// String describes r in one line.
 func (r Run) String() string {
 	result := cmp.Or(r.unacked, "done")
 	if r.Err != nil {
@@ -43,8 +43,8 @@ type handler struct {
 	opts  bourse.WorkOptions
 }
 
-// Handle sets the handler of a queue for RunAll and RunFor, in place of an earlier one. Its arguments are those of Work.
-// Nothing runs yet.
+// Handle registers a queue's handler for RunAll and RunFor, replacing any earlier one. It takes the same arguments as Work, and runs
+// nothing.
 func (b *Broker) Handle(queue string, h bourse.Handler, opts bourse.WorkOptions) {
 	b.t.Helper()
 	b.stats(queue)
@@ -56,15 +56,15 @@ func (b *Broker) Handle(queue string, h bourse.Handler, opts bourse.WorkOptions)
 	b.handlers = append(b.handlers, &handler{queue, h, opts})
 }
 
-// RunAll works off the queues that have a handler, and returns what has run. Handlers run one at a time, and the queues take
-// turns. When nothing is ready it moves the Clock to the next job that is due: after a delay, the pause of a retry, a
-// Queue.Rate, or a TTL that sends it here as a dead letter. It returns when no such job is left. A job that fails or dies
-// does not fail the test; RequireEmpty finds it.
+// RunAll processes the queues that have a handler until no job is left, and returns the handler calls. Handlers run one at a time, and
+// queues are served round-robin. When no job is ready, RunAll advances the Clock to the next one that is due after a delay, a retry
+// backoff, a Queue.Rate limit, or a TTL that dead-letters it to one of these queues. A failed or dead-lettered job does not fail the
+// test; use RequireEmpty for that.
 //
-// Schedules fire on the way, but RunAll does not move the clock for them alone; RunFor does. The test fails if the jobs
-// do not end within MaxRuns, or if a Mux does not know the kind of one.
+// Schedules run as the clock passes their times, but RunAll does not advance the clock just for a schedule; RunFor does. The test fails
+// if the jobs need more than MaxRuns calls, or if a Mux does not know a job's kind.
 //
-// The Clock stands still while a handler runs. A handler that is to take time, or to reach its timeout, calls Advance.
+// The Clock does not move while a handler runs. To simulate a slow handler or a timeout, call Clock.Advance in the handler.
 func (b *Broker) RunAll() []Run {
 	b.t.Helper()
 	var runs []Run
@@ -75,15 +75,15 @@ func (b *Broker) RunAll() []Run {
 			return runs
 		}
 		if moves > 10*MaxRuns {
-			b.t.Fatalf("boursetest: the clock was moved %d times, and jobs still wait; RunFor runs them for a time%s",
+			b.t.Fatalf("boursetest: jobs are still pending after the clock was advanced %d times; use RunFor to limit the time%s",
 				moves, b.contents(nil))
 		}
 		b.moveTo(b.nextFire(next))
 	}
 }
 
-// RunFor is RunAll until d has passed on the Clock, whether jobs are left or not. It is for schedules, for jobs that never
-// end, and to look at a queue between two retries. RunFor(0) runs what is ready now. A job of an unknown kind is put back.
+// RunFor is like RunAll, but runs until the Clock has advanced by d, whether or not jobs are left. Use it for schedules, for jobs that
+// never finish, and to inspect a queue between retries. RunFor(0) runs the jobs that are ready now. A job of an unknown kind is requeued.
 func (b *Broker) RunFor(d time.Duration) []Run {
 	b.t.Helper()
 	var runs []Run
@@ -122,7 +122,7 @@ func (b *Broker) runReady(runs []Run, known bool) []Run {
 				b.t.Fatalf("boursetest: the handler of %q does not know the kind %q, so this job would never end:\n\t%v",
 					r.Queue, r.Kind(), r)
 			case len(runs) > MaxRuns:
-				b.t.Fatalf("boursetest: the jobs do not end within %d runs; RunFor runs them for a time. The last were:%s",
+				b.t.Fatalf("boursetest: the jobs did not finish within %d runs; use RunFor to limit the time. The last runs:%s",
 					MaxRuns, lines(runs[len(runs)-5:], Run.String))
 			}
 		}
@@ -138,7 +138,7 @@ func (b *Broker) runOne(h *handler) (r Run, ran bool) {
 	b.t.Helper()
 	before, ok := b.QueueStats(h.queue)
 	if !ok {
-		b.t.Fatalf("boursetest: the queue %q has a handler and is gone with its jobs. Between two jobs it has no consumer, "+
+		b.t.Fatalf("boursetest: the queue %q has a handler but was deleted with its jobs: it has no consumer between jobs, "+
 			"so AutoDelete and Expires delete it", h.queue)
 	}
 	if before.Ready == 0 {

@@ -1,9 +1,19 @@
-// Package engine is the interface between a broker and what orders and stores its commands. The broker encodes commands
-// and applies them. An Engine puts the commands of each shard into one order and makes them durable. The engine of a
-// single process writes one log in a directory; package replicate runs one Raft group for each shard.
+// Package engine is the interface between a broker and the log that orders and stores its commands. The broker encodes commands and
+// applies them to a state machine. An Engine puts the commands into a total order and makes them durable.
 //
-// Programs that only use a broker do not need this package. An engine of your own must pass the tests in
-// internal/enginetest.
+// A log together with its state machine is a replica. In a cluster, the replicas of one log on all nodes form a Raft group. The
+// single-process engine has one replica, in one directory; package replicate runs several Raft groups. In this package's names (OneShard,
+// ShardPerQueue, Catalogue.Shards, the parameter shard), "shard" means such a replica or Raft group. It is unrelated to Queue.Shards.
+//
+// Programs that only use a broker do not need this package. A custom engine must pass the conformance tests in internal/enginetest.
+//
+// # Files
+//
+//   - engine.go: Engine, Log and Machine, and their optional extensions
+//   - errors.go: the errors of engines and state machines
+//   - features.go: feature negotiation for rolling upgrades
+//   - health.go: the health of a cluster's members
+//   - space.go: Limited, for engines that monitor disk space
 package engine
 
 import (
@@ -12,171 +22,164 @@ import (
 	"time"
 )
 
-// Engine supplies ordered, durable logs. A shard is a part of the broker's queues that has its own log. The tests in
-// internal/enginetest check what an implementation must do.
+// Engine provides ordered, durable logs, one per replica. Each replica holds some of the broker's queues.
 type Engine interface {
-	// Open recovers the shard's state into m, and returns the log, to which commands can then be proposed. To recover
-	// it calls Restore with the newest snapshot, if there is one, and then Apply with the commands after it. ctx limits
-	// the recovery only. Opening a shard twice is an error. An engine of several nodes may return before this replica
-	// has caught up; Lead(true) says that it has.
+	// Open recovers the state of the replica numbered shard into m, and returns its log, ready for proposals. Recovery calls m.Restore
+	// with the latest snapshot, if there is one, and then m.Apply with the commands after it. ctx bounds only the recovery. Opening a
+	// replica twice is an error. A clustered engine may return before the replica has caught up; Lead(true) signals that it has.
 	Open(ctx context.Context, shard uint64, m Machine) (Log, error)
 
-	// Placement says how the broker distributes its queues over shards.
+	// Placement says how the broker distributes its queues over replicas.
 	Placement() Placement
 
-	// Close closes every open log and releases the resources of the engine. Calling it again does nothing.
+	// Close closes every open log and releases the engine's resources. Further calls do nothing.
 	Close() error
 }
 
-// Member is an Engine that is one of several nodes, all of which can propose to every shard. An engine of several nodes
-// that is no Member accepts proposals only where the shard is led. Entry.Index is the same on all replicas.
+// Member is an Engine that is one node of a cluster in which every node can propose to every Raft group. A clustered engine that is not a
+// Member accepts proposals only on the group's leader. Entry.Index is the same on all replicas.
 type Member interface {
 	Engine
-	// Node returns the number of this node. It is not 0, and no other node has it.
+	// Node returns this node's id, which is non-zero and unique in the cluster.
 	Node() uint64
-	// Upgraded reports whether it is certain that all nodes run a release that is a Member.
+	// Upgraded reports whether all nodes are known to run a release that implements Member.
 	Upgraded() bool
-	// Share makes the logs of this node accept proposals whether it leads or not, and whether or not it reaches the
-	// others. The broker calls it when it knows from the first shard that all nodes can read what then gets into the
-	// logs.
+	// Share makes this node's logs accept proposals even if the node is not the leader or cannot reach the others. The broker calls it
+	// once the metadata group shows that all nodes can read the commands that this leads to.
 	Share()
-	// Leader returns the number of the node that leads an open shard, as far as this one knows. 0: it knows none.
+	// Leader returns the id of the node that leads an open Raft group, or 0 if this node knows of no leader.
 	Leader(shard uint64) uint64
-	// Lease is how long a node may be out of touch before the others take back what its consumers hold.
+	// Lease returns how long a node may be unreachable before the others requeue its consumers' unacked deliveries.
 	Lease() time.Duration
-	// Slept is for how long the computer was suspended since a fixed moment, as far as Go's monotonic clock has missed that.
+	// Slept returns the total time that the computer has been suspended since some fixed moment, as far as Go's monotonic clock missed
+	// it.
 	Slept() time.Duration
-	// Groups is over how many shards the broker spreads new queues, 1 or more.
+	// Groups returns the number of Raft groups over which the broker spreads new queues, at least 1.
 	Groups() int
 }
 
-// Balancer is a Member that moves leaders between the nodes. A Member need not implement it. Its methods may be called
-// concurrently, and after Close.
+// Balancer is an optional extension of Member that balances Raft leaders across nodes. Its methods may be called concurrently, and after
+// Close.
 type Balancer interface {
 	Member
-	// HandOver begins to hand the shards that this node leads to other nodes, and returns at once. The logs go on
-	// accepting proposals. The broker calls it when it begins to shut down, perhaps more than once.
+	// HandOver starts transferring leadership of this node's Raft groups to other nodes, and does not block. The logs keep accepting
+	// proposals. The broker calls it at the start of a shutdown, possibly more than once.
 	HandOver()
-	// Progress returns the commands a second that this node has lately applied to a shard, and how many entries of the
-	// shard's log it has stored and not applied yet. Both are 0 if the shard is not open.
+	// Progress returns the commands per second that this node has recently applied in a Raft group, and the number of log entries that it
+	// has stored but not yet applied. Both are 0 if the group is not open.
 	Progress(shard uint64) (load float64, lag uint64)
 }
 
-// Placement says how the queues of a broker are distributed over the shards of an Engine.
+// Placement says how a broker's queues are distributed over the replicas of an Engine.
 type Placement int
 
 const (
-	// OneShard puts all queues into shard 1. A publish to several queues, and the move of a dead message, are then one
-	// entry of one log.
+	// OneShard puts all queues into replica 1. A publish to several queues is then a single log entry, and so is the move of a dead
+	// letter.
 	OneShard Placement = iota
-	// ShardPerQueue puts all declarations into shard 1, and each queue into a shard of its own. With a Member, queues
-	// share shards from Member.Groups on.
+	// ShardPerQueue puts all declarations into Raft group 1, the metadata group, and each queue into a group of its own. With a Member,
+	// queues share groups once there are Member.Groups of them.
 	ShardPerQueue
 )
 
-// Log is the ordered log of one shard. Its methods may be called concurrently.
+// Log is the ordered log of one replica. Its methods may be called concurrently.
 type Log interface {
-	// Propose asks the log to order p, to make it durable if p requires that, and to apply it. If it returns nil p.Done
-	// will be called exactly once. If it returns an error nothing was proposed, and Done is not called.
+	// Propose asks the log to order p, make it durable if p requires that, and apply it. If Propose returns nil, p.Done is called exactly
+	// once. If it returns an error, nothing was proposed and Done is not called.
 	//
-	// Accepted proposals of one goroutine are applied in the order of the calls. Propose may block briefly for room in
-	// the log's buffers, never for a sync. An engine may refuse a command that is too large for it, with an
-	// *InvalidError.
+	// Accepted proposals from one goroutine are applied in call order. Propose may block briefly for buffer space, but never for an
+	// fsync. An engine may reject an oversized command with an *InvalidError.
 	Propose(p Proposal) error
 
-	// Read appends the command at ref to dst, and verifies its checksum. size is the length of the command if the
-	// caller knows it, and else 0; knowing it saves a second read. Only a ref with references (see Bodies.Keep) may be
-	// read. The error for any other is up to the engine.
+	// Read appends the command at ref to dst and verifies its checksum. size is the command's length, which saves a second read; pass 0
+	// if it is unknown. Only a ref with references (see Bodies.Keep) may be read. For any other ref the error depends on the engine.
 	Read(ref Ref, size int, dst []byte) ([]byte, error)
 
-	// Close stops the log in good order. Before it returns, everything that was proposed is either applied or refused,
-	// and Done was called for it.
+	// Close shuts the log down gracefully. By the time it returns, every proposal has been applied or rejected, and its Done called.
 	Close() error
 }
 
-// Follower is a Log whose replica may know less than others. A log of one process need not implement it.
+// Follower is a Log whose replica may lag behind others. A single-process log need not implement it.
 type Follower interface {
 	Log
-	// CatchUp returns when this replica has applied all that was committed before the call.
+	// CatchUp blocks until this replica has applied everything that was committed before the call.
 	CatchUp(ctx context.Context) error
-	// Behind reports whether the replica may have missed much: no CatchUp has succeeded since it was last out of touch
-	// with the others.
+	// Behind reports whether the replica may be far behind: no CatchUp has succeeded since it last lost contact with the others.
 	Behind() bool
 }
 
-// Proposal is one command on its way into a log.
+// Proposal is a command submitted to a Log.
 type Proposal interface {
 	// AppendTo appends the encoded command to dst. It is called once, inside Propose.
 	AppendTo(dst []byte) []byte
 
-	// Durable reports whether the command must be on stable storage before it is applied. Any other command is written
-	// before it is applied, and synced together with the next durable one.
+	// Durable reports whether the command must be fsynced before it is applied. Other commands are written before they are applied, and
+	// fsynced with the next durable one.
 	Durable() bool
 
-	// Done receives the machine's answer, or an error. If the error matches ErrUnknownOutcome the command may be in the
-	// log, or may still get into it. After any other error, such as ErrNotLeader, it is certainly not in the log and
-	// never will be.
+	// Done receives the state machine's answer, or an error. If the error matches ErrUnknownOutcome, the command may be in the log or may
+	// still enter it. After any other error, such as ErrNotLeader, it is not in the log and never will be.
 	//
-	// Done runs after Apply, in log order, on the log's goroutine. It must neither block nor call Propose. The answer's
-	// Data is valid during the call only.
+	// Done runs after Apply, in log order, on the log's goroutine. It must not block or call Propose. The answer's Data is valid only
+	// during the call.
 	Done(a Answer, err error)
 }
 
-// Ref is the address that a Log gave to a command. Zero is no address. Refs are part of a machine's snapshot, so a log
-// with several replicas gives a command the same one on each.
+// Ref is the address that a Log assigned to a command. Zero means none. Refs are stored in snapshots, so a replicated log must assign a
+// command the same Ref on every replica.
 type Ref uint64
 
-// Answer is the machine's answer to a command. It is the same on every replica.
+// Answer is the state machine's result for a command. It is the same on every replica.
 type Answer struct {
 	Code uint64
 	Data []byte // not changed by the machine before the next Apply
 }
 
-// Entry is one command in the order of a log.
+// Entry is a command at its position in a log.
 type Entry struct {
-	Index  uint64 // position in the shard's order; increases, but not always by one
+	Index  uint64 // position in the log; increases, possibly with gaps
 	Ref    Ref    // where the log stores Cmd, for Bodies and Log.Read
 	Cmd    []byte // the command; valid during Apply only
 	Answer Answer // set by Apply
 }
 
-// Bodies counts the references to the commands of a log. A command is referenced while it holds the body of a message
-// that still exists. Bodies is passed to Apply and Restore, and is valid during the call only.
+// Bodies keeps reference counts for the commands in a log. A command is referenced while it holds the body of a message that still
+// exists. A Bodies is passed to Apply and Restore, and is valid only during that call.
 type Bodies interface {
 	// Keep adds n references to the command at ref.
 	Keep(ref Ref, n int)
-	// Free removes one reference. The log may forget a command without references once the removal itself is durable.
+	// Free removes one reference. The log may discard an unreferenced command once the removal itself is durable.
 	Free(ref Ref)
 }
 
-// Weighed is a Bodies of a Member that takes memory beyond some bytes for each command. That counts against the broker's limit.
+// Weighed is a Member's Bodies that uses more than a few bytes of memory per command. That memory counts against the broker's limit.
 type Weighed interface {
-	// Memory returns these bytes, for the whole log. Without references it is 0.
+	// Memory returns the bytes used for the whole log, or 0 if there are no references.
 	Memory() int64
 }
 
-// Catalogue is the Machine of the first shard, if it knows of the others. An engine asks it when a node is replaced.
+// Catalogue is the Machine of the metadata group, which knows the other Raft groups. An engine consults it when a node is replaced.
 type Catalogue interface {
-	// Shards returns the other shards that are in use after the last Apply, open or not. It may be called at any time.
+	// Shards returns the other Raft groups in use as of the last Apply, whether open or not. It may be called at any time.
 	Shards() []uint64
 }
 
-// Machine is the state that a Log applies its commands to. The log calls its methods one at a time, in log order. Only
-// the WriteTo of a snapshot may run at the same time as later calls.
+// Machine is the state machine to which a Log applies its commands. The log calls its methods one at a time, in log order. Only a
+// snapshot's WriteTo may run concurrently with later calls.
 type Machine interface {
-	// Apply applies entries and sets their answers. Equal state and equal entries give equal state and answers, on
-	// every replica and after every restart.
+	// Apply applies entries and sets their answers. It must be deterministic: the same state and entries give the same state and answers
+	// on every replica and after every restart.
 	Apply(bodies Bodies, entries []Entry)
 
-	// Lead tells the machine whether to act on the outside. It is called with true once recovery is complete and this
-	// replica leads, and with false when the replica stops leading or the log has failed. The local log leads until it
-	// fails. No method is called after Log.Close.
+	// Lead tells the machine whether to perform side effects. It is called with true once recovery is complete and this replica is the
+	// leader, and with false when the replica loses leadership or the log fails. The single-process log leads until it fails. No method
+	// is called after Log.Close.
 	Lead(leading bool)
 
-	// Snapshot captures the state after the last Apply. It must be quick. The returned value is written later, at the
-	// same time as further calls of Apply.
+	// Snapshot captures the state as of the last Apply, and must be fast. The result is written later, concurrently with further calls of
+	// Apply.
 	Snapshot() (io.WriterTo, error)
 
-	// Restore replaces the state by one that a snapshot wrote, and calls bodies.Keep for every reference in it.
+	// Restore replaces the state with a snapshot, and calls bodies.Keep for every reference in it.
 	Restore(bodies Bodies, r io.Reader) error
 }

@@ -8,20 +8,20 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 )
 
-// Errors of a Log or an Engine. Package bourse has each of them under the same name, with a description for users.
+// Errors of a Log or an Engine. Package bourse exports each under the same name, and documents it for users.
 var (
 	ErrClosed         = errors.New("bourse: closed")                 // the log or the engine was closed
 	ErrStorage        = errors.New("bourse: storage failed")         // reading or writing failed
 	ErrDiskFull       = errors.New("bourse: disk full")              // no space for new messages
-	ErrUnknownOutcome = errors.New("bourse: outcome unknown")        // a command may be in the log, or may still get into it
-	ErrNotLeader      = errors.New("bourse: not the leader")         // another node leads the shard
+	ErrUnknownOutcome = errors.New("bourse: outcome unknown")        // a command may be in the log, or may still enter it
+	ErrNotLeader      = errors.New("bourse: not the leader")         // another node leads the Raft group
 	ErrNoQuorum       = errors.New("bourse: no quorum")              // this node cannot reach a majority
 	ErrDirInUse       = errors.New("bourse: directory is in use")    // by another process, or by another engine of this one
-	ErrForeignDir     = errors.New("bourse: not a broker directory") // or that of a newer version
+	ErrForeignDir     = errors.New("bourse: not a broker directory") // or it was written by a newer version
 	ErrInvalid        = errors.New("bourse: invalid")                // an argument breaks a rule; the error is an *InvalidError
 )
 
-// Errors with which a Machine refuses a command.
+// Errors with which a Machine rejects a command.
 var (
 	ErrNotFound     = errors.New("bourse: not found")
 	ErrNoExchange   = errors.New("bourse: no such exchange")
@@ -49,8 +49,8 @@ func (e *InvalidError) Error() string { return errtext.Named(e.Field + ": " + e.
 // Is reports whether target is ErrInvalid.
 func (e *InvalidError) Is(target error) bool { return target == ErrInvalid }
 
-// PreconditionError says how an existing declaration differs from the requested one, or how two declarations of one
-// call differ. Nothing was changed. It matches ErrPrecondition.
+// PreconditionError lists the differences between an existing declaration and the requested one, or between two declarations in one call.
+// Nothing was changed. It matches ErrPrecondition.
 type PreconditionError struct {
 	Object string // such as `queue "mail"`
 	Fields []FieldDiff

@@ -1,13 +1,19 @@
-// Package otelbourse traces the messages of a broker with OpenTelemetry.
+// Package otelbourse adds OpenTelemetry tracing to a broker.
 //
 //	traced := otelbourse.Wrap(b, otelbourse.Options{})
-//	_, err := traced.Enqueue(ctx, "mail", bourse.Message{Body: body}) // the span "send mail"
-//	err = traced.Work(ctx, "mail", handler, bourse.WorkOptions{})     // "process mail", and "ack mail"
+//	_, err := traced.Enqueue(ctx, "mail", bourse.Message{Body: body}) // span "send mail"
+//	err = traced.Work(ctx, "mail", handler, bourse.WorkOptions{})     // spans "process mail" and "ack mail"
 //
-// The context of a trace travels in the header traceparent. So it is stored with the message, and outlasts retries,
-// restarts, dead-lettering and replays. Spans follow version 1.44.0 of the semantic conventions for messaging.
-// docs/monitoring.md lists them, and their attributes.
+// The trace context is propagated in the traceparent header. It is stored with the message, so it survives retries, restarts,
+// dead-lettering and replays. Spans follow version 1.44.0 of the semantic conventions for messaging; docs/monitoring.md lists them with
+// their attributes.
 //
-// send.go has the spans of publishers, process.go those of consumers, settle.go those of acks and nacks, headers.go the
-// context in a message, and span.go what all spans share.
+// # Files
+//
+//   - send.go: producer spans
+//   - process.go: consumer spans
+//   - settle.go: spans for acks, nacks and rejects
+//   - headers.go: context propagation in message headers
+//   - span.go: Wrap, its options, and what all spans share
+//   - doc.go: this overview
 package otelbourse

@@ -14,15 +14,15 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Work is bourse.Broker.Work. Each call of h is a span "process", whose context h gets. Its result is a span below that:
-// "ack", "nack", "reject", "abort" if Broker.Abort removed the message, or "release" if h stopped because the Work did or
-// a Mux did not know the kind.
+// Work is bourse.Broker.Work with tracing. Each call of h runs in a "process" span, which h gets through its context. The outcome is a
+// child span: "ack", "nack", "reject", "abort" if Broker.Abort removed the message, or "release" if h stopped because Work did or a Mux
+// did not know the kind.
 //
-// The parent of "process" is the span that sent the message. A span in ctx is ignored: it lasts as long as the Work, so it
-// is not the scope in which any one message is processed.
+// The parent of "process" is the span that sent the message. A span in ctx is ignored, because it covers the whole call of Work rather
+// than one message.
 //
-// A handler that settles its delivery itself should do so with the methods of Broker, and with the context that it got.
-// Otherwise that has no span, and an error that it returns is still shown as "nack" or "reject".
+// A handler that acks, nacks or rejects its delivery itself should use the methods of Broker, with the context it received. Otherwise the
+// operation gets no span, and an error that the handler returns is still recorded as "nack" or "reject".
 func (b *Broker) Work(ctx context.Context, queue string, h bourse.Handler, opts bourse.WorkOptions) error {
 	return b.Broker.Work(ctx, queue, h, b.traced(ctx, opts))
 }
@@ -60,18 +60,18 @@ func (b *Broker) tracedWithin(work context.Context, around trace.SpanContext, op
 	return opts
 }
 
-// Process calls f within a span "process", for a delivery of Subscription.Next or Get, and returns its error. It does not
-// settle d: f does, with the context that it gets and Ack or another method of Broker. A panic is recorded, and goes on.
+// Process calls f in a "process" span and returns its error. Use it for a delivery from Subscription.Next or Get. Process does not ack d:
+// f does, by passing its context to Ack or another method of Broker. A panic is recorded and propagated.
 //
-// The span links to the span that sent the message. Its parent is the span of ctx, or without one that same span. See
+// The span links to the span that sent the message. Its parent is the span in ctx if there is one, and otherwise the sending span. See
 // Options.MessageAsParent and Options.LinksOnly.
 func (b *Broker) Process(ctx context.Context, d *bourse.Delivery, f func(context.Context) error) error {
 	ctx, span := b.process(ctx, b.factsOf(d), &d.Message)
 	return within(ctx, span, f)
 }
 
-// ProcessBatch is Process for the deliveries of Subscription.NextBatch. The span is a child of that of ctx, and links to
-// the context of each message.
+// ProcessBatch is Process for the deliveries from Subscription.NextBatch. Its span is a child of the span in ctx, and links to each
+// message's trace context.
 func (b *Broker) ProcessBatch(ctx context.Context, ds []*bourse.Delivery, f func(context.Context) error) error {
 	op := b.batch(ds)
 	op.name, op.class, op.kind = "process", semconv.MessagingOperationTypeProcess, trace.SpanKindConsumer

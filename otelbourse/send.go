@@ -12,14 +12,14 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Publish is bourse.Broker.Publish within a span "send". m carries the context of that span. If m has a valid context
-// already it keeps that, and the span links to it. So a delivered message that is published again stays in its trace.
+// Publish is bourse.Broker.Publish in a "send" span, whose trace context the message carries. If m already has a valid trace context, it
+// keeps it and the span links to it, so a delivered message that is republished stays in its trace.
 func (b *Broker) Publish(ctx context.Context, m bourse.Message) error {
 	ctx, span := b.send(ctx, &m)
 	return end(span, b.Broker.Publish(ctx, m))
 }
 
-// Enqueue is bourse.Broker.Enqueue within a span, as Publish. The span has the id of the message, also a generated one.
+// Enqueue is bourse.Broker.Enqueue, traced like Publish. The span records the message id, even a generated one.
 func (b *Broker) Enqueue(ctx context.Context, queue string, m bourse.Message) (id string, err error) {
 	m.Exchange, m.RoutingKey = "", queue
 	ctx, span := b.send(ctx, &m)
@@ -29,8 +29,8 @@ func (b *Broker) Enqueue(ctx context.Context, queue string, m bourse.Message) (i
 	return id, end(span, err)
 }
 
-// PublishAsync is bourse.Broker.PublishAsync within a span, as Publish. The span ends just after the Confirm is done. If it
-// is recorded a goroutine waits for that.
+// PublishAsync is bourse.Broker.PublishAsync, traced like Publish. The span ends just after the Confirm completes. If the span is
+// recording, a goroutine waits for the Confirm.
 func (b *Broker) PublishAsync(ctx context.Context, m bourse.Message) *bourse.Confirm {
 	ctx, span := b.send(ctx, &m)
 	c := b.Broker.PublishAsync(ctx, m)
@@ -45,8 +45,8 @@ func (b *Broker) PublishAsync(ctx context.Context, m bourse.Message) *bourse.Con
 	return c
 }
 
-// PublishBatch is bourse.Broker.PublishBatch within a span "send". Each message gets a span "create" and carries its
-// context, unless it has one already. The span "send" links to them all.
+// PublishBatch is bourse.Broker.PublishBatch in a "send" span. Each message without a trace context gets a "create" span and carries its
+// context. The "send" span links to the trace context of every message.
 func (b *Broker) PublishBatch(ctx context.Context, ms []bourse.Message) error {
 	return b.sendAll(ctx, ms, b.Broker.PublishBatch)
 }

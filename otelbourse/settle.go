@@ -13,45 +13,45 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Ack is d.Ack within a span "ack", which is a child of that of ctx and links to the context of the message.
+// Ack is d.Ack in an "ack" span, which is a child of the span in ctx and links to the message's trace context.
 func (b *Broker) Ack(ctx context.Context, d *bourse.Delivery) error {
 	return b.settleOne(ctx, "ack", d, func(context.Context) error { return d.Ack() })
 }
 
-// AckSync is d.AckSync within a span "ack".
+// AckSync is d.AckSync in an "ack" span.
 func (b *Broker) AckSync(ctx context.Context, d *bourse.Delivery) error {
 	return b.settleOne(ctx, "ack", d, d.AckSync)
 }
 
-// Nack is d.Nack within a span "nack".
+// Nack is d.Nack in a "nack" span.
 func (b *Broker) Nack(ctx context.Context, d *bourse.Delivery) error {
 	return b.settleOne(ctx, "nack", d, func(context.Context) error { return d.Nack() })
 }
 
-// NackAfter is d.NackAfter within a span "nack".
+// NackAfter is d.NackAfter in a "nack" span.
 func (b *Broker) NackAfter(ctx context.Context, d *bourse.Delivery, pause time.Duration) error {
 	return b.settleOne(ctx, "nack", d, func(context.Context) error { return d.NackAfter(pause) })
 }
 
-// Reject is d.Reject within a span "reject".
+// Reject is d.Reject in a "reject" span.
 func (b *Broker) Reject(ctx context.Context, d *bourse.Delivery, reason string) error {
 	return b.settleOne(ctx, "reject", d, func(context.Context) error { return d.Reject(reason) })
 }
 
-// Release is d.Release within a span "release".
+// Release is d.Release in a "release" span.
 func (b *Broker) Release(ctx context.Context, d *bourse.Delivery, after time.Duration) error {
 	return b.settleOne(ctx, "release", d, func(context.Context) error { return d.Release(after) })
 }
 
-// AckAndPublish is d.AckAndPublish within a span "ack". Below that ms have the spans of PublishBatch.
+// AckAndPublish is d.AckAndPublish in an "ack" span. The messages get the spans of PublishBatch as its children.
 func (b *Broker) AckAndPublish(ctx context.Context, d *bourse.Delivery, ms ...bourse.Message) error {
 	return b.settleOne(ctx, "ack", d, func(ctx context.Context) error {
 		return b.sendAll(ctx, ms, func(ctx context.Context, ms []bourse.Message) error { return d.AckAndPublish(ctx, ms...) })
 	})
 }
 
-// AckBatch acks each of ds within one span "ack", which links to the context of each message. It goes on after an error,
-// and returns all errors joined.
+// AckBatch acks all of ds in one "ack" span, which links to each message's trace context. It continues after an error, and returns all
+// errors joined.
 func (b *Broker) AckBatch(ctx context.Context, ds []*bourse.Delivery) error {
 	return b.settle(ctx, "ack", b.batch(ds), func(context.Context) error {
 		errs := make([]error, len(ds))

@@ -16,37 +16,37 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Options are the options of Wrap.
+// Options configures Wrap. The zero value is ready to use.
 type Options struct {
-	// TracerProvider makes the spans. Default: the global one, also if that is set later.
+	// TracerProvider creates the spans. Default: the global provider, even if it is set after Wrap.
 	TracerProvider trace.TracerProvider
-	// Propagator writes and reads the headers. Default: W3C Trace Context alone, and not the global one. Baggage would
-	// be stored with each message.
+	// Propagator injects and extracts the headers. Default: W3C Trace Context only. The global propagator is not used, because it could
+	// store baggage with every message.
 	Propagator propagation.TextMapPropagator
-	// LinksOnly keeps the spans of consumers out of the trace of the publisher; they only link to it. That suits messages
-	// that wait for hours. By default the span that processes one message is also a child of the span that sent it, unless
-	// Process or WorkOne is called within another span. That span is then the parent.
+	// LinksOnly keeps consumer spans out of the publisher's trace; they only link to it. Use it for messages that wait for hours. By
+	// default the "process" span of a single message is also a child of the sending span, unless Process or WorkOne is called inside
+	// another span, which is then the parent.
 	LinksOnly bool
-	// MessageAsParent makes the span that sent a message the parent of "process" even within another span, to which "process"
-	// then links. It has no effect with LinksOnly.
+	// MessageAsParent makes the sending span the parent of "process" even inside another span; "process" then links to that other span.
+	// It has no effect with LinksOnly.
 	MessageAsParent bool
 	// BodySize adds the attribute messaging.message.body.size, which the conventions make opt-in.
 	BodySize bool
-	// NoCreateSpans leaves out the span for each message of a batch. All then carry the context of the span that sends them.
+	// NoCreateSpans omits the "create" span for each message of a batch. All messages then carry the context of the "send" span.
 	NoCreateSpans bool
 }
 
-// Broker is a bourse.Broker whose calls make spans. Methods with the name of one of bourse.Broker or bourse.Delivery have
-// its contract. All other methods of bourse.Broker make no spans. All may be called concurrently.
+// Broker is a bourse.Broker with tracing. A method named like one of bourse.Broker or bourse.Delivery has the same contract. The promoted
+// methods of bourse.Broker create no spans. All methods may be called concurrently.
 //
-// The messages and header maps of the caller are never changed.
+// The caller's messages and header maps are never modified.
 type Broker struct {
 	*bourse.Broker
 	opts   Options
 	tracer trace.Tracer
 }
 
-// Wrap returns b with spans. b itself goes on without them.
+// Wrap returns a traced view of b. Calls made directly on b are not traced.
 func Wrap(b *bourse.Broker, opts Options) *Broker {
 	if opts.TracerProvider == nil {
 		opts.TracerProvider = otel.GetTracerProvider()

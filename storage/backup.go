@@ -31,7 +31,7 @@ const (
 	maxSums       = 64 << 20
 )
 
-// Pinned is a mark whose segments are not reused until Unpin.
+// Pinned is a Mark whose segments are not reused until Unpin.
 type Pinned struct {
 	Mark
 	log      *Log
@@ -39,7 +39,7 @@ type Pinned struct {
 	refs     [][]uint8  // for each of Mark.rolls, the reference counts of its records
 }
 
-// Pin returns a mark as Mark does, and keeps its segments from being reused. It may be called wherever Mark may be.
+// Pin is like Mark, but also keeps the mark's segments from being reused. It may be called wherever Mark may.
 func (l *Log) Pin() *Pinned {
 	p := &Pinned{Mark: l.Mark(), log: l}
 	l.rollMu.Lock() // the counts are still those of the mark: they change only on the goroutine that makes marks
@@ -58,7 +58,7 @@ func (l *Log) Pin() *Pinned {
 	return p
 }
 
-// Unpin releases the segments. The next checkpoint frees those that are not needed otherwise.
+// Unpin releases the segments. The next checkpoint frees those that nothing else needs.
 func (p *Pinned) Unpin() {
 	l := p.log
 	l.segMu.Lock()
@@ -73,14 +73,14 @@ func (p *Pinned) Unpin() {
 	l.setDue(u)
 }
 
-// Backup writes a backup to out. state is the state of the log's owner at the mark. It is written twice and must write
-// the same bytes both times. Appends and checkpoints continue meanwhile.
+// Backup writes a backup to out. state is the state of the log's owner at the mark. Its WriteTo is called twice and must produce the same
+// bytes both times. Appends and checkpoints continue during the backup.
 //
-// Each segment is read into memory and verified before it is written. If a record that state refers to is damaged,
-// Backup stops with a *CorruptError. Restore refuses what was written until then.
+// Each segment is read into memory and verified before it is written. If state refers to a corrupt record, Backup stops with a
+// *CorruptError, and Restore rejects the partial output.
 func (p *Pinned) Backup(state io.WriterTo, out io.Writer) error {
 	if len(p.segments) != len(p.live)+1 {
-		return p.log.corrupt(p.base.segment, int64(p.base.offset), "all segments of the backup", "one is missing")
+		return p.log.corrupt(p.base.segment, int64(p.base.offset), "all segments of the backup", "a missing segment")
 	}
 	a := &archive{tar: tar.NewWriter(out)}
 	text := func(s string) func(io.Writer) error {
@@ -230,7 +230,7 @@ func (f *sequentialFile) WriteAt(b []byte, offset int64) (int, error) {
 	return n, nil
 }
 
-// BackupError says what is wrong with a backup. Nothing was restored.
+// BackupError reports a corrupt or incomplete backup. Nothing was restored.
 type BackupError struct {
 	File   string // the file in the backup; empty: the backup as a whole
 	Reason string
@@ -238,15 +238,15 @@ type BackupError struct {
 
 func (e *BackupError) Error() string {
 	if e.File == "" {
-		return "the backup is damaged: " + e.Reason
+		return "the backup is corrupt: " + e.Reason
 	}
-	return fmt.Sprintf("the backup is damaged: %s: %s", e.File, e.Reason)
+	return fmt.Sprintf("the backup is corrupt: %s: %s", e.File, e.Reason)
 }
 
-// Restore creates the log in dir from a backup. dir must be empty (see emptydir.go) or not exist. When Restore returns
-// nil, the log is durable. After an error or a crash dir is not a log: Open refuses it, and so does Restore unless it
-// is empty. Errors: a *BackupError, ErrForeign for a newer format, fs.ErrExist if dir is not empty, ErrDiskFull, or a
-// fault.
+// Restore creates a log in dir from a backup. dir must be empty (see ErrForeign) or not exist. When Restore returns nil, the log is
+// durable. After an error or a crash, Open rejects dir, and so does Restore unless dir is empty.
+//
+// It returns a *BackupError, ErrForeign for a newer format, fs.ErrExist if dir is not empty, ErrDiskFull, or an I/O error.
 func Restore(files FS, dir string, from io.Reader) error {
 	if files == nil {
 		files = OS
@@ -302,7 +302,7 @@ func (r *restoring) run(from io.Reader) error {
 		return err
 	}
 	if names = slices.DeleteFunc(names, isLitter); len(names) > 0 {
-		return fmt.Errorf("%w: it holds %s and is to be empty", fs.ErrExist, names[0])
+		return fmt.Errorf("%w: the directory must be empty, but contains %s", fs.ErrExist, names[0])
 	}
 	t := tar.NewReader(from)
 	text, err := r.text(t, backupName, 64)
@@ -310,7 +310,7 @@ func (r *restoring) run(from io.Reader) error {
 		return err
 	}
 	if text != backupText {
-		return fmt.Errorf("%w: a backup that says %q, this release reads %q", ErrForeign, text, backupText)
+		return fmt.Errorf("%w: the backup has format %q, this release reads %q", ErrForeign, text, backupText)
 	}
 	if err := syncName(r.above, r.dir); err != nil { // as in createDir
 		return err
@@ -334,7 +334,7 @@ func (r *restoring) run(from io.Reader) error {
 		_, segment := numbered(h.Name, segmentSuffix)
 		_, check := numbered(h.Name, checkSuffix)
 		if h.Typeflag != tar.TypeReg || isSparse(h) || checkpoints > 0 || !segment && !check {
-			return &BackupError{h.Name, "a file that does not belong there"}
+			return &BackupError{h.Name, "unexpected file"}
 		}
 		if check {
 			checkpoints++
@@ -357,7 +357,7 @@ func (r *restoring) run(from io.Reader) error {
 		return err
 	}
 	if want := fmt.Sprintf("%s%d\n", formatPrefix, formatVersion); string(format) != want {
-		return fmt.Errorf("%w: a backup of %q, this release reads %q", ErrForeign, format, want)
+		return fmt.Errorf("%w: the backup contains a log of format %q, this release reads %q", ErrForeign, format, want)
 	}
 	sum := sha256.Sum256(format)
 	r.sum(sum[:], formatName)
@@ -397,7 +397,7 @@ func (r *restoring) text(t *tar.Reader, name string, most int64) (string, error)
 		return "", damagedTar(name, err)
 	}
 	if h.Name != name || h.Size > most {
-		return "", &BackupError{h.Name, "where " + name + " should be"}
+		return "", &BackupError{h.Name, "expected " + name + " here"}
 	}
 	b, err := io.ReadAll(readDamage{t, name})
 	if err == nil && name == backupName {
@@ -463,7 +463,7 @@ func (r readDamage) Read(b []byte) (int, error) {
 // reader unchanged.
 func damagedTar(file string, err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return &BackupError{file, "it ends too early"}
+		return &BackupError{file, "it is truncated"}
 	}
 	if errors.Is(err, tar.ErrHeader) || errors.Is(err, tar.ErrFieldTooLong) {
 		return &BackupError{file, err.Error()}

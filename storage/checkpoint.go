@@ -51,7 +51,7 @@ type reported struct {
 	end  Position
 }
 
-// Mark is a point of the log, with the segments that were needed at that time. See Log.Mark.
+// Mark is a point in the log, together with the segments that were in use at that point. See Log.Mark.
 type Mark struct {
 	base   base
 	live   []uint32 // segments before base.segment that have references, ascending
@@ -61,11 +61,10 @@ type Mark struct {
 	turn   uint64 // number of the mark: of two marks at one sequence, the later one may need fewer segments
 }
 
-// Mark returns the point behind everything that was reported, with the segments that have references now.
+// Mark returns the point after the last committed record, together with the segments that have references now.
 //
-// Call it inside Commit, or inside the function passed to Replay. There the current batch counts as reported, so call
-// Mark after its Keeps and Frees. Between Replay and the first Append it may also be called on the goroutine that
-// called Replay.
+// Call it inside Options.Commit or inside the function passed to Replay. The current batch counts as committed there, so call Mark after
+// the batch's calls of Keep and Free. Between Replay and the first Append, the goroutine that called Replay may call it too.
 func (l *Log) Mark() Mark {
 	l.rollMu.Lock()
 	defer l.rollMu.Unlock()
@@ -87,16 +86,15 @@ func (l *Log) Mark() Mark {
 	return m
 }
 
-// SinceCheckpoint returns how many bytes of log were reported since the mark of the newest checkpoint. That is what a
-// replay would have to read.
+// SinceCheckpoint returns the number of log bytes committed since the mark of the latest checkpoint, which a replay would have to read.
 func (l *Log) SinceCheckpoint() int64 { return l.logged.Load() - l.sinceBase.Load() }
 
-// WriteCheckpoint makes what w writes durable as the state at m. From then on replay starts at m, and segments that m
-// does not need are reused. It may run beside all other methods. A second call waits for the first.
+// WriteCheckpoint durably stores the output of w as the owner's state at m. From then on replay starts at m, and segments that m does not
+// need are reused. It may run concurrently with all other methods; a second call waits for the first.
 //
-// An error means that the previous checkpoint remains valid. It is ErrDiskFull, ErrClosed, ErrSuperseded if the
-// previous checkpoint has a later mark, the error of w, or a fault. It is ErrFailed if the log has failed.
-// WriteCheckpoint itself makes the log fail only if a sync of the log or of the directory fails.
+// After an error the previous checkpoint remains valid. The error is ErrDiskFull, ErrClosed, ErrSuperseded if the previous checkpoint has
+// a later mark, ErrFailed if the log has failed, the error of w, or an I/O error. WriteCheckpoint itself fails the log only if an fsync
+// of the log or of the directory fails.
 func (l *Log) WriteCheckpoint(m Mark, w io.WriterTo) error {
 	l.ckptMu.Lock()
 	defer l.ckptMu.Unlock()
@@ -275,7 +273,7 @@ func readCheckpointHeader(name string, f File) (m Mark, length int64, crc uint32
 	}
 	crc = crc32.Checksum(b[:length-4], castagnoli)
 	if have := le.Uint32(b[length-4:]); have != crc {
-		return m, 0, 0, bad(0, "a checkpoint header", fmt.Sprintf("checksum %08x over bytes that give %08x", have, crc))
+		return m, 0, 0, bad(0, "a checkpoint header", fmt.Sprintf("stored checksum %08x, computed %08x", have, crc))
 	}
 	if v := le.Uint32(b[8:]); v != formatVersion {
 		return m, 0, 0, fmt.Errorf("%w: %s has format %d, this release reads %d", ErrForeign, name, v, formatVersion)
@@ -290,9 +288,8 @@ func readCheckpointHeader(name string, f File) (m Mark, length int64, crc uint32
 	return m, length, crc, nil
 }
 
-// Checkpoint returns the content of the newest checkpoint, to restore the state from before Replay. found is false if
-// there is none. Reading verifies the content: a damaged file returns a *CorruptError instead of the damaged bytes and
-// of io.EOF. The caller closes r.
+// Checkpoint returns the content of the latest checkpoint, from which the owner restores its state before Replay. found is false if there
+// is none. Reads verify checksums: on corruption they return a *CorruptError, never the corrupt bytes or io.EOF. The caller closes r.
 func (l *Log) Checkpoint() (r io.ReadCloser, found bool, err error) {
 	l.ckptMu.Lock()
 	defer l.ckptMu.Unlock()
@@ -390,7 +387,7 @@ func (r *blockReader) next() error {
 	}
 	sum := blockSum(r.crc, b)
 	if have := binary.LittleEndian.Uint32(b[4:]); have != sum {
-		return bad(fmt.Sprintf("checksum %08x over bytes that give %08x", have, sum))
+		return bad(fmt.Sprintf("stored checksum %08x, computed %08x", have, sum))
 	}
 	r.crc = sum
 	r.offset += int64(len(b))

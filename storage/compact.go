@@ -267,7 +267,7 @@ func (l *Log) evacuate(s *segment, adds bool) error {
 					return asFull(err) // the record is intact, and the next run tries again
 				}
 				s.stuck.Store(&err)
-				l.opts.Logger.Error("a segment is not compacted, since a record in it cannot be read", "err", err)
+				l.opts.Logger.Error("cannot compact a segment: a record is unreadable", "err", err)
 				return nil
 			}
 			if m.to, err = l.append(kindCopy, 0, false, adds, &copied{m.home, body}); err != nil {

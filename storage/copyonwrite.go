@@ -68,7 +68,7 @@ func (l *Log) ranDry(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.dry.cause == nil {
-		l.opts.Logger.Warn("no space for records, although it was prepared", "dir", l.dir, "err", err)
+		l.opts.Logger.Warn("disk full: a write to preallocated space failed", "dir", l.dir, "err", err)
 		l.dry.cause = asFull(err)
 	}
 }
@@ -119,7 +119,7 @@ func (l *Log) refilled() {
 	defer l.mu.Unlock()
 	if l.dry.cause != nil && !l.dry.waits {
 		l.dry.cause = nil
-		l.opts.Logger.Info("there is space for records again", "dir", l.dir)
+		l.opts.Logger.Info("disk space is available again: writes resume", "dir", l.dir)
 	}
 }
 

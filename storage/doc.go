@@ -1,136 +1,133 @@
-// Package storage is the write-ahead log under bourse's local engine: one append-only, checksummed log in one
-// directory. Message bodies are read back from it.
+// Package storage is bourse's write-ahead log (WAL): one append-only, checksummed log in one directory, with group commit, checkpoints
+// and compaction. Message bodies are read back from the log.
 //
 // # Contract
 //
-//	l, err := storage.Open(dir, storage.Options{Commit: report})
-//	r, found, err := l.Checkpoint()   // restore from r; Keep what it refers to
-//	err = l.Replay(apply)             // what came after; then the log is open
-//	err = l.Append(stream, true, p)   // nil: report will be called with it
+//	l, err := storage.Open(dir, storage.Options{Commit: commit})
+//	r, found, err := l.Checkpoint()   // restore the state from r; Keep the records it refers to
+//	err = l.Replay(apply)             // the records after the checkpoint; then the log accepts appends
+//	err = l.Append(stream, true, p)   // if nil, commit will be called with the record
 //	body, err := l.Read(pos, size, nil)
 //	err = l.WriteCheckpoint(mark, state)
 //	err = l.Close()
 //
-// What the log promises:
+// The owner is the code that opened the log. A record is committed once it has been passed to Options.Commit, and live while the owner
+// holds references to it (Keep, Free). The log guarantees:
 //
-//  1. A record that was reported with sync is there after any crash or power cut, with the bytes it was given, if the
-//     disk honours fsync.
-//  2. What is recovered is a prefix of what was appended, in that order. It may be longer than what was reported. It is
-//     never shorter than what was reported with sync.
-//  3. What one recovery has cut off, no later recovery brings back.
-//  4. Bytes that were durable and have changed are reported as a *CorruptError with file and offset, or they do not
-//     matter. That holds without a Close too, if nothing was on its way when the process ended. Only what was written
-//     last before a crash cannot be told from a torn write: a record says what was synced when it was written, and the
-//     writer is up to four batches ahead.
-//  5. A failed write or sync is final (ErrFailed). A full disk is not: records that add data are refused (ErrDiskFull),
-//     and records that only settle go in for a while. Below Options.MinFree it is the same, and records that settle go
-//     on. What was accepted and finds no space waits for it (copyonwrite.go).
-//  6. A record with references can be read at the position that it was reported with.
-//  7. At rest the directory takes at most twice the bytes with references and eight segments, or Options.Spare if that
-//     is more, if the owner writes a checkpoint whenever Reclaimable says so.
+//  1. A committed record that was appended with sync survives any crash or power cut unchanged, if the disk honours fsync.
+//  2. Recovery yields a prefix of the appended records, in order. The prefix may include records that were not committed, and always
+//     includes every committed sync record.
+//  3. Records that one recovery has truncated never reappear in a later recovery.
+//  4. Corruption of durable data that is still needed is reported as a *CorruptError with file and offset. This also holds without Close,
+//     if no write was in flight when the process ended. The exception is the last writes before a crash, at most four batches: no later
+//     record proves that they were fsynced, so corruption there looks like a torn write.
+//  5. A failed write or fsync is permanent (ErrFailed); a full disk is not. On a full disk, records that add data are rejected with
+//     ErrDiskFull, while others, such as acks, are accepted as long as the reserve lasts. Below Options.MinFree, records that add data
+//     are rejected too, and the others continue. An accepted record that cannot be written waits for space (copyonwrite.go).
+//  6. A live record can be read at the position with which it was committed.
+//  7. Disk usage at rest is bounded, if the owner writes a checkpoint whenever Reclaimable is positive. Segments take at most 2 × live
+//     bytes + max(8, Options.Spare) segments. For a broker's whole directory, see "Disk usage" in docs/limits.md.
 //
 // # Directory
 //
 //	FORMAT                  text: "bourse log, format 1"
-//	LOCK                    locked while the log is open; says which process was the last to open it
-//	reserve                 blocks to get out of a full disk with
-//	0000000000000012.log    segments, see record.go; some are prepared and empty
-//	0000000000004711.ckpt   the checkpoint up to that sequence, see checkpoint.go
+//	LOCK                    locked while the log is open; names the last process that opened it
+//	reserve                 disk space set aside for recovering from a full disk
+//	0000000000000012.log    segments (record.go); some are preallocated and empty
+//	0000000000004711.ckpt   the checkpoint up to that sequence number (checkpoint.go)
 //
-// Names are numbers that the log chose. Other files in the directory are left alone. New files are private, or follow the
-// directory's owner and group access: see OS. At most Options.OpenSegments segment files are open at a time.
-// The log holds the directory open and reaches all files through that handle (fs_root.go), so a changed working
-// directory, a switched link or a renamed parent does not lead it elsewhere.
+// The log chooses all names and ignores other files. New files are private, or inherit the directory's owner and group access; see OS. At
+// most Options.OpenSegments segment files are open at a time. The log accesses all files through an open handle of the directory
+// (fs_root.go), so it is unaffected by a changed working directory, a changed symbolic link or a renamed parent.
 //
 // # Life of a record
 //
-// Append encodes the payload into the open chunk, gives it a sequence number and a position, and puts it into the open
-// batch. The writer completes the checksums and writes the batch. The syncer syncs it if any of its
-// records asked for that. The committer reports it, and there the owner calls Keep for each record that must stay
-// readable. One batch fills while another is written and the one before is synced, and one sync covers all that was
-// written when it began. No timer is involved.
+// Append encodes the payload into the current chunk of memory, assigns a sequence number and a position, and adds the record to the open
+// batch. The writer completes the checksums and writes the batch. The syncer fsyncs it if any record requires that. The committer passes
+// it to Options.Commit, where the owner calls Keep for each record that must stay readable. These stages run as a pipeline; see Log.
 //
-// Read finds the record in its chunk as long as that is cached, else in the file, where its checksum is verified.
-// Records that are read in the order of the log, as when a deep queue is drained, are read ahead in runs. Take gives a
-// small record away with the memory that it is in, since a copy would be a tenth of all that a message costs; the next
-// reader goes to the file.
+// Read serves a record from its chunk while that is cached, and otherwise from the file, verifying the checksum. Sequential reads, as
+// when a deep queue is drained, trigger read-ahead. Take hands a small record's memory to the caller to save the copy; a later read of
+// that record goes to the file.
 //
-// Free takes references back. A segment is free when it lies below a durable checkpoint and had no reference then. So
-// no space is used again before the removal of what was in it is durable.
+// Free drops a reference. A segment is reused only once a durable checkpoint covers it and it had no references at that checkpoint. Space
+// is therefore never reused before the removal of its content is durable.
 //
 // # Compaction
 //
-// One old record would hold the space of a whole segment. So the compactor copies what is left in a segment that is
-// mostly garbage to the end of the log. It writes at most two bytes for each that it frees, in steps of 512 KiB with a
-// sync each. A record keeps the position at which it was first written as its name, so the owner never learns of it.
-// For each segment the log has a roll of the records with references, in 6 bytes each, and a checkpoint holds the table
-// of where moved records are.
+// Without compaction, one old record would pin a whole segment. The compactor copies the live records of a mostly dead segment to the end
+// of the log. It writes at most two bytes for each byte it frees, in steps of 512 KiB with one fsync each. A record keeps its original
+// position as its address, so the owner never notices the move. For each segment the log lists the live records in memory, at 6 bytes
+// each, and the checkpoint stores the current location of moved records.
 //
-// Shrink also copies records out of segments of which only an eighth is garbage. The compactor does that too, so there
-// is one goroutine that copies; the caller writes the checkpoints in between that free the segments.
+// Shrink also compacts segments that are only one-eighth garbage. The compactor goroutine does this copying too, while the caller writes
+// the checkpoints that free the segments.
 //
-// What a large record leaves unused at the end of a file is given back once the next segment has begun, since copying
-// could not win it.
+// If a large record leaves the end of a segment unused, the file is truncated once the next segment has begun. Copying could not reclaim
+// that space.
 //
-// # Not obvious
+// # Recovery
 //
-// Each record carries the newest sequence number that was synced when it was written. That tells a torn tail, which is
-// cut, from damage, which is an error. When nothing else follows, a record without content does, so that this holds for
-// the last records too.
+// Each record stores the latest sequence number that had been fsynced when it was written. Recovery uses this to tell a torn tail, which
+// it truncates, from corruption, which is an error. When the log goes idle it appends an empty record, so that the last records are
+// covered too.
 //
-// Sequence numbers jump after a tear, so that no number names two different records.
+// Sequence numbers skip ahead after a torn write, so that a number never identifies two different records.
 //
-// A segment is never written to by two owners, except one that had no records yet. So each start after a crash ends a
-// segment early; it is shortened to what it holds.
+// A segment that has records is never appended to after the log is reopened. Each restart after a crash therefore ends a segment early,
+// and truncates the file to its content.
 //
-// A clean Close puts an end record behind the last one and a header into the next segment. The header proves the end
-// record, and the end record proves the last segment, so a log that was shortened while it was closed does not open.
+// A clean Close writes an end record and the header of the next segment. The header proves that the end record exists, and the end record
+// proves that the last segment is complete. A log that was truncated while it was closed therefore fails to open.
 //
-// Segments are filled with zeros ahead of use only while batches are small. That makes small syncs shorter; large
-// batches would only be written twice. A sync of 560 KB took 0.17 ms over blocks that had been written before, and 0.28
-// ms over blocks that were only allocated. In a log that goes round nearly all blocks were written before.
+// # I/O
 //
-// If a write ends in a new block, the writer first fills that block with zeros. Otherwise the system would read the block
-// from the disk before it changes a part of it.
+// Spare segments are zero-filled only while batches are small. An fsync is faster over blocks that were written before than over blocks
+// that are only allocated, but with large batches zero-filling would just write everything twice. Once segments are being reused, nearly
+// all blocks have been written before.
 //
-// On Linux the writer starts the writeback of each large piece of a batch that will be synced. That makes nothing durable: the system
-// could do the same at any time. The sync follows as always, and has less to wait for.
+// If a write ends inside a new block, the writer first zero-fills that block. Otherwise the kernel would read the block from disk in
+// order to change part of it.
 //
-// Free disk space is looked at when segments are prepared, so once a segment. Below Options.MinFree records that add
-// data are refused although prepared segments are left, and the log gives back the space that it can do without.
-// Payloads that say they move a message (Mover) still go in there, unlike on a full disk. A dead message keeps its
-// segment until it has moved, so a few of them in each segment would keep a drained log full.
+// On Linux the writer starts writeback for each large piece of a batch that will be fsynced. This makes nothing durable, but leaves the
+// following fsync less to wait for.
 //
-// Reading ahead needs no hint from the caller: reads that go forward in a segment are recognised by their positions. A
-// run that goes unused makes the next ones smaller, and no run replaces one that was used lately. So when many queues
-// are read in turns, each record costs one read, as without runs. A run may be older than the file. The checksum, which
-// covers position and segment, shows that, and then the file is read.
+// Free disk space is checked once per segment, at preallocation. Below Options.MinFree, records that add data are rejected even if spare
+// segments remain, and the log releases the space it can do without. Records that move a message (Mover) are still accepted, unlike on a
+// full disk: a dead letter pins its segment until it has moved, so a few per segment would keep a drained log full.
+//
+// Read-ahead needs no hint: the log detects forward reads within a segment from their positions. An unused read-ahead buffer makes the
+// next ones smaller, and a recently used buffer is never evicted. When many queues are read alternately, each record therefore costs one
+// read, as it would without read-ahead. A buffer may be older than the file; the checksum covers segment and position and so detects
+// this, and the record is then read from the file.
 //
 // # Files
 //
-//	wal.go                   Append, AppendMany, batches, reporting: group commit
-//	writesync.go             the writer and the syncer; BeforeWrite
-//	batch.go, cache.go       records on their way to the disk; the cache of recent ones
-//	record.go, version.go    the format of segments and records
-//	recover.go               Open and Replay
-//	replayprogress.go        log lines during a long replay
-//	read.go, readahead.go    Read; reading ahead
-//	openfiles.go             the bounded cache of open segment files
-//	readtake.go              records that are given away with their memory
-//	references.go            references, and where each record is
-//	preallocate.go           preparing segments, using their files again, the reserve
-//	copyonwrite.go           records that find no space although it was prepared
-//	compact.go, shrink.go    compaction, in the background and on request
-//	movedrecords.go          where a checkpoint says that moved records are
-//	checkpoint.go            checkpoints
-//	minfreedisk.go           free disk space, and Options.MinFree
-//	space.go                 Space and Reclaim, for an owner that limits its own input
-//	waitforroom.go           appends that wait for room
-//	backup.go                backup and restore
-//	salvage.go, bitflip.go   opening a damaged log; finding a flipped bit by its checksum
-//	errors.go                errors
-//	emptydir.go              files that may be in an "empty" directory, such as lost+found
-//	fs.go, fs_*.go           the interface to the file system, and all calls of it: locking, free space, a read-only view
-//	fs_owner.go              owners and modes of new files; errors for files that this user cannot open
-//	memfs.go, faultfs.go     a file system in memory with simulated power cuts; one that fails on demand
+//   - wal.go: Log, Options, Append and Close; group commit
+//   - writesync.go: the writer and syncer goroutines; BeforeWrite
+//   - batch.go, cache.go: batches waiting to be written; the cache of recent records
+//   - waitforroom.go: backpressure on Append
+//   - record.go, version.go: the format of segments and records; the format version check
+//   - recover.go, replayprogress.go: Open and Replay; progress logging during a long replay
+//   - read.go, readahead.go, readtake.go: Read and Stats; read-ahead; the zero-copy Take
+//   - openfiles.go: the bounded cache of open segment files
+//   - references.go: reference counts, and the location of each record
+//   - preallocate.go: preallocation and reuse of segments; the reserve file
+//   - copyonwrite.go: writes to preallocated space that fail on a full copy-on-write file system
+//   - minfreedisk.go, space.go: the free space watermark; Space and Reclaim
+//   - compact.go, shrink.go: compaction, in the background and on request
+//   - checkpoint.go, movedrecords.go: checkpoints, and their table of moved records
+//   - backup.go: backup and restore
+//   - salvage.go, bitflip.go: opening a corrupt log; correcting a single flipped bit
+//   - emptydir.go: files that an "empty" directory may contain, such as lost+found
+//   - errors.go: errors
+//   - fs.go, fs_root.go: the FS interface and its OS implementation; access through a directory handle
+//   - fs_lock.go, fs_owner.go: the directory lock; ownership and permissions of files
+//   - fs_readonly.go: Shadow, a view that never writes to disk
+//   - fs_unix.go, fs_windows.go: opening and locking files on each platform
+//   - fs_linux.go, fs_other.go: fdatasync, fallocate and read-ahead hints, and their portable fallbacks
+//   - fs_free.go, fs_free_bsd.go, fs_free_other.go: free disk space on each platform
+//   - fs_writeback.go, fs_writeback_other.go: starting writeback early on Linux
+//   - memfs.go, faultfs.go: an in-memory file system with simulated power cuts; fault injection
+//   - doc.go: this overview
 package storage

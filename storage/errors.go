@@ -5,32 +5,32 @@ import (
 	"fmt"
 )
 
-// Refusals: the call has changed nothing. Test for them with errors.Is.
+// Errors after which the call has changed nothing. Match them with errors.Is.
 var (
 	// ErrClosed: the log was closed before the call or during it.
 	ErrClosed = errors.New("log closed")
 	// ErrLocked: the directory is open in another process, or already in this one.
 	ErrLocked = errors.New("directory is locked")
-	// ErrForeign: the directory is not empty but holds no log, or a log in a newer format. Files that file systems,
-	// file managers and version control leave in directories do not count (emptydir.go has the list).
+	// ErrForeign: the directory holds a log in a newer format, or is not empty but holds no log. Files that file systems, file managers
+	// and version control create, such as lost+found, are ignored (emptydir.go has the list).
 	ErrForeign = errors.New("not a log directory")
-	// ErrDiskFull: there is no space. Records that add nothing (sync false) are still accepted while the reserve lasts.
-	// Appends work again once there is space; no call is needed for that.
+	// ErrDiskFull: there is no disk space. Records appended with sync false are still accepted while the reserve lasts. Appends resume
+	// automatically once there is space.
 	ErrDiskFull = errors.New("disk full")
-	// ErrTooLarge: the payload is longer than the limit of a record, 1 GiB.
+	// ErrTooLarge: the payload exceeds the record size limit of 1 GiB.
 	ErrTooLarge = errors.New("record too large")
-	// ErrSuperseded: the mark given to WriteCheckpoint is older than that of the last checkpoint.
+	// ErrSuperseded: the mark passed to WriteCheckpoint is older than the mark of the latest checkpoint.
 	ErrSuperseded = errors.New("the mark is older than the last checkpoint")
-	// ErrGone: the segment of the record was freed, since the record had no references.
+	// ErrGone: the record had no references, and its segment was freed.
 	ErrGone = errors.New("record is gone")
-	// ErrNoDescriptor: a record was not read because the process or the system has no file descriptor left. The record is
-	// intact, and the read can be retried.
-	ErrNoDescriptor = errors.New("no file descriptor is left")
+	// ErrNoDescriptor: a read failed because the process or the system is out of file descriptors. The record is intact, and the read can
+	// be retried.
+	ErrNoDescriptor = errors.New("out of file descriptors")
 )
 
-// ErrFailed is the only fault: a write or a sync failed. It wraps the cause. It is final: nothing more is written, and
-// nothing is retried, because it is unknown what the disk holds behind the failure. To continue, close the log and open
-// it again. A write that only found the disk full does not end the log, see copyonwrite.go.
+// ErrFailed means that a write or an fsync failed, and wraps the cause. The failure is permanent: the content of the disk is unknown from
+// that point, so the log neither retries nor writes anything more. To continue, close the log and reopen it. A write that fails only
+// because the disk is full does not fail the log (copyonwrite.go).
 var ErrFailed = errors.New("log failed")
 
 // fullError is a cause for which isFull is true, as an ErrDiskFull. Its text is that of the cause alone, because callers
@@ -50,18 +50,18 @@ func asFull(err error) error {
 }
 
 // errOrder reports calls in the wrong order, which is a bug of the caller.
-var errOrder = errors.New("log is not replayed, or replayed twice")
+var errOrder = errors.New("wrong call order: Replay must be called first, and only once")
 
-// CorruptError reports bytes that were durable once and have changed. Nothing was changed on disk. Restore the file
-// from a copy: the log never guesses what it contained.
+// CorruptError reports that durable data has changed on disk. The failed call modified nothing. Restore the file from a backup: the log
+// never guesses what it contained.
 type CorruptError struct {
 	File   string // its path
-	Offset int64  // of the damage in the file
+	Offset int64  // of the corruption in the file
 	Wanted string // what should be there
 	Found  string // what is there instead
 }
 
 func (e *CorruptError) Error() string {
-	return fmt.Sprintf("%s is damaged at offset %d: wanted %s, found %s",
+	return fmt.Sprintf("%s is corrupt at offset %d: wanted %s, found %s",
 		e.File, e.Offset, e.Wanted, e.Found)
 }

@@ -6,24 +6,25 @@ import (
 	"sync/atomic"
 )
 
-// ErrShortWrite makes a write fail after half of its bytes, if the Rule of a FaultFS returns it for that write.
+// ErrShortWrite, returned by a FaultFS's Rule for a write, makes that write fail after half of its bytes.
 var ErrShortWrite = errors.New("short write")
 
-// FaultFS passes calls on to FS and calls Rule before each. It is a tool for tests: to make calls fail, to count them,
-// or to inspect the state between two of them.
+// FaultFS wraps an FS for fault injection in tests. It calls Rule before each operation, so a test can fail operations, count them, or
+// inspect the state between two of them.
 type FaultFS struct {
 	FS FS
-	// Rule is called before each call, possibly concurrently. op is the operation: create, open, rename, remove,
-	// readdir, mkdir, syncdir, free, lock, read, write, truncate, allocate, sync, size, or openroot if FS is a Rooter.
-	// name is the path; for a rename it is the new one. n is the number of the call, from 1. If Rule returns an error,
-	// the call does nothing and returns that error. The call hangs while Rule runs, see Stall. Nil means no faults.
-	// Rule must not change after the first use.
+	// Rule is called before each operation, possibly concurrently. op is create, open, rename, remove, readdir, mkdir, syncdir, free,
+	// lock, read, write, truncate, allocate, sync, size, or openroot if FS is a Rooter. name is the path (the new path for a rename). n
+	// numbers the calls from 1.
+	//
+	// If Rule returns an error, the operation does nothing and returns that error. The operation blocks while Rule runs; see Stall. A nil
+	// Rule injects no faults. Rule must not change after the first use.
 	Rule func(op, name string, n int) error
 
 	calls atomic.Int64
 }
 
-// Stall makes one call of a FaultFS hang until Release, as on a disk that does not answer.
+// Stall blocks one call of a FaultFS until Release, to simulate an unresponsive disk.
 type Stall struct {
 	call    int
 	op      string
@@ -36,7 +37,7 @@ func NewStall(call int) *Stall {
 	return &Stall{call: call, begun: make(chan struct{}), release: make(chan struct{})}
 }
 
-// Rule is to be used as the Rule of the FaultFS.
+// Rule is the function to assign to FaultFS.Rule.
 func (s *Stall) Rule(op, _ string, n int) error {
 	if n == s.call {
 		s.op = op
@@ -46,13 +47,13 @@ func (s *Stall) Rule(op, _ string, n int) error {
 	return nil
 }
 
-// Begun returns a channel that is closed when the call hangs.
+// Begun returns a channel that is closed once the call is blocked.
 func (s *Stall) Begun() <-chan struct{} { return s.begun }
 
-// Op returns the operation that hangs. Call it only after Begun is closed.
+// Op returns the blocked operation. Call it only after Begun is closed.
 func (s *Stall) Op() string { return s.op }
 
-// Release lets the call continue. It may be called before the call begins, but only once.
+// Release unblocks the call. It may be called before the call begins, but only once.
 func (s *Stall) Release() { close(s.release) }
 
 // Calls returns the number of calls so far.

@@ -11,10 +11,10 @@ import (
 	"syscall"
 )
 
-// FS is what the log needs of a file system. Paths are the directory that Open was given, joined by filepath with names
-// that the log chose itself. Methods may be called concurrently. Errors keep their cause, so that errors.Is finds
-// syscall.ENOSPC or fs.ErrNotExist. Changes that are not synced may be lost, in part and in any order. If the meaning
-// of a path can change, the FS should also be a Rooter.
+// FS is the file system interface of the log. Each path is the directory passed to Open, joined by filepath with a name that the log
+// chose. Methods may be called concurrently. Errors must wrap their cause, so that errors.Is finds syscall.ENOSPC or fs.ErrNotExist.
+// Changes that are not fsynced may be lost, partly and in any order. If a path can come to refer to another directory, the FS should also
+// implement Rooter.
 type FS interface {
 	// Mkdir creates dir. It returns fs.ErrExist if the name exists, and fs.ErrNotExist if the parent directory is missing.
 	Mkdir(dir string) error
@@ -24,18 +24,17 @@ type FS interface {
 	Create(name string) (File, error)
 	// Open opens an existing file for reading and writing. It follows no symbolic link.
 	Open(name string) (File, error)
-	// Rename renames a file, and replaces newname atomically if it exists. The log has closed both. If the rename of a
-	// free segment is refused, the log creates a new file instead of reusing that one.
+	// Rename renames a file, atomically replacing newname if it exists. The log has closed both files. If renaming a free segment fails,
+	// the log creates a new file instead of reusing the segment.
 	Rename(oldname, newname string) error
 	// Remove removes a file. The log has closed it.
 	Remove(name string) error
-	// SyncDir makes the names in dir durable, including those of directories.
+	// SyncDir fsyncs dir, which makes its entries durable, including those of subdirectories.
 	SyncDir(dir string) error
-	// Free returns how many bytes are free for unprivileged users in the file system of dir. It returns
-	// errors.ErrUnsupported if that is unknown.
+	// Free returns the bytes available to unprivileged users in the file system of dir, or errors.ErrUnsupported if that is unknown.
 	Free(dir string) (int64, error)
-	// Lock locks the file name, which it creates if needed, until the result is closed. It returns ErrLocked if the
-	// file is locked already, also if it is locked by this process.
+	// Lock locks the named file, creating it if needed, until the result is closed. It returns ErrLocked if the file is already locked,
+	// even by this process.
 	Lock(name string) (io.Closer, error)
 }
 
@@ -51,7 +50,7 @@ type File interface {
 	// Allocate makes the file at least size bytes long and allocates its blocks. After an error the file has its old
 	// length.
 	Allocate(size int64) error
-	// Sync makes the content durable, and the length as far as reading the content needs it.
+	// Sync makes the content durable, along with the metadata needed to read it, like fdatasync.
 	Sync() error
 }
 
@@ -148,15 +147,15 @@ func syncName(files FS, dir string) error {
 	return err
 }
 
-// OS is the file system of the operating system. New files and directories are private (0600 and 0700), whatever the umask, except that
-// they follow the directory that they are created in:
+// OS is the operating system's file system. New files and directories are private (0600 and 0700) regardless of the umask, except for
+// what they inherit from their parent directory:
 //
-//   - They get its owner and group, as far as the process may set them. Root may.
-//   - The group can read and write them if it can write to that directory, unless that is sticky and world-writable, like /tmp. It can
-//     read them if it can read the directory and others cannot (0750).
-//   - Mkdir passes on group access only from a group-writable directory that is setgid or closed to others (2775, 0770).
+//   - Its owner and group, as far as the process may set them. Root always may.
+//   - Group read and write access, if the group can write to the directory and it is not sticky and world-writable like /tmp.
+//   - Group read access, if the group can read the directory and others cannot (0750).
 //
-// On Windows they inherit the access list of the directory.
+// Mkdir passes on group access only from a group-writable directory that is setgid or closed to others (2775, 0770). On Windows, new
+// files inherit the directory's access control list.
 var OS FS = osFS{}
 
 type osFS struct{}

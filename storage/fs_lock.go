@@ -66,5 +66,5 @@ func signature(f *os.File) string {
 	if _, err := fmt.Fscanf(io.NewSectionReader(f, 0, 1<<10), signed, &process, &host); err != nil {
 		return ""
 	}
-	return fmt.Sprintf("; process %d on %s was the last to open it to write", process, host)
+	return fmt.Sprintf("; last opened for writing by process %d on %s", process, host)
 }

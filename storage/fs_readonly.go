@@ -12,10 +12,9 @@ import (
 	"sync"
 )
 
-// Shadow returns a view of the operating system's file system that keeps all changes in memory. Files on disk are read
-// and never written. A log that is opened on it shows what Open would make of the directory. Several shadows can lock a
-// directory at the same time, but not together with a process that has it open for writing. Mkdir creates nothing, so
-// the directory must exist.
+// Shadow returns a copy-on-write view of the operating system's file system: it reads files from disk and keeps all changes in memory. A
+// log opened on it shows what Open would recover, without modifying the directory. Several shadows can lock a directory at once, but not
+// while a process has it open for writing. Mkdir creates nothing, so the directory must exist.
 func Shadow() FS { return &shadowFS{osFS{}, &shadowFiles{known: make(map[string]*shadowFile)}} }
 
 type shadowFS struct {

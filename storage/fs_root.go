@@ -10,19 +10,17 @@ import (
 	"syscall"
 )
 
-// Rooter is an FS that can hold a directory open. Open and Restore use that if they can, so that a log stays in the
-// directory that it has locked, even if its path comes to mean another one. That happens to a relative path after
-// os.Chdir, when a symbolic link is changed, and when a parent directory is renamed. With an FS that is not a Rooter,
-// the path must keep its meaning.
+// Rooter is an FS that can hold a directory open. Open and Restore use it so that a log stays in the directory it has locked, even if the
+// path later refers to another one: after os.Chdir, a changed symbolic link or a renamed parent. With an FS that is not a Rooter, the
+// path must keep referring to the same directory.
 type Rooter interface {
 	FS
 	// OpenRoot opens dir, which exists. If the error matches errors.ErrUnsupported, the log uses dir by its path.
 	OpenRoot(dir string) (Root, error)
 }
 
-// Root is an FS for one directory, which it holds open until Close. It is used only for that directory and the files in
-// it. It takes the same paths as the FS that opened it, and uses them in errors, but it always accesses the directory
-// that was opened.
+// Root is an FS for one directory and its files. It holds the directory open until Close. It takes the same paths as the FS that opened
+// it and uses them in errors, but always accesses the directory that was opened.
 type Root interface {
 	FS
 	io.Closer

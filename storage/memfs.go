@@ -14,11 +14,11 @@ import (
 	"github.com/boursemq/bourse/internal/invariant"
 )
 
-// MemFS is a file system in memory, for brokers that need no durability and for tests. The zero value is empty and
-// ready to use. For the content of each file and the names in each directory it records what was synced. So Crash can
-// return the file system as it might be after a power cut. Methods may be called concurrently.
+// MemFS is an in-memory file system, for tests and for brokers that need no durability. The zero value is empty and ready to use. It
+// tracks which file contents and directory entries were fsynced, so that Crash can simulate a power cut. Methods may be called
+// concurrently.
 type MemFS struct {
-	// Volatile turns off the record of what was synced. Then Crash must not be called. Set it before the first use.
+	// Volatile disables the tracking of fsynced state; Crash must then not be called. Set it before the first use.
 	Volatile bool
 
 	capacity atomic.Int64 // see SetCapacity
@@ -33,8 +33,8 @@ type MemFS struct {
 	locks map[string]bool
 }
 
-// SetCapacity limits the sum of all file sizes. What would exceed it fails with syscall.ENOSPC. Zero means no limit. It
-// may be changed at any time.
+// SetCapacity limits the total size of all files. Operations that would exceed it fail with syscall.ENOSPC. Zero means no limit. It may
+// be called at any time.
 func (m *MemFS) SetCapacity(bytes int64) { m.capacity.Store(bytes) }
 
 // Used returns the sum of all file sizes.
@@ -537,9 +537,9 @@ type CrashMode int
 const (
 	CrashLost   CrashMode = iota // all are lost
 	CrashKept                    // all are on disk, and durable
-	CrashRandom                  // each sector of 512 bytes, size and name is as it was at some time since the last sync
+	CrashRandom                  // each 512-byte sector, file size and name has a value that it had at some time since the last fsync
 	CrashTorn                    // all are on disk, except that the last write to each file is incomplete
-	CrashKilled                  // only the process was killed: all are there, and still not synced
+	CrashKilled                  // only the process was killed: all are visible, but still not fsynced
 )
 
 // CrashModes lists all modes.
@@ -549,8 +549,8 @@ func (c CrashMode) String() string {
 	return [...]string{"lost", "kept", "random", "torn", "killed"}[c]
 }
 
-// Crash returns the file system as it might be after a crash at this instant. choose returns a number from 0 to n-1,
-// from the seeded source of the test. m itself continues, and the locks held in it are free in the result.
+// Crash returns a copy of the file system as a crash at this instant might leave it. choose returns a number from 0 to n-1, typically
+// from the test's seeded random source. m is unaffected, and no locks are held in the copy.
 func (m *MemFS) Crash(mode CrashMode, choose func(n int) int) *MemFS {
 	m.gate.Lock()
 	defer m.gate.Unlock()

@@ -23,22 +23,22 @@ type LowDiskError struct {
 	Dir        string
 	Free       int64 // bytes
 	MinFree    int64
-	Checkpoint int64 // size of the last checkpoint, or what is foreseen; there must be room for the next one too
+	Checkpoint int64 // room needed for the next checkpoint: the size of the last one, or the estimate from Foresee
 }
 
 func (e *LowDiskError) Error() string {
-	return fmt.Sprintf("%s has %d bytes free, of which %d must stay free and %d are for a checkpoint",
+	return fmt.Sprintf("%s has %d bytes free, but needs a minimum of %d plus %d for a checkpoint",
 		e.Dir, e.Free, e.MinFree, e.Checkpoint)
 }
 
 // Unwrap returns ErrDiskFull.
 func (e *LowDiskError) Unwrap() error { return ErrDiskFull }
 
-// Mover is a Payload that can say that it removes elsewhere what it adds, such as a message that moves from one queue
-// to another. Such a record is accepted below the watermark, but not on a full disk.
+// Mover is a Payload that may move data rather than add it, such as a message that goes from one queue to another. Such a record is
+// accepted below the watermark (Options.MinFree), but not on a full disk.
 type Mover interface {
 	Payload
-	// Moves reports whether the record does that.
+	// Moves reports whether the record only moves data.
 	Moves() bool
 }
 
@@ -53,11 +53,11 @@ const leastSpare = 2
 // scarceLocked reports whether the log is to give back the space that it can do without.
 func (l *Log) scarceLocked() bool { return l.low != nil || l.dry.cause != nil }
 
-// Foresee adds bytes, which may be negative, to the least size that the next checkpoint will have. The watermark leaves room for that, if
-// it is more than the last checkpoint took. It is for a state that grows about as fast as the log.
+// Foresee adds bytes, which may be negative, to the estimated minimum size of the next checkpoint. The watermark leaves room for this
+// estimate if it exceeds the size of the last checkpoint. Use it for state that grows about as fast as the log.
 func (l *Log) Foresee(bytes int64) { l.foreseen.Add(bytes) }
 
-// Scarce reports whether the disk is full, or below the watermark. Then records that add nothing should be small.
+// Scarce reports whether the disk is full or below the watermark. The owner should then keep its remaining records, such as acks, small.
 func (l *Log) Scarce() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -73,7 +73,7 @@ func (l *Log) watch() {
 	free, err := l.fs.Free(l.dir)
 	if err != nil {
 		l.blind = errors.Is(err, errors.ErrUnsupported)
-		l.opts.Logger.Info("the free disk space is not known", "dir", l.dir, "err", err)
+		l.opts.Logger.Info("cannot determine free disk space", "dir", l.dir, "err", err)
 		return // low stays what it is
 	}
 	l.mu.Lock()
@@ -87,9 +87,9 @@ func (l *Log) watch() {
 	}
 	switch {
 	case l.low != nil && !was:
-		l.opts.Logger.Warn("the disk is below the watermark: nothing is added", "dir", l.dir, "free", free, "minimum", l.opts.MinFree)
+		l.opts.Logger.Warn("disk below the watermark: new data is rejected", "dir", l.dir, "free", free, "minimum", l.opts.MinFree)
 	case l.low == nil && was:
-		l.opts.Logger.Info("the disk is above the watermark again", "dir", l.dir, "free", free)
+		l.opts.Logger.Info("disk above the watermark again", "dir", l.dir, "free", free)
 	}
 }
 

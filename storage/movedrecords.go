@@ -116,7 +116,7 @@ func readTable(r *bufio.Reader, rolls map[uint32]*roll) error {
 	return failed
 }
 
-var errTable = errors.New("a number out of its range")
+var errTable = errors.New("a number out of range")
 
 // findTable reads the table of the newest checkpoint, unless Checkpoint did that already.
 func (l *Log) findTable() error {

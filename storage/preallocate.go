@@ -120,7 +120,7 @@ func (l *Log) prepareOne() bool {
 		return true
 	case err == nil:
 		if l.full != nil {
-			l.opts.Logger.Info("there is space again", "dir", l.dir)
+			l.opts.Logger.Info("disk space is available again", "dir", l.dir)
 		}
 		l.full = nil
 		l.spares = append(l.spares, s)
@@ -132,7 +132,7 @@ func (l *Log) prepareOne() bool {
 			l.free = append(l.free, s)
 		}
 		if l.full == nil {
-			l.opts.Logger.Warn("no space for another segment", "dir", l.dir, "err", err)
+			l.opts.Logger.Warn("disk full: cannot allocate a segment", "dir", l.dir, "err", err)
 		}
 		l.full = asFull(err)
 		return false
@@ -153,7 +153,7 @@ func (l *Log) lengthen(s *segment) bool {
 }
 
 // errNoReserve: a new segment would take the space that the reserve needs.
-var errNoReserve = fullError{errors.New("there is no space for the reserve")}
+var errNoReserve = fullError{errors.New("no space for the reserve file")}
 
 // prepareSegment makes a segment of the given number. It reuses the file of old if that can have the right size and be
 // renamed. If not, it removes the file and returns nil. After an error for which isFull is true it also returns old, if
@@ -303,7 +303,7 @@ func (l *Log) shorten(s *segment, end int64) {
 		return
 	}
 	if err := s.file.Truncate(end); err != nil {
-		l.opts.Logger.Warn("a segment cannot be shortened", "file", l.segmentName(s.number), "err", err)
+		l.opts.Logger.Warn("cannot truncate a segment", "file", l.segmentName(s.number), "err", err)
 		return
 	}
 	s.cut.Store(rest)
@@ -333,7 +333,7 @@ func (l *Log) prepareReserve() bool {
 		return false
 	}
 	if err != nil {
-		l.opts.Logger.Warn("cannot prepare the reserve", "dir", l.dir, "err", err)
+		l.opts.Logger.Warn("cannot allocate the reserve file", "dir", l.dir, "err", err)
 	}
 	l.refilled()
 	return true
@@ -416,17 +416,19 @@ func (l *Log) removeSegments(list []*segment) {
 // remove removes a file that is not needed any more.
 func (l *Log) remove(name string) {
 	if err := l.fs.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		l.opts.Logger.Warn("an unused file cannot be removed", "file", name, "err", err)
+		l.opts.Logger.Warn("cannot remove an unused file", "file", name, "err", err)
 	}
 }
 
-// Reclaimable returns how many segments a checkpoint would free now, if that is worth a checkpoint however little was
-// written since the last one; else 0. It is worth one if there is no space for new segments, if the disk is below the
-// watermark, or if these segments are many. It also is if less than half of the spares are left and a checkpoint would
-// free at least as many.
+// Reclaimable returns the number of segments that a checkpoint would free now, or 0 if freeing them does not by itself justify a
+// checkpoint. A checkpoint is justified if:
 //
-// The answer may be a little late, since the log looks for segments without references only from time to time. When it
-// becomes positive, the log calls Commit once more, as after Poke.
+//   - the disk is full or below the watermark,
+//   - many segments would be freed, or
+//   - fewer than half of the spare segments are left, and it would free at least as many as are left.
+//
+// The result may lag, because the log checks for unreferenced segments only periodically. When it becomes positive, the log calls Commit
+// once more, as after Poke.
 func (l *Log) Reclaimable() int {
 	if n := l.due.Load(); n > 0 {
 		return int(n)

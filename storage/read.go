@@ -51,11 +51,11 @@ func (l *Log) segment(number uint32) *segment {
 	return s
 }
 
-// Read appends the payload of the record at pos to dst and returns the longer slice. It verifies the checksum of what
-// it reads from the disk. size is the length of the payload or an upper bound, which saves a second read, or 0 if the
-// caller does not know it. Only a record that was reported and has references can be read. The error is ErrGone if the
-// record has no references any more, ErrNoDescriptor if its file cannot be opened now, or a *CorruptError if the file is
-// corrupt. Any goroutine may call Read until Close.
+// Read appends the payload of the record at pos to dst and returns the extended slice. It verifies the checksum of anything it reads from
+// disk. size is the payload's length or an upper bound, which saves a second read; pass 0 if it is unknown.
+//
+// Only a committed record with references can be read. Read returns ErrGone if the record has no references left, ErrNoDescriptor if its
+// file cannot be opened now, or a *CorruptError. Any goroutine may call Read until Close.
 func (l *Log) Read(pos Position, size int, dst []byte) ([]byte, error) {
 	for at := pos; ; {
 		if out, ok := l.readCache(at, pos, dst); ok {
@@ -139,35 +139,35 @@ func (l *Log) corrupt(number uint32, offset int64, wanted, found string) error {
 	return &CorruptError{File: l.segmentName(number), Offset: offset, Wanted: wanted, Found: found}
 }
 
-// Stats describes a log. Its fields are not all from the same instant.
+// Stats holds a log's counters and gauges. They are not read atomically.
 type Stats struct {
 	Segments  int    // files with records
 	Dead      int    // how many of them have no references; the next checkpoint frees these
-	Spares    int    // files prepared for use
-	Bytes     int64  // size of all these files, and of unused ones that are kept
+	Spares    int    // preallocated files
+	Bytes     int64  // total size of these files and of unused ones kept for reuse
 	Live      int64  // references to records
 	LiveBytes int64  // size of the records with references, to within a sixteenth
 	Moved     int64  // records that compaction has copied since Open
 	Sequence  uint64 // last sequence number given to a record
-	Pending   int    // bytes appended and not reported yet
+	Pending   int    // bytes appended but not yet committed
 	Appends   int64  // records appended since Open
 	Batches   int64  // batches written since Open
-	Syncs     int64  // syncs since Open
+	Syncs     int64  // fsyncs since Open
 	Written   int64  // bytes of records written since Open
 	CacheHits int64  // reads from the cache of recent records
 	DiskReads int64  // reads of one record from its file
-	AheadHits int64  // reads from memory that was read ahead
-	AheadRuns int64  // times that something was read ahead
+	AheadHits int64  // reads served from read-ahead buffers
+	AheadRuns int64  // read-ahead operations
 	AheadRead int64  // bytes read ahead
-	Cached    int64  // bytes of memory for recent records
-	Ahead     int64  // bytes of memory for reading ahead
+	Cached    int64  // bytes in the cache of recent records
+	Ahead     int64  // bytes in read-ahead buffers
 	Full      bool   // no space for another segment: write a checkpoint as soon as any segment is Dead
-	Low       bool   // less than Options.MinFree was free at the last check: do the same
-	Free      int64  // bytes free in the file system now; -1: it cannot tell
+	Low       bool   // less than Options.MinFree was free at the last check: write a checkpoint as for Full
+	Free      int64  // bytes free in the file system now; -1 if unknown
 	Failed    bool   // see ErrFailed
 }
 
-// Stats returns the present Stats. It holds the locks only for a moment.
+// Stats returns the current statistics. It holds the log's locks only briefly.
 func (l *Log) Stats() Stats {
 	free, err := l.fs.Free(l.dir)
 	if err != nil {

@@ -54,11 +54,10 @@ func (c *claims) clear() {
 	}
 }
 
-// Take is a Read without a copy, for small records that are in memory or read ahead. The payload belongs to the caller,
-// and nothing else reads or writes that memory any more. It is part of a block of up to 256 KiB, which stays in use as
-// long as the payload. size is as for Read.
+// Take is a zero-copy Read for small records that are cached or were read ahead. The caller becomes the sole owner of the payload. The
+// payload is part of a block of up to 256 KiB, which it keeps from being garbage collected. size is as for Read.
 //
-// Take first calls may with the payload, which may must not keep; if may returns false, nothing is taken. If Take
+// Take first passes the payload to the callback may, which must not retain it. If the callback returns false, nothing is taken. If Take
 // returns false, use Read.
 func (l *Log) Take(pos Position, size int, may func(payload []byte) bool) ([]byte, bool) {
 	payload, given, cached := l.takeCached(pos, may)

@@ -139,7 +139,7 @@ func decodeRecord(b []byte, segment, offset uint32) (r record, bad string) {
 		return r, fmt.Sprintf("a length of %d, past the end of the file", n)
 	}
 	if sum := crc32.Update(offset, castagnoli, b[4:recordBytes+n]); sum != le.Uint32(b) {
-		return r, fmt.Sprintf("checksum %08x over bytes that give %08x", le.Uint32(b), sum)
+		return r, fmt.Sprintf("stored checksum %08x, computed %08x", le.Uint32(b), sum)
 	}
 	r = record{
 		sequence: le.Uint64(b[8:]), kind: kind(b[20]), flags: b[21], stream: le.Uint64(b[24:]),

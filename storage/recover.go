@@ -59,8 +59,8 @@ func numbered(name, suffix string) (uint64, bool) {
 // chain holds the segment files that Replay may have to follow: those from the checkpoint on, used and prepared, by number.
 type chain map[uint32]*segment
 
-// Open opens the log in dir and locks it. It creates dir if needed. It finds the newest checkpoint, but replays nothing: call Checkpoint,
-// then Replay, then Append. Errors: ErrLocked, ErrForeign, ErrDiskFull, a *CorruptError, or a fault of the disk.
+// Open opens and locks the log in dir, creating dir if needed. It locates the latest checkpoint but replays nothing: call Checkpoint,
+// then Replay, then Append. It returns ErrLocked, ErrForeign, ErrDiskFull, a *CorruptError, or an I/O error.
 func Open(dir string, opts Options) (*Log, error) {
 	if opts.FS == nil {
 		opts.FS = OS
@@ -286,7 +286,7 @@ func (l *Log) findCheckpoint(names []string) (live []uint32, err error) {
 		}
 		if m.base.next-1 != all[len(all)-1] {
 			return nil, &CorruptError{File: l.checkpoint, Offset: 16, Found: strconv.FormatUint(m.base.next, 10),
-				Wanted: fmt.Sprintf("sequence %d, as the name says", all[len(all)-1]+1)}
+				Wanted: fmt.Sprintf("sequence %d, as in the file name", all[len(all)-1]+1)}
 		}
 		for _, seq := range all[:len(all)-1] {
 			l.remove(l.checkpointName(seq))
@@ -369,12 +369,13 @@ func (l *Log) findSegments(names []string, live []uint32) error {
 	return nil
 }
 
-// Replay calls fn with the records behind the checkpoint, in log order and in batches. Then it opens the log for Append. The slice and
-// Data are valid during the call. Replay must be called exactly once, after Keep was called for everything that the checkpoint refers to.
-// It returns the error of fn, a *CorruptError, ErrDiskFull if there is no space to continue, or a fault. After an error the log can only
-// be closed.
+// Replay calls fn with batches of the records after the checkpoint, in log order, and then opens the log for Append. The slice and each
+// Data are valid only during the call. Call Replay exactly once, after calling Keep for every record that the checkpoint refers to.
 //
-// A torn write at the end is cut off and logged. Its records were never known to be durable.
+// It returns the error of fn, a *CorruptError, ErrDiskFull if there is no space to continue, or an I/O error. After an error the log can
+// only be closed.
+//
+// A torn write at the end of the log is truncated and logged. Its records were never known to be durable.
 func (l *Log) Replay(fn func(batch []Committed) error) error {
 	defer logging.Flush(l.opts.Logger)
 	l.mu.Lock()
@@ -647,7 +648,7 @@ func (l *Log) judge(t tail, rest []byte, older, ended bool, bad string) (tail, e
 	}
 	if lost > 0 {
 		t.touched = true
-		l.opts.Logger.Warn("the log ends in a torn write, which is cut off", "file", l.segmentName(n),
+		l.opts.Logger.Warn("truncating a torn write at the end of the log", "file", l.segmentName(n),
 			"offset", t.offset, "bytes", lost, "sequence", t.seq)
 	}
 	return t, nil
@@ -698,7 +699,7 @@ func (l *Log) goOn(t tail) error {
 			l.spares = append(l.spares, spare)
 		case isFull(err):
 			l.full = asFull(err)
-			l.opts.Logger.Warn("no space for another segment", "dir", l.dir, "err", err)
+			l.opts.Logger.Warn("disk full: cannot allocate a segment", "dir", l.dir, "err", err)
 		default:
 			return err
 		}

@@ -148,9 +148,8 @@ type numberedRoll struct {
 	roll   *roll
 }
 
-// Keep adds n references to the record at pos. A record with references can be read, whatever happens to the file that
-// it was first written to. Call Keep while the record is reported (by Commit or Replay), while a checkpoint is
-// restored, or at any time if the record already has references.
+// Keep adds n references to the record at pos. A referenced record stays readable at pos, even after compaction has moved it. Call Keep
+// while Commit or Replay passes the record, while restoring a checkpoint, or at any time if the record already has references.
 func (l *Log) Keep(pos Position, n int) {
 	l.rollMu.Lock()
 	defer l.rollMu.Unlock()
@@ -163,7 +162,7 @@ type Change struct {
 	N   int
 }
 
-// Refer applies the changes in their order.
+// Refer applies the changes in order.
 func (l *Log) Refer(changes []Change) {
 	l.rollMu.Lock()
 	defer l.rollMu.Unlock()

@@ -37,39 +37,37 @@ import (
 
 // Salvaging configures Salvage and receives its results.
 type Salvaging struct {
-	// Found is called for each damage, at its place in the log: Replay has handed out all records before it, and none
-	// behind it. Data is valid during the call.
+	// Found is called for each corrupt range, in log order: Replay has passed all records before the range and none after it. Data is
+	// valid only during the call.
 	Found func(Damage)
-	// Dry makes no copies of the old files. It is for a file system that keeps changes to itself, such as Shadow.
+	// Dry skips copying the old files. Use it with a file system that does not write to disk, such as Shadow.
 	Dry bool
-	// Kept is set to the directory with the copies of the old files.
+	// Kept is set to the directory that holds the copies of the old files.
 	Kept string
-	// Remains is set if the newest checkpoint is lost, to what can be read of the owner's state in it. Except for its
-	// length, nothing guarantees that it is what was written. Since is the sequence where replay would have started
-	// from that checkpoint.
+	// Remains is set if the latest checkpoint is lost. It holds whatever could be read of the owner's state; only its length is verified.
+	// Since is the sequence number at which replay would have started from that checkpoint.
 	Remains []byte
 	Since   uint64
 
 	format bool // FORMAT must be written again
 }
 
-// Damage is a place in the log whose content is not what was written.
+// Damage describes a corrupt range of the log.
 type Damage struct {
 	File    string
 	Offset  int64
-	Bytes   int64  // its length, up to the next valid record; 0: not known
+	Bytes   int64  // length of the range, up to the next valid record; 0 if unknown
 	Records uint64 // maximum number of records that may be lost there
-	Mended  bool   // a single bit had flipped, and is repaired
-	Data    []byte // what is there now
-	// Pos is set if the place contains exactly one record, whose header is consistent with the records beside it, and only
-	// the checksum is wrong. Keep accepts this record, but Read fails.
+	Mended  bool   // a single flipped bit was found and corrected
+	Data    []byte // the current content of the range
+	// Pos is set if the range is exactly one record whose header is consistent with its neighbours and whose checksum alone is wrong.
+	// Keep accepts this record, but Read fails.
 	Pos Position
 
 	segment uint32 // the number of the segment; 0: File is not a segment
 }
 
-// Payloads returns the payloads of the records in Data, as far as their headers can be read. Nothing guarantees that
-// they are what was written.
+// Payloads returns the payloads of the records in Data, as far as their headers can be parsed. The payloads may be corrupt.
 func (d *Damage) Payloads() (list [][]byte) {
 	le := binary.LittleEndian
 	for i := 0; i+recordBytes <= len(d.Data); {
@@ -89,7 +87,7 @@ func (d *Damage) Payloads() (list [][]byte) {
 	return list
 }
 
-// DamageAt describes what is stored in place of the record with that home, after Read has failed.
+// DamageAt describes the corruption after Read has failed. home is the position that was passed to Read.
 func (l *Log) DamageAt(home Position) Damage {
 	at, ok := l.locate(home)
 	if !ok {
@@ -109,8 +107,7 @@ func (l *Log) DamageAt(home Position) Damage {
 	return d
 }
 
-// Salvage is Open for a damaged log. Call Replay and then WriteCheckpoint. The errors are those of Open, except
-// *CorruptError.
+// Salvage is Open for a corrupt log. Call Replay and then WriteCheckpoint. It returns the same errors as Open, except *CorruptError.
 func Salvage(dir string, opts Options, s *Salvaging) (*Log, error) {
 	opts.salvage = s
 	return Open(dir, opts)
@@ -245,7 +242,7 @@ func (l *Log) foreign(names []string, err error) error {
 		return err
 	}
 	return fmt.Errorf("%w: %w", err, &CorruptError{
-		File: l.path(formatName), Wanted: fmt.Sprintf("%q", fmt.Sprint(formatPrefix, formatVersion)), Found: "another text, or no file",
+		File: l.path(formatName), Wanted: fmt.Sprintf("%q", fmt.Sprint(formatPrefix, formatVersion)), Found: "different content or no file",
 	})
 }
 

@@ -19,14 +19,13 @@ type squeeze struct {
 	done chan struct{} // closed when list and err are set
 }
 
-// Shrink makes the directory about as small as it can be. It copies the records out of each segment of which an eighth
-// or more is garbage. It calls checkpoint whenever enough segments wait to be freed, and at the end; checkpoint must
-// call Mark and then WriteCheckpoint. The next Close removes the files that are prepared for new records. All methods
-// may be called meanwhile.
+// Shrink compacts the directory to about its minimum size, by copying the live records out of every segment that is at least one-eighth
+// garbage. It calls checkpoint whenever enough segments are ready to be freed, and once at the end; checkpoint must call Mark and then
+// WriteCheckpoint. The next Close also removes the preallocated files. Other methods may be called concurrently.
 //
-// Shrink blocks until all is done. After an error the log is still in order. The error is ErrDiskFull if there is no
-// space for copies, ErrClosed, ErrFailed, or the error of checkpoint. If a record is damaged, its segment stays, the
-// other segments are copied, and the error is a *CorruptError for the first damaged record.
+// Shrink blocks until it has finished, and the log stays consistent after an error. It returns ErrDiskFull if there is no space for the
+// copies, ErrClosed, ErrFailed, or the error of checkpoint. It skips segments that contain a corrupt record, and then returns a
+// *CorruptError for the first such record.
 func (l *Log) Shrink(checkpoint func() error) error {
 	l.mu.Lock()
 	running := l.running

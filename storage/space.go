@@ -2,13 +2,14 @@ package storage
 
 import "sync"
 
-// Space is how much a log can still write. It is for an owner that cannot have a record refused, and so must stop its own input in time.
+// Space describes how much a log can still write. It is for owners that cannot tolerate a rejected record, such as a Raft log, and must
+// apply backpressure before the disk is full.
 type Space struct {
 	Free       int64 // bytes free in the file system; -1: unknown
-	Prepared   int64 // bytes in the files of the log that can take records; they are not part of Free
+	Prepared   int64 // preallocated bytes that can take records; not included in Free
 	Checkpoint int64 // size of the last checkpoint
 	Written    int64 // bytes of records written since Open
-	Idle       bool  // all records are reported
+	Idle       bool  // all appended records are committed
 	Scarce     bool  // see Log.Scarce
 }
 
@@ -21,7 +22,7 @@ type gauge struct {
 	last *Space
 }
 
-// Space returns the present Space. Unlike Stats it takes constant time.
+// Space returns the current figures. Unlike Stats, it takes constant time.
 func (l *Log) Space() Space {
 	g := &l.gauge
 	g.mu.Lock()
@@ -55,8 +56,8 @@ func (l *Log) Space() Space {
 	return s
 }
 
-// Reclaim makes the log give back what it can, however busy it is: it compacts as an idle log does, asks for a checkpoint if that frees a
-// segment, and checks the free space again. It returns at once.
+// Reclaim asks the log to free as much disk space as it can, even under load: it compacts as if it were idle, requests a checkpoint if
+// that would free a segment, and rechecks the free space. Reclaim does not block.
 func (l *Log) Reclaim() {
 	l.busy.Store(false)
 	u, full := l.survey()
@@ -73,6 +74,6 @@ func (l *Log) Reclaim() {
 	}
 }
 
-// DiskSpace returns how many bytes of the file system of dir are free for unprivileged users, and its size. The error matches
+// DiskSpace returns the bytes available to unprivileged users in the file system of dir, and its total size. The error matches
 // errors.ErrUnsupported on systems that do not report them.
 func DiskSpace(dir string) (free, total int64, err error) { return diskSpace(dir) }

@@ -5,12 +5,12 @@ import (
 	"sync"
 )
 
-// Impatient is a Payload that limits by a context how long its Append waits for room. Room comes when a segment is
-// ready, and the disk may hang while one is made.
+// Impatient is a Payload with a context that limits how long Append blocks. Append can block until the next segment is allocated, which
+// takes arbitrarily long on an unresponsive disk.
 type Impatient interface {
 	Payload
-	// Patience returns the context, or nil to wait without a limit. It is called once for each wait. The goroutine that
-	// appends calls it and uses the context, without a lock of the log.
+	// Patience returns the context, or nil for no limit. It is called once per wait, on the appending goroutine. The log holds no lock
+	// while it calls Patience or uses the context.
 	Patience() context.Context
 }
 

@@ -14,15 +14,15 @@ import (
 
 // Group commit, and the change from one segment to the next: all that happens from Append to the Commit callback.
 
-// Payload is what a record carries.
+// Payload is the content of a record.
 type Payload interface {
 	// AppendTo appends the encoded payload to dst and returns the longer slice. It is called once for each record, inside
 	// Append or AppendMany and under the log's lock, so it must not block or call the log.
 	AppendTo(dst []byte) []byte
 }
 
-// Freer is a Payload that can say that it frees space, such as the removal of what an earlier record added. A full disk does not refuse
-// such a record, even if it asks for a sync.
+// Freer is a Payload that may free space, for example by removing what an earlier record added. Such a record is accepted on a full disk,
+// even with sync.
 type Freer interface {
 	Payload
 	// Frees reports whether the record frees space.
@@ -30,7 +30,7 @@ type Freer interface {
 }
 
 // Sealer is a Payload that is filled in late: AppendTo determines its size, and Seal writes its content just before the batch is written.
-// So the content can include what has happened since Append.
+// The content can therefore reflect events after Append.
 type Sealer interface {
 	Payload
 	// Seal fills data, the bytes that AppendTo appended. It is called once for each appended record, in log order, on
@@ -39,10 +39,10 @@ type Sealer interface {
 	Seal(data []byte)
 }
 
-// Committed is one record as the log reports it, in log order.
+// Committed is a record as passed to Options.Commit and Replay, in log order.
 type Committed struct {
 	Stream   uint64
-	Sequence uint64 // increases from record to record, over all streams, not always by one
+	Sequence uint64 // increases across all streams, possibly with gaps
 	Pos      Position
 	Data     []byte  // the payload, valid during the callback
 	Owner    Payload // what was passed to Append; nil in Replay
@@ -50,45 +50,41 @@ type Committed struct {
 
 // Options configures a Log. The zero value is ready for use.
 type Options struct {
-	// FS is the file system with the directory. Default: that of the operating system.
+	// FS is the file system that holds the directory. Default: OS.
 	FS FS
 	// SegmentBytes is the size of a segment file, at least 512. Default 16 MiB. It may change from one Open to the next.
 	SegmentBytes int
-	// CacheBytes is the memory for recent records, which are then read without the disk. Default 32 MiB; negative: as
-	// little as possible. If the cache fills and nothing is read meanwhile, it shrinks to some 3 MiB until the next read.
+	// CacheBytes is the size of the cache of recently written records. Default: 32 MiB; negative: as small as possible. If the cache
+	// fills up without any read, it shrinks to about 3 MiB until the next read.
 	CacheBytes int
-	// AheadBytes is the maximum memory for reading ahead, which happens when records are read in log order. Default 4
-	// MiB; negative: none.
+	// AheadBytes limits the memory for read-ahead, which starts when records are read in log order. Default: 4 MiB; negative: no
+	// read-ahead.
 	AheadBytes int
-	// Spare is the number of segments that are kept prepared. Default and minimum: 2. The last one is reserved for a
-	// full disk.
+	// Spare is the number of preallocated segments. Default and minimum: 2. The last one is reserved for when the disk is full.
 	Spare int
 	// OpenSegments is the maximum number of segment files that are open at a time, at least 8. Others are opened on demand. The
 	// log has up to 8 more descriptors for its directory, lock, checkpoint and reserve. Default: an eighth of the process's limit
 	// on open files (RLIMIT_NOFILE), and at most 128.
 	OpenSegments int
-	// MinFree is how many bytes of the disk must stay free. With less, records that add data are refused with a
-	// *LowDiskError until there is more, see minfreedisk.go. Default: no minimum. It has no effect if FS cannot tell the
-	// free space.
+	// MinFree is the watermark: the number of bytes that must stay free on the disk. Below it, records that add data are rejected with a
+	// *LowDiskError. Default: no minimum. It has no effect if FS cannot report free space.
 	MinFree int64
-	// Logger receives what an operator should know. Default: nothing is logged. The log does not wait for its handler,
-	// except that Open, Replay and Close end by waiting until it has handled all records. They give up on a handler
-	// that hangs.
+	// Logger receives operational events. Default: no logging. The log does not wait for the handler, except that Open, Replay and Close
+	// flush pending log records before they return. They give up on a handler that hangs.
 	Logger *slog.Logger
-	// Soon calls again after a moment, on another goroutine. The log uses it while records that it has accepted find no
-	// space, see copyonwrite.go. Default: it tries again only when it refuses other records.
+	// Soon schedules a retry: it must call again after a short delay, on another goroutine. The log uses it while accepted records cannot
+	// be written for lack of space (copyonwrite.go). By default the log retries only when it rejects another record.
 	Soon func(again func())
-	// Yield lets other goroutines run, as runtime.Gosched does. The writer calls it between large batches, which makes
-	// them larger and their syncs earlier. Default: it does not yield.
+	// Yield lets other goroutines run, like runtime.Gosched. The writer calls it between large batches, so that batches grow and their
+	// fsyncs start earlier. Default: the writer does not yield.
 	Yield func()
-	// Commit is called with each batch, in log order and on one goroutine of the log. By then the batch is written and,
-	// if any record in it asked for it, synced. The slice and Data are valid during the call. After Poke the batch may
-	// be empty.
+	// Commit is called with each batch, in log order, on a single goroutine of the log. The batch has been written, and fsynced if any of
+	// its records was appended with sync. The slice and each Data are valid only during the call. After Poke the batch may be empty.
 	//
-	// An error matches ErrFailed. It means that the batch could not be made durable and that its outcome is unknown.
-	// All later batches report the same error.
+	// A non-nil err matches ErrFailed: the batch could not be made durable, and its outcome is unknown. All later batches get the same
+	// error.
 	//
-	// Commit must not call Close, nor Append, which may wait for Commit.
+	// Commit must not call Close, or Append, which may wait for Commit.
 	Commit  func(batch []Committed, err error)
 	salvage *Salvaging // nil: damage is an error
 }
@@ -106,22 +102,22 @@ const (
 	recentSegments = 8 // segments found without a lock: those that are being written, delivered and acked
 )
 
-// Log is an open log. Methods may be called concurrently, except as stated.
+// Log is an open write-ahead log. Methods may be called concurrently unless they say otherwise.
 //
-// Five goroutines run from the end of Replay until Close. The writer takes the open batch and writes it. The syncer syncs it if any record
-// asked for that. The committer reports it. The preparer keeps spare segments ready. The compactor copies what is left in segments that
-// are mostly garbage (compact.go).
+// Five goroutines run from the end of Replay until Close. The writer writes the open batch, the syncer fsyncs it if any record requires
+// that, and the committer passes it to Options.Commit. The preparer preallocates spare segments, and the compactor copies live records
+// out of segments that are mostly garbage (compact.go).
 //
-// So one batch fills while another is written, a third is synced and a fourth is reported, and disk and checksums do not wait for each
-// other. One sync covers all that was written when it began. No timer is involved: an idle log writes at once, and a busy one forms larger
-// batches.
+// The first three form a pipeline: one batch fills while a second is written, a third is fsynced and a fourth is committed, so checksums
+// and disk I/O overlap. One fsync covers everything written before it began. This group commit needs no timer: an idle log writes
+// immediately, and a busy log forms larger batches.
 //
 // Invariants:
 //  1. Sequence numbers and positions increase in the order of Append.
-//  2. A segment gets its first record only after all of the segment before it was synced.
-//  3. A record contains synced = s only if everything up to s was synced before.
-//  4. Nothing is written behind a torn write, after a failed write, or once a failed sync is known. What a failed sync was to cover, and
-//     all after it, is never reported as durable.
+//  2. A segment gets its first record only after the whole previous segment was fsynced.
+//  3. A record contains synced = s only if everything up to s was fsynced before.
+//  4. Nothing is written after a torn write, after a failed write, or once an fsync is known to have failed. The records that a failed
+//     fsync was to cover, and all later ones, are never reported as durable.
 //  5. A file is reused only after a durable checkpoint no longer needs it.
 //
 // Lock order: ckptMu, blocks or syncMu, then mu or rollMu, then segMu, cacheMu, runs.mu or files.mu, which are leaves.
@@ -242,23 +238,24 @@ type Log struct {
 	}
 }
 
-// Append adds a record to the log. It returns before the record is written; Commit reports the outcome if and only if Append returns nil.
-// With sync the record is durable when it is reported. Without, it is only written by then. It becomes durable with the next record that
-// asks for a sync, when its segment is full, or when the log is closed.
+// Append adds a record to the log and returns before it is written. Options.Commit gets the outcome if and only if Append returns nil.
+// With sync, the record is durable when it is committed. Without sync it has only been written, and becomes durable with the next sync
+// record, when its segment fills up, or when the log is closed.
 //
-// An error means that nothing was appended: ErrClosed, ErrFailed, ErrDiskFull, ErrTooLarge, or the error of the context of an Impatient.
-// Append waits while 64 MiB are not reported yet, and for the next segment if that is not ready. It never waits for a sync of its own
-// record. Records of one goroutine keep their order.
+// After an error nothing was appended. The error is ErrClosed, ErrFailed, ErrDiskFull, ErrTooLarge, or the context error of an Impatient.
+//
+// Append applies backpressure: it blocks while 64 MiB are uncommitted, or while the next segment is not ready. It never waits for the
+// fsync of its own record. Records from one goroutine keep their order.
 func (l *Log) Append(stream uint64, sync bool, p Payload) error {
 	_, err := l.append(kindData, stream, sync, sync && !frees(p), p)
 	return err
 }
 
-// AppendMany appends n records, faster than n calls of Append. It calls p.AppendTo for each record, and Commit reports each with p as its
-// owner. It waits for room as Append does, and other records may come in between then.
+// AppendMany appends n records, faster than n calls of Append. It calls p.AppendTo once per record, and each is committed with p as its
+// Owner. It blocks like Append, and records of other goroutines may be interleaved when it does.
 //
-// It stops at the first error, which is one of those of Append, and returns how many records it has appended. p.AppendTo may have been
-// called for the record that failed.
+// It returns the number of records appended, and stops at the first error, which is one of Append's. p.AppendTo may have been called for
+// the record that failed.
 func (l *Log) AppendMany(stream uint64, sync bool, p Payload, n int) (int, error) {
 	adds := sync && !frees(p)
 	l.mu.Lock()
@@ -487,7 +484,7 @@ func (l *Log) newBatchLocked() *batch {
 func (l *Log) failLocked(cause error) {
 	if l.failed == nil {
 		l.failed = fmt.Errorf("%w: %w", ErrFailed, cause)
-		l.opts.Logger.Error("the log failed and accepts nothing more", "dir", l.dir, "err", cause)
+		l.opts.Logger.Error("the log failed and accepts no more writes", "dir", l.dir, "err", cause)
 	}
 	l.room.Broadcast()
 	l.work.Signal()
@@ -500,8 +497,8 @@ func (l *Log) fail(cause error) error {
 	return l.failed
 }
 
-// Poke makes the log call Commit once more, with an empty batch if nothing is appended. It is for an owner that wants to take a Mark. It
-// returns at once.
+// Poke makes the log call Options.Commit once more, with an empty batch if nothing was appended, so that the owner can take a Mark. Poke
+// does not block.
 func (l *Log) Poke() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -575,7 +572,7 @@ func (l *Log) seal(err error) {
 		}
 	}
 	if isFull(err) {
-		l.opts.Logger.Warn("the end of the log is not marked", "dir", l.dir, "err", err)
+		l.opts.Logger.Warn("cannot write the log's end marker", "dir", l.dir, "err", err)
 	} else if err != nil {
 		_ = l.fail(err)
 	}
@@ -661,9 +658,9 @@ func (l *Log) reportMoves(b *batch) {
 	}
 }
 
-// Close waits until everything that was appended is written, synced and reported. Then it marks the end of the log and releases the
-// directory. Appends that come later or wait for room get ErrClosed. It returns the failure of the log, if there was one; a second call
-// waits and returns the same. It must not be called from Commit.
+// Close waits until all appended records are written, fsynced and committed. It then writes the end marker and unlocks the directory.
+// Later and blocked calls of Append get ErrClosed. Close returns the log's failure, if any; a second call waits and returns the same
+// result. It must not be called from Options.Commit.
 func (l *Log) Close() error {
 	l.mu.Lock()
 	if l.closing {

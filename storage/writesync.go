@@ -3,13 +3,13 @@ package storage
 // crowd is from how many records in a batch the writer calls Options.Yield.
 const crowd = 16
 
-// BeforeWrite has the writer call f just before it takes a batch, and returns at once. What f appends is written with that batch, and
-// nothing of it is reported before f has returned. So a program can collect records for as long as that delays none of them.
+// BeforeWrite asks the writer to call f just before it takes the next batch, and does not block. Records that f appends go into that
+// batch, and none of them is committed before f returns. An owner can use this to collect records for as long as that adds no latency.
 //
-// f must not block. It may append only an Impatient whose context has ended, since the writer must not wait for room.
+// f must not block. It may append only an Impatient whose context is already done, because the writer must not wait for room.
 //
-// If BeforeWrite returns true f is called once, also if the log has failed. It returns false, and f is not called, whenever Append would
-// refuse a record that adds data. So a writer that hangs delays no refusal.
+// If BeforeWrite returns true, f is called once, even if the log has failed. It returns false, without calling f, whenever Append would
+// reject a record that adds data, so a stalled writer does not delay the rejection.
 func (l *Log) BeforeWrite(f func()) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -9,11 +9,11 @@ import (
 // Exchange is the direct exchange that all messages are published to, with their topic as the routing key.
 const Exchange = "watermill"
 
-// Broker is what a Publisher and a Subscriber call: a *bourse.Broker, or a type around one, such as that of package otelbourse. Neither
-// of them closes it.
+// Broker is the interface that Publisher and Subscriber use: a *bourse.Broker, or a wrapper such as otelbourse.Broker. Neither of them
+// closes it.
 //
-// When the broker is closed a Subscriber subscribes once more, and only ends if that fails. So subscriptions outlast a type that closes
-// its broker and opens it again, if its methods wait meanwhile.
+// When the broker is closed, a Subscriber tries once to resubscribe, and ends only if that fails. Subscriptions therefore survive a
+// wrapper that reopens its broker, provided that its methods block during the restart.
 type Broker interface {
 	Declare(ctx context.Context, declarations ...bourse.Declaration) error
 	Publish(ctx context.Context, m bourse.Message) error

@@ -1,12 +1,17 @@
-// Package watermillbourse is the Publisher and the Subscriber of watermill for a broker.
+// Package watermillbourse implements watermill's Publisher and Subscriber on a bourse broker.
 //
 //	pub := watermillbourse.NewPublisher(b, watermillbourse.PublisherOptions{})
 //	sub := watermillbourse.NewSubscriber(b, watermillbourse.SubscriberOptions{ConsumerGroup: "billing"})
 //	router.AddHandler("bill", "orders", sub, "invoices", pub, bill)
 //
-// A topic is a routing key of the exchange "watermill". Each consumer group has a queue for each of its topics, such as billing@orders.
-// Every group gets every message that is published after its first Subscribe or SubscribeInitialize, and the subscribers of one group
-// share them. docs/watermill.md has the ways to keep an order.
+// A topic is a routing key of the exchange "watermill". Each consumer group has one queue per topic, such as billing@orders. A group
+// receives every message published after its first Subscribe or SubscribeInitialize, and the group's subscribers compete for these
+// messages. See docs/watermill.md for ordering.
 //
-// publisher.go and subscriber.go have the two sides, message.go the conversion of messages, and broker.go what both need of a broker.
+// # Files
+//
+//   - publisher.go, subscriber.go: Publisher and Subscriber
+//   - message.go: conversion between watermill's messages and bourse's
+//   - broker.go: the Broker interface
+//   - doc.go: this overview
 package watermillbourse

@@ -13,8 +13,9 @@ import (
 
 type deliveryKey struct{}
 
-// Delivery returns the delivery that a Subscriber has made msg from, or nil for any other message. It has what watermill has no place
-// for, such as Failures and Deaths. After its Reject, NackAfter or Release, msg still needs an Ack or a Nack, which then has no effect.
+// Delivery returns the bourse delivery behind a message from a Subscriber, or nil for any other message. Use it for what watermill does
+// not expose, such as Failures and Deaths. After calling its Reject, NackAfter or Release, you must still call msg.Ack or msg.Nack, which
+// then has no effect on the queue.
 func Delivery(msg *message.Message) *bourse.Delivery {
 	d, _ := msg.Context().Value(deliveryKey{}).(*bourse.Delivery)
 	return d
@@ -29,7 +30,7 @@ func toBourse(topic string, msg *message.Message) (bourse.Message, error) {
 	if until := msg.Metadata.Get(delay.DelayedUntilKey); until != "" {
 		var err error
 		if m.DeliverAt, err = time.Parse(time.RFC3339, until); err != nil {
-			reason := fmt.Sprintf("%s is %.64q, which is no time", delay.DelayedUntilKey, until)
+			reason := fmt.Sprintf("%s is %.64q, which is not a valid time", delay.DelayedUntilKey, until)
 			return m, &bourse.InvalidError{Field: "Metadata", Reason: reason}
 		}
 	}

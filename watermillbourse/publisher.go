@@ -11,10 +11,10 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// PublisherOptions are the settings of a Publisher. The zero value works.
+// PublisherOptions configures a Publisher. The zero value is ready to use.
 type PublisherOptions struct {
-	// Prepare may change each message before it is published, to set what watermill has no place for: GroupID, Priority, TTL, Mandatory.
-	// It runs within Publish, which returns its error.
+	// Prepare can modify each message before it is published, to set fields that watermill lacks: GroupID, Priority, TTL, Mandatory. It
+	// runs inside Publish, which returns its error.
 	Prepare func(from *message.Message, to *bourse.Message) error
 }
 
@@ -30,13 +30,13 @@ var _ message.Publisher = (*Publisher)(nil)
 // NewPublisher returns a Publisher for b.
 func NewPublisher(b Broker, opts PublisherOptions) *Publisher { return &Publisher{b: b, opts: opts} }
 
-// Publish publishes the messages one after the other, and returns when all are stored durably. It stops at the first error, which names
-// the message and matches that of bourse.Broker.Publish. The messages before it are stored. The context of a message ends the wait for it,
-// unless that comes from a Subscriber.
+// Publish publishes the messages sequentially and returns when all are durable. It stops at the first error, which identifies the message
+// and wraps the error of bourse.Broker.Publish; the earlier messages are stored. A message's context cancels the wait for its confirm,
+// unless the context comes from a Subscriber.
 //
-// UUID becomes Message.ID, Metadata becomes Headers and Payload becomes Body, within their limits. A delay of watermill's package delay
-// becomes DeliverAt. A message for a topic that has no consumer group is dropped, and counted in Stats.Unroutable, unless Prepare makes
-// it Mandatory.
+// UUID becomes Message.ID, Metadata becomes Headers and Payload becomes Body, subject to their limits. A delay set with watermill's delay
+// package becomes DeliverAt. A message for a topic without a consumer group is dropped and counted in Stats.Unroutable, unless Prepare
+// sets Mandatory.
 func (p *Publisher) Publish(topic string, messages ...*message.Message) error {
 	if p.closed.Load() {
 		return fmt.Errorf("bourse: publish to topic %.255q: %w", topic, errClosed("publisher"))

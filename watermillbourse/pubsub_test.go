@@ -137,11 +137,11 @@ func TestPublishStopsAtAnError(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	for text, bad := range map[string]*message.Message{
-		"message: is nil":  nil,
-		"ID":               {UUID: strings.Repeat("x", 256)},
-		"Headers":          {Metadata: message.Metadata{"": "x"}},
-		"which is no time": {Metadata: message.Metadata{delay.DelayedUntilKey: "soon"}},
-		"context canceled": message.NewMessageWithContext(ended, "2", nil),
+		"message: is nil":           nil,
+		"ID":                        {UUID: strings.Repeat("x", 256)},
+		"Headers":                   {Metadata: message.Metadata{"": "x"}},
+		"which is not a valid time": {Metadata: message.Metadata{delay.DelayedUntilKey: "soon"}},
+		"context canceled":          message.NewMessageWithContext(ended, "2", nil),
 	} {
 		inBubble(t, watermillbourse.SubscriberOptions{}, func(c bubble) {
 			err := c.pub.Publish("t", message.NewMessage("1", nil), bad, message.NewMessage("3", nil))

@@ -14,18 +14,18 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// SubscriberOptions are the settings of a Subscriber. The zero value works.
+// SubscriberOptions configures a Subscriber. The zero value is ready to use.
 type SubscriberOptions struct {
-	// ConsumerGroup names the subscribers that share the messages of a topic. It has no "@". Default "default".
+	// ConsumerGroup names the subscribers that compete for a topic's messages. It must not contain "@". Default: "default".
 	ConsumerGroup string
-	// Queue has the settings of the group's queues, and no Name. If one exists with other settings the error matches
-	// bourse.ErrPrecondition; bourse.Broker.Update changes it. MaxRetries is NoLimit by default, since watermill expects a message
-	// again after each Nack. Set Retry, or it comes again at once.
+	// Queue holds the settings of the group's queues; leave Name empty. If a queue exists with other settings, the error matches
+	// bourse.ErrPrecondition; change the queue with bourse.Broker.Update. MaxRetries defaults to NoLimit, because watermill expects a
+	// redelivery after every Nack. Without Retry, the redelivery is immediate.
 	Queue bourse.Queue
-	// Work has the settings of each subscription. A message counts as a running handler until its Ack or Nack. So Concurrency is how
-	// many may be unacked, 1 by default, and Grace is how long they may still be acked when the subscription ends.
+	// Work holds the settings of each subscription. A message counts as a running handler until its Ack or Nack. Concurrency is therefore
+	// the limit on unacked messages (default 1), and Grace is how long they can still be acked after the subscription ends.
 	Work bourse.WorkOptions
-	// Logger is told why a subscription has ended by itself, as when its queue was deleted. Nil: nothing is logged.
+	// Logger is told why a subscription ended unexpectedly, for example because its queue was deleted. Default: no logging.
 	Logger watermill.LoggerAdapter
 }
 
@@ -45,7 +45,7 @@ var (
 	_ message.SubscribeInitializer = (*Subscriber)(nil)
 )
 
-// NewSubscriber returns a Subscriber for b. Subscribe and SubscribeInitialize check the options.
+// NewSubscriber returns a Subscriber for b. The options are validated by Subscribe and SubscribeInitialize.
 func NewSubscriber(b Broker, opts SubscriberOptions) *Subscriber {
 	opts.ConsumerGroup = cmp.Or(opts.ConsumerGroup, "default")
 	opts.Queue.MaxRetries = cmp.Or(opts.Queue.MaxRetries, bourse.NoLimit)
@@ -53,13 +53,13 @@ func NewSubscriber(b Broker, opts SubscriberOptions) *Subscriber {
 	return &Subscriber{b: b, opts: opts, life: life, end: end}
 }
 
-// Queue returns the name of the queue that this consumer group has for topic: the group, "@" and the topic.
+// Queue returns the name of this consumer group's queue for topic, in the form group@topic.
 func (s *Subscriber) Queue(topic string) string { return s.opts.ConsumerGroup + "@" + topic }
 
-// SubscribeInitialize declares the queue for topic and binds it. From then on the queue keeps the messages of the topic, also while
-// nobody subscribes. Errors are those of bourse.Broker.Declare, and bourse.ErrClosed after Close.
+// SubscribeInitialize declares and binds the queue for topic. From then on the queue collects the topic's messages, even without a
+// subscriber. It returns the errors of bourse.Broker.Declare, and bourse.ErrClosed after Close.
 //
-// A Reconcile with Prune removes the binding, unless its PrunePrefix leaves the queue out.
+// Reconcile with Prune removes the binding, unless PrunePrefix excludes the queue.
 func (s *Subscriber) SubscribeInitialize(topic string) error {
 	if s.life.Err() != nil {
 		return subscribeError(topic, errClosed("subscriber"))
@@ -71,9 +71,9 @@ func (s *Subscriber) declare(ctx context.Context, topic string) error {
 	queue := s.opts.Queue
 	switch {
 	case strings.Contains(s.opts.ConsumerGroup, "@"): // two groups could have one queue
-		return &bourse.InvalidError{Field: "SubscriberOptions.ConsumerGroup", Reason: `has an "@"`}
+		return &bourse.InvalidError{Field: "SubscriberOptions.ConsumerGroup", Reason: `must not contain "@"`}
 	case queue.Name != "":
-		return &bourse.InvalidError{Field: "SubscriberOptions.Queue.Name", Reason: "is set, and follows from ConsumerGroup and the topic"}
+		return &bourse.InvalidError{Field: "SubscriberOptions.Queue.Name", Reason: "must be empty: it is set to ConsumerGroup@topic"}
 	}
 	queue.Name = s.Queue(topic)
 	return s.b.Declare(ctx, bourse.Exchange{Name: Exchange}, queue, bourse.Binding{Exchange: Exchange, Queue: queue.Name, Key: topic})
@@ -83,15 +83,17 @@ func subscribeError(topic string, err error) error {
 	return fmt.Errorf("bourse: subscribe to topic %.255q: %w", topic, err)
 }
 
-// Subscribe does what SubscribeInitialize does, and returns a channel with the messages of topic. Ack removes a message. Nack counts as
-// a failure, and the message comes again as Queue.Retry and Queue.MaxRetries say.
+// Subscribe does the same as SubscribeInitialize, and returns a channel of the topic's messages. Ack removes a message. Nack counts as a
+// failure, and the message is redelivered according to Queue.Retry and Queue.MaxRetries.
 //
-// The context of a message has the values of ctx. It ends with Ack or Nack, with the subscription, and as that of a bourse.Handler does.
+// A message's context has the values of ctx. It is cancelled by Ack or Nack, at the end of the subscription, and whenever the context of
+// a bourse.Handler would be.
 //
-// The subscription ends with ctx, with Close, with the broker, and when its queue is deleted. In the first two cases, messages that were
-// received can still be acked within Work.Grace; all others go back without a failure. Then the channel is closed.
+// The subscription ends when ctx is done, on Close, when the broker closes, or when its queue is deleted. In the first two cases,
+// messages already received can still be acked within Work.Grace; all others are requeued without counting a failure. The channel is then
+// closed.
 //
-// Errors are those of SubscribeInitialize and of bourse.Broker.StartWork.
+// Subscribe returns the errors of SubscribeInitialize and of bourse.Broker.StartWork.
 func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *message.Message, error) {
 	s.mu.Lock()
 	if s.life.Err() != nil {
@@ -120,14 +122,14 @@ func (s *Subscriber) Subscribe(ctx context.Context, topic string) (<-chan *messa
 		finish()
 		if err != nil && s.opts.Logger != nil {
 			defer func() { _ = recover() }() // nobody could be told of a logger that panics
-			s.opts.Logger.Error("A subscription has ended", err, watermill.LogFields{"topic": topic, "queue": s.Queue(topic)})
+			s.opts.Logger.Error("Subscription ended unexpectedly", err, watermill.LogFields{"topic": topic, "queue": s.Queue(topic)})
 		}
 	}()
 	return sub.out, nil
 }
 
-// Close ends all subscriptions, and returns nil when their channels are closed. That takes up to Work.Grace if a message was received
-// and is neither acked nor nacked. The queues stay, and go on collecting messages.
+// Close ends all subscriptions, waits until their channels are closed, and returns nil. This takes up to Work.Grace if a received message
+// is neither acked nor nacked. The queues remain and keep collecting messages.
 func (s *Subscriber) Close() error {
 	s.mu.Lock()
 	s.end()

@@ -28,7 +28,7 @@ func TestBackupAndRestore(t *testing.T) {
 	require.Equal(t, want, got)
 	status, _, errs = bourseOn("restore", file, again)
 	require.Equal(t, unknown, status, "never over a log")
-	require.Contains(t, errs, "is to be empty")
+	require.Contains(t, errs, "must be empty")
 
 	b, err := os.ReadFile(file)
 	require.NoError(t, err)

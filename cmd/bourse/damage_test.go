@@ -83,7 +83,7 @@ func TestDamageBelowCheckpoint(t *testing.T) {
 	status, out, errs := bourseOn("check", dir)
 	require.Equal(t, damaged, status, errs)
 	require.Contains(t, out, "message 2: ")
-	require.Contains(t, out, file+" is damaged at offset ")
+	require.Contains(t, out, file+" is corrupt at offset ")
 	require.Contains(t, out, "2 queues, 2 messages with 10 bytes of bodies, 1 damaged\n")
 
 	status, out, _ = bourseOn("dump", dir)
@@ -100,7 +100,7 @@ func TestDamageBelowCheckpoint(t *testing.T) {
 	to := t.TempDir()
 	status, _, errs = bourseOn("backup", dir, to)
 	require.Equal(t, damaged, status)
-	require.Contains(t, errs, file+" is damaged at offset ")
+	require.Contains(t, errs, file+" is corrupt at offset ")
 	require.Empty(t, files(t, to), "there is no half of a backup")
 }
 
@@ -114,7 +114,7 @@ func TestDamageBehindCheckpoint(t *testing.T) {
 	for _, command := range []string{"check", "dump", "stats"} {
 		status, _, errs := bourseOn(command, dir)
 		require.Equal(t, damaged, status, command)
-		require.Contains(t, errs, file+" is damaged at offset ")
+		require.Contains(t, errs, file+" is corrupt at offset ")
 	}
 }
 
@@ -133,7 +133,7 @@ func TestDamageInTail(t *testing.T) {
 	for until := time.Now().Add(patience.Limit); ; left, file = leave() { // until the log has said that all is durable
 		status, _, errs := bourseOn("check", left)
 		if status == damaged {
-			require.Contains(t, errs, file+" is damaged at offset ")
+			require.Contains(t, errs, file+" is corrupt at offset ")
 			break
 		}
 		require.True(t, time.Now().Before(until), "it takes the message for a write that was cut off")
@@ -149,7 +149,7 @@ func TestDamageInTail(t *testing.T) {
 	require.Equal(t, well, status, errs)
 	note, rest, _ := strings.Cut(out, "\n")
 	require.Equal(t, "2 queues, 1 messages with 5 bytes of bodies, 0 damaged\n", rest)
-	_, where, found := strings.Cut(note, "cut off, file "+file+", ")
+	_, where, found := strings.Cut(note, "end of the log, file "+file+", ")
 	require.True(t, found, note)
 	var offset, length int
 	_, err = fmt.Sscanf(where, "offset %d, bytes %d, ", &offset, &length)

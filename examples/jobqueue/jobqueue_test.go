@@ -94,7 +94,7 @@ func TestKilledRunsFindTheSame(t *testing.T) {
 	for _, part := range []string{
 		"total    87 files parsed, 3 failed; 87 functions, ",
 		"failed   3/f07.go: died of delivery_limit after 4 failures: 3:6: expected 'IDENT', found '{'",
-		"queue    90 jobs, 99 deliveries: 9 again",
+		"queue    90 jobs, 99 deliveries: 9 redelivered",
 		"urgent   9 files match urgent_*.go; they were results 1 to ",
 		"dead     3 of delivery_limit, after 12 deliveries that failed\n",
 	} {
@@ -170,7 +170,7 @@ func TestFolderIsNone(t *testing.T) {
 		t.Fatal(err)
 	}
 	err := run(context.Background(), options{dir: dir, workers: 1, chunk: 7}, io.Discard)
-	if err == nil || !strings.Contains(err.Error(), "remove it to begin anew") {
-		t.Fatalf("it is not said how to go on: %v", err)
+	if err == nil || !strings.Contains(err.Error(), "remove it to start over") {
+		t.Fatalf("the error names no remedy: %v", err)
 	}
 }

@@ -1,20 +1,20 @@
-// Jobqueue is an example of a durable job queue. It parses every Go file below a folder, with one job per file, and
-// prints the totals. It may be killed at any time. The next run continues the work, and the totals are the same.
-// There is one exception: a file counts as failed if the program is killed four times while it works on that file.
+// Jobqueue is an example of a durable job queue. It parses every Go file in a directory tree, with one job per file, and prints the
+// totals. You can kill it at any time: the next run resumes the work and arrives at the same totals. The one exception is that a file
+// counts as failed if the program is killed four times while parsing it.
 //
 //	go run ./examples/jobqueue [-dir jobqueue-data] [-workers N] [-urgent GLOB] [-kill-after N] [-all] [FOLDER]
 //
-// The default FOLDER is the source of the standard library. Try it with -kill-after 2000 a few times.
+// FOLDER defaults to the source of the standard library. Try running it a few times with -kill-after 2000.
 //
-// A file that does not parse is retried and then goes to a dead-letter queue. The end of the output shows the number of
-// dead letters for each reason. It also lists the first 20 with their errors, or all of them with -all.
+// A file that does not parse is retried and then dead-lettered. The output ends with the number of dead letters for each reason, and
+// lists the first 20 with their errors (all of them with -all).
 //
-// The queues (the code that uses them is in plan.go, work.go and collect.go):
+// It uses these queues, in plan.go, work.go and collect.go:
 //
-//	bookmark   one message: which files are already queued as jobs
+//	bookmark   one message that records which files have been enqueued
 //	jobs       one message per file, with a higher priority for urgent files
 //	results    one message per parsed file, with its counts and checksum
-//	failed     jobs that exceeded their retries, routed here by the exchange dead
+//	failed     jobs that exhausted their retries, routed here by the exchange "dead"
 package main
 
 import (
@@ -63,7 +63,7 @@ type options struct {
 
 func main() {
 	opts := options{chunk: 500}
-	flag.StringVar(&opts.dir, "dir", "jobqueue-data", "the directory of the broker")
+	flag.StringVar(&opts.dir, "dir", "jobqueue-data", "the broker's data directory")
 	flag.IntVar(&opts.workers, "workers", runtime.NumCPU(), "number of concurrent jobs")
 	flag.StringVar(&opts.urgent, "urgent", "", "parse files first whose path or name matches this `glob`, such as 'net/http/*'")
 	flag.IntVar(&opts.killAfter, "kill-after", 0, "kill this process (SIGKILL) after `N` jobs")
@@ -148,7 +148,7 @@ func run(ctx context.Context, opts options, out io.Writer) (err error) {
 		show.update(done)
 		if opts.killAfter > 0 && show.now() >= opts.killAfter {
 			show.end()
-			fmt.Fprintf(out, "killing this process after %s jobs; run it again to go on\n", number(show.now()))
+			fmt.Fprintf(out, "killing this process after %s jobs; run it again to resume\n", number(show.now()))
 			killMyself()
 		}
 	}, worked)
@@ -169,7 +169,7 @@ func run(ctx context.Context, opts options, out io.Writer) (err error) {
 // paused returns a clearer error if the run was interrupted, and err if it failed.
 func paused(ctx context.Context, c *collector, p *plan, err error) error {
 	if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
-		return fmt.Errorf("interrupted with %s of %s jobs done; run it again to go on", number(len(c.files)), number(p.mark.Queued))
+		return fmt.Errorf("interrupted with %s of %s jobs done; run it again to resume", number(len(c.files)), number(p.mark.Queued))
 	}
 	return err
 }

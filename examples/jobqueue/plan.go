@@ -82,7 +82,7 @@ func openPlan(ctx context.Context, b *bourse.Broker, opts options) (*plan, error
 				opts.dir, p.mark.Folder, p.mark.Urgent)
 		}
 		if err := isFolder(p.mark.Folder); err != nil {
-			return nil, fmt.Errorf("%s holds an unfinished run, which cannot go on; remove it to begin anew: %w", opts.dir, err)
+			return nil, fmt.Errorf("%s holds an unfinished run, which cannot be resumed; remove it to start over: %w", opts.dir, err)
 		}
 		return p, nil
 	}
@@ -90,7 +90,7 @@ func openPlan(ctx context.Context, b *bourse.Broker, opts options) (*plan, error
 	if p.mark.Folder == "" {
 		folder, err := standardLibrary()
 		if err != nil {
-			return nil, fmt.Errorf("no FOLDER, and no source of the standard library: %w", err)
+			return nil, fmt.Errorf("no FOLDER given, and the source of the standard library was not found: %w", err)
 		}
 		p.mark.Folder = folder
 	}

@@ -105,7 +105,7 @@ func report(out io.Writer, b *bourse.Broker, c *collector, opts options, p *prog
 		number(parsed), number(len(failed)), number(functions), number(lines))
 	fmt.Fprintf(out, "sha256   %x of all paths and sums\n", sum.Sum(nil))
 	// Counters of a queue survive restarts, so these are of all runs.
-	fmt.Fprintf(out, "queue    %s jobs, %s deliveries: %s again after a failure or a kill\n",
+	fmt.Fprintf(out, "queue    %s jobs, %s deliveries: %s redelivered after a failure or a kill\n",
 		number(int(jobs.Enqueued)), number(int(jobs.Delivered)), number(int(jobs.Delivered-jobs.Enqueued)))
 	fmt.Fprintf(out, "time     %.1f s, %s jobs in this run, %.0f jobs/s\n", time.Since(started).Seconds(),
 		number(p.now()), float64(p.now())/max(p.took.Seconds(), 0.001))

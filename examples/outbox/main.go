@@ -1,7 +1,8 @@
-// Outbox ties jobs to the transactions of a database: a job exists if and only if its transaction has committed. It places three orders,
-// of which the database refuses one, and does the jobs of the others. Kill it at any moment, and the next run finishes what is left.
+// Outbox demonstrates the transactional outbox pattern: a job exists if and only if its database transaction has committed. It places
+// three orders, one of which the database rejects, and runs the jobs of the other two. You can kill it at any time, and the next run
+// finishes the remaining work.
 //
-// docs/outbox.md says when a program needs this.
+// See docs/outbox.md for when a program needs an outbox.
 package main
 
 import (
@@ -60,7 +61,7 @@ func (s *shop) serve(ctx context.Context, orders ...order) error {
 
 	for _, o := range orders {
 		if err := s.place(ctx, o); err != nil {
-			slog.Warn("no order, and no job", "customer", o.Customer, "err", err)
+			slog.Warn("order rolled back, no job enqueued", "customer", o.Customer, "err", err)
 		}
 	}
 	for {

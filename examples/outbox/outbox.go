@@ -79,7 +79,7 @@ func (r *relay) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		more, err := r.move(ctx)
 		if err != nil && ctx.Err() == nil {
-			slog.Error("jobs stay in the outbox", "err", err)
+			slog.Error("relay failed, jobs stay in the outbox", "err", err)
 		}
 		if !more {
 			select {
@@ -144,7 +144,7 @@ func (r *relay) read(ctx context.Context) (jobs []bourse.Message, err error) {
 		}
 		var job bourse.Message
 		if err := gob.NewDecoder(bytes.NewReader(encoded)).Decode(&job); err != nil {
-			slog.Error("a row of the outbox cannot be read", "id", id, "err", err)
+			slog.Error("cannot decode an outbox row", "id", id, "err", err)
 			job = bourse.Message{} // which no queue takes, so the row stays
 		}
 		job.ID = id

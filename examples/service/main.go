@@ -1,18 +1,18 @@
-// Service is a web service with background jobs, in one file that can be copied. A sign-up puts a mail into a durable queue, and workers
-// send it.
+// Service is a web service with background jobs, in a single file that you can copy. A sign-up enqueues an email in a durable queue, and
+// workers send it.
 //
 //	go run ./examples/service
 //
-// Open the address that it prints. The demo has left dead jobs there, and Replay runs them again.
+// Open the address that it prints. The demo leaves some dead letters, which you can replay in the web UI.
 //
 //	POST /signup   takes the form field "email"
-//	/admin/        the page and the JSON API of the broker
-//	/metrics       for Prometheus
-//	/healthz       200 while the process serves
-//	/readyz        200 while it can take sign-ups
+//	/admin/        the broker's web UI and HTTP API
+//	/metrics       Prometheus metrics
+//	/healthz       liveness: 200 while the process is serving
+//	/readyz        readiness: 200 while it can accept sign-ups
 //
-// With ADMIN_PASSWORD in the environment, /admin/ and /metrics ask for it, with any user name. Without it the service listens only on a
-// loopback address. Ctrl-C or SIGTERM lets requests and jobs finish, and a second one ends the process at once.
+// If ADMIN_PASSWORD is set in the environment, /admin/ and /metrics require it, with any user name. Otherwise the service listens only on
+// a loopback address. Ctrl-C or SIGTERM starts a graceful shutdown, and a second signal exits immediately.
 package main
 
 import (
@@ -48,9 +48,9 @@ type config struct {
 
 func main() {
 	c := config{password: os.Getenv("ADMIN_PASSWORD"), send: pretendToSend()}
-	flag.StringVar(&c.address, "listen", "127.0.0.1:8080", "the address to listen on; port 0 takes a free one")
-	flag.StringVar(&c.dir, "dir", "service-data", "the directory of the broker")
-	flag.BoolVar(&c.demo, "demo", true, "make up sign-ups, some of which fail")
+	flag.StringVar(&c.address, "listen", "127.0.0.1:8080", "the address to listen on; port 0 picks a free port")
+	flag.StringVar(&c.dir, "dir", "service-data", "the broker's data directory")
+	flag.BoolVar(&c.demo, "demo", true, "generate demo sign-ups, some of which fail")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -155,7 +155,7 @@ func routes(b *bourse.Broker, password string) http.Handler {
 		case s.Storage.DiskFull || s.Storage.DiskLow:
 			http.Error(w, "the disk is full", http.StatusServiceUnavailable)
 		case s.Memory.Full:
-			http.Error(w, "the memory is full", http.StatusServiceUnavailable)
+			http.Error(w, "the memory limit is reached", http.StatusServiceUnavailable)
 		default:
 			fmt.Fprintln(w, "ready")
 		}

@@ -1,4 +1,5 @@
-// Shop takes orders over HTTP, answers 202 Accepted, and does the work in the background. The Location of the answer has the status.
+// Shop accepts orders over HTTP, responds with 202 Accepted, and does the work in the background. The Location header links to the
+// status.
 //
 //	curl -i localhost:8080/orders -d '{"Email": "ada@example.com", "Card": "4242", "Priority": 1}'
 package main

@@ -49,19 +49,19 @@ func (b Backoff) Validate() *engine.InvalidError {
 	case b.Max > MaxDelay:
 		return engine.Invalid("Queue.Retry.Max", "is %v, the limit is %v", b.Max, MaxDelay)
 	case b.Min == 0 && b.Max > 0:
-		return engine.Invalid("Queue.Retry.Max", "is %v, but there is no Min to start from", b.Max)
+		return engine.Invalid("Queue.Retry.Max", "is %v, but Min is not set", b.Max)
 	case b.Max > 0 && b.Min > b.Max:
 		return engine.Invalid("Queue.Retry.Min", "is %v, more than Max, %v", b.Min, b.Max)
 	case b.Factor != 0 && !(b.Factor >= 1 && b.Factor <= MaxBackoffFactor): // written in this way, it refuses NaN
 		return engine.Invalid("Queue.Retry.Factor", "is %v, want 1 to %d", b.Factor, MaxBackoffFactor)
 	case b.Factor != 0 && b.Max == 0:
-		return engine.Invalid("Queue.Retry.Factor", "is %v, but there is no Max to grow to", b.Factor)
+		return engine.Invalid("Queue.Retry.Factor", "is %v, but Max is not set", b.Factor)
 	case !(b.Jitter >= 0 && b.Jitter <= 1):
 		return engine.Invalid("Queue.Retry.Jitter", "is %v, want 0 to 1", b.Jitter)
 	case b.Jitter != 0 && b.Min == 0 && len(b.Pauses) == 0:
-		return engine.Invalid("Queue.Retry.Jitter", "is %v, but there is no pause to vary", b.Jitter)
+		return engine.Invalid("Queue.Retry.Jitter", "is %v, but there is no backoff: set Min or Pauses", b.Jitter)
 	case len(b.Pauses) > MaxPauses:
-		return engine.Invalid("Queue.Retry.Pauses", "has %d pauses, the limit is %d", len(b.Pauses), MaxPauses)
+		return engine.Invalid("Queue.Retry.Pauses", "has %d entries, the limit is %d", len(b.Pauses), MaxPauses)
 	case len(b.Pauses) > 0 && b.Min != 0:
 		return engine.Invalid("Queue.Retry.Pauses", "is set together with Min")
 	}

@@ -698,7 +698,7 @@ func DecodeError(b []byte) error {
 		r.Fail()
 	}
 	if bad := r.Done(); bad != nil {
-		return errtext.Errorf("decode a refusal: %w", bad)
+		return errtext.Errorf("decode an error answer: %w", bad)
 	}
 	return err
 }

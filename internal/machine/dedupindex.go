@@ -61,7 +61,7 @@ func (d Dedup) Validate() *engine.InvalidError {
 	case d.UntilDone && d.Window != 0:
 		return engine.Invalid("Queue.Dedup.UntilDone", "is set together with Window")
 	case d.OnDuplicate > BumpWaiting:
-		return engine.Invalid("Queue.Dedup.OnDuplicate", "is %d, which is no action", d.OnDuplicate)
+		return engine.Invalid("Queue.Dedup.OnDuplicate", "is %d, which is not a valid action", d.OnDuplicate)
 	case d.OnDuplicate != IgnoreDuplicate && !d.on():
 		return engine.Invalid("Queue.Dedup.OnDuplicate", "is set without Window or UntilDone")
 	case d.MaxIDs < 0 || d.MaxIDs > MaxDedupIDs:

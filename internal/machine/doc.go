@@ -1,101 +1,163 @@
-// Package machine is the state of one shard: its queues and the messages in them, consumers and what they hold,
-// schedules, and what is declared. Machine.Apply takes the next command of the shard's log. It returns an answer for
-// the caller, and effects, which are orders to the outside: deliver this message to that consumer, forward this dead
-// one, wake me at that time, free this body.
+// Package machine is the deterministic state machine of one replica: its queues and their messages, consumers and their unacked
+// deliveries, schedules and declarations. Machine.Apply takes the next command from the log. It returns an answer for the caller, and
+// effects for the broker to carry out: deliver a message to a consumer, forward a dead letter, set a timer, free a body.
 //
-// The package reads no clock, does no I/O, starts no goroutine, draws no random number and never lets the order of a Go
-// map show. So equal logs give an equal state on every replica and after every restart, and a test can drive a machine
-// alone.
+// The package reads no clock, does no I/O, starts no goroutine, uses no randomness and never depends on map iteration order. The same log
+// therefore gives the same state on every replica and after every restart, and a test can drive a machine on its own.
 //
-// # Where to change what
+// # Making changes
 //
-// queue.go, acknack.go and dyingstate.go have the life of a message in a queue. What belongs to one feature is in a file of
-// its name, such as messagettl.go or ratelimit.go: its settings, their checks, encoding and defaults, and what it does.
-// DESIGN.md has a line for each file. A new field of a queue also needs a line in queuesettings.go (checks, encoding),
-// in redeclare.go, in queueupdate.go (may it change?) and in Queue and its conversion in queue.go of the root.
+// queue.go, acknack.go and dyingstate.go implement the life of a message in a queue. Each feature has its own file, such as messagettl.go
+// or ratelimit.go, with its settings, their validation, encoding and defaults, and its behaviour. A new queue setting also needs a line
+// in queuesettings.go (validation, encoding), in redeclare.go, in queueupdate.go (if it is mutable), and in the root package's Queue and
+// its conversion.
 //
-// A new command gets a new number in command.go; no number is ever reused, since logs hold them. Machines of earlier
-// releases panic at a command that they do not know (NewerCommand), which the broker reports as a directory of a newer
-// version. New state needs snapshot.go, and a check in invariants.go.
+// A new command gets a new number in command.go. Numbers are stored in logs and never reused. An earlier release panics on an unknown
+// command (NewerCommand), which the broker reports as a directory written by a newer version. New state needs code in snapshot.go and a
+// check in invariants.go.
 //
 // # Messages in memory
 //
-// A queue knows a message as an Entry of 40 bytes; body, headers and names stay in the log, at Entry.Ref. What only
-// some messages have, such as a TTL or a group, is kept apart (optionalattributes.go). Where more than a thousand wait at a
-// priority level, entries are packed in blocks, at some 8 bytes each, until it is nearly their turn (packedbacklog.go). The
-// blocks hold the chain of differences that a snapshot has too, and a chain does not show where a block begins. So
-// replicas whose blocks differ, since one was restored from a snapshot, still write equal bytes.
+// A queue holds a message as a 40-byte Entry. Body, headers and names stay in the log, at Entry.Ref. Attributes that only some messages
+// have, such as a TTL or a group, are stored separately (optionalattributes.go). When more than a thousand messages wait at one priority
+// level, entries are packed into blocks, at about 8 bytes each, until they near the head (packedbacklog.go). Blocks use the same delta
+// encoding as snapshots, which does not reveal block boundaries. Replicas therefore write identical snapshots even if their blocks
+// differ, as they do after a restore.
 //
-// A message has a sequence number, which orders it, and a number, which names it. They differ only after
-// Backoff.AtTail: the message gets a new sequence number, which puts it behind all others wherever they are compared,
-// and keeps its number. Browse and remembered ids find it by that.
+// A message has a sequence number, which orders it, and a number, which identifies it. The two differ only after Backoff.AtTail: the
+// message gets a new sequence number, which puts it behind all others, and keeps its number, by which Browse and the id indexes find it.
 //
-// An unacked message has a slot in the ledger, which the consumer sends back with its verdict, so that settling needs
-// no search. Slots, and the order in which free ones are used, are part of the snapshot.
+// An unacked message has a slot in the ledger. The consumer sends the slot back with its ack, nack or reject, so no search is needed.
+// Slots, and the order in which free slots are reused, are part of the snapshot.
 //
-// The id of a message is in its record in the log only. So finding a message by id reads the whole queue, unless that
-// has an index (status.go). A caller that has seen a message names it by queue and number, with the place where it was
-// seen, and the machine looks there first (browsecursor.go).
+// A message's id is stored only in its log record, so a lookup by id reads the whole queue unless the queue has an index (status.go). A
+// caller that has already seen a message identifies it by queue, number and last known position, and the machine looks there first
+// (browsecursor.go).
 //
-// A page of Browse goes on behind such a place. A view of the queue in its stead would share every block,
-// and make each later change of a message copy one. A place stays good when its message is gone, since all orders that
-// are walked are total.
+// Browse also uses such a position as its cursor. A copy-on-write view of the queue would share every block, and make each later change
+// of a message copy one. A position stays valid after its message is gone, because every order that Browse walks is total.
 //
 // # Time
 //
-// Time comes in with commands. The machine counts elapsed time, and commands tell it how far the computer's clock is
-// from that (clockcorrection.go). When the clock is corrected, messages and schedules that wait for a time of day move, and
-// durations go on. Times in snapshots of format 1 count as durations.
+// Time enters through commands. The machine counts elapsed time, and commands give it the wall clock's offset from that
+// (clockcorrection.go). When the wall clock is corrected, messages and schedules that wait for a time of day move, while durations are
+// unaffected. Times in snapshots of format 1 count as durations.
 //
-// The timer of a queue may be too early and never too late, since it is not moved by each ack. A tick that finds
-// nothing due costs at most one log entry per ack deadline.
+// A queue's timer may fire early but never late, because it is not reset on every ack. A tick that finds nothing due costs at most one
+// log entry per ack deadline.
 //
-// A schedule is declared here, and the machine knows no calendar. When a schedule is due it asks the outside, by an
-// effect, what to do at that time. The answer is a command with the message, its queues and the next time. It does
-// nothing if that time is not due any more. So time zones and cron expressions concern only the broker that answers,
-// and a schedule fires once for each time, whichever broker answers and however often. Updating a schedule gives it a
-// new id and keeps its state: an answer that is on its way was found by the old times, so it must not fit any more.
+// The machine stores schedules but has no calendar. When a schedule is due, an effect asks the broker what to do at that time. The broker
+// replies with a command that holds the message, its queues and the next time; the command does nothing if that time is no longer due.
+// Time zones and cron expressions thus concern only the broker that replies, and a schedule runs once per due time, no matter which
+// brokers reply or how often. An update gives a schedule a new id and keeps its state, which invalidates any reply in flight that was
+// computed from the old times.
 //
 // # Limits
 //
-// The limits of this package are constants, and those of the broker's Options travel in the declare command. A replay
-// must come to the same answer, whatever options the broker was opened with.
+// This package's limits are constants, and limits from the broker's Options travel in the declare command. A replay must give the same
+// answers regardless of the options that the broker was opened with.
 //
-// Dead messages that wait to be forwarded count against the length limit of their queue, except where the limit evicts:
-// there an eviction would make no room.
+// Dead letters that wait to be forwarded count against their queue's length limit, unless the limit evicts messages: an eviction would
+// then make no room.
 //
-// A publish that has to wait for room (Overflow Block) is answered with a turn. While turns are out, all later
-// publishes to that queue wait too, or one that was in the log already would overtake. Turns of publishers that gave
-// up, or were lost in a crash, are not taken back: the next publish waits, is let in at once, and ends them.
+// A publish that must wait for room (Overflow Block) is answered with a turn, which is its place in line. While turns are outstanding,
+// all later publishes to that queue wait too; otherwise a publish that was already in the log could overtake. The turns of publishers
+// that gave up or crashed are not revoked: the next publish waits, is admitted immediately, and clears them.
 //
-// The token bucket of a rate limit is one time, at which it is full again, with a fraction of a nanosecond. A delivery
-// moves it on and time alone changes nothing, so no rounding adds up.
+// A rate limit's token bucket is stored as the time at which it is full again, with a fraction of a nanosecond. Only deliveries change
+// that time, so rounding errors do not accumulate.
 //
-// Memory is weighed by what a command changes, from sums that the queues have anyway (memoryaccounting.go). It is what messages
-// and ids take of the heap, within 15 percent.
+// Memory use is updated by each command from totals that the queues keep anyway (memoryaccounting.go). It matches the heap used by
+// messages and ids to within 15 percent.
 //
-// # Ids that a queue remembers
+// # Remembered ids
 //
-// An id of Dedup or Inbox counts until its time has come. A later command removes it or, at the latest, a tick a
-// sixteenth of the window later. A tick for each id would double the log.
+// An id in Dedup or Inbox is valid until it expires. A later command removes it, or at the latest a tick one sixteenth of the window
+// later. A tick per id would double the size of the log.
 //
-// In a transaction that acks a message and publishes it again, that part is marked, with the queues where it comes
-// back. There its id is no duplicate.
+// When a transaction acks a message and republishes it, that part of the command is marked with the queues to which the message returns.
+// Its id is not a duplicate in those queues.
 //
 // # Consumers
 //
-// The epoch of a single active consumer is a fencing token, so one that was seen outside must not come again after a
-// power cut. For these queues the broker has attach and detach synced before they are applied; for others it does not.
+// The epoch of a single active consumer is a fencing token, so an epoch that has been exposed must not be issued again after a power cut.
+// For such queues, and only for them, the broker fsyncs attach and detach commands before they are applied.
 //
-// The machine does not know which deliveries a consumer has taken from its buffer. The broker does, and sends a recall
-// when some wait there for too long. The consumer then gets about half as much, until it has taken everything.
-// Otherwise a deep backlog with a short deadline would fill the log with messages that go to and fro. One command
-// carries both the recall and the tick, and applies the recall first. So if the process was stopped for longer than a
-// deadline, deliveries that were never taken go back without a failure.
+// The machine does not know which deliveries a consumer has read from its prefetch buffer. The broker does, and sends a recall when
+// deliveries sit there too long. The consumer then gets about half as many until it has emptied its buffer. Otherwise a deep backlog with
+// a short deadline would fill the log with deliveries and requeues. One command carries both the recall and the tick, and applies the
+// recall first. If the process was suspended for longer than a deadline, deliveries that were never read are therefore requeued without
+// counting a failure.
 //
 // # Repair
 //
-// Salvager applies a log with gaps. Behind a gap it lends nothing, and ignores verdicts on deliveries that were made
-// after it: a message that comes twice is better than one that is missing. A publish with a wrong checksum is applied
-// if its queues, times and flags make sense, so that later acks mean what they meant.
+// Salvager applies a log with gaps. After a gap it delivers nothing, and ignores acks, nacks and rejects of deliveries made after the
+// gap: a duplicate is better than a lost message. A publish with a wrong checksum is applied if its queues, times and flags are
+// plausible, so that later acks keep their meaning.
+//
+// # Files
+//
+// The machine:
+//
+//   - machine.go: Apply, dispatch by command kind, sessions
+//   - command.go, messageencoding.go: encoding of commands, answers and effects; of a message in a command
+//   - snapshot.go: encoding of the state, for checkpoints and replicas
+//   - rules.go: versions of the machine's behaviour, and the command that switches between them
+//   - timers.go, clockcorrection.go: when a queue needs a tick; elapsed time and wall clock corrections
+//   - pacing.go: bounds on the work of one command, and which queue a tick serves next
+//   - memoryaccounting.go: what counts against Options.MemoryLimit
+//   - repairgaps.go: applying a log with missing commands, for Repair
+//   - invariants.go: consistency checks for tests
+//   - doc.go: this overview
+//
+// Declarations:
+//
+//   - topology.go: all queues, exchanges, bindings and schedules, as one immutable value
+//   - queuesettings.go: validation, defaults and encoding of a queue's settings
+//   - redeclare.go, queueupdate.go: comparing a declaration with the existing one; updating a queue or schedule in use
+//   - reconcile.go, reconcileversion.go: Reconcile as one command; ReconcileOptions.Version
+//   - schedulestate.go: the due and completed runs of schedules
+//   - partitions.go: Queue.Shards: the names of the shards, and which one gets a message
+//   - queueexpiry.go, exclusivequeue.go: Expires and AutoDelete; ownership of exclusive queues
+//
+// Queues:
+//
+//   - queue.go: the state of a queue; enqueue and delivery
+//   - readyset.go, packedbacklog.go: ready messages by priority and arrival; the compact form of a long backlog
+//   - trees.go, optionalattributes.go: a queue's B-trees; attributes that only some messages have
+//   - delay.go, messagettl.go, messagetimeout.go: delayed messages; expiry; Message.Timeout
+//   - priorityaging.go, priorityfairness.go: raising a priority by age or failure; which level is served next
+//   - messagegroup.go, grouphold.go: order and concurrency within a GroupID; a cancelled delivery blocking its group
+//   - maxlength.go, evict.go: length limits and overflow policies; which messages are evicted
+//   - ratelimit.go, pause.go: rate limits; paused queues
+//   - dedupindex.go, inbox.go, status.go: remembered ids; completed ids; job status by id
+//   - retained.go: what Dedup, Inbox and Status keep after they are disabled
+//   - transaction.go: several publishes and an ack in one command
+//   - browsecursor.go, editmessage.go: finding and paging by position; cancel, promote, set priority, edit and replay
+//   - purge.go: purging or deleting a queue in one command, and freeing its records incrementally
+//   - queuestats.go, activity.go: a queue's counts and ages; counters and histograms for monitoring
+//
+// Consumers and failures:
+//
+//   - consumerattach.go, consumerturns.go: adding a consumer; choosing the next one by priority and prefetch
+//   - singleactive.go: the single active consumer and its epoch
+//   - unacked.go, acknack.go: unacked deliveries and their deadlines; ack, nack, reject and release
+//   - requeue.go: requeueing when a consumer leaves or does not read its deliveries
+//   - backoff.go, retryattail.go, retrylimit.go: retry backoff and jitter; Backoff.AtTail; MaxRetries
+//   - lasterror.go: the error of a message's latest failed delivery
+//   - dyingstate.go, deathhistory.go: dead letters until they are forwarded; the death history and cycle detection
+//
+// Long commands, prepared in steps:
+//
+//   - prepare.go: incremental work on a long queue before its command
+//   - preparepurge.go, prepareupdate.go: what a purge keeps; what an update rebuilds
+//   - preparetopology.go: building the next topology before a large Declare or Delete
+//   - preparereplicas.go, draftnotice.go: running the steps on all replicas; announcing a large Declare to them
+//
+// Clusters:
+//
+//   - nodes.go: the sessions and leases of nodes, and their consumers
+//   - raftgroups.go: assignment of queues to Raft groups
+//   - receipts.go: deduplication of messages from other Raft groups
+//   - reroutes.go: routing changes that all nodes must confirm
 package machine

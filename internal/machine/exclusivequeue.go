@@ -74,7 +74,7 @@ func (m *Machine) abandoned(session SessionID) bool {
 // mayOwn refuses an exclusive queue whose node has lost its session while the declaration was on its way.
 func (m *Machine) mayOwn(session SessionID, created []QueueDef) error {
 	if m.abandoned(session) && slices.ContainsFunc(created, func(def QueueDef) bool { return def.Exclusive }) {
-		return errtext.Errorf("%w: this node was out of touch with the others, and cannot own a queue now", engine.ErrNoQuorum)
+		return errtext.Errorf("%w: this node lost contact with the cluster and cannot own an exclusive queue now", engine.ErrNoQuorum)
 	}
 	return nil
 }

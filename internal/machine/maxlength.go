@@ -50,9 +50,9 @@ func (d Settings) validateLimits() *engine.InvalidError {
 	case d.MaxBytes < 0:
 		return engine.Invalid("Queue.MaxBytes", "is %d, which is negative", d.MaxBytes)
 	case d.Overflow > Block:
-		return engine.Invalid("Queue.Overflow", "is %d, which is none", d.Overflow)
+		return engine.Invalid("Queue.Overflow", "is %d, which is not a valid overflow policy", d.Overflow)
 	case d.Overflow != RejectPublish && d.MaxMessages == 0 && d.MaxBytes == 0:
-		return engine.Invalid("Queue.Overflow", "is %v, but there is no MaxMessages or MaxBytes", d.Overflow)
+		return engine.Invalid("Queue.Overflow", "is %v, but neither MaxMessages nor MaxBytes is set", d.Overflow)
 	case d.Overflow == DeadLetterHead && !d.DeadLetter.Leads():
 		return engine.Invalid("Queue.Overflow", "is DeadLetterHead, but there is no DeadLetter.Exchange or DeadLetter.RoutingKey")
 	}
@@ -393,7 +393,7 @@ func DecodeRefused(b []byte) (kept int, refused []Refusal, err error) {
 		refused = append(refused, no)
 	}
 	if err := r.Done(); err != nil {
-		return 0, nil, errtext.Errorf("decode who refused: %w", err)
+		return 0, nil, errtext.Errorf("decode the list of rejecting queues: %w", err)
 	}
 	return kept, refused, nil
 }

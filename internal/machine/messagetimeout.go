@@ -47,7 +47,7 @@ func (m *Message) ValidateHeaders(prefix string) *engine.InvalidError {
 		var read Message
 		h, _ := route.DecodeHeaders(route.AppendHeaders(nil, map[string]any{TimeoutHeader: v})) // v is valid
 		if read.setStoredHeaders(h); read.Timeout != 0 || m.Timeout != 0 {
-			return engine.Invalid(prefix+"Message.Headers", "header %q is where Message.Timeout is stored: set that", TimeoutHeader)
+			return engine.Invalid(prefix+"Message.Headers", "header %q is reserved: set Message.Timeout instead", TimeoutHeader)
 		}
 	}
 	if m.Timeout != 0 {

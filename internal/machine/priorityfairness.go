@@ -27,11 +27,11 @@ func (d Settings) validateFairness() *engine.InvalidError {
 		return engine.Invalid("Queue.Fairness.Aging", "is %v, want 0 to %v", f.Aging, time.Duration(MaxDelay))
 	case d.Priorities > 1:
 	case f.LowerOneIn > 0:
-		return engine.Invalid("Queue.Fairness.LowerOneIn", "is set, but there is only one level: set Priorities")
+		return engine.Invalid("Queue.Fairness.LowerOneIn", "is set, but the queue has only one priority level: set Priorities")
 	case f.Aging > 0:
-		return engine.Invalid("Queue.Fairness.Aging", "is set, but there is only one level: set Priorities")
+		return engine.Invalid("Queue.Fairness.Aging", "is set, but the queue has only one priority level: set Priorities")
 	case d.BumpOnRedelivery:
-		return engine.Invalid("Queue.BumpOnRedelivery", "is set, but there is only one level: set Priorities")
+		return engine.Invalid("Queue.BumpOnRedelivery", "is set, but the queue has only one priority level: set Priorities")
 	}
 	return nil
 }

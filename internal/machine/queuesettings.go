@@ -98,9 +98,9 @@ func (d Settings) validateSettings() *engine.InvalidError {
 	case d.Expires < 0 || d.Expires > MaxDelay:
 		return engine.Invalid("Queue.Expires", "is %v, want 0 to %v", d.Expires, time.Duration(MaxDelay))
 	case d.Exclusive && !d.Transient:
-		return engine.Invalid("Queue.Exclusive", "is set, but the queue is not Transient: it would outlive the broker that it belongs to")
+		return engine.Invalid("Queue.Exclusive", "is set, but the queue is not Transient: a durable queue would outlive its owner")
 	case d.AutoDelete && !d.Transient:
-		return engine.Invalid("Queue.AutoDelete", "is set, but the queue is not Transient: what its last consumer holds would be lost")
+		return engine.Invalid("Queue.AutoDelete", "is set, but the queue is not Transient: unacked messages would be lost with it")
 	case d.DeadLetter.Discard && d.DeadLetter.Exchange != "":
 		return engine.Invalid("Queue.DeadLetter.Discard", "is set together with Exchange")
 	case d.DeadLetter.Discard && d.DeadLetter.RoutingKey != "":

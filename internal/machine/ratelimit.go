@@ -32,16 +32,16 @@ func (r Rate) Validate() *engine.InvalidError {
 	case r.Burst < 0 || r.Burst > MaxRate:
 		return engine.Invalid("Queue.Rate.Burst", "is %d, want 0 to %d", r.Burst, MaxRate)
 	case r.Deliveries == 0 && r.Per != 0:
-		return engine.Invalid("Queue.Rate.Per", "is set, but there are no Deliveries")
+		return engine.Invalid("Queue.Rate.Per", "is set, but the Rate has no Deliveries")
 	case r.Deliveries == 0 && r.Burst != 0:
-		return engine.Invalid("Queue.Rate.Burst", "is set, but there are no Deliveries")
+		return engine.Invalid("Queue.Rate.Burst", "is set, but the Rate has no Deliveries")
 	case r.Deliveries == 0:
 		return nil
 	}
 	r = r.withDefaults()
 	high, low := bits.Mul64(uint64(r.Burst), uint64(r.Per))
 	if n := uint64(r.Deliveries); high >= n || quotient(high, low, n) > uint64(MaxDelay) {
-		return engine.Invalid("Queue.Rate.Burst", "is %d, which takes more than %v to be allowed again", r.Burst, time.Duration(MaxDelay))
+		return engine.Invalid("Queue.Rate.Burst", "is %d, which takes more than %v to refill", r.Burst, time.Duration(MaxDelay))
 	}
 	return nil
 }

@@ -78,7 +78,7 @@ func (d Schedule) Validate() *engine.InvalidError {
 	}
 	switch {
 	case d.Cron == "" && d.Every == 0:
-		return engine.Invalid("Schedule.Cron", "is empty, and Every is not set: one of them says when")
+		return engine.Invalid("Schedule.Cron", "is empty: set either Cron or Every")
 	case d.Cron != "" && d.Every != 0:
 		return engine.Invalid("Schedule.Every", "is set together with Cron")
 	case d.Every != 0 && (d.Every < MinEvery || d.Every > MaxDelay):
@@ -86,11 +86,11 @@ func (d Schedule) Validate() *engine.InvalidError {
 	case len(d.Cron) > maxCronBytes:
 		return engine.Invalid("Schedule.Cron", "has %d bytes, the limit is %d", len(d.Cron), maxCronBytes)
 	case d.TimeZone != "" && d.Every != 0:
-		return engine.Invalid("Schedule.TimeZone", "is set, but Every knows no time zone")
+		return engine.Invalid("Schedule.TimeZone", "is set together with Every: a time zone applies only to Cron")
 	case len(d.TimeZone) > maxTimeZoneBytes:
 		return engine.Invalid("Schedule.TimeZone", "has %d bytes, the limit is %d", len(d.TimeZone), maxTimeZoneBytes)
 	case d.CatchUp > CatchUpAll:
-		return engine.Invalid("Schedule.CatchUp", "is %d, which is none", d.CatchUp)
+		return engine.Invalid("Schedule.CatchUp", "is %d, which is not a valid catch-up policy", d.CatchUp)
 	}
 	if err := route.ValidateKey("Schedule.Cron", d.Cron); err != nil {
 		return err
@@ -105,17 +105,17 @@ func (d Schedule) validateMessage() *engine.InvalidError {
 	m := &d.Message
 	switch {
 	case m.ID != "":
-		return engine.Invalid("Schedule.Message.ID", "is %q: each fire has an id of its own", m.ID)
+		return engine.Invalid("Schedule.Message.ID", "is %q: leave it empty, each run gets its own id", m.ID)
 	case !m.Timestamp.IsZero():
-		return engine.Invalid("Schedule.Message.Timestamp", "is set: it is the time of the fire")
+		return engine.Invalid("Schedule.Message.Timestamp", "must not be set: each run uses its scheduled time")
 	case m.Delay != 0:
-		return engine.Invalid("Schedule.Message.Delay", "is set: the schedule says when")
+		return engine.Invalid("Schedule.Message.Delay", "must not be set: Cron or Every determines the time")
 	case !m.DeliverAt.IsZero():
-		return engine.Invalid("Schedule.Message.DeliverAt", "is set: the schedule says when")
+		return engine.Invalid("Schedule.Message.DeliverAt", "must not be set: Cron or Every determines the time")
 	case m.Mandatory:
-		return engine.Invalid("Schedule.Message.Mandatory", "is set, but nobody is there to get the error: see ScheduleStats.Unroutable")
+		return engine.Invalid("Schedule.Message.Mandatory", "must not be set: see ScheduleStats.Unroutable for unroutable runs")
 	case m.Transient:
-		return engine.Invalid("Schedule.Message.Transient", "is set, but a fire is made in the log")
+		return engine.Invalid("Schedule.Message.Transient", "must not be set: runs of a schedule are written to the log")
 	case len(m.Body) > MaxScheduleBody:
 		return engine.Invalid("Schedule.Message.Body", "has %d bytes, the limit is %d", len(m.Body), MaxScheduleBody)
 	case m.TTL < NoWait || m.TTL > MaxDelay:

@@ -372,7 +372,7 @@ func (e *editor) createQueue(d Settings) error {
 		return route.TooMany(fmt.Sprintf("queue %q", d.Name), e.limits.Queues, "queues")
 	}
 	if d.SingleActiveConsumer && e.nextID > lastEpochs {
-		return errtext.Errorf("queue %q: the ids of queues with epochs are used up: %w", d.Name, engine.ErrTooMany)
+		return errtext.Errorf("queue %q: no queue id is left for a queue with SingleActiveConsumer: %w", d.Name, engine.ErrTooMany)
 	}
 	t := e.write()
 	q := &QueueDef{t.nextID, d}

@@ -1,31 +1,42 @@
-// Package route decides which queues a message goes to. A Table holds exchanges, bindings and the names of queues as an
-// immutable value. Any number of goroutines route by it without locks while an Editor makes the next one, which shares
-// what did not change.
+// Package route decides which queues a message goes to. A Table is an immutable value that holds exchanges, bindings and queue names. Any
+// number of goroutines can route with it, without locks, while an Editor builds the next version, which shares the unchanged parts.
 //
-// # A message on its way
+// # Routing a message
 //
-// Table.Route starts at the exchange of the message and follows bindings to queues and to other exchanges. Each
-// exchange is asked at most once per message, and each queue gets the message once, however many bindings match. An
-// exchange whose bindings brought the message to no queue, directly or over other exchanges, hands it to its alternate
-// exchange. With exchanges in a row the innermost one does so first. A message that would pass more than
-// MaxExchangeHops exchanges is refused, so that it never reaches only some of its queues.
+// Table.Route starts at the message's exchange and follows bindings to queues and to other exchanges. It visits each exchange at most
+// once, and each queue gets the message once, however many bindings match. If an exchange's bindings lead to no queue, directly or
+// through other exchanges, the message goes to its alternate exchange. In a chain of exchanges, the innermost does this first. A message
+// that would pass through more than MaxExchangeHops exchanges is rejected, so that it never reaches only some of its queues.
 //
-// The default exchange has no bindings: its routing key is the name of a queue.
+// The default exchange has no bindings: the routing key is the name of a queue.
 //
-// # How each kind matches
+// # Matching
 //
 //   - Direct: a tree of keys.
 //   - Fanout: a list of targets.
-//   - Topic: a trie of words. A node is visited once per key, with all places in the key at which it can be reached, so
-//     patterns with several # do not take exponential time.
-//   - HeadersMatch: an index by name and value. A binding that asks for several headers is under the rarest of them, so a message
-//     tries the bindings that it matches, and few others.
-//   - ConsistentHash: weighted rendezvous hashing. Every target draws a number from the key and its own name, and the
-//     best one wins. A new target takes only its share of the keys, from all others alike.
+//   - Topic: a trie of words. Each node is visited once per key, with all the positions in the key that can reach it, so patterns with
+//     several # do not take exponential time.
+//   - HeadersMatch: an index by name and value. A binding that requires several headers is indexed under the rarest, so a message is
+//     checked against few bindings other than those it matches.
+//   - ConsistentHash: weighted rendezvous hashing. Each target computes a score from the key and its own name, and the best score wins. A
+//     new target takes only its share of the keys, evenly from all the others.
 //
-// # What must not change
+// # Compatibility
 //
-// All replicas must route alike, so the package reads no clock and never lets the order of a Go map show. The encodings
-// of headers, exchanges and bindings are formats. So are the hash functions: another hash would move the keys of
-// running systems.
+// All replicas must route identically, so the package reads no clock and never depends on map iteration order. The encodings of headers,
+// exchanges and bindings are stored formats. The hash functions must not change either: that would move keys to other queues in running
+// systems.
+//
+// # Files
+//
+//   - routemessage.go: the path of a message through the exchanges
+//   - bindingtable.go: Table and Editor
+//   - exchangesettings.go: validation, defaults, comparison and encoding of exchanges and bindings
+//   - topic.go, headermatch.go, consistenthash.go: topic, headers and consistent-hash exchanges
+//   - alternate.go: alternate exchanges
+//   - headers.go, headerlimits.go: header types, encoding and comparison; header validation
+//   - names.go: validation of names and keys; routing limits
+//   - sortedlist.go: a copy-on-write sorted list
+//   - invariants.go: consistency checks for tests
+//   - doc.go: this overview
 package route

@@ -60,7 +60,7 @@ func (d Exchange) Validate() *engine.InvalidError {
 		return err
 	}
 	if d.Kind > ConsistentHash {
-		return engine.Invalid("Exchange.Kind", "is %d, which is no kind", d.Kind)
+		return engine.Invalid("Exchange.Kind", "is %d, which is not a valid exchange kind", d.Kind)
 	}
 	if d.Alternate != "" {
 		return ValidateName("Exchange.Alternate", d.Alternate)
@@ -76,7 +76,7 @@ func (d Binding) Validate() *engine.InvalidError {
 	}
 	switch {
 	case d.Queue == "" && d.Destination == "":
-		return engine.Invalid("Binding.Queue", "is empty, and so is Destination: one of them is the target")
+		return engine.Invalid("Binding.Queue", "is empty: set either Queue or Destination")
 	case d.Queue != "" && d.Destination != "":
 		return engine.Invalid("Binding.Destination", "is set together with Queue: a binding has one target")
 	case d.Weight > MaxWeight:

@@ -46,7 +46,7 @@ func ValidateHeaderSet(field string, h map[string]any, criteria bool) *engine.In
 		n, ok := headerValueSize(v)
 		switch {
 		case !ok:
-			return engine.Invalid(field, "header %q is a %T, which is no header type", name, v)
+			return engine.Invalid(field, "header %q is a %T, which is not a supported type", name, v)
 		case v == nil && !criteria:
 			return engine.Invalid(field, "header %q is nil", name)
 		}

@@ -188,7 +188,7 @@ func (t *Table) Route(exchange, key string, headers map[string]any, dst []QueueI
 	w.add(ex)
 	w.run()
 	if w.tooMany {
-		return dst, errtext.Errorf("exchange %q: its bindings lead over more than %d exchanges: %w",
+		return dst, errtext.Errorf("exchange %q: its bindings route through more than %d exchanges: %w",
 			exchange, MaxExchangeHops, engine.ErrTooMany)
 	}
 	if w.emits > 1 {

@@ -1,5 +1,5 @@
-// The program growth shows what things cost where there are many of them: one operation, the memory and the log for each thing, the
-// directory and an open, at a size, ten times and a hundred times as many. What grows by more than a quarter is marked.
+// Growth measures how costs scale with the number of queues, messages and other objects. At 1×, 10× and 100× a base size it reports the
+// time per operation, the memory and log bytes per object, the directory size and the time to open. Growth of more than 25% is marked.
 //
 //	go run ./bench/cmd/growth
 //	go run ./bench/cmd/growth -only purge,delete -check
@@ -35,8 +35,8 @@ func main() {
 	flag.StringVar(&o.only, "only", "", "measure only these `things`, separated by commas; default: all")
 	flag.IntVar(&o.part, "part", 1, "divide all sizes by this `number`")
 	flag.IntVar(&o.rounds, "rounds", 50, "measured rounds of operations; the table shows the fastest")
-	flag.BoolVar(&o.check, "check", false, "fail if an operation takes more than a quarter longer where there are "+
-		"a hundred times as many, or twice as long for things in search trees")
+	flag.BoolVar(&o.check, "check", false, "fail if an operation is more than 25% slower at 100 times the size, "+
+		"or more than twice as slow for objects in search trees")
 	flag.Parse()
 	if err := run(o, os.Stdout); err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -1,5 +1,5 @@
-// The program w runs the benchmarks of bourse and prints the results as Markdown tables. Each table also shows the figures of the
-// floor and the bare log from the same run.
+// W runs bourse's benchmarks and prints the results as Markdown tables. Each table also shows the two baselines, the floor and the bare
+// log, from the same run.
 //
 //	go run ./bench/cmd/w
 //	go run ./bench/cmd/w -check
@@ -42,12 +42,12 @@ func main() {
 	flag.StringVar(&o.only, "only", "", "run only the scenarios whose names start with one of these `prefixes`, separated by commas; "+
 		"$ stands for the end of a name; default: all")
 	flag.Float64Var(&o.share, "share", 1, "factor for the bounds of -check; a value below 1 relaxes them on a shared machine")
-	flag.BoolVar(&o.check, "check", false, "fail if the rate of W1 or W2 is below 0.6 of the floor's, or of W6 below 0.12, "+
+	flag.BoolVar(&o.check, "check", false, "fail if the throughput of W1 or W2 is below 0.6 of the floor's, or of W6 below 0.12, "+
 		"or if W4 takes more than 1.5 times as long as the floor")
 	flag.StringVar(&o.profiles, "profiles", "", "run only the broker, and write profiles to this `directory`")
 	flag.IntVar(&o.backlog, "backlog", 0, "instead of the scenarios, measure a queue of this many `messages`: fill it, drain it, "+
 		"and publish and consume while they wait; -check then fails if filling or draining is below 0.5 of the floor, "+
-		"or the rest below 0.8 of its rate with an empty queue")
+		"or the rest below 0.8 of its throughput with an empty queue")
 	flag.IntVar(&o.config.InFlight, "inflight", 0, "maximum unconfirmed publishes per publisher; default 1000")
 	flag.IntVar(&o.config.Payload, "payload", 0, "size of a message body in bytes; default 1024")
 	flag.IntVar(&o.config.Prefetch, "prefetch", 0, "prefetch limit of each consumer; default 1000")
