@@ -254,7 +254,7 @@ func (b *Broker) findCurrent(ctx context.Context, queue string, id queueID) (mac
 // current returns when this replica has all that was confirmed before the call, at whichever node.
 func (s *shard) current(ctx context.Context) error {
 	if f, ok := s.log.(engine.Follower); ok && s.b.members.shared.Load() {
-		return s.orGone(f.CatchUp(s.b.shield(ctx)))
+		return s.orGone(s.b.members.unlessDegraded(s.b.shield(ctx), f.CatchUp))
 	}
 	return nil
 }

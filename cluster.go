@@ -96,8 +96,16 @@ func (m *membership) handOver() {
 }
 
 // enter returns when calls can be made at this node: when it is known whether all nodes take calls and, if so, this one
-// has joined. Without a majority it waits until ctx ends.
+// has joined. Without a majority it waits until ctx ends, unless full disks are the cause.
 func (m *membership) enter(ctx context.Context) error {
+	if !m.waits() {
+		return nil
+	}
+	return m.unlessDegraded(ctx, m.awaitEntry)
+}
+
+// awaitEntry is enter for the broker's own goroutines, which wait whatever the cause.
+func (m *membership) awaitEntry(ctx context.Context) error {
 	for m.node != nil && !m.ready.Load() {
 		m.mu.Lock()
 		turned, ready := m.turned, m.ready.Load()
@@ -336,6 +344,13 @@ func (m *membership) confirmRoutes(reroutes uint64) {
 
 // awaitRoutes returns when all nodes with a session have confirmed so many Reroutes. A dead node has one until its lease is over.
 func (m *membership) awaitRoutes(ctx context.Context, reroutes uint64) error {
+	if err := m.unlessDegraded(ctx, func(ctx context.Context) error { return m.awaitAllRoute(ctx, reroutes) }); err != nil {
+		return halfDone(err)
+	}
+	return nil
+}
+
+func (m *membership) awaitAllRoute(ctx context.Context, reroutes uint64) error {
 	for first := m.b.placement.first; ; {
 		first.mu.Lock()
 		done, turned := first.m.AllRoute(reroutes), first.turned
@@ -346,7 +361,7 @@ func (m *membership) awaitRoutes(ctx context.Context, reroutes uint64) error {
 		select {
 		case <-turned:
 		case <-m.over.Done():
-			return halfDone(ErrClosed)
+			return ErrClosed
 		case <-ctx.Done():
 			return errorf("%w: the change is stored, but not all nodes route by it yet: %w", ErrUnknownOutcome, ctx.Err())
 		}
@@ -586,7 +601,7 @@ func (s *shard) noteSharingLocked() {
 // beginLocked makes this replica act as the leader. In a cluster it must know the time first.
 func (s *shard) beginLocked() {
 	m := &s.b.members
-	waits, wait := m.waits(), func() bool { return m.enter(context.Background()) == nil }
+	waits, wait := m.waits(), func() bool { return m.awaitEntry(context.Background()) == nil }
 	if s.number == 1 && m.node != nil {
 		m.listens.Store(true)
 		sessions := s.m.SessionsBeside(m.node.Node())
@@ -683,7 +698,7 @@ func (s *shard) prepareReplicas(ctx context.Context, work machine.Work, id queue
 	left := s.m.MostSteps() // two updates at a time would make each other begin again for ever
 	s.mu.Unlock()
 	for ; more && left > 0; left-- {
-		err := s.serves(s.b.shield(ctx))
+		err := s.b.members.unlessDegraded(s.b.shield(ctx), s.serves)
 		if err == nil {
 			_, err = s.call(ctx, lazily, step)
 		}

@@ -18,12 +18,34 @@ func (s *shard) scarce() bool {
 	return ok && !s.inMemory && node.Scarce()
 }
 
-// degraded returns an ErrDiskFull while this node has no disk space to follow the cluster, and else nil.
+// degraded returns an ErrDiskFull while full disks keep this node from following the cluster, and else nil.
 func (m *membership) degraded() error {
 	if node, ok := m.node.(engine.Limited); ok {
 		return node.Degraded()
 	}
 	return nil
+}
+
+// unlessDegraded calls wait, which waits for this node to follow the cluster until its context ends. A degraded node may not do so until
+// somebody enlarges a volume, so after a lease the error is ErrNoQuorum and ErrDiskFull. wait may be called more than once.
+func (m *membership) unlessDegraded(ctx context.Context, wait func(context.Context) error) error {
+	if _, limited := m.node.(engine.Limited); !limited {
+		return wait(ctx)
+	}
+	for ctx = m.b.shield(ctx); ; {
+		try, cancel := context.WithCancel(ctx)
+		stop := m.b.clock.AfterFunc(m.node.Lease(), cancel)
+		err := wait(try)
+		late := try.Err() != nil
+		stop()
+		cancel()
+		if err == nil || !late || ctx.Err() != nil {
+			return err
+		}
+		if full := m.degraded(); full != nil {
+			return errorf("%w: %w", ErrNoQuorum, full)
+		}
+	}
 }
 
 const (

@@ -58,7 +58,7 @@ func (w *scheduleWait) start(v *scheduler) {
 
 func (w *scheduleWait) begin() {
 	defer close(w.begun)
-	if w.limit == NoWait || w.v.b.members.enter(w.v.over) != nil {
+	if w.limit == NoWait || w.v.b.members.awaitEntry(w.v.over) != nil {
 		return
 	}
 	ends := w.v.b.clock.own() + instant(w.limit)

@@ -531,7 +531,7 @@ func (s *shard) turnLocked() {
 
 // serves waits until consumers can attach here.
 func (s *shard) serves(ctx context.Context) error {
-	if err := s.b.members.enter(ctx); err != nil {
+	if err := s.b.members.awaitEntry(ctx); err != nil {
 		return err
 	}
 	anywhere := s.b.members.shared.Load()

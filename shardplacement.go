@@ -231,8 +231,11 @@ func (p *placement) current(ctx context.Context) error {
 	if p.follower == nil {
 		return nil
 	}
-	ctx = p.b.shield(ctx) // the log waits for it on goroutines of its own
-	if err := p.b.members.enter(ctx); err != nil {
+	return p.b.members.unlessDegraded(p.b.shield(ctx), p.catchUp) // the log waits for ctx on goroutines of its own
+}
+
+func (p *placement) catchUp(ctx context.Context) error {
+	if err := p.b.members.awaitEntry(ctx); err != nil {
 		return err
 	}
 	if err := p.follower.CatchUp(ctx); err != nil {
@@ -465,7 +468,7 @@ func (j *expirer) expire(id *queueID) {
 	if j.b.elsewhere(j.b.placement.first) {
 		return // the node that leads the catalogue does it
 	}
-	if j.b.members.enter(j.over) != nil { // its command has the time of the cluster
+	if j.b.members.awaitEntry(j.over) != nil { // its command has the time of the cluster
 		return
 	}
 	err := j.retire(j.over, *id)
@@ -563,9 +566,9 @@ func (p *placement) renew(ctx context.Context, had *machine.Topology, ds []machi
 		}
 		// Expires starts with the first session. An error means that another node leads the shard, and learns of the
 		// declaration.
-		if err := s.serves(ctx); err != nil {
+		if err := p.b.members.unlessDegraded(ctx, s.serves); err != nil {
 			again = again || errors.Is(err, ErrQueueGone)
-			if ctx.Err() != nil {
+			if ctx.Err() != nil || errors.Is(err, ErrNoQuorum) {
 				return false, errorf("%w: %w", ErrUnknownOutcome, err)
 			}
 			continue

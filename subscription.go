@@ -171,7 +171,7 @@ func attachment(d *machine.QueueDef) durability {
 func (b *Broker) attach(
 	ctx context.Context, def machine.QueueDef, shard *shard, prefetch, priority int32, signal chan struct{}, p *pool,
 ) (*Subscription, error) {
-	if err := shard.serves(ctx); errors.Is(err, ErrQueueGone) {
+	if err := b.members.unlessDegraded(ctx, shard.serves); errors.Is(err, ErrQueueGone) {
 		return nil, ErrNotFound
 	} else if err != nil {
 		return nil, err

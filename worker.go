@@ -168,8 +168,14 @@ func (b *Broker) work(ctx context.Context, w *work, err error) error {
 			if err != nil && b.isDrained() {
 				return b.open() // nil in a Shutdown, which a node without the others ends like this
 			}
-			if !errors.Is(err, errCutOff) && !errors.Is(err, ErrUnknownOutcome) || before.ctx.Err() != nil {
+			degraded := errors.Is(err, ErrDiskFull) // the node comes back when it has space
+			if !errors.Is(err, errCutOff) && !errors.Is(err, ErrUnknownOutcome) && !degraded || before.ctx.Err() != nil {
 				break
+			}
+			if degraded {
+				backoff, end := b.members.patience(instant(memberPause))
+				<-backoff.Done()
+				end()
 			}
 		}
 	}

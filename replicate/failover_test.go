@@ -37,6 +37,7 @@ type try struct {
 	of     *stream
 	id     uint64 // try in the upper half, number in the lower
 	number uint32
+	extra  int // bytes beyond the usual size
 	dones  int
 	err    error
 }
@@ -48,7 +49,7 @@ func newStream(tb testing.TB) *stream {
 }
 
 func (t *try) AppendTo(dst []byte) []byte {
-	return append(dst, enginetest.Command(t.id, 100+int(t.number%900), t.number%7 == 0)...)
+	return append(dst, enginetest.Command(t.id, 100+int(t.number%900)+t.extra, t.number%7 == 0)...)
 }
 
 func (t *try) Durable() bool { return true }

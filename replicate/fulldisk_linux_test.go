@@ -254,7 +254,7 @@ func TestFullVolumes(t *testing.T) {
 		for round := range sized(1, 5) {
 			confirmed := flood(t, nodes...)
 			t.Logf("round %d: %d messages fit; %d bytes are free", round, confirmed, nodes[0].free())
-			if confirmed < 30 { // about 85 do, but a batch that is sent again on a slow machine takes space twice
+			if confirmed < 60 { // about 85 do, less what a leader had stored in vain when it was deposed
 				t.Fatalf("only %d messages fit", confirmed)
 			}
 			nodes[2].kill()
@@ -316,7 +316,7 @@ func TestFullVolumes(t *testing.T) {
 		nodes := startVolumes(t, 3*volume, 3*volume, volume)
 		nodes[1].kill()
 		confirmed := flood(t, nodes[0])
-		if confirmed < 30 || confirmed > 120 {
+		if confirmed < 60 || confirmed > 120 {
 			t.Fatalf("%d messages fit", confirmed)
 		}
 		nodes[2].ask("drain", confirmed)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -72,6 +71,8 @@ type shardLog struct {
 	handovers int                      // number of requests to take over the leadership
 	hasLeader bool                     // the library knows who leads
 	term      uint64                   // the term that it knows
+	holding   bool                     // new batches wait until those in flight are applied or all sent again
+	stall     stall
 	streaming streaming
 	handover  handover
 	resting   resting
@@ -105,6 +106,7 @@ type shardLog struct {
 	begun   bool     // the stream has begun
 	closing bool     // once true, no proposal is accepted
 	cutOff  bool     // no leader was known for longer than elections take, so this node reaches no majority
+	stalled error    // why it is no use to wait for room, see endStall; nil: it is
 }
 
 // hint is what the library's listener last said about the leader.
@@ -196,6 +198,9 @@ func (l *shardLog) admitLocked(p bourse.Proposal) error {
 		}
 		if ctx != nil && ctx.Err() != nil {
 			return ctx.Err()
+		}
+		if l.stalled != nil {
+			return l.stalled
 		}
 		l.room.Wait()
 	}
@@ -352,6 +357,7 @@ func (l *shardLog) step(now time.Time) (again time.Duration, more bool) {
 		l.send(now)
 	}
 	l.expire(now)
+	l.endStall(now)
 	again = l.compact(now)
 	if done := l.shut(term, now); done {
 		return 0, false
@@ -497,31 +503,9 @@ func (l *shardLog) send(now time.Time) {
 		l.mu.Unlock()
 		return
 	}
-	if l.missing || l.stream != 0 && l.lostOnTheWay(now) {
-		l.missing = false
-		l.resendAt = now
-	}
-	if l.resendAt.IsZero() {
-		if n := len(l.flight); n > 0 && l.flight[0].result == nil {
-			l.resendAt = now.Add(l.node.cfg.RTT) // its attempt has ended, and it was not applied
-		}
-	}
-	if !l.resendAt.IsZero() {
-		if now.Before(l.resendAt) {
-			l.mu.Unlock()
-			return
-		}
-		l.resendAt = time.Time{}
-		l.streaming.changes = l.changes.Load()
-		l.attempt++
-		all := slices.Clone(l.affordableLocked())
+	if !l.repeatLocked(now) {
 		l.mu.Unlock()
-		for _, b := range all {
-			if !l.try(b, now) {
-				return
-			}
-		}
-		l.mu.Lock()
+		return
 	}
 	if l.stream == 0 && l.node.shared.Load() {
 		l.mu.Unlock()

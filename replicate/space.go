@@ -101,6 +101,12 @@ func (s *space) reserve() int64     { return s.segment }
 func (s *space) lastReserve() int64 { return s.segment / 16 }
 func (s *space) ballast() int64     { return s.segment / 2 }
 
+// exhausted reports whether the log is down to its last reserve.
+func (s *space) exhausted() bool {
+	state := s.now()
+	return state.dropping && state.Room < s.lastReserve()
+}
+
 func (n *Node) spaceReport() spaceReport { return n.space.now().spaceReport }
 
 // prepareSpace sets the limits before the node starts, and returns the options of the log with them.
@@ -382,11 +388,16 @@ var _ engine.Limited = (*Node)(nil)
 // Scarce reports whether publishes on this node get ErrDiskFull now.
 func (n *Node) Scarce() bool { return n.space.now().publishes != nil }
 
-// Degraded returns an error that matches bourse.ErrDiskFull while this node has no disk space to keep up with the others, and else nil.
+// Degraded returns an error that matches bourse.ErrDiskFull while this node has no disk space to keep up with the others, or while so many
+// of these have none that there is no majority. Else it returns nil.
 func (n *Node) Degraded() error {
-	if state := n.space.now(); state.Degraded {
+	switch state := n.space.now(); {
+	case state.Degraded:
 		return fmt.Errorf("%w: node %d has %d bytes free in %s, too few to keep up with the cluster; use another node",
 			bourse.ErrDiskFull, n.cfg.NodeID, state.Free, n.cfg.Dir)
+	case len(state.degraded) > 0 && 1+len(state.peers)-len(state.degraded) <= len(n.cfg.Members)/2:
+		return fmt.Errorf("%w: nodes %v have no space to keep up, and the other members that are up are no majority; enlarge their volumes",
+			bourse.ErrDiskFull, slices.Sorted(maps.Keys(state.degraded)))
 	}
 	return nil
 }

@@ -152,7 +152,7 @@ func (s *smallDisks) shrink(left int64) {
 	for i, d := range s.disks {
 		free, _ := d.Free("")
 		d.capacity.Add(left - free)
-		until(s.T, "the disk is seen to be full", s.nodes[i].Scarce)
+		until(s.T, "the disk is seen to be full", func() bool { return s.nodes[i].space.now().Full })
 	}
 }
 
@@ -445,7 +445,7 @@ func TestBallastIsReleasedInSteps(t *testing.T) {
 	}
 }
 
-// A slow leader may store every attempt.
+// Each attempt behind a lost batch is stored.
 func TestRepeatsStayWithinTheDisk(t *testing.T) {
 	p := newPuppet(t)
 	p.elect(1)

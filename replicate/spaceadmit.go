@@ -112,8 +112,8 @@ func (n *Node) awaitShare(ctx context.Context, late <-chan time.Time) error {
 	}
 }
 
-// affordableLocked returns the batches in flight that may be sent again now. An attempt that was only slow takes disk space as well as its
-// repeat does, so on a slow machine repeats could fill what is left for the acks. The first batch always goes, and the others follow it.
+// affordableLocked returns the batches in flight that may be sent again now. An attempt behind a lost batch takes disk space as well as its
+// repeat does, so on a bad network repeats could fill what is left for the acks. The first batch always goes, and the others follow it.
 func (l *shardLog) affordableLocked() []*batch {
 	const (
 		cheap      = 256 << 10 // bytes that may always be sent again
