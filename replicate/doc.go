@@ -1,5 +1,5 @@
-// Package replicate is the engine that lets a bourse broker survive the loss of machines. Every shard's log is a Raft
-// group (Dragonboat) over the nodes of a cluster.
+// Package replicate is the engine that lets a bourse broker survive the loss of a machine. It replicates each of the broker's logs as a
+// Raft group across the nodes of a cluster, using Dragonboat. The engine interface calls such a log a shard.
 //
 //	node, err := replicate.Start(replicate.Config{
 //		NodeID:      1,
@@ -8,47 +8,121 @@
 //		Dir:         "data",
 //		Secret:      os.Getenv("BOURSE_SECRET"),
 //	})
+//	if err != nil {
+//		return err
+//	}
 //	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: node})
 //
-// # What it promises
+// For deployment and operation see docs/cluster.md, and for the guarantees of a clustered broker see docs/cluster-semantics.md.
 //
-//   - A command whose Done came without an error is on the disks of a majority of the members, synced. It is not lost
-//     while a majority of the disks lives.
+// # Engine guarantees
+//
+//   - When a command's Done is called without an error, the command is fsynced on a majority of the members. It is not lost as long as a
+//     majority of the disks survives. This holds for every proposal, whatever durability it asks for.
 //   - All replicas apply the same commands in the same order, and give them the same Index, Ref and Answer.
-//   - A command is applied once, even if this package had to send it several times. Commands of one goroutine at one
-//     node are applied in the order of the calls.
-//   - ErrNotLeader and ErrClosed mean that the command is not in the log and never will be. ErrUnknownOutcome comes
-//     only if this node was closed without a majority, crashed, or fell so far behind that it was sent a snapshot, while
-//     the command was on its way.
-//   - Every node accepts proposals for every shard. What is lost when a leader dies is sent again. Without a majority
-//     proposals wait, and so does Propose once 4 MiB do.
-//   - A node leads a shard after it has applied all that earlier leaders committed. One that was deposed stops as soon
-//     as it applies its successor's first entry or hears of it, whichever is first. Until then two nodes may act as
-//     leaders, so nothing may depend on there being one only.
-//   - That is so from Node.Share on, which the broker calls. Before that, in a cluster that is being upgraded, only the
-//     leader of a shard accepts proposals, and all others say ErrNotLeader.
-//   - Every proposal is as durable as a durable one.
-//   - From Node.Share on leaders spread over the nodes, by number and by load, unless Config.KeepLeaders is set. A node
-//     that closes hands its shards over first.
+//   - A command is applied exactly once, even if it had to be resent. Commands that one goroutine proposes on one node are applied in the
+//     order of the calls.
+//   - ErrNotLeader and ErrClosed mean that the command is not in the log and never will be. ErrUnknownOutcome occurs only if, while the
+//     command was in flight, this node was closed without a quorum, crashed, or fell so far behind that it received a snapshot.
+//   - Every node accepts proposals for every group, and resends those that are lost when a leader fails. Without a quorum, proposals wait;
+//     once 4 MiB are waiting, Propose blocks.
+//   - A node acts as a group's leader only after it has applied everything that earlier leaders committed. A deposed leader stops when it
+//     applies or hears of its successor's first entry. Until then two nodes may both act as leader, so correctness must not depend on there
+//     being only one.
+//   - Leaders are balanced across the nodes by count and by load, unless Config.KeepLeaders is set. A node transfers its leaderships before
+//     it closes.
+//
+// Proposing on any node and leader balancing start when the broker calls Node.Share. Before that, which happens only during an upgrade,
+// followers reject proposals with ErrNotLeader.
 //
 // # Limits
 //
-//   - The set of members is fixed, although their addresses may change. Every member holds a replica of every shard.
-//   - A node accepts frames of up to 128 MiB, 128 connections before their handshake, and 512 after it.
+//   - The set of members is fixed, although their addresses may change. Every member holds a replica of every group.
+//   - A node accepts frames of up to 128 MiB, up to 128 connections that have not finished their handshake, and up to 512 that have.
 //
-// # The log store
+// # Storage
 //
-// All shards of a node share one write-ahead log, and commands that are still referred to stay there. A node whose
-// directory is empty, corrupt or an old copy does not vote. It rejoins by itself and gets all data from the others,
-// unless Config.NoRejoin is set.
+// All groups on a node share one write-ahead log, and a command stays in that log as long as a message refers to it. A node whose directory
+// is empty, corrupt or stale does not vote. It rejoins automatically and copies all data from the other members, unless Config.NoRejoin is
+// set.
 //
-// A directory of an earlier release keeps the store of the Raft library, a Pebble of 2022, until Replace. Such a node
-// holds the commands in memory. After damage to its newest file it goes on without what was behind, and votes as if it
-// had not.
+// A directory created by release d38068a keeps using Dragonboat's Pebble store until Replace is called. Such a node holds all commands in
+// memory. If its newest file is corrupt, it silently loses the entries after the corruption and continues to vote.
 //
-// # Crash-only
+// # Crash-only design
 //
-// The Raft library ends the process when it cannot write or fsync its log, and when it finds its own files inconsistent.
-// A node that went on after a failed fsync would confirm what it may not have. A node also ends its process once if it
-// learns at run time that its data is corrupt or an old copy. So run nodes under a supervisor. Restarting is safe.
+// The process exits when a node cannot write or fsync its log, or when Dragonboat finds its own files inconsistent. A node that continued
+// after a failed fsync could confirm data that it has not stored. The process also exits once if a node discovers at run time that its data
+// is corrupt or stale. Run nodes under a supervisor; restarting is always safe.
+//
+// # Files
+//
+// The node:
+//
+//   - doc.go: this overview
+//   - config.go: Config, its validation, and the settings passed to Dragonboat
+//   - engine.go: Node, Start, and the opening and closing of groups
+//   - errors.go: translation of Dragonboat's errors
+//   - logger.go: the bridge from Dragonboat's logger to slog
+//   - suspend.go, suspend_linux.go, suspend_other.go: detection of system suspend, for leases
+//
+// Replication:
+//
+//   - proposer.go: batching and proposing commands, and tracking their outcome
+//   - batch.go: the format of a Raft entry
+//   - stream.go: proposals from followers, with ordering and deduplication
+//   - machine.go: the Raft state machine that applies batches
+//   - snapshot.go: the snapshot format
+//   - snapshotsend.go: sending a snapshot with its message bodies
+//   - compact.go: when to take a snapshot, and how much log to keep
+//   - catchup.go: suppression of repeated sends to a lagging follower
+//   - echo.go: avoids sending a batch back to the follower that proposed it
+//
+// Message bodies:
+//
+//   - body.go: the interface for retained commands
+//   - bodylog.go, bodyblock.go: commands retained in the Raft log, and the format of their blocks
+//   - bodysnapshot.go: capturing, repacking and restoring them for snapshots
+//   - bodymemory.go: commands retained in memory, for directories with a Pebble store
+//
+// Leadership:
+//
+//   - failover.go: immediate election after a leader's process has died
+//   - handover.go: leadership transfer
+//   - spread.go: leader balancing
+//
+// Network:
+//
+//   - transport.go: the transport that Dragonboat uses
+//   - frame.go: the wire format
+//   - listen.go, serve.go: listening, and serving incoming connections
+//   - dial.go, link.go: outgoing connections, and reconnecting
+//   - remote.go: binds connections to one peer process
+//   - hello.go, mismatch.go: the handshake, and the comparison of configurations
+//   - ping.go, peers.go: pings, and the peer table that they update
+//   - tls.go, tlswatch.go: TLS setup, reloading of credentials, and certificate problems
+//   - address.go: address validation
+//   - addressbook.go, libraryaddress.go: the members' current addresses, and the original ones that Dragonboat knows
+//
+// Membership and health:
+//
+//   - roster.go: connects the rules of internal/identity to the transport
+//   - recordfile.go: the IDENTITY file
+//   - entry.go, entrytext.go: forming, entering or rejoining a cluster, and the messages about it
+//   - replace.go: Replace, and the membership changes for a new replica
+//   - features.go: feature negotiation for rolling upgrades
+//   - health.go, caughtup.go: detection of health problems, and of whether the node is caught up
+//   - problems.go, report.go: the list of current problems, and the member states for Stats and Health
+//
+// The data directory:
+//
+//   - directory.go: its layout, and scrubbing for corruption
+//   - foreigndir.go: refuses a directory that holds other data
+//   - dirwatch.go: detects deletion or replacement while the node runs
+//   - hostname.go, snapshotpaths.go: migration after a change of host name or mount path
+//   - ownership.go, ownership_unix.go, ownership_windows.go: owner and permissions of new files
+//   - disk.go: exits the process after a failed write to a Pebble store
+//   - space.go: free space accounting
+//   - spaceadmit.go, spacereceive.go: admission control for proposals, and for incoming entries and snapshots
+//   - ballast.go: reserved space for a full disk
 package replicate
