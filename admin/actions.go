@@ -105,7 +105,7 @@ func (s *server) cancelMatching(r *request) (any, error) {
 		return nil, err
 	}
 	if !f.narrows && !all {
-		return nil, invalid("all", "must be true to cancel without a filter, or with one that every message passes")
+		return nil, invalid("all", "must be true to cancel without a filter, or with a filter that matches every message")
 	}
 	return s.changeMatching(r, f, limit, s.b.Cancel)
 }
@@ -259,16 +259,16 @@ func (s *server) replayMessage(r *request) (any, error) {
 	case err != nil:
 		return nil, err
 	case m.State != bourse.StateReady && m.State != bourse.StateDelayed:
-		return nil, refusal("not_waiting", "message %d is %v, and only one that is ready or delayed can be replayed", m.Seq, m.State)
+		return nil, refusal("not_waiting", "message %d is %v, but only ready or delayed messages can be replayed", m.Seq, m.State)
 	case len(m.Deaths) == 0:
-		return nil, refusal("not_dead", "message %d has never died, so there is no queue to return it to", m.Seq)
+		return nil, refusal("not_dead", "message %d is not a dead letter, so there is no source queue to replay it to", m.Seq)
 	}
 	done, err := s.b.Replay(r.ctx, r.name, bourse.ReplayOptions{Only: m.Locator})
 	j := replayedToJSON(done)
 	if j.Complete = true; err == nil && len(done.Failures) > 0 {
 		err = done.Failures[0].Err
 	} else if err == nil && done.Moved == 0 {
-		err = refusal("not_waiting", "message %d was taken or removed meanwhile", m.Seq)
+		err = refusal("not_waiting", "message %d was delivered or removed in the meantime", m.Seq)
 	}
 	return j.answer(err)
 }
@@ -302,7 +302,7 @@ func (s *server) editMessage(r *request) (any, error) {
 	case r.wrong != nil:
 		return nil, r.wrong
 	case j.Priority != nil && content: // these are two steps, and one might fail
-		return nil, invalid("priority", "is given together with content; send two requests")
+		return nil, invalid("priority", "cannot be changed together with the content; send two requests")
 	case j.Priority != nil:
 		return nil, s.b.SetPriority(r.ctx, l, *j.Priority)
 	case !content:

@@ -23,7 +23,7 @@ func TestDeclareAndPublish(t *testing.T) {
 	f.ok(`PUT /exchanges/events { "type": "topic", "durable": true, "alternate_exchange": "unrouted" }`)
 	const orders = `PUT /queues/orders { "durable": true, "max_priority": 9, "max_length": 1000000,
 		"message_ttl_ms": 60000, "dead_letter_exchange": "dlx", "replicas": 3, "overflow": "dead-letter" }`
-	assert.Contains(t, f.fails("invalid", "replicas", orders).text("error.message"), "this broker is alone")
+	assert.Contains(t, f.fails("invalid", "replicas", orders).text("error.message"), "this broker is not in a cluster")
 	f.ok(strings.Replace(orders, `"replicas": 3`, `"replicas": 1`, 1))
 	f.ok(`PUT /bindings { "exchange": "events", "queue": "orders", "routing_key": "order.*.created" }`)
 	require.NoError(t, f.b.Check(

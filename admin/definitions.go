@@ -17,18 +17,18 @@ const (
 	MaxPolicies           = 10_000  // of the virtual host that is read
 )
 
-// Definitions is what one virtual host of a definitions file of RabbitMQ comes to.
+// Definitions is the result of converting one virtual host of a RabbitMQ definitions file.
 type Definitions struct {
 	VHost        string
 	Declarations []bourse.Declaration // exchanges, then queues, then bindings
-	Omissions    []Omission           // all in the file that the declarations lack, or have in another way
+	Omissions    []Omission           // everything in the file that was dropped or changed
 }
 
-// Omission is something that has no counterpart on the other side.
+// Omission describes an object or setting that an import or export had to drop or change, because the target has no equivalent.
 type Omission struct {
 	Kind    string `json:"kind"`              // such as "queue", "exchange", "binding", "policy" or "user"
-	Name    string `json:"name,omitempty"`    // empty if it is about many
-	Setting string `json:"setting,omitempty"` // the argument or field that it is about; empty: the whole thing
+	Name    string `json:"name,omitempty"`    // empty if the omission covers several objects
+	Setting string `json:"setting,omitempty"` // the affected argument or field; empty for the whole object
 	Reason  string `json:"reason"`
 }
 
@@ -45,12 +45,12 @@ func (o Omission) String() string {
 }
 
 // ReadDefinitions converts one virtual host of a file that RabbitMQ has exported, and declares nothing. If vhost is
-// empty it takes the only one that has queues, exchanges or bindings. The file is JSON in UTF-8 or UTF-16, and may have
+// empty, it uses the only virtual host that has queues, exchanges or bindings. The file is JSON in UTF-8 or UTF-16, and may have
 // comments and trailing commas. The response of GET /definitions is accepted too.
 //
-// Policies and operator policies are applied to the queues and exchanges of the file as RabbitMQ applies them. What has
-// no counterpart is left out or replaced by the nearest setting, and is listed in Omissions. Passwords, their hashes and
-// the addresses of shovels are never part of the result. Beyond 16 MiB of omissions, the rest are only counted by kind.
+// Policies and operator policies are applied to the file's queues and exchanges as RabbitMQ applies them. Anything without an equivalent
+// is dropped or replaced by the closest setting, and is listed in Omissions. Passwords, password hashes and shovel addresses never appear
+// in the result. Once the omissions reach 16 MiB, further ones are only counted by kind.
 //
 // Errors: those of r, and a *bourse.InvalidError that names the place in the file, or "vhost".
 func ReadDefinitions(r io.Reader, vhost string) (Definitions, error) {
@@ -61,9 +61,9 @@ func ReadDefinitions(r io.Reader, vhost string) (Definitions, error) {
 	return f.convert(vhost, rabbitTarget{})
 }
 
-// ImportDefinitions declares in b what ReadDefinitions returns, all of it or nothing. What b has already must be equal,
-// so the same file can be imported at every start. Unlike ReadDefinitions, it also imports the bindings whose ends are in b
-// and not in the file. Errors are those of ReadDefinitions and of Broker.Declare.
+// ImportDefinitions atomically declares in b what ReadDefinitions returns. It is idempotent, so the same file can be imported at every
+// start; an object that already exists must have equal settings. Unlike ReadDefinitions, it also imports bindings whose source or
+// destination exists in b but not in the file. It returns the errors of ReadDefinitions and Broker.Declare.
 func ImportDefinitions(ctx context.Context, b *bourse.Broker, r io.Reader, vhost string) (Definitions, error) {
 	d, err := rabbitReadFor(b, r, vhost)
 	if err == nil && len(d.Declarations) > 0 {
@@ -84,7 +84,7 @@ func rabbitReadFor(b *bourse.Broker, r io.Reader, vhost string) (Definitions, er
 	return f.convert(vhost, newRabbitTarget(b))
 }
 
-// ExportDefinitions is WriteDefinitions for all that is declared in b.
+// ExportDefinitions is WriteDefinitions for all declarations of b.
 func ExportDefinitions(b *bourse.Broker, w io.Writer, vhost string) ([]Omission, error) {
 	return WriteDefinitions(w, vhost, b.Declarations()...)
 }

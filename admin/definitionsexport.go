@@ -18,15 +18,15 @@ import (
 )
 
 // WriteDefinitions writes declarations as a file that RabbitMQ imports, for the virtual host vhost, default "/". It
-// returns what RabbitMQ has no counterpart for.
+// returns the objects and settings that have no equivalent in RabbitMQ.
 //
-// A queue becomes a quorum queue. If it is transient, or has priorities or no limit of retries, it becomes a classic one.
+// A queue becomes a quorum queue. It becomes a classic queue if it is transient, or has priorities or unlimited retries.
 // All queues are durable, since RabbitMQ 4.3 refuses transient ones that are not exclusive.
 //
 // Queue settings that RabbitMQ lacks are kept in a field that it ignores, and ImportDefinitions restores them. Schedules and
-// whatever else is left out altogether are not in the file, so the file is no backup of the declarations.
+// other omitted objects are not in the file, so it is not a complete backup of the declarations.
 //
-// Errors: those of w, and a *bourse.InvalidError for a vhost that is no name or a declaration that is nil or a pointer.
+// Errors: those of w, and a *bourse.InvalidError for an invalid vhost name or a declaration that is nil or a pointer.
 func WriteDefinitions(w io.Writer, vhost string, declarations ...bourse.Declaration) ([]Omission, error) {
 	x := &rabbitExport{vhost: cmp.Or(vhost, "/"), kinds: map[string]bourse.ExchangeKind{}, isQueue: map[string]bool{}}
 	if err := routing.ValidateName("vhost", x.vhost); err != nil {
@@ -53,7 +53,7 @@ func WriteDefinitions(w io.Writer, vhost string, declarations ...bourse.Declarat
 	}
 	x.bindings(bindings)
 	if x.parking > 0 {
-		x.omit("queues", "", "DeadLetter", "where there is none (%d), RabbitMQ drops the dead messages that %s would keep",
+		x.omit("queues", "", "DeadLetter", "where there is none (%d), RabbitMQ drops the dead letters that %s would keep",
 			x.parking, bourse.ParkingQueue)
 	}
 	file := rabbitObject{"product_name": exportProduct}
@@ -102,7 +102,7 @@ func (x *rabbitExport) exchange(e bourse.Exchange) {
 		x.omit("exchange", e.Name, "", "left out: RabbitMQ has no exchange of kind %v", e.Kind)
 		return
 	case e.Kind == bourse.ConsistentHash:
-		x.omit("exchange", e.Name, "Kind", "exported, but needs the plugin rabbitmq_consistent_hash_exchange, which spreads keys otherwise")
+		x.omit("exchange", e.Name, "Kind", "exported, but needs the plugin rabbitmq_consistent_hash_exchange, which hashes differently")
 	}
 	arguments := rabbitObject{}
 	if e.Alternate != "" {
@@ -168,7 +168,7 @@ func (x *rabbitExport) queueEntry(q bourse.Queue) rabbitObject {
 	duration("Expires", "x-expires", q.Expires)
 	duration("AckDeadline", "x-consumer-timeout", q.AckDeadline)
 	if x.lengths(q, a); a["x-overflow"] == "reject-publish" && a["x-queue-type"] == "quorum" {
-		x.omit("queue", q.Name, "MaxMessages, MaxBytes", "exported, but a quorum queue refuses only when it is beyond its limit")
+		x.omit("queue", q.Name, "MaxMessages, MaxBytes", "exported, but a quorum queue rejects publishes only above its limit")
 	}
 	switch to := q.DeadLetter; {
 	case to.RoutingKey != "":
@@ -186,12 +186,12 @@ func (x *rabbitExport) queueEntry(q bourse.Queue) rabbitObject {
 	lacks("Fairness", q.Fairness != bourse.Fairness{}, "RabbitMQ serves a lower priority only when the higher ones are empty")
 	lacks("BumpOnRedelivery", q.BumpOnRedelivery, "in RabbitMQ a message keeps its priority")
 	lacks("Retry", q.Retry.Min > 0 || q.Retry.Max > 0 || len(q.Retry.Pauses) > 0 || q.Retry.AtTail, "RabbitMQ has no such backoff")
-	lacks("GroupConcurrency", q.GroupConcurrency != 0 && q.GroupConcurrency != 1, "RabbitMQ has no groups of messages")
-	lacks("Rate", q.Rate.Deliveries > 0, "RabbitMQ does not limit the rate of a queue")
-	lacks("Dedup", q.Dedup.Window > 0 || q.Dedup.UntilDone, "RabbitMQ does not compare the ids of messages")
-	lacks("Status", q.Status.Window > 0, "RabbitMQ does not know its messages by id")
+	lacks("GroupConcurrency", q.GroupConcurrency != 0 && q.GroupConcurrency != 1, "RabbitMQ has no message groups")
+	lacks("Rate", q.Rate.Deliveries > 0, "RabbitMQ has no rate limit per queue")
+	lacks("Dedup", q.Dedup.Window > 0 || q.Dedup.UntilDone, "RabbitMQ does not deduplicate by message id")
+	lacks("Status", q.Status.Window > 0, "RabbitMQ cannot look up messages by id")
 	lacks("Inbox", q.Inbox.Window > 0, "RabbitMQ does not remember which messages are done")
-	lacks("AtomicSet", q.AtomicSet != "", "RabbitMQ has no commit over several queues")
+	lacks("AtomicSet", q.AtomicSet != "", "RabbitMQ has no atomic commit across queues")
 	lacks("Shards", q.Shards > 0, "in RabbitMQ this takes a consistent-hash exchange, and a queue for each shard")
 	return rabbitObject{"name": q.Name, "durable": true, "auto_delete": q.AutoDelete, "arguments": a}
 }
@@ -211,12 +211,12 @@ func (x *rabbitExport) lengths(q bourse.Queue, a rabbitObject) {
 		a["x-overflow"] = "reject-publish"
 	case bourse.Block:
 		a["x-overflow"] = "reject-publish"
-		x.omit("queue", q.Name, "Overflow", "exported as reject-publish: in RabbitMQ no publisher waits for room in a queue")
+		x.omit("queue", q.Name, "Overflow", "exported as reject-publish: RabbitMQ does not block publishers when a queue is full")
 	case bourse.DropHead:
 		a["x-overflow"] = "drop-head"
 	case bourse.DeadLetterHead:
 		a["x-overflow"] = "drop-head"
-		x.omit("queue", q.Name, "Overflow", "exported as drop-head: RabbitMQ may lose an evicted message on its way")
+		x.omit("queue", q.Name, "Overflow", "exported as drop-head: RabbitMQ may lose an evicted message while dead-lettering it")
 	}
 }
 

@@ -177,7 +177,7 @@ func rabbitUTF8(text []byte) ([]byte, error) {
 	case begins("\x1f\x8b"), begins("PK\x03\x04"):
 		return nil, rabbitInvalid("definitions", "are compressed: unpack them first")
 	case begins("\x83"):
-		return nil, rabbitInvalid("definitions", "are in the format of Erlang: export them with --format=json")
+		return nil, rabbitInvalid("definitions", "are in Erlang term format: export them with --format=json")
 	case begins("\xff\xfe"), len(text) > 1 && text[1] == 0:
 		order = binary.LittleEndian
 	case begins("\xfe\xff"), begins("\x00"):

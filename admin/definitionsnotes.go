@@ -77,12 +77,12 @@ func rabbitWhyNot(key string) string {
 	case has("deduplication", "cache-"):
 		return "Queue.Dedup finds duplicates by Message.ID, not by a header"
 	case has("delayed-retry"):
-		return "Queue.Retry has the pauses after failures, which grow in another way"
+		return "use Queue.Retry for retry backoff; its delays grow differently"
 	case has("alternate-exchange"):
 		return "only exchanges have one, under the name alternate-exchange"
 	case slices.Contains([]string{"message-ttl", "expires", "max-length", "max-length-bytes", "overflow", "delivery-limit"}, key),
 		has("dead-letter-"):
-		return "it has no effect in this place, in RabbitMQ neither"
+		return "it has no effect here, and has none in RabbitMQ either"
 	}
 	return "bourse has no such setting"
 }

@@ -122,7 +122,7 @@ func (c *rabbitImport) priorities(q *bourse.Queue, s *rabbitSettings, typ string
 // reportQueues lists what holds for many queues, once.
 func (c *rabbitImport) reportQueues() {
 	if c.unlimited > 0 {
-		c.omit("queues", "", "delivery-limit", "where there is none (%d), a message is dead after %d retries; see Queue.MaxRetries",
+		c.omit("queues", "", "delivery-limit", "where there is none (%d), the limit is %d retries; see Queue.MaxRetries",
 			c.unlimited, bourse.DefaultRetries)
 	}
 	if c.prioritized > 0 {
@@ -176,7 +176,7 @@ func (c *rabbitImport) deadLetters(q *bourse.Queue, s *rabbitSettings, typ strin
 	if all := s.sources("dead-letter-strategy"); len(all) > 0 && all[0].values[all[0].key].Text() != "at-least-once" {
 		c.omit("queue", q.Name, "dead-letter-strategy", "imported as at-least-once: there is no other strategy")
 	}
-	const parked = "dead messages go to " + bourse.ParkingQueue
+	const parked = "dead letters go to " + bourse.ParkingQueue
 	switch err := cmp.Or(routing.ValidateKey("the exchange", exchange), routing.ValidateKey("the key", key)); {
 	case err != nil:
 		c.omit("queue", q.Name, "dead-letter-exchange", "left out: %s %s; %s", err.Field, err.Reason, parked)
@@ -187,7 +187,7 @@ func (c *rabbitImport) deadLetters(q *bourse.Queue, s *rabbitSettings, typ strin
 	default:
 		q.DeadLetter = bourse.DeadLetter{Exchange: exchange, RoutingKey: key}
 		if hasKey && key == "" {
-			c.omit("queue", q.Name, "dead-letter-routing-key", "left out: it is empty, so dead messages keep their own")
+			c.omit("queue", q.Name, "dead-letter-routing-key", "left out: it is empty, so dead letters keep their original routing key")
 		}
 	}
 	switch limit, ok := rabbitLowest(s.sources("delivery-limit"), math.MinInt64); {
@@ -210,7 +210,7 @@ func (c *rabbitImport) lengths(q *bourse.Queue, s *rabbitSettings, typ string) {
 	limit := func(key string) int64 {
 		n, ok := rabbitLowest(s.sources(key), 0)
 		if ok && n == 0 {
-			c.omit("queue", q.Name, key, "imported as 1: a limit of 0 would be none")
+			c.omit("queue", q.Name, key, "imported as 1: a limit of 0 would mean unlimited")
 			return 1
 		}
 		return n

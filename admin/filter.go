@@ -264,7 +264,7 @@ func markOfJSON(param, text string) (bourse.Mark, error) {
 	seq, err := strconv.ParseUint(first, 10, 63)
 	transient, err2 := strconv.ParseUint(second, 10, 63)
 	if err != nil || err2 != nil {
-		return bourse.Mark{}, invalid(param, "is %.60q, want the mark of an earlier answer", text)
+		return bourse.Mark{}, invalid(param, "is %.60q, want the mark from an earlier response", text)
 	}
 	return bourse.Mark{Seq: seq, TransientSeq: transient}, nil
 }

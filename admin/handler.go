@@ -10,27 +10,27 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Options are the settings of a Handler. The zero value allows everything to whoever reaches the handler.
+// Options configures a Handler. With the zero value, anyone who can reach the handler has full access.
 type Options struct {
-	// ReadOnly refuses every request that would change something, with status 403. The page then offers no actions.
+	// ReadOnly rejects every modifying request with status 403, and hides the actions in the web UI.
 	ReadOnly bool
-	// Prefix is the path under which the handler is mounted, as it stands in the URL.Path of its requests. It is rarely
-	// needed: only if that path has a segment that also begins a route, such as /queues/, and neither a pattern of
-	// http.ServeMux nor http.StripPrefix shows where it ends.
+	// Prefix is the path under which the handler is mounted, as it appears in the URL.Path of its requests. Set it only if that path
+	// contains the first segment of an API route, such as /queues/, and the handler is mounted with neither http.ServeMux nor
+	// http.StripPrefix.
 	Prefix string
-	// CrossOrigin judges the requests that change something. Set it to trust another origin, such as that of a proxy which
-	// rewrites the Host header. Nil: no other origin is trusted.
+	// CrossOrigin protects modifying requests against CSRF. Set it to trust another origin, such as that of a proxy that rewrites the
+	// Host header. If it is nil, no other origin is trusted.
 	CrossOrigin *http.CrossOriginProtection
 }
 
-// Handler returns the page and the JSON API of b. It has no login, so mount it behind your own:
+// Handler returns the web UI and the JSON API for b. It has no authentication, so wrap it in your own:
 //
 //	mux.Handle("/admin/", requireLogin(admin.Handler(b, admin.Options{})))
 //
-// It works under any prefix, with or without http.StripPrefix, and the page is found with or without the last slash.
+// It works under any path prefix, with or without http.StripPrefix. The URL of the web UI may omit the trailing slash.
 //
-// The handler reads the figures of b every five seconds of its Clock, for the charts. That ends when b is closed or the
-// handler is no longer referenced, and no goroutine waits for it. Once b is closed the API answers with status 503.
+// For its charts, the handler samples the statistics of b every five seconds, on b's Clock. It needs no cleanup: sampling stops when b is
+// closed or the handler is garbage collected. After b is closed, the API returns status 503.
 func Handler(b *bourse.Broker, opts Options) http.Handler {
 	if opts.CrossOrigin == nil {
 		opts.CrossOrigin = http.NewCrossOriginProtection()
@@ -84,7 +84,7 @@ func (s *server) call(w http.ResponseWriter, r *http.Request, path []string) (an
 	}
 	if found.method != http.MethodGet {
 		if err := s.opts.CrossOrigin.Check(r); err != nil {
-			return nil, refusal("cross_origin", "a page of another origin may change nothing: %v", err)
+			return nil, refusal("cross_origin", "cross-origin requests may not modify the broker: %v", err)
 		}
 		if s.opts.ReadOnly {
 			return nil, refusal("read_only", "this handler is read-only")

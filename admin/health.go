@@ -7,14 +7,14 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// Health returns a handler for the probes of a scheduler or a load balancer. The last segment of the path names the probe: live, ready
-// or safe-to-stop, see bourse.Health. The status is 200, or 503 with the reason in the body.
+// Health returns a handler for the health probes of an orchestrator or load balancer. The last path segment selects the probe: live,
+// ready or safe-to-stop; see bourse.Health. The status is 200, or 503 with the reason in the body.
 //
 //	mux.Handle("/health/", admin.Health(b))
 //
-// Mount it outside your login and your check of the Host header, since a kubelet has no credentials and sends the pod's IP address. It
-// serves nothing else and changes nothing. A reason has node numbers and counts, but no address, name or message. It never waits for the
-// network, has no goroutine, and may be called concurrently and after b is closed.
+// Mount it outside your authentication and your check of the Host header, because a kubelet has no credentials and sends the pod's IP
+// address. The handler is read-only, and its responses contain node IDs and counts but no addresses, names or messages. It never waits for
+// the network and starts no goroutine. It is safe for concurrent use, also after b is closed.
 func Health(b *bourse.Broker) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Content-Type-Options", "nosniff")

@@ -88,7 +88,7 @@ func (d *jsonDecoder) document(v reflect.Value) (present bool, err error) {
 	}
 	switch _, err := d.peek(); {
 	case err == nil:
-		return true, invalid("request", "has more after its JSON object")
+		return true, invalid("request", "has trailing data after its JSON object")
 	case !errors.Is(err, io.EOF):
 		return true, readError(err)
 	}

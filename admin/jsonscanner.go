@@ -143,9 +143,9 @@ func (s *jsonScanner) escape(field string) (rune, error) {
 	case size == 0 && err != nil && !errors.Is(err, io.EOF):
 		return 0, readError(err)
 	case size == 0:
-		return 0, s.malformed(`a backslash begins no escape; write it as \\`)
+		return 0, s.malformed(`invalid escape sequence; write a backslash as \\`)
 	case utf16.IsSurrogate(r):
-		return 0, invalid(field, `has \u%04x, half of a surrogate pair, which is no character; was the text cut inside an emoji?`, r)
+		return 0, invalid(field, `has \u%04x, half of a surrogate pair; was the text truncated inside an emoji?`, r)
 	}
 	s.skip(size)
 	return r, nil

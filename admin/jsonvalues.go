@@ -137,7 +137,7 @@ func textOrBase64(b []byte) (text, encoded string) {
 func bodyOfJSON(text, encoded *string) ([]byte, error) {
 	switch {
 	case text != nil && encoded != nil:
-		return nil, invalid("body_base64", "is given together with body")
+		return nil, invalid("body_base64", "cannot be combined with body")
 	case text != nil:
 		return []byte(*text), nil
 	case encoded == nil:

@@ -12,31 +12,33 @@ import (
 	"github.com/boursemq/bourse"
 )
 
-// OtherQueues is the value of the label queue for all queues that have no series of their own, together. No queue can
-// have this name.
+// OtherQueues is the value of the label "queue" under which all queues without their own series are aggregated. It is not a valid queue
+// name.
 const OtherQueues = "bourse.other"
 
 // DefaultMetricsQueues is the default of MetricsOptions.MaxQueues.
 const DefaultMetricsQueues = 100
 
-// MetricsOptions say which queues get series of their own. bourse.ParkingQueue always does, beside them.
+// MetricsOptions limits cardinality by choosing which queues get their own time series. bourse.ParkingQueue always does, and does not count
+// towards the limit.
 //
-// A queue keeps its series until it is deleted. A free place goes to the queue that has had the most messages. All other
-// queues are summed up under OtherQueues.
+// A queue keeps its series until it is deleted. A free slot goes to the queue that has received the most messages. All other queues are
+// aggregated under OtherQueues.
 type MetricsOptions struct {
-	// MaxQueues is the most queues that have series of their own, 83 each. Default DefaultMetricsQueues, at most
-	// bourse.MaxQueues; bourse.NoLimit is that many.
+	// MaxQueues is the maximum number of queues with their own series, 83 per queue. The default is DefaultMetricsQueues. The upper limit
+	// is bourse.MaxQueues, which bourse.NoLimit also selects.
 	MaxQueues int
-	// Prefixes are the beginnings of the names of the queues that may have series of their own. Default: all may.
+	// Prefixes, if not empty, gives their own series only to queues whose names start with one of these prefixes.
 	Prefixes []string
 }
 
-// Metrics returns a handler that writes the figures of b in the text format of Prometheus, whatever the path:
+// Metrics returns a handler that serves the metrics of b in the Prometheus text format, on any path:
 //
 //	mux.Handle("GET /metrics", admin.Metrics(b))
 //
-// It shows the names of queues, schedules and kinds, and nothing else of messages. It has no login and no goroutine, and
-// may be called concurrently. Once b is closed it answers with status 503. Make it once: it remembers which queues have series.
+// It exposes the names of queues, schedules and job kinds, but no message content. It has no authentication, starts no goroutine, and is
+// safe for concurrent use. After b is closed it returns status 503. Create it once and reuse it, because it remembers which queues have
+// their own series.
 //
 // docs/monitoring.md lists the metrics.
 func Metrics(b *bourse.Broker) http.Handler {

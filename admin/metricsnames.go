@@ -44,34 +44,34 @@ func metricValuesOf(a *bourse.QueueActivity) (v metricValues) {
 
 // metricCounters exist for each queue, as bourse_queue_messages_…_total, and for all, as bourse_global_messages_…_total.
 var metricCounters = [metricDeaths]struct{ queue, global, help string }{
-	metricEnqueued:   {"published", "routed", "Messages that arrived in a queue, dead letters and replays too."},
-	metricDelivered:  {"delivered", "delivered", "Deliveries to consumers, repeated ones too."},
-	metricAcked:      {"acked", "acknowledged", "Messages that were acked."},
-	metricFailed:     {"failed", "failed", "Deliveries that failed: nacked, rejected, past their deadline, or lost with their consumer."},
-	metricReleased:   {"released", "released", "Deliveries that returned without a failure."},
-	metricTimedOut:   {"timed_out", "timed_out", "Deliveries that failed because their deadline passed."},
-	metricRefused:    {"refused", "refused", "Publishes that a full queue refused."},
-	metricDuplicates: {"duplicate", "duplicate", "Publishes that a queue recognised as duplicates."},
-	metricDiscarded:  {"discarded", "discarded", "Dead messages that were dropped."},
+	metricEnqueued:   {"published", "routed", "Enqueued messages, including dead letters and replays."},
+	metricDelivered:  {"delivered", "delivered", "Deliveries to consumers, including redeliveries."},
+	metricAcked:      {"acked", "acknowledged", "Acknowledged messages."},
+	metricFailed:     {"failed", "failed", "Failed deliveries: nacked, rejected, timed out, or lost with their consumer."},
+	metricReleased:   {"released", "released", "Deliveries requeued without counting as a failure."},
+	metricTimedOut:   {"timed_out", "timed_out", "Deliveries that exceeded their ack deadline."},
+	metricRefused:    {"refused", "refused", "Publishes rejected because the queue was full."},
+	metricDuplicates: {"duplicate", "duplicate", "Publishes detected as duplicates."},
+	metricDiscarded:  {"discarded", "discarded", "Dead letters that were discarded."},
 }
 
-const metricDeathsHelp = "Messages that died, by reason, discarded ones too."
+const metricDeathsHelp = "Dead-lettered messages by reason, including discarded ones."
 
 var metricGauges = []struct {
 	name, help string
 	of         func(*metricState) float64
 }{
 	{"messages", "Messages in all states.", func(s *metricState) float64 { return s.ready + s.unacked + s.delayed + s.dying }},
-	{"messages_ready", "Messages that wait for a consumer.", func(s *metricState) float64 { return s.ready }},
-	{"messages_unacked", "Messages that consumers have and have not settled.", func(s *metricState) float64 { return s.unacked }},
-	{"messages_delayed", "Messages that wait for a time or for a retry.", func(s *metricState) float64 { return s.delayed }},
-	{"messages_dying", "Dead messages that are not in a dead-letter queue yet.", func(s *metricState) float64 { return s.dying }},
-	{"messages_bytes", "Size of all messages, with headers and names.", func(s *metricState) float64 { return s.bytes }},
-	{"oldest_message_age_seconds", "Time since the oldest ready message arrived.", func(s *metricState) float64 { return s.oldest }},
-	{"dead_letters", "Messages that wait, if the queue holds dead letters.", func(s *metricState) float64 { return s.deadLetters }},
+	{"messages_ready", "Messages ready for delivery.", func(s *metricState) float64 { return s.ready }},
+	{"messages_unacked", "Messages delivered and not yet acknowledged.", func(s *metricState) float64 { return s.unacked }},
+	{"messages_delayed", "Messages scheduled for later or in retry backoff.", func(s *metricState) float64 { return s.delayed }},
+	{"messages_dying", "Dead letters not yet moved to a dead-letter queue.", func(s *metricState) float64 { return s.dying }},
+	{"messages_bytes", "Size of all messages, including headers and names.", func(s *metricState) float64 { return s.bytes }},
+	{"oldest_message_age_seconds", "Age of the oldest ready message.", func(s *metricState) float64 { return s.oldest }},
+	{"dead_letters", "Backlog of a dead-letter queue; 0 for other queues.", func(s *metricState) float64 { return s.deadLetters }},
 	{"consumers", "Consumers of the queue.", func(s *metricState) float64 { return s.consumers }},
-	{"publishes_waiting", "Publishes that wait for room in the queue.", func(s *metricState) float64 { return s.waiting }},
-	{"limit_used_ratio", "Share of MaxMessages or MaxBytes in use, the higher one.", func(s *metricState) float64 { return s.full }},
+	{"publishes_waiting", "Publishes blocked because the queue is full.", func(s *metricState) float64 { return s.waiting }},
+	{"limit_used_ratio", "Highest used fraction of MaxMessages and MaxBytes.", func(s *metricState) float64 { return s.full }},
 	{"paused", "1 if the queue is paused.", func(s *metricState) float64 { return s.paused }},
 }
 
@@ -99,20 +99,20 @@ func (t *metricText) queues(queues []*metricQueue) {
 	for _, q := range queues {
 		t.histogram(q.counts[metricWaited:], q.label)
 	}
-	t.family("queue_handler_duration_seconds", "histogram", "Time that handlers of Work took in this process.")
+	t.family("queue_handler_duration_seconds", "histogram", "Run time of Work handlers in this process.")
 	for _, q := range queues {
 		t.histogram(q.counts[metricHandled:], q.label)
 	}
 }
 
 func (t *metricText) broker(s *bourse.Stats, a *bourse.Activity, total metricValues, received uint64, others int) {
-	t.counter("global_messages_received_total", "Publishes, whatever their outcome.", received)
-	t.counter("global_messages_confirmed_total", "Publishes that were confirmed, unroutable ones too.", a.Confirmed)
-	t.counter("global_messages_nacked_total", "Publishes that ended with an error.", a.Failed)
-	t.counter("global_messages_unroutable_dropped_total", "Confirmed messages that no queue got.", s.Unroutable)
-	t.counter("global_messages_parked_total", "Dead letters that were parked because their DeadLetter led nowhere.", s.Parked)
+	t.counter("global_messages_received_total", "Publishes, successful or not.", received)
+	t.counter("global_messages_confirmed_total", "Confirmed publishes, including unroutable ones.", a.Confirmed)
+	t.counter("global_messages_nacked_total", "Failed publishes.", a.Failed)
+	t.counter("global_messages_unroutable_dropped_total", "Unroutable messages that were confirmed and dropped.", s.Unroutable)
+	t.counter("global_messages_parked_total", "Dead letters parked because their DeadLetter target could not be used.", s.Parked)
 	t.gauge("global_messages_unconfirmed", "Publishes that are not confirmed yet.", float64(s.Pending))
-	t.gauge("global_publishes_waiting", "Publishes that wait for memory or at MaxPending.", float64(s.Memory.Waiters))
+	t.gauge("global_publishes_waiting", "Publishes blocked by the memory limit or by MaxPending.", float64(s.Memory.Waiters))
 	for i, c := range metricCounters {
 		t.family("global_messages_"+c.global+"_total", "counter", c.help)
 		t.sample("", total[i])
@@ -125,9 +125,9 @@ func (t *metricText) broker(s *bourse.Stats, a *bourse.Activity, total metricVal
 	metricHistogram(confirm[:], &a.Confirm)
 	t.family("publish_confirm_duration_seconds", "histogram", "Time from a publish to its confirm.")
 	t.histogram(confirm[:], "")
-	t.gauge("queues", "Queues, with the parking queue.", float64(len(s.Queues)))
-	t.gauge("queues_without_series", "Queues that are summed up as "+OtherQueues+".", float64(others))
-	t.counter("logger_records_dropped_total", "Records that the handler of Options.Logger was too slow for.", s.LogDropped)
+	t.gauge("queues", "Number of queues, including the parking queue.", float64(len(s.Queues)))
+	t.gauge("queues_without_series", "Queues that are aggregated as "+OtherQueues+".", float64(others))
+	t.counter("logger_records_dropped_total", "Log messages dropped because Options.Logger was too slow.", s.LogDropped)
 	t.memory(&s.Memory)
 	if s.Storage != (bourse.StorageStats{}) {
 		t.storage(&s.Storage)
@@ -136,7 +136,7 @@ func (t *metricText) broker(s *bourse.Stats, a *bourse.Activity, total metricVal
 
 func (t *metricText) memory(m *bourse.MemoryStats) {
 	t.gauge("memory_limit_bytes", "Options.MemoryLimit.", float64(m.Limit))
-	t.gauge("memory_alarm", "1 if publishers wait until less memory is used.", metricFlag(m.Full))
+	t.gauge("memory_alarm", "1 while the memory limit blocks publishers.", metricFlag(m.Full))
 	t.family("memory_used_bytes", "gauge", "Memory that counts against the limit, by use.")
 	t.sample("", float64(m.Waiting), `use="messages"`)
 	t.sample("", float64(m.Transient), `use="transient"`)
@@ -148,16 +148,16 @@ func (t *metricText) memory(m *bourse.MemoryStats) {
 
 func (t *metricText) storage(s *bourse.StorageStats) {
 	if s.DiskFree >= 0 {
-		t.gauge("disk_space_available_bytes", "Free space in the file system of the directory.", float64(s.DiskFree))
+		t.gauge("disk_space_available_bytes", "Free space on the file system of the data directory.", float64(s.DiskFree))
 	}
-	t.gauge("disk_alarm", "1 if publishes are refused for want of space.", metricFlag(s.DiskFull || s.DiskLow))
-	t.gauge("log_bytes", "Size of the files of the log.", float64(s.Bytes))
-	t.gauge("log_segments", "Files of the log in use.", float64(s.Segments))
-	t.gauge("log_spare_segments", "Files of the log that are prepared for later use.", float64(s.Spares))
-	t.gauge("log_replay_bytes", "Log since the last checkpoint, which a start would replay.", float64(s.Tail))
+	t.gauge("disk_alarm", "1 while publishes are rejected for lack of disk space.", metricFlag(s.DiskFull || s.DiskLow))
+	t.gauge("log_bytes", "Size of the log on disk.", float64(s.Bytes))
+	t.gauge("log_segments", "Log segment files in use.", float64(s.Segments))
+	t.gauge("log_spare_segments", "Preallocated log segment files.", float64(s.Spares))
+	t.gauge("log_replay_bytes", "Log written since the last checkpoint, which a restart would replay.", float64(s.Tail))
 	t.counter("log_records_total", "Records written to the log.", s.Records)
 	t.counter("log_written_bytes_total", "Bytes of the records written to the log.", s.Written)
-	t.counter("log_syncs_total", "Syncs of the log.", s.Syncs)
+	t.counter("log_syncs_total", "Number of fsyncs of the log.", s.Syncs)
 	t.counter("log_checkpoints_total", "Checkpoints written.", s.Checkpoints)
 }
 
@@ -167,7 +167,7 @@ func (t *metricText) kinds(all []bourse.KindActivity) {
 		return
 	}
 	labels := make([]string, len(all))
-	t.family("jobs_total", "counter", "Calls of handlers in this process, by their result.")
+	t.family("jobs_total", "counter", "Handler calls in this process, by result.")
 	for i := range all {
 		k := &all[i]
 		labels[i] = metricLabel("queue", k.Queue) + "," + metricLabel("kind", k.Kind)
@@ -178,7 +178,7 @@ func (t *metricText) kinds(all []bourse.KindActivity) {
 		t.sample("", float64(k.Aborted), labels[i], `result="aborted"`)
 		t.sample("", float64(k.Unknown), labels[i], `result="unknown"`)
 	}
-	t.family("job_duration_seconds", "histogram", "Time that handlers took in this process, by kind.")
+	t.family("job_duration_seconds", "histogram", "Run time of handlers in this process, by job kind.")
 	var row [metricHistogramSize]float64
 	for i := range all {
 		metricHistogram(row[:], &all[i].Handled)
@@ -191,11 +191,11 @@ func (t *metricText) schedules(all []bourse.ScheduleStats) {
 	if len(all) == 0 {
 		return
 	}
-	t.family("schedule_blocked", "gauge", "1 if the schedule is due and cannot fire.")
+	t.family("schedule_blocked", "gauge", "1 if a run of the schedule is due but blocked.")
 	for _, s := range all {
 		t.sample("", metricFlag(s.Waiting != ""), metricLabel("schedule", s.Name))
 	}
-	t.family("schedule_unroutable", "gauge", "1 if no queue would get the message of the schedule, so that its runs are dropped.")
+	t.family("schedule_unroutable", "gauge", "1 if the message of the schedule routes to no queue, so that its runs are dropped.")
 	for _, s := range all {
 		t.sample("", metricFlag(s.NoRoute != ""), metricLabel("schedule", s.Name))
 	}
@@ -203,7 +203,7 @@ func (t *metricText) schedules(all []bourse.ScheduleStats) {
 	for _, s := range all {
 		t.sample("", float64(s.Unroutable), metricLabel("schedule", s.Name))
 	}
-	t.family("schedule_last_fire_timestamp_seconds", "gauge", "Scheduled time of the last fire; 0 before the first.")
+	t.family("schedule_last_fire_timestamp_seconds", "gauge", "Scheduled time of the last run; 0 before the first.")
 	for _, s := range all {
 		t.sample("", float64(max(0, s.Last.Unix())), metricLabel("schedule", s.Name))
 	}
@@ -213,8 +213,8 @@ func (t *metricText) cluster(c *bourse.ClusterStats) {
 	if c.Node == 0 {
 		return
 	}
-	t.gauge("cluster_has_leader", "1 if this node knows a leader of the declarations.", metricFlag(c.Leader != 0))
-	t.gauge("cluster_leaderless_queues", "Queues of which this node knows no leader.", float64(c.Leaderless))
+	t.gauge("cluster_has_leader", "1 if this node knows the leader of the metadata group.", metricFlag(c.Leader != 0))
+	t.gauge("cluster_leaderless_queues", "Queues for which this node knows no leader.", float64(c.Leaderless))
 	t.gauge("cluster_lag_entries", "Log entries that this node has received and not applied.", float64(c.Lag))
 	t.family("cluster_queues_led", "gauge", "Queues that a node leads, as this node sees it.")
 	for _, n := range c.Nodes {
@@ -223,7 +223,7 @@ func (t *metricText) cluster(c *bourse.ClusterStats) {
 	t.members(c.Members)
 	t.gauge("cluster_problems", "Problems of the cluster that this node knows of.", float64(len(c.Problems)))
 	if len(c.Problems) > 0 {
-		t.family("cluster_problem", "gauge", "1 while a problem lasts. Node 0 is the whole cluster, or a process that is no member.")
+		t.family("cluster_problem", "gauge", "1 while a problem lasts. Node 0 is the whole cluster, or a process that is not a member.")
 	}
 	for _, p := range c.Problems {
 		t.sample("", 1, metricLabel("kind", p.Kind), metricNode(p.Node))
@@ -238,7 +238,7 @@ var metricMemberGauges = []struct {
 	of         func(*engine.MemberStats) float64
 }{
 	{"up", "1 if the member has caught up.", func(m *engine.MemberStats) float64 { return metricFlag(m.State == engine.MemberUp) }},
-	{"last_contact_seconds", "Time since the member answered.", func(m *engine.MemberStats) float64 { return m.LastContact.Seconds() }},
+	{"last_contact_seconds", "Time since the last response.", func(m *engine.MemberStats) float64 { return m.LastContact.Seconds() }},
 	{"lag_entries", "Log entries that the member has not applied.", func(m *engine.MemberStats) float64 { return float64(m.Lag) }},
 	{"disk_available_bytes", "Free space on the disk of the member.", func(m *engine.MemberStats) float64 { return float64(m.DiskFree) }},
 }

@@ -47,7 +47,7 @@ func TestOverviewProblems(t *testing.T) {
 	assert.Equal(t, "dead jobs dead <nil> alone busy paused <nil>", o.column("problems", "queue"))
 	assert.Equal(t, "2 1 2 <nil> 1 3 5 1", o.column("problems", "count"))
 	o.has(t, `{"dead_letters":2,"oldest":{"queue":"alone","age_ms":2000},"consumers":2,"messages.unacked":7,
-		"problems.0.text":"Queue \"dead\" holds 2 messages that died.","problems.3.severity":"error","problems.4.severity":"warning"}`)
+		"problems.0.text":"Queue \"dead\" holds dead letters: 2 messages.","problems.3.severity":"error","problems.4.severity":"warning"}`)
 	f.ok("GET /queues/busy").has(t, fmt.Sprintf(
 		`{"consumers":[{"id":%q,"prefetch":2,"unacked":2,"priority":0,"at_prefetch":true,"standby":false}]}`, busy.ID()))
 	f.ok("GET /queues/dead").has(t, `{"dead_letters_from":["jobs"],"queue.problems":["dead_letters","queue_full"]}`)

@@ -165,11 +165,11 @@ func (s *snapshot) problems() (list []problemJSON, counts map[string]int) {
 // problemTexts have the name of the queue, and a number of messages.
 var problemTexts = map[problemKind]string{
 	problemNoLeader:    "Queue %q has no leader, and holds %s.",
-	problemDeadLetters: "Queue %q holds %s that died.",
-	problemDying:       "Queue %q holds %s that died and did not reach a dead-letter queue yet.",
-	problemQueueFull:   "Queue %q is at its limit with %s.",
+	problemDeadLetters: "Queue %q holds dead letters: %s.",
+	problemDying:       "Queue %q holds %s not yet moved to a dead-letter queue.",
+	problemQueueFull:   "Queue %q has reached its length limit with %s.",
 	problemNoConsumers: "Queue %q has no consumer, and %s ready.",
-	problemAtPrefetch:  "All consumers of queue %q are at their prefetch, with %s more ready.",
+	problemAtPrefetch:  "All consumers of queue %q have reached their prefetch limit, with %s still ready.",
 	problemPaused:      "Queue %q is paused, with %s ready.",
 }
 
@@ -202,14 +202,14 @@ func (s *snapshot) brokerProblems(add func(problemJSON)) {
 		add(problemJSON{kind: problemDiskFull, Text: "The disk has less free space than Options.MinFreeDisk, so publishes are refused."})
 	}
 	if st.Memory.Full {
-		add(problemJSON{kind: problemMemoryFull, Text: "Options.MemoryLimit is reached, so publishers wait for consumers."})
+		add(problemJSON{kind: problemMemoryFull, Text: "Options.MemoryLimit is reached, so publishers are blocked."})
 	}
 	if st.Cluster.Node != 0 && st.Cluster.Leader == 0 {
-		add(problemJSON{kind: problemNoLeader, Text: "This node knows no leader of the cluster, and shows what it last heard."})
+		add(problemJSON{kind: problemNoLeader, Text: "This node knows no leader of the metadata group, so its data may be stale."})
 	}
 	for _, f := range st.Schedules {
 		if f.Waiting != "" {
-			text := fmt.Sprintf("Schedule %q cannot fire: %s.", f.Name, f.Waiting)
+			text := fmt.Sprintf("Schedule %q cannot run: %s.", f.Name, f.Waiting)
 			add(problemJSON{kind: problemScheduleWaiting, Schedule: f.Name, Text: text})
 		}
 		if f.NoRoute != "" {
@@ -218,7 +218,7 @@ func (s *snapshot) brokerProblems(add func(problemJSON)) {
 		}
 	}
 	if n := int64(st.Unroutable); n > 0 {
-		add(problemJSON{kind: problemUnroutable, Count: n, Text: "Since the broker was opened it dropped " + messagesInWords(n) +
-			" that no queue was bound for."})
+		add(problemJSON{kind: problemUnroutable, Count: n, Text: "Since the broker started, it has dropped " + messagesInWords(n) +
+			" as unroutable."})
 	}
 }

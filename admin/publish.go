@@ -85,7 +85,7 @@ func (r *request) message() (bourse.Message, error) {
 		return bourse.Message{}, err
 	}
 	if j.Delay > 0 && !j.DeliverAt.IsZero() { // the broker would ignore DeliverAt
-		return bourse.Message{}, invalid("deliver_at", "is given together with delay_ms")
+		return bourse.Message{}, invalid("deliver_at", "cannot be combined with delay_ms")
 	}
 	return j.message()
 }
@@ -96,7 +96,7 @@ func (s *server) publishMessage(r *request) (any, error) {
 		return nil, err
 	}
 	if m.Exchange == "" && m.RoutingKey == "" {
-		return nil, invalid("routing_key", "is empty, and so is exchange: no queue can get such a message")
+		return nil, invalid("routing_key", "is empty, and so is exchange: the message cannot be routed")
 	}
 	if m.ID == "" {
 		m.ID = rand.Text() // Publish does not tell the id that it makes

@@ -188,12 +188,12 @@ func (s *server) checkReplicas(want *int) error {
 	if want == nil {
 		return nil
 	}
-	have, why := 1, "this broker is alone"
+	have, why := 1, "this broker is not in a cluster"
 	if c := s.b.Stats().Cluster; c.Node != 0 {
 		if *want == len(c.Members) && *want > 0 { // also while one of them is down
 			return nil
 		}
-		have, why = len(c.Nodes), "every node of the cluster holds every queue, and "+strconv.Itoa(len(c.Nodes))+" are in touch"
+		have, why = len(c.Nodes), "every node of the cluster holds every queue, and "+strconv.Itoa(len(c.Nodes))+" are reachable"
 	}
 	if *want != have {
 		return invalid("replicas", "is %d, but %s; leave the field out", *want, why)

@@ -167,7 +167,7 @@ func TestOverviewTellsOfFullMemory(t *testing.T) {
 	}()
 	patience.Until(t, func() bool { return s.b.Stats().Memory.Full })
 	p := s.open("")
-	p.see(".problem", "The memory is full")
+	p.see(".problem", "The memory limit is reached")
 	p.see(".gauge.error", "of 8 MiB")
 
 	// The numbers of transient messages are beyond those that JavaScript can hold.

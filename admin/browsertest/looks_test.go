@@ -60,7 +60,7 @@ func TestViews(t *testing.T) {
 	}{
 		{"overview", "#/", []string{"dead letters in", "connection refused", "Published", "peak 7.2/s"}},
 		{"queues", "#/queues", []string{"billing.invoices", "at prefetch"}},
-		{"dead", queueAddress(parked), []string{"Why they died", "invoice-1"}},
+		{"dead", queueAddress(parked), []string{"Dead letters by cause", "invoice-1"}},
 		{"settings", queueAddress("mail") + "&tab=settings", []string{"Ack deadline 30 min"}},
 		{"message", s.messageAddress(parked, "welcome-41-0"), []string{"user0@example.com"}},
 		{"exchange", "#/exchange?name=orders", []string{"order.*.paid"}},

@@ -43,7 +43,7 @@ func TestStatesAndFilters(t *testing.T) {
 		p.rows(".messages", 1)
 	}
 	p.click("", "taken")
-	p.see(".facts", "Attempts here 2, 1 failed", "Ack deadline in 19 min")
+	p.see(".facts", "Attempts 2, 1 failed", "Ack deadline in 19 min")
 	eval[chromedp.Void](p, "history.back()")
 
 	p.click(".pills", "Ready")

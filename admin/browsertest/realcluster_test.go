@@ -145,7 +145,7 @@ func TestRealCluster(t *testing.T) {
 	}
 
 	n.kill(2)
-	p.see("main", "Node 1 reaches no majority", "Members up 0 of 3")
+	p.see("main", "Node 1 has no quorum", "Members up 0 of 3")
 	n.ask("GET", "/health/live", http.StatusOK)
 	equal(t, "an address in a probe", strings.Contains(n.ask("GET", "/health/ready", http.StatusServiceUnavailable), "127.0.0.1"), false)
 

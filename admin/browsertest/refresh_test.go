@@ -116,17 +116,17 @@ func TestErrorsAreShown(t *testing.T) {
 
 	s.intercept(func(http.ResponseWriter, *http.Request) bool { panic(http.ErrAbortHandler) })
 	p.refresh()
-	p.see("#connection", "The program does not answer.", "What you see is from")
+	p.see("#connection", "The server is not responding.", "Last updated at")
 	p.see("#controls", "Offline")
 	p.see("main", "job-0")
 	p.picture("offline")
 	p.click("", "Pause")
-	p.see("#notices", "It is not known whether the change was made.")
+	p.see("#notices", "The change may or may not have been applied.")
 
 	for _, proxy := range []struct {
 		status int
 		says   string
-	}{{502, "(HTTP 502). A proxy"}, {302, "(a redirect). If your login has ended"}, {200, "(HTTP 200). If your login has ended"}} {
+	}{{502, "(HTTP 502). A proxy"}, {302, "(a redirect). If your session"}, {200, "(HTTP 200). If your session"}} {
 		s.intercept(func(w http.ResponseWriter, _ *http.Request) bool {
 			w.Header().Set("Location", "login")
 			http.Error(w, "<html>", proxy.status)

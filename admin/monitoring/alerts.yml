@@ -1,4 +1,4 @@
-# Alert rules for the metrics of admin.Metrics. The thresholds suit queues of jobs: change them for yours.
+# Alert rules for the metrics of admin.Metrics. The thresholds are meant for job queues; adjust them to your workload.
 # In a cluster every node shows every queue and every member, so group these alerts by alertname, queue and node.
 groups:
   - name: bourse
@@ -8,91 +8,91 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Publishes are refused for want of disk space."
-          description: "Free space, or consume or purge what waits."
+          summary: "Publishes are rejected because the disk is full."
+          description: "Free disk space, or drain or purge the backlog."
       - alert: BourseDiskFillsUp
         expr: predict_linear(bourse_disk_space_available_bytes[1h], 4 * 3600) < 0
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "At this rate the disk is full within four hours."
-          description: "Look for a queue that grows."
+          summary: "At the current rate, the disk will be full within four hours."
+          description: "Look for a queue with a growing backlog."
       - alert: BourseMemoryFull
         expr: bourse_memory_alarm == 1
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "Publishers wait for memory."
-          description: "Consume what waits, or raise Options.MemoryLimit."
+          summary: "Publishers are blocked by the memory limit."
+          description: "Drain the backlog, or raise Options.MemoryLimit."
       - alert: BoursePublishesFail
         expr: rate(bourse_global_messages_nacked_total[5m]) > 0.05 * rate(bourse_global_messages_received_total[5m])
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "More than 5 % of the publishes fail."
-          description: "The errors of the publishers say why."
+          description: "Check the errors that the publishers receive."
       - alert: BourseConfirmsAreSlow
         expr: histogram_quantile(0.99, rate(bourse_publish_confirm_duration_seconds_bucket[5m])) > 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "More than 1 % of the confirms take over a second."
-          description: "Look at the disk, and for publishes that wait for room."
+          summary: "The p99 confirm latency is above one second."
+          description: "Check the fsync latency of the disk, and look for backpressure from full queues."
       - alert: BourseMessagesAreUnroutable
         expr: increase(bourse_global_messages_unroutable_dropped_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Messages were dropped because no queue got them."
+          summary: "Unroutable messages were dropped."
           description: "Check the bindings, or publish with Mandatory."
       - alert: BourseDeadLetters
         expr: bourse_queue_dead_letters > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Dead letters wait in {{ $labels.queue }}."
-          description: "Read why they died, then replay or cancel them."
+          summary: "There are dead letters in {{ $labels.queue }}."
+          description: "Inspect their errors, then replay or cancel them."
       - alert: BourseDeadLettersAreStuck
         expr: min_over_time(bourse_queue_messages_dying[10m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Dead messages cannot leave {{ $labels.queue }}."
-          description: "Their dead-letter queue is full, or they cannot be read."
+          summary: "Dead letters are stuck in {{ $labels.queue }}."
+          description: "Their dead-letter queue is full, or they are corrupt."
       - alert: BourseNoConsumers
         expr: bourse_queue_messages_ready > 0 and bourse_queue_consumers == 0 unless bourse_queue_dead_letters > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Messages wait in {{ $labels.queue }}, which has no consumer."
-          description: "Start its worker."
+          summary: "There are ready messages in {{ $labels.queue }}, which has no consumer."
+          description: "Start a worker for this queue."
       - alert: BourseQueueIsBehind
         expr: bourse_queue_oldest_message_age_seconds > 900 and bourse_queue_consumers > 0 unless bourse_queue_paused > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "A message has waited in {{ $labels.queue }} for over 15 minutes."
-          description: "Add handlers, or find those that hang."
+          description: "Increase the concurrency, or look for stuck handlers."
       - alert: BourseQueueIsNearlyFull
         expr: bourse_queue_limit_used_ratio > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.queue }} is above 90 % of its limit."
-          description: "Add handlers, or raise MaxMessages or MaxBytes."
+          description: "Increase the concurrency, or raise MaxMessages or MaxBytes."
       - alert: BourseDeliveriesFail
         expr: rate(bourse_queue_messages_failed_total[5m]) > 0.1 * rate(bourse_queue_messages_delivered_total[5m])
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "More than 10 % of the deliveries of {{ $labels.queue }} fail."
-          description: "Options.Logger gets each failure at Debug."
+          description: "Each failure is logged to Options.Logger at level Debug."
       - alert: BourseScheduleIsBlocked
         expr: bourse_schedule_blocked == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The schedule {{ $labels.schedule }} cannot fire."
-          description: "Stats.Schedules says why."
+          summary: "The schedule {{ $labels.schedule }} is blocked."
+          description: "Stats.Schedules has the reason."
       - alert: BourseScheduleIsUnroutable
         expr: bourse_schedule_unroutable == 1
         for: 5m
@@ -105,14 +105,14 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "This node knows no leader for some queues, or for declarations."
-          description: "Check that a majority of the nodes is up and in touch."
+          summary: "This node knows no leader for some queues, or for the metadata group."
+          description: "Check that a majority of the nodes is up and connected."
       - alert: BourseNoMajority
         expr: bourse_cluster_problem{kind="no_majority"} == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Node {{ $labels.node }} reaches no majority, so publishes and acks there wait."
+          summary: "Node {{ $labels.node }} has no quorum, so its publishes and acks are blocked."
           description: "Start the missing members, or repair the network."
       - alert: BourseClusterAtRisk
         expr: bourse_cluster_problem{kind="at_risk"} == 1
@@ -126,7 +126,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.node }} does not answer."
+          summary: "Node {{ $labels.node }} does not respond."
           description: "Check its process, its name in DNS and the network."
       - alert: BourseCertificateIsUnusable
         expr: bourse_cluster_problem{kind="certificate"} == 1
@@ -147,7 +147,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Node {{ $labels.node }} has other members than its peers."
+          summary: "Node {{ $labels.node }} has a different member list than its peers."
           description: "Give all nodes the same Config.Members."
       - alert: BourseDuplicateNode
         expr: bourse_cluster_problem{kind="duplicate_node"} == 1
@@ -161,7 +161,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Node {{ $labels.node }} has old or corrupt data, and cannot rejoin by itself."
+          summary: "Node {{ $labels.node }} has stale or corrupt data, and cannot rejoin automatically."
           description: "bourse cluster names the remedy."
       - alert: BourseMemberDiskFull
         expr: bourse_cluster_problem{kind="disk_full"} == 1
@@ -196,5 +196,5 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "At this rate the disk of node {{ $labels.node }} is full within four hours."
-          description: "Look for a queue that grows."
+          summary: "At the current rate, the disk of node {{ $labels.node }} will be full within four hours."
+          description: "Look for a queue with a growing backlog."

@@ -11,8 +11,8 @@ tests:
         exp_alerts:
           - exp_labels: {instance: bad, severity: critical}
             exp_annotations:
-              summary: "Publishes are refused for want of disk space."
-              description: "Free space, or consume or purge what waits."
+              summary: "Publishes are rejected because the disk is full."
+              description: "Free disk space, or drain or purge the backlog."
   - interval: 1m
     input_series:
       - {series: 'bourse_disk_space_available_bytes{instance="bad"}', values: 3000-10x120}
@@ -23,8 +23,8 @@ tests:
         exp_alerts:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations:
-              summary: "At this rate the disk is full within four hours."
-              description: "Look for a queue that grows."
+              summary: "At the current rate, the disk will be full within four hours."
+              description: "Look for a queue with a growing backlog."
   - interval: 1m
     input_series:
       - {series: 'bourse_memory_alarm{instance="bad"}', values: 1x120}
@@ -35,8 +35,8 @@ tests:
         exp_alerts:
           - exp_labels: {instance: bad, severity: critical}
             exp_annotations:
-              summary: "Publishers wait for memory."
-              description: "Consume what waits, or raise Options.MemoryLimit."
+              summary: "Publishers are blocked by the memory limit."
+              description: "Drain the backlog, or raise Options.MemoryLimit."
   - interval: 1m
     input_series:
       - {series: 'bourse_global_messages_nacked_total{instance="bad"}', values: 0+6x120}
@@ -50,7 +50,7 @@ tests:
           - exp_labels: {instance: bad, severity: critical}
             exp_annotations:
               summary: "More than 5 % of the publishes fail."
-              description: "The errors of the publishers say why."
+              description: "Check the errors that the publishers receive."
   - interval: 1m
     input_series:
       - {series: 'bourse_publish_confirm_duration_seconds_bucket{instance="bad",le="1"}', values: 0+980x120}
@@ -65,8 +65,8 @@ tests:
         exp_alerts:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations:
-              summary: "More than 1 % of the confirms take over a second."
-              description: "Look at the disk, and for publishes that wait for room."
+              summary: "The p99 confirm latency is above one second."
+              description: "Check the fsync latency of the disk, and look for backpressure from full queues."
   - interval: 1m
     input_series:
       - {series: 'bourse_global_messages_unroutable_dropped_total{instance="bad"}', values: 0x115 1x5}
@@ -77,7 +77,7 @@ tests:
         exp_alerts:
           - exp_labels: {instance: bad, severity: warning}
             exp_annotations:
-              summary: "Messages were dropped because no queue got them."
+              summary: "Unroutable messages were dropped."
               description: "Check the bindings, or publish with Mandatory."
   - interval: 1m
     input_series:
@@ -89,8 +89,8 @@ tests:
         exp_alerts:
           - exp_labels: {instance: bad, queue: q, severity: warning}
             exp_annotations:
-              summary: "Dead letters wait in q."
-              description: "Read why they died, then replay or cancel them."
+              summary: "There are dead letters in q."
+              description: "Inspect their errors, then replay or cancel them."
   - interval: 1m
     input_series:
       - {series: 'bourse_queue_messages_dying{instance="bad",queue="q"}', values: 1x120}
@@ -101,8 +101,8 @@ tests:
         exp_alerts:
           - exp_labels: {instance: bad, queue: q, severity: warning}
             exp_annotations:
-              summary: "Dead messages cannot leave q."
-              description: "Their dead-letter queue is full, or they cannot be read."
+              summary: "Dead letters are stuck in q."
+              description: "Their dead-letter queue is full, or they are corrupt."
   - interval: 1m
     input_series:
       - {series: 'bourse_queue_messages_ready{instance="bad",queue="q"}', values: 5x120}
@@ -120,8 +120,8 @@ tests:
         exp_alerts:
           - exp_labels: {instance: bad, queue: q, severity: warning}
             exp_annotations:
-              summary: "Messages wait in q, which has no consumer."
-              description: "Start its worker."
+              summary: "There are ready messages in q, which has no consumer."
+              description: "Start a worker for this queue."
   - interval: 1m
     input_series:
       - {series: 'bourse_queue_oldest_message_age_seconds{instance="bad",queue="q"}', values: 0+60x120}
@@ -140,7 +140,7 @@ tests:
           - exp_labels: {instance: bad, queue: q, severity: warning}
             exp_annotations:
               summary: "A message has waited in q for over 15 minutes."
-              description: "Add handlers, or find those that hang."
+              description: "Increase the concurrency, or look for stuck handlers."
   - interval: 1m
     input_series:
       - {series: 'bourse_queue_limit_used_ratio{instance="bad",queue="q"}', values: 0.95x120}
@@ -152,7 +152,7 @@ tests:
           - exp_labels: {instance: bad, queue: q, severity: warning}
             exp_annotations:
               summary: "q is above 90 % of its limit."
-              description: "Add handlers, or raise MaxMessages or MaxBytes."
+              description: "Increase the concurrency, or raise MaxMessages or MaxBytes."
   - interval: 1m
     input_series:
       - {series: 'bourse_queue_messages_failed_total{instance="bad",queue="q"}', values: 0+11x120}
@@ -166,7 +166,7 @@ tests:
           - exp_labels: {instance: bad, queue: q, severity: warning}
             exp_annotations:
               summary: "More than 10 % of the deliveries of q fail."
-              description: "Options.Logger gets each failure at Debug."
+              description: "Each failure is logged to Options.Logger at level Debug."
   - interval: 1m
     input_series:
       - {series: 'bourse_schedule_blocked{instance="bad",schedule="s"}', values: 1x120}
@@ -177,8 +177,8 @@ tests:
         exp_alerts:
           - exp_labels: {instance: bad, schedule: s, severity: warning}
             exp_annotations:
-              summary: "The schedule s cannot fire."
-              description: "Stats.Schedules says why."
+              summary: "The schedule s is blocked."
+              description: "Stats.Schedules has the reason."
   - interval: 1m
     input_series:
       - {series: 'bourse_schedule_unroutable{instance="bad",schedule="s"}', values: 1x120}
@@ -204,12 +204,12 @@ tests:
         exp_alerts:
           - exp_labels: {instance: bad, severity: critical}
             exp_annotations:
-              summary: "This node knows no leader for some queues, or for declarations."
-              description: "Check that a majority of the nodes is up and in touch."
+              summary: "This node knows no leader for some queues, or for the metadata group."
+              description: "Check that a majority of the nodes is up and connected."
           - exp_labels: {instance: alone, severity: critical}
             exp_annotations:
-              summary: "This node knows no leader for some queues, or for declarations."
-              description: "Check that a majority of the nodes is up and in touch."
+              summary: "This node knows no leader for some queues, or for the metadata group."
+              description: "Check that a majority of the nodes is up and connected."
   - interval: 1m
     input_series:
       - {series: 'bourse_cluster_problem{instance="bad",kind="no_majority",node="3"}', values: 1x120}
@@ -240,7 +240,7 @@ tests:
         exp_alerts:
           - exp_labels: {instance: bad, kind: no_majority, node: "3", severity: critical}
             exp_annotations:
-              summary: "Node 3 reaches no majority, so publishes and acks there wait."
+              summary: "Node 3 has no quorum, so its publishes and acks are blocked."
               description: "Start the missing members, or repair the network."
       - alertname: BourseClusterAtRisk
         eval_time: 2h
@@ -254,7 +254,7 @@ tests:
         exp_alerts:
           - exp_labels: {instance: bad, kind: unreachable, node: "3", severity: warning}
             exp_annotations:
-              summary: "Node 3 does not answer."
+              summary: "Node 3 does not respond."
               description: "Check its process, its name in DNS and the network."
       - alertname: BourseCertificateIsUnusable
         eval_time: 2h
@@ -275,7 +275,7 @@ tests:
         exp_alerts:
           - exp_labels: {instance: bad, kind: other_members, node: "3", severity: critical}
             exp_annotations:
-              summary: "Node 3 has other members than its peers."
+              summary: "Node 3 has a different member list than its peers."
               description: "Give all nodes the same Config.Members."
       - alertname: BourseDuplicateNode
         eval_time: 2h
@@ -289,7 +289,7 @@ tests:
         exp_alerts:
           - exp_labels: {instance: bad, kind: stale_data, node: "3", severity: critical}
             exp_annotations:
-              summary: "Node 3 has old or corrupt data, and cannot rejoin by itself."
+              summary: "Node 3 has stale or corrupt data, and cannot rejoin automatically."
               description: "bourse cluster names the remedy."
       - alertname: BourseMemberDiskFull
         eval_time: 2h
@@ -331,5 +331,5 @@ tests:
         exp_alerts:
           - exp_labels: {instance: bad, node: "3", severity: warning}
             exp_annotations:
-              summary: "At this rate the disk of node 3 is full within four hours."
-              description: "Look for a queue that grows."
+              summary: "At the current rate, the disk of node 3 will be full within four hours."
+              description: "Look for a queue with a growing backlog."

@@ -27,8 +27,8 @@ async function call(method, path, params, { body, signal, raw }) {
     content = await response.arrayBuffer();
   } catch (error) {
     if (signal?.aborted) throw error;
-    const open = method === "GET" ? "" : " It is not known whether the change was made.";
-    throw new Failure({ type: "connection", message: `The program does not answer.${open}` });
+    const open = method === "GET" ? "" : " The change may or may not have been applied.";
+    throw new Failure({ type: "connection", message: `The server is not responding.${open}` });
   }
   const type = response.headers.get("Content-Type") ?? "";
   if (response.status === 204) return null;
@@ -37,8 +37,8 @@ async function call(method, path, params, { body, signal, raw }) {
   if (answer && response.ok) return answer;
   if (answer?.error?.type) throw new Failure(answer.error, answer.result);
   const status = response.status ? `HTTP ${response.status}` : "a redirect";
-  const advice = response.status >= 500 ? "A proxy may have lost the program." : "If your login has ended, reload the page.";
-  throw new Failure({ type: "foreign", message: `The answer is not from the broker (${status}). ${advice}` });
+  const advice = response.status >= 500 ? "A proxy may be unable to reach it." : "If your session has expired, reload the page.";
+  throw new Failure({ type: "foreign", message: `The response is not from the broker (${status}). ${advice}` });
 }
 
 function parse(content) {

@@ -121,7 +121,8 @@ function redraw() {
 }
 
 function missing(message) {
-  return [heading("Not found"), empty(text(message), ["It may be gone. ", h("a", { href: href("queues") }, "See all queues"), "."])];
+  return [heading("Not found"), empty(text(message), ["It may have been deleted. ",
+    h("a", { href: href("queues") }, "See all queues"), "."])];
 }
 
 function drawFrame() {
@@ -136,14 +137,14 @@ function drawFrame() {
       name === "" && problems > 0 && h("span.count", { class: severity, title: "Problems" }, problems > 99 ? "99+" : problems))));
 
   render(document.getElementById("controls"), [
-    session.overview?.read_only && h("span.badge", { title: "The program allows no changes through this page" }, "Read-only"),
+    session.overview?.read_only && h("span.badge", { title: "This web UI is configured as read-only" }, "Read-only"),
     h("button.plain", { id: "live", title: live ? "Stop refreshing" : "Refresh every two seconds", onclick: toggleLive },
       h("span.dot", { class: broken ? "error" : live && "good" }), !live ? "Frozen" : broken ? "Offline" : "Live"),
     themeButton(drawFrame),
   ]);
 
   render(document.getElementById("connection"), broken && h("p.banner.error", null,
-    h("span", null, h("strong", null, text(failure.message)), loadedAt && ` What you see is from ${timeOfDay(loadedAt)}.`),
+    h("span", null, h("strong", null, text(failure.message)), loadedAt && ` Last updated at ${timeOfDay(loadedAt)}.`),
     h("button", { onclick: refresh }, "Try again")));
 }
 

@@ -17,21 +17,21 @@ const verbs = {
   replay: {
     label: "Replay", doing: "Replaying", done: "Replayed", route: "replay",
     only: ({ state }) => ({ state: state ?? waiting, died: true }),
-    effect: "Each goes back to the queue where it died, and is delivered again. One that has never died stays.",
-    fields: [{ name: "rate", label: "Messages a second", type: "number", min: 1, placeholder: "No limit" }],
+    effect: "Dead letters are moved back to their source queues and delivered again. Other messages are not affected.",
+    fields: [{ name: "rate", label: "Messages per second", type: "number", min: 1, placeholder: "No limit" }],
   },
   promote: {
     label: "Promote", doing: "Promoting", done: "Promoted", route: "promote",
-    effect: "They become ready now, without the rest of their delay.",
+    effect: "They become ready immediately, skipping the rest of their delay.",
   },
   cancel: {
     label: "Cancel", doing: "Cancelling", done: "Cancelled", route: "cancel", danger: true,
-    effect: "They are removed for good, and do not become dead letters.",
+    effect: "They are permanently deleted, and are not dead-lettered.",
   },
   purge: {
     label: "Purge", doing: "Purging", done: "Purged", route: "cancel", danger: true,
     only: () => ({ state: waiting }),
-    effect: "These ready and delayed messages are removed for good. Later arrivals stay, unless you purge without counting.",
+    effect: "These ready and delayed messages are permanently deleted. Newer messages are kept, unless you purge without counting.",
   },
 };
 
@@ -41,7 +41,7 @@ export function conditions(filter) {
   const words = [
     ["state", "State", text], ["waiting", "Waiting", text], ["text", "Text", text], ["id", "ID", text], ["header", "Header", text],
     ["routing_key", "Routing key", text], ["group_id", "Group", text], ["min_age_ms", "Older than", age], ["max_age_ms", "Newer than", age],
-    ["died_in", "Died in", text], ["reason", "Reason", reason], ["note", "Error", (note) => (note ? text(note) : "(none given)")],
+    ["died_in", "Source queue", text], ["reason", "Reason", reason], ["note", "Error", (note) => (note ? text(note) : "(none given)")],
   ];
   return words.filter(([name]) => filter[name] !== undefined).map(([name, label, show]) => [name, label, show(filter[name])]);
 }
@@ -96,7 +96,7 @@ async function carryOut(verb, params, { matched, selections }) {
     const result = await send("POST", `queues/-/${route}`, params, { selections }, stopped.signal);
     notify(tell(result), { tone: result.failed > 0 ? "error" : "good" });
   } catch (error) {
-    if (stopped.signal.aborted) notify("Stopped. What was done until then stays done.");
+    if (stopped.signal.aborted) notify("Stopped. Changes made so far are not undone.");
     else notify([text(error.message), " ", error.result && tell(error.result)], { tone: "error" });
   }
   dismiss();

@@ -10,7 +10,7 @@ const series = [
   { name: "delivered", label: "Delivered" },
   { name: "acked", label: "Acked", tone: "good" },
   { name: "failed", label: "Failed", tone: "warning" },
-  { name: "dead", label: "Died", tone: "error" },
+  { name: "dead", label: "Dead-lettered", tone: "error" },
 ];
 
 // charts shows each rate, and how many messages are ready.

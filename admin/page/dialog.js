@@ -49,7 +49,7 @@ export function ask(question) {
     update({ busy: true, failure: null });
     try {
       const broken = Object.keys(values).find((name) => !values[name].isWellFormed());
-      if (broken) throw invalid(broken, "The text has half of a surrogate pair, which is no character. Was it cut inside an emoji?");
+      if (broken) throw invalid(broken, "The text has half of a surrogate pair. Was it truncated inside an emoji?");
       const told = await action.run(values);
       if (!signal.aborted) closeDialog();
       if (told) notify(told);

@@ -10,7 +10,7 @@ import { notifyFailure } from "./notices.js";
 const nameField = { name: "name", label: "Name", required: true };
 const headersField = { name: "headers", label: "Headers, as JSON", lines: 2, placeholder: '{"tenant": "acme"}' };
 const numberField = (name, label, placeholder) => ({ name, label, placeholder, type: "number", min: 0, half: true });
-const durationField = (name, label, placeholder) => ({ name, label, placeholder, hint: "Seconds, or such as 15m, 2h or 7d.", half: true });
+const durationField = (name, label, placeholder) => ({ name, label, placeholder, hint: "Seconds, or e.g. 15m, 2h, 7d.", half: true });
 
 // askToPublish publishes to a queue, or else to an exchange.
 export function askToPublish({ queue, exchange }) {
@@ -41,7 +41,7 @@ export function askForQueue() {
     fields: [
       nameField,
       numberField("max_retries", "Retries", "Default"),
-      numberField("max_length", "Most messages", "No limit"),
+      numberField("max_length", "Max messages", "No limit"),
       durationField("message_ttl_ms", "Message TTL", "No limit"),
       { name: "dead_letter_routing_key", label: "Dead-letter queue", placeholder: "bourse.parked", half: true },
     ],
@@ -95,7 +95,7 @@ function askToDestroy(title, effect, confirm, run) {
 }
 
 export function askToUnbind(binding) {
-  const effect = [text(binding.queue ?? binding.destination), " no longer gets messages from ", text(binding.exchange), " through it."];
+  const effect = [text(binding.queue ?? binding.destination), " will no longer get messages from ", text(binding.exchange), " this way."];
   askToDestroy("Remove 1 binding?", effect, "Unbind", async () => {
     await send("DELETE", "bindings", {}, binding);
     return "Removed the binding.";
@@ -117,7 +117,7 @@ async function askToDelete({ title, confirm, look, effect, hasGrown, run }) {
     if (warned || !hasGrown(seen, now)) return run(warned ? null : now);
     warned = true;
     update({ content: h("p", null, effect(now)) });
-    throw invalid("", "More has arrived since you were asked, so nothing was deleted. Confirm again to delete it with all it has by then.");
+    throw invalid("", "More was added while this dialog was open, so nothing was deleted. Confirm again to delete it anyway.");
   });
 }
 
@@ -127,7 +127,7 @@ export function askToDeleteQueue(name) {
     confirm: "Delete queue",
     look: async () => (await get("queues/-", { name })).queue,
     effect: ({ messages, consumers }) =>
-      `It is removed for good, with ${plural(messages, "message")} and its bindings. It has ${plural(consumers, "consumer")}.`,
+      `It is permanently deleted, with ${plural(messages, "message")} and its bindings. It has ${plural(consumers, "consumer")}.`,
     hasGrown: (seen, now) => now.messages > seen.messages || (now.messages > 0 && now.totals.published !== seen.totals.published),
     async run(checked) {
       await send("DELETE", "queues/-", { name, if_empty: checked?.messages === 0 || null });

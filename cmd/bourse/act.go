@@ -27,13 +27,13 @@ type outcome struct {
 	} `json:"failures,omitempty"`
 }
 
-const actionHelp = `  -all      all messages; without it there must be a selection
-  -seq N    the one message with this number
+const actionHelp = `  -all      all messages; required if there is no filter
+  -seq N    only the message with this sequence number
   -limit N  at most N messages
   -dry-run  count the messages that it would change, print a mark for -until, and change nothing
 
-It acts on all that are selected, however many. The exit status is 2 if one of them fails or may be left, or if nothing
-matches -id or -seq.
+The command acts on every matching message. The exit status is 2 if it fails for a message or may have missed one, or
+if -id or -seq matches nothing.
 
 ` + filterHelp
 
@@ -60,9 +60,9 @@ func (c *call) act(done string, rate *int) error {
 	case rate != nil && slices.ContainsFunc(filter["state"], func(s string) bool { return s == "unacked" || s == "dying" }):
 		return errors.New("-state: only ready and delayed messages can be replayed")
 	case !selected && !*all:
-		return fmt.Errorf("select messages, such as with -id or -text, or say -all; see bourse help %s", c.name)
+		return fmt.Errorf("pass a filter such as -id or -text, or -all; see bourse help %s", c.name)
 	case selected && *all:
-		return errors.New("-all contradicts a selection: without it the command acts on all that match")
+		return errors.New("-all cannot be combined with a filter: without -all, the command acts on all matching messages")
 	}
 	query := ofQueue(queue, filter)
 	if c.given("limit") { // 0 would be all, which nobody who computes a limit means
@@ -168,7 +168,7 @@ func (c *call) reportDryRun(n int, mark, done string) error {
 	}
 	err := c.report(result, "%s would be %s", counted(n, "message"), done)
 	if mark != "" && n > 0 && !c.json && !c.given("until") {
-		c.note("add -until %s to leave out the messages that arrive from now on", mark)
+		c.note("add -until %s to exclude messages that arrive from now on", mark)
 	}
 	return err
 }
@@ -177,7 +177,7 @@ func (c *call) reportDryRun(n int, mark, done string) error {
 func (c *call) tell(o outcome, done string, err error) error {
 	line := counted(o.Done, "message") + " " + done
 	if o.Skipped > 0 {
-		line += fmt.Sprintf(", %d skipped: gone meanwhile, or for a replay not dead or with a consumer", o.Skipped)
+		line += fmt.Sprintf(", %d skipped: already gone or, for a replay, unacked or not dead letters", o.Skipped)
 	}
 	if !o.Complete && err == nil {
 		line += "; -limit is reached"
@@ -206,7 +206,7 @@ func purge(c *call) error {
 	check := func(api *client) (bool, error) {
 		q, err := api.queue(queue)
 		if err == nil && !*all {
-			err = fmt.Errorf("it would remove %s of %s for good: say -all, which also removes later arrivals",
+			err = fmt.Errorf("this would permanently delete %s of %s: pass -all, which also deletes later arrivals",
 				counted(q.Ready+q.Delayed, "message"), plain(queue))
 		}
 		return true, err

@@ -18,19 +18,19 @@ import (
 )
 
 const benchHelp = `  -publishers N    goroutines that publish; default 1, at most 10000
-  -consumers N     subscriptions that ack each message; default 1, at most 10000; 0: the messages stay
-  -size BYTES      of a body, such as 200, 4KiB or 1MB; default 1KiB, at most 16MiB; the bytes are random
-  -rate N          messages a second of all publishers together; default: as fast as it goes
-  -durability HOW  disk (default): each confirm follows a sync; transient: a transient queue; memory: a broker without a directory
-  -inflight N      unconfirmed messages of each publisher; default 256; 1: it waits for each confirm
+  -consumers N     subscriptions that ack each message; default 1, at most 10000; 0: messages accumulate
+  -size BYTES      body size, such as 200, 4KiB or 1MB; default 1KiB, at most 16MiB; the bytes are random
+  -rate N          messages per second over all publishers; default: unlimited
+  -durability HOW  disk (default): fsync before each confirm; transient: a transient queue; memory: an in-memory broker
+  -inflight N      unconfirmed messages per publisher; default 256; 1: wait for each confirm
   -duration TIME   how long to publish; default 10s, and no limit with -messages
   -messages N      how many to publish
-  -dir DIR         where the temporary directory is made, and so which disk is measured; default: the current directory
+  -dir DIR         where to create the temporary directory, which selects the disk to measure; default: the current directory
   -json            the result as JSON
 
-It measures a broker of its own, and removes its directory at the end. Progress goes to the standard error. With -rate a
-latency counts from when the message was due, so a stall shows in all messages that it has delayed. Publishers wait while
-256 MiB are in the queue; without consumers the run ends there.
+The benchmark starts its own broker, and deletes its directory afterwards. Progress goes to stderr. With -rate, latency
+is measured from when a message should have been sent, which avoids coordinated omission. Publishers get backpressure at
+a backlog of 256 MiB; without consumers the run ends there.
 `
 
 const (
@@ -81,7 +81,7 @@ func bench(c *call) error {
 		return err
 	}
 	if c.given("at") {
-		return errors.New("it measures a broker of its own, and puts no load on a running program: leave out -at")
+		return errors.New("bench starts its own broker, and cannot put load on a running program: leave out -at")
 	}
 	if c.given("timeout") {
 		return errors.New("-timeout has no effect here; -duration limits the run")
@@ -191,7 +191,7 @@ func (l load) measure(c *call) (m measured, err error) {
 	}
 	m.Consumed, m.Syncs = r.consumed.Load(), r.b.Stats().Storage.Syncs-syncs
 	m.ToConfirm, m.ToDelivery = r.toConfirm.percentiles(), r.toDelivery.percentiles()
-	m.Machine = fmt.Sprintf("%s/%s, %d processors, %s", runtime.GOOS, runtime.GOARCH, runtime.GOMAXPROCS(0), runtime.Version())
+	m.Machine = fmt.Sprintf("%s/%s, %d CPUs, %s", runtime.GOOS, runtime.GOARCH, runtime.GOMAXPROCS(0), runtime.Version())
 	return m, err
 }
 
@@ -283,7 +283,7 @@ func (r *benchRun) progress(ctx context.Context, c *call) {
 	for last := r.start; pause(ctx, time.Second); {
 		now, in, out := time.Now(), r.confirmed.Load(), r.consumed.Load()
 		seconds, p := now.Sub(last).Seconds(), r.toConfirm.percentiles()
-		c.note("%4.0f s  %8.0f confirmed/s  %8.0f consumed/s  %7d waiting  confirm so far: p50 %.3f ms, p99 %.3f ms",
+		c.note("%4.0f s  %8.0f confirmed/s  %8.0f consumed/s  %7d backlog  confirm so far: p50 %.3f ms, p99 %.3f ms",
 			now.Sub(r.start).Seconds(), float64(in-confirmed)/seconds, float64(out-consumed)/seconds, max(0, in-out), p.P50, p.P99)
 		last, confirmed, consumed = now, in, out
 	}
@@ -297,7 +297,7 @@ func (m measured) print(c *call) error {
 	}
 	p.line("publishers %d, in flight %d each, consumers %d, size %d bytes, rate %s, durability %s\n%s; ended by: %s\n",
 		m.Publishers, m.Inflight, m.Consumers, m.Size, rate, m.Durability, m.Machine, m.Ended)
-	t := newTable(c.out, "", "messages", "a second", "MB/s", "p50 ms", "p90 ms", "p99 ms", "p99.9 ms", "max ms")
+	t := newTable(c.out, "", "messages", "per second", "MB/s", "p50 ms", "p90 ms", "p99 ms", "p99.9 ms", "max ms")
 	row := func(name string, n int64, seconds float64, l percentiles) {
 		ms := func(x float64) string { return fmt.Sprintf("%.3f", x) }
 		rate := float64(n) / max(seconds, 1e-9)
@@ -310,7 +310,7 @@ func (m measured) print(c *call) error {
 	}
 	p.err = first(p.err, t.flush())
 	if m.Durability == "disk" {
-		p.line("\n%d syncs in %.1f s", m.Syncs, m.ConsumeSeconds)
+		p.line("\n%d fsyncs in %.1f s", m.Syncs, m.ConsumeSeconds)
 	}
 	return p.err
 }

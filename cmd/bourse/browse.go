@@ -199,8 +199,8 @@ func (l *listing) end(err error) error {
 }
 
 const browseHelp = `  -limit N  at most N messages; 0: all; default 50, and all with -json
-  -seq N    one message in full: headers, deaths and body
-  -raw      with -seq: the body alone, as it is, for a file or a pipe
+  -seq N    one message in full: headers, dead-letter history and body
+  -raw      with -seq: only the unmodified body, for a file or a pipe
 
 With -json each message is one line, with its whole body.
 
@@ -219,7 +219,7 @@ func browse(c *call) error {
 	case *raw && (one == "" || c.json):
 		return errors.New("-raw needs -seq, and no -json")
 	case *raw && isTerminal(c.out):
-		return errors.New("-raw does not write to a terminal, which would obey the body: redirect it")
+		return errors.New("-raw does not write to a terminal, which would interpret escape sequences in the body: redirect the output")
 	}
 	return c.reading(func(api *client) error {
 		if one != "" {
@@ -285,10 +285,10 @@ func (c *call) showOne(api *client, path string, raw bool) error {
 	return err
 }
 
-const findHelp = `  -queue NAME  look only there; default: in all queues
+const findHelp = `  -queue NAME  search only this queue; default: all queues
   -limit N     at most N messages; 0: all; default 50, and all with -json
 
-There is no index, so it reads the messages. The exit status is 2 if none is found.
+There is no index, so the command scans the messages. The exit status is 2 if none is found.
 
 ` + filterHelp
 
@@ -305,7 +305,7 @@ func find(c *call) error {
 		return err
 	}
 	if len(filter) == 0 {
-		return errors.New("name an id, or select with an option such as -text; see bourse help find")
+		return errors.New("pass an id, or a filter such as -text; see bourse help find")
 	}
 	return c.reading(func(api *client) (err error) {
 		l := &listing{call: c, limit: n, withQueue: true}

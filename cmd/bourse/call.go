@@ -115,7 +115,7 @@ func (c *call) parse() error {
 	}
 	c.args = others
 	if c.given("H") && !c.given("at") {
-		return errors.New("-H is the login for -at, which is not given; the header of a message is -header NAME=VALUE")
+		return errors.New("-H passes credentials for -at, which is not given; for a message header use -header NAME=VALUE")
 	}
 	return within("timeout", c.timeout, 0, 1000*time.Hour)
 }
@@ -144,7 +144,7 @@ func (c *call) takeDir(i int) error {
 	case len(c.args) <= i || c.args[i] == "":
 		return fmt.Errorf("name a directory, or a running program with -at; see bourse help %s", c.name)
 	case isURL(c.args[i]):
-		return errors.New("an address needs -at before it")
+		return errors.New("pass the address with -at")
 	}
 	c.dir = c.args[i]
 	c.args = slices.Delete(c.args, i, i+1)

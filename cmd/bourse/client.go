@@ -165,7 +165,7 @@ func (api *client) call(method, path string, query url.Values, body []byte, answ
 	ctx := api.ctx
 	if api.timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, api.timeout, fmt.Errorf("-timeout of %v is over", api.timeout))
+		ctx, cancel = context.WithTimeoutCause(ctx, api.timeout, fmt.Errorf("-timeout of %v has expired", api.timeout))
 		defer cancel()
 	}
 	request, err := http.NewRequestWithContext(ctx, method, api.base+path, bytes.NewReader(body))
@@ -189,7 +189,7 @@ func (api *client) call(method, path string, query url.Values, body []byte, answ
 	if err != nil {
 		err = fmt.Errorf("%w from %s: %w", errUnreachable, api.where, first(context.Cause(ctx), err))
 		if method != http.MethodGet {
-			err = fmt.Errorf("%w; the command may have had its effect, or a part of it", err)
+			err = fmt.Errorf("%w; the command may have taken effect, fully or partly", err)
 		}
 		return err
 	}
@@ -216,14 +216,14 @@ func (api *client) decode(method string, status int, text []byte, answer any) er
 	said := fmt.Sprintf("%s answers %d %s", api.where, status, http.StatusText(status))
 	switch {
 	case status == http.StatusUnauthorized, status == http.StatusForbidden && (!ours || problem.Error.Type != "read_only"):
-		return fmt.Errorf("%s: pass a login that it takes with -H, BOURSE_HEADER or http://USER:PASSWORD@HOST", said)
+		return fmt.Errorf("%s: pass valid credentials with -H, with BOURSE_HEADER, or as user and password in the URL", said)
 	case ours && problem.Error.Type != "no_route":
 		problem.Error.result = problem.Result
 		return problem.Error
 	case status/100 == 3:
-		return fmt.Errorf("%s, which is not followed: check http or https and the prefix, and whether it wants a login (-H)", said)
+		return fmt.Errorf("%s, and redirects are not followed: check the scheme, the prefix and the credentials (-H)", said)
 	case status/100 == 5 && method != http.MethodGet:
-		return fmt.Errorf("%s; the command may have had its effect, or a part of it", said)
+		return fmt.Errorf("%s; the command may have taken effect, fully or partly", said)
 	case status/100 == 5:
 		return fmt.Errorf("%w: %s", errUnreachable, said)
 	}
@@ -231,7 +231,7 @@ func (api *client) decode(method string, status int, text []byte, answer any) er
 }
 
 func (api *client) foreign(said string) error {
-	return fmt.Errorf("%s, and not as admin.Handler does: check the prefix in -at", said)
+	return fmt.Errorf("%s, which is not a response of admin.Handler: check the prefix in -at", said)
 }
 
 // getKnown is get for an answer that has the field key. So JSON of another server is not taken for an empty broker.

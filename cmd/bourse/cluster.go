@@ -10,12 +10,12 @@ import (
 	"time"
 )
 
-const clusterHelp = `  -probe NAME  asks only one question: live, ready or safe-to-stop. -at may then also be
-               a server that has admin.Health at ADDRESS/health/, which needs no login
-  -wait TIME   asks again until all is well, for at most this time; for a preStop hook or a rolling restart
+const clusterHelp = `  -probe NAME  run one health probe: live, ready or safe-to-stop. -at may then also be
+               a server that has admin.Health at ADDRESS/health/, which needs no credentials
+  -wait TIME   retry until the check succeeds, for at most this long; for a preStop hook or a rolling restart
 
 The exit status is 0 if all members are up and there is no problem, or if the probe passes. It is 1 if not, and also if a
-probe gets no answer. It is 2 after any other error.
+probe gets no response. It is 2 for any other error.
 `
 
 // clusterView is the answer of GET /cluster.

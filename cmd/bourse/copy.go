@@ -20,7 +20,7 @@ var copies = map[string]func(args []string, errs io.Writer) int{"backup": backup
 
 func twoNames(command string, args []string, errs io.Writer) bool {
 	if len(args) != 2 {
-		_, _ = fmt.Fprintf(errs, "bourse: %s: want two names, got %d\n%s", command, len(args), usage())
+		_, _ = fmt.Fprintf(errs, "bourse: %s: want two paths, got %d\n%s", command, len(args), usage())
 		return false
 	}
 	return true
@@ -38,7 +38,7 @@ func backup(args []string, errs io.Writer) int {
 	}
 	status, err := look(context.Background(), args[0], func(ctx context.Context, b *bourse.Broker) (int, error) {
 		if _, err := os.Lstat(to); err == nil {
-			return unknown, fmt.Errorf("%s is there already", to)
+			return unknown, fmt.Errorf("%s already exists", to)
 		}
 		temp := to + ".tmp"
 		f, err := createNew(temp)

@@ -17,7 +17,7 @@ func TestBackupAndRestore(t *testing.T) {
 	file := filepath.Join(to, "bourse-backup.tar")
 	status, _, errs = bourseOn("backup", dir, file)
 	require.Equal(t, unknown, status)
-	require.Contains(t, errs, "is there already")
+	require.Contains(t, errs, "already exists")
 
 	again := filepath.Join(to, "again")
 	status, _, errs = bourseOn("restore", file, again)

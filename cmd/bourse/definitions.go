@@ -14,13 +14,13 @@ import (
 	"github.com/boursemq/bourse/admin"
 )
 
-const definitionsHelp = `  import FILE DIR    declares the exchanges, queues and bindings of the file, all or none;
+const definitionsHelp = `  import FILE DIR    declares the exchanges, queues and bindings of the file atomically;
                      FILE - is the standard input; it may have comments and trailing commas
   export DIR [FILE]  writes a file that RabbitMQ imports; default: to the standard output; an existing FILE is not replaced
 
   -vhost NAME  import: the virtual host to read, if the file has several; export: the one to write, default /
-  -dry-run     import: only report; without DIR and -at the file is looked at alone
-  -create      import: make DIR if it does not exist or is empty
+  -dry-run     import: only report; without DIR and -at, only validate the file
+  -create      import: create DIR if it does not exist or is empty
   -strict      fail, and change nothing, if an exchange, a queue or a binding would be left out, or an unknown list of entries
 
 Both print a note for everything that they leave out or change; export does so on the standard error.

@@ -9,18 +9,18 @@ import (
 	"github.com/boursemq/bourse/admin"
 )
 
-const filterHelp = `A message is selected if all of these hold:
+const filterHelp = `Filters; a message must match all of them:
   -state STATE           ready, delayed, unacked or dying; several: any of them. Dead letters are ready in their queue
   -waiting WHY           retrying (after a failure), scheduled (delayed, never delivered) or released (delayed by a
                          consumer, without a failure); several: any of them
   -id ID                 its id; several: any of them
   -header NAME[=VALUE]   it has this header; several: all of them
-  -text TEXT             in its body, id, routing key, header values, last error or notes of deaths; case is ignored, and
+  -text TEXT             in its body, id, routing key, header values, last error or dead-letter notes; case is ignored, and
                          JSON escapes are decoded
   -older TIME, -newer TIME  its time in the queue, such as 90s, 48h or 7d
   -key KEY, -group GROUP    its routing key, its group
-  -reason REASON         of its latest death: rejected, delivery_limit, expired, maxlen, cycle or unroutable
-  -died-in QUEUE         the queue of its latest death
+  -reason REASON         why it was last dead-lettered: rejected, delivery_limit, expired, maxlen, cycle or unroutable
+  -died-in QUEUE         the queue from which it was last dead-lettered
   -until MARK            it was already in the queue at the -dry-run that printed MARK
 `
 
@@ -55,7 +55,7 @@ func (c *call) oneBySeq(seq uint64, filter url.Values) (path string, err error) 
 	case !c.given("seq"):
 		return "", nil
 	case seq == 0 || len(filter) > 0:
-		return "", errors.New("-seq wants the number of a message, from 1, and no other selection")
+		return "", errors.New("-seq needs a sequence number of at least 1, and cannot be combined with a filter")
 	}
 	return fmt.Sprintf("/queues/-/messages/%d", seq), nil
 }

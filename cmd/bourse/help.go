@@ -17,50 +17,49 @@ type verb struct {
 }
 
 var verbs = []verb{
-	{"check", "DIR", "reads every message, and reports damage and what was cut off after a crash", ""},
-	{"stats", "DIR", "prints statistics: messages of each queue, schedules, disk and memory",
-		"With -at it also shows consumers, the oldest message and what is wrong.\n"},
-	{"dump", "[-queue NAME] [-state ready|delayed|unacked|dying] [-limit N] DIR", "prints the messages, one line of JSON for each",
+	{"check", "DIR", "verifies every message, and reports corruption and any log tail truncated after a crash", ""},
+	{"stats", "DIR", "prints statistics for queues, schedules, disk and memory",
+		"With -at it also shows consumers, the age of the oldest message, and problems.\n"},
+	{"dump", "[-queue NAME] [-state ready|delayed|unacked|dying] [-limit N] DIR", "prints the messages as JSON, one per line",
 		"  -queue NAME   only messages of this queue\n" +
 			"  -state STATE  only messages in this state: ready, delayed, unacked or dying\n" +
 			"  -limit N      at most N messages of each queue; 0: all\n" + dumpHelp},
-	{"compact", "DIR", "makes the directory about as small as its contents", ""},
-	{"repair", "DIR", "makes a damaged directory open again with all that is intact, and reports what is lost",
-		"The old files are first copied into a subdirectory, damaged-1 or the next free number. The copy takes as much space\n" +
-			"again; remove it when you no longer need it. A single flipped bit is repaired. A message that cannot be read is\n" +
-			"removed. If more is lost, it is not always known which messages were done after that point, so these are delivered\n" +
-			"again. A directory without damage is not changed.\n" +
+	{"compact", "DIR", "reclaims the disk space of removed messages", ""},
+	{"repair", "DIR", "recovers the intact data from a corrupt directory, and reports what was lost",
+		"The old files are first copied to a subdirectory named damaged-1, or the next free number. This doubles the disk\n" +
+			"usage; delete the copy when you no longer need it. A single flipped bit is corrected. Unreadable messages are\n" +
+			"removed. If acks were lost, it is not always known which messages they belonged to, so some messages are\n" +
+			"redelivered. A directory without corruption is not changed.\n" +
 			"The exit status is 0 if nothing is lost, 1 if something is, and 2 if the directory was not repaired.\n"},
 	{"backup", "DIR TO", "writes a backup of DIR to the file TO, or to bourse-backup.tar if TO is a directory", ""},
 	{"restore", "FROM DIR", "creates DIR, which must be empty or not exist, from a backup", ""},
-	{"top", "[options] DIR", "shows the fullest queues with their rates, again and again", topHelp},
-	{"browse", "[options] DIR QUEUE", "lists messages, and takes none", browseHelp},
-	{"find", "[options] DIR [ID...]", "looks for messages in all queues", findHelp},
-	{"tail", "[options] DIR QUEUE", "shows messages as they arrive, and takes none", tailHelp},
-	{"replay", "SELECTION|-all [options] DIR [QUEUE]", "moves dead letters from QUEUE, default bourse.parked, back to where they died",
-		"  -rate N   messages a second; default: as fast as it goes\n" + actionHelp},
-	{"cancel", "SELECTION|-all [options] DIR QUEUE", "removes messages for good, in any state", actionHelp},
-	{"purge", "-all DIR QUEUE", "removes all ready and delayed messages for good", ""},
-	{"pause", "DIR QUEUE", "stops the deliveries of a queue, also over restarts", ""},
-	{"resume", "DIR QUEUE", "makes a paused queue deliver again", ""},
+	{"top", "[options] DIR", "shows the largest queues and their throughput, continuously", topHelp},
+	{"browse", "[options] DIR QUEUE", "lists messages without consuming them", browseHelp},
+	{"find", "[options] DIR [ID...]", "searches all queues for messages", findHelp},
+	{"tail", "[options] DIR QUEUE", "shows messages as they arrive, without consuming them", tailHelp},
+	{"replay", "FILTER|-all [options] DIR [QUEUE]", "moves dead letters from QUEUE, default bourse.parked, back to their source queues",
+		"  -rate N   messages per second; default: unlimited\n" + actionHelp},
+	{"cancel", "FILTER|-all [options] DIR QUEUE", "permanently deletes messages, in any state", actionHelp},
+	{"purge", "-all DIR QUEUE", "permanently deletes all ready and delayed messages", ""},
+	{"pause", "DIR QUEUE", "pauses the deliveries of a queue; this survives restarts", ""},
+	{"resume", "DIR QUEUE", "resumes the deliveries of a paused queue", ""},
 	{"publish", "[options] DIR QUEUE [BODY]", "publishes a message", publishHelp},
-	{"definitions", "[options] import FILE DIR | export DIR [FILE]", "reads and writes the definitions files of RabbitMQ", definitionsHelp},
+	{"definitions", "[options] import FILE DIR | export DIR [FILE]", "imports or exports a RabbitMQ definitions file", definitionsHelp},
 	{"cluster", "[options] -at ADDRESS", "shows the members of a cluster with state, leaders, lag and disk, or runs a probe", clusterHelp},
-	{"bench", "[options]", "measures rates and latencies of a broker on this machine", benchHelp},
+	{"bench", "[options]", "measures throughput and latency on this machine", benchHelp},
 	{"help", "[COMMAND]", "explains the commands", ""},
 	{"version", "", "prints the version", ""},
 }
 
 // atHelp explains the options that stats and the commands from top to cluster have.
-const atHelp = `  -at ADDRESS    in place of DIR, a running program that serves admin.Handler: http://HOST/PREFIX, https://HOST/PREFIX,
+const atHelp = `  -at ADDRESS    instead of DIR, a running program that serves admin.Handler: http://HOST/PREFIX, https://HOST/PREFIX,
                  unix:SOCKET or unix:SOCKET:/PREFIX
-  -H HEADER      its login, such as "Authorization: Bearer TOKEN"; default: the variable BOURSE_HEADER, which other users
-                 cannot see; or write http://USER:PASSWORD@HOST/PREFIX
-  -timeout TIME  for each answer; default 1m, and none for the work of replay and cancel; 0: none
-  -json          JSON for scripts, in place of a table
-
-A command that only looks leaves DIR as it is. One that changes something opens DIR as a broker does, so what is due
-happens: messages and unused queues expire. Schedules do not run; their runs stay due for the program.
+  -H HEADER      credentials, such as "Authorization: Bearer TOKEN"; default: the environment variable BOURSE_HEADER,
+                 which does not show in the process list; for basic authentication, use http://USER:PASSWORD@HOST/PREFIX
+  -timeout TIME  per request; default 1m, and none for replay and cancel; 0: none
+  -json          print JSON instead of a table
+Read-only commands do not change DIR. Modifying commands open DIR as a broker does, so overdue messages and unused
+queues expire. Schedules do not run; their missed runs are left to the program.
 `
 
 // verbNamed returns the zero verb if there is no such command.
@@ -72,8 +71,8 @@ func verbNamed(name string) verb {
 }
 
 // statuses explains the exit status.
-const statuses = "The exit status is 0 if all is well, 1 if something is damaged, and 2 after any other error. For example, the\n" +
-	"directory is not that of a broker, a broker has it open, or the command line is wrong.\n"
+const statuses = "The exit status is 0 on success, 1 if corruption was found, and 2 for any other error, for example if the\n" +
+	"directory is not a broker's, is in use by a broker, or the command line is invalid.\n"
 
 func (v verb) line() string { return strings.TrimSpace("bourse " + v.name + " " + v.args) }
 
@@ -83,7 +82,7 @@ func usage() string {
 	for i, v := range verbs {
 		b.WriteString([]string{"usage: ", "       "}[min(i, 1)] + v.line() + "\n")
 	}
-	return b.String() + "       bourse -at ADDRESS COMMAND ...  for a running program, in place of DIR; see bourse help\n"
+	return b.String() + "       bourse -at ADDRESS COMMAND ...  for a running program, instead of DIR; see bourse help\n"
 }
 
 // asksForHelp reports whether the arguments of a command ask for its help.
@@ -93,7 +92,7 @@ func asksForHelp(args []string) bool {
 
 // help explains the named command, or all of them.
 func help(args []string, out, errs io.Writer) int {
-	text := "bourse inspects, copies and repairs the directory of a broker, and steers a running program.\n\n"
+	text := "bourse inspects, backs up and repairs a broker's data directory, and manages a running broker.\n\n"
 	switch len(args) {
 	case 0:
 		for _, v := range verbs {
@@ -137,7 +136,7 @@ func printed(text string, out, errs io.Writer) int {
 func version(out, errs io.Writer) int {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
-		return printed("bourse, of an unknown version\n", out, errs)
+		return printed("bourse, unknown version\n", out, errs)
 	}
 	return printed(versionOf(info)+"\n", out, errs)
 }

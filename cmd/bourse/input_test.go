@@ -49,7 +49,7 @@ func TestDryRunCountsWhatWouldChange(t *testing.T) {
 	_, _, errs := p.run("", "cancel", "jobs", "-all", "-dry-run")
 	require.Contains(t, errs, "-until "+mark)
 	p.ok("publish", "jobs", "-id", "new", "x")
-	p.fails("or say -all", "cancel", "jobs", "-until", mark)
+	p.fails("or -all", "cancel", "jobs", "-until", mark)
 	require.Equal(t, "3 messages cancelled\n", p.ok("cancel", "jobs", "-all", "-until", mark))
 	require.Equal(t, []string{"new"}, p.ids("jobs"))
 }

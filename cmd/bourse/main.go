@@ -1,37 +1,37 @@
-// Command bourse inspects, copies and repairs the directory of a broker, and steers a running program.
+// Command bourse inspects, backs up and repairs a broker's data directory, and manages a running broker.
 //
-//	bourse check DIR              reads every message, and reports damage and what was cut off after a crash
-//	bourse stats DIR              prints statistics: messages of each queue, schedules, disk and memory
-//	bourse dump [options] DIR     prints the messages, one line of JSON for each
-//	bourse compact DIR            makes the directory about as small as its contents
-//	bourse repair DIR             makes a damaged directory open again with all that is intact, and reports what is lost
+//	bourse check DIR              verifies every message, and reports corruption and any log tail truncated after a crash
+//	bourse stats DIR              prints statistics for queues, schedules, disk and memory
+//	bourse dump [options] DIR     prints the messages as JSON, one per line
+//	bourse compact DIR            reclaims the disk space of removed messages
+//	bourse repair DIR             recovers the intact data from a corrupt directory, and reports what was lost
 //	bourse backup DIR TO          writes a backup to the file TO, or to bourse-backup.tar if TO is a directory
 //	bourse restore FROM DIR       creates DIR from a backup; DIR must be empty or not exist
 //	bourse help [COMMAND]         explains the commands
 //	bourse version                prints the version
 //
-// These commands, and stats, take a closed directory, or with -at URL a running program that serves admin.Handler:
+// The following commands, and stats, work either offline on a directory, or with -at URL on a program that serves admin.Handler:
 //
-//	bourse top DIR                     shows the fullest queues with their rates, again and again
+//	bourse top DIR                     shows the largest queues and their throughput, continuously
 //	bourse browse DIR QUEUE            lists messages
-//	bourse find DIR ID                 looks for messages in all queues
+//	bourse find DIR ID                 searches all queues for messages
 //	bourse tail DIR QUEUE              shows messages as they arrive
-//	bourse replay -all DIR             moves dead letters back to where they died
-//	bourse cancel -id ID DIR QUEUE     removes messages
-//	bourse purge -all DIR QUEUE        removes all messages that wait
-//	bourse pause DIR QUEUE             stops deliveries, until bourse resume
+//	bourse replay -all DIR             moves dead letters back to their source queues
+//	bourse cancel -id ID DIR QUEUE     deletes the matching messages
+//	bourse purge -all DIR QUEUE        deletes all ready and delayed messages
+//	bourse pause DIR QUEUE             pauses deliveries until bourse resume
 //	bourse publish DIR QUEUE BODY      publishes a message
-//	bourse definitions import FILE DIR declares what a file of RabbitMQ has; export writes such a file
+//	bourse definitions import FILE DIR imports a RabbitMQ definitions file; export writes one
 //
-// With -at, bourse cluster shows the members of a cluster or runs a probe. And bourse bench measures a broker of its own.
+// bourse cluster -at URL shows the members of a cluster or runs a health probe. bourse bench measures throughput and latency.
 //
-// The commands show what a broker would find if it opened the directory now: unacked messages are ready again, and what
-// is due has happened. Those that only look write nothing. Those that change something, such as compact and publish, open
-// the directory as a broker does, so they make these changes permanent. Schedules do not run: their runs stay due for the
-// program, which may change or remove them first.
+// Offline commands show the state that a broker would recover if it started now: unacked messages are requeued, and elapsed delays and TTLs
+// have taken effect. Read-only commands write nothing. Modifying commands, such as compact and publish, open the directory as a broker
+// does, and so make these changes permanent. Schedules do not run: missed runs are left to the program, which may change or delete the
+// schedule first.
 //
-// The exit status is 0 if all is well, 1 if something is damaged, and 2 after any other error. For example, the directory
-// is not that of a broker, a broker has it open, or the command line is wrong.
+// The exit status is 0 on success, 1 if corruption was found, and 2 for any other error, for example if the directory is not a broker's, is
+// in use by a broker, or the command line is invalid. docs/cli.md has the details.
 package main
 
 import (
@@ -89,7 +89,7 @@ func runOn(con console, args []string) int {
 		return steer(con, args[0], args[1:])
 	}
 	if usesAPI(args[1:]) && (copies[args[0]] != nil || commands[args[0]] != nil) {
-		failed(errs, args[0], errors.New("it needs a closed directory, and has neither -at nor -json"))
+		failed(errs, args[0], errors.New("this command works only on a closed directory, and supports neither -at nor -json"))
 		return unknown
 	}
 	if copying := copies[args[0]]; copying != nil {

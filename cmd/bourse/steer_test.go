@@ -210,14 +210,14 @@ func TestNothingChanges(t *testing.T) {
 		if p.b == nil {
 			before = files(t, p.dir)
 		}
-		p.fails("would remove 3 messages of jobs for good: say -all", "purge", "jobs")
-		p.fails("or say -all", "cancel", "jobs")
-		p.fails("or say -all", "cancel", "jobs", "-limit", "1")
-		p.fails("or say -all", "replay")
+		p.fails("would permanently delete 3 messages of jobs: pass -all", "purge", "jobs")
+		p.fails("or -all", "cancel", "jobs")
+		p.fails("or -all", "cancel", "jobs", "-limit", "1")
+		p.fails("or -all", "replay")
 		p.fails("it is empty", "cancel", "jobs", "-id", "")
 		p.fails("-limit is 0", "cancel", "jobs", "-all", "-limit", "0")
-		p.fails("contradicts", "cancel", "jobs", "-all", "-id", "first")
-		p.fails("no other selection", "cancel", "jobs", "-seq", "1", "-id", "second")
+		p.fails("-all cannot be combined", "cancel", "jobs", "-all", "-id", "first")
+		p.fails("cannot be combined with a filter", "cancel", "jobs", "-seq", "1", "-id", "second")
 		p.fails("too many arguments", "cancel", "jobs", "-all", "first")
 		p.fails("no message of jobs matches", "cancel", "jobs", "-id", "fourth")
 		p.fails("not found", "cancel", "jobs", "-seq", "9")
@@ -355,7 +355,7 @@ func TestLogin(t *testing.T) {
 		{[]string{"-at", as("s3cret%2F%40") + "/#/queues", "pause", "jobs"}, ""},
 		{[]string{"-at=" + address, "-H", "X-Token: s3cret", "stats"}, ""},
 		{[]string{"stats", "--at", address, "-H=X-Token:s3cret"}, ""},
-		{[]string{"-at", address, "stats"}, "401 Unauthorized: pass a login"},
+		{[]string{"-at", address, "stats"}, "401 Unauthorized: pass valid credentials with -H, with BOURSE_HEADER, or as user and password"},
 		{[]string{"-at", as("s3cret"), "-H", "Cookie: s3cret", "stats"}, "401"},
 		{[]string{"-at", as("s3cret") + "/moved", "stats"}, "not followed"},
 		{[]string{"-at", as("s3cret/x"), "stats"}, "%2F"},
@@ -363,7 +363,7 @@ func TestLogin(t *testing.T) {
 		{[]string{"-at", address + "?token=s3cret", "stats"}, "has a query"},
 		{[]string{"-at", address, "-H", "Bearer s3cret", "stats"}, "want a header"},
 		{[]string{"-at", address, "publish", "-header", "Authorization: Basic s3cret==", "q", "x"}, "-H"},
-		{[]string{"stats", as("s3cret")}, "needs -at"},
+		{[]string{"stats", as("s3cret")}, "pass the address with -at"},
 		{[]string{"dump", as("s3cret")}, "closed directory"},
 		{[]string{as("s3cret"), "stats"}, "no command"},
 	} {
@@ -394,9 +394,9 @@ func TestAnotherServer(t *testing.T) {
 		}
 		h.ServeHTTP(w, r)
 	}))
-	p.fails("may have had its effect", "publish", "jobs", "x")
+	p.fails("may have taken effect", "publish", "jobs", "x")
 	p.at = served(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
-	p.fails("-timeout of 1ms is over", "stats", "-timeout", "1ms")
+	p.fails("-timeout of 1ms has expired", "stats", "-timeout", "1ms")
 }
 
 // screen is what a command prints while the test reads it.

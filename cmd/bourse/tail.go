@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-const tailHelp = `  -n N      begin with those of the last N arrivals that are still there; default 10, at most 256
-  -count N  end after N messages; default: at an interrupt
+const tailHelp = `  -n N      start with the last N messages that are still available; default 10, at most 256
+  -count N  exit after N messages; default: run until interrupted
 
-It takes no message and no consumer waits for it, so it cannot promise to show each. It looks five times a second, and
-shows the newest 256 each time, also those that a consumer has finished, unless they are transient or in a cluster. A line
-on the standard error counts what it has missed. With -json each message is one line. On a closed directory it shows the
-last messages and ends.
+tail never consumes messages or slows down consumers, so it can miss some. Five times per second it polls for the newest
+256, including those that a consumer has finished, unless they are transient or the broker is a cluster node. Missed
+messages are counted on stderr. With -json each message is one line. On a closed directory it prints the latest messages
+and exits.
 `
 
 func tail(c *call) error {

@@ -133,13 +133,13 @@ func overview(c *call) error {
 	})
 }
 
-const topHelp = `  -every TIME  between two pictures; default 2s, at least 100ms
+const topHelp = `  -every TIME  refresh interval; default 2s, at least 100ms
   -n N         how many queues; default 15
   -sort BY     messages (default), name, ready, unacked, delayed, bytes, consumers, oldest, problems, or a rate: published,
                delivered, acked, failed, dead
-  -count N     end after N pictures; default: at an interrupt
+  -count N     exit after N refreshes; default: run until interrupted
 
-Rates are those of the last five seconds. With -json each picture is one line. A closed directory gives one picture.
+Rates cover the last five seconds. With -json each refresh is one line. On a closed directory it prints once and exits.
 `
 
 // redraws reports whether out takes the commands that clear a screen.
@@ -190,8 +190,8 @@ func (p picture) draw(screen *bytes.Buffer) {
 		return fmt.Sprintf("%.0f", x)
 	}
 	o := p.Overview.v
-	fmt.Fprintf(screen, "%s  a second: %s in, %s acked, %s failed, %s dead\n", o.Now.Local().Format(time.TimeOnly), rate(o.Rates.Published),
-		rate(o.Rates.Acked), rate(o.Rates.Failed), rate(o.Rates.Dead))
+	fmt.Fprintf(screen, "%s  per second: %s in, %s acked, %s failed, %s dead\n", o.Now.Local().Format(time.TimeOnly),
+		rate(o.Rates.Published), rate(o.Rates.Acked), rate(o.Rates.Failed), rate(o.Rates.Dead))
 	_ = p.head(screen, 4) // a buffer takes all
 	t := newTable(screen, "queue", "ready", "unacked", "delayed", "consumers", "in/s", "acked/s", "failed/s", "oldest", "problems")
 	for _, row := range p.Queues {

@@ -34,8 +34,8 @@ function sections({ node, leader, lag, leaderless, nodes, busiest, members, prob
       members.length > 0 && {
         label: "Members up", value: `${up} of ${members.length}`, note: `a majority is ${majority}`, tone: up < members.length && "error",
       },
-      { label: "Seen from", value: named(node), note: "as it last heard" },
-      { label: "Leader", value: named(leader), note: "of declarations and schedules", tone: !leader && "error" },
+      { label: "Seen from", value: named(node), note: "its last known state" },
+      { label: "Leader", value: named(leader), note: "of the metadata group", tone: !leader && "error" },
       { label: "Lag", value: number(lag), note: "log entries not applied here yet" },
       { label: "Leaderless queues", value: number(leaderless), tone: leaderless > 0 && "error" },
     ]),
@@ -80,7 +80,7 @@ function featuresOf(members) {
 }
 
 function alone() {
-  return empty("This broker runs alone",
+  return empty("This broker is not in a cluster",
     "With the module github.com/boursemq/bourse/replicate, several instances of the program share their queues:",
     'node, err := replicate.Start(replicate.Config{NodeID: 1, /* members, directory, certificates */})\n' +
     "b, err := bourse.NewBroker(ctx, bourse.Options{Engine: node})");

@@ -22,7 +22,7 @@ export function exchangesView(params, signal) {
       ]);
     }
     if (search) return empty("No exchange matches", h("a", { href: href("exchanges") }, "Show all exchanges"));
-    return empty("There are no exchanges yet", "Enqueue needs none. An exchange copies a message to every queue whose binding matches:",
+    return empty("There are no exchanges yet", "Enqueue needs none. An exchange routes a message to every queue with a matching binding:",
       'b.Declare(ctx,\n  bourse.Exchange{Name: "orders", Kind: bourse.Topic},\n' +
       '  bourse.Binding{Exchange: "orders", Queue: "billing", Key: "order.*.paid"})');
   }

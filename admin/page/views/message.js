@@ -46,8 +46,8 @@ export function messageView({ name = "", ref = "" }, signal) {
 
   const cancel = () => ask({
     title: "Cancel 1 message?",
-    content: h("p", null, text(message.message_id), " is removed for good, and does not become a dead letter.",
-      message.state === "unacked" && " The handler that has it is not stopped."),
+    content: h("p", null, text(message.message_id), " is permanently deleted, and is not dead-lettered.",
+      message.state === "unacked" && " Its running handler is not stopped."),
     confirm: "Cancel 1 message",
     danger: true,
     async run() {
@@ -71,7 +71,7 @@ export function messageView({ name = "", ref = "" }, signal) {
           change("Cancel message", cancel, "danger"),
         ],
       }),
-      gone && h("p.banner", { role: "status" }, "This message has left the queue. You see it as it last was."),
+      gone && h("p.banner", { role: "status" }, "This message has left the queue. This is its last known state."),
       message.error && h("p.banner.error", null, text(message.error)),
       h("div.columns", null,
         h("div.stack", null, errorPanel(message), deathsPanel(name, message, now), !message.error && [body.draw(), headersPanel(message)]),
@@ -91,11 +91,11 @@ function errorPanel(message) {
 function deathsPanel(name, message, now) {
   const dying = message.reason && { ...message, queue: name, count: 1, last: message.died_at };
   const deaths = [dying, ...(message.deaths ?? [])].filter(Boolean);
-  return deaths.length > 0 && panel("Deaths", h("ol.history", null, deaths.map((d) => h("li", null,
+  return deaths.length > 0 && panel("Dead-letter history", h("ol.history", null, deaths.map((d) => h("li", null,
     h("p", null, reason(d.reason), " in ", queueLink(d.queue), d.failures > 0 && ` after ${plural(d.failures, "failed attempt")}`),
     d.note && h("pre", null, visibleLines(d.note)),
     d.note_base64 && h("pre", null, `Not UTF-8. As Base64: ${d.note_base64}`),
-    h("p", null, quiet([moment(d.last, now), d.count > 1 && [` · died ${number(d.count)} times, first `, moment(d.first, now)]]))))));
+    h("p", null, quiet([moment(d.last, now), d.count > 1 && [` · ${number(d.count)} times, first `, moment(d.first, now)]]))))));
 }
 
 function headersPanel({ headers = {}, header_types = {} }) {
@@ -114,8 +114,8 @@ function headersPanel({ headers = {}, header_types = {} }) {
 function details(m, now) {
   const at = (time) => time && moment(time, now);
   return facts([
-    ["Attempts here", m.deliveries > 0 ? `${number(m.deliveries)}, ${number(m.failures)} failed` : "none"],
-    ["Before its death", m.deaths?.[0].failures > 0 && `${number(m.deaths[0].failures)} failed`],
+    ["Attempts", m.deliveries > 0 ? `${number(m.deliveries)}, ${number(m.failures)} failed` : "none"],
+    ["Earlier attempts", m.deaths?.[0].failures > 0 && `${number(m.deaths[0].failures)} failed`],
     ["Arrived", at(m.enqueued_at)],
     ["Ready", at(m.ready_at)],
     ["Expires", at(m.expires_at)],
@@ -129,7 +129,7 @@ function details(m, now) {
     ["Timeout", m.timeout_ms !== undefined && duration(m.timeout_ms)],
     ["Timestamp", at(m.timestamp)],
     ["Delivery mode", m.delivery_mode],
-    ["Number", m.seq],
+    ["Sequence number", m.seq],
   ]);
 }
 
@@ -149,7 +149,7 @@ function askToEdit(path, name, { headers = {}, header_types = {} }, body) {
   const shown = JSON.stringify(headers, null, 2);
   ask({
     title: "Edit the message",
-    content: h("p", null, "It keeps its ID and its place.", !content && " A body of more than 1 MiB cannot be edited here."),
+    content: h("p", null, "It keeps its ID and its position.", !content && " A body of more than 1 MiB cannot be edited here."),
     confirm: "Save",
     fields: [
       content && { name: "body", label: content.label, value: content.value, lines: 10 },

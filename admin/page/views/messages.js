@@ -14,13 +14,13 @@ import { deathsTable } from "./problems.js";
 
 const states = {
   ready: { label: "Ready", meaning: "A message is ready while it waits for a consumer." },
-  delayed: { label: "Delayed", meaning: "A message is delayed until its Delay is over, and in the pause before a retry." },
+  delayed: { label: "Delayed", meaning: "A message is delayed while it is scheduled for later or in retry backoff." },
   unacked: { label: "Unacked", tone: "good", meaning: "A message is unacked while a consumer works on it." },
-  dying: { label: "Dying", tone: "error", meaning: "A message is dying for the moment that it needs to reach its dead-letter queue." },
+  dying: { label: "Dying", tone: "error", meaning: "A message is dying while it is being moved to its dead-letter queue." },
 };
 
 const spans = [[60e3, "1 minute"], [600e3, "10 minutes"], [3600e3, "1 hour"], [86400e3, "1 day"], [604800e3, "1 week"]];
-const waits = [["", "Waiting as…"], ["retrying", "Retrying"], ["scheduled", "Scheduled"], ["released", "Released"]];
+const waits = [["", "Wait reason…"], ["retrying", "Retrying"], ["scheduled", "Scheduled"], ["released", "Released"]];
 
 // ageChoices includes an age that only the address has, so that submitting the form keeps it.
 function ageChoices(any, words, chosen) {
@@ -52,7 +52,7 @@ export function messageList(params, signal) {
     const deaths = queue.dead_letters > 0 && !(filter.died_in && filter.reason) && deathsTable(name, summary, 10, filter);
     const link = (label, to, count) => ({ label, count, link: href("queue", { name, ...narrowing, state: to }), current: state === to });
     return [
-      deaths && panel("Why they died", deaths),
+      deaths && panel("Dead letters by cause", deaths),
       panel(null, [
         tabs("States", [
           link("All", undefined, queue.messages),
@@ -74,7 +74,7 @@ export function messageList(params, signal) {
       h("form.toolbar", { role: "search", onsubmit: submitted(apply) },
         input("text", "Text in body, headers or error", "search"), input("id", "Message ID"), input("header", "Header=value"),
         select("min_age_ms", "Older than…", "Older than"), select("max_age_ms", "Newer than…", "Newer than"),
-        h("select", { name: "waiting", "aria-label": "Why it waits" }, options(waits, filter.waiting)),
+        h("select", { name: "waiting", "aria-label": "Wait reason" }, options(waits, filter.waiting)),
         h("button", null, "Filter")),
       narrowed && h("div.chips", null, conditions(narrowing).map(([key, label, value]) =>
         h("a.chip", { key, href: href("queue", { name, ...filter, [key]: null }), title: "Remove this filter" },
@@ -97,7 +97,7 @@ export function messageList(params, signal) {
           change("Cancel all", () => askForAll("cancel", name, filter), "danger"),
           h("button", { key: "csv", onclick: () => attempt(() => exportMessages(name, filter)) }, "Export CSV"))),
       messages.length > 0 ? messageTable(name, messages, now)
-        : next ? empty(`No match among ${number(scanned)} messages`, "Next searches on from here.")
+        : next ? empty(`No match among ${number(scanned)} messages`, "Click Next to continue the search.")
         : nothing(queue),
       (after || next) && h("footer", null, quiet(`${number(messages.length)} on this page`), h("div.buttons", null,
         h("a.button", { key: "first", href: href("queue", { name, ...filter }), "aria-disabled": !after && "true" }, "First"),
@@ -114,7 +114,7 @@ export function messageList(params, signal) {
   }
 
   function nothing(queue) {
-    if (after) return empty("No more messages", "First leads back to the beginning.");
+    if (after) return empty("No more messages", "Click First to go back to the beginning.");
     if (narrowed) {
       const all = h("a", { href: href("queue", { name, state }) }, "Remove the filters");
       return empty("No message matches", [all, page.outdated && outdated()]);
@@ -124,7 +124,7 @@ export function messageList(params, signal) {
       return empty("No dead letters", "A message that is rejected, or runs out of retries, is kept here until you replay or cancel it.");
     }
     const acked = queue.totals.acked > 0 ? `Consumers have acked ${plural(queue.totals.acked, "message")}. ` : "";
-    return empty("The queue is empty", `${acked}This puts a message into it:`,
+    return empty("The queue is empty", `${acked}To enqueue a message:`,
       ["b.Enqueue(ctx, ", goString(name), ', bourse.Message{Body: []byte("hello")})'],
       change("Publish a message", () => askToPublish({ queue: name })));
   }
@@ -142,7 +142,7 @@ function messageTable(name, messages, now) {
   return h("div.messages", null, table(messages, (m) => m.ref, [
     { label: "Message", style: "main", cell: content },
     messages.some(lastError) && { label: "Last error", style: "wide", cell: (m) => h("span.clip", null, text(lastError(m) ?? "")) },
-    messages.some(death) && { label: "Last death", style: "wide", cell: (m) => cause(death(m)) },
+    messages.some(death) && { label: "Dead-letter reason", style: "wide", cell: (m) => cause(death(m)) },
     { label: "State", cell: (m) => [stateBadges(m), m.ready_at && h("small.clip", null, "ready ", relative(m.ready_at, now))] },
     { label: "Deliveries", style: "number", cell: (m) => count(m.deliveries) },
     { label: "Size", style: "number", cell: (m) => bytes(m.body_size ?? 0) },

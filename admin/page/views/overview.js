@@ -94,6 +94,6 @@ function resources({ memory, disk, pending, published, cluster }) {
     gauge("Memory", `${bytes(memory.used)} of ${bytes(memory.limit)}`, memory.used, memory.limit, memory.full),
     !cluster && gauge(known ? "Disk" : "Log", `${bytes(disk.bytes)}${known ? `, ${bytes(disk.free)} free` : ""}`,
       disk.bytes, known ? disk.bytes + disk.free : 0, disk.full || disk.low),
-    gauge("Confirmed since the start", number(published)),
-    gauge("Waiting for a confirm", number(pending)));
+    gauge("Confirmed since startup", number(published)),
+    gauge("Unconfirmed publishes", number(pending)));
 }

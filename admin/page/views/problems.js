@@ -12,7 +12,7 @@ const about = (p) => (p.node ? ` (node ${p.node})` : "");
 // A kind has a label for badges and filters, and a title that takes the problem and the link to its queue. Its advice replaces the text
 // of the API, which names the queue again. With tab it is explained on that tab of the queue.
 export const kinds = {
-  no_majority: { label: "no majority", title: (p) => `Node ${p.node} reaches no majority` },
+  no_majority: { label: "no majority", title: (p) => `Node ${p.node} has no quorum` },
   at_risk: {
     label: "at risk", title: () => "One more failure stops the cluster",
     advice: (p) => text(p.text.replace(/^one more failure[^:]*: /, "")),
@@ -20,35 +20,36 @@ export const kinds = {
   unreachable: { label: "unreachable", title: (p) => `Node ${p.node} is unreachable` },
   certificate: { label: "certificate", title: (p) => `A certificate or secret does not work${about(p)}` },
   other_cluster: { label: "other cluster", title: (p) => `A node belongs to another cluster${about(p)}` },
-  other_members: { label: "other members", title: (p) => `A node has other members${about(p)}` },
-  duplicate_node: { label: "duplicate node", title: (p) => `Two processes have one node ID${about(p)}` },
-  stale_data: { label: "stale data", title: (p) => `A node has old or corrupt data${about(p)}` },
+  other_members: { label: "other members", title: (p) => `A node has a different member list${about(p)}` },
+  duplicate_node: { label: "duplicate node", title: (p) => `Two processes share a node ID${about(p)}` },
+  stale_data: { label: "stale data", title: (p) => `A node has stale or corrupt data${about(p)}` },
   rejoining: { label: "rejoining", title: (p) => `A node is rejoining${about(p)}` },
   old_release: { label: "old release", title: (p) => `A node runs an older release${about(p)}` },
   other: { label: "other", title: (p) => `Node ${p.reporter} reports a problem` },
   disk_full: { label: "disk full", title: (p) => (p.node ? `The disk of node ${p.node} is full` : "The disk is full") },
-  memory_full: { label: "memory full", title: () => "The memory is full" },
+  memory_full: { label: "memory full", title: () => "The memory limit is reached" },
   no_leader: {
     label: "no leader", tone: "error", title: (p, queue) => (queue ? [queue, " has no leader"] : "The cluster has no leader"),
-    advice: () => "A leader needs a majority of the nodes. Until then this node shows what it last heard.",
+    advice: () => "Electing a leader needs a majority of the nodes. Until then, the data shown here may be stale.",
   },
   dead_letters: {
     label: "dead letters", tone: "error", title: (p, queue) => [plural(p.count, "dead letter"), " in ", queue],
     advice: () => "Dead letters stay until they are replayed or cancelled.",
   },
   dying: {
-    label: "dying", tone: "error", title: (p, queue) => [plural(p.count, "dead message"), " still in ", queue],
-    advice: () => "If this lasts, the dead-letter queue is full or a message cannot be read.",
+    label: "dying", tone: "error", title: (p, queue) => [plural(p.count, "dead letter"), " stuck in ", queue],
+    advice: () => "If this persists, the dead-letter queue is full or a message is corrupt.",
   },
   queue_full: {
     label: "full", tone: "error", title: (p, queue) => [queue, " is full"],
-    advice: (p) => `It is at its limit with ${plural(p.count, "message")}.`,
+    advice: (p) => `It has reached its length limit with ${plural(p.count, "message")}.`,
   },
-  schedule_waiting: { label: "schedule waits", title: (p) => ["The schedule ", text(p.schedule), " cannot fire"] },
+  schedule_waiting: { label: "schedule blocked", title: (p) => ["The schedule ", text(p.schedule), " cannot run"] },
   schedule_unroutable: { label: "schedule unroutable", title: (p) => ["The schedule ", text(p.schedule), " reaches no queue"] },
   no_consumers: { label: "no consumer", title: (p, queue) => [queue, " has no consumer"], advice: waiting },
   at_prefetch: {
-    label: "at prefetch", title: (p, queue) => ["The consumers of ", queue, " are at their prefetch"], advice: waiting, tab: "consumers",
+    label: "at prefetch", title: (p, queue) => ["The consumers of ", queue, " are at their prefetch limit"],
+    advice: waiting, tab: "consumers",
   },
   paused: { label: "paused", title: (p, queue) => [queue, " is paused"], advice: waiting },
   unroutable: { label: "unroutable", title: (p) => `${plural(p.count, "message")} reached no queue` },
@@ -85,14 +86,14 @@ export function deathsTable(name, search, most, filter) {
     table(summary.deaths.slice(0, most), (group) => JSON.stringify(only(group)), [
       { label: "Error", style: "main", cell: (group) =>
         h("a.clip", { href: href("queue", { name, ...only(group) }) }, group.note ? text(group.note) : "(none given)") },
-      { label: "Died in", cell: (group) => h("span.clip", null, queueLink(group.queue)) },
+      { label: "Source queue", cell: (group) => h("span.clip", null, queueLink(group.queue)) },
       { label: "Reason", cell: (group) => reason(group.reason) },
       { label: "Messages", style: "number", cell: (group) => number(group.count) },
       { label: "Action", head: h("span.unseen", null, "Action"), style: "action", cell: (group) =>
         replayable && change("Replay", () => askForAll("replay", name, only(group))) },
     ]),
     (others > 0 || summary.next || search.outdated) && h("p.note", null, quiet([
-      others > 0 && `${number(others)} more died for other reasons. `,
+      others > 0 && `${number(others)} more with other causes. `,
       summary.next && `Counted among the first ${number(summary.scanned)} messages.`,
     ]), search.outdated && outdated()));
 }

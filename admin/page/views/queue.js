@@ -41,7 +41,7 @@ export function queueView(params, signal) {
           actions: actions(queue),
         }),
         charts(history, queue.rates, queue.ready),
-        tabs("Parts of the queue", [
+        tabs("Queue sections", [
           link("Messages", null, queue.messages), link("Consumers", "consumers", queue.consumers),
           link("Bindings", "bindings"), link("Settings", "settings"),
         ]),
@@ -57,7 +57,7 @@ export function queueView(params, signal) {
 function actions({ name, paused }) {
   const toggle = () => perform(async () => {
     await send("POST", `queues/-/${paused ? "resume" : "pause"}`, { name });
-    return paused ? ["Resumed ", text(name), "."] : ["Paused ", text(name), ". It takes messages and delivers none."];
+    return paused ? ["Resumed ", text(name), "."] : ["Paused ", text(name), ". It still accepts messages, but delivers none."];
   });
   return [
     change("Publish", () => askToPublish({ queue: name })),
@@ -69,7 +69,7 @@ function actions({ name, paused }) {
 
 function consumersPanel({ queue, consumers }) {
   if (consumers.length === 0) {
-    return panel(null, empty("No consumer is attached", "Messages wait here until the program works on the queue:",
+    return panel(null, empty("No consumer is attached", "Messages accumulate until the program starts a worker:",
       ["b.Work(ctx, ", goString(queue.name), ", handle, bourse.WorkOptions{Concurrency: 8})"]), { key: "consumers" });
   }
   return panel(null, [
@@ -81,14 +81,14 @@ function consumersPanel({ queue, consumers }) {
       { label: "Priority", style: "number", cell: (c) => number(c.priority) },
     ]),
     consumers.some((c) => c.at_prefetch) && h("footer", null,
-      "A consumer at its prefetch gets no message until it settles one. If messages pile up, raise WorkOptions.Concurrency."),
+      "A consumer at its prefetch limit gets no message until it acks or nacks one. If the backlog grows, raise WorkOptions.Concurrency."),
   ], { key: "consumers" });
 }
 
 function bindingsPanel(params, list) {
   const bind = change("Bind to an exchange", () => askToBind({ queue: params.name }));
   if (list.total > 0) return panel("Bindings", [bindingTable(list.bindings), pager("queue", params, list)], { actions: bind });
-  return panel(null, empty("No exchange is bound to this queue", "Enqueue reaches it by name. A binding brings it more:",
+  return panel(null, empty("No exchange is bound to this queue", "Enqueue reaches it by name. To route messages to it from an exchange:",
     ['b.Declare(ctx, bourse.Binding{Exchange: "orders", Queue: ', goString(params.name), ', Key: "order.*"})'], bind), { key: "unbound" });
 }
 
@@ -115,13 +115,13 @@ function settingsList({ settings: s, queue, dead_letters_from }) {
   return facts([
     ["Durable", s.durable ? "yes" : "no, in memory only"],
     ["Retries", limit(s.max_retries)],
-    ["Pause before a retry", retryPause(s.retry)],
+    ["Retry backoff", retryPause(s.retry)],
     ["Ack deadline", duration(s.ack_deadline_ms)],
     ["Dead letters", queue.name !== "bourse.parked" && deadLetterTarget(s)],
     ["Dead letters come from", dead_letters_from.length > 0 && dead_letters_from.map((from, i) => [i > 0 && ", ", queueLink(from)])],
     ["Highest priority", s.max_priority > 0 && number(s.max_priority)],
-    ["Most messages", optional(s.max_length, number)],
-    ["Most bytes", optional(s.max_length_bytes, bytes)],
+    ["Max messages", optional(s.max_length, number)],
+    ["Max bytes", optional(s.max_length_bytes, bytes)],
     ["When full", (s.max_length || s.max_length_bytes) > 0 && s.overflow],
     ["Message TTL", optional(s.message_ttl_ms, duration)],
     ["Deleted when unused for", optional(s.expires_ms, duration)],
@@ -129,7 +129,7 @@ function settingsList({ settings: s, queue, dead_letters_from }) {
     ["Deduplication", optional(s.dedup, (d) => [d.window_ms > 0 && `for ${duration(d.window_ms)} `, d.until_done && "until done"])],
     ["Status by id", optional(s.status, (status) => duration(status.window_ms))],
     ["Inbox", optional(s.inbox, (inbox) => duration(inbox.window_ms))],
-    ["Share of lower levels", s.fairness?.lower_one_in > 0 && `one in ${number(s.fairness.lower_one_in)}`],
+    ["Share of lower priorities", s.fairness?.lower_one_in > 0 && `one in ${number(s.fairness.lower_one_in)}`],
     ["Aging", s.fairness?.aging_ms > 0 && duration(s.fairness.aging_ms)],
     ["Unacked per group", limit(s.group_concurrency)],
     ["Bump on redelivery", s.bump_on_redelivery && "yes"],

@@ -28,7 +28,7 @@ function scheduleTable(schedules, now) {
     (exchange ? [exchangeLink(exchange), " ", h("small", null, text(routing_key))] : queueLink(routing_key));
   return table(schedules, (s) => s.name, [
     { label: "Schedule", style: "main", cell: (s) => [
-      h("span.named", null, text(s.name), s.waiting && badge("cannot fire", "error"), s.no_route && badge("reaches no queue", "error"),
+      h("span.named", null, text(s.name), s.waiting && badge("cannot run", "error"), s.no_route && badge("reaches no queue", "error"),
         s.held && badge("waits to be declared", "warning")),
       (s.waiting || s.no_route) && h("small", null, text(s.waiting || s.no_route)),
     ] },
@@ -36,7 +36,7 @@ function scheduleTable(schedules, now) {
     { label: "To", style: "lines", cell: (s) => target(s.settings.message) },
     { label: "Next", style: "lines", cell: (s) => (s.next ? moment(s.next, now) : quiet("none")) },
     { label: "Last", style: "lines", cell: (s) => (s.last ? moment(s.last, now) : quiet("not yet")) },
-    { label: "Fired", style: "number", cell: (s) => count(s.fired) },
+    { label: "Runs", style: "number", cell: (s) => count(s.fired) },
     { label: "Skipped", style: "number", cell: (s) => count(s.skipped) },
     { label: "Unroutable", style: "number", cell: (s) => count(s.unroutable) },
   ]);
