@@ -167,9 +167,13 @@ func (l *faultLoop) move(n *faultNode, name string) {
 }
 
 // stranger returns a process that has the settings and the machine of a node. The cluster must never confirm its publishes.
+// It gets the present addresses of the members: with an empty directory and the addresses from before they moved, it would meet nobody.
 func (l *faultLoop) stranger(n *faultNode) *faultNode {
 	s := &faultNode{args: n.args, machine: n.machine, log: filepath.Join(l.logs, fmt.Sprint("stranger", len(l.strangers)+1, ".log"))}
-	s.args.Stranger, s.args.Probes = true, false
+	s.args.Stranger, s.args.Probes, s.args.Config.Members = true, false, map[uint64]string{}
+	for _, m := range l.nodes {
+		s.args.Config.Members[m.args.Config.NodeID] = m.args.Config.RaftAddress
+	}
 	l.strangers = append(l.strangers, s)
 	return s
 }
