@@ -5,6 +5,7 @@ package replicate
 //
 //	clock 3600      its clock goes forward by so many seconds, or back
 //	burst           its publishers send some full batches at full speed
+//	calm, busy      it makes a tenth of its calls, with as many messages in larger batches, and then all again
 //	fill 100        it publishes 100 messages of 1 MiB to the queue "backlog", or until the disks are full
 //	drain, keep     it begins to consume that queue, and stops
 //	quiet           its publishers stop; "quiet" comes when they have
@@ -69,6 +70,7 @@ const (
 
 	lightBatch, lightPace = 5, 200 * time.Millisecond
 	burstBatches          = 60 // of all publishers of a node together
+	calmTicks             = faultBatch / lightBatch
 
 	exitRefused = 3 // Start or NewBroker has returned an error
 )
@@ -81,8 +83,18 @@ type faultApp struct {
 	deep deep
 
 	burst    atomic.Int64 // batches that are left of it
+	calm     atomic.Bool  // see rest
 	filled   atomic.Bool  // see faultStatus
 	draining atomic.Pointer[context.Context]
+}
+
+// rest waits for a tick, or for calmTicks while the load is calm, and returns their number. CPU time goes by calls, not by messages.
+func (a *faultApp) rest(pace <-chan time.Time) (ticks int) {
+	for ticks == 0 || ticks < calmTicks && a.calm.Load() {
+		<-pace
+		ticks++
+	}
+	return ticks
 }
 
 func (a *faultApp) tell(kind, name string, count int) {
@@ -221,6 +233,8 @@ func faultChild(text string) (code int) {
 		switch in.Text() {
 		case "burst":
 			a.burst.Store(burstBatches)
+		case "calm", "busy":
+			a.calm.Store(in.Text() == "calm")
 		case "drain":
 			draining, cancel := context.WithCancel(consuming)
 			keep = cancel
@@ -331,8 +345,7 @@ func (a *faultApp) publish(ctx context.Context, publisher int) {
 				patience = 200 * time.Millisecond
 			}
 		case a.args.Probes && a.burst.Add(-1) < 0:
-			<-pace.C
-			size = lightBatch
+			size = lightBatch * a.rest(pace.C)
 		}
 		batch := make([]bourse.Message, size)
 		for i := range batch {

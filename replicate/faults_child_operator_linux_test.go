@@ -28,7 +28,7 @@ type faultStatus struct {
 var backlogQueue = bourse.Queue{Name: "backlog", MaxRetries: bourse.NoLimit, Dedup: bourse.Dedup{Window: time.Hour}}
 
 func (a *faultApp) reportStatus(ctx context.Context, node *Node) {
-	for pace := time.Tick(100 * time.Millisecond); ctx.Err() == nil; <-pace {
+	for pace := time.Tick(100 * time.Millisecond); ctx.Err() == nil; a.rest(pace) {
 		at, s := time.Now(), faultStatus{Filled: a.filled.Load()}
 		s.Health, s.Problems = a.b.Health(), a.b.Stats().Cluster.Problems
 		if node.running() {

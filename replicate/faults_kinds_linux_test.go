@@ -98,7 +98,7 @@ func (l *faultLoop) longCut(n *faultNode) {
 	l.naming(problemNoMajority, n)
 	l.crash()
 	l.working(l.others(n)...)
-	l.wait(time.Until(end))
+	l.waitCalmly(end)
 	l.between(n, l.pass)
 	l.timeBack(n, 0)
 }

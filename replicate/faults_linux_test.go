@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -26,7 +27,7 @@ var (
 	clusterCut       = flag.Duration("faults.cut", 20*time.Second, "duration of a long cut")
 	clusterBack      = flag.Duration("faults.back", 0, "limit for a node to be back after a cut or at a new address; 0: only report it")
 	clusterPatience  = flag.Duration("faults.patience", patience, "timeout of each wait")
-	clusterLogs      = flag.String("faults.logs", "", "directory that keeps detailed logs of the nodes")
+	clusterLogs      = flag.String("faults.logs", "", "directory that keeps detailed logs of the nodes, in a folder for each seed")
 )
 
 // faultsPerCluster bounds the history, which is kept in memory, and the time that it takes to replay a seed.
@@ -80,31 +81,44 @@ func (l *faultLoop) choose(i int) faultStep {
 	return faultStep{fields[0], l.nodes[id-1], given, kills, fields[4]}
 }
 
+// The clusters share nothing, so as many run at once as -parallel allows, and one that fails does not stop the others.
 func TestClusterFaults(t *testing.T) {
-	left := max(*clusterFaults, len(scriptedFaults()))
+	total := max(*clusterFaults, len(scriptedFaults()))
 	if *clusterFaults < 0 {
-		left = len(faultKinds())
+		total = len(faultKinds())
 	}
-	if left == 0 {
+	if total == 0 {
 		t.Skip("make cluster runs it")
 	}
-	confirmed := 0
-	for i, seed := 1, faultSeed(); left > 0 && !t.Failed(); i, seed = i+1, seed+1 {
-		count, least := min(left, faultsPerCluster), 0
-		if left -= count; left == 0 {
-			least = *clusterConfirmed - confirmed
-		}
-		t.Run(fmt.Sprint("cluster ", i), func(t *testing.T) { confirmed += runFaults(t, seed, count, least) })
+	var did, confirmed, passed atomic.Int64
+	clusters, seed := (total+faultsPerCluster-1)/faultsPerCluster, faultSeed()
+	t.Cleanup(func() {
+		t.Logf("%d of %d clusters have passed, with %d faults and %d confirmed messages (-faults.seed=%d)",
+			passed.Load(), clusters, did.Load(), confirmed.Load(), seed)
+	})
+	for i := range clusters {
+		count := min(total-i*faultsPerCluster, faultsPerCluster)
+		t.Run(fmt.Sprint("cluster ", i+1), func(t *testing.T) {
+			t.Parallel()
+			var faults, messages int
+			t.Cleanup(func() { // runs after faultLoop.close, which gives the verdict
+				if !t.Failed() {
+					passed.Add(1)
+					did.Add(int64(faults))
+					confirmed.Add(int64(messages))
+				}
+			})
+			faults, messages = runFaults(t, seed+uint64(i), count, (*clusterConfirmed*count+total-1)/total)
+		})
 	}
 }
 
-// runFaults puts a new cluster through count faults, and through more until it has confirmed least messages. It returns their number.
-func runFaults(t *testing.T, seed uint64, count, least int) int {
+// runFaults puts a new cluster through count faults, and through more until it has confirmed least messages. It returns both numbers.
+func runFaults(t *testing.T, seed uint64, count, least int) (did, confirmed int) {
 	// The load is light, so snapshots must come early to be a part of the test.
 	l := startSeeded(t, faultArgs{Probes: true, Config: Config{Groups: 4, SnapshotBytes: 4 << 20}}, seed)
 	l.supervised = true
 	l.healed()
-	did := 0
 	for ; did < count || l.count(eventConfirmed) < least; did++ {
 		l.inflict(l.choose(did))
 	}
@@ -117,7 +131,7 @@ func runFaults(t *testing.T, seed uint64, count, least int) int {
 	if min(v.rounds, v.compared, v.fires, v.routes) == 0 {
 		t.Error("a part of the checker had nothing to judge")
 	}
-	return v.confirmed
+	return did, v.confirmed
 }
 
 // inflict runs one fault, and waits until the cluster has healed.
@@ -150,6 +164,18 @@ func (l *faultLoop) draw(most time.Duration) time.Duration {
 
 // lasts waits for the duration that the script gives, or else for one that is drawn.
 func (l *faultLoop) lasts(most time.Duration) { l.wait(cmp.Or(l.step.given, l.draw(most))) }
+
+// waitCalmly waits until end. The load is calm in the middle of a long wait, when all timeouts have passed and the recovery is still far.
+func (l *faultLoop) waitCalmly(end time.Time) {
+	const first, last = 15 * time.Second, 5 * time.Second
+	if time.Until(end) > first+last {
+		l.wait(first)
+		l.tell("calm", l.nodes...)
+		l.wait(time.Until(end) - last)
+		l.tell("busy", l.nodes...)
+	}
+	l.wait(time.Until(end))
+}
 
 // crash carries out the kills of the current fault, unless that was done. A fault calls it at its most delicate moment; by default that is
 // the recovery. Short delays are the most likely, since most steps of a recovery come early.
@@ -198,7 +224,8 @@ func (l *faultLoop) timeBack(n *faultNode, cached time.Duration) {
 	}
 	l.times[label] = append(l.times[label], took)
 	if limit := *clusterBack + cached; *clusterBack > 0 && took > limit {
-		l.wrong = append(l.wrong, fmt.Sprintf("node %d was back %v after %s, want at most %v", n.args.Config.NodeID, took, label, limit))
+		l.wrong = append(l.wrong, fmt.Sprintf("node %d was back %v after %s at %s, want at most %v",
+			n.args.Config.NodeID, took, label, from.Format("15:04:05.000"), limit))
 	}
 }
 

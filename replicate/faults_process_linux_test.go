@@ -5,7 +5,6 @@ package replicate
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -90,8 +89,12 @@ func startLoopWith(t *testing.T, args faultArgs) *faultLoop { return startSeeded
 func startSeeded(t *testing.T, args faultArgs, seed uint64) *faultLoop {
 	t.Logf("-faults.seed=%d", seed)
 	l := &faultLoop{
-		t: t, seed: seed, rnd: rand.New(rand.NewPCG(seed, 0)), logs: cmp.Or(*clusterLogs, t.TempDir()),
+		t: t, seed: seed, rnd: rand.New(rand.NewPCG(seed, 0)), logs: t.TempDir(),
 		times: map[string][]time.Duration{}, seen: map[string]int{}, left: map[int]int{},
+	}
+	if *clusterLogs != "" {
+		l.logs = filepath.Join(*clusterLogs, fmt.Sprint(seed))
+		l.must(os.MkdirAll(l.logs, 0o700))
 	}
 	l.isolate()
 	members := map[uint64]string{}
