@@ -116,7 +116,7 @@ func TestClusterFaults(t *testing.T) {
 // runFaults puts a new cluster through count faults, and through more until it has confirmed least messages. It returns both numbers.
 func runFaults(t *testing.T, seed uint64, count, least int) (did, confirmed int) {
 	// The load is light, so snapshots must come early to be a part of the test.
-	l := startSeeded(t, faultArgs{Probes: true, Config: Config{Groups: 4, SnapshotBytes: 4 << 20}}, seed)
+	l := startSeeded(t, faultArgs{Probes: true, Config: Config{Groups: 4, SnapshotBytes: 2 << 20}}, seed)
 	l.supervised = true
 	l.healed()
 	for ; did < count || l.count(eventConfirmed) < least; did++ {
