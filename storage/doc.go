@@ -25,8 +25,8 @@
 //     ErrDiskFull, while others, such as acks, are accepted as long as the reserve lasts. Below Options.MinFree, records that add data
 //     are rejected too, and the others continue. An accepted record that cannot be written waits for space (copyonwrite.go).
 //  6. A live record can be read at the position with which it was committed.
-//  7. Disk usage at rest is bounded, if the owner writes a checkpoint whenever Reclaimable is positive. Segments take at most 2 × live
-//     bytes + max(8, Options.Spare) segments. For a broker's whole directory, see "Disk usage" in docs/limits.md.
+//  7. Disk usage at rest is bounded by 2 × live bytes plus the checkpoint, the spare segments and a fixed overhead, if the owner writes a
+//     checkpoint whenever Reclaimable is positive. "Disk usage" in docs/limits.md has the formula.
 //
 // # Directory
 //
