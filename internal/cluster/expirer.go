@@ -25,7 +25,7 @@ func (j *expirer) expire(id *machine.QueueID) {
 	if j.p.First.Elsewhere() {
 		return // the node that leads the catalogue does it
 	}
-	if j.env.Mode.Enter(j.Over) != nil { // its command has the time of the cluster
+	if j.env.Mode.AwaitEntry(j.Over) != nil { // its command has the time of the cluster
 		return
 	}
 	err := j.retire(j.Over, *id)
@@ -107,9 +107,9 @@ func (p *Placement) Renew(ctx context.Context, had *machine.Topology, ds []machi
 		}
 		// Expires starts with the first session. An error means that another node leads the shard, and learns of the
 		// declaration.
-		if err := s.Serves(ctx); err != nil {
+		if err := p.Mode.UnlessDegraded(ctx, s.Serves); err != nil {
 			again = again || errors.Is(err, engine.ErrQueueGone)
-			if ctx.Err() != nil {
+			if ctx.Err() != nil || errors.Is(err, engine.ErrNoQuorum) {
 				return false, errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, err)
 			}
 			continue

@@ -21,15 +21,16 @@ type leaderOnly struct {
 	id  machine.SessionID
 }
 
-func (*leaderOnly) Alone() bool                 { return false }
-func (*leaderOnly) AnyNode() bool               { return false }
-func (*leaderOnly) SyncsFirst() bool            { return false }
-func (*leaderOnly) start()                      {}
-func (*leaderOnly) stop()                       {}
-func (*leaderOnly) HandOver()                   {}
-func (*leaderOnly) Enter(context.Context) error { return nil }
-func (*leaderOnly) Waits() bool                 { return false }
-func (*leaderOnly) unsure() bool                { return false }
+func (*leaderOnly) Alone() bool                      { return false }
+func (*leaderOnly) AnyNode() bool                    { return false }
+func (*leaderOnly) SyncsFirst() bool                 { return false }
+func (*leaderOnly) start()                           {}
+func (*leaderOnly) stop()                            {}
+func (*leaderOnly) HandOver()                        {}
+func (*leaderOnly) Enter(context.Context) error      { return nil }
+func (*leaderOnly) AwaitEntry(context.Context) error { return nil }
+func (*leaderOnly) Waits() bool                      { return false }
+func (*leaderOnly) unsure() bool                     { return false }
 
 func (*leaderOnly) BeforeLead(uint64, *machine.Machine) func() bool     { return nil }
 func (*leaderOnly) Lease(uint64, *machine.Machine) time.Duration        { return 0 }
@@ -64,6 +65,10 @@ func (m *leaderOnly) Health() backend.Health {
 	return backend.Health{
 		Live: true, Ready: r.NotReady == "", SafeToStop: r.NotSafeToStop == "", WhyNotReady: r.NotReady, WhyNotSafe: r.NotSafeToStop,
 	}
+}
+
+func (*leaderOnly) UnlessDegraded(ctx context.Context, wait func(context.Context) error) error {
+	return wait(ctx)
 }
 
 // awaitServing fails only with ctx, since this node may lead later or never.

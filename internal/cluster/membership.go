@@ -154,9 +154,16 @@ func (m *membership) HandOver() {
 	}
 }
 
-// Enter returns when calls can be made at this node: when it is known whether all nodes take calls and, if so, this one
-// has joined. Without a majority it waits until ctx ends.
 func (m *membership) Enter(ctx context.Context) error {
+	if !m.Waits() {
+		return nil
+	}
+	return m.UnlessDegraded(ctx, m.AwaitEntry)
+}
+
+// AwaitEntry returns when calls can be made at this node: when it is known whether all nodes take calls and, if so, this one
+// has joined. Without a majority it waits until ctx ends.
+func (m *membership) AwaitEntry(ctx context.Context) error {
 	for !m.ready.Load() {
 		m.mu.Lock()
 		turned, ready := m.changed, m.ready.Load()
@@ -389,6 +396,13 @@ func (m *membership) confirmRoutes(reroutes uint64) {
 
 // AwaitRoutes returns when all nodes with a session have confirmed so many Reroutes. A dead node has one until its lease is over.
 func (m *membership) AwaitRoutes(ctx context.Context, reroutes uint64) error {
+	if err := m.UnlessDegraded(ctx, func(ctx context.Context) error { return m.awaitAllRoute(ctx, reroutes) }); err != nil {
+		return backend.HalfDone(err)
+	}
+	return nil
+}
+
+func (m *membership) awaitAllRoute(ctx context.Context, reroutes uint64) error {
 	for first := m.p.First; ; {
 		var done bool
 		turned := first.Look(func(state *machine.Machine) { done = state.AllRoute(reroutes) })
@@ -398,7 +412,7 @@ func (m *membership) AwaitRoutes(ctx context.Context, reroutes uint64) error {
 		select {
 		case <-turned:
 		case <-m.env.Over.Done():
-			return backend.HalfDone(engine.ErrClosed)
+			return engine.ErrClosed
 		case <-ctx.Done():
 			return errtext.Errorf("%w: the change is stored, but not all nodes route by it yet: %w", engine.ErrUnknownOutcome, ctx.Err())
 		}
@@ -470,10 +484,30 @@ func (m *membership) removeLost(s *replica.Replica) {
 	}
 }
 
-// Degraded returns an ErrDiskFull while this node has no disk space to follow the cluster, and else nil.
+// Degraded returns an ErrDiskFull while full disks keep this node from following the cluster, and else nil.
 func (m *membership) Degraded() error {
 	if node, ok := m.node.(engine.Limited); ok {
 		return node.Degraded()
 	}
 	return nil
+}
+
+func (m *membership) UnlessDegraded(ctx context.Context, wait func(context.Context) error) error {
+	if _, limited := m.node.(engine.Limited); !limited {
+		return wait(ctx)
+	}
+	for ctx = m.env.Guard.Shield(ctx); ; {
+		try, cancel := context.WithCancel(ctx)
+		stop := m.env.Clock.AfterFunc(m.node.Lease(), cancel)
+		err := wait(try)
+		late := try.Err() != nil
+		stop()
+		cancel()
+		if err == nil || !late || ctx.Err() != nil {
+			return err
+		}
+		if full := m.Degraded(); full != nil {
+			return errtext.Errorf("%w: %w", engine.ErrNoQuorum, full)
+		}
+	}
 }

@@ -15,6 +15,9 @@ import (
 type Mode interface {
 	replica.Mode
 
+	// Enter is AwaitEntry for a caller, who gets an error if full disks are why it would wait.
+	Enter(ctx context.Context) error
+
 	// start is called when the first replica is open, and stop when the broker closes.
 	start()
 	stop()

@@ -232,8 +232,11 @@ func (p *Placement) Current(ctx context.Context) error {
 	if p.follower == nil {
 		return nil
 	}
-	ctx = p.env.Guard.Shield(ctx) // the log waits for it on goroutines of its own
-	if err := p.env.Mode.Enter(ctx); err != nil {
+	return p.Mode.UnlessDegraded(p.env.Guard.Shield(ctx), p.catchUp) // the log waits for ctx on goroutines of its own
+}
+
+func (p *Placement) catchUp(ctx context.Context) error {
+	if err := p.Mode.AwaitEntry(ctx); err != nil {
 		return err
 	}
 	if err := p.follower.CatchUp(ctx); err != nil {

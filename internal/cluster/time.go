@@ -88,7 +88,7 @@ func (m *membership) BeforeLead(number uint64, state *machine.Machine) (wait fun
 		if !m.Waits() {
 			return nil
 		}
-		return func() bool { return m.Enter(context.Background()) == nil }
+		return func() bool { return m.AwaitEntry(context.Background()) == nil }
 	}
 	if m.listens.Store(true); !state.Shared || m.timely.Load() {
 		return nil

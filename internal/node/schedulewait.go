@@ -47,7 +47,7 @@ func (w *scheduleWait) start(v *scheduler) {
 
 func (w *scheduleWait) begin() {
 	defer close(w.begun)
-	if w.limit == machine.NoWait || w.v.b.Mode.Enter(w.v.Over) != nil {
+	if w.limit == machine.NoWait || w.v.b.Mode.AwaitEntry(w.v.Over) != nil {
 		return
 	}
 	ends := w.v.b.Clock.Own() + machine.Instant(w.limit)

@@ -96,8 +96,16 @@ func (ws *Workers) KeepRunning(ctx context.Context, w *Work) (err error) {
 			if err != nil && ws.isDraining() {
 				return ws.Open() // nil in a Shutdown, which a node without the others ends like this
 			}
-			if !errors.Is(err, backend.ErrCutOff) && !errors.Is(err, engine.ErrUnknownOutcome) || before.ctx.Err() != nil {
+			degraded := errors.Is(err, engine.ErrDiskFull) // the node comes back when it has space
+			if !errors.Is(err, backend.ErrCutOff) && !errors.Is(err, engine.ErrUnknownOutcome) && !degraded || before.ctx.Err() != nil {
 				break
+			}
+			if degraded {
+				backoff, end := ws.untilDraining(before.ctx)
+				stop := ws.Clock.AfterFunc(time.Second, end)
+				<-backoff.Done()
+				stop()
+				end()
 			}
 		}
 	}

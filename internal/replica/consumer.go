@@ -103,7 +103,7 @@ func attachment(d *machine.QueueDef) Durability {
 // Attach registers a subscription here and then in the log, in this order because deliveries may come before the
 // answer.
 func (s *Replica) Attach(ctx context.Context, def machine.QueueDef, opts backend.AttachOptions, to backend.Listener) (*Consumer, error) {
-	if err := s.Serves(ctx); errors.Is(err, engine.ErrQueueGone) {
+	if err := s.env.Mode.UnlessDegraded(ctx, s.Serves); errors.Is(err, engine.ErrQueueGone) {
 		return nil, engine.ErrNotFound
 	} else if err != nil {
 		return nil, err

@@ -60,9 +60,13 @@ type Mode interface {
 	// SyncsFirst reports whether the log fsyncs every command before it applies it.
 	SyncsFirst() bool
 
-	// Enter returns when this node takes calls. waits reports whether it would block.
-	Enter(ctx context.Context) error
+	// AwaitEntry returns when this node takes calls. Waits reports whether it would block.
+	AwaitEntry(ctx context.Context) error
 	Waits() bool
+
+	// UnlessDegraded calls wait, which waits for this node to follow the cluster until its context ends. A node with a full disk may not
+	// follow until somebody enlarges a volume, so after a lease the error is ErrNoQuorum and ErrDiskFull. wait may be called again.
+	UnlessDegraded(ctx context.Context, wait func(context.Context) error) error
 
 	// BeforeLead returns nil if a replica that was elected may act as the leader now. Otherwise it returns a function that waits for
 	// that, and returns false if the broker closes.

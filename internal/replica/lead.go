@@ -154,7 +154,7 @@ func (s *Replica) serveLocked(err error) {
 
 // Serves waits until consumers can attach here.
 func (s *Replica) Serves(ctx context.Context) error {
-	if err := s.env.Mode.Enter(ctx); err != nil {
+	if err := s.env.Mode.AwaitEntry(ctx); err != nil {
 		return err
 	}
 	anywhere := s.env.Mode.AnyNode()

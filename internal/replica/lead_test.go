@@ -32,7 +32,7 @@ func (followerMode) Alone() bool { return false }
 
 func (followerMode) AnyNode() bool { return false }
 
-func (followerMode) Enter(context.Context) error { return nil }
+func (followerMode) AwaitEntry(context.Context) error { return nil }
 
 func (followerMode) BeforeLead(uint64, *machine.Machine) func() bool { return nil }
 

@@ -181,7 +181,7 @@ func (s *Replica) Scarce() bool {
 // Current returns when this replica has all that was confirmed before the call, at whichever node.
 func (s *Replica) Current(ctx context.Context) error {
 	if f, ok := s.Log.(engine.Follower); ok && s.env.Mode.AnyNode() {
-		return s.OrGone(f.CatchUp(s.env.Guard.Shield(ctx)))
+		return s.OrGone(s.env.Mode.UnlessDegraded(s.env.Guard.Shield(ctx), f.CatchUp))
 	}
 	return nil
 }

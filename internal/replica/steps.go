@@ -85,7 +85,7 @@ func acquire(ctx context.Context, token chan<- struct{}) error {
 // prepareEverywhere proposes the steps of p. It returns only the error of ctx: the command itself finds any other.
 func (s *Replica) prepareEverywhere(ctx context.Context, p preparation) error {
 	left := -1
-	if s.Serves(ctx) == nil {
+	if s.env.Mode.UnlessDegraded(ctx, s.Serves) == nil {
 		_ = s.drive(ctx, Lazily, func() (Encoder, bool) {
 			if left < 0 {
 				left = s.m.MostSteps() // two updates at a time would make each other begin again for ever
