@@ -254,7 +254,7 @@ func TestDeclareEndsWhatWasLeft(t *testing.T) {
 	ctx := context.Background()
 	b, err := NewBroker(ctx, Options{})
 	require.NoError(t, err)
-	privateAs[interface{ Stop() }](b.inner().Placement, "expirer", "Background").Stop()
+	privateAs[interface{ Stop() }](b.inner().Placement, "Expirer", "Background").Stop()
 	q := Queue{Name: "q", Transient: true, AutoDelete: true}
 	require.NoError(t, b.Declare(ctx, q))
 	was, _ := b.inner().Routes.Load().Queue("q")
