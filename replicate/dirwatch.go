@@ -47,6 +47,14 @@ func (d *dirWatch) check(n *Node) error {
 		"its writes are no longer durable. Start it again: if data is missing, the node then rejoins by itself", gone, n.cfg.NodeID, dir)
 }
 
+// checkIfDue is check for a caller that wakes with each hello. Once both open files are known, a check at each tick is enough.
+func (d *dirWatch) checkIfDue(n *Node, tick bool) error {
+	if !tick && len(d.open) == 2 {
+		return nil
+	}
+	return d.check(n)
+}
+
 // replaced reports whether path no longer leads to the file that it led to at the first call. The node must hold that file open, or a new
 // file could have its inode number.
 func (d *dirWatch) replaced(path string) bool {

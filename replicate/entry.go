@@ -221,7 +221,7 @@ func (n *Node) watchRoster() {
 
 func (w *rosterWatch) step(ctx context.Context, tick bool) {
 	n, t := w.n, w.n.transport
-	if err := w.files.check(n); err != nil {
+	if err := w.files.checkIfDue(n, tick); err != nil {
 		w.leave(err)
 		return
 	}

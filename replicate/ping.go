@@ -10,6 +10,7 @@ const (
 	pingRTT             = 5
 	pingLeast, pingMost = 50 * time.Millisecond, 500 * time.Millisecond
 	pingEarlier         = 500 * time.Millisecond // a ping of an earlier release takes new connections
+	pingIdle            = 250 * time.Millisecond // at least, on a line that works: news is sent at once, and silence takes seconds
 
 	// quickDials is how often a connection that just ends is opened again at once, after 0, 1, 3, 7 ms and so on. A process that dies may
 	// close its connections a moment before its port.
@@ -58,7 +59,7 @@ func (t *transport) pingOver(r *remote, address string, tie *tie) (pings int, _ 
 	defer func() { l.hangUpOnly() }()
 	quick := 0
 	for pings = 1; ; pings++ {
-		pause, poked, begin := t.pingEvery(), r.poked, time.Now()
+		pause, poked, begin := max(t.pingEvery(), pingIdle), r.poked, time.Now()
 		if l.answer == nil {
 			pause, poked = pingEarlier, nil
 		} else if quick >= quickPings {

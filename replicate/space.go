@@ -58,6 +58,7 @@ type spaceState struct {
 	publishes, moves error // why such proposals are refused; nil: they are not
 	spared           bool  // the others are a majority that has its reserve
 	dropping         bool  // incoming entries are dropped
+	scarce           bool  // the log says so
 	snapshots        bool  // there is space to begin one
 
 	tight           bool  // the logs are large for the headroom
@@ -214,7 +215,7 @@ func (n *Node) measureSpace() *spaceState {
 	u := n.usage(logs)
 	d, total := n.diskSpace()
 
-	before, next := s.now(), &spaceState{}
+	before, next := s.now(), &spaceState{scarce: d.Scarce}
 	if next.Total = total; total > 0 {
 		next.Free = d.Free
 	}
@@ -301,7 +302,7 @@ func (w *spaceWatch) act(state *spaceState, now time.Time) {
 		w.roomy = now
 	}
 	if n.store != nil {
-		if state.Headroom < 4*s.segment || n.store.Space().Scarce { // so much garbage a busy log tolerates
+		if state.Headroom < 4*s.segment || state.scarce { // so much garbage a busy log tolerates
 			n.store.Reclaim()
 		}
 		if state.Free > 2*s.ballast() || state.Total == 0 {

@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -35,19 +36,44 @@ type cappedFS struct {
 	storage.FS
 	dir      string
 	capacity atomic.Int64
+
+	mu      sync.Mutex
+	beside  int64     // bytes outside the folder of the log, which are in dozens of folders and seldom many,
+	counted time.Time // and when they were added up
 }
 
 func (c *cappedFS) Free(string) (int64, error) {
-	free := c.capacity.Load()
-	_ = filepath.WalkDir(c.dir, func(_ string, entry fs.DirEntry, err error) error { // files come and go meanwhile
+	capacity := c.capacity.Load()
+	if capacity == largeDisk { // no test fills it
+		return capacity, nil
+	}
+	return max(capacity-c.used(false), 0), nil
+}
+
+// used returns the size of all files. Nodes ask many times a second, so a walk of all folders is repeated only now and then, or if exact.
+func (c *cappedFS) used(exact bool) int64 {
+	log := filepath.Join(c.dir, logFolder)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if exact || time.Since(c.counted) > time.Second {
+		c.beside, c.counted = bytesIn(c.dir, log), time.Now()
+	}
+	return c.beside + bytesIn(log, "")
+}
+
+func bytesIn(dir, except string) (bytes int64) {
+	_ = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error { // files come and go meanwhile
+		if path == except {
+			return fs.SkipDir
+		}
 		if err == nil && !entry.IsDir() {
 			if info, err := entry.Info(); err == nil {
-				free -= info.Size()
+				bytes += info.Size()
 			}
 		}
 		return nil
 	})
-	return max(free, 0), nil
+	return bytes
 }
 
 func (c *cappedFS) Create(name string) (storage.File, error) {
@@ -150,8 +176,7 @@ func (s *smallDisks) reported(at int, member uint64) bool {
 // shrink lets another program take the space of all disks down to so many bytes.
 func (s *smallDisks) shrink(left int64) {
 	for i, d := range s.disks {
-		free, _ := d.Free("")
-		d.capacity.Add(left - free)
+		d.capacity.Store(d.used(true) + left)
 		until(s.T, "the disk is seen to be full", func() bool { return s.nodes[i].space.now().Full })
 	}
 }
@@ -205,7 +230,7 @@ func TestFullDisksAreDrained(t *testing.T) {
 	s.settle(2, "jobs", confirmed, func(d *bourse.Delivery) error { return d.Reject("bad") })
 	until(t, "all messages are dead letters", func() bool {
 		for _, clock := range s.clocks {
-			clock.skip(10 * time.Millisecond) // a refused move is repeated after a backoff
+			clock.skip(100 * time.Millisecond) // a refused move is repeated after a backoff of up to 32 s
 		}
 		q, _ := s.at(0).QueueStats("dead")
 		return int(q.Ready) == confirmed
