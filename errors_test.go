@@ -120,7 +120,7 @@ func TestErrorsOfHandlersThatPanic(t *testing.T) {
 		"LogValue":       {h: fails(hostile{"LogValue", boom}), note: "hostile", quiet: true},
 		"Is":             {h: fails(hostile{"Is", boom}), note: "hostile", quiet: true},
 		"Goexit":         {h: fails(hostile{"Error", goexit}), note: "the handler called runtime.Goexit", quiet: true},
-		"Reject":         {h: fails(bourse.Reject((*failure)(nil))), rejected: true, note: "a bourse.rejection"},
+		"Reject":         {h: fails(bourse.Reject((*failure)(nil))), rejected: true, note: "a pool.Rejection"},
 		"a panic that panics": {h: func(context.Context, *bourse.Delivery) error {
 			var p hostile
 			p = hostile{"Error", func() { panic(p) }}

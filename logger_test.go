@@ -317,6 +317,9 @@ func TestLogHandlerBlocks(t *testing.T) {
 			continue
 		}
 		fs.SetCapacity(0)
+		for b.Publish(ctx, bourse.Message{RoutingKey: "alerts", Body: []byte(body)}) != nil {
+			synctest.Wait() // the log looks for space after a refusal
+		}
 		require.NotEmpty(t, drain(t, b, "alerts"))
 		require.NoError(t, b.Compact(ctx))
 		start := time.Now()
