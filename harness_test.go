@@ -5,6 +5,7 @@ package bourse_test
 
 import (
 	"context"
+	"flag"
 	"sync"
 
 	"github.com/boursemq/bourse"
@@ -40,7 +41,13 @@ var (
 	settled      = brokertest.Settled
 )
 
-func init() { brokertest.Resting = (*bourse.Broker).Resting }
+func init() {
+	brokertest.Resting = (*bourse.Broker).Resting
+	flag.BoolFunc("bytes", "pass all calls of the brokers that brokertest.Open makes through bytes", func(string) error {
+		brokertest.Wrap = bourse.ThroughBytes
+		return nil
+	})
+}
 
 // heldFS is a file system in memory whose syncs wait while it is held.
 type heldFS struct {
