@@ -280,7 +280,8 @@ func (c *byteCodec) decodeNew(t reflect.Type) reflect.Value {
 func TestViaBytes(t *testing.T) {
 	at := time.Unix(1, 2).In(time.FixedZone("east", 3600))
 	sent := []Message{{}, {Body: []byte{}, Headers: map[string]any{}}, {
-		Body: []byte("body"), Timestamp: at, TTL: NoWait, Headers: map[string]any{"a": int8(-1), "b": 0.5, "c": at, "d": []byte{1}, "e": nil},
+		Body: []byte("body"), Timestamp: at, TTL: NoWait,
+		Headers: map[string]any{"a": int8(-1), "b": 0.5, "c": at, "d": []byte{1}, "e": nil},
 	}}
 	got := viaBytes(sent)
 	require.Equal(t, sent, got)

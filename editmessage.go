@@ -33,7 +33,8 @@ func (b *Broker) Promote(ctx context.Context, l Locator) error {
 // It returns when that is durable. Message.Priority, which deliveries show and other queues use, does not change.
 // Errors are those of Cancel, and ErrNotWaiting.
 func (b *Broker) SetPriority(ctx context.Context, l Locator, priority uint8) error {
-	return l.describe("set the priority of", b.backend.Change(ctx, l.plain(), backend.Change{What: machine.ChangePriority, Priority: priority}))
+	c := backend.Change{What: machine.ChangePriority, Priority: priority}
+	return l.describe("set the priority of", b.backend.Change(ctx, l.plain(), c))
 }
 
 // Edit calls change to alter Body, Headers and Timestamp of a ready or delayed message, and stores the result in its
@@ -70,8 +71,8 @@ func (b *Broker) edit(ctx context.Context, l backend.Locator, change func(m *Mes
 			return err
 		}
 		l.QueueID, l.Position = now.QueueID, now.Position
-		replaced, err := b.backend.Replace(ctx, backend.Revision{Locator: l, Ref: now.Entry.Ref, Message: machine.Message(m), Deaths: now.Deaths})
-		if replaced || err != nil {
+		edited := backend.Revision{Locator: l, Ref: now.Entry.Ref, Message: machine.Message(m), Deaths: now.Deaths}
+		if replaced, err := b.backend.Replace(ctx, edited); replaced || err != nil {
 			return err
 		}
 	}

@@ -26,9 +26,9 @@ func (s *Replica) QueueStats(id machine.QueueID, now machine.Instant, stats *bac
 	return s.inQueue(id, func(q *machine.Queue) {
 		now += s.m.Ahead
 		*stats = backend.QueueStats{
-			Stats: q.Stats(), Name: q.Def.Name, Count: q.Count, Levels: q.Levels(now), MaxMessages: q.Def.MaxMessages, MaxBytes: q.Def.MaxBytes,
-			Oldest: q.Oldest(now), HeldUntil: machine.WallTime(q.HeldUntil(now), s.m.Offset), Paused: q.Paused(), Waiting: s.waitersLocked(id),
-			Epoch: q.Epoch(),
+			Stats: q.Stats(), Name: q.Def.Name, Count: q.Count, Levels: q.Levels(now), Oldest: q.Oldest(now), Epoch: q.Epoch(),
+			MaxMessages: q.Def.MaxMessages, MaxBytes: q.Def.MaxBytes, Waiting: s.waitersLocked(id),
+			Paused: q.Paused(), HeldUntil: machine.WallTime(q.HeldUntil(now), s.m.Offset),
 		}
 		stats.Length, stats.LengthBytes = q.Length()
 	})
