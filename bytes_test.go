@@ -10,8 +10,6 @@ import (
 // bytesBackend is a second implementation of backend.Backend. It passes every argument, result and error through bytes, as a connection to
 // another process would, so the API shares no memory with the backend behind it. Only contexts are passed on as they are.
 type bytesBackend struct {
-	backend.Backend // until all calls are covered
-
 	far      backend.Backend
 	confirms pendingConfirms
 
@@ -22,7 +20,7 @@ type bytesBackend struct {
 
 // ThroughBytes returns a broker that reaches the backend of b through a bytesBackend. Close it in place of b.
 func ThroughBytes(b *Broker) *Broker {
-	return brokerOn(&bytesBackend{Backend: b.backend, far: b.backend}, b.clock, b.log)
+	return brokerOn(&bytesBackend{far: b.backend}, b.clock, b.log)
 }
 
 func (w *bytesBackend) HandOver() { w.far.HandOver() }
