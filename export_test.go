@@ -264,7 +264,7 @@ func RefuseProposals(b *Broker) { b.convoyLog().Refuse() }
 // HasSlab reports whether a transient queue has taken a slab for its commands.
 func HasSlab(b *Broker, queue string) bool {
 	s, _ := b.replicaOf(queue)
-	return !private(private(s, "log").Interface(), "open").IsNil()
+	return !private(s.Log, "open").IsNil()
 }
 
 func (b *Broker) convoyLog() *local.Log { return *privateAs[**local.Log](b.inner(), "convoys", "log") }
