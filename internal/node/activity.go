@@ -6,12 +6,12 @@ import (
 )
 
 // Activity implements backend.Querier.
-func (b *Node) Activity(queues []string) backend.Activity {
-	for _, s := range b.Placement.All() {
-		s.Collect()
+func (n *Node) Activity(queues []string) backend.Activity {
+	for _, r := range n.Placement.All() {
+		r.Collect()
 	}
-	m, t := &b.Meters, b.Routes.Load()
-	out := backend.Activity{Confirmed: b.published.Load(), Failed: m.Failed.Load(), Confirm: m.Confirms.Read()}
+	m, t := &n.Meters, n.Routes.Load()
+	out := backend.Activity{Confirmed: n.published.Load(), Failed: m.Failed.Load(), Confirm: m.Confirms.Read()}
 	out.Queues = make([]backend.QueueActivity, 0, len(queues))
 	for _, name := range queues {
 		if def, ok := t.Named(name); ok {
@@ -23,20 +23,20 @@ func (b *Node) Activity(queues []string) backend.Activity {
 }
 
 // timeConfirm records the time that a publish took, which is the one with that number to be confirmed.
-func (b *Node) timeConfirm(number uint64, began machine.Instant) {
-	if weight := b.Meters.Confirms.Weight(number, began); weight != 0 && began != 0 {
-		b.Meters.Confirms.Add(began, b.Now(), began, weight)
+func (n *Node) timeConfirm(number uint64, began machine.Instant) {
+	if weight := n.Meters.Confirms.Weight(number, began); weight != 0 && began != 0 {
+		n.Meters.Confirms.Add(began, n.Now(), began, weight)
 	}
 }
 
 // countAtomic counts the messages of a transaction that has ended with err.
-func (b *Node) countAtomic(messages int, began machine.Instant, err error) {
+func (n *Node) countAtomic(messages int, began machine.Instant, err error) {
 	if err != nil {
-		b.Meters.Failed.Add(uint64(messages))
+		n.Meters.Failed.Add(uint64(messages))
 		return
 	}
-	last := b.published.Add(uint64(messages))
+	last := n.published.Add(uint64(messages))
 	for i := range uint64(messages) {
-		b.timeConfirm(last-i, began)
+		n.timeConfirm(last-i, began)
 	}
 }

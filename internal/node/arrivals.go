@@ -13,40 +13,40 @@ import (
 	"github.com/boursemq/bourse/internal/replica"
 )
 
-// mostArrivalBytes ends a call of Arrivals. The message that passes it is the oldest that is returned.
-const mostArrivalBytes = 64 << 20
+// maxArrivalBytes ends a call of Arrivals. The message that passes it is the oldest that is returned.
+const maxArrivalBytes = 64 << 20
 
 const arrivalsToken = "a%x-%x-%x-%x-%x"
 
 // Arrivals implements backend.Querier.
-func (b *Node) Arrivals(ctx context.Context, queue, after string, limit int) (a backend.Arrivals, err error) {
+func (n *Node) Arrivals(ctx context.Context, queue, after string, limit int) (a backend.Arrivals, err error) {
 	var id uint64
 	var was, now [2]replica.Arrived
 	if _, err := fmt.Sscanf(after, arrivalsToken, &id, &was[0].Seq, &was[0].Count, &was[1].Seq, &was[1].Count); err != nil && after != "" {
 		return a, engine.Invalid("after", "is %.80q, which is not the Next of an earlier call", after)
 	}
-	def, base, err := b.findMessages(ctx, queue, 0)
-	if w := wholeIn(err); w != nil {
-		return b.arrivalsOfWhole(ctx, w, after, limit)
+	def, base, err := n.findMessages(ctx, queue, 0)
+	if w := shardedIn(err); w != nil {
+		return n.arrivalsOfShards(ctx, w, after, limit)
 	} else if err != nil {
 		return a, err
 	}
 	var total uint64
-	for i, s := range []*replica.Replica{base, b.Placement.Overlay(def.ID)} {
-		if s == nil {
+	for i, r := range []*replica.Replica{base, n.Placement.Overlay(def.ID)} {
+		if r == nil {
 			continue
 		}
-		now[i] = s.Follow(def.ID)
+		now[i] = r.Follow(def.ID)
 		if id != uint64(def.ID) || was[i].Seq > now[i].Seq || was[i].Count > now[i].Count { // another queue of that name
 			was[i] = replica.Arrived{}
 		}
 		total += now[i].Count - was[i].Count
 		bytes := uint64(0)
-		for seq := now[i].Seq; seq > was[i].Seq && now[i].Seq-seq < uint64(limit) && bytes < mostArrivalBytes; seq-- {
+		for seq := now[i].Seq; seq > was[i].Seq && now[i].Seq-seq < uint64(limit) && bytes < maxArrivalBytes; seq-- {
 			if err := ctx.Err(); err != nil {
 				return a, err
 			}
-			if m, ok := s.Arrival(def.ID, seq); ok {
+			if m, ok := r.Arrival(def.ID, seq); ok {
 				a.Messages, bytes = append(a.Messages, m), bytes+uint64(len(m.Message.Body))
 			}
 		}
@@ -58,17 +58,17 @@ func (b *Node) Arrivals(ctx context.Context, queue, after string, limit int) (a 
 		a.Missed = total - min(total, uint64(len(a.Messages)))
 	}
 	a.Next = fmt.Sprintf(arrivalsToken, uint64(def.ID), now[0].Seq, now[0].Count, now[1].Seq, now[1].Count)
-	return a, b.CheckOpen()
+	return a, n.CheckOpen()
 }
 
-// arrivalsOfWhole is Arrivals over all shards. Its token has theirs, with dots between.
-func (b *Node) arrivalsOfWhole(ctx context.Context, w *machine.Whole, after string, limit int) (all backend.Arrivals, err error) {
+// arrivalsOfShards is Arrivals over all shards. Its token has theirs, with dots between.
+func (n *Node) arrivalsOfShards(ctx context.Context, w *machine.Whole, after string, limit int) (all backend.Arrivals, err error) {
 	tokens, bytes := strings.Split(after, "."), 0
 	if len(tokens) != w.Partitions { // the first call, or another queue of that name
 		tokens = slices.Repeat(tokens[:1], w.Partitions)
 	}
 	for i := range tokens {
-		a, err := b.Arrivals(ctx, machine.PartitionName(w.Name, i), tokens[i], limit)
+		a, err := n.Arrivals(ctx, machine.PartitionName(w.Name, i), tokens[i], limit)
 		if err != nil {
 			return backend.Arrivals{}, err
 		}
@@ -77,7 +77,7 @@ func (b *Node) arrivalsOfWhole(ctx context.Context, w *machine.Whole, after stri
 		}
 		tokens[i], all.Messages, all.Missed = a.Next, append(all.Messages, a.Messages...), all.Missed+a.Missed
 		slices.SortStableFunc(all.Messages, byArrival)
-		for len(all.Messages) > limit || len(all.Messages) > 1 && bytes-len(all.Messages[0].Message.Body) >= mostArrivalBytes {
+		for len(all.Messages) > limit || len(all.Messages) > 1 && bytes-len(all.Messages[0].Message.Body) >= maxArrivalBytes {
 			bytes -= len(all.Messages[0].Message.Body)
 			if all.Messages = slices.Delete(all.Messages, 0, 1); after != "" {
 				all.Missed++

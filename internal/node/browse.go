@@ -11,87 +11,87 @@ import (
 )
 
 // Browse implements backend.Querier.
-func (b *Node) Browse(ctx context.Context, r backend.BrowseRequest, page []backend.Browsed) ([]backend.Browsed, backend.Cursor, error) {
-	s, err := b.advance(ctx, r.Queue, &r.Cursor)
-	if err != nil || r.Cursor.Done {
-		return page, r.Cursor, err
+func (n *Node) Browse(ctx context.Context, req backend.BrowseRequest, page []backend.Browsed) ([]backend.Browsed, backend.Cursor, error) {
+	r, err := n.advance(ctx, req.Queue, &req.Cursor)
+	if err != nil || req.Cursor.Done {
+		return page, req.Cursor, err
 	}
-	if err := cmp.Or(ctx.Err(), b.CheckOpen()); err != nil {
-		return page, r.Cursor, err
+	if err := cmp.Or(ctx.Err(), n.CheckOpen()); err != nil {
+		return page, req.Cursor, err
 	}
-	return s.Browse(&r, page)
+	return r.Browse(&req, page)
 }
 
 // advance returns the replica that has the next page. At the end of a replica it moves c on: to the queue's overlay, to the next shard, or
 // to Done. In a cluster only the first page of each shard waits for the replica to catch up.
-func (b *Node) advance(ctx context.Context, queue string, c *backend.Cursor) (*replica.Replica, error) {
+func (n *Node) advance(ctx context.Context, queue string, c *backend.Cursor) (*replica.Replica, error) {
 	var def machine.QueueDef
-	var s *replica.Replica
+	var r *replica.Replica
 	var err error
 	if c.End == 0 {
-		def, s, err = b.findMessages(ctx, queue, c.QueueID)
-		if whole := wholeIn(err); whole != nil {
-			def, s, err = b.findMessages(ctx, queue, whole.First)
+		def, r, err = n.findMessages(ctx, queue, c.QueueID)
+		if whole := shardedIn(err); whole != nil {
+			def, r, err = n.findMessages(ctx, queue, whole.First)
 		}
 	} else {
-		def, s, err = b.findAgain(queue, c.QueueID)
+		def, r, err = n.findAgain(queue, c.QueueID)
 	}
 	if err != nil {
 		return nil, err
 	}
 	c.QueueID = def.ID
-	overlay, atEnd := b.Placement.Overlay(def.ID), c.After.State > machine.StateDying
+	overlay, atEnd := n.Placement.Overlay(def.ID), c.After.State > machine.StateDying
 	if cmp.Or(c.End, c.After.Number()) > backend.TransientSeq {
-		s, overlay = overlay, nil
+		r, overlay = overlay, nil
 	}
-	if s != nil && !atEnd {
-		return s, nil
+	if r != nil && !atEnd {
+		return r, nil
 	}
 	c.After, c.End = machine.FirstPosition(machine.StateReady), 0
 	if overlay != nil {
 		return overlay, nil
 	}
-	if whole := b.Routes.Load().Whole(queue); whole == nil || !whole.Has(def.ID+1) {
+	if whole := n.Routes.Load().Whole(queue); whole == nil || !whole.Has(def.ID+1) {
 		c.Done = true
 		return nil, nil
 	}
 	c.QueueID++
-	if _, s, err = b.partition(queue, c.QueueID); err != nil {
+	if _, r, err = n.shard(queue, c.QueueID); err != nil {
 		return nil, err
 	}
-	return s, s.Current(ctx)
+	return r, r.Current(ctx)
 }
 
 // Peek implements backend.Querier.
-func (b *Node) Peek(ctx context.Context, l backend.Locator) (backend.Browsed, error) {
-	id, s, err := b.findMessage(ctx, l)
+func (n *Node) Peek(ctx context.Context, l backend.Locator) (backend.Browsed, error) {
+	id, r, err := n.findMessage(ctx, l)
 	if err != nil {
 		return backend.Browsed{}, err
 	}
 	for {
-		m, err := s.See(id, l.Position)
-		if err != nil || s.Fill(&m) {
+		m, err := r.See(id, l.Position)
+		if err != nil || r.Fill(&m) {
 			return m, err
 		}
-		if err := cmp.Or(b.CheckOpen(), ctx.Err()); err != nil {
+		if err := cmp.Or(n.CheckOpen(), ctx.Err()); err != nil {
 			return backend.Browsed{}, err
 		}
 	}
 }
 
 // Mark implements backend.Querier.
-func (b *Node) Mark(ctx context.Context, queue string) (backend.Mark, error) {
-	all, err := b.findAllMessages(ctx, queue)
+func (n *Node) Mark(ctx context.Context, queue string) (backend.Mark, error) {
+	all, err := n.findAllMessages(ctx, queue)
 	if err != nil {
 		return backend.Mark{}, err
 	}
 	id := all[0].def.ID
 	if !all[0].def.IsWhole() {
-		return backend.Mark{Seq: all[0].shard.LastSeq(id), TransientSeq: b.Placement.Overlay(id).LastSeq(id)}, nil
+		return backend.Mark{Seq: all[0].replica.LastSeq(id), TransientSeq: n.Placement.Overlay(id).LastSeq(id)}, nil
 	}
 	text := strconv.AppendUint(nil, uint64(id), 10)
 	for _, q := range all {
-		text = strconv.AppendUint(append(text, '.'), q.shard.LastSeq(q.def.ID), 10)
+		text = strconv.AppendUint(append(text, '.'), q.replica.LastSeq(q.def.ID), 10)
 	}
 	return backend.Mark{Shards: string(text)}, nil
 }

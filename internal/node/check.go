@@ -13,7 +13,7 @@ import (
 
 // checkMessage returns an *InvalidError if m breaks a rule or a limit. The name of the exchange is checked when the
 // message is routed.
-func (b *Node) checkMessage(m *machine.Message) error {
+func (n *Node) checkMessage(m *machine.Message) error {
 	if err := route.ValidateKey("Message.RoutingKey", m.RoutingKey); err != nil {
 		return err
 	}
@@ -25,8 +25,8 @@ func (b *Node) checkMessage(m *machine.Message) error {
 	if err := route.ValidateKey("Message.GroupID", m.GroupID); err != nil {
 		return err
 	}
-	if len(m.Body) > b.opts.MaxBodyBytes {
-		return &engine.InvalidError{Field: "Message.Body", Reason: fmt.Sprintf("%d bytes, limit %d", len(m.Body), b.opts.MaxBodyBytes)}
+	if len(m.Body) > n.opts.MaxBodyBytes {
+		return &engine.InvalidError{Field: "Message.Body", Reason: fmt.Sprintf("%d bytes, limit %d", len(m.Body), n.opts.MaxBodyBytes)}
 	}
 	if t := m.Timestamp; !t.IsZero() && !time.Unix(0, t.UnixNano()).Equal(t) {
 		return engine.Invalid("Message.Timestamp", "is %v, want a time in the years 1678 to 2261", t)
@@ -36,11 +36,11 @@ func (b *Node) checkMessage(m *machine.Message) error {
 			return err
 		}
 	}
-	return b.checkTimes(m)
+	return n.checkTimes(m)
 }
 
 // checkTimes checks the fields of m that are times.
-func (b *Node) checkTimes(m *machine.Message) error {
+func (n *Node) checkTimes(m *machine.Message) error {
 	switch {
 	case m.TTL < machine.NoWait || m.TTL > machine.MaxDelay:
 		return engine.Invalid("Message.TTL", "is %v, want 0 to %v, or NoWait", m.TTL, time.Duration(machine.MaxDelay))
@@ -50,33 +50,33 @@ func (b *Node) checkTimes(m *machine.Message) error {
 		return nil
 	case !time.Unix(0, m.DeliverAt.UnixNano()).Equal(m.DeliverAt):
 		return engine.Invalid("Message.DeliverAt", "is %v, want a time in the years 1678 to 2261", m.DeliverAt)
-	case m.DeliverAt.Sub(b.Clock.Shown()) > machine.MaxDelay:
+	case m.DeliverAt.Sub(n.Clock.Shown()) > machine.MaxDelay:
 		return engine.Invalid("Message.DeliverAt", "is %v, more than %v ahead", m.DeliverAt, time.Duration(machine.MaxDelay))
 	}
 	return nil
 }
 
 // checkPlacement refuses queues that the engine cannot hold. In a cluster it waits until it is known which rules that follows.
-func (b *Node) checkPlacement(ctx context.Context, ds []machine.Declaration) error {
-	if !b.Placement.Separate {
+func (n *Node) checkPlacement(ctx context.Context, ds []machine.Declaration) error {
+	if !n.Placement.Separate {
 		return nil
 	}
-	if err := b.Mode.Enter(b.Guard.Shield(ctx)); err != nil {
+	if err := n.Mode.Enter(n.Guard.Shield(ctx)); err != nil {
 		return err
 	}
 	for _, d := range ds {
 		q, _ := d.(machine.Settings)
 		if field := sharedField(&q); field != "" {
-			if err := b.Mode.Need(ctx, engine.FeatureAnyNode, field); err != nil {
+			if err := n.Mode.Need(ctx, engine.FeatureAnyNode, field); err != nil {
 				return err
 			}
 		}
 		switch {
-		case q.Transient && !b.Mode.AnyNode():
+		case q.Transient && !n.Mode.AnyNode():
 			return engine.Invalid("Queue.Transient", "is set, but the engine spreads queues over instances")
 		case q.Transient && !q.Exclusive && !q.AutoDelete:
 			return engine.Invalid("Queue.Transient", "is set without Exclusive or AutoDelete, so the queue would never end in a cluster")
-		case q.AtomicSet != "" && !b.Mode.AnyNode():
+		case q.AtomicSet != "" && !n.Mode.AnyNode():
 			return engine.Invalid("Queue.AtomicSet", "is set, but the engine gives each queue a log of its own")
 		}
 	}
@@ -99,25 +99,25 @@ func sharedField(q *machine.Settings) string {
 }
 
 // checkSchedules checks the times of the schedules among ds, and their messages by the limits of this broker.
-func (b *Node) checkSchedules(ds []machine.Declaration) error {
+func (n *Node) checkSchedules(ds []machine.Declaration) error {
 	for _, d := range ds {
 		s, ok := d.(machine.Schedule)
 		if !ok {
 			continue
 		}
 		if s.Cron != "" {
-			b.Placement.First.KeepTime()
+			n.Placement.First.KeepTime()
 		}
-		now := b.Now()
-		tt, wrong := b.scheduler.times(s, now)
-		if wrong != nil && !b.hasTimes(s) {
+		now := n.Now()
+		tt, wrong := n.scheduler.times(s, now)
+		if wrong != nil && !n.hasTimes(s) {
 			return wrong
 		}
 		if wrong == nil && tt.After(now) == machine.Never {
 			return engine.Invalid("Schedule.Cron", "%q: there is no such time before the year 2262", s.Cron)
 		}
 		var bad *engine.InvalidError
-		if err := b.checkMessage(&s.Message); errors.As(err, &bad) {
+		if err := n.checkMessage(&s.Message); errors.As(err, &bad) {
 			return engine.Invalid("Schedule."+bad.Field, "%s", bad.Reason)
 		} else if err != nil {
 			return err
@@ -128,7 +128,7 @@ func (b *Node) checkSchedules(ds []machine.Declaration) error {
 
 // hasTimes reports whether a schedule of that name exists with the times of s. They were valid when they were declared.
 // If they cannot be computed now, that is no reason to refuse them: programs declare their schedules at each start.
-func (b *Node) hasTimes(s machine.Schedule) bool {
-	have, ok := b.Routes.Load().Schedule(s.Name)
+func (n *Node) hasTimes(s machine.Schedule) bool {
+	have, ok := n.Routes.Load().Schedule(s.Name)
 	return ok && have.Cron == s.Cron && have.TimeZone == s.WithDefaults().TimeZone
 }

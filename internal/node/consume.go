@@ -11,34 +11,34 @@ import (
 )
 
 // Attach implements backend.Source.
-func (b *Node) Attach(ctx context.Context, queue string, opts backend.AttachOptions, listener backend.Listener) (backend.Consumer, error) {
-	ctx = b.Guard.Shield(ctx) // a panic in ctx would leave a consumer behind that nothing knows of
-	def, shard, err := b.find(ctx, queue, 0)
+func (n *Node) Attach(ctx context.Context, queue string, opts backend.AttachOptions, listener backend.Listener) (backend.Consumer, error) {
+	ctx = n.Guard.Shield(ctx) // a panic in ctx would leave a consumer behind that nothing knows of
+	def, r, err := n.find(ctx, queue, 0)
 	var c *replica.Consumer
-	for again := err == nil; again; again = errors.Is(err, engine.ErrNotFound) && b.replaced(ctx, &def, &shard) {
-		c, err = shard.Attach(ctx, def, opts, listener)
+	for again := err == nil; again; again = errors.Is(err, engine.ErrNotFound) && n.replaced(ctx, &def, &r) {
+		c, err = r.Attach(ctx, def, opts, listener)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if overlay := b.Placement.Overlay(def.ID); overlay != nil {
+	if overlay := n.Placement.Overlay(def.ID); overlay != nil {
 		c.MergeWith(overlay)
 	}
 	return c, nil
 }
 
 // Resolve implements backend.Source.
-func (b *Node) Resolve(ctx context.Context, queue string, check bool) (names []string, err error) {
-	if names = b.queuesOf(ctx, queue); check {
-		_, _, err = b.find(ctx, names[0], 0)
+func (n *Node) Resolve(ctx context.Context, queue string, check bool) (names []string, err error) {
+	if names = n.queuesOf(ctx, queue); check {
+		_, _, err = n.find(ctx, names[0], 0)
 	}
 	return names, err
 }
 
 // queuesOf returns the queues that a Work on name subscribes to. They share the weight of the name, and take turns.
-func (b *Node) queuesOf(ctx context.Context, name string) (names []string) {
-	all, err := b.findAll(ctx, name)
-	if w := b.Routes.Load().Whole(name); err != nil && w != nil { // the error may pass, and Subscribe would then refuse this name
+func (n *Node) queuesOf(ctx context.Context, name string) (names []string) {
+	all, err := n.findAll(ctx, name)
+	if w := n.Routes.Load().Whole(name); err != nil && w != nil { // the error may pass, and Subscribe would then refuse this name
 		for i := range w.Partitions {
 			names = append(names, machine.PartitionName(name, i))
 		}
@@ -56,34 +56,34 @@ func (b *Node) queuesOf(ctx context.Context, name string) (names []string) {
 }
 
 // FindInbox implements backend.Source.
-func (b *Node) FindInbox(queue string) (first machine.QueueID, n int, err error) {
-	err = b.Mode.Ascertain(func() error {
-		def, err := b.queue(queue)
-		n = 1
-		if w := wholeIn(err); w != nil {
-			def, _, err = b.partition(queue, w.First)
-			n = w.Partitions
+func (n *Node) FindInbox(queue string) (first machine.QueueID, count int, err error) {
+	err = n.Mode.Ascertain(func() error {
+		def, err := n.queue(queue)
+		count = 1
+		if w := shardedIn(err); w != nil {
+			def, _, err = n.shard(queue, w.First)
+			count = w.Partitions
 		}
 		if first = def.ID; err == nil && def.Inbox.Window == 0 {
 			return backend.ErrNoInbox
 		}
 		return err
 	})
-	return first, n, err
+	return first, count, err
 }
 
 // AckAndPublish implements backend.Source.
-func (b *Node) AckAndPublish(ctx context.Context, c backend.Consumer, ack backend.AtomicAck, ms []machine.Message) error {
+func (n *Node) AckAndPublish(ctx context.Context, c backend.Consumer, ack backend.AtomicAck, ms []machine.Message) error {
 	own, ok := c.(*replica.Consumer)
 	if !ok {
 		return backend.ErrUnknownDelivery
 	}
 	return own.AckAtomically(&ack, func(in *replica.Replica, settle machine.Settle) error {
-		return b.publishAtomic(ctx, ms, &atomicAck{replica: in, settle: settle, messageID: ack.MessageID, diedIn: ack.DiedIn})
+		return n.publishAtomic(ctx, ms, &atomicAck{replica: in, settle: settle, messageID: ack.MessageID, diedIn: ack.DiedIn})
 	})
 }
 
 // Traits implements backend.Source.
-func (b *Node) Traits() backend.Traits {
-	return b.Mode.Traits()
+func (n *Node) Traits() backend.Traits {
+	return n.Mode.Traits()
 }

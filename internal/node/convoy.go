@@ -26,7 +26,7 @@ import (
 const (
 	convoyFrom  = 32  // unconfirmed publishes; with fewer a caller stays alone
 	convoySeats = 64  // one for each bit of a uint64
-	stopsMost   = 16  // convoys that are open at the same time
+	maxStops    = 16  // convoys that are open at the same time
 	stopEach    = 128 // unconfirmed publishes for each of them, so that they still fill
 )
 
@@ -40,7 +40,7 @@ type convoys struct {
 	numbers sync.Pool     // of *uint32, which choose a stop. Each processor gets its own number back from the pool
 	drawn   atomic.Uint32 // the last of these numbers
 	served  atomic.Uint32 // stops that are worth using, see adapt; 0: the first one at most
-	stops   [stopsMost]stop
+	stops   [maxStops]stop
 }
 
 // stop is where one convoy at a time is open.
@@ -71,7 +71,7 @@ type seat struct {
 // A seat counts at the in-flight limit until the convoy ends, or until it becomes a publication. That holds for an abandoned one too, or
 // convoys would pile up without a limit before a disk that hangs.
 type convoy struct {
-	b       *Node
+	node    *Node
 	stop    *stop
 	made    uint64          // the ids that the broker makes for its seats begin behind this number
 	began   machine.Instant // when the first seat was taken. A reading of the clock for each would cost a twelfth of the speed
@@ -89,38 +89,38 @@ type convoy struct {
 	mu       invariant.Mutex // guards below, and seats that are taken; taken before the locks of the log
 	seats    *[convoySeats]seat
 	departed bool
-	alone    *[convoySeats]*waiting // the seats that have become publications; nil: none has
-	refused  uint64                 // a bit for each of them that the log did not take, so that its caller must submit it
-	over     atomic.Bool            // the convoy has ended: seats is nil, and no field changes any more
+	alone    *[convoySeats]*syncPublish // the seats that have become publications; nil: none has
+	refused  uint64                     // a bit for each of them that the log did not take, so that its caller must submit it
+	over     atomic.Bool                // the convoy has ended: seats is nil, and no field changes any more
 }
 
 // start allows convoys if the engine is the local one and the clock that of the system. The clock of a program must not run on the writer.
-func (v *convoys) start(b *Node) {
-	if b.Mode.Alone() && b.Clock.IsSystem() {
-		v.log = b.Placement.First.Local
-		v.from, v.each = convoyFrom, stopEach
+func (cs *convoys) start(n *Node) {
+	if n.Mode.Alone() && n.Clock.IsSystem() {
+		cs.log = n.Placement.First.Local
+		cs.from, cs.each = convoyFrom, stopEach
 	}
 }
 
 // takes reports whether a convoy is worth trying for m. A body that may be compressed stays with its caller, who does that work.
-func (v *convoys) takes(b *Node, m *machine.Message) bool {
-	return v.log != nil && len(m.Body) < payload.LeastCompressed && !m.Transient && m.Delay == 0 && m.DeliverAt.IsZero() &&
-		(v.served.Load() > 0 || b.Gate.Loaded().Count() >= v.from) // the first is cheaper, since it seldom changes
+func (cs *convoys) takes(n *Node, m *machine.Message) bool {
+	return cs.log != nil && len(m.Body) < payload.LeastCompressed && !m.Transient && m.Delay == 0 && m.DeliverAt.IsZero() &&
+		(cs.served.Load() > 0 || n.Gate.Loaded().Count() >= cs.from) // the first is cheaper, since it seldom changes
 }
 
 // near returns the stop for the caller's processor.
-func (v *convoys) near() *stop {
-	served := v.served.Load()
+func (cs *convoys) near() *stop {
+	served := cs.served.Load()
 	if served <= 1 {
-		return &v.stops[0]
+		return &cs.stops[0]
 	}
-	number, ok := v.numbers.Get().(*uint32)
+	number, ok := cs.numbers.Get().(*uint32)
 	if !ok {
 		number = new(uint32)
-		*number = v.drawn.Add(1)
+		*number = cs.drawn.Add(1)
 	}
-	v.numbers.Put(number)
-	return &v.stops[*number%served]
+	cs.numbers.Put(number)
+	return &cs.stops[*number%served]
 }
 
 // ticket is what a caller knows of its seat.
@@ -145,34 +145,34 @@ const (
 //
 // Without a seat nothing has happened, and the caller must publish m alone. That is so for all messages that are refused, go nowhere or
 // into memory, or must wait at a limit.
-func (b *Node) takeSeat(ctx context.Context, m *machine.Message) (t ticket) {
-	if b.checkMessage(m) != nil || ctx.Err() != nil {
+func (n *Node) takeSeat(ctx context.Context, m *machine.Message) (t ticket) {
+	if n.checkMessage(m) != nil || ctx.Err() != nil {
 		return t
 	}
 	var targets []machine.QueueID
-	if known := b.routeCache.place(m.RoutingKey).Load(); m.Exchange == "" && known.is(b.Routes.Load(), m.RoutingKey) {
+	if known := n.routeCache.slot(m.RoutingKey).Load(); m.Exchange == "" && known.is(n.Routes.Load(), m.RoutingKey) {
 		if known.durable {
 			targets = []machine.QueueID{known.queue} // on the stack, unlike the result of route
 		}
 	} else {
 		if m.ID == "" { // the route may depend on it
-			t.made = b.made.Add(1)
+			t.made = n.made.Add(1)
 		}
-		targets = b.durableTargets(m, b.messageID(t.made))
+		targets = n.durableTargets(m, n.messageID(t.made))
 	}
 	if len(targets) == 0 {
-		b.convoys.adapt(b) // no convoy may follow for long
+		n.convoys.adapt(n) // no convoy may follow for long
 		return t
 	}
 	t.done = ctx.Done()
-	if b.Gate.Crowded() || !b.Gate.Enter(int64(len(m.Body)), false) {
+	if n.Gate.Crowded() || !n.Gate.Enter(int64(len(m.Body)), false) {
 		return t
 	}
 
-	at := b.convoys.near()
+	at := n.convoys.near()
 	at.mu.Lock()
 	if at.open == nil {
-		at.open = b.newConvoy(at)
+		at.open = n.newConvoy(at)
 	}
 	c := at.open
 	t.convoy, t.seat = c, c.n
@@ -193,35 +193,35 @@ func (b *Node) takeSeat(ctx context.Context, m *machine.Message) (t ticket) {
 		return t
 	}
 	at.mu.Unlock()
-	if t.seat == 0 && !b.convoys.log.BeforeWrite(c.depart) {
+	if t.seat == 0 && !n.convoys.log.BeforeWrite(c.depart) {
 		c.depart(refuseAll)
 	}
 	return t
 }
 
 // durableTargets routes m. It returns nil unless all queues that m goes to are in the log on disk.
-func (b *Node) durableTargets(m *machine.Message, made machine.MessageID) []machine.QueueID {
-	targets, err := b.route(m, made, nil)
-	if err != nil || slices.ContainsFunc(targets, func(id machine.QueueID) bool { return b.Placement.Of(id) != b.Placement.First }) {
+func (n *Node) durableTargets(m *machine.Message, made machine.MessageID) []machine.QueueID {
+	targets, err := n.route(m, made, nil)
+	if err != nil || slices.ContainsFunc(targets, func(id machine.QueueID) bool { return n.Placement.Of(id) != n.Placement.First }) {
 		return nil
 	}
 	return targets
 }
 
 // adapt sets the number of stops by the load.
-func (v *convoys) adapt(b *Node) {
-	if served := uint32(min(b.Gate.Loaded().Count()/v.each, stopsMost)); served != v.served.Load() {
-		v.served.Store(served)
+func (cs *convoys) adapt(n *Node) {
+	if served := uint32(min(n.Gate.Loaded().Count()/cs.each, maxStops)); served != cs.served.Load() {
+		cs.served.Store(served)
 	}
 }
 
-func (b *Node) newConvoy(at *stop) *convoy {
-	b.convoys.adapt(b)
-	seats, ok := b.convoys.seats.Get().(*[convoySeats]seat)
+func (n *Node) newConvoy(at *stop) *convoy {
+	n.convoys.adapt(n)
+	seats, ok := n.convoys.seats.Get().(*[convoySeats]seat)
 	if !ok {
 		seats = new([convoySeats]seat)
 	}
-	c := &convoy{b: b, stop: at, made: b.made.Add(convoySeats) - convoySeats, began: b.Now(), seats: seats, ended: make(chan struct{})}
+	c := &convoy{node: n, stop: at, made: n.made.Add(convoySeats) - convoySeats, began: n.Now(), seats: seats, ended: make(chan struct{})}
 	c.woken.L = (*leavesStop)(at)
 	return c
 }
@@ -252,7 +252,7 @@ func (t ticket) await(ctx context.Context, m *machine.Message) error {
 
 // outcome is what Publish returns for seat i, after the convoy or ctx has ended.
 func (c *convoy) outcome(ctx context.Context, m *machine.Message, i int) error {
-	var w *waiting
+	var w *syncPublish
 	c.mu.Lock()
 	over, departed, refused := c.over.Load(), c.departed, c.refused&(1<<i) != 0
 	if c.alone != nil {
@@ -265,7 +265,7 @@ func (c *convoy) outcome(ctx context.Context, m *machine.Message, i int) error {
 	switch {
 	case w != nil:
 		if refused {
-			if err := c.b.Guard.Shield(ctx).Err(); err != nil {
+			if err := c.node.Guard.Shield(ctx).Err(); err != nil {
 				w.pub.finish(err)
 			} else {
 				w.pub.submit()
@@ -277,7 +277,7 @@ func (c *convoy) outcome(ctx context.Context, m *machine.Message, i int) error {
 	case departed:
 		return unknownOutcome(ctx, m)
 	}
-	c.b.Meters.Failed.Add(1)
+	c.node.Meters.Failed.Add(1)
 	return publishError(m, ctx.Err())
 }
 
@@ -291,7 +291,7 @@ func (c *convoy) depart(propose local.ProposeMany) {
 	c.stop.mu.Unlock()
 
 	c.mu.Lock()
-	c.departed, c.at = true, c.b.Now()
+	c.departed, c.at = true, c.node.Now()
 	var wanted uint64
 	for i := range c.n {
 		if !c.seats[i].abandoned {
@@ -318,7 +318,7 @@ func (c *convoy) AppendTo(dst []byte) []byte {
 	c.coming &= c.coming - 1
 	dst = machine.AppendHeader(dst, machine.CmdEnqueue, c.at)
 	dst = machine.AppendTargets(dst, s.targets)
-	return machine.AppendCompressed(dst, &s.message, nil, c.b.messageID(s.made), nil)
+	return machine.AppendCompressed(dst, &s.message, nil, c.node.messageID(s.made), nil)
 }
 
 // Durable implements Proposal.
@@ -345,13 +345,13 @@ func (c *convoy) Done(a engine.Answer, err error) {
 }
 
 // leaveLocked makes a publication of seat i, which takes over its place at the in-flight limit.
-func (c *convoy) leaveLocked(i int) *waiting {
-	s, w := &c.seats[i], c.b.newWaiting(&c.seats[i].message)
+func (c *convoy) leaveLocked(i int) *syncPublish {
+	s, w := &c.seats[i], c.node.newSyncPublish(&c.seats[i].message)
 	p := &w.pub
 	p.ctx, p.made, p.at, p.began, p.targets = s.ctx, s.made, c.at, c.began, append(p.few[:0], s.targets...)
 	p.abandoned.Store(s.abandoned)
 	if c.alone == nil {
-		c.alone = new([convoySeats]*waiting)
+		c.alone = new([convoySeats]*syncPublish)
 	}
 	c.alone[i] = w
 	return w
@@ -359,9 +359,9 @@ func (c *convoy) leaveLocked(i int) *waiting {
 
 // end does for the remaining seats what publication.finish does, and wakes the callers.
 func (c *convoy) end() {
-	b, seats := c.b, c.seats
+	n, seats := c.node, c.seats
 	stored := uint64(bits.OnesCount64(c.stored))
-	number := b.published.Add(stored) - stored
+	number := n.published.Add(stored) - stored
 	var leaves admit.Load
 	for i := range c.n {
 		if c.alone == nil || c.alone[i] == nil {
@@ -369,10 +369,10 @@ func (c *convoy) end() {
 		}
 		if c.stored&(1<<i) != 0 {
 			number++
-			b.timeConfirm(number, c.began)
+			n.timeConfirm(number, c.began)
 		}
 	}
-	b.Gate.ReleaseAll(leaves)
+	n.Gate.ReleaseAll(leaves)
 
 	c.mu.Lock()
 	c.seats = nil
@@ -381,7 +381,7 @@ func (c *convoy) end() {
 	c.woken.Broadcast()
 	close(c.ended)
 	clear(seats[:c.n])
-	b.convoys.seats.Put(seats)
+	n.convoys.seats.Put(seats)
 }
 
 // Wakes implements local.Waker.

@@ -14,62 +14,62 @@ import (
 // deathLog reports messages that die to the Logger. The first of a wave are reported one by one, the others once a
 // minute as a number.
 type deathLog struct {
-	b    *Node
-	weak logging.Once[machine.QueueID] // queues without a pause between retries that were reported
+	node      *Node
+	noBackoff logging.Once[machine.QueueID] // queues without a pause between retries that were reported
 
 	mu     sync.Mutex // guards below; a leaf
-	waves  map[wave]*toll
-	bursts map[machine.QueueID][mostAtOnce - 1]machine.Instant // times of the last deaths by the retry limit, in queues without a pause
-	due    bool                                                // a call of count is scheduled
+	waves  map[wave]*waveCount
+	bursts map[machine.QueueID][burstDeaths - 1]machine.Instant // times of the last deaths by the retry limit, in queues without a pause
+	due    bool                                                 // a call of count is scheduled
 }
 
 // died reports the death of the message with that id. The id is empty if it is no longer known.
 func (l *deathLog) died(what string, def machine.QueueDef, id string, e *machine.Effect) {
-	if !l.b.Log.Enabled(context.Background(), slog.LevelWarn) {
+	if !l.node.Log.Enabled(context.Background(), slog.LevelWarn) {
 		return
 	}
 	l.burst(def, e)
-	k, now := wave{def.WholeName(), e.Reason.String()}, l.b.Now()
+	k, now := wave{def.WholeName(), e.Reason.String()}, l.node.Now()
 	l.mu.Lock()
 	t := l.waves[k]
-	if t == nil || t.untold == 0 && now-t.last > machine.Instant(countEvery) {
+	if t == nil || t.pending == 0 && now-t.last > machine.Instant(flushEvery) {
 		if l.waves == nil || len(l.waves) >= logging.MostRemembered {
-			l.waves = make(map[wave]*toll)
+			l.waves = make(map[wave]*waveCount)
 		}
-		t = new(toll)
+		t = new(waveCount)
 		l.waves[k] = t
 	}
 	t.last = now
-	alone := t.told < toldAlone
+	alone := t.logged < loggedSingly
 	if alone {
-		t.told++
+		t.logged++
 	} else {
-		t.untold++
+		t.pending++
 	}
 	set := !alone && !l.due
 	l.due = l.due || set
 	l.mu.Unlock()
 	if alone {
-		l.b.Log.Warn(what, "queue", k.queue, "id", id, "attempt", e.Failures, "reason", k.reason, "err", e.Note)
+		l.node.Log.Warn(what, "queue", k.queue, "id", id, "attempt", e.Failures, "reason", k.reason, "err", e.Note)
 	}
 	if set {
-		l.b.Clock.AfterFunc(countEvery, l.count)
+		l.node.Clock.AfterFunc(flushEvery, l.flush)
 	}
 }
 
-// count reports the numbers of deaths that were not reported one by one. Close calls it at the end.
-func (l *deathLog) count() {
+// flush reports the numbers of deaths that were not reported one by one. Close calls it at the end.
+func (l *deathLog) flush() {
 	l.mu.Lock()
 	counts := make(map[wave]int)
 	for k, t := range l.waves {
-		if t.untold > 0 {
-			counts[k], t.untold = t.untold, 0
+		if t.pending > 0 {
+			counts[k], t.pending = t.pending, 0
 		}
 	}
 	l.due = false
 	l.mu.Unlock()
 	for k, n := range counts {
-		l.b.Log.Warn("more messages died", "queue", k.queue, "reason", k.reason, "count", n)
+		l.node.Log.Warn("more messages died", "queue", k.queue, "reason", k.reason, "count", n)
 	}
 }
 
@@ -81,13 +81,13 @@ func (l *deathLog) burst(def machine.QueueDef, e *machine.Effect) {
 	}
 	l.mu.Lock()
 	if l.bursts == nil || len(l.bursts) >= logging.MostRemembered {
-		l.bursts = make(map[machine.QueueID][mostAtOnce - 1]machine.Instant)
+		l.bursts = make(map[machine.QueueID][burstDeaths - 1]machine.Instant)
 	}
 	before := l.bursts[def.ID]
 	l.bursts[def.ID] = [...]machine.Instant{before[1], e.At}
 	l.mu.Unlock()
-	if before[0] != 0 && e.At-before[0] <= burstTime && l.weak.First(def.ID) {
-		l.b.Log.Warn("a queue loses messages within a second, since it does not pause between retries", "queue", def.Name,
+	if before[0] != 0 && e.At-before[0] <= burstTime && l.noBackoff.First(def.ID) {
+		l.node.Log.Warn("a queue loses messages within a second, since it does not pause between retries", "queue", def.Name,
 			"cure", "Queue.Retry: bourse.DefaultBackoff")
 	}
 }
@@ -98,15 +98,15 @@ type wave struct {
 	reason string
 }
 
-type toll struct {
-	last   machine.Instant
-	told   int // reported one by one
-	untold int // not reported yet
+type waveCount struct {
+	last    machine.Instant
+	logged  int // reported one by one
+	pending int // not reported yet
 }
 
 const (
-	toldAlone  = 10          // deaths of a wave that are reported one by one
-	countEvery = time.Minute // between the reports of a number
-	mostAtOnce = 3           // deaths within burstTime after which a queue without a pause is reported
-	burstTime  = machine.Instant(time.Second)
+	loggedSingly = 10          // deaths of a wave that are reported one by one
+	flushEvery   = time.Minute // between the reports of a number
+	burstDeaths  = 3           // deaths within burstTime after which a queue without a pause is reported
+	burstTime    = machine.Instant(time.Second)
 )

@@ -44,11 +44,11 @@ func (t *tally) WaitEnded(queue machine.QueueID, stored bool, no machine.Refusal
 		switch {
 		case errors.Is(err, engine.ErrQueueGone):
 		case errors.Is(err, backend.ErrQueueFull):
-			t.refused = append(t.refused, backend.Refusal{Queue: t.p.b.QueueName(queue), Err: err})
+			t.refused = append(t.refused, backend.Refusal{Queue: t.p.node.QueueName(queue), Err: err})
 		case err != nil:
 			t.failLocked(queue, err)
 		case no.Why != 0:
-			t.refused = append(t.refused, t.p.b.refusal(no))
+			t.refused = append(t.refused, t.p.node.refusal(no))
 		case stored:
 			t.taken++
 		}
@@ -56,7 +56,7 @@ func (t *tally) WaitEnded(queue machine.QueueID, stored bool, no machine.Refusal
 }
 
 func (t *tally) failLocked(queue machine.QueueID, err error) {
-	t.failed = errors.Join(t.failed, errtext.Errorf("queue %q: %w", t.p.b.QueueName(queue), err))
+	t.failed = errors.Join(t.failed, errtext.Errorf("queue %q: %w", t.p.node.QueueName(queue), err))
 }
 
 // refusedBy records that some queues did not take the message, and waits at those that block publishers.
@@ -69,12 +69,12 @@ func (t *tally) refusedBy(a engine.Answer) {
 	t.mu.Lock()
 	t.taken += kept
 	for _, no := range refused {
-		s := p.b.Placement.Of(no.Queue)
+		r := p.node.Placement.Of(no.Queue)
 		switch {
 		case no.Why != machine.RefusedWaits:
-			t.refused = append(t.refused, p.b.refusal(no))
-		case s != nil: // otherwise the queue is gone
-			waiters = append(waiters, s.NewWaiter(patience, t, &p.message, p.id(), no))
+			t.refused = append(t.refused, p.node.refusal(no))
+		case r != nil: // otherwise the queue is gone
+			waiters = append(waiters, r.NewWaiter(patience, t, &p.message, p.id(), no))
 		}
 	}
 	t.waiters = append(t.waiters, waiters...)
@@ -83,7 +83,7 @@ func (t *tally) refusedBy(a engine.Answer) {
 	p.waitsForRoom = p.waitsForRoom || leaves
 	t.mu.Unlock()
 	if leaves {
-		p.b.Gate.ToFullQueue(p.cost())
+		p.node.Gate.ToFullQueue(p.cost())
 		p.came()
 	}
 	for _, w := range waiters {
@@ -93,8 +93,8 @@ func (t *tally) refusedBy(a engine.Answer) {
 }
 
 // refusal converts a queue's refusal for the caller.
-func (b *Node) refusal(no machine.Refusal) backend.Refusal {
-	r := backend.Refusal{Queue: b.QueueName(no.Queue), Err: backend.ErrQueueFull}
+func (n *Node) refusal(no machine.Refusal) backend.Refusal {
+	r := backend.Refusal{Queue: n.QueueName(no.Queue), Err: backend.ErrQueueFull}
 	if no.Why == machine.RefusedLarge {
 		r.Err = engine.Invalid("Message.Body", "takes %d bytes with headers and names, more than Queue.MaxBytes", no.Size)
 	}
@@ -140,15 +140,15 @@ func (t *tally) split() []leg {
 	p := t.p
 	all, groups := make([]leg, 0, len(p.targets)), map[*replica.Replica]int{}
 	for i, id := range p.targets {
-		s := p.b.Placement.Of(id)
-		if at, ok := groups[s]; ok {
+		r := p.node.Placement.Of(id)
+		if at, ok := groups[r]; ok {
 			all[at].targets = append(all[at].targets, id)
 			continue
 		}
-		if s != nil && s.IsGroup {
-			groups[s] = len(all)
+		if r != nil && r.IsGroup {
+			groups[r] = len(all)
 		}
-		all = append(all, leg{tally: t, replica: s, targets: p.targets[i : i+1 : i+1]})
+		all = append(all, leg{tally: t, replica: r, targets: p.targets[i : i+1 : i+1]})
 	}
 	return all
 }
@@ -159,16 +159,16 @@ func (p *publication) submitLegs() {
 	all := t.split()
 	t.left = len(all)
 	p.tally.Store(t)
-	c := p.b.Compress(p.message.Body)
+	c := p.node.Compress(p.message.Body)
 	defer payload.Release(c)
 	for i := range all {
 		l := &all[i]
-		s, err := p.b.Placement.Within(l.replica, &p.message, l.targets[0])
+		r, err := p.node.Placement.Within(l.replica, &p.message, l.targets[0])
 		if err == nil {
-			if !s.InMemory {
+			if !r.InMemory {
 				l.body = c
 			}
-			err = s.Propose(l)
+			err = r.Propose(l)
 		}
 		switch {
 		case errors.Is(err, engine.ErrQueueGone):

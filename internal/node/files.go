@@ -10,13 +10,13 @@ import (
 )
 
 // Backup implements backend.Maintainer.
-func (b *Node) Backup(ctx context.Context, w io.Writer) error {
-	return b.onFiles("back up", func(e *local.Engine) error { return e.Backup(ctx, w) })
+func (n *Node) Backup(ctx context.Context, w io.Writer) error {
+	return n.onFiles("back up", func(e *local.Engine) error { return e.Backup(ctx, w) })
 }
 
 // Compact implements backend.Maintainer.
-func (b *Node) Compact(ctx context.Context) error {
-	return b.onFiles("compact", func(e *local.Engine) error {
+func (n *Node) Compact(ctx context.Context) error {
+	return n.onFiles("compact", func(e *local.Engine) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
@@ -25,16 +25,16 @@ func (b *Node) Compact(ctx context.Context) error {
 }
 
 // onFiles runs a job that needs the local engine.
-func (b *Node) onFiles(verb string, job func(*local.Engine) error) error {
-	e := b.Mode.Files()
+func (n *Node) onFiles(verb string, job func(*local.Engine) error) error {
+	e := n.Mode.Files()
 	if e == nil {
 		return engine.Invalid("Options.Engine", "is not a local one: %s what it keeps by its own means", verb)
 	}
-	if err := b.CheckOpen(); err != nil {
+	if err := n.CheckOpen(); err != nil {
 		return err
 	}
 	if err := job(e); err != nil {
-		return cmp.Or(b.CheckOpen(), err) // the files are closed with the broker
+		return cmp.Or(n.CheckOpen(), err) // the files are closed with the broker
 	}
 	return nil
 }

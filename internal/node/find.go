@@ -14,15 +14,15 @@ import (
 )
 
 // queue returns the queue of that name. The error is ErrLocked if it is exclusive to another broker, and a wholeError if it has Shards.
-func (b *Node) queue(name string) (machine.QueueDef, error) {
-	t := b.Routes.Load()
+func (n *Node) queue(name string) (machine.QueueDef, error) {
+	t := n.Routes.Load()
 	def, ok := t.Queue(name)
 	switch {
 	case !ok && t.Whole(name) != nil:
-		return def, wholeError{t.Whole(name)}
+		return def, shardedError{t.Whole(name)}
 	case !ok:
 		return def, engine.ErrNotFound
-	case def.Exclusive && t.LockedFor(b.Mode.Session(), def) != nil:
+	case def.Exclusive && t.LockedFor(n.Mode.Session(), def) != nil:
 		return def, engine.ErrLocked
 	}
 	return def, nil
@@ -30,20 +30,20 @@ func (b *Node) queue(name string) (machine.QueueDef, error) {
 
 // find returns a queue by name, and its shard. If id is not 0 the queue must be the one with that id, and not a later
 // one of the same name. For the name of a whole id says which partition; without one the error is a wholeError.
-func (b *Node) find(ctx context.Context, queue string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
-	err := b.CheckOpen()
-	if err == nil && b.Mode.Waits() {
-		err = b.Mode.Enter(b.Guard.Shield(ctx))
+func (n *Node) find(ctx context.Context, queue string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
+	err := n.CheckOpen()
+	if err == nil && n.Mode.Waits() {
+		err = n.Mode.Enter(n.Guard.Shield(ctx))
 	}
 	if err != nil {
 		return machine.QueueDef{}, nil, err
 	}
-	def, shard, err := b.known(queue, id)
-	if err != nil && b.Placement.Lags() {
-		if err := b.Placement.Current(ctx); err != nil {
+	def, r, err := n.known(queue, id)
+	if err != nil && n.Placement.Lags() {
+		if err := n.Placement.Current(ctx); err != nil {
 			return machine.QueueDef{}, nil, err
 		}
-		def, shard, err = b.known(queue, id)
+		def, r, err = n.known(queue, id)
 	}
 	switch {
 	case id != 0 && def.ID != id:
@@ -51,126 +51,126 @@ func (b *Node) find(ctx context.Context, queue string, id machine.QueueID) (mach
 	case err != nil:
 		return machine.QueueDef{}, nil, err
 	}
-	return def, shard, nil
+	return def, r, nil
 }
 
 // findCurrent is find for calls that would not notice that another node has replaced the queue. It costs a round trip in a cluster.
-func (b *Node) findCurrent(ctx context.Context, queue string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
-	err := b.CheckOpen()
-	if err == nil && (b.Mode.Waits() || b.Mode.AnyNode()) {
-		err = b.Placement.Current(ctx)
+func (n *Node) findCurrent(ctx context.Context, queue string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
+	err := n.CheckOpen()
+	if err == nil && (n.Mode.Waits() || n.Mode.AnyNode()) {
+		err = n.Placement.Current(ctx)
 	}
 	if err != nil {
 		return machine.QueueDef{}, nil, err
 	}
-	return b.find(ctx, queue, id)
+	return n.find(ctx, queue, id)
 }
 
 // findMessages is findCurrent for a call that looks at messages: the replica has all that was confirmed before.
-func (b *Node) findMessages(ctx context.Context, queue string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
-	def, s, err := b.findCurrent(ctx, queue, id)
+func (n *Node) findMessages(ctx context.Context, queue string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
+	def, r, err := n.findCurrent(ctx, queue, id)
 	if err == nil {
-		err = s.Current(ctx)
+		err = r.Current(ctx)
 	}
-	return def, s, err
+	return def, r, err
 }
 
 // errNoOverlay means that a transient message is gone because its queue has no overlay any more.
 var errNoOverlay = errtext.Errorf("transient: %w", engine.ErrNotFound)
 
 // findMessage returns the queue of a message, and the replica that holds the message.
-func (b *Node) findMessage(ctx context.Context, l backend.Locator) (machine.QueueID, *replica.Replica, error) {
-	def, s, err := b.findMessages(ctx, l.Queue, l.QueueID)
+func (n *Node) findMessage(ctx context.Context, l backend.Locator) (machine.QueueID, *replica.Replica, error) {
+	def, r, err := n.findMessages(ctx, l.Queue, l.QueueID)
 	if err == nil && l.Position.Number() > backend.TransientSeq {
-		if s = b.Placement.Overlay(def.ID); s == nil {
+		if r = n.Placement.Overlay(def.ID); r == nil {
 			err = errNoOverlay
 		}
 	}
-	return def.ID, s, err
+	return def.ID, r, err
 }
 
 // findAgain returns a queue that an earlier call has found. It asks no other node.
-func (b *Node) findAgain(queue string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
-	if err := b.CheckOpen(); err != nil {
+func (n *Node) findAgain(queue string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
+	if err := n.CheckOpen(); err != nil {
 		return machine.QueueDef{}, nil, err
 	}
-	def, s, err := b.known(queue, id)
+	def, r, err := n.known(queue, id)
 	if err != nil || def.ID != id {
 		return machine.QueueDef{}, nil, engine.ErrQueueGone
 	}
-	return def, s, nil
+	return def, r, nil
 }
 
 // known is find by what this broker knows now. A queue without a shard is being deleted.
-func (b *Node) known(queue string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
-	def, err := b.queue(queue)
+func (n *Node) known(queue string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
+	def, err := n.queue(queue)
 	if err != nil {
-		if w := wholeIn(err); w != nil && w.Has(id) {
-			return b.partition(queue, id)
+		if w := shardedIn(err); w != nil && w.Has(id) {
+			return n.shard(queue, id)
 		}
 		return def, nil, err
 	}
-	s := b.Placement.Of(def.ID)
-	if s == nil {
+	r := n.Placement.Of(def.ID)
+	if r == nil {
 		return machine.QueueDef{}, nil, engine.ErrNotFound
 	}
-	return def, s, nil
+	return def, r, nil
 }
 
 // replaced is called when a queue turns out to be deleted. It reports whether there is another one of that name by now, of
 // which this node of a cluster may not have heard, and puts that in place of the other.
-func (b *Node) replaced(ctx context.Context, def *machine.QueueDef, s **replica.Replica) bool {
-	if !b.Placement.Lags() || b.Placement.Current(ctx) != nil {
+func (n *Node) replaced(ctx context.Context, def *machine.QueueDef, r **replica.Replica) bool {
+	if !n.Placement.Lags() || n.Placement.Current(ctx) != nil {
 		return false
 	}
-	now, its, err := b.find(ctx, def.Name, 0)
+	now, its, err := n.find(ctx, def.Name, 0)
 	if err != nil || now.ID == def.ID {
 		return false
 	}
-	*def, *s = now, its
+	*def, *r = now, its
 	return true
 }
 
-// wholeError is the error of find for the name of a whole. So a call refuses that name unless it looks for this error.
-type wholeError struct{ *machine.Whole }
+// shardedError is the error of find for the name of a whole. So a call refuses that name unless it looks for this error.
+type shardedError struct{ *machine.Whole }
 
-func (e wholeError) Error() string { return e.Unwrap().Error() }
+func (e shardedError) Error() string { return e.Unwrap().Error() }
 
-func (e wholeError) Unwrap() error {
+func (e shardedError) Unwrap() error {
 	return engine.Invalid("Queue.Shards", "is %d, and this call is for one shard: name one, %q to %q, see ShardName. "+
 		"Work, Get and Browse are for all shards, and a Locator from Browse knows its own",
 		e.Partitions, machine.PartitionName(e.Name, 0), machine.PartitionName(e.Name, e.Partitions-1))
 }
 
-// wholeIn returns the whole that err is about, or nil.
-func wholeIn(err error) *machine.Whole {
-	e, _ := errors.AsType[wholeError](err)
+// shardedIn returns the whole that err is about, or nil.
+func shardedIn(err error) *machine.Whole {
+	e, _ := errors.AsType[shardedError](err)
 	return e.Whole
 }
 
 // located is a queue with the shard that holds it.
 type located struct {
-	def   machine.QueueDef
-	shard *replica.Replica
+	def     machine.QueueDef
+	replica *replica.Replica
 }
 
-// partition returns a partition of the whole with that name. It has the name of the whole. The error is ErrQueueGone.
-func (b *Node) partition(whole string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
-	def, ok := b.Routes.Load().QueueByID(id)
-	s := b.Placement.Of(id)
-	if !ok || s == nil || def.WholeName() != whole {
+// shard returns a partition of the whole with that name. It has the name of the whole. The error is ErrQueueGone.
+func (n *Node) shard(whole string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
+	def, ok := n.Routes.Load().QueueByID(id)
+	r := n.Placement.Of(id)
+	if !ok || r == nil || def.WholeName() != whole {
 		return machine.QueueDef{}, nil, engine.ErrQueueGone
 	}
 	def.Name = whole
-	return def, s, nil
+	return def, r, nil
 }
 
-// partitionsOf returns all partitions of w, as partition does. The error is ErrNotFound.
-func (b *Node) partitionsOf(w *machine.Whole) ([]located, error) {
+// shardsOf returns all partitions of w, as partition does. The error is ErrNotFound.
+func (n *Node) shardsOf(w *machine.Whole) ([]located, error) {
 	all := make([]located, w.Partitions)
 	for i := range all {
 		var err error
-		if all[i].def, all[i].shard, err = b.partition(w.Name, w.First+machine.QueueID(i)); err != nil {
+		if all[i].def, all[i].replica, err = n.shard(w.Name, w.First+machine.QueueID(i)); err != nil {
 			return nil, engine.ErrNotFound
 		}
 	}
@@ -178,33 +178,33 @@ func (b *Node) partitionsOf(w *machine.Whole) ([]located, error) {
 }
 
 // findAll is findCurrent for a name that may be that of a whole. It returns the queue, or the partitions.
-func (b *Node) findAll(ctx context.Context, queue string) ([]located, error) {
-	def, s, err := b.findCurrent(ctx, queue, 0)
-	if w := wholeIn(err); w != nil {
-		return b.partitionsOf(w)
+func (n *Node) findAll(ctx context.Context, queue string) ([]located, error) {
+	def, r, err := n.findCurrent(ctx, queue, 0)
+	if w := shardedIn(err); w != nil {
+		return n.shardsOf(w)
 	} else if err != nil {
 		return nil, err
 	}
-	return []located{{def, s}}, nil
+	return []located{{def, r}}, nil
 }
 
 // findAllMessages is findAll for a call that looks at messages: the replicas here have all that was confirmed before.
-func (b *Node) findAllMessages(ctx context.Context, queue string) ([]located, error) {
-	all, err := b.findAll(ctx, queue)
-	if err != nil || !b.Mode.AnyNode() {
+func (n *Node) findAllMessages(ctx context.Context, queue string) ([]located, error) {
+	all, err := n.findAll(ctx, queue)
+	if err != nil || !n.Mode.AnyNode() {
 		return all, err
 	}
-	return all, cmp.Or(b.inParallel(ctx, len(all), func(ctx context.Context, i int) error { return all[i].shard.Current(ctx) })...)
+	return all, cmp.Or(n.inParallel(ctx, len(all), func(ctx context.Context, i int) error { return all[i].replica.Current(ctx) })...)
 }
 
 // inParallel calls f with 0 to n-1 at the same time, so that the calls share syncs and round trips. It returns their errors.
-func (b *Node) inParallel(ctx context.Context, n int, f func(ctx context.Context, i int) error) []error {
-	if n == 1 {
+func (n *Node) inParallel(ctx context.Context, count int, f func(ctx context.Context, i int) error) []error {
+	if count == 1 {
 		return []error{f(ctx, 0)}
 	}
-	errs, safe := make([]error, n), b.Guard.Shield(ctx)
+	errs, safe := make([]error, count), n.Guard.Shield(ctx)
 	var calls sync.WaitGroup
-	for i := range n {
+	for i := range count {
 		calls.Go(func() { errs[i] = f(safe, i) }) // ends as f does with ctx
 	}
 	calls.Wait()
@@ -212,14 +212,14 @@ func (b *Node) inParallel(ctx context.Context, n int, f func(ctx context.Context
 }
 
 // awaitUpdates returns when queues and their transient messages have the settings of the catalogue.
-func (b *Node) awaitUpdates(ctx context.Context, defs []machine.QueueDef) error {
-	return cmp.Or(b.inParallel(ctx, len(defs), func(ctx context.Context, i int) error {
-		if b.Placement.Separate || defs[i].Transient {
-			if _, err := b.Placement.Tell(ctx, defs[i].Name); err != nil {
+func (n *Node) awaitUpdates(ctx context.Context, defs []machine.QueueDef) error {
+	return cmp.Or(n.inParallel(ctx, len(defs), func(ctx context.Context, i int) error {
+		if n.Placement.Separate || defs[i].Transient {
+			if _, err := n.Placement.Tell(ctx, defs[i].Name); err != nil {
 				return err
 			}
 		}
-		b.Placement.SyncOverlay(defs[i].ID)
+		n.Placement.SyncOverlay(defs[i].ID)
 		return nil
 	})...)
 }

@@ -14,18 +14,18 @@ import (
 )
 
 // Get implements backend.Source.
-func (b *Node) Get(ctx context.Context, queue string) (backend.Consumer, backend.Delivery, error) {
-	ctx = b.Guard.Shield(ctx) // a panic in ctx would leave the message unacked, with nothing that knows of it
-	def, shard, err := b.find(ctx, queue, 0)
+func (n *Node) Get(ctx context.Context, queue string) (backend.Consumer, backend.Delivery, error) {
+	ctx = n.Guard.Shield(ctx) // a panic in ctx would leave the message unacked, with nothing that knows of it
+	def, r, err := n.find(ctx, queue, 0)
 	var got pulled
-	for again := err == nil; again; again = errors.Is(err, engine.ErrNotFound) && b.replaced(ctx, &def, &shard) {
-		if got, err = b.get(ctx, def, shard); errors.Is(err, engine.ErrQueueGone) {
+	for again := err == nil; again; again = errors.Is(err, engine.ErrNotFound) && n.replaced(ctx, &def, &r) {
+		if got, err = n.get(ctx, def, r); errors.Is(err, engine.ErrQueueGone) {
 			err = engine.ErrNotFound // it was deleted meanwhile
 		}
 	}
-	if wholeIn(err) != nil || errors.Is(err, engine.ErrNotFound) { // a whole may have replaced the queue
-		if w := b.Routes.Load().Whole(queue); w != nil {
-			got, err = b.getFromWhole(ctx, w)
+	if shardedIn(err) != nil || errors.Is(err, engine.ErrNotFound) { // a whole may have replaced the queue
+		if w := n.Routes.Load().Whole(queue); w != nil {
+			got, err = n.getFromShards(ctx, w)
 		}
 	}
 	if err != nil {
@@ -40,42 +40,42 @@ type pulled struct {
 	from *replica.Consumer
 }
 
-func (b *Node) get(ctx context.Context, def machine.QueueDef, shard *replica.Replica) (pulled, error) {
-	overlay := b.Placement.Overlay(def.ID)
+func (n *Node) get(ctx context.Context, def machine.QueueDef, r *replica.Replica) (pulled, error) {
+	overlay := n.Placement.Overlay(def.ID)
 	if overlay == nil {
-		return b.getFrom(ctx, def, shard)
+		return n.getFrom(ctx, def, r)
 	}
-	first, second := shard, overlay
+	first, second := r, overlay
 	if def.Expires == 0 { // a Get from the queue's own replica restarts Expires
-		if transient, durable := overlay.Foremost(def.ID), shard.Foremost(def.ID); transient.Before(&durable) {
-			first, second = overlay, shard
+		if transient, durable := overlay.Foremost(def.ID), r.Foremost(def.ID); transient.Before(&durable) {
+			first, second = overlay, r
 		}
 	}
-	got, err := b.getFrom(ctx, def, first)
+	got, err := n.getFrom(ctx, def, first)
 	if errors.Is(err, backend.ErrEmpty) {
-		got, err = b.getFrom(ctx, def, second)
+		got, err = n.getFrom(ctx, def, second)
 	}
 	return got, err
 }
 
 // getFrom is Get from the replica of a queue, or from that of its overlay.
-func (b *Node) getFrom(ctx context.Context, def machine.QueueDef, shard *replica.Replica) (got pulled, err error) {
-	if got.from, err = b.pullers.consumer(ctx, def, shard); err == nil {
+func (n *Node) getFrom(ctx context.Context, def machine.QueueDef, r *replica.Replica) (got pulled, err error) {
+	if got.from, err = n.pullers.consumer(ctx, def, r); err == nil {
 		got.Delivery, err = got.from.Pull(ctx)
 	}
 	return got, err
 }
 
-// getFromWhole is Get from the partition whose next message comes first, or from another one if that has none to give.
-func (b *Node) getFromWhole(ctx context.Context, w *machine.Whole) (pulled, error) {
-	all, err := b.partitionsOf(w)
+// getFromShards is Get from the partition whose next message comes first, or from another one if that has none to give.
+func (n *Node) getFromShards(ctx context.Context, w *machine.Whole) (pulled, error) {
+	all, err := n.shardsOf(w)
 	if err != nil {
 		return pulled{}, err
 	}
 	sortByNextMessage(all)
 	none := backend.ErrEmpty
 	for _, q := range all {
-		switch d, err := b.getFrom(ctx, q.def, q.shard); {
+		switch d, err := n.getFrom(ctx, q.def, q.replica); {
 		case errors.Is(err, backend.ErrHeldBack):
 			none = err
 		case errors.Is(err, engine.ErrQueueGone):
@@ -91,7 +91,7 @@ func (b *Node) getFromWhole(ctx context.Context, w *machine.Whole) (pulled, erro
 func sortByNextMessage(all []located) {
 	heads := map[machine.QueueID]backend.Delivery{}
 	for _, q := range all {
-		heads[q.def.ID] = q.shard.Foremost(q.def.ID)
+		heads[q.def.ID] = q.replica.Foremost(q.def.ID)
 	}
 	slices.SortStableFunc(all, func(x, y located) int {
 		first, second := heads[x.def.ID], heads[y.def.ID]
@@ -107,8 +107,8 @@ type pullers struct {
 }
 
 type pullerKey struct {
-	shard *replica.Replica
-	queue machine.QueueID
+	replica *replica.Replica
+	queue   machine.QueueID
 }
 
 // puller is the consumer of Get, and its listener.
@@ -129,11 +129,11 @@ func (p *puller) Ended(error) {
 }
 
 // consumer returns the consumer for a queue in a replica, and attaches it if necessary.
-func (ps *pullers) consumer(ctx context.Context, def machine.QueueDef, shard *replica.Replica) (_ *replica.Consumer, err error) {
+func (ps *pullers) consumer(ctx context.Context, def machine.QueueDef, r *replica.Replica) (_ *replica.Consumer, err error) {
 	if def.SingleActiveConsumer {
 		return nil, engine.Invalid("Queue.SingleActiveConsumer", "is set, so only a subscription can have messages")
 	}
-	key := pullerKey{shard, def.ID}
+	key := pullerKey{r, def.ID}
 	ps.mu.Lock()
 	p := ps.all[key]
 	ps.mu.Unlock()
@@ -141,7 +141,7 @@ func (ps *pullers) consumer(ctx context.Context, def machine.QueueDef, shard *re
 		return p.consumer, nil
 	}
 	p = &puller{in: ps, key: key}
-	if p.consumer, err = shard.Attach(ctx, def, backend.AttachOptions{}, p); err != nil {
+	if p.consumer, err = r.Attach(ctx, def, backend.AttachOptions{}, p); err != nil {
 		return nil, err
 	}
 	ps.mu.Lock()

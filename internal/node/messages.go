@@ -12,8 +12,8 @@ import (
 )
 
 // Change implements backend.Maintainer.
-func (b *Node) Change(ctx context.Context, l backend.Locator, c backend.Change) error {
-	id, s, err := b.findMessage(ctx, l)
+func (n *Node) Change(ctx context.Context, l backend.Locator, c backend.Change) error {
+	id, r, err := n.findMessage(ctx, l)
 	if err != nil {
 		return err
 	}
@@ -21,36 +21,36 @@ func (b *Node) Change(ctx context.Context, l backend.Locator, c backend.Change) 
 	if c.What == machine.ChangeCancel {
 		how = replica.Freeing
 	}
-	a, err := s.Call(ctx, how, machine.Change{Queue: id, Position: l.Position, What: c.What, Priority: c.Priority, Abort: c.Abort}.AppendTo)
+	a, err := r.Call(ctx, how, machine.Change{Queue: id, Position: l.Position, What: c.What, Priority: c.Priority, Abort: c.Abort}.AppendTo)
 	return cmp.Or(err, changeError(a))
 }
 
 // Replace implements backend.Maintainer.
-func (b *Node) Replace(ctx context.Context, r backend.Revision) (bool, error) {
-	if err := b.checkMessage(&r.Message); err != nil {
+func (n *Node) Replace(ctx context.Context, rev backend.Revision) (bool, error) {
+	if err := n.checkMessage(&rev.Message); err != nil {
 		return false, err
 	}
-	s, err := b.holderOf(r.Locator)
+	r, err := n.holderOf(rev.Locator)
 	if err != nil {
 		return false, err
 	}
-	c := machine.Change{Queue: r.QueueID, Position: r.Position, What: machine.ChangeEdit, Ref: r.Ref}
-	body := s.Compress(r.Message.Body)
+	c := machine.Change{Queue: rev.QueueID, Position: rev.Position, What: machine.ChangeEdit, Ref: rev.Ref}
+	body := r.Compress(rev.Message.Body)
 	defer payload.Release(body)
-	a, err := s.Call(ctx, replica.Durably, func(dst []byte, at machine.Instant) []byte {
-		return machine.AppendCompressed(machine.AppendTargets(c.AppendTo(dst, at), nil), &r.Message, body, machine.MessageID{}, r.Deaths)
+	a, err := r.Call(ctx, replica.Durably, func(dst []byte, at machine.Instant) []byte {
+		return machine.AppendCompressed(machine.AppendTargets(c.AppendTo(dst, at), nil), &rev.Message, body, machine.MessageID{}, rev.Deaths)
 	})
 	err = cmp.Or(err, changeError(a))
 	return err == nil && a.Code != machine.AnswerStale, err
 }
 
 // holderOf returns the replica of a message that an earlier call has returned.
-func (b *Node) holderOf(l backend.Locator) (*replica.Replica, error) {
-	if _, _, err := b.findAgain(l.Queue, l.QueueID); err != nil {
+func (n *Node) holderOf(l backend.Locator) (*replica.Replica, error) {
+	if _, _, err := n.findAgain(l.Queue, l.QueueID); err != nil {
 		return nil, err
 	}
-	if s := b.Placement.Holding(l.QueueID, l.Position.Number()); s != nil {
-		return s, nil
+	if r := n.Placement.Holding(l.QueueID, l.Position.Number()); r != nil {
+		return r, nil
 	}
 	return nil, engine.ErrQueueGone
 }

@@ -42,18 +42,18 @@ type Node struct {
 	instance   uint64 // random; the first half of the message ids that this node generates
 	unregister func() // from a TestClock
 
-	redeclared atomic.Int64 // bytes that redeclare has spent since the log last accepted a declaration
-	routeCache routeCache
-	waitings   sync.Pool // of *waiting. Each node has its own: a channel made in a synctest bubble must stay in it
-	_          [64]byte
-	convoys    convoys
-	_          [64]byte      // each counter changes with each message, so it has a cache line of its own
-	made       atomic.Uint64 // message ids generated; by publishers
-	_          [64]byte
-	published  atomic.Uint64 // by the log
-	_          [64]byte
-	unroutable atomic.Uint64
-	strays     logging.Once[string] // queue names of dropped messages that no queue has
+	redeclared    atomic.Int64 // bytes that redeclare has spent since the log last accepted a declaration
+	routeCache    routeCache
+	syncPublishes sync.Pool // of *waiting. Each node has its own: a channel made in a synctest bubble must stay in it
+	_             [64]byte
+	convoys       convoys
+	_             [64]byte      // each counter changes with each message, so it has a cache line of its own
+	made          atomic.Uint64 // message ids generated; by publishers
+	_             [64]byte
+	published     atomic.Uint64 // by the log
+	_             [64]byte
+	unroutable    atomic.Uint64
+	strays        logging.Once[string] // queue names of dropped messages that no queue has
 
 	pullers pullers
 }
@@ -64,78 +64,78 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Node, error) {
 	if kind != engine.OneShard && kind != engine.ShardPerQueue {
 		return nil, engine.Invalid("Options.Engine", "its placement is %d, which is neither OneShard nor ShardPerQueue", kind)
 	}
-	b := &Node{opts: opts, engine: e, instance: replica.RandomID(), pullers: pullers{all: make(map[pullerKey]*puller)}}
-	b.Clock, b.Log, b.Guard, b.Compresses = opts.Clock, opts.Log, guard.Guard{Log: opts.Log}, opts.Compress
-	b.Gate.Open(opts.MaxPending, opts.MaxPendingBytes, opts.MemoryLimit)
-	b.routeCache.seed = maphash.MakeSeed()
-	b.forwarder = newForwarder(b)
-	b.scheduler = newScheduler(b)
-	b.deaths.b = b
-	b.On.Dying = func(e *machine.Effect) { b.forwarder.Add(order{Effect: *e}) }
-	b.On.Dropped = func(def machine.QueueDef, e *machine.Effect) {
-		b.deaths.died("a message is dropped, since its queue discards what dies", def, "", e)
+	n := &Node{opts: opts, engine: e, instance: replica.RandomID(), pullers: pullers{all: make(map[pullerKey]*puller)}}
+	n.Clock, n.Log, n.Guard, n.Compresses = opts.Clock, opts.Log, guard.Guard{Log: opts.Log}, opts.Compress
+	n.Gate.Open(opts.MaxPending, opts.MaxPendingBytes, opts.MemoryLimit)
+	n.routeCache.seed = maphash.MakeSeed()
+	n.forwarder = newForwarder(n)
+	n.scheduler = newScheduler(n)
+	n.deaths.node = n
+	n.On.Dying = func(e *machine.Effect) { n.forwarder.Add(forwardTask{Effect: *e}) }
+	n.On.Dropped = func(def machine.QueueDef, e *machine.Effect) {
+		n.deaths.died("a message is dropped, since its queue discards what dies", def, "", e)
 	}
-	b.On.Due = b.scheduler.Add
-	b.Placement = cluster.NewPlacement(&b.Env, e, b.routeCache.forget)
-	b.Mode = b.Placement.Mode
-	if err := b.Placement.Start(ctx); err != nil {
+	n.On.Due = n.scheduler.Add
+	n.Placement = cluster.NewPlacement(&n.Env, e, n.routeCache.forget)
+	n.Mode = n.Placement.Mode
+	if err := n.Placement.Start(ctx); err != nil {
 		return nil, err
 	}
-	b.convoys.start(b)
-	b.scheduler.wait.start(b.scheduler)
-	go b.forwarder.Run(b.forwarder.move) // ends by forwarder.stop in Close, which waits for it
-	go b.scheduler.Run(b.scheduler.fire) // ends by scheduler.stop, likewise
-	b.unregister = b.Clock.Register(clock.Follower{CatchUp: b.catchUp, Corrected: b.keepTime})
-	return b, nil
+	n.convoys.start(n)
+	n.scheduler.wait.start(n.scheduler)
+	go n.forwarder.Run(n.forwarder.forward) // ends by forwarder.stop in Close, which waits for it
+	go n.scheduler.Run(n.scheduler.runDue)  // ends by scheduler.stop, likewise
+	n.unregister = n.Clock.Register(clock.Follower{CatchUp: n.catchUp, Corrected: n.keepTime})
+	return n, nil
 }
 
 // Topology implements backend.Follower.
-func (b *Node) Topology() (*machine.Topology, machine.SessionID) {
-	return b.Routes.Load(), b.Mode.Session()
+func (n *Node) Topology() (*machine.Topology, machine.SessionID) {
+	return n.Routes.Load(), n.Mode.Session()
 }
 
 // HandOver implements backend.Backend.
-func (b *Node) HandOver() { b.Mode.HandOver() }
+func (n *Node) HandOver() { n.Mode.HandOver() }
 
 // Close implements backend.Backend.
-func (b *Node) Close() error {
-	b.Closing.Store(true)
-	b.unregister()
-	b.Gate.Close()
-	b.Placement.Stop()
-	b.forwarder.Stop()
-	b.scheduler.Stop()
-	b.scheduler.wait.stop()
-	defer b.deaths.count()
-	return errors.Join(b.Placement.Close(), b.engine.Close())
+func (n *Node) Close() error {
+	n.Closing.Store(true)
+	n.unregister()
+	n.Gate.Close()
+	n.Placement.Stop()
+	n.forwarder.Stop()
+	n.scheduler.Stop()
+	n.scheduler.wait.stop()
+	defer n.deaths.flush()
+	return errors.Join(n.Placement.Close(), n.engine.Close())
 }
 
 // catchUp returns when all earlier proposals have been applied. It reports whether that left nothing more to do.
-func (b *Node) catchUp() bool {
-	before, idle := b.backgroundDone()
-	if !b.Mode.Alone() {
+func (n *Node) catchUp() bool {
+	before, idle := n.backgroundDone()
+	if !n.Mode.Alone() {
 		return idle // an engine of several nodes may be without a leader
 	}
-	for _, s := range b.Placement.All() { // an error means that nothing happens there any more
-		if s.Serves(context.Background()) == nil {
-			_, _ = s.Call(context.Background(), replica.Lazily, machine.AppendTick)
+	for _, r := range n.Placement.All() { // an error means that nothing happens there any more
+		if r.Serves(context.Background()) == nil {
+			_, _ = r.Call(context.Background(), replica.Lazily, machine.AppendTick)
 		}
 	}
-	done, still := b.backgroundDone()
+	done, still := n.backgroundDone()
 	return idle && still && done == before
 }
 
 // backgroundDone returns how many background tasks are done, and whether that is all of them.
-func (b *Node) backgroundDone() (done uint64, all bool) {
-	moved, allMoved := b.forwarder.Progress()
-	fired, allFired := b.scheduler.Progress()
-	retired, allRetired := b.Placement.Expirer.Progress()
+func (n *Node) backgroundDone() (done uint64, all bool) {
+	moved, allMoved := n.forwarder.Progress()
+	fired, allFired := n.scheduler.Progress()
+	retired, allRetired := n.Placement.Expirer.Progress()
 	return moved + fired + retired, allMoved && allFired && allRetired
 }
 
 // keepTime tells all machines of a correction of the clock.
-func (b *Node) keepTime() {
-	for _, s := range b.Placement.All() {
-		s.KeepTime()
+func (n *Node) keepTime() {
+	for _, r := range n.Placement.All() {
+		r.KeepTime()
 	}
 }

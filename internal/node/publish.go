@@ -25,7 +25,7 @@ type publisher interface {
 
 // publication is one message on its way into the log.
 type publication struct {
-	b       *Node
+	node    *Node
 	owner   publisher
 	message machine.Message
 	made    uint64          // second half of the message id that the broker generates for it
@@ -45,7 +45,7 @@ type publication struct {
 }
 
 // id is the id that the broker generates for a message without one.
-func (p *publication) id() machine.MessageID { return p.b.messageID(p.made) }
+func (p *publication) id() machine.MessageID { return p.node.messageID(p.made) }
 
 // AppendTo implements Proposal.
 func (p *publication) AppendTo(dst []byte) []byte {
@@ -59,12 +59,12 @@ func (p *publication) Durable() bool { return true }
 
 // Wakes implements local.Waker.
 func (p *publication) Wakes() bool {
-	_, waits := p.owner.(*waiting)
+	_, waits := p.owner.(*syncPublish)
 	return waits
 }
 
 // Patience implements storage.Impatient.
-func (p *publication) Patience() context.Context { return p.b.Guard.Shield(p.ctx) }
+func (p *publication) Patience() context.Context { return p.node.Guard.Shield(p.ctx) }
 
 // Done implements Proposal.
 func (p *publication) Done(a engine.Answer, err error) {
@@ -106,7 +106,7 @@ func (p *publication) again() {
 		p.finish(engine.ErrQueueGone) // the caller has given up
 		return
 	}
-	if p.b.Placement.Lags() { // or it would go to the same queues, again and again
+	if p.node.Placement.Lags() { // or it would go to the same queues, again and again
 		if _, err := p.routeAgain(); err != nil {
 			p.finish(err)
 			return
@@ -137,16 +137,16 @@ func (p *publication) abandon(why error) {
 }
 
 func (p *publication) finish(err error) {
-	b := p.b
+	n := p.node
 	if p.waitsForRoom {
 		p.waitsForRoom = false
-		b.Gate.FromFullQueue(p.cost())
+		n.Gate.FromFullQueue(p.cost())
 	} else {
-		b.Gate.Release(p.cost())
+		n.Gate.Release(p.cost())
 	}
 	p.came()
 	if err == nil {
-		b.timeConfirm(b.published.Add(1), p.began)
+		n.timeConfirm(n.published.Add(1), p.began)
 	} else {
 		err = p.describe(err)
 	}
@@ -161,7 +161,7 @@ func (p *publication) finish(err error) {
 func (p *publication) came() {
 	if p.near {
 		p.near = false
-		p.b.Gate.Came(p.cost())
+		p.node.Gate.Came(p.cost())
 	}
 }
 
@@ -170,7 +170,7 @@ func (p *publication) cost() int64 { return int64(len(p.message.Body)) }
 
 // describe counts that p has failed, and returns its error.
 func (p *publication) describe(err error) error {
-	p.b.Meters.Failed.Add(1)
+	p.node.Meters.Failed.Add(1)
 	return publishError(&p.message, err)
 }
 
@@ -180,16 +180,16 @@ func publishError(m *machine.Message, err error) error {
 
 // submit routes p and proposes it. Its owner gets the outcome, now or later.
 func (p *publication) submit() {
-	if s := p.aim(nil); s != nil {
-		p.proposeTo(s)
+	if r := p.aim(nil); r != nil {
+		p.proposeTo(r)
 	}
 }
 
 // proposeTo proposes p to the replica that has all its targets.
-func (p *publication) proposeTo(s *replica.Replica) {
-	c := s.Compress(p.message.Body)
+func (p *publication) proposeTo(r *replica.Replica) {
+	c := r.Compress(p.message.Body)
 	p.body = c
-	err := s.Propose(p)
+	err := r.Propose(p)
 	payload.Release(c) // p must not be used for this: it may have been reused
 	if err != nil {
 		p.proposed(err)
@@ -201,36 +201,36 @@ func (p *publication) proposeTo(s *replica.Replica) {
 func (p *publication) aim(before *memoryRun) *replica.Replica {
 	var targets []machine.QueueID
 	var err error
-	behind := p.b.Placement.Behind() // then even a binding that is not known here would cost a copy
+	behind := p.node.Placement.Behind() // then even a binding that is not known here would cost a copy
 	if !behind {
 		targets, err = p.route(p.few[:0])
 	}
-	if behind || len(targets) == 0 && p.b.Placement.Lags() {
+	if behind || len(targets) == 0 && p.node.Placement.Lags() {
 		before.submit()
 		targets, err = p.routeAgain()
 	}
 	if err == nil && len(targets) == 0 {
-		if err = unrouted(&p.message); err == nil {
-			p.b.nowhere(&p.message)
+		if err = unroutableError(&p.message); err == nil {
+			p.node.countUnroutable(&p.message)
 			p.began = 0
 			p.finish(nil)
 			return nil
 		}
 	}
 	if err == nil {
-		p.targets, p.at = targets, p.b.Now()
+		p.targets, p.at = targets, p.node.Now()
 		p.began = cmp.Or(p.began, p.at)
-		var s, other *replica.Replica
-		s, err = p.b.Placement.Toward(&p.message, targets[0])
+		var r, other *replica.Replica
+		r, err = p.node.Placement.Toward(&p.message, targets[0])
 		for _, id := range targets[1:] {
-			if other, _ = p.b.Placement.Toward(&p.message, id); other != s {
+			if other, _ = p.node.Placement.Toward(&p.message, id); other != r {
 				before.submit()
 				p.submitLegs()
 				return nil
 			}
 		}
 		if err == nil {
-			return s
+			return r
 		}
 		p.proposed(err)
 		return nil
@@ -245,7 +245,7 @@ func (p *publication) routeAgain() ([]machine.QueueID, error) {
 	if p.ctx != nil {
 		ctx = p.ctx
 	}
-	return p.b.routeCurrent(ctx, &p.message, p.id(), p.few[:0])
+	return p.node.routeCurrent(ctx, &p.message, p.id(), p.few[:0])
 }
 
 // proposed handles the error of a proposal. After nil, Done has been or will be called.
@@ -261,32 +261,32 @@ func (p *publication) proposed(err error) {
 // start validates p and waits at the in-flight limit. After an error p must not be submitted. Before it waits it
 // submits the publications in before, because those may be what fills the limit.
 func (p *publication) start(ctx context.Context, before *memoryRun) error {
-	if err := p.b.checkMessage(&p.message); err != nil {
+	if err := p.node.checkMessage(&p.message); err != nil {
 		return p.describe(err)
 	}
 	if err := ctx.Err(); err != nil {
 		return p.describe(err)
 	}
 	if p.message.ID == "" {
-		p.made = p.b.made.Add(1)
+		p.made = p.node.made.Add(1)
 	}
-	if p.began = 0; p.b.Gate.Crowded() {
-		p.began = p.b.Now()
+	if p.began = 0; p.node.Gate.Crowded() {
+		p.began = p.node.Now()
 		before.submit()
-		if err := p.approach(p.b.Guard.Shield(ctx)); err != nil {
+		if err := p.approach(p.node.Guard.Shield(ctx)); err != nil {
 			return p.describe(err)
 		}
 	}
-	if !p.b.Gate.Enter(p.cost(), false) {
-		p.began = cmp.Or(p.began, p.b.Now())
+	if !p.node.Gate.Enter(p.cost(), false) {
+		p.began = cmp.Or(p.began, p.node.Now())
 		before.submit()
 		// Without the shield a panic in ctx would leave the waiter in the line.
-		if err := p.b.Gate.Acquire(p.b.Guard.Shield(ctx), p.cost(), false); err != nil {
+		if err := p.node.Gate.Acquire(p.node.Guard.Shield(ctx), p.cost(), false); err != nil {
 			p.came()
 			return p.describe(err)
 		}
 	}
-	p.b.startDelay(&p.message)
+	p.node.startDelay(&p.message)
 	p.ctx = ctx
 	return nil
 }
@@ -296,8 +296,8 @@ func (p *publication) approach(ctx context.Context) error {
 	// A routing error is ignored here. It is returned when p is routed for good.
 	targets, _ := p.route(nil)
 	for _, id := range targets {
-		if s := p.b.Placement.Of(id); s != nil {
-			near, err := s.Approach(ctx, id, p.cost())
+		if r := p.node.Placement.Of(id); r != nil {
+			near, err := r.Approach(ctx, id, p.cost())
 			if p.near = near; near || err != nil {
 				return err
 			}
@@ -307,13 +307,13 @@ func (p *publication) approach(ctx context.Context) error {
 }
 
 // messageID is the generated message id with that number.
-func (b *Node) messageID(number uint64) machine.MessageID {
-	return machine.MessageID{Instance: b.instance, Number: number}
+func (n *Node) messageID(number uint64) machine.MessageID {
+	return machine.MessageID{Instance: n.instance, Number: number}
 }
 
 // startDelay sets the time at which the Delay of m ends. Delay stays set, so that no correction of the clock moves that time.
-func (b *Node) startDelay(m *machine.Message) {
+func (n *Node) startDelay(m *machine.Message) {
 	if m.Delay > 0 {
-		m.DeliverAt = time.Unix(0, int64(b.Now())).Add(m.Delay)
+		m.DeliverAt = time.Unix(0, int64(n.Now())).Add(m.Delay)
 	}
 }

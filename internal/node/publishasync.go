@@ -17,10 +17,10 @@ type asyncPublish struct {
 func (a *asyncPublish) published(_ *publication, err error) { a.confirm.Resolve(err) }
 
 // PublishAsync implements backend.Proposer.
-func (b *Node) PublishAsync(ctx context.Context, m machine.Message) *backend.Confirm {
+func (n *Node) PublishAsync(ctx context.Context, m machine.Message) *backend.Confirm {
 	a := newAsyncPublish()
 	p := &a.pub
-	p.b, p.owner, p.message = b, a, m
+	p.node, p.owner, p.message = n, a, m
 	if err := p.start(ctx, nil); err != nil {
 		p.message = machine.Message{}
 		a.confirm.Resolve(err)

@@ -15,69 +15,69 @@ import (
 
 // publishBatch is the publisher of PublishBatch.
 type publishBatch struct {
-	items   []batchItem
-	left    atomic.Int64
-	failed  atomic.Bool
-	outcome chan struct{} // closed when left is 0
+	items  []batchItem
+	left   atomic.Int64
+	failed atomic.Bool
+	done   chan struct{} // closed when left is 0
 }
 
 type batchItem struct {
-	pub  publication
-	told atomic.Pointer[error] // its outcome; written once, before left is decremented for it. Nil: still to come
+	pub     publication
+	outcome atomic.Pointer[error] // its outcome; written once, before left is decremented for it. Nil: still to come
 }
 
 // PublishBatch implements backend.Proposer.
-func (b *Node) PublishBatch(ctx context.Context, ms []machine.Message) []error {
-	t := &publishBatch{items: make([]batchItem, len(ms)), outcome: make(chan struct{})}
-	t.left.Store(int64(len(ms)))
+func (n *Node) PublishBatch(ctx context.Context, ms []machine.Message) []error {
+	b := &publishBatch{items: make([]batchItem, len(ms)), done: make(chan struct{})}
+	b.left.Store(int64(len(ms)))
 	var run memoryRun
 	for i := range ms {
-		p := &t.items[i].pub
-		p.b, p.owner, p.message, p.index = b, t, ms[i], int32(i)
+		p := &b.items[i].pub
+		p.node, p.owner, p.message, p.index = n, b, ms[i], int32(i)
 		if err := p.start(ctx, &run); err != nil {
-			t.published(p, err)
+			b.published(p, err)
 			continue
 		}
 		run.add(p)
 	}
 	run.submit()
-	_, known := chans.Await(ctx, t.outcome)
-	if known && !t.failed.Load() {
+	_, known := chans.Await(ctx, b.done)
+	if known && !b.failed.Load() {
 		return nil
 	}
 	if !known {
-		for i := range t.items {
-			t.items[i].pub.abandon(ctx.Err())
+		for i := range b.items {
+			b.items[i].pub.abandon(ctx.Err())
 		}
 	}
-	return t.outcomes(ctx.Err())
+	return b.outcomes(ctx.Err())
 }
 
 // stored is the outcome of every stored message.
 var stored error
 
-func (t *publishBatch) published(p *publication, err error) {
+func (b *publishBatch) published(p *publication, err error) {
 	if err == nil {
-		t.items[p.index].told.Store(&stored)
+		b.items[p.index].outcome.Store(&stored)
 	} else {
 		refused := err // a copy, so that err does not escape to the heap in the usual case
-		t.items[p.index].told.Store(&refused)
-		t.failed.Store(true)
+		b.items[p.index].outcome.Store(&refused)
+		b.failed.Store(true)
 	}
-	if t.left.Add(-1) == 0 {
-		close(t.outcome)
+	if b.left.Add(-1) == 0 {
+		close(b.done)
 	}
 }
 
 // outcomes returns the outcome of each message as it is now. For a message without an outcome the error matches
 // ErrUnknownOutcome and why. The log may deliver outcomes meanwhile; they do not change the result.
-func (t *publishBatch) outcomes(why error) []error {
-	errs := make([]error, len(t.items))
+func (b *publishBatch) outcomes(why error) []error {
+	errs := make([]error, len(b.items))
 	for i := range errs {
-		if told := t.items[i].told.Load(); told != nil {
+		if told := b.items[i].outcome.Load(); told != nil {
 			errs[i] = *told
 		} else {
-			errs[i] = publishError(&t.items[i].pub.message, errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, why))
+			errs[i] = publishError(&b.items[i].pub.message, errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, why))
 		}
 	}
 	if cmp.Or(errs...) == nil {
@@ -94,36 +94,36 @@ type memoryRun struct {
 }
 
 // add routes p. It joins the run if it goes to the same queue; otherwise it is submitted by itself.
-func (c *memoryRun) add(p *publication) {
-	s := p.aim(c)
-	if s == nil {
+func (r *memoryRun) add(p *publication) {
+	target := p.aim(r)
+	if target == nil {
 		return
 	}
-	log, _ := s.Log.(*local.MemoryLog)
-	if log != c.log {
-		c.submit()
+	log, _ := target.Log.(*local.MemoryLog)
+	if log != r.log {
+		r.submit()
 	}
 	if log == nil {
-		p.proposeTo(s)
+		p.proposeTo(target)
 		return
 	}
-	c.replica, c.log, c.ps = s, log, append(c.ps, p)
-	if len(c.ps) == local.MemoryAtOnce {
-		c.submit()
+	r.replica, r.log, r.ps = target, log, append(r.ps, p)
+	if len(r.ps) == local.MemoryAtOnce {
+		r.submit()
 	}
 }
 
 // submit proposes the collected publications. c may be nil.
-func (c *memoryRun) submit() {
-	if c == nil || len(c.ps) == 0 {
+func (r *memoryRun) submit() {
+	if r == nil || len(r.ps) == 0 {
 		return
 	}
-	if err := c.replica.OrGone(c.log.ProposeAll(c.ps)); err != nil {
-		for _, p := range c.ps {
+	if err := r.replica.OrGone(r.log.ProposeAll(r.ps)); err != nil {
+		for _, p := range r.ps {
 			if p, ok := p.(*publication); ok {
 				p.proposed(err)
 			}
 		}
 	}
-	c.log, c.ps = nil, c.ps[:0]
+	r.log, r.ps = nil, r.ps[:0]
 }

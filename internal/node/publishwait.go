@@ -9,16 +9,16 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// waiting is the publisher of a Publish that takes no convoy. It is used again for later calls.
-type waiting struct {
+// syncPublish is the publisher of a Publish that takes no convoy. It is used again for later calls.
+type syncPublish struct {
 	outcome chan error // capacity 1; never closed
 	pub     publication
 }
 
-func (w *waiting) published(_ *publication, err error) { w.outcome <- err }
+func (w *syncPublish) published(_ *publication, err error) { w.outcome <- err }
 
 // result waits for the outcome of m, which was submitted. w must not be used afterwards.
-func (w *waiting) result(ctx context.Context, m *machine.Message) error {
+func (w *syncPublish) result(ctx context.Context, m *machine.Message) error {
 	var err error
 	known := ctx.Done() == nil
 	if known {
@@ -27,7 +27,7 @@ func (w *waiting) result(ctx context.Context, m *machine.Message) error {
 		err, known = chans.Await(ctx, w.outcome)
 	}
 	if known {
-		w.pub.b.waitings.Put(w)
+		w.pub.node.syncPublishes.Put(w)
 		return err
 	}
 	// w does not return to the pool, because its outcome may be still to come.
@@ -39,15 +39,15 @@ func (w *waiting) result(ctx context.Context, m *machine.Message) error {
 }
 
 // Publish implements backend.Proposer.
-func (b *Node) Publish(ctx context.Context, m machine.Message) (made machine.MessageID, err error) {
+func (n *Node) Publish(ctx context.Context, m machine.Message) (made machine.MessageID, err error) {
 	var t ticket
-	if b.convoys.takes(b, &m) {
-		t = b.takeSeat(ctx, &m)
+	if n.convoys.takes(n, &m) {
+		t = n.takeSeat(ctx, &m)
 	}
 	if t.convoy == nil {
-		return b.publishAlone(ctx, &m)
+		return n.publishAlone(ctx, &m)
 	}
-	made = b.messageID(t.made)
+	made = n.messageID(t.made)
 	if t.role == sleeps { // here and no deeper: each frame costs a cache miss when the caller is woken
 		if t.convoy.woken.Wait(); t.convoy.allStored() {
 			return made, nil
@@ -56,12 +56,12 @@ func (b *Node) Publish(ctx context.Context, m machine.Message) (made machine.Mes
 	return made, t.await(ctx, &m)
 }
 
-func (b *Node) publishAlone(ctx context.Context, m *machine.Message) (made machine.MessageID, err error) {
-	w := b.newWaiting(m)
+func (n *Node) publishAlone(ctx context.Context, m *machine.Message) (made machine.MessageID, err error) {
+	w := n.newSyncPublish(m)
 	p := &w.pub
 	if err := p.start(ctx, nil); err != nil {
 		p.message = machine.Message{}
-		b.waitings.Put(w)
+		n.syncPublishes.Put(w)
 		return made, err
 	}
 	made = p.id()
@@ -69,12 +69,12 @@ func (b *Node) publishAlone(ctx context.Context, m *machine.Message) (made machi
 	return made, w.result(ctx, m)
 }
 
-func (b *Node) newWaiting(m *machine.Message) *waiting {
-	w, ok := b.waitings.Get().(*waiting)
+func (n *Node) newSyncPublish(m *machine.Message) *syncPublish {
+	w, ok := n.syncPublishes.Get().(*syncPublish)
 	if !ok {
-		w = &waiting{outcome: make(chan error, 1)}
+		w = &syncPublish{outcome: make(chan error, 1)}
 	}
-	w.pub.b, w.pub.owner, w.pub.message = b, w, *m
+	w.pub.node, w.pub.owner, w.pub.message = n, w, *m
 	return w
 }
 

@@ -14,17 +14,17 @@ import (
 )
 
 // Purge implements backend.Proposer.
-func (b *Node) Purge(ctx context.Context, queue string) (int, error) {
+func (n *Node) Purge(ctx context.Context, queue string) (int, error) {
 	var purged atomic.Int64
-	err := b.changeAll(ctx, queue, func(ctx context.Context, q located) error {
-		a, err := q.shard.Purge(ctx, q.def.ID)
+	err := n.changeAll(ctx, queue, func(ctx context.Context, q located) error {
+		a, err := q.replica.Purge(ctx, q.def.ID)
 		if err == nil && a.Code == machine.AnswerGone {
 			err = engine.ErrNotFound
 		}
 		if err != nil {
 			return err
 		}
-		beside, err := b.Placement.PurgeOverlay(ctx, q.def.ID)
+		beside, err := n.Placement.PurgeOverlay(ctx, q.def.ID)
 		purged.Add(int64(a.Code-machine.AnswerNumber) + int64(beside))
 		return err
 	})
@@ -32,31 +32,31 @@ func (b *Node) Purge(ctx context.Context, queue string) (int, error) {
 }
 
 // Pause implements backend.Proposer.
-func (b *Node) Pause(ctx context.Context, queue string, paused bool) error {
+func (n *Node) Pause(ctx context.Context, queue string, paused bool) error {
 	how := replica.Freeing // on a full disk a paused queue could otherwise not be drained
 	if paused {
 		how = replica.Durably
 	}
-	return b.changeAll(ctx, queue, func(ctx context.Context, q located) error {
+	return n.changeAll(ctx, queue, func(ctx context.Context, q located) error {
 		id := q.def.ID
-		a, err := q.shard.Call(ctx, how, func(dst []byte, at machine.Instant) []byte { return machine.AppendPause(dst, at, id, paused) })
+		a, err := q.replica.Call(ctx, how, func(dst []byte, at machine.Instant) []byte { return machine.AppendPause(dst, at, id, paused) })
 		if err == nil && a.Code == machine.AnswerGone {
 			err = engine.ErrNotFound
 		}
-		b.Placement.SyncOverlay(id)
-		q.shard.Finish(ctx, id)
+		n.Placement.SyncOverlay(id)
+		q.replica.Finish(ctx, id)
 		return err
 	})
 }
 
 // changeAll calls change for a queue, or for all its shards at the same time. It returns the first error, which matches
 // ErrUnknownOutcome if another shard may have changed.
-func (b *Node) changeAll(ctx context.Context, queue string, change func(context.Context, located) error) error {
-	all, err := b.findAll(ctx, queue)
+func (n *Node) changeAll(ctx context.Context, queue string, change func(context.Context, located) error) error {
+	all, err := n.findAll(ctx, queue)
 	if err != nil {
 		return err
 	}
-	errs := b.inParallel(ctx, len(all), func(ctx context.Context, i int) error { return change(ctx, all[i]) })
+	errs := n.inParallel(ctx, len(all), func(ctx context.Context, i int) error { return change(ctx, all[i]) })
 	err = cmp.Or(errs...)
 	if err != nil && slices.ContainsFunc(errs, func(err error) bool { return err == nil || errors.Is(err, engine.ErrUnknownOutcome) }) {
 		return backend.HalfDone(err)

@@ -13,8 +13,8 @@ import (
 )
 
 // Reconcile implements backend.Declarer.
-func (b *Node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds []machine.Declaration) (done machine.Reconciled, _ error) {
-	ds, err := b.checkReconcile(ctx, opts, ds)
+func (n *Node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds []machine.Declaration) (done machine.Reconciled, _ error) {
+	ds, err := n.checkReconcile(ctx, opts, ds)
 	if err != nil {
 		return done, err
 	}
@@ -23,31 +23,31 @@ func (b *Node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds 
 		Version: machine.Version{Key: cmp.Or(opts.VersionKey, opts.PrunePrefix), Number: opts.Version},
 	}
 	encode := func(dst []byte, at machine.Instant) []byte {
-		return cmd.AppendTo(dst, at, b.Mode.Session(), b.opts.Limits, ds)
+		return cmd.AppendTo(dst, at, n.Mode.Session(), n.opts.Limits, ds)
 	}
 	// The rehearsal says which long queues to prepare. The command decides anew, and does itself what is not prepared.
-	planned, updated, err := b.Placement.First.Rehearse(machine.NewDraft(machine.RoleAll, encode(nil, 0)))
+	planned, updated, err := n.Placement.First.Rehearse(machine.NewDraft(machine.RoleAll, encode(nil, 0)))
 	if err != nil || opts.DryRun {
 		return planned, err
 	}
-	end, inSteps, err := b.Placement.PrepareUpdates(ctx, updated)
+	end, inSteps, err := n.Placement.PrepareUpdates(ctx, updated)
 	defer end()
 	if err != nil {
 		return done, err
 	}
 	cmd.InSteps = inSteps
-	before := b.Routes.Load()
+	before := n.Routes.Load()
 	long := before.IsLong(ds, false) || opts.Prune && before.PruningIsLong()
 	answered := func(a engine.Answer) {
 		result, err := machine.DecodeReconciled(a.Data)
 		invariant.Check(err == nil, "decode the changes of a reconcile: %v", err)
 		done.Differences, done.Newer = append(done.Differences, result.Differences...), result.Newer
 	}
-	if err = b.declareWith(ctx, replica.Durably, long, ds, encode, answered); replica.RefusedForSpace(err) {
+	if err = n.declareWith(ctx, replica.Durably, long, ds, encode, answered); replica.RefusedForSpace(err) {
 		var newer uint64
-		newer, err = b.redeclare(ctx, err, cmd, ds, func(rest []machine.Declaration) error {
-			return b.declareWith(ctx, replica.Freeing, false, rest, func(dst []byte, at machine.Instant) []byte {
-				return machine.Reconcile{Version: cmd.Version}.AppendTo(dst, at, b.Mode.Session(), b.opts.Limits, rest)
+		newer, err = n.redeclare(ctx, err, cmd, ds, func(rest []machine.Declaration) error {
+			return n.declareWith(ctx, replica.Freeing, false, rest, func(dst []byte, at machine.Instant) []byte {
+				return machine.Reconcile{Version: cmd.Version}.AppendTo(dst, at, n.Mode.Session(), n.opts.Limits, rest)
 			}, answered)
 		})
 		done.Newer = max(done.Newer, newer)
@@ -55,35 +55,35 @@ func (b *Node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds 
 	if err != nil || done.Newer != 0 {
 		return done, err
 	}
-	b.scheduler.wait.declared(ds)
-	b.warnOfDeadEnds(before, ds)
-	if err := b.awaitUpdates(ctx, everUpdated(b.Routes.Load(), ds)); err != nil {
+	n.scheduler.wait.declared(ds)
+	n.warnOfMissingDeadLetterTargets(before, ds)
+	if err := n.awaitUpdates(ctx, everUpdated(n.Routes.Load(), ds)); err != nil {
 		return done, backend.HalfDone(err)
 	}
 	return done, nil
 }
 
 // checkReconcile returns the declarations for the command. After it this node has caught up with the declarations.
-func (b *Node) checkReconcile(ctx context.Context, opts backend.ReconcileOptions, ds []machine.Declaration) ([]machine.Declaration, error) {
-	err := b.CheckOpen()
+func (n *Node) checkReconcile(ctx context.Context, opts backend.ReconcileOptions, ds []machine.Declaration) ([]machine.Declaration, error) {
+	err := n.CheckOpen()
 	if err == nil {
-		err = cmp.Or(ctx.Err(), b.Placement.Current(ctx))
+		err = cmp.Or(ctx.Err(), n.Placement.Current(ctx))
 	}
 	if err == nil {
-		err = b.checkPlacement(ctx, ds)
+		err = n.checkPlacement(ctx, ds)
 	}
 	if err == nil {
-		err = b.Mode.Need(ctx, engine.FeatureAnyNode, "Reconcile")
+		err = n.Mode.Need(ctx, engine.FeatureAnyNode, "Reconcile")
 	}
 	if err == nil && opts.Version != 0 {
-		err = b.Mode.Need(ctx, engine.FeatureJobRules, "ReconcileOptions.Version")
+		err = n.Mode.Need(ctx, engine.FeatureJobRules, "ReconcileOptions.Version")
 	}
 	if err != nil {
 		return nil, err
 	}
-	t := b.Routes.Load()
-	spell(t, ds)
-	if err := b.checkSchedules(ds); err != nil {
+	t := n.Routes.Load()
+	keepCronSpelling(t, ds)
+	if err := n.checkSchedules(ds); err != nil {
 		return nil, err
 	}
 	return t.Distinct(ds)

@@ -20,17 +20,17 @@ const (
 //
 // Mostly nothing is written. Otherwise send must propose, as freeing, a command that prunes nothing, with want.Version and the declarations
 // in rest: queues whose lifetime a declaration renews, and missing transient ones. newer is that of machine.Reconciled.
-func (b *Node) redeclare(
+func (n *Node) redeclare(
 	ctx context.Context, refusal error, want machine.Reconcile, ds []machine.Declaration, send func(rest []machine.Declaration) error,
 ) (newer uint64, err error) {
-	if err := b.Placement.Current(ctx); err != nil {
+	if err := n.Placement.Current(ctx); err != nil {
 		return 0, err
 	}
-	rest, newer, err := b.missingTransient(refusal, want, ds)
+	rest, newer, err := n.missingTransient(refusal, want, ds)
 	if err != nil || newer != 0 {
 		return newer, err
 	}
-	t := b.Routes.Load()
+	t := n.Routes.Load()
 	for _, d := range ds {
 		if q, ok := d.(machine.Settings); ok && (q.Expires != 0 || q.AutoDelete) {
 			if _, exists := t.Named(q.Name); exists {
@@ -40,31 +40,31 @@ func (b *Node) redeclare(
 	}
 	raises := !t.Remembers(want.Version)
 	if raises || len(rest) > 0 {
-		if b.redeclared.Load() >= redeclareBytes {
+		if n.redeclared.Load() >= redeclareBytes {
 			return 0, refusal
 		}
-		b.redeclared.Add(int64(len(want.AppendTo(nil, 0, 0, b.opts.Limits, rest)) + redeclareOverhead))
+		n.redeclared.Add(int64(len(want.AppendTo(nil, 0, 0, n.opts.Limits, rest)) + redeclareOverhead))
 		if err := send(rest); err != nil {
 			return 0, err
 		}
 	}
 	if raises { // an older release, at a node with space, may have changed something before the version was stored
-		if _, _, err := b.missingTransient(refusal, want, ds); err != nil {
+		if _, _, err := n.missingTransient(refusal, want, ds); err != nil {
 			return 0, backend.HalfDone(err)
 		}
 	}
-	if b.Mode.AnyNode() { // another call may just have made the bindings
-		err = b.Mode.AwaitRoutes(ctx, t.Reroutes)
+	if n.Mode.AnyNode() { // another call may just have made the bindings
+		err = n.Mode.AwaitRoutes(ctx, t.Reroutes)
 	}
 	return 0, err
 }
 
 // missingTransient returns the transient queues and their bindings that want would create. It returns refusal if want would do more.
-func (b *Node) missingTransient(
+func (n *Node) missingTransient(
 	refusal error, want machine.Reconcile, ds []machine.Declaration,
 ) (missing []machine.Declaration, newer uint64, err error) {
-	cmd := want.AppendTo(nil, 0, b.Mode.Session(), b.opts.Limits, ds)
-	planned, _, err := b.Placement.First.Rehearse(machine.NewDraft(machine.RoleAll, cmd))
+	cmd := want.AppendTo(nil, 0, n.Mode.Session(), n.opts.Limits, ds)
+	planned, _, err := n.Placement.First.Rehearse(machine.NewDraft(machine.RoleAll, cmd))
 	if err != nil {
 		return nil, 0, err
 	}
@@ -72,7 +72,7 @@ func (b *Node) missingTransient(
 		missing = append(missing, d.Declaration)
 	}
 	alters := slices.ContainsFunc(planned.Differences, func(d machine.Difference) bool { return d.Kind != machine.Created })
-	if alters || len(missing) > 0 && !b.Routes.Load().Passing(missing) {
+	if alters || len(missing) > 0 && !n.Routes.Load().Passing(missing) {
 		return nil, 0, refusal
 	}
 	return missing, planned.Newer, nil

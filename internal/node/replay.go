@@ -16,18 +16,18 @@ import (
 // replayMove is the move of one dead letter back to the queue where it died.
 type replayMove struct {
 	backend.Revision
-	b       *Node
+	node    *Node
 	source  *replica.Replica
 	call    *replica.Calling // not nil while the answer is outstanding
 	outcome *backend.ReplayOutcome
 }
 
 // Replay implements backend.Maintainer. It proposes all moves before it waits for the first, so that they share an fsync.
-func (b *Node) Replay(ctx context.Context, revisions []backend.Revision) (outcomes []backend.ReplayOutcome, err error) {
+func (n *Node) Replay(ctx context.Context, revisions []backend.Revision) (outcomes []backend.ReplayOutcome, err error) {
 	outcomes = make([]backend.ReplayOutcome, len(revisions))
 	moves := make([]replayMove, len(revisions))
 	for i := 0; i < len(moves) && err == nil; i++ {
-		moves[i] = replayMove{Revision: revisions[i], b: b, outcome: &outcomes[i]}
+		moves[i] = replayMove{Revision: revisions[i], node: n, outcome: &outcomes[i]}
 		err = moves[i].start(ctx)
 	}
 	for i := range moves { // also after an error, because these messages may have moved
@@ -45,13 +45,13 @@ func (b *Node) Replay(ctx context.Context, revisions []backend.Revision) (outcom
 func (m *replayMove) start(ctx context.Context) (err error) {
 	var target machine.QueueID
 	var there *replica.Replica
-	if found, _ := m.b.Routes.Load().RouteMessage("", m.Deaths[0].Queue, &m.Message); len(found) == 1 {
-		target, there = found[0], m.b.Placement.Of(found[0])
+	if found, _ := m.node.Routes.Load().RouteMessage("", m.Deaths[0].Queue, &m.Message); len(found) == 1 {
+		target, there = found[0], m.node.Placement.Of(found[0])
 	}
 	if there == nil {
 		return m.answered(ctx, engine.Answer{Code: machine.AnswerGone})
 	}
-	if m.source, err = m.b.holderOf(m.Locator); err != nil {
+	if m.source, err = m.node.holderOf(m.Locator); err != nil {
 		return err
 	}
 	body := there.Compress(m.Message.Body)
@@ -97,7 +97,7 @@ func (m *replayMove) answered(ctx context.Context, a engine.Answer) error {
 	case machine.AnswerStale:
 		return m.again(ctx)
 	case machine.AnswerFull:
-		m.outcome.Failure = m.b.fullError(a)
+		m.outcome.Failure = m.node.fullError(a)
 	default:
 		m.outcome.Failure = errtext.Errorf("queue %q, where it died: %w", m.Deaths[0].Queue, engine.ErrQueueGone)
 	}
@@ -106,7 +106,7 @@ func (m *replayMove) answered(ctx context.Context, a engine.Answer) error {
 
 // again reads a message that has changed, and starts its move anew.
 func (m *replayMove) again(ctx context.Context) error {
-	now, err := m.b.Peek(ctx, m.Locator)
+	now, err := m.node.Peek(ctx, m.Locator)
 	switch {
 	case errors.Is(err, engine.ErrNotFound):
 		m.outcome.Skipped = true
@@ -141,7 +141,7 @@ func (m *replayMove) copyTo(ctx context.Context, there *replica.Replica, target 
 	if err != nil {
 		return backend.HalfDone(err)
 	}
-	m.outcome.Skipped = a.Code == machine.AnswerAbsent && m.b.Mode.AnyNode() // another Replay has made the same copy, and counts it
+	m.outcome.Skipped = a.Code == machine.AnswerAbsent && m.node.Mode.AnyNode() // another Replay has made the same copy, and counts it
 	m.outcome.Moved = !m.outcome.Skipped
 	return nil
 }

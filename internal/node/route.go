@@ -14,19 +14,19 @@ import (
 // routeCache remembers where routing keys of the default exchange led. Most publishes go to few queues, and a lookup by
 // name takes longer than encoding the message. It is read and changed without a lock.
 type routeCache struct {
-	seed   maphash.Seed
-	places [64]atomic.Pointer[cachedRoute]
+	seed  maphash.Seed
+	slots [64]atomic.Pointer[cachedRoute]
 }
 
 // forget drops all entries, and with them the references to earlier topologies.
-func (s *routeCache) forget() {
-	for i := range s.places {
-		s.places[i].Store(nil)
+func (c *routeCache) forget() {
+	for i := range c.slots {
+		c.slots[i].Store(nil)
 	}
 }
 
-func (s *routeCache) place(key string) *atomic.Pointer[cachedRoute] {
-	return &s.places[maphash.String(s.seed, key)%uint64(len(s.places))]
+func (c *routeCache) slot(key string) *atomic.Pointer[cachedRoute] {
+	return &c.slots[maphash.String(c.seed, key)%uint64(len(c.slots))]
 }
 
 // cachedRoute is the queue that a topology gives for a key. Topologies are immutable, so it holds as long as that
@@ -44,17 +44,17 @@ func (r *cachedRoute) is(t *machine.Topology, key string) bool {
 }
 
 func (p *publication) route(dst []machine.QueueID) ([]machine.QueueID, error) {
-	return p.b.route(&p.message, p.id(), dst)
+	return p.node.route(&p.message, p.id(), dst)
 }
 
 // route appends the queues that m goes to. made is its id if it has none. A remembered route is never to a whole, so it needs no more
 // than the look-up.
-func (b *Node) route(m *machine.Message, made machine.MessageID, dst []machine.QueueID) (_ []machine.QueueID, err error) {
-	s, t := &b.routeCache, b.Routes.Load()
+func (n *Node) route(m *machine.Message, made machine.MessageID, dst []machine.QueueID) (_ []machine.QueueID, err error) {
+	c, t := &n.routeCache, n.Routes.Load()
 	if m.Exchange != "" {
 		dst, err = t.Route(m.Exchange, m.RoutingKey, m.Headers, dst)
 	} else {
-		place := s.place(m.RoutingKey)
+		place := c.slot(m.RoutingKey)
 		known := place.Load()
 		if known.is(t, m.RoutingKey) {
 			return append(dst, known.queue), nil
@@ -66,13 +66,13 @@ func (b *Node) route(m *machine.Message, made machine.MessageID, dst []machine.Q
 		}
 	}
 	if machine.AnyWhole(dst) {
-		pick(t, m, made, dst)
+		pickShards(t, m, made, dst)
 	}
 	return dst, err
 }
 
-// pick replaces the wholes among the targets that t has given m by their partitions.
-func pick(t *machine.Topology, m *machine.Message, made machine.MessageID, targets []machine.QueueID) {
+// pickShards replaces the wholes among the targets that t has given m by their partitions.
+func pickShards(t *machine.Topology, m *machine.Message, made machine.MessageID, targets []machine.QueueID) {
 	id := m.ID
 	if id == "" && m.GroupID == "" {
 		id = made.String()
@@ -81,21 +81,21 @@ func pick(t *machine.Topology, m *machine.Message, made machine.MessageID, targe
 }
 
 // routeCurrent is route after this node has caught up with the declarations, since another node may have declared the queues of m.
-func (b *Node) routeCurrent(ctx context.Context, m *machine.Message, made machine.MessageID, dst []machine.QueueID) ([]machine.QueueID, error) {
-	if err := b.Mode.Degraded(); err != nil { // it would wait in vain
+func (n *Node) routeCurrent(ctx context.Context, m *machine.Message, made machine.MessageID, dst []machine.QueueID) ([]machine.QueueID, error) {
+	if err := n.Mode.Degraded(); err != nil { // it would wait in vain
 		return nil, err
 	}
-	if err := b.Placement.Current(ctx); err != nil {
+	if err := n.Placement.Current(ctx); err != nil {
 		return nil, err
 	}
-	return b.route(m, made, dst)
+	return n.route(m, made, dst)
 }
 
-// unrouted returns the error for m if no queue gets it, or nil if m is dropped.
+// unroutableError returns the error for m if no queue gets it, or nil if m is dropped.
 //
 // A job is recognised by its header, and not by a field that Kind.Message sets. So the rule also holds for a job that was stored in an
 // outbox or delivered, and Kind.Message returns a value that a Schedule accepts.
-func unrouted(m *machine.Message) error {
+func unroutableError(m *machine.Message) error {
 	job := m.Exchange == "" && m.Kind() != ""
 	switch {
 	case job && m.Mandatory:
@@ -108,11 +108,11 @@ func unrouted(m *machine.Message) error {
 	return nil
 }
 
-// nowhere counts a message that no queue gets. With the default exchange the routing key is a queue name, so there the
+// countUnroutable counts a message that no queue gets. With the default exchange the routing key is a queue name, so there the
 // name is wrong: the first message with each wrong name is logged.
-func (b *Node) nowhere(m *machine.Message) {
-	b.unroutable.Add(1)
-	if m.Exchange == "" && b.strays.First(strings.Clone(m.RoutingKey)) {
-		b.Log.Warn("a message is dropped, since there is no queue of that name", "queue", m.RoutingKey)
+func (n *Node) countUnroutable(m *machine.Message) {
+	n.unroutable.Add(1)
+	if m.Exchange == "" && n.strays.First(strings.Clone(m.RoutingKey)) {
+		n.Log.Warn("a message is dropped, since there is no queue of that name", "queue", m.RoutingKey)
 	}
 }

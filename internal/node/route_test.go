@@ -43,7 +43,7 @@ func TestShortcutsFollowTheTopology(t *testing.T) {
 		require.Equal(t, want, got)
 		return got
 	}
-	n := 3 * len(b.routeCache.places)
+	n := 3 * len(b.routeCache.slots)
 	first := make([][]machine.QueueID, n)
 	for i := range n {
 		require.Empty(t, route(fmt.Sprint(i)))
@@ -56,12 +56,12 @@ func TestShortcutsFollowTheTopology(t *testing.T) {
 		}
 	}
 	full := 0
-	for i := range b.routeCache.places {
-		if b.routeCache.places[i].Load() != nil {
+	for i := range b.routeCache.slots {
+		if b.routeCache.slots[i].Load() != nil {
 			full++
 		}
 	}
-	require.Greater(t, full, len(b.routeCache.places)/2, "hardly any is used")
+	require.Greater(t, full, len(b.routeCache.slots)/2, "hardly any is used")
 	for i := range n {
 		require.NoError(t, b.Delete(ctx, 0, queue(i)))
 		require.Empty(t, route(fmt.Sprint(i)))
@@ -70,8 +70,8 @@ func TestShortcutsFollowTheTopology(t *testing.T) {
 			require.NotEqual(t, first[i], route(fmt.Sprint(i)))
 		}
 	}
-	for i := range b.routeCache.places { // what is gone is not kept alive
-		if known := b.routeCache.places[i].Load(); known != nil {
+	for i := range b.routeCache.slots { // what is gone is not kept alive
+		if known := b.routeCache.slots[i].Load(); known != nil {
 			require.Same(t, b.Routes.Load(), known.topology)
 		}
 	}

@@ -23,115 +23,115 @@ import (
 // and advances a schedule only when the answer is in the log.
 type scheduler struct {
 	cluster.Background[machine.ScheduleID]
-	b      *Node
-	copied map[string]copies    // by the name of the schedule, because Update gives it a new id; owned by run
-	astray logging.Once[string] // schedules whose message goes to no queue
-	aged   logging.Once[string] // time zones that this system does not know
-	wait   scheduleWait
+	node         *Node
+	copied       map[string]copies    // by the name of the schedule, because Update gives it a new id; owned by run
+	unroutable   logging.Once[string] // schedules whose message goes to no queue
+	unknownZones logging.Once[string] // time zones that this system does not know
+	wait         scheduleWait
 
-	heldMu invariant.Mutex // guards held; a leaf
-	held   map[string]held // by the name of the schedule
+	blockedMu invariant.Mutex       // guards held; a leaf
+	blocked   map[string]blockedRun // by the name of the schedule
 }
 
 // refused tries again later, unless the machine will order the fire again.
-func (v *scheduler) refused(p *firing, err error) {
+func (s *scheduler) refused(r *scheduleRun, err error) {
 	if !cluster.OrderedAnew(err) {
-		v.later(p, retryFire, err)
+		s.retryLater(r, runBackoff, err)
 	}
 }
 
-func (v *scheduler) later(p *firing, pause time.Duration, err error) {
-	if v.b.Closing.Load() {
+func (s *scheduler) retryLater(r *scheduleRun, pause time.Duration, err error) {
+	if s.node.Closing.Load() {
 		return
 	}
-	id := p.command.Schedule
-	if v.hold(p.name, held{id, p.command.Due, err.Error()}) {
-		v.b.Log.Warn("a schedule cannot fire now", "schedule", p.name, "err", err)
+	id := r.command.Schedule
+	if s.block(r.name, blockedRun{id, r.command.Due, err.Error()}) {
+		s.node.Log.Warn("a schedule cannot fire now", "schedule", r.name, "err", err)
 	}
-	v.b.Clock.AfterFunc(pause, func() { v.Add(id) })
+	s.node.Clock.AfterFunc(pause, func() { s.Add(id) })
 }
 
-// hold notes why a schedule cannot fire, and reports whether that is new.
-func (v *scheduler) hold(name string, now held) bool {
-	v.heldMu.Lock()
-	defer v.heldMu.Unlock()
-	if v.held[name] == now {
+// block notes why a schedule cannot fire, and reports whether that is new.
+func (s *scheduler) block(name string, now blockedRun) bool {
+	s.blockedMu.Lock()
+	defer s.blockedMu.Unlock()
+	if s.blocked[name] == now {
 		return false
 	}
-	if v.held == nil || len(v.held) > machine.MaxSchedules {
-		v.held = make(map[string]held) // most of these schedules no longer exist
+	if s.blocked == nil || len(s.blocked) > machine.MaxSchedules {
+		s.blocked = make(map[string]blockedRun) // most of these schedules no longer exist
 	}
-	v.held[name] = now
+	s.blocked[name] = now
 	return true
 }
 
-// waiting returns why the fire that is due for a cannot happen; empty: it was not prevented.
-func (v *scheduler) waiting(a *machine.ScheduleState) string {
-	v.heldMu.Lock()
-	defer v.heldMu.Unlock()
-	if h := v.held[a.Name]; a.Asked && h.schedule == a.ID && h.due == a.Due {
+// blockedBy returns why the fire that is due for a cannot happen; empty: it was not prevented.
+func (s *scheduler) blockedBy(a *machine.ScheduleState) string {
+	s.blockedMu.Lock()
+	defer s.blockedMu.Unlock()
+	if h := s.blocked[a.Name]; a.Asked && h.schedule == a.ID && h.due == a.Due {
 		return h.reason
 	}
 	return "" // that fire has happened, here or on another node
 }
 
 // times returns the fire times of a schedule. Each time zone that the system does not know is logged once.
-func (v *scheduler) times(d machine.Schedule, since machine.Instant) (cron.Times, *engine.InvalidError) {
+func (s *scheduler) times(d machine.Schedule, since machine.Instant) (cron.Times, *engine.InvalidError) {
 	tt, bad := cron.New(d, since)
-	if tt.Own && v.aged.First(d.TimeZone) {
-		v.b.Log.Warn("this system does not know a time zone, and schedules follow the rules that are built in",
+	if tt.Own && s.unknownZones.First(d.TimeZone) {
+		s.node.Log.Warn("this system does not know a time zone, and schedules follow the rules that are built in",
 			"zone", d.TimeZone, "cure", "install the tzdata package of the system")
 	}
 	return tt, bad
 }
 
-// fire does what is due for one schedule.
-func (v *scheduler) fire(id *machine.ScheduleID) {
-	first := v.b.Placement.First
+// runDue does what is due for one schedule.
+func (s *scheduler) runDue(id *machine.ScheduleID) {
+	first := s.node.Placement.First
 	a, ahead, shown, ok := first.ScheduleState(*id)
 	if !ok || !a.Asked || first.Elsewhere() {
 		return // deleted; or the order came twice, which happens at a change of the leader
 	}
-	if early := v.b.Clock.Early(a.Due); a.Cron != "" && early > 0 {
+	if early := s.node.Clock.Early(a.Due); a.Cron != "" && early > 0 {
 		again := *id
-		v.b.Clock.AfterFunc(early, func() { v.Add(again) })
+		s.node.Clock.AfterFunc(early, func() { s.Add(again) })
 		return
 	}
-	asOf, ok := v.wait.admit(&a, ahead)
+	asOf, ok := s.wait.admit(&a, ahead)
 	if !ok {
 		return
 	}
 	if a.Back {
-		delete(v.copied, a.Name) // the clock was set back to before these fires: when they come again they are new ones
+		delete(s.copied, a.Name) // the clock was set back to before these fires: when they come again they are new ones
 	}
-	p := &firing{v: v, name: a.Name, command: machine.Fire{Schedule: *id, Due: a.Due}, ahead: ahead, shown: shown}
-	tt, bad := v.times(a.Schedule, a.Since)
+	r := &scheduleRun{scheduler: s, name: a.Name, command: machine.Fire{Schedule: *id, Due: a.Due}, ahead: ahead, shown: shown}
+	tt, bad := s.times(a.Schedule, a.Since)
 	if bad != nil {
-		v.later(p, retryZone, bad)
+		s.retryLater(r, zoneBackoff, bad)
 		return
 	}
-	p.command = cron.Decide(&a, &tt, asOf)
-	if p.command.Next == machine.Never {
-		v.b.Log.Warn("a schedule has no more fires", "schedule", a.Name)
+	r.command = cron.Decide(&a, &tt, asOf)
+	if r.command.Next == machine.Never {
+		s.node.Log.Warn("a schedule has no more fires", "schedule", a.Name)
 	}
-	if p.command.Outcome == machine.OutcomeHere {
-		p.body = v.b.Compress(a.Message.Body)
-		defer payload.Release(p.body) // no proposal is encoded after fire returns
-		if err := p.address(&a); errors.Is(err, replica.ErrPaid) {
-			v.Add(*id) // it may be due for another time
+	if r.command.Outcome == machine.OutcomeHere {
+		r.body = s.node.Compress(a.Message.Body)
+		defer payload.Release(r.body) // no proposal is encoded after fire returns
+		if err := r.route(&a); errors.Is(err, replica.ErrPaid) {
+			s.Add(*id) // it may be due for another time
 			return
 		} else if err != nil {
-			v.later(p, retryFire, err)
+			s.retryLater(r, runBackoff, err)
 			return
 		}
 	}
-	if err := first.Log.Propose(p); err != nil {
-		v.refused(p, err)
+	if err := first.Log.Propose(r); err != nil {
+		s.refused(r, err)
 	}
 }
 
-// held is a fire that is due and cannot happen now.
-type held struct {
+// blockedRun is a fire that is due and cannot happen now.
+type blockedRun struct {
 	schedule machine.ScheduleID
 	due      machine.Instant
 	reason   string
@@ -142,112 +142,112 @@ type held struct {
 // later fire, and an Update of CatchUp may return to an earlier one. Forgetting an entry only causes a duplicate.
 type copies map[machine.Instant][]machine.QueueID
 
-// mostCopies is the maximum number of fires in copies.
-const mostCopies = 10_000
+// maxCopies is the maximum number of fires in copies.
+const maxCopies = 10_000
 
-func newScheduler(b *Node) *scheduler {
-	v := &scheduler{b: b, copied: make(map[string]copies)}
-	v.Prepare()
-	return v
+func newScheduler(n *Node) *scheduler {
+	s := &scheduler{node: n, copied: make(map[string]copies)}
+	s.Prepare()
+	return s
 }
 
 // Pauses before another attempt.
 const (
-	retryFire = time.Second // the log or a queue refused the message
-	retryZone = time.Minute // nobody knows the time zone
+	runBackoff  = time.Second // the log or a queue refused the message
+	zoneBackoff = time.Minute // nobody knows the time zone
 )
 
-// firing is the proposal of a fire.
-type firing struct {
-	v       *scheduler
-	command machine.Fire
-	ahead   machine.Instant // by how much the schedule's times are ahead of the broker's, see scheduleState; shown likewise
-	shown   machine.Instant
-	name    string // of the schedule
-	message machine.Message
-	body    *machine.Compressed // the compressed body; nil: not compressed
-	targets []machine.QueueID
+// scheduleRun is the proposal of a fire.
+type scheduleRun struct {
+	scheduler *scheduler
+	command   machine.Fire
+	ahead     machine.Instant // by how much the schedule's times are ahead of the broker's, see scheduleState; shown likewise
+	shown     machine.Instant
+	name      string // of the schedule
+	message   machine.Message
+	body      *machine.Compressed // the compressed body; nil: not compressed
+	targets   []machine.QueueID
 }
 
 // AppendTo implements Proposal. If the clock was set back since the fire was decided, the command has the time of that
 // decision: for the machine it would otherwise come too early.
-func (p *firing) AppendTo(dst []byte) []byte {
-	dst = p.command.AppendTo(dst, max(p.v.b.Now(), max(p.command.Due, p.command.Fire)-p.ahead))
-	if p.command.Outcome != machine.OutcomeHere {
+func (r *scheduleRun) AppendTo(dst []byte) []byte {
+	dst = r.command.AppendTo(dst, max(r.scheduler.node.Now(), max(r.command.Due, r.command.Fire)-r.ahead))
+	if r.command.Outcome != machine.OutcomeHere {
 		return dst
 	}
-	return machine.AppendCompressed(machine.AppendTargets(dst, p.targets), &p.message, p.body, machine.MessageID{}, nil)
+	return machine.AppendCompressed(machine.AppendTargets(dst, r.targets), &r.message, r.body, machine.MessageID{}, nil)
 }
 
 // Durable implements Proposal.
-func (p *firing) Durable() bool { return true }
+func (r *scheduleRun) Durable() bool { return true }
 
 // Done implements Proposal. It tries again if the targets were deleted meanwhile or refused the message, or if the
 // outcome is unknown: repeating a fire that has happened does nothing.
-func (p *firing) Done(a engine.Answer, err error) {
+func (r *scheduleRun) Done(a engine.Answer, err error) {
 	switch {
-	case err == nil && a.Code == machine.AnswerOK && p.command.Skipped > 0:
-		p.v.b.Log.Warn("a schedule was late, and passes over what it has missed",
-			"schedule", p.name, "count", p.command.Skipped, "cure", "Schedule.CatchUp")
+	case err == nil && a.Code == machine.AnswerOK && r.command.Skipped > 0:
+		r.scheduler.node.Log.Warn("a schedule was late, and passes over what it has missed",
+			"schedule", r.name, "count", r.command.Skipped, "cure", "Schedule.CatchUp")
 	case err != nil:
-		p.v.refused(p, err)
+		r.scheduler.refused(r, err)
 	case a.Code == machine.AnswerGone:
-		p.v.Add(p.command.Schedule)
+		r.scheduler.Add(r.command.Schedule)
 	case a.Code == machine.AnswerFull:
-		p.v.later(p, retryFire, p.v.b.fullError(a))
+		r.scheduler.retryLater(r, runBackoff, r.scheduler.node.fullError(a))
 	case a.Code != machine.AnswerOK && a.Code != machine.AnswerStale:
-		p.v.later(p, retryFire, errtext.Errorf("a queue refused the message with answer %d", a.Code))
+		r.scheduler.retryLater(r, runBackoff, errtext.Errorf("a queue refused the message with answer %d", a.Code))
 	}
 }
 
-// address makes the message of the fire and finds its queues. Queues in other replicas get it at once, see transfer.
-func (p *firing) address(a *machine.ScheduleState) error {
-	b := p.v.b
-	if err := b.Placement.Settled(p.v.Over); err != nil { // after a start the replicas of its queues may not be open yet
+// route makes the message of the fire and finds its queues. Queues in other replicas get it at once, see transfer.
+func (r *scheduleRun) route(a *machine.ScheduleState) error {
+	n := r.scheduler.node
+	if err := n.Placement.Settled(r.scheduler.Over); err != nil { // after a start the replicas of its queues may not be open yet
 		return err
 	}
-	p.message = a.Message
-	p.message.ID = fireID(a.Name, p.command.Fire+p.shown)
-	p.message.Timestamp = machine.WallTime(p.command.Fire, p.shown)
-	targets, err := b.Routes.Load().RouteMessage(p.message.Exchange, p.message.RoutingKey, &p.message)
+	r.message = a.Message
+	r.message.ID = runID(a.Name, r.command.Fire+r.shown)
+	r.message.Timestamp = machine.WallTime(r.command.Fire, r.shown)
+	targets, err := n.Routes.Load().RouteMessage(r.message.Exchange, r.message.RoutingKey, &r.message)
 	if err != nil || len(targets) == 0 {
-		p.command.Outcome = machine.OutcomeUnroutable
-		if p.v.astray.First(a.Name) {
-			b.Log.Warn("the message of a schedule is dropped, since no queue gets it",
+		r.command.Outcome = machine.OutcomeUnroutable
+		if r.scheduler.unroutable.First(a.Name) {
+			n.Log.Warn("the message of a schedule is dropped, since no queue gets it",
 				"schedule", a.Name, "exchange", a.Message.Exchange, "key", a.Message.RoutingKey)
 		}
 		return nil
 	}
-	if len(p.v.copied) > machine.MaxSchedules {
-		clear(p.v.copied) // most of these schedules no longer exist
+	if len(r.scheduler.copied) > machine.MaxSchedules {
+		clear(r.scheduler.copied) // most of these schedules no longer exist
 	}
-	have := p.v.copied[a.Name]
+	have := r.scheduler.copied[a.Name]
 	maps.DeleteFunc(have, func(fire machine.Instant, _ []machine.QueueID) bool { return fire < a.Due }) // these fires are done
-	if have == nil || len(have) >= mostCopies {
+	if have == nil || len(have) >= maxCopies {
 		have = make(copies)
-		p.v.copied[a.Name] = have
+		r.scheduler.copied[a.Name] = have
 	}
 	for _, id := range targets {
-		if slices.Contains(have[p.command.Fire], id) {
+		if slices.Contains(have[r.command.Fire], id) {
 			continue
 		}
-		target := b.Placement.Of(id)
-		if target == b.Placement.First {
-			p.targets = append(p.targets, id)
+		target := n.Placement.Of(id)
+		if target == n.Placement.First {
+			r.targets = append(r.targets, id)
 			continue
 		}
 		if target == nil {
 			return engine.ErrQueueGone
 		}
-		body := p.body
+		body := r.body
 		if target.InMemory {
 			body = nil
 		}
-		answer, err := b.Placement.First.Transfer(p.v.Over, machine.FireDebt(a.Name, p.command.Fire), target, id, func(dst []byte) []byte {
-			return machine.AppendCompressed(dst, &p.message, body, machine.MessageID{}, nil)
+		answer, err := n.Placement.First.Transfer(r.scheduler.Over, machine.FireDebt(a.Name, r.command.Fire), target, id, func(dst []byte) []byte {
+			return machine.AppendCompressed(dst, &r.message, body, machine.MessageID{}, nil)
 		})
 		if err == nil && answer.Code == machine.AnswerFull {
-			err = b.fullError(answer)
+			err = n.fullError(answer)
 		}
 		if err == nil && answer.Code != machine.AnswerOK {
 			err = engine.ErrQueueGone
@@ -255,23 +255,23 @@ func (p *firing) address(a *machine.ScheduleState) error {
 		if err != nil {
 			return err
 		}
-		have[p.command.Fire] = append(have[p.command.Fire], id)
+		have[r.command.Fire] = append(have[r.command.Fire], id)
 	}
-	if len(p.targets) == 0 {
-		p.command.Outcome = machine.OutcomeElsewhere
+	if len(r.targets) == 0 {
+		r.command.Outcome = machine.OutcomeElsewhere
 	}
 	return nil
 }
 
-// fireID is the id of the message of a fire.
-func fireID(name string, at machine.Instant) string {
+// runID is the id of the message of a fire.
+func runID(name string, at machine.Instant) string {
 	return fmt.Sprintf("%s@%s", name, time.Unix(0, int64(at)).UTC().Format(time.RFC3339Nano))
 }
 
 // noRoute returns why no queue would get the message of a schedule now, or "" if one would.
-func (b *Node) noRoute(s *machine.Schedule) string {
+func (n *Node) noRoute(s *machine.Schedule) string {
 	m := &s.Message
-	targets, err := b.Routes.Load().Route(m.Exchange, m.RoutingKey, m.Headers, nil)
+	targets, err := n.Routes.Load().Route(m.Exchange, m.RoutingKey, m.Headers, nil)
 	switch {
 	case err != nil:
 	case len(targets) > 0:

@@ -20,10 +20,10 @@ import (
 // The machine knows nothing of the wait: it has asked about a run, and gets the answer later. All instants here are on the broker's own
 // clock, which neither a correction nor the time of a cluster moves.
 type scheduleWait struct {
-	v      *scheduler    // fixed by start, as are all fields above stopTimer
-	limit  time.Duration // Options.ScheduleWait
-	opened machine.Instant
-	begun  chan struct{} // closed when begin has returned
+	scheduler *scheduler    // fixed by start, as are all fields above stopTimer
+	limit     time.Duration // Options.ScheduleWait
+	opened    machine.Instant
+	begun     chan struct{} // closed when begin has returned
 
 	stopTimer func() bool // nil: no timer was set; owned by the scheduler's goroutine, and by stop after that
 
@@ -35,10 +35,10 @@ type scheduleWait struct {
 
 // start begins the wait. In a cluster the time runs only once this node has joined: a declaration blocks until then, and after a restart
 // of all nodes that may take any time.
-func (w *scheduleWait) start(v *scheduler) {
-	w.v, w.limit, w.opened, w.begun = v, v.b.opts.ScheduleWait, v.b.Clock.Own(), make(chan struct{})
+func (w *scheduleWait) start(s *scheduler) {
+	w.scheduler, w.limit, w.opened, w.begun = s, s.node.opts.ScheduleWait, s.node.Clock.Own(), make(chan struct{})
 	w.awaited = make(map[string]*awaitedSchedule)
-	if v.b.Mode.Waits() {
+	if s.node.Mode.Waits() {
 		go w.begin() // ends with the join or with scheduler.stop; stop waits for it
 	} else {
 		w.begin()
@@ -47,10 +47,10 @@ func (w *scheduleWait) start(v *scheduler) {
 
 func (w *scheduleWait) begin() {
 	defer close(w.begun)
-	if w.limit == machine.NoWait || w.v.b.Mode.AwaitEntry(w.v.Over) != nil {
+	if w.limit == machine.NoWait || w.scheduler.node.Mode.AwaitEntry(w.scheduler.Over) != nil {
 		return
 	}
-	ends := w.v.b.Clock.Own() + machine.Instant(w.limit)
+	ends := w.scheduler.node.Clock.Own() + machine.Instant(w.limit)
 	w.mu.Lock()
 	w.ends = ends
 	w.mu.Unlock()
@@ -71,7 +71,7 @@ func (w *scheduleWait) stop() {
 // ahead is by how much the schedule's times are ahead of the broker's. After false the scheduler gets the schedule again when it is
 // released.
 func (w *scheduleWait) admit(a *machine.ScheduleState, ahead machine.Instant) (asOf machine.Instant, ok bool) {
-	clock := w.v.b.Clock
+	clock := w.scheduler.node.Clock
 	now, shift := clock.Own(), clock.Skew()+ahead
 	if w.limit == machine.NoWait || a.Due == 0 { // 0 asks for the time of the first run, and publishes nothing
 		return now + shift, true
@@ -134,13 +134,13 @@ func (w *scheduleWait) wake() {
 	w.mu.Unlock()
 	slices.Sort(parked) // the order in which the machine asks
 	for _, id := range parked {
-		w.v.Add(id)
+		w.scheduler.Add(id)
 	}
 }
 
 // declared releases the schedules among ds. The broker must have them as they are given there.
 func (w *scheduleWait) declared(ds []machine.Declaration) {
-	if w.limit != machine.NoWait && w.releaseAll(ds, w.v.b.Clock.Own()) {
+	if w.limit != machine.NoWait && w.releaseAll(ds, w.scheduler.node.Clock.Own()) {
 		w.wake()
 	}
 }
@@ -160,7 +160,7 @@ func (w *scheduleWait) releaseAll(ds []machine.Declaration, now machine.Instant)
 		}
 	}
 	if len(w.awaited) > 2*machine.MaxSchedules {
-		t := w.v.b.Routes.Load()
+		t := w.scheduler.node.Routes.Load()
 		maps.DeleteFunc(w.awaited, func(name string, _ *awaitedSchedule) bool { _, exists := t.Schedule(name); return !exists })
 	}
 	return parked

@@ -112,7 +112,7 @@ func simChange(c *sim.Command) machine.Change {
 
 // Resend sends the message as one that was rejected, with its history and without what it said of its time.
 func (s *simSystem) Resend(dst []byte, c *sim.Command, read []byte) []byte {
-	var p forwarding
+	var p move
 	simRead(&p, read)
 	p.message.TTL, p.message.DeliverAt = 0, time.Time{}
 	p.deaths = machine.Bury(p.deaths, machine.Death{Queue: "elsewhere", Reason: machine.ReasonRejected, Count: 1})
@@ -121,7 +121,7 @@ func (s *simSystem) Resend(dst []byte, c *sim.Command, read []byte) []byte {
 }
 
 // simRead takes the message out of the command that holds it.
-func simRead(p *forwarding, cmd []byte) {
+func simRead(p *move, cmd []byte) {
 	var env machine.Envelope
 	err := env.Find(cmd)
 	if err == nil {
@@ -181,14 +181,14 @@ func simDeclarations(s *sim.Spec) []machine.Declaration {
 
 // Bury uses what the forwarder does between the order and its proposal.
 func (s *simSystem) Bury(dst []byte, at int64, from *sim.Effect, dead []byte) ([]byte, []uint64) {
-	p := &forwarding{source: new(replica.Replica), order: order{Effect: machine.Effect{
+	p := &move{source: new(replica.Replica), task: forwardTask{Effect: machine.Effect{
 		Kind: machine.EffectForward, Queue: machine.QueueID(from.Queue), Seq: from.Seq, Failures: from.Failures,
 		Reason: machine.DeathReason(from.Reason), At: machine.Instant(from.At),
 	}}}
 	simRead(p, dead)
-	def, _ := s.m.Topology.QueueByID(p.order.Queue)
+	def, _ := s.m.Topology.QueueByID(p.task.Queue)
 	p.address(s.m.Topology, def)
-	dst = machine.AppendTargets(machine.AppendMove(dst, machine.Instant(at), p.order.Queue, p.order.Seq), p.targets)
+	dst = machine.AppendTargets(machine.AppendMove(dst, machine.Instant(at), p.task.Queue, p.task.Seq), p.targets)
 	targets := make([]uint64, len(p.targets))
 	for i, id := range p.targets {
 		targets[i] = uint64(id)
@@ -439,7 +439,7 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	{"a dead message is moved twice", "internal/machine/dyingstate.go", "\tif res.Kept > 0 {\n\t\t_, out = source.moved(seq, where, out)", "\tif res.Kept > 1 {\n\t\t_, out = source.moved(seq, where, out)"},
 	{"a move forgets its queue that is gone", "internal/machine/dyingstate.go", "\tif res.Kept > 0 {\n\t\t_, out = source.moved(seq, where, out)", "\t{\n\t\t_, out = source.moved(seq, where, out)"},
 	{"a circle of the dead is not seen", "internal/machine/deathhistory.go", "\t\tif h.Queue == target {\n", "\t\tif h.Queue == target+target {\n"},
-	{"a moved message keeps its TTL", "internal/node/forwarder.go", "death.TTL, p.message.TTL = p.message.TTL, 0", "death.TTL = p.message.TTL"},
+	{"a moved message keeps its TTL", "internal/node/forwarder.go", "death.TTL, m.message.TTL = m.message.TTL, 0", "death.TTL = m.message.TTL"},
 	{"a new leader orders no moves", "internal/machine/machine.go", "more && !q.dropped", "more && q.dropped"},
 	{"a body is freed while its message is dead", "internal/machine/dyingstate.go", "\tq.dyingBytes += int64(e.Size)\n\treturn append(out, q.forwardEffect(d))", "\tq.dyingBytes += int64(e.Size)\n\treturn append(out, q.forwardEffect(d), Effect{Kind: EffectFree, Ref: e.Ref})"},
 	{"purged bodies are kept", "internal/machine/purge.go", "\t\tq.undelayed(&d)\n\t\tout = q.gone(d.Entry, out)", "\t\tq.undelayed(&d)\n\t\tq.gone(d.Entry, nil)"},

@@ -7,19 +7,19 @@ import (
 )
 
 // Stats implements backend.Querier.
-func (b *Node) Stats() backend.Stats {
-	now := b.Now()
+func (n *Node) Stats() backend.Stats {
+	now := n.Now()
 	out := backend.Stats{
-		Published: b.published.Load(), Unroutable: b.unroutable.Load(), Parked: b.forwarder.parked.Load(),
-		Pending: int(b.Gate.Pending().Count()), Memory: b.Gate.Usage(), Schedules: b.scheduleStats(),
+		Published: n.published.Load(), Unroutable: n.unroutable.Load(), Parked: n.forwarder.parked.Load(),
+		Pending: int(n.Gate.Pending().Count()), Memory: n.Gate.Usage(), Schedules: n.scheduleStats(),
 	}
-	b.Mode.Report(&out, now)
+	n.Mode.Report(&out, now)
 	m := &out.Memory
 	m.Used = m.Waiting + m.Transient + m.IDs + m.Pending + m.Cached + m.ReadAhead
-	t := b.Routes.Load()
+	t := n.Routes.Load()
 	out.Queues = make([]backend.QueueStats, 0, t.QueueCount())
 	for def := range t.AllNamed {
-		if q, ok := b.namedStats(&def, now); ok {
+		if q, ok := n.namedStats(&def, now); ok {
 			out.Queues = append(out.Queues, q)
 		}
 	}
@@ -27,36 +27,36 @@ func (b *Node) Stats() backend.Stats {
 }
 
 // QueueStats implements backend.Querier.
-func (b *Node) QueueStats(queue string) (backend.QueueStats, bool) {
-	def, ok := b.Routes.Load().Named(queue)
+func (n *Node) QueueStats(queue string) (backend.QueueStats, bool) {
+	def, ok := n.Routes.Load().Named(queue)
 	if !ok {
 		return backend.QueueStats{}, false
 	}
-	return b.namedStats(&def, b.Now())
+	return n.namedStats(&def, n.Now())
 }
 
 // namedStats returns the statistics of a result of Topology.Named.
-func (b *Node) namedStats(def *machine.QueueDef, now machine.Instant) (backend.QueueStats, bool) {
+func (n *Node) namedStats(def *machine.QueueDef, now machine.Instant) (backend.QueueStats, bool) {
 	if !def.IsWhole() {
-		return b.queueStats(def.ID, now)
+		return n.queueStats(def.ID, now)
 	}
 	shards := make([]backend.QueueStats, def.Shards)
 	for i := range shards {
 		var ok bool
-		if shards[i], ok = b.queueStats(def.ID+machine.QueueID(i), now); !ok {
+		if shards[i], ok = n.queueStats(def.ID+machine.QueueID(i), now); !ok {
 			return backend.QueueStats{}, false
 		}
 	}
 	return backend.QueueStats{Name: def.Name, Shards: shards}, true
 }
 
-func (b *Node) queueStats(id machine.QueueID, now machine.Instant) (stats backend.QueueStats, ok bool) {
-	s := b.Placement.Of(id)
-	if !s.QueueStats(id, now, &stats) {
+func (n *Node) queueStats(id machine.QueueID, now machine.Instant) (stats backend.QueueStats, ok bool) {
+	r := n.Placement.Of(id)
+	if !r.QueueStats(id, now, &stats) {
 		return stats, false
 	}
-	stats.Leader, stats.Group = b.Mode.GroupOf(s)
-	if overlay := b.Placement.Overlay(id); overlay != nil {
+	stats.Leader, stats.Group = n.Mode.GroupOf(r)
+	if overlay := n.Placement.Overlay(id); overlay != nil {
 		stats.Overlay = new(backend.QueueStats)
 		overlay.QueueStats(id, now, stats.Overlay)
 	}
@@ -64,10 +64,10 @@ func (b *Node) queueStats(id machine.QueueID, now machine.Instant) (stats backen
 }
 
 // Consumers implements backend.Querier.
-func (b *Node) Consumers(queue string) (all []machine.ConsumerStats) {
-	for _, def := range b.Routes.Load().QueuesOf(queue) {
-		transient := b.Placement.Overlay(def.ID).UnackedByOwner(def.ID)
-		for _, c := range b.Placement.Of(def.ID).ConsumerStats(def.ID) {
+func (n *Node) Consumers(queue string) (all []machine.ConsumerStats) {
+	for _, def := range n.Routes.Load().QueuesOf(queue) {
+		transient := n.Placement.Overlay(def.ID).UnackedByOwner(def.ID)
+		for _, c := range n.Placement.Of(def.ID).ConsumerStats(def.ID) {
 			c.Unacked += transient[c.ID]
 			all = append(all, c)
 		}
@@ -75,12 +75,12 @@ func (b *Node) Consumers(queue string) (all []machine.ConsumerStats) {
 	return all
 }
 
-func (b *Node) scheduleStats() (all []backend.ScheduleStats) {
-	states, offset := b.Placement.First.ScheduleStates()
+func (n *Node) scheduleStats() (all []backend.ScheduleStats) {
+	states, offset := n.Placement.First.ScheduleStates()
 	for i := range states {
 		a := &states[i]
 		s := backend.ScheduleStats{Name: a.Name, Fired: a.Fired, Skipped: a.Skipped, Unroutable: a.Unroutable}
-		s.Waiting, s.NoRoute, s.Held = b.scheduler.waiting(a), b.noRoute(&a.Schedule), b.scheduler.wait.holds(a)
+		s.Waiting, s.NoRoute, s.Held = n.scheduler.blockedBy(a), n.noRoute(&a.Schedule), n.scheduler.wait.holds(a)
 		if a.Due == 0 { // the scheduler has not come to it yet; this may read the file of a time zone
 			if tt, bad := cron.New(a.Schedule, a.Since); bad == nil {
 				a.Due = cron.Decide(a, &tt, a.Since).Next
@@ -96,4 +96,4 @@ func (b *Node) scheduleStats() (all []backend.ScheduleStats) {
 }
 
 // Health implements backend.Querier.
-func (b *Node) Health() backend.Health { return b.Mode.Health() }
+func (n *Node) Health() backend.Health { return n.Mode.Health() }

@@ -10,26 +10,26 @@ import (
 )
 
 // Track implements backend.Querier. It asks each shard of a queue, because the message group decides where a message is.
-func (b *Node) Track(ctx context.Context, queue, id string, durable bool) (best backend.Tracked, err error) {
+func (n *Node) Track(ctx context.Context, queue, id string, durable bool) (best backend.Tracked, err error) {
 	if err := ctx.Err(); err != nil {
 		return best, err
 	}
-	all, err := b.findAllMessages(ctx, queue)
+	all, err := n.findAllMessages(ctx, queue)
 	if err != nil {
 		return best, err
 	}
 	var holder *replica.Replica
 	knowsAll := true
 	for _, q := range all {
-		t, ok := q.shard.Track(q.def.ID, id)
+		t, ok := q.replica.Track(q.def.ID, id)
 		if !ok {
 			return t, engine.ErrNotFound
 		}
 		if knowsAll = knowsAll && t.KnowsAll; holder == nil || supersedes(&t, &best) {
-			best, holder = t, q.shard
+			best, holder = t, q.replica
 		}
 	}
-	best.KnowsAll = knowsAll && b.Placement.Overlay(best.QueueID) == nil
+	best.KnowsAll = knowsAll && n.Placement.Overlay(best.QueueID) == nil
 	if durable && best.Tracks && best.Found && (best.Fate != 0 || best.Position.State == machine.StateDying) {
 		err = holder.Secure(ctx, best.At)
 	}

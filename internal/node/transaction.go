@@ -25,98 +25,98 @@ type atomicAck struct {
 
 // transaction is the messages of one atomic publish on their way into a log.
 type transaction struct {
-	b        *Node
+	node     *Node
 	ack      atomicAck
 	messages []machine.Message // the caller's, so they are never changed
 	made     uint64            // the ids that the broker generates for them begin after this number
 
 	// The fields below are set anew by each try.
-	parts   [][]byte            // the encoded messages that go to a queue
-	places  []int               // for each of parts its index in messages
-	again   []machine.ComesBack // see comeBack
-	replica *replica.Replica    // that has all queues; nil: no message goes to a queue
-	queue   machine.QueueID     // the first of these queues
-	few     [2]machine.QueueID  // memory for the targets of one message
+	parts     [][]byte            // the encoded messages that go to a queue
+	indexes   []int               // for each of parts its index in messages
+	comesBack []machine.ComesBack // see comeBack
+	replica   *replica.Replica    // that has all queues; nil: no message goes to a queue
+	queue     machine.QueueID     // the first of these queues
+	few       [2]machine.QueueID  // memory for the targets of one message
 }
 
 // PublishAtomic implements backend.Proposer.
-func (b *Node) PublishAtomic(ctx context.Context, ms []machine.Message) error {
-	return b.publishAtomic(ctx, ms, nil)
+func (n *Node) PublishAtomic(ctx context.Context, ms []machine.Message) error {
+	return n.publishAtomic(ctx, ms, nil)
 }
 
 // publishAtomic publishes ms and, unless ack is nil, acks that delivery in the same commit.
-func (b *Node) publishAtomic(ctx context.Context, ms []machine.Message, ack *atomicAck) error {
-	began, a := b.Now(), &transaction{b: b, messages: ms}
+func (n *Node) publishAtomic(ctx context.Context, ms []machine.Message, ack *atomicAck) error {
+	began, tx := n.Now(), &transaction{node: n, messages: ms}
 	if ack != nil {
-		a.ack = *ack
+		tx.ack = *ack
 	}
-	err := a.commit(ctx)
-	b.countAtomic(len(ms), began, err)
+	err := tx.commit(ctx)
+	n.countAtomic(len(ms), began, err)
 	return err
 }
 
-func (a *transaction) commit(ctx context.Context) error {
-	b := a.b
-	bytes, err := a.check()
+func (tx *transaction) commit(ctx context.Context) error {
+	n := tx.node
+	bytes, err := tx.check()
 	if err == nil {
-		err = b.CheckOpen()
+		err = n.CheckOpen()
 	}
 	if err == nil {
 		err = ctx.Err()
 	}
 	if err == nil {
-		err = b.Gate.Acquire(b.Guard.Shield(ctx), bytes, a.ack.replica != nil) // a panic in ctx would leave the waiter in line
+		err = n.Gate.Acquire(n.Guard.Shield(ctx), bytes, tx.ack.replica != nil) // a panic in ctx would leave the waiter in line
 	}
 	if err != nil {
 		return err
 	}
-	defer b.Gate.Release(bytes)
-	a.made = b.made.Add(uint64(len(a.messages))) - uint64(len(a.messages))
-	for sure := !b.Mode.AnyNode(); ; sure = true {
-		again, err := a.try(ctx)
+	defer n.Gate.Release(bytes)
+	tx.made = n.made.Add(uint64(len(tx.messages))) - uint64(len(tx.messages))
+	for sure := !n.Mode.AnyNode(); ; sure = true {
+		again, err := tx.try(ctx)
 		switch {
 		case errors.Is(err, backend.ErrNotAtomic) && !sure: // another node may have replaced the queues
 		case err != nil:
 			return err
 		case !again:
-			for i := range a.messages {
-				if !slices.Contains(a.places, i) {
-					b.nowhere(&a.messages[i])
+			for i := range tx.messages {
+				if !slices.Contains(tx.indexes, i) {
+					n.countUnroutable(&tx.messages[i])
 				}
 			}
 			return nil
 		case ctx.Err() != nil:
 			return ctx.Err()
 		}
-		if err := b.Placement.Current(ctx); err != nil {
+		if err := n.Placement.Current(ctx); err != nil {
 			return err
 		}
 	}
 }
 
 // check validates the messages one by one and together, and returns the bytes of their bodies.
-func (a *transaction) check() (bytes int64, err error) {
-	if len(a.messages) > backend.MaxAtomicMessages {
-		return 0, engine.Invalid("Messages", "has %d messages, the limit is %d", len(a.messages), backend.MaxAtomicMessages)
+func (tx *transaction) check() (bytes int64, err error) {
+	if len(tx.messages) > backend.MaxAtomicMessages {
+		return 0, engine.Invalid("Messages", "has %d messages, the limit is %d", len(tx.messages), backend.MaxAtomicMessages)
 	}
-	for i := range a.messages {
-		if err := a.b.checkMessage(&a.messages[i]); err != nil {
-			return 0, a.refusedBy(i, err)
+	for i := range tx.messages {
+		if err := tx.node.checkMessage(&tx.messages[i]); err != nil {
+			return 0, tx.refusedBy(i, err)
 		}
-		bytes += int64(len(a.messages[i].Body))
+		bytes += int64(len(tx.messages[i].Body))
 	}
-	return bytes, a.fits(bytes)
+	return bytes, tx.fits(bytes)
 }
 
 // refusedBy is the error for the refusal of message i.
-func (a *transaction) refusedBy(i int, err error) error {
-	m := &a.messages[i]
+func (tx *transaction) refusedBy(i int, err error) error {
+	m := &tx.messages[i]
 	return &backend.AtomicError{Index: i, Err: errtext.Errorf("exchange %.255q, key %.255q: %w", m.Exchange, m.RoutingKey, err)}
 }
 
 // fits returns an error if a transaction has too many bytes.
-func (a *transaction) fits(bytes int64) error {
-	if len(a.messages) > 1 && bytes > backend.MaxAtomicBytes {
+func (tx *transaction) fits(bytes int64) error {
+	if len(tx.messages) > 1 && bytes > backend.MaxAtomicBytes {
 		return engine.Invalid("Messages", "has %d bytes together, the limit is %d", bytes, backend.MaxAtomicBytes)
 	}
 	return nil
@@ -124,32 +124,32 @@ func (a *transaction) fits(bytes int64) error {
 
 // try routes the messages and proposes the transaction. If again is true a queue was deleted in between, and the
 // messages must be routed once more.
-func (a *transaction) try(ctx context.Context) (again bool, err error) {
-	a.parts, a.places, a.again = a.parts[:0], a.places[:0], a.again[:0]
-	a.replica, a.queue = a.ack.replica, a.ack.settle.Queue
+func (tx *transaction) try(ctx context.Context) (again bool, err error) {
+	tx.parts, tx.indexes, tx.comesBack = tx.parts[:0], tx.indexes[:0], tx.comesBack[:0]
+	tx.replica, tx.queue = tx.ack.replica, tx.ack.settle.Queue
 	total := int64(0)
-	for i, m := range a.messages {
-		a.b.startDelay(&m)
-		part, err := a.encode(ctx, &m, a.b.messageID(a.made+1+uint64(i)))
+	for i, m := range tx.messages {
+		tx.node.startDelay(&m)
+		part, err := tx.encode(ctx, &m, tx.node.messageID(tx.made+1+uint64(i)))
 		if err != nil {
-			return false, a.refusedBy(i, err)
+			return false, tx.refusedBy(i, err)
 		}
 		if part != nil {
-			a.parts, a.places = append(a.parts, part), append(a.places, i)
+			tx.parts, tx.indexes = append(tx.parts, part), append(tx.indexes, i)
 			total += int64(len(part))
 		}
 	}
-	if err := a.fits(total); err != nil || a.replica == nil {
+	if err := tx.fits(total); err != nil || tx.replica == nil {
 		return false, err
 	}
-	answer, err := a.replica.Call(ctx, replica.Durably, a.appendTo)
+	answer, err := tx.replica.Call(ctx, replica.Durably, tx.appendTo)
 	switch {
 	case err != nil:
 		return false, err
 	case answer.Code == machine.AnswerTargetGone:
 		return true, nil
 	case answer.Code == machine.AnswerFull:
-		return false, a.refused(answer)
+		return false, tx.refused(answer)
 	case answer.Code == machine.AnswerStale:
 		return false, backend.ErrStaleDelivery
 	case answer.Code == machine.AnswerGone:
@@ -158,94 +158,89 @@ func (a *transaction) try(ctx context.Context) (again bool, err error) {
 	return false, nil
 }
 
-func (a *transaction) appendTo(dst []byte, at machine.Instant) []byte {
+func (tx *transaction) appendTo(dst []byte, at machine.Instant) []byte {
 	var settle *machine.Settle
-	if a.ack.replica != nil {
-		settle = &a.ack.settle
+	if tx.ack.replica != nil {
+		settle = &tx.ack.settle
 	}
-	return machine.AppendTransaction(machine.AppendHeader(dst, machine.CmdTransaction, at), settle, a.again, a.parts)
+	return machine.AppendTransaction(machine.AppendHeader(dst, machine.CmdTransaction, at), settle, tx.comesBack, tx.parts)
 }
 
 // comeBack records where the next part, which goes to targets, is the acked message itself, so that no Dedup treats it
 // as a duplicate. That is so in the queue that the delivery came from and in those where the message died before, all
 // of which may remember its id. A second part with that id is a duplicate.
-func (a *transaction) comeBack(m *machine.Message, targets []machine.QueueID) {
-	if m.ID == "" || m.ID != a.ack.messageID {
+func (tx *transaction) comeBack(m *machine.Message, targets []machine.QueueID) {
+	if m.ID == "" || m.ID != tx.ack.messageID {
 		return
 	}
-	t := a.b.Routes.Load()
+	t := tx.node.Routes.Load()
 	for _, id := range targets {
-		if slices.ContainsFunc(a.again, func(c machine.ComesBack) bool { return c.Queue == id }) {
+		if slices.ContainsFunc(tx.comesBack, func(c machine.ComesBack) bool { return c.Queue == id }) {
 			continue
 		}
-		if id == a.ack.settle.Queue || slices.Contains(a.ack.diedIn, t.NameOf(id)) {
-			a.again = append(a.again, machine.ComesBack{Part: uint8(len(a.parts) + 1), Queue: id})
+		if id == tx.ack.settle.Queue || slices.Contains(tx.ack.diedIn, t.NameOf(id)) {
+			tx.comesBack = append(tx.comesBack, machine.ComesBack{Part: uint8(len(tx.parts) + 1), Queue: id})
 		}
 	}
 }
 
 // replicaFor is the replica in which m is stored for a queue. It is the one in the log even if m is transient. The
 // exception is a message that is acked from the overlay of a queue: it may go back there.
-func (a *transaction) replicaFor(m *machine.Message, id machine.QueueID) *replica.Replica {
-	if a.ack.replica != nil && m.Transient && a.b.Placement.Overlay(id) == a.ack.replica {
-		if def, ok := a.b.Routes.Load().QueueByID(id); ok && cluster.Admits(&def, m) {
-			return a.ack.replica
+func (tx *transaction) replicaFor(m *machine.Message, id machine.QueueID) *replica.Replica {
+	if tx.ack.replica != nil && m.Transient && tx.node.Placement.Overlay(id) == tx.ack.replica {
+		if def, ok := tx.node.Routes.Load().QueueByID(id); ok && cluster.Admits(&def, m) {
+			return tx.ack.replica
 		}
 	}
-	return a.b.Placement.Of(id)
+	return tx.node.Placement.Of(id)
 }
 
 // byChance reports whether a queue shares the Raft group of the first one without being declared so.
 // A program must not come to rely on that.
-func (a *transaction) byChance(id machine.QueueID) bool {
-	t := a.b.Routes.Load()
-	first, known := t.QueueByID(a.queue)
+func (tx *transaction) byChance(id machine.QueueID) bool {
+	t := tx.node.Routes.Load()
+	first, known := t.QueueByID(tx.queue)
 	def, ok := t.QueueByID(id)
-	return known && ok && id != a.queue && (def.AtomicSet == "" || def.AtomicSet != first.AtomicSet) // the group tells what is deleted
+	return known && ok && id != tx.queue && (def.AtomicSet == "" || def.AtomicSet != first.AtomicSet) // the group tells what is deleted
 }
 
 // refused is the error for an answer that a queue has no room.
-func (a *transaction) refused(answer engine.Answer) error {
+func (tx *transaction) refused(answer engine.Answer) error {
 	_, refused, err := machine.DecodeRefused(answer.Data)
 	invariant.Check(err == nil && len(refused) == 1, "decode the refusal of a transaction: %v", err)
-	return a.refusedBy(a.places[refused[0].Turn], &backend.RejectedError{Refusals: []backend.Refusal{a.b.refusal(refused[0])}})
+	return tx.refusedBy(tx.indexes[refused[0].Turn], &backend.RejectedError{Refusals: []backend.Refusal{tx.node.refusal(refused[0])}})
 }
 
 // encode routes a message and encodes it with its targets. It returns nil if the message goes to no queue and may be
 // dropped.
-func (a *transaction) encode(ctx context.Context, m *machine.Message, made machine.MessageID) ([]byte, error) {
-	behind := a.b.Placement.Behind() // asked first: it says nothing of an earlier topology
-	targets, err := a.b.route(m, made, a.few[:0])
-	if len(targets) == 0 && a.b.Placement.Lags() || behind {
-		targets, err = a.b.routeCurrent(ctx, m, made, a.few[:0])
+func (tx *transaction) encode(ctx context.Context, m *machine.Message, made machine.MessageID) ([]byte, error) {
+	behind := tx.node.Placement.Behind() // asked first: it says nothing of an earlier topology
+	targets, err := tx.node.route(m, made, tx.few[:0])
+	if len(targets) == 0 && tx.node.Placement.Lags() || behind {
+		targets, err = tx.node.routeCurrent(ctx, m, made, tx.few[:0])
 	}
 	switch {
 	case err != nil:
 		return nil, err
 	case len(targets) == 0:
-		return nil, unrouted(m)
+		return nil, unroutableError(m)
 	}
 	for _, id := range targets {
-		s := a.replicaFor(m, id)
+		r := tx.replicaFor(m, id)
 		switch {
-		case s == nil:
+		case r == nil:
 			return nil, engine.ErrQueueGone
-		case a.replica == nil:
-			a.replica, a.queue = s, id
-		case a.replica != s, s.IsGroup && a.byChance(id):
+		case tx.replica == nil:
+			tx.replica, tx.queue = r, id
+		case tx.replica != r, r.IsGroup && tx.byChance(id):
 			return nil, backend.ErrNotAtomic
 		}
 	}
 	if m.Timed() {
-		a.replica.KeepTime()
+		tx.replica.KeepTime()
 	}
-	a.comeBack(m, targets)
-	c := a.replica.Compress(m.Body)
+	tx.comeBack(m, targets)
+	c := tx.replica.Compress(m.Body)
 	defer payload.Release(c)
 	return machine.AppendCompressed(machine.AppendTargets(nil, targets), m, c, made, nil), nil
-}
-
-// refusedBy is the error for the refusal of one message.
-func refusedBy(i int, p *publication, err error) error {
-	return &backend.AtomicError{i, errtext.Errorf("exchange %.255q, key %.255q: %w", p.message.Exchange, p.message.RoutingKey, err)}
 }
