@@ -79,10 +79,10 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 // brokerOn returns the API for a backend, wherever that keeps its queues.
 func brokerOn(on backend.Backend, keeper *clock.Keeper, log *slog.Logger) *Broker {
 	b := &Broker{backend: on, clock: keeper, log: log, guard: guard.Guard{Log: log}, draining: make(chan struct{})}
-	b.workers = &pool.Workers{WorkEnv: pool.WorkEnv{
+	b.workers = &pool.Workers{
 		Source: on, Follower: on, Clock: keeper, Log: log, Guard: b.guard, Draining: b.draining,
 		Open: b.open, HandlerTimes: b.handlerTimes, Read: b.readJob,
-	}}
+	}
 	return b
 }
 

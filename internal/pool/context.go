@@ -29,8 +29,7 @@ type timeLimit struct {
 
 	mu       invariant.Mutex // guards below; leaf lock
 	deadline time.Time
-	started  bool // there is a ctx, so there is a timer until ended
-	moves    int  // counts moves, so that a timer that was moved just as it fired does nothing
+	moves    int // counts moves, so that a timer that was moved just as it fired does nothing
 	stop     func() bool
 	err      error                   // not nil: the time is over
 	tell     func()                  // ends ctx with err
@@ -139,7 +138,7 @@ func (t *timeLimit) context() context.Context {
 		t.done = make(chan struct{})
 		ctx, cancel := context.WithCancelCause(ending{t}) // calls AfterFunc
 		t.mu.Lock()
-		t.ctx, t.cancel, t.started = ctx, cancel, true
+		t.ctx, t.cancel = ctx, cancel
 		if !t.ended && !t.deadline.After(t.clock.Time()) {
 			t.err, t.ended = context.DeadlineExceeded, true
 		}
@@ -176,10 +175,8 @@ func (e ending) Err() error {
 // goroutine that waits for Done.
 func (e ending) AfterFunc(f func()) (stop func() bool) {
 	e.t.tell = f
-	return neverStops
+	return func() bool { return false }
 }
-
-func neverStops() bool { return false }
 
 // tellEnd ends the context because the time is over.
 func (t *timeLimit) tellEnd() {
@@ -195,7 +192,7 @@ func (t *timeLimit) move(deadline time.Time) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.deadline = deadline; t.started && !t.ended {
+	if t.deadline = deadline; t.cancel != nil && !t.ended {
 		t.startLocked()
 	}
 }
@@ -226,7 +223,7 @@ func (t *timeLimit) expire(move int) {
 	}
 	t.err = context.DeadlineExceeded
 	t.endLocked()
-	started := t.started
+	started := t.cancel != nil
 	t.mu.Unlock()
 	if started { // otherwise context does it
 		t.tellEnd()

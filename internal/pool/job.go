@@ -193,7 +193,7 @@ func (l *Lease) Judge(err error) (JobEnd, error) {
 		}
 	case err != nil && l.state.Load() != leaseSettled:
 		r = result{verdict: machine.VerdictNack, pause: -1}
-		if r.classify(err); l.lane != nil && (l.lane.w.isTold() || l.lane.w.stopped(&r, err)) {
+		if r.classify(err); l.lane != nil && (isClosed(l.lane.w.told) || l.lane.w.stopped(&r, err)) {
 			r.verdict = machine.VerdictRelease
 		}
 	}

@@ -92,12 +92,12 @@ func (p *pool) adoptLocked(c *credit) {
 }
 
 // dispatch takes the steps that no free handler takes, until intake ends.
-func (p *pool) dispatch(intake context.Context) {
+func (p *pool) dispatch() {
 	for {
 		select {
 		case <-p.signal:
 			p.step()
-		case <-intake.Done():
+		case <-p.w.intake.Done():
 			p.close()
 			return
 		}
@@ -154,13 +154,13 @@ func (p *pool) take() (a assigned, ok bool) {
 
 // next waits for the job of a free handler. The lane is nil when the pool is closed. If the job has no lease the handler
 // is free again.
-func (p *pool) next(intake context.Context) (*lane, Job, error) {
+func (p *pool) next() (*lane, Job, error) {
 	for a, ok := p.take(); ok; a, ok = p.take() {
 		c := a.from
 		if a.after != nil {
 			<-a.after
 		}
-		if intake.Err() != nil {
+		if p.w.intake.Err() != nil {
 			if p.w.paused(c.lane) {
 				c.lane.Consumer.Requeue(a.got.Ticket)
 			}

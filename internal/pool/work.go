@@ -48,8 +48,7 @@ const returnTime = time.Second
 func (w *Work) run() error {
 	defer w.uncount()
 	defer w.unregister()
-	intake, stopIntake := w.intake, w.stopIntake
-	defer stopIntake()
+	defer w.stopIntake()
 
 	var handlers sync.WaitGroup
 	var start func()
@@ -60,12 +59,12 @@ func (w *Work) run() error {
 			returned := false
 			defer func() {
 				if w.once {
-					stopIntake()
+					w.stopIntake()
 				} else if !returned {
 					start()
 				}
 			}()
-			w.loop(intake)
+			w.loop()
 			returned = true
 		})
 	}
@@ -73,7 +72,7 @@ func (w *Work) run() error {
 		start()
 	}
 	if w.pool != nil {
-		handlers.Go(func() { w.pool.dispatch(intake) }) // ends with intake
+		handlers.Go(w.pool.dispatch) // ends with intake
 	}
 	done := make(chan struct{})
 	go func() { // ends with the handlers
@@ -81,11 +80,11 @@ func (w *Work) run() error {
 		close(done)
 	}()
 	select {
-	case <-intake.Done():
+	case <-w.intake.Done():
 	case <-w.Draining:
 	case <-w.told:
 	}
-	stopIntake()
+	w.stopIntake()
 	for _, l := range w.lanes {
 		l.stop()
 	}
@@ -128,7 +127,7 @@ func (w *Work) caughtUp() bool {
 	if w.pool != nil && w.pool.step() {
 		return false
 	}
-	return w.stopping.Load() || w.intake.Err() == nil && !w.isDraining()
+	return w.stopping.Load() || w.intake.Err() == nil && !isClosed(w.Draining)
 }
 
 // stop ends the ctx of every handler.
@@ -169,29 +168,29 @@ func (w *Work) end(limit *timeLimit) (told bool) {
 }
 
 // loop processes deliveries one after the other, until intake or a subscription ends.
-func (w *Work) loop(intake context.Context) {
+func (w *Work) loop() {
 	var l *lane
 	for {
 		var j Job
 		var err error
 		switch {
 		case w.pool != nil:
-			l, j, err = w.pool.next(intake)
+			l, j, err = w.pool.next()
 		case w.turns != nil:
-			l, j, err = w.turns.next(intake, l)
+			l, j, err = w.turns.next(w.intake, l)
 		case w.once:
 			l = w.lanes[0]
 			j, err = l.only()
 		default:
 			l = w.lanes[0]
-			j, err = l.next(intake)
+			j, err = l.next(w.intake)
 		}
 		switch {
 		case err == nil && j.Lease == nil:
 			return // WorkOne has found nothing, or the pool is closed
 		case err == nil:
 			w.handle(l, &j)
-		case intake.Err() != nil:
+		case w.intake.Err() != nil:
 			return
 		case errors.Is(err, backend.ErrUnreadable):
 			// The broker has settled this delivery, and the others go on.
@@ -205,30 +204,15 @@ func (w *Work) loop(intake context.Context) {
 	}
 }
 
-// isTold reports whether the handlers were told to stop.
-func (w *Work) isTold() bool {
-	select {
-	case <-w.told:
-		return true
-	default:
-		return false
-	}
-}
-
 // paused waits until the queue sends this Work nothing more. It returns false if the handlers are told to stop before
 // that.
 func (w *Work) paused(l *lane) bool {
-	paused := l.stop()
+	stopped := l.stop()
 	select {
-	case <-paused:
-		return true
-	default:
-	}
-	select {
-	case <-paused:
+	case <-stopped:
 		return true
 	case <-w.told:
-		return false
+		return isClosed(stopped)
 	}
 }
 
@@ -296,13 +280,11 @@ func (w *Work) unsubscribe() error {
 func (w *Work) spawn(f func()) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	select {
-	case <-w.over:
+	if isClosed(w.over) {
 		return false
-	default:
-		w.spawned.Go(f) // unsubscribe waits for it
-		return true
 	}
+	w.spawned.Go(f)
+	return true
 }
 
 // pause waits for d, and returns false if the Work is over before.
@@ -313,6 +295,15 @@ func (w *Work) pause(d time.Duration) bool {
 	case <-passed:
 		return true
 	case <-w.over:
+		return false
+	}
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
 		return false
 	}
 }

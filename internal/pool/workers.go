@@ -20,8 +20,8 @@ import (
 	"github.com/boursemq/bourse/internal/meter"
 )
 
-// WorkEnv is what a Work needs of its broker.
-type WorkEnv struct {
+// Workers runs the calls of Work of one broker.
+type Workers struct {
 	Source   backend.Source
 	Follower backend.Follower
 	Clock    *clock.Keeper
@@ -33,16 +33,10 @@ type WorkEnv struct {
 	HandlerTimes func(machine.QueueID) *meter.Stopwatch
 	// Read reads the message of a delivery, and fails as backend.Receiver.Read does.
 	Read func(backend.Consumer, backend.Delivery) (Job, error)
-}
 
-// Workers runs the calls of Work of one broker.
-type Workers struct {
-	WorkEnv
-
-	mu      sync.Mutex    // guards below; leaf lock
-	n       int           // calls of Work that are running
-	idle    chan struct{} // closed when n is 0; nil: nothing waits for that
-	drained bool          // draining is closed
+	mu   sync.Mutex    // guards below; leaf lock
+	n    int           // calls of Work that are running
+	idle chan struct{} // closed when n is 0; nil: nothing waits for that
 }
 
 // Assignment is what a Work was asked to do. Its options are those of WorkOptions, with their defaults filled in.
@@ -93,7 +87,7 @@ func (ws *Workers) KeepRunning(ctx context.Context, w *Work) (err error) {
 		}
 		for before := w; ; { // again if the session is lost while it subscribes
 			w, err = ws.Start(ctx, before.Assignment)
-			if err != nil && ws.isDraining() {
+			if err != nil && isClosed(ws.Draining) {
 				return ws.Open() // nil in a Shutdown, which a node without the others ends like this
 			}
 			degraded := errors.Is(err, engine.ErrDiskFull) // the node comes back when it has space
@@ -145,7 +139,7 @@ func (ws *Workers) Start(ctx context.Context, a Assignment) (*Work, error) {
 	subscribing, end := ws.untilDraining(safe)
 	err := w.subscribe(subscribing)
 	end()
-	if err != nil && ws.isDraining() {
+	if err != nil && isClosed(ws.Draining) {
 		err = a.Describe(engine.ErrClosed)
 	}
 	if err != nil {
@@ -158,13 +152,6 @@ func (ws *Workers) Start(ctx context.Context, a Assignment) (*Work, error) {
 	}
 	w.unregister = ws.Clock.Register(clock.Follower{Idle: w.caughtUp})
 	return w, nil
-}
-
-// isDraining reports whether the broker has begun to shut down.
-func (ws *Workers) isDraining() bool {
-	ws.mu.Lock()
-	defer ws.mu.Unlock()
-	return ws.drained
 }
 
 // Done returns a channel that is closed when no Work is running.
@@ -184,7 +171,7 @@ func (ws *Workers) Done() <-chan struct{} {
 func (ws *Workers) count() bool {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	if ws.drained {
+	if isClosed(ws.Draining) {
 		return false
 	}
 	ws.n++
@@ -205,8 +192,7 @@ func (ws *Workers) uncount() {
 func (ws *Workers) Drain() {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
-	if !ws.drained {
-		ws.drained = true
+	if !isClosed(ws.Draining) {
 		close(ws.Draining)
 	}
 }
