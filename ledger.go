@@ -25,7 +25,7 @@ func (d *Delivery) Deadline() time.Time {
 		return time.Unix(0, 0)
 	}
 	d.b.clock.Correction()
-	return d.b.clock.TimeOf(d.lease.Until())
+	return d.b.clock.TimeOf(d.lease.Deadline())
 }
 
 // Ack says that the message is done, and removes it.

@@ -76,7 +76,7 @@ func observed(report func(ctx context.Context, j observation)) Middleware {
 			begin := clock.Time()
 			defer func() {
 				j.took = clock.Time().Sub(begin)
-				j.end, j.err = d.lease.Judge(j.err)
+				j.end, j.err = d.lease.Outcome(j.err)
 				report(ctx, j)
 			}()
 			j.err = next(ctx, d)

@@ -49,7 +49,7 @@ func Mux(handlers ...KindHandler) Handler {
 		}
 		if d.b != nil { // otherwise a test has made d
 			d.b.unknownKinds.tell(d.b.log, d.Queue, kind, d.ID)
-			d.lease.PutBack(ctx, d.b.clock, max(d.Deliveries-d.Failures, 1))
+			d.lease.ReleaseUnknownKind(ctx, d.b.clock, max(d.Deliveries-d.Failures, 1))
 		}
 		return fmt.Errorf("%w %.255q", ErrUnknownKind, kind)
 	}

@@ -10,93 +10,93 @@ import (
 	"github.com/boursemq/bourse/internal/invariant"
 )
 
-// timeLimit is the ctx of a handler. It ends with context.DeadlineExceeded at the deadline of the delivery, which the
+// handlerContext is the ctx of a handler. It ends with context.DeadlineExceeded at the deadline of the delivery, which the
 // contexts of the standard library cannot do: theirs can neither be moved nor follow a Clock.
 //
 // Most handlers are quick and only ask for the Deadline, if anything. So what ends, a context with its channel and a
 // timer, is made when somebody first asks for more.
-type timeLimit struct {
-	values context.Context // without an end; fixed, as are clock, most and auto
-	clock  *clock.Keeper   // of the broker
-	most   time.Time       // the end by a timeout; zero: none
-	auto   bool            // WorkOptions.AutoExtend
-	lease  *Lease          // of the delivery; set before it is in work.running
-	place  int             // in work.running; guarded by work.mu
+type handlerContext struct {
+	values     context.Context // without an end; fixed, as are clock, most and auto
+	clock      *clock.Keeper   // of the broker
+	timeoutAt  time.Time       // the end by a timeout; zero: none
+	autoExtend bool            // WorkOptions.AutoExtend
+	lease      *Lease          // of the delivery; set before it is in work.running
+	index      int             // in work.running; guarded by work.mu
 
 	once sync.Once
 	ctx  context.Context // what ends; written by once
 	done chan struct{}   // closed when the time is over; written by once
 
-	mu       invariant.Mutex // guards below; leaf lock
-	deadline time.Time
-	moves    int // counts moves, so that a timer that was moved just as it fired does nothing
-	stop     func() bool
-	err      error                   // not nil: the time is over
-	tell     func()                  // ends ctx with err
-	cancel   context.CancelCauseFunc // ends ctx for another reason
-	ended    bool                    // nothing happens any more
-	cause    error                   // of that end
-	stopNext func() bool             // stops the timer of later; nil: there is none
-	inner    map[*timeLimit]func()   // the limits that follow this one, each with what ends it
+	mu         invariant.Mutex // guards below; leaf lock
+	deadline   time.Time
+	generation int // counts moves, so that a timer that was moved just as it fired does nothing
+	stopTimer  func() bool
+	err        error                      // not nil: the time is over
+	notify     func()                     // ends ctx with err
+	cancel     context.CancelCauseFunc    // ends ctx for another reason
+	ended      bool                       // nothing happens any more
+	cause      error                      // of that end
+	stopLater  func() bool                // stops the timer of later; nil: there is none
+	inner      map[*handlerContext]func() // the limits that follow this one, each with what ends it
 }
 
-// newTimeLimit returns the ctx of a handler. The time starts with the first move.
-func newTimeLimit(values context.Context, clock *clock.Keeper, timeout time.Duration, auto bool) *timeLimit {
-	t := &timeLimit{values: values, clock: clock, auto: auto}
+// newHandlerContext returns the ctx of a handler. The time starts with the first move.
+func newHandlerContext(values context.Context, clock *clock.Keeper, timeout time.Duration, autoExtend bool) *handlerContext {
+	h := &handlerContext{values: values, clock: clock, autoExtend: autoExtend}
 	if timeout > 0 {
-		t.most = clock.Time().Add(timeout)
+		h.timeoutAt = clock.Time().Add(timeout)
 	}
-	return t
+	return h
 }
 
 // Deadline implements context.Context: the end as it is now. With AutoExtend that is the end by Timeout, because the
 // deadline of the delivery is moved before it comes.
-func (t *timeLimit) Deadline() (time.Time, bool) {
-	if t.auto {
-		return t.most, true
+func (h *handlerContext) Deadline() (time.Time, bool) {
+	if h.autoExtend {
+		return h.timeoutAt, true
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	now := t.clock.Time()
-	return now.Add(t.deadline.Sub(now)), true // with a monotonic reading, which others use to measure the remaining time
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	now := h.clock.Time()
+	return now.Add(h.deadline.Sub(now)), true // with a monotonic reading, which others use to measure the remaining time
 }
 
 // Done implements context.Context.
-func (t *timeLimit) Done() <-chan struct{} { return t.context().Done() }
+func (h *handlerContext) Done() <-chan struct{} { return h.context().Done() }
 
 // Err implements context.Context.
-func (t *timeLimit) Err() error { return t.context().Err() }
+func (h *handlerContext) Err() error { return h.context().Err() }
 
 // Value implements context.Context.
-func (t *timeLimit) Value(key any) any {
-	if key == (nearestLimit{}) {
-		return t
+func (h *handlerContext) Value(key any) any {
+	if key == (innermostKey{}) {
+		return h
 	}
-	return t.context().Value(key)
+	return h.context().Value(key)
 }
 
-// nearestLimit is the context key of the innermost *timeLimit.
-type nearestLimit struct{}
+// innermostKey is the context key of the innermost *timeLimit.
+type innermostKey struct{}
 
 // follow makes t end when ctx does, until stop is called. If a timeLimit ends ctx, t has ended by the time that call
 // returns, which TestClock.Advance relies on. context.AfterFunc alone would end t later, on a goroutine of its own.
-func (t *timeLimit) follow(ctx context.Context) (stop func()) {
+func (h *handlerContext) follow(ctx context.Context) (stop func()) {
 	probe, cancel := context.WithCancel(ctx) // unlike ctx it runs no code of the user, so it may be asked under locks
 	var once sync.Once
 	end := func() {
 		if err := probe.Err(); errors.Is(err, context.DeadlineExceeded) {
-			once.Do(func() { t.expire(0) })
+			once.Do(func() { h.expire(0) })
 		} else if err != nil {
-			once.Do(func() { t.end(context.Cause(probe)) })
+			once.Do(func() { h.end(context.Cause(probe)) })
 		}
 	}
-	outer, _ := ctx.Value(nearestLimit{}).(*timeLimit)
+	outer, _ := ctx.Value(innermostKey{}).(*handlerContext)
 	if outer != nil {
 		outer.mu.Lock()
 		if outer.inner == nil {
-			outer.inner = map[*timeLimit]func(){}
+			outer.inner = map[*handlerContext]func(){}
 		}
-		outer.inner[t] = end
+		outer.inner[h] = end
 		outer.mu.Unlock()
 	}
 	end()
@@ -107,176 +107,176 @@ func (t *timeLimit) follow(ctx context.Context) (stop func()) {
 		if outer != nil {
 			outer.mu.Lock()
 			defer outer.mu.Unlock()
-			delete(outer.inner, t)
+			delete(outer.inner, h)
 		}
 	}
 }
 
 // endInner passes the end of the ctx on to the limits that follow it.
-func (t *timeLimit) endInner() {
-	t.mu.Lock()
-	inner := t.inner
-	t.inner = nil
-	t.mu.Unlock()
+func (h *handlerContext) endInner() {
+	h.mu.Lock()
+	inner := h.inner
+	h.inner = nil
+	h.mu.Unlock()
 	for _, end := range inner {
 		end()
 	}
 }
 
 // later calls f after d, unless the ctx has ended by then.
-func (t *timeLimit) later(d time.Duration, f func()) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if !t.ended {
-		t.stopNext = t.clock.AfterFunc(d, f)
+func (h *handlerContext) later(d time.Duration, f func()) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !h.ended {
+		h.stopLater = h.clock.AfterFunc(d, f)
 	}
 }
 
 // context returns what ends.
-func (t *timeLimit) context() context.Context {
-	t.once.Do(func() {
-		t.done = make(chan struct{})
-		ctx, cancel := context.WithCancelCause(ending{t}) // calls AfterFunc
-		t.mu.Lock()
-		t.ctx, t.cancel = ctx, cancel
-		if !t.ended && !t.deadline.After(t.clock.Time()) {
-			t.err, t.ended = context.DeadlineExceeded, true
+func (h *handlerContext) context() context.Context {
+	h.once.Do(func() {
+		h.done = make(chan struct{})
+		ctx, cancel := context.WithCancelCause(deadlineParent{h}) // calls AfterFunc
+		h.mu.Lock()
+		h.ctx, h.cancel = ctx, cancel
+		if !h.ended && !h.deadline.After(h.clock.Time()) {
+			h.err, h.ended = context.DeadlineExceeded, true
 		}
-		late, ended, cause := t.err != nil, t.ended, t.cause
+		expired, ended, cause := h.err != nil, h.ended, h.cause
 		if !ended {
-			t.startLocked()
+			h.setTimerLocked()
 		}
-		t.mu.Unlock()
+		h.mu.Unlock()
 		switch {
-		case late:
-			t.tellEnd()
+		case expired:
+			h.notifyExpired()
 		case ended:
 			cancel(cause)
 		}
 	})
-	return t.ctx
+	return h.ctx
 }
 
-// ending is the parent of the context that ends, because the standard library takes the error of a context only from
+// deadlineParent is the parent of the context that ends, because the standard library takes the error of a context only from
 // its parent.
-type ending struct{ t *timeLimit }
+type deadlineParent struct{ h *handlerContext }
 
-func (e ending) Deadline() (time.Time, bool) { return e.t.Deadline() }
-func (e ending) Done() <-chan struct{}       { return e.t.done }
-func (e ending) Value(key any) any           { return e.t.values.Value(key) }
+func (p deadlineParent) Deadline() (time.Time, bool) { return p.h.Deadline() }
+func (p deadlineParent) Done() <-chan struct{}       { return p.h.done }
+func (p deadlineParent) Value(key any) any           { return p.h.values.Value(key) }
 
-func (e ending) Err() error {
-	e.t.mu.Lock()
-	defer e.t.mu.Unlock()
-	return e.t.err
+func (p deadlineParent) Err() error {
+	p.h.mu.Lock()
+	defer p.h.mu.Unlock()
+	return p.h.err
 }
 
 // AfterFunc is called by package context, once and before there is a timer. Without it that package would start a
 // goroutine that waits for Done.
-func (e ending) AfterFunc(f func()) (stop func() bool) {
-	e.t.tell = f
+func (p deadlineParent) AfterFunc(f func()) (stop func() bool) {
+	p.h.notify = f
 	return func() bool { return false }
 }
 
-// tellEnd ends the context because the time is over.
-func (t *timeLimit) tellEnd() {
-	close(t.done)
-	t.tell()
-	t.endInner()
+// notifyExpired ends the context because the time is over.
+func (h *handlerContext) notifyExpired() {
+	close(h.done)
+	h.notify()
+	h.endInner()
 }
 
-// move sets the end of the ctx to deadline, or to most if that comes first.
-func (t *timeLimit) move(deadline time.Time) {
-	if !t.most.IsZero() && t.most.Before(deadline) {
-		deadline = t.most
+// setDeadline sets the end of the ctx to deadline, or to most if that comes first.
+func (h *handlerContext) setDeadline(deadline time.Time) {
+	if !h.timeoutAt.IsZero() && h.timeoutAt.Before(deadline) {
+		deadline = h.timeoutAt
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.deadline = deadline; t.cancel != nil && !t.ended {
-		t.startLocked()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.deadline = deadline; h.cancel != nil && !h.ended {
+		h.setTimerLocked()
 	}
 }
 
-// startLocked sets the timer.
-func (t *timeLimit) startLocked() {
-	if t.stop != nil {
-		t.stop()
+// setTimerLocked sets the timer.
+func (h *handlerContext) setTimerLocked() {
+	if h.stopTimer != nil {
+		h.stopTimer()
 	}
-	t.moves++
-	move := t.moves
-	t.stop = t.clock.At(t.deadline, func() { t.expire(move) })
+	h.generation++
+	generation := h.generation
+	h.stopTimer = h.clock.At(h.deadline, func() { h.expire(generation) })
 }
 
-// late reports whether the time is over.
-func (t *timeLimit) late() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.err != nil || !t.deadline.After(t.clock.Time())
+// expired reports whether the time is over.
+func (h *handlerContext) expired() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.err != nil || !h.deadline.After(h.clock.Time())
 }
 
 // expire ends the ctx because its time is over. If move is not 0 it does so only if the limit was not moved since.
-func (t *timeLimit) expire(move int) {
-	t.mu.Lock()
-	if t.ended || move != 0 && move != t.moves {
-		t.mu.Unlock()
+func (h *handlerContext) expire(generation int) {
+	h.mu.Lock()
+	if h.ended || generation != 0 && generation != h.generation {
+		h.mu.Unlock()
 		return
 	}
-	t.err = context.DeadlineExceeded
-	t.endLocked()
-	started := t.cancel != nil
-	t.mu.Unlock()
+	h.err = context.DeadlineExceeded
+	h.endLocked()
+	started := h.cancel != nil
+	h.mu.Unlock()
 	if started { // otherwise context does it
-		t.tellEnd()
+		h.notifyExpired()
 	}
 }
 
 // end ends the ctx for another reason.
-func (t *timeLimit) end(cause error) {
-	t.mu.Lock()
-	if !t.ended {
-		t.cause = cause
+func (h *handlerContext) end(cause error) {
+	h.mu.Lock()
+	if !h.ended {
+		h.cause = cause
 	}
-	t.endLocked()
-	cancel := t.cancel
-	t.mu.Unlock()
+	h.endLocked()
+	cancel := h.cancel
+	h.mu.Unlock()
 	if cancel != nil {
 		cancel(cause)
-		t.endInner()
+		h.endInner()
 	}
 }
 
-func (t *timeLimit) endLocked() {
-	t.ended = true
-	if t.stopNext != nil {
-		t.stopNext()
+func (h *handlerContext) endLocked() {
+	h.ended = true
+	if h.stopLater != nil {
+		h.stopLater()
 	}
-	if t.stop != nil {
-		t.stop()
+	if h.stopTimer != nil {
+		h.stopTimer()
 	}
 }
 
 // Within calls run with a ctx that also ends after timeout, and extends the delivery if its deadline is too early for that.
 func (l *Lease) Within(ctx context.Context, clock *clock.Keeper, timeout time.Duration, run func(context.Context) error) error {
-	t := newTimeLimit(context.WithoutCancel(ctx), clock, timeout, true)
-	t.move(t.most)
-	defer t.end(nil)
-	if l.limit != nil && l.limit.most.IsZero() { // otherwise Work keeps the delivery for its timeout
-		l.lane.extender.outlast(l, t)
+	h := newHandlerContext(context.WithoutCancel(ctx), clock, timeout, true)
+	h.setDeadline(h.timeoutAt)
+	defer h.end(nil)
+	if l.ctx != nil && l.ctx.timeoutAt.IsZero() { // otherwise Work keeps the delivery for its timeout
+		l.lane.extender.coverTimeout(l, h)
 	}
-	defer t.follow(ctx)()
-	return run(shortened{t, ctx})
+	defer h.follow(ctx)()
+	return run(timeoutContext{h, ctx})
 }
 
-// shortened is the ctx of a handler behind Timeout.
-type shortened struct {
-	*timeLimit
+// timeoutContext is the ctx of a handler behind Timeout.
+type timeoutContext struct {
+	*handlerContext
 	outer context.Context
 }
 
 // Deadline implements context.Context: the earlier of the two ends.
-func (s shortened) Deadline() (time.Time, bool) {
-	if outer, ok := s.outer.Deadline(); ok && outer.Before(s.most) {
+func (c timeoutContext) Deadline() (time.Time, bool) {
+	if outer, ok := c.outer.Deadline(); ok && outer.Before(c.timeoutAt) {
 		return outer, true
 	}
-	return s.most, true
+	return c.timeoutAt, true
 }

@@ -23,19 +23,19 @@ type credit struct {
 	lane    *lane
 	overlay bool
 
-	held    map[backend.Ticket]struct{} // deliveries that went to a handler and are unacked; guarded by pool.mu, as all above want
-	claims  int                         // free handlers that wait for this queue
-	spare   int                         // credit for idle handlers, which other queues have too
-	backlog int                         // messages without a claim, as of the last look
-	opens   machine.Instant             // when its Rate allows the next delivery, as of the last look; 0: now
-	costs   int                         // 1 if requeueing costs a delivery of its Rate, else 0
-	eager   bool                        // it has spare credit for every idle handler, not a share of them
-	polled  bool                        // it has no spare credit, and idle handlers look for a backlog instead
+	held        map[backend.Ticket]struct{} // deliveries that went to a handler and are unacked; guarded by pool.mu, as all above want
+	claims      int                         // free handlers that wait for this queue
+	spare       int                         // credit for idle handlers, which other queues have too
+	backlog     int                         // messages without a claim, as of the last look
+	rateOpens   machine.Instant             // when its Rate allows the next delivery, as of the last look; 0: now
+	requeueCost int                         // 1 if requeueing costs a delivery of its Rate, else 0
+	eager       bool                        // it has spare credit for every idle handler, not a share of them
+	polled      bool                        // it has no spare credit, and idle handlers look for a backlog instead
 
 	want    atomic.Int32 // the prefetch; stored under pool.mu
 	claimed atomic.Bool  // claims > 0; likewise
 	dry     atomic.Bool  // the queue had nothing to deliver when its log last answered
-	doubted atomic.Bool  // held may have deliveries that the queue has ended
+	stale   atomic.Bool  // held may have deliveries that the queue has ended
 	silent  atomic.Int32 // calls of pool.passStalledLocked since the log last answered
 	unsure  atomic.Bool  // the queue may have another prefetch than sent
 
@@ -45,8 +45,8 @@ type credit struct {
 
 // newCredit returns the credit of a consumer that is about to attach with p.first.
 func (p *pool) newCredit(l *lane, overlay bool) *credit {
-	c := &credit{p: p, lane: l, overlay: overlay, held: map[backend.Ticket]struct{}{}, spare: int(p.first), sent: p.first}
-	c.want.Store(p.first)
+	c := &credit{p: p, lane: l, overlay: overlay, held: map[backend.Ticket]struct{}{}, spare: int(p.initial), sent: p.initial}
+	c.want.Store(p.initial)
 	return c
 }
 
@@ -56,48 +56,48 @@ func (c *credit) standby() bool {
 	return c.lane.Info.Queue.SingleActiveConsumer && (c.overlay || c.lane.Consumer.Epoch() == 0)
 }
 
-// inQueue returns the state of the queue, and false if that is gone.
-func (c *credit) inQueue() (backend.Backlog, bool) { return c.lane.Consumer.Backlog(c.overlay) }
+// queueState returns the state of the queue, and false if that is gone.
+func (c *credit) queueState() (backend.Backlog, bool) { return c.lane.Consumer.Backlog(c.overlay) }
 
 const (
 	// trustedBacklog is how many claims one look at a queue is good for.
 	trustedBacklog = 64
-	// pollEvery is how often idle handlers look at a queue that is polled.
-	pollEvery = 20 * time.Millisecond
-	// leastPolledBurst is the time that a Rate must take to allow its Burst again for its queue to be polled. A faster
+	// pollInterval is how often idle handlers look at a queue that is polled.
+	pollInterval = 20 * time.Millisecond
+	// minPolledRefill is the time that a Rate must take to allow its Burst again for its queue to be polled. A faster
 	// one would lose more deliveries while the credit is on its way than by a requeue.
-	leastPolledBurst = 100 * time.Millisecond
+	minPolledRefill = 100 * time.Millisecond
 )
 
-// lookLocked reads the state of the queue. It reports whether messages wait for nothing but their groups.
-func (c *credit) lookLocked() (grouped bool) {
-	b, ok := c.inQueue()
+// refreshLocked reads the state of the queue. It reports whether messages wait for nothing but their groups.
+func (c *credit) refreshLocked() (grouped bool) {
+	b, ok := c.queueState()
 	if c.backlog = 0; !ok {
 		return false
 	}
-	c.backlog, c.opens = min(b.Deliverable-max(c.claims-b.Buffered, 0), trustedBacklog), b.Opens
+	c.backlog, c.rateOpens = min(b.Deliverable-max(c.claims-b.Buffered, 0), trustedBacklog), b.Opens
 	// A message that must not wait dies without credit, and one for a consumer with priority goes to another.
 	c.eager = len(c.p.w.lanes) == 1 || b.NoWait || c.p.w.Priority > 0
-	c.costs, c.polled = 0, false
+	c.requeueCost, c.polled = 0, false
 	if b.Charged {
-		c.costs, c.polled = 1, !c.eager && b.Refill >= leastPolledBurst
+		c.requeueCost, c.polled = 1, !c.eager && b.Refill >= minPolledRefill
 	}
 	return b.Grouped
 }
 
 // precedes reports whether the next message of c comes before that of other.
 func (c *credit) precedes(other *credit) bool {
-	a, ok := c.inQueue()
-	b, otherOK := other.inQueue()
+	a, ok := c.queueState()
+	b, otherOK := other.queueState()
 	return ok && (!otherOK || a.Next.Before(&b.Next))
 }
 
 // nextPoll returns in how long a polled queue is looked at again.
 func (c *credit) nextPoll() time.Duration {
-	if c.opens == 0 {
-		return pollEvery
+	if c.rateOpens == 0 {
+		return pollInterval
 	}
-	return min(max(time.Duration(c.opens-c.p.w.Clock.Now()), time.Millisecond), pollEvery)
+	return min(max(time.Duration(c.rateOpens-c.p.w.Clock.Now()), time.Millisecond), pollInterval)
 }
 
 // backloggedLocked reports whether a claim would bring a delivery. settling says that one of its deliveries is about to
@@ -109,7 +109,7 @@ func (c *credit) backloggedLocked(settling bool) bool {
 	if c.backlog > 0 {
 		return true
 	}
-	grouped := c.lookLocked()
+	grouped := c.refreshLocked()
 	return c.backlog > 0 || grouped && settling && c.claims == 0
 }
 
@@ -128,25 +128,25 @@ func (c *credit) dropClaimsLocked() {
 	c.claimLocked(-c.claims)
 }
 
-// reviewLocked compares the credit with the queue, if there is a reason to.
-func (c *credit) reviewLocked() {
+// reconcileLocked compares the credit with the queue, if there is a reason to.
+func (c *credit) reconcileLocked() {
 	if c.unsure.Load() {
 		c.p.afterLocked(timerResend, retryPrefetch/10, func() { c.p.changed = append(c.p.changed, c.p.credits...) })
 	}
 	if c.lane.aside.Load() {
 		c.dropClaimsLocked()
 	}
-	if c.doubted.Load() && c.doubted.Swap(false) {
+	if c.stale.Load() && c.stale.Swap(false) {
 		c.p.tickets = slices.AppendSeq(c.p.tickets[:0], maps.Keys(c.held))
 		for _, t := range c.lane.Consumer.Ended(c.p.tickets) {
 			delete(c.held, t)
 		}
-		c.lookLocked()
+		c.refreshLocked()
 	}
 	if !c.dry.Load() || !c.dry.Swap(false) || c.claims == 0 {
 		return
 	}
-	switch b, ok := c.inQueue(); {
+	switch b, ok := c.queueState(); {
 	case !ok || b.Deliverable > 0:
 	case b.Unacked > len(c.held):
 		c.backlog = 0
@@ -168,25 +168,25 @@ func (c *credit) updateLocked() {
 	}
 }
 
-// leaves stops counting a delivery that is about to be settled while its handler is not free yet. The caller must then call send.
-func (c *credit) leaves(t backend.Ticket) {
+// forget stops counting a delivery that is about to be settled while its handler is not free yet. The caller must then call send.
+func (c *credit) forget(t backend.Ticket) {
 	c.p.mu.Lock()
 	defer c.p.mu.Unlock()
 	delete(c.held, t)
 	c.want.Store(c.prefetchLocked())
 }
 
-// stays counts a delivery as held for as long as the queue does.
-func (c *credit) stays(t backend.Ticket) {
+// restore counts a delivery as held for as long as the queue does.
+func (c *credit) restore(t backend.Ticket) {
 	c.p.mu.Lock()
 	c.held[t] = struct{}{}
 	c.p.mu.Unlock()
-	c.doubt()
+	c.markStale()
 }
 
-// doubt is called when the queue may have ended a delivery that a handler has. It takes no lock.
-func (c *credit) doubt() {
-	c.doubted.Store(true)
+// markStale is called when the queue may have ended a delivery that a handler has. It takes no lock.
+func (c *credit) markStale() {
+	c.stale.Store(true)
 	c.p.wake()
 }
 
@@ -195,12 +195,12 @@ func (c *credit) notify(e backend.Event, t backend.Ticket) {
 	switch e {
 	case backend.Aborted, backend.NotExtended: // they concern the handler
 	case backend.NotSettled:
-		c.stays(t)
+		c.restore(t)
 	case backend.Discarding:
-		c.leaves(t)
+		c.forget(t)
 		c.send(context.Background())
 	case backend.Withdrew:
-		c.doubt()
+		c.markStale()
 	case backend.Answered:
 		c.answered()
 	case backend.PrefetchUnknown:
@@ -217,7 +217,7 @@ func (c *credit) answered() {
 	if !c.claimed.Load() {
 		return
 	}
-	if b, ok := c.inQueue(); ok && b.Deliverable == 0 {
+	if b, ok := c.queueState(); ok && b.Deliverable == 0 {
 		c.dry.Store(true)
 		c.p.wake()
 	}

@@ -13,12 +13,12 @@ import (
 
 // lane is one consumer of a Work, and its listener.
 type lane struct {
-	Receiver // fixed after attach, as all above aside
-	w        *Work
-	name     string // that the caller has given
-	extender *extender
-	times    *meter.Stopwatch // of the handlers
-	both     [2]*credit       // of the queue and of its overlay; nil without a pool
+	Receiver   // fixed after attach, as all above aside
+	w          *Work
+	name       string // that the caller has given
+	extender   *extender
+	times      *meter.Stopwatch // of the handlers
+	allCredits [2]*credit       // of the queue and of its overlay; nil without a pool
 
 	aside      atomic.Bool  // by standAside, for a while
 	stopped    atomic.Bool  // by stop
@@ -34,7 +34,7 @@ func (w *Work) newLane(ctx context.Context, name, queue string, signal backend.S
 	l := &lane{Receiver: Receiver{Signal: signal}, w: w, name: name}
 	opts := backend.AttachOptions{Prefetch: int32(w.Prefetch), Priority: int32(w.Priority)}
 	if p := w.pool; p != nil {
-		opts.Credit, l.both = p.first, [2]*credit{p.newCredit(l, false), p.newCredit(l, true)}
+		opts.Credit, l.allCredits = p.initial, [2]*credit{p.newCredit(l, false), p.newCredit(l, true)}
 	}
 	if err := l.Attach(ctx, w.Source, queue, opts, l); err != nil {
 		return nil, err
@@ -46,9 +46,9 @@ func (w *Work) newLane(ctx context.Context, name, queue string, signal backend.S
 // creditOf returns the credit that counts a delivery, or nil if the Work has no pool.
 func (l *lane) creditOf(t backend.Ticket) *credit {
 	if t.Overlay {
-		return l.both[1]
+		return l.allCredits[1]
 	}
-	return l.both[0]
+	return l.allCredits[0]
 }
 
 // Wake implements backend.Listener.
@@ -59,31 +59,31 @@ func (l *lane) Ended(err error) {
 	w := l.w
 	w.mu.Lock()
 	if w.lost == nil {
-		w.lost, w.lostIn, w.cut = err, l, len(w.running) > 0
+		w.lost, w.lostIn, w.interrupted = err, l, len(w.running) > 0
 	}
 	w.mu.Unlock()
-	w.stop(err)
+	w.cancelHandlers(err)
 }
 
 // Notify implements backend.Listener.
 func (l *lane) Notify(e backend.Event, t backend.Ticket) {
 	switch c := l.creditOf(t); {
 	case e == backend.Aborted:
-		l.withHandler(t, func(limit *timeLimit) { limit.end(backend.ErrAborted) })
+		l.withHandler(t, func(h *handlerContext) { h.end(backend.ErrAborted) })
 	case e == backend.NotExtended:
-		l.withHandler(t, func(limit *timeLimit) { limit.expire(0) })
+		l.withHandler(t, func(h *handlerContext) { h.expire(0) })
 	case c != nil:
 		c.notify(e, t)
 	}
 }
 
 // withHandler calls f with the ctx of the handler that has a delivery, if there is one.
-func (l *lane) withHandler(t backend.Ticket, f func(*timeLimit)) {
+func (l *lane) withHandler(t backend.Ticket, f func(*handlerContext)) {
 	l.w.mu.Lock()
 	defer l.w.mu.Unlock()
-	for _, limit := range l.w.running {
-		if has := limit.lease; has.lane == l && has.Ticket.Tag == t.Tag && has.Ticket.Overlay == t.Overlay {
-			f(limit)
+	for _, h := range l.w.running {
+		if d := h.lease; d.lane == l && d.Ticket.Tag == t.Tag && d.Ticket.Overlay == t.Overlay {
+			f(h)
 		}
 	}
 }
@@ -141,7 +141,7 @@ func (l *lane) only() (Job, error) {
 
 // renew gives a delivery a whole deadline again if it has spent a tenth of it waiting for a handler.
 func (l *lane) renew(d *Lease) {
-	if whole := l.extender.deadline(); d.Until()-l.w.Clock.Now() < machine.Instant(whole-whole/10) {
+	if whole := l.extender.ackDeadline(); d.Deadline()-l.w.Clock.Now() < machine.Instant(whole-whole/10) {
 		_ = d.Extend(whole) // after an error the old deadline holds
 	}
 }
@@ -155,7 +155,7 @@ func (l *lane) othersHaveRoom() bool {
 // standAside makes the queue send this consumer nothing for a while, so that what it gives back goes to others. When the queue knows
 // that, it calls meanwhile on a goroutine of its own. When that has returned, the consumer gets messages again and back is closed. It
 // returns nil if the consumer stands aside already, or the Work is over.
-func (l *lane) standAside(meanwhile func()) (back <-chan struct{}) {
+func (l *lane) standAside(meanwhile func()) (resumed <-chan struct{}) {
 	if !l.aside.CompareAndSwap(false, true) {
 		return nil
 	}
@@ -171,7 +171,7 @@ func (l *lane) standAside(meanwhile func()) (back <-chan struct{}) {
 		}
 		_ = l.Consumer.StandAside(true) // after an error this consumer may get the same messages again
 		meanwhile()
-		for l.Consumer.StandAside(false) != nil && l.w.pause(retryPrefetch) {
+		for l.Consumer.StandAside(false) != nil && l.w.sleep(retryPrefetch) {
 		}
 		l.aside.Store(false)
 	}) {

@@ -23,9 +23,9 @@ const (
 type Lease struct {
 	Consumer backend.Consumer // fixed, as all above lane
 	Ticket   backend.Ticket
-	id       string     // of the message; the receiver may change that in the delivery
-	lane     *lane      // nil unless it belongs to a Work; set before the handler runs, as limit is
-	limit    *timeLimit // the ctx of the handler
+	id       string          // of the message; the receiver may change that in the delivery
+	lane     *lane           // nil unless it belongs to a Work; set before the handler runs, as limit is
+	ctx      *handlerContext // the ctx of the handler
 
 	deadline atomic.Int64 // an instant
 	state    atomic.Uint32
@@ -43,8 +43,8 @@ func (l *Lease) Open(c backend.Consumer, d *backend.Delivery, id string) {
 	l.deadline.Store(int64(d.Deadline))
 }
 
-// Until returns the deadline.
-func (l *Lease) Until() machine.Instant { return machine.Instant(l.deadline.Load()) }
+// Deadline returns the deadline.
+func (l *Lease) Deadline() machine.Instant { return machine.Instant(l.deadline.Load()) }
 
 // Check returns why the delivery cannot be settled any more, as far as that is known here.
 func (l *Lease) Check() error {
@@ -68,12 +68,12 @@ func (l *Lease) begin(ctx context.Context) error {
 	if !l.state.CompareAndSwap(leaseOpen, leaseSettled) {
 		return backend.ErrUnknownDelivery
 	}
-	l.leave(ctx)
+	l.leaveCredit(ctx)
 	return nil
 }
 
 func (l *Lease) reopen() {
-	l.stay()
+	l.rejoinCredit()
 	l.state.Store(leaseOpen)
 }
 
@@ -124,7 +124,7 @@ func (l *Lease) AckAndPublish(ctx context.Context, source backend.Source, diedIn
 	if _, refused := errors.AsType[*backend.AtomicError](err); refused || !over {
 		l.reopen()
 	} else {
-		l.stay()
+		l.rejoinCredit()
 	}
 	return err
 }
@@ -153,15 +153,15 @@ func (l *Lease) extendUnchecked(by time.Duration) error {
 	until, err := l.Consumer.Extend(l.Ticket, by)
 	if err == nil {
 		l.deadline.Store(int64(until))
-		l.moveLimit()
+		l.syncContext()
 	}
 	return err
 }
 
-// moveLimit sets the end of the handler's ctx to the deadline, on the time that no correction of the clock changes.
-func (l *Lease) moveLimit() {
-	if l.limit != nil {
-		l.limit.move(time.Unix(0, int64(l.Until()-l.limit.clock.Skew())))
+// syncContext sets the end of the handler's ctx to the deadline, on the time that no correction of the clock changes.
+func (l *Lease) syncContext() {
+	if l.ctx != nil {
+		l.ctx.setDeadline(time.Unix(0, int64(l.Deadline()-l.ctx.clock.Skew())))
 	}
 }
 
@@ -173,19 +173,19 @@ func (l *Lease) credit() *credit {
 	return l.lane.creditOf(l.Ticket)
 }
 
-// leave is called before the delivery is settled, in whichever way. ctx ends the wait for room in the log.
-func (l *Lease) leave(ctx context.Context) {
+// leaveCredit is called before the delivery is settled, in whichever way. ctx ends the wait for room in the log.
+func (l *Lease) leaveCredit(ctx context.Context) {
 	if c := l.credit(); c != nil {
 		if !l.left.Swap(true) { // the handler settles it, and is not free yet
-			c.leaves(l.Ticket)
+			c.forget(l.Ticket)
 		}
 		c.send(ctx)
 	}
 }
 
-// stay undoes leave, if the delivery could not be settled.
-func (l *Lease) stay() {
+// rejoinCredit undoes leave, if the delivery could not be settled.
+func (l *Lease) rejoinCredit() {
 	if c := l.credit(); c != nil && l.left.Swap(false) {
-		c.stays(l.Ticket)
+		c.restore(l.Ticket)
 	}
 }

@@ -25,10 +25,10 @@ import (
 // Spare credit can bring more deliveries than there are idle handlers. This excess is requeued at once, and its queue
 // loses its spare credit first, so the message does not come back until a handler is free.
 type pool struct {
-	w      *Work          // fixed, as all above stepping
-	signal backend.Signal // that of all its subscriptions
-	first  int32          // the prefetch with which a consumer attaches
-	more   chan struct{}  // capacity 1: ready has a job, or the pool is closed
+	w       *Work          // fixed, as all above stepping
+	signal  backend.Signal // that of all its subscriptions
+	initial int32          // the prefetch with which a consumer attaches
+	more    chan struct{}  // capacity 1: ready has a job, or the pool is closed
 
 	stepping invariant.Mutex // held by step; guards the slices below; taken before all other locks
 	started  []assigned
@@ -68,9 +68,9 @@ const (
 
 func newPool(w *Work, lanes int, signal backend.Signal) *pool {
 	n := w.Concurrency
-	p := &pool{w: w, signal: signal, first: 1, more: make(chan struct{}, 1), free: n} // a consumer without a prefetch is one of Get
+	p := &pool{w: w, signal: signal, initial: 1, more: make(chan struct{}, 1), free: n} // a consumer without a prefetch is one of Get
 	if lanes == 1 {
-		p.first = int32(n)
+		p.initial = int32(n)
 	}
 	return p
 }
@@ -80,7 +80,7 @@ func (p *pool) open(all shares) {
 	p.mu.Lock()
 	p.shares = all
 	for _, l := range p.w.lanes {
-		p.adoptLocked(l.both[0])
+		p.adoptLocked(l.allCredits[0])
 	}
 	p.mu.Unlock()
 	p.step()
@@ -88,7 +88,7 @@ func (p *pool) open(all shares) {
 
 func (p *pool) adoptLocked(c *credit) {
 	c.lane.credits, p.credits = append(c.lane.credits, c), append(p.credits, c)
-	c.lookLocked()
+	c.refreshLocked()
 }
 
 // dispatch takes the steps that no free handler takes, until intake ends.
@@ -161,14 +161,14 @@ func (p *pool) next() (*lane, Job, error) {
 			<-a.after
 		}
 		if p.w.intake.Err() != nil {
-			if p.w.paused(c.lane) {
+			if p.w.awaitStopped(c.lane) {
 				c.lane.Consumer.Requeue(a.got.Ticket)
 			}
 			continue
 		}
 		j, err := c.lane.read(a.got)
 		if j.Lease == nil {
-			c.doubt() // the queue may count the delivery until its deadline
+			c.markStale() // the queue may count the delivery until its deadline
 			p.finished(c, nil)
 		}
 		if j.Lease != nil || err != nil {
@@ -221,7 +221,7 @@ func (p *pool) step() bool {
 	}
 	excess := p.admitLocked()
 	for _, c := range p.credits {
-		c.reviewLocked()
+		c.reconcileLocked()
 	}
 	p.planLocked(nil)
 	p.unlock()
@@ -243,7 +243,7 @@ func (p *pool) step() bool {
 func (p *pool) collectLocked(l *lane) {
 	p.popped, _ = l.Consumer.NextBatch(p.popped[:0], math.MaxInt) // with credit there is no error
 	if len(l.credits) == 1 && l.hasOverlay.Load() {
-		p.adoptLocked(l.both[1])
+		p.adoptLocked(l.allCredits[1])
 	}
 	for _, got := range p.popped {
 		if a := (assigned{from: l.creditOf(got.Ticket), got: got}); a.from.claims > 0 {
@@ -266,7 +266,7 @@ func (p *pool) startLocked(a assigned) {
 func (p *pool) admitLocked() (excess []assigned) {
 	n := min(p.free-p.claims, len(p.offered))
 	if n < len(p.offered) { // those first whose requeueing would cost a delivery of their Rate
-		slices.SortStableFunc(p.offered, func(a, b assigned) int { return b.from.costs - a.from.costs })
+		slices.SortStableFunc(p.offered, func(a, b assigned) int { return b.from.requeueCost - a.from.requeueCost })
 	}
 	for _, a := range p.offered[:n] {
 		a.from.spare = max(a.from.spare-1, 0)
@@ -277,7 +277,7 @@ func (p *pool) admitLocked() (excess []assigned) {
 	}
 	for _, a := range p.offered[n:] {
 		a.from.spare = 0
-		a.from.doubted.Store(true) // a running job may have ended in the queue, and left room there
+		a.from.stale.Store(true) // a running job may have ended in the queue, and left room there
 	}
 	return p.offered[n:]
 }
@@ -297,13 +297,13 @@ func (p *pool) requeue(excess []assigned) <-chan struct{} {
 		defer close(done)
 		defer p.wake()
 		late := make(chan struct{})
-		defer p.w.Clock.AfterFunc(turnPatience, func() { close(late) })()
+		defer p.w.Clock.AfterFunc(stallTimeout, func() { close(late) })()
 		for _, answered := range answers {
 			select {
 			case <-answered:
 			case <-late:
 				return
-			case <-p.w.over:
+			case <-p.w.closing:
 				return
 			}
 		}
@@ -311,107 +311,6 @@ func (p *pool) requeue(excess []assigned) <-chan struct{} {
 		return nil
 	}
 	return done
-}
-
-// planLocked finds a use for each free handler that has no claim. last is the credit whose handler has just become
-// free, or nil.
-func (p *pool) planLocked(last *credit) {
-	if p.closed || p.w.intake.Err() != nil {
-		return
-	}
-	for len(p.credits) > 1 && p.claims < p.free && p.claimLocked(last) {
-	}
-	if p.claims > 0 {
-		p.afterLocked(timerStall, turnPatience/stalledAfter, p.passStalledLocked)
-	}
-	idle, surplus := p.free-p.claims, 0
-	if last != nil && last.spare < min(idle, max(idle/len(p.credits), 2)) {
-		last.spare++ // its prefetch stays as it is; with 2, a trickle of jobs needs no command at all
-	}
-	for _, c := range p.credits {
-		switch {
-		case c.standby():
-		case c.lane.aside.Load():
-			c.spare = 0
-		case c.polled:
-			if c.spare = 0; idle > 0 {
-				p.afterLocked(timerPoll, c.nextPoll(), nil)
-			}
-		case c.spare > idle:
-			surplus++
-		case c.eager:
-			c.spare = idle
-		case c.spare == 0 && idle > 0:
-			c.spare = max(idle/len(p.credits), 1)
-		}
-		c.updateLocked()
-	}
-	if surplus > 0 {
-		p.trimLocked(idle, surplus)
-	}
-}
-
-// claimLocked makes a claim on the queue whose turn it is, and returns false if none has a backlog. Of the shards of one
-// queue it chooses the one with the fewest jobs here, which is often that of last and then needs no command.
-func (p *pool) claimLocked(last *credit) bool {
-	for i, s := range p.shares {
-		var best *credit
-		for _, l := range s.lanes {
-			if best != nil && !l.precedesLocked(best.lane) {
-				continue
-			}
-			if c := l.backloggedLocked(last); c != nil {
-				best = c
-			}
-		}
-		if best != nil {
-			p.served++
-			best.lane.served = p.served
-			best.backlog--
-			best.claimLocked(1)
-			p.shares.served(i)
-			return true
-		}
-	}
-	return false
-}
-
-// Taking back spare credit costs a command for each queue, and giving it again another. A pool with many shards and few
-// handlers would pay that for every job. So it trims one queue in each trimEach on average, and at once up to trimBurst.
-const (
-	trimEach  = machine.Instant(time.Millisecond)
-	trimBurst = 256 * trimEach
-)
-
-// trimLocked lowers the spare credit of the n queues that have more than there are idle handlers.
-func (p *pool) trimLocked(idle, n int) {
-	if p.timers[timerTrim] != nil {
-		return
-	}
-	now := p.w.Clock.Own()
-	if p.trimmed > now {
-		p.afterLocked(timerTrim, time.Duration(p.trimmed-now), nil)
-		return
-	}
-	p.trimmed = max(p.trimmed, now-trimBurst) + machine.Instant(n)*trimEach
-	for _, c := range p.credits {
-		if !c.standby() {
-			c.spare = min(c.spare, idle)
-			c.updateLocked()
-		}
-	}
-}
-
-// stalledAfter is at which call of passStalledLocked without an answer of its log a queue loses its claims.
-const stalledAfter = 2
-
-// passStalledLocked frees the handlers that wait for a log which does not answer. The queue gets no claims until it does.
-func (p *pool) passStalledLocked() {
-	for _, c := range p.credits {
-		if c.claims > 0 && c.silent.Add(1) >= stalledAfter {
-			c.dropClaimsLocked()
-		}
-	}
 }
 
 // afterLocked sets one of the timers, unless that is set. It calls f, if there is one, with mu held, and causes a step.
@@ -427,27 +326,4 @@ func (p *pool) afterLocked(timer int, d time.Duration, f func()) {
 		p.mu.Unlock()
 		p.wake()
 	})
-}
-
-// laneCredit is what a pool knows of a lane.
-type laneCredit struct {
-	share   *share
-	credits []*credit // those of both that the pool has adopted
-	served  uint64    // pool.served at its last job
-}
-
-func (l *lane) precedesLocked(other *lane) bool {
-	a, b := l.credits[0], other.credits[0]
-	n, m := len(a.held)+a.claims, len(b.held)+b.claims
-	return n < m || n == m && l.served < other.served
-}
-
-// backloggedLocked returns the credit through which the next message of the lane would come, or nil if there is none.
-func (l *lane) backloggedLocked(last *credit) (found *credit) {
-	for _, c := range l.credits {
-		if c.backloggedLocked(c == last) && (found == nil || c.precedes(found)) {
-			found = c
-		}
-	}
-	return found
 }

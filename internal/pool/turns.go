@@ -34,13 +34,13 @@ type laneTurn struct {
 	settled bool            // a handler has returned since the queue was last asked
 	asking  bool            // a goroutine waits for the log
 	awaited bool            // and the handlers wait for that goroutine
-	seen    backend.Ticket  // the head of the buffer at the last look
+	head    backend.Ticket  // the head of the buffer at the last look
 	wanted  chan struct{}   // of a parked lane; closed when a handler is free
-	back    <-chan struct{} // of a parked lane; see standAside
+	resumed <-chan struct{} // of a parked lane; see standAside
 }
 
-// turnPatience is how long the handlers wait for the log of one queue while another has messages. It is also the time between two looks.
-const turnPatience = time.Second
+// stallTimeout is how long the handlers wait for the log of one queue while another has messages. It is also the time between two looks.
+const stallTimeout = time.Second
 
 func newTurns(w *Work, order shares, signal backend.Signal) *turns {
 	starting := slices.Clone(w.lanes) // in the same order in each process, see suspectLocked
@@ -87,7 +87,7 @@ func (t *turns) wait(ctx context.Context, last *lane) (l *lane, got backend.Deli
 		}
 	}
 	if t.free--; t.free == 0 && t.stop == nil && !t.closed {
-		t.stop = t.w.Clock.AfterFunc(turnPatience, t.look)
+		t.stop = t.w.Clock.AfterFunc(stallTimeout, t.parkWaiting)
 	}
 	return l, got, err
 }
@@ -164,7 +164,7 @@ func (t *turns) awaitLocked(l *lane, f func()) {
 		t.signal.Wake()
 	}
 	l.asking = t.w.spawn(func() {
-		stop := t.w.Clock.AfterFunc(turnPatience, func() { end(false) })
+		stop := t.w.Clock.AfterFunc(stallTimeout, func() { end(false) })
 		f()
 		stop()
 		end(true)
@@ -172,9 +172,9 @@ func (t *turns) awaitLocked(l *lane, f func()) {
 	l.awaited = l.asking
 }
 
-// look parks the lanes whose first delivery has waited since the last look, if another consumer has room for it. It runs on a goroutine
+// parkWaiting parks the lanes whose first delivery has waited since the last look, if another consumer has room for it. It runs on a goroutine
 // of the clock, as long as all handlers are busy.
-func (t *turns) look() {
+func (t *turns) parkWaiting() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.stop = nil; t.closed || t.free > 0 {
@@ -182,33 +182,33 @@ func (t *turns) look() {
 	}
 	for _, l := range t.w.lanes {
 		h, has := l.Consumer.Peek()
-		if has && h.Ticket == l.seen && l.othersHaveRoom() {
+		if has && h.Ticket == l.head && l.othersHaveRoom() {
 			t.parkLocked(l)
 		}
-		l.seen = h.Ticket
+		l.head = h.Ticket
 	}
-	t.stop = t.w.Clock.AfterFunc(turnPatience, t.look)
+	t.stop = t.w.Clock.AfterFunc(stallTimeout, t.parkWaiting)
 }
 
 // parkLocked gives back what waits in l, which gets nothing more until a handler is free.
 func (t *turns) parkLocked(l *lane) {
 	wanted := make(chan struct{})
-	if back := l.standAside(func() {
+	if resumed := l.standAside(func() {
 		l.Consumer.GiveBack()
 		select {
 		case <-wanted:
-		case <-t.w.over:
+		case <-t.w.closing:
 		}
-	}); back != nil {
-		l.wanted, l.back, t.parked = wanted, back, append(t.parked, l)
+	}); resumed != nil {
+		l.wanted, l.resumed, t.parked = wanted, resumed, append(t.parked, l)
 	}
 }
 
 func (t *turns) unparkLocked() {
 	for _, l := range t.parked {
 		close(l.wanted)
-		if back := l.back; !l.asking {
-			t.awaitLocked(l, func() { <-back })
+		if resumed := l.resumed; !l.asking {
+			t.awaitLocked(l, func() { <-resumed })
 		}
 	}
 	t.parked = nil

@@ -13,25 +13,25 @@ import (
 
 // The pauses of messages of an unknown kind.
 const (
-	firstUnknownPause = 100 * time.Millisecond
-	mostUnknownPause  = 30 * time.Second
+	firstUnknownDelay = 100 * time.Millisecond
+	maxUnknownDelay   = 30 * time.Second
 	// A message returns to its old place, ahead of newer ones. So with a fixed pause enough of them would keep a consumer busy, and starve
 	// the others. After freeUnknownRounds they come back one in each unknownSpacing.
-	freeUnknownRounds   = 3
-	leastUnknownSpacing = 10 * time.Millisecond
-	mostUnknownSpacing  = time.Second
+	freeUnknownRounds = 3
+	minUnknownSpacing = 10 * time.Millisecond
+	maxUnknownSpacing = time.Second
 )
 
-// PutBack releases a delivery of an unknown kind. round counts its deliveries that did not fail, from 1. After an error it is over
+// ReleaseUnknownKind releases a delivery of an unknown kind. round counts its deliveries that did not fail, from 1. After an error it is over
 // already, or Work releases it for ErrUnknownKind.
-func (l *Lease) PutBack(ctx context.Context, clock *clock.Keeper, round int) {
+func (l *Lease) ReleaseUnknownKind(ctx context.Context, clock *clock.Keeper, round int) {
 	if l.lane != nil && l.lane.handOver(ctx, l) {
 		return
 	}
-	half := min(firstUnknownPause<<min(round-1, 16), mostUnknownPause) / 2
+	half := min(firstUnknownDelay<<min(round-1, 16), maxUnknownDelay) / 2
 	// The pauses differ, or all would come back together while the process that knows them has room for few.
-	pause := half + half>>8*time.Duration(crc32.ChecksumIEEE([]byte(l.id))>>(round%24)&0xff)
-	release := backend.Settlement{Verdict: machine.VerdictRelease, Pause: pause}
+	delay := half + half>>8*time.Duration(crc32.ChecksumIEEE([]byte(l.id))>>(round%24)&0xff)
+	release := backend.Settlement{Verdict: machine.VerdictRelease, Pause: delay}
 	if round > freeUnknownRounds {
 		release.Spacing = l.unknownSpacing(clock.Now())
 	}
@@ -41,8 +41,8 @@ func (l *Lease) PutBack(ctx context.Context, clock *clock.Keeper, round int) {
 // unknownSpacing is long enough that messages like this one fill a third of the prefetch, by the time that it has taken since it was sent.
 func (l *Lease) unknownSpacing(now machine.Instant) time.Duration {
 	def := l.Consumer.Settings()
-	took := time.Duration(now-l.Until()) + def.AckDeadline
-	spacing := min(max(3*took/time.Duration(max(l.Consumer.Info().Prefetch, 1)), leastUnknownSpacing), mostUnknownSpacing)
+	took := time.Duration(now-l.Deadline()) + def.AckDeadline
+	spacing := min(max(3*took/time.Duration(max(l.Consumer.Info().Prefetch, 1)), minUnknownSpacing), maxUnknownSpacing)
 	return max(spacing, rateSpacing(l.Consumer, &def))
 }
 
@@ -78,7 +78,7 @@ func (l *lane) handOver(ctx context.Context, d *Lease) bool {
 		l.stoodAside.Store(period)
 		_ = d.Settle(machine.VerdictRelease, 0, "") // as in putBack
 		close(released)
-		l.w.pause(handOverTime)
+		l.w.sleep(handOverTime)
 	}) == nil {
 		return false
 	}

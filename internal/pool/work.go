@@ -17,36 +17,36 @@ import (
 type Work struct {
 	*Workers
 	Assignment
-	ctx   context.Context // of the caller, shielded
-	from  context.Context // handlers get its values
-	lanes []*lane         // one for each subscription
-	pool  *pool           // nil unless pooled
-	turns *turns          // nil if pooled, or if there is one lane
+	ctx    context.Context // of the caller, shielded
+	values context.Context // handlers get its values
+	lanes  []*lane         // one for each subscription
+	pool   *pool           // nil unless pooled
+	turns  *turns          // nil if pooled, or if there is one lane
 
 	intake     context.Context // ends when no more deliveries are to be taken
 	stopIntake context.CancelFunc
 	unregister func()      // from a TestClock
 	stopping   atomic.Bool // the timer of the grace is set
 
-	told    chan struct{}  // closed when the handlers are told to stop
-	over    chan struct{}  // closed under mu when the subscriptions are about to be closed
-	spawned sync.WaitGroup // the goroutines of spawn
-	hollow  sync.Once      // to log only once that a handler returned a nil pointer as its error
+	canceled chan struct{}  // closed when the handlers are told to stop
+	closing  chan struct{}  // closed under mu when the subscriptions are about to be closed
+	spawned  sync.WaitGroup // the goroutines of spawn
+	warnNil  sync.Once      // to log only once that a handler returned a nil pointer as its error
 
-	mu      invariant.Mutex // guards below; taken under the locks of the backend, before timeLimit.mu
-	running []*timeLimit
-	why     error // why the handlers were told to stop; nil before
-	lost    error // with which a subscription ended by itself
-	lostIn  *lane // that of lost
-	cut     bool  // a handler was running at that moment
-	handled bool  // WorkOne has got its message
+	mu          invariant.Mutex // guards below; taken under the locks of the backend, before timeLimit.mu
+	running     []*handlerContext
+	cause       error // why the handlers were told to stop; nil before
+	lost        error // with which a subscription ended by itself
+	lostIn      *lane // that of lost
+	interrupted bool  // a handler was running at that moment
+	handled     bool  // WorkOne has got its message
 }
 
-// returnTime is how long a Work waits for handlers to return after it has ended their ctx.
-const returnTime = time.Second
+// returnTimeout is how long a Work waits for handlers to return after it has ended their ctx.
+const returnTimeout = time.Second
 
 func (w *Work) run() error {
-	defer w.uncount()
+	defer w.remove()
 	defer w.unregister()
 	defer w.stopIntake()
 
@@ -82,39 +82,39 @@ func (w *Work) run() error {
 	select {
 	case <-w.intake.Done():
 	case <-w.Draining:
-	case <-w.told:
+	case <-w.canceled:
 	}
 	w.stopIntake()
 	for _, l := range w.lanes {
 		l.stop()
 	}
-	stopGrace := w.Clock.AfterFunc(w.Grace, func() { w.stop(errtext.Errorf("the grace of %v is over", w.Grace)) })
+	stopGrace := w.Clock.AfterFunc(w.Grace, func() { w.cancelHandlers(errtext.Errorf("the grace of %v is over", w.Grace)) })
 	defer stopGrace()
 	w.stopping.Store(true)
 	select {
 	case <-done:
-	case <-w.told:
+	case <-w.canceled:
 	}
 	last := make(chan struct{})
-	stopLast := w.Clock.AfterFunc(returnTime, func() { close(last) })
+	stopLast := w.Clock.AfterFunc(returnTimeout, func() { close(last) })
 	defer stopLast()
-	deaf := false
+	stuck := false
 	select {
 	case <-done:
 	case <-last:
-		deaf = true
+		stuck = true
 	}
 	closed := w.unsubscribe()
 	w.mu.Lock()
-	why, lost, lostIn, cut := w.why, w.lost, w.lostIn, w.cut
+	cause, lost, lostIn, interrupted := w.cause, w.lost, w.lostIn, w.interrupted
 	w.mu.Unlock()
 	if lost == nil {
 		lost = w.Open()
 	}
 	switch {
-	case deaf:
-		return errors.Join(w.Describe(errtext.Errorf("handlers still run: %w", why)), closed)
-	case lost == nil || !cut && w.ctx.Err() != nil:
+	case stuck:
+		return errors.Join(w.Describe(errtext.Errorf("handlers still run: %w", cause)), closed)
+	case lost == nil || !interrupted && w.ctx.Err() != nil:
 		return closed
 	case lostIn != nil:
 		return errtext.Errorf("work on %.255q: %w", lostIn.name, lost)
@@ -130,41 +130,41 @@ func (w *Work) caughtUp() bool {
 	return w.stopping.Load() || w.intake.Err() == nil && !isClosed(w.Draining)
 }
 
-// stop ends the ctx of every handler.
-func (w *Work) stop(why error) {
+// cancelHandlers ends the ctx of every handler.
+func (w *Work) cancelHandlers(cause error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.why != nil {
+	if w.cause != nil {
 		return
 	}
-	w.why = why
-	close(w.told)
-	for _, limit := range w.running {
-		limit.end(why)
+	w.cause = cause
+	close(w.canceled)
+	for _, h := range w.running {
+		h.end(cause)
 	}
 }
 
 // begin records that a handler runs, and returns false if the handlers were told to stop. end is its counterpart, and
 // returns true if they were.
-func (w *Work) begin(limit *timeLimit) bool {
+func (w *Work) begin(h *handlerContext) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.why == nil {
-		limit.place = len(w.running)
-		w.running = append(w.running, limit)
+	if w.cause == nil {
+		h.index = len(w.running)
+		w.running = append(w.running, h)
 	}
-	return w.why == nil
+	return w.cause == nil
 }
 
-func (w *Work) end(limit *timeLimit) (told bool) {
+func (w *Work) end(h *handlerContext) (canceled bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	last := len(w.running) - 1
-	w.running[limit.place] = w.running[last]
-	w.running[limit.place].place = limit.place
+	w.running[h.index] = w.running[last]
+	w.running[h.index].index = h.index
 	w.running[last] = nil
 	w.running = w.running[:last]
-	return w.why != nil
+	return w.cause != nil
 }
 
 // loop processes deliveries one after the other, until intake or a subscription ends.
@@ -204,14 +204,14 @@ func (w *Work) loop() {
 	}
 }
 
-// paused waits until the queue sends this Work nothing more. It returns false if the handlers are told to stop before
+// awaitStopped waits until the queue sends this Work nothing more. It returns false if the handlers are told to stop before
 // that.
-func (w *Work) paused(l *lane) bool {
+func (w *Work) awaitStopped(l *lane) bool {
 	stopped := l.stop()
 	select {
 	case <-stopped:
 		return true
-	case <-w.told:
+	case <-w.canceled:
 		return isClosed(stopped)
 	}
 }
@@ -233,7 +233,7 @@ func (w *Work) subscribe(ctx context.Context) error {
 	}
 	order := make(shares, len(w.Queues))
 	for i, q := range w.Queues {
-		order[i] = &share{stride: wholeTurn / int64(q.Weight)}
+		order[i] = &share{stride: unitStride / int64(q.Weight)}
 		for _, name := range all[i] {
 			l, err := w.newLane(ctx, q.Name, name, signal)
 			if err != nil {
@@ -255,7 +255,7 @@ func (w *Work) subscribe(ctx context.Context) error {
 // consumer back.
 func (w *Work) unsubscribe() error {
 	w.mu.Lock()
-	close(w.over)
+	close(w.closing)
 	w.mu.Unlock()
 	w.turns.close()
 	w.pool.close()
@@ -280,30 +280,21 @@ func (w *Work) unsubscribe() error {
 func (w *Work) spawn(f func()) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if isClosed(w.over) {
+	if isClosed(w.closing) {
 		return false
 	}
 	w.spawned.Go(f)
 	return true
 }
 
-// pause waits for d, and returns false if the Work is over before.
-func (w *Work) pause(d time.Duration) bool {
+// sleep waits for d, and returns false if the Work is over before.
+func (w *Work) sleep(d time.Duration) bool {
 	passed := make(chan struct{})
 	defer w.Clock.AfterFunc(d, func() { close(passed) })()
 	select {
 	case <-passed:
 		return true
-	case <-w.over:
-		return false
-	}
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
+	case <-w.closing:
 		return false
 	}
 }

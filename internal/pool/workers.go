@@ -64,16 +64,16 @@ type Weighted struct {
 
 // quoted names queues for an error: the first few of them.
 func quoted(queues []Weighted) string {
-	const most = 3
+	const maxNames = 3
 	var names []string
-	for _, q := range queues[:min(len(queues), most)] {
+	for _, q := range queues[:min(len(queues), maxNames)] {
 		names = append(names, fmt.Sprintf("%.255q", q.Name))
 	}
 	switch text := strings.Join(names, ", "); {
 	case len(queues) == 0:
 		return "queues"
-	case len(queues) > most:
-		return fmt.Sprintf("%s and %d more", text, len(queues)-most)
+	case len(queues) > maxNames:
+		return fmt.Sprintf("%s and %d more", text, len(queues)-maxNames)
 	default:
 		return text
 	}
@@ -129,11 +129,11 @@ func (ws *Workers) Start(ctx context.Context, a Assignment) (*Work, error) {
 	if safe.Err() != nil {
 		return nil, nil
 	}
-	if !ws.count() {
+	if !ws.add() {
 		return nil, a.Describe(engine.ErrClosed)
 	}
 	w := &Work{
-		Workers: ws, Assignment: a, ctx: safe, from: context.WithoutCancel(ctx), told: make(chan struct{}), over: make(chan struct{}),
+		Workers: ws, Assignment: a, ctx: safe, values: context.WithoutCancel(ctx), canceled: make(chan struct{}), closing: make(chan struct{}),
 	}
 	w.intake, w.stopIntake = context.WithCancel(safe)
 	subscribing, end := ws.untilDraining(safe)
@@ -144,7 +144,7 @@ func (ws *Workers) Start(ctx context.Context, a Assignment) (*Work, error) {
 	}
 	if err != nil {
 		w.stopIntake()
-		ws.uncount()
+		ws.remove()
 		if ended := safe.Err(); ended != nil && errors.Is(err, ended) {
 			return nil, nil
 		}
@@ -167,8 +167,8 @@ func (ws *Workers) Done() <-chan struct{} {
 	return ws.idle
 }
 
-// count counts a Work as running, unless the broker is draining. uncount is its end.
-func (ws *Workers) count() bool {
+// add counts a Work as running, unless the broker is draining. uncount is its end.
+func (ws *Workers) add() bool {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	if isClosed(ws.Draining) {
@@ -178,7 +178,7 @@ func (ws *Workers) count() bool {
 	return true
 }
 
-func (ws *Workers) uncount() {
+func (ws *Workers) remove() {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	ws.n--
@@ -217,4 +217,13 @@ func (ws *Workers) RunOnce(ctx context.Context, a Assignment) error {
 		}
 	}
 	return a.Describe(cmp.Or(safe.Err(), backend.ErrEmpty))
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
 }

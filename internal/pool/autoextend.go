@@ -24,14 +24,14 @@ type extender struct {
 	running []*extendable
 	stop    func() bool     // stops the timer
 	next    machine.Instant // when it fires
-	over    bool
+	closed  bool
 }
 
 // extendable is a delivery whose handler runs.
 type extendable struct {
-	d     *Lease
-	limit *timeLimit // of the handler; when its time is over the delivery is no longer extended
-	place int        // in extender.running
+	lease *Lease
+	ctx   *handlerContext // of the handler; when its time is over the delivery is no longer extended
+	index int             // in extender.running
 }
 
 func newExtender(l *lane) *extender {
@@ -39,23 +39,23 @@ func newExtender(l *lane) *extender {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.auto {
-		x.setLocked(x.pause())
+		x.setLocked(x.interval())
 	}
 	return x
 }
 
 // begin adds d, whose handler starts with limit.
-func (x *extender) begin(limit *timeLimit, d *Lease) *extendable {
+func (x *extender) begin(ctx *handlerContext, d *Lease) *extendable {
 	if !x.auto {
 		return nil
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	e := &extendable{d: d, limit: limit, place: len(x.running)}
+	e := &extendable{lease: d, ctx: ctx, index: len(x.running)}
 	x.running = append(x.running, e)
 	// Half of the deadline is left at the next look, unless an Update has shortened AckDeadline since the last one.
 	now := x.clock.Now()
-	if half := (d.Until() - now) / 2; x.next > now+half && x.stop() {
+	if half := (d.Deadline() - now) / 2; x.next > now+half && x.stop() {
 		x.setLocked(time.Duration(half))
 	}
 	return e
@@ -69,8 +69,8 @@ func (x *extender) end(e *extendable) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	last := len(x.running) - 1
-	x.running[e.place] = x.running[last]
-	x.running[e.place].place = e.place
+	x.running[e.index] = x.running[last]
+	x.running[e.index].index = e.index
 	x.running[last] = nil
 	x.running = x.running[:last]
 }
@@ -79,26 +79,26 @@ func (x *extender) end(e *extendable) {
 func (x *extender) close() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.over = true
+	x.closed = true
 	if x.stop != nil {
 		x.stop()
 	}
 }
 
-// least is the shortest time between two looks.
-const least = time.Millisecond
+// minScanInterval is the shortest time between two looks.
+const minScanInterval = time.Millisecond
 
-func (x *extender) setLocked(pause time.Duration) {
-	if x.over {
+func (x *extender) setLocked(after time.Duration) {
+	if x.closed {
 		return
 	}
-	pause = max(pause, least)
-	x.next = x.clock.Now() + machine.Instant(pause)
-	x.stop = x.clock.AfterFunc(pause, x.look)
+	after = max(after, minScanInterval)
+	x.next = x.clock.Now() + machine.Instant(after)
+	x.stop = x.clock.AfterFunc(after, x.scan)
 }
 
-// deadline is Queue.AckDeadline as it is now.
-func (x *extender) deadline() time.Duration {
+// ackDeadline is Queue.AckDeadline as it is now.
+func (x *extender) ackDeadline() time.Duration {
 	t, _ := x.lane.w.Follower.Topology()
 	if def, ok := t.QueueByID(x.lane.Info.Queue.ID); ok {
 		return def.AckDeadline
@@ -106,16 +106,16 @@ func (x *extender) deadline() time.Duration {
 	return x.lane.Info.Queue.AckDeadline // the queue was deleted, and the Work ends
 }
 
-// pause is the time from one look to the next.
-func (x *extender) pause() time.Duration { return x.deadline() / 6 }
+// interval is the time from one look to the next.
+func (x *extender) interval() time.Duration { return x.ackDeadline() / 6 }
 
-// look extends what is due and sets the next timer. It runs on a goroutine of the clock.
-func (x *extender) look() {
-	by := x.deadline()
+// scan extends what is due and sets the next timer. It runs on a goroutine of the clock.
+func (x *extender) scan() {
+	by := x.ackDeadline()
 	x.extend(by, x.clock.Now()+machine.Instant(by-by/3))
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.setLocked(x.pause())
+	x.setLocked(x.interval())
 }
 
 // extend extends the deliveries whose deadline is at limit or before.
@@ -126,26 +126,26 @@ func (x *extender) extend(by time.Duration, limit machine.Instant) {
 	for _, e := range running {
 		// An error means that the delivery is over, or that the next look must try again.
 		switch {
-		case e.limit.late() || e.d.Until() > limit:
-		case e.d.removed(): // its handler still runs, and may hold a group
-			_ = e.d.extendUnchecked(by)
+		case e.ctx.expired() || e.lease.Deadline() > limit:
+		case e.lease.removed(): // its handler still runs, and may hold a group
+			_ = e.lease.extendUnchecked(by)
 		default:
-			_ = e.d.Extend(by)
+			_ = e.lease.Extend(by)
 		}
 	}
 	x.lane.Consumer.ExtendWaiting(by, limit)
 }
 
-// outlast extends d, without AutoExtend, if its handler would have too little time to clean up after the timeout of
+// coverTimeout extends d, without AutoExtend, if its handler would have too little time to clean up after the timeout of
 // limit. Otherwise the message would be redelivered while the handler still runs, and its result would not count.
-func (x *extender) outlast(d *Lease, limit *timeLimit) {
-	whole := x.deadline()
-	left := min(limit.most.Sub(x.clock.Time()), machine.MaxAckDeadline)
-	has := time.Duration(d.Until() - x.clock.Now())
-	if has >= left+max(whole/3, returnTime) {
+func (x *extender) coverTimeout(d *Lease, ctx *handlerContext) {
+	whole := x.ackDeadline()
+	left := min(ctx.timeoutAt.Sub(x.clock.Time()), machine.MaxAckDeadline)
+	has := time.Duration(d.Deadline() - x.clock.Now())
+	if has >= left+max(whole/3, returnTimeout) {
 		return
 	}
-	by := left + max(whole, returnTime)
+	by := left + max(whole, returnTimeout)
 	switch err := d.Extend(min(by, machine.MaxAckDeadline)); {
 	case err == nil && by <= machine.MaxAckDeadline, d.Check() != nil:
 		return
@@ -155,7 +155,7 @@ func (x *extender) outlast(d *Lease, limit *timeLimit) {
 		x.lane.w.Log.Warn("a delivery cannot be extended, so its handler may end before its timeout",
 			"queue", x.lane.Info.Queue.Name, "err", err)
 	}
-	if has > returnTime {
-		limit.later(has/2, func() { x.outlast(d, limit) })
+	if has > returnTimeout {
+		ctx.later(has/2, func() { x.coverTimeout(d, ctx) })
 	}
 }

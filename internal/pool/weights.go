@@ -19,8 +19,8 @@ type share struct {
 	due    int64
 }
 
-// wholeTurn is the stride of weight 1. The weights 1 to 16 divide it, and for the others the rest is less than a billionth.
-const wholeTurn = 720720 << 40
+// unitStride is the stride of weight 1. The weights 1 to 16 divide it, and for the others the rest is less than a billionth.
+const unitStride = 720720 << 40
 
 // begin sets the first turns: the heaviest share is first, and a light one comes in the middle of a round.
 func (all shares) begin() {

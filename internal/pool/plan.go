@@ -1,0 +1,131 @@
+package pool
+
+import (
+	"time"
+
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// planLocked finds a use for each free handler that has no claim. last is the credit whose handler has just become
+// free, or nil.
+func (p *pool) planLocked(last *credit) {
+	if p.closed || p.w.intake.Err() != nil {
+		return
+	}
+	for len(p.credits) > 1 && p.claims < p.free && p.claimLocked(last) {
+	}
+	if p.claims > 0 {
+		p.afterLocked(timerStall, stallTimeout/stalledAfter, p.passStalledLocked)
+	}
+	idle, surplus := p.free-p.claims, 0
+	if last != nil && last.spare < min(idle, max(idle/len(p.credits), 2)) {
+		last.spare++ // its prefetch stays as it is; with 2, a trickle of jobs needs no command at all
+	}
+	for _, c := range p.credits {
+		switch {
+		case c.standby():
+		case c.lane.aside.Load():
+			c.spare = 0
+		case c.polled:
+			if c.spare = 0; idle > 0 {
+				p.afterLocked(timerPoll, c.nextPoll(), nil)
+			}
+		case c.spare > idle:
+			surplus++
+		case c.eager:
+			c.spare = idle
+		case c.spare == 0 && idle > 0:
+			c.spare = max(idle/len(p.credits), 1)
+		}
+		c.updateLocked()
+	}
+	if surplus > 0 {
+		p.trimLocked(idle, surplus)
+	}
+}
+
+// claimLocked makes a claim on the queue whose turn it is, and returns false if none has a backlog. Of the shards of one
+// queue it chooses the one with the fewest jobs here, which is often that of last and then needs no command.
+func (p *pool) claimLocked(last *credit) bool {
+	for i, s := range p.shares {
+		var best *credit
+		for _, l := range s.lanes {
+			if best != nil && !l.precedesLocked(best.lane) {
+				continue
+			}
+			if c := l.backloggedLocked(last); c != nil {
+				best = c
+			}
+		}
+		if best != nil {
+			p.served++
+			best.lane.served = p.served
+			best.backlog--
+			best.claimLocked(1)
+			p.shares.served(i)
+			return true
+		}
+	}
+	return false
+}
+
+// Taking back spare credit costs a command for each queue, and giving it again another. A pool with many shards and few
+// handlers would pay that for every job. So it trims one queue in each trimEach on average, and at once up to trimBurst.
+const (
+	trimEach  = machine.Instant(time.Millisecond)
+	trimBurst = 256 * trimEach
+)
+
+// trimLocked lowers the spare credit of the n queues that have more than there are idle handlers.
+func (p *pool) trimLocked(idle, n int) {
+	if p.timers[timerTrim] != nil {
+		return
+	}
+	now := p.w.Clock.Own()
+	if p.trimmed > now {
+		p.afterLocked(timerTrim, time.Duration(p.trimmed-now), nil)
+		return
+	}
+	p.trimmed = max(p.trimmed, now-trimBurst) + machine.Instant(n)*trimEach
+	for _, c := range p.credits {
+		if !c.standby() {
+			c.spare = min(c.spare, idle)
+			c.updateLocked()
+		}
+	}
+}
+
+// stalledAfter is at which call of passStalledLocked without an answer of its log a queue loses its claims.
+const stalledAfter = 2
+
+// passStalledLocked frees the handlers that wait for a log which does not answer. The queue gets no claims until it does.
+func (p *pool) passStalledLocked() {
+	for _, c := range p.credits {
+		if c.claims > 0 && c.silent.Add(1) >= stalledAfter {
+			c.dropClaimsLocked()
+		}
+	}
+}
+
+// laneCredit is what a pool knows of a lane.
+type laneCredit struct {
+	share   *share
+	credits []*credit // those of both that the pool has adopted
+	served  uint64    // pool.served at its last job
+}
+
+func (l *lane) precedesLocked(other *lane) bool {
+	a, b := l.credits[0], other.credits[0]
+	n, m := len(a.held)+a.claims, len(b.held)+b.claims
+	return n < m || n == m && l.served < other.served
+}
+
+// backloggedLocked returns the credit through which the next message of the lane would come, or nil if there is none.
+func (l *lane) backloggedLocked(last *credit) (found *credit) {
+	for _, c := range l.credits {
+		if c.backloggedLocked(c == last) && (found == nil || c.precedes(found)) {
+			found = c
+		}
+	}
+	return found
+}
