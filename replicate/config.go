@@ -56,10 +56,11 @@ type Config struct {
 	// CacheBytes is the size of the cache of recent log entries. Default 32 MiB; negative: as little as possible. Read-ahead takes up
 	// to 20 MiB more.
 	CacheBytes int
-	// MinFreeDisk is how many bytes of the disk stay free, in addition to the space for the next snapshots. With less, publishes and
-	// declarations on this node get ErrDiskFull; on all nodes, if the members that are up and have space are no majority. Deliveries, acks
-	// and deletions go on, and publishing resumes by itself. A node with a smaller disk than the others keeps storing their messages beyond
-	// this limit. Default 64 MiB. A lower value than 16 MiB counts as 16 MiB, since a full cluster could not be drained without.
+	// MinFreeDisk is the disk space in bytes to keep free, in addition to the space for the next snapshots. Below it, publishes and
+	// declarations on this node fail with ErrDiskFull. They fail on all nodes if fewer than a majority of the members are up and have
+	// space. Deliveries, acks and deletions continue, and publishing resumes automatically. A node with a smaller disk than the others
+	// keeps replicating their messages below this limit. Default 64 MiB. Values under 16 MiB are raised to 16 MiB, which a full cluster
+	// needs in order to be drained.
 	MinFreeDisk int64
 
 	// Groups is the number of Raft groups that the queues are spread over: 1 to MaxGroups, default 32. A new queue gets a group of its
@@ -67,8 +68,8 @@ type Config struct {
 	// Queues never move and groups never end, so a lower value only prevents new groups.
 	Groups int
 
-	// KeepLeaders keeps this node from taking over queues to balance the leaders. Set on all nodes, it leaves leaders where
-	// elections and MoveLeader put them. A node that shuts down still hands its own over.
+	// KeepLeaders disables leader balancing on this node. If it is set on all nodes, leaders stay where elections and MoveLeader put
+	// them. A node that shuts down still transfers its leaderships.
 	KeepLeaders bool
 
 	// Upgraded is needed only while members run earlier releases, which do not announce their features. Otherwise new rules start by
@@ -76,11 +77,11 @@ type Config struct {
 	// every node takes calls for every queue, and releases without the field cannot read the data any more.
 	Upgraded bool
 
-	// NoRejoin keeps a node from rejoining by itself when its directory is empty, corrupt or an old copy. It then waits for Replace.
+	// NoRejoin disables the automatic rejoin of a node whose directory is empty, corrupt or stale. You must then call Replace.
 	NoRejoin bool
 
-	// KeepDamaged lets the node go on if message bodies are corrupt; reading one is then ErrStorage. It is for a cluster that has too
-	// few intact nodes for this one to rejoin. It does not help a node that has lost votes, log entries or a snapshot.
+	// KeepDamaged lets the node run with corrupt message bodies; reading one returns ErrStorage. Use it if too few nodes are intact for
+	// this one to rejoin. It does not help a node that has lost votes, log entries or a snapshot.
 	KeepDamaged bool
 
 	// Secret authenticates the nodes to each other, by mutual TLS without certificate files. It is the same on all nodes, and has at

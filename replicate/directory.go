@@ -31,7 +31,7 @@ const (
 // ErrDamaged says that the data of a node is corrupt or missing, so that it must not vote. Usually such a node rejoins by itself. Start
 // returns ErrDamaged if it cannot: with Config.NoRejoin or Config.KeepDamaged, or with fewer than three members. It matches
 // bourse.ErrStorage.
-var ErrDamaged = fmt.Errorf("%w: the data of this node is damaged, see replicate.Replace", bourse.ErrStorage)
+var ErrDamaged = fmt.Errorf("%w: the data of this node is corrupt, see replicate.Replace", bourse.ErrStorage)
 
 // owner is whose a log is.
 type owner struct {
@@ -231,7 +231,7 @@ func (n *Node) keepsDamage() bool { return n.cfg.KeepDamaged || len(n.cfg.Member
 
 // damaged ends the process, and keeps the data from being used again. Its consumers would make messages fail that the others can deliver.
 func (n *Node) damaged(err error) {
-	n.cfg.Logger.Error("the data of this node is damaged", "err", err)
+	n.cfg.Logger.Error("the data of this node is corrupt", "err", err)
 	if !n.keepsDamage() {
 		end(errors.Join(fmt.Errorf("replicate: %w: %w", ErrDamaged, err), markDamaged(n.cfg.Dir, err.Error())))
 	}

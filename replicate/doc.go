@@ -71,6 +71,7 @@
 //   - proposer.go: batching and proposing commands, and tracking their outcome
 //   - batch.go: the format of a Raft entry
 //   - stream.go: proposals from followers, with ordering and deduplication
+//   - repeat.go: when to resend batches that may be lost or only slow
 //   - machine.go: the Raft state machine that applies batches
 //   - snapshot.go: the snapshot format
 //   - snapshotsend.go: sending a snapshot with its message bodies
@@ -124,5 +125,6 @@
 //   - disk.go: exits the process after a failed write to a Pebble store
 //   - space.go: free space accounting
 //   - spaceadmit.go, spacereceive.go: admission control for proposals, and for incoming entries and snapshots
+//   - spacestall.go: fails proposals that full disks have blocked for a whole lease
 //   - ballast.go: reserved space for a full disk
 package replicate

@@ -124,11 +124,11 @@ func unclaimDir(dir string) {
 	delete(dirs.open, dir)
 }
 
-// Start starts this node for the first time or again. It waits up to a second for members that do not answer, and not for a majority.
-// If the host name in RaftAddress does not lead to this machine yet, Start succeeds, and the node waits for the name in the background.
+// Start starts or restarts this node. It waits at most one second for unresponsive members, and does not wait for a quorum.
+// If the host name in RaftAddress does not resolve to this machine yet, Start succeeds, and the node retries in the background.
 //
 // A node whose directory is empty, corrupt or an old copy starts too, but does not vote. It forms a new cluster with other empty nodes, or
-// rejoins the existing one by itself. Calls at its broker wait until then, and its log and the list of problems say what for.
+// rejoins the existing one automatically. Until then calls on its broker block, and its log and its problems give the reason.
 //
 // The error is a *bourse.InvalidError for a bad Config, and a *net.OpError if the node cannot listen. All other errors match ErrDirInUse,
 // ErrForeignDir or ErrStorage. ErrDamaged is such an error, and names the file and the offset. Start returns it only for a corrupt
@@ -275,8 +275,8 @@ func (l listener) LeaderUpdated(info raftio.LeaderInfo) {
 func (n *Node) Placement() bourse.Placement { return bourse.ShardPerQueue }
 
 // Open implements bourse.Engine. It starts this node's replica of the shard and returns when m is restored from the
-// newest snapshot of the node. The log behind the snapshot is applied when the members know how much of it is
-// committed, which can take a quorum. Lead(true) tells m that it has caught up and that this node accepts proposals.
+// newest snapshot of the node. The log after the snapshot is applied once its commit index is
+// known, which may require a quorum. Lead(true) tells m that it has caught up and that this node accepts proposals.
 //
 // While the node waits to form a cluster or to rejoin, Open returns at once, with a log that knows no leader. Its replica starts later.
 func (n *Node) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
@@ -507,9 +507,9 @@ func (n *Node) Leader(shard uint64) uint64 {
 	return leader
 }
 
-// MoveLeader asks the library to make member the leader of the shard. It must be called on the node that leads the
-// shard. The request may have no effect: check with Leader, and repeat it if necessary. Unless Config.KeepLeaders is
-// set, another node may take the shard over later.
+// MoveLeader requests a transfer of the leadership of a Raft group (see QueueStats.Shard) to member. It must be called on the group's
+// current leader. The request may have no effect: check with Leader, and retry if necessary. Unless Config.KeepLeaders is set, leader
+// balancing may move the leadership again later.
 func (n *Node) MoveLeader(shard, member uint64) error {
 	if err := n.transferTo(shard, member); err != nil {
 		return fmt.Errorf("replicate: move the leader of shard %d to %d: %w", shard, member, err)

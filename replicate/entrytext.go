@@ -10,7 +10,7 @@ import (
 // What a node says while it, or another member, does not vote.
 
 // recoverText is the remedy if too many members have lost data for one of them to rejoin.
-const recoverText = "If the data of a majority is gone for good, stop all nodes, create the file " + restoredFile + " in the " +
+const recoverText = "If the data of a majority is permanently lost, stop all nodes, create the file " + restoredFile + " in the " +
 	"directory of each, and start them all: the cluster then goes on from the most complete copy of each Raft group. " +
 	"If two nodes are corrupt, empty a corrupt directory first"
 

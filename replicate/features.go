@@ -277,7 +277,7 @@ func (n *Node) Found(ctx context.Context) {
 	}
 }
 
-// Lacking implements engine.Upgrader. It returns the members that hold a feature back, and none once all have had it.
+// Lacking implements engine.Upgrader. It returns the members that block a feature, and none once all members have supported it.
 func (n *Node) Lacking(feature engine.Feature) (members []uint64) {
 	name := string(feature)
 	n.withMembers(func(f *features, others []announced) {

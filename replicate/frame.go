@@ -44,7 +44,7 @@ var (
 	farewell = []byte{0, 0}
 
 	errFarewell = errors.New("the sender is done")
-	errBadFrame = errors.New("a frame is damaged")
+	errBadFrame = errors.New("a frame is corrupt")
 )
 
 // frames encodes or reads the frames of one connection. A result is valid until the next call.

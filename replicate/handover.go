@@ -45,9 +45,9 @@ const (
 	closingOffers = 2 // so many calls may keep Close waiting
 )
 
-// HandOver begins to hand the shards that this node leads to other nodes, and returns at once. From then on the node gives away each shard
-// that it is elected for, and it goes on taking proposals. Broker.Shutdown and Close call it first. Before Share it has no effect: leaders
-// then move when their logs are closed.
+// HandOver starts to transfer this node's leaderships to other nodes, and returns immediately. From then on the node also gives up any
+// leadership that it wins, but still accepts proposals. Broker.Shutdown and Close call it first. Before Share it has no effect: leaders
+// then change when their logs are closed.
 func (n *Node) HandOver() {
 	n.leaveOnce.Do(func() {
 		logs := n.openLogs()

@@ -102,7 +102,7 @@ func TestSettingsMismatchIsNamed(t *testing.T) {
 			_ = two.Close()
 			pinging(t, right)
 			awaitContact(t, one, 2, contactUp)
-			if awaitNoProblems(t, one); log.has("damaged") {
+			if awaitNoProblems(t, one); log.has("frame was corrupt") {
 				t.Error("a damaged frame was logged")
 			}
 		})

@@ -29,15 +29,16 @@ import (
 // The first shard comes first. From then on the old node hears of no new shard, even if it is alive. So in later shards the new node can
 // have the plain NodeID, and all nodes begin a shard with the same members without having to agree on them.
 
-// Replace makes cfg.Dir the directory of a new node that takes the place of the member cfg.NodeID. After the next Start that node gets all
-// data from the others. A node does the same by itself if its directory is empty, corrupt or an old copy. Replace is for Config.NoRejoin,
-// and for data that a node does not give up by itself: that of another cluster, or data that conflicts with the majority's. What was in
-// Dir is moved to a folder "replaced+…" there, which can be deleted. Such data may be the only copy of confirmed messages,
-// and the cluster goes on without them; the node's problem text says how to keep that data instead.
+// Replace prepares cfg.Dir for a new node that takes the place of the member cfg.NodeID. After the next Start, that node copies all data
+// from the other members. A node does this automatically if its directory is empty, corrupt or stale. Call Replace if Config.NoRejoin is
+// set, or to discard data that a node never discards automatically: data from another cluster, or data that conflicts with the majority's.
 //
-// Replace needs a majority of the members among the others, with their brokers open, and none of them may reach another process as that
-// member. It waits for that until ctx ends, and then the error matches ErrNoQuorum and says what was in the way. The member may have left
-// some queues by then, so the old data in Dir never votes again. Other errors are those of Start.
+// The old contents of Dir are moved to a subdirectory "replaced+…", which you can delete. They may be the only copy of some confirmed
+// messages, and the cluster continues without those. The node's problem text explains how to keep that data instead.
+//
+// Replace needs a quorum of other members whose brokers are open, and none of them may be in contact with another process that has this
+// NodeID. It waits for that until ctx ends, and then returns an error that matches ErrNoQuorum and gives the reason. The member may already
+// have been removed from some Raft groups by then, so the old data in Dir can never vote again. Other errors are the same as for Start.
 func Replace(ctx context.Context, cfg Config) error {
 	if err := replace(ctx, cfg); err != nil {
 		return fmt.Errorf("replicate: replace node %d in %s: %w", cfg.NodeID, cfg.Dir, err)

@@ -58,7 +58,7 @@ func (t *transport) serve(raw net.Conn) {
 	case errors.Is(err, errFarewell):
 		_ = write(c.conn, farewell)
 	case errors.Is(err, errBadFrame):
-		t.warn("a connection is closed, since a frame was damaged or not expected", "address", raw.RemoteAddr().String())
+		t.warn("a connection is closed, since a frame was corrupt or unexpected", "address", raw.RemoteAddr().String())
 	}
 }
 

@@ -40,7 +40,7 @@ const (
 )
 
 var (
-	errSnapshot = errors.New("damaged snapshot")
+	errSnapshot = errors.New("corrupt snapshot")
 	errNoBodies = badSnapshot("it came without its commands")
 )
 

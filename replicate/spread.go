@@ -215,8 +215,8 @@ func (n *Node) survey(logs []*shardLog) []seat {
 	return seats
 }
 
-// Progress returns the commands a second that this node applies to an open shard, as an average over some seconds, and how many entries of
-// the shard's log it has stored and not applied yet.
+// Progress returns the throughput of an open shard on this node, in commands per second averaged over a few seconds, and its lag: the
+// number of log entries that are stored but not yet applied.
 func (n *Node) Progress(shard uint64) (load float64, lag uint64) {
 	n.mu.Lock()
 	l := n.logs[shard]

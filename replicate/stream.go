@@ -89,7 +89,7 @@ func (n *Node) Node() uint64 { return n.cfg.NodeID }
 // Upgraded returns Config.Upgraded.
 func (n *Node) Upgraded() bool { return n.cfg.Upgraded }
 
-// Lease is how long a node may be out of touch before the others take back what its consumers hold.
+// Lease returns how long a node may be unreachable before the other nodes requeue its unacked deliveries.
 func (n *Node) Lease() time.Duration { return n.lease }
 
 // Groups returns Config.Groups.

@@ -30,7 +30,7 @@ func (s *suspends) at(ahead time.Duration) time.Duration {
 	return r.slept
 }
 
-// Slept is for how long the computer was suspended since it was started. It is 0 on other systems than Linux.
+// Slept returns the total time that the machine has been suspended since it booted. It is always 0 on systems other than Linux.
 func (n *Node) Slept() time.Duration {
 	now, start := time.Now(), n.sleep.start
 	return n.sleep.at(time.Duration(now.UnixNano()-start.UnixNano()) - now.Sub(start))
