@@ -24,6 +24,7 @@
 //     order of the calls.
 //   - ErrNotLeader and ErrClosed mean that the command is not in the log and never will be. ErrUnknownOutcome occurs only if, while the
 //     command was in flight, this node was closed without a quorum, crashed, or fell so far behind that it received a snapshot.
+//     It also occurs, together with ErrDiskFull, if full disks keep the node from applying anything for a whole Node.Lease.
 //   - Every node accepts proposals for every group, and resends those that are lost when a leader fails. Without a quorum, proposals wait;
 //     once 4 MiB are waiting, Propose blocks.
 //   - A node acts as a group's leader only after it has applied everything that earlier leaders committed. A deposed leader stops when it
