@@ -24,6 +24,7 @@
 //     order of the calls.
 //   - ErrNotLeader and ErrClosed mean that the command is not in the log and never will be. ErrUnknownOutcome occurs only if, while the
 //     command was in flight, this node was closed without a quorum, crashed, or fell so far behind that it received a snapshot.
+//     It also occurs, together with ErrDiskFull, if full disks keep the node from applying anything for a whole Node.Lease.
 //   - Every node accepts proposals for every group, and resends those that are lost when a leader fails. Without a quorum, proposals wait;
 //     once 4 MiB are waiting, Propose blocks.
 //   - A node acts as a group's leader only after it has applied everything that earlier leaders committed. A deposed leader stops when it
@@ -71,6 +72,7 @@
 //   - proposer.go: batching and proposing commands, and tracking their outcome
 //   - batch.go: the format of a Raft entry
 //   - stream.go: proposals from followers, with ordering and deduplication
+//   - repeat.go: when to resend batches that may be lost or only slow
 //   - machine.go: the Raft state machine that applies batches
 //   - snapshot.go: the snapshot format
 //   - snapshotsend.go: sending a snapshot with its message bodies
@@ -124,5 +126,6 @@
 //   - disk.go: exits the process after a failed write to a Pebble store
 //   - space.go: free space accounting
 //   - spaceadmit.go, spacereceive.go: admission control for proposals, and for incoming entries and snapshots
+//   - spacestall.go: fails proposals that full disks have blocked for a whole lease
 //   - ballast.go: reserved space for a full disk
 package replicate
