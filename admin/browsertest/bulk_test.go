@@ -202,3 +202,14 @@ func TestDeleteAsksAgainAfterArrivals(t *testing.T) {
 	p.see("h1", "Queues")
 	equal(t, "declarations", len(s.b.Declarations()), 0)
 }
+
+// The broker refuses a conditional delete of a transient queue, as it does in a cluster.
+func TestDeleteEmptyTransientQueue(t *testing.T) {
+	s := newSite(t, bourse.Options{})
+	s.declare(bourse.Queue{Name: "q", Transient: true})
+	p := s.open(queueAddress("q"))
+	p.click("", "Delete")
+	p.click("dialog", "Delete queue")
+	p.see("h1", "Queues")
+	equal(t, "declarations", len(s.b.Declarations()), 0)
+}

@@ -6,6 +6,7 @@ import { ask, durationOf, invalid, wholeNumber, withHeaders } from "./dialog.js"
 import { h } from "./dom.js";
 import { plural, text } from "./format.js";
 import { notifyFailure } from "./notices.js";
+import { session } from "./session.js";
 
 const nameField = { name: "name", label: "Name", required: true };
 const headersField = { name: "headers", label: "Headers, as JSON", lines: 2, placeholder: '{"tenant": "acme"}' };
@@ -125,12 +126,17 @@ export function askToDeleteQueue(name) {
   askToDelete({
     title: ["Delete the queue ", text(name), "?"],
     confirm: "Delete queue",
-    look: async () => (await get("queues/-", { name })).queue,
+    async look() {
+      const { queue, settings } = await get("queues/-", { name });
+      return { ...queue, durable: settings.durable };
+    },
     effect: ({ messages, consumers }) =>
       `It is permanently deleted, with ${plural(messages, "message")} and its bindings. It has ${plural(consumers, "consumer")}.`,
     hasGrown: (seen, now) => now.messages > seen.messages || (now.messages > 0 && now.totals.published !== seen.totals.published),
     async run(checked) {
-      await send("DELETE", "queues/-", { name, if_empty: checked?.messages === 0 || null });
+      // The broker refuses the condition for a transient queue and in a cluster.
+      const conditional = checked?.messages === 0 && checked.durable && !session.overview.cluster;
+      await send("DELETE", "queues/-", { name, if_empty: conditional || null });
       go("queues");
       return ["Deleted ", text(name), "."];
     },
