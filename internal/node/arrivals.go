@@ -13,12 +13,12 @@ import (
 	"github.com/boursemq/bourse/internal/replica"
 )
 
-// maxArrivalBytes ends a call of Arrivals. The message that passes it is the oldest that is returned.
+// maxArrivalBytes limits the bodies that one call of Arrivals returns. The message that exceeds it is the oldest one returned.
 const maxArrivalBytes = 64 << 20
 
+// arrivalsToken is the format of Arrivals.Next: the queue id, then sequence number and count for the queue and for its overlay.
 const arrivalsToken = "a%x-%x-%x-%x-%x"
 
-// Arrivals implements backend.Querier.
 func (n *Node) Arrivals(ctx context.Context, queue, after string, limit int) (a backend.Arrivals, err error) {
 	var id uint64
 	var was, now [2]replica.Arrived
@@ -37,7 +37,7 @@ func (n *Node) Arrivals(ctx context.Context, queue, after string, limit int) (a 
 			continue
 		}
 		now[i] = r.Follow(def.ID)
-		if id != uint64(def.ID) || was[i].Seq > now[i].Seq || was[i].Count > now[i].Count { // another queue of that name
+		if id != uint64(def.ID) || was[i].Seq > now[i].Seq || was[i].Count > now[i].Count { // the queue was recreated
 			was[i] = replica.Arrived{}
 		}
 		total += now[i].Count - was[i].Count
@@ -61,10 +61,10 @@ func (n *Node) Arrivals(ctx context.Context, queue, after string, limit int) (a 
 	return a, n.CheckOpen()
 }
 
-// arrivalsOfShards is Arrivals over all shards. Its token has theirs, with dots between.
+// arrivalsOfShards merges the arrivals of all shards. Its token is their tokens, joined by dots.
 func (n *Node) arrivalsOfShards(ctx context.Context, w *machine.Whole, after string, limit int) (all backend.Arrivals, err error) {
 	tokens, bytes := strings.Split(after, "."), 0
-	if len(tokens) != w.Partitions { // the first call, or another queue of that name
+	if len(tokens) != w.Partitions { // the first call, or the queue was recreated
 		tokens = slices.Repeat(tokens[:1], w.Partitions)
 	}
 	for i := range tokens {

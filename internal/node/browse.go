@@ -10,7 +10,6 @@ import (
 	"github.com/boursemq/bourse/internal/replica"
 )
 
-// Browse implements backend.Querier.
 func (n *Node) Browse(ctx context.Context, req backend.BrowseRequest, page []backend.Browsed) ([]backend.Browsed, backend.Cursor, error) {
 	r, err := n.advance(ctx, req.Queue, &req.Cursor)
 	if err != nil || req.Cursor.Done {
@@ -62,7 +61,6 @@ func (n *Node) advance(ctx context.Context, queue string, c *backend.Cursor) (*r
 	return r, r.Current(ctx)
 }
 
-// Peek implements backend.Querier.
 func (n *Node) Peek(ctx context.Context, l backend.Locator) (backend.Browsed, error) {
 	id, r, err := n.findMessage(ctx, l)
 	if err != nil {
@@ -79,7 +77,6 @@ func (n *Node) Peek(ctx context.Context, l backend.Locator) (backend.Browsed, er
 	}
 }
 
-// Mark implements backend.Querier.
 func (n *Node) Mark(ctx context.Context, queue string) (backend.Mark, error) {
 	all, err := n.findAllMessages(ctx, queue)
 	if err != nil {

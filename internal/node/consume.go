@@ -10,9 +10,8 @@ import (
 	"github.com/boursemq/bourse/internal/replica"
 )
 
-// Attach implements backend.Source.
 func (n *Node) Attach(ctx context.Context, queue string, opts backend.AttachOptions, listener backend.Listener) (backend.Consumer, error) {
-	ctx = n.Guard.Shield(ctx) // a panic in ctx would leave a consumer behind that nothing knows of
+	ctx = n.Guard.Shield(ctx) // a panic in ctx would leak the consumer
 	def, r, err := n.find(ctx, queue, 0)
 	var c *replica.Consumer
 	for again := err == nil; again; again = errors.Is(err, engine.ErrNotFound) && n.replaced(ctx, &def, &r) {
@@ -27,7 +26,6 @@ func (n *Node) Attach(ctx context.Context, queue string, opts backend.AttachOpti
 	return c, nil
 }
 
-// Resolve implements backend.Source.
 func (n *Node) Resolve(ctx context.Context, queue string, check bool) (names []string, err error) {
 	if names = n.queuesOf(ctx, queue); check {
 		_, _, err = n.find(ctx, names[0], 0)
@@ -35,27 +33,26 @@ func (n *Node) Resolve(ctx context.Context, queue string, check bool) (names []s
 	return names, err
 }
 
-// queuesOf returns the queues that a Work on name subscribes to. They share the weight of the name, and take turns.
+// queuesOf returns the names that a consumer of all of a queue attaches to: the queue's own, or those of its shards.
 func (n *Node) queuesOf(ctx context.Context, name string) (names []string) {
 	all, err := n.findAll(ctx, name)
-	if w := n.Routes.Load().Whole(name); err != nil && w != nil { // the error may pass, and Subscribe would then refuse this name
+	if w := n.Routes.Load().Whole(name); err != nil && w != nil { // the error may be temporary, and Attach would refuse this name
 		for i := range w.Partitions {
 			names = append(names, machine.PartitionName(name, i))
 		}
 		return names
 	}
 	if err != nil || !all[0].def.IsWhole() {
-		return []string{name} // Subscribe finds the error too
+		return []string{name} // Attach reports the error
 	}
 	first := all[0].def.ID
-	sortByNextMessage(all) // for WorkOne
+	sortByNextMessage(all) // so that WorkOne takes the message that is next in the whole queue
 	for _, q := range all {
 		names = append(names, machine.PartitionName(name, int(q.def.ID-first)))
 	}
 	return names
 }
 
-// FindInbox implements backend.Source.
 func (n *Node) FindInbox(queue string) (first machine.QueueID, count int, err error) {
 	err = n.Mode.Ascertain(func() error {
 		def, err := n.queue(queue)
@@ -72,7 +69,6 @@ func (n *Node) FindInbox(queue string) (first machine.QueueID, count int, err er
 	return first, count, err
 }
 
-// AckAndPublish implements backend.Source.
 func (n *Node) AckAndPublish(ctx context.Context, c backend.Consumer, ack backend.AtomicAck, ms []machine.Message) error {
 	own, ok := c.(*replica.Consumer)
 	if !ok {
@@ -83,7 +79,6 @@ func (n *Node) AckAndPublish(ctx context.Context, c backend.Consumer, ack backen
 	})
 }
 
-// Traits implements backend.Source.
 func (n *Node) Traits() backend.Traits {
 	return n.Mode.Traits()
 }

@@ -16,41 +16,41 @@ import (
 	"github.com/boursemq/bourse/internal/payload"
 )
 
-// Many callers of Publish at once, in one process. With a thousand of them the time goes to cache misses: on the stack of each caller,
-// and on what each waits for. So a caller only checks and routes its message, and takes a seat in a convoy. The log's writer appends all
-// seats just before it writes, and one broadcast wakes all callers. Each message still is a command of its own.
+// A convoy batches concurrent calls of Publish in a single process. With a thousand callers, most time goes to cache misses on each
+// caller's stack and on the channel that it waits for. So a caller only validates and routes its message and takes a seat in a convoy. The
+// log's writer appends all seats just before it writes, and one broadcast wakes all callers. Each message is still a separate command.
 //
-// A convoy handles one outcome only: the message is stored. With any other the seat becomes a publication, as if its caller had been
-// alone, and the caller goes on with that.
+// A convoy handles only one outcome: the message is stored. With any other outcome the seat becomes an ordinary publication, and its caller
+// continues as if it had published alone.
 
 const (
-	convoyFrom  = 32  // unconfirmed publishes; with fewer a caller stays alone
+	convoyFrom  = 32  // with fewer unconfirmed publishes, callers publish alone
 	convoySeats = 64  // one for each bit of a uint64
-	maxStops    = 16  // convoys that are open at the same time
-	stopEach    = 128 // unconfirmed publishes for each of them, so that they still fill
+	maxStops    = 16  // convoys that can be open at the same time
+	stopEach    = 128 // unconfirmed publishes per stop in use, so that convoys still fill up
 )
 
-// convoys is where callers join a convoy. When they are many, each processor uses a stop of its own. With one stop for all, its lock
-// and its seats would move between the caches of the processors all the time.
+// convoys holds the stops where callers join a convoy. Under high load each CPU uses its own stop, because the lock and the seats of a
+// single stop would bounce between the CPU caches.
 type convoys struct {
-	log     *local.Log    // nil: there are no convoys; fixed by start, as from and each are
+	log     *local.Log    // nil: convoys are disabled; fixed by start, like from and each
 	from    int64         // convoyFrom; tests set it lower
 	each    int64         // stopEach; likewise
 	seats   sync.Pool     // of *[convoySeats]seat, cleared
-	numbers sync.Pool     // of *uint32, which choose a stop. Each processor gets its own number back from the pool
+	numbers sync.Pool     // of *uint32, which select a stop; the pool gives each CPU its own number back
 	drawn   atomic.Uint32 // the last of these numbers
-	served  atomic.Uint32 // stops that are worth using, see adapt; 0: the first one at most
+	served  atomic.Uint32 // the number of stops in use, see adapt; 0: at most the first
 	stops   [maxStops]stop
 }
 
-// stop is where one convoy at a time is open.
+// stop has at most one open convoy.
 type stop struct {
 	_    [64]byte   // keeps the stops on different cache lines
 	mu   sync.Mutex // guards open, and its n, watched and free seats; leaf lock
 	open *convoy    // has a free seat and has not departed; nil: none
 }
 
-// leavesStop is a stop as the Locker of convoy.woken. A caller does not need the lock again when it is woken.
+// leavesStop is a stop as the Locker of convoy.woken. Lock does nothing, because a woken caller does not need the lock again.
 type leavesStop stop
 
 func (s *leavesStop) Lock()   {}
@@ -60,25 +60,25 @@ func (s *leavesStop) Unlock() { s.mu.Unlock() }
 type seat struct {
 	message   machine.Message
 	ctx       context.Context // the caller's; a convoy never calls it
-	made      uint64          // this field and those below are as in publication
+	made      uint64          // this and the following fields are as in publication
 	targets   []machine.QueueID
 	few       [2]machine.QueueID
 	abandoned bool
 }
 
-// convoy is up to convoySeats messages that go into one batch of the log. It is the Proposal of each of them.
+// convoy is up to convoySeats messages that go into one batch of the log. It is the engine.Proposal of each of them.
 //
-// A seat counts at the in-flight limit until the convoy ends, or until it becomes a publication. That holds for an abandoned one too, or
-// convoys would pile up without a limit before a disk that hangs.
+// A seat counts against the in-flight limit until the convoy ends or the seat becomes a publication. So does an abandoned seat; otherwise
+// convoys would pile up without bound while the disk hangs.
 type convoy struct {
 	node    *Node
 	stop    *stop
-	made    uint64          // the ids that the broker makes for its seats begin behind this number
-	began   machine.Instant // when the first seat was taken. A reading of the clock for each would cost a twelfth of the speed
+	made    uint64          // the generated message ids of its seats start after this number
+	began   machine.Instant // when the first seat was taken; reading the clock per seat would cost 8% of the throughput
 	n       int             // seats that are taken
-	watched <-chan struct{} // of a context whose end one caller waits for, in place of all who share it; nil: none
+	watched <-chan struct{} // Done of a context that one caller watches for all who share it; nil: none
 	ended   chan struct{}   // closed by end
-	woken   sync.Cond       // told by end, and at the end of the watched context
+	woken   sync.Cond       // broadcast by end, and when the watched context ends
 
 	// Owned by the writer during depart, and then by the commit goroutine.
 	at       machine.Instant // when it departed: the time of its commands
@@ -90,11 +90,11 @@ type convoy struct {
 	seats    *[convoySeats]seat
 	departed bool
 	alone    *[convoySeats]*syncPublish // the seats that have become publications; nil: none has
-	refused  uint64                     // a bit for each of them that the log did not take, so that its caller must submit it
+	refused  uint64                     // a bit for each of those that the log refused, so that its caller must submit it
 	over     atomic.Bool                // the convoy has ended: seats is nil, and no field changes any more
 }
 
-// start allows convoys if the engine is the local one and the clock that of the system. The clock of a program must not run on the writer.
+// start enables convoys for the local engine with the system clock. A custom clock is user code and must not run on the log's writer.
 func (cs *convoys) start(n *Node) {
 	if n.Mode.Alone() && n.Clock.IsSystem() {
 		cs.log = n.Placement.First.Local
@@ -102,13 +102,13 @@ func (cs *convoys) start(n *Node) {
 	}
 }
 
-// takes reports whether a convoy is worth trying for m. A body that may be compressed stays with its caller, who does that work.
+// takes reports whether m should try a convoy. A body that may be compressed does not: that work belongs on its caller's goroutine.
 func (cs *convoys) takes(n *Node, m *machine.Message) bool {
 	return cs.log != nil && len(m.Body) < payload.LeastCompressed && !m.Transient && m.Delay == 0 && m.DeliverAt.IsZero() &&
-		(cs.served.Load() > 0 || n.Gate.Loaded().Count() >= cs.from) // the first is cheaper, since it seldom changes
+		(cs.served.Load() > 0 || n.Gate.Loaded().Count() >= cs.from) // served is cheaper to read, because it seldom changes
 }
 
-// near returns the stop for the caller's processor.
+// near returns the stop for the caller's CPU.
 func (cs *convoys) near() *stop {
 	served := cs.served.Load()
 	if served <= 1 {
@@ -136,15 +136,15 @@ type ticket struct {
 type role uint8
 
 const (
-	sleeps  role = iota // it waits for convoy.woken
-	selects             // it waits for the end of the convoy or of its context
-	watches             // the same, and it passes the end of its context on to those that sleep
+	sleeps  role = iota // waits for convoy.woken
+	selects             // waits for the end of the convoy or of its context
+	watches             // like selects, and wakes the sleepers when the shared context ends
 )
 
-// takeSeat seats m in a convoy. If the caller sleeps, the lock of the stop is still held, and it must wait for convoy.woken at once.
+// takeSeat puts m into a convoy. If the role is sleeps, the stop's lock is still held, and the caller must wait for convoy.woken at once.
 //
-// Without a seat nothing has happened, and the caller must publish m alone. That is so for all messages that are refused, go nowhere or
-// into memory, or must wait at a limit.
+// A ticket without a convoy means that the caller must publish m alone. That applies to every message that is invalid, is unroutable, goes
+// to a transient queue, or must wait at a limit.
 func (n *Node) takeSeat(ctx context.Context, m *machine.Message) (t ticket) {
 	if n.checkMessage(m) != nil || ctx.Err() != nil {
 		return t
@@ -161,7 +161,7 @@ func (n *Node) takeSeat(ctx context.Context, m *machine.Message) (t ticket) {
 		targets = n.durableTargets(m, n.messageID(t.made))
 	}
 	if len(targets) == 0 {
-		n.convoys.adapt(n) // no convoy may follow for long
+		n.convoys.adapt(n) // newConvoy, which also adapts, may not be called for a long time
 		return t
 	}
 	t.done = ctx.Done()
@@ -199,7 +199,7 @@ func (n *Node) takeSeat(ctx context.Context, m *machine.Message) (t ticket) {
 	return t
 }
 
-// durableTargets routes m. It returns nil unless all queues that m goes to are in the log on disk.
+// durableTargets routes m. It returns nil unless all its queues are in the log on disk.
 func (n *Node) durableTargets(m *machine.Message, made machine.MessageID) []machine.QueueID {
 	targets, err := n.route(m, made, nil)
 	if err != nil || slices.ContainsFunc(targets, func(id machine.QueueID) bool { return n.Placement.Of(id) != n.Placement.First }) {
@@ -208,7 +208,7 @@ func (n *Node) durableTargets(m *machine.Message, made machine.MessageID) []mach
 	return targets
 }
 
-// adapt sets the number of stops by the load.
+// adapt sets the number of stops in use according to the load.
 func (cs *convoys) adapt(n *Node) {
 	if served := uint32(min(n.Gate.Loaded().Count()/cs.each, maxStops)); served != cs.served.Load() {
 		cs.served.Store(served)
@@ -231,7 +231,7 @@ func refuseAll(engine.Proposal, int) int { return 0 }
 // allStored reports whether the convoy has ended, and no seat has become a publication.
 func (c *convoy) allStored() bool { return c.over.Load() && c.alone == nil }
 
-// await waits for the end of the convoy or of the caller's context, and returns what Publish does.
+// await waits for the end of the convoy or of the caller's context, and returns the result of Publish.
 func (t ticket) await(ctx context.Context, m *machine.Message) error {
 	c := t.convoy
 	select {
@@ -239,7 +239,7 @@ func (t ticket) await(ctx context.Context, m *machine.Message) error {
 	case <-t.done:
 		if t.role == watches {
 			c.stop.mu.Lock()
-			c.watched = nil // or a caller with the same context could fall asleep after the broadcast
+			c.watched = nil // otherwise a caller with the same context could go to sleep after the broadcast
 			c.stop.mu.Unlock()
 			c.woken.Broadcast()
 		}
@@ -250,7 +250,7 @@ func (t ticket) await(ctx context.Context, m *machine.Message) error {
 	return c.outcome(ctx, m, t.seat)
 }
 
-// outcome is what Publish returns for seat i, after the convoy or ctx has ended.
+// outcome returns the result of Publish for seat i, after the convoy or ctx has ended.
 func (c *convoy) outcome(ctx context.Context, m *machine.Message, i int) error {
 	var w *syncPublish
 	c.mu.Lock()
@@ -281,8 +281,8 @@ func (c *convoy) outcome(ctx context.Context, m *machine.Message, i int) error {
 	return publishError(m, ctx.Err())
 }
 
-// depart closes the convoy and proposes its messages. It runs on the log's writer, so no answer comes before it has returned. From the
-// first message that the log does not take at once, the callers propose their messages themselves: they can wait, or get the error.
+// depart closes the convoy and proposes its messages. It runs on the log's writer, so no answer arrives before it returns. If the log does
+// not take a message at once, that one and the following ones are left to their callers, which can wait or get the error.
 func (c *convoy) depart(propose local.ProposeMany) {
 	c.stop.mu.Lock()
 	if c.stop.open == c {
@@ -312,7 +312,6 @@ func (c *convoy) depart(propose local.ProposeMany) {
 	}
 }
 
-// AppendTo implements Proposal.
 func (c *convoy) AppendTo(dst []byte) []byte {
 	s := &c.seats[bits.TrailingZeros64(c.coming)]
 	c.coming &= c.coming - 1
@@ -321,13 +320,12 @@ func (c *convoy) AppendTo(dst []byte) []byte {
 	return machine.AppendCompressed(dst, &s.message, nil, c.node.messageID(s.made), nil)
 }
 
-// Durable implements Proposal.
 func (c *convoy) Durable() bool { return true }
 
-// Patience implements storage.Impatient. The writer must not wait for room, since it is the one that makes it.
+// Patience implements storage.Impatient. The writer must not wait for room in the log, because only the writer frees it.
 func (c *convoy) Patience() context.Context { return chans.Ended }
 
-// Done implements Proposal. Answers come in the order of the seats.
+// Done is called once for each appended seat, in the order of the seats.
 func (c *convoy) Done(a engine.Answer, err error) {
 	i := bits.TrailingZeros64(c.appended)
 	c.appended &^= 1 << i
@@ -344,7 +342,7 @@ func (c *convoy) Done(a engine.Answer, err error) {
 	}
 }
 
-// leaveLocked makes a publication of seat i, which takes over its place at the in-flight limit.
+// leaveLocked turns seat i into a publication, which takes over its share of the in-flight limit.
 func (c *convoy) leaveLocked(i int) *syncPublish {
 	s, w := &c.seats[i], c.node.newSyncPublish(&c.seats[i].message)
 	p := &w.pub

@@ -11,19 +11,19 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// deathLog reports messages that die to the Logger. The first of a wave are reported one by one, the others once a
-// minute as a number.
+// deathLog logs messages that are dead-lettered, parked or dropped. The first few of a wave are logged individually, and the rest as one
+// count per minute.
 type deathLog struct {
 	node      *Node
-	noBackoff logging.Once[machine.QueueID] // queues without a pause between retries that were reported
+	noBackoff logging.Once[machine.QueueID] // queues that burst has warned about
 
-	mu     sync.Mutex // guards below; a leaf
+	mu     sync.Mutex // guards below; leaf lock
 	waves  map[wave]*waveCount
-	bursts map[machine.QueueID][burstDeaths - 1]machine.Instant // times of the last deaths by the retry limit, in queues without a pause
-	due    bool                                                 // a call of count is scheduled
+	bursts map[machine.QueueID][burstDeaths - 1]machine.Instant // times of the latest deaths by MaxRetries, in queues without backoff
+	due    bool                                                 // a flush is scheduled
 }
 
-// died reports the death of the message with that id. The id is empty if it is no longer known.
+// died logs or counts the death of a message. id is empty if it is no longer known.
 func (l *deathLog) died(what string, def machine.QueueDef, id string, e *machine.Effect) {
 	if !l.node.Log.Enabled(context.Background(), slog.LevelWarn) {
 		return
@@ -57,7 +57,7 @@ func (l *deathLog) died(what string, def machine.QueueDef, id string, e *machine
 	}
 }
 
-// flush reports the numbers of deaths that were not reported one by one. Close calls it at the end.
+// flush logs the counts of deaths that were not logged individually. Close calls it a last time.
 func (l *deathLog) flush() {
 	l.mu.Lock()
 	counts := make(map[wave]int)
@@ -73,7 +73,7 @@ func (l *deathLog) flush() {
 	}
 }
 
-// burst warns of a queue that loses messages to a short outage because it does not pause between retries.
+// burst warns about a queue without backoff, in which a short outage uses up all retries of its messages.
 func (l *deathLog) burst(def machine.QueueDef, e *machine.Effect) {
 	pauses := def.Retry.Min > 0 || slices.ContainsFunc(def.Retry.Pauses, func(p time.Duration) bool { return p > 0 })
 	if e.Reason != machine.DeadLimit || pauses || def.MaxRetries == machine.NoRetry {
@@ -92,7 +92,7 @@ func (l *deathLog) burst(def machine.QueueDef, e *machine.Effect) {
 	}
 }
 
-// wave is the deaths of one queue for one reason. It ends after countEvery without a death.
+// wave identifies the deaths in one queue for one reason. A wave ends after flushEvery without a death.
 type wave struct {
 	queue  string
 	reason string
@@ -100,13 +100,13 @@ type wave struct {
 
 type waveCount struct {
 	last    machine.Instant
-	logged  int // reported one by one
-	pending int // not reported yet
+	logged  int // logged individually
+	pending int // left for the next flush
 }
 
 const (
-	loggedSingly = 10          // deaths of a wave that are reported one by one
-	flushEvery   = time.Minute // between the reports of a number
-	burstDeaths  = 3           // deaths within burstTime after which a queue without a pause is reported
+	loggedSingly = 10          // deaths of a wave that are logged individually
+	flushEvery   = time.Minute // the interval between two counts
+	burstDeaths  = 3           // deaths within burstTime that trigger the warning of burst
 	burstTime    = machine.Instant(time.Second)
 )

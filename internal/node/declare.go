@@ -13,7 +13,6 @@ import (
 	"github.com/boursemq/bourse/internal/replica"
 )
 
-// Declare implements backend.Declarer.
 func (n *Node) Declare(ctx context.Context, ds []machine.Declaration) error {
 	keepCronSpelling(n.Routes.Load(), ds)
 	if err := n.CheckOpen(); err != nil {
@@ -27,7 +26,7 @@ func (n *Node) Declare(ctx context.Context, ds []machine.Declaration) error {
 	}
 	limits, before := n.opts.Limits, n.Routes.Load()
 	admitted, err := before.Admit(limits, ds)
-	if errors.Is(err, engine.ErrTooMany) && !n.Placement.First.Leads.Load() { // other nodes may know of deletions that have not come here
+	if errors.Is(err, engine.ErrTooMany) && !n.Placement.First.Leads.Load() { // this node may not have seen recent deletions
 		if !n.Mode.AnyNode() {
 			return n.LostLog
 		}
@@ -62,7 +61,6 @@ func (n *Node) Declare(ctx context.Context, ds []machine.Declaration) error {
 	return nil
 }
 
-// Check implements backend.Declarer.
 func (n *Node) Check(ds []machine.Declaration) error {
 	if err := n.CheckOpen(); err != nil {
 		return err
@@ -77,7 +75,6 @@ func (n *Node) Check(ds []machine.Declaration) error {
 	})
 }
 
-// Delete implements backend.Declarer.
 func (n *Node) Delete(ctx context.Context, only machine.RemoveOnly, ds []machine.Declaration) error {
 	if err := cmp.Or(n.Routes.Load().AdmitRemoval(ds), n.CheckOpen()); err != nil {
 		return err
@@ -101,8 +98,8 @@ func (n *Node) Delete(ctx context.Context, only machine.RemoveOnly, ds []machine
 	return err
 }
 
-// declareWith proposes the command of encode, which declares ds, and gives the answer to done. It does so again if one of the queues
-// was about to be deleted.
+// declareWith proposes the command from encode, which declares ds, and passes the answer to done. It repeats the command if one of the
+// queues was about to be deleted.
 func (n *Node) declareWith(
 	ctx context.Context, how replica.Durability, long bool, ds []machine.Declaration, encode replica.Encoder, done func(engine.Answer),
 ) error {
@@ -123,7 +120,6 @@ func (n *Node) declareWith(
 	return nil
 }
 
-// Update implements backend.Declarer.
 func (n *Node) Update(ctx context.Context, d machine.Declaration) error {
 	q, isQueue := d.(machine.Settings)
 	ds := []machine.Declaration{d}
@@ -132,7 +128,7 @@ func (n *Node) Update(ctx context.Context, d machine.Declaration) error {
 		keepCronSpelling(n.Routes.Load(), ds)
 		err = n.checkSchedules(ds)
 	}
-	if err == nil && q.Status.Window != 0 { // the other fields that an engine may refuse cannot be changed
+	if err == nil && q.Status.Window != 0 { // the other settings that an engine may refuse are immutable
 		err = n.checkPlacement(ctx, ds)
 	}
 	if err != nil {
@@ -171,8 +167,8 @@ func (n *Node) Update(ctx context.Context, d machine.Declaration) error {
 	return nil
 }
 
-// keepCronSpelling replaces each cron expression in ds by that of the existing schedule of the same name if they differ only in
-// capitals or white space. Such a difference is no change of the schedule.
+// keepCronSpelling replaces each cron expression in ds with that of the existing schedule if the two differ only in case or white space, so
+// that such a difference does not count as a change.
 func keepCronSpelling(t *machine.Topology, ds []machine.Declaration) {
 	for i, d := range ds {
 		s, ok := d.(machine.Schedule)
@@ -186,8 +182,8 @@ func keepCronSpelling(t *machine.Topology, ds []machine.Declaration) {
 	}
 }
 
-// warnOfMissingDeadLetterTargets logs which new or changed queues have a dead-letter exchange or queue that does not exist. It may be
-// declared later; until then dead messages are parked.
+// warnOfMissingDeadLetterTargets logs the new or changed queues whose dead-letter exchange or queue does not exist. That is no error: the
+// target may be declared later, and dead letters are parked until then.
 func (n *Node) warnOfMissingDeadLetterTargets(before *machine.Topology, ds []machine.Declaration) {
 	now := n.Routes.Load()
 	for _, d := range ds {
@@ -208,7 +204,7 @@ func (n *Node) warnOfMissingDeadLetterTargets(before *machine.Topology, ds []mac
 	}
 }
 
-// noTransientMessages returns an error if one of the queues in ds holds transient messages.
+// noTransientMessages returns ErrNotEmpty if the overlay of a queue in ds holds messages.
 func (n *Node) noTransientMessages(ds []machine.Declaration) error {
 	for _, d := range ds {
 		d, isQueue := d.(machine.Settings)
@@ -221,4 +217,57 @@ func (n *Node) noTransientMessages(ds []machine.Declaration) error {
 		}
 	}
 	return nil
+}
+
+// changeMany is change for a declaration or a deletion. A long command is prepared in steps first, so that messages keep flowing. Other
+// calls of changeMany wait meanwhile, because they would make the preparation start over.
+func (n *Node) changeMany(ctx context.Context, how replica.Durability, long bool, encode replica.Encoder) (engine.Answer, error) {
+	r, safe := n.Placement.First, n.Guard.Shield(ctx)
+	if err := n.Mode.Enter(safe); err != nil {
+		return engine.Answer{}, err
+	}
+	// A cluster with full disks would log the preparation of a draft and then refuse the command itself.
+	encode, end, err := r.Draft(safe, long && (r.Alone() || how != replica.Durably || !r.Scarce()), encode)
+	defer end()
+	switch {
+	case err == nil:
+		return n.change(ctx, how, encode)
+	case r.Alone():
+		return engine.Answer{}, err
+	}
+	return engine.Answer{}, errtext.Errorf("%w: %w", engine.ErrNoQuorum, err) // the same error as from Mode.Enter
+}
+
+// change proposes a topology change, and waits until publishes are routed by it.
+func (n *Node) change(ctx context.Context, how replica.Durability, encode replica.Encoder) (engine.Answer, error) {
+	if err := n.Mode.Enter(n.Guard.Shield(ctx)); err != nil {
+		return engine.Answer{}, err
+	}
+	a, err := n.Placement.First.Call(ctx, how, encode)
+	if err == nil && how == replica.Durably {
+		n.redeclared.Store(0)
+	}
+	if err == nil && a.Code == machine.AnswerError {
+		err = machine.DecodeError(a.Data)
+	}
+	if err == nil && a.Code > machine.AnswerNumber {
+		err = n.Mode.AwaitRoutes(ctx, a.Code-machine.AnswerNumber)
+	}
+	if err != nil {
+		return a, err
+	}
+	return a, n.Placement.Settled(ctx)
+}
+
+// awaitUpdates returns when the replicas and overlays of the queues have the settings that the metadata group has.
+func (n *Node) awaitUpdates(ctx context.Context, defs []machine.QueueDef) error {
+	return cmp.Or(n.inParallel(ctx, len(defs), func(ctx context.Context, i int) error {
+		if n.Placement.Separate || defs[i].Transient {
+			if _, err := n.Placement.Tell(ctx, defs[i].Name); err != nil {
+				return err
+			}
+		}
+		n.Placement.SyncOverlay(defs[i].ID)
+		return nil
+	})...)
 }

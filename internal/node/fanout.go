@@ -16,8 +16,8 @@ import (
 	"github.com/boursemq/bourse/internal/replica"
 )
 
-// tally collects the outcomes of a publication that is not decided by one command: those of its legs, and of its waits for room.
-// It implements blockedPublish.
+// tally collects the outcomes of a publication that takes more than one command: those of the legs of a fan-out, and those of its waits at
+// full queues. It is the owner of each replica.Waiter.
 type tally struct {
 	p *publication // fixed
 
@@ -26,19 +26,15 @@ type tally struct {
 	taken   int        // queues that stored it
 	failed  error
 	refused []backend.Refusal
-	waiters []*replica.Waiter // all that there were, finished ones too
+	waiters []*replica.Waiter // including finished ones
 }
 
-// Pin implements blockedPublish.
 func (t *tally) Pin() { t.p.mu.Lock() }
 
-// Unpin implements blockedPublish.
 func (t *tally) Unpin() { t.p.mu.Unlock() }
 
-// Abandoned implements blockedPublish.
 func (t *tally) Abandoned() bool { return t.p.abandoned.Load() }
 
-// WaitEnded implements blockedPublish.
 func (t *tally) WaitEnded(queue machine.QueueID, stored bool, no machine.Refusal, err error) {
 	t.record(func() {
 		switch {
@@ -59,7 +55,7 @@ func (t *tally) failLocked(queue machine.QueueID, err error) {
 	t.failed = errors.Join(t.failed, errtext.Errorf("queue %q: %w", t.p.node.QueueName(queue), err))
 }
 
-// refusedBy records that some queues did not take the message, and waits at those that block publishers.
+// refusedBy records that some queues did not take the message, and starts waiting at those that apply backpressure.
 func (t *tally) refusedBy(a engine.Answer) {
 	p := t.p
 	kept, refused, err := machine.DecodeRefused(a.Data)
@@ -92,7 +88,7 @@ func (t *tally) refusedBy(a engine.Answer) {
 	t.record(func() {})
 }
 
-// refusal converts a queue's refusal for the caller.
+// refusal converts the machine's refusal to the one that the caller gets.
 func (n *Node) refusal(no machine.Refusal) backend.Refusal {
 	r := backend.Refusal{Queue: n.QueueName(no.Queue), Err: backend.ErrQueueFull}
 	if no.Why == machine.RefusedLarge {
@@ -101,8 +97,8 @@ func (n *Node) refusal(no machine.Refusal) backend.Refusal {
 	return r
 }
 
-// record notes the outcome of a leg or a wait. The last one decides that of the publication: nil if at least one target
-// took the message and all others are gone. If some took it and others failed the error matches ErrUnknownOutcome,
+// record calls note under the lock, for a leg or a wait that has ended. The last one decides the outcome of the publication: nil if at
+// least one target stored the message and all others are gone. If some stored it and others failed, the error matches ErrUnknownOutcome,
 // because "not stored" would be false.
 func (t *tally) record(note func()) {
 	p := t.p
@@ -123,11 +119,11 @@ func (t *tally) record(note func()) {
 	case t.taken > 0:
 		p.finish(nil)
 	default:
-		go p.again() // ends as in publication.Done
+		go p.again() // all targets are gone; see publication.Done
 	}
 }
 
-// leg is one command of a publication whose targets are in several replicas. It has one target, or all that share a Raft group.
+// leg is one command of a fan-out, a publication whose targets are in several replicas. It has one target, or all that share a Raft group.
 type leg struct {
 	tally   *tally
 	targets []machine.QueueID
@@ -179,7 +175,6 @@ func (p *publication) submitLegs() {
 	}
 }
 
-// AppendTo implements Proposal.
 func (l *leg) AppendTo(dst []byte) []byte {
 	p := l.tally.p
 	dst = machine.AppendHeader(dst, machine.CmdEnqueue, p.at)
@@ -187,13 +182,11 @@ func (l *leg) AppendTo(dst []byte) []byte {
 	return machine.AppendCompressed(dst, &p.message, l.body, p.id(), nil)
 }
 
-// Durable implements Proposal.
 func (l *leg) Durable() bool { return true }
 
 // Patience implements storage.Impatient.
 func (l *leg) Patience() context.Context { return l.tally.p.Patience() }
 
-// Done implements Proposal.
 func (l *leg) Done(a engine.Answer, err error) {
 	t := l.tally
 	switch {
@@ -206,4 +199,13 @@ func (l *leg) Done(a engine.Answer, err error) {
 	default: // the queue is gone
 		t.record(func() {})
 	}
+}
+
+// fullError converts an AnswerFull to an error that names the full queues.
+func (n *Node) fullError(a engine.Answer) error {
+	_, refused, err := machine.DecodeRefused(a.Data)
+	for _, no := range refused {
+		err = errors.Join(err, errtext.Errorf("queue %q: %w", n.QueueName(no.Queue), backend.ErrQueueFull))
+	}
+	return err
 }

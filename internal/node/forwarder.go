@@ -7,17 +7,15 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/cluster"
-	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/replica"
 	"github.com/boursemq/bourse/storage"
 )
 
-// forwarder moves dying messages to their dead-letter queues. The machine orders that with a forward effect, and
-// forgets the message only when the move is in the log.
+// forwarder moves dead letters to their dead-letter queues. The machine requests a move with a forward effect, and keeps the message in the
+// dying state until the move is in the log.
 type forwarder struct {
 	cluster.Background[forwardTask]
 	node *Node
@@ -26,7 +24,7 @@ type forwarder struct {
 	warned logging.Once[parkCause]
 }
 
-// parkCause is a queue whose dead letters are parked, and why.
+// parkCause is a queue whose dead letters are parked despite its DeadLetter, and the reason.
 type parkCause struct {
 	queue  machine.QueueID
 	reason string
@@ -38,34 +36,32 @@ func newForwarder(n *Node) *forwarder {
 	return f
 }
 
-// A move is repeated if the log refuses it, for example on a full disk, or if a target has no room: after retryMove,
-// and then each time after twice as long, up to retryMoveMost.
+// A move is retried with exponential backoff if a target is full or the log refuses it, for example on a full disk.
 const (
 	minMoveBackoff = time.Second
 	maxMoveBackoff = 32 * time.Second
 )
 
-// forwardTask is a forward effect with what was done for it so far. It may also be a withdraw effect, of whose message only
-// the id is logged.
+// forwardTask is a forward effect with the progress made so far. It may also be a withdraw effect, which is only logged.
 type forwardTask struct {
 	machine.Effect
 	tries  int               // failed attempts
-	missed bool              // its targets were deleted, which the catalogue here may not know
+	missed bool              // its targets were deleted, which this node's topology may not show yet
 	copied []machine.QueueID // targets in other replicas that already hold the message
 }
 
-// move is the proposal of a move.
+// move is the engine.Proposal that moves one dead letter.
 type move struct {
-	forwarder *forwarder
-	source    *replica.Replica
-	task      forwardTask
-	from      machine.QueueDef // where it died; set before address
-	message   machine.Message
-	body      *machine.Compressed // the body as it is in the log, if it is compressed there; else nil
-	deaths    []machine.Death
-	made      machine.MessageID
-	targets   []machine.QueueID
-	astray    string // why it is parked in spite of a DeadLetter: ReasonUnroutable or ReasonCycle; empty: it is not
+	forwarder  *forwarder
+	source     *replica.Replica
+	task       forwardTask
+	from       machine.QueueDef // the queue where the message died
+	message    machine.Message
+	body       *machine.Compressed // the body as stored in the log; nil: not compressed
+	deaths     []machine.Death
+	made       machine.MessageID
+	targets    []machine.QueueID
+	parkReason string // ReasonUnroutable or ReasonCycle if it is parked despite a DeadLetter; otherwise empty
 }
 
 func (m *move) AppendTo(dst []byte) []byte {
@@ -79,8 +75,7 @@ func (m *move) Durable() bool { return true }
 // Moves implements storage.Mover.
 func (m *move) Moves() bool { return true }
 
-// Done tries again if the targets were deleted meanwhile, or if the outcome is unknown: repeating a move that has
-// happened does nothing.
+// Done retries if the targets were deleted or are full, or if the outcome is unknown. That is safe because a move is idempotent.
 func (m *move) Done(a engine.Answer, err error) {
 	switch {
 	case err == nil && a.Code == machine.AnswerOK:
@@ -98,41 +93,40 @@ func (m *move) Done(a engine.Answer, err error) {
 
 // moved counts and logs a message that has left the queue where it died.
 func (m *move) moved() {
-	if m.astray != "" {
+	if m.parkReason != "" {
 		m.forwarder.parked.Add(1)
 	}
 	what := "a message is dead-lettered"
-	if m.astray != "" || !m.from.DeadLetter.Leads() {
+	if m.parkReason != "" || !m.from.DeadLetter.Leads() {
 		what = "a message is parked"
 	}
 	m.forwarder.node.deaths.died(what, m.from, m.message.ID, &m.task.Effect)
 }
 
-// tell logs that the DeadLetter of a queue leads nowhere. It does so once for each queue and reason, not for each
-// message.
-func (m *move) tell(def machine.QueueDef) {
-	if m.astray == "" || !m.forwarder.warned.First(parkCause{def.ID, m.astray}) {
+// warnIfParked logs that the DeadLetter of a queue does not work, once per queue and reason.
+func (m *move) warnIfParked(def machine.QueueDef) {
+	if m.parkReason == "" || !m.forwarder.warned.First(parkCause{def.ID, m.parkReason}) {
 		return
 	}
 	if def.DeadLetter.Exchange == "" {
 		m.forwarder.node.Log.Warn("dead messages are parked, since the queue for them does not exist or leads back",
-			"queue", def.Name, "key", def.DeadLetter.RoutingKey, "reason", m.astray)
+			"queue", def.Name, "key", def.DeadLetter.RoutingKey, "reason", m.parkReason)
 		return
 	}
 	m.forwarder.node.Log.Warn("dead messages are parked, since their dead-letter exchange does not bring them to a queue",
-		"queue", def.Name, "exchange", def.DeadLetter.Exchange, "reason", m.astray)
+		"queue", def.Name, "exchange", def.DeadLetter.Exchange, "reason", m.parkReason)
 }
 
-// transfer moves the message to targets in other replicas. It first stores a copy in each of them, see transfer, and
-// then removes the message here. Targets in the same Raft group get it in that last step.
+// transfer moves the message to targets in other replicas. It first stores a copy in each, see Replica.Transfer, and then removes the
+// message from the source. Targets in the source's Raft group get the message in that last step.
 func (m *move) transfer() error {
 	var near []machine.QueueID
-	tracked := m.from.Status.Window != 0 // then the last step has to name all targets
+	tracked := m.from.Status.Window != 0 // the status of the message names its targets, so the last step must list them all
 	for _, id := range m.targets {
 		target := m.forwarder.node.Placement.Of(id)
 		switch {
 		case slices.Contains(m.task.copied, id):
-			continue // stored by an earlier attempt, in which another target had no room
+			continue // stored by an earlier attempt, in which another target was full
 		case target == nil:
 			return engine.ErrQueueGone
 		case target == m.source && target.IsGroup && !tracked:
@@ -173,13 +167,13 @@ func (m *move) read() (err error) {
 	return err
 }
 
-// isLost reports whether the dead-letter exchange leads to no queue in t.
-func (m *move) isLost(t *machine.Topology) bool {
+// isUnroutable reports whether the queue has a dead-letter target that matches no queue in t.
+func (m *move) isUnroutable(t *machine.Topology) bool {
 	found, _ := t.Route(m.from.DeadLetter.Exchange, m.key(m.from), m.message.Headers, nil)
 	return m.from.DeadLetter.Leads() && len(found) == 0
 }
 
-// key is the routing key of the message when it has died in the queue of def.
+// key returns the routing key for a dead letter from def.
 func (m *move) key(def machine.QueueDef) string {
 	if key := def.DeadLetter.RoutingKey; key != "" {
 		return key
@@ -187,9 +181,9 @@ func (m *move) key(def machine.QueueDef) string {
 	return m.message.RoutingKey
 }
 
-// address finds the queues for the dead message and adds this death to its history. The message is parked if the
-// dead-letter exchange does not exist, leads to no queue, or leads round in a cycle.
-func (m *move) address(t *machine.Topology, def machine.QueueDef) {
+// route finds the queues for the dead letter and adds this death to its history. The message is parked if the dead-letter exchange does not
+// exist, matches no queue, or leads into a cycle.
+func (m *move) route(t *machine.Topology, def machine.QueueDef) {
 	death := machine.Death{
 		Queue: def.WholeName(), Reason: m.task.Reason.String(), Count: 1, Failures: int(m.task.Failures),
 		Exchange: m.message.Exchange, RoutingKey: m.message.RoutingKey, Note: m.task.Note,
@@ -226,13 +220,13 @@ func (m *move) address(t *machine.Topology, def machine.QueueDef) {
 }
 
 func (m *move) park(death machine.Death, reason string) {
-	death.Reason, m.astray = reason, reason
+	death.Reason, m.parkReason = reason, reason
 	m.deaths = machine.Bury(m.deaths, death)
 	m.targets = append(m.targets, machine.ParkingID)
 }
 
-// late logs a missed deadline. The message is ready again or dead; it is read to learn its id.
-func (m *move) late(def machine.QueueDef) {
+// logMissedDeadline reads the message only to log its id. The machine has already requeued or dead-lettered it.
+func (m *move) logMissedDeadline(def machine.QueueDef) {
 	id := ""
 	if m.read() == nil {
 		id = m.message.ID
@@ -240,14 +234,13 @@ func (m *move) late(def machine.QueueDef) {
 	m.forwarder.node.Log.Debug("a deadline was missed", "queue", def.Name, "id", id, "attempt", m.task.Failures)
 }
 
-// refused repeats a refused order later, unless the machine will order it again.
+// refused retries a task that the log has refused, unless the machine will request it again.
 func (f *forwarder) refused(task *forwardTask, err error) {
 	if !cluster.OrderedAnew(err) {
 		f.retryLater(task, err)
 	}
 }
 
-// retryLater repeats an order after a pause.
 func (f *forwarder) retryLater(task *forwardTask, err error) {
 	if f.Over.Err() != nil {
 		return
@@ -260,27 +253,28 @@ func (f *forwarder) retryLater(task *forwardTask, err error) {
 	f.node.Clock.AfterFunc(min(minMoveBackoff<<min(task.tries, 10), maxMoveBackoff), func() { f.Add(again) })
 }
 
+// forward runs one task, on the forwarder's goroutine.
 func (f *forwarder) forward(task *forwardTask) {
 	if t := f.node.Routes.Load(); f.node.Placement.Lags() && !t.Deleted(task.Queue) {
-		if _, ok := t.QueueByID(task.Queue); !ok && f.node.Placement.Current(f.Over) != nil { // its replica is ahead of the topology here
-			return // the broker closes
+		if _, ok := t.QueueByID(task.Queue); !ok && f.node.Placement.Current(f.Over) != nil { // its replica is ahead of this node's topology
+			return // the node is closing
 		}
 	}
 	t := f.node.Routes.Load()
 	m := &move{forwarder: f, task: *task, source: f.node.Placement.Holding(task.Queue, task.Seq)}
 	def, ok := t.QueueByID(task.Queue)
 	if !ok || m.source == nil {
-		return // deleted, and its messages with it
+		return // the queue was deleted with its messages
 	}
 	if f.node.Mode.AnyNode() {
 		def = m.source.SettingsOr(def)
 	}
 	if task.Kind == machine.EffectWithdraw {
-		m.late(def)
+		m.logMissedDeadline(def)
 		return
 	}
 	if !m.source.IsDying(task.Queue, task.Seq) || m.source.Elsewhere() {
-		return // the order came twice, which happens at a change of the leader; the body may be gone by now
+		return // a duplicate task after a leader change; the body may be gone by now
 	}
 	if err := m.read(); err != nil {
 		if !m.source.IsDying(task.Queue, task.Seq) {
@@ -295,16 +289,16 @@ func (f *forwarder) forward(task *forwardTask) {
 		return
 	}
 	m.from = def
-	behind := f.node.Placement.Behind() // asked first: it says nothing of an earlier topology
-	if t = f.node.Routes.Load(); behind || f.node.Placement.Lags() && (task.missed || m.isLost(t)) {
+	behind := f.node.Placement.Behind() // must come before Routes.Load: it says nothing about an earlier topology
+	if t = f.node.Routes.Load(); behind || f.node.Placement.Lags() && (task.missed || m.isUnroutable(t)) {
 		if err := f.node.Placement.Current(f.Over); err != nil {
 			f.retryLater(&m.task, err)
 			return
 		}
 		t = f.node.Routes.Load()
 	}
-	m.address(t, def)
-	m.tell(def)
+	m.route(t, def)
+	m.warnIfParked(def)
 	for _, id := range m.targets {
 		if f.node.Placement.Of(id) != m.source {
 			if err := m.transfer(); err != nil && !errors.Is(err, replica.ErrPaid) {
@@ -316,13 +310,4 @@ func (f *forwarder) forward(task *forwardTask) {
 	if err := m.source.Log.Propose(m); err != nil {
 		f.refused(task, err)
 	}
-}
-
-// fullError converts the answer of full queues to an error that names them.
-func (n *Node) fullError(a engine.Answer) error {
-	_, refused, err := machine.DecodeRefused(a.Data)
-	for _, no := range refused {
-		err = errors.Join(err, errtext.Errorf("queue %q: %w", n.QueueName(no.Queue), backend.ErrQueueFull))
-	}
-	return err
 }

@@ -13,9 +13,8 @@ import (
 	"github.com/boursemq/bourse/internal/replica"
 )
 
-// Get implements backend.Source.
 func (n *Node) Get(ctx context.Context, queue string) (backend.Consumer, backend.Delivery, error) {
-	ctx = n.Guard.Shield(ctx) // a panic in ctx would leave the message unacked, with nothing that knows of it
+	ctx = n.Guard.Shield(ctx) // a panic in ctx would leave the message unacked, with nobody to settle it
 	def, r, err := n.find(ctx, queue, 0)
 	var got pulled
 	for again := err == nil; again; again = errors.Is(err, engine.ErrNotFound) && n.replaced(ctx, &def, &r) {
@@ -23,7 +22,7 @@ func (n *Node) Get(ctx context.Context, queue string) (backend.Consumer, backend
 			err = engine.ErrNotFound // it was deleted meanwhile
 		}
 	}
-	if shardedIn(err) != nil || errors.Is(err, engine.ErrNotFound) { // a whole may have replaced the queue
+	if shardedIn(err) != nil || errors.Is(err, engine.ErrNotFound) { // the queue may have been recreated with shards
 		if w := n.Routes.Load().Whole(queue); w != nil {
 			got, err = n.getFromShards(ctx, w)
 		}
@@ -58,7 +57,7 @@ func (n *Node) get(ctx context.Context, def machine.QueueDef, r *replica.Replica
 	return got, err
 }
 
-// getFrom is Get from the replica of a queue, or from that of its overlay.
+// getFrom is Get from one replica: the queue's own, or its overlay.
 func (n *Node) getFrom(ctx context.Context, def machine.QueueDef, r *replica.Replica) (got pulled, err error) {
 	if got.from, err = n.pullers.consumer(ctx, def, r); err == nil {
 		got.Delivery, err = got.from.Pull(ctx)
@@ -66,7 +65,7 @@ func (n *Node) getFrom(ctx context.Context, def machine.QueueDef, r *replica.Rep
 	return got, err
 }
 
-// getFromShards is Get from the partition whose next message comes first, or from another one if that has none to give.
+// getFromShards is Get from the first shard that has a message to deliver, in the order of sortByNextMessage.
 func (n *Node) getFromShards(ctx context.Context, w *machine.Whole) (pulled, error) {
 	all, err := n.shardsOf(w)
 	if err != nil {
@@ -87,7 +86,7 @@ func (n *Node) getFromShards(ctx context.Context, w *machine.Whole) (pulled, err
 	return pulled{}, none
 }
 
-// sortByNextMessage puts first the partition whose next message one queue would deliver first.
+// sortByNextMessage orders shards as an unsharded queue would deliver their next messages: by priority, then by arrival.
 func sortByNextMessage(all []located) {
 	heads := map[machine.QueueID]backend.Delivery{}
 	for _, q := range all {
@@ -99,8 +98,8 @@ func sortByNextMessage(all []located) {
 	})
 }
 
-// pullers has the consumers that Get uses: one for each queue and one for each overlay. Each is attached by the first Get, and stays
-// until the queue or the session ends.
+// pullers holds the consumers that Get uses, one per queue and one per overlay. Each is attached by the first Get, and stays until its
+// queue or the session ends.
 type pullers struct {
 	mu  sync.Mutex // guards all; leaf lock
 	all map[pullerKey]*puller
@@ -119,7 +118,7 @@ type puller struct {
 	consumer       *replica.Consumer
 }
 
-// Ended implements backend.Listener. The next Get attaches another consumer.
+// Ended removes the consumer, so that the next Get attaches a new one.
 func (p *puller) Ended(error) {
 	p.in.mu.Lock()
 	defer p.in.mu.Unlock()
@@ -151,7 +150,7 @@ func (ps *pullers) consumer(ctx context.Context, def machine.QueueDef, r *replic
 	}
 	ps.mu.Unlock()
 	if other != nil {
-		// Another Get has attached one at the same time. This one holds nothing, so nothing waits for its end.
+		// A concurrent Get has won. This consumer holds no deliveries, so nobody needs to wait for its Close.
 		go func() { _ = p.consumer.Close() }()
 		return other.consumer, nil
 	}

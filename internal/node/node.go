@@ -29,10 +29,10 @@ type Options struct {
 	Limits                       machine.TopologyLimits
 }
 
-// Node is the backend whose queues are in this process. It implements backend.Backend.
+// Node is the backend.Backend whose queues are in this process.
 type Node struct {
 	replica.Env
-	opts       Options // fixed after openNode, as all above redeclared
+	opts       Options // fixed after Open, like all fields above redeclared
 	Mode       cluster.Mode
 	engine     engine.Engine
 	Placement  *cluster.Placement
@@ -40,25 +40,25 @@ type Node struct {
 	scheduler  *scheduler
 	deaths     deathLog
 	instance   uint64 // random; the first half of the message ids that this node generates
-	unregister func() // from a TestClock
+	unregister func() // stops following the clock
 
 	redeclared    atomic.Int64 // bytes that redeclare has spent since the log last accepted a declaration
 	routeCache    routeCache
-	syncPublishes sync.Pool // of *waiting. Each node has its own: a channel made in a synctest bubble must stay in it
+	syncPublishes sync.Pool // of *syncPublish; per node, because a channel made in a synctest bubble must stay in it
 	_             [64]byte
 	convoys       convoys
-	_             [64]byte      // each counter changes with each message, so it has a cache line of its own
-	made          atomic.Uint64 // message ids generated; by publishers
+	_             [64]byte      // these counters change with every message, so each has its own cache line
+	made          atomic.Uint64 // number of generated message ids; written by publishers
 	_             [64]byte
-	published     atomic.Uint64 // by the log
+	published     atomic.Uint64 // number of confirmed publishes; written by the log
 	_             [64]byte
 	unroutable    atomic.Uint64
-	strays        logging.Once[string] // queue names of dropped messages that no queue has
+	strays        logging.Once[string] // missing queues for which a dropped message was logged
 
 	pullers pullers
 }
 
-// Open recovers the queues of e. After an error the caller must close e.
+// Open recovers the queues of e and starts the background goroutines. After an error the caller must close e.
 func Open(ctx context.Context, e engine.Engine, opts Options) (*Node, error) {
 	kind := e.Placement()
 	if kind != engine.OneShard && kind != engine.ShardPerQueue {
@@ -83,21 +83,18 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Node, error) {
 	}
 	n.convoys.start(n)
 	n.scheduler.wait.start(n.scheduler)
-	go n.forwarder.Run(n.forwarder.forward) // ends by forwarder.stop in Close, which waits for it
-	go n.scheduler.Run(n.scheduler.runDue)  // ends by scheduler.stop, likewise
+	go n.forwarder.Run(n.forwarder.forward) // Close stops it and waits
+	go n.scheduler.Run(n.scheduler.runDue)  // likewise
 	n.unregister = n.Clock.Register(clock.Follower{CatchUp: n.catchUp, Corrected: n.keepTime})
 	return n, nil
 }
 
-// Topology implements backend.Follower.
 func (n *Node) Topology() (*machine.Topology, machine.SessionID) {
 	return n.Routes.Load(), n.Mode.Session()
 }
 
-// HandOver implements backend.Backend.
 func (n *Node) HandOver() { n.Mode.HandOver() }
 
-// Close implements backend.Backend.
 func (n *Node) Close() error {
 	n.Closing.Store(true)
 	n.unregister()
@@ -110,13 +107,13 @@ func (n *Node) Close() error {
 	return errors.Join(n.Placement.Close(), n.engine.Close())
 }
 
-// catchUp returns when all earlier proposals have been applied. It reports whether that left nothing more to do.
+// catchUp returns when all earlier proposals have been applied, and reports whether the node is then idle. A test clock calls it.
 func (n *Node) catchUp() bool {
 	before, idle := n.backgroundDone()
 	if !n.Mode.Alone() {
-		return idle // an engine of several nodes may be without a leader
+		return idle // a cluster may have no leader, so a proposal could block
 	}
-	for _, r := range n.Placement.All() { // an error means that nothing happens there any more
+	for _, r := range n.Placement.All() { // errors are ignored: a replica that fails has no more work
 		if r.Serves(context.Background()) == nil {
 			_, _ = r.Call(context.Background(), replica.Lazily, machine.AppendTick)
 		}
@@ -125,7 +122,7 @@ func (n *Node) catchUp() bool {
 	return idle && still && done == before
 }
 
-// backgroundDone returns how many background tasks are done, and whether that is all of them.
+// backgroundDone returns the number of finished background tasks, and whether none is pending.
 func (n *Node) backgroundDone() (done uint64, all bool) {
 	moved, allMoved := n.forwarder.Progress()
 	fired, allFired := n.scheduler.Progress()
@@ -133,7 +130,7 @@ func (n *Node) backgroundDone() (done uint64, all bool) {
 	return moved + fired + retired, allMoved && allFired && allRetired
 }
 
-// keepTime tells all machines of a correction of the clock.
+// keepTime tells all replicas that the wall clock was corrected.
 func (n *Node) keepTime() {
 	for _, r := range n.Placement.All() {
 		r.KeepTime()

@@ -1,319 +1,124 @@
 package node
 
 import (
-	"bytes"
-	"cmp"
 	"context"
-	"errors"
-	"slices"
 	"sync"
-	"sync/atomic"
-	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
-	"github.com/boursemq/bourse/internal/payload"
-	"github.com/boursemq/bourse/internal/replica"
 )
 
-// publisher gets the outcome of a publication.
-type publisher interface {
-	published(p *publication, err error) // called once; must not block
+// syncPublish is the publisher of a Publish outside a convoy. It is pooled.
+type syncPublish struct {
+	outcome chan error // capacity 1; never closed
+	pub     publication
 }
 
-// publication is one message on its way into the log.
-type publication struct {
-	node    *Node
-	owner   publisher
-	message machine.Message
-	made    uint64          // second half of the message id that the broker generates for it
-	at      machine.Instant // time of the command. It is read before the log's lock is taken, so it may be before that of an earlier command
-	began   machine.Instant // when it first waited, or else its first at; 0: neither has come yet
-	targets []machine.QueueID
-	few     [2]machine.QueueID  // memory for targets, if there are no more
-	body    *machine.Compressed // the compressed body while p is proposed; nil: message.Body is used
-	ctx     context.Context     // the caller's, while it proposes p; nil: the caller does not wait for that
+func (w *syncPublish) published(_ *publication, err error) { w.outcome <- err }
 
-	tally        atomic.Pointer[tally] // nil if one command decides the outcome
-	index        int32                 // its place in a batch
-	waitsForRoom bool                  // it waits at a full queue, and has left the in-flight limit; guarded by tally.mu
-	near         bool                  // it counts in inFlight.coming, until came; see approach. Owned by the goroutine that has p
-	abandoned    atomic.Bool           // set under mu: body and headers belong to the caller again
-	mu           sync.Mutex            // guards body and headers when they are read again after submit
-}
-
-// id is the id that the broker generates for a message without one.
-func (p *publication) id() machine.MessageID { return p.node.messageID(p.made) }
-
-// AppendTo implements Proposal.
-func (p *publication) AppendTo(dst []byte) []byte {
-	dst = machine.AppendHeader(dst, machine.CmdEnqueue, p.at)
-	dst = machine.AppendTargets(dst, p.targets)
-	return machine.AppendCompressed(dst, &p.message, p.body, p.id(), nil)
-}
-
-// Durable implements Proposal.
-func (p *publication) Durable() bool { return true }
-
-// Wakes implements local.Waker.
-func (p *publication) Wakes() bool {
-	_, waits := p.owner.(*syncPublish)
-	return waits
-}
-
-// Patience implements storage.Impatient.
-func (p *publication) Patience() context.Context { return p.node.Guard.Shield(p.ctx) }
-
-// Done implements Proposal.
-func (p *publication) Done(a engine.Answer, err error) {
-	switch {
-	case err != nil || a.Code == machine.AnswerOK:
-		p.finish(err)
-	case a.Code == machine.AnswerFull:
-		t := &tally{p: p, left: 1}
-		p.tally.Store(t)
-		t.refusedBy(a)
-	default:
-		// The queues were deleted after the message was routed. Route it again, but not here, on the log's goroutine.
-		// The new goroutine ends when the publication is proposed or has its outcome.
-		go p.again()
-	}
-}
-
-// waitsWith returns the context of a caller that waits for the outcome, which ends its waits for room too. It is nil
-// for a caller with a Confirm: after p was proposed nothing makes that caller wait.
-func (p *publication) waitsWith() context.Context {
-	if _, async := p.owner.(*asyncPublish); async {
-		return nil
-	}
-	return p.ctx
-}
-
-// again submits p once more. It copies body and headers, because they belong to the caller again as soon as that gives
-// up.
-func (p *publication) again() {
-	p.ctx = p.waitsWith()
-	p.mu.Lock()
-	abandoned := p.abandoned.Load()
-	if !abandoned {
-		p.message.Body = bytes.Clone(p.message.Body)
-		p.message.Headers = machine.CloneHeaders(p.message.Headers)
-	}
-	p.mu.Unlock()
-	if abandoned {
-		p.finish(engine.ErrQueueGone) // the caller has given up
-		return
-	}
-	if p.node.Placement.Lags() { // or it would go to the same queues, again and again
-		if _, err := p.routeAgain(); err != nil {
-			p.finish(err)
-			return
-		}
-	}
-	p.submit()
-}
-
-// abandon gives body and headers back to the caller, which no longer waits for the outcome. Waits for room in full
-// queues are ended. That may decide the outcome before abandon returns: ErrQueueFull, joined with why.
-//
-// No waiter is missed. abandon sets the flag before it looks for waiters, and a waiter can be found before it reads the
-// flag, so one of them sees the other.
-func (p *publication) abandon(why error) {
-	p.mu.Lock()
-	p.abandoned.Store(true)
-	p.mu.Unlock()
-	t := p.tally.Load()
-	if t == nil {
-		return
-	}
-	t.mu.Lock()
-	waiters := slices.Clone(t.waiters)
-	t.mu.Unlock()
-	for _, w := range waiters {
-		w.Leave(errtext.Errorf("%w: %w", backend.ErrQueueFull, why))
-	}
-}
-
-func (p *publication) finish(err error) {
-	n := p.node
-	if p.waitsForRoom {
-		p.waitsForRoom = false
-		n.Gate.FromFullQueue(p.cost())
-	} else {
-		n.Gate.Release(p.cost())
-	}
-	p.came()
-	if err == nil {
-		n.timeConfirm(n.published.Add(1), p.began)
-	} else {
-		err = p.describe(err)
-	}
-	p.message.Body, p.message.Headers, p.ctx = nil, nil, nil // they belong to the caller again
-	if p.tally.Load() != nil {
-		p.tally.Store(nil)
-	}
-	p.owner.published(p, err)
-}
-
-// came ends the counting of p in inFlight.coming: it now waits at a full queue, or will not have to.
-func (p *publication) came() {
-	if p.near {
-		p.near = false
-		p.node.Gate.Came(p.cost())
-	}
-}
-
-// cost is the number of bytes that a publication counts at the in-flight limit.
-func (p *publication) cost() int64 { return int64(len(p.message.Body)) }
-
-// describe counts that p has failed, and returns its error.
-func (p *publication) describe(err error) error {
-	p.node.Meters.Failed.Add(1)
-	return publishError(&p.message, err)
-}
-
-func publishError(m *machine.Message, err error) error {
-	return errtext.Errorf("publish to %.255q with key %.255q: %w", m.Exchange, m.RoutingKey, err)
-}
-
-// submit routes p and proposes it. Its owner gets the outcome, now or later.
-func (p *publication) submit() {
-	if r := p.aim(nil); r != nil {
-		p.proposeTo(r)
-	}
-}
-
-// proposeTo proposes p to the replica that has all its targets.
-func (p *publication) proposeTo(r *replica.Replica) {
-	c := r.Compress(p.message.Body)
-	p.body = c
-	err := r.Propose(p)
-	payload.Release(c) // p must not be used for this: it may have been reused
-	if err != nil {
-		p.proposed(err)
-	}
-}
-
-// aim routes p and returns the replica that p must be proposed to. If it returns nil then p has its outcome already, or
-// was proposed in legs, after what had been collected in before.
-func (p *publication) aim(before *memoryRun) *replica.Replica {
-	var targets []machine.QueueID
+// result waits for the outcome of m, which was submitted. w must not be used afterwards.
+func (w *syncPublish) result(ctx context.Context, m *machine.Message) error {
 	var err error
-	behind := p.node.Placement.Behind() // then even a binding that is not known here would cost a copy
-	if !behind {
-		targets, err = p.route(p.few[:0])
+	known := ctx.Done() == nil
+	if known {
+		err = <-w.outcome // cheaper than a select
+	} else {
+		err, known = chans.Await(ctx, w.outcome)
 	}
-	if behind || len(targets) == 0 && p.node.Placement.Lags() {
-		before.submit()
-		targets, err = p.routeAgain()
+	if known {
+		w.pub.node.syncPublishes.Put(w)
+		return err
 	}
-	if err == nil && len(targets) == 0 {
-		if err = unroutableError(&p.message); err == nil {
-			p.node.countUnroutable(&p.message)
-			p.began = 0
-			p.finish(nil)
-			return nil
-		}
+	// w does not return to the pool, because its outcome may still arrive.
+	w.pub.abandon(ctx.Err())
+	if len(w.outcome) > 0 {
+		return <-w.outcome
 	}
-	if err == nil {
-		p.targets, p.at = targets, p.node.Now()
-		p.began = cmp.Or(p.began, p.at)
-		var r, other *replica.Replica
-		r, err = p.node.Placement.Toward(&p.message, targets[0])
-		for _, id := range targets[1:] {
-			if other, _ = p.node.Placement.Toward(&p.message, id); other != r {
-				before.submit()
-				p.submitLegs()
-				return nil
-			}
-		}
-		if err == nil {
-			return r
-		}
-		p.proposed(err)
-		return nil
-	}
-	p.finish(err)
-	return nil
+	return unknownOutcome(ctx, m)
 }
 
-// routeAgain routes p by current declarations: another node may have declared its queues.
-func (p *publication) routeAgain() ([]machine.QueueID, error) {
-	ctx := context.Background() // nobody waits for p, which may wait until the broker is closed
-	if p.ctx != nil {
-		ctx = p.ctx
+func (n *Node) Publish(ctx context.Context, m machine.Message) (made machine.MessageID, err error) {
+	var t ticket
+	if n.convoys.takes(n, &m) {
+		t = n.takeSeat(ctx, &m)
 	}
-	return p.node.routeCurrent(ctx, &p.message, p.id(), p.few[:0])
-}
-
-// proposed handles the error of a proposal. After nil, Done has been or will be called.
-func (p *publication) proposed(err error) {
-	switch {
-	case errors.Is(err, engine.ErrQueueGone):
-		p.Done(engine.Answer{Code: machine.AnswerGone}, nil)
-	case err != nil:
-		p.finish(err)
+	if t.convoy == nil {
+		return n.publishAlone(ctx, &m)
 	}
-}
-
-// start validates p and waits at the in-flight limit. After an error p must not be submitted. Before it waits it
-// submits the publications in before, because those may be what fills the limit.
-func (p *publication) start(ctx context.Context, before *memoryRun) error {
-	if err := p.node.checkMessage(&p.message); err != nil {
-		return p.describe(err)
-	}
-	if err := ctx.Err(); err != nil {
-		return p.describe(err)
-	}
-	if p.message.ID == "" {
-		p.made = p.node.made.Add(1)
-	}
-	if p.began = 0; p.node.Gate.Crowded() {
-		p.began = p.node.Now()
-		before.submit()
-		if err := p.approach(p.node.Guard.Shield(ctx)); err != nil {
-			return p.describe(err)
+	made = n.messageID(t.made)
+	if t.role == sleeps { // not in a helper: each stack frame costs a cache miss when the caller wakes
+		if t.convoy.woken.Wait(); t.convoy.allStored() {
+			return made, nil
 		}
 	}
-	if !p.node.Gate.Enter(p.cost(), false) {
-		p.began = cmp.Or(p.began, p.node.Now())
-		before.submit()
-		// Without the shield a panic in ctx would leave the waiter in the line.
-		if err := p.node.Gate.Acquire(p.node.Guard.Shield(ctx), p.cost(), false); err != nil {
-			p.came()
-			return p.describe(err)
-		}
-	}
-	p.node.startDelay(&p.message)
-	p.ctx = ctx
-	return nil
+	return made, t.await(ctx, &m)
 }
 
-// approach waits if p goes to a full queue while too many publishes wait at full queues.
-func (p *publication) approach(ctx context.Context) error {
-	// A routing error is ignored here. It is returned when p is routed for good.
-	targets, _ := p.route(nil)
-	for _, id := range targets {
-		if r := p.node.Placement.Of(id); r != nil {
-			near, err := r.Approach(ctx, id, p.cost())
-			if p.near = near; near || err != nil {
-				return err
-			}
-		}
+func (n *Node) publishAlone(ctx context.Context, m *machine.Message) (made machine.MessageID, err error) {
+	w := n.newSyncPublish(m)
+	p := &w.pub
+	if err := p.start(ctx, nil); err != nil {
+		p.message = machine.Message{}
+		n.syncPublishes.Put(w)
+		return made, err
 	}
-	return nil
+	made = p.id()
+	p.submit()
+	return made, w.result(ctx, m)
 }
 
-// messageID is the generated message id with that number.
-func (n *Node) messageID(number uint64) machine.MessageID {
-	return machine.MessageID{Instance: n.instance, Number: number}
+func (n *Node) newSyncPublish(m *machine.Message) *syncPublish {
+	w, ok := n.syncPublishes.Get().(*syncPublish)
+	if !ok {
+		w = &syncPublish{outcome: make(chan error, 1)}
+	}
+	w.pub.node, w.pub.owner, w.pub.message = n, w, *m
+	return w
 }
 
-// startDelay sets the time at which the Delay of m ends. Delay stays set, so that no correction of the clock moves that time.
-func (n *Node) startDelay(m *machine.Message) {
-	if m.Delay > 0 {
-		m.DeliverAt = time.Unix(0, int64(n.Now())).Add(m.Delay)
+func unknownOutcome(ctx context.Context, m *machine.Message) error {
+	return errtext.Errorf("publish to %.255q: %w: %w", m.Exchange, engine.ErrUnknownOutcome, ctx.Err())
+}
+
+// asyncPublish is the publisher of PublishAsync.
+type asyncPublish struct {
+	pub     publication
+	confirm backend.Confirm
+}
+
+func (a *asyncPublish) published(_ *publication, err error) { a.confirm.Resolve(err) }
+
+func (n *Node) PublishAsync(ctx context.Context, m machine.Message) *backend.Confirm {
+	a := newAsyncPublish()
+	p := &a.pub
+	p.node, p.owner, p.message = n, a, m
+	if err := p.start(ctx, nil); err != nil {
+		p.message = machine.Message{}
+		a.confirm.Resolve(err)
+	} else {
+		p.submit()
 	}
+	return &a.confirm
+}
+
+// blockConfirms is how many Confirms are allocated together. One allocation each would cost the publisher more than all its other work. The
+// price is that a retained Confirm keeps its whole block in memory.
+const blockConfirms = 19
+
+var confirmBlocks = sync.Pool{New: func() any { return new(confirmBlock) }}
+
+type confirmBlock struct{ rest []asyncPublish }
+
+func newAsyncPublish() *asyncPublish {
+	b, _ := confirmBlocks.Get().(*confirmBlock) // the pool holds nothing else
+	if len(b.rest) == 0 {
+		b.rest = make([]asyncPublish, blockConfirms)
+	}
+	c := &b.rest[0]
+	b.rest = b.rest[1:]
+	confirmBlocks.Put(b)
+	return c
 }

@@ -23,10 +23,9 @@ type publishBatch struct {
 
 type batchItem struct {
 	pub     publication
-	outcome atomic.Pointer[error] // its outcome; written once, before left is decremented for it. Nil: still to come
+	outcome atomic.Pointer[error] // written once, before left is decremented; nil: not known yet
 }
 
-// PublishBatch implements backend.Proposer.
 func (n *Node) PublishBatch(ctx context.Context, ms []machine.Message) []error {
 	b := &publishBatch{items: make([]batchItem, len(ms)), done: make(chan struct{})}
 	b.left.Store(int64(len(ms)))
@@ -53,7 +52,7 @@ func (n *Node) PublishBatch(ctx context.Context, ms []machine.Message) []error {
 	return b.outcomes(ctx.Err())
 }
 
-// stored is the outcome of every stored message.
+// stored is the nil outcome that all stored messages point to.
 var stored error
 
 func (b *publishBatch) published(p *publication, err error) {
@@ -69,8 +68,8 @@ func (b *publishBatch) published(p *publication, err error) {
 	}
 }
 
-// outcomes returns the outcome of each message as it is now. For a message without an outcome the error matches
-// ErrUnknownOutcome and why. The log may deliver outcomes meanwhile; they do not change the result.
+// outcomes returns a snapshot of the outcome of each message; outcomes that arrive later do not change it. For a message without an outcome
+// the error matches ErrUnknownOutcome and why.
 func (b *publishBatch) outcomes(why error) []error {
 	errs := make([]error, len(b.items))
 	for i := range errs {
@@ -86,14 +85,14 @@ func (b *publishBatch) outcomes(why error) []error {
 	return errs
 }
 
-// memoryRun collects consecutive publications of a batch that go to the same log in memory, to take its lock once for all of them.
+// memoryRun collects consecutive publications of a batch that go to the same in-memory log, to take its lock once for all of them.
 type memoryRun struct {
 	replica *replica.Replica
 	log     *local.MemoryLog  // of replica; nil: the run is empty
 	ps      []engine.Proposal // each a publication
 }
 
-// add routes p. It joins the run if it goes to the same queue; otherwise it is submitted by itself.
+// add routes p, and collects it if it goes to an in-memory log. Otherwise it proposes p at once, after the collected ones.
 func (r *memoryRun) add(p *publication) {
 	target := p.aim(r)
 	if target == nil {

@@ -12,7 +12,6 @@ import (
 	"github.com/boursemq/bourse/internal/replica"
 )
 
-// Reconcile implements backend.Declarer.
 func (n *Node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds []machine.Declaration) (done machine.Reconciled, _ error) {
 	ds, err := n.checkReconcile(ctx, opts, ds)
 	if err != nil {
@@ -25,7 +24,7 @@ func (n *Node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds 
 	encode := func(dst []byte, at machine.Instant) []byte {
 		return cmd.AppendTo(dst, at, n.Mode.Session(), n.opts.Limits, ds)
 	}
-	// The rehearsal says which long queues to prepare. The command decides anew, and does itself what is not prepared.
+	// The dry run finds the long queues to prepare. The command decides again, and does whatever was not prepared itself.
 	planned, updated, err := n.Placement.First.Rehearse(machine.NewDraft(machine.RoleAll, encode(nil, 0)))
 	if err != nil || opts.DryRun {
 		return planned, err
@@ -63,7 +62,7 @@ func (n *Node) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds 
 	return done, nil
 }
 
-// checkReconcile returns the declarations for the command. After it this node has caught up with the declarations.
+// checkReconcile validates the call and returns the declarations for the command. It also brings this node's topology up to date.
 func (n *Node) checkReconcile(ctx context.Context, opts backend.ReconcileOptions, ds []machine.Declaration) ([]machine.Declaration, error) {
 	err := n.CheckOpen()
 	if err == nil {
@@ -89,8 +88,8 @@ func (n *Node) checkReconcile(ctx context.Context, opts backend.ReconcileOptions
 	return t.Distinct(ds)
 }
 
-// everUpdated returns the queues of ds that were changed since they were declared. Another call may have done that just now, and their
-// replicas may not know yet.
+// everUpdated returns the queues in ds that have ever been updated. A concurrent call may just have done that, and their replicas may not
+// have the new settings yet.
 func everUpdated(t *machine.Topology, ds []machine.Declaration) (all []machine.QueueDef) {
 	for _, d := range ds {
 		if q, ok := d.(machine.Settings); ok {

@@ -9,17 +9,17 @@ import (
 )
 
 const (
-	// redeclareBytes is how much of the disk's reserve a broker spends on redeclare, until the log accepts a declaration again.
+	// redeclareBytes is how much of the disk reserve redeclare may use until the log accepts a declaration again.
 	redeclareBytes = 256 << 10
-	// redeclareOverhead is what the records of one call take beyond its command.
+	// redeclareOverhead is the log space that one call takes in addition to its command.
 	redeclareOverhead = 256
 )
 
-// redeclare completes a call whose command was refused on a full disk, if the durable declarations already match ds. A program makes such
-// calls at each start, and could not drain the backlog if they failed. If something durable would change, it returns refusal.
+// redeclare completes a call that was refused on a full disk, if the durable declarations already match ds. Programs make such calls at
+// every start, and could not drain the backlog if they failed. If anything durable would change, it returns refusal.
 //
-// Mostly nothing is written. Otherwise send must propose, as freeing, a command that prunes nothing, with want.Version and the declarations
-// in rest: queues whose lifetime a declaration renews, and missing transient ones. newer is that of machine.Reconciled.
+// Usually nothing is written. Otherwise send must propose, as replica.Freeing, a command that prunes nothing and has want.Version and the
+// declarations in rest: queues whose lifetime a declaration renews, and missing transient ones. newer is as in machine.Reconciled.
 func (n *Node) redeclare(
 	ctx context.Context, refusal error, want machine.Reconcile, ds []machine.Declaration, send func(rest []machine.Declaration) error,
 ) (newer uint64, err error) {
@@ -48,7 +48,7 @@ func (n *Node) redeclare(
 			return 0, err
 		}
 	}
-	if raises { // an older release, at a node with space, may have changed something before the version was stored
+	if raises { // an older release of the program, on a node with free space, may have changed something before the version was stored
 		if _, _, err := n.missingTransient(refusal, want, ds); err != nil {
 			return 0, backend.HalfDone(err)
 		}

@@ -22,7 +22,7 @@ type replayMove struct {
 	outcome *backend.ReplayOutcome
 }
 
-// Replay implements backend.Maintainer. It proposes all moves before it waits for the first, so that they share an fsync.
+// Replay proposes all moves before it waits for the first, so that they share an fsync.
 func (n *Node) Replay(ctx context.Context, revisions []backend.Revision) (outcomes []backend.ReplayOutcome, err error) {
 	outcomes = make([]backend.ReplayOutcome, len(revisions))
 	moves := make([]replayMove, len(revisions))
@@ -104,7 +104,7 @@ func (m *replayMove) answered(ctx context.Context, a engine.Answer) error {
 	return nil
 }
 
-// again reads a message that has changed, and starts its move anew.
+// again rereads a message that has changed, and restarts its move.
 func (m *replayMove) again(ctx context.Context) error {
 	now, err := m.node.Peek(ctx, m.Locator)
 	switch {
@@ -121,10 +121,10 @@ func (m *replayMove) again(ctx context.Context) error {
 	return nil
 }
 
-// copyTo moves the message to a queue in another log. It stores the message there first, and then removes it from the source. If that is
-// interrupted the message is in both queues.
+// copyTo moves the message to a queue in another replica: it stores a copy there, and then removes the original. An interruption leaves the
+// message in both queues.
 func (m *replayMove) copyTo(ctx context.Context, there *replica.Replica, target machine.QueueID, body *machine.Compressed) error {
-	if now, err := m.source.See(m.QueueID, m.Position); err != nil || now.Entry.Ref != m.Ref { // the other log cannot check this
+	if now, err := m.source.See(m.QueueID, m.Position); err != nil || now.Entry.Ref != m.Ref { // the target replica cannot check this
 		return m.again(ctx)
 	}
 	debt := machine.ReplayDebt(m.QueueID, m.Position.Number(), m.Ref)

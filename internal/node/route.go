@@ -11,8 +11,8 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// routeCache remembers where routing keys of the default exchange led. Most publishes go to few queues, and a lookup by
-// name takes longer than encoding the message. It is read and changed without a lock.
+// routeCache caches the routes of the default exchange. Most publishes go to a few queues, and a lookup by name takes longer than encoding
+// the message. It is lock-free.
 type routeCache struct {
 	seed  maphash.Seed
 	slots [64]atomic.Pointer[cachedRoute]
@@ -29,8 +29,7 @@ func (c *routeCache) slot(key string) *atomic.Pointer[cachedRoute] {
 	return &c.slots[maphash.String(c.seed, key)%uint64(len(c.slots))]
 }
 
-// cachedRoute is the queue that a topology gives for a key. Topologies are immutable, so it holds as long as that
-// topology is the current one.
+// cachedRoute is the queue for a key in one topology. Topologies are immutable, so it is valid while that topology is current.
 type cachedRoute struct {
 	topology *machine.Topology
 	key      string
@@ -47,8 +46,8 @@ func (p *publication) route(dst []machine.QueueID) ([]machine.QueueID, error) {
 	return p.node.route(&p.message, p.id(), dst)
 }
 
-// route appends the queues that m goes to. made is its id if it has none. A remembered route is never to a whole, so it needs no more
-// than the look-up.
+// route appends the queues that m goes to. made is the id of m if it has none. Routes to sharded queues are never cached, so a cache hit
+// needs no choice of a shard.
 func (n *Node) route(m *machine.Message, made machine.MessageID, dst []machine.QueueID) (_ []machine.QueueID, err error) {
 	c, t := &n.routeCache, n.Routes.Load()
 	if m.Exchange != "" {
@@ -71,7 +70,7 @@ func (n *Node) route(m *machine.Message, made machine.MessageID, dst []machine.Q
 	return dst, err
 }
 
-// pickShards replaces the wholes among the targets that t has given m by their partitions.
+// pickShards replaces each sharded queue in targets with the shard for m.
 func pickShards(t *machine.Topology, m *machine.Message, made machine.MessageID, targets []machine.QueueID) {
 	id := m.ID
 	if id == "" && m.GroupID == "" {
@@ -80,9 +79,9 @@ func pickShards(t *machine.Topology, m *machine.Message, made machine.MessageID,
 	t.Pick(targets, m.GroupID, id)
 }
 
-// routeCurrent is route after this node has caught up with the declarations, since another node may have declared the queues of m.
+// routeCurrent is route after catching up with the metadata group, because another node may just have declared the queues of m.
 func (n *Node) routeCurrent(ctx context.Context, m *machine.Message, made machine.MessageID, dst []machine.QueueID) ([]machine.QueueID, error) {
-	if err := n.Mode.Degraded(); err != nil { // it would wait in vain
+	if err := n.Mode.Degraded(); err != nil { // catching up could not succeed
 		return nil, err
 	}
 	if err := n.Placement.Current(ctx); err != nil {
@@ -91,9 +90,9 @@ func (n *Node) routeCurrent(ctx context.Context, m *machine.Message, made machin
 	return n.route(m, made, dst)
 }
 
-// unroutableError returns the error for m if no queue gets it, or nil if m is dropped.
+// unroutableError returns the error for a message that matches no queue, or nil if the message is to be dropped.
 //
-// A job is recognised by its header, and not by a field that Kind.Message sets. So the rule also holds for a job that was stored in an
+// A job is recognised by its header rather than by a field that Kind.Message sets. The rule thus also holds for a job that was stored in an
 // outbox or delivered, and Kind.Message returns a value that a Schedule accepts.
 func unroutableError(m *machine.Message) error {
 	job := m.Exchange == "" && m.Kind() != ""
@@ -108,8 +107,8 @@ func unroutableError(m *machine.Message) error {
 	return nil
 }
 
-// countUnroutable counts a message that no queue gets. With the default exchange the routing key is a queue name, so there the
-// name is wrong: the first message with each wrong name is logged.
+// countUnroutable counts a dropped message. With the default exchange the routing key is a queue name and therefore a mistake, so the first
+// message for each such name is logged.
 func (n *Node) countUnroutable(m *machine.Message) {
 	n.unroutable.Add(1)
 	if m.Exchange == "" && n.strays.First(strings.Clone(m.RoutingKey)) {

@@ -14,65 +14,66 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
+// Goal: the route cache never returns a stale route. Method: route more keys than the cache has slots, while their queues are deleted and
+// declared again, and compare with the topology.
+
 // openTestNode returns a node in memory, which is closed when the test ends.
 func openTestNode(t *testing.T) *Node {
 	log := slog.New(slog.DiscardHandler)
 	e, err := local.Open(t.Context(), "", local.Options{Logger: log})
 	require.NoError(t, err)
-	b, err := Open(t.Context(), e, Options{
+	n, err := Open(t.Context(), e, Options{
 		Clock: clock.New(nil, log), Log: log,
 		MaxPending: 100, MaxPendingBytes: 1 << 20, MaxBodyBytes: 1 << 20, MemoryLimit: admit.LeastMemory,
 		Limits: machine.TopologyLimits{Queues: 1000, Bindings: 1000, Schedules: 1000},
 	})
 	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, b.Close()) })
-	return b
+	t.Cleanup(func() { require.NoError(t, n.Close()) })
+	return n
 }
 
-// Goal: a key leads where the topology says, whatever it led to before. Method: more keys than there are shortcuts, while their
-// queues are deleted and declared again.
-func TestShortcutsFollowTheTopology(t *testing.T) {
+func TestRouteCacheFollowsTheTopology(t *testing.T) {
 	ctx := context.Background()
-	b := openTestNode(t)
+	n := openTestNode(t)
 	queue := func(i int) []machine.Declaration { return []machine.Declaration{machine.Settings{Name: fmt.Sprint(i)}} }
 	route := func(name string) []machine.QueueID {
-		got, err := b.route(&machine.Message{RoutingKey: name}, machine.MessageID{}, nil)
+		got, err := n.route(&machine.Message{RoutingKey: name}, machine.MessageID{}, nil)
 		require.NoError(t, err)
-		want, err := b.Routes.Load().Route("", name, nil, nil)
+		want, err := n.Routes.Load().Route("", name, nil, nil)
 		require.NoError(t, err)
 		require.Equal(t, want, got)
 		return got
 	}
-	n := 3 * len(b.routeCache.slots)
-	first := make([][]machine.QueueID, n)
-	for i := range n {
+	keys := 3 * len(n.routeCache.slots)
+	first := make([][]machine.QueueID, keys)
+	for i := range keys {
 		require.Empty(t, route(fmt.Sprint(i)))
-		require.NoError(t, b.Declare(ctx, queue(i)))
+		require.NoError(t, n.Declare(ctx, queue(i)))
 	}
 	for range 2 {
-		for i := range n {
+		for i := range keys {
 			first[i] = route(fmt.Sprint(i))
 			require.Len(t, first[i], 1)
 		}
 	}
 	full := 0
-	for i := range b.routeCache.slots {
-		if b.routeCache.slots[i].Load() != nil {
+	for i := range n.routeCache.slots {
+		if n.routeCache.slots[i].Load() != nil {
 			full++
 		}
 	}
-	require.Greater(t, full, len(b.routeCache.slots)/2, "hardly any is used")
-	for i := range n {
-		require.NoError(t, b.Delete(ctx, 0, queue(i)))
+	require.Greater(t, full, len(n.routeCache.slots)/2, "hardly any is used")
+	for i := range keys {
+		require.NoError(t, n.Delete(ctx, 0, queue(i)))
 		require.Empty(t, route(fmt.Sprint(i)))
 		if i%2 == 0 {
-			require.NoError(t, b.Declare(ctx, queue(i)))
+			require.NoError(t, n.Declare(ctx, queue(i)))
 			require.NotEqual(t, first[i], route(fmt.Sprint(i)))
 		}
 	}
-	for i := range b.routeCache.slots { // what is gone is not kept alive
-		if known := b.routeCache.slots[i].Load(); known != nil {
-			require.Same(t, b.Routes.Load(), known.topology)
+	for i := range n.routeCache.slots { // the cache keeps no old topology alive
+		if known := n.routeCache.slots[i].Load(); known != nil {
+			require.Same(t, n.Routes.Load(), known.topology)
 		}
 	}
 }

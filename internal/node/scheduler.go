@@ -19,63 +19,21 @@ import (
 	"github.com/boursemq/bourse/internal/replica"
 )
 
-// scheduler decides what schedules do when they are due, and proposes it. The machine orders that with a fire effect,
-// and advances a schedule only when the answer is in the log.
+// scheduler runs schedules. The machine reports a due schedule with an effect; the scheduler evaluates its times, routes its message and
+// proposes the run. The schedule advances only when that command is in the log.
 type scheduler struct {
 	cluster.Background[machine.ScheduleID]
 	node         *Node
-	copied       map[string]copies    // by the name of the schedule, because Update gives it a new id; owned by run
-	unroutable   logging.Once[string] // schedules whose message goes to no queue
-	unknownZones logging.Once[string] // time zones that this system does not know
+	copied       map[string]copies    // by schedule name, because Update changes the id; owned by runDue
+	unroutable   logging.Once[string] // schedules that were logged as unroutable
+	unknownZones logging.Once[string] // time zones that were logged as missing from this system
 	wait         scheduleWait
 
-	blockedMu invariant.Mutex       // guards held; a leaf
-	blocked   map[string]blockedRun // by the name of the schedule
+	blockedMu invariant.Mutex       // guards blocked; leaf lock
+	blocked   map[string]blockedRun // by schedule name
 }
 
-// refused tries again later, unless the machine will order the fire again.
-func (s *scheduler) refused(r *scheduleRun, err error) {
-	if !cluster.OrderedAnew(err) {
-		s.retryLater(r, runBackoff, err)
-	}
-}
-
-func (s *scheduler) retryLater(r *scheduleRun, pause time.Duration, err error) {
-	if s.node.Closing.Load() {
-		return
-	}
-	id := r.command.Schedule
-	if s.block(r.name, blockedRun{id, r.command.Due, err.Error()}) {
-		s.node.Log.Warn("a schedule cannot fire now", "schedule", r.name, "err", err)
-	}
-	s.node.Clock.AfterFunc(pause, func() { s.Add(id) })
-}
-
-// block notes why a schedule cannot fire, and reports whether that is new.
-func (s *scheduler) block(name string, now blockedRun) bool {
-	s.blockedMu.Lock()
-	defer s.blockedMu.Unlock()
-	if s.blocked[name] == now {
-		return false
-	}
-	if s.blocked == nil || len(s.blocked) > machine.MaxSchedules {
-		s.blocked = make(map[string]blockedRun) // most of these schedules no longer exist
-	}
-	s.blocked[name] = now
-	return true
-}
-
-// blockedBy returns why the fire that is due for a cannot happen; empty: it was not prevented.
-func (s *scheduler) blockedBy(a *machine.ScheduleState) string {
-	s.blockedMu.Lock()
-	defer s.blockedMu.Unlock()
-	if h := s.blocked[a.Name]; a.Asked && h.schedule == a.ID && h.due == a.Due {
-		return h.reason
-	}
-	return "" // that fire has happened, here or on another node
-}
-
-// times returns the fire times of a schedule. Each time zone that the system does not know is logged once.
+// times returns the run times of a schedule. A time zone that the system does not know is logged once.
 func (s *scheduler) times(d machine.Schedule, since machine.Instant) (cron.Times, *engine.InvalidError) {
 	tt, bad := cron.New(d, since)
 	if tt.Own && s.unknownZones.First(d.TimeZone) {
@@ -85,12 +43,12 @@ func (s *scheduler) times(d machine.Schedule, since machine.Instant) (cron.Times
 	return tt, bad
 }
 
-// runDue does what is due for one schedule.
+// runDue handles one due schedule, on the scheduler's goroutine.
 func (s *scheduler) runDue(id *machine.ScheduleID) {
 	first := s.node.Placement.First
 	a, ahead, shown, ok := first.ScheduleState(*id)
 	if !ok || !a.Asked || first.Elsewhere() {
-		return // deleted; or the order came twice, which happens at a change of the leader
+		return // deleted, or a duplicate task after a leader change
 	}
 	if early := s.node.Clock.Early(a.Due); a.Cron != "" && early > 0 {
 		again := *id
@@ -102,7 +60,7 @@ func (s *scheduler) runDue(id *machine.ScheduleID) {
 		return
 	}
 	if a.Back {
-		delete(s.copied, a.Name) // the clock was set back to before these fires: when they come again they are new ones
+		delete(s.copied, a.Name) // the clock was set back before these runs, so they will count as new ones
 	}
 	r := &scheduleRun{scheduler: s, name: a.Name, command: machine.Fire{Schedule: *id, Due: a.Due}, ahead: ahead, shown: shown}
 	tt, bad := s.times(a.Schedule, a.Since)
@@ -116,9 +74,9 @@ func (s *scheduler) runDue(id *machine.ScheduleID) {
 	}
 	if r.command.Outcome == machine.OutcomeHere {
 		r.body = s.node.Compress(a.Message.Body)
-		defer payload.Release(r.body) // no proposal is encoded after fire returns
+		defer payload.Release(r.body) // the proposal is encoded before runDue returns
 		if err := r.route(&a); errors.Is(err, replica.ErrPaid) {
-			s.Add(*id) // it may be due for another time
+			s.Add(*id) // this run is done, but another may be due
 			return
 		} else if err != nil {
 			s.retryLater(r, runBackoff, err)
@@ -130,19 +88,19 @@ func (s *scheduler) runDue(id *machine.ScheduleID) {
 	}
 }
 
-// blockedRun is a fire that is due and cannot happen now.
+// blockedRun is a run that is due and cannot happen now.
 type blockedRun struct {
 	schedule machine.ScheduleID
 	due      machine.Instant
 	reason   string
 }
 
-// copies lists the queues in other replicas that already have the message of an unfinished fire, by the time of the fire.
-// A fire is unfinished if another queue had no room. There may be several of them, because CatchUpOne goes on to a
-// later fire, and an Update of CatchUp may return to an earlier one. Forgetting an entry only causes a duplicate.
+// copies lists, by the time of the run, the queues in other replicas that already have the message of an unfinished run. A run is
+// unfinished if another queue was full. There can be several, because CatchUpOne moves on to a later run, and an Update of CatchUp may
+// return to an earlier one. Losing an entry only causes a duplicate.
 type copies map[machine.Instant][]machine.QueueID
 
-// maxCopies is the maximum number of fires in copies.
+// maxCopies limits the number of runs in copies.
 const maxCopies = 10_000
 
 func newScheduler(n *Node) *scheduler {
@@ -151,17 +109,17 @@ func newScheduler(n *Node) *scheduler {
 	return s
 }
 
-// Pauses before another attempt.
+// The backoff before a run is retried.
 const (
 	runBackoff  = time.Second // the log or a queue refused the message
-	zoneBackoff = time.Minute // nobody knows the time zone
+	zoneBackoff = time.Minute // the time zone is unknown
 )
 
-// scheduleRun is the proposal of a fire.
+// scheduleRun is the engine.Proposal for one run of a schedule.
 type scheduleRun struct {
 	scheduler *scheduler
 	command   machine.Fire
-	ahead     machine.Instant // by how much the schedule's times are ahead of the broker's, see scheduleState; shown likewise
+	ahead     machine.Instant // the schedule's time minus the node's; see Replica.ScheduleState, also for shown
 	shown     machine.Instant
 	name      string // of the schedule
 	message   machine.Message
@@ -169,8 +127,8 @@ type scheduleRun struct {
 	targets   []machine.QueueID
 }
 
-// AppendTo implements Proposal. If the clock was set back since the fire was decided, the command has the time of that
-// decision: for the machine it would otherwise come too early.
+// AppendTo never dates the command before the run. If the clock was set back after the run was decided, the machine would otherwise find
+// the command too early.
 func (r *scheduleRun) AppendTo(dst []byte) []byte {
 	dst = r.command.AppendTo(dst, max(r.scheduler.node.Now(), max(r.command.Due, r.command.Fire)-r.ahead))
 	if r.command.Outcome != machine.OutcomeHere {
@@ -179,11 +137,10 @@ func (r *scheduleRun) AppendTo(dst []byte) []byte {
 	return machine.AppendCompressed(machine.AppendTargets(dst, r.targets), &r.message, r.body, machine.MessageID{}, nil)
 }
 
-// Durable implements Proposal.
 func (r *scheduleRun) Durable() bool { return true }
 
-// Done implements Proposal. It tries again if the targets were deleted meanwhile or refused the message, or if the
-// outcome is unknown: repeating a fire that has happened does nothing.
+// Done retries if the targets were deleted or refused the message, or if the outcome is unknown. That is safe because the command is
+// idempotent.
 func (r *scheduleRun) Done(a engine.Answer, err error) {
 	switch {
 	case err == nil && a.Code == machine.AnswerOK && r.command.Skipped > 0:
@@ -200,7 +157,7 @@ func (r *scheduleRun) Done(a engine.Answer, err error) {
 	}
 }
 
-// route makes the message of the fire and finds its queues. Queues in other replicas get it at once, see transfer.
+// route builds the message of the run and finds its queues. Queues in other replicas get it at once, see Replica.Transfer.
 func (r *scheduleRun) route(a *machine.ScheduleState) error {
 	n := r.scheduler.node
 	if err := n.Placement.Settled(r.scheduler.Over); err != nil { // after a start the replicas of its queues may not be open yet
@@ -222,7 +179,7 @@ func (r *scheduleRun) route(a *machine.ScheduleState) error {
 		clear(r.scheduler.copied) // most of these schedules no longer exist
 	}
 	have := r.scheduler.copied[a.Name]
-	maps.DeleteFunc(have, func(fire machine.Instant, _ []machine.QueueID) bool { return fire < a.Due }) // these fires are done
+	maps.DeleteFunc(have, func(fire machine.Instant, _ []machine.QueueID) bool { return fire < a.Due }) // these runs are done
 	if have == nil || len(have) >= maxCopies {
 		have = make(copies)
 		r.scheduler.copied[a.Name] = have
@@ -263,12 +220,12 @@ func (r *scheduleRun) route(a *machine.ScheduleState) error {
 	return nil
 }
 
-// runID is the id of the message of a fire.
+// runID returns the message id of a run.
 func runID(name string, at machine.Instant) string {
 	return fmt.Sprintf("%s@%s", name, time.Unix(0, int64(at)).UTC().Format(time.RFC3339Nano))
 }
 
-// noRoute returns why no queue would get the message of a schedule now, or "" if one would.
+// noRoute returns why the message of a schedule is unroutable now, or "".
 func (n *Node) noRoute(s *machine.Schedule) string {
 	m := &s.Message
 	targets, err := n.Routes.Load().Route(m.Exchange, m.RoutingKey, m.Headers, nil)
@@ -282,4 +239,46 @@ func (n *Node) noRoute(s *machine.Schedule) string {
 		err = errtext.Errorf("exchange %q: no binding leads to a queue for key %q", m.Exchange, m.RoutingKey)
 	}
 	return errtext.Unnamed(err.Error())
+}
+
+// refused retries a run that the log has refused, unless the machine will request it again.
+func (s *scheduler) refused(r *scheduleRun, err error) {
+	if !cluster.OrderedAnew(err) {
+		s.retryLater(r, runBackoff, err)
+	}
+}
+
+func (s *scheduler) retryLater(r *scheduleRun, pause time.Duration, err error) {
+	if s.node.Closing.Load() {
+		return
+	}
+	id := r.command.Schedule
+	if s.block(r.name, blockedRun{id, r.command.Due, err.Error()}) {
+		s.node.Log.Warn("a schedule cannot fire now", "schedule", r.name, "err", err)
+	}
+	s.node.Clock.AfterFunc(pause, func() { s.Add(id) })
+}
+
+// block records why a schedule cannot run, and reports whether that is new.
+func (s *scheduler) block(name string, now blockedRun) bool {
+	s.blockedMu.Lock()
+	defer s.blockedMu.Unlock()
+	if s.blocked[name] == now {
+		return false
+	}
+	if s.blocked == nil || len(s.blocked) > machine.MaxSchedules {
+		s.blocked = make(map[string]blockedRun) // most of these schedules no longer exist
+	}
+	s.blocked[name] = now
+	return true
+}
+
+// blockedBy returns why the due run of a is blocked, or "".
+func (s *scheduler) blockedBy(a *machine.ScheduleState) string {
+	s.blockedMu.Lock()
+	defer s.blockedMu.Unlock()
+	if h := s.blocked[a.Name]; a.Asked && h.schedule == a.ID && h.due == a.Due {
+		return h.reason
+	}
+	return "" // the blocked run has happened since, here or on another node
 }

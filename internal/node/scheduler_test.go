@@ -15,8 +15,10 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
+// Goal: the command for a run of a schedule has the right id and time. Method: build and decode it without a log, on a stopped clock.
+
 // The id of a run names its schedule and its time, and is a valid Message.ID even for the longest name.
-func TestFireID(t *testing.T) {
+func TestRunID(t *testing.T) {
 	at := time.Date(2030, 3, 1, 3, 0, 0, 0, time.UTC)
 	require.Equal(t, "nightly@2030-03-01T03:00:00Z", runID("nightly", machine.Instant(at.UnixNano())))
 	require.Equal(t, "r@2030-03-01T03:00:00.000000001Z", runID("r", machine.Instant(at.UnixNano()+1)))
@@ -25,8 +27,8 @@ func TestFireID(t *testing.T) {
 	require.Nil(t, route.ValidateName("Message.ID", longest), fmt.Sprint(len(longest)))
 }
 
-// A clock that is set back between the decision and the command does not make the fire come before its time.
-func TestFiringOutlivesAClock(t *testing.T) {
+// A clock that is set back between the decision and the command does not make the run come before its time.
+func TestRunAfterClockIsSetBack(t *testing.T) {
 	v := &scheduler{node: &Node{Env: replica.Env{Clock: clock.New(stoppedClock(time.Hour), nil)}}}
 	for _, c := range []machine.Fire{
 		{

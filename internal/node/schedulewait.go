@@ -11,35 +11,35 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// scheduleWait holds back the runs of stored schedules after a start, until the program has declared them or Options.ScheduleWait is
-// over. Without it a schedule that the new release has changed or removed would run once more by its old definition.
+// scheduleWait holds back the runs of stored schedules after a start, until the program has declared them or Options.ScheduleWait has
+// passed. Without it, a schedule that a new release has changed or removed would run once more by its old definition.
 //
-// Each schedule is released by itself, because no call says that the program has declared everything. Reconcile with Prune needs no rule
-// of its own: whatever it does not name is deleted.
+// Each schedule is released separately, because no call says that the program has declared everything. Reconcile with Prune needs no
+// special rule: it deletes whatever it does not name.
 //
-// The machine knows nothing of the wait: it has asked about a run, and gets the answer later. All instants here are on the broker's own
-// clock, which neither a correction nor the time of a cluster moves.
+// The machine is unaware of the wait: it has reported a due run, and simply gets the command later. All instants here are on the node's own
+// clock, which neither a correction nor the cluster's time moves.
 type scheduleWait struct {
-	scheduler *scheduler    // fixed by start, as are all fields above stopTimer
+	scheduler *scheduler    // fixed by start, like all fields above stopTimer
 	limit     time.Duration // Options.ScheduleWait
 	opened    machine.Instant
 	begun     chan struct{} // closed when begin has returned
 
 	stopTimer func() bool // nil: no timer was set; owned by the scheduler's goroutine, and by stop after that
 
-	mu      invariant.Mutex // guards below; a leaf
-	ends    machine.Instant // 0: the program cannot declare yet, so the time is not running
+	mu      invariant.Mutex // guards below; leaf lock
+	ends    machine.Instant // 0: the wait has not begun, because the program cannot declare yet
 	timed   bool            // a timer is set for ends
 	awaited map[string]*awaitedSchedule
 }
 
-// start begins the wait. In a cluster the time runs only once this node has joined: a declaration blocks until then, and after a restart
-// of all nodes that may take any time.
+// start begins the wait. In a cluster it begins only when this node has joined: declarations block until then, and after a restart of all
+// nodes that can take arbitrarily long.
 func (w *scheduleWait) start(s *scheduler) {
 	w.scheduler, w.limit, w.opened, w.begun = s, s.node.opts.ScheduleWait, s.node.Clock.Own(), make(chan struct{})
 	w.awaited = make(map[string]*awaitedSchedule)
 	if s.node.Mode.Waits() {
-		go w.begin() // ends with the join or with scheduler.stop; stop waits for it
+		go w.begin() // ends with the join or when the scheduler stops; stop waits for it
 	} else {
 		w.begin()
 	}
@@ -65,15 +65,14 @@ func (w *scheduleWait) stop() {
 	}
 }
 
-// admit reports whether the run that is due for a may happen, and returns the time to decide it by. That is the present, except for
-// runs that were held: each is decided as it would have been without the wait, so that CatchUp skips none because of it.
+// admit reports whether the due run of a may happen, and returns the time as of which to decide it. That is the present, except for a run
+// that was held: it is decided as it would have been without the wait, so that CatchUp skips nothing because of the wait.
 //
-// ahead is by how much the schedule's times are ahead of the broker's. After false the scheduler gets the schedule again when it is
-// released.
+// ahead is the schedule's time minus the node's. After false, the scheduler gets the schedule again when it is released.
 func (w *scheduleWait) admit(a *machine.ScheduleState, ahead machine.Instant) (asOf machine.Instant, ok bool) {
 	clock := w.scheduler.node.Clock
 	now, shift := clock.Own(), clock.Skew()+ahead
-	if w.limit == machine.NoWait || a.Due == 0 { // 0 asks for the time of the first run, and publishes nothing
+	if w.limit == machine.NoWait || a.Due == 0 { // a Due of 0 only asks for the time of the first run, and publishes nothing
 		return now + shift, true
 	}
 	w.mu.Lock()
@@ -82,7 +81,7 @@ func (w *scheduleWait) admit(a *machine.ScheduleState, ahead machine.Instant) (a
 	case s != nil && s.released:
 	case w.overLocked(now):
 		s.release(w.ends)
-	case a.Since > w.opened+shift, s != nil && s.id != a.ID: // it was created or changed since the start, maybe at another node
+	case a.Since > w.opened+shift, s != nil && s.id != a.ID: // created or changed since the start, maybe on another node
 		s.release(now)
 	default:
 		pause := w.parkLocked(a, now)
@@ -93,7 +92,7 @@ func (w *scheduleWait) admit(a *machine.ScheduleState, ahead machine.Instant) (a
 		return 0, false
 	}
 	defer w.mu.Unlock()
-	// The allowance ends after missedAfter: a run that is still due by then is late for another reason, such as a full queue.
+	// The allowance ends after cron.MissedAfter: a run that is still due then is late for another reason, such as a full queue.
 	if s != nil && s.id != 0 && a.Due <= s.until+shift && time.Duration(now-s.until) <= cron.MissedAfter {
 		return min(max(a.Due, s.since+shift), now+shift), true
 	}
@@ -122,7 +121,7 @@ func (w *scheduleWait) ring() {
 	w.wake()
 }
 
-// wake gives all parked schedules back to the scheduler.
+// wake hands all parked schedules back to the scheduler.
 func (w *scheduleWait) wake() {
 	var parked []machine.ScheduleID
 	w.mu.Lock()
@@ -132,20 +131,20 @@ func (w *scheduleWait) wake() {
 		}
 	}
 	w.mu.Unlock()
-	slices.Sort(parked) // the order in which the machine asks
+	slices.Sort(parked) // the order in which the machine reports them
 	for _, id := range parked {
 		w.scheduler.Add(id)
 	}
 }
 
-// declared releases the schedules among ds. The broker must have them as they are given there.
+// declared releases the schedules in ds. The topology must already have these definitions.
 func (w *scheduleWait) declared(ds []machine.Declaration) {
 	if w.limit != machine.NoWait && w.releaseAll(ds, w.scheduler.node.Clock.Own()) {
 		w.wake()
 	}
 }
 
-// releaseAll reports whether one of the schedules is parked.
+// releaseAll releases the schedules in ds, and reports whether one of them is parked.
 func (w *scheduleWait) releaseAll(ds []machine.Declaration, now machine.Instant) (parked bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -174,7 +173,7 @@ func (w *scheduleWait) holds(a *machine.ScheduleState) bool {
 	return a.Asked && s != nil && s.parked && !s.released && s.id == a.ID
 }
 
-// awaitedSchedule is a schedule that was declared during the wait, or had a run due. It is kept by name, because an update changes the id.
+// awaitedSchedule is a schedule that was declared or became due during the wait. It is keyed by name, because an update changes the id.
 type awaitedSchedule struct {
 	id       machine.ScheduleID // of the definition whose run was held; 0: none was
 	parked   bool               // the scheduler must be told to look at id again

@@ -187,7 +187,7 @@ func (s *simSystem) Bury(dst []byte, at int64, from *sim.Effect, dead []byte) ([
 	}}}
 	simRead(p, dead)
 	def, _ := s.m.Topology.QueueByID(p.task.Queue)
-	p.address(s.m.Topology, def)
+	p.route(s.m.Topology, def)
 	dst = machine.AppendTargets(machine.AppendMove(dst, machine.Instant(at), p.task.Queue, p.task.Seq), p.targets)
 	targets := make([]uint64, len(p.targets))
 	for i, id := range p.targets {

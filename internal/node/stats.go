@@ -6,7 +6,6 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Stats implements backend.Querier.
 func (n *Node) Stats() backend.Stats {
 	now := n.Now()
 	out := backend.Stats{
@@ -26,7 +25,6 @@ func (n *Node) Stats() backend.Stats {
 	return out
 }
 
-// QueueStats implements backend.Querier.
 func (n *Node) QueueStats(queue string) (backend.QueueStats, bool) {
 	def, ok := n.Routes.Load().Named(queue)
 	if !ok {
@@ -35,7 +33,7 @@ func (n *Node) QueueStats(queue string) (backend.QueueStats, bool) {
 	return n.namedStats(&def, n.Now())
 }
 
-// namedStats returns the statistics of a result of Topology.Named.
+// namedStats returns the statistics of a queue from Topology.Named, which may be sharded.
 func (n *Node) namedStats(def *machine.QueueDef, now machine.Instant) (backend.QueueStats, bool) {
 	if !def.IsWhole() {
 		return n.queueStats(def.ID, now)
@@ -63,7 +61,6 @@ func (n *Node) queueStats(id machine.QueueID, now machine.Instant) (stats backen
 	return stats, true
 }
 
-// Consumers implements backend.Querier.
 func (n *Node) Consumers(queue string) (all []machine.ConsumerStats) {
 	for _, def := range n.Routes.Load().QueuesOf(queue) {
 		transient := n.Placement.Overlay(def.ID).UnackedByOwner(def.ID)
@@ -81,7 +78,7 @@ func (n *Node) scheduleStats() (all []backend.ScheduleStats) {
 		a := &states[i]
 		s := backend.ScheduleStats{Name: a.Name, Fired: a.Fired, Skipped: a.Skipped, Unroutable: a.Unroutable}
 		s.Waiting, s.NoRoute, s.Held = n.scheduler.blockedBy(a), n.noRoute(&a.Schedule), n.scheduler.wait.holds(a)
-		if a.Due == 0 { // the scheduler has not come to it yet; this may read the file of a time zone
+		if a.Due == 0 { // the scheduler has not computed it yet; this may read a time zone file
 			if tt, bad := cron.New(a.Schedule, a.Since); bad == nil {
 				a.Due = cron.Decide(a, &tt, a.Since).Next
 			}
@@ -95,5 +92,39 @@ func (n *Node) scheduleStats() (all []backend.ScheduleStats) {
 	return all
 }
 
-// Health implements backend.Querier.
 func (n *Node) Health() backend.Health { return n.Mode.Health() }
+
+func (n *Node) Activity(queues []string) backend.Activity {
+	for _, r := range n.Placement.All() {
+		r.Collect()
+	}
+	m, t := &n.Meters, n.Routes.Load()
+	out := backend.Activity{Confirmed: n.published.Load(), Failed: m.Failed.Load(), Confirm: m.Confirms.Read()}
+	out.Queues = make([]backend.QueueActivity, 0, len(queues))
+	for _, name := range queues {
+		if def, ok := t.Named(name); ok {
+			out.Queues = append(out.Queues, backend.QueueActivity{Activity: m.Queues.Of(t.QueuesOf(name)), Name: def.Name, ID: def.ID})
+		}
+	}
+	out.Total = m.Queues.Total(t)
+	return out
+}
+
+// timeConfirm samples the latency of a publish. number is its position among all confirmed publishes.
+func (n *Node) timeConfirm(number uint64, began machine.Instant) {
+	if weight := n.Meters.Confirms.Weight(number, began); weight != 0 && began != 0 {
+		n.Meters.Confirms.Add(began, n.Now(), began, weight)
+	}
+}
+
+// countAtomic updates the metrics for a transaction that has ended with err.
+func (n *Node) countAtomic(messages int, began machine.Instant, err error) {
+	if err != nil {
+		n.Meters.Failed.Add(uint64(messages))
+		return
+	}
+	last := n.published.Add(uint64(messages))
+	for i := range uint64(messages) {
+		n.timeConfirm(last-i, began)
+	}
+}

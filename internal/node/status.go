@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse/internal/replica"
 )
 
-// Track implements backend.Querier. It asks each shard of a queue, because the message group decides where a message is.
+// Track asks every shard of the queue, because a message's shard may depend on its message group, which the caller does not give.
 func (n *Node) Track(ctx context.Context, queue, id string, durable bool) (best backend.Tracked, err error) {
 	if err := ctx.Err(); err != nil {
 		return best, err
@@ -36,7 +36,7 @@ func (n *Node) Track(ctx context.Context, queue, id string, durable bool) (best 
 	return best, err
 }
 
-// supersedes reports whether t counts in place of other: a message before an outcome, and of two of a kind the later one.
+// supersedes reports whether t takes precedence over other: a message in the queue over a recorded outcome, and otherwise the later one.
 func supersedes(t, other *backend.Tracked) bool {
 	switch {
 	case !t.Found || !other.Found:

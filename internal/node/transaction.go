@@ -23,23 +23,22 @@ type atomicAck struct {
 	diedIn    []string // names of the queues where the message died before
 }
 
-// transaction is the messages of one atomic publish on their way into a log.
+// transaction is one atomic publish on its way into a log.
 type transaction struct {
 	node     *Node
 	ack      atomicAck
-	messages []machine.Message // the caller's, so they are never changed
-	made     uint64            // the ids that the broker generates for them begin after this number
+	messages []machine.Message // owned by the caller; never modified
+	made     uint64            // their generated ids start after this number
 
-	// The fields below are set anew by each try.
-	parts     [][]byte            // the encoded messages that go to a queue
-	indexes   []int               // for each of parts its index in messages
+	// Each call of try resets the fields below.
+	parts     [][]byte            // the encoded messages, without the unroutable ones
+	indexes   []int               // for each part, its index in messages
 	comesBack []machine.ComesBack // see comeBack
 	replica   *replica.Replica    // that has all queues; nil: no message goes to a queue
 	queue     machine.QueueID     // the first of these queues
-	few       [2]machine.QueueID  // memory for the targets of one message
+	few       [2]machine.QueueID  // backs the targets of one message
 }
 
-// PublishAtomic implements backend.Proposer.
 func (n *Node) PublishAtomic(ctx context.Context, ms []machine.Message) error {
 	return n.publishAtomic(ctx, ms, nil)
 }
@@ -65,7 +64,7 @@ func (tx *transaction) commit(ctx context.Context) error {
 		err = ctx.Err()
 	}
 	if err == nil {
-		err = n.Gate.Acquire(n.Guard.Shield(ctx), bytes, tx.ack.replica != nil) // a panic in ctx would leave the waiter in line
+		err = n.Gate.Acquire(n.Guard.Shield(ctx), bytes, tx.ack.replica != nil) // a panic in ctx would leave the waiter queued
 	}
 	if err != nil {
 		return err
@@ -75,7 +74,7 @@ func (tx *transaction) commit(ctx context.Context) error {
 	for sure := !n.Mode.AnyNode(); ; sure = true {
 		again, err := tx.try(ctx)
 		switch {
-		case errors.Is(err, backend.ErrNotAtomic) && !sure: // another node may have replaced the queues
+		case errors.Is(err, backend.ErrNotAtomic) && !sure: // another node may have recreated the queues
 		case err != nil:
 			return err
 		case !again:
@@ -94,7 +93,7 @@ func (tx *transaction) commit(ctx context.Context) error {
 	}
 }
 
-// check validates the messages one by one and together, and returns the bytes of their bodies.
+// check validates the messages individually and together, and returns the total size of their bodies.
 func (tx *transaction) check() (bytes int64, err error) {
 	if len(tx.messages) > backend.MaxAtomicMessages {
 		return 0, engine.Invalid("Messages", "has %d messages, the limit is %d", len(tx.messages), backend.MaxAtomicMessages)
@@ -108,13 +107,12 @@ func (tx *transaction) check() (bytes int64, err error) {
 	return bytes, tx.fits(bytes)
 }
 
-// refusedBy is the error for the refusal of message i.
+// refusedBy attributes err to message i.
 func (tx *transaction) refusedBy(i int, err error) error {
 	m := &tx.messages[i]
 	return &backend.AtomicError{Index: i, Err: errtext.Errorf("exchange %.255q, key %.255q: %w", m.Exchange, m.RoutingKey, err)}
 }
 
-// fits returns an error if a transaction has too many bytes.
 func (tx *transaction) fits(bytes int64) error {
 	if len(tx.messages) > 1 && bytes > backend.MaxAtomicBytes {
 		return engine.Invalid("Messages", "has %d bytes together, the limit is %d", bytes, backend.MaxAtomicBytes)
@@ -122,8 +120,8 @@ func (tx *transaction) fits(bytes int64) error {
 	return nil
 }
 
-// try routes the messages and proposes the transaction. If again is true a queue was deleted in between, and the
-// messages must be routed once more.
+// try routes the messages and proposes the transaction. again means that a queue was deleted in between, so the messages must be routed
+// once more.
 func (tx *transaction) try(ctx context.Context) (again bool, err error) {
 	tx.parts, tx.indexes, tx.comesBack = tx.parts[:0], tx.indexes[:0], tx.comesBack[:0]
 	tx.replica, tx.queue = tx.ack.replica, tx.ack.settle.Queue
@@ -166,9 +164,8 @@ func (tx *transaction) appendTo(dst []byte, at machine.Instant) []byte {
 	return machine.AppendTransaction(machine.AppendHeader(dst, machine.CmdTransaction, at), settle, tx.comesBack, tx.parts)
 }
 
-// comeBack records where the next part, which goes to targets, is the acked message itself, so that no Dedup treats it
-// as a duplicate. That is so in the queue that the delivery came from and in those where the message died before, all
-// of which may remember its id. A second part with that id is a duplicate.
+// comeBack exempts the next part from deduplication if it republishes the acked message. The exemption covers the queue that delivered the
+// message and those where it died before, all of which may remember its id. A second part with that id is a duplicate.
 func (tx *transaction) comeBack(m *machine.Message, targets []machine.QueueID) {
 	if m.ID == "" || m.ID != tx.ack.messageID {
 		return
@@ -184,8 +181,8 @@ func (tx *transaction) comeBack(m *machine.Message, targets []machine.QueueID) {
 	}
 }
 
-// replicaFor is the replica in which m is stored for a queue. It is the one in the log even if m is transient. The
-// exception is a message that is acked from the overlay of a queue: it may go back there.
+// replicaFor returns the replica that stores m for a queue. That is the queue's own replica even if m is transient, except that a
+// transaction which acks a delivery from the queue's overlay may publish to that overlay.
 func (tx *transaction) replicaFor(m *machine.Message, id machine.QueueID) *replica.Replica {
 	if tx.ack.replica != nil && m.Transient && tx.node.Placement.Overlay(id) == tx.ack.replica {
 		if def, ok := tx.node.Routes.Load().QueueByID(id); ok && cluster.Admits(&def, m) {
@@ -195,26 +192,25 @@ func (tx *transaction) replicaFor(m *machine.Message, id machine.QueueID) *repli
 	return tx.node.Placement.Of(id)
 }
 
-// byChance reports whether a queue shares the Raft group of the first one without being declared so.
-// A program must not come to rely on that.
+// byChance reports whether a queue shares the Raft group of the first queue without being in its AtomicSet. Programs must not come to rely
+// on such a placement.
 func (tx *transaction) byChance(id machine.QueueID) bool {
 	t := tx.node.Routes.Load()
 	first, known := t.QueueByID(tx.queue)
 	def, ok := t.QueueByID(id)
-	return known && ok && id != tx.queue && (def.AtomicSet == "" || def.AtomicSet != first.AtomicSet) // the group tells what is deleted
+	return known && ok && id != tx.queue && (def.AtomicSet == "" || def.AtomicSet != first.AtomicSet) // the Raft group reports deleted queues
 }
 
-// refused is the error for an answer that a queue has no room.
+// refused converts an AnswerFull to the caller's error.
 func (tx *transaction) refused(answer engine.Answer) error {
 	_, refused, err := machine.DecodeRefused(answer.Data)
 	invariant.Check(err == nil && len(refused) == 1, "decode the refusal of a transaction: %v", err)
 	return tx.refusedBy(tx.indexes[refused[0].Turn], &backend.RejectedError{Refusals: []backend.Refusal{tx.node.refusal(refused[0])}})
 }
 
-// encode routes a message and encodes it with its targets. It returns nil if the message goes to no queue and may be
-// dropped.
+// encode routes a message and encodes it with its targets. It returns nil for an unroutable message that may be dropped.
 func (tx *transaction) encode(ctx context.Context, m *machine.Message, made machine.MessageID) ([]byte, error) {
-	behind := tx.node.Placement.Behind() // asked first: it says nothing of an earlier topology
+	behind := tx.node.Placement.Behind() // must come before route: it says nothing about an earlier topology
 	targets, err := tx.node.route(m, made, tx.few[:0])
 	if len(targets) == 0 && tx.node.Placement.Lags() || behind {
 		targets, err = tx.node.routeCurrent(ctx, m, made, tx.few[:0])

@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse/internal/backend"
 )
 
-// Confirms that are allocated in one block do not share their state.
+// Goal: Confirms that are allocated in one block share no state. Method: resolve each of several blocks, and check that the next is new.
 func TestConfirmBlocks(t *testing.T) {
 	seen := make(map[*backend.Confirm]bool)
 	for range 5 * blockConfirms {

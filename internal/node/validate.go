@@ -11,8 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/route"
 )
 
-// checkMessage returns an *InvalidError if m breaks a rule or a limit. The name of the exchange is checked when the
-// message is routed.
+// checkMessage returns an *InvalidError if m breaks a rule or a limit. The exchange name is checked later, by routing.
 func (n *Node) checkMessage(m *machine.Message) error {
 	if err := route.ValidateKey("Message.RoutingKey", m.RoutingKey); err != nil {
 		return err
@@ -39,14 +38,13 @@ func (n *Node) checkMessage(m *machine.Message) error {
 	return n.checkTimes(m)
 }
 
-// checkTimes checks the fields of m that are times.
 func (n *Node) checkTimes(m *machine.Message) error {
 	switch {
 	case m.TTL < machine.NoWait || m.TTL > machine.MaxDelay:
 		return engine.Invalid("Message.TTL", "is %v, want 0 to %v, or NoWait", m.TTL, time.Duration(machine.MaxDelay))
 	case m.Delay < 0 || m.Delay > machine.MaxDelay:
 		return engine.Invalid("Message.Delay", "is %v, want 0 to %v", m.Delay, time.Duration(machine.MaxDelay))
-	case m.DeliverAt.IsZero() || m.Delay != 0: // a message that was delivered has an old DeliverAt, and Delay takes precedence
+	case m.DeliverAt.IsZero() || m.Delay != 0: // a republished delivery has an old DeliverAt, so Delay takes precedence
 		return nil
 	case !time.Unix(0, m.DeliverAt.UnixNano()).Equal(m.DeliverAt):
 		return engine.Invalid("Message.DeliverAt", "is %v, want a time in the years 1678 to 2261", m.DeliverAt)
@@ -56,7 +54,7 @@ func (n *Node) checkTimes(m *machine.Message) error {
 	return nil
 }
 
-// checkPlacement refuses queues that the engine cannot hold. In a cluster it waits until it is known which rules that follows.
+// checkPlacement refuses queues that the engine cannot hold. In a cluster it first waits until the cluster's features are known.
 func (n *Node) checkPlacement(ctx context.Context, ds []machine.Declaration) error {
 	if !n.Placement.Separate {
 		return nil
@@ -83,7 +81,7 @@ func (n *Node) checkPlacement(ctx context.Context, ds []machine.Declaration) err
 	return nil
 }
 
-// sharedField names a setting of q that a cluster has only with engine.FeatureAnyNode; "": there is none.
+// sharedField returns the name of a setting of q for which a cluster needs engine.FeatureAnyNode, or "".
 func sharedField(q *machine.Settings) string {
 	switch {
 	case q.Transient:
@@ -98,7 +96,7 @@ func sharedField(q *machine.Settings) string {
 	return ""
 }
 
-// checkSchedules checks the times of the schedules among ds, and their messages by the limits of this broker.
+// checkSchedules validates the run times of the schedules in ds, and checks their messages against this node's limits.
 func (n *Node) checkSchedules(ds []machine.Declaration) error {
 	for _, d := range ds {
 		s, ok := d.(machine.Schedule)
@@ -126,8 +124,8 @@ func (n *Node) checkSchedules(ds []machine.Declaration) error {
 	return nil
 }
 
-// hasTimes reports whether a schedule of that name exists with the times of s. They were valid when they were declared.
-// If they cannot be computed now, that is no reason to refuse them: programs declare their schedules at each start.
+// hasTimes reports whether s already exists with the same cron expression and time zone. They were valid when they were declared, so they
+// are accepted even if they cannot be evaluated now: programs declare their schedules at every start.
 func (n *Node) hasTimes(s machine.Schedule) bool {
 	have, ok := n.Routes.Load().Schedule(s.Name)
 	return ok && have.Cron == s.Cron && have.TimeZone == s.WithDefaults().TimeZone

@@ -9,12 +9,10 @@ import (
 	"github.com/boursemq/bourse/internal/local"
 )
 
-// Backup implements backend.Maintainer.
 func (n *Node) Backup(ctx context.Context, w io.Writer) error {
 	return n.onFiles("back up", func(e *local.Engine) error { return e.Backup(ctx, w) })
 }
 
-// Compact implements backend.Maintainer.
 func (n *Node) Compact(ctx context.Context) error {
 	return n.onFiles("compact", func(e *local.Engine) error {
 		if err := ctx.Err(); err != nil {
@@ -24,7 +22,7 @@ func (n *Node) Compact(ctx context.Context) error {
 	})
 }
 
-// onFiles runs a job that needs the local engine.
+// onFiles runs a job that only the local engine supports.
 func (n *Node) onFiles(verb string, job func(*local.Engine) error) error {
 	e := n.Mode.Files()
 	if e == nil {
@@ -34,7 +32,7 @@ func (n *Node) onFiles(verb string, job func(*local.Engine) error) error {
 		return err
 	}
 	if err := job(e); err != nil {
-		return cmp.Or(n.CheckOpen(), err) // the files are closed with the broker
+		return cmp.Or(n.CheckOpen(), err) // if the node has closed meanwhile, that is the cause
 	}
 	return nil
 }

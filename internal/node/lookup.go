@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse/internal/replica"
 )
 
-// queue returns the queue of that name. The error is ErrLocked if it is exclusive to another broker, and a wholeError if it has Shards.
+// queue looks up a queue by name. The error is ErrLocked if it is exclusive to another broker, and a shardedError if it has Shards.
 func (n *Node) queue(name string) (machine.QueueDef, error) {
 	t := n.Routes.Load()
 	def, ok := t.Queue(name)
@@ -28,8 +28,8 @@ func (n *Node) queue(name string) (machine.QueueDef, error) {
 	return def, nil
 }
 
-// find returns a queue by name, and its shard. If id is not 0 the queue must be the one with that id, and not a later
-// one of the same name. For the name of a whole id says which partition; without one the error is a wholeError.
+// find returns a queue and its replica. If id is not 0 the queue must have that id, and not be a later one of the same name. For a sharded
+// queue id selects the shard; with 0 the error is a shardedError.
 func (n *Node) find(ctx context.Context, queue string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
 	err := n.CheckOpen()
 	if err == nil && n.Mode.Waits() {
@@ -54,7 +54,8 @@ func (n *Node) find(ctx context.Context, queue string, id machine.QueueID) (mach
 	return def, r, nil
 }
 
-// findCurrent is find for calls that would not notice that another node has replaced the queue. It costs a round trip in a cluster.
+// findCurrent is find for calls that would not otherwise notice that another node has recreated the queue. In a cluster it costs a round
+// trip.
 func (n *Node) findCurrent(ctx context.Context, queue string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
 	err := n.CheckOpen()
 	if err == nil && (n.Mode.Waits() || n.Mode.AnyNode()) {
@@ -66,7 +67,7 @@ func (n *Node) findCurrent(ctx context.Context, queue string, id machine.QueueID
 	return n.find(ctx, queue, id)
 }
 
-// findMessages is findCurrent for a call that looks at messages: the replica has all that was confirmed before.
+// findMessages is findCurrent for a call that reads messages: the replica has applied everything that was confirmed before the call.
 func (n *Node) findMessages(ctx context.Context, queue string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
 	def, r, err := n.findCurrent(ctx, queue, id)
 	if err == nil {
@@ -101,7 +102,7 @@ func (n *Node) findAgain(queue string, id machine.QueueID) (machine.QueueDef, *r
 	return def, r, nil
 }
 
-// known is find by what this broker knows now. A queue without a shard is being deleted.
+// known is find without catching up with other nodes. A queue without a replica is being deleted.
 func (n *Node) known(queue string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
 	def, err := n.queue(queue)
 	if err != nil {
@@ -117,8 +118,8 @@ func (n *Node) known(queue string, id machine.QueueID) (machine.QueueDef, *repli
 	return def, r, nil
 }
 
-// replaced is called when a queue turns out to be deleted. It reports whether there is another one of that name by now, of
-// which this node of a cluster may not have heard, and puts that in place of the other.
+// replaced is called when a queue turns out to be deleted. It reports whether the queue has been recreated, which this node may not have
+// seen yet, and if so updates def and r.
 func (n *Node) replaced(ctx context.Context, def *machine.QueueDef, r **replica.Replica) bool {
 	if !n.Placement.Lags() || n.Placement.Current(ctx) != nil {
 		return false
@@ -131,7 +132,7 @@ func (n *Node) replaced(ctx context.Context, def *machine.QueueDef, r **replica.
 	return true
 }
 
-// shardedError is the error of find for the name of a whole. So a call refuses that name unless it looks for this error.
+// shardedError is the error of find for the name of a sharded queue. A call therefore refuses such a name unless it checks for this error.
 type shardedError struct{ *machine.Whole }
 
 func (e shardedError) Error() string { return e.Unwrap().Error() }
@@ -142,19 +143,19 @@ func (e shardedError) Unwrap() error {
 		e.Partitions, machine.PartitionName(e.Name, 0), machine.PartitionName(e.Name, e.Partitions-1))
 }
 
-// shardedIn returns the whole that err is about, or nil.
+// shardedIn returns the sharded queue that err is about, or nil.
 func shardedIn(err error) *machine.Whole {
 	e, _ := errors.AsType[shardedError](err)
 	return e.Whole
 }
 
-// located is a queue with the shard that holds it.
+// located is a queue, or one shard of a queue, with the replica that holds it.
 type located struct {
 	def     machine.QueueDef
 	replica *replica.Replica
 }
 
-// shard returns a partition of the whole with that name. It has the name of the whole. The error is ErrQueueGone.
+// shard returns one shard of a queue, under the name of the whole queue. The only error is ErrQueueGone.
 func (n *Node) shard(whole string, id machine.QueueID) (machine.QueueDef, *replica.Replica, error) {
 	def, ok := n.Routes.Load().QueueByID(id)
 	r := n.Placement.Of(id)
@@ -165,7 +166,7 @@ func (n *Node) shard(whole string, id machine.QueueID) (machine.QueueDef, *repli
 	return def, r, nil
 }
 
-// shardsOf returns all partitions of w, as partition does. The error is ErrNotFound.
+// shardsOf calls shard for each shard of w. The only error is ErrNotFound.
 func (n *Node) shardsOf(w *machine.Whole) ([]located, error) {
 	all := make([]located, w.Partitions)
 	for i := range all {
@@ -177,7 +178,7 @@ func (n *Node) shardsOf(w *machine.Whole) ([]located, error) {
 	return all, nil
 }
 
-// findAll is findCurrent for a name that may be that of a whole. It returns the queue, or the partitions.
+// findAll is findCurrent for a queue that may be sharded. It returns the queue, or its shards.
 func (n *Node) findAll(ctx context.Context, queue string) ([]located, error) {
 	def, r, err := n.findCurrent(ctx, queue, 0)
 	if w := shardedIn(err); w != nil {
@@ -188,7 +189,7 @@ func (n *Node) findAll(ctx context.Context, queue string) ([]located, error) {
 	return []located{{def, r}}, nil
 }
 
-// findAllMessages is findAll for a call that looks at messages: the replicas here have all that was confirmed before.
+// findAllMessages is to findAll what findMessages is to findCurrent.
 func (n *Node) findAllMessages(ctx context.Context, queue string) ([]located, error) {
 	all, err := n.findAll(ctx, queue)
 	if err != nil || !n.Mode.AnyNode() {
@@ -197,7 +198,7 @@ func (n *Node) findAllMessages(ctx context.Context, queue string) ([]located, er
 	return all, cmp.Or(n.inParallel(ctx, len(all), func(ctx context.Context, i int) error { return all[i].replica.Current(ctx) })...)
 }
 
-// inParallel calls f with 0 to n-1 at the same time, so that the calls share syncs and round trips. It returns their errors.
+// inParallel calls f for 0 to count-1 concurrently, so that the calls share fsyncs and round trips. It returns their errors.
 func (n *Node) inParallel(ctx context.Context, count int, f func(ctx context.Context, i int) error) []error {
 	if count == 1 {
 		return []error{f(ctx, 0)}
@@ -205,21 +206,8 @@ func (n *Node) inParallel(ctx context.Context, count int, f func(ctx context.Con
 	errs, safe := make([]error, count), n.Guard.Shield(ctx)
 	var calls sync.WaitGroup
 	for i := range count {
-		calls.Go(func() { errs[i] = f(safe, i) }) // ends as f does with ctx
+		calls.Go(func() { errs[i] = f(safe, i) }) // f ends with ctx at the latest
 	}
 	calls.Wait()
 	return errs
-}
-
-// awaitUpdates returns when queues and their transient messages have the settings of the catalogue.
-func (n *Node) awaitUpdates(ctx context.Context, defs []machine.QueueDef) error {
-	return cmp.Or(n.inParallel(ctx, len(defs), func(ctx context.Context, i int) error {
-		if n.Placement.Separate || defs[i].Transient {
-			if _, err := n.Placement.Tell(ctx, defs[i].Name); err != nil {
-				return err
-			}
-		}
-		n.Placement.SyncOverlay(defs[i].ID)
-		return nil
-	})...)
 }

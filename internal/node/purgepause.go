@@ -13,7 +13,6 @@ import (
 	"github.com/boursemq/bourse/internal/replica"
 )
 
-// Purge implements backend.Proposer.
 func (n *Node) Purge(ctx context.Context, queue string) (int, error) {
 	var purged atomic.Int64
 	err := n.changeAll(ctx, queue, func(ctx context.Context, q located) error {
@@ -31,9 +30,8 @@ func (n *Node) Purge(ctx context.Context, queue string) (int, error) {
 	return int(purged.Load()), err
 }
 
-// Pause implements backend.Proposer.
 func (n *Node) Pause(ctx context.Context, queue string, paused bool) error {
-	how := replica.Freeing // on a full disk a paused queue could otherwise not be drained
+	how := replica.Freeing // otherwise a paused queue could not be resumed and drained on a full disk
 	if paused {
 		how = replica.Durably
 	}
@@ -49,8 +47,8 @@ func (n *Node) Pause(ctx context.Context, queue string, paused bool) error {
 	})
 }
 
-// changeAll calls change for a queue, or for all its shards at the same time. It returns the first error, which matches
-// ErrUnknownOutcome if another shard may have changed.
+// changeAll calls change for a queue, or concurrently for all its shards. It returns the first error, which matches ErrUnknownOutcome if
+// another shard may have changed.
 func (n *Node) changeAll(ctx context.Context, queue string, change func(context.Context, located) error) error {
 	all, err := n.findAll(ctx, queue)
 	if err != nil {

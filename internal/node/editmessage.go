@@ -11,7 +11,6 @@ import (
 	"github.com/boursemq/bourse/internal/replica"
 )
 
-// Change implements backend.Maintainer.
 func (n *Node) Change(ctx context.Context, l backend.Locator, c backend.Change) error {
 	id, r, err := n.findMessage(ctx, l)
 	if err != nil {
@@ -25,7 +24,6 @@ func (n *Node) Change(ctx context.Context, l backend.Locator, c backend.Change) 
 	return cmp.Or(err, changeError(a))
 }
 
-// Replace implements backend.Maintainer.
 func (n *Node) Replace(ctx context.Context, rev backend.Revision) (bool, error) {
 	if err := n.checkMessage(&rev.Message); err != nil {
 		return false, err
@@ -55,7 +53,7 @@ func (n *Node) holderOf(l backend.Locator) (*replica.Replica, error) {
 	return nil, engine.ErrQueueGone
 }
 
-// changeError is the error for the answer to a change. AnswerStale is none: the caller reads the message again.
+// changeError converts the answer to a machine.Change. AnswerStale is not an error: the caller reads the message again.
 func changeError(a engine.Answer) error {
 	switch a.Code {
 	case machine.AnswerGone:
