@@ -54,6 +54,7 @@ const (
 
 // ackRecord is the proposal of several acks.
 type ackRecord struct {
+	consuming
 	sub  *Consumer
 	uses uint64 // counts its uses; guarded by acks.mu, as are the fields below
 	open bool   // it can still be filled
@@ -93,12 +94,6 @@ func (r *ackRecord) Seal(data []byte) {
 	}
 	machine.AppendAcks(data[:0], now, r.sub.queue.ID, r.sub.id, r.list, r.room)
 }
-
-// Durable implements Proposal.
-func (r *ackRecord) Durable() bool { return false }
-
-// Frees implements storage.Freer.
-func (r *ackRecord) Frees() bool { return true }
 
 // Done implements Proposal.
 func (r *ackRecord) Done(engine.Answer, error) {

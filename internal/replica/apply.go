@@ -31,7 +31,7 @@ func (s *Replica) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	if cap(s.out) > 1<<16 {
 		s.out = nil
 	}
-	if !s.looks && s.m.WaitsForDay() {
+	if !s.timer.checks && s.m.WaitsForDay() {
 		s.setTimerLocked()
 	}
 	s.wakeTouchedLocked()
@@ -52,7 +52,7 @@ func (s *Replica) Apply(bodies engine.Bodies, entries []engine.Entry) {
 // run carries out the effects. If this replica does not lead, it carries out only those that concern its own store, and
 // its own consumers in a cluster where those need not be at the leader.
 func (s *Replica) run(bodies engine.Bodies, effects []machine.Effect) {
-	if s.followed != nil {
+	if s.arrivals.queues != nil {
 		s.noteDeliveriesLocked(effects)
 	}
 	for i := range effects {
@@ -82,54 +82,55 @@ func (s *Replica) run(bodies engine.Bodies, effects []machine.Effect) {
 		}
 		switch e.Kind {
 		case machine.EffectFree, machine.EffectTopology, machine.EffectRetire, machine.EffectMembers, machine.EffectPlaced: // done above
-		case machine.EffectDeliver:
+		case machine.EffectDeliver, machine.EffectActive, machine.EffectWithdraw, machine.EffectAbort, machine.EffectHold,
+			machine.EffectRecall, machine.EffectGone:
 			if sub := s.subs[e.Consumer]; sub != nil {
-				s.lendLocked(sub, e)
+				s.dispatchLocked(sub, e)
 			}
-		case machine.EffectActive:
-			if sub := s.subs[e.Consumer]; sub != nil {
-				sub.epoch.Store(e.Seq)
-			}
-		case machine.EffectWithdraw:
-			if sub := s.subs[e.Consumer]; sub != nil {
-				sub.push() // the delivery may be in incoming
-				if sub.withdraw(e.Tag); e.Ref == 0 {
-					sub.removedBy(backend.ByCancel, e.Tag)
-				}
-			}
-			if e.Ref != 0 && s.leading && s.env.Log.Enabled(context.Background(), slog.LevelDebug) {
-				s.env.On.Dying(e) // the forwarder reads the id of the message
-			}
-		case machine.EffectAbort:
-			if sub := s.subs[e.Consumer]; sub != nil {
-				sub.aborted(e.Tag)
-			}
-		case machine.EffectHold:
-			if sub := s.subs[e.Consumer]; sub != nil {
-				s.heldLocked(sub, e.Tag)
-			}
-		case machine.EffectRecall:
-			if sub := s.subs[e.Consumer]; sub != nil {
-				sub.push() // these deliveries were taken back, too
-				sub.recalled(e.Tag, e.Seq > 0)
-			}
-		case machine.EffectGone:
-			if sub := s.subs[e.Consumer]; sub != nil {
-				s.endLocked(sub, engine.ErrQueueGone)
+			if e.Kind == machine.EffectWithdraw && e.Ref != 0 && s.leading && s.env.Log.Enabled(context.Background(), slog.LevelDebug) {
+				s.env.On.Dying(e) // the forwarder reads the message ID for the log
 			}
 		case machine.EffectForward:
 			s.env.On.Dying(e)
 		case machine.EffectFire:
 			s.env.On.Due(machine.ScheduleID(e.Seq))
 		case machine.EffectWake:
-			if s.resuming { // a tick would go by the clock of the previous session; leadLocked makes the machine ask again
+			if s.session.resuming { // a tick would go by the clock of the previous session; leadLocked makes the machine ask again
 				continue
 			}
-			if s.wake = e.At; s.wake != 0 {
-				s.wake -= s.m.Ahead
+			if s.timer.tick = e.At; s.timer.tick != 0 {
+				s.timer.tick -= s.m.Ahead
 			}
 			s.setTimerLocked()
 		}
+	}
+}
+
+// dispatchLocked carries out an effect on a consumer.
+func (s *Replica) dispatchLocked(sub *Consumer, e *machine.Effect) {
+	switch e.Kind { //nolint:exhaustive // run has the other kinds
+	case machine.EffectDeliver:
+		s.lendLocked(sub, e)
+	case machine.EffectActive:
+		sub.epoch.Store(e.Seq)
+	case machine.EffectWithdraw:
+		sub.push() // the delivery may be in incoming
+		if sub.withdraw(e.Tag); e.Ref == 0 {
+			sub.removedBy(backend.ByCancel, e.Tag)
+		}
+	case machine.EffectAbort:
+		if sub.removedBy(backend.ByAbort, e.Tag) {
+			sub.listener.Notify(backend.Aborted, sub.ticket(e.Tag, 0))
+		}
+	case machine.EffectHold: // a withdrawn delivery still holds its message group, and nobody settles one that Next has not taken
+		if !sub.removedBy(backend.ByCancel, e.Tag) { // an EffectAbort may follow
+			sub.endHoldLater(e.Tag)
+		}
+	case machine.EffectRecall:
+		sub.push() // the deliveries in incoming were requeued too
+		sub.recalled(e.Tag, e.Seq > 0)
+	case machine.EffectGone:
+		s.endLocked(sub, engine.ErrQueueGone)
 	}
 }
 

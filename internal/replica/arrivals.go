@@ -8,6 +8,12 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
+// arrivals has the queues that callers of Arrivals follow. It is guarded by Replica.mu.
+type arrivals struct {
+	queues map[machine.QueueID]*followed // nil: none
+	until  machine.Instant               // the latest followed.until
+}
+
 // followed has the newest messages of a queue that were delivered, by seq modulo its length. It holds no reference to their
 // records, so it keeps no space in use. The local log still reads a record that was freed a moment ago, or says that it cannot.
 type followed struct {
@@ -32,15 +38,15 @@ func (s *Replica) Follow(id machine.QueueID) Arrived {
 	}
 	if s.Local != nil {
 		now += s.m.Ahead
-		maps.DeleteFunc(s.followed, func(_ machine.QueueID, f *followed) bool { return f.until < now })
-		if s.followed == nil {
-			s.followed = map[machine.QueueID]*followed{}
+		maps.DeleteFunc(s.arrivals.queues, func(_ machine.QueueID, f *followed) bool { return f.until < now })
+		if s.arrivals.queues == nil {
+			s.arrivals.queues = map[machine.QueueID]*followed{}
 		}
-		if s.followed[id] == nil && len(s.followed) < mostFollowed {
-			s.followed[id] = &followed{}
+		if s.arrivals.queues[id] == nil && len(s.arrivals.queues) < mostFollowed {
+			s.arrivals.queues[id] = &followed{}
 		}
-		if f := s.followed[id]; f != nil {
-			f.until, s.followEnds = now+followFor, now+followFor
+		if f := s.arrivals.queues[id]; f != nil {
+			f.until, s.arrivals.until = now+followFor, now+followFor
 		}
 	}
 	return Arrived{q.NextSeq - 1, q.Count.Enqueued}
@@ -48,8 +54,8 @@ func (s *Replica) Follow(id machine.QueueID) Arrived {
 
 // noteDeliveriesLocked notes the first deliveries of the queues that are followed.
 func (s *Replica) noteDeliveriesLocked(effects []machine.Effect) {
-	if s.m.Now > s.followEnds {
-		s.followed = nil
+	if s.m.Now > s.arrivals.until {
+		s.arrivals.queues = nil
 		return
 	}
 	for i := range effects {
@@ -57,7 +63,7 @@ func (s *Replica) noteDeliveriesLocked(effects []machine.Effect) {
 		if e.Kind != machine.EffectDeliver || e.Deliveries > 1 { // a later one may have another seq
 			continue
 		}
-		if f := s.followed[e.Queue]; f != nil && f.entries[e.Seq%followedEntries].Seq < e.Seq {
+		if f := s.arrivals.queues[e.Queue]; f != nil && f.entries[e.Seq%followedEntries].Seq < e.Seq {
 			f.entries[e.Seq%followedEntries] = machine.Entry{
 				Seq: e.Seq, Ref: e.Ref, Size: e.Size, Part: e.Part, Level: e.Level, Arrived: e.Arrived, Deliveries: 1,
 			}
@@ -76,7 +82,7 @@ func (s *Replica) Arrival(id machine.QueueID, seq uint64) (backend.Browsed, bool
 	}
 	m = backend.Browsed{Item: machine.Item{Position: machine.Position{Seq: seq}}, QueueID: id}
 	s.mu.Lock()
-	if f := s.followed[id]; f != nil {
+	if f := s.arrivals.queues[id]; f != nil {
 		m.Entry, m.Offset = f.entries[seq%followedEntries], s.m.Offset
 	}
 	s.mu.Unlock()

@@ -27,24 +27,14 @@ func (s *Replica) foremostLocked(id machine.QueueID) backend.Delivery {
 	return backend.Delivery{Arrived: machine.Never}
 }
 
-// inQueue calls f with the state of the queue under the lock of the replica. It returns false if the queue is gone.
-func (s *Consumer) inQueue(f func(m *machine.Machine, q *machine.Queue)) bool {
-	s.Replica.mu.Lock()
-	defer s.Replica.mu.Unlock()
-	q := s.Replica.m.Queues[s.queue.ID]
-	if q != nil {
-		f(s.Replica.m, q)
-	}
-	return q != nil
-}
-
 // Backlog implements backend.Regulator.
 func (s *Consumer) Backlog(overlay bool) (b backend.Backlog, ok bool) {
 	from := s.of(overlay)
-	ok = from.inQueue(func(m *machine.Machine, q *machine.Queue) {
+	ok = from.Replica.inQueue(s.queue.ID, func(q *machine.Queue) {
+		m := from.Replica.m
 		now, rate := m.Now, q.Def.Rate
 		if rate.Deliveries != 0 {
-			now = max(now, s.env.Now()+m.Ahead)
+			now = from.Replica.nowLocked()
 		}
 		b.Deliverable, b.NoWait = q.Deliverable(now), q.Def.TTL == machine.NoWait
 		b.Buffered, b.Unacked = from.buffered(), q.UnackedOf(from.id)
@@ -68,7 +58,7 @@ func (s *Consumer) Backlog(overlay bool) (b backend.Backlog, ok bool) {
 func (s *Consumer) Ended(held []backend.Ticket) (ended []backend.Ticket) {
 	if len(held) > 0 {
 		from := s.of(held[0].Overlay)
-		from.inQueue(func(_ *machine.Machine, q *machine.Queue) {
+		from.Replica.inQueue(s.queue.ID, func(q *machine.Queue) {
 			ended = slices.DeleteFunc(held, func(t backend.Ticket) bool { return q.Lent(from.id, t.Tag, t.Slot) != 0 })
 		})
 	}
@@ -77,21 +67,18 @@ func (s *Consumer) Ended(held []backend.Ticket) (ended []backend.Ticket) {
 
 // Peers implements backend.Regulator.
 func (s *Consumer) Peers() (n int, room bool) {
-	base := cmp.Or(s.Replica.Base, s.Replica)
-	base.mu.Lock()
-	defer base.mu.Unlock()
-	if q := base.m.Queues[s.queue.ID]; q != nil {
-		for c := range q.Consumers {
+	cmp.Or(s.Replica.Base, s.Replica).inQueue(s.queue.ID, func(q *machine.Queue) {
+		for peer := range q.Consumers {
 			n++
-			room = room || c.ID != s.id && !c.Standby && c.Unacked < c.Prefetch
+			room = room || peer.ID != s.id && !peer.Standby && peer.Unacked < peer.Prefetch
 		}
-	}
+	})
 	return n, room
 }
 
 // Seen implements backend.Settler.
 func (s *Consumer) Seen(id string) (seen bool, err error) {
-	if !s.inQueue(func(m *machine.Machine, q *machine.Queue) { seen = q.IsDone(id, max(m.Now, s.env.Now()+m.Ahead)) }) {
+	if !s.Replica.inQueue(s.queue.ID, func(q *machine.Queue) { seen = q.IsDone(id, s.Replica.nowLocked()) }) {
 		return false, engine.ErrQueueGone
 	}
 	return seen, nil
@@ -100,7 +87,7 @@ func (s *Consumer) Seen(id string) (seen bool, err error) {
 // CatchUp implements backend.Regulator.
 func (s *Consumer) CatchUp() {
 	ready := false
-	s.inQueue(func(_ *machine.Machine, q *machine.Queue) { ready = q.Stats().Ready > 0 })
+	s.Replica.inQueue(s.queue.ID, func(q *machine.Queue) { ready = q.Stats().Ready > 0 })
 	if ready {
 		_, _ = s.Replica.Call(s.env.Mode.Lifetime(s.id), Passing, machine.AppendTick) // after an error there is nothing to wait for
 	}

@@ -143,7 +143,7 @@ func (s *Replica) takesLocked() bool { return s.leading || s.env.Mode.AnyNode() 
 func (s *Replica) closedToWaitersLocked(w *Waiter) error {
 	switch {
 	case s.over:
-		return s.serving
+		return s.session.err
 	case !s.takesLocked():
 		return s.env.LostLog
 	case w.publish.Abandoned():

@@ -64,9 +64,9 @@ type Consumer struct {
 // makeConsumer returns a consumer that is not registered yet. Its id is 0 if the node has just lost its session.
 func (s *Replica) makeConsumer(def machine.QueueDef, opts backend.AttachOptions, listener backend.Listener) *Consumer {
 	return &Consumer{
-		env: s.env, Replica: s, queue: def, id: s.newConsumer(), listener: listener,
+		env: s.env, Replica: s, queue: def, id: s.env.Mode.NewConsumer(s), listener: listener,
 		prefetch: opts.Prefetch, priority: opts.Priority, credit: opts.Credit,
-		done: make(chan struct{}), alarm: machine.Never, verdicts: newVerdicts(),
+		done: make(chan struct{}), alarm: machine.Never, verdicts: verdicts{none: make(chan struct{}, 1)},
 	}
 }
 

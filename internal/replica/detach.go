@@ -21,20 +21,14 @@ type verdicts struct {
 	none   chan struct{} // capacity 1: ending is set and n is 0; sent by leave and wait, received by wait
 }
 
-func newVerdicts() verdicts { return verdicts{none: make(chan struct{}, 1)} }
-
 // enter must be called before the check whether the subscription has ended, and leave when the verdict is in the log or
 // was refused.
 func (v *verdicts) enter() { v.n.Add(1) }
 
 func (v *verdicts) leave() {
 	if v.n.Add(-1) == 0 && v.ending.Load() {
-		v.tell()
+		chans.Notify(v.none)
 	}
-}
-
-func (v *verdicts) tell() {
-	chans.Notify(v.none)
 }
 
 // wait returns when every verdict that found the subscription open is in the log. The subscription must be marked as
@@ -44,7 +38,7 @@ func (v *verdicts) wait() {
 	for v.n.Load() > 0 {
 		<-v.none
 	}
-	v.tell() // for another waiting goroutine
+	chans.Notify(v.none) // for another waiting goroutine
 }
 
 // Done implements backend.Consumer.
@@ -223,9 +217,7 @@ func (s *Consumer) close() error {
 		return nil // the consumer is already gone, with its queue, its broker or its log
 	}
 	life := s.env.Mode.Lifetime(s.id)
-	_, err := s.Replica.Call(life, attachment(&s.queue), func(dst []byte, at machine.Instant) []byte {
-		return machine.Detach{Queue: s.queue.ID, Consumer: s.id}.AppendTo(dst, at)
-	})
+	_, err := s.Replica.Call(life, attachment(&s.queue), machine.Detach{Queue: s.queue.ID, Consumer: s.id}.AppendTo)
 	if err != nil && !errors.Is(err, engine.ErrClosed) && life.Err() == nil {
 		return errtext.Errorf("subscription to %.255q: close: %w", s.queue.Name, err)
 	}

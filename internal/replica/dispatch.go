@@ -6,22 +6,19 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// newConsumer returns an id that was never used before. It is 0 if the node has just lost its session.
-func (s *Replica) newConsumer() machine.ConsumerID { return s.env.Mode.NewConsumer(s) }
-
 // NextConsumer returns an id in the session that this broker has opened as the leader.
 func (s *Replica) NextConsumer() machine.ConsumerID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.consumers++
-	return machine.ConsumerID(s.session)<<32 | machine.ConsumerID(s.consumers)
+	s.session.consumers++
+	return machine.ConsumerID(s.session.id)<<32 | machine.ConsumerID(s.session.consumers)
 }
 
 func (s *Replica) register(sub *Consumer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.over {
-		s.endLocked(sub, s.serving)
+		s.endLocked(sub, s.session.err)
 		return
 	}
 	s.subs[sub.id], s.consumed = sub, true

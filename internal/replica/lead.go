@@ -8,6 +8,15 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
+// session is the state of the session that this broker opens each time it begins to lead. It is guarded by Replica.mu.
+type session struct {
+	id        uint32
+	consumers uint32 // consumer IDs issued in this session
+	term      uint64 // how often this replica has begun to lead
+	resuming  bool   // the clock of the machine may be wrong for this broker, and leadLocked is about to correct it
+	err       error  // why consumers cannot attach; nil while the session is open. Final once Close has begun
+}
+
 // Lead implements Machine. It may be called before opened.
 func (s *Replica) Lead(leading bool) {
 	s.Leads.Store(leading)
@@ -27,7 +36,7 @@ func (s *Replica) Lead(leading bool) {
 		s.beginLocked()
 	default:
 		s.leading = false
-		s.wake = 0
+		s.timer.tick = 0
 		s.setTimerLocked()
 		s.serveLocked(errNoSession)
 		for id, sub := range s.subs {
@@ -64,9 +73,9 @@ func (s *Replica) beginLocked() {
 // other order messages that become due would be delivered to consumers of the previous session. Those no longer exist,
 // so the messages would fail.
 func (s *Replica) leadLocked() {
-	s.terms++
-	s.resuming = s.m.Opened()
-	turn := s.terms
+	s.session.term++
+	s.session.resuming = s.m.Opened()
+	turn := s.session.term
 	s.starts.Go(func() { // ends with the answer, which comes at the latest when the log is closed
 		if !s.InMemory {
 			s.env.Mode.SetRules(s)
@@ -75,8 +84,8 @@ func (s *Replica) leadLocked() {
 		s.mu.Lock()
 		lease := s.env.Mode.Lease(s.Number, s.m)
 		before, now := s.m.Clock, s.resumeLocked(set)
-		if turn == s.terms {
-			s.resuming = s.resuming || now != before
+		if turn == s.session.term {
+			s.session.resuming = s.session.resuming || now != before
 		}
 		s.mu.Unlock()
 		if by := time.Duration(now.Offset - before.Offset); s.Number == 1 && by.Abs() > time.Second {
@@ -95,8 +104,8 @@ func (s *Replica) leadLocked() {
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.resuming = s.resuming && turn != s.terms
-		if turn == s.terms && s.leading && !s.over {
+		s.session.resuming = s.session.resuming && turn != s.session.term
+		if turn == s.session.term && s.leading && !s.over {
 			s.run(nil, s.m.LeadInSteps(nil, func(out []machine.Effect) []machine.Effect {
 				s.run(nil, out)
 				s.yieldLocked()
@@ -104,7 +113,7 @@ func (s *Replica) leadLocked() {
 			}))
 		}
 		if err != nil {
-			if turn == s.terms { // otherwise another open is under way, or has succeeded
+			if turn == s.session.term { // otherwise another open is under way, or has succeeded
 				s.serveLocked(err)
 				s.leadAgainLocked(turn)
 			}
@@ -113,10 +122,10 @@ func (s *Replica) leadLocked() {
 		// If leadership was lost and won again meanwhile another open is under way. It ends this session, and consumers
 		// that attach in this session until then must be told.
 		session := uint32(answer.Code - machine.AnswerNumber)
-		if !s.leading || s.over || session <= s.session {
+		if !s.leading || s.over || session <= s.session.id {
 			return
 		}
-		s.session, s.consumers = session, 0
+		s.session.id, s.session.consumers = session, 0
 		for id, sub := range s.subs {
 			if id.Session() != session && !id.OfNode() {
 				s.endLocked(sub, s.env.LostLog)
@@ -135,7 +144,7 @@ func (s *Replica) leadAgainLocked(turn uint64) {
 	s.env.Clock.AfterFunc(retryPause, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if turn == s.terms && s.leading && !s.over {
+		if turn == s.session.term && s.leading && !s.over {
 			s.leadLocked()
 		}
 	})
@@ -148,7 +157,7 @@ func (s *Replica) serveLocked(err error) {
 	if s.over {
 		return
 	}
-	s.serving = err
+	s.session.err = err
 	s.announceLocked()
 }
 
@@ -160,7 +169,7 @@ func (s *Replica) Serves(ctx context.Context) error {
 	anywhere := s.env.Mode.AnyNode()
 	for {
 		s.mu.Lock()
-		serving, leading, shared, over, turned := s.serving, s.leading, s.shared, s.over, s.changed
+		serving, leading, shared, over, turned := s.session.err, s.leading, s.shared, s.over, s.changed
 		s.mu.Unlock()
 		switch {
 		case over || !anywhere && serving != nil && !errors.Is(serving, errNoSession):

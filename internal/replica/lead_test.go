@@ -71,7 +71,7 @@ func TestLeadBeforeOpened(t *testing.T) {
 	s.Lead(true)
 	s.mu.Lock()
 	s.run(nil, []machine.Effect{{Kind: machine.EffectWake, At: 1}})
-	set := s.stopWake != nil
+	set := s.timer.stop != nil
 	s.mu.Unlock()
 	require.False(t, set, "a tick without a log")
 	s.Opened(log)
@@ -88,7 +88,7 @@ func TestNoTickBeforeTheSession(t *testing.T) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.run(nil, []machine.Effect{{Kind: machine.EffectWake, At: s.env.Now() + machine.Instant(time.Hour)}})
-		return s.stopWake != nil
+		return s.timer.stop != nil
 	}
 	s.m.Offset = -machine.Instant(72 * time.Hour)
 	s.Opened(log)

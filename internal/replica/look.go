@@ -27,11 +27,7 @@ func (s *Replica) ScheduleStates() (all []machine.ScheduleState, offset machine.
 
 // SettingsOr returns a queue as its shard has it, or def if it is gone. Update waits for the shard, and not for each node's catalogue.
 func (s *Replica) SettingsOr(def machine.QueueDef) machine.QueueDef {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if q := s.m.Queues[def.ID]; q != nil {
-		return q.Def
-	}
+	s.inQueue(def.ID, func(q *machine.Queue) { def = q.Def })
 	return def
 }
 
@@ -59,19 +55,15 @@ func (s *Replica) reportEndingLocked() {
 }
 
 // Behind reports whether this shard is led here and a queue in it has an older definition than revision.
-func (s *Replica) Behind(id machine.QueueID, revision uint64) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	q := s.m.Queues[id]
-	return s.leading && s.Log != nil && q != nil && q.Revision < revision
+func (s *Replica) Behind(id machine.QueueID, revision uint64) (behind bool) {
+	s.inQueue(id, func(q *machine.Queue) { behind = s.leading && s.Log != nil && q.Revision < revision })
+	return behind
 }
 
 // Lacks reports whether a queue in this replica has an older definition than revision.
-func (s *Replica) Lacks(id machine.QueueID, revision uint64) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	q := s.m.Queues[id]
-	return q != nil && q.Revision < revision
+func (s *Replica) Lacks(id machine.QueueID, revision uint64) (lacks bool) {
+	s.inQueue(id, func(q *machine.Queue) { lacks = q.Revision < revision })
+	return lacks
 }
 
 // IsOver reports whether the session of a node has ended, as far as the catalogue here knows.
@@ -90,3 +82,6 @@ func (s *Replica) WasOpened() bool {
 
 // ReportEnding is reportEndingLocked for a node that may have begun to lead the metadata group.
 func (s *Replica) ReportEnding() { s.Look(func(*machine.Machine) { s.reportEndingLocked() }) }
+
+// nowLocked returns the time that the machine would have if it got a command now.
+func (s *Replica) nowLocked() machine.Instant { return max(s.m.Now, s.env.Now()+s.m.Ahead) }

@@ -76,10 +76,7 @@ func (s *Consumer) MergeWith(transient *Replica) {
 	s.listener.Notify(backend.OverlayAttached, overlay.ticket(0, 0))
 	j.attached.Store(true)
 	s.wake()
-	s.mu.Lock()
-	closed := s.ended != nil
-	s.mu.Unlock()
-	if closed {
+	if s.Err() != nil {
 		_ = overlay.Close() // Close of s may have come before overlay was attached
 		return
 	}
@@ -160,10 +157,7 @@ func (s *Consumer) of(overlay bool) *Consumer {
 func (s *Consumer) origin(j *merge, l *backend.Delivery) (*Consumer, uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	from := s
-	if l.Overlay {
-		from = j.overlay
-	}
+	from := s.of(l.Overlay)
 	if tag, ok := j.shown[shownLoan{l.Overlay, l.Tag}]; ok {
 		return from, tag
 	}
@@ -283,9 +277,7 @@ func (s *Consumer) balance(j *merge) {
 		prefetch = 0
 	}
 	// An error, here and below, means that the overlay is being closed.
-	_ = j.overlay.Replica.Post(func(dst []byte, at machine.Instant) []byte {
-		return machine.Attach{Queue: s.queue.ID, Consumer: j.overlay.id, Prefetch: prefetch}.AppendTo(dst, at)
-	})
+	_ = j.overlay.Replica.Post(machine.Attach{Queue: s.queue.ID, Consumer: j.overlay.id, Prefetch: prefetch}.AppendTo)
 	if shut {
 		j.overlay.GiveBack()
 	}

@@ -6,15 +6,9 @@ import "github.com/boursemq/bourse/internal/machine"
 func (s *Replica) FollowBase(id machine.QueueID) {
 	s.syncing.Lock()
 	defer s.syncing.Unlock()
-	s.Base.mu.Lock()
-	q := s.Base.m.Queues[id]
 	var def machine.QueueDef
 	paused := false
-	if q != nil {
-		def, paused = OverlaySettings(q.Def), q.Paused()
-	}
-	s.Base.mu.Unlock()
-	if q == nil {
+	if !s.Base.inQueue(id, func(q *machine.Queue) { def, paused = OverlaySettings(q.Def), q.Paused() }) {
 		return // the queue was deleted, and its transient part will be closed
 	}
 	s.mu.Lock()

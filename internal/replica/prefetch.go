@@ -68,6 +68,7 @@ func (c *prefetches) amend(n int32) bool {
 // crediting is the proposal of a prefetch. The local log writes it with the last value that it was given, so all handlers
 // that finish during one write share it, as their acks share an ackRecord.
 type crediting struct {
+	consuming
 	sub      *Consumer
 	patience context.Context
 	prefetch int32
@@ -81,8 +82,7 @@ func (p *crediting) AppendTo(dst []byte) []byte {
 }
 
 func (p *crediting) encode(dst []byte) []byte {
-	s := p.sub
-	return machine.Attach{Queue: s.queue.ID, Consumer: s.id, Prefetch: p.prefetch}.AppendTo(dst, p.at)
+	return machine.Attach{Queue: p.sub.queue.ID, Consumer: p.sub.id, Prefetch: p.prefetch}.AppendTo(dst, p.at)
 }
 
 // Seal implements storage.Sealer.
@@ -99,12 +99,6 @@ func (p *crediting) shut() {
 		c.open = nil
 	}
 }
-
-// Durable implements Proposal.
-func (p *crediting) Durable() bool { return false }
-
-// Frees implements storage.Freer: consumers must go on when the disk is full.
-func (p *crediting) Frees() bool { return true }
 
 // Patience implements storage.Impatient.
 func (p *crediting) Patience() context.Context { return p.sub.env.Guard.Shield(p.patience) }

@@ -30,6 +30,13 @@ func (p *posting) Frees() bool { return p.how == Freeing || p.how == Passing } /
 
 func (p *posting) Done(engine.Answer, error) {}
 
+// consuming is embedded in the proposals of a consumer. They wait for no fsync, and a full disk admits them because consumers free space.
+type consuming struct{}
+
+func (consuming) Durable() bool { return false }
+
+func (consuming) Frees() bool { return true } // for storage.Freer
+
 // Durability is what a command requires of the log.
 type Durability byte
 

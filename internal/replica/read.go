@@ -46,15 +46,10 @@ func (s *Consumer) readFailed(d *backend.Delivery, cause error) error {
 		s.endHold(d.Tag)
 		return backend.ErrStaleDelivery
 	}
-	seq := s.seq(d)
+	var seq uint64 // stays 0 if the delivery is over
+	s.Replica.inQueue(s.queue.ID, func(q *machine.Queue) { seq = q.Lent(s.id, d.Tag, d.Slot) })
 	s.unreadable(d, cause)
 	return errtext.Errorf("message %d: %w: %w", seq, backend.ErrUnreadable, cause)
-}
-
-// seq is the number of the message in the queue; 0 if the delivery is over.
-func (s *Consumer) seq(d *backend.Delivery) (seq uint64) {
-	s.inQueue(func(_ *machine.Machine, q *machine.Queue) { seq = q.Lent(s.id, d.Tag, d.Slot) })
-	return seq
 }
 
 // beside reports whether the message at ref is close to the one that was read before.
@@ -79,15 +74,14 @@ func (s *Consumer) beside(ref engine.Ref) bool {
 // An engine of several nodes reads the copy of this node, and does not tell whether another copy is intact. There the
 // message stays unacked until its deadline.
 func (s *Consumer) unreadable(d *backend.Delivery, cause error) {
-	b := s.env
 	if s.Replica.Local == nil && !s.Replica.InMemory {
 		return
 	}
-	def, ok := b.Routes.Load().QueueByID(s.queue.ID)
+	def, ok := s.env.Routes.Load().QueueByID(s.queue.ID)
 	if !ok {
 		return
 	}
-	left := time.Duration(d.Deadline - b.Now())
+	left := time.Duration(d.Deadline - s.env.Now())
 	v, pause := machine.VerdictRelease, min(max(left, 0), def.AckDeadline) // the clock may have been set back
 	if errors.Is(cause, storage.ErrNoDescriptor) {
 		pause = min(pause, time.Second) // it passes soon, and meanwhile it hits one message after another

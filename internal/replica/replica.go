@@ -18,80 +18,71 @@ import (
 // Replica is the environment of a machine: it applies the commands of the log to the machine, and carries out the effects
 // that the machine orders. It implements Machine.
 type Replica struct {
-	env    *Env           // fixed, as is number
-	Log    engine.Log     // set by opened, before which nothing is proposed; fixed after that
-	Local  *local.Log     // log, if that is the write-ahead log of this process, whose records can be filled until they are written
-	Reader payload.Reader // of log
+	// Fixed before the first proposal. Opened sets Log, Local and Reader.
+	env      *Env
+	Log      engine.Log
+	Local    *local.Log // Log, if that is the write-ahead log of this process, whose records can be amended until they are written
+	Reader   payload.Reader
+	Number   uint64
+	IsGroup  bool     // a Raft group that any number of queues share
+	InMemory bool     // the log is in memory, and the messages are lost with it
+	Base     *Replica // for an overlay, the replica of its durable queue; else nil
 
-	Number  uint64
-	IsGroup bool // it is a Raft group, which any number of queues share
-	// inMemory: the log is a memoryLog, and the messages are lost with it.
-	InMemory bool
-	Base     *Replica // the durable shard whose queue this is the transient part of; nil: it is none
+	// Read without mu.
+	gone           atomic.Bool  // closed because its queue was deleted
+	Leads          atomic.Bool  // the engine has made it the leader
+	ahead, Offset  atomic.Int64 // copies of m.Ahead and m.Offset
+	synced         atomic.Int64 // an instant of the machine: all that happened before it is fsynced
+	resultsDropped atomic.Int64 // the last minute in which dropping results was logged
 
-	gone    atomic.Bool     // closed because its queue was deleted
-	Leads   atomic.Bool     // leading, for code that must not take mu
-	ahead   atomic.Int64    // m.Ahead, likewise
-	Offset  atomic.Int64    // m.Offset, likewise
-	syncing invariant.Mutex // held by syncTransientPart
+	// Each serialises one kind of long operation. The channels are locks of capacity 1 whose wait a context can end.
+	syncing   invariant.Mutex // held by FollowBase
+	preparing chan struct{}   // from the preparation of an update or a purge until its answer
+	drafting  chan struct{}   // likewise for a long change of the topology; nil if the machine has no topology
+	starts    sync.WaitGroup  // the goroutines that Close waits for
 
-	preparing chan struct{} // capacity 1: full from the preparation of an update or a purge until its answer
-	drafting  chan struct{} // likewise for a long change of the declarations; nil if the machine has none
+	mu      invariant.Mutex // guards all below; never held around a proposal
+	m       *machine.Machine
+	out     []machine.Effect // scratch space
+	index   uint64           // of the last command; 0: none was applied since the start or a snapshot
+	leading bool
+	shared  bool          // m.Shared, as last announced
+	over    bool          // Close has begun
+	changed chan struct{} // see Look
+	metered bool          // the replay is over, so what m counts is new activity
 
-	synced         atomic.Int64 // an instant of the machine; what happened before it is on stable storage, see secure
-	resultsDropped atomic.Int64 // the last minute in which spareDisk has done so
+	subs     map[machine.ConsumerID]*Consumer
+	prefetch int                         // the sum over all consumers
+	consumed bool                        // a consumer has been registered at some time
+	touched  []*Consumer                 // those that got a delivery in this Apply
+	draining map[*Consumer]chan struct{} // see idle
+	alarms   *btree.BTreeG[alarm]
 
-	mu         invariant.Mutex // guards below; taken before Subscription.mu, never around a proposal
-	m          *machine.Machine
-	out        []machine.Effect // reused
-	index      uint64           // of the last command; 0: none was applied since the start or a snapshot
-	leading    bool
-	resuming   bool // the clock of the machine may be wrong for this broker, and leadLocked is about to correct it
-	metered    bool // what m counts is for Activity, and not of a replay
-	subs       map[machine.ConsumerID]*Consumer
-	fullQueues map[machine.QueueID]*fullQueue // where publishes wait; removed when they are empty
-	draining   map[*Consumer]chan struct{}    // closed when the subscription has no unacked deliveries left, see idle
-	followed   map[machine.QueueID]*followed  // by callers of Arrivals; nil: none
-	followEnds machine.Instant                // of the machine: when the last of them is over
-	prefetch   int                            // of all subs
-	consumers  uint32                         // consumers attached in this session
-	session    uint32
-	serving    error           // why consumers cannot attach; nil while a session is open
-	changed    chan struct{}   // closed and replaced when serving, leading, shared, members or placed queues change
-	shared     bool            // m.Shared, as noteChangesLocked has told
-	consumed   bool            // there was a subscription
-	winding    bool            // windReplicas is at work
-	steps      uint64          // m.Steps.Count, as watchStepsLocked has seen it
-	stopSteps  func() bool     // stops its timer; nil: there was none
-	drafted    *replicaDraft   // nil: none
-	over       bool            // close has begun, and serving no longer changes
-	starts     sync.WaitGroup  // goroutines that open a session, end a preparation, or propose publishes that waited
-	terms      uint64          // how often it began to lead
-	touched    []*Consumer     // subscriptions that got something in this Apply
-	weight     machine.Weight  // of m, as last reported to the memory limit
-	kept       int64           // the part of it that is for an engine.Weighed
-	wake       machine.Instant // when the machine needs a tick; 0: never. On the broker's clock, as are the fields below
-	looked     machine.Instant // when the clock was last checked
-	looks      bool            // m.WaitsForDay when the timer was set
-	alarms     *btree.BTreeG[alarm]
-	rings      machine.Instant // when the timer fires, for the next tick or alarm; 0: it is not set
-	stopWake   func() bool     // stops the timer
+	fullQueues map[machine.QueueID]*fullQueue
+	weight     machine.Weight // of m, as last reported to the memory limit
+	kept       int64          // the share of weight that an engine.Weighed has reported
+
+	session  session
+	timer    timer
+	winding  bool // windReplicas is running
+	steps    stepWatch
+	drafted  *replicaDraft // nil: none
+	arrivals arrivals
 }
 
 func New(b *Env, number uint64, m *machine.Machine) *Replica {
 	if b.Mode.Alone() && m.Role == machine.RoleQueue { // its log is in memory, and is never replayed
 		m.SetRules(machine.RulesLatest)
 	}
-	var drafting chan struct{}
-	if m.Role.Declares() {
-		drafting = make(chan struct{}, 1)
-	}
-	return &Replica{
+	s := &Replica{
 		env: b, Number: number, IsGroup: m.Role == machine.RoleGroup, m: m, subs: make(map[machine.ConsumerID]*Consumer),
 		fullQueues: make(map[machine.QueueID]*fullQueue), draining: make(map[*Consumer]chan struct{}),
-		serving: errNoSession, changed: make(chan struct{}), alarms: btree.NewG(16, byAlarm), preparing: make(chan struct{}, 1),
-		drafting: drafting,
+		session: session{err: errNoSession}, changed: make(chan struct{}), alarms: btree.NewG(16, byAlarm), preparing: make(chan struct{}, 1),
 	}
+	if m.Role.Declares() {
+		s.drafting = make(chan struct{}, 1)
+	}
+	return s
 }
 
 // Opened gives the shard its log, and starts what had to wait for it.
@@ -123,12 +114,12 @@ func (s *Replica) Alone() bool { return s.InMemory || s.env.Mode.Alone() }
 func (s *Replica) Close(why error) error {
 	s.gone.Store(errors.Is(why, engine.ErrQueueGone))
 	s.mu.Lock()
-	s.wake = 0
+	s.timer.tick = 0
 	s.setTimerLocked()
 	s.serveLocked(why)
 	s.over = true
-	if s.stopSteps != nil {
-		s.stopSteps()
+	if s.steps.stop != nil {
+		s.steps.stop()
 	}
 	s.dropDraftLocked()
 	s.mu.Unlock()
@@ -209,9 +200,7 @@ func (s *Replica) Features() []engine.Feature {
 
 // Shards implements engine.Catalogue.
 func (s *Replica) Shards() (all []uint64) {
-	s.mu.Lock()
-	t := s.m.Topology
-	s.mu.Unlock()
+	t := s.topology()
 	for _, plan := range t.Plans() {
 		all = append(all, plan.Group)
 	}
@@ -225,11 +214,12 @@ func (s *Replica) Shards() (all []uint64) {
 
 // Apart returns sets of shards whose leaders should be on different nodes: for each whole the Raft groups of its partitions. The engine
 // on Raft asks the catalogue for them.
-func (s *Replica) Apart() [][]uint64 {
+func (s *Replica) Apart() [][]uint64 { return s.topology().Apart() }
+
+func (s *Replica) topology() *machine.Topology {
 	s.mu.Lock()
-	t := s.m.Topology
-	s.mu.Unlock()
-	return t.Apart()
+	defer s.mu.Unlock()
+	return s.m.Topology
 }
 
 // OpenInMemory returns a replica of m on a log in memory, which it leads. base is the replica whose overlay this is, or nil.

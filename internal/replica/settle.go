@@ -120,6 +120,7 @@ var settlings = sync.Pool{New: func() any { return new(settling) }}
 
 // settling is the proposal of a verdict whose caller does not wait.
 type settling struct {
+	consuming
 	sub     *Consumer
 	command machine.Settle
 	at      machine.Instant // read before Propose, which may call AppendTo under a lock
@@ -140,12 +141,6 @@ func (p *settling) set(s *Consumer, v *backend.Settlement) {
 
 // AppendTo implements Proposal.
 func (p *settling) AppendTo(dst []byte) []byte { return p.command.AppendTo(dst, p.at) }
-
-// Durable implements Proposal.
-func (*settling) Durable() bool { return false }
-
-// Frees implements storage.Freer.
-func (*settling) Frees() bool { return true }
 
 // Done implements Proposal.
 func (p *settling) Done(_ engine.Answer, err error) {
@@ -282,6 +277,7 @@ func (s *Consumer) AckUpTo(tag uint64) error {
 
 // acking is the proposal of an AckUpTo.
 type acking struct {
+	consuming
 	sub *Consumer
 	tag uint64
 }
@@ -305,12 +301,6 @@ func (a *acking) propose(long bool) error {
 func (a *acking) AppendTo(dst []byte) []byte {
 	return machine.AckUpTo{Queue: a.sub.queue.ID, Consumer: a.sub.id, Tag: a.tag}.AppendTo(dst, a.sub.env.Now())
 }
-
-// Durable implements Proposal.
-func (a *acking) Durable() bool { return false }
-
-// Frees implements storage.Freer.
-func (a *acking) Frees() bool { return true }
 
 // Done implements Proposal.
 func (a *acking) Done(engine.Answer, error) { a.sub.returnedUpTo(a.tag) }

@@ -25,7 +25,7 @@ func (s *Replica) Secure(ctx context.Context, done machine.Instant) error {
 func (s *Replica) Track(queue machine.QueueID, id string) (t backend.Tracked, ok bool) {
 	ok = s.inQueue(queue, func(q *machine.Queue) {
 		t = backend.Tracked{QueueID: queue, Offset: s.m.Offset, Tracks: q.Def.Status.Window != 0, KnowsAll: q.KnowsAll()}
-		t.Status, t.Found = q.Status(id, max(s.m.Now, s.env.Now()+s.m.Ahead))
+		t.Status, t.Found = q.Status(id, s.nowLocked())
 	})
 	return t, ok
 }

@@ -118,14 +118,20 @@ func (s *Replica) unprepare(all []preparation, gaveUp bool) {
 // keepPrepared is how long a replica keeps a preparation after its last step. Its proposer may have given up, or died.
 const keepPrepared = time.Minute
 
+// stepWatch drops abandoned preparations. It is guarded by Replica.mu.
+type stepWatch struct {
+	count uint64      // m.Steps.Count when the timer was set
+	stop  func() bool // stops the timer; nil: it was never set
+}
+
 func (s *Replica) watchStepsLocked() {
-	if s.steps == s.m.Steps.Count || s.over {
+	if s.steps.count == s.m.Steps.Count || s.over {
 		return
 	}
-	if s.steps = s.m.Steps.Count; s.stopSteps != nil {
-		s.stopSteps()
+	if s.steps.count = s.m.Steps.Count; s.steps.stop != nil {
+		s.steps.stop()
 	}
-	s.stopSteps = s.env.Clock.AfterFunc(keepPrepared, func() { s.Look((*machine.Machine).UnprepareAll) })
+	s.steps.stop = s.env.Clock.AfterFunc(keepPrepared, func() { s.Look((*machine.Machine).UnprepareAll) })
 }
 
 // PrepareUpdates is prepare for new settings of queues, which have their defaults.

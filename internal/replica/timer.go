@@ -9,11 +9,20 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
+// timer is the one timer of a replica. Its instants are on the broker's clock. It is guarded by Replica.mu.
+type timer struct {
+	tick    machine.Instant // when the machine needs a tick; 0: never
+	checked machine.Instant // when the wall clock was last checked
+	checks  bool            // m.WaitsForDay when the timer was set
+	at      machine.Instant // when it expires; 0: it is not set
+	stop    func() bool
+}
+
 // setTimerLocked sets the timer to the next tick, alarm or check of the clock.
 func (s *Replica) setTimerLocked() {
-	at := s.wake
-	if s.looks = s.m.WaitsForDay(); s.looks && at != 0 && s.env.Clock.Silent() {
-		at = min(at, s.looked+machine.Instant(lookPause))
+	at := s.timer.tick
+	if s.timer.checks = s.m.WaitsForDay(); s.timer.checks && at != 0 && s.env.Clock.Silent() {
+		at = min(at, s.timer.checked+machine.Instant(lookPause))
 	}
 	if first, ok := s.alarms.Min(); ok && (at == 0 || first.at < at) {
 		at = first.at
@@ -21,15 +30,15 @@ func (s *Replica) setTimerLocked() {
 	if s.env.Closing.Load() {
 		at = 0
 	}
-	if at == s.rings {
+	if at == s.timer.at {
 		return
 	}
-	if s.stopWake != nil {
-		s.stopWake()
-		s.stopWake = nil
+	if s.timer.stop != nil {
+		s.timer.stop()
+		s.timer.stop = nil
 	}
-	if s.rings = at; at != 0 {
-		s.stopWake = s.env.Clock.AfterFunc(time.Duration(at-s.env.Now()), func() { s.ring(at) })
+	if s.timer.at = at; at != 0 {
+		s.timer.stop = s.env.Clock.AfterFunc(time.Duration(at-s.env.Now()), func() { s.ring(at) })
 	}
 }
 
@@ -40,16 +49,16 @@ const retryPause = time.Second
 func (s *Replica) ring(at machine.Instant) {
 	set := s.env.Clock.Correction()
 	s.mu.Lock()
-	if s.rings == at {
-		s.rings, s.stopWake = 0, nil
+	if s.timer.at == at {
+		s.timer.at, s.timer.stop = 0, nil
 	}
 	at = max(at, s.env.Now())
-	s.looked = at
+	s.timer.checked = at
 	_, late := s.m.Behind(set)
 	late = late && s.leading
-	due := s.wake != 0 && s.wake <= at
+	due := s.timer.tick != 0 && s.timer.tick <= at
 	if due {
-		s.wake = 0 // the machine says when the next one is
+		s.timer.tick = 0 // the machine says when the next one is
 	} else {
 		s.m.Review()
 	}
@@ -106,7 +115,7 @@ func (s *Replica) wind(at machine.Instant) {
 	stale := false
 	_ = s.drive(context.Background(), Passing, func() (_ Encoder, done bool) { // it proposes nothing, so it cannot fail
 		set, now := s.env.Clock.Correction(), s.env.Now()
-		stale = s.resuming && !s.m.Shared
+		stale = s.session.resuming && !s.m.Shared
 		offset, _ = s.m.Behind(set)
 		if done = stale || s.over || !s.Alone(); !done {
 			since, done = s.m.PrepareWall(offset, now, each)

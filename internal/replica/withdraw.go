@@ -45,13 +45,6 @@ func (s *Consumer) removedBy(why backend.Withdrawal, tag uint64) (taken bool) {
 	return taken
 }
 
-// aborted records that Abort is why a delivery was just withdrawn.
-func (s *Consumer) aborted(tag uint64) {
-	if s.removedBy(backend.ByAbort, tag) {
-		s.listener.Notify(backend.Aborted, s.ticket(tag, 0))
-	}
-}
-
 // Withdrawn implements backend.Settler.
 func (s *Consumer) Withdrawn(t backend.Ticket) backend.Withdrawal {
 	from := s.of(t.Overlay)
@@ -66,14 +59,6 @@ func (s *Consumer) Withdrawn(t backend.Ticket) backend.Withdrawal {
 // Abandon implements backend.Settler.
 func (s *Consumer) Abandon(t backend.Ticket) { s.of(t.Overlay).endHold(t.Tag) }
 
-// heldLocked is called for a delivery that was just withdrawn and still holds its group. If Next had not taken it, no consumer will
-// ever settle it.
-func (s *Replica) heldLocked(sub *Consumer, tag uint64) {
-	if !sub.removedBy(backend.ByCancel, tag) { // an EffectAbort comes afterwards
-		s.env.Clock.AfterFunc(0, func() { sub.endHold(tag) }) // nothing is proposed under the lock, and a TestClock waits for its timers
-	}
-}
-
 // endUnseenHoldsLocked is heldLocked after a snapshot, which may have skipped the cancellation or the whole delivery.
 func (s *Replica) endUnseenHoldsLocked(q *machine.Queue, sub *Consumer) {
 	for _, tag := range q.HoldsOf(sub.id) {
@@ -81,7 +66,7 @@ func (s *Replica) endUnseenHoldsLocked(q *machine.Queue, sub *Consumer) {
 		_, buffered := sub.findLocked(tag)
 		sub.mu.Unlock()
 		if buffered || tag > sub.lastTag {
-			s.env.Clock.AfterFunc(0, func() { sub.endHold(tag) })
+			sub.endHoldLater(tag)
 		}
 	}
 }
@@ -97,3 +82,6 @@ func (s *Consumer) endHold(tag uint64) {
 		_ = s.Replica.Propose(&posting{env: s.env, how: Passing, encode: release.AppendTo})
 	}
 }
+
+// endHoldLater is endHold for callers that hold Replica.mu. It uses a timer, not a goroutine, because a TestClock waits for its timers.
+func (s *Consumer) endHoldLater(tag uint64) { s.env.Clock.AfterFunc(0, func() { s.endHold(tag) }) }
