@@ -134,37 +134,6 @@ func (s *Replica) dispatchLocked(sub *Consumer, e *machine.Effect) {
 	}
 }
 
-// weighLocked reports to the memory limit what the last commands have changed.
-func (s *Replica) weighLocked(change machine.Weight) {
-	if change != (machine.Weight{}) {
-		s.weight = s.weight.Plus(change)
-		s.env.Gate.Weighs(change)
-	}
-	if change.Outcomes == 0 {
-		return
-	}
-	if !s.InMemory {
-		s.env.Mode.Foresee(change.Outcomes)
-	}
-	if limit, first := s.env.Gate.OutcomesExceed(); first {
-		s.env.Log.Warn("the outcomes of jobs and generated ids take more than half of the memory limit, and the rest comes on top of it",
-			"limit", limit, "cure", "a lower StatusMemory.MaxBytes or Dedup.MaxIDs, or a higher Options.MemoryLimit")
-	}
-}
-
-// weighNothingLocked gives back the memory of a machine that is closed or replaced.
-func (s *Replica) weighNothingLocked() {
-	s.weighLocked(machine.Weight{}.Minus(s.weight))
-}
-
-func (s *Replica) weighBodiesLocked(bodies engine.Bodies) {
-	if w, ok := bodies.(engine.Weighed); ok {
-		before := s.kept
-		s.kept = w.Memory()
-		s.weighLocked(machine.Weight{Messages: s.kept - before})
-	}
-}
-
 // reckonLocked copies the clock of the machine for code that must not take mu.
 func (s *Replica) reckonLocked() {
 	if c := s.m.Clock; int64(c.Ahead) != s.ahead.Load() || int64(c.Offset) != s.Offset.Load() {
@@ -184,3 +153,39 @@ func (s *Replica) noteChangesLocked(entries []engine.Entry) {
 		s.announceLocked()
 	}
 }
+
+// lendLocked sends a delivery to its subscription.
+func (s *Replica) lendLocked(sub *Consumer, e *machine.Effect) {
+	if len(sub.incoming) == 0 {
+		s.touched = append(s.touched, sub)
+	}
+	sub.incoming = append(sub.incoming, sub.deliveryOf(e, s.m.Ahead))
+	sub.lastTag = e.Tag
+	l := &sub.incoming[len(sub.incoming)-1]
+	if l.Recall = recallAt(l.Deadline, e.At-s.m.Now); l.Recall < sub.alarm {
+		s.setAlarmLocked(sub, l.Recall)
+	}
+}
+
+// wakeTouchedLocked wakes each consumer once for everything that a batch brought it.
+func (s *Replica) wakeTouchedLocked() {
+	for i, sub := range s.touched {
+		sub.push()
+		sub.wake()
+		s.touched[i] = nil
+	}
+	s.touched = s.touched[:0]
+}
+
+// reportEndingLocked tells the expirer of the queues of this shard that are ending. It is for states that were not reached by
+// applying commands, and so gave no effect.
+func (s *Replica) reportEndingLocked() {
+	for _, q := range s.m.Order {
+		if q.Ending() != machine.EndsNot {
+			s.env.On.Ending(q.Def.ID)
+		}
+	}
+}
+
+// ReportEnding is reportEndingLocked for a node that may have begun to lead the metadata group.
+func (s *Replica) ReportEnding() { s.Look(func(*machine.Machine) { s.reportEndingLocked() }) }

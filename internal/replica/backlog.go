@@ -10,23 +10,6 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Foremost is what a queue would deliver next, with its level and arrival. If there is nothing it comes after
-// everything else.
-func (s *Replica) Foremost(id machine.QueueID) backend.Delivery {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.foremostLocked(id)
-}
-
-func (s *Replica) foremostLocked(id machine.QueueID) backend.Delivery {
-	if q := s.m.Queues[id]; q != nil {
-		if e, ok := q.Foremost(s.m.Now); ok {
-			return backend.Delivery{Level: e.Level, Arrived: e.Arrived - s.m.Ahead}
-		}
-	}
-	return backend.Delivery{Arrived: machine.Never}
-}
-
 // Backlog implements backend.Regulator.
 func (s *Consumer) Backlog(overlay bool) (b backend.Backlog, ok bool) {
 	from := s.of(overlay)

@@ -9,20 +9,6 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// inQueue calls f with a queue under the lock. It returns false if the replica does not have the queue. s may be nil.
-func (s *Replica) inQueue(id machine.QueueID, f func(q *machine.Queue)) bool {
-	if s == nil {
-		return false
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	q := s.m.Queues[id]
-	if q != nil {
-		f(q)
-	}
-	return q != nil
-}
-
 // Browse appends the messages behind r.Cursor to page, and returns the cursor behind them. It reads the bodies outside the lock.
 func (s *Replica) Browse(r *backend.BrowseRequest, page []backend.Browsed) ([]backend.Browsed, backend.Cursor, error) {
 	c, limit := r.Cursor, min(cmp.Or(r.Limit, machine.BrowsePage), machine.BrowsePage)

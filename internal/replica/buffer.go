@@ -47,21 +47,6 @@ func (s *Consumer) push() {
 	s.incoming = s.incoming[:0]
 }
 
-// keepOnly drops the deliveries in the buffer whose tags are not in held, since they were taken back.
-func (s *Consumer) keepOnly(held map[uint64]bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.buffer = slices.DeleteFunc(s.buffer[s.first:], func(l backend.Delivery) bool { return !held[l.Tag] })
-	s.first = 0
-	s.notify(backend.Withdrew)
-	for tag := range held {
-		if tag >= s.leaving {
-			return
-		}
-	}
-	s.leaving = 0 // these deliveries are back in the queue
-}
-
 func (s *Consumer) wake() { s.listener.Wake() }
 
 // Next implements backend.Receiver.

@@ -158,3 +158,26 @@ func (s *Consumer) announce() {
 		s.listener.Ended(s.ended)
 	}
 }
+
+func (s *Replica) register(sub *Consumer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.over {
+		s.endLocked(sub, s.session.err)
+		return
+	}
+	s.subs[sub.id], s.consumed = sub, true
+	s.prefetch += int(sub.prefetch)
+}
+
+// Subscriptions returns the subscriptions of a queue, without those that Get uses.
+func (s *Replica) Subscriptions(id machine.QueueID) (all []*Consumer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, sub := range s.subs {
+		if sub.queue.ID == id && sub.prefetch > 0 {
+			all = append(all, sub)
+		}
+	}
+	return all
+}

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
@@ -227,4 +228,47 @@ func (s *Consumer) close() error {
 		_ = s.env.On.Retire(life, s.queue.ID)
 	}
 	return nil
+}
+
+func (s *Replica) unregister(sub *Consumer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.forgetLocked(sub)
+}
+
+// endLocked ends a subscription whose consumer the machine has removed, or will remove, without a Detach.
+func (s *Replica) endLocked(sub *Consumer, err error) {
+	sub.end(err)
+	s.forgetLocked(sub)
+}
+
+func (s *Replica) forgetLocked(sub *Consumer) {
+	if s.subs[sub.id] == sub {
+		s.prefetch -= int(sub.prefetch)
+	}
+	delete(s.subs, sub.id)
+	delete(s.draining, sub)
+	s.setAlarmLocked(sub, machine.Never)
+}
+
+// EndAll ends all subscriptions and returns them.
+func (s *Replica) EndAll(err error) (all []*Consumer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, sub := range s.subs {
+		s.endLocked(sub, err)
+		all = append(all, sub)
+	}
+	return all
+}
+
+// CutOff ends the consumers that belong to this node's session, which is lost.
+func (s *Replica) CutOff() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for id, sub := range s.subs {
+		if id.OfNode() {
+			s.endLocked(sub, backend.ErrCutOff)
+		}
+	}
 }

@@ -190,14 +190,6 @@ func (s *Replica) Serves(ctx context.Context) error {
 	}
 }
 
-func (s *Replica) Share() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.leading && !s.m.Shared && s.Log != nil && !s.over {
-		s.leadLocked()
-	}
-}
-
 // resumeLocked returns the clock with which the machine goes on under this broker.
 func (s *Replica) resumeLocked(set machine.Instant) machine.Clock {
 	if !s.m.Shared {
@@ -216,3 +208,44 @@ func (s *Replica) SetRules(r machine.Rules) {
 		_ = s.Propose(&posting{env: s.env, how: Passing, encode: r.AppendTo}) // the next command finds an error too
 	}
 }
+
+// EndSession removes all consumers with one command, by opening another session.
+func (s *Replica) EndSession() {
+	set := s.env.Clock.Correction()
+	s.mu.Lock()
+	before := s.m.Clock
+	s.mu.Unlock()
+	now := before
+	now.Offset, _ = before.Behind(set)
+	// An error means that the log has failed or is led elsewhere. The messages are requeued from there.
+	_ = s.Post(func(dst []byte, at machine.Instant) []byte {
+		return machine.AppendOpenWithClock(dst, at, false, before, now)
+	})
+}
+
+// RemoveNode removes the consumers of this node's session, and leaves those of other nodes.
+func (s *Replica) RemoveNode(session uint32) {
+	s.mu.Lock()
+	consumed := s.consumed // some may have ended just now, without a word to the queue
+	s.mu.Unlock()
+	if consumed && !s.gone.Load() {
+		_ = s.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendPart(dst, at, session, false) })
+	}
+}
+
+// NextConsumer returns an id in the session that this broker has opened as the leader.
+func (s *Replica) NextConsumer() machine.ConsumerID {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.session.consumers++
+	return machine.ConsumerID(s.session.id)<<32 | machine.ConsumerID(s.session.consumers)
+}
+
+// LeadingLocked reports whether this replica acts as the leader. That begins a while after isLeader, when the node knows the time.
+func (s *Replica) LeadingLocked() bool { return s.leading }
+
+// IsLeader reports whether the engine has made this replica the leader.
+func (s *Replica) IsLeader() bool { return s.Leads.Load() }
+
+// Elsewhere reports whether another node carries out what the machine orders. Where only leaders propose, the log says so instead.
+func (s *Replica) Elsewhere() bool { return s.env.Mode.AnyNode() && !s.Leads.Load() }

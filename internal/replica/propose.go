@@ -117,3 +117,41 @@ func (s *Replica) OrGone(err error) error {
 func RefusedForSpace(err error) bool {
 	return errors.Is(err, engine.ErrDiskFull) && !errors.Is(err, engine.ErrUnknownOutcome) && !errors.Is(err, engine.ErrNoQuorum)
 }
+
+// Secure returns when what the machine has done at a time is on stable storage. A local log applies verdicts before it
+// syncs them. That of a cluster syncs everything first.
+func (s *Replica) Secure(ctx context.Context, done machine.Instant) error {
+	if s.InMemory || s.env.Mode.SyncsFirst() || !s.Leads.Load() || int64(done) < s.synced.Load() {
+		return nil
+	}
+	at := s.env.Now()
+	_, err := s.Call(ctx, Freeing, func(dst []byte, _ machine.Instant) []byte { return machine.AppendTick(dst, at) })
+	if err == nil {
+		s.synced.Store(int64(at) + s.ahead.Load()) // no command behind the tick has an earlier time
+	}
+	return err
+}
+
+// Current returns when this replica has all that was confirmed before the call, at whichever node.
+func (s *Replica) Current(ctx context.Context) error {
+	if f, ok := s.Log.(engine.Follower); ok && s.env.Mode.AnyNode() {
+		return s.OrGone(s.env.Mode.UnlessDegraded(s.env.Guard.Shield(ctx), f.CatchUp))
+	}
+	return nil
+}
+
+// Scarce reports whether publishes get ErrDiskFull now.
+func (s *Replica) Scarce() bool {
+	if s.Local != nil {
+		return s.Local.Store().Scarce()
+	}
+	return !s.InMemory && s.env.Mode.Scarce()
+}
+
+// Compress compresses the body for the log of this shard.
+func (s *Replica) Compress(body []byte) *machine.Compressed {
+	if s.InMemory {
+		return nil
+	}
+	return s.env.Compress(body)
+}

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"context"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -137,91 +136,6 @@ func (s *Replica) Close(why error) error {
 	return err
 }
 
-// EndSession removes all consumers with one command, by opening another session.
-func (s *Replica) EndSession() {
-	set := s.env.Clock.Correction()
-	s.mu.Lock()
-	before := s.m.Clock
-	s.mu.Unlock()
-	now := before
-	now.Offset, _ = before.Behind(set)
-	// An error means that the log has failed or is led elsewhere. The messages are requeued from there.
-	_ = s.Post(func(dst []byte, at machine.Instant) []byte {
-		return machine.AppendOpenWithClock(dst, at, false, before, now)
-	})
-}
-
-// RemoveNode removes the consumers of this node's session, and leaves those of other nodes.
-func (s *Replica) RemoveNode(session uint32) {
-	s.mu.Lock()
-	consumed := s.consumed // some may have ended just now, without a word to the queue
-	s.mu.Unlock()
-	if consumed && !s.gone.Load() {
-		_ = s.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendPart(dst, at, session, false) })
-	}
-}
-
-// Scarce reports whether publishes get ErrDiskFull now.
-func (s *Replica) Scarce() bool {
-	if s.Local != nil {
-		return s.Local.Store().Scarce()
-	}
-	return !s.InMemory && s.env.Mode.Scarce()
-}
-
-// Current returns when this replica has all that was confirmed before the call, at whichever node.
-func (s *Replica) Current(ctx context.Context) error {
-	if f, ok := s.Log.(engine.Follower); ok && s.env.Mode.AnyNode() {
-		return s.OrGone(s.env.Mode.UnlessDegraded(s.env.Guard.Shield(ctx), f.CatchUp))
-	}
-	return nil
-}
-
-// Compress compresses the body for the log of this shard.
-func (s *Replica) Compress(body []byte) *machine.Compressed {
-	if s.InMemory {
-		return nil
-	}
-	return s.env.Compress(body)
-}
-
-func (s *Replica) Rules() machine.Rules {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.m.Rules()
-}
-
-// Features implements engine.Featured.
-func (s *Replica) Features() []engine.Feature {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.m.Features()
-}
-
-// Shards implements engine.Catalogue.
-func (s *Replica) Shards() (all []uint64) {
-	t := s.topology()
-	for _, plan := range t.Plans() {
-		all = append(all, plan.Group)
-	}
-	for def := range t.Queues {
-		if t.Group(def.ID) == 0 {
-			all = append(all, machine.OwnShard(def.ID))
-		}
-	}
-	return all
-}
-
-// Apart returns sets of shards whose leaders should be on different nodes: for each whole the Raft groups of its partitions. The engine
-// on Raft asks the catalogue for them.
-func (s *Replica) Apart() [][]uint64 { return s.topology().Apart() }
-
-func (s *Replica) topology() *machine.Topology {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.m.Topology
-}
-
 // OpenInMemory returns a replica of m on a log in memory, which it leads. base is the replica whose overlay this is, or nil.
 func OpenInMemory(b *Env, id machine.QueueID, m *machine.Machine, base *Replica) *Replica {
 	s := New(b, machine.OwnShard(id), m)
@@ -230,24 +144,6 @@ func OpenInMemory(b *Env, id machine.QueueID, m *machine.Machine, base *Replica)
 	s.Opened(local.NewMemoryLog(s, &b.Gate))
 	return s
 }
-
-// Look calls f with the machine, under the lock. The channel is closed when the leader, the sessions, the rules or the placed queues
-// change afterwards.
-func (s *Replica) Look(f func(m *machine.Machine)) (changed <-chan struct{}) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	f(s.m)
-	return s.changed
-}
-
-// LeadingLocked reports whether this replica acts as the leader. That begins a while after isLeader, when the node knows the time.
-func (s *Replica) LeadingLocked() bool { return s.leading }
-
-// IsLeader reports whether the engine has made this replica the leader.
-func (s *Replica) IsLeader() bool { return s.Leads.Load() }
-
-// Elsewhere reports whether another node carries out what the machine orders. Where only leaders propose, the log says so instead.
-func (s *Replica) Elsewhere() bool { return s.env.Mode.AnyNode() && !s.Leads.Load() }
 
 // IsOpen reports whether the replay is over. It is for events, which are called under the lock.
 func (s *Replica) IsOpen() bool { return s.Log != nil }

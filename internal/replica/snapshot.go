@@ -2,8 +2,10 @@ package replica
 
 import (
 	"io"
+	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/wire"
@@ -46,4 +48,67 @@ func (s *Replica) Restore(bodies engine.Bodies, r io.Reader) error {
 	s.noteChangesLocked(nil)
 	s.resyncLocked()
 	return nil
+}
+
+// resyncLocked brings the subscriptions of this node in line with a snapshot that has replaced the state. Commands that
+// lent or took back messages may have been skipped.
+func (s *Replica) resyncLocked() {
+	for id, sub := range s.subs {
+		q := s.m.Queues[sub.queue.ID]
+		if q == nil {
+			s.endLocked(sub, engine.ErrQueueGone)
+		}
+		if q == nil || !id.OfNode() || sub.prefetch == 0 { // a Get takes its message from the answer
+			continue
+		}
+		var attached bool
+		if s.out, attached = q.Held(id, 0, s.out[:0]); !attached {
+			continue // the attach is still to come, or the session is over
+		}
+		held := make(map[uint64]bool, len(s.out))
+		for i := range s.out {
+			held[s.out[i].Tag] = true
+		}
+		if epoch := q.EpochOf(id); epoch != 0 {
+			sub.epoch.Store(epoch)
+		}
+		sub.push()
+		s.endUnseenHoldsLocked(q, sub)
+		sub.keepOnly(held)
+		for i := range s.out {
+			if s.out[i].Tag > sub.lastTag {
+				s.lendLocked(sub, &s.out[i])
+			}
+		}
+	}
+	s.wakeTouchedLocked()
+	s.letAllInLocked()
+	s.tellIdleLocked()
+}
+
+// keepOnly drops the deliveries in the buffer whose tags are not in held, since they were taken back.
+func (s *Consumer) keepOnly(held map[uint64]bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.buffer = slices.DeleteFunc(s.buffer[s.first:], func(l backend.Delivery) bool { return !held[l.Tag] })
+	s.first = 0
+	s.notify(backend.Withdrew)
+	for tag := range held {
+		if tag >= s.leaving {
+			return
+		}
+	}
+	s.leaving = 0 // these deliveries are back in the queue
+}
+
+// endUnseenHoldsLocked is heldLocked after a snapshot, which may have skipped the cancellation or the whole delivery.
+func (s *Replica) endUnseenHoldsLocked(q *machine.Queue, sub *Consumer) {
+	for _, tag := range q.HoldsOf(sub.id) {
+		sub.mu.Lock()
+		_, buffered := sub.findLocked(tag)
+		sub.mu.Unlock()
+		if buffered || tag > sub.lastTag {
+			sub.endHoldLater(tag)
+		}
+	}
 }

@@ -163,9 +163,6 @@ func (s *Replica) Purge(ctx context.Context, id machine.QueueID) (engine.Answer,
 	return s.Call(ctx, Freeing, func(dst []byte, at machine.Instant) []byte { return machine.AppendPurge(dst, at, id) })
 }
 
-// knowsStepsLocked reports whether all replicas know the commands that work in steps. Nodes of earlier releases do not.
-func (s *Replica) knowsStepsLocked() bool { return s.Alone() || s.m.Shared }
-
 // EvictsMany reports whether an update to def should make the queue evict in steps.
 func (s *Replica) EvictsMany(def machine.QueueDef) bool {
 	s.mu.Lock()
@@ -191,4 +188,35 @@ func (s *Replica) Finish(ctx context.Context, id machine.QueueID) {
 		more, until = s.m.StepsLeft(id, until)
 		return machine.AppendTick, !more
 	})
+}
+
+// Place proposes what a group lacks until this replica has it, by whichever command. It returns false if ctx ends or the log is closed.
+func (s *Replica) Place(ctx context.Context, plan machine.Plan) bool {
+	var answered chan struct{} // of the command under way; nil: none is
+	for ready := false; ; {
+		s.mu.Lock()
+		step, turned := s.m.Toward(plan), s.changed
+		s.mu.Unlock()
+		switch {
+		case step == nil:
+			return true
+		case !ready:
+			if ready = ctx.Err() == nil && s.Serves(ctx) == nil; !ready {
+				return false
+			}
+			continue
+		case answered == nil:
+			answered = make(chan struct{})
+			if s.Propose(&Calling{posting: posting{env: s.env, how: Freeing, encode: step.AppendTo}, ctx: ctx, done: answered}) != nil {
+				return false
+			}
+		}
+		select {
+		case <-turned:
+		case <-answered:
+			answered = nil
+		case <-ctx.Done():
+			return false
+		}
+	}
 }

@@ -59,18 +59,6 @@ func (s *Consumer) Withdrawn(t backend.Ticket) backend.Withdrawal {
 // Abandon implements backend.Settler.
 func (s *Consumer) Abandon(t backend.Ticket) { s.of(t.Overlay).endHold(t.Tag) }
 
-// endUnseenHoldsLocked is heldLocked after a snapshot, which may have skipped the cancellation or the whole delivery.
-func (s *Replica) endUnseenHoldsLocked(q *machine.Queue, sub *Consumer) {
-	for _, tag := range q.HoldsOf(sub.id) {
-		sub.mu.Lock()
-		_, buffered := sub.findLocked(tag)
-		sub.mu.Unlock()
-		if buffered || tag > sub.lastTag {
-			sub.endHoldLater(tag)
-		}
-	}
-}
-
 // endHold tells the queue that the consumer is done with a withdrawn delivery, if that still holds its group. After an error the hold
 // ends with the consumer, or at the deadline.
 func (s *Consumer) endHold(tag uint64) {
