@@ -31,107 +31,107 @@ func (a *acks) fence() {
 	a.fences++
 }
 
-func (a *acks) takeLocked(s *Consumer) *ackRecord {
-	r := &ackRecord{sub: s}
+func (a *acks) takeLocked(c *Consumer) *ackRecord {
+	rec := &ackRecord{consumer: c}
 	if n := len(a.idle); n > 0 {
-		r, a.idle = a.idle[n-1], a.idle[:n-1]
+		rec, a.idle = a.idle[n-1], a.idle[:n-1]
 	}
-	r.uses++
-	r.open, r.room, r.last, r.list = true, max(a.room, leastAckRoom), 0, r.list[:0]
-	return r
+	rec.uses++
+	rec.open, rec.room, rec.last, rec.list = true, max(a.room, minAckRoom), 0, rec.list[:0]
+	return rec
 }
 
-func (a *acks) putLocked(r *ackRecord) {
-	if len(a.idle) < idleAcks {
-		a.idle = append(a.idle, r)
+func (a *acks) putLocked(rec *ackRecord) {
+	if len(a.idle) < maxIdleAckRecords {
+		a.idle = append(a.idle, rec)
 	}
 }
 
 const (
-	leastAckRoom = 16 // any ack, and usually four, in no more log than a single one would take
-	idleAcks     = 4
+	minAckRoom        = 16 // any ack, and usually four, in no more log than a single one would take
+	maxIdleAckRecords = 4
 )
 
 // ackRecord is the proposal of several acks.
 type ackRecord struct {
 	consuming
-	sub  *Consumer
-	uses uint64 // counts its uses; guarded by acks.mu, as are the fields below
-	open bool   // it can still be filled
-	room int
-	last uint64 // tag of the ack before
-	list []byte
+	consumer *Consumer
+	uses     uint64 // counts its uses; guarded by acks.mu, as are the fields below
+	open     bool   // it can still be filled
+	room     int
+	last     uint64 // tag of the ack before
+	list     []byte
 }
 
 // add puts an ack into the record, if there is room.
-func (r *ackRecord) add(tag uint64, slot machine.SlotID) bool {
-	n := len(r.list)
-	if r.list = machine.AppendAck(r.list, tag, r.last, slot); len(r.list) > r.room {
-		r.list = r.list[:n]
+func (rec *ackRecord) add(tag uint64, slot machine.SlotID) bool {
+	n := len(rec.list)
+	if rec.list = machine.AppendAck(rec.list, tag, rec.last, slot); len(rec.list) > rec.room {
+		rec.list = rec.list[:n]
 		return false
 	}
-	r.last = tag
+	rec.last = tag
 	return true
 }
 
 // AppendTo implements Proposal.
-func (r *ackRecord) AppendTo(dst []byte) []byte {
-	return machine.AppendAcks(dst, 0, r.sub.queue.ID, r.sub.id, nil, r.room)
+func (rec *ackRecord) AppendTo(dst []byte) []byte {
+	return machine.AppendAcks(dst, 0, rec.consumer.queue.ID, rec.consumer.id, nil, rec.room)
 }
 
 // Seal implements storage.Sealer.
-func (r *ackRecord) Seal(data []byte) {
-	now := r.sub.env.Now()
-	a := &r.sub.acks
+func (rec *ackRecord) Seal(data []byte) {
+	now := rec.consumer.env.Now()
+	a := &rec.consumer.acks
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.open == r {
+	if a.open == rec {
 		a.open = nil
 	}
-	r.open = false
-	if len(r.list) < r.room/8 {
-		a.room = r.room / 4
+	rec.open = false
+	if len(rec.list) < rec.room/8 {
+		a.room = rec.room / 4
 	}
-	machine.AppendAcks(data[:0], now, r.sub.queue.ID, r.sub.id, r.list, r.room)
+	machine.AppendAcks(data[:0], now, rec.consumer.queue.ID, rec.consumer.id, rec.list, rec.room)
 }
 
 // Done implements Proposal.
-func (r *ackRecord) Done(engine.Answer, error) {
-	if o, _ := r.sub.owner(); o.merged.Load() != nil {
-		for tag := range (machine.AckList{List: r.list}).All {
-			r.sub.returned(tag)
+func (rec *ackRecord) Done(engine.Answer, error) {
+	if o, _ := rec.consumer.owner(); o.merged.Load() != nil {
+		for tag := range (machine.AckList{List: rec.list}).All {
+			rec.consumer.returned(tag)
 		}
 	}
-	r.sub.notify(backend.Answered)
-	a := &r.sub.acks
+	rec.consumer.notify(backend.Answered)
+	a := &rec.consumer.acks
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.putLocked(r)
+	a.putLocked(rec)
 }
 
-// ackLate puts an ack into the log whose caller does not wait.
-func (s *Consumer) ackLate(log *local.Log, tag uint64, slot machine.SlotID) error {
-	a := &s.acks
+// ackAsync puts an ack into the log whose caller does not wait.
+func (c *Consumer) ackAsync(log *local.Log, tag uint64, slot machine.SlotID) error {
+	a := &c.acks
 	a.mu.Lock()
-	if r := a.open; r != nil {
-		if r.add(tag, slot) {
+	if rec := a.open; rec != nil {
+		if rec.add(tag, slot) {
 			a.mu.Unlock()
 			return nil
 		}
-		a.open, a.room = nil, min(4*r.room, machine.MostAckRoom)
+		a.open, a.room = nil, min(4*rec.room, machine.MostAckRoom)
 	}
-	r := a.takeLocked(s)
-	uses, fences := r.uses, a.fences
-	r.add(tag, slot) // one fits
+	rec := a.takeLocked(c)
+	uses, fences := rec.uses, a.fences
+	rec.add(tag, slot) // one fits
 	a.mu.Unlock()
-	err := log.Propose(r)
+	err := log.Propose(rec)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch {
 	case err != nil:
-		a.putLocked(r)
-	case r.uses == uses && r.open && a.fences == fences: // otherwise it may have been written, and used again
-		a.open = r
+		a.putLocked(rec)
+	case rec.uses == uses && rec.open && a.fences == fences: // otherwise it may have been written, and used again
+		a.open = rec
 	}
 	return err
 }

@@ -10,182 +10,182 @@ import (
 )
 
 // Apply implements Machine. It runs on the log's goroutine.
-func (s *Replica) Apply(bodies engine.Bodies, entries []engine.Entry) {
-	s.mu.Lock()
+func (r *Replica) Apply(bodies engine.Bodies, entries []engine.Entry) {
+	r.mu.Lock()
 	for i := range entries {
 		e := &entries[i]
-		if !s.metered {
-			s.meterFromLocked(e.Cmd)
+		if !r.metered {
+			r.meterFromLocked(e.Cmd)
 		}
 		var res machine.Applied
-		res, s.out = s.m.Apply(e.Ref, e.Cmd, s.out[:0])
-		e.Answer, s.index = res.Answer, e.Index
+		res, r.out = r.m.Apply(e.Ref, e.Cmd, r.out[:0])
+		e.Answer, r.index = res.Answer, e.Index
 		if res.Kept > 0 {
 			bodies.Keep(e.Ref, res.Kept)
 		}
-		s.run(bodies, s.out)
-		if s.m.Shared && s.Number == 1 {
-			s.followDraftLocked(e.Cmd)
+		r.runLocked(bodies, r.out)
+		if r.m.Shared && r.Number == 1 {
+			r.followDraftLocked(e.Cmd)
 		}
 	}
-	if cap(s.out) > 1<<16 {
-		s.out = nil
+	if cap(r.out) > 1<<16 {
+		r.out = nil
 	}
-	if !s.timer.checks && s.m.WaitsForDay() {
-		s.setTimerLocked()
+	if !r.timer.checks && r.m.WaitsForDay() {
+		r.setTimerLocked()
 	}
-	s.wakeTouchedLocked()
-	s.reckonLocked()
-	s.weighLocked(s.m.Weigh())
-	s.weighBodiesLocked(bodies)
-	s.watchStepsLocked()
-	s.noteChangesLocked(entries)
-	if len(s.fullQueues) > 0 {
-		s.letAllInLocked()
+	r.wakeTouchedLocked()
+	r.copyClockLocked()
+	r.weighLocked(r.m.Weigh())
+	r.weighBodiesLocked(bodies)
+	r.watchStepsLocked()
+	r.noteChangesLocked(entries)
+	if len(r.fullQueues) > 0 {
+		r.admitAllLocked()
 	}
-	if len(s.draining) > 0 {
-		s.tellIdleLocked()
+	if len(r.draining) > 0 {
+		r.notifyIdleLocked()
 	}
-	s.mu.Unlock()
+	r.mu.Unlock()
 }
 
-// run carries out the effects. If this replica does not lead, it carries out only those that concern its own store, and
+// runLocked carries out the effects. If this replica does not lead, it carries out only those that concern its own store, and
 // its own consumers in a cluster where those need not be at the leader.
-func (s *Replica) run(bodies engine.Bodies, effects []machine.Effect) {
-	if s.arrivals.queues != nil {
-		s.noteDeliveriesLocked(effects)
+func (r *Replica) runLocked(bodies engine.Bodies, effects []machine.Effect) {
+	if r.arrivals.queues != nil {
+		r.noteDeliveriesLocked(effects)
 	}
 	for i := range effects {
 		e := &effects[i]
 		switch {
 		case e.Kind == machine.EffectFree:
 			bodies.Free(e.Ref)
-			if q := s.m.Queues[e.Queue]; q != nil && e.Reason != 0 && s.leading && s.Log != nil {
-				s.env.On.Dropped(q.Def, e)
+			if q := r.m.Queues[e.Queue]; q != nil && e.Reason != 0 && r.leading && r.Log != nil {
+				r.env.On.Dropped(q.Def, e)
 			}
 			continue
 		case e.Kind == machine.EffectTopology:
-			s.env.On.Declared(s.m.Topology)
+			r.env.On.Declared(r.m.Topology)
 			continue
 		case e.Kind == machine.EffectRetire: // the node that leads the catalogue acts on it
-			s.env.On.Ending(e.Queue)
+			r.env.On.Ending(e.Queue)
 			continue
 		case e.Kind == machine.EffectMembers:
-			s.env.On.Members()
-			s.announceLocked()
+			r.env.On.Members()
+			r.announceLocked()
 			continue
 		case e.Kind == machine.EffectPlaced:
-			s.announceLocked()
+			r.announceLocked()
 			continue
-		case s.Log == nil || !s.leading && !(e.Kind.ForConsumer() && e.Consumer.OfNode()): // leadLocked makes the machine order it again
+		case r.Log == nil || !r.leading && !(e.Kind.ForConsumer() && e.Consumer.OfNode()): // leadLocked makes the machine order it again
 			continue
 		}
 		switch e.Kind {
 		case machine.EffectFree, machine.EffectTopology, machine.EffectRetire, machine.EffectMembers, machine.EffectPlaced: // done above
 		case machine.EffectDeliver, machine.EffectActive, machine.EffectWithdraw, machine.EffectAbort, machine.EffectHold,
 			machine.EffectRecall, machine.EffectGone:
-			if sub := s.subs[e.Consumer]; sub != nil {
-				s.dispatchLocked(sub, e)
+			if c := r.consumers[e.Consumer]; c != nil {
+				r.dispatchLocked(c, e)
 			}
-			if e.Kind == machine.EffectWithdraw && e.Ref != 0 && s.leading && s.env.Log.Enabled(context.Background(), slog.LevelDebug) {
-				s.env.On.Dying(e) // the forwarder reads the message ID for the log
+			if e.Kind == machine.EffectWithdraw && e.Ref != 0 && r.leading && r.env.Log.Enabled(context.Background(), slog.LevelDebug) {
+				r.env.On.Dying(e) // the forwarder reads the message ID for the log
 			}
 		case machine.EffectForward:
-			s.env.On.Dying(e)
+			r.env.On.Dying(e)
 		case machine.EffectFire:
-			s.env.On.Due(machine.ScheduleID(e.Seq))
+			r.env.On.Due(machine.ScheduleID(e.Seq))
 		case machine.EffectWake:
-			if s.session.resuming { // a tick would go by the clock of the previous session; leadLocked makes the machine ask again
+			if r.session.resuming { // a tick would go by the clock of the previous session; leadLocked makes the machine ask again
 				continue
 			}
-			if s.timer.tick = e.At; s.timer.tick != 0 {
-				s.timer.tick -= s.m.Ahead
+			if r.timer.tick = e.At; r.timer.tick != 0 {
+				r.timer.tick -= r.m.Ahead
 			}
-			s.setTimerLocked()
+			r.setTimerLocked()
 		}
 	}
 }
 
 // dispatchLocked carries out an effect on a consumer.
-func (s *Replica) dispatchLocked(sub *Consumer, e *machine.Effect) {
+func (r *Replica) dispatchLocked(c *Consumer, e *machine.Effect) {
 	switch e.Kind { //nolint:exhaustive // run has the other kinds
 	case machine.EffectDeliver:
-		s.lendLocked(sub, e)
+		r.deliverLocked(c, e)
 	case machine.EffectActive:
-		sub.epoch.Store(e.Seq)
+		c.epoch.Store(e.Seq)
 	case machine.EffectWithdraw:
-		sub.push() // the delivery may be in incoming
-		if sub.withdraw(e.Tag); e.Ref == 0 {
-			sub.removedBy(backend.ByCancel, e.Tag)
+		c.push() // the delivery may be in incoming
+		if c.withdraw(e.Tag); e.Ref == 0 {
+			c.removedBy(backend.ByCancel, e.Tag)
 		}
 	case machine.EffectAbort:
-		if sub.removedBy(backend.ByAbort, e.Tag) {
-			sub.listener.Notify(backend.Aborted, sub.ticket(e.Tag, 0))
+		if c.removedBy(backend.ByAbort, e.Tag) {
+			c.listener.Notify(backend.Aborted, c.ticket(e.Tag, 0))
 		}
 	case machine.EffectHold: // a withdrawn delivery still holds its message group, and nobody settles one that Next has not taken
-		if !sub.removedBy(backend.ByCancel, e.Tag) { // an EffectAbort may follow
-			sub.endHoldLater(e.Tag)
+		if !c.removedBy(backend.ByCancel, e.Tag) { // an EffectAbort may follow
+			c.endHoldLater(e.Tag)
 		}
 	case machine.EffectRecall:
-		sub.push() // the deliveries in incoming were requeued too
-		sub.recalled(e.Tag, e.Seq > 0)
+		c.push() // the deliveries in incoming were requeued too
+		c.recalled(e.Tag, e.Seq > 0)
 	case machine.EffectGone:
-		s.endLocked(sub, engine.ErrQueueGone)
+		r.endLocked(c, engine.ErrQueueGone)
 	}
 }
 
-// reckonLocked copies the clock of the machine for code that must not take mu.
-func (s *Replica) reckonLocked() {
-	if c := s.m.Clock; int64(c.Ahead) != s.ahead.Load() || int64(c.Offset) != s.Offset.Load() {
-		s.ahead.Store(int64(c.Ahead))
-		s.Offset.Store(int64(c.Offset))
+// copyClockLocked copies the clock of the machine for code that must not take mu.
+func (r *Replica) copyClockLocked() {
+	if c := r.m.Clock; int64(c.Ahead) != r.ahead.Load() || int64(c.Offset) != r.Offset.Load() {
+		r.ahead.Store(int64(c.Ahead))
+		r.Offset.Store(int64(c.Offset))
 	}
 }
 
 // noteChangesLocked wakes those who wait for what commands, or a snapshot, have just changed.
-func (s *Replica) noteChangesLocked(entries []engine.Entry) {
-	changed := s.m.Shared && !s.shared
-	s.shared = s.shared || s.m.Shared
-	if s.Number == 1 {
-		changed = s.env.Mode.Applied(s.m, entries, s.leading) || changed
+func (r *Replica) noteChangesLocked(entries []engine.Entry) {
+	changed := r.m.Shared && !r.shared
+	r.shared = r.shared || r.m.Shared
+	if r.Number == 1 {
+		changed = r.env.Mode.Applied(r.m, entries, r.leading) || changed
 	}
 	if changed {
-		s.announceLocked()
+		r.announceLocked()
 	}
 }
 
-// lendLocked sends a delivery to its subscription.
-func (s *Replica) lendLocked(sub *Consumer, e *machine.Effect) {
-	if len(sub.incoming) == 0 {
-		s.touched = append(s.touched, sub)
+// deliverLocked sends a delivery to its subscription.
+func (r *Replica) deliverLocked(c *Consumer, e *machine.Effect) {
+	if len(c.incoming) == 0 {
+		r.touched = append(r.touched, c)
 	}
-	sub.incoming = append(sub.incoming, sub.deliveryOf(e, s.m.Ahead))
-	sub.lastTag = e.Tag
-	l := &sub.incoming[len(sub.incoming)-1]
-	if l.Recall = recallAt(l.Deadline, e.At-s.m.Now); l.Recall < sub.alarm {
-		s.setAlarmLocked(sub, l.Recall)
+	c.incoming = append(c.incoming, c.deliveryOf(e, r.m.Ahead))
+	c.lastTag = e.Tag
+	l := &c.incoming[len(c.incoming)-1]
+	if l.Recall = recallAt(l.Deadline, e.At-r.m.Now); l.Recall < c.alarm {
+		r.setAlarmLocked(c, l.Recall)
 	}
 }
 
 // wakeTouchedLocked wakes each consumer once for everything that a batch brought it.
-func (s *Replica) wakeTouchedLocked() {
-	for i, sub := range s.touched {
-		sub.push()
-		sub.wake()
-		s.touched[i] = nil
+func (r *Replica) wakeTouchedLocked() {
+	for i, c := range r.touched {
+		c.push()
+		c.wake()
+		r.touched[i] = nil
 	}
-	s.touched = s.touched[:0]
+	r.touched = r.touched[:0]
 }
 
 // reportEndingLocked tells the expirer of the queues of this shard that are ending. It is for states that were not reached by
 // applying commands, and so gave no effect.
-func (s *Replica) reportEndingLocked() {
-	for _, q := range s.m.Order {
+func (r *Replica) reportEndingLocked() {
+	for _, q := range r.m.Order {
 		if q.Ending() != machine.EndsNot {
-			s.env.On.Ending(q.Def.ID)
+			r.env.On.Ending(q.Def.ID)
 		}
 	}
 }
 
 // ReportEnding is reportEndingLocked for a node that may have begun to lead the metadata group.
-func (s *Replica) ReportEnding() { s.Look(func(*machine.Machine) { s.reportEndingLocked() }) }
+func (r *Replica) ReportEnding() { r.Look(func(*machine.Machine) { r.reportEndingLocked() }) }

@@ -24,38 +24,38 @@ type followed struct {
 const (
 	followFor       = machine.Instant(10 * time.Second) // after the last call of Arrivals
 	followedEntries = 256                               // of each queue: bourse.MaxArrivals
-	mostFollowed    = 100                               // queues
+	maxFollowed     = 100                               // queues
 )
 
 // Follow returns how far a queue has come, and notes its deliveries from now on.
-func (s *Replica) Follow(id machine.QueueID) Arrived {
-	now := s.env.Now()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	q := s.m.Queues[id]
+func (r *Replica) Follow(id machine.QueueID) Arrived {
+	now := r.env.Now()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	q := r.m.Queues[id]
 	if q == nil {
 		return Arrived{}
 	}
-	if s.Local != nil {
-		now += s.m.Ahead
-		maps.DeleteFunc(s.arrivals.queues, func(_ machine.QueueID, f *followed) bool { return f.until < now })
-		if s.arrivals.queues == nil {
-			s.arrivals.queues = map[machine.QueueID]*followed{}
+	if r.Local != nil {
+		now += r.m.Ahead
+		maps.DeleteFunc(r.arrivals.queues, func(_ machine.QueueID, f *followed) bool { return f.until < now })
+		if r.arrivals.queues == nil {
+			r.arrivals.queues = map[machine.QueueID]*followed{}
 		}
-		if s.arrivals.queues[id] == nil && len(s.arrivals.queues) < mostFollowed {
-			s.arrivals.queues[id] = &followed{}
+		if r.arrivals.queues[id] == nil && len(r.arrivals.queues) < maxFollowed {
+			r.arrivals.queues[id] = &followed{}
 		}
-		if f := s.arrivals.queues[id]; f != nil {
-			f.until, s.arrivals.until = now+followFor, now+followFor
+		if f := r.arrivals.queues[id]; f != nil {
+			f.until, r.arrivals.until = now+followFor, now+followFor
 		}
 	}
 	return Arrived{q.NextSeq - 1, q.Count.Enqueued}
 }
 
 // noteDeliveriesLocked notes the first deliveries of the queues that are followed.
-func (s *Replica) noteDeliveriesLocked(effects []machine.Effect) {
-	if s.m.Now > s.arrivals.until {
-		s.arrivals.queues = nil
+func (r *Replica) noteDeliveriesLocked(effects []machine.Effect) {
+	if r.m.Now > r.arrivals.until {
+		r.arrivals.queues = nil
 		return
 	}
 	for i := range effects {
@@ -63,7 +63,7 @@ func (s *Replica) noteDeliveriesLocked(effects []machine.Effect) {
 		if e.Kind != machine.EffectDeliver || e.Deliveries > 1 { // a later one may have another seq
 			continue
 		}
-		if f := s.arrivals.queues[e.Queue]; f != nil && f.entries[e.Seq%followedEntries].Seq < e.Seq {
+		if f := r.arrivals.queues[e.Queue]; f != nil && f.entries[e.Seq%followedEntries].Seq < e.Seq {
 			f.entries[e.Seq%followedEntries] = machine.Entry{
 				Seq: e.Seq, Ref: e.Ref, Size: e.Size, Part: e.Part, Level: e.Level, Arrived: e.Arrived, Deliveries: 1,
 			}
@@ -75,17 +75,17 @@ func (s *Replica) noteDeliveriesLocked(effects []machine.Effect) {
 type Arrived struct{ Seq, Count uint64 }
 
 // Arrival returns the message with a seq. If that has left the queue it is returned as it was at its first delivery, if that was noted.
-func (s *Replica) Arrival(id machine.QueueID, seq uint64) (backend.Browsed, bool) {
-	m, err := s.See(id, machine.Position{Seq: seq})
-	if err == nil && s.Fill(&m) && m.Err == nil {
+func (r *Replica) Arrival(id machine.QueueID, seq uint64) (backend.Browsed, bool) {
+	m, err := r.See(id, machine.Position{Seq: seq})
+	if err == nil && r.Fill(&m) && m.Err == nil {
 		return m, true
 	}
 	m = backend.Browsed{Item: machine.Item{Position: machine.Position{Seq: seq}}, QueueID: id}
-	s.mu.Lock()
-	if f := s.arrivals.queues[id]; f != nil {
-		m.Entry, m.Offset = f.entries[seq%followedEntries], s.m.Offset
+	r.mu.Lock()
+	if f := r.arrivals.queues[id]; f != nil {
+		m.Entry, m.Offset = f.entries[seq%followedEntries], r.m.Offset
 	}
-	s.mu.Unlock()
-	ok := m.Entry.Seq == seq && s.Fill(&m) && m.Err == nil
+	r.mu.Unlock()
+	ok := m.Entry.Seq == seq && r.Fill(&m) && m.Err == nil
 	return m, ok
 }

@@ -11,9 +11,9 @@ import (
 )
 
 // Backlog implements backend.Regulator.
-func (s *Consumer) Backlog(overlay bool) (b backend.Backlog, ok bool) {
-	from := s.of(overlay)
-	ok = from.Replica.inQueue(s.queue.ID, func(q *machine.Queue) {
+func (c *Consumer) Backlog(overlay bool) (b backend.Backlog, ok bool) {
+	from := c.of(overlay)
+	ok = from.Replica.inQueue(c.queue.ID, func(q *machine.Queue) {
 		m := from.Replica.m
 		now, rate := m.Now, q.Def.Rate
 		if rate.Deliveries != 0 {
@@ -30,18 +30,18 @@ func (s *Consumer) Backlog(overlay bool) (b backend.Backlog, ok bool) {
 		if b.Charged = rate.Deliveries != 0 && m.Rules() < machine.RulesJobs; b.Charged {
 			b.Refill = time.Duration(min(float64(rate.Per)*float64(rate.Burst)/float64(rate.Deliveries), float64(machine.MaxDelay)))
 		}
-		if s.merged.Load() != nil {
-			b.Next = from.Replica.foremostLocked(s.queue.ID)
+		if c.merged.Load() != nil {
+			b.Next = from.Replica.foremostLocked(c.queue.ID)
 		}
 	})
 	return b, ok
 }
 
 // Ended implements backend.Regulator.
-func (s *Consumer) Ended(held []backend.Ticket) (ended []backend.Ticket) {
+func (c *Consumer) Ended(held []backend.Ticket) (ended []backend.Ticket) {
 	if len(held) > 0 {
-		from := s.of(held[0].Overlay)
-		from.Replica.inQueue(s.queue.ID, func(q *machine.Queue) {
+		from := c.of(held[0].Overlay)
+		from.Replica.inQueue(c.queue.ID, func(q *machine.Queue) {
 			ended = slices.DeleteFunc(held, func(t backend.Ticket) bool { return q.Lent(from.id, t.Tag, t.Slot) != 0 })
 		})
 	}
@@ -49,32 +49,32 @@ func (s *Consumer) Ended(held []backend.Ticket) (ended []backend.Ticket) {
 }
 
 // Peers implements backend.Regulator.
-func (s *Consumer) Peers() (n int, room bool) {
-	cmp.Or(s.Replica.Base, s.Replica).inQueue(s.queue.ID, func(q *machine.Queue) {
+func (c *Consumer) Peers() (n int, room bool) {
+	cmp.Or(c.Replica.Base, c.Replica).inQueue(c.queue.ID, func(q *machine.Queue) {
 		for peer := range q.Consumers {
 			n++
-			room = room || peer.ID != s.id && !peer.Standby && peer.Unacked < peer.Prefetch
+			room = room || peer.ID != c.id && !peer.Standby && peer.Unacked < peer.Prefetch
 		}
 	})
 	return n, room
 }
 
 // Seen implements backend.Settler.
-func (s *Consumer) Seen(id string) (seen bool, err error) {
-	if !s.Replica.inQueue(s.queue.ID, func(q *machine.Queue) { seen = q.IsDone(id, s.Replica.nowLocked()) }) {
+func (c *Consumer) Seen(id string) (seen bool, err error) {
+	if !c.Replica.inQueue(c.queue.ID, func(q *machine.Queue) { seen = q.IsDone(id, c.Replica.nowLocked()) }) {
 		return false, engine.ErrQueueGone
 	}
 	return seen, nil
 }
 
 // CatchUp implements backend.Regulator.
-func (s *Consumer) CatchUp() {
+func (c *Consumer) CatchUp() {
 	ready := false
-	s.Replica.inQueue(s.queue.ID, func(q *machine.Queue) { ready = q.Stats().Ready > 0 })
+	c.Replica.inQueue(c.queue.ID, func(q *machine.Queue) { ready = q.Stats().Ready > 0 })
 	if ready {
-		_, _ = s.Replica.Call(s.env.Mode.Lifetime(s.id), Passing, machine.AppendTick) // after an error there is nothing to wait for
+		_, _ = c.Replica.Call(c.env.Mode.Lifetime(c.id), Passing, machine.AppendTick) // after an error there is nothing to wait for
 	}
 }
 
 // AwaitSteps implements backend.Regulator.
-func (s *Consumer) AwaitSteps() { s.Replica.Finish(s.env.Mode.Lifetime(s.id), s.queue.ID) }
+func (c *Consumer) AwaitSteps() { c.Replica.Finish(c.env.Mode.Lifetime(c.id), c.queue.ID) }

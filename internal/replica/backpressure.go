@@ -27,8 +27,8 @@ type fullQueue struct {
 	outside list.List // of *outsider: publishes to this queue while too many publishes wait, see approach
 }
 
-// atOnce is the maximum number of waiters that are proposed together.
-const atOnce = 256
+// maxAdmitBatch is the maximum number of waiters that are proposed together.
+const maxAdmitBatch = 256
 
 // blockedPublish is the publish behind a waiter.
 type blockedPublish interface {
@@ -55,17 +55,17 @@ type Waiter struct {
 	first bool                // the first of those proposed together; written and read inside the propose that takes it
 	body  *machine.Compressed // likewise; nil: the body is not compressed
 
-	size   uint32        // of its command, as far as it is known; guarded by shard.mu, as are the fields below
-	place  *list.Element // in fullQueue.waiters; nil: not there
-	flying bool
+	size     uint32        // of its command, as far as it is known; guarded by shard.mu, as are the fields below
+	place    *list.Element // in fullQueue.waiters; nil: not there
+	proposed bool
 }
 
 // NewWaiter returns the waiter for a message that a queue has refused with machine.RefusedWaits. It does not wait yet.
-func (s *Replica) NewWaiter(
+func (r *Replica) NewWaiter(
 	patience context.Context, p blockedPublish, m *machine.Message, made machine.MessageID, no machine.Refusal,
 ) *Waiter {
 	size := uint32(len(m.Body)) // too little; the first attempt brings the right size
-	return &Waiter{replica: s, publish: p, message: m, made: made, queue: no.Queue, turn: no.Turn, patience: patience, size: size}
+	return &Waiter{replica: r, publish: p, message: m, made: made, queue: no.Queue, turn: no.Turn, patience: patience, size: size}
 }
 
 // Patience implements storage.Impatient.
@@ -86,28 +86,28 @@ var errGaveUp = errtext.Errorf("%w: the caller gave up", backend.ErrQueueFull)
 
 // Done implements Proposal.
 func (w *Waiter) Done(a engine.Answer, err error) {
-	s := w.replica
+	r := w.replica
 	var no machine.Refusal
 	if err == nil && a.Code == machine.AnswerFull {
 		_, refused, bad := machine.DecodeRefused(a.Data)
 		invariant.Check(bad == nil && len(refused) == 1, "a publish that waited was refused by %d queues", len(refused))
 		no = refused[0]
 	}
-	s.mu.Lock()
-	d := s.fullQueues[w.queue]
-	d.flying--
-	w.flying = false
+	r.mu.Lock()
+	full := r.fullQueues[w.queue]
+	full.flying--
+	w.proposed = false
 	stays := false
 	if no.Why == machine.RefusedWaits {
 		w.size = no.Size
-		err = s.closedToWaitersLocked(w)
+		err = r.closedToWaitersLocked(w)
 		stays = err == nil
 	}
 	if !stays {
-		s.leaveLocked(d, w)
+		r.leaveLocked(full, w)
 	}
-	s.letInLocked(d)
-	s.mu.Unlock()
+	r.admitLocked(full)
+	r.mu.Unlock()
 	if !stays {
 		w.publish.WaitEnded(w.queue, err == nil && a.Code == machine.AnswerOK, no, err)
 	}
@@ -118,34 +118,34 @@ func (w *Waiter) end(why error) { w.publish.WaitEnded(w.queue, false, machine.Re
 
 // Wait appends w to the waiters of its queue.
 func (w *Waiter) Wait() {
-	s := w.replica
-	s.mu.Lock()
-	err := s.closedToWaitersLocked(w)
+	r := w.replica
+	r.mu.Lock()
+	err := r.closedToWaitersLocked(w)
 	if err == nil {
-		d := s.fullQueues[w.queue]
-		if d == nil {
-			d = &fullQueue{queue: w.queue}
-			s.fullQueues[w.queue] = d
+		full := r.fullQueues[w.queue]
+		if full == nil {
+			full = &fullQueue{queue: w.queue}
+			r.fullQueues[w.queue] = full
 		}
-		w.place = d.waiters.PushBack(w)
-		s.letInLocked(d)
+		w.place = full.waiters.PushBack(w)
+		r.admitLocked(full)
 	}
-	s.mu.Unlock()
+	r.mu.Unlock()
 	if err != nil {
 		w.end(err)
 	}
 }
 
-// takesLocked reports whether publishes can be made here.
-func (s *Replica) takesLocked() bool { return s.leading || s.env.Mode.AnyNode() }
+// takesPublishesLocked reports whether publishes can be made here.
+func (r *Replica) takesPublishesLocked() bool { return r.leading || r.env.Mode.AnyNode() }
 
 // closedToWaitersLocked returns why w must not wait here, or nil.
-func (s *Replica) closedToWaitersLocked(w *Waiter) error {
+func (r *Replica) closedToWaitersLocked(w *Waiter) error {
 	switch {
-	case s.over:
-		return s.session.err
-	case !s.takesLocked():
-		return s.env.LostLog
+	case r.closing:
+		return r.session.err
+	case !r.takesPublishesLocked():
+		return r.env.LostLog
 	case w.publish.Abandoned():
 		return errGaveUp
 	}
@@ -154,33 +154,33 @@ func (s *Replica) closedToWaitersLocked(w *Waiter) error {
 
 // Leave removes w, whose caller no longer waits, unless w is proposed at this moment.
 func (w *Waiter) Leave(why error) {
-	s := w.replica
-	s.mu.Lock()
-	leaves := w.place != nil && !w.flying
+	r := w.replica
+	r.mu.Lock()
+	leaves := w.place != nil && !w.proposed
 	if leaves {
-		d := s.fullQueues[w.queue]
-		s.leaveLocked(d, w)
-		s.letInLocked(d) // the next one may be smaller
+		full := r.fullQueues[w.queue]
+		r.leaveLocked(full, w)
+		r.admitLocked(full) // the next one may be smaller
 	}
-	s.mu.Unlock()
+	r.mu.Unlock()
 	if leaves {
 		w.end(why)
 	}
 }
 
-func (s *Replica) leaveLocked(d *fullQueue, w *Waiter) {
-	d.waiters.Remove(w.place)
+func (r *Replica) leaveLocked(full *fullQueue, w *Waiter) {
+	full.waiters.Remove(w.place)
 	w.place = nil
-	if d.waiters.Len() == 0 {
-		s.removeLocked(d)
+	if full.waiters.Len() == 0 {
+		r.removeLocked(full)
 	}
 }
 
 // removeLocked removes a fullQueue without waiters. Its outsiders may continue.
-func (s *Replica) removeLocked(d *fullQueue) {
-	delete(s.fullQueues, d.queue)
-	for e := d.outside.Front(); e != nil; e = e.Next() {
-		if o, _ := e.Value.(*admit.Outsider); s.env.Gate.LeaveOutside(o) { // it holds nothing else
+func (r *Replica) removeLocked(full *fullQueue) {
+	delete(r.fullQueues, full.queue)
+	for e := full.outside.Front(); e != nil; e = e.Next() {
+		if o, _ := e.Value.(*admit.Outsider); r.env.Gate.LeaveOutside(o) { // it holds nothing else
 			o.GoOn <- false
 		}
 	}
@@ -192,91 +192,91 @@ func (s *Replica) removeLocked(d *fullQueue) {
 // to other queues do not wait.
 //
 // If near is true the publish counts in inFlight.coming, until inFlight.Came.
-func (s *Replica) Approach(ctx context.Context, queue machine.QueueID, n int64) (near bool, err error) {
-	s.mu.Lock()
-	d := s.fullQueues[queue]
-	if d == nil {
-		if q := s.m.Queues[queue]; s.over || !s.takesLocked() || q == nil || !q.HoldsUp(n) {
-			s.mu.Unlock()
+func (r *Replica) Approach(ctx context.Context, queue machine.QueueID, n int64) (near bool, err error) {
+	r.mu.Lock()
+	full := r.fullQueues[queue]
+	if full == nil {
+		if q := r.m.Queues[queue]; r.closing || !r.takesPublishesLocked() || q == nil || !q.HoldsUp(n) {
+			r.mu.Unlock()
 			return false, nil
 		}
-		d = &fullQueue{queue: queue}
-		s.fullQueues[queue] = d
+		full = &fullQueue{queue: queue}
+		r.fullQueues[queue] = full
 	}
 	o := &admit.Outsider{Bytes: n, GoOn: make(chan bool, 1)}
-	place := d.outside.PushBack(o)
-	s.env.Gate.StayOutside(o)
-	s.mu.Unlock()
-	s.env.Gate.LetNear()
+	place := full.outside.PushBack(o)
+	r.env.Gate.StayOutside(o)
+	r.mu.Unlock()
+	r.env.Gate.LetNear()
 	near, known := chans.Await(ctx, o.GoOn)
-	s.mu.Lock()
-	d.outside.Remove(place)
-	if s.fullQueues[queue] == d {
-		s.letInLocked(d) // the next may be smaller, or this was the last
+	r.mu.Lock()
+	full.outside.Remove(place)
+	if r.fullQueues[queue] == full {
+		r.admitLocked(full) // the next may be smaller, or this was the last
 	}
-	s.mu.Unlock()
+	r.mu.Unlock()
 	if known {
 		return near, nil
 	}
-	if !s.env.Gate.LeaveOutside(o) && <-o.GoOn { // admitted at the same moment
-		s.env.Gate.Came(n)
+	if !r.env.Gate.LeaveOutside(o) && <-o.GoOn { // admitted at the same moment
+		r.env.Gate.Came(n)
 	}
 	return false, errtext.Errorf("%w: %w", backend.ErrQueueFull, ctx.Err())
 }
 
-// letAllInLocked calls letInLocked for all full queues.
-func (s *Replica) letAllInLocked() {
-	for _, d := range s.fullQueues {
-		s.letInLocked(d)
+// admitAllLocked calls letInLocked for all full queues.
+func (r *Replica) admitAllLocked() {
+	for _, full := range r.fullQueues {
+		r.admitLocked(full)
 	}
 }
 
-// letInLocked proposes waiters in order, as many as there is room for. If the queue is gone that is all of them.
-func (s *Replica) letInLocked(d *fullQueue) {
-	if d.flying > 0 || s.over || !s.takesLocked() {
+// admitLocked proposes waiters in order, as many as there is room for. If the queue is gone that is all of them.
+func (r *Replica) admitLocked(full *fullQueue) {
+	if full.flying > 0 || r.closing || !r.takesPublishesLocked() {
 		return
 	}
-	q := s.m.Queues[d.queue]
-	if d.waiters.Len() == 0 { // it exists for the outsiders, if there are any
-		if e := d.outside.Front(); e != nil && q != nil {
+	q := r.m.Queues[full.queue]
+	if full.waiters.Len() == 0 { // it exists for the outsiders, if there are any
+		if e := full.outside.Front(); e != nil && q != nil {
 			if o, _ := e.Value.(*admit.Outsider); q.HoldsUp(o.Bytes) { // it holds nothing else
 				return
 			}
 		}
-		s.removeLocked(d)
+		r.removeLocked(full)
 		return
 	}
 	var batch []*Waiter
 	messages, bytes := int64(0), int64(0) // of the batch and the next
-	for e := d.waiters.Front(); e != nil && len(batch) < atOnce; e = e.Next() {
+	for e := full.waiters.Front(); e != nil && len(batch) < maxAdmitBatch; e = e.Next() {
 		w, _ := e.Value.(*Waiter) // it holds nothing else
 		messages, bytes = messages+1, bytes+int64(w.size)
 		if q != nil && !q.HasRoom(messages, bytes) {
 			break
 		}
-		w.flying = true
+		w.proposed = true
 		batch = append(batch, w)
 	}
 	if len(batch) == 0 {
 		return
 	}
-	d.flying = len(batch)
+	full.flying = len(batch)
 	// The goroutine ends when it has proposed them, which a closed log refuses. shard.close waits for it.
-	s.starts.Go(func() { s.proposeTogether(batch) })
+	r.goroutines.Go(func() { r.proposeTogether(batch) })
 }
 
 // proposeTogether proposes waiters in their order. It pins each meanwhile, because its caller may take the
 // message back at any time. Nothing that a log waits for pins a publish.
-func (s *Replica) proposeTogether(batch []*Waiter) {
+func (r *Replica) proposeTogether(batch []*Waiter) {
 	first := true
 	for _, w := range batch {
 		w.publish.Pin()
 		err := errGaveUp
 		if !w.publish.Abandoned() {
-			w.first, w.body = first, s.Compress(w.message.Body)
-			c := w.body
-			err = s.Log.Propose(w)
-			payload.Release(c) // w.body must not be used for this: w may be proposed again by now
+			w.first, w.body = first, r.Compress(w.message.Body)
+			body := w.body
+			err = r.Log.Propose(w)
+			payload.Release(body) // w.body must not be used for this: w may be proposed again by now
 			if w.patience != nil && err != nil && errors.Is(err, w.Patience().Err()) {
 				err = errtext.Errorf("%w: %w", backend.ErrQueueFull, err)
 			}
@@ -291,32 +291,32 @@ func (s *Replica) proposeTogether(batch []*Waiter) {
 }
 
 // endWaits ends all waits, except those that are proposed at this moment, which end with their answers.
-func (s *Replica) endWaits(why error) {
-	s.mu.Lock()
+func (r *Replica) endWaits(why error) {
+	r.mu.Lock()
 	var ended []*Waiter
-	for _, d := range s.fullQueues {
-		for e := d.waiters.Front(); e != nil; {
+	for _, full := range r.fullQueues {
+		for e := full.waiters.Front(); e != nil; {
 			w, _ := e.Value.(*Waiter)
 			e = e.Next()
-			if !w.flying {
-				s.leaveLocked(d, w)
+			if !w.proposed {
+				r.leaveLocked(full, w)
 				ended = append(ended, w)
 			}
 		}
-		if d.waiters.Len() == 0 {
-			s.removeLocked(d)
+		if full.waiters.Len() == 0 {
+			r.removeLocked(full)
 		}
 	}
-	s.mu.Unlock()
+	r.mu.Unlock()
 	for _, w := range ended {
 		w.end(why)
 	}
 }
 
 // waitersLocked is the number of publishes that wait for room in a queue.
-func (s *Replica) waitersLocked(queue machine.QueueID) int {
-	if d := s.fullQueues[queue]; d != nil {
-		return d.waiters.Len() + d.outside.Len()
+func (r *Replica) waitersLocked(queue machine.QueueID) int {
+	if full := r.fullQueues[queue]; full != nil {
+		return full.waiters.Len() + full.outside.Len()
 	}
 	return 0
 }

@@ -10,60 +10,60 @@ import (
 )
 
 // Browse appends the messages behind r.Cursor to page, and returns the cursor behind them. It reads the bodies outside the lock.
-func (s *Replica) Browse(r *backend.BrowseRequest, page []backend.Browsed) ([]backend.Browsed, backend.Cursor, error) {
-	c, limit := r.Cursor, min(cmp.Or(r.Limit, machine.BrowsePage), machine.BrowsePage)
+func (r *Replica) Browse(req *backend.BrowseRequest, page []backend.Browsed) ([]backend.Browsed, backend.Cursor, error) {
+	cur, limit := req.Cursor, min(cmp.Or(req.Limit, machine.BrowsePage), machine.BrowsePage)
 	items := make([]machine.Item, 0, limit)
 	var since uint64
 	var offset machine.Instant
-	if !s.inQueue(c.QueueID, func(q *machine.Queue) {
-		c.End = cmp.Or(c.End, q.NextSeq)
-		since, offset = r.Since.Last(c.QueueID, c.End), s.m.Offset
-		items, c.After = q.Look(c.After.SkipTo(since), r.States, limit, items)
+	if !r.inQueue(cur.QueueID, func(q *machine.Queue) {
+		cur.End = cmp.Or(cur.End, q.NextSeq)
+		since, offset = req.Since.Last(cur.QueueID, cur.End), r.m.Offset
+		items, cur.After = q.Look(cur.After.SkipTo(since), req.States, limit, items)
 	}) {
-		return page, c, engine.ErrQueueGone
+		return page, cur, engine.ErrQueueGone
 	}
 	var bytes int64
 	for i := range items {
 		item := &items[i]
-		if item.Entry.Seq >= c.End || item.Position.Number() <= since {
+		if item.Entry.Seq >= cur.End || item.Position.Number() <= since {
 			continue
 		}
-		page = append(page, backend.Browsed{Item: *item, QueueID: c.QueueID, Offset: offset})
-		if !s.Fill(&page[len(page)-1]) {
+		page = append(page, backend.Browsed{Item: *item, QueueID: cur.QueueID, Offset: offset})
+		if !r.Fill(&page[len(page)-1]) {
 			page = page[:len(page)-1]
 		} else if bytes += int64(item.Entry.Size); bytes >= backend.PageBytes {
-			c.After = item.Position
+			cur.After = item.Position
 			break
 		}
 	}
-	return page, c, nil
+	return page, cur, nil
 }
 
 // See returns the message that was at p as it is now, without its content.
-func (s *Replica) See(id machine.QueueID, p machine.Position) (m backend.Browsed, err error) {
+func (r *Replica) See(id machine.QueueID, p machine.Position) (m backend.Browsed, err error) {
 	err = engine.ErrQueueGone
-	s.inQueue(id, func(q *machine.Queue) {
+	r.inQueue(id, func(q *machine.Queue) {
 		err = engine.ErrNotFound
 		if now, _, ok := q.Locate(p); ok {
-			m, err = backend.Browsed{Item: q.ItemAt(now), QueueID: id, Offset: s.m.Offset}, nil
+			m, err = backend.Browsed{Item: q.ItemAt(now), QueueID: id, Offset: r.m.Offset}, nil
 		}
 	})
 	return m, err
 }
 
 // Fill reads the content of m, or sets m.Err. It returns false if the read failed because the message has been removed or replaced.
-func (s *Replica) Fill(m *backend.Browsed) bool {
+func (r *Replica) Fill(m *backend.Browsed) bool {
 	var err error
-	if m.Deaths, err = s.read(nil, m.Entry.Ref, m.Entry.Part, m.Entry.Size, &m.Message); err == nil {
+	if m.Deaths, err = r.read(nil, m.Entry.Ref, m.Entry.Part, m.Entry.Size, &m.Message); err == nil {
 		return true
 	}
 	m.Message, m.Deaths, m.Err = machine.Message{}, nil, errtext.Errorf("%w: %w", backend.ErrUnreadable, err)
-	now, err := s.See(m.QueueID, m.Position)
+	now, err := r.See(m.QueueID, m.Position)
 	return err == nil && now.Entry.Ref == m.Entry.Ref
 }
 
 // LastSeq returns the highest seq that a queue has given. s may be nil.
-func (s *Replica) LastSeq(id machine.QueueID) (seq uint64) {
-	s.inQueue(id, func(q *machine.Queue) { seq = q.NextSeq - 1 })
+func (r *Replica) LastSeq(id machine.QueueID) (seq uint64) {
+	r.inQueue(id, func(q *machine.Queue) { seq = q.NextSeq - 1 })
 	return seq
 }

@@ -12,128 +12,128 @@ import (
 
 // deliveryOf makes a delivery of an effect, with its times on the broker's clock. ahead is by how much the machine's clock is
 // ahead of that.
-func (s *Consumer) deliveryOf(e *machine.Effect, ahead machine.Instant) backend.Delivery {
+func (c *Consumer) deliveryOf(e *machine.Effect, ahead machine.Instant) backend.Delivery {
 	return backend.Delivery{
-		Ticket: s.ticket(e.Tag, e.Slot), Ref: e.Ref, Deadline: e.At - ahead, Arrived: e.Arrived - ahead, Size: e.Size,
+		Ticket: c.ticket(e.Tag, e.Slot), Ref: e.Ref, Deadline: e.At - ahead, Arrived: e.Arrived - ahead, Size: e.Size,
 		Deliveries: e.Deliveries, Failures: e.Failures, Part: e.Part, Level: e.Level,
 	}
 }
 
 // findLocked returns the index of a delivery in the buffer.
-func (s *Consumer) findLocked(tag uint64) (i int, found bool) {
-	i, found = slices.BinarySearchFunc(s.buffer[s.first:], tag, func(d backend.Delivery, tag uint64) int { return cmp.Compare(d.Tag, tag) })
-	return s.first + i, found
+func (c *Consumer) findLocked(tag uint64) (i int, found bool) {
+	i, found = slices.BinarySearchFunc(c.buffer[c.first:], tag, func(d backend.Delivery, tag uint64) int { return cmp.Compare(d.Tag, tag) })
+	return c.first + i, found
 }
 
 // push moves what the shard has sent to the buffer of Next. The shard calls it under its lock, once for several
 // commands, and wakes the subscription afterwards.
-func (s *Consumer) push() {
-	if len(s.incoming) == 0 {
+func (c *Consumer) push() {
+	if len(c.incoming) == 0 {
 		return
 	}
-	s.mu.Lock()
+	c.mu.Lock()
 	switch {
-	case s.ended != nil || s.leaving != 0:
-	case s.first == len(s.buffer):
-		s.buffer, s.incoming, s.first = s.incoming, s.buffer, 0
+	case c.ended != nil || c.leaving != 0:
+	case c.first == len(c.buffer):
+		c.buffer, c.incoming, c.first = c.incoming, c.buffer, 0
 	default:
-		if s.first > 0 && len(s.buffer)+len(s.incoming) > cap(s.buffer) {
-			s.buffer = s.buffer[:copy(s.buffer, s.buffer[s.first:])]
-			s.first = 0
+		if c.first > 0 && len(c.buffer)+len(c.incoming) > cap(c.buffer) {
+			c.buffer = c.buffer[:copy(c.buffer, c.buffer[c.first:])]
+			c.first = 0
 		}
-		s.buffer = append(s.buffer, s.incoming...)
+		c.buffer = append(c.buffer, c.incoming...)
 	}
-	s.mu.Unlock()
-	s.incoming = s.incoming[:0]
+	c.mu.Unlock()
+	c.incoming = c.incoming[:0]
 }
 
-func (s *Consumer) wake() { s.listener.Wake() }
+func (c *Consumer) wake() { c.listener.Wake() }
 
 // Next implements backend.Receiver.
-func (s *Consumer) Next() (backend.Delivery, bool, error) {
+func (c *Consumer) Next() (backend.Delivery, bool, error) {
 	var one [1]backend.Delivery
-	got, err := s.NextBatch(one[:0], 1)
+	got, err := c.NextBatch(one[:0], 1)
 	return one[0], len(got) > 0, err
 }
 
 // NextBatch implements backend.Receiver.
-func (s *Consumer) NextBatch(dst []backend.Delivery, limit int) ([]backend.Delivery, error) {
-	j := s.merged.Load()
-	if s.credit != 0 {
-		return s.popCredited(j, dst, limit), nil
+func (c *Consumer) NextBatch(dst []backend.Delivery, limit int) ([]backend.Delivery, error) {
+	j := c.merged.Load()
+	if c.credit != 0 {
+		return c.popCredited(j, dst, limit), nil
 	}
-	s.rebalance()
-	got, err := s.pop(dst, limit)
-	s.rebalance()
+	c.rebalance()
+	got, err := c.pop(dst, limit)
+	c.rebalance()
 	if err == nil && len(got) == len(dst) {
-		s.regain()
+		c.regain()
 		if j != nil {
 			j.overlay.regain()
 		}
-	} else if s.cut.Load() || j != nil && j.overlay.cut.Load() {
-		s.wake() // for the next waiting goroutine: if it finds nothing it asks for the full prefetch
+	} else if c.cut.Load() || j != nil && j.overlay.cut.Load() {
+		c.wake() // for the next waiting goroutine: if it finds nothing it asks for the full prefetch
 	}
 	return got, err
 }
 
 // popCredited is pop for a consumer whose prefetch is steered from outside, so that no limit applies to both buffers together.
-func (s *Consumer) popCredited(j *merge, dst []backend.Delivery, limit int) []backend.Delivery {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (c *Consumer) popCredited(j *merge, dst []backend.Delivery, limit int) []backend.Delivery {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	if j == nil || !j.attached.Load() {
-		return s.popLocked(dst, limit)
+		return c.popLocked(dst, limit)
 	}
 	j.overlay.mu.Lock()
 	defer j.overlay.mu.Unlock()
-	for from := j.nextLocked(s); from != nil && limit > 0; from, limit = j.nextLocked(s), limit-1 {
+	for from := j.nextLocked(c); from != nil && limit > 0; from, limit = j.nextLocked(c), limit-1 {
 		dst = from.popLocked(dst, 1)
 	}
 	return dst
 }
 
 // pop takes up to limit deliveries from the buffer, and appends them to dst.
-func (s *Consumer) pop(dst []backend.Delivery, limit int) ([]backend.Delivery, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (c *Consumer) pop(dst []backend.Delivery, limit int) ([]backend.Delivery, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	switch {
-	case s.ended != nil:
-		s.wake() // for the next waiting goroutine
-		return dst, s.ended
-	case s.stopped != nil:
-		s.wake()
+	case c.ended != nil:
+		c.wake() // for the next waiting goroutine
+		return dst, c.ended
+	case c.stopped != nil:
+		c.wake()
 		return dst, engine.ErrClosed
 	}
-	if j := s.merged.Load(); j != nil {
-		return s.popMerged(j, dst, limit), nil
+	if j := c.merged.Load(); j != nil {
+		return c.popMerged(j, dst, limit), nil
 	}
-	if dst = s.popLocked(dst, limit); len(s.buffer) > 0 {
-		s.wake() // there is more, for another goroutine
+	if dst = c.popLocked(dst, limit); len(c.buffer) > 0 {
+		c.wake() // there is more, for another goroutine
 	}
 	return dst, nil
 }
 
-func (s *Consumer) popLocked(dst []backend.Delivery, limit int) []backend.Delivery {
-	n := min(limit, len(s.buffer)-s.first)
-	dst = append(dst, s.buffer[s.first:s.first+n]...)
-	if s.first += n; s.first == len(s.buffer) {
-		s.buffer, s.first = s.buffer[:0], 0
+func (c *Consumer) popLocked(dst []backend.Delivery, limit int) []backend.Delivery {
+	n := min(limit, len(c.buffer)-c.first)
+	dst = append(dst, c.buffer[c.first:c.first+n]...)
+	if c.first += n; c.first == len(c.buffer) {
+		c.buffer, c.first = c.buffer[:0], 0
 	}
 	return dst
 }
 
 // buffered returns how many deliveries wait in the buffer of this consumer.
-func (s *Consumer) buffered() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.buffer) - s.first
+func (c *Consumer) buffered() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.buffer) - c.first
 }
 
 // PutBack implements backend.Receiver.
-func (s *Consumer) PutBack(ds []backend.Delivery) {
-	s.putBack(ds)
-	if s.halted.Load() { // otherwise pause finds them
-		s.GiveBack()
-		if j := s.merged.Load(); j != nil {
+func (c *Consumer) PutBack(ds []backend.Delivery) {
+	c.putBack(ds)
+	if c.halted.Load() { // otherwise pause finds them
+		c.GiveBack()
+		if j := c.merged.Load(); j != nil {
 			j.overlay.GiveBack()
 		}
 	}
@@ -141,93 +141,93 @@ func (s *Consumer) PutBack(ds []backend.Delivery) {
 
 // putBack returns deliveries to the buffer that were popped and not given to the caller. They need not come before all
 // others there, because another goroutine may have done the same.
-func (s *Consumer) putBack(rest []backend.Delivery) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if j := s.merged.Load(); j != nil {
-		rest = s.putBackMerged(j, rest)
+func (c *Consumer) putBack(rest []backend.Delivery) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if j := c.merged.Load(); j != nil {
+		rest = c.putBackMerged(j, rest)
 	}
-	rest = slices.DeleteFunc(rest, func(l backend.Delivery) bool { return s.overLocked(l.Tag) })
-	if s.ended != nil || len(rest) == 0 {
+	rest = slices.DeleteFunc(rest, func(d backend.Delivery) bool { return c.overLocked(d.Tag) })
+	if c.ended != nil || len(rest) == 0 {
 		return
 	}
 	for i := range rest {
 		rest[i].Recall = machine.Never
 	}
-	s.buffer, s.first = slices.Concat(rest, s.buffer[s.first:]), 0
-	slices.SortFunc(s.buffer, func(a, b backend.Delivery) int { return cmp.Compare(a.Tag, b.Tag) })
-	s.wake()
+	c.buffer, c.first = slices.Concat(rest, c.buffer[c.first:]), 0
+	slices.SortFunc(c.buffer, func(a, b backend.Delivery) int { return cmp.Compare(a.Tag, b.Tag) })
+	c.wake()
 }
 
 // overLocked reports whether a delivery that was popped is over: taken back, or acked by AckUpTo.
-func (s *Consumer) overLocked(tag uint64) bool {
-	_, stale := s.stale[tag]
-	return stale || tag <= s.ackedTo
+func (c *Consumer) overLocked(tag uint64) bool {
+	_, stale := c.stale[tag]
+	return stale || tag <= c.ackedTo
 }
 
 // GiveBack implements backend.Regulator.
-func (s *Consumer) GiveBack() {
-	s.mu.Lock()
-	rest := slices.Clone(s.buffer[s.first:])
-	s.buffer, s.first = s.buffer[:0], 0
-	s.mu.Unlock()
+func (c *Consumer) GiveBack() {
+	c.mu.Lock()
+	rest := slices.Clone(c.buffer[c.first:])
+	c.buffer, c.first = c.buffer[:0], 0
+	c.mu.Unlock()
 	for i := range rest {
-		c := machine.Settle{Queue: s.queue.ID, Consumer: s.id, Tag: rest[i].Tag, Slot: rest[i].Slot, Verdict: machine.VerdictRelease}
-		if s.credit != 0 {
-			c.Pause = machine.NotStarted
+		cmd := machine.Settle{Queue: c.queue.ID, Consumer: c.id, Tag: rest[i].Tag, Slot: rest[i].Slot, Verdict: machine.VerdictRelease}
+		if c.credit != 0 {
+			cmd.Pause = machine.NotStarted
 		}
 		if i%1024 == 1023 { // so that others get into the log
-			_, _ = s.Replica.Call(s.env.Mode.Lifetime(s.id), Lazily, c.AppendTo)
+			_, _ = c.Replica.Call(c.env.Mode.Lifetime(c.id), Lazily, cmd.AppendTo)
 		} else {
-			_ = s.Replica.Post(c.AppendTo)
+			_ = c.Replica.Post(cmd.AppendTo)
 		}
 	}
 }
 
 // Peek implements backend.Receiver.
-func (s *Consumer) Peek() (first backend.Delivery, ok bool) {
-	if first, ok = s.head(); !ok {
-		if j := s.merged.Load(); j != nil {
+func (c *Consumer) Peek() (first backend.Delivery, ok bool) {
+	if first, ok = c.head(); !ok {
+		if j := c.merged.Load(); j != nil {
 			return j.overlay.head()
 		}
 	}
 	return first, ok
 }
 
-func (s *Consumer) head() (first backend.Delivery, ok bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.first == len(s.buffer) {
+func (c *Consumer) head() (first backend.Delivery, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.first == len(c.buffer) {
 		return first, false
 	}
-	return s.buffer[s.first], true
+	return c.buffer[c.first], true
 }
 
 // ExtendWaiting implements backend.Settler.
-func (s *Consumer) ExtendWaiting(by time.Duration, limit machine.Instant) {
-	if j := s.merged.Load(); j != nil {
+func (c *Consumer) ExtendWaiting(by time.Duration, limit machine.Instant) {
+	if j := c.merged.Load(); j != nil {
 		j.overlay.ExtendWaiting(by, limit)
 	}
-	s.mu.Lock()
+	c.mu.Lock()
 	var due []backend.Delivery
-	for _, l := range s.buffer[s.first:] {
+	for _, l := range c.buffer[c.first:] {
 		if l.Deadline <= limit {
 			due = append(due, l)
 		}
 	}
-	s.mu.Unlock()
+	c.mu.Unlock()
 	for i := range due {
-		until, err := (&extending{sub: s, ticket: due[i].Ticket, by: by}).propose()
+		until, err := (&extending{consumer: c, ticket: due[i].Ticket, by: by}).propose()
 		if err != nil {
 			return
 		}
-		s.mu.Lock()
-		if at, found := s.findLocked(due[i].Tag); found {
-			d := &s.buffer[at]
+		c.mu.Lock()
+		if at, found := c.findLocked(due[i].Tag); found {
+			d := &c.buffer[at]
 			if d.Deadline = until; d.Recall != machine.Never {
 				d.Recall = recallAt(until, machine.Instant(by))
 			}
 		}
-		s.mu.Unlock()
+		c.mu.Unlock()
 	}
 }

@@ -25,9 +25,9 @@ type Consumer struct {
 	// prefetch and priority are 0 for the consumer of Get. credit is AttachOptions.Credit.
 	prefetch, priority, credit int32
 
-	acks       acks     // acks that are on their way into the log
-	verdicts   verdicts // all verdicts that are, those on transient messages too
-	prefetches prefetches
+	acks        acks        // acks that are on their way into the log
+	settlements settlements // all verdicts that are, those on transient messages too
+	prefetches  prefetches
 
 	once sync.Once // of Close
 	err  error     // of that Close; written by once
@@ -62,34 +62,34 @@ type Consumer struct {
 }
 
 // makeConsumer returns a consumer that is not registered yet. Its id is 0 if the node has just lost its session.
-func (s *Replica) makeConsumer(def machine.QueueDef, opts backend.AttachOptions, listener backend.Listener) *Consumer {
+func (r *Replica) makeConsumer(def machine.QueueDef, opts backend.AttachOptions, listener backend.Listener) *Consumer {
 	return &Consumer{
-		env: s.env, Replica: s, queue: def, id: s.env.Mode.NewConsumer(s), listener: listener,
+		env: r.env, Replica: r, queue: def, id: r.env.Mode.NewConsumer(r), listener: listener,
 		prefetch: opts.Prefetch, priority: opts.Priority, credit: opts.Credit,
-		done: make(chan struct{}), alarm: machine.Never, verdicts: verdicts{none: make(chan struct{}, 1)},
+		done: make(chan struct{}), alarm: machine.Never, settlements: settlements{none: make(chan struct{}, 1)},
 	}
 }
 
 // Info implements backend.Consumer.
-func (s *Consumer) Info() backend.ConsumerInfo {
-	return backend.ConsumerInfo{ID: s.id, Queue: s.queue, Prefetch: s.prefetch}
+func (c *Consumer) Info() backend.ConsumerInfo {
+	return backend.ConsumerInfo{ID: c.id, Queue: c.queue, Prefetch: c.prefetch}
 }
 
 // Settings implements backend.Consumer.
-func (s *Consumer) Settings() machine.QueueDef {
-	return cmp.Or(s.Replica.Base, s.Replica).SettingsOr(s.queue)
+func (c *Consumer) Settings() machine.QueueDef {
+	return cmp.Or(c.Replica.Base, c.Replica).SettingsOr(c.queue)
 }
 
 // Epoch implements backend.Consumer.
-func (s *Consumer) Epoch() uint64 { return s.epoch.Load() }
+func (c *Consumer) Epoch() uint64 { return c.epoch.Load() }
 
 // ticket identifies a delivery of s outside of the replica.
-func (s *Consumer) ticket(tag uint64, slot machine.SlotID) backend.Ticket {
-	return backend.Ticket{Tag: tag, Slot: slot, Overlay: s.Replica.Base != nil}
+func (c *Consumer) ticket(tag uint64, slot machine.SlotID) backend.Ticket {
+	return backend.Ticket{Tag: tag, Slot: slot, Overlay: c.Replica.Base != nil}
 }
 
 // notify reports an event that is not about a single delivery.
-func (s *Consumer) notify(e backend.Event) { s.listener.Notify(e, s.ticket(0, 0)) }
+func (c *Consumer) notify(e backend.Event) { c.listener.Notify(e, c.ticket(0, 0)) }
 
 // attachment is the durability of attaching and detaching a consumer. With a single active consumer these commands are
 // durable. They are then admitted on a full disk too, as they are otherwise, because a consumer is what frees space.
@@ -102,25 +102,25 @@ func attachment(d *machine.QueueDef) Durability {
 
 // Attach registers a subscription here and then in the log, in this order because deliveries may come before the
 // answer.
-func (s *Replica) Attach(ctx context.Context, def machine.QueueDef, opts backend.AttachOptions, to backend.Listener) (*Consumer, error) {
-	if err := s.env.Mode.UnlessDegraded(ctx, s.Serves); errors.Is(err, engine.ErrQueueGone) {
+func (r *Replica) Attach(ctx context.Context, def machine.QueueDef, opts backend.AttachOptions, to backend.Listener) (*Consumer, error) {
+	if err := r.env.Mode.UnlessDegraded(ctx, r.Serves); errors.Is(err, engine.ErrQueueGone) {
 		return nil, engine.ErrNotFound
 	} else if err != nil {
 		return nil, err
 	}
-	c := s.makeConsumer(def, opts, to)
+	c := r.makeConsumer(def, opts, to)
 	if c.id == 0 {
 		return nil, backend.ErrCutOff
 	}
-	s.register(c)
-	s.pace(s.env.Now())
-	answer, err := s.Call(ctx, attachment(&def), c.attachCommand().AppendTo)
+	r.register(c)
+	r.pace(r.env.Now())
+	answer, err := r.Call(ctx, attachment(&def), c.attachCommand().AppendTo)
 	if err == nil {
 		switch answer.Code {
 		case machine.AnswerOK:
-			s.Finish(ctx, def.ID)
-			if s.env.Mode.Lifetime(c.id).Err() != nil { // the session ended meanwhile
-				s.unregister(c)
+			r.Finish(ctx, def.ID)
+			if r.env.Mode.Lifetime(c.id).Err() != nil { // the session ended meanwhile
+				r.unregister(c)
 				return nil, backend.ErrCutOff
 			}
 			c.announce()
@@ -133,50 +133,50 @@ func (s *Replica) Attach(ctx context.Context, def machine.QueueDef, opts backend
 			err = engine.ErrClosed
 		}
 	}
-	if errors.Is(err, engine.ErrUnknownOutcome) && !s.gone.Load() {
+	if errors.Is(err, engine.ErrUnknownOutcome) && !r.gone.Load() {
 		// It may be attached, now or later. Detach it whenever that is.
 		go func() { _ = c.Close() }()
 		return nil, err
 	}
-	s.unregister(c)
-	if err = s.OrGone(err); errors.Is(err, engine.ErrQueueGone) || s.gone.Load() {
+	r.unregister(c)
+	if err = r.OrGone(err); errors.Is(err, engine.ErrQueueGone) || r.gone.Load() {
 		err = engine.ErrNotFound
 	}
 	return nil, err
 }
 
-func (s *Consumer) attachCommand() machine.Attach {
-	return machine.Attach{Queue: s.queue.ID, Consumer: s.id, Prefetch: cmp.Or(s.credit, s.prefetch), Priority: s.priority}
+func (c *Consumer) attachCommand() machine.Attach {
+	return machine.Attach{Queue: c.queue.ID, Consumer: c.id, Prefetch: cmp.Or(c.credit, c.prefetch), Priority: c.priority}
 }
 
 // announce lets the listener hear of the end of s. It must not hear of a consumer whose attach failed, because the node may try again
 // with the same listener.
-func (s *Consumer) announce() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.attached = true; s.ended != nil {
-		s.listener.Ended(s.ended)
+func (c *Consumer) announce() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.attached = true; c.ended != nil {
+		c.listener.Ended(c.ended)
 	}
 }
 
-func (s *Replica) register(sub *Consumer) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.over {
-		s.endLocked(sub, s.session.err)
+func (r *Replica) register(c *Consumer) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.closing {
+		r.endLocked(c, r.session.err)
 		return
 	}
-	s.subs[sub.id], s.consumed = sub, true
-	s.prefetch += int(sub.prefetch)
+	r.consumers[c.id], r.consumed = c, true
+	r.prefetch += int(c.prefetch)
 }
 
 // Subscriptions returns the subscriptions of a queue, without those that Get uses.
-func (s *Replica) Subscriptions(id machine.QueueID) (all []*Consumer) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, sub := range s.subs {
-		if sub.queue.ID == id && sub.prefetch > 0 {
-			all = append(all, sub)
+func (r *Replica) Subscriptions(id machine.QueueID) (all []*Consumer) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, c := range r.consumers {
+		if c.queue.ID == id && c.prefetch > 0 {
+			all = append(all, c)
 		}
 	}
 	return all

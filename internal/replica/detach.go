@@ -15,8 +15,8 @@ import (
 // How a subscription ends. What was acked before its end stays acked. So Close first marks the subscription as ended,
 // which refuses new verdicts. It then waits until earlier verdicts are in the log, and detaches the consumer last.
 
-// verdicts counts the verdicts of a subscription that are on their way into the log.
-type verdicts struct {
+// settlements counts the verdicts of a subscription that are on their way into the log.
+type settlements struct {
 	n      atomic.Int64
 	ending atomic.Bool
 	none   chan struct{} // capacity 1: ending is set and n is 0; sent by leave and wait, received by wait
@@ -24,9 +24,9 @@ type verdicts struct {
 
 // enter must be called before the check whether the subscription has ended, and leave when the verdict is in the log or
 // was refused.
-func (v *verdicts) enter() { v.n.Add(1) }
+func (v *settlements) enter() { v.n.Add(1) }
 
-func (v *verdicts) leave() {
+func (v *settlements) leave() {
 	if v.n.Add(-1) == 0 && v.ending.Load() {
 		chans.Notify(v.none)
 	}
@@ -34,7 +34,7 @@ func (v *verdicts) leave() {
 
 // wait returns when every verdict that found the subscription open is in the log. The subscription must be marked as
 // ended before. It must not be called on the log's goroutine, which these verdicts may be waiting for.
-func (v *verdicts) wait() {
+func (v *settlements) wait() {
 	v.ending.Store(true)
 	for v.n.Load() > 0 {
 		<-v.none
@@ -43,172 +43,172 @@ func (v *verdicts) wait() {
 }
 
 // Done implements backend.Consumer.
-func (s *Consumer) Done() <-chan struct{} { return s.done }
+func (c *Consumer) Done() <-chan struct{} { return c.done }
 
 // Err implements backend.Consumer.
-func (s *Consumer) Err() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.why
+func (c *Consumer) Err() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.why
 }
 
 // endLocked marks the subscription as ended, and drops what Next has not taken.
-func (s *Consumer) endLocked(why error) {
-	if s.ended == nil {
-		s.why = why
-		close(s.done)
+func (c *Consumer) endLocked(why error) {
+	if c.ended == nil {
+		c.why = why
+		close(c.done)
 	}
-	s.ended = why
-	s.marked.Store(true)
-	s.buffer, s.first = nil, 0
+	c.ended = why
+	c.marked.Store(true)
+	c.buffer, c.first = nil, 0
 }
 
 // end makes Next return err from now on, unless the subscription has already ended.
-func (s *Consumer) end(err error) {
-	s.mu.Lock()
-	if s.ended == nil {
-		s.endLocked(err)
-		if s.attached {
-			s.listener.Ended(err)
+func (c *Consumer) end(err error) {
+	c.mu.Lock()
+	if c.ended == nil {
+		c.endLocked(err)
+		if c.attached {
+			c.listener.Ended(err)
 		}
 	}
-	s.mu.Unlock()
-	s.wake()
+	c.mu.Unlock()
+	c.wake()
 }
 
 // Stop makes Next return ErrClosed from now on, and begins to pause. The channel is closed when that is done.
-func (s *Consumer) Stop() <-chan struct{} {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.ended != nil && s.stopped == nil {
+func (c *Consumer) Stop() <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ended != nil && c.stopped == nil {
 		return chans.Closed // an attach after the detach would bring the consumer back
 	}
-	if s.stopped == nil {
+	if c.stopped == nil {
 		stopped := make(chan struct{})
-		s.stopped = stopped
-		s.wake()
+		c.stopped = stopped
+		c.wake()
 		go func() { // ends with the answer of the log, for which Close waits
-			s.Pause()
+			c.Pause()
 			close(stopped)
 		}()
 	}
-	return s.stopped
+	return c.stopped
 }
 
 // Pause stops the queue from sending more, and releases what Next has not taken. It returns when the log has answered.
-func (s *Consumer) Pause() {
-	s.halted.Store(true)
-	s.pauseMerged()
-	s.shut()
+func (c *Consumer) Pause() {
+	c.halted.Store(true)
+	c.pauseMerged()
+	c.shut()
 }
 
 // shut is pause for one consumer: that of the queue, or that of its overlay.
-func (s *Consumer) shut() {
-	s.prefetches.close()
+func (c *Consumer) shut() {
+	c.prefetches.close()
 	// An error means that nothing is sent any more in any case.
-	_ = s.awaitPrefetch(0)
-	s.GiveBack()
+	_ = c.awaitPrefetch(0)
+	c.GiveBack()
 }
 
 // Drain implements backend.Consumer.
-func (s *Consumer) Drain(ctx context.Context) error {
-	if s.drained.Load() {
+func (c *Consumer) Drain(ctx context.Context) error {
+	if c.drained.Load() {
 		return nil // it was drained before
 	}
-	if err := s.Err(); err != nil {
+	if err := c.Err(); err != nil {
 		return err
 	}
-	if err := s.until(ctx, s.Stop()); err != nil {
+	if err := c.until(ctx, c.Stop()); err != nil {
 		return err
 	}
-	if err := s.until(ctx, s.Replica.idle(s)); err != nil {
+	if err := c.until(ctx, c.Replica.idle(c)); err != nil {
 		return err
 	}
-	if j := s.merged.Load(); j != nil {
-		if err := s.until(ctx, j.overlay.Replica.idle(j.overlay)); err != nil {
+	if j := c.merged.Load(); j != nil {
+		if err := c.until(ctx, j.overlay.Replica.idle(j.overlay)); err != nil {
 			return err
 		}
 	}
-	s.drained.Store(true)
+	c.drained.Store(true)
 	return nil
 }
 
 // until waits for c, or until ctx or the subscription ends.
-func (s *Consumer) until(ctx context.Context, c <-chan struct{}) error {
+func (c *Consumer) until(ctx context.Context, ch <-chan struct{}) error {
 	select {
-	case <-c:
+	case <-ch:
 		return nil
 	default:
 	}
 	select {
-	case <-c:
+	case <-ch:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-s.done:
+	case <-c.done:
 	}
-	if s.drained.Load() {
+	if c.drained.Load() {
 		return nil // by another Drain
 	}
-	return s.Err()
+	return c.Err()
 }
 
 // idle returns a channel that is closed when sub has no unacked deliveries left. It stays open if sub ends before.
-func (s *Replica) idle(sub *Consumer) <-chan struct{} {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (r *Replica) idle(c *Consumer) <-chan struct{} {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	switch {
-	case s.subs[sub.id] != sub:
+	case r.consumers[c.id] != c:
 		return nil
-	case !s.lendsLocked(sub):
+	case !r.hasUnackedLocked(c):
 		return chans.Closed
 	}
-	idle := s.draining[sub]
+	idle := r.draining[c]
 	if idle == nil {
 		idle = make(chan struct{})
-		s.draining[sub] = idle
+		r.draining[c] = idle
 	}
 	return idle
 }
 
-func (s *Replica) lendsLocked(sub *Consumer) bool {
-	q := s.m.Queues[sub.queue.ID]
-	return q != nil && q.UnackedOf(sub.id) > 0
+func (r *Replica) hasUnackedLocked(c *Consumer) bool {
+	q := r.m.Queues[c.queue.ID]
+	return q != nil && q.UnackedOf(c.id) > 0
 }
 
-// tellIdleLocked closes the channels of idle for the subscriptions that have no unacked deliveries left.
-func (s *Replica) tellIdleLocked() {
-	for sub, idle := range s.draining {
-		if !s.lendsLocked(sub) {
+// notifyIdleLocked closes the channels of idle for the subscriptions that have no unacked deliveries left.
+func (r *Replica) notifyIdleLocked() {
+	for c, idle := range r.draining {
+		if !r.hasUnackedLocked(c) {
 			close(idle)
-			delete(s.draining, sub)
+			delete(r.draining, c)
 		}
 	}
 }
 
 // Close implements backend.Consumer.
-func (s *Consumer) Close() error {
-	s.once.Do(func() { s.err = s.close() })
-	return s.err
+func (c *Consumer) Close() error {
+	c.once.Do(func() { c.err = c.close() })
+	return c.err
 }
 
-func (s *Consumer) close() error {
-	s.mu.Lock()
-	before, stopped := s.ended, s.stopped
-	s.endLocked(engine.ErrClosed)
-	j := s.merged.Load()
-	s.mu.Unlock()
-	s.wake()
-	s.prefetches.close()
-	s.verdicts.wait()
+func (c *Consumer) close() error {
+	c.mu.Lock()
+	before, stopped := c.ended, c.stopped
+	c.endLocked(engine.ErrClosed)
+	j := c.merged.Load()
+	c.mu.Unlock()
+	c.wake()
+	c.prefetches.close()
+	c.settlements.wait()
 	if stopped != nil {
 		<-stopped // as there
 	}
-	defer s.Replica.unregister(s)
+	defer c.Replica.unregister(c)
 	if j != nil {
 		defer func() { // detach the consumer of the overlay, whose messages are in memory
-			s.merging.Lock() // after the attach of mergeWith, and after those of balance
-			defer s.merging.Unlock()
+			c.merging.Lock() // after the attach of mergeWith, and after those of balance
+			defer c.merging.Unlock()
 			j.order.Lock()
 			defer j.order.Unlock()
 			_ = j.overlay.Close()
@@ -217,58 +217,58 @@ func (s *Consumer) close() error {
 	if before != nil {
 		return nil // the consumer is already gone, with its queue, its broker or its log
 	}
-	life := s.env.Mode.Lifetime(s.id)
-	_, err := s.Replica.Call(life, attachment(&s.queue), machine.Detach{Queue: s.queue.ID, Consumer: s.id}.AppendTo)
+	life := c.env.Mode.Lifetime(c.id)
+	_, err := c.Replica.Call(life, attachment(&c.queue), machine.Detach{Queue: c.queue.ID, Consumer: c.id}.AppendTo)
 	if err != nil && !errors.Is(err, engine.ErrClosed) && life.Err() == nil {
-		return errtext.Errorf("subscription to %.255q: close: %w", s.queue.Name, err)
+		return errtext.Errorf("subscription to %.255q: close: %w", c.queue.Name, err)
 	}
-	s.Replica.Finish(life, s.queue.ID)
-	if s.queue.AutoDelete {
+	c.Replica.Finish(life, c.queue.ID)
+	if c.queue.AutoDelete {
 		// An error means that the expirer will try again.
-		_ = s.env.On.Retire(life, s.queue.ID)
+		_ = c.env.On.Retire(life, c.queue.ID)
 	}
 	return nil
 }
 
-func (s *Replica) unregister(sub *Consumer) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.forgetLocked(sub)
+func (r *Replica) unregister(c *Consumer) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.forgetLocked(c)
 }
 
 // endLocked ends a subscription whose consumer the machine has removed, or will remove, without a Detach.
-func (s *Replica) endLocked(sub *Consumer, err error) {
-	sub.end(err)
-	s.forgetLocked(sub)
+func (r *Replica) endLocked(c *Consumer, err error) {
+	c.end(err)
+	r.forgetLocked(c)
 }
 
-func (s *Replica) forgetLocked(sub *Consumer) {
-	if s.subs[sub.id] == sub {
-		s.prefetch -= int(sub.prefetch)
+func (r *Replica) forgetLocked(c *Consumer) {
+	if r.consumers[c.id] == c {
+		r.prefetch -= int(c.prefetch)
 	}
-	delete(s.subs, sub.id)
-	delete(s.draining, sub)
-	s.setAlarmLocked(sub, machine.Never)
+	delete(r.consumers, c.id)
+	delete(r.draining, c)
+	r.setAlarmLocked(c, machine.Never)
 }
 
 // EndAll ends all subscriptions and returns them.
-func (s *Replica) EndAll(err error) (all []*Consumer) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, sub := range s.subs {
-		s.endLocked(sub, err)
-		all = append(all, sub)
+func (r *Replica) EndAll(err error) (all []*Consumer) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, c := range r.consumers {
+		r.endLocked(c, err)
+		all = append(all, c)
 	}
 	return all
 }
 
 // CutOff ends the consumers that belong to this node's session, which is lost.
-func (s *Replica) CutOff() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for id, sub := range s.subs {
+func (r *Replica) CutOff() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for id, c := range r.consumers {
 		if id.OfNode() {
-			s.endLocked(sub, backend.ErrCutOff)
+			r.endLocked(c, backend.ErrCutOff)
 		}
 	}
 }

@@ -30,13 +30,13 @@ func TestSecondBeginOfADraft(t *testing.T) {
 		"another proposer":  {other, cmd[part:]},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b := &Env{Clock: clock.New(clock.NewManual(time.Unix(0, 0)), nil), Mode: followerMode{}}
-			s := New(b, 1, machine.NewMachine(machine.RoleCatalogue, machine.NewTopology(machine.TopologyLimits{})))
+			env := &Env{Clock: clock.New(clock.NewManual(time.Unix(0, 0)), nil), Mode: followerMode{}}
+			r := New(env, 1, machine.NewMachine(machine.RoleCatalogue, machine.NewTopology(machine.TopologyLimits{})))
 			apply := func(cmd []byte) engine.Answer {
-				s.mu.Lock()
-				defer s.mu.Unlock()
-				res, _ := s.m.Apply(1, cmd, nil)
-				s.followDraftLocked(cmd)
+				r.mu.Lock()
+				defer r.mu.Unlock()
+				res, _ := r.m.Apply(1, cmd, nil)
+				r.followDraftLocked(cmd)
 				return res.Answer
 			}
 			send := func(verb machine.NoticeVerb, id uint64, piece []byte) {
@@ -48,13 +48,13 @@ func TestSecondBeginOfADraft(t *testing.T) {
 			send(machine.NoticePiece, ours, c.rest)
 			for done := false; !done; {
 				send(machine.NoticeStep, ours, nil)
-				require.EqualValues(t, ours, s.drafted.id)
-				done = s.drafted.done
+				require.EqualValues(t, ours, r.drafted.id)
+				done = r.drafted.done
 			}
 			require.NotEqual(t, machine.AnswerError, apply(cmd).Code)
-			require.Zero(t, s.m.Undrafted())
-			require.Nil(t, s.drafted)
-			s.starts.Wait()
+			require.Zero(t, r.m.Undrafted())
+			require.Nil(t, r.drafted)
+			r.goroutines.Wait()
 		})
 	}
 }

@@ -12,20 +12,20 @@ import (
 var errLater = errors.New("steps are left before a message can be lent")
 
 // Pull takes one message for Get.
-func (s *Consumer) Pull(ctx context.Context) (backend.Delivery, error) {
+func (c *Consumer) Pull(ctx context.Context) (backend.Delivery, error) {
 	for {
-		if d, err := s.take(ctx); !errors.Is(err, errLater) {
+		if d, err := c.take(ctx); !errors.Is(err, errLater) {
 			return d, err
 		}
 	}
 }
 
-func (s *Consumer) take(ctx context.Context) (backend.Delivery, error) {
+func (c *Consumer) take(ctx context.Context) (backend.Delivery, error) {
 	if err := ctx.Err(); err != nil {
 		return backend.Delivery{}, err
 	}
-	t := &taking{sub: s, ctx: ctx, done: make(chan struct{})}
-	if err := s.Replica.Propose(t); err != nil {
+	t := &taking{consumer: c, ctx: ctx, done: make(chan struct{})}
+	if err := c.Replica.Propose(t); err != nil {
 		return backend.Delivery{}, err
 	}
 	select {
@@ -35,7 +35,7 @@ func (s *Consumer) take(ctx context.Context) (backend.Delivery, error) {
 		go func() {
 			<-t.done
 			if d, err := t.delivery(); err == nil {
-				_ = s.accept(&backend.Settlement{Ticket: d.Ticket, Verdict: machine.VerdictRelease}, nil)
+				_ = c.accept(&backend.Settlement{Ticket: d.Ticket, Verdict: machine.VerdictRelease}, nil)
 			}
 		}()
 		return backend.Delivery{}, ctx.Err()
@@ -45,28 +45,28 @@ func (s *Consumer) take(ctx context.Context) (backend.Delivery, error) {
 
 // taking is the proposal of a take.
 type taking struct {
-	sub  *Consumer
-	ctx  context.Context
-	loan machine.Effect
-	err  error
-	done chan struct{} // closed by Done
+	consumer *Consumer
+	ctx      context.Context
+	effect   machine.Effect
+	err      error
+	done     chan struct{} // closed by Done
 }
 
 func (t *taking) AppendTo(dst []byte) []byte {
-	return machine.Take{Queue: t.sub.queue.ID, Consumer: t.sub.id}.AppendTo(dst, t.sub.env.Now())
+	return machine.Take{Queue: t.consumer.queue.ID, Consumer: t.consumer.id}.AppendTo(dst, t.consumer.env.Now())
 }
 
 func (t *taking) Durable() bool { return false }
 
 // Patience implements storage.Impatient.
-func (t *taking) Patience() context.Context { return t.sub.env.Guard.Shield(t.ctx) }
+func (t *taking) Patience() context.Context { return t.consumer.env.Guard.Shield(t.ctx) }
 
 func (t *taking) Done(a engine.Answer, err error) {
 	switch {
 	case err != nil:
 		t.err = err
 	case a.Code == machine.AnswerOK:
-		t.loan, t.err = machine.DecodeLoanEffect(a.Data)
+		t.effect, t.err = machine.DecodeLoanEffect(a.Data)
 	case a.Code == machine.AnswerEmpty:
 		t.err = backend.ErrEmpty
 	case a.Code == machine.AnswerLater:
@@ -83,7 +83,7 @@ func (t *taking) Done(a engine.Answer, err error) {
 
 func (t *taking) delivery() (backend.Delivery, error) {
 	if t.err != nil {
-		return backend.Delivery{}, t.sub.Replica.OrGone(t.err)
+		return backend.Delivery{}, t.consumer.Replica.OrGone(t.err)
 	}
-	return t.sub.deliveryOf(&t.loan, machine.Instant(t.sub.Replica.ahead.Load())), nil
+	return t.consumer.deliveryOf(&t.effect, machine.Instant(t.consumer.Replica.ahead.Load())), nil
 }

@@ -18,53 +18,53 @@ type session struct {
 }
 
 // Lead implements Machine. It may be called before opened.
-func (s *Replica) Lead(leading bool) {
-	s.Leads.Store(leading)
+func (r *Replica) Lead(leading bool) {
+	r.Leads.Store(leading)
 	if !leading {
 		defer func() { // when mu is free
-			if !s.env.Mode.AnyNode() {
-				s.endWaits(s.env.LostLog)
+			if !r.env.Mode.AnyNode() {
+				r.endWaits(r.env.LostLog)
 			}
-			s.env.On.Deposed(s)
+			r.env.On.Deposed(r)
 		}()
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	switch {
-	case s.leading == leading:
+	case r.leading == leading:
 	case leading:
-		s.beginLocked()
+		r.beginLocked()
 	default:
-		s.leading = false
-		s.timer.tick = 0
-		s.setTimerLocked()
-		s.serveLocked(errNoSession)
-		for id, sub := range s.subs {
+		r.leading = false
+		r.timer.tick = 0
+		r.setTimerLocked()
+		r.serveLocked(errNoSession)
+		for id, c := range r.consumers {
 			if !id.OfNode() {
-				s.endLocked(sub, s.env.LostLog)
+				r.endLocked(c, r.env.LostLog)
 			}
 		}
 	}
 }
 
 // beginLocked makes this replica act as the leader. In a cluster it must know the time first.
-func (s *Replica) beginLocked() {
-	wait := s.env.Mode.BeforeLead(s.Number, s.m)
+func (r *Replica) beginLocked() {
+	wait := r.env.Mode.BeforeLead(r.Number, r.m)
 	if wait == nil {
-		s.leading = true
-		if s.Log != nil {
-			s.leadLocked()
+		r.leading = true
+		if r.Log != nil {
+			r.leadLocked()
 		}
 		return
 	}
-	s.starts.Go(func() { // ends when the node knows the time, or with the broker
+	r.goroutines.Go(func() { // ends when the node knows the time, or with the broker
 		if !wait() {
 			return
 		}
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if s.Leads.Load() && !s.leading && !s.over {
-			s.beginLocked()
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if r.Leads.Load() && !r.leading && !r.closing {
+			r.beginLocked()
 		}
 	})
 }
@@ -72,80 +72,80 @@ func (s *Replica) beginLocked() {
 // leadLocked opens a session, in which consumers can attach, and then carries out what the machine orders again. In the
 // other order messages that become due would be delivered to consumers of the previous session. Those no longer exist,
 // so the messages would fail.
-func (s *Replica) leadLocked() {
-	s.session.term++
-	s.session.resuming = s.m.Opened()
-	turn := s.session.term
-	s.starts.Go(func() { // ends with the answer, which comes at the latest when the log is closed
-		if !s.InMemory {
-			s.env.Mode.SetRules(s)
+func (r *Replica) leadLocked() {
+	r.session.term++
+	r.session.resuming = r.m.Opened()
+	term := r.session.term
+	r.goroutines.Go(func() { // ends with the answer, which comes at the latest when the log is closed
+		if !r.InMemory {
+			r.env.Mode.SetRules(r)
 		}
-		set := s.env.Clock.Correction()
-		s.mu.Lock()
-		lease := s.env.Mode.Lease(s.Number, s.m)
-		before, now := s.m.Clock, s.resumeLocked(set)
-		if turn == s.session.term {
-			s.session.resuming = s.session.resuming || now != before
+		set := r.env.Clock.Correction()
+		r.mu.Lock()
+		lease := r.env.Mode.Lease(r.Number, r.m)
+		before, now := r.m.Clock, r.resumeLocked(set)
+		if term == r.session.term {
+			r.session.resuming = r.session.resuming || now != before
 		}
-		s.mu.Unlock()
-		if by := time.Duration(now.Offset - before.Offset); s.Number == 1 && by.Abs() > time.Second {
-			s.env.Log.Warn("the clock was set since it was last looked at: times of day follow it, durations do not", "by", by)
+		r.mu.Unlock()
+		if by := time.Duration(now.Offset - before.Offset); r.Number == 1 && by.Abs() > time.Second {
+			r.env.Log.Warn("the clock was set since it was last looked at: times of day follow it, durations do not", "by", by)
 		}
-		answer, err := s.Call(context.Background(), Lazily, func(dst []byte, at machine.Instant) []byte {
+		answer, err := r.Call(context.Background(), Lazily, func(dst []byte, at machine.Instant) []byte {
 			if lease != 0 {
 				return machine.AppendLead(dst, at, now, lease)
 			}
-			return machine.AppendOpenWithClock(dst, at, s.env.Mode.Alone(), before, now)
+			return machine.AppendOpenWithClock(dst, at, r.env.Mode.Alone(), before, now)
 		})
 		if err != nil {
-			s.env.Log.Warn("consumers cannot attach, since no session was opened", "shard", s.Number, "err", err)
+			r.env.Log.Warn("consumers cannot attach, since no session was opened", "shard", r.Number, "err", err)
 		} else if lease != 0 {
-			s.KeepTime() // which resumeLocked leaves undone for a long queue
+			r.KeepTime() // which resumeLocked leaves undone for a long queue
 		}
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.session.resuming = s.session.resuming && turn != s.session.term
-		if turn == s.session.term && s.leading && !s.over {
-			s.run(nil, s.m.LeadInSteps(nil, func(out []machine.Effect) []machine.Effect {
-				s.run(nil, out)
-				s.yieldLocked()
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.session.resuming = r.session.resuming && term != r.session.term
+		if term == r.session.term && r.leading && !r.closing {
+			r.runLocked(nil, r.m.LeadInSteps(nil, func(out []machine.Effect) []machine.Effect {
+				r.runLocked(nil, out)
+				r.yieldLocked()
 				return out[:0]
 			}))
 		}
 		if err != nil {
-			if turn == s.session.term { // otherwise another open is under way, or has succeeded
-				s.serveLocked(err)
-				s.leadAgainLocked(turn)
+			if term == r.session.term { // otherwise another open is under way, or has succeeded
+				r.serveLocked(err)
+				r.leadAgainLocked(term)
 			}
 			return
 		}
 		// If leadership was lost and won again meanwhile another open is under way. It ends this session, and consumers
 		// that attach in this session until then must be told.
 		session := uint32(answer.Code - machine.AnswerNumber)
-		if !s.leading || s.over || session <= s.session.id {
+		if !r.leading || r.closing || session <= r.session.id {
 			return
 		}
-		s.session.id, s.session.consumers = session, 0
-		for id, sub := range s.subs {
+		r.session.id, r.session.consumers = session, 0
+		for id, c := range r.consumers {
 			if id.Session() != session && !id.OfNode() {
-				s.endLocked(sub, s.env.LostLog)
+				r.endLocked(c, r.env.LostLog)
 			}
 		}
-		s.serveLocked(nil)
-		s.env.On.Led() // the shard may have missed a change of its queue
+		r.serveLocked(nil)
+		r.env.On.Led() // the shard may have missed a change of its queue
 	})
 }
 
 // leadAgainLocked tries again later to share a shard that still has to be. Otherwise calls would wait for that.
-func (s *Replica) leadAgainLocked(turn uint64) {
-	if s.over || s.env.Mode.Lease(s.Number, s.m) == 0 {
+func (r *Replica) leadAgainLocked(term uint64) {
+	if r.closing || r.env.Mode.Lease(r.Number, r.m) == 0 {
 		return
 	}
-	s.env.Clock.AfterFunc(retryPause, func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if turn == s.session.term && s.leading && !s.over {
-			s.leadLocked()
+	r.env.Clock.AfterFunc(retryBackoff, func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if term == r.session.term && r.leading && !r.closing {
+			r.leadLocked()
 		}
 	})
 }
@@ -153,24 +153,24 @@ func (s *Replica) leadAgainLocked(turn uint64) {
 // errNoSession means that a session is about to be opened.
 var errNoSession = errors.New("no session yet")
 
-func (s *Replica) serveLocked(err error) {
-	if s.over {
+func (r *Replica) serveLocked(err error) {
+	if r.closing {
 		return
 	}
-	s.session.err = err
-	s.announceLocked()
+	r.session.err = err
+	r.announceLocked()
 }
 
 // Serves waits until consumers can attach here.
-func (s *Replica) Serves(ctx context.Context) error {
-	if err := s.env.Mode.AwaitEntry(ctx); err != nil {
+func (r *Replica) Serves(ctx context.Context) error {
+	if err := r.env.Mode.AwaitEntry(ctx); err != nil {
 		return err
 	}
-	anywhere := s.env.Mode.AnyNode()
+	anywhere := r.env.Mode.AnyNode()
 	for {
-		s.mu.Lock()
-		serving, leading, shared, over, turned := s.session.err, s.leading, s.shared, s.over, s.changed
-		s.mu.Unlock()
+		r.mu.Lock()
+		serving, leading, shared, over, changed := r.session.err, r.leading, r.shared, r.closing, r.changed
+		r.mu.Unlock()
 		switch {
 		case over || !anywhere && serving != nil && !errors.Is(serving, errNoSession):
 			return serving
@@ -178,12 +178,12 @@ func (s *Replica) Serves(ctx context.Context) error {
 			return nil
 		case anywhere: // its first leader is about to share it
 		case !leading:
-			return s.env.LostLog
+			return r.env.LostLog
 		case serving == nil:
 			return nil
 		}
 		select {
-		case <-turned:
+		case <-changed:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -191,61 +191,61 @@ func (s *Replica) Serves(ctx context.Context) error {
 }
 
 // resumeLocked returns the clock with which the machine goes on under this broker.
-func (s *Replica) resumeLocked(set machine.Instant) machine.Clock {
-	if !s.m.Shared {
-		return s.m.Resume(s.env.Now(), set, s.env.Clock.Corrects())
+func (r *Replica) resumeLocked(set machine.Instant) machine.Clock {
+	if !r.m.Shared {
+		return r.m.Resume(r.env.Now(), set, r.env.Clock.Corrects())
 	}
-	now := s.m.Clock
-	if !s.m.WallIsLong() {
+	now := r.m.Clock
+	if !r.m.WallIsLong() {
 		now.Offset, _ = now.Behind(set)
 	}
 	return now
 }
 
 // SetRules switches the rules of the machine for the commands that are proposed from now on.
-func (s *Replica) SetRules(r machine.Rules) {
-	if !s.InMemory {
-		_ = s.Propose(&posting{env: s.env, how: Passing, encode: r.AppendTo}) // the next command finds an error too
+func (r *Replica) SetRules(rules machine.Rules) {
+	if !r.InMemory {
+		_ = r.Propose(&posting{env: r.env, how: Passing, encode: rules.AppendTo}) // the next command finds an error too
 	}
 }
 
 // EndSession removes all consumers with one command, by opening another session.
-func (s *Replica) EndSession() {
-	set := s.env.Clock.Correction()
-	s.mu.Lock()
-	before := s.m.Clock
-	s.mu.Unlock()
+func (r *Replica) EndSession() {
+	set := r.env.Clock.Correction()
+	r.mu.Lock()
+	before := r.m.Clock
+	r.mu.Unlock()
 	now := before
 	now.Offset, _ = before.Behind(set)
 	// An error means that the log has failed or is led elsewhere. The messages are requeued from there.
-	_ = s.Post(func(dst []byte, at machine.Instant) []byte {
+	_ = r.Post(func(dst []byte, at machine.Instant) []byte {
 		return machine.AppendOpenWithClock(dst, at, false, before, now)
 	})
 }
 
 // RemoveNode removes the consumers of this node's session, and leaves those of other nodes.
-func (s *Replica) RemoveNode(session uint32) {
-	s.mu.Lock()
-	consumed := s.consumed // some may have ended just now, without a word to the queue
-	s.mu.Unlock()
-	if consumed && !s.gone.Load() {
-		_ = s.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendPart(dst, at, session, false) })
+func (r *Replica) RemoveNode(session uint32) {
+	r.mu.Lock()
+	consumed := r.consumed // some may have ended just now, without a word to the queue
+	r.mu.Unlock()
+	if consumed && !r.gone.Load() {
+		_ = r.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendPart(dst, at, session, false) })
 	}
 }
 
 // NextConsumer returns an id in the session that this broker has opened as the leader.
-func (s *Replica) NextConsumer() machine.ConsumerID {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.session.consumers++
-	return machine.ConsumerID(s.session.id)<<32 | machine.ConsumerID(s.session.consumers)
+func (r *Replica) NextConsumer() machine.ConsumerID {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.session.consumers++
+	return machine.ConsumerID(r.session.id)<<32 | machine.ConsumerID(r.session.consumers)
 }
 
 // LeadingLocked reports whether this replica acts as the leader. That begins a while after isLeader, when the node knows the time.
-func (s *Replica) LeadingLocked() bool { return s.leading }
+func (r *Replica) LeadingLocked() bool { return r.leading }
 
 // IsLeader reports whether the engine has made this replica the leader.
-func (s *Replica) IsLeader() bool { return s.Leads.Load() }
+func (r *Replica) IsLeader() bool { return r.Leads.Load() }
 
 // Elsewhere reports whether another node carries out what the machine orders. Where only leaders propose, the log says so instead.
-func (s *Replica) Elsewhere() bool { return s.env.Mode.AnyNode() && !s.Leads.Load() }
+func (r *Replica) Elsewhere() bool { return r.env.Mode.AnyNode() && !r.Leads.Load() }

@@ -33,13 +33,13 @@ type Mode interface {
 	BeforeLead(number uint64, m *machine.Machine) (wait func() bool)
 
 	// SetRules is called before the command with which this broker begins to lead s.
-	SetRules(s *Replica)
+	SetRules(r *Replica)
 
 	// Lease is the lease of node sessions if this broker is to lead a replica for all nodes. With 0 it leads for its own consumers.
 	Lease(number uint64, m *machine.Machine) time.Duration
 
 	// Leave removes the consumers of this broker from s, which is about to close.
-	Leave(s *Replica)
+	Leave(r *Replica)
 
 	// Applied is called for the first replica after commands, and with none after a snapshot. It reports whether waiters must look again.
 	Applied(m *machine.Machine, entries []engine.Entry, leading bool) (changed bool)
@@ -48,7 +48,7 @@ type Mode interface {
 	IsNew(cmd []byte) bool
 
 	// NewConsumer returns an id that was never used before. It is 0 while this node has no session.
-	NewConsumer(s *Replica) machine.ConsumerID
+	NewConsumer(r *Replica) machine.ConsumerID
 
 	// Lifetime returns a context that ends when a consumer's session does.
 	Lifetime(machine.ConsumerID) context.Context

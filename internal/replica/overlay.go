@@ -41,124 +41,124 @@ type merge struct {
 
 	order invariant.Mutex // held while overlay is opened or shut; taken before consumer.mu
 
-	shown  map[shownLoan]uint64 // the Delivery.Tag of each; guarded by consumer.mu of the outer subscription, as are the fields below
+	shown  map[deliveryKey]uint64 // the Delivery.Tag of each; guarded by consumer.mu of the outer subscription, as are the fields below
 	base   int
 	tag    uint64 // the latest Delivery.Tag
 	shut   bool   // overlay gets no messages for now
 	paused bool   // overlay gets no messages any more
 }
 
-// shownLoan identifies a delivery by its tag in the ledger.
-type shownLoan struct {
+// deliveryKey identifies a delivery by its tag in the ledger.
+type deliveryKey struct {
 	overlay bool // it is in the overlay
 	tag     uint64
 }
 
 // MergeWith makes s also consume from the overlay of its queue. It does nothing if s is closed or already does
 // so.
-func (s *Consumer) MergeWith(transient *Replica) {
-	s.merging.Lock()
-	defer s.merging.Unlock()
-	if s.merged.Load() != nil || transient.Serves(context.Background()) != nil {
+func (c *Consumer) MergeWith(transient *Replica) {
+	c.merging.Lock()
+	defer c.merging.Unlock()
+	if c.merged.Load() != nil || transient.Serves(context.Background()) != nil {
 		return
 	}
-	opts := backend.AttachOptions{Prefetch: s.prefetch, Priority: s.priority, Credit: s.credit}
-	overlay := transient.makeConsumer(s.queue, opts, s.listener)
-	overlay.outer = s
-	j := &merge{overlay: overlay, prefetch: int(s.prefetch), shown: make(map[shownLoan]uint64)}
+	opts := backend.AttachOptions{Prefetch: c.prefetch, Priority: c.priority, Credit: c.credit}
+	overlay := transient.makeConsumer(c.queue, opts, c.listener)
+	overlay.outer = c
+	j := &merge{overlay: overlay, prefetch: int(c.prefetch), shown: make(map[deliveryKey]uint64)}
 	transient.register(overlay) // before Drain can ask for its unacked deliveries
-	if !s.connect(j) {
+	if !c.connect(j) {
 		transient.unregister(overlay)
 		return
 	}
 	// An error means that the overlay is being closed, and its consumer with it.
 	_, _ = transient.Call(context.Background(), Lazily, overlay.attachCommand().AppendTo)
-	s.listener.Notify(backend.OverlayAttached, overlay.ticket(0, 0))
+	c.listener.Notify(backend.OverlayAttached, overlay.ticket(0, 0))
 	j.attached.Store(true)
-	s.wake()
-	if s.Err() != nil {
+	c.wake()
+	if c.Err() != nil {
 		_ = overlay.Close() // Close of s may have come before overlay was attached
 		return
 	}
-	if s.halted.Load() {
-		s.pauseMerged()
+	if c.halted.Load() {
+		c.pauseMerged()
 	}
 }
 
 // connect counts the unacked deliveries of s, and makes j its merge from then on.
-func (s *Consumer) connect(j *merge) bool {
-	s.Replica.mu.Lock()
-	defer s.Replica.mu.Unlock()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.ended != nil {
+func (c *Consumer) connect(j *merge) bool {
+	c.Replica.mu.Lock()
+	defer c.Replica.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ended != nil {
 		return false
 	}
-	if q := s.Replica.m.Queues[s.queue.ID]; q != nil {
-		last, held := q.Tags(s.id)
+	if q := c.Replica.m.Queues[c.queue.ID]; q != nil {
+		last, held := q.Tags(c.id)
 		j.tag = last
 		for _, tag := range held {
-			j.shown[shownLoan{tag: tag}] = tag
+			j.shown[deliveryKey{tag: tag}] = tag
 		}
 	}
-	for _, l := range slices.Concat(s.buffer[s.first:], s.incoming) {
-		delete(j.shown, shownLoan{tag: l.Tag})
+	for _, l := range slices.Concat(c.buffer[c.first:], c.incoming) {
+		delete(j.shown, deliveryKey{tag: l.Tag})
 	}
-	if s.leaving != 0 {
-		maps.DeleteFunc(j.shown, func(l shownLoan, _ uint64) bool { return l.tag >= s.leaving })
+	if c.leaving != 0 {
+		maps.DeleteFunc(j.shown, func(l deliveryKey, _ uint64) bool { return l.tag >= c.leaving })
 	}
 	j.base = len(j.shown)
-	s.merged.Store(j)
+	c.merged.Store(j)
 	return true
 }
 
 // popMerged takes up to limit deliveries from both buffers, and appends them to dst. The caller holds s.mu.
-func (s *Consumer) popMerged(j *merge, dst []backend.Delivery, limit int) []backend.Delivery {
+func (c *Consumer) popMerged(j *merge, dst []backend.Delivery, limit int) []backend.Delivery {
 	j.overlay.mu.Lock()
 	defer j.overlay.mu.Unlock()
 	for range limit {
-		from := j.nextLocked(s)
+		from := j.nextLocked(c)
 		if from == nil || len(j.shown) >= j.prefetch {
 			return dst
 		}
 		dst = from.popLocked(dst, 1)
 		j.tag++
-		j.shown[shownLoan{from != s, dst[len(dst)-1].Tag}] = j.tag
-		if from == s {
+		j.shown[deliveryKey{from != c, dst[len(dst)-1].Tag}] = j.tag
+		if from == c {
 			j.base++
 		}
 	}
-	s.wake() // there may be more, for another goroutine
+	c.wake() // there may be more, for another goroutine
 	return dst
 }
 
 // nextLocked returns the consumer whose buffer has the next delivery, or nil if both are empty. The caller holds the locks of both.
-func (j *merge) nextLocked(s *Consumer) *Consumer {
+func (j *merge) nextLocked(c *Consumer) *Consumer {
 	o := j.overlay
-	switch own, beside := s.first < len(s.buffer), o.first < len(o.buffer); {
-	case beside && (!own || o.buffer[o.first].Before(&s.buffer[s.first])):
+	switch own, transient := c.first < len(c.buffer), o.first < len(o.buffer); {
+	case transient && (!own || o.buffer[o.first].Before(&c.buffer[c.first])):
 		return o
 	case own:
-		return s
+		return c
 	}
 	return nil
 }
 
 // of returns the consumer that has a delivery: s, or the one that serves it in the overlay. The consumer of a Get is never merged, and
 // may itself be in an overlay.
-func (s *Consumer) of(overlay bool) *Consumer {
-	if j := s.merged.Load(); overlay && j != nil {
+func (c *Consumer) of(overlay bool) *Consumer {
+	if j := c.merged.Load(); overlay && j != nil {
 		return j.overlay
 	}
-	return s
+	return c
 }
 
 // origin returns the consumer of a delivery that was popped, and its Delivery.Tag.
-func (s *Consumer) origin(j *merge, l *backend.Delivery) (*Consumer, uint64) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	from := s.of(l.Overlay)
-	if tag, ok := j.shown[shownLoan{l.Overlay, l.Tag}]; ok {
+func (c *Consumer) origin(j *merge, l *backend.Delivery) (*Consumer, uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	from := c.of(l.Overlay)
+	if tag, ok := j.shown[deliveryKey{l.Overlay, l.Tag}]; ok {
 		return from, tag
 	}
 	j.tag++ // it was taken back meanwhile
@@ -167,44 +167,44 @@ func (s *Consumer) origin(j *merge, l *backend.Delivery) (*Consumer, uint64) {
 
 // putBackMerged returns transient deliveries to the buffer of the overlay, and removes all of rest from shown.
 // It returns the deliveries of the queue itself. The caller holds s.mu.
-func (s *Consumer) putBackMerged(j *merge, rest []backend.Delivery) (own []backend.Delivery) {
-	var beside []backend.Delivery
+func (c *Consumer) putBackMerged(j *merge, rest []backend.Delivery) (own []backend.Delivery) {
+	var transient []backend.Delivery
 	for _, l := range rest {
-		j.drop(shownLoan{l.Overlay, l.Tag})
+		j.drop(deliveryKey{l.Overlay, l.Tag})
 		if l.Overlay {
-			beside = append(beside, l)
+			transient = append(transient, l)
 		} else {
 			own = append(own, l)
 		}
 	}
-	j.overlay.putBack(beside)
+	j.overlay.putBack(transient)
 	return own
 }
 
 // returned records that a delivery is over: it was settled or taken back.
-func (s *Consumer) returned(tag uint64) {
-	o, transient := s.owner()
+func (c *Consumer) returned(tag uint64) {
+	o, transient := c.owner()
 	j := o.merged.Load()
 	if j == nil {
 		return
 	}
 	o.mu.Lock()
-	j.drop(shownLoan{transient, tag})
+	j.drop(deliveryKey{transient, tag})
 	o.mu.Unlock()
 	o.wake()
 }
 
 // returnedUpTo is returned for all deliveries with a tag up to this one.
-func (s *Consumer) returnedUpTo(tag uint64) {
-	o, transient := s.owner()
+func (c *Consumer) returnedUpTo(tag uint64) {
+	o, transient := c.owner()
 	j := o.merged.Load()
 	if j == nil {
 		return
 	}
 	o.mu.Lock()
-	for l := range j.shown {
-		if l.overlay == transient && l.tag <= tag {
-			j.drop(l)
+	for d := range j.shown {
+		if d.overlay == transient && d.tag <= tag {
+			j.drop(d)
 		}
 	}
 	o.mu.Unlock()
@@ -212,14 +212,14 @@ func (s *Consumer) returnedUpTo(tag uint64) {
 }
 
 // owner returns the subscription that the user has: s itself or, if transient is true, the one that s is a part of.
-func (s *Consumer) owner() (o *Consumer, transient bool) {
-	if s.outer != nil {
-		return s.outer, true
+func (c *Consumer) owner() (o *Consumer, transient bool) {
+	if c.outer != nil {
+		return c.outer, true
 	}
-	return s, false
+	return c, false
 }
 
-func (j *merge) drop(l shownLoan) {
+func (j *merge) drop(l deliveryKey) {
 	if _, ok := j.shown[l]; !ok {
 		return
 	}
@@ -230,98 +230,98 @@ func (j *merge) drop(l shownLoan) {
 }
 
 // upToMerged splits an AckUpTo between the two consumers. The caller holds s.mu.
-func (s *Consumer) upToMerged(j *merge, tag uint64) (own uint64, beside *acking) {
-	beside = &acking{sub: j.overlay}
-	for l, t := range j.shown {
+func (c *Consumer) upToMerged(j *merge, tag uint64) (own uint64, transient *acking) {
+	transient = &acking{consumer: j.overlay}
+	for d, t := range j.shown {
 		switch {
 		case t > tag:
-		case l.overlay:
-			beside.tag = max(beside.tag, l.tag)
+		case d.overlay:
+			transient.tag = max(transient.tag, d.tag)
 		default:
-			own = max(own, l.tag)
+			own = max(own, d.tag)
 		}
 	}
-	if beside.tag == 0 {
+	if transient.tag == 0 {
 		return own, nil
 	}
 	j.overlay.mu.Lock()
-	j.overlay.ackedTo = max(j.overlay.ackedTo, beside.tag)
+	j.overlay.ackedTo = max(j.overlay.ackedTo, transient.tag)
 	j.overlay.marked.Store(true)
 	j.overlay.mu.Unlock()
-	return own, beside
+	return own, transient
 }
 
 // balance stops the consumer in the overlay while durable messages fill the prefetch, so that its messages go to
 // other consumers, and starts it again later. It is called before and after deliveries are taken, without the lock of a
 // shard.
-func (s *Consumer) balance(j *merge) {
-	if s.credit != 0 {
+func (c *Consumer) balance(j *merge) {
+	if c.credit != 0 {
 		return // the pool sets both prefetches
 	}
 	j.order.Lock()
 	defer j.order.Unlock()
-	s.mu.Lock()
-	if s.ended != nil { // overlay is detached, or will be, and an attach would bring it back
-		s.mu.Unlock()
+	c.mu.Lock()
+	if c.ended != nil { // overlay is detached, or will be, and an attach would bring it back
+		c.mu.Unlock()
 		return
 	}
-	shut := j.paused || j.base >= j.prefetch || s.aside.Load()
+	shut := j.paused || j.base >= j.prefetch || c.aside.Load()
 	same := shut == j.shut
 	j.shut = shut
-	s.mu.Unlock()
+	c.mu.Unlock()
 	if same {
 		return
 	}
-	prefetch := s.prefetch
+	prefetch := c.prefetch
 	if shut {
 		prefetch = 0
 	}
 	// An error, here and below, means that the overlay is being closed.
-	_ = j.overlay.Replica.Post(machine.Attach{Queue: s.queue.ID, Consumer: j.overlay.id, Prefetch: prefetch}.AppendTo)
+	_ = j.overlay.Replica.Post(machine.Attach{Queue: c.queue.ID, Consumer: j.overlay.id, Prefetch: prefetch}.AppendTo)
 	if shut {
 		j.overlay.GiveBack()
 	}
 }
 
 // rebalance is balance if s has an overlay.
-func (s *Consumer) rebalance() {
-	if j := s.merged.Load(); j != nil {
-		s.balance(j)
+func (c *Consumer) rebalance() {
+	if j := c.merged.Load(); j != nil {
+		c.balance(j)
 	}
 }
 
 // pauseMerged stops the consumer in the overlay for good.
-func (s *Consumer) pauseMerged() {
-	j := s.merged.Load()
+func (c *Consumer) pauseMerged() {
+	j := c.merged.Load()
 	if j == nil {
 		return
 	}
-	s.mu.Lock()
+	c.mu.Lock()
 	j.paused = true
-	s.mu.Unlock()
-	s.balance(j)
+	c.mu.Unlock()
+	c.balance(j)
 	j.overlay.shut()
 }
 
 // FollowBase copies the settings of a queue, and whether it is paused, to its overlay s.
-func (s *Replica) FollowBase(id machine.QueueID) {
-	s.syncing.Lock()
-	defer s.syncing.Unlock()
+func (r *Replica) FollowBase(id machine.QueueID) {
+	r.syncing.Lock()
+	defer r.syncing.Unlock()
 	var def machine.QueueDef
 	paused := false
-	if !s.Base.inQueue(id, func(q *machine.Queue) { def, paused = OverlaySettings(q.Def), q.Paused() }) {
+	if !r.Base.inQueue(id, func(q *machine.Queue) { def, paused = OverlaySettings(q.Def), q.Paused() }) {
 		return // the queue was deleted, and its transient part will be closed
 	}
-	s.mu.Lock()
-	own := s.m.Queues[id]
+	r.mu.Lock()
+	own := r.m.Queues[id]
 	sameDef, samePause, revision := own.Def.Settings.Equal(def.Settings), own.Paused() == paused, own.Revision+1
-	s.mu.Unlock()
+	r.mu.Unlock()
 	// An error means that the transient part has been closed.
 	if !sameDef {
-		_ = s.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendQueueUpdate(dst, at, def, revision) })
+		_ = r.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendQueueUpdate(dst, at, def, revision) })
 	}
 	if !samePause {
-		_ = s.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendPause(dst, at, id, paused) })
+		_ = r.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendPause(dst, at, id, paused) })
 	}
 }
 

@@ -22,46 +22,46 @@ type prefetches struct {
 }
 
 // close makes SetPrefetch do nothing from now on.
-func (c *prefetches) close() {
-	c.sending.Lock()
-	defer c.sending.Unlock()
-	c.closed = true
+func (p *prefetches) close() {
+	p.sending.Lock()
+	defer p.sending.Unlock()
+	p.closed = true
 }
 
 // SetPrefetch implements backend.Regulator.
-func (s *Consumer) SetPrefetch(ctx context.Context, overlay bool, n int32, resend bool) {
-	s = s.of(overlay)
-	c := &s.prefetches
-	c.sending.Lock()
-	defer c.sending.Unlock()
-	if c.closed || !resend && c.amend(n) {
+func (c *Consumer) SetPrefetch(ctx context.Context, overlay bool, n int32, resend bool) {
+	c = c.of(overlay)
+	pf := &c.prefetches
+	pf.sending.Lock()
+	defer pf.sending.Unlock()
+	if pf.closed || !resend && pf.amend(n) {
 		return
 	}
-	if s.Err() != nil || s.env.Mode.Lifetime(s.id).Err() != nil {
+	if c.Err() != nil || c.env.Mode.Lifetime(c.id).Err() != nil {
 		return // an attach would bring the consumer back
 	}
-	p := &crediting{sub: s, prefetch: n, patience: ctx}
-	if s.Replica.Local != nil {
-		c.mu.Lock()
-		c.open = p
-		c.mu.Unlock()
+	p := &crediting{consumer: c, prefetch: n, patience: ctx}
+	if c.Replica.Local != nil {
+		pf.mu.Lock()
+		pf.open = p
+		pf.mu.Unlock()
 	}
-	if err := s.Replica.Log.Propose(p); err != nil {
+	if err := c.Replica.Log.Propose(p); err != nil {
 		p.shut()
 		p.Done(engine.Answer{}, err)
 	}
-	s.acks.fence()
+	c.acks.fence()
 }
 
 // amend changes the prefetch of a proposal that is not written yet, if it takes as many bytes.
-func (c *prefetches) amend(n int32) bool {
+func (p *prefetches) amend(n int32) bool {
 	size := func(n int32) int { return (bits.Len32(uint32(n)|1) + 6) / 7 }
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.open == nil || size(c.open.prefetch) != size(n) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.open == nil || size(p.open.prefetch) != size(n) {
 		return false
 	}
-	c.open.prefetch = n
+	p.open.prefetch = n
 	return true
 }
 
@@ -69,7 +69,7 @@ func (c *prefetches) amend(n int32) bool {
 // that finish during one write share it, as their acks share an ackRecord.
 type crediting struct {
 	consuming
-	sub      *Consumer
+	consumer *Consumer
 	patience context.Context
 	prefetch int32
 	at       machine.Instant
@@ -77,12 +77,12 @@ type crediting struct {
 
 // AppendTo implements Proposal.
 func (p *crediting) AppendTo(dst []byte) []byte {
-	p.at = p.sub.env.Now()
+	p.at = p.consumer.env.Now()
 	return p.encode(dst)
 }
 
 func (p *crediting) encode(dst []byte) []byte {
-	return machine.Attach{Queue: p.sub.queue.ID, Consumer: p.sub.id, Prefetch: p.prefetch}.AppendTo(dst, p.at)
+	return machine.Attach{Queue: p.consumer.queue.ID, Consumer: p.consumer.id, Prefetch: p.prefetch}.AppendTo(dst, p.at)
 }
 
 // Seal implements storage.Sealer.
@@ -92,49 +92,49 @@ func (p *crediting) Seal(data []byte) {
 }
 
 func (p *crediting) shut() {
-	c := &p.sub.prefetches
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.open == p {
-		c.open = nil
+	pf := &p.consumer.prefetches
+	pf.mu.Lock()
+	defer pf.mu.Unlock()
+	if pf.open == p {
+		pf.open = nil
 	}
 }
 
 // Patience implements storage.Impatient.
-func (p *crediting) Patience() context.Context { return p.sub.env.Guard.Shield(p.patience) }
+func (p *crediting) Patience() context.Context { return p.consumer.env.Guard.Shield(p.patience) }
 
 // Done implements Proposal.
 func (p *crediting) Done(_ engine.Answer, err error) {
 	switch {
 	case err == nil:
-		p.sub.notify(backend.Answered)
+		p.consumer.notify(backend.Answered)
 	case !errors.Is(err, engine.ErrClosed):
-		p.sub.notify(backend.PrefetchUnknown)
+		p.consumer.notify(backend.PrefetchUnknown)
 	}
 }
 
 // StandAside implements backend.Regulator.
-func (s *Consumer) StandAside(aside bool) error {
+func (c *Consumer) StandAside(aside bool) error {
 	if aside {
-		s.aside.Store(true)
-		s.rebalance()
-		return s.awaitPrefetch(0)
+		c.aside.Store(true)
+		c.rebalance()
+		return c.awaitPrefetch(0)
 	}
-	if !s.halted.Load() && s.Err() == nil {
-		if err := s.awaitPrefetch(s.prefetch); err != nil {
+	if !c.halted.Load() && c.Err() == nil {
+		if err := c.awaitPrefetch(c.prefetch); err != nil {
 			return err
 		}
 	}
-	s.aside.Store(false)
-	s.rebalance()
-	if s.halted.Load() && s.Err() == nil { // its pause may have come before that prefetch
-		s.shut()
+	c.aside.Store(false)
+	c.rebalance()
+	if c.halted.Load() && c.Err() == nil { // its pause may have come before that prefetch
+		c.shut()
 	}
 	return nil
 }
 
 // awaitPrefetch sets the prefetch and waits for the answer.
-func (s *Consumer) awaitPrefetch(n int32) error {
-	_, err := s.Replica.Call(s.env.Mode.Lifetime(s.id), Lazily, machine.Attach{Queue: s.queue.ID, Consumer: s.id, Prefetch: n}.AppendTo)
+func (c *Consumer) awaitPrefetch(n int32) error {
+	_, err := c.Replica.Call(c.env.Mode.Lifetime(c.id), Lazily, machine.Attach{Queue: c.queue.ID, Consumer: c.id, Prefetch: n}.AppendTo)
 	return err
 }

@@ -58,57 +58,57 @@ type Calling struct {
 }
 
 // Patience implements storage.Impatient.
-func (c *Calling) Patience() context.Context { return c.env.Guard.Shield(c.ctx) }
+func (p *Calling) Patience() context.Context { return p.env.Guard.Shield(p.ctx) }
 
-func (c *Calling) Done(a engine.Answer, err error) {
-	c.answer, c.err = engine.Answer{Code: a.Code, Data: append([]byte(nil), a.Data...)}, err
-	close(c.done)
+func (p *Calling) Done(a engine.Answer, err error) {
+	p.answer, p.err = engine.Answer{Code: a.Code, Data: append([]byte(nil), a.Data...)}, err
+	close(p.done)
 }
 
 // Call proposes a command and waits for the answer.
-func (s *Replica) Call(ctx context.Context, how Durability, encode Encoder) (engine.Answer, error) {
+func (r *Replica) Call(ctx context.Context, how Durability, encode Encoder) (engine.Answer, error) {
 	if err := ctx.Err(); err != nil {
 		return engine.Answer{}, err
 	}
-	c, err := s.Begin(ctx, how, encode)
+	p, err := r.Begin(ctx, how, encode)
 	if err != nil {
 		return engine.Answer{}, err
 	}
-	return c.Wait()
+	return p.Wait()
 }
 
 // Begin proposes a command whose answer the caller waits for later.
-func (s *Replica) Begin(ctx context.Context, how Durability, encode Encoder) (*Calling, error) {
-	c := &Calling{posting: posting{env: s.env, how: how, encode: encode}, ctx: ctx, done: make(chan struct{})}
-	if err := s.Propose(c); err != nil {
+func (r *Replica) Begin(ctx context.Context, how Durability, encode Encoder) (*Calling, error) {
+	p := &Calling{posting: posting{env: r.env, how: how, encode: encode}, ctx: ctx, done: make(chan struct{})}
+	if err := r.Propose(p); err != nil {
 		return nil, err
 	}
-	return c, nil
+	return p, nil
 }
 
-func (c *Calling) Wait() (engine.Answer, error) {
-	if _, known := chans.Await(c.ctx, c.done); !known {
-		return engine.Answer{}, errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, c.ctx.Err())
+func (p *Calling) Wait() (engine.Answer, error) {
+	if _, known := chans.Await(p.ctx, p.done); !known {
+		return engine.Answer{}, errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, p.ctx.Err())
 	}
-	return c.answer, c.err
+	return p.answer, p.err
 }
 
 // Post proposes a command and does not wait.
-func (s *Replica) Post(encode Encoder) error {
-	return s.Propose(&posting{env: s.env, encode: encode})
+func (r *Replica) Post(encode Encoder) error {
+	return r.Propose(&posting{env: r.env, encode: encode})
 }
 
 // Propose passes p to the log. The error is ErrQueueGone if the log is closed because its queue was deleted.
-func (s *Replica) Propose(p engine.Proposal) error { return s.OrGone(s.Log.Propose(p)) }
+func (r *Replica) Propose(p engine.Proposal) error { return r.OrGone(r.Log.Propose(p)) }
 
 // OrGone returns err, or a better error where err is ErrClosed: ErrQueueGone if the queue was deleted, and that of a
 // lost log if this is a transient part whose queue is no longer led here.
-func (s *Replica) OrGone(err error) error {
-	if errors.Is(err, engine.ErrClosed) && s.gone.Load() {
+func (r *Replica) OrGone(err error) error {
+	if errors.Is(err, engine.ErrClosed) && r.gone.Load() {
 		return engine.ErrQueueGone
 	}
-	if s.Base != nil && errors.Is(err, engine.ErrClosed) && !s.env.Closing.Load() {
-		return s.env.LostLog
+	if r.Base != nil && errors.Is(err, engine.ErrClosed) && !r.env.Closing.Load() {
+		return r.env.LostLog
 	}
 	return err
 }
@@ -120,38 +120,38 @@ func RefusedForSpace(err error) bool {
 
 // Secure returns when what the machine has done at a time is on stable storage. A local log applies verdicts before it
 // syncs them. That of a cluster syncs everything first.
-func (s *Replica) Secure(ctx context.Context, done machine.Instant) error {
-	if s.InMemory || s.env.Mode.SyncsFirst() || !s.Leads.Load() || int64(done) < s.synced.Load() {
+func (r *Replica) Secure(ctx context.Context, done machine.Instant) error {
+	if r.InMemory || r.env.Mode.SyncsFirst() || !r.Leads.Load() || int64(done) < r.synced.Load() {
 		return nil
 	}
-	at := s.env.Now()
-	_, err := s.Call(ctx, Freeing, func(dst []byte, _ machine.Instant) []byte { return machine.AppendTick(dst, at) })
+	at := r.env.Now()
+	_, err := r.Call(ctx, Freeing, func(dst []byte, _ machine.Instant) []byte { return machine.AppendTick(dst, at) })
 	if err == nil {
-		s.synced.Store(int64(at) + s.ahead.Load()) // no command behind the tick has an earlier time
+		r.synced.Store(int64(at) + r.ahead.Load()) // no command behind the tick has an earlier time
 	}
 	return err
 }
 
 // Current returns when this replica has all that was confirmed before the call, at whichever node.
-func (s *Replica) Current(ctx context.Context) error {
-	if f, ok := s.Log.(engine.Follower); ok && s.env.Mode.AnyNode() {
-		return s.OrGone(s.env.Mode.UnlessDegraded(s.env.Guard.Shield(ctx), f.CatchUp))
+func (r *Replica) Current(ctx context.Context) error {
+	if f, ok := r.Log.(engine.Follower); ok && r.env.Mode.AnyNode() {
+		return r.OrGone(r.env.Mode.UnlessDegraded(r.env.Guard.Shield(ctx), f.CatchUp))
 	}
 	return nil
 }
 
 // Scarce reports whether publishes get ErrDiskFull now.
-func (s *Replica) Scarce() bool {
-	if s.Local != nil {
-		return s.Local.Store().Scarce()
+func (r *Replica) Scarce() bool {
+	if r.Local != nil {
+		return r.Local.Store().Scarce()
 	}
-	return !s.InMemory && s.env.Mode.Scarce()
+	return !r.InMemory && r.env.Mode.Scarce()
 }
 
 // Compress compresses the body for the log of this shard.
-func (s *Replica) Compress(body []byte) *machine.Compressed {
-	if s.InMemory {
+func (r *Replica) Compress(body []byte) *machine.Compressed {
+	if r.InMemory {
 		return nil
 	}
-	return s.env.Compress(body)
+	return r.env.Compress(body)
 }

@@ -13,52 +13,52 @@ import (
 )
 
 // Read implements backend.Receiver.
-func (s *Consumer) Read(d backend.Delivery, in *payload.Slab, m *machine.Message) (backend.Details, error) {
-	if s.id.OfNode() && !s.env.Mode.Holds(s.id, d.Deadline) {
+func (c *Consumer) Read(d backend.Delivery, in *payload.Slab, m *machine.Message) (backend.Details, error) {
+	if c.id.OfNode() && !c.env.Mode.Holds(c.id, d.Deadline) {
 		return backend.Details{}, backend.ErrStaleDelivery
 	}
-	from, public := s, d.Tag
-	if j := s.merged.Load(); j != nil {
-		from, public = s.origin(j, &d)
+	from, public := c, d.Tag
+	if j := c.merged.Load(); j != nil {
+		from, public = c.origin(j, &d)
 	}
-	in.Close = from.beside(d.Ref)
+	in.Close = from.adjacent(d.Ref)
 	deaths, err := from.Replica.read(in, d.Ref, d.Part, d.Size, m)
 	if err != nil {
 		return backend.Details{}, from.readFailed(&d, err)
 	}
-	if !m.DeliverAt.IsZero() && s.env.Clock.Correction() != 0 { // if it followed from a Delay it is by the broker's time
-		if now := s.env.Clock.Shown(); m.DeliverAt.After(now) {
+	if !m.DeliverAt.IsZero() && c.env.Clock.Correction() != 0 { // if it followed from a Delay it is by the broker's time
+		if now := c.env.Clock.Shown(); m.DeliverAt.After(now) {
 			m.DeliverAt = now.Round(0)
 		}
 	}
-	return backend.Details{Queue: s.queue.WholeName(), Tag: public, Deaths: deaths}, nil
+	return backend.Details{Queue: c.queue.WholeName(), Tag: public, Deaths: deaths}, nil
 }
 
 // readFailed returns the error of Read. The message of a delivery that has ended may have been freed, which is no damage.
-func (s *Consumer) readFailed(d *backend.Delivery, cause error) error {
-	s.mu.Lock()
-	over, ended := s.overLocked(d.Tag), s.ended
-	s.mu.Unlock()
+func (c *Consumer) readFailed(d *backend.Delivery, cause error) error {
+	c.mu.Lock()
+	over, ended := c.overLocked(d.Tag), c.ended
+	c.mu.Unlock()
 	switch {
 	case ended != nil:
 		return ended
 	case over:
-		s.endHold(d.Tag)
+		c.endHold(d.Tag)
 		return backend.ErrStaleDelivery
 	}
 	var seq uint64 // stays 0 if the delivery is over
-	s.Replica.inQueue(s.queue.ID, func(q *machine.Queue) { seq = q.Lent(s.id, d.Tag, d.Slot) })
-	s.unreadable(d, cause)
+	c.Replica.inQueue(c.queue.ID, func(q *machine.Queue) { seq = q.Lent(c.id, d.Tag, d.Slot) })
+	c.unreadable(d, cause)
 	return errtext.Errorf("message %d: %w: %w", seq, backend.ErrUnreadable, cause)
 }
 
-// beside reports whether the message at ref is close to the one that was read before.
-func (s *Consumer) beside(ref engine.Ref) bool {
+// adjacent reports whether the message at ref is close to the one that was read before.
+func (c *Consumer) adjacent(ref engine.Ref) bool {
 	const near = 1 << 18 // the size of the blocks of memory that the log gives away
 	here := uint64(ref) / near
-	before := s.region.Load()
+	before := c.region.Load()
 	if before != here {
-		s.region.Store(here)
+		c.region.Store(here)
 	}
 	return here-before <= 1
 }
@@ -73,15 +73,15 @@ func (s *Consumer) beside(ref engine.Ref) bool {
 //
 // An engine of several nodes reads the copy of this node, and does not tell whether another copy is intact. There the
 // message stays unacked until its deadline.
-func (s *Consumer) unreadable(d *backend.Delivery, cause error) {
-	if s.Replica.Local == nil && !s.Replica.InMemory {
+func (c *Consumer) unreadable(d *backend.Delivery, cause error) {
+	if c.Replica.Local == nil && !c.Replica.InMemory {
 		return
 	}
-	def, ok := s.env.Routes.Load().QueueByID(s.queue.ID)
+	def, ok := c.env.Routes.Load().QueueByID(c.queue.ID)
 	if !ok {
 		return
 	}
-	left := time.Duration(d.Deadline - s.env.Now())
+	left := time.Duration(d.Deadline - c.env.Now())
 	v, pause := machine.VerdictRelease, min(max(left, 0), def.AckDeadline) // the clock may have been set back
 	if errors.Is(cause, storage.ErrNoDescriptor) {
 		pause = min(pause, time.Second) // it passes soon, and meanwhile it hits one message after another
@@ -91,15 +91,15 @@ func (s *Consumer) unreadable(d *backend.Delivery, cause error) {
 		v, pause = machine.VerdictReject, 0
 	}
 	note := machine.ClipNote("it cannot be read: " + cause.Error())
-	s.listener.Notify(backend.Discarding, d.Ticket)
-	if s.send(&backend.Settlement{Ticket: d.Ticket, Verdict: v, Pause: pause, Note: note}) != nil { // the log takes nothing any more
-		s.listener.Notify(backend.NotSettled, d.Ticket)
+	c.listener.Notify(backend.Discarding, d.Ticket)
+	if c.send(&backend.Settlement{Ticket: d.Ticket, Verdict: v, Pause: pause, Note: note}) != nil { // the log takes nothing any more
+		c.listener.Notify(backend.NotSettled, d.Ticket)
 	}
 }
 
 // read is payload.Reader.Read for this log.
-func (s *Replica) read(in *payload.Slab, ref engine.Ref, part uint8, size uint32, m *machine.Message) ([]machine.Death, error) {
-	deaths, err := s.Reader.Read(in, ref, part, size, m)
-	m.Transient = s.InMemory && err == nil
+func (r *Replica) read(in *payload.Slab, ref engine.Ref, part uint8, size uint32, m *machine.Message) ([]machine.Death, error) {
+	deaths, err := r.Reader.Read(in, ref, part, size, m)
+	m.Transient = r.InMemory && err == nil
 	return deaths, err
 }

@@ -19,98 +19,98 @@ import (
 
 // alarm is the time at which the shard looks at a subscription.
 type alarm struct {
-	at  machine.Instant
-	sub *Consumer
+	at       machine.Instant
+	consumer *Consumer
 }
 
-func byAlarm(a, b alarm) bool { return a.at < b.at || a.at == b.at && a.sub.id < b.sub.id }
+func byAlarm(a, b alarm) bool { return a.at < b.at || a.at == b.at && a.consumer.id < b.consumer.id }
 
 // recallAt is when a delivery that Next has not taken goes back, if its deadline was length away at first.
 func recallAt(deadline, length machine.Instant) machine.Instant { return deadline - length/3 }
 
 // setAlarmLocked makes the shard look at sub at that time.
-func (s *Replica) setAlarmLocked(sub *Consumer, at machine.Instant) {
-	if sub.alarm == at {
+func (r *Replica) setAlarmLocked(c *Consumer, at machine.Instant) {
+	if c.alarm == at {
 		return
 	}
-	if sub.alarm != machine.Never {
-		s.alarms.Delete(alarm{sub.alarm, sub})
+	if c.alarm != machine.Never {
+		r.alarms.Delete(alarm{c.alarm, c})
 	}
-	if sub.alarm = at; at != machine.Never {
-		s.alarms.ReplaceOrInsert(alarm{at, sub})
+	if c.alarm = at; at != machine.Never {
+		r.alarms.ReplaceOrInsert(alarm{at, c})
 	}
-	s.setTimerLocked()
+	r.setTimerLocked()
 }
 
 // overdueLocked returns what goes back at now.
-func (s *Replica) overdueLocked(now machine.Instant) (back []machine.Recall) {
+func (r *Replica) overdueLocked(now machine.Instant) (back []machine.Recall) {
 	var due []*Consumer
-	for a, ok := s.alarms.Min(); ok && a.at <= now; a, ok = s.alarms.Min() {
-		s.alarms.DeleteMin()
-		a.sub.alarm = machine.Never
-		due = append(due, a.sub)
+	for a, ok := r.alarms.Min(); ok && a.at <= now; a, ok = r.alarms.Min() {
+		r.alarms.DeleteMin()
+		a.consumer.alarm = machine.Never
+		due = append(due, a.consumer)
 	}
-	for _, sub := range due {
-		c, next := sub.overdue(now)
+	for _, c := range due {
+		cmd, next := c.overdue(now)
 		if next > now {
-			s.setAlarmLocked(sub, next)
+			r.setAlarmLocked(c, next)
 		} else {
-			back = append(back, c)
+			back = append(back, cmd)
 		}
 	}
 	return back
 }
 
 // overdue removes from the buffer what goes back at now. If there is nothing, next is when there will be, or never.
-func (s *Consumer) overdue(now machine.Instant) (c machine.Recall, next machine.Instant) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (c *Consumer) overdue(now machine.Instant) (cmd machine.Recall, next machine.Instant) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	// What putBack has returned to the buffer stays there. It lies before everything that was never taken, and the tags
 	// between may belong to messages that the consumer has.
-	first := s.first
-	for first < len(s.buffer) && s.buffer[first].Recall == machine.Never {
+	first := c.first
+	for first < len(c.buffer) && c.buffer[first].Recall == machine.Never {
 		first++
 	}
 	next = machine.Never
-	for i := first; i < len(s.buffer); i++ {
-		next = min(next, s.buffer[i].Recall)
+	for i := first; i < len(c.buffer); i++ {
+		next = min(next, c.buffer[i].Recall)
 	}
 	if next > now {
-		return c, next
+		return cmd, next
 	}
-	s.leaving = s.buffer[first].Tag
-	s.buffer = s.buffer[:first]
-	return machine.Recall{Queue: s.queue.ID, Consumer: s.id, From: s.leaving, Most: s.prefetch}, next
+	c.leaving = c.buffer[first].Tag
+	c.buffer = c.buffer[:first]
+	return machine.Recall{Queue: c.queue.ID, Consumer: c.id, From: c.leaving, Most: c.prefetch}, next
 }
 
 // recalled records that the deliveries from a tag on have returned to the queue, and whether the prefetch was reduced
 // because of that.
-func (s *Consumer) recalled(from uint64, cut bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.leaving == from {
-		s.leaving = 0
+func (c *Consumer) recalled(from uint64, cut bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.leaving == from {
+		c.leaving = 0
 	}
 	if cut {
-		s.cut.Store(true)
+		c.cut.Store(true)
 	}
-	s.notify(backend.PrefetchUnknown)
+	c.notify(backend.PrefetchUnknown)
 }
 
 // regain asks for the full prefetch again, if it was reduced. Next calls it when it finds nothing, which means that the
 // consumer is faster than its deliveries.
-func (s *Consumer) regain() {
-	if !s.cut.Load() {
+func (c *Consumer) regain() {
+	if !c.cut.Load() {
 		return
 	}
-	s.mu.Lock()
-	slow := s.leaving != 0 || s.first < len(s.buffer) || s.ended != nil
-	s.mu.Unlock()
-	if slow || !s.cut.CompareAndSwap(true, false) {
+	c.mu.Lock()
+	slow := c.leaving != 0 || c.first < len(c.buffer) || c.ended != nil
+	c.mu.Unlock()
+	if slow || !c.cut.CompareAndSwap(true, false) {
 		return
 	}
-	all := []machine.Recall{{Queue: s.queue.ID, Consumer: s.id, From: math.MaxUint64, Most: s.prefetch}}
-	if s.Replica.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendRecalls(dst, at, all) }) != nil {
-		s.cut.Store(true)
+	all := []machine.Recall{{Queue: c.queue.ID, Consumer: c.id, From: math.MaxUint64, Most: c.prefetch}}
+	if c.Replica.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendRecalls(dst, at, all) }) != nil {
+		c.cut.Store(true)
 	}
 }

@@ -35,10 +35,10 @@ type Replica struct {
 	resultsDropped atomic.Int64 // the last minute in which dropping results was logged
 
 	// Each serialises one kind of long operation. The channels are locks of capacity 1 whose wait a context can end.
-	syncing   invariant.Mutex // held by FollowBase
-	preparing chan struct{}   // from the preparation of an update or a purge until its answer
-	drafting  chan struct{}   // likewise for a long change of the topology; nil if the machine has no topology
-	starts    sync.WaitGroup  // the goroutines that Close waits for
+	syncing    invariant.Mutex // held by FollowBase
+	preparing  chan struct{}   // from the preparation of an update or a purge until its answer
+	drafting   chan struct{}   // likewise for a long change of the topology; nil if the machine has no topology
+	goroutines sync.WaitGroup  // the goroutines that Close waits for
 
 	mu      invariant.Mutex // guards all below; never held around a proposal
 	m       *machine.Machine
@@ -46,104 +46,104 @@ type Replica struct {
 	index   uint64           // of the last command; 0: none was applied since the start or a snapshot
 	leading bool
 	shared  bool          // m.Shared, as last announced
-	over    bool          // Close has begun
+	closing bool          // Close has begun
 	changed chan struct{} // see Look
 	metered bool          // the replay is over, so what m counts is new activity
 
-	subs     map[machine.ConsumerID]*Consumer
-	prefetch int                         // the sum over all consumers
-	consumed bool                        // a consumer has been registered at some time
-	touched  []*Consumer                 // those that got a delivery in this Apply
-	draining map[*Consumer]chan struct{} // see idle
-	alarms   *btree.BTreeG[alarm]
+	consumers map[machine.ConsumerID]*Consumer
+	prefetch  int                         // the sum over all consumers
+	consumed  bool                        // a consumer has been registered at some time
+	touched   []*Consumer                 // those that got a delivery in this Apply
+	draining  map[*Consumer]chan struct{} // see idle
+	alarms    *btree.BTreeG[alarm]
 
 	fullQueues map[machine.QueueID]*fullQueue
 	weight     machine.Weight // of m, as last reported to the memory limit
 	kept       int64          // the share of weight that an engine.Weighed has reported
 
-	session  session
-	timer    timer
-	winding  bool // windReplicas is running
-	steps    stepWatch
-	drafted  *replicaDraft // nil: none
-	arrivals arrivals
+	session   session
+	timer     timer
+	adjusting bool // windReplicas is running
+	steps     stepWatch
+	drafted   *draft // nil: none
+	arrivals  arrivals
 }
 
-func New(b *Env, number uint64, m *machine.Machine) *Replica {
-	if b.Mode.Alone() && m.Role == machine.RoleQueue { // its log is in memory, and is never replayed
+func New(env *Env, number uint64, m *machine.Machine) *Replica {
+	if env.Mode.Alone() && m.Role == machine.RoleQueue { // its log is in memory, and is never replayed
 		m.SetRules(machine.RulesLatest)
 	}
-	s := &Replica{
-		env: b, Number: number, IsGroup: m.Role == machine.RoleGroup, m: m, subs: make(map[machine.ConsumerID]*Consumer),
+	r := &Replica{
+		env: env, Number: number, IsGroup: m.Role == machine.RoleGroup, m: m, consumers: make(map[machine.ConsumerID]*Consumer),
 		fullQueues: make(map[machine.QueueID]*fullQueue), draining: make(map[*Consumer]chan struct{}),
 		session: session{err: errNoSession}, changed: make(chan struct{}), alarms: btree.NewG(16, byAlarm), preparing: make(chan struct{}, 1),
 	}
 	if m.Role.Declares() {
-		s.drafting = make(chan struct{}, 1)
+		r.drafting = make(chan struct{}, 1)
 	}
-	return s
+	return r
 }
 
 // Opened gives the shard its log, and starts what had to wait for it.
-func (s *Replica) Opened(log engine.Log) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.Log, s.Reader.Log = log, log
+func (r *Replica) Opened(log engine.Log) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.Log, r.Reader.Log = log, log
 	if l, ok := log.(*local.Log); ok {
-		s.Local, s.Reader.Store = l, l.Store()
+		r.Local, r.Reader.Store = l, l.Store()
 	}
-	s.meterFromLocked(nil)
-	s.reportEndingLocked()
-	if s.leading {
-		s.leadLocked()
+	r.meterFromLocked(nil)
+	r.reportEndingLocked()
+	if r.leading {
+		r.leadLocked()
 	}
 }
 
-func (s *Replica) announceLocked() {
-	close(s.changed)
-	s.changed = make(chan struct{})
+func (r *Replica) announceLocked() {
+	close(r.changed)
+	r.changed = make(chan struct{})
 }
 
 // Alone reports whether the shard is the only copy of its state.
-func (s *Replica) Alone() bool { return s.InMemory || s.env.Mode.Alone() }
+func (r *Replica) Alone() bool { return r.InMemory || r.env.Mode.Alone() }
 
 // Close ends the consumers in good order, and closes the log. One command ends all consumers together: if they were
 // detached one by one, the messages of the first would be delivered to the next. That command opens another session, so
 // a later attach is refused. It comes after all verdicts that found their subscription open.
-func (s *Replica) Close(why error) error {
-	s.gone.Store(errors.Is(why, engine.ErrQueueGone))
-	s.mu.Lock()
-	s.timer.tick = 0
-	s.setTimerLocked()
-	s.serveLocked(why)
-	s.over = true
-	if s.steps.stop != nil {
-		s.steps.stop()
+func (r *Replica) Close(why error) error {
+	r.gone.Store(errors.Is(why, engine.ErrQueueGone))
+	r.mu.Lock()
+	r.timer.tick = 0
+	r.setTimerLocked()
+	r.serveLocked(why)
+	r.closing = true
+	if r.steps.stop != nil {
+		r.steps.stop()
 	}
-	s.dropDraftLocked()
-	s.mu.Unlock()
-	s.endWaits(why)
-	for _, sub := range s.EndAll(why) {
-		sub.verdicts.wait()
+	r.dropDraftLocked()
+	r.mu.Unlock()
+	r.endWaits(why)
+	for _, c := range r.EndAll(why) {
+		c.settlements.wait()
 	}
-	s.env.Mode.Leave(s)
-	err := s.Log.Close()
-	s.starts.Wait()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.collectLocked(s.m.Order)
-	s.weighNothingLocked()
+	r.env.Mode.Leave(r)
+	err := r.Log.Close()
+	r.goroutines.Wait()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.collectLocked(r.m.Order)
+	r.weighNothingLocked()
 	return err
 }
 
 // OpenInMemory returns a replica of m on a log in memory, which it leads. base is the replica whose overlay this is, or nil.
-func OpenInMemory(b *Env, id machine.QueueID, m *machine.Machine, base *Replica) *Replica {
-	s := New(b, machine.OwnShard(id), m)
-	s.Base, s.InMemory = base, true
-	s.Lead(true)
-	s.Opened(local.NewMemoryLog(s, &b.Gate))
-	return s
+func OpenInMemory(env *Env, id machine.QueueID, m *machine.Machine, base *Replica) *Replica {
+	r := New(env, machine.OwnShard(id), m)
+	r.Base, r.InMemory = base, true
+	r.Lead(true)
+	r.Opened(local.NewMemoryLog(r, &env.Gate))
+	return r
 }
 
 // IsOpen reports whether the replay is over. It is for events, which are called under the lock.
-func (s *Replica) IsOpen() bool { return s.Log != nil }
+func (r *Replica) IsOpen() bool { return r.Log != nil }

@@ -15,14 +15,14 @@ import (
 )
 
 // Check implements backend.Settler.
-func (s *Consumer) Check(t backend.Ticket) error {
-	from := s.of(t.Overlay)
-	if !s.marked.Load() && !from.marked.Load() {
+func (c *Consumer) Check(t backend.Ticket) error {
+	from := c.of(t.Overlay)
+	if !c.marked.Load() && !from.marked.Load() {
 		return nil
 	}
-	s.mu.Lock()
-	ended := s.ended // the overlay may learn of it later
-	s.mu.Unlock()
+	c.mu.Lock()
+	ended := c.ended // the overlay may learn of it later
+	c.mu.Unlock()
 	from.mu.Lock()
 	defer from.mu.Unlock()
 	switch ended = cmp.Or(ended, from.ended); {
@@ -43,12 +43,12 @@ func (s *Consumer) Check(t backend.Ticket) error {
 }
 
 // Settle implements backend.Settler.
-func (s *Consumer) Settle(ctx context.Context, v backend.Settlement) (accepted bool, err error) {
+func (c *Consumer) Settle(ctx context.Context, v backend.Settlement) (accepted bool, err error) {
 	var awaited *awaitedSettling
 	if v.Sync {
 		awaited = &awaitedSettling{ctx: ctx, outcome: make(chan error, 1)}
 	}
-	if err := s.accept(&v, awaited); err != nil || awaited == nil {
+	if err := c.accept(&v, awaited); err != nil || awaited == nil {
 		return err == nil, err
 	}
 	err, known := chans.Await(ctx, awaited.outcome)
@@ -60,20 +60,20 @@ func (s *Consumer) Settle(ctx context.Context, v backend.Settlement) (accepted b
 
 // accept proposes a verdict, with awaited unless that is nil. If it returns nil, the verdict will be in the log before the end of the
 // consumer.
-func (s *Consumer) accept(v *backend.Settlement, awaited *awaitedSettling) error {
-	s.verdicts.enter()
-	defer s.verdicts.leave()
-	if err := s.Check(v.Ticket); err != nil {
+func (c *Consumer) accept(v *backend.Settlement, awaited *awaitedSettling) error {
+	c.settlements.enter()
+	defer c.settlements.leave()
+	if err := c.Check(v.Ticket); err != nil {
 		if errors.Is(err, backend.ErrStaleDelivery) {
-			s.Abandon(v.Ticket)
+			c.Abandon(v.Ticket)
 		}
 		return err
 	}
 	if v.Spacing != 0 {
-		v.Pause = s.space(v.Pause, v.Spacing)
+		v.Pause = c.space(v.Pause, v.Spacing)
 	}
-	from := s.of(v.Overlay)
-	if v.Result != nil && from.sparesDisk() {
+	from := c.of(v.Overlay)
+	if v.Result != nil && from.dropsResult() {
 		v.Result = nil
 	}
 	if awaited == nil {
@@ -84,35 +84,35 @@ func (s *Consumer) accept(v *backend.Settlement, awaited *awaitedSettling) error
 }
 
 // space lengthens pause so that the message returns at least spacing after the previous one.
-func (s *Consumer) space(pause, spacing time.Duration) time.Duration {
-	for now := int64(s.env.Now()); ; {
-		last := s.spaced.Load()
-		if next := min(max(last, now)+int64(spacing), now+int64(machine.MaxDelay)); s.spaced.CompareAndSwap(last, next) {
+func (c *Consumer) space(pause, spacing time.Duration) time.Duration {
+	for now := int64(c.env.Now()); ; {
+		last := c.spaced.Load()
+		if next := min(max(last, now)+int64(spacing), now+int64(machine.MaxDelay)); c.spaced.CompareAndSwap(last, next) {
 			return min(max(pause, time.Duration(next-now)), machine.MaxDelay)
 		}
 	}
 }
 
-// sparesDisk reports whether the result of a job must be dropped because the disk is full. Results can be larger than the messages
+// dropsResult reports whether the result of a job must be dropped because the disk is full. Results can be larger than the messages
 // that their acks free.
-func (s *Consumer) sparesDisk() bool {
-	if !s.Replica.Scarce() {
+func (c *Consumer) dropsResult() bool {
+	if !c.Replica.Scarce() {
 		return false
 	}
-	if minute := 1 + int64(s.env.Now()/machine.Instant(time.Minute)); s.Replica.resultsDropped.Swap(minute) != minute {
-		s.env.Log.Warn("jobs are acked without their results, since the disk is full", "queue", s.queue.WholeName())
+	if minute := 1 + int64(c.env.Now()/machine.Instant(time.Minute)); c.Replica.resultsDropped.Swap(minute) != minute {
+		c.env.Log.Warn("jobs are acked without their results, since the disk is full", "queue", c.queue.WholeName())
 	}
 	return true
 }
 
 // send proposes a verdict whose caller does not wait.
-func (s *Consumer) send(v *backend.Settlement) error {
-	if log := s.Replica.Local; log != nil && v.Verdict == machine.VerdictAck && v.Result == nil {
-		return s.ackLate(log, v.Tag, v.Slot)
+func (c *Consumer) send(v *backend.Settlement) error {
+	if log := c.Replica.Local; log != nil && v.Verdict == machine.VerdictAck && v.Result == nil {
+		return c.ackAsync(log, v.Tag, v.Slot)
 	}
 	p, _ := settlings.Get().(*settling) // the pool holds nothing else
-	p.set(s, v)
-	return s.Replica.Log.Propose(p)
+	p.set(c, v)
+	return c.Replica.Log.Propose(p)
 }
 
 // settlings keeps a verdict from costing an allocation.
@@ -121,15 +121,15 @@ var settlings = sync.Pool{New: func() any { return new(settling) }}
 // settling is the proposal of a verdict whose caller does not wait.
 type settling struct {
 	consuming
-	sub     *Consumer
-	command machine.Settle
-	at      machine.Instant // read before Propose, which may call AppendTo under a lock
+	consumer *Consumer
+	command  machine.Settle
+	at       machine.Instant // read before Propose, which may call AppendTo under a lock
 }
 
-func (p *settling) set(s *Consumer, v *backend.Settlement) {
-	p.sub, p.at = s, s.env.Now()
+func (p *settling) set(c *Consumer, v *backend.Settlement) {
+	p.consumer, p.at = c, c.env.Now()
 	p.command = machine.Settle{
-		Queue: s.queue.ID, Consumer: s.id, Tag: v.Tag, Slot: v.Slot, Verdict: v.Verdict, Pause: v.Pause, Note: v.Note,
+		Queue: c.queue.ID, Consumer: c.id, Tag: v.Tag, Slot: v.Slot, Verdict: v.Verdict, Pause: v.Pause, Note: v.Note,
 	}
 	if v.Verdict == machine.VerdictDone {
 		p.command.Key = machine.KeyOf([]byte(v.Note))
@@ -150,12 +150,12 @@ func (p *settling) Done(_ engine.Answer, err error) {
 }
 
 func (p *settling) report(err error) {
-	s := p.sub
-	s.returned(p.command.Tag)
+	c := p.consumer
+	c.returned(p.command.Tag)
 	if err != nil {
-		s.listener.Notify(backend.NotSettled, s.ticket(p.command.Tag, p.command.Slot))
+		c.listener.Notify(backend.NotSettled, c.ticket(p.command.Tag, p.command.Slot))
 	}
-	s.notify(backend.Answered)
+	c.notify(backend.Answered)
 }
 
 // awaitedSettling is the proposal of a verdict whose caller waits until it is durable.
@@ -169,7 +169,7 @@ type awaitedSettling struct {
 func (*awaitedSettling) Durable() bool { return true }
 
 // Patience implements storage.Impatient.
-func (p *awaitedSettling) Patience() context.Context { return p.sub.env.Guard.Shield(p.ctx) }
+func (p *awaitedSettling) Patience() context.Context { return p.consumer.env.Guard.Shield(p.ctx) }
 
 // Done implements Proposal.
 func (p *awaitedSettling) Done(a engine.Answer, err error) {
@@ -184,8 +184,8 @@ func (p *awaitedSettling) Done(a engine.Answer, err error) {
 }
 
 // Requeue implements backend.Settler.
-func (s *Consumer) Requeue(t backend.Ticket) <-chan struct{} {
-	from := s.of(t.Overlay)
+func (c *Consumer) Requeue(t backend.Ticket) <-chan struct{} {
+	from := c.of(t.Overlay)
 	p := &requeuing{done: make(chan struct{})}
 	p.set(from, &backend.Settlement{Ticket: t, Verdict: machine.VerdictRelease, Pause: machine.NotStarted})
 	if err := from.Replica.Log.Propose(p); err != nil {
@@ -202,28 +202,28 @@ type requeuing struct {
 
 // Done implements Proposal.
 func (p *requeuing) Done(_ engine.Answer, err error) {
-	if s := p.sub; err != nil {
-		s.listener.Notify(backend.NotSettled, s.ticket(p.command.Tag, p.command.Slot))
+	if c := p.consumer; err != nil {
+		c.listener.Notify(backend.NotSettled, c.ticket(p.command.Tag, p.command.Slot))
 	}
 	close(p.done)
 }
 
 // Extend implements backend.Settler.
-func (s *Consumer) Extend(t backend.Ticket, by time.Duration) (machine.Instant, error) {
-	return (&extending{sub: s.of(t.Overlay), ticket: t, by: by, taken: true}).propose()
+func (c *Consumer) Extend(t backend.Ticket, by time.Duration) (machine.Instant, error) {
+	return (&extending{consumer: c.of(t.Overlay), ticket: t, by: by, taken: true}).propose()
 }
 
 // extending is the proposal of an Extend.
 type extending struct {
-	sub    *Consumer
-	ticket backend.Ticket
-	by     time.Duration
-	taken  bool            // the delivery has left the buffer, so the listener hears of a failure
-	until  machine.Instant // set by AppendTo
+	consumer *Consumer
+	ticket   backend.Ticket
+	by       time.Duration
+	taken    bool            // the delivery has left the buffer, so the listener hears of a failure
+	until    machine.Instant // set by AppendTo
 }
 
 func (e *extending) propose() (until machine.Instant, err error) {
-	if err := e.sub.Replica.Log.Propose(e); err != nil {
+	if err := e.consumer.Replica.Log.Propose(e); err != nil {
 		return 0, err
 	}
 	return e.until, nil
@@ -231,10 +231,10 @@ func (e *extending) propose() (until machine.Instant, err error) {
 
 // AppendTo implements Proposal.
 func (e *extending) AppendTo(dst []byte) []byte {
-	s, now := e.sub, e.sub.env.Now()
+	c, now := e.consumer, e.consumer.env.Now()
 	e.until = now + machine.Instant(e.by)
 	return machine.Settle{
-		Queue: s.queue.ID, Consumer: s.id, Tag: e.ticket.Tag, Slot: e.ticket.Slot, Verdict: machine.VerdictExtend, Pause: e.by,
+		Queue: c.queue.ID, Consumer: c.id, Tag: e.ticket.Tag, Slot: e.ticket.Slot, Verdict: machine.VerdictExtend, Pause: e.by,
 	}.AppendTo(dst, now)
 }
 
@@ -243,34 +243,34 @@ func (e *extending) Durable() bool { return false }
 
 // Done implements Proposal. A message that was cancelled is no reason to report a failure, because its handler may finish.
 func (e *extending) Done(a engine.Answer, err error) {
-	if e.taken && (err != nil || a.Code != machine.AnswerOK && !e.sub.Withdrawn(e.ticket).Removed()) {
-		e.sub.listener.Notify(backend.NotExtended, e.ticket)
+	if e.taken && (err != nil || a.Code != machine.AnswerOK && !e.consumer.Withdrawn(e.ticket).Removed()) {
+		e.consumer.listener.Notify(backend.NotExtended, e.ticket)
 	}
 }
 
 // AckUpTo implements backend.Settler.
-func (s *Consumer) AckUpTo(tag uint64) error {
-	s.verdicts.enter()
-	defer s.verdicts.leave()
-	s.mu.Lock()
-	err, beside, long := s.ended, (*acking)(nil), false
+func (c *Consumer) AckUpTo(tag uint64) error {
+	c.settlements.enter()
+	defer c.settlements.leave()
+	c.mu.Lock()
+	err, transient, long := c.ended, (*acking)(nil), false
 	if err == nil && tag > 0 {
-		if j := s.merged.Load(); j != nil {
-			tag, beside = s.upToMerged(j, tag)
+		if j := c.merged.Load(); j != nil {
+			tag, transient = c.upToMerged(j, tag)
 		}
-		long = tag > s.ackedTo+machine.AckStep
-		s.ackedTo = max(s.ackedTo, tag)
-		s.marked.Store(true)
+		long = tag > c.ackedTo+machine.AckStep
+		c.ackedTo = max(c.ackedTo, tag)
+		c.marked.Store(true)
 	}
-	s.mu.Unlock()
+	c.mu.Unlock()
 	if errors.Is(err, engine.ErrClosed) {
 		err = backend.ErrUnknownDelivery
 	}
 	if err == nil && tag > 0 {
-		err = (&acking{sub: s, tag: tag}).propose(long)
+		err = (&acking{consumer: c, tag: tag}).propose(long)
 	}
-	if err == nil && beside != nil {
-		err = beside.propose(s.prefetch > machine.AckStep)
+	if err == nil && transient != nil {
+		err = transient.propose(c.prefetch > machine.AckStep)
 	}
 	return err
 }
@@ -278,37 +278,37 @@ func (s *Consumer) AckUpTo(tag uint64) error {
 // acking is the proposal of an AckUpTo.
 type acking struct {
 	consuming
-	sub *Consumer
-	tag uint64
+	consumer *Consumer
+	tag      uint64
 }
 
 // propose passes a to the log. If it may be long, steps come before it. One that fails leaves the rest to a.
 func (a *acking) propose(long bool) error {
-	s := a.sub
-	for long && s.Err() == nil {
-		s.Replica.mu.Lock()
-		step := machine.AckUpTo{Queue: s.queue.ID, Consumer: s.id, Tag: s.Replica.m.StepUpTo(s.queue.ID, s.id, a.tag)}
-		s.Replica.mu.Unlock()
+	c := a.consumer
+	for long && c.Err() == nil {
+		c.Replica.mu.Lock()
+		step := machine.AckUpTo{Queue: c.queue.ID, Consumer: c.id, Tag: c.Replica.m.StepUpTo(c.queue.ID, c.id, a.tag)}
+		c.Replica.mu.Unlock()
 		if long = step.Tag < a.tag; long {
-			_, err := s.Replica.Call(s.env.Mode.Lifetime(s.id), Passing, step.AppendTo)
+			_, err := c.Replica.Call(c.env.Mode.Lifetime(c.id), Passing, step.AppendTo)
 			long = err == nil
 		}
 	}
-	return s.Replica.Log.Propose(a)
+	return c.Replica.Log.Propose(a)
 }
 
 // AppendTo implements Proposal.
 func (a *acking) AppendTo(dst []byte) []byte {
-	return machine.AckUpTo{Queue: a.sub.queue.ID, Consumer: a.sub.id, Tag: a.tag}.AppendTo(dst, a.sub.env.Now())
+	return machine.AckUpTo{Queue: a.consumer.queue.ID, Consumer: a.consumer.id, Tag: a.tag}.AppendTo(dst, a.consumer.env.Now())
 }
 
 // Done implements Proposal.
-func (a *acking) Done(engine.Answer, error) { a.sub.returnedUpTo(a.tag) }
+func (a *acking) Done(engine.Answer, error) { a.consumer.returnedUpTo(a.tag) }
 
 // AckAtomically has publish commit the ack of a delivery together with messages.
-func (s *Consumer) AckAtomically(ack *backend.AtomicAck, publish func(in *Replica, ack machine.Settle) error) error {
-	from := s.of(ack.Overlay)
-	err := publish(from.Replica, machine.Settle{Queue: s.queue.ID, Consumer: from.id, Tag: ack.Tag, Slot: ack.Slot, Result: ack.Result})
+func (c *Consumer) AckAtomically(ack *backend.AtomicAck, publish func(in *Replica, ack machine.Settle) error) error {
+	from := c.of(ack.Overlay)
+	err := publish(from.Replica, machine.Settle{Queue: c.queue.ID, Consumer: from.id, Tag: ack.Tag, Slot: ack.Slot, Result: ack.Result})
 	if err == nil {
 		from.returned(ack.Tag)
 	}

@@ -12,15 +12,15 @@ import (
 )
 
 // Snapshot implements Machine.
-func (s *Replica) Snapshot() (io.WriterTo, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.m.View(), nil
+func (r *Replica) Snapshot() (io.WriterTo, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.m.View(), nil
 }
 
 // Restore implements Machine.
-func (s *Replica) Restore(bodies engine.Bodies, r io.Reader) error {
-	input, err := wire.ReaderOf(r)
+func (r *Replica) Restore(bodies engine.Bodies, from io.Reader) error {
+	input, err := wire.ReaderOf(from)
 	if err != nil {
 		return errtext.Errorf("restore: %w", err)
 	}
@@ -28,87 +28,87 @@ func (s *Replica) Restore(bodies engine.Bodies, r io.Reader) error {
 	if err != nil {
 		return errtext.Errorf("restore: %w", err)
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if m.Role != s.m.Role {
-		return errtext.Errorf("restore: shard %d: the data was written with another placement of queues", s.Number)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if m.Role != r.m.Role {
+		return errtext.Errorf("restore: shard %d: the data was written with another placement of queues", r.Number)
 	}
-	s.collectLocked(s.m.Order)
+	r.collectLocked(r.m.Order)
 	m.ForgetActivity()
-	s.dropDraftLocked()
-	s.m, s.index, s.kept = m, 0, 0
-	s.announceLocked()
-	s.reckonLocked()
-	s.weighNothingLocked()
-	s.weighLocked(m.Weigh())
-	s.reportEndingLocked()
+	r.dropDraftLocked()
+	r.m, r.index, r.kept = m, 0, 0
+	r.announceLocked()
+	r.copyClockLocked()
+	r.weighNothingLocked()
+	r.weighLocked(m.Weigh())
+	r.reportEndingLocked()
 	if m.Role.Declares() {
-		s.env.On.Declared(m.Topology)
+		r.env.On.Declared(m.Topology)
 	}
-	s.noteChangesLocked(nil)
-	s.resyncLocked()
+	r.noteChangesLocked(nil)
+	r.resyncLocked()
 	return nil
 }
 
 // resyncLocked brings the subscriptions of this node in line with a snapshot that has replaced the state. Commands that
 // lent or took back messages may have been skipped.
-func (s *Replica) resyncLocked() {
-	for id, sub := range s.subs {
-		q := s.m.Queues[sub.queue.ID]
+func (r *Replica) resyncLocked() {
+	for id, c := range r.consumers {
+		q := r.m.Queues[c.queue.ID]
 		if q == nil {
-			s.endLocked(sub, engine.ErrQueueGone)
+			r.endLocked(c, engine.ErrQueueGone)
 		}
-		if q == nil || !id.OfNode() || sub.prefetch == 0 { // a Get takes its message from the answer
+		if q == nil || !id.OfNode() || c.prefetch == 0 { // a Get takes its message from the answer
 			continue
 		}
 		var attached bool
-		if s.out, attached = q.Held(id, 0, s.out[:0]); !attached {
+		if r.out, attached = q.Held(id, 0, r.out[:0]); !attached {
 			continue // the attach is still to come, or the session is over
 		}
-		held := make(map[uint64]bool, len(s.out))
-		for i := range s.out {
-			held[s.out[i].Tag] = true
+		held := make(map[uint64]bool, len(r.out))
+		for i := range r.out {
+			held[r.out[i].Tag] = true
 		}
 		if epoch := q.EpochOf(id); epoch != 0 {
-			sub.epoch.Store(epoch)
+			c.epoch.Store(epoch)
 		}
-		sub.push()
-		s.endUnseenHoldsLocked(q, sub)
-		sub.keepOnly(held)
-		for i := range s.out {
-			if s.out[i].Tag > sub.lastTag {
-				s.lendLocked(sub, &s.out[i])
+		c.push()
+		r.endUnseenHoldsLocked(q, c)
+		c.keepOnly(held)
+		for i := range r.out {
+			if r.out[i].Tag > c.lastTag {
+				r.deliverLocked(c, &r.out[i])
 			}
 		}
 	}
-	s.wakeTouchedLocked()
-	s.letAllInLocked()
-	s.tellIdleLocked()
+	r.wakeTouchedLocked()
+	r.admitAllLocked()
+	r.notifyIdleLocked()
 }
 
 // keepOnly drops the deliveries in the buffer whose tags are not in held, since they were taken back.
-func (s *Consumer) keepOnly(held map[uint64]bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.buffer = slices.DeleteFunc(s.buffer[s.first:], func(l backend.Delivery) bool { return !held[l.Tag] })
-	s.first = 0
-	s.notify(backend.Withdrew)
+func (c *Consumer) keepOnly(held map[uint64]bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.buffer = slices.DeleteFunc(c.buffer[c.first:], func(d backend.Delivery) bool { return !held[d.Tag] })
+	c.first = 0
+	c.notify(backend.Withdrew)
 	for tag := range held {
-		if tag >= s.leaving {
+		if tag >= c.leaving {
 			return
 		}
 	}
-	s.leaving = 0 // these deliveries are back in the queue
+	c.leaving = 0 // these deliveries are back in the queue
 }
 
 // endUnseenHoldsLocked is heldLocked after a snapshot, which may have skipped the cancellation or the whole delivery.
-func (s *Replica) endUnseenHoldsLocked(q *machine.Queue, sub *Consumer) {
-	for _, tag := range q.HoldsOf(sub.id) {
-		sub.mu.Lock()
-		_, buffered := sub.findLocked(tag)
-		sub.mu.Unlock()
-		if buffered || tag > sub.lastTag {
-			sub.endHoldLater(tag)
+func (r *Replica) endUnseenHoldsLocked(q *machine.Queue, c *Consumer) {
+	for _, tag := range q.HoldsOf(c.id) {
+		c.mu.Lock()
+		_, buffered := c.findLocked(tag)
+		c.mu.Unlock()
+		if buffered || tag > c.lastTag {
+			c.endHoldLater(tag)
 		}
 	}
 }

@@ -17,17 +17,17 @@ import (
 type step func() (cmd Encoder, done bool)
 
 // drive takes steps until one is done. Other commands are applied in between. It returns the error of ctx or of a command.
-func (s *Replica) drive(ctx context.Context, how Durability, next step) error {
+func (r *Replica) drive(ctx context.Context, how Durability, next step) error {
 	for ctx.Err() == nil {
-		s.mu.Lock()
+		r.mu.Lock()
 		cmd, done := next()
-		s.mu.Unlock()
+		r.mu.Unlock()
 		if done {
 			return nil
 		}
 		if cmd == nil {
 			runtime.Gosched() // or this goroutine would have mu again before one that waits for it runs
-		} else if _, err := s.Call(ctx, how, cmd); err != nil {
+		} else if _, err := r.Call(ctx, how, cmd); err != nil {
 			return err
 		}
 	}
@@ -35,10 +35,10 @@ func (s *Replica) drive(ctx context.Context, how Durability, next step) error {
 }
 
 // yieldLocked lets others have mu for a moment. It is for steps that the machine takes by itself.
-func (s *Replica) yieldLocked() {
-	s.mu.Unlock()
+func (r *Replica) yieldLocked() {
+	r.mu.Unlock()
 	runtime.Gosched()
-	s.mu.Lock()
+	r.mu.Lock()
 }
 
 // preparation is the work that a long command needs first. It changes no state, so the command is right without it, only slower.
@@ -51,23 +51,23 @@ type preparation struct {
 }
 
 // prepare does the preparations, if one of them is long. The caller must call end after the answer to its command, or after an error.
-func (s *Replica) prepare(ctx context.Context, all ...preparation) (end func(), err error) {
-	end, ctx = func() {}, s.env.Guard.Shield(ctx)
+func (r *Replica) prepare(ctx context.Context, all ...preparation) (end func(), err error) {
+	end, ctx = func() {}, r.env.Guard.Shield(ctx)
 	long := false
-	s.Look(func(*machine.Machine) { long = slices.ContainsFunc(all, func(p preparation) bool { return p.long() }) })
+	r.Look(func(*machine.Machine) { long = slices.ContainsFunc(all, func(p preparation) bool { return p.long() }) })
 	switch {
 	case !long:
-	case s.Alone():
-		if err := acquire(ctx, s.preparing); err != nil {
+	case r.Alone():
+		if err := acquire(ctx, r.preparing); err != nil {
 			return end, err
 		}
 		for _, p := range all {
-			err = s.drive(ctx, Passing, func() (Encoder, bool) { return nil, s.over || p.inPlace() })
+			err = r.drive(ctx, Passing, func() (Encoder, bool) { return nil, r.closing || p.inPlace() })
 		}
-		end = func() { s.unprepare(all, ctx.Err() != nil) }
-	case s.env.Mode.AnyNode(): // nodes of earlier releases would not know the commands
+		end = func() { r.unprepare(all, ctx.Err() != nil) }
+	case r.env.Mode.AnyNode(): // nodes of earlier releases would not know the commands
 		for _, p := range all {
-			err = s.prepareEverywhere(ctx, p)
+			err = r.prepareEverywhere(ctx, p)
 		}
 	}
 	return end, err
@@ -83,36 +83,36 @@ func acquire(ctx context.Context, token chan<- struct{}) error {
 }
 
 // prepareEverywhere proposes the steps of p. It returns only the error of ctx: the command itself finds any other.
-func (s *Replica) prepareEverywhere(ctx context.Context, p preparation) error {
+func (r *Replica) prepareEverywhere(ctx context.Context, p preparation) error {
 	left := -1
-	if s.env.Mode.UnlessDegraded(ctx, s.Serves) == nil {
-		_ = s.drive(ctx, Lazily, func() (Encoder, bool) {
+	if r.env.Mode.UnlessDegraded(ctx, r.Serves) == nil {
+		_ = r.drive(ctx, Lazily, func() (Encoder, bool) {
 			if left < 0 {
-				left = s.m.MostSteps() // two updates at a time would make each other begin again for ever
+				left = r.m.MostSteps() // two updates at a time would make each other begin again for ever
 				return p.command, !p.long()
 			}
 			left--
-			return p.command, left == 0 || s.m.StepsDone(p.work, p.queue) || p.work == machine.WorkWall && !s.leading
+			return p.command, left == 0 || r.m.StepsDone(p.work, p.queue) || p.work == machine.WorkWall && !r.leading
 		})
 	}
 	return ctx.Err()
 }
 
 // unprepare drops what was prepared in place. If the caller gave up, its command may still be on its way and need it.
-func (s *Replica) unprepare(all []preparation, gaveUp bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if gaveUp && !s.over {
-		s.starts.Go(func() { // ends with the answer, which comes at the latest when the log is closed
-			_, _ = s.Call(context.Background(), Passing, machine.AppendTick)
-			s.unprepare(all, false)
+func (r *Replica) unprepare(all []preparation, gaveUp bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if gaveUp && !r.closing {
+		r.goroutines.Go(func() { // ends with the answer, which comes at the latest when the log is closed
+			_, _ = r.Call(context.Background(), Passing, machine.AppendTick)
+			r.unprepare(all, false)
 		})
 		return
 	}
 	for _, p := range all {
-		s.m.Unprepare(p.queue)
+		r.m.Unprepare(p.queue)
 	}
-	<-s.preparing
+	<-r.preparing
 }
 
 // keepPrepared is how long a replica keeps a preparation after its last step. Its proposer may have given up, or died.
@@ -124,95 +124,95 @@ type stepWatch struct {
 	stop  func() bool // stops the timer; nil: it was never set
 }
 
-func (s *Replica) watchStepsLocked() {
-	if s.steps.count == s.m.Steps.Count || s.over {
+func (r *Replica) watchStepsLocked() {
+	if r.steps.count == r.m.Steps.Count || r.closing {
 		return
 	}
-	if s.steps.count = s.m.Steps.Count; s.steps.stop != nil {
-		s.steps.stop()
+	if r.steps.count = r.m.Steps.Count; r.steps.stop != nil {
+		r.steps.stop()
 	}
-	s.steps.stop = s.env.Clock.AfterFunc(keepPrepared, func() { s.Look((*machine.Machine).UnprepareAll) })
+	r.steps.stop = r.env.Clock.AfterFunc(keepPrepared, func() { r.Look((*machine.Machine).UnprepareAll) })
 }
 
 // PrepareUpdates is prepare for new settings of queues, which have their defaults.
-func (s *Replica) PrepareUpdates(ctx context.Context, defs []machine.QueueDef) (end func(), err error) {
+func (r *Replica) PrepareUpdates(ctx context.Context, defs []machine.QueueDef) (end func(), err error) {
 	all := make([]preparation, len(defs))
 	for i, def := range defs {
 		all[i] = preparation{
 			work: machine.WorkUpdate, queue: def.ID,
-			long:    func() bool { return s.m.UpdateIsLong(def.ID) || !s.Alone() && s.m.PurgeIsLong(def.ID) },
-			inPlace: func() bool { return s.m.PrepareUpdate(def.ID, def.Settings, s.env.Now()) },
+			long:    func() bool { return r.m.UpdateIsLong(def.ID) || !r.Alone() && r.m.PurgeIsLong(def.ID) },
+			inPlace: func() bool { return r.m.PrepareUpdate(def.ID, def.Settings, r.env.Now()) },
 			command: func(dst []byte, at machine.Instant) []byte { return machine.AppendPrepareUpdate(dst, at, def) },
 		}
 	}
-	return s.prepare(ctx, all...)
+	return r.prepare(ctx, all...)
 }
 
 // Purge empties a queue of s.
-func (s *Replica) Purge(ctx context.Context, id machine.QueueID) (engine.Answer, error) {
-	end, err := s.prepare(ctx, preparation{
+func (r *Replica) Purge(ctx context.Context, id machine.QueueID) (engine.Answer, error) {
+	end, err := r.prepare(ctx, preparation{
 		work: machine.WorkPurge, queue: id,
-		long:    func() bool { return s.m.PurgeIsLong(id) },
-		inPlace: func() bool { return s.m.PreparePurge(id) },
+		long:    func() bool { return r.m.PurgeIsLong(id) },
+		inPlace: func() bool { return r.m.PreparePurge(id) },
 		command: func(dst []byte, at machine.Instant) []byte { return machine.AppendPreparePurge(dst, at, id) },
 	})
 	defer end()
 	if err != nil {
 		return engine.Answer{}, err
 	}
-	return s.Call(ctx, Freeing, func(dst []byte, at machine.Instant) []byte { return machine.AppendPurge(dst, at, id) })
+	return r.Call(ctx, Freeing, func(dst []byte, at machine.Instant) []byte { return machine.AppendPurge(dst, at, id) })
 }
 
 // EvictsMany reports whether an update to def should make the queue evict in steps.
-func (s *Replica) EvictsMany(def machine.QueueDef) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.knowsStepsLocked() && s.m.EvictsMany(def.ID, def.Settings)
+func (r *Replica) EvictsMany(def machine.QueueDef) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.knowsStepsLocked() && r.m.EvictsMany(def.ID, def.Settings)
 }
 
 // pace tells the machine to leave the rest of long commands to ticks, if a command at that time may be long.
-func (s *Replica) pace(at machine.Instant) {
-	s.mu.Lock()
-	needed := !s.over && s.knowsStepsLocked() && s.m.NeedsPace(at, s.prefetch)
-	s.mu.Unlock()
+func (r *Replica) pace(at machine.Instant) {
+	r.mu.Lock()
+	needed := !r.closing && r.knowsStepsLocked() && r.m.NeedsPace(at, r.prefetch)
+	r.mu.Unlock()
 	if needed {
-		_ = s.Propose(&posting{env: s.env, how: Passing, encode: machine.AppendPace}) // the next command finds an error too
+		_ = r.Propose(&posting{env: r.env, how: Passing, encode: machine.AppendPace}) // the next command finds an error too
 	}
 }
 
 // Finish waits for the steps that a command has left in a queue. After an error they go on without the caller.
-func (s *Replica) Finish(ctx context.Context, id machine.QueueID) {
+func (r *Replica) Finish(ctx context.Context, id machine.QueueID) {
 	var until uint64
-	_ = s.drive(ctx, Passing, func() (Encoder, bool) {
+	_ = r.drive(ctx, Passing, func() (Encoder, bool) {
 		var more bool
-		more, until = s.m.StepsLeft(id, until)
+		more, until = r.m.StepsLeft(id, until)
 		return machine.AppendTick, !more
 	})
 }
 
 // Place proposes what a group lacks until this replica has it, by whichever command. It returns false if ctx ends or the log is closed.
-func (s *Replica) Place(ctx context.Context, plan machine.Plan) bool {
+func (r *Replica) Place(ctx context.Context, plan machine.Plan) bool {
 	var answered chan struct{} // of the command under way; nil: none is
 	for ready := false; ; {
-		s.mu.Lock()
-		step, turned := s.m.Toward(plan), s.changed
-		s.mu.Unlock()
+		r.mu.Lock()
+		step, changed := r.m.Toward(plan), r.changed
+		r.mu.Unlock()
 		switch {
 		case step == nil:
 			return true
 		case !ready:
-			if ready = ctx.Err() == nil && s.Serves(ctx) == nil; !ready {
+			if ready = ctx.Err() == nil && r.Serves(ctx) == nil; !ready {
 				return false
 			}
 			continue
 		case answered == nil:
 			answered = make(chan struct{})
-			if s.Propose(&Calling{posting: posting{env: s.env, how: Freeing, encode: step.AppendTo}, ctx: ctx, done: answered}) != nil {
+			if r.Propose(&Calling{posting: posting{env: r.env, how: Freeing, encode: step.AppendTo}, ctx: ctx, done: answered}) != nil {
 				return false
 			}
 		}
 		select {
-		case <-turned:
+		case <-changed:
 		case <-answered:
 			answered = nil
 		case <-ctx.Done():

@@ -18,74 +18,74 @@ type timer struct {
 }
 
 // setTimerLocked sets the timer to the next tick, alarm or check of the clock.
-func (s *Replica) setTimerLocked() {
-	at := s.timer.tick
-	if s.timer.checks = s.m.WaitsForDay(); s.timer.checks && at != 0 && s.env.Clock.Silent() {
-		at = min(at, s.timer.checked+machine.Instant(lookPause))
+func (r *Replica) setTimerLocked() {
+	at := r.timer.tick
+	if r.timer.checks = r.m.WaitsForDay(); r.timer.checks && at != 0 && r.env.Clock.Silent() {
+		at = min(at, r.timer.checked+machine.Instant(clockCheckInterval))
 	}
-	if first, ok := s.alarms.Min(); ok && (at == 0 || first.at < at) {
+	if first, ok := r.alarms.Min(); ok && (at == 0 || first.at < at) {
 		at = first.at
 	}
-	if s.env.Closing.Load() {
+	if r.env.Closing.Load() {
 		at = 0
 	}
-	if at == s.timer.at {
+	if at == r.timer.at {
 		return
 	}
-	if s.timer.stop != nil {
-		s.timer.stop()
-		s.timer.stop = nil
+	if r.timer.stop != nil {
+		r.timer.stop()
+		r.timer.stop = nil
 	}
-	if s.timer.at = at; at != 0 {
-		s.timer.stop = s.env.Clock.AfterFunc(time.Duration(at-s.env.Now()), func() { s.ring(at) })
+	if r.timer.at = at; at != 0 {
+		r.timer.stop = r.env.Clock.AfterFunc(time.Duration(at-r.env.Now()), func() { r.onTimer(at) })
 	}
 }
 
-// retryPause is the pause before a refused command of the replica itself is proposed again.
-const retryPause = time.Second
+// retryBackoff is the pause before a refused command of the replica itself is proposed again.
+const retryBackoff = time.Second
 
-// ring does what is due when the timer that was set to at fires.
-func (s *Replica) ring(at machine.Instant) {
-	set := s.env.Clock.Correction()
-	s.mu.Lock()
-	if s.timer.at == at {
-		s.timer.at, s.timer.stop = 0, nil
+// onTimer does what is due when the timer that was set to at fires.
+func (r *Replica) onTimer(at machine.Instant) {
+	set := r.env.Clock.Correction()
+	r.mu.Lock()
+	if r.timer.at == at {
+		r.timer.at, r.timer.stop = 0, nil
 	}
-	at = max(at, s.env.Now())
-	s.timer.checked = at
-	_, late := s.m.Behind(set)
-	late = late && s.leading
-	due := s.timer.tick != 0 && s.timer.tick <= at
+	at = max(at, r.env.Now())
+	r.timer.checked = at
+	_, late := r.m.Behind(set)
+	late = late && r.leading
+	due := r.timer.tick != 0 && r.timer.tick <= at
 	if due {
-		s.timer.tick = 0 // the machine says when the next one is
+		r.timer.tick = 0 // the machine says when the next one is
 	} else {
-		s.m.Review()
+		r.m.Review()
 	}
-	back := s.overdueLocked(at)
-	s.setTimerLocked()
-	s.mu.Unlock()
+	back := r.overdueLocked(at)
+	r.setTimerLocked()
+	r.mu.Unlock()
 	if due || late {
-		s.pace(at)
+		r.pace(at)
 	}
 	if due && !late || len(back) > 0 {
-		s.tick(at, back)
+		r.tick(at, back)
 	}
 	if late { // after the recalls, which must not be delayed
-		s.wind(at)
+		r.adjustClock(at)
 	}
 }
 
 // tick proposes the tick that was due at that time, and returns deliveries to the queue. Each is requested only once,
 // so the proposal is repeated if the disk is full. After any other error nothing is due here any more, because the log
 // is closed, has failed or is led elsewhere.
-func (s *Replica) tick(at machine.Instant, back []machine.Recall) {
-	err := s.Post(func(dst []byte, now machine.Instant) []byte {
+func (r *Replica) tick(at machine.Instant, back []machine.Recall) {
+	err := r.Post(func(dst []byte, now machine.Instant) []byte {
 		if len(back) == 0 {
 			return machine.AppendTick(dst, max(now, at))
 		}
 		return machine.AppendRecalls(dst, max(now, at), back)
 	})
 	if errors.Is(err, engine.ErrDiskFull) {
-		s.env.Clock.AfterFunc(retryPause, func() { s.tick(at, back) })
+		r.env.Clock.AfterFunc(retryBackoff, func() { r.tick(at, back) })
 	}
 }
