@@ -9,21 +9,20 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Acks whose caller does not wait go into the log together, because a record for each would cost as much as the
-// message. The first ack proposes a record with room for more, and later ones fill that room until the log writes it.
-// So an ack is in the log no later than it would be alone, and before everything that was proposed after it. A consumer
-// that acks and then publishes finds the room in the queue that the ack has made.
+// Asynchronous acks are batched, because a log record for each would cost as much as the message. The first ack proposes a record with
+// spare room, and later acks fill that room until the log writes it. So an ack reaches the log no later than it would alone, and before
+// everything proposed after it: a consumer that acks and then publishes finds the room that its ack has made in the queue.
 
-// acks are the unwritten acks of a subscription. The zero value is ready for use.
+// acks are the unwritten acks of a consumer. The zero value is ready for use.
 type acks struct {
-	mu     sync.Mutex // guards below, and the records; leaf lock
+	mu     sync.Mutex // guards the fields below and those of the records; leaf lock
 	open   *ackRecord // proposed and not written yet; nil: none
 	room   int        // bytes for acks in the next record
 	idle   []*ackRecord
 	fences uint64 // calls of fence
 }
 
-// fence puts later acks into the log behind all that was proposed so far.
+// fence orders later acks behind all that has been proposed so far.
 func (a *acks) fence() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -48,7 +47,7 @@ func (a *acks) putLocked(rec *ackRecord) {
 }
 
 const (
-	minAckRoom        = 16 // any ack, and usually four, in no more log than a single one would take
+	minAckRoom        = 16 // fits any one ack and usually four, in no more log space than a single ack takes
 	maxIdleAckRecords = 4
 )
 
@@ -56,10 +55,10 @@ const (
 type ackRecord struct {
 	consuming
 	consumer *Consumer
-	uses     uint64 // counts its uses; guarded by acks.mu, as are the fields below
+	uses     uint64 // generation; guarded by acks.mu, as are the fields below
 	open     bool   // it can still be filled
 	room     int
-	last     uint64 // tag of the ack before
+	last     uint64 // tag of the previous ack
 	list     []byte
 }
 
@@ -74,7 +73,6 @@ func (rec *ackRecord) add(tag uint64, slot machine.SlotID) bool {
 	return true
 }
 
-// AppendTo implements Proposal.
 func (rec *ackRecord) AppendTo(dst []byte) []byte {
 	return machine.AppendAcks(dst, 0, rec.consumer.queue.ID, rec.consumer.id, nil, rec.room)
 }
@@ -95,7 +93,6 @@ func (rec *ackRecord) Seal(data []byte) {
 	machine.AppendAcks(data[:0], now, rec.consumer.queue.ID, rec.consumer.id, rec.list, rec.room)
 }
 
-// Done implements Proposal.
 func (rec *ackRecord) Done(engine.Answer, error) {
 	if o, _ := rec.consumer.owner(); o.merged.Load() != nil {
 		for tag := range (machine.AckList{List: rec.list}).All {
@@ -109,7 +106,7 @@ func (rec *ackRecord) Done(engine.Answer, error) {
 	a.putLocked(rec)
 }
 
-// ackAsync puts an ack into the log whose caller does not wait.
+// ackAsync adds an ack to the open record, or proposes a new record.
 func (c *Consumer) ackAsync(log *local.Log, tag uint64, slot machine.SlotID) error {
 	a := &c.acks
 	a.mu.Lock()

@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Apply implements Machine. It runs on the log's goroutine.
+// Apply implements engine.Machine. It runs on the log's goroutine.
 func (r *Replica) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	r.mu.Lock()
 	for i := range entries {
@@ -49,8 +49,8 @@ func (r *Replica) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	r.mu.Unlock()
 }
 
-// runLocked carries out the effects. If this replica does not lead, it carries out only those that concern its own store, and
-// its own consumers in a cluster where those need not be at the leader.
+// runLocked carries out effects. A follower carries out only those that concern its own store or, in a cluster where all nodes take calls,
+// its own consumers.
 func (r *Replica) runLocked(bodies engine.Bodies, effects []machine.Effect) {
 	if r.arrivals.queues != nil {
 		r.noteDeliveriesLocked(effects)
@@ -67,7 +67,7 @@ func (r *Replica) runLocked(bodies engine.Bodies, effects []machine.Effect) {
 		case e.Kind == machine.EffectTopology:
 			r.env.On.Declared(r.m.Topology)
 			continue
-		case e.Kind == machine.EffectRetire: // the node that leads the catalogue acts on it
+		case e.Kind == machine.EffectRetire: // the node that leads the metadata group acts on it
 			r.env.On.Ending(e.Queue)
 			continue
 		case e.Kind == machine.EffectMembers:
@@ -81,7 +81,7 @@ func (r *Replica) runLocked(bodies engine.Bodies, effects []machine.Effect) {
 			continue
 		}
 		switch e.Kind {
-		case machine.EffectFree, machine.EffectTopology, machine.EffectRetire, machine.EffectMembers, machine.EffectPlaced: // done above
+		case machine.EffectFree, machine.EffectTopology, machine.EffectRetire, machine.EffectMembers, machine.EffectPlaced: // handled above
 		case machine.EffectDeliver, machine.EffectActive, machine.EffectWithdraw, machine.EffectAbort, machine.EffectHold,
 			machine.EffectRecall, machine.EffectGone:
 			if c := r.consumers[e.Consumer]; c != nil {
@@ -108,7 +108,7 @@ func (r *Replica) runLocked(bodies engine.Bodies, effects []machine.Effect) {
 
 // dispatchLocked carries out an effect on a consumer.
 func (r *Replica) dispatchLocked(c *Consumer, e *machine.Effect) {
-	switch e.Kind { //nolint:exhaustive // run has the other kinds
+	switch e.Kind { //nolint:exhaustive // runLocked has the other kinds
 	case machine.EffectDeliver:
 		r.deliverLocked(c, e)
 	case machine.EffectActive:
@@ -142,7 +142,7 @@ func (r *Replica) copyClockLocked() {
 	}
 }
 
-// noteChangesLocked wakes those who wait for what commands, or a snapshot, have just changed.
+// noteChangesLocked wakes the goroutines that wait for what commands, or a snapshot, have just changed.
 func (r *Replica) noteChangesLocked(entries []engine.Entry) {
 	changed := r.m.Shared && !r.shared
 	r.shared = r.shared || r.m.Shared
@@ -154,7 +154,7 @@ func (r *Replica) noteChangesLocked(entries []engine.Entry) {
 	}
 }
 
-// deliverLocked sends a delivery to its subscription.
+// deliverLocked stages a delivery in c.incoming, until wakeTouchedLocked.
 func (r *Replica) deliverLocked(c *Consumer, e *machine.Effect) {
 	if len(c.incoming) == 0 {
 		r.touched = append(r.touched, c)
@@ -167,7 +167,7 @@ func (r *Replica) deliverLocked(c *Consumer, e *machine.Effect) {
 	}
 }
 
-// wakeTouchedLocked wakes each consumer once for everything that a batch brought it.
+// wakeTouchedLocked wakes each consumer once for all the deliveries of a batch.
 func (r *Replica) wakeTouchedLocked() {
 	for i, c := range r.touched {
 		c.push()
@@ -177,8 +177,8 @@ func (r *Replica) wakeTouchedLocked() {
 	r.touched = r.touched[:0]
 }
 
-// reportEndingLocked tells the expirer of the queues of this shard that are ending. It is for states that were not reached by
-// applying commands, and so gave no effect.
+// reportEndingLocked tells the expirer which queues are ending. It is for states that were not reached by applying commands, and so
+// produced no effect.
 func (r *Replica) reportEndingLocked() {
 	for _, q := range r.m.Order {
 		if q.Ending() != machine.EndsNot {

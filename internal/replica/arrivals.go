@@ -14,8 +14,8 @@ type arrivals struct {
 	until  machine.Instant               // the latest followed.until
 }
 
-// followed has the newest messages of a queue that were delivered, by seq modulo its length. It holds no reference to their
-// records, so it keeps no space in use. The local log still reads a record that was freed a moment ago, or says that it cannot.
+// followed is a ring of the newest delivered messages of a queue, indexed by seq. It holds no reference to their records, so it pins no
+// disk space. The local log can still read a record that was freed a moment ago, or reports that it cannot.
 type followed struct {
 	until   machine.Instant // of the machine
 	entries [followedEntries]machine.Entry
@@ -27,7 +27,7 @@ const (
 	maxFollowed     = 100                               // queues
 )
 
-// Follow returns how far a queue has come, and notes its deliveries from now on.
+// Follow returns the position of a queue, and records its deliveries for the next followFor.
 func (r *Replica) Follow(id machine.QueueID) Arrived {
 	now := r.env.Now()
 	r.mu.Lock()
@@ -52,7 +52,6 @@ func (r *Replica) Follow(id machine.QueueID) Arrived {
 	return Arrived{q.NextSeq - 1, q.Count.Enqueued}
 }
 
-// noteDeliveriesLocked notes the first deliveries of the queues that are followed.
 func (r *Replica) noteDeliveriesLocked(effects []machine.Effect) {
 	if r.m.Now > r.arrivals.until {
 		r.arrivals.queues = nil
@@ -60,7 +59,7 @@ func (r *Replica) noteDeliveriesLocked(effects []machine.Effect) {
 	}
 	for i := range effects {
 		e := &effects[i]
-		if e.Kind != machine.EffectDeliver || e.Deliveries > 1 { // a later one may have another seq
+		if e.Kind != machine.EffectDeliver || e.Deliveries > 1 { // a redelivery may have another seq
 			continue
 		}
 		if f := r.arrivals.queues[e.Queue]; f != nil && f.entries[e.Seq%followedEntries].Seq < e.Seq {
@@ -71,10 +70,10 @@ func (r *Replica) noteDeliveriesLocked(effects []machine.Effect) {
 	}
 }
 
-// Arrived says how far a queue or its overlay has come. Backoff.AtTail takes a seq, and is no arrival.
+// Arrived is the position of a queue or its overlay. Count can lag behind Seq, because Backoff.AtTail uses a seq without an arrival.
 type Arrived struct{ Seq, Count uint64 }
 
-// Arrival returns the message with a seq. If that has left the queue it is returned as it was at its first delivery, if that was noted.
+// Arrival returns the message with a seq. One that has left the queue is returned as it was at its first delivery, if Follow recorded it.
 func (r *Replica) Arrival(id machine.QueueID, seq uint64) (backend.Browsed, bool) {
 	m, err := r.See(id, machine.Position{Seq: seq})
 	if err == nil && r.Fill(&m) && m.Err == nil {

@@ -10,7 +10,6 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Backlog implements backend.Regulator.
 func (c *Consumer) Backlog(overlay bool) (b backend.Backlog, ok bool) {
 	from := c.of(overlay)
 	ok = from.Replica.inQueue(c.queue.ID, func(q *machine.Queue) {
@@ -37,7 +36,6 @@ func (c *Consumer) Backlog(overlay bool) (b backend.Backlog, ok bool) {
 	return b, ok
 }
 
-// Ended implements backend.Regulator.
 func (c *Consumer) Ended(held []backend.Ticket) (ended []backend.Ticket) {
 	if len(held) > 0 {
 		from := c.of(held[0].Overlay)
@@ -48,7 +46,6 @@ func (c *Consumer) Ended(held []backend.Ticket) (ended []backend.Ticket) {
 	return ended
 }
 
-// Peers implements backend.Regulator.
 func (c *Consumer) Peers() (n int, room bool) {
 	cmp.Or(c.Replica.Base, c.Replica).inQueue(c.queue.ID, func(q *machine.Queue) {
 		for peer := range q.Consumers {
@@ -59,7 +56,6 @@ func (c *Consumer) Peers() (n int, room bool) {
 	return n, room
 }
 
-// Seen implements backend.Settler.
 func (c *Consumer) Seen(id string) (seen bool, err error) {
 	if !c.Replica.inQueue(c.queue.ID, func(q *machine.Queue) { seen = q.IsDone(id, c.Replica.nowLocked()) }) {
 		return false, engine.ErrQueueGone
@@ -67,7 +63,6 @@ func (c *Consumer) Seen(id string) (seen bool, err error) {
 	return seen, nil
 }
 
-// CatchUp implements backend.Regulator.
 func (c *Consumer) CatchUp() {
 	ready := false
 	c.Replica.inQueue(c.queue.ID, func(q *machine.Queue) { ready = q.Stats().Ready > 0 })
@@ -76,5 +71,4 @@ func (c *Consumer) CatchUp() {
 	}
 }
 
-// AwaitSteps implements backend.Regulator.
 func (c *Consumer) AwaitSteps() { c.Replica.Finish(c.env.Mode.Lifetime(c.id), c.queue.ID) }

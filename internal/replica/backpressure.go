@@ -15,16 +15,15 @@ import (
 	"github.com/boursemq/bourse/internal/payload"
 )
 
-// fullQueue is where publishes wait for room in one queue, in the order of their turns. It is guarded by shard.mu.
+// fullQueue is the FIFO of publishes that wait for room in one queue. It is guarded by Replica.mu, and removed when it is empty.
 //
-// No wake-up can be lost: after each Apply, and after each change of the waiters, the replica checks whether the first of
-// them fits into the queue as it is then. All that fit are proposed together, and the next check follows when the last
-// of them has its answer.
+// No wakeup is lost: after each Apply and each change of the waiters, the replica checks whether the first waiter fits into the queue. All
+// that fit are proposed together, and the next check follows when the last of them has its answer.
 type fullQueue struct {
 	queue   machine.QueueID
-	waiters list.List // of *waiter
+	waiters list.List // of *Waiter
 	flying  int       // waiters that are proposed and have no answer yet
-	outside list.List // of *outsider: publishes to this queue while too many publishes wait, see approach
+	outside list.List // of *admit.Outsider, see Approach
 }
 
 // maxAdmitBatch is the maximum number of waiters that are proposed together.
@@ -32,30 +31,29 @@ const maxAdmitBatch = 256
 
 // blockedPublish is the publish behind a waiter.
 type blockedPublish interface {
-	// Pin keeps the caller from taking its message back until Unpin.
+	// Pin keeps the caller from reclaiming its message until Unpin.
 	Pin()
 	Unpin()
-	// Abandoned reports whether the caller has taken its message back. Then the message must not be read.
+	// Abandoned reports whether the caller has reclaimed its message, which must then not be read.
 	Abandoned() bool
 	// WaitEnded is called once for each waiter, without a lock. If stored is false and no and err are zero, the queue is gone.
 	WaitEnded(queue machine.QueueID, stored bool, no machine.Refusal, err error)
 }
 
-// Waiter is a publish that waits for room in one queue. It is proposed when there seems to be room, and waits on if
-// there is none after all.
+// Waiter is a publish that waits for room in one queue. It is proposed when there seems to be room, and keeps its place if there is none.
 type Waiter struct {
-	replica  *Replica // fixed, as all above first
+	replica  *Replica // fixed, as is this whole block
 	publish  blockedPublish
 	message  *machine.Message // its body and headers may be read only while publish is pinned
 	made     machine.MessageID
 	queue    machine.QueueID
 	turn     uint64
-	patience context.Context // of a caller that waits for the outcome, and ends this wait; nil: the caller has a Confirm
+	patience context.Context // ends the wait of a synchronous publish; nil: the caller has a Confirm
 
-	first bool                // the first of those proposed together; written and read inside the propose that takes it
+	first bool                // first of its batch; written and read within one Propose
 	body  *machine.Compressed // likewise; nil: the body is not compressed
 
-	size     uint32        // of its command, as far as it is known; guarded by shard.mu, as are the fields below
+	size     uint32        // of its command, as far as it is known; guarded by Replica.mu, as are the fields below
 	place    *list.Element // in fullQueue.waiters; nil: not there
 	proposed bool
 }
@@ -64,27 +62,24 @@ type Waiter struct {
 func (r *Replica) NewWaiter(
 	patience context.Context, p blockedPublish, m *machine.Message, made machine.MessageID, no machine.Refusal,
 ) *Waiter {
-	size := uint32(len(m.Body)) // too little; the first attempt brings the right size
+	size := uint32(len(m.Body)) // an underestimate; the first attempt returns the exact size
 	return &Waiter{replica: r, publish: p, message: m, made: made, queue: no.Queue, turn: no.Turn, patience: patience, size: size}
 }
 
 // Patience implements storage.Impatient.
 func (w *Waiter) Patience() context.Context { return w.replica.env.Guard.Shield(w.patience) }
 
-// AppendTo implements Proposal. The publish is pinned.
+// AppendTo is called while the publish is pinned.
 func (w *Waiter) AppendTo(dst []byte) []byte {
 	dst = machine.AppendEnter(dst, w.replica.env.Now(), w.turn, w.first)
 	dst = machine.AppendTargets(dst, []machine.QueueID{w.queue})
 	return machine.AppendCompressed(dst, w.message, w.body, w.made, nil)
 }
 
-// Durable implements Proposal.
 func (w *Waiter) Durable() bool { return true }
 
-// errGaveUp says that the caller no longer waits.
 var errGaveUp = errtext.Errorf("%w: the caller gave up", backend.ErrQueueFull)
 
-// Done implements Proposal.
 func (w *Waiter) Done(a engine.Answer, err error) {
 	r := w.replica
 	var no machine.Refusal
@@ -136,7 +131,6 @@ func (w *Waiter) Wait() {
 	}
 }
 
-// takesPublishesLocked reports whether publishes can be made here.
 func (r *Replica) takesPublishesLocked() bool { return r.leading || r.env.Mode.AnyNode() }
 
 // closedToWaitersLocked returns why w must not wait here, or nil.
@@ -176,7 +170,7 @@ func (r *Replica) leaveLocked(full *fullQueue, w *Waiter) {
 	}
 }
 
-// removeLocked removes a fullQueue without waiters. Its outsiders may continue.
+// removeLocked removes a fullQueue that has no waiters, and lets its outsiders continue.
 func (r *Replica) removeLocked(full *fullQueue) {
 	delete(r.fullQueues, full.queue)
 	for e := full.outside.Front(); e != nil; e = e.Next() {
@@ -186,12 +180,11 @@ func (r *Replica) removeLocked(full *fullQueue) {
 	}
 }
 
-// Approach keeps the number of publishes that wait at full queues below the limit for pending publishes. Once the limit
-// is reached, a publish of n bytes to a full queue, or to one with waiters, waits here before anything is proposed. It
-// continues when one of the publishes at full queues is done, or when its own queue has room and no waiters. Publishes
-// to other queues do not wait.
+// Approach keeps the number of publishes that wait at full queues within the limit for pending publishes. At the limit, a publish of n
+// bytes to a full queue, or to one with waiters, blocks here before anything is proposed. It continues when a publish at any full queue is
+// done, or when its own queue has room and no waiters. Publishes to other queues do not block.
 //
-// If near is true the publish counts in inFlight.coming, until inFlight.Came.
+// If near is true the publish holds a reservation in the admit.Gate, which the caller must end with Came.
 func (r *Replica) Approach(ctx context.Context, queue machine.QueueID, n int64) (near bool, err error) {
 	r.mu.Lock()
 	full := r.fullQueues[queue]
@@ -224,14 +217,13 @@ func (r *Replica) Approach(ctx context.Context, queue machine.QueueID, n int64) 
 	return false, errtext.Errorf("%w: %w", backend.ErrQueueFull, ctx.Err())
 }
 
-// admitAllLocked calls letInLocked for all full queues.
 func (r *Replica) admitAllLocked() {
 	for _, full := range r.fullQueues {
 		r.admitLocked(full)
 	}
 }
 
-// admitLocked proposes waiters in order, as many as there is room for. If the queue is gone that is all of them.
+// admitLocked proposes as many waiters as there is room for, in order. If the queue is gone it proposes all of them.
 func (r *Replica) admitLocked(full *fullQueue) {
 	if full.flying > 0 || r.closing || !r.takesPublishesLocked() {
 		return
@@ -247,7 +239,7 @@ func (r *Replica) admitLocked(full *fullQueue) {
 		return
 	}
 	var batch []*Waiter
-	messages, bytes := int64(0), int64(0) // of the batch and the next
+	messages, bytes := int64(0), int64(0) // of the batch so far and w
 	for e := full.waiters.Front(); e != nil && len(batch) < maxAdmitBatch; e = e.Next() {
 		w, _ := e.Value.(*Waiter) // it holds nothing else
 		messages, bytes = messages+1, bytes+int64(w.size)
@@ -261,12 +253,12 @@ func (r *Replica) admitLocked(full *fullQueue) {
 		return
 	}
 	full.flying = len(batch)
-	// The goroutine ends when it has proposed them, which a closed log refuses. shard.close waits for it.
+	// The goroutine ends when it has proposed the batch, which a closed log refuses at once.
 	r.goroutines.Go(func() { r.proposeTogether(batch) })
 }
 
-// proposeTogether proposes waiters in their order. It pins each meanwhile, because its caller may take the
-// message back at any time. Nothing that a log waits for pins a publish.
+// proposeTogether proposes waiters in order. It pins each meanwhile, because the caller may reclaim its message at any time. This cannot
+// deadlock: nothing that a log waits for pins a publish.
 func (r *Replica) proposeTogether(batch []*Waiter) {
 	first := true
 	for _, w := range batch {
@@ -276,7 +268,7 @@ func (r *Replica) proposeTogether(batch []*Waiter) {
 			w.first, w.body = first, r.Compress(w.message.Body)
 			body := w.body
 			err = r.Log.Propose(w)
-			payload.Release(body) // w.body must not be used for this: w may be proposed again by now
+			payload.Release(body) // not w.body: w may have been proposed again by now
 			if w.patience != nil && err != nil && errors.Is(err, w.Patience().Err()) {
 				err = errtext.Errorf("%w: %w", backend.ErrQueueFull, err)
 			}
@@ -290,7 +282,7 @@ func (r *Replica) proposeTogether(batch []*Waiter) {
 	}
 }
 
-// endWaits ends all waits, except those that are proposed at this moment, which end with their answers.
+// endWaits ends all waits except those of proposed waiters, which end with their answers.
 func (r *Replica) endWaits(why error) {
 	r.mu.Lock()
 	var ended []*Waiter

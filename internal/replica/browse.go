@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Browse appends the messages behind r.Cursor to page, and returns the cursor behind them. It reads the bodies outside the lock.
+// Browse appends the messages after req.Cursor to page, and returns the next cursor. It reads the bodies outside the lock.
 func (r *Replica) Browse(req *backend.BrowseRequest, page []backend.Browsed) ([]backend.Browsed, backend.Cursor, error) {
 	cur, limit := req.Cursor, min(cmp.Or(req.Limit, machine.BrowsePage), machine.BrowsePage)
 	items := make([]machine.Item, 0, limit)
@@ -62,7 +62,7 @@ func (r *Replica) Fill(m *backend.Browsed) bool {
 	return err == nil && now.Entry.Ref == m.Entry.Ref
 }
 
-// LastSeq returns the highest seq that a queue has given. s may be nil.
+// LastSeq returns the highest seq that a queue has assigned. r may be nil.
 func (r *Replica) LastSeq(id machine.QueueID) (seq uint64) {
 	r.inQueue(id, func(q *machine.Queue) { seq = q.NextSeq - 1 })
 	return seq

@@ -10,8 +10,7 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// deliveryOf makes a delivery of an effect, with its times on the broker's clock. ahead is by how much the machine's clock is
-// ahead of that.
+// deliveryOf converts an effect to a delivery with times on the broker's clock, which the machine's clock leads by ahead.
 func (c *Consumer) deliveryOf(e *machine.Effect, ahead machine.Instant) backend.Delivery {
 	return backend.Delivery{
 		Ticket: c.ticket(e.Tag, e.Slot), Ref: e.Ref, Deadline: e.At - ahead, Arrived: e.Arrived - ahead, Size: e.Size,
@@ -25,8 +24,7 @@ func (c *Consumer) findLocked(tag uint64) (i int, found bool) {
 	return c.first + i, found
 }
 
-// push moves what the shard has sent to the buffer of Next. The shard calls it under its lock, once for several
-// commands, and wakes the subscription afterwards.
+// push moves incoming to the buffer. The replica calls it under its own lock, once for several commands, and then wakes the consumer.
 func (c *Consumer) push() {
 	if len(c.incoming) == 0 {
 		return
@@ -49,14 +47,12 @@ func (c *Consumer) push() {
 
 func (c *Consumer) wake() { c.listener.Wake() }
 
-// Next implements backend.Receiver.
 func (c *Consumer) Next() (backend.Delivery, bool, error) {
 	var one [1]backend.Delivery
 	got, err := c.NextBatch(one[:0], 1)
 	return one[0], len(got) > 0, err
 }
 
-// NextBatch implements backend.Receiver.
 func (c *Consumer) NextBatch(dst []backend.Delivery, limit int) ([]backend.Delivery, error) {
 	j := c.merged.Load()
 	if c.credit != 0 {
@@ -71,12 +67,12 @@ func (c *Consumer) NextBatch(dst []backend.Delivery, limit int) ([]backend.Deliv
 			j.overlay.regain()
 		}
 	} else if c.cut.Load() || j != nil && j.overlay.cut.Load() {
-		c.wake() // for the next waiting goroutine: if it finds nothing it asks for the full prefetch
+		c.wake() // the next waiting goroutine restores the full prefetch if it finds nothing
 	}
 	return got, err
 }
 
-// popCredited is pop for a consumer whose prefetch is steered from outside, so that no limit applies to both buffers together.
+// popCredited is pop for a consumer whose prefetch a pool controls, so that no limit applies to both buffers together.
 func (c *Consumer) popCredited(j *merge, dst []backend.Delivery, limit int) []backend.Delivery {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -121,17 +117,15 @@ func (c *Consumer) popLocked(dst []backend.Delivery, limit int) []backend.Delive
 	return dst
 }
 
-// buffered returns how many deliveries wait in the buffer of this consumer.
 func (c *Consumer) buffered() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.buffer) - c.first
 }
 
-// PutBack implements backend.Receiver.
 func (c *Consumer) PutBack(ds []backend.Delivery) {
 	c.putBack(ds)
-	if c.halted.Load() { // otherwise pause finds them
+	if c.halted.Load() { // otherwise Pause finds them
 		c.GiveBack()
 		if j := c.merged.Load(); j != nil {
 			j.overlay.GiveBack()
@@ -139,8 +133,8 @@ func (c *Consumer) PutBack(ds []backend.Delivery) {
 	}
 }
 
-// putBack returns deliveries to the buffer that were popped and not given to the caller. They need not come before all
-// others there, because another goroutine may have done the same.
+// putBack returns deliveries to the buffer that were popped and not handed to the caller. It sorts, because another goroutine may have put
+// back earlier ones.
 func (c *Consumer) putBack(rest []backend.Delivery) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -159,13 +153,12 @@ func (c *Consumer) putBack(rest []backend.Delivery) {
 	c.wake()
 }
 
-// overLocked reports whether a delivery that was popped is over: taken back, or acked by AckUpTo.
+// overLocked reports whether a popped delivery has ended: it was withdrawn, or acked by AckUpTo.
 func (c *Consumer) overLocked(tag uint64) bool {
 	_, stale := c.stale[tag]
 	return stale || tag <= c.ackedTo
 }
 
-// GiveBack implements backend.Regulator.
 func (c *Consumer) GiveBack() {
 	c.mu.Lock()
 	rest := slices.Clone(c.buffer[c.first:])
@@ -176,7 +169,7 @@ func (c *Consumer) GiveBack() {
 		if c.credit != 0 {
 			cmd.Pause = machine.NotStarted
 		}
-		if i%1024 == 1023 { // so that others get into the log
+		if i%1024 == 1023 { // wait now and then, so that other proposals get into the log
 			_, _ = c.Replica.Call(c.env.Mode.Lifetime(c.id), Lazily, cmd.AppendTo)
 		} else {
 			_ = c.Replica.Post(cmd.AppendTo)
@@ -184,7 +177,6 @@ func (c *Consumer) GiveBack() {
 	}
 }
 
-// Peek implements backend.Receiver.
 func (c *Consumer) Peek() (first backend.Delivery, ok bool) {
 	if first, ok = c.head(); !ok {
 		if j := c.merged.Load(); j != nil {
@@ -203,7 +195,6 @@ func (c *Consumer) head() (first backend.Delivery, ok bool) {
 	return c.buffer[c.first], true
 }
 
-// ExtendWaiting implements backend.Settler.
 func (c *Consumer) ExtendWaiting(by time.Duration, limit machine.Instant) {
 	if j := c.merged.Load(); j != nil {
 		j.overlay.ExtendWaiting(by, limit)

@@ -16,49 +16,49 @@ import (
 
 // Consumer is a consumer of one queue in this replica. It implements backend.Consumer.
 type Consumer struct {
-	env      *Env     // fixed after attach, as all above acks
+	env      *Env     // fixed after Attach, as is this whole block
 	Replica  *Replica // of its queue
 	queue    machine.QueueDef
 	id       machine.ConsumerID
 	listener backend.Listener
-	outer    *Consumer // set if this serves outer in the overlay of the queue; else nil
+	outer    *Consumer // for a consumer in an overlay, the consumer of the durable queue that it serves; else nil
 	// prefetch and priority are 0 for the consumer of Get. credit is AttachOptions.Credit.
 	prefetch, priority, credit int32
 
-	acks        acks        // acks that are on their way into the log
-	settlements settlements // all verdicts that are, those on transient messages too
+	acks        acks        // not written yet
+	settlements settlements // on their way into the log, including those of the overlay
 	prefetches  prefetches
 
 	once sync.Once // of Close
-	err  error     // of that Close; written by once
+	err  error     // the result of the first Close
 
-	region  atomic.Uint64         // where in the log the last message was that was read
+	region  atomic.Uint64         // the block of the log that held the last message read
 	epoch   atomic.Uint64         // set once, before the first delivery
-	merging invariant.Mutex       // held by mergeWith
+	merging invariant.Mutex       // held by MergeWith
 	merged  atomic.Pointer[merge] // nil: the queue has no overlay
-	halted  atomic.Bool           // by pause
-	aside   atomic.Bool           // by StandAside, for a while
+	halted  atomic.Bool           // by Pause
+	aside   atomic.Bool           // by StandAside
 	drained atomic.Bool           // by Drain
-	marked  atomic.Bool           // set with ackedTo, stale and ended; until then no delivery is known to be over
+	marked  atomic.Bool           // ackedTo, stale or ended is set; until then Check needs no lock
 	cut     atomic.Bool           // its prefetch was reduced, see regain
-	spaced  atomic.Int64          // an instant: when the last message returns that was released with a Spacing
+	spaced  atomic.Int64          // an instant: when the last message that was released with a Spacing is due again
 
-	mu       invariant.Mutex    // guards below; taken under shard.mu, never around a proposal
+	mu       invariant.Mutex    // guards this block; never held around a proposal
 	buffer   []backend.Delivery // deliveries that Next has not taken, by tag: buffer[first:]
 	first    int
 	ackedTo  uint64                        // highest tag that AckUpTo has settled
-	stale    map[uint64]backend.Withdrawal // tags that were taken back after they had left buffer; nil until there is one
-	leaving  uint64                        // deliveries from this tag on are being returned, and are not buffered; 0: none are
-	attached bool                          // attach has succeeded, so the listener is told of the end
-	ended    error                         // why nothing comes any more; after Close ErrClosed
+	stale    map[uint64]backend.Withdrawal // tags that were withdrawn after they had left buffer; nil until there is one
+	leaving  uint64                        // deliveries from this tag on are being recalled, and are not buffered; 0: none
+	attached bool                          // Attach has succeeded, so the listener is told of the end
+	ended    error                         // why deliveries have ended; after Close it is ErrClosed
 	why      error                         // the first value of ended
 	done     chan struct{}                 // closed when ended is set
 	stopped  chan struct{}                 // closed when the queue sends nothing more; nil: Stop was not called
 
 	_        [64]byte           // keeps the fields of Next on another cache line
-	incoming []backend.Delivery // guarded by shard.mu: sent in this Apply and not in buffer yet; while not empty, s is in shard.touched
-	alarm    machine.Instant    // guarded by shard.mu: its time in shard.alarms; never: it is not there
-	lastTag  uint64             // guarded by shard.mu: of the last delivery that was sent
+	incoming []backend.Delivery // guarded by Replica.mu: delivered in this Apply and not in buffer yet; see Replica.touched
+	alarm    machine.Instant    // guarded by Replica.mu: its time in Replica.alarms; machine.Never: it is not there
+	lastTag  uint64             // guarded by Replica.mu: of the last delivery that was sent
 }
 
 // makeConsumer returns a consumer that is not registered yet. Its id is 0 if the node has just lost its session.
@@ -70,20 +70,16 @@ func (r *Replica) makeConsumer(def machine.QueueDef, opts backend.AttachOptions,
 	}
 }
 
-// Info implements backend.Consumer.
 func (c *Consumer) Info() backend.ConsumerInfo {
 	return backend.ConsumerInfo{ID: c.id, Queue: c.queue, Prefetch: c.prefetch}
 }
 
-// Settings implements backend.Consumer.
 func (c *Consumer) Settings() machine.QueueDef {
 	return cmp.Or(c.Replica.Base, c.Replica).SettingsOr(c.queue)
 }
 
-// Epoch implements backend.Consumer.
 func (c *Consumer) Epoch() uint64 { return c.epoch.Load() }
 
-// ticket identifies a delivery of s outside of the replica.
 func (c *Consumer) ticket(tag uint64, slot machine.SlotID) backend.Ticket {
 	return backend.Ticket{Tag: tag, Slot: slot, Overlay: c.Replica.Base != nil}
 }
@@ -91,8 +87,8 @@ func (c *Consumer) ticket(tag uint64, slot machine.SlotID) backend.Ticket {
 // notify reports an event that is not about a single delivery.
 func (c *Consumer) notify(e backend.Event) { c.listener.Notify(e, c.ticket(0, 0)) }
 
-// attachment is the durability of attaching and detaching a consumer. With a single active consumer these commands are
-// durable. They are then admitted on a full disk too, as they are otherwise, because a consumer is what frees space.
+// attachment is the durability of attaching and detaching a consumer. With a single active consumer these commands are fsynced. A full disk
+// still admits them, because consumers free space.
 func attachment(d *machine.QueueDef) Durability {
 	if d.SingleActiveConsumer {
 		return Freeing
@@ -100,8 +96,7 @@ func attachment(d *machine.QueueDef) Durability {
 	return Lazily
 }
 
-// Attach registers a subscription here and then in the log, in this order because deliveries may come before the
-// answer.
+// Attach registers a consumer here before it proposes the command, because deliveries may come before the answer.
 func (r *Replica) Attach(ctx context.Context, def machine.QueueDef, opts backend.AttachOptions, to backend.Listener) (*Consumer, error) {
 	if err := r.env.Mode.UnlessDegraded(ctx, r.Serves); errors.Is(err, engine.ErrQueueGone) {
 		return nil, engine.ErrNotFound
@@ -134,7 +129,7 @@ func (r *Replica) Attach(ctx context.Context, def machine.QueueDef, opts backend
 		}
 	}
 	if errors.Is(err, engine.ErrUnknownOutcome) && !r.gone.Load() {
-		// It may be attached, now or later. Detach it whenever that is.
+		// The command may still be applied, so a detach has to follow it.
 		go func() { _ = c.Close() }()
 		return nil, err
 	}
@@ -149,8 +144,8 @@ func (c *Consumer) attachCommand() machine.Attach {
 	return machine.Attach{Queue: c.queue.ID, Consumer: c.id, Prefetch: cmp.Or(c.credit, c.prefetch), Priority: c.priority}
 }
 
-// announce lets the listener hear of the end of s. It must not hear of a consumer whose attach failed, because the node may try again
-// with the same listener.
+// announce lets the listener hear of the end of c. It must not hear of a consumer whose attach failed, because the node may retry with the
+// same listener.
 func (c *Consumer) announce() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -170,7 +165,7 @@ func (r *Replica) register(c *Consumer) {
 	r.prefetch += int(c.prefetch)
 }
 
-// Subscriptions returns the subscriptions of a queue, without those that Get uses.
+// Subscriptions returns the consumers of a queue, without those that Get uses.
 func (r *Replica) Subscriptions(id machine.QueueID) (all []*Consumer) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

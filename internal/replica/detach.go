@@ -12,18 +12,17 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// How a subscription ends. What was acked before its end stays acked. So Close first marks the subscription as ended,
-// which refuses new verdicts. It then waits until earlier verdicts are in the log, and detaches the consumer last.
+// What was acked before a consumer ends stays acked. So Close first marks the consumer as ended, which refuses new settlements. It then
+// waits until earlier settlements are in the log, and detaches the consumer last.
 
-// settlements counts the verdicts of a subscription that are on their way into the log.
+// settlements counts the acks, nacks and rejects of a consumer that are on their way into the log.
 type settlements struct {
 	n      atomic.Int64
 	ending atomic.Bool
 	none   chan struct{} // capacity 1: ending is set and n is 0; sent by leave and wait, received by wait
 }
 
-// enter must be called before the check whether the subscription has ended, and leave when the verdict is in the log or
-// was refused.
+// enter must be called before the check whether the consumer has ended, and leave when the settlement is in the log or was refused.
 func (v *settlements) enter() { v.n.Add(1) }
 
 func (v *settlements) leave() {
@@ -32,8 +31,8 @@ func (v *settlements) leave() {
 	}
 }
 
-// wait returns when every verdict that found the subscription open is in the log. The subscription must be marked as
-// ended before. It must not be called on the log's goroutine, which these verdicts may be waiting for.
+// wait returns when every settlement that found the consumer open is in the log. The consumer must be marked as ended before. It must not
+// be called on the log's goroutine, which these settlements may be waiting for.
 func (v *settlements) wait() {
 	v.ending.Store(true)
 	for v.n.Load() > 0 {
@@ -42,17 +41,15 @@ func (v *settlements) wait() {
 	chans.Notify(v.none) // for another waiting goroutine
 }
 
-// Done implements backend.Consumer.
 func (c *Consumer) Done() <-chan struct{} { return c.done }
 
-// Err implements backend.Consumer.
 func (c *Consumer) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.why
 }
 
-// endLocked marks the subscription as ended, and drops what Next has not taken.
+// endLocked marks the consumer as ended, and drops what Next has not taken.
 func (c *Consumer) endLocked(why error) {
 	if c.ended == nil {
 		c.why = why
@@ -63,7 +60,7 @@ func (c *Consumer) endLocked(why error) {
 	c.buffer, c.first = nil, 0
 }
 
-// end makes Next return err from now on, unless the subscription has already ended.
+// end makes Next return err from now on, unless the consumer has already ended.
 func (c *Consumer) end(err error) {
 	c.mu.Lock()
 	if c.ended == nil {
@@ -76,7 +73,7 @@ func (c *Consumer) end(err error) {
 	c.wake()
 }
 
-// Stop makes Next return ErrClosed from now on, and begins to pause. The channel is closed when that is done.
+// Stop makes Next return ErrClosed from now on, and pauses in the background. The channel is closed when that is done.
 func (c *Consumer) Stop() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -95,25 +92,24 @@ func (c *Consumer) Stop() <-chan struct{} {
 	return c.stopped
 }
 
-// Pause stops the queue from sending more, and releases what Next has not taken. It returns when the log has answered.
+// Pause stops the deliveries, and requeues those that Next has not taken. It returns when the log has answered.
 func (c *Consumer) Pause() {
 	c.halted.Store(true)
 	c.pauseMerged()
 	c.shut()
 }
 
-// shut is pause for one consumer: that of the queue, or that of its overlay.
+// shut is Pause for the consumer of the queue alone, or for that of its overlay.
 func (c *Consumer) shut() {
 	c.prefetches.close()
-	// An error means that nothing is sent any more in any case.
+	// After an error nothing is delivered any more either.
 	_ = c.awaitPrefetch(0)
 	c.GiveBack()
 }
 
-// Drain implements backend.Consumer.
 func (c *Consumer) Drain(ctx context.Context) error {
 	if c.drained.Load() {
-		return nil // it was drained before
+		return nil
 	}
 	if err := c.Err(); err != nil {
 		return err
@@ -133,7 +129,7 @@ func (c *Consumer) Drain(ctx context.Context) error {
 	return nil
 }
 
-// until waits for c, or until ctx or the subscription ends.
+// until waits until ch is closed, or ctx or the consumer ends.
 func (c *Consumer) until(ctx context.Context, ch <-chan struct{}) error {
 	select {
 	case <-ch:
@@ -153,7 +149,7 @@ func (c *Consumer) until(ctx context.Context, ch <-chan struct{}) error {
 	return c.Err()
 }
 
-// idle returns a channel that is closed when sub has no unacked deliveries left. It stays open if sub ends before.
+// idle returns a channel that is closed when c has no unacked deliveries left. It stays open if c ends first.
 func (r *Replica) idle(c *Consumer) <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -176,7 +172,6 @@ func (r *Replica) hasUnackedLocked(c *Consumer) bool {
 	return q != nil && q.UnackedOf(c.id) > 0
 }
 
-// notifyIdleLocked closes the channels of idle for the subscriptions that have no unacked deliveries left.
 func (r *Replica) notifyIdleLocked() {
 	for c, idle := range r.draining {
 		if !r.hasUnackedLocked(c) {
@@ -186,7 +181,6 @@ func (r *Replica) notifyIdleLocked() {
 	}
 }
 
-// Close implements backend.Consumer.
 func (c *Consumer) Close() error {
 	c.once.Do(func() { c.err = c.close() })
 	return c.err
@@ -202,12 +196,12 @@ func (c *Consumer) close() error {
 	c.prefetches.close()
 	c.settlements.wait()
 	if stopped != nil {
-		<-stopped // as there
+		<-stopped // so that its requeues come before the detach, too
 	}
 	defer c.Replica.unregister(c)
 	if j != nil {
 		defer func() { // detach the consumer of the overlay, whose messages are in memory
-			c.merging.Lock() // after the attach of mergeWith, and after those of balance
+			c.merging.Lock() // after the attach commands of MergeWith and balance
 			defer c.merging.Unlock()
 			j.order.Lock()
 			defer j.order.Unlock()
@@ -236,7 +230,7 @@ func (r *Replica) unregister(c *Consumer) {
 	r.forgetLocked(c)
 }
 
-// endLocked ends a subscription whose consumer the machine has removed, or will remove, without a Detach.
+// endLocked ends a consumer whose consumer the machine has removed, or will remove, without a Detach.
 func (r *Replica) endLocked(c *Consumer, err error) {
 	c.end(err)
 	r.forgetLocked(c)
@@ -251,7 +245,7 @@ func (r *Replica) forgetLocked(c *Consumer) {
 	r.setAlarmLocked(c, machine.Never)
 }
 
-// EndAll ends all subscriptions and returns them.
+// EndAll ends all consumers and returns them.
 func (r *Replica) EndAll(err error) (all []*Consumer) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -10,22 +10,22 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// A large Declare, Reconcile or Delete works out the next topology in steps, before its command. That work is a draft. In a cluster every
-// replica of the metadata group needs one, so the proposer directs it by notices: first they carry a copy of the command, and then each
-// orders one step. A draft is no part of the state: a replica without one applies the command in one piece, with the same result.
+// A large Declare, Reconcile or Delete computes the next topology in steps, before its command. That work is a draft. In a cluster every
+// replica of the metadata group needs one, so the proposer directs them with notices in the log: the first notices carry a copy of the
+// command, and each later one orders a step. A draft is not state: a replica without one applies the command at once, with the same result.
 
 const (
 	noticeBytes = 256 << 10 // of the command in one notice
 	// maxNoticedBytes is the length of the longest command that is sent ahead. Package replicate refuses a longer one.
 	maxNoticedBytes = 32 << 20
-	// maxDraftAttempts is how often a call tries to begin a draft. Of nodes that do so at the same moment only the first goes on.
+	// maxDraftAttempts is how often a call tries to begin a draft. Of several nodes that begin at once, only the first continues.
 	maxDraftAttempts = 8
-	// keepDraft is how long a replica keeps a draft after its last notice. Its proposer may have died. The time of the log counts, so
-	// that a replay does not bring the draft back. A timer is for a log that stands still.
+	// keepDraft is how long a replica keeps a draft after its last notice, in case the proposer has died. It is measured in log time, so
+	// that a replay does not revive the draft, and by a timer for a log that is idle.
 	keepDraft = 5 * time.Second
 )
 
-// maxRedrafts is how often changeMany begins again because the topology has changed meanwhile.
+// maxRedrafts is how often a draft restarts because the topology has changed meanwhile.
 const maxRedrafts = 3
 
 // retimed returns a function that encodes cmd with another time.
@@ -35,7 +35,7 @@ func retimed(cmd []byte) Encoder {
 	}
 }
 
-// draft is the draft that a replica of the catalogue works on. It is guarded by shard.mu.
+// draft is the work in progress at a replica of the metadata group. It is guarded by Replica.mu.
 type draft struct {
 	id     uint64
 	cmd    []byte
@@ -46,8 +46,8 @@ type draft struct {
 	stop   func() bool   // stops the timer for keepDraft
 }
 
-// Draft prepares a change of the declarations, if that is long, and returns the encoder to propose it with. Other changes wait meanwhile,
-// since they would make the draft begin again. The caller must call end after the answer, or after an error.
+// Draft prepares a change of the topology, if it is long, and returns the encoder to propose it with. Other changes wait meanwhile, since
+// they would restart the draft. The caller must call end after the answer, or after an error.
 func (r *Replica) Draft(ctx context.Context, long bool, encode Encoder) (_ Encoder, end func(), err error) {
 	if !long || !r.Alone() && !r.env.Mode.AnyNode() {
 		return encode, func() {}, r.awaitNoDraft(ctx)
@@ -74,7 +74,10 @@ func (r *Replica) Draft(ctx context.Context, long bool, encode Encoder) (_ Encod
 
 // draftEverywhere returns when all replicas have drafted cmd, or when that has failed. The command itself finds any error.
 func (r *Replica) draftEverywhere(ctx context.Context, id uint64, cmd []byte) {
-	for attempt, lost := 0, true; lost && attempt < maxDraftAttempts && len(cmd) <= maxNoticedBytes && r.awaitNoDraft(ctx) == nil; attempt++ {
+	if len(cmd) > maxNoticedBytes {
+		return
+	}
+	for attempt, lost := 0, true; lost && attempt < maxDraftAttempts && r.awaitNoDraft(ctx) == nil; attempt++ {
 		begun, rest := false, cmd
 		if r.drive(ctx, Lazily, func() (Encoder, bool) {
 			notice := machine.Notice{Verb: machine.NoticeStep, ID: id}
@@ -94,7 +97,7 @@ func (r *Replica) draftEverywhere(ctx context.Context, id uint64, cmd []byte) {
 	}
 }
 
-// awaitNoDraft waits until this replica has no draft, since a change of the topology would spoil it.
+// awaitNoDraft waits until this replica has no draft, which a change of the topology would invalidate.
 func (r *Replica) awaitNoDraft(ctx context.Context) error {
 	if r.Alone() && len(r.drafting) > 0 {
 		if err := acquire(ctx, r.drafting); err != nil {
@@ -112,14 +115,14 @@ func (r *Replica) awaitNoDraft(ctx context.Context) error {
 	}
 }
 
-// Rehearse is machine.Machine.Rehearse.
+// Rehearse is machine.Machine.Rehearse, which releases the lock between its steps.
 func (r *Replica) Rehearse(d *machine.Draft) (machine.Reconciled, []machine.QueueDef, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.m.Rehearse(d, r.yieldLocked)
 }
 
-// followDraftLocked is called with each command that the catalogue of a cluster has applied.
+// followDraftLocked is called with each command that the metadata group of a cluster has applied.
 func (r *Replica) followDraftLocked(cmd []byte) {
 	n, isNotice := machine.NoticeOf(cmd)
 	begins := isNotice && n.Verb == machine.NoticeBegin
@@ -159,8 +162,8 @@ func (r *Replica) followDraftLocked(cmd []byte) {
 	})
 }
 
-// stepDraftLocked takes one step. The work runs on a goroutine of its own, but only while the caller holds mu and waits for it.
-// iter.Pull would do the same, but it ends the program if a goroutine that is locked to its thread closes the broker.
+// stepDraftLocked takes one step. The work runs on a goroutine of its own, but only while the caller holds mu and waits for it. iter.Pull
+// would do the same, but it ends the program if a goroutine that is locked to its thread closes the broker.
 func (r *Replica) stepDraftLocked(d *draft) {
 	if d.step != nil {
 		d.step <- struct{}{}
@@ -180,7 +183,6 @@ func (r *Replica) stepDraftLocked(d *draft) {
 	d.done = <-d.paused
 }
 
-// dropDraftLocked ends the draft of this replica, if it has one.
 func (r *Replica) dropDraftLocked() {
 	d := r.drafted
 	if d == nil {

@@ -1,3 +1,6 @@
+// Goal: a replica follows the notices of a draft correctly. Method: notices are applied by hand; if the draft is right, the command
+// does no work itself.
+
 package replica
 
 import (
@@ -13,8 +16,8 @@ import (
 	"github.com/boursemq/bourse/internal/route"
 )
 
-// Goal: a proposer can begin its draft again, and the begin of another proposer leaves that draft alone. Method: one replica gets a part
-// of a command, a second begin and the rest. If its draft is right, the command does no work itself.
+// A proposer can restart its draft, and the begin of another proposer leaves that draft alone. The replica gets a piece of a command, a
+// second begin and the rest.
 func TestSecondBeginOfADraft(t *testing.T) {
 	ds := []machine.Declaration{route.Exchange{Name: "x", Kind: route.Topic}, machine.Settings{Name: "q"}}
 	for i := range 1100 {

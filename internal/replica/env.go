@@ -28,17 +28,17 @@ type Env struct {
 	On         events
 	Over       context.Context // ends when the broker stops its background work
 
-	Routes  atomic.Pointer[machine.Topology] // the one that the broker routes by
+	Routes  atomic.Pointer[machine.Topology] // the topology that the broker routes by
 	Closing atomic.Bool
 }
 
-// events are how a replica passes on work that it cannot do itself. All but deposed and retire are called under its lock, so they must not block.
+// events pass on the work that a replica cannot do itself. All but Deposed and Retire are called under its lock, and must not block.
 type events struct {
 	Declared func(*machine.Topology)                 // the declarations have changed
 	Ending   func(machine.QueueID)                   // a queue has expired or lost its last consumer
 	Dying    func(*machine.Effect)                   // a message waits to be dead-lettered, or has missed its deadline
-	Dropped  func(machine.QueueDef, *machine.Effect) // a dead message was discarded
-	Due      func(machine.ScheduleID)                // a schedule asks what to run
+	Dropped  func(machine.QueueDef, *machine.Effect) // a dead letter was discarded
+	Due      func(machine.ScheduleID)                // a schedule is due
 	Members  func()                                  // the sessions of the nodes, or the rules, have changed
 	Led      func()                                  // this broker has opened a session as the leader
 	Deposed  func(*Replica)                          // another node leads now

@@ -9,9 +9,9 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-var errLater = errors.New("steps are left before a message can be lent")
+var errLater = errors.New("steps are left before a message can be delivered")
 
-// Pull takes one message for Get.
+// Pull takes one message for Get. It retries while the queue has steps of a long command left.
 func (c *Consumer) Pull(ctx context.Context) (backend.Delivery, error) {
 	for {
 		if d, err := c.take(ctx); !errors.Is(err, errLater) {
@@ -31,7 +31,7 @@ func (c *Consumer) take(ctx context.Context) (backend.Delivery, error) {
 	select {
 	case <-t.done:
 	case <-ctx.Done():
-		// The message may still be delivered, and is then released at once.
+		// The message may still be delivered, and is then requeued at once.
 		go func() {
 			<-t.done
 			if d, err := t.delivery(); err == nil {
@@ -43,7 +43,7 @@ func (c *Consumer) take(ctx context.Context) (backend.Delivery, error) {
 	return t.delivery()
 }
 
-// taking is the proposal of a take.
+// taking is the proposal of a machine.Take.
 type taking struct {
 	consumer *Consumer
 	ctx      context.Context

@@ -17,11 +17,11 @@ type session struct {
 	err       error  // why consumers cannot attach; nil while the session is open. Final once Close has begun
 }
 
-// Lead implements Machine. It may be called before opened.
+// Lead implements engine.Machine. It may be called before Opened.
 func (r *Replica) Lead(leading bool) {
 	r.Leads.Store(leading)
 	if !leading {
-		defer func() { // when mu is free
+		defer func() { // after mu is released
 			if !r.env.Mode.AnyNode() {
 				r.endWaits(r.env.LostLog)
 			}
@@ -69,9 +69,8 @@ func (r *Replica) beginLocked() {
 	})
 }
 
-// leadLocked opens a session, in which consumers can attach, and then carries out what the machine orders again. In the
-// other order messages that become due would be delivered to consumers of the previous session. Those no longer exist,
-// so the messages would fail.
+// leadLocked opens a session in which consumers can attach, and then has the machine repeat its pending effects. In the other order,
+// messages that become due would be delivered to the consumers of the previous session, which no longer exist, and would fail.
 func (r *Replica) leadLocked() {
 	r.session.term++
 	r.session.resuming = r.m.Opened()
@@ -89,7 +88,7 @@ func (r *Replica) leadLocked() {
 		}
 		r.mu.Unlock()
 		if by := time.Duration(now.Offset - before.Offset); r.Number == 1 && by.Abs() > time.Second {
-			r.env.Log.Warn("the clock was set since it was last looked at: times of day follow it, durations do not", "by", by)
+			r.env.Log.Warn("the clock was set since it was last checked: times of day follow it, durations do not", "by", by)
 		}
 		answer, err := r.Call(context.Background(), Lazily, func(dst []byte, at machine.Instant) []byte {
 			if lease != 0 {
@@ -119,8 +118,8 @@ func (r *Replica) leadLocked() {
 			}
 			return
 		}
-		// If leadership was lost and won again meanwhile another open is under way. It ends this session, and consumers
-		// that attach in this session until then must be told.
+		// If leadership was lost and won again meanwhile another open is under way. It ends this session, and consumers that attach in this
+		// session until then must be told.
 		session := uint32(answer.Code - machine.AnswerNumber)
 		if !r.leading || r.closing || session <= r.session.id {
 			return
@@ -132,11 +131,11 @@ func (r *Replica) leadLocked() {
 			}
 		}
 		r.serveLocked(nil)
-		r.env.On.Led() // the shard may have missed a change of its queue
+		r.env.On.Led() // the replica may have missed a change of its queue
 	})
 }
 
-// leadAgainLocked tries again later to share a shard that still has to be. Otherwise calls would wait for that.
+// leadAgainLocked retries, after a backoff, to lead the replica for all nodes. Calls block until that has succeeded.
 func (r *Replica) leadAgainLocked(term uint64) {
 	if r.closing || r.env.Mode.Lease(r.Number, r.m) == 0 {
 		return
@@ -190,7 +189,7 @@ func (r *Replica) Serves(ctx context.Context) error {
 	}
 }
 
-// resumeLocked returns the clock with which the machine goes on under this broker.
+// resumeLocked returns the clock with which the machine continues under this broker. set is the correction of the broker's clock.
 func (r *Replica) resumeLocked(set machine.Instant) machine.Clock {
 	if !r.m.Shared {
 		return r.m.Resume(r.env.Now(), set, r.env.Clock.Corrects())
@@ -226,7 +225,7 @@ func (r *Replica) EndSession() {
 // RemoveNode removes the consumers of this node's session, and leaves those of other nodes.
 func (r *Replica) RemoveNode(session uint32) {
 	r.mu.Lock()
-	consumed := r.consumed // some may have ended just now, without a word to the queue
+	consumed := r.consumed // some may have just ended without a detach
 	r.mu.Unlock()
 	if consumed && !r.gone.Load() {
 		_ = r.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendPart(dst, at, session, false) })
@@ -241,11 +240,11 @@ func (r *Replica) NextConsumer() machine.ConsumerID {
 	return machine.ConsumerID(r.session.id)<<32 | machine.ConsumerID(r.session.consumers)
 }
 
-// LeadingLocked reports whether this replica acts as the leader. That begins a while after isLeader, when the node knows the time.
+// LeadingLocked reports whether this replica acts as the leader. That begins some time after IsLeader, when the node knows the time.
 func (r *Replica) LeadingLocked() bool { return r.leading }
 
 // IsLeader reports whether the engine has made this replica the leader.
 func (r *Replica) IsLeader() bool { return r.Leads.Load() }
 
-// Elsewhere reports whether another node carries out what the machine orders. Where only leaders propose, the log says so instead.
+// Elsewhere reports whether another node carries out the effects. Where only leaders propose it is false, and the log refuses instead.
 func (r *Replica) Elsewhere() bool { return r.env.Mode.AnyNode() && !r.Leads.Load() }

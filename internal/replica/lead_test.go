@@ -1,3 +1,6 @@
+// Goal: sessions and timers follow changes of leadership in any order. Method: a log that hands each proposal to the test, which
+// chooses when and how it is answered.
+
 package replica
 
 import (
@@ -25,7 +28,7 @@ func (l askedLog) Propose(p engine.Proposal) error {
 	return nil
 }
 
-// followerMode is the little that these tests need of a mode: an engine on which leaders come and go.
+// followerMode is as much of a Mode as these tests need: an engine on which leaders come and go.
 type followerMode struct{ Mode }
 
 func (followerMode) Alone() bool { return false }
@@ -48,8 +51,7 @@ func newTestReplica() *Replica {
 	return New(env, 1, machine.NewMachine(machine.RoleAll, machine.NewTopology(machine.TopologyLimits{})))
 }
 
-// 1. It leads, and loses and wins the lead again. 2. The second session is open. 3. The goroutine that hears that the first
-// was not comes late: it does not close the second.
+// The replica wins, loses and wins the leadership, and the second session opens. The late failure of the first must not close it.
 func TestSessionRefusedLate(t *testing.T) {
 	r, log := newTestReplica(), askedLog{asked: make(chan engine.Proposal)}
 	r.Opened(log)
@@ -65,7 +67,7 @@ func TestSessionRefusedLate(t *testing.T) {
 	require.NoError(t, r.Serves(context.Background()))
 }
 
-// The lead, and commands, may come before the log is known.
+// Leadership and commands may come before the log is known.
 func TestLeadBeforeOpened(t *testing.T) {
 	r, log := newTestReplica(), askedLog{asked: make(chan engine.Proposal)}
 	r.Lead(true)
@@ -80,8 +82,8 @@ func TestLeadBeforeOpened(t *testing.T) {
 	r.goroutines.Wait()
 }
 
-// The command that switches the rules precedes the one that opens the session, and may ask for a tick. After a correction of the clock
-// that tick would undo the correction: messages with DeliverAt would come early, and schedules would skip runs.
+// The command that switches the rules precedes the one that opens the session, and may ask for a tick. After a correction of the clock that
+// tick would undo the correction: messages with DeliverAt would come early, and schedules would skip runs.
 func TestNoTickBeforeTheSession(t *testing.T) {
 	r, log := newTestReplica(), askedLog{asked: make(chan engine.Proposal)}
 	wakes := func() bool {

@@ -23,7 +23,7 @@ func (r *Replica) weighLocked(change machine.Weight) {
 	}
 }
 
-// weighNothingLocked gives back the memory of a machine that is closed or replaced.
+// weighNothingLocked releases the share of the memory limit of a machine that is closed or replaced.
 func (r *Replica) weighNothingLocked() {
 	r.weighLocked(machine.Weight{}.Minus(r.weight))
 }

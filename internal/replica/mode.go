@@ -9,7 +9,7 @@ import (
 )
 
 // Mode is what differs for a replica between a single process, a cluster, and an engine that takes calls only at the leader. Package
-// cluster has the three implementations. Methods that get a machine are called under the lock of its replica.
+// cluster has the three implementations. Methods that get a machine are called under Replica.mu.
 type Mode interface {
 	// Alone reports whether no other copy of a log exists. Long commands are then prepared in place.
 	Alone() bool
@@ -28,20 +28,20 @@ type Mode interface {
 	// follow until somebody enlarges a volume, so after a lease the error is ErrNoQuorum and ErrDiskFull. wait may be called again.
 	UnlessDegraded(ctx context.Context, wait func(context.Context) error) error
 
-	// BeforeLead returns nil if a replica that was elected may act as the leader now. Otherwise it returns a function that waits for
-	// that, and returns false if the broker closes.
+	// BeforeLead returns nil if a replica that was elected may act as the leader now. Otherwise it returns a function that waits for that,
+	// and returns false if the broker closes.
 	BeforeLead(number uint64, m *machine.Machine) (wait func() bool)
 
-	// SetRules is called before the command with which this broker begins to lead s.
+	// SetRules is called before the command with which this broker begins to lead r.
 	SetRules(r *Replica)
 
 	// Lease is the lease of node sessions if this broker is to lead a replica for all nodes. With 0 it leads for its own consumers.
 	Lease(number uint64, m *machine.Machine) time.Duration
 
-	// Leave removes the consumers of this broker from s, which is about to close.
+	// Leave removes the consumers of this broker from r, which is about to close.
 	Leave(r *Replica)
 
-	// Applied is called for the first replica after commands, and with none after a snapshot. It reports whether waiters must look again.
+	// Applied is called for replica 1 after commands, and with no entries after a snapshot. It reports whether waiters must check again.
 	Applied(m *machine.Machine, entries []engine.Entry, leading bool) (changed bool)
 
 	// IsNew reports whether cmd is not from a replay. cmd is nil when the log has just been opened.
@@ -56,9 +56,9 @@ type Mode interface {
 	// Holds reports whether a delivery with that deadline still belongs to a consumer of a node.
 	Holds(consumer machine.ConsumerID, deadline machine.Instant) bool
 
-	// Scarce reports whether the disks of a cluster refuse publishes.
+	// Scarce reports whether a cluster refuses publishes for lack of disk space.
 	Scarce() bool
 
-	// Foresee says that the next checkpoint grows by so many bytes.
+	// Foresee announces that the next checkpoint grows by this many bytes.
 	Foresee(bytes int64)
 }

@@ -11,51 +11,47 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// The overlay of a durable queue holds its transient messages. It is a machine of its own on a memoryLog, with
-// the settings of the queue. It is opened for the first transient message, and closed when the queue is deleted, the
-// broker is closed, or another node becomes the leader of the queue. Nothing that the queue's own log determines
-// depends on it.
+// The overlay of a durable queue holds its transient messages. It is a replica of its own on a log in memory, with the settings of the
+// queue. Package cluster opens it for the first transient message, and closes it when the queue is deleted, the broker is closed, or
+// another node becomes the leader of the queue. Nothing that the queue's own log determines depends on the overlay.
 //
-// A queue has no overlay if one of its features needs all messages in one place, see admits, or if all nodes of a
-// cluster take calls. Transient messages are then stored as durable ones.
+// A queue has no overlay if one of its features needs all messages in one place, or if all nodes of a cluster take calls. Transient
+// messages are then stored as durable ones.
 
-// merge combines two consumers into one subscription: that of the queue, and one in its overlay. Each of them
-// has up to the prefetch unacked. Next returns at most that many of both together, by level and then by arrival.
+// merge presents two consumers as one: that of the queue, and one in its overlay. Each may have up to the prefetch unacked. Next returns at
+// most that many of both together, by level and then by arrival.
 //
-// Transient messages that wait behind unacked durable ones are returned to the overlay, where other consumers
-// can get them. The reverse would need the log, so it is not done: while a consumer processes transient messages,
-// durable ones up to its prefetch may wait for it.
+// Transient messages that wait behind unacked durable ones are requeued in the overlay, where other consumers can get them. The reverse
+// would need the log, so it is not done: while a consumer processes transient messages, up to a prefetch of durable ones may wait for it.
 //
 // A pool does none of this: it takes from both buffers itself, and gives each consumer its own credit.
 //
-// Invariants, where consumer.mu is free:
+// Invariants, while Consumer.mu is free:
 //
-//  1. shown has the unsettled deliveries of both consumers that are not in a buffer. It may contain some that have
-//     just ended.
+//  1. shown has the unsettled deliveries of both consumers that are not in a buffer. It may contain some that have just ended.
 //  2. base counts those of the queue itself.
-//  3. The tags that Next has returned are all different, and ascend.
+//  3. The tags that Next has returned are strictly ascending.
 type merge struct {
 	overlay  *Consumer // the consumer in the overlay; fixed
 	prefetch int
 	attached atomic.Bool // the overlay knows its consumer
 
-	order invariant.Mutex // held while overlay is opened or shut; taken before consumer.mu
+	order invariant.Mutex // held while deliveries from the overlay are stopped or resumed
 
-	shown  map[deliveryKey]uint64 // the Delivery.Tag of each; guarded by consumer.mu of the outer subscription, as are the fields below
+	shown  map[deliveryKey]uint64 // the public tag of each; this block is guarded by the mu of the outer consumer
 	base   int
-	tag    uint64 // the latest Delivery.Tag
+	tag    uint64 // the latest public tag
 	shut   bool   // overlay gets no messages for now
 	paused bool   // overlay gets no messages any more
 }
 
-// deliveryKey identifies a delivery by its tag in the ledger.
+// deliveryKey identifies a delivery by its tag in the machine.
 type deliveryKey struct {
-	overlay bool // it is in the overlay
+	overlay bool
 	tag     uint64
 }
 
-// MergeWith makes s also consume from the overlay of its queue. It does nothing if s is closed or already does
-// so.
+// MergeWith makes c also consume from the overlay of its queue. It does nothing if c is closed or already does so.
 func (c *Consumer) MergeWith(transient *Replica) {
 	c.merging.Lock()
 	defer c.merging.Unlock()
@@ -77,7 +73,7 @@ func (c *Consumer) MergeWith(transient *Replica) {
 	j.attached.Store(true)
 	c.wake()
 	if c.Err() != nil {
-		_ = overlay.Close() // Close of s may have come before overlay was attached
+		_ = overlay.Close() // Close of c may have come before overlay was attached
 		return
 	}
 	if c.halted.Load() {
@@ -85,7 +81,7 @@ func (c *Consumer) MergeWith(transient *Replica) {
 	}
 }
 
-// connect counts the unacked deliveries of s, and makes j its merge from then on.
+// connect counts the unacked deliveries of c, and makes j its merge from then on.
 func (c *Consumer) connect(j *merge) bool {
 	c.Replica.mu.Lock()
 	defer c.Replica.mu.Unlock()
@@ -112,7 +108,7 @@ func (c *Consumer) connect(j *merge) bool {
 	return true
 }
 
-// popMerged takes up to limit deliveries from both buffers, and appends them to dst. The caller holds s.mu.
+// popMerged takes up to limit deliveries from both buffers, and appends them to dst. The caller holds c.mu.
 func (c *Consumer) popMerged(j *merge, dst []backend.Delivery, limit int) []backend.Delivery {
 	j.overlay.mu.Lock()
 	defer j.overlay.mu.Unlock()
@@ -144,8 +140,8 @@ func (j *merge) nextLocked(c *Consumer) *Consumer {
 	return nil
 }
 
-// of returns the consumer that has a delivery: s, or the one that serves it in the overlay. The consumer of a Get is never merged, and
-// may itself be in an overlay.
+// of returns the consumer that has a delivery: c, or the one that serves it in the overlay. The consumer of a Get is never merged, and may
+// itself be in an overlay.
 func (c *Consumer) of(overlay bool) *Consumer {
 	if j := c.merged.Load(); overlay && j != nil {
 		return j.overlay
@@ -153,7 +149,7 @@ func (c *Consumer) of(overlay bool) *Consumer {
 	return c
 }
 
-// origin returns the consumer of a delivery that was popped, and its Delivery.Tag.
+// origin returns the consumer of a popped delivery, and its public tag.
 func (c *Consumer) origin(j *merge, l *backend.Delivery) (*Consumer, uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -161,12 +157,12 @@ func (c *Consumer) origin(j *merge, l *backend.Delivery) (*Consumer, uint64) {
 	if tag, ok := j.shown[deliveryKey{l.Overlay, l.Tag}]; ok {
 		return from, tag
 	}
-	j.tag++ // it was taken back meanwhile
+	j.tag++ // it was withdrawn meanwhile
 	return from, j.tag
 }
 
-// putBackMerged returns transient deliveries to the buffer of the overlay, and removes all of rest from shown.
-// It returns the deliveries of the queue itself. The caller holds s.mu.
+// putBackMerged returns transient deliveries to the buffer of the overlay, and removes all of rest from shown. It returns the deliveries of
+// the queue itself. The caller holds c.mu.
 func (c *Consumer) putBackMerged(j *merge, rest []backend.Delivery) (own []backend.Delivery) {
 	var transient []backend.Delivery
 	for _, l := range rest {
@@ -181,7 +177,7 @@ func (c *Consumer) putBackMerged(j *merge, rest []backend.Delivery) (own []backe
 	return own
 }
 
-// returned records that a delivery is over: it was settled or taken back.
+// returned records that a delivery is over: it was settled or withdrawn.
 func (c *Consumer) returned(tag uint64) {
 	o, transient := c.owner()
 	j := o.merged.Load()
@@ -211,7 +207,7 @@ func (c *Consumer) returnedUpTo(tag uint64) {
 	o.wake()
 }
 
-// owner returns the subscription that the user has: s itself or, if transient is true, the one that s is a part of.
+// owner returns the consumer that the user has: c itself or, if transient is true, the one that c serves in the overlay.
 func (c *Consumer) owner() (o *Consumer, transient bool) {
 	if c.outer != nil {
 		return c.outer, true
@@ -229,7 +225,7 @@ func (j *merge) drop(l deliveryKey) {
 	}
 }
 
-// upToMerged splits an AckUpTo between the two consumers. The caller holds s.mu.
+// upToMerged splits an AckUpTo between the two consumers. The caller holds c.mu.
 func (c *Consumer) upToMerged(j *merge, tag uint64) (own uint64, transient *acking) {
 	transient = &acking{consumer: j.overlay}
 	for d, t := range j.shown {
@@ -251,9 +247,8 @@ func (c *Consumer) upToMerged(j *merge, tag uint64) (own uint64, transient *acki
 	return own, transient
 }
 
-// balance stops the consumer in the overlay while durable messages fill the prefetch, so that its messages go to
-// other consumers, and starts it again later. It is called before and after deliveries are taken, without the lock of a
-// shard.
+// balance stops the consumer in the overlay while durable messages fill the prefetch, so that transient messages go to other consumers, and
+// resumes it later. It is called before and after deliveries are taken, without any Replica.mu.
 func (c *Consumer) balance(j *merge) {
 	if c.credit != 0 {
 		return // the pool sets both prefetches
@@ -283,7 +278,7 @@ func (c *Consumer) balance(j *merge) {
 	}
 }
 
-// rebalance is balance if s has an overlay.
+// rebalance is balance if c has an overlay.
 func (c *Consumer) rebalance() {
 	if j := c.merged.Load(); j != nil {
 		c.balance(j)
@@ -303,20 +298,20 @@ func (c *Consumer) pauseMerged() {
 	j.overlay.shut()
 }
 
-// FollowBase copies the settings of a queue, and whether it is paused, to its overlay s.
+// FollowBase copies the settings of a queue, and whether it is paused, to its overlay r.
 func (r *Replica) FollowBase(id machine.QueueID) {
 	r.syncing.Lock()
 	defer r.syncing.Unlock()
 	var def machine.QueueDef
 	paused := false
 	if !r.Base.inQueue(id, func(q *machine.Queue) { def, paused = OverlaySettings(q.Def), q.Paused() }) {
-		return // the queue was deleted, and its transient part will be closed
+		return // the queue was deleted, and its overlay will be closed
 	}
 	r.mu.Lock()
 	own := r.m.Queues[id]
 	sameDef, samePause, revision := own.Def.Settings.Equal(def.Settings), own.Paused() == paused, own.Revision+1
 	r.mu.Unlock()
-	// An error means that the transient part has been closed.
+	// An error means that the overlay has been closed.
 	if !sameDef {
 		_ = r.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendQueueUpdate(dst, at, def, revision) })
 	}
@@ -325,7 +320,7 @@ func (r *Replica) FollowBase(id machine.QueueID) {
 	}
 }
 
-// OverlaySettings returns the settings for the transient part. Features that need all messages of the queue are off.
+// OverlaySettings returns the settings for the overlay of a queue. Features that need all messages of the queue are off.
 func OverlaySettings(d machine.QueueDef) machine.QueueDef {
 	d.MaxMessages, d.MaxBytes, d.Overflow, d.Expires = 0, 0, 0, 0
 	d.Dedup, d.Inbox, d.Status = machine.Dedup{}, machine.InboxMemory{}, machine.StatusMemory{}

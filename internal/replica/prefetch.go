@@ -28,7 +28,6 @@ func (p *prefetches) close() {
 	p.closed = true
 }
 
-// SetPrefetch implements backend.Regulator.
 func (c *Consumer) SetPrefetch(ctx context.Context, overlay bool, n int32, resend bool) {
 	c = c.of(overlay)
 	pf := &c.prefetches
@@ -38,7 +37,7 @@ func (c *Consumer) SetPrefetch(ctx context.Context, overlay bool, n int32, resen
 		return
 	}
 	if c.Err() != nil || c.env.Mode.Lifetime(c.id).Err() != nil {
-		return // an attach would bring the consumer back
+		return // a prefetch is an attach command, which would bring the consumer back
 	}
 	p := &crediting{consumer: c, prefetch: n, patience: ctx}
 	if c.Replica.Local != nil {
@@ -53,7 +52,7 @@ func (c *Consumer) SetPrefetch(ctx context.Context, overlay bool, n int32, resen
 	c.acks.fence()
 }
 
-// amend changes the prefetch of a proposal that is not written yet, if it takes as many bytes.
+// amend changes the prefetch of a proposal that is not written yet, if the new varint has the same length.
 func (p *prefetches) amend(n int32) bool {
 	size := func(n int32) int { return (bits.Len32(uint32(n)|1) + 6) / 7 }
 	p.mu.Lock()
@@ -65,8 +64,8 @@ func (p *prefetches) amend(n int32) bool {
 	return true
 }
 
-// crediting is the proposal of a prefetch. The local log writes it with the last value that it was given, so all handlers
-// that finish during one write share it, as their acks share an ackRecord.
+// crediting is the proposal of a prefetch. The local log writes the latest value, so all handlers that finish during one write share one
+// command, as their acks share an ackRecord.
 type crediting struct {
 	consuming
 	consumer *Consumer
@@ -75,7 +74,6 @@ type crediting struct {
 	at       machine.Instant
 }
 
-// AppendTo implements Proposal.
 func (p *crediting) AppendTo(dst []byte) []byte {
 	p.at = p.consumer.env.Now()
 	return p.encode(dst)
@@ -103,7 +101,6 @@ func (p *crediting) shut() {
 // Patience implements storage.Impatient.
 func (p *crediting) Patience() context.Context { return p.consumer.env.Guard.Shield(p.patience) }
 
-// Done implements Proposal.
 func (p *crediting) Done(_ engine.Answer, err error) {
 	switch {
 	case err == nil:
@@ -113,7 +110,6 @@ func (p *crediting) Done(_ engine.Answer, err error) {
 	}
 }
 
-// StandAside implements backend.Regulator.
 func (c *Consumer) StandAside(aside bool) error {
 	if aside {
 		c.aside.Store(true)
@@ -127,7 +123,7 @@ func (c *Consumer) StandAside(aside bool) error {
 	}
 	c.aside.Store(false)
 	c.rebalance()
-	if c.halted.Load() && c.Err() == nil { // its pause may have come before that prefetch
+	if c.halted.Load() && c.Err() == nil { // Pause may have come before that prefetch
 		c.shut()
 	}
 	return nil

@@ -41,11 +41,11 @@ func (consuming) Frees() bool { return true } // for storage.Freer
 type Durability byte
 
 const (
-	Lazily  Durability = iota // written before it is applied, and synced with the next durable command
-	Durably                   // synced before it is applied
-	Freeing                   // as durably, and also accepted on a full disk because it frees space
-	Passing                   // as lazily, and also accepted on a full disk
-	moving                    // as durably, and also accepted below MinFreeDisk because the original is removed next
+	Lazily  Durability = iota // written before it is applied, and fsynced with the next durable command
+	Durably                   // fsynced before it is applied
+	Freeing                   // as Durably, and admitted on a full disk because it frees space
+	Passing                   // as Lazily, and admitted on a full disk
+	moving                    // as Durably, and admitted below MinFreeDisk because the original is removed next
 )
 
 // Calling is a proposal whose caller waits for the answer.
@@ -101,8 +101,8 @@ func (r *Replica) Post(encode Encoder) error {
 // Propose passes p to the log. The error is ErrQueueGone if the log is closed because its queue was deleted.
 func (r *Replica) Propose(p engine.Proposal) error { return r.OrGone(r.Log.Propose(p)) }
 
-// OrGone returns err, or a better error where err is ErrClosed: ErrQueueGone if the queue was deleted, and that of a
-// lost log if this is a transient part whose queue is no longer led here.
+// OrGone replaces ErrClosed with the cause: ErrQueueGone if the queue was deleted, or Env.LostLog if this is an overlay whose queue is no
+// longer led here.
 func (r *Replica) OrGone(err error) error {
 	if errors.Is(err, engine.ErrClosed) && r.gone.Load() {
 		return engine.ErrQueueGone
@@ -118,8 +118,8 @@ func RefusedForSpace(err error) bool {
 	return errors.Is(err, engine.ErrDiskFull) && !errors.Is(err, engine.ErrUnknownOutcome) && !errors.Is(err, engine.ErrNoQuorum)
 }
 
-// Secure returns when what the machine has done at a time is on stable storage. A local log applies verdicts before it
-// syncs them. That of a cluster syncs everything first.
+// Secure returns when what the machine did at the instant done is fsynced. A local log applies settlements before it fsyncs them; the log
+// of a cluster fsyncs everything first.
 func (r *Replica) Secure(ctx context.Context, done machine.Instant) error {
 	if r.InMemory || r.env.Mode.SyncsFirst() || !r.Leads.Load() || int64(done) < r.synced.Load() {
 		return nil
@@ -127,12 +127,12 @@ func (r *Replica) Secure(ctx context.Context, done machine.Instant) error {
 	at := r.env.Now()
 	_, err := r.Call(ctx, Freeing, func(dst []byte, _ machine.Instant) []byte { return machine.AppendTick(dst, at) })
 	if err == nil {
-		r.synced.Store(int64(at) + r.ahead.Load()) // no command behind the tick has an earlier time
+		r.synced.Store(int64(at) + r.ahead.Load()) // no command after the tick has an earlier time
 	}
 	return err
 }
 
-// Current returns when this replica has all that was confirmed before the call, at whichever node.
+// Current returns when this replica has applied all that was confirmed before the call, at any node.
 func (r *Replica) Current(ctx context.Context) error {
 	if f, ok := r.Log.(engine.Follower); ok && r.env.Mode.AnyNode() {
 		return r.OrGone(r.env.Mode.UnlessDegraded(r.env.Guard.Shield(ctx), f.CatchUp))
@@ -148,7 +148,7 @@ func (r *Replica) Scarce() bool {
 	return !r.InMemory && r.env.Mode.Scarce()
 }
 
-// Compress compresses the body for the log of this shard.
+// Compress returns nil if body is to be stored as it is, as always in memory.
 func (r *Replica) Compress(body []byte) *machine.Compressed {
 	if r.InMemory {
 		return nil

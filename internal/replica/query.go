@@ -6,8 +6,8 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Look calls f with the machine, under the lock. The channel is closed when the leader, the sessions, the rules or the placed queues
-// change afterwards.
+// Look calls f with the machine, under the lock. The channel is closed when the leader, the sessions, the rules or the placed queues change
+// afterwards.
 func (r *Replica) Look(f func(m *machine.Machine)) (changed <-chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -15,7 +15,7 @@ func (r *Replica) Look(f func(m *machine.Machine)) (changed <-chan struct{}) {
 	return r.changed
 }
 
-// inQueue calls f with a queue under the lock. It returns false if the replica does not have the queue. s may be nil.
+// inQueue calls f with a queue under the lock. It returns false if the replica does not have the queue. r may be nil.
 func (r *Replica) inQueue(id machine.QueueID, f func(q *machine.Queue)) bool {
 	if r == nil {
 		return false
@@ -29,8 +29,8 @@ func (r *Replica) inQueue(id machine.QueueID, f func(q *machine.Queue)) bool {
 	return q != nil
 }
 
-// ScheduleState returns a copy of a schedule's state, and whether the schedule exists. ahead is by how much its times are
-// ahead of the broker's, and shown by how much the wall clock is ahead of its times.
+// ScheduleState returns a copy of a schedule's state, and whether the schedule exists. Its times lead the broker's clock by ahead, and the
+// wall clock leads them by shown.
 func (r *Replica) ScheduleState(id machine.ScheduleID) (a machine.ScheduleState, ahead, shown machine.Instant, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -52,13 +52,14 @@ func (r *Replica) ScheduleStates() (all []machine.ScheduleState, offset machine.
 	return all, r.m.Offset
 }
 
-// SettingsOr returns a queue as its shard has it, or def if it is gone. Update waits for the shard, and not for each node's catalogue.
+// SettingsOr returns the definition of a queue in this replica, or def if it is gone. Update waits for this copy, and not for the metadata
+// group at each node.
 func (r *Replica) SettingsOr(def machine.QueueDef) machine.QueueDef {
 	r.inQueue(def.ID, func(q *machine.Queue) { def = q.Def })
 	return def
 }
 
-// Ending returns the revision of a queue's definition in this shard, and why the queue is ending there.
+// Ending returns the revision of a queue's definition in this replica, and why the queue is ending there.
 func (r *Replica) Ending(id machine.QueueID) (revision uint64, why machine.Ending) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -66,12 +67,12 @@ func (r *Replica) Ending(id machine.QueueID) (revision uint64, why machine.Endin
 		return q.Revision, q.Ending()
 	}
 	if r.IsGroup {
-		return 0, machine.EndsLeft // the catalogue here may not know yet
+		return 0, machine.EndsLeft // the metadata group on this node may not know yet
 	}
 	return 0, machine.EndsNot
 }
 
-// Behind reports whether this shard is led here and a queue in it has an older definition than revision.
+// Behind reports whether this replica is led here and a queue in it has an older definition than revision.
 func (r *Replica) Behind(id machine.QueueID, revision uint64) (behind bool) {
 	r.inQueue(id, func(q *machine.Queue) { behind = r.leading && r.Log != nil && q.Revision < revision })
 	return behind
@@ -83,7 +84,7 @@ func (r *Replica) Lacks(id machine.QueueID, revision uint64) (lacks bool) {
 	return lacks
 }
 
-// IsOver reports whether the session of a node has ended, as far as the catalogue here knows.
+// IsOver reports whether the session of a node has ended, as far as this replica of the metadata group knows.
 func (r *Replica) IsOver(session uint32) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -129,8 +130,8 @@ func (r *Replica) Shards() (all []uint64) {
 	return all
 }
 
-// Apart returns sets of shards whose leaders should be on different nodes: for each whole the Raft groups of its partitions. The engine
-// on Raft asks the catalogue for them.
+// Apart returns sets of Raft groups whose leaders should be on different nodes: for each sharded queue, the groups of its shards. Package
+// replicate asks the metadata group for them.
 func (r *Replica) Apart() [][]uint64 { return r.topology().Apart() }
 
 func (r *Replica) topology() *machine.Topology {
@@ -139,8 +140,7 @@ func (r *Replica) topology() *machine.Topology {
 	return r.m.Topology
 }
 
-// Foremost is what a queue would deliver next, with its level and arrival. If there is nothing it comes after
-// everything else.
+// Foremost returns the level and arrival of the message that a queue would deliver next. An empty queue sorts after all others.
 func (r *Replica) Foremost(id machine.QueueID) backend.Delivery {
 	r.mu.Lock()
 	defer r.mu.Unlock()

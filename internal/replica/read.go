@@ -12,7 +12,6 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Read implements backend.Receiver.
 func (c *Consumer) Read(d backend.Delivery, in *payload.Slab, m *machine.Message) (backend.Details, error) {
 	if c.id.OfNode() && !c.env.Mode.Holds(c.id, d.Deadline) {
 		return backend.Details{}, backend.ErrStaleDelivery
@@ -26,7 +25,7 @@ func (c *Consumer) Read(d backend.Delivery, in *payload.Slab, m *machine.Message
 	if err != nil {
 		return backend.Details{}, from.readFailed(&d, err)
 	}
-	if !m.DeliverAt.IsZero() && c.env.Clock.Correction() != 0 { // if it followed from a Delay it is by the broker's time
+	if !m.DeliverAt.IsZero() && c.env.Clock.Correction() != 0 { // one that came from a Delay is on the broker's clock
 		if now := c.env.Clock.Shown(); m.DeliverAt.After(now) {
 			m.DeliverAt = now.Round(0)
 		}
@@ -34,7 +33,7 @@ func (c *Consumer) Read(d backend.Delivery, in *payload.Slab, m *machine.Message
 	return backend.Details{Queue: c.queue.WholeName(), Tag: public, Deaths: deaths}, nil
 }
 
-// readFailed returns the error of Read. The message of a delivery that has ended may have been freed, which is no damage.
+// readFailed returns the error of Read. The message of a delivery that has ended may have been freed, which is not corruption.
 func (c *Consumer) readFailed(d *backend.Delivery, cause error) error {
 	c.mu.Lock()
 	over, ended := c.overLocked(d.Tag), c.ended
@@ -54,7 +53,7 @@ func (c *Consumer) readFailed(d *backend.Delivery, cause error) error {
 
 // adjacent reports whether the message at ref is close to the one that was read before.
 func (c *Consumer) adjacent(ref engine.Ref) bool {
-	const near = 1 << 18 // the size of the blocks of memory that the log gives away
+	const near = 1 << 18 // the size of the blocks of memory that the log hands out
 	here := uint64(ref) / near
 	before := c.region.Load()
 	if before != here {
@@ -63,16 +62,16 @@ func (c *Consumer) adjacent(ref engine.Ref) bool {
 	return here-before <= 1
 }
 
-// unreadable settles a delivery whose message cannot be read. Otherwise it would count against the prefetch until its
-// deadline, and a few of them would hold up the queue.
+// unreadable settles a delivery whose message cannot be read. Otherwise it would count against the prefetch until its deadline, and a few
+// of them would stall the queue.
 //
-// If the record is damaged the message is rejected. The forwarder cannot read it either, so it stays in its queue,
-// dying. Any other error may be temporary, and a queue that discards dead messages would drop one that no consumer has
-// seen. So the message is then released, and redelivered when its deadline would have passed, without a failure. If the
-// log is closed or has failed it accepts nothing, and the delivery ends with the session.
+// A corrupt message is rejected. The forwarder cannot read it either, so it stays in its queue, waiting to be dead-lettered. Any other
+// error may be temporary, and a queue that discards dead letters would drop a message that no consumer has seen. In these cases the message
+// is requeued without a failure, to be redelivered at its deadline. A log that is closed or has failed accepts nothing, and the delivery
+// ends with the session.
 //
-// An engine of several nodes reads the copy of this node, and does not tell whether another copy is intact. There the
-// message stays unacked until its deadline.
+// A replicated engine reads the copy of this node, and cannot tell whether another copy is intact. There the message stays unacked until
+// its deadline.
 func (c *Consumer) unreadable(d *backend.Delivery, cause error) {
 	if c.Replica.Local == nil && !c.Replica.InMemory {
 		return
@@ -84,15 +83,15 @@ func (c *Consumer) unreadable(d *backend.Delivery, cause error) {
 	left := time.Duration(d.Deadline - c.env.Now())
 	v, pause := machine.VerdictRelease, min(max(left, 0), def.AckDeadline) // the clock may have been set back
 	if errors.Is(cause, storage.ErrNoDescriptor) {
-		pause = min(pause, time.Second) // it passes soon, and meanwhile it hits one message after another
+		pause = min(pause, time.Second) // the shortage ends soon, and until then it hits one message after another
 	}
-	var damage *storage.CorruptError
-	if !def.DeadLetter.Discard && errors.As(cause, &damage) {
+	var corrupt *storage.CorruptError
+	if !def.DeadLetter.Discard && errors.As(cause, &corrupt) {
 		v, pause = machine.VerdictReject, 0
 	}
 	note := machine.ClipNote("it cannot be read: " + cause.Error())
 	c.listener.Notify(backend.Discarding, d.Ticket)
-	if c.send(&backend.Settlement{Ticket: d.Ticket, Verdict: v, Pause: pause, Note: note}) != nil { // the log takes nothing any more
+	if c.send(&backend.Settlement{Ticket: d.Ticket, Verdict: v, Pause: pause, Note: note}) != nil { // the log is closed or has failed
 		c.listener.Notify(backend.NotSettled, d.Ticket)
 	}
 }

@@ -7,17 +7,15 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Prefetched messages that Next does not take return to the queue. While they wait in a buffer no consumer works on
-// them, and at their deadline they would count as failed without having been processed. So when the oldest of them has
-// waited for two thirds of its deadline all of them are taken back. Taking back only one would put it behind those that
-// were delivered after it.
+// A recall requeues prefetched messages that Next does not take. No handler works on them while they are buffered, and at their deadline
+// they would count as failed. So when the oldest has waited for two thirds of its deadline, all are requeued. Requeuing only that one would
+// put it behind those that were delivered after it.
 //
-// The shard does this for all its subscriptions, with the timer that it has for ticks and in one command, so that the
-// order of simultaneous events does not depend on which goroutine runs first. It looks at a subscription only when the
-// oldest delivery of the last look would be due, and not at all if there was none. So a message that is taken in time
-// costs one comparison.
+// The replica does this for all its consumers with its one timer and in one command, so that the order of simultaneous events does not
+// depend on goroutine scheduling. It checks a consumer only when the oldest delivery of the previous check would be due, and not at all if
+// there was none. So a message that is taken in time costs one comparison.
 
-// alarm is the time at which the shard looks at a subscription.
+// alarm is the time at which the replica checks the buffer of a consumer.
 type alarm struct {
 	at       machine.Instant
 	consumer *Consumer
@@ -25,10 +23,10 @@ type alarm struct {
 
 func byAlarm(a, b alarm) bool { return a.at < b.at || a.at == b.at && a.consumer.id < b.consumer.id }
 
-// recallAt is when a delivery that Next has not taken goes back, if its deadline was length away at first.
+// recallAt returns when a buffered delivery is recalled. length is the whole time from its delivery to its deadline.
 func recallAt(deadline, length machine.Instant) machine.Instant { return deadline - length/3 }
 
-// setAlarmLocked makes the shard look at sub at that time.
+// setAlarmLocked replaces the alarm of c. machine.Never removes it.
 func (r *Replica) setAlarmLocked(c *Consumer, at machine.Instant) {
 	if c.alarm == at {
 		return
@@ -42,7 +40,7 @@ func (r *Replica) setAlarmLocked(c *Consumer, at machine.Instant) {
 	r.setTimerLocked()
 }
 
-// overdueLocked returns what goes back at now.
+// overdueLocked returns the recalls that are due at now.
 func (r *Replica) overdueLocked(now machine.Instant) (back []machine.Recall) {
 	var due []*Consumer
 	for a, ok := r.alarms.Min(); ok && a.at <= now; a, ok = r.alarms.Min() {
@@ -61,12 +59,13 @@ func (r *Replica) overdueLocked(now machine.Instant) (back []machine.Recall) {
 	return back
 }
 
-// overdue removes from the buffer what goes back at now. If there is nothing, next is when there will be, or never.
+// overdue removes the deliveries from the buffer that are recalled at now. If there are none, next is the time of the next recall, or
+// machine.Never.
 func (c *Consumer) overdue(now machine.Instant) (cmd machine.Recall, next machine.Instant) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// What putBack has returned to the buffer stays there. It lies before everything that was never taken, and the tags
-	// between may belong to messages that the consumer has.
+	// Deliveries that putBack has returned stay in the buffer. They precede all that were never taken, and the tags in between may belong
+	// to messages that the consumer is processing.
 	first := c.first
 	for first < len(c.buffer) && c.buffer[first].Recall == machine.Never {
 		first++
@@ -83,8 +82,7 @@ func (c *Consumer) overdue(now machine.Instant) (cmd machine.Recall, next machin
 	return machine.Recall{Queue: c.queue.ID, Consumer: c.id, From: c.leaving, Most: c.prefetch}, next
 }
 
-// recalled records that the deliveries from a tag on have returned to the queue, and whether the prefetch was reduced
-// because of that.
+// recalled records that the deliveries from a tag on were requeued, and whether the queue has reduced the prefetch because of that.
 func (c *Consumer) recalled(from uint64, cut bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -97,8 +95,8 @@ func (c *Consumer) recalled(from uint64, cut bool) {
 	c.notify(backend.PrefetchUnknown)
 }
 
-// regain asks for the full prefetch again, if it was reduced. Next calls it when it finds nothing, which means that the
-// consumer is faster than its deliveries.
+// regain restores the full prefetch after a recall has reduced it. Next calls it when the buffer is empty, which means that the consumer
+// keeps up again.
 func (c *Consumer) regain() {
 	if !c.cut.Load() {
 		return

@@ -14,8 +14,8 @@ import (
 	"github.com/boursemq/bourse/internal/payload"
 )
 
-// Replica is the environment of a machine: it applies the commands of the log to the machine, and carries out the effects
-// that the machine orders. It implements Machine.
+// Replica is a log with its state machine. It applies the commands of the log and carries out the effects that the machine returns. It
+// implements engine.Machine.
 type Replica struct {
 	// Fixed before the first proposal. Opened sets Log, Local and Reader.
 	env      *Env
@@ -63,12 +63,13 @@ type Replica struct {
 
 	session   session
 	timer     timer
-	adjusting bool // windReplicas is running
+	adjusting bool // adjustClockInSteps is running
 	steps     stepWatch
 	drafted   *draft // nil: none
 	arrivals  arrivals
 }
 
+// New returns a replica of m that has no log yet, see Opened.
 func New(env *Env, number uint64, m *machine.Machine) *Replica {
 	if env.Mode.Alone() && m.Role == machine.RoleQueue { // its log is in memory, and is never replayed
 		m.SetRules(machine.RulesLatest)
@@ -76,7 +77,8 @@ func New(env *Env, number uint64, m *machine.Machine) *Replica {
 	r := &Replica{
 		env: env, Number: number, IsGroup: m.Role == machine.RoleGroup, m: m, consumers: make(map[machine.ConsumerID]*Consumer),
 		fullQueues: make(map[machine.QueueID]*fullQueue), draining: make(map[*Consumer]chan struct{}),
-		session: session{err: errNoSession}, changed: make(chan struct{}), alarms: btree.NewG(16, byAlarm), preparing: make(chan struct{}, 1),
+		session: session{err: errNoSession}, changed: make(chan struct{}), alarms: btree.NewG(16, byAlarm),
+		preparing: make(chan struct{}, 1),
 	}
 	if m.Role.Declares() {
 		r.drafting = make(chan struct{}, 1)
@@ -84,7 +86,7 @@ func New(env *Env, number uint64, m *machine.Machine) *Replica {
 	return r
 }
 
-// Opened gives the shard its log, and starts what had to wait for it.
+// Opened gives the replica its log, and starts what had to wait for it. Nothing may be proposed before.
 func (r *Replica) Opened(log engine.Log) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -104,12 +106,12 @@ func (r *Replica) announceLocked() {
 	r.changed = make(chan struct{})
 }
 
-// Alone reports whether the shard is the only copy of its state.
+// Alone reports whether the replica is the only copy of its state.
 func (r *Replica) Alone() bool { return r.InMemory || r.env.Mode.Alone() }
 
-// Close ends the consumers in good order, and closes the log. One command ends all consumers together: if they were
-// detached one by one, the messages of the first would be delivered to the next. That command opens another session, so
-// a later attach is refused. It comes after all verdicts that found their subscription open.
+// Close ends the consumers and closes the log. One command ends all consumers together: if they were detached one by one, the messages of
+// the first would be delivered to the next. That command comes after all settlements that found their consumer open, and opens another
+// session, so a later attach is refused.
 func (r *Replica) Close(why error) error {
 	r.gone.Store(errors.Is(why, engine.ErrQueueGone))
 	r.mu.Lock()

@@ -14,7 +14,6 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Check implements backend.Settler.
 func (c *Consumer) Check(t backend.Ticket) error {
 	from := c.of(t.Overlay)
 	if !c.marked.Load() && !from.marked.Load() {
@@ -42,7 +41,6 @@ func (c *Consumer) Check(t backend.Ticket) error {
 	return nil
 }
 
-// Settle implements backend.Settler.
 func (c *Consumer) Settle(ctx context.Context, v backend.Settlement) (accepted bool, err error) {
 	var awaited *awaitedSettling
 	if v.Sync {
@@ -58,8 +56,8 @@ func (c *Consumer) Settle(ctx context.Context, v backend.Settlement) (accepted b
 	return true, err
 }
 
-// accept proposes a verdict, with awaited unless that is nil. If it returns nil, the verdict will be in the log before the end of the
-// consumer.
+// accept proposes a settlement, through awaited unless that is nil. If it returns nil, the settlement will be in the log before the
+// consumer's detach.
 func (c *Consumer) accept(v *backend.Settlement, awaited *awaitedSettling) error {
 	c.settlements.enter()
 	defer c.settlements.leave()
@@ -93,8 +91,8 @@ func (c *Consumer) space(pause, spacing time.Duration) time.Duration {
 	}
 }
 
-// dropsResult reports whether the result of a job must be dropped because the disk is full. Results can be larger than the messages
-// that their acks free.
+// dropsResult reports whether the result of a job must be dropped because the disk is full. A result can be larger than the message that
+// its ack frees.
 func (c *Consumer) dropsResult() bool {
 	if !c.Replica.Scarce() {
 		return false
@@ -105,7 +103,7 @@ func (c *Consumer) dropsResult() bool {
 	return true
 }
 
-// send proposes a verdict whose caller does not wait.
+// send proposes a settlement whose caller does not wait.
 func (c *Consumer) send(v *backend.Settlement) error {
 	if log := c.Replica.Local; log != nil && v.Verdict == machine.VerdictAck && v.Result == nil {
 		return c.ackAsync(log, v.Tag, v.Slot)
@@ -115,10 +113,10 @@ func (c *Consumer) send(v *backend.Settlement) error {
 	return c.Replica.Log.Propose(p)
 }
 
-// settlings keeps a verdict from costing an allocation.
+// settlings saves an allocation for each settlement.
 var settlings = sync.Pool{New: func() any { return new(settling) }}
 
-// settling is the proposal of a verdict whose caller does not wait.
+// settling is the proposal of a settlement whose caller does not wait.
 type settling struct {
 	consuming
 	consumer *Consumer
@@ -139,10 +137,8 @@ func (p *settling) set(c *Consumer, v *backend.Settlement) {
 	}
 }
 
-// AppendTo implements Proposal.
 func (p *settling) AppendTo(dst []byte) []byte { return p.command.AppendTo(dst, p.at) }
 
-// Done implements Proposal.
 func (p *settling) Done(_ engine.Answer, err error) {
 	p.report(err)
 	*p = settling{}
@@ -158,20 +154,18 @@ func (p *settling) report(err error) {
 	c.notify(backend.Answered)
 }
 
-// awaitedSettling is the proposal of a verdict whose caller waits until it is durable.
+// awaitedSettling is the proposal of a settlement whose caller waits until it is durable.
 type awaitedSettling struct {
 	settling
 	ctx     context.Context
 	outcome chan error // capacity 1, sent by Done
 }
 
-// Durable implements Proposal.
 func (*awaitedSettling) Durable() bool { return true }
 
 // Patience implements storage.Impatient.
 func (p *awaitedSettling) Patience() context.Context { return p.consumer.env.Guard.Shield(p.ctx) }
 
-// Done implements Proposal.
 func (p *awaitedSettling) Done(a engine.Answer, err error) {
 	switch p.report(err); {
 	case err != nil:
@@ -183,7 +177,6 @@ func (p *awaitedSettling) Done(a engine.Answer, err error) {
 	p.outcome <- err
 }
 
-// Requeue implements backend.Settler.
 func (c *Consumer) Requeue(t backend.Ticket) <-chan struct{} {
 	from := c.of(t.Overlay)
 	p := &requeuing{done: make(chan struct{})}
@@ -200,7 +193,6 @@ type requeuing struct {
 	done chan struct{}
 }
 
-// Done implements Proposal.
 func (p *requeuing) Done(_ engine.Answer, err error) {
 	if c := p.consumer; err != nil {
 		c.listener.Notify(backend.NotSettled, c.ticket(p.command.Tag, p.command.Slot))
@@ -208,7 +200,6 @@ func (p *requeuing) Done(_ engine.Answer, err error) {
 	close(p.done)
 }
 
-// Extend implements backend.Settler.
 func (c *Consumer) Extend(t backend.Ticket, by time.Duration) (machine.Instant, error) {
 	return (&extending{consumer: c.of(t.Overlay), ticket: t, by: by, taken: true}).propose()
 }
@@ -229,7 +220,6 @@ func (e *extending) propose() (until machine.Instant, err error) {
 	return e.until, nil
 }
 
-// AppendTo implements Proposal.
 func (e *extending) AppendTo(dst []byte) []byte {
 	c, now := e.consumer, e.consumer.env.Now()
 	e.until = now + machine.Instant(e.by)
@@ -238,17 +228,15 @@ func (e *extending) AppendTo(dst []byte) []byte {
 	}.AppendTo(dst, now)
 }
 
-// Durable implements Proposal.
 func (e *extending) Durable() bool { return false }
 
-// Done implements Proposal. A message that was cancelled is no reason to report a failure, because its handler may finish.
+// Done reports no failure for a message that was cancelled, because its handler may finish.
 func (e *extending) Done(a engine.Answer, err error) {
 	if e.taken && (err != nil || a.Code != machine.AnswerOK && !e.consumer.Withdrawn(e.ticket).Removed()) {
 		e.consumer.listener.Notify(backend.NotExtended, e.ticket)
 	}
 }
 
-// AckUpTo implements backend.Settler.
 func (c *Consumer) AckUpTo(tag uint64) error {
 	c.settlements.enter()
 	defer c.settlements.leave()
@@ -282,7 +270,7 @@ type acking struct {
 	tag      uint64
 }
 
-// propose passes a to the log. If it may be long, steps come before it. One that fails leaves the rest to a.
+// propose passes a to the log. A long range is acked in steps first; if a step fails, the final command does the rest.
 func (a *acking) propose(long bool) error {
 	c := a.consumer
 	for long && c.Err() == nil {
@@ -297,15 +285,13 @@ func (a *acking) propose(long bool) error {
 	return c.Replica.Log.Propose(a)
 }
 
-// AppendTo implements Proposal.
 func (a *acking) AppendTo(dst []byte) []byte {
 	return machine.AckUpTo{Queue: a.consumer.queue.ID, Consumer: a.consumer.id, Tag: a.tag}.AppendTo(dst, a.consumer.env.Now())
 }
 
-// Done implements Proposal.
 func (a *acking) Done(engine.Answer, error) { a.consumer.returnedUpTo(a.tag) }
 
-// AckAtomically has publish commit the ack of a delivery together with messages.
+// AckAtomically calls publish, which must commit the ack of a delivery together with its messages.
 func (c *Consumer) AckAtomically(ack *backend.AtomicAck, publish func(in *Replica, ack machine.Settle) error) error {
 	from := c.of(ack.Overlay)
 	err := publish(from.Replica, machine.Settle{Queue: c.queue.ID, Consumer: from.id, Tag: ack.Tag, Slot: ack.Slot, Result: ack.Result})

@@ -11,14 +11,12 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Snapshot implements Machine.
 func (r *Replica) Snapshot() (io.WriterTo, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.m.View(), nil
 }
 
-// Restore implements Machine.
 func (r *Replica) Restore(bodies engine.Bodies, from io.Reader) error {
 	input, err := wire.ReaderOf(from)
 	if err != nil {
@@ -50,8 +48,8 @@ func (r *Replica) Restore(bodies engine.Bodies, from io.Reader) error {
 	return nil
 }
 
-// resyncLocked brings the subscriptions of this node in line with a snapshot that has replaced the state. Commands that
-// lent or took back messages may have been skipped.
+// resyncLocked brings the consumers of this node in line with a snapshot that has replaced the state. The snapshot may have skipped
+// commands that delivered or requeued messages.
 func (r *Replica) resyncLocked() {
 	for id, c := range r.consumers {
 		q := r.m.Queues[c.queue.ID]
@@ -86,7 +84,7 @@ func (r *Replica) resyncLocked() {
 	r.notifyIdleLocked()
 }
 
-// keepOnly drops the deliveries in the buffer whose tags are not in held, since they were taken back.
+// keepOnly drops the buffered deliveries whose tags are not in held, since they were requeued.
 func (c *Consumer) keepOnly(held map[uint64]bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -101,7 +99,8 @@ func (c *Consumer) keepOnly(held map[uint64]bool) {
 	c.leaving = 0 // these deliveries are back in the queue
 }
 
-// endUnseenHoldsLocked is heldLocked after a snapshot, which may have skipped the cancellation or the whole delivery.
+// endUnseenHoldsLocked ends the holds on message groups that no handler will end, because the snapshot has skipped the cancellation or the
+// whole delivery.
 func (r *Replica) endUnseenHoldsLocked(q *machine.Queue, c *Consumer) {
 	for _, tag := range q.HoldsOf(c.id) {
 		c.mu.Lock()

@@ -10,7 +10,7 @@ import (
 	"github.com/boursemq/bourse/internal/meter"
 )
 
-// UnackedByOwner returns how many messages of the overlay s each consumer of its queue holds. s may be nil.
+// UnackedByOwner returns how many messages of the overlay r each consumer of its queue holds. r may be nil.
 func (r *Replica) UnackedByOwner(id machine.QueueID) map[machine.ConsumerID]int {
 	held := map[machine.ConsumerID]int{}
 	r.inQueue(id, func(q *machine.Queue) {
@@ -23,20 +23,20 @@ func (r *Replica) UnackedByOwner(id machine.QueueID) map[machine.ConsumerID]int 
 	return held
 }
 
-// QueueStats fills in the statistics of a queue. It returns false if the replica does not have the queue. s may be nil.
+// QueueStats fills in the statistics of a queue. It returns false if the replica does not have the queue. r may be nil.
 func (r *Replica) QueueStats(id machine.QueueID, now machine.Instant, stats *backend.QueueStats) bool {
 	return r.inQueue(id, func(q *machine.Queue) {
 		now += r.m.Ahead
 		*stats = backend.QueueStats{
-			Stats: q.Stats(), Name: q.Def.Name, Count: q.Count, Levels: q.Levels(now), MaxMessages: q.Def.MaxMessages, MaxBytes: q.Def.MaxBytes,
-			Oldest: q.Oldest(now), HeldUntil: machine.WallTime(q.HeldUntil(now), r.m.Offset), Paused: q.Paused(), Waiting: r.waitersLocked(id),
-			Epoch: q.Epoch(),
+			Stats: q.Stats(), Name: q.Def.Name, Count: q.Count, Levels: q.Levels(now), Oldest: q.Oldest(now), Epoch: q.Epoch(),
+			MaxMessages: q.Def.MaxMessages, MaxBytes: q.Def.MaxBytes, Waiting: r.waitersLocked(id),
+			HeldUntil: machine.WallTime(q.HeldUntil(now), r.m.Offset), Paused: q.Paused(),
 		}
 		stats.Length, stats.LengthBytes = q.Length()
 	})
 }
 
-// Messages returns how many messages a queue holds, in any state. s may be nil.
+// Messages returns how many messages a queue holds, in any state. r may be nil.
 func (r *Replica) Messages(id machine.QueueID) (n int) {
 	r.inQueue(id, func(q *machine.Queue) {
 		holds := q.Stats()
@@ -45,7 +45,7 @@ func (r *Replica) Messages(id machine.QueueID) (n int) {
 	return n
 }
 
-// ConsumerStats returns the consumers of a queue. s may be nil.
+// ConsumerStats returns the consumers of a queue. r may be nil.
 func (r *Replica) ConsumerStats(id machine.QueueID) (all []machine.ConsumerStats) {
 	r.inQueue(id, func(q *machine.Queue) { all = slices.Collect(q.Consumers) })
 	return all
@@ -61,18 +61,18 @@ func (r *Replica) NodeStats(now machine.Instant) (all []backend.NodeStats) {
 	return all
 }
 
-// meters has the figures of backend.Activity. Machines count by themselves; their counts are moved here on request, and before they close.
+// meters has the figures of backend.Activity. Machines keep their own counts, which are moved here on request and before they close.
 type meters struct {
 	Confirms meter.Stopwatch
 	Failed   atomic.Uint64
 	Queues   meter.Queues
 }
 
-// collectBatch is how many queues collect looks at while it holds the lock.
+// collectBatch is how many queues Collect visits each time it takes the lock.
 const collectBatch = 64
 
-// Collect moves what the machine has counted to the meters. If queues are deleted meanwhile it may pass over another one,
-// whose figures come the next time.
+// Collect moves the counts of the machine to the meters. If queues are deleted meanwhile it may skip another queue, whose counts are
+// collected the next time.
 func (r *Replica) Collect() {
 	for from, more := 0, true; more; from += collectBatch {
 		r.mu.Lock()
@@ -82,7 +82,7 @@ func (r *Replica) Collect() {
 	}
 }
 
-// collectLocked is collect for some queues, and for those that were deleted.
+// collectLocked is Collect for some queues, and for those that were deleted.
 func (r *Replica) collectLocked(queues []*machine.Queue) {
 	if r.metered {
 		r.env.Meters.Queues.Collect(r.env.Routes.Load(), r.m, queues)

@@ -10,8 +10,8 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// A command on a queue of millions would hold the lock for seconds, and stop all other queues of its log. So such work is done in bounded
-// steps, before the command (prepare, draft, wind) or behind it (pace, finish). drive takes the steps for all of them.
+// A command on a queue of millions of messages would hold the lock for seconds, and stall all other queues of its log. So such work is done
+// in bounded steps, before the command (prepare, Draft, adjustClock) or after it (pace, Finish). drive runs the steps for all of them.
 
 // step does or plans a bounded piece of work, under the lock. A command that it returns is proposed, so that all replicas do the piece.
 type step func() (cmd Encoder, done bool)
@@ -26,7 +26,7 @@ func (r *Replica) drive(ctx context.Context, how Durability, next step) error {
 			return nil
 		}
 		if cmd == nil {
-			runtime.Gosched() // or this goroutine would have mu again before one that waits for it runs
+			runtime.Gosched() // otherwise this goroutine would retake mu before one that waits for it runs
 		} else if _, err := r.Call(ctx, how, cmd); err != nil {
 			return err
 		}
@@ -34,7 +34,7 @@ func (r *Replica) drive(ctx context.Context, how Durability, next step) error {
 	return ctx.Err()
 }
 
-// yieldLocked lets others have mu for a moment. It is for steps that the machine takes by itself.
+// yieldLocked releases mu for a moment, between steps that the machine takes by itself.
 func (r *Replica) yieldLocked() {
 	r.mu.Unlock()
 	runtime.Gosched()
@@ -45,7 +45,7 @@ func (r *Replica) yieldLocked() {
 type preparation struct {
 	work    machine.Work
 	queue   machine.QueueID
-	long    func() bool        // under the lock, as inPlace
+	long    func() bool        // called under the lock, as is inPlace
 	inPlace func() (done bool) // takes a step in this replica alone
 	command Encoder            // takes a step in all replicas
 }
@@ -88,7 +88,7 @@ func (r *Replica) prepareEverywhere(ctx context.Context, p preparation) error {
 	if r.env.Mode.UnlessDegraded(ctx, r.Serves) == nil {
 		_ = r.drive(ctx, Lazily, func() (Encoder, bool) {
 			if left < 0 {
-				left = r.m.MostSteps() // two updates at a time would make each other begin again for ever
+				left = r.m.MostSteps() // a bound, since two concurrent updates would restart each other forever
 				return p.command, !p.long()
 			}
 			left--
@@ -148,7 +148,7 @@ func (r *Replica) PrepareUpdates(ctx context.Context, defs []machine.QueueDef) (
 	return r.prepare(ctx, all...)
 }
 
-// Purge empties a queue of s.
+// Purge empties a queue of r.
 func (r *Replica) Purge(ctx context.Context, id machine.QueueID) (engine.Answer, error) {
 	end, err := r.prepare(ctx, preparation{
 		work: machine.WorkPurge, queue: id,
@@ -170,7 +170,7 @@ func (r *Replica) EvictsMany(def machine.QueueDef) bool {
 	return r.knowsStepsLocked() && r.m.EvictsMany(def.ID, def.Settings)
 }
 
-// pace tells the machine to leave the rest of long commands to ticks, if a command at that time may be long.
+// pace tells the machine to leave the rest of long commands to ticks, if a command at the instant at may be long.
 func (r *Replica) pace(at machine.Instant) {
 	r.mu.Lock()
 	needed := !r.closing && r.knowsStepsLocked() && r.m.NeedsPace(at, r.prefetch)
@@ -180,7 +180,7 @@ func (r *Replica) pace(at machine.Instant) {
 	}
 }
 
-// Finish waits for the steps that a command has left in a queue. After an error they go on without the caller.
+// Finish waits for the steps that a command has left in a queue. After an error they continue without the caller.
 func (r *Replica) Finish(ctx context.Context, id machine.QueueID) {
 	var until uint64
 	_ = r.drive(ctx, Passing, func() (Encoder, bool) {
@@ -190,7 +190,8 @@ func (r *Replica) Finish(ctx context.Context, id machine.QueueID) {
 	})
 }
 
-// Place proposes what a group lacks until this replica has it, by whichever command. It returns false if ctx ends or the log is closed.
+// Place proposes the commands that a Raft group needs to match plan, until this replica matches it, whichever node's command did that. It
+// returns false if ctx ends or the log is closed.
 func (r *Replica) Place(ctx context.Context, plan machine.Plan) bool {
 	var answered chan struct{} // of the command under way; nil: none is
 	for ready := false; ; {

@@ -41,10 +41,10 @@ func (r *Replica) setTimerLocked() {
 	}
 }
 
-// retryBackoff is the pause before a refused command of the replica itself is proposed again.
+// retryBackoff is the wait before the replica repeats a command of its own that was refused.
 const retryBackoff = time.Second
 
-// onTimer does what is due when the timer that was set to at fires.
+// onTimer does what is due when the timer that was set to at expires.
 func (r *Replica) onTimer(at machine.Instant) {
 	set := r.env.Clock.Correction()
 	r.mu.Lock()
@@ -75,9 +75,8 @@ func (r *Replica) onTimer(at machine.Instant) {
 	}
 }
 
-// tick proposes the tick that was due at that time, and returns deliveries to the queue. Each is requested only once,
-// so the proposal is repeated if the disk is full. After any other error nothing is due here any more, because the log
-// is closed, has failed or is led elsewhere.
+// tick proposes the tick that was due at the instant at, with the recalls. Each is requested only once, so the proposal is retried if the
+// disk is full. After any other error nothing is due here any more: the log is closed, has failed or is led elsewhere.
 func (r *Replica) tick(at machine.Instant, back []machine.Recall) {
 	err := r.Post(func(dst []byte, now machine.Instant) []byte {
 		if len(back) == 0 {

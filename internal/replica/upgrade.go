@@ -1,12 +1,15 @@
 package replica
 
-// WasOpened reports whether a broker has led this shard by the rules of earlier releases, and none by the new ones.
+// This file serves only clusters that are being upgraded from releases in which only the leader takes calls.
+
+// WasOpened reports whether a broker has led this replica by the rules of those releases, and none by the current rules.
 func (r *Replica) WasOpened() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return !r.m.Shared && r.m.Opened()
 }
 
+// Share makes a leader that has served only its own consumers lead for all nodes.
 func (r *Replica) Share() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -9,15 +9,16 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// clockCheckInterval is how often the clock is checked while the machine waits for a time of day. There is no notification when
-// the clock is corrected, or when the computer has slept, which its monotonic clock may not count.
+// clockCheckInterval is how often the wall clock is checked while the machine waits for a time of day. There is no notification when the
+// clock is set, or when the computer has been suspended, which its monotonic clock may not count.
 const clockCheckInterval = 15 * time.Second
 
-// adjustEach is how long wind may take for each message, generously. If the clock was set forward, messages come due later by up to that.
+// adjustEach is a generous bound on the time that adjustClock takes per message. After the clock was set forward, messages may come due
+// late by that time.
 const adjustEach = 10 * time.Microsecond
 
-// adjustClock tells the machine the time on the wall clock. That is also a tick. Where many messages move by it, it prepares that first, and
-// concurrent calls share the work.
+// adjustClock tells the machine the wall-clock time, which is also a tick. If that moves many messages it prepares the move in steps first,
+// and concurrent calls share the work.
 func (r *Replica) adjustClock(at machine.Instant) {
 	if r.adjustClockInSteps() {
 		if at != 0 {
@@ -51,8 +52,8 @@ func (r *Replica) adjustClock(at machine.Instant) {
 	}
 }
 
-// KeepTime makes sure that the machine knows the time on the wall clock before it gets the next proposal. A long queue of a
-// cluster learns it later, see windReplicas.
+// KeepTime makes sure that the machine knows the wall-clock time before it gets the next proposal. A long queue of a cluster learns it
+// later, see adjustClockInSteps.
 func (r *Replica) KeepTime() {
 	set := r.env.Clock.Correction()
 	if now := (machine.Clock{Ahead: machine.Instant(r.ahead.Load()), Offset: machine.Instant(r.Offset.Load())}); r.Leads.Load() {
@@ -62,7 +63,7 @@ func (r *Replica) KeepTime() {
 	}
 }
 
-// adjustClockInSteps is wind for a long queue to which all nodes propose. It returns at once, and false for any other shard.
+// adjustClockInSteps is adjustClock for a long queue to which all nodes propose. It returns at once, with false for any other replica.
 func (r *Replica) adjustClockInSteps() bool {
 	set := r.env.Clock.Correction()
 	r.mu.Lock()
@@ -84,7 +85,7 @@ func (r *Replica) adjustClockInSteps() bool {
 		r.mu.Lock()
 		since, leading := r.m.Steps.Since, r.leading
 		r.mu.Unlock()
-		if leading { // after an error the next look at the clock tries again
+		if leading { // after an error the next check of the clock tries again
 			_, _ = r.Call(over, Lazily, func(dst []byte, at machine.Instant) []byte {
 				return machine.AppendWallTickSince(dst, at, offset, since)
 			})

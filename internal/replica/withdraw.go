@@ -11,7 +11,7 @@ import (
 // errAbortedDelivery is why the delivery of an aborted message cannot be settled.
 var errAbortedDelivery = errtext.Errorf("%w: %w", backend.ErrStaleDelivery, backend.ErrAborted)
 
-// withdraw records that a delivery was taken back.
+// withdraw records that the queue has ended a delivery: its deadline passed, or its message was cancelled or aborted.
 func (c *Consumer) withdraw(tag uint64) {
 	if !c.unbuffer(tag) {
 		c.returned(tag)
@@ -19,7 +19,7 @@ func (c *Consumer) withdraw(tag uint64) {
 	}
 }
 
-// unbuffer removes a delivery that was taken back, and reports whether Next had not taken it.
+// unbuffer removes a delivery that was withdrawn, and reports whether Next had not taken it.
 func (c *Consumer) unbuffer(tag uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -45,7 +45,6 @@ func (c *Consumer) removedBy(why backend.Withdrawal, tag uint64) (taken bool) {
 	return taken
 }
 
-// Withdrawn implements backend.Settler.
 func (c *Consumer) Withdrawn(t backend.Ticket) backend.Withdrawal {
 	from := c.of(t.Overlay)
 	if !from.marked.Load() {
@@ -56,11 +55,10 @@ func (c *Consumer) Withdrawn(t backend.Ticket) backend.Withdrawal {
 	return from.stale[t.Tag]
 }
 
-// Abandon implements backend.Settler.
 func (c *Consumer) Abandon(t backend.Ticket) { c.of(t.Overlay).endHold(t.Tag) }
 
-// endHold tells the queue that the consumer is done with a withdrawn delivery, if that still holds its group. After an error the hold
-// ends with the consumer, or at the deadline.
+// endHold tells the queue that the consumer is done with a withdrawn delivery, if that still holds its message group. After an error the
+// hold ends with the consumer, or at the deadline.
 func (c *Consumer) endHold(tag uint64) {
 	c.Replica.mu.Lock()
 	holds := c.Replica.m.Holds(c.queue.ID, c.id, tag)
