@@ -47,7 +47,7 @@ type Waiter struct {
 	message  *machine.Message // its body and headers may be read only while publish is pinned
 	made     machine.MessageID
 	queue    machine.QueueID
-	turn     uint64
+	turn     uint64          // its place in the order of the waiters, from the refusal
 	patience context.Context // ends the wait of a synchronous publish; nil: the caller has a Confirm
 
 	first bool                // first of its batch; written and read within one Propose

@@ -230,7 +230,7 @@ func (r *Replica) unregister(c *Consumer) {
 	r.forgetLocked(c)
 }
 
-// endLocked ends a consumer whose consumer the machine has removed, or will remove, without a Detach.
+// endLocked ends a consumer that the machine has removed, or will remove, without a Detach.
 func (r *Replica) endLocked(c *Consumer, err error) {
 	c.end(err)
 	r.forgetLocked(c)

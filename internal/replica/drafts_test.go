@@ -1,7 +1,7 @@
+package replica
+
 // Goal: a replica follows the notices of a draft correctly. Method: notices are applied by hand; if the draft is right, the command
 // does no work itself.
-
-package replica
 
 import (
 	"fmt"

@@ -1,7 +1,7 @@
+package replica
+
 // Goal: sessions and timers follow changes of leadership in any order. Method: a log that hands each proposal to the test, which
 // chooses when and how it is answered.
-
-package replica
 
 import (
 	"context"

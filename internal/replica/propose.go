@@ -30,7 +30,7 @@ func (p *posting) Frees() bool { return p.how == Freeing || p.how == Passing } /
 
 func (p *posting) Done(engine.Answer, error) {}
 
-// consuming is embedded in the proposals of a consumer. They wait for no fsync, and a full disk admits them because consumers free space.
+// consuming is embedded in settlements and prefetches. They wait for no fsync, and a full disk admits them because consumers free space.
 type consuming struct{}
 
 func (consuming) Durable() bool { return false }

@@ -23,7 +23,7 @@ func (r *Replica) Transfer(
 	if d.IsDead() { // otherwise rejected messages would keep the disk full
 		how = moving
 	}
-	if !r.env.Mode.AnyNode() || r.InMemory { // a overlay may be left from before an upgrade
+	if !r.env.Mode.AnyNode() || r.InMemory { // an overlay may be left from before an upgrade
 		return to.Call(ctx, how, func(dst []byte, at machine.Instant) []byte {
 			return message(machine.AppendTargets(machine.AppendHeader(dst, machine.CmdEnqueue, at), []machine.QueueID{queue}))
 		})
