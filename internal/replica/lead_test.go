@@ -47,7 +47,7 @@ func (followerMode) IsNew([]byte) bool { return true }
 
 func newTestReplica() *Replica {
 	env := &Env{Clock: clock.New(nil, nil), Log: slog.New(slog.DiscardHandler), LostLog: engine.ErrNotLeader, Mode: followerMode{}}
-	env.On = events{Led: func() {}, Deposed: func(*Replica) {}}
+	env.On = events{Declared: func(*machine.Topology) {}, Led: func() {}, Deposed: func(*Replica) {}}
 	return New(env, 1, machine.NewMachine(machine.RoleAll, machine.NewTopology(machine.TopologyLimits{})))
 }
 
