@@ -151,10 +151,8 @@ func TestEarlierReleaseIsRecognised(t *testing.T) {
 	until(t, "it is pinged", func() bool { return one.peers.view(2).heard.After(first) })
 	old.Close()
 	awaitContact(t, one, 2, contactGone)
-	two, _ := pinging(t, c.cfgs[1])
-	awaitContact(t, two, 1, contactUp) // so node 1 has had its hello
-	v := one.peers.view(2)
-	l.equal("false true", v.earlier, v.hello != nil)
+	pinging(t, c.cfgs[1])
+	until(t, "it is upgraded", func() bool { v := one.peers.view(2); return !v.earlier && v.hello != nil })
 }
 
 func TestEarlierReleaseOfOtherClusterIsNamed(t *testing.T) {
