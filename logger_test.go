@@ -64,7 +64,7 @@ func TestDeathsAreTold(t *testing.T) {
 	told(`"a message is parked" queue=plain id=p1 attempt=1 reason=delivery_limit err="no verdict before the deadline"`)
 	put(bourse.Message{RoutingKey: "lost", ID: "l1"})
 	require.NoError(t, get("lost").Nack())
-	told(`"a message is dropped, since its queue discards what dies" queue=lost id="" attempt=1 reason=delivery_limit err=""`)
+	told(`"a message is dropped, since its queue discards dead letters" queue=lost id="" attempt=1 reason=delivery_limit err=""`)
 }
 
 // A wave of deaths has a line for each of the first, then one a minute with how many more there were, and at last one at the end.
@@ -127,7 +127,7 @@ func TestQueueWithoutPauseIsTold(t *testing.T) {
 		}
 		return told
 	}
-	require.Equal(t, []string{`level=WARN msg="a queue loses messages within a second, since it does not pause between retries" ` +
+	require.Equal(t, []string{`level=WARN msg="a queue loses messages within a second, since it has no retry backoff" ` +
 		`queue=weak cure="Queue.Retry: bourse.DefaultBackoff"`}, die("weak", time.Second/4))
 	require.Empty(t, die("weak", 0), "it was told")
 	require.Empty(t, die("slow", time.Second))
@@ -198,7 +198,7 @@ func TestIdleScheduleIsTold(t *testing.T) {
 		bourse.Schedule{Name: "astray", Every: time.Hour, Message: bourse.Message{RoutingKey: "mial"}},
 		bourse.Schedule{Name: "right", Every: time.Hour, Message: bourse.Message{RoutingKey: "mail"}})
 	clock.Advance(t, b, 3*time.Hour)
-	const dropped = `level=WARN msg="the message of a schedule is dropped, since no queue gets it" `
+	const dropped = `level=WARN msg="the message of a schedule is dropped, since it is unroutable" `
 	require.Equal(t, []string{dropped + `schedule=astray exchange="" key=mial`}, l.told(t, b))
 	require.NoError(t, b.Delete(ctx, bourse.Schedule{Name: "astray"}))
 	require.NoError(t, b.Close())
@@ -206,7 +206,7 @@ func TestIdleScheduleIsTold(t *testing.T) {
 	}
 	b = open(t, opts, bourse.Schedule{Name: "right", Every: time.Hour, Message: bourse.Message{RoutingKey: "mail"}})
 	barrier(t, b, clock)
-	require.Equal(t, []string{`level=WARN msg="a schedule was late, and passes over what it has missed" schedule=right count=5 ` +
+	require.Equal(t, []string{`level=WARN msg="a schedule was late, and skips its missed runs" schedule=right count=5 ` +
 		`cure=Schedule.CatchUp`}, l.told(t, b))
 }
 
@@ -234,7 +234,7 @@ var cramped = []bourse.Declaration{
 	bourse.Queue{Name: "alerts"},
 }
 
-const noRoom = "a dead message cannot be moved now"
+const noRoom = "a dead letter cannot be moved now"
 
 // cramp has a dead letter find no room.
 func cramp(t *testing.T, b *bourse.Broker) {
@@ -451,7 +451,7 @@ func TestDeadEndsAreTold(t *testing.T) {
 		require.Equal(t, n, b.Stats().Parked)
 	}
 	reject := func(d *bourse.Delivery) error { return d.Reject("no") }
-	const parked = `level=WARN msg="dead messages are parked, since their dead-letter exchange does not bring them to a queue" `
+	const parked = `level=WARN msg="dead letters are parked, since their dead-letter exchange does not route them to a queue" `
 	die("q", reject)
 	require.Equal(t, []string{parked + "queue=q exchange=dead reason=unroutable"}, told())
 	parkedSoFar(3)
@@ -475,10 +475,10 @@ func TestDeadEndsAreTold(t *testing.T) {
 	direct := bourse.Queue{Name: "direct", DeadLetter: bourse.DeadLetter{RoutingKey: "graev"}}
 	require.NoError(t, b.Declare(ctx, direct, bourse.Queue{Name: "grave"},
 		bourse.Queue{Name: "right", DeadLetter: bourse.DeadLetter{RoutingKey: "grave"}}))
-	const noQueue = `level=WARN msg="a queue was declared whose dead messages go to a queue that does not exist" queue=`
+	const noQueue = `level=WARN msg="a queue was declared whose dead-letter queue does not exist" queue=`
 	require.Equal(t, []string{noQueue + "direct key=graev"}, told())
 	die("direct", reject)
-	const parkedBy = `level=WARN msg="dead messages are parked, since the queue for them does not exist or leads back" queue=`
+	const parkedBy = `level=WARN msg="dead letters are parked, since their dead-letter queue does not exist or forms a cycle" queue=`
 	require.Equal(t, []string{parkedBy + "direct key=graev reason=unroutable"}, told())
 	die("right", reject)
 	parkedSoFar(12)

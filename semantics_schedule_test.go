@@ -575,7 +575,7 @@ func TestSemanticsScheduleWithoutItsZone(t *testing.T) {
 				require.Empty(t, schedule(t, b, "s").Waiting, "nothing is due")
 				clock.Advance(21 * time.Minute)
 				require.Empty(t, fires(t, b, "q"))
-				require.Equal(t, []string{`level=WARN msg="a schedule cannot fire now" schedule=s ` +
+				require.Equal(t, []string{`level=WARN msg="a schedule cannot run now" schedule=s ` +
 					`err="bourse: Schedule.TimeZone: \"Test_Zone\": unknown time zone Test_Zone"`}, l.told(t, b), "once")
 				require.Contains(t, schedule(t, b, "s").Waiting, "unknown time zone Test_Zone")
 				other := s

@@ -87,7 +87,7 @@ func (l *deathLog) burst(def machine.QueueDef, e *machine.Effect) {
 	l.bursts[def.ID] = [...]machine.Instant{before[1], e.At}
 	l.mu.Unlock()
 	if before[0] != 0 && e.At-before[0] <= burstTime && l.noBackoff.First(def.ID) {
-		l.node.Log.Warn("a queue loses messages within a second, since it does not pause between retries", "queue", def.Name,
+		l.node.Log.Warn("a queue loses messages within a second, since it has no retry backoff", "queue", def.Name,
 			"cure", "Queue.Retry: bourse.DefaultBackoff")
 	}
 }

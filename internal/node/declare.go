@@ -193,7 +193,7 @@ func (n *Node) warnOfMissingDeadLetterTargets(before *machine.Topology, ds []mac
 		}
 		if to := q.DeadLetter.RoutingKey; q.DeadLetter.Exchange == "" {
 			if _, there := now.Named(to); !there {
-				n.Log.Warn("a queue was declared whose dead messages go to a queue that does not exist", "queue", q.Name, "key", to)
+				n.Log.Warn("a queue was declared whose dead-letter queue does not exist", "queue", q.Name, "key", to)
 			}
 			continue
 		}

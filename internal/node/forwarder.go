@@ -109,11 +109,11 @@ func (m *move) warnIfParked(def machine.QueueDef) {
 		return
 	}
 	if def.DeadLetter.Exchange == "" {
-		m.forwarder.node.Log.Warn("dead messages are parked, since the queue for them does not exist or leads back",
+		m.forwarder.node.Log.Warn("dead letters are parked, since their dead-letter queue does not exist or forms a cycle",
 			"queue", def.Name, "key", def.DeadLetter.RoutingKey, "reason", m.parkReason)
 		return
 	}
-	m.forwarder.node.Log.Warn("dead messages are parked, since their dead-letter exchange does not bring them to a queue",
+	m.forwarder.node.Log.Warn("dead letters are parked, since their dead-letter exchange does not route them to a queue",
 		"queue", def.Name, "exchange", def.DeadLetter.Exchange, "reason", m.parkReason)
 }
 
@@ -246,7 +246,7 @@ func (f *forwarder) retryLater(task *forwardTask, err error) {
 		return
 	}
 	if task.tries == 0 {
-		f.node.Log.Warn("a dead message cannot be moved now", "queue", task.Queue, "msg", task.Seq, "err", err)
+		f.node.Log.Warn("a dead letter cannot be moved now", "queue", task.Queue, "msg", task.Seq, "err", err)
 	}
 	again := *task
 	again.tries++
@@ -284,7 +284,7 @@ func (f *forwarder) forward(task *forwardTask) {
 			f.retryLater(&m.task, err)
 			return
 		}
-		f.node.Log.Error("a dead message cannot be read and stays where it died",
+		f.node.Log.Error("a dead letter cannot be read and stays where it died",
 			"queue", def.Name, "msg", task.Seq, "err", err)
 		return
 	}

@@ -73,7 +73,7 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Node, error) {
 	n.deaths.node = n
 	n.On.Dying = func(e *machine.Effect) { n.forwarder.Add(forwardTask{Effect: *e}) }
 	n.On.Dropped = func(def machine.QueueDef, e *machine.Effect) {
-		n.deaths.died("a message is dropped, since its queue discards what dies", def, "", e)
+		n.deaths.died("a message is dropped, since its queue discards dead letters", def, "", e)
 	}
 	n.On.Due = n.scheduler.Add
 	n.Placement = cluster.NewPlacement(&n.Env, e, n.routeCache.forget)

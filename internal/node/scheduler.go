@@ -37,7 +37,7 @@ type scheduler struct {
 func (s *scheduler) times(d machine.Schedule, since machine.Instant) (cron.Times, *engine.InvalidError) {
 	tt, bad := cron.New(d, since)
 	if tt.Own && s.unknownZones.First(d.TimeZone) {
-		s.node.Log.Warn("this system does not know a time zone, and schedules follow the rules that are built in",
+		s.node.Log.Warn("this system does not know a time zone, so schedules use the built-in rules",
 			"zone", d.TimeZone, "cure", "install the tzdata package of the system")
 	}
 	return tt, bad
@@ -70,7 +70,7 @@ func (s *scheduler) runDue(id *machine.ScheduleID) {
 	}
 	r.command = cron.Decide(&a, &tt, asOf)
 	if r.command.Next == machine.Never {
-		s.node.Log.Warn("a schedule has no more fires", "schedule", a.Name)
+		s.node.Log.Warn("a schedule has no more runs", "schedule", a.Name)
 	}
 	if r.command.Outcome == machine.OutcomeHere {
 		r.body = s.node.Compress(a.Message.Body)
@@ -144,7 +144,7 @@ func (r *scheduleRun) Durable() bool { return true }
 func (r *scheduleRun) Done(a engine.Answer, err error) {
 	switch {
 	case err == nil && a.Code == machine.AnswerOK && r.command.Skipped > 0:
-		r.scheduler.node.Log.Warn("a schedule was late, and passes over what it has missed",
+		r.scheduler.node.Log.Warn("a schedule was late, and skips its missed runs",
 			"schedule", r.name, "count", r.command.Skipped, "cure", "Schedule.CatchUp")
 	case err != nil:
 		r.scheduler.refused(r, err)
@@ -170,7 +170,7 @@ func (r *scheduleRun) route(a *machine.ScheduleState) error {
 	if err != nil || len(targets) == 0 {
 		r.command.Outcome = machine.OutcomeUnroutable
 		if r.scheduler.unroutable.First(a.Name) {
-			n.Log.Warn("the message of a schedule is dropped, since no queue gets it",
+			n.Log.Warn("the message of a schedule is dropped, since it is unroutable",
 				"schedule", a.Name, "exchange", a.Message.Exchange, "key", a.Message.RoutingKey)
 		}
 		return nil
@@ -254,7 +254,7 @@ func (s *scheduler) retryLater(r *scheduleRun, pause time.Duration, err error) {
 	}
 	id := r.command.Schedule
 	if s.block(r.name, blockedRun{id, r.command.Due, err.Error()}) {
-		s.node.Log.Warn("a schedule cannot fire now", "schedule", r.name, "err", err)
+		s.node.Log.Warn("a schedule cannot run now", "schedule", r.name, "err", err)
 	}
 	s.node.Clock.AfterFunc(pause, func() { s.Add(id) })
 }
