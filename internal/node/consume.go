@@ -75,7 +75,7 @@ func (n *Node) AckAndPublish(ctx context.Context, c backend.Consumer, ack backen
 		return backend.ErrUnknownDelivery
 	}
 	return own.AckAtomically(&ack, func(in *replica.Replica, settle machine.Settle) error {
-		return n.publishAtomic(ctx, ms, &atomicAck{replica: in, settle: settle, messageID: ack.MessageID, diedIn: ack.DiedIn})
+		return n.publishAtomic(ctx, ms, atomicAck{replica: in, settle: settle, messageID: ack.MessageID, diedIn: ack.DiedIn})
 	})
 }
 

@@ -342,7 +342,7 @@ func (c *convoy) Done(a engine.Answer, err error) {
 	}
 }
 
-// leaveLocked turns seat i into a publication, which takes over its share of the in-flight limit.
+// leaveLocked converts seat i to a publication, which takes over its share of the in-flight limit.
 func (c *convoy) leaveLocked(i int) *syncPublish {
 	s, w := &c.seats[i], c.node.newSyncPublish(&c.seats[i].message)
 	p := &w.pub

@@ -51,7 +51,9 @@ func (n *Node) Declare(ctx context.Context, ds []machine.Declaration) error {
 		return n.declareWith(ctx, how, before.IsLong(ds, false), ds, encode, func(engine.Answer) {})
 	}
 	if err = send(how, ds); replica.RefusedForSpace(err) {
-		_, err = n.redeclare(ctx, err, machine.Reconcile{}, ds, func(rest []machine.Declaration) error { return send(replica.Freeing, rest) })
+		_, err = n.redeclare(ctx, err, machine.Reconcile{}, ds, func(rest []machine.Declaration) error {
+			return send(replica.Freeing, rest)
+		})
 	}
 	if err != nil {
 		return err

@@ -2,9 +2,9 @@
 // encodes calls as commands, proposes them to the right replica, and answers queries. Package cluster says which replica holds a queue,
 // and package replica applies the commands.
 //
-// A publish is confirmed only when all its queues have stored the message. An error after which something may have been stored or changed
-// matches engine.ErrUnknownOutcome. A message that moves between replicas is stored in the target before it leaves the source, so a crash
-// can duplicate it but not lose it.
+// A publish is confirmed only when all its queues that still exist have stored the message. An error after which it is unknown what was
+// stored or changed matches engine.ErrUnknownOutcome. A message that moves between replicas is stored in the target before it leaves the
+// source, so a crash can duplicate it but not lose it.
 //
 // # Goroutines and locks
 //

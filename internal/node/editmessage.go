@@ -36,7 +36,8 @@ func (n *Node) Replace(ctx context.Context, rev backend.Revision) (bool, error) 
 	body := r.Compress(rev.Message.Body)
 	defer payload.Release(body)
 	a, err := r.Call(ctx, replica.Durably, func(dst []byte, at machine.Instant) []byte {
-		return machine.AppendCompressed(machine.AppendTargets(c.AppendTo(dst, at), nil), &rev.Message, body, machine.MessageID{}, rev.Deaths)
+		dst = machine.AppendTargets(c.AppendTo(dst, at), nil)
+		return machine.AppendCompressed(dst, &rev.Message, body, machine.MessageID{}, rev.Deaths)
 	})
 	err = cmp.Or(err, changeError(a))
 	return err == nil && a.Code != machine.AnswerStale, err

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"sync/atomic"
@@ -28,12 +29,6 @@ type forwarder struct {
 type parkCause struct {
 	queue  machine.QueueID
 	reason string
-}
-
-func newForwarder(n *Node) *forwarder {
-	f := &forwarder{node: n}
-	f.Prepare()
-	return f
 }
 
 // A move is retried with exponential backoff if a target is full or the log refuses it, for example on a full disk.
@@ -175,10 +170,7 @@ func (m *move) isUnroutable(t *machine.Topology) bool {
 
 // key returns the routing key for a dead letter from def.
 func (m *move) key(def machine.QueueDef) string {
-	if key := def.DeadLetter.RoutingKey; key != "" {
-		return key
-	}
-	return m.message.RoutingKey
+	return cmp.Or(def.DeadLetter.RoutingKey, m.message.RoutingKey)
 }
 
 // route finds the queues for the dead letter and adds this death to its history. The message is parked if the dead-letter exchange does not
@@ -203,18 +195,18 @@ func (m *move) route(t *machine.Topology, def machine.QueueDef) {
 		m.park(death, machine.ReasonUnroutable)
 		return
 	}
-	circle := false
+	cycle := false
 	for _, id := range found {
 		if death.Reason != machine.ReasonRejected && machine.Cycles(m.deaths, t.NameOf(id)) {
-			circle = true
+			cycle = true
 			continue
 		}
 		m.targets = append(m.targets, id)
 	}
-	if circle {
+	if cycle {
 		m.park(death, machine.ReasonCycle)
 	}
-	if len(found) > 0 && !(circle && len(m.targets) == 1) {
+	if !cycle || len(m.targets) > 1 { // a message that is only parked keeps its address
 		m.message.Exchange, m.message.RoutingKey = def.DeadLetter.Exchange, key
 	}
 }
@@ -256,7 +248,8 @@ func (f *forwarder) retryLater(task *forwardTask, err error) {
 // forward runs one task, on the forwarder's goroutine.
 func (f *forwarder) forward(task *forwardTask) {
 	if t := f.node.Routes.Load(); f.node.Placement.Lags() && !t.Deleted(task.Queue) {
-		if _, ok := t.QueueByID(task.Queue); !ok && f.node.Placement.Current(f.Over) != nil { // its replica is ahead of this node's topology
+		// The queue's replica may be ahead of this node's topology.
+		if _, ok := t.QueueByID(task.Queue); !ok && f.node.Placement.Current(f.Over) != nil {
 			return // the node is closing
 		}
 	}

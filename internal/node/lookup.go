@@ -118,7 +118,7 @@ func (n *Node) known(queue string, id machine.QueueID) (machine.QueueDef, *repli
 	return def, r, nil
 }
 
-// replaced is called when a queue turns out to be deleted. It reports whether the queue has been recreated, which this node may not have
+// replaced is called when a queue is found to be deleted. It reports whether the queue has been recreated, which this node may not have
 // seen yet, and if so updates def and r.
 func (n *Node) replaced(ctx context.Context, def *machine.QueueDef, r **replica.Replica) bool {
 	if !n.Placement.Lags() || n.Placement.Current(ctx) != nil {

@@ -68,8 +68,10 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Node, error) {
 	n.Clock, n.Log, n.Guard, n.Compresses = opts.Clock, opts.Log, guard.Guard{Log: opts.Log}, opts.Compress
 	n.Gate.Open(opts.MaxPending, opts.MaxPendingBytes, opts.MemoryLimit)
 	n.routeCache.seed = maphash.MakeSeed()
-	n.forwarder = newForwarder(n)
-	n.scheduler = newScheduler(n)
+	n.forwarder = &forwarder{node: n}
+	n.forwarder.Prepare()
+	n.scheduler = &scheduler{node: n, copied: make(map[string]copies)}
+	n.scheduler.Prepare()
 	n.deaths.node = n
 	n.On.Dying = func(e *machine.Effect) { n.forwarder.Add(forwardTask{Effect: *e}) }
 	n.On.Dropped = func(def machine.QueueDef, e *machine.Effect) {

@@ -199,7 +199,7 @@ func (p *publication) aim(before *memoryRun) *replica.Replica {
 	var err error
 	behind := p.node.Placement.Behind() // then a queue could miss the message because its binding is not known here yet
 	if !behind {
-		targets, err = p.route(p.few[:0])
+		targets, err = p.node.route(&p.message, p.id(), p.few[:0])
 	}
 	if behind || len(targets) == 0 && p.node.Placement.Lags() {
 		before.submit()
@@ -289,7 +289,7 @@ func (p *publication) start(ctx context.Context, before *memoryRun) error {
 // approach applies backpressure: it waits if p goes to a full queue while too many publishes already wait at full queues.
 func (p *publication) approach(ctx context.Context) error {
 	// A routing error is ignored here; aim reports it.
-	targets, _ := p.route(nil)
+	targets, _ := p.node.route(&p.message, p.id(), nil)
 	for _, id := range targets {
 		if r := p.node.Placement.Of(id); r != nil {
 			near, err := r.Approach(ctx, id, p.cost())
@@ -301,13 +301,20 @@ func (p *publication) approach(ctx context.Context) error {
 	return nil
 }
 
-func (n *Node) messageID(number uint64) machine.MessageID {
-	return machine.MessageID{Instance: n.instance, Number: number}
-}
-
 // startDelay sets DeliverAt from Delay. Delay stays set, so that a correction of the wall clock does not move that time.
 func (n *Node) startDelay(m *machine.Message) {
 	if m.Delay > 0 {
 		m.DeliverAt = time.Unix(0, int64(n.Now())).Add(m.Delay)
 	}
+}
+
+// timeConfirm samples the latency of a publish. number is its position among all confirmed publishes.
+func (n *Node) timeConfirm(number uint64, began machine.Instant) {
+	if weight := n.Meters.Confirms.Weight(number, began); weight != 0 && began != 0 {
+		n.Meters.Confirms.Add(began, n.Now(), began, weight)
+	}
+}
+
+func (n *Node) messageID(number uint64) machine.MessageID {
+	return machine.MessageID{Instance: n.instance, Number: number}
 }

@@ -137,7 +137,8 @@ func (m *replayMove) copyTo(ctx context.Context, there *replica.Replica, target 
 	case a.Code != machine.AnswerOK:
 		return m.answered(ctx, a)
 	}
-	a, err = m.source.Call(ctx, replica.Freeing, machine.Change{Queue: m.QueueID, Position: m.Position, What: machine.ChangeReplayed}.AppendTo)
+	remove := machine.Change{Queue: m.QueueID, Position: m.Position, What: machine.ChangeReplayed}
+	a, err = m.source.Call(ctx, replica.Freeing, remove.AppendTo)
 	if err != nil {
 		return backend.HalfDone(err)
 	}

@@ -42,10 +42,6 @@ func (r *cachedRoute) is(t *machine.Topology, key string) bool {
 	return r != nil && r.topology == t && r.key == key
 }
 
-func (p *publication) route(dst []machine.QueueID) ([]machine.QueueID, error) {
-	return p.node.route(&p.message, p.id(), dst)
-}
-
 // route appends the queues that m goes to. made is the id of m if it has none. Routes to sharded queues are never cached, so a cache hit
 // needs no choice of a shard.
 func (n *Node) route(m *machine.Message, made machine.MessageID, dst []machine.QueueID) (_ []machine.QueueID, err error) {
@@ -80,7 +76,9 @@ func pickShards(t *machine.Topology, m *machine.Message, made machine.MessageID,
 }
 
 // routeCurrent is route after catching up with the metadata group, because another node may just have declared the queues of m.
-func (n *Node) routeCurrent(ctx context.Context, m *machine.Message, made machine.MessageID, dst []machine.QueueID) ([]machine.QueueID, error) {
+func (n *Node) routeCurrent(
+	ctx context.Context, m *machine.Message, made machine.MessageID, dst []machine.QueueID,
+) ([]machine.QueueID, error) {
 	if err := n.Mode.Degraded(); err != nil { // catching up could not succeed
 		return nil, err
 	}

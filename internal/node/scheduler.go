@@ -103,12 +103,6 @@ type copies map[machine.Instant][]machine.QueueID
 // maxCopies limits the number of runs in copies.
 const maxCopies = 10_000
 
-func newScheduler(n *Node) *scheduler {
-	s := &scheduler{node: n, copied: make(map[string]copies)}
-	s.Prepare()
-	return s
-}
-
 // The backoff before a run is retried.
 const (
 	runBackoff  = time.Second // the log or a queue refused the message
@@ -200,7 +194,8 @@ func (r *scheduleRun) route(a *machine.ScheduleState) error {
 		if target.InMemory {
 			body = nil
 		}
-		answer, err := n.Placement.First.Transfer(r.scheduler.Over, machine.FireDebt(a.Name, r.command.Fire), target, id, func(dst []byte) []byte {
+		debt := machine.FireDebt(a.Name, r.command.Fire)
+		answer, err := n.Placement.First.Transfer(r.scheduler.Over, debt, target, id, func(dst []byte) []byte {
 			return machine.AppendCompressed(dst, &r.message, body, machine.MessageID{}, nil)
 		})
 		if err == nil && answer.Code == machine.AnswerFull {

@@ -26,7 +26,7 @@ import (
 	"github.com/boursemq/bourse/internal/sim"
 )
 
-// Goal: the queues keep what RELIABILITY promises of them whatever consumers, clocks, crashes and the forwarder do. Method: the
+// Goal: queues keep their delivery guarantees whatever consumers, clocks, crashes and the forwarder do. Method: the
 // machine, driven by internal/sim as a broker drives it; its observer judges each step by what publishers and consumers saw. A
 // run has a seed of its own, and a failure prints the command that repeats just that run. This file is the adapter: it puts the
 // machine behind sim.System, in the commands and effects of the log.
@@ -179,7 +179,7 @@ func simDeclarations(s *sim.Spec) []machine.Declaration {
 	return ds
 }
 
-// Bury uses what the forwarder does between the order and its proposal.
+// Bury uses what the forwarder does between its task and its proposal.
 func (s *simSystem) Bury(dst []byte, at int64, from *sim.Effect, dead []byte) ([]byte, []uint64) {
 	p := &move{source: new(replica.Replica), task: forwardTask{Effect: machine.Effect{
 		Kind: machine.EffectForward, Queue: machine.QueueID(from.Queue), Seq: from.Seq, Failures: from.Failures,
@@ -355,7 +355,7 @@ func simFailed(t *testing.T, seed uint64, err error) {
 		}
 	}
 	t.Errorf("seed %d: %v", seed, err)
-	t.Logf("replay: go test -run '^TestSim$' -sim.seeds 1 -sim.steps %d -seed %d .", *simSteps, seed)
+	t.Logf("replay: go test ./internal/node -run '^TestSim$' -sim.seeds 1 -sim.steps %d -seed %d", *simSteps, seed)
 }
 
 // simTame fails if something hardly happened.

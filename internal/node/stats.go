@@ -109,22 +109,3 @@ func (n *Node) Activity(queues []string) backend.Activity {
 	out.Total = m.Queues.Total(t)
 	return out
 }
-
-// timeConfirm samples the latency of a publish. number is its position among all confirmed publishes.
-func (n *Node) timeConfirm(number uint64, began machine.Instant) {
-	if weight := n.Meters.Confirms.Weight(number, began); weight != 0 && began != 0 {
-		n.Meters.Confirms.Add(began, n.Now(), began, weight)
-	}
-}
-
-// countAtomic updates the metrics for a transaction that has ended with err.
-func (n *Node) countAtomic(messages int, began machine.Instant, err error) {
-	if err != nil {
-		n.Meters.Failed.Add(uint64(messages))
-		return
-	}
-	last := n.published.Add(uint64(messages))
-	for i := range uint64(messages) {
-		n.timeConfirm(last-i, began)
-	}
-}

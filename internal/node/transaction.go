@@ -40,15 +40,12 @@ type transaction struct {
 }
 
 func (n *Node) PublishAtomic(ctx context.Context, ms []machine.Message) error {
-	return n.publishAtomic(ctx, ms, nil)
+	return n.publishAtomic(ctx, ms, atomicAck{})
 }
 
-// publishAtomic publishes ms and, unless ack is nil, acks that delivery in the same commit.
-func (n *Node) publishAtomic(ctx context.Context, ms []machine.Message, ack *atomicAck) error {
-	began, tx := n.Now(), &transaction{node: n, messages: ms}
-	if ack != nil {
-		tx.ack = *ack
-	}
+// publishAtomic publishes ms and acks the delivery in ack, if any, in the same commit.
+func (n *Node) publishAtomic(ctx context.Context, ms []machine.Message, ack atomicAck) error {
+	began, tx := n.Now(), &transaction{node: n, ack: ack, messages: ms}
 	err := tx.commit(ctx)
 	n.countAtomic(len(ms), began, err)
 	return err
@@ -193,12 +190,12 @@ func (tx *transaction) replicaFor(m *machine.Message, id machine.QueueID) *repli
 }
 
 // byChance reports whether a queue shares the Raft group of the first queue without being in its AtomicSet. Programs must not come to rely
-// on such a placement.
+// on such a placement. A deleted queue is left for the Raft group to report.
 func (tx *transaction) byChance(id machine.QueueID) bool {
 	t := tx.node.Routes.Load()
 	first, known := t.QueueByID(tx.queue)
 	def, ok := t.QueueByID(id)
-	return known && ok && id != tx.queue && (def.AtomicSet == "" || def.AtomicSet != first.AtomicSet) // the Raft group reports deleted queues
+	return known && ok && id != tx.queue && (def.AtomicSet == "" || def.AtomicSet != first.AtomicSet)
 }
 
 // refused converts an AnswerFull to the caller's error.
@@ -239,4 +236,16 @@ func (tx *transaction) encode(ctx context.Context, m *machine.Message, made mach
 	c := tx.replica.Compress(m.Body)
 	defer payload.Release(c)
 	return machine.AppendCompressed(machine.AppendTargets(nil, targets), m, c, made, nil), nil
+}
+
+// countAtomic updates the metrics for a transaction that has ended with err.
+func (n *Node) countAtomic(messages int, began machine.Instant, err error) {
+	if err != nil {
+		n.Meters.Failed.Add(uint64(messages))
+		return
+	}
+	last := n.published.Add(uint64(messages))
+	for i := range uint64(messages) {
+		n.timeConfirm(last-i, began)
+	}
 }

@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -25,7 +24,7 @@ func (n *Node) checkMessage(m *machine.Message) error {
 		return err
 	}
 	if len(m.Body) > n.opts.MaxBodyBytes {
-		return &engine.InvalidError{Field: "Message.Body", Reason: fmt.Sprintf("%d bytes, limit %d", len(m.Body), n.opts.MaxBodyBytes)}
+		return engine.Invalid("Message.Body", "%d bytes, limit %d", len(m.Body), n.opts.MaxBodyBytes)
 	}
 	if t := m.Timestamp; !t.IsZero() && !time.Unix(0, t.UnixNano()).Equal(t) {
 		return engine.Invalid("Message.Timestamp", "is %v, want a time in the years 1678 to 2261", t)
