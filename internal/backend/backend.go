@@ -10,15 +10,15 @@ type Backend interface {
 	Maintainer
 	Follower
 
-	// HandOver says that the broker is about to close. A node of a cluster lets others lead its Raft groups. It may be called again.
+	// HandOver announces Close: a cluster node transfers the leadership of its Raft groups. It may be called more than once.
 	HandOver()
 
-	// Close finishes the accepted publishes, ends all consumers and requeues their deliveries without a failure. It is called once.
+	// Close completes the accepted publishes, ends all consumers and requeues their deliveries without a failure. It is called once.
 	Close() error
 }
 
-// Follower follows the declarations.
+// Follower follows the declared exchanges, queues, bindings and schedules.
 type Follower interface {
-	// Topology returns what is declared as an immutable value, and the session that owns the exclusive queues of this broker.
+	// Topology returns an immutable snapshot, and the session that owns this broker's exclusive queues. It must be cheap and not block.
 	Topology() (*machine.Topology, machine.SessionID)
 }

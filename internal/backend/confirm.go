@@ -6,15 +6,14 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 )
 
-// Confirm is the outcome of a PublishAsync. The zero value has none yet. It is a struct and not an interface, so that a backend can
+// Confirm is the outcome of a PublishAsync. The zero value is unresolved. It is a struct and not an interface, so that a backend can
 // allocate it together with its own state, and the API can hand it out without a wrapper.
 //
-// There is no lock, and no wait can miss the outcome: Done stores wait and then loads done, while Resolve stores done and then loads
-// wait, so at least one of them sees the other.
+// It needs no lock: Done stores wait and then loads done, while Resolve stores done and then loads wait, so at least one sees the other.
 type Confirm struct {
 	done atomic.Bool // err is written
 	err  error
-	wait atomic.Pointer[chan struct{}] // made when it is first needed; closed by Resolve
+	wait atomic.Pointer[chan struct{}] // created on first use; closed by Resolve
 }
 
 // Resolve sets the outcome. It is called once, and does not block.
@@ -26,7 +25,7 @@ func (c *Confirm) Resolve(err error) {
 	}
 }
 
-// Outcome returns what Resolve has set, and whether it has been called.
+// Outcome reports whether Resolve has been called, and with which error.
 func (c *Confirm) Outcome() (known bool, err error) {
 	if !c.done.Load() {
 		return false, nil

@@ -18,11 +18,11 @@ type Source interface {
 	// Get takes the next message of a queue. All calls for one queue share the consumer, so the caller must not close it.
 	Get(ctx context.Context, queue string) (Consumer, Delivery, error)
 
-	// Resolve returns the names to attach to in order to consume all of a queue: its own, or those of its shards, ordered by their next
-	// message. Without check it never fails, and Attach reports a missing queue.
+	// Resolve returns the names to attach to in order to consume a whole queue: its own, or those of its shards, ordered by their next
+	// message. Without check it does not fail for a missing queue, which Attach then reports.
 	Resolve(ctx context.Context, queue string, check bool) ([]string, error)
 
-	// FindInbox returns the ids of a queue with an inbox: n consecutive ones if it has shards.
+	// FindInbox returns the ids of a queue that has an inbox: n consecutive ones if it has shards.
 	FindInbox(queue string) (first machine.QueueID, n int, err error)
 
 	// AckAndPublish acks a delivery of c and publishes ms in one commit, and returns when that is durable.
@@ -41,13 +41,12 @@ type Traits struct {
 // AttachOptions are the settings of a consumer.
 type AttachOptions struct {
 	Prefetch, Priority int32
-	// Credit, unless 0, is the initial prefetch of a consumer that is steered with SetPrefetch. Prefetch is then its upper limit.
+	// Credit, unless 0, is the initial prefetch of a consumer that is controlled with SetPrefetch. Prefetch is then the upper limit.
 	Credit int32
 }
 
-// Consumer is a consumer that is attached to a queue. Its methods may be called concurrently.
-//
-// A durable queue keeps its transient messages in an overlay, which has its own tags and its own prefetch. One Consumer covers both.
+// Consumer is attached to one queue or shard. A durable queue keeps its transient messages in an overlay, which has its own tags and its
+// own prefetch. One Consumer covers both.
 type Consumer interface {
 	Receiver
 	Settler
@@ -64,7 +63,7 @@ type Consumer interface {
 	Done() <-chan struct{}
 	Err() error
 
-	// Stop ends the flow of deliveries and requeues those in the buffer. The channel is closed when the queue has been told.
+	// Stop ends the flow of deliveries and requeues those in the buffer. The channel is closed once the queue knows.
 	Stop() <-chan struct{}
 	// Drain stops the consumer and waits until it has no unacked deliveries.
 	Drain(ctx context.Context) error
@@ -72,8 +71,7 @@ type Consumer interface {
 	Close() error
 }
 
-// Receiver is the buffer of a consumer, which the queue fills up to the prefetch. No method waits for a delivery: Listener.Wake says
-// when to try again.
+// Receiver is the buffer of a consumer, which the queue fills up to the prefetch. No method waits for a delivery: see Listener.Wake.
 type Receiver interface {
 	// Next takes one delivery. Unlike NextBatch it needs no slice, which would escape to the heap. The error is the reason why the consumer
 	// has ended, or ErrClosed after Stop.
@@ -82,30 +80,30 @@ type Receiver interface {
 	NextBatch(dst []Delivery, limit int) ([]Delivery, error)
 	// Peek returns the first delivery in the buffer, or else the first one of the overlay, without taking it.
 	Peek() (d Delivery, ok bool)
-	// Read fills m with the message of a delivery that was taken, using memory from in. The error is ErrStaleDelivery if the delivery has
-	// ended meanwhile. After ErrUnreadable the backend has dealt with the delivery, and the consumer can continue.
+	// Read fills m with the message of a taken delivery, allocating from in. The error is ErrStaleDelivery if the delivery has ended
+	// meanwhile. After ErrUnreadable the backend has settled the delivery, and the consumer can continue.
 	Read(d Delivery, in *payload.Slab, m *machine.Message) (Details, error)
-	// PutBack returns deliveries to the buffer that were taken and not read.
+	// PutBack returns deliveries that were taken but not read to the buffer.
 	PutBack(ds []Delivery)
 }
 
-// Settler ends and extends the deliveries of a consumer.
+// Settler settles (acks, nacks, rejects or releases) and extends the deliveries of a consumer.
 type Settler interface {
 	// Check returns why a delivery can no longer be settled, as far as that is known without asking the queue. An error is permanent.
 	Check(t Ticket) error
-	// Withdrawn returns why the queue has taken a delivery back, if it has.
+	// Withdrawn returns why the queue has ended a delivery, if it has.
 	Withdrawn(t Ticket) Withdrawal
 	// Abandon says that the consumer is done with a withdrawn delivery, so that the next message of its message group need not wait.
 	Abandon(t Ticket)
 
-	// Settle proposes a verdict. If accepted is false nothing was proposed, and the delivery is as before. ctx counts only with s.Sync.
+	// Settle proposes s. If accepted is false nothing was proposed, and the delivery is unchanged. ctx is used only with s.Sync.
 	Settle(ctx context.Context, s Settlement) (accepted bool, err error)
 	// AckUpTo acks all deliveries up to a Details.Tag. With 0 it only returns the error of a consumer that has ended.
 	AckUpTo(tag uint64) error
 	// Requeue releases a delivery that no handler has started. The channel is closed when the queue has answered.
 	Requeue(t Ticket) <-chan struct{}
 
-	// Extend moves the deadline of a delivery to by from now, and returns the new deadline.
+	// Extend moves the ack deadline of a delivery to by from now, and returns the new deadline without waiting for the commit.
 	Extend(t Ticket, by time.Duration) (machine.Instant, error)
 	// ExtendWaiting extends the deliveries in the buffer whose deadline is not after limit.
 	ExtendWaiting(by time.Duration, limit machine.Instant)
@@ -116,22 +114,22 @@ type Settler interface {
 
 // Regulator is what a pool of handlers needs to decide which queue delivers next.
 type Regulator interface {
-	// SetPrefetch changes the prefetch of a consumer with AttachOptions.Credit, in order with its settlements. ctx ends the wait for room
+	// SetPrefetch changes the prefetch of a consumer with AttachOptions.Credit, in order with its settlements. ctx bounds the wait for room
 	// in the log. A failure is reported as PrefetchUnknown, after which the caller must call again with resend.
 	SetPrefetch(ctx context.Context, overlay bool, n int32, resend bool)
-	// StandAside suspends or resumes deliveries to a consumer without AttachOptions.Credit, and returns when the queue has been told.
+	// StandAside suspends or resumes deliveries to a consumer without AttachOptions.Credit, and returns once the queue knows.
 	StandAside(aside bool) error
-	// GiveBack requeues the deliveries in the buffer, without those of the overlay.
+	// GiveBack requeues the deliveries in the buffer, except those of the overlay.
 	GiveBack()
 
 	// Backlog describes what the queue or its overlay could deliver now. ok is false if the queue is gone.
 	Backlog(overlay bool) (b Backlog, ok bool)
-	// Ended returns those of held that the queue no longer counts as unacked. They must agree in Overlay. It reuses held.
+	// Ended filters held, in place, to the tickets that the queue no longer counts as unacked. All must have the same Overlay.
 	Ended(held []Ticket) []Ticket
 	// Peers returns the number of consumers of the queue, and whether another one has room for a delivery.
 	Peers() (n int, room bool)
 
-	// CatchUp returns when the queue has sent what the settlements so far have made room for.
+	// CatchUp returns once the queue has delivered what the settlements so far have made room for.
 	CatchUp()
 	// AwaitSteps returns when the queue has finished the long commands that hold up its deliveries.
 	AwaitSteps()
@@ -151,13 +149,12 @@ type Ticket struct {
 	Overlay bool // it is in the overlay of the queue
 }
 
-// Delivery is a delivery without its message. Its times are on the broker's clock. It has 64 bytes: a larger value is not copied in
-// registers, which costs about 50 ns per message.
+// Delivery is a delivery without its message. It has 64 bytes: a larger value is not copied in registers, which costs 50 ns per message.
 type Delivery struct {
 	Ticket
-	Ref        engine.Ref // with Size and Part, where the backend has the message
+	Ref        engine.Ref // with Size and Part, where the backend stores the message
 	Deadline   machine.Instant
-	Recall     machine.Instant // when it is requeued unless it was taken; machine.Never: it was taken and put back
+	Recall     machine.Instant // when it is requeued unless taken; machine.Never: it was taken and put back
 	Arrived    machine.Instant
 	Size       uint32
 	Deliveries uint32
@@ -178,7 +175,7 @@ type Details struct {
 	Deaths []machine.Death
 }
 
-// Settlement is the verdict on a delivery.
+// Settlement is an ack, nack, reject or release of a delivery.
 type Settlement struct {
 	Ticket
 	Verdict machine.Verdict
@@ -187,18 +184,18 @@ type Settlement struct {
 	Spacing time.Duration
 	Note    string  // for VerdictDone the message ID
 	Result  *string // nil: none
-	Sync    bool    // wait until the verdict is durable
+	Sync    bool    // wait until the settlement is durable
 }
 
-// AtomicAck is the ack of an AckAndPublish. With the ID and DiedIn the backend recognises the message if it is published again.
+// AtomicAck is the ack of an AckAndPublish. By MessageID and DiedIn the backend recognizes the message if it is published again.
 type AtomicAck struct {
 	Ticket
 	Result    string
 	MessageID string
-	DiedIn    []string // names of queues
+	DiedIn    []string // the queues that have dead-lettered it
 }
 
-// Withdrawal says why a queue has taken back a delivery.
+// Withdrawal says why a queue has ended a delivery that was not settled.
 type Withdrawal byte
 
 // The values of Withdrawal.
@@ -212,31 +209,31 @@ const (
 // Removed reports whether the message is gone, so that no other consumer gets it.
 func (w Withdrawal) Removed() bool { return w >= ByCancel }
 
-// Backlog is the state of a queue, or of its overlay, from the view of one consumer.
+// Backlog is the state of a queue, or of its overlay, as one consumer sees it.
 type Backlog struct {
-	Deliverable int             // messages that it would send if there were room
+	Deliverable int             // messages that it would deliver if there were room
 	Buffered    int             // deliveries in the buffer of the consumer
 	Unacked     int             // all deliveries of the consumer
 	Opens       machine.Instant // when its Rate allows the next delivery; 0: now
 	Grouped     bool            // nothing is deliverable, and messages wait only for their message groups
-	NoWait      bool            // messages die unless they are delivered at once
+	NoWait      bool            // messages are dead-lettered unless they are delivered at once
 
-	// Charged says that a requeued delivery counts against the Rate, as in a cluster that is being upgraded. Refill is then the time
-	// that the Rate takes to allow its Burst again.
+	// Charged says that a requeued delivery counts against the Rate, as in a cluster that is being upgraded. Refill is then the time that
+	// the Rate takes to refill its Burst.
 	Charged bool
 	Refill  time.Duration
 
 	Next Delivery // Level and Arrived of the next message; set only if the consumer has an overlay
 }
 
-// Listener receives the events of a consumer. Its methods run on the backend's goroutines, mostly under its locks. They must not block,
-// nor call the Consumer. The exceptions are Answered, which may ask for the Backlog, and Discarding, which may set the prefetch.
+// Listener receives the events of a consumer. Its methods run on the backend's goroutines, mostly under its locks. They must not block or
+// call the Consumer, except that on Answered they may call Backlog, and on Discarding SetPrefetch.
 type Listener interface {
 	// Wake says that Next may have something to return.
 	Wake()
 	// Ended says that the consumer has ended other than by its Close. It comes before the messages can go to other consumers.
 	Ended(err error)
-	// Notify reports any other event. For one that is not about a single delivery only t.Overlay is set.
+	// Notify reports any other event. If that is not about a single delivery, only t.Overlay is set.
 	Notify(e Event, t Ticket)
 }
 
@@ -249,20 +246,17 @@ const (
 	NotExtended                  // an accepted extension failed, or came after the deadline
 	NotSettled                   // an accepted settlement or a Requeue failed, so the delivery is still unacked
 	Discarding                   // Read is about to settle a delivery whose message cannot be read
-	Withdrew                     // the queue may have taken back deliveries that had left the buffer
+	Withdrew                     // the queue may have ended deliveries that had left the buffer
 	Answered                     // the queue has applied a settlement or a prefetch
-	PrefetchUnknown              // the queue may have another prefetch than the last one that was set
+	PrefetchUnknown              // the queue's prefetch may differ from the last one that was set
 	OverlayAttached              // the consumer has an overlay from now on; it comes before the first delivery from there
 )
 
 // Signal is a Listener that only wakes a goroutine. It needs a capacity of 1, or may be nil.
 type Signal chan struct{}
 
-// Wake implements Listener.
 func (s Signal) Wake() { chans.Notify(s) }
 
-// Ended implements Listener.
 func (Signal) Ended(error) {}
 
-// Notify implements Listener.
 func (Signal) Notify(Event, Ticket) {}

@@ -1,2 +1,25 @@
-// Package backend is the interface between the API and the place where queues live.
+// Package backend is the interface between the API and the place where queues live. Package node implements it in this process. The root
+// package's bytes_*_test.go is a second implementation, which passes every call through bytes as a connection to another process would.
+//
+// A Backend carries four kinds of traffic, and an operator's calls (Maintainer):
+//   - Propose (Proposer): a publish or a declaration, and its outcome. Requests name exchanges and queues; the backend routes and encodes.
+//   - Consume (Source, Consumer, Listener): deliveries within the prefetch one way, acks the other, and events such as an abort.
+//   - Query (Querier): a page of messages, a status or statistics, answered where the state is.
+//   - Follow (Follower): the current declarations.
+//
+// All methods may be called concurrently. Arguments and results are plain values that survive being copied: no functions, and no pointers
+// into a state machine. The exceptions are what an implementation keeps on the caller's side: contexts, a Consumer with its channels and
+// its Listener, a Confirm, a payload.Slab and the writer of Backup. A machine.Instant is on the broker's clock (clock.Keeper.Now).
+//
+// Errors must keep their text and still match with errors.Is and errors.As: the sentinels and types of this package and of package engine,
+// and the errors of a context. An error of a Proposer means that nothing was changed, unless it matches engine.ErrUnknownOutcome or is a
+// RejectedError with Stored > 0. So a call that may have taken effect, as when a connection breaks, must return ErrUnknownOutcome.
+//
+// Files:
+//   - backend.go: Backend and Follower
+//   - propose.go, confirm.go: publishes and declarations; the outcome of an asynchronous publish
+//   - consume.go: consumers, deliveries, acks and events
+//   - query.go, stats.go: browsing and status; statistics and health
+//   - maintain.go: changing single messages, replaying dead letters, backup and compaction
+//   - errors.go: the errors that package engine does not define
 package backend

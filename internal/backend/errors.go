@@ -2,7 +2,6 @@ package backend
 
 import (
 	"errors"
-
 	"fmt"
 	"strings"
 
@@ -38,7 +37,7 @@ var (
 // NoQueue returns ErrNotFound with the name of the queue.
 func NoQueue(name string) error { return errtext.Errorf("queue %.255q: %w", name, engine.ErrNotFound) }
 
-// HalfDone returns err for a call that has already changed something. By itself err would say that nothing was changed.
+// HalfDone adds ErrUnknownOutcome to the error of a call that has already changed something. Alone, err would say that nothing changed.
 func HalfDone(err error) error {
 	if !errors.Is(err, engine.ErrUnknownOutcome) {
 		err = errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, err)
@@ -56,12 +55,11 @@ func (e *AtomicError) Error() string {
 	return errtext.Named(fmt.Sprintf("nothing is stored: message %d: %v", e.Index, e.Err))
 }
 
-// Unwrap returns why the message was refused.
 func (e *AtomicError) Unwrap() error { return e.Err }
 
 // RejectedError is bourse.RejectedError.
 type RejectedError struct {
-	Refusals []Refusal // by name
+	Refusals []Refusal // sorted by queue
 	Stored   int       // queues that hold the message durably
 }
 
@@ -85,7 +83,6 @@ func (e *RejectedError) Error() string {
 	return errtext.Named(b.String())
 }
 
-// Unwrap returns the errors of the refusals.
 func (e *RejectedError) Unwrap() []error {
 	errs := make([]error, len(e.Refusals))
 	for i, r := range e.Refusals {

@@ -12,18 +12,17 @@ const (
 	MaxAtomicBytes    = 4 << 20
 )
 
-// Proposer publishes messages, and changes queues and declarations. The methods of bourse.Broker with the same names document the
-// results. No method changes a message, or keeps it after its outcome is known or the caller has given up.
-//
-// Messages are passed by value, because a pointer that goes through an interface would cost each publish an allocation.
+// Proposer publishes messages, and changes queues and declarations. The methods of bourse.Broker with the same names document the results.
+// No method modifies a message, or keeps it after its outcome is known or the caller has given up. Messages are passed by value, because a
+// pointer passed through an interface would cost each publish an allocation.
 type Proposer interface {
-	// Publish routes m and waits for its outcome. made is the id that m has if its ID is empty.
+	// Publish routes m and waits for its outcome. made is the id that was generated if m.ID is empty.
 	Publish(ctx context.Context, m machine.Message) (made machine.MessageID, err error)
 
 	// PublishAsync returns as soon as the order of m among the caller's publishes is fixed.
 	PublishAsync(ctx context.Context, m machine.Message) *Confirm
 
-	// PublishBatch publishes ms, of which there is at least one, in order. It returns nil if all are stored, and else the outcome of each.
+	// PublishBatch publishes one or more messages in order. It returns nil if all are stored, and otherwise the outcome of each.
 	PublishBatch(ctx context.Context, ms []machine.Message) []error
 
 	// PublishAtomic stores all messages in one commit, or none.

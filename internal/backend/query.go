@@ -8,7 +8,7 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Querier looks at queues and changes no message. A queue is named as its users know it, so a name may stand for several shards.
+// Querier reads queues and changes no message. A queue is named as its users know it, so a name may stand for several shards.
 type Querier interface {
 	// Browse appends the next page of a queue to page. It keeps no state: the caller passes the cursor to the next call until that is
 	// Done. A page may be empty before the end.
@@ -19,8 +19,8 @@ type Querier interface {
 	Mark(ctx context.Context, queue string) (Mark, error)
 	// Arrivals is bourse.Broker.Arrivals. The caller has checked limit.
 	Arrivals(ctx context.Context, queue, after string, limit int) (Arrivals, error)
-	// Track returns what a queue knows of a message id, without reading a message. With durable it waits until the end of the message,
-	// if it reports one, is on stable storage.
+	// Track returns the status of a message id without reading the message. With durable it reports a final state only once that is
+	// durable.
 	Track(ctx context.Context, queue, id string, durable bool) (Tracked, error)
 
 	// Stats returns the state of the broker and of all its queues.
@@ -52,7 +52,7 @@ type Browsed struct {
 	Err          error // matches ErrUnreadable; Message and Deaths are then empty
 }
 
-// PageBytes ends a page of Browse: the message that reaches it is the last. A page also has at most machine.BrowsePage messages.
+// PageBytes limits a page of Browse: the message that reaches it is the last. A page also has at most machine.BrowsePage messages.
 const PageBytes = 256 << 10
 
 // BrowseRequest asks for a page of a queue.
@@ -64,15 +64,15 @@ type BrowseRequest struct {
 	Cursor Cursor
 }
 
-// Cursor says how far a Browse has come. The first one has only After, and QueueID if After is the position of a message.
+// Cursor is the progress of a Browse. The first one has only After, and QueueID if After is the position of a message.
 type Cursor struct {
 	QueueID machine.QueueID
 	After   machine.Position
-	End     uint64 // seq of the first message that arrived too late; 0 in the first cursor
+	End     uint64 // seq of the first message that arrived after the Browse began; 0 in the first cursor
 	Done    bool
 }
 
-// TransientSeq separates the numbers of messages: those in the overlay of a durable queue are higher, all others are lower.
+// TransientSeq separates sequence numbers: those in the overlay of a durable queue are higher, and all others are lower.
 const TransientSeq = 1 << 62
 
 // Mark is bourse.Mark. Shards has the id of the first shard and then the last seq of each, with dots between.
@@ -81,8 +81,8 @@ type Mark struct {
 	Shards            string
 }
 
-// Last returns the highest seq that m covers among the messages of a queue that are numbered like seq. The mark of another sharded queue
-// covers none.
+// Last returns the highest sequence number that m covers in a queue, or in its overlay if seq is from there. The mark of another sharded
+// queue covers none.
 func (m Mark) Last(queue machine.QueueID, seq uint64) uint64 {
 	switch {
 	case m.Shards == "" && seq > TransientSeq:

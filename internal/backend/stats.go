@@ -13,7 +13,7 @@ type Stats struct {
 	Schedules                     []ScheduleStats
 	Published, Unroutable, Parked uint64
 	Pending                       int
-	LogDropped                    uint64 // by a logger of the engine that is not the broker's
+	LogDropped                    uint64 // log lines dropped by the engine's own logger
 	Storage                       StorageStats
 	Memory                        MemoryStats
 	Cluster                       ClusterStats

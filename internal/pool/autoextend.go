@@ -9,28 +9,27 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// extender extends the deadlines of a Work's deliveries, with WorkOptions.AutoExtend: those of running handlers, and
-// those that wait for one. It has one timer and no goroutine, however many deliveries there are.
+// extender extends the ack deadlines of one lane's deliveries: those of running handlers, and those that wait in the buffer. It has one
+// timer and no goroutine, however many deliveries there are. Without WorkOptions.AutoExtend only coverTimeout does anything.
 //
-// It looks at them six times in a deadline, and extends those of which a third has passed by a whole deadline. So a
-// handler that returns before that costs nothing in the log. If an extension fails, on a full disk for example, there
-// is time for two more. Without AutoExtend it does nothing.
+// It scans six times per AckDeadline, and renews each deadline of which a third has passed. So a handler that returns sooner costs no log
+// record, and if an extension fails, for example on a full disk, there is time for two retries.
 type extender struct {
-	lane  *lane // fixed, as are clock and auto
+	lane  *lane // fixed, like clock and auto
 	clock *clock.Keeper
 	auto  bool // WorkOptions.AutoExtend
 
 	mu      sync.Mutex // guards below; leaf lock
 	running []*extendable
 	stop    func() bool     // stops the timer
-	next    machine.Instant // when it fires
+	next    machine.Instant // when the timer is due
 	closed  bool
 }
 
-// extendable is a delivery whose handler runs.
+// extendable is a delivery whose handler is running.
 type extendable struct {
 	lease *Lease
-	ctx   *handlerContext // of the handler; when its time is over the delivery is no longer extended
+	ctx   *handlerContext // once it has expired the delivery is no longer extended
 	index int             // in extender.running
 }
 
@@ -44,7 +43,6 @@ func newExtender(l *lane) *extender {
 	return x
 }
 
-// begin adds d, whose handler starts with limit.
 func (x *extender) begin(ctx *handlerContext, d *Lease) *extendable {
 	if !x.auto {
 		return nil
@@ -53,7 +51,7 @@ func (x *extender) begin(ctx *handlerContext, d *Lease) *extendable {
 	defer x.mu.Unlock()
 	e := &extendable{lease: d, ctx: ctx, index: len(x.running)}
 	x.running = append(x.running, e)
-	// Half of the deadline is left at the next look, unless an Update has shortened AckDeadline since the last one.
+	// Normally half of the deadline is left at the next scan. Scan earlier if an Update has shortened AckDeadline since the last one.
 	now := x.clock.Now()
 	if half := (d.Deadline() - now) / 2; x.next > now+half && x.stop() {
 		x.setLocked(time.Duration(half))
@@ -61,7 +59,7 @@ func (x *extender) begin(ctx *handlerContext, d *Lease) *extendable {
 	return e
 }
 
-// end removes a delivery whose handler has returned. An extension that is under way goes on.
+// end removes a delivery whose handler has returned. An extension in flight continues.
 func (x *extender) end(e *extendable) {
 	if !x.auto {
 		return
@@ -75,7 +73,7 @@ func (x *extender) end(e *extendable) {
 	x.running = x.running[:last]
 }
 
-// close ends the extensions, also for handlers that still run.
+// close stops the extensions, even for handlers that are still running.
 func (x *extender) close() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -85,7 +83,6 @@ func (x *extender) close() {
 	}
 }
 
-// minScanInterval is the shortest time between two looks.
 const minScanInterval = time.Millisecond
 
 func (x *extender) setLocked(after time.Duration) {
@@ -97,7 +94,7 @@ func (x *extender) setLocked(after time.Duration) {
 	x.stop = x.clock.AfterFunc(after, x.scan)
 }
 
-// ackDeadline is Queue.AckDeadline as it is now.
+// ackDeadline returns the current Queue.AckDeadline.
 func (x *extender) ackDeadline() time.Duration {
 	t, _ := x.lane.w.Follower.Topology()
 	if def, ok := t.QueueByID(x.lane.Info.Queue.ID); ok {
@@ -106,10 +103,9 @@ func (x *extender) ackDeadline() time.Duration {
 	return x.lane.Info.Queue.AckDeadline // the queue was deleted, and the Work ends
 }
 
-// interval is the time from one look to the next.
 func (x *extender) interval() time.Duration { return x.ackDeadline() / 6 }
 
-// scan extends what is due and sets the next timer. It runs on a goroutine of the clock.
+// scan runs on a timer goroutine.
 func (x *extender) scan() {
 	by := x.ackDeadline()
 	x.extend(by, x.clock.Now()+machine.Instant(by-by/3))
@@ -118,16 +114,16 @@ func (x *extender) scan() {
 	x.setLocked(x.interval())
 }
 
-// extend extends the deliveries whose deadline is at limit or before.
+// extend extends the deliveries whose deadline is not after limit.
 func (x *extender) extend(by time.Duration, limit machine.Instant) {
 	x.mu.Lock()
 	running := slices.Clone(x.running)
 	x.mu.Unlock()
 	for _, e := range running {
-		// An error means that the delivery is over, or that the next look must try again.
+		// Errors are ignored: either the delivery has ended, or the next scan retries.
 		switch {
 		case e.ctx.expired() || e.lease.Deadline() > limit:
-		case e.lease.removed(): // its handler still runs, and may hold a group
+		case e.lease.removed(): // its handler is still running, and may block a message group
 			_ = e.lease.extendUnchecked(by)
 		default:
 			_ = e.lease.Extend(by)
@@ -136,8 +132,8 @@ func (x *extender) extend(by time.Duration, limit machine.Instant) {
 	x.lane.Consumer.ExtendWaiting(by, limit)
 }
 
-// coverTimeout extends d, without AutoExtend, if its handler would have too little time to clean up after the timeout of
-// limit. Otherwise the message would be redelivered while the handler still runs, and its result would not count.
+// coverTimeout extends d if its handler would have too little time to clean up after the timeout of ctx. Otherwise the message would be
+// redelivered while the handler is still running, and the handler's result would not count.
 func (x *extender) coverTimeout(d *Lease, ctx *handlerContext) {
 	whole := x.ackDeadline()
 	left := min(ctx.timeoutAt.Sub(x.clock.Time()), machine.MaxAckDeadline)

@@ -10,37 +10,36 @@ import (
 	"github.com/boursemq/bourse/internal/invariant"
 )
 
-// handlerContext is the ctx of a handler. It ends with context.DeadlineExceeded at the deadline of the delivery, which the
-// contexts of the standard library cannot do: theirs can neither be moved nor follow a Clock.
+// handlerContext is the context of a handler. It ends with context.DeadlineExceeded at the ack deadline of the delivery. The standard
+// library's contexts cannot do that: their deadlines can neither be moved nor follow an injected clock.
 //
-// Most handlers are quick and only ask for the Deadline, if anything. So what ends, a context with its channel and a
-// timer, is made when somebody first asks for more.
+// Most handlers are quick and ask at most for the Deadline, so the real context, its channel and its timer are created on first use.
 type handlerContext struct {
-	values     context.Context // without an end; fixed, as are clock, most and auto
-	clock      *clock.Keeper   // of the broker
-	timeoutAt  time.Time       // the end by a timeout; zero: none
-	autoExtend bool            // WorkOptions.AutoExtend
-	lease      *Lease          // of the delivery; set before it is in work.running
-	index      int             // in work.running; guarded by work.mu
+	values     context.Context // never ends; fixed, like the next three
+	clock      *clock.Keeper
+	timeoutAt  time.Time // zero: no timeout
+	autoExtend bool      // the ack deadline is extended until timeoutAt
+	lease      *Lease    // set before h is in Work.running
+	index      int       // in Work.running; guarded by Work.mu
 
 	once sync.Once
-	ctx  context.Context // what ends; written by once
-	done chan struct{}   // closed when the time is over; written by once
+	ctx  context.Context // the real context; written by once
+	done chan struct{}   // closed on expiry; written by once
 
 	mu         invariant.Mutex // guards below; leaf lock
 	deadline   time.Time
-	generation int // counts moves, so that a timer that was moved just as it fired does nothing
+	generation int // of the timer, so that one which was replaced just as it expired does nothing
 	stopTimer  func() bool
-	err        error                      // not nil: the time is over
+	err        error                      // context.DeadlineExceeded after expiry
 	notify     func()                     // ends ctx with err
-	cancel     context.CancelCauseFunc    // ends ctx for another reason
-	ended      bool                       // nothing happens any more
-	cause      error                      // of that end
-	stopLater  func() bool                // stops the timer of later; nil: there is none
-	inner      map[*handlerContext]func() // the limits that follow this one, each with what ends it
+	cancel     context.CancelCauseFunc    // ends ctx for another reason; nil until ctx exists, before which there is no timer
+	ended      bool                       // expired or canceled
+	cause      error                      // of the cancellation
+	stopLater  func() bool                // stops the timer of later; may be nil
+	inner      map[*handlerContext]func() // the contexts that follow this one, each with the function that ends it
 }
 
-// newHandlerContext returns the ctx of a handler. The time starts with the first move.
+// newHandlerContext returns a context without a deadline. The caller must call setDeadline before it is used.
 func newHandlerContext(values context.Context, clock *clock.Keeper, timeout time.Duration, autoExtend bool) *handlerContext {
 	h := &handlerContext{values: values, clock: clock, autoExtend: autoExtend}
 	if timeout > 0 {
@@ -49,8 +48,7 @@ func newHandlerContext(values context.Context, clock *clock.Keeper, timeout time
 	return h
 }
 
-// Deadline implements context.Context: the end as it is now. With AutoExtend that is the end by Timeout, because the
-// deadline of the delivery is moved before it comes.
+// Deadline returns the current deadline. With AutoExtend that is the timeout, because the ack deadline is extended before it is reached.
 func (h *handlerContext) Deadline() (time.Time, bool) {
 	if h.autoExtend {
 		return h.timeoutAt, true
@@ -58,16 +56,13 @@ func (h *handlerContext) Deadline() (time.Time, bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now := h.clock.Time()
-	return now.Add(h.deadline.Sub(now)), true // with a monotonic reading, which others use to measure the remaining time
+	return now.Add(h.deadline.Sub(now)), true // keeps a monotonic reading, with which callers measure the remaining time
 }
 
-// Done implements context.Context.
 func (h *handlerContext) Done() <-chan struct{} { return h.context().Done() }
 
-// Err implements context.Context.
 func (h *handlerContext) Err() error { return h.context().Err() }
 
-// Value implements context.Context.
 func (h *handlerContext) Value(key any) any {
 	if key == (innermostKey{}) {
 		return h
@@ -75,13 +70,13 @@ func (h *handlerContext) Value(key any) any {
 	return h.context().Value(key)
 }
 
-// innermostKey is the context key of the innermost *timeLimit.
+// innermostKey is the context key of the innermost *handlerContext.
 type innermostKey struct{}
 
-// follow makes t end when ctx does, until stop is called. If a timeLimit ends ctx, t has ended by the time that call
-// returns, which TestClock.Advance relies on. context.AfterFunc alone would end t later, on a goroutine of its own.
+// follow makes h end when ctx does, until stop is called. If an outer handlerContext ends ctx, h has ended by the time that call returns,
+// which TestClock.Advance relies on. context.AfterFunc alone would end h later, on another goroutine.
 func (h *handlerContext) follow(ctx context.Context) (stop func()) {
-	probe, cancel := context.WithCancel(ctx) // unlike ctx it runs no code of the user, so it may be asked under locks
+	probe, cancel := context.WithCancel(ctx) // unlike ctx it runs no user code, so it may be used under locks
 	var once sync.Once
 	end := func() {
 		if err := probe.Err(); errors.Is(err, context.DeadlineExceeded) {
@@ -112,7 +107,6 @@ func (h *handlerContext) follow(ctx context.Context) (stop func()) {
 	}
 }
 
-// endInner passes the end of the ctx on to the limits that follow it.
 func (h *handlerContext) endInner() {
 	h.mu.Lock()
 	inner := h.inner
@@ -123,7 +117,7 @@ func (h *handlerContext) endInner() {
 	}
 }
 
-// later calls f after d, unless the ctx has ended by then.
+// later calls f after d, unless h has ended by then.
 func (h *handlerContext) later(d time.Duration, f func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -132,11 +126,11 @@ func (h *handlerContext) later(d time.Duration, f func()) {
 	}
 }
 
-// context returns what ends.
+// context returns the real context, and creates it on the first call.
 func (h *handlerContext) context() context.Context {
 	h.once.Do(func() {
 		h.done = make(chan struct{})
-		ctx, cancel := context.WithCancelCause(deadlineParent{h}) // calls AfterFunc
+		ctx, cancel := context.WithCancelCause(deadlineParent{h}) // calls deadlineParent.AfterFunc
 		h.mu.Lock()
 		h.ctx, h.cancel = ctx, cancel
 		if !h.ended && !h.deadline.After(h.clock.Time()) {
@@ -157,8 +151,7 @@ func (h *handlerContext) context() context.Context {
 	return h.ctx
 }
 
-// deadlineParent is the parent of the context that ends, because the standard library takes the error of a context only from
-// its parent.
+// deadlineParent is the parent of the real context, which can get DeadlineExceeded as its error only from a parent.
 type deadlineParent struct{ h *handlerContext }
 
 func (p deadlineParent) Deadline() (time.Time, bool) { return p.h.Deadline() }
@@ -171,21 +164,19 @@ func (p deadlineParent) Err() error {
 	return p.h.err
 }
 
-// AfterFunc is called by package context, once and before there is a timer. Without it that package would start a
-// goroutine that waits for Done.
+// AfterFunc is called by package context, once and before there is a timer. It saves a goroutine that would wait for Done.
 func (p deadlineParent) AfterFunc(f func()) (stop func() bool) {
 	p.h.notify = f
 	return func() bool { return false }
 }
 
-// notifyExpired ends the context because the time is over.
 func (h *handlerContext) notifyExpired() {
 	close(h.done)
 	h.notify()
 	h.endInner()
 }
 
-// setDeadline sets the end of the ctx to deadline, or to most if that comes first.
+// setDeadline moves the deadline, but not beyond the timeout.
 func (h *handlerContext) setDeadline(deadline time.Time) {
 	if !h.timeoutAt.IsZero() && h.timeoutAt.Before(deadline) {
 		deadline = h.timeoutAt
@@ -197,7 +188,6 @@ func (h *handlerContext) setDeadline(deadline time.Time) {
 	}
 }
 
-// setTimerLocked sets the timer.
 func (h *handlerContext) setTimerLocked() {
 	if h.stopTimer != nil {
 		h.stopTimer()
@@ -207,14 +197,13 @@ func (h *handlerContext) setTimerLocked() {
 	h.stopTimer = h.clock.At(h.deadline, func() { h.expire(generation) })
 }
 
-// expired reports whether the time is over.
 func (h *handlerContext) expired() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.err != nil || !h.deadline.After(h.clock.Time())
 }
 
-// expire ends the ctx because its time is over. If move is not 0 it does so only if the limit was not moved since.
+// expire ends h with DeadlineExceeded. A timer passes its generation, and any other caller 0.
 func (h *handlerContext) expire(generation int) {
 	h.mu.Lock()
 	if h.ended || generation != 0 && generation != h.generation {
@@ -225,12 +214,12 @@ func (h *handlerContext) expire(generation int) {
 	h.endLocked()
 	started := h.cancel != nil
 	h.mu.Unlock()
-	if started { // otherwise context does it
+	if started { // otherwise the first call of h.context notifies
 		h.notifyExpired()
 	}
 }
 
-// end ends the ctx for another reason.
+// end cancels h.
 func (h *handlerContext) end(cause error) {
 	h.mu.Lock()
 	if !h.ended {
@@ -255,25 +244,24 @@ func (h *handlerContext) endLocked() {
 	}
 }
 
-// Within calls run with a ctx that also ends after timeout, and extends the delivery if its deadline is too early for that.
+// Within calls run with a context that also ends after timeout, and extends the delivery if its ack deadline is too early for that.
 func (l *Lease) Within(ctx context.Context, clock *clock.Keeper, timeout time.Duration, run func(context.Context) error) error {
 	h := newHandlerContext(context.WithoutCancel(ctx), clock, timeout, true)
 	h.setDeadline(h.timeoutAt)
 	defer h.end(nil)
-	if l.ctx != nil && l.ctx.timeoutAt.IsZero() { // otherwise Work keeps the delivery for its timeout
+	if l.ctx != nil && l.ctx.timeoutAt.IsZero() { // otherwise the Work extends the delivery for its own timeout
 		l.lane.extender.coverTimeout(l, h)
 	}
 	defer h.follow(ctx)()
 	return run(timeoutContext{h, ctx})
 }
 
-// timeoutContext is the ctx of a handler behind Timeout.
+// timeoutContext is the context of a handler behind the Timeout middleware.
 type timeoutContext struct {
 	*handlerContext
 	outer context.Context
 }
 
-// Deadline implements context.Context: the earlier of the two ends.
 func (c timeoutContext) Deadline() (time.Time, bool) {
 	if outer, ok := c.outer.Deadline(); ok && outer.Before(c.timeoutAt) {
 		return outer, true

@@ -12,71 +12,66 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// credit is the prefetch of one consumer of a pool: that in a queue, or that in the overlay of a queue.
+// credit is the prefetch that a pool grants to one queue, or to the overlay of a queue:
 //
 //	prefetch = len(held) + claims + spare
 //
-// A queue fills the room that an ack makes at once. So a delivery leaves held, and a lower prefetch is proposed, before
-// the delivery is settled.
+// A queue immediately fills the room that an ack makes. So a delivery leaves held, and the lower prefetch is proposed, before the ack.
 type credit struct {
-	p       *pool // fixed, as lane and overlay are
+	p       *pool // fixed, like lane and overlay
 	lane    *lane
 	overlay bool
 
-	held        map[backend.Ticket]struct{} // deliveries that went to a handler and are unacked; guarded by pool.mu, as all above want
+	held        map[backend.Ticket]struct{} // unacked deliveries that went to a handler; guarded by pool.mu, like all fields before want
 	claims      int                         // free handlers that wait for this queue
-	spare       int                         // credit for idle handlers, which other queues have too
-	backlog     int                         // messages without a claim, as of the last look
-	rateOpens   machine.Instant             // when its Rate allows the next delivery, as of the last look; 0: now
-	requeueCost int                         // 1 if requeueing costs a delivery of its Rate, else 0
-	eager       bool                        // it has spare credit for every idle handler, not a share of them
-	polled      bool                        // it has no spare credit, and idle handlers look for a backlog instead
+	spare       int                         // for idle handlers, which other queues count too
+	backlog     int                         // messages without a claim, as of the last refresh
+	rateOpens   machine.Instant             // when the Rate allows the next delivery, as of the last refresh; 0: now
+	requeueCost int                         // 1 if a requeued delivery counts against the Rate, else 0
+	eager       bool                        // spare covers every idle handler, not a fraction of them
+	polled      bool                        // spare stays 0, and idle handlers poll for a backlog instead
 
 	want    atomic.Int32 // the prefetch; stored under pool.mu
-	claimed atomic.Bool  // claims > 0; likewise
+	claimed atomic.Bool  // claims > 0; stored under pool.mu
 	dry     atomic.Bool  // the queue had nothing to deliver when its log last answered
-	stale   atomic.Bool  // held may have deliveries that the queue has ended
+	stale   atomic.Bool  // held may contain deliveries that the queue has ended
 	silent  atomic.Int32 // calls of pool.passStalledLocked since the log last answered
-	unsure  atomic.Bool  // the queue may have another prefetch than sent
+	unsure  atomic.Bool  // the queue's prefetch may differ from sent
 
 	sending invariant.Mutex // held while a prefetch is proposed; guards sent
 	sent    int32
 }
 
-// newCredit returns the credit of a consumer that is about to attach with p.first.
 func (p *pool) newCredit(l *lane, overlay bool) *credit {
 	c := &credit{p: p, lane: l, overlay: overlay, held: map[backend.Ticket]struct{}{}, spare: int(p.initial), sent: p.initial}
 	c.want.Store(p.initial)
 	return c
 }
 
-// standby reports whether another consumer is the active one. This one then keeps its prefetch, without which it could
-// not be elected.
+// standby reports whether another consumer is the single active one. This one then keeps its prefetch, or it could not be elected.
 func (c *credit) standby() bool {
 	return c.lane.Info.Queue.SingleActiveConsumer && (c.overlay || c.lane.Consumer.Epoch() == 0)
 }
 
-// queueState returns the state of the queue, and false if that is gone.
 func (c *credit) queueState() (backend.Backlog, bool) { return c.lane.Consumer.Backlog(c.overlay) }
 
 const (
-	// trustedBacklog is how many claims one look at a queue is good for.
+	// trustedBacklog is how many claims may be made without a refresh.
 	trustedBacklog = 64
-	// pollInterval is how often idle handlers look at a queue that is polled.
-	pollInterval = 20 * time.Millisecond
-	// minPolledRefill is the time that a Rate must take to allow its Burst again for its queue to be polled. A faster
-	// one would lose more deliveries while the credit is on its way than by a requeue.
+	pollInterval   = 20 * time.Millisecond
+	// minPolledRefill is how long a Rate must take to refill its Burst for the queue to be polled. A faster one would lose more deliveries
+	// while the credit is in flight than to a requeue.
 	minPolledRefill = 100 * time.Millisecond
 )
 
-// refreshLocked reads the state of the queue. It reports whether messages wait for nothing but their groups.
+// refreshLocked reads the state of the queue. It reports whether messages wait only for their message groups.
 func (c *credit) refreshLocked() (grouped bool) {
 	b, ok := c.queueState()
 	if c.backlog = 0; !ok {
 		return false
 	}
 	c.backlog, c.rateOpens = min(b.Deliverable-max(c.claims-b.Buffered, 0), trustedBacklog), b.Opens
-	// A message that must not wait dies without credit, and one for a consumer with priority goes to another.
+	// Without credit a NoWait message would be dead-lettered, and one for a consumer with priority would go to another consumer.
 	c.eager = len(c.p.w.lanes) == 1 || b.NoWait || c.p.w.Priority > 0
 	c.requeueCost, c.polled = 0, false
 	if b.Charged {
@@ -85,14 +80,13 @@ func (c *credit) refreshLocked() (grouped bool) {
 	return b.Grouped
 }
 
-// precedes reports whether the next message of c comes before that of other.
+// precedes reports whether the next message of c is ahead of the next message of other.
 func (c *credit) precedes(other *credit) bool {
 	a, ok := c.queueState()
 	b, otherOK := other.queueState()
 	return ok && (!otherOK || a.Next.Before(&b.Next))
 }
 
-// nextPoll returns in how long a polled queue is looked at again.
 func (c *credit) nextPoll() time.Duration {
 	if c.rateOpens == 0 {
 		return pollInterval
@@ -100,11 +94,11 @@ func (c *credit) nextPoll() time.Duration {
 	return min(max(time.Duration(c.rateOpens-c.p.w.Clock.Now()), time.Millisecond), pollInterval)
 }
 
-// backloggedLocked reports whether a claim would bring a delivery. settling says that one of its deliveries is about to
-// be settled, which may let the next message of its group go.
+// backloggedLocked reports whether a claim would bring a delivery. settling says that a delivery of c is about to be settled, which may
+// unblock the next message of its message group.
 func (c *credit) backloggedLocked(settling bool) bool {
 	if c.spare > 0 || c.silent.Load() >= stalledAfter || c.standby() || c.lane.aside.Load() {
-		return false // with spare credit it delivers unasked
+		return false // with spare credit the queue delivers without a claim
 	}
 	if c.backlog > 0 {
 		return true
@@ -113,7 +107,7 @@ func (c *credit) backloggedLocked(settling bool) bool {
 	return c.backlog > 0 || grouped && settling && c.claims == 0
 }
 
-// claimLocked adds n claims.
+// claimLocked adds n claims; n may be negative.
 func (c *credit) claimLocked(n int) {
 	if was := c.claims > 0; was != (c.claims+n > 0) {
 		c.claimed.Store(!was)
@@ -122,13 +116,13 @@ func (c *credit) claimLocked(n int) {
 	c.p.claims += n
 }
 
-// dropClaimsLocked lets the handlers that wait for this queue turn to others.
+// dropClaimsLocked frees the handlers that wait for this queue to serve others.
 func (c *credit) dropClaimsLocked() {
 	c.backlog, c.spare = 0, c.spare+c.claims
 	c.claimLocked(-c.claims)
 }
 
-// reconcileLocked compares the credit with the queue, if there is a reason to.
+// reconcileLocked compares the credit with the queue if an event has put it in doubt.
 func (c *credit) reconcileLocked() {
 	if c.unsure.Load() {
 		c.p.afterLocked(timerResend, retryPrefetch/10, func() { c.p.changed = append(c.p.changed, c.p.credits...) })
@@ -150,7 +144,7 @@ func (c *credit) reconcileLocked() {
 	case !ok || b.Deliverable > 0:
 	case b.Unacked > len(c.held):
 		c.backlog = 0
-		c.dry.Store(true) // a delivery or an ack is on its way, and causes another step
+		c.dry.Store(true) // a delivery or an ack is in flight, and will cause another step
 	default:
 		c.dropClaimsLocked()
 	}
@@ -160,7 +154,7 @@ func (c *credit) prefetchLocked() int32 {
 	return int32(min(len(c.held)+c.claims+c.spare, machine.MaxPrefetch))
 }
 
-// updateLocked makes pool.unlock send the prefetch, if that has changed.
+// updateLocked makes pool.unlock send the prefetch if it has changed.
 func (c *credit) updateLocked() {
 	if n := c.prefetchLocked(); n != c.want.Load() {
 		c.want.Store(n)
@@ -168,7 +162,7 @@ func (c *credit) updateLocked() {
 	}
 }
 
-// forget stops counting a delivery that is about to be settled while its handler is not free yet. The caller must then call send.
+// forget stops counting a delivery that is about to be settled while its handler is still busy. The caller must then call send.
 func (c *credit) forget(t backend.Ticket) {
 	c.p.mu.Lock()
 	defer c.p.mu.Unlock()
@@ -176,7 +170,7 @@ func (c *credit) forget(t backend.Ticket) {
 	c.want.Store(c.prefetchLocked())
 }
 
-// restore counts a delivery as held for as long as the queue does.
+// restore undoes forget: the delivery counts as held for as long as the queue counts it as unacked.
 func (c *credit) restore(t backend.Ticket) {
 	c.p.mu.Lock()
 	c.held[t] = struct{}{}
@@ -190,10 +184,9 @@ func (c *credit) markStale() {
 	c.p.wake()
 }
 
-// notify receives the events of the consumer that concern its credit.
 func (c *credit) notify(e backend.Event, t backend.Ticket) {
 	switch e {
-	case backend.Aborted, backend.NotExtended: // they concern the handler
+	case backend.Aborted, backend.NotExtended: // see lane.Notify
 	case backend.NotSettled:
 		c.restore(t)
 	case backend.Discarding:
@@ -204,7 +197,7 @@ func (c *credit) notify(e backend.Event, t backend.Ticket) {
 	case backend.Answered:
 		c.answered()
 	case backend.PrefetchUnknown:
-		c.unsure.Store(true) // reviewLocked sends it again after a while
+		c.unsure.Store(true) // reconcileLocked resends it after a backoff
 		c.p.wake()
 	case backend.OverlayAttached:
 		c.lane.hasOverlay.Store(true)
@@ -223,7 +216,7 @@ func (c *credit) answered() {
 	}
 }
 
-// send makes sure that the prefetch is in the log before whatever the caller proposes next. ctx ends the wait for room there.
+// send ensures that the prefetch precedes the caller's next proposal in the log. ctx bounds the wait for room there.
 func (c *credit) send(ctx context.Context) {
 	c.sending.Lock()
 	defer c.sending.Unlock()

@@ -13,31 +13,32 @@ import (
 	"github.com/boursemq/bourse/internal/meter"
 )
 
-// Job is a delivery whose message has been read. The fields below delivery are copies, because the handler may change the delivery.
+// Job is a delivery whose message has been read. The fields after Delivery are copies, because the handler may modify the delivery.
 type Job struct {
 	Lease     *Lease
-	Delivery  any // for the handler
+	Delivery  any // a *bourse.Delivery
 	Queue, ID string
 	Attempt   int // failures before this attempt, plus one
 	Tag       uint64
 	Timeout   time.Duration // Message.Timeout
 }
 
+// handle runs the handler for one job and settles the delivery, even if the handler panics or calls runtime.Goexit.
 func (w *Work) handle(l *lane, j *Job) {
 	d, timeout := j.Lease, cmp.Or(j.Timeout, w.Timeout)
 	ctx := newHandlerContext(w.values, w.Clock, timeout, w.AutoExtend)
 	if ctx.lease = d; !w.begin(ctx) {
 		d.abandonRemoved()
-		return // it returns to the queue with the subscription
+		return // closing the consumer requeues it
 	}
-	if d.removed() { // before begin, so the event Aborted may not have found it
+	if d.removed() { // possibly before begin, when the Aborted event found no handler
 		w.end(ctx)
 		w.free(d)
 		d.abandonRemoved()
 		return
 	}
 	d.ctx = ctx
-	d.syncContext() // the deadline counts from when the message was sent, and it may have waited for this handler
+	d.syncContext() // the deadline counts from the delivery, which may have waited for this handler
 	if w.turns != nil {
 		l.renew(d)
 	}
@@ -63,9 +64,8 @@ func (w *Work) free(d *Lease) {
 	}
 }
 
-// settle settles a delivery with the result of its handler. If the handler stopped because its Work did, its error is
-// no failure of the message. The message is then released as soon as the queue would not send it to this Work again, or
-// returns with the subscription.
+// settle acks, nacks or rejects a delivery as r says. If the handler stopped because its Work did, its error is not a failure of the
+// message. The message is then released once the queue can no longer redeliver it to this Work, or requeued when the consumer closes.
 func (w *Work) settle(l *lane, j *Job, r *result, canceled bool) {
 	d := j.Lease
 	if r.verdict != machine.VerdictAck && (canceled || r.stopped) {
@@ -81,8 +81,8 @@ func (w *Work) settle(l *lane, j *Job, r *result, canceled bool) {
 	case err == nil && (r.verdict == machine.VerdictNack || r.verdict == machine.VerdictReject):
 		w.Log.Debug("a handler failed", "queue", j.Queue, "id", j.ID, "attempt", j.Attempt, "err", r.note)
 	case err != nil && !errors.Is(err, backend.ErrUnknownDelivery):
-		// ErrUnknownDelivery means that the handler has settled the delivery itself. ErrStaleDelivery and ErrClosed
-		// mean that the delivery is over: the message is elsewhere by now, and this result does not count.
+		// ErrUnknownDelivery means that the handler settled the delivery itself. ErrStaleDelivery and ErrClosed mean that the delivery has
+		// ended: the message is elsewhere by now, and this result does not count.
 		if r.verdict == machine.VerdictAck && errors.Is(err, backend.ErrStaleDelivery) && !d.removed() {
 			w.Log.Warn("a handler was done after the deadline of its message, which others have got", "queue", j.Queue, "id", j.ID,
 				"attempt", j.Attempt, "cure", "WorkOptions.AutoExtend, or a longer Queue.AckDeadline")
@@ -92,7 +92,7 @@ func (w *Work) settle(l *lane, j *Job, r *result, canceled bool) {
 	}
 }
 
-// timedCall is call, and records how long that takes. The deadline serves as the stamp: it tells when the message was sent.
+// timedCall is call, with its duration sampled. The deadline serves as the timestamp, since it tells when the message was delivered.
 func (w *Work) timedCall(times *meter.Stopwatch, ctx *handlerContext, j *Job, r *result) {
 	stamp := j.Lease.Deadline()
 	if weight := times.Weight(j.Tag, stamp); weight != 0 {
@@ -102,8 +102,8 @@ func (w *Work) timedCall(times *meter.Stopwatch, ctx *handlerContext, j *Job, r 
 	w.call(ctx, j, r)
 }
 
-// call runs the handler, and makes a result of its error. A panic is a failure, also one in a method of that error. If
-// the handler ends its goroutine call does not return, and r stays as it was.
+// call runs the handler and turns its error into r. A panic is a failure, including one in a method of that error. If the handler calls
+// runtime.Goexit, call does not return and r is unchanged.
 func (w *Work) call(ctx context.Context, j *Job, r *result) {
 	var err error
 	returned := false
@@ -125,7 +125,7 @@ func (w *Work) call(ctx context.Context, j *Job, r *result) {
 		*r = result{verdict: machine.VerdictAck}
 	} else {
 		r.classify(err)
-		r.note = err.Error() // last: if Error panics, the verdict still holds
+		r.note = err.Error() // after classify, whose decision holds even if Error panics
 		if guard.NilPointer(err) {
 			w.warnNil.Do(func() {
 				w.Log.Warn("a handler returned a nil pointer as its error, which counts as a failure: return nil itself",

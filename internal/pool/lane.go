@@ -11,19 +11,19 @@ import (
 	"github.com/boursemq/bourse/internal/meter"
 )
 
-// lane is one consumer of a Work, and its listener.
+// lane is one consumer of a Work, attached to a queue or a shard. It is also that consumer's backend.Listener.
 type lane struct {
-	Receiver   // fixed after attach, as all above aside
+	Receiver   // fixed after Attach, like all fields before aside
 	w          *Work
-	name       string // that the caller has given
+	name       string // of the queue as the caller gave it, even for a shard
 	extender   *extender
-	times      *meter.Stopwatch // of the handlers
-	allCredits [2]*credit       // of the queue and of its overlay; nil without a pool
+	times      *meter.Stopwatch // handler durations
+	allCredits [2]*credit       // for the queue and for its overlay; nil without a pool
 
-	aside      atomic.Bool  // by standAside, for a while
-	stopped    atomic.Bool  // by stop
-	hasOverlay atomic.Bool  // by the event OverlayAttached
-	stoodAside atomic.Int64 // the last period in which it did so for an unknown kind, see handOver
+	aside      atomic.Bool  // standAside has suspended deliveries
+	stopped    atomic.Bool  // stop was called
+	hasOverlay atomic.Bool  // the OverlayAttached event has come
+	stoodAside atomic.Int64 // the last period in which handOver stood aside
 
 	laneTurn   // guarded by turns.mu
 	laneCredit // guarded by pool.mu
@@ -51,10 +51,9 @@ func (l *lane) creditOf(t backend.Ticket) *credit {
 	return l.allCredits[0]
 }
 
-// Wake implements backend.Listener.
 func (l *lane) Wake() { l.Signal.Wake() }
 
-// Ended implements backend.Listener. The deliveries of the lane are lost, or will be now.
+// Ended cancels all handlers of the Work, because the lane's deliveries are being requeued.
 func (l *lane) Ended(err error) {
 	w := l.w
 	w.mu.Lock()
@@ -65,7 +64,6 @@ func (l *lane) Ended(err error) {
 	w.cancelHandlers(err)
 }
 
-// Notify implements backend.Listener.
 func (l *lane) Notify(e backend.Event, t backend.Ticket) {
 	switch c := l.creditOf(t); {
 	case e == backend.Aborted:
@@ -77,7 +75,7 @@ func (l *lane) Notify(e backend.Event, t backend.Ticket) {
 	}
 }
 
-// withHandler calls f with the ctx of the handler that has a delivery, if there is one.
+// withHandler calls f with the context of the handler that has the delivery, if any.
 func (l *lane) withHandler(t backend.Ticket, f func(*handlerContext)) {
 	l.w.mu.Lock()
 	defer l.w.mu.Unlock()
@@ -88,19 +86,18 @@ func (l *lane) withHandler(t backend.Ticket, f func(*handlerContext)) {
 	}
 }
 
-// stop ends the flow of deliveries. The channel is closed when the queue has been told.
+// stop ends the flow of deliveries. The channel is closed once the queue knows.
 func (l *lane) stop() <-chan struct{} {
 	l.stopped.Store(true)
 	return l.Consumer.Stop()
 }
 
-// poll takes a delivery from the buffer, if there is one.
 func (l *lane) poll() (got backend.Delivery, ok bool, err error) {
 	got, ok, err = l.Consumer.Next()
 	return got, ok, l.Describe("next", err)
 }
 
-// read reads the message of a delivery. If that has ended meanwhile the job has no lease, and there is no error.
+// read reads the message of a delivery. If the delivery has ended meanwhile, it returns a job without a lease and no error.
 func (l *lane) read(got backend.Delivery) (Job, error) {
 	j, err := l.w.Read(l.Consumer, got)
 	if err == nil {
@@ -122,7 +119,7 @@ func (l *lane) next(ctx context.Context) (j Job, err error) {
 	return j, err
 }
 
-// only returns the one job of a WorkOne, if there is one. The queue sends no other after it.
+// only returns the job of a WorkOne, if there is one. The queue delivers nothing after it.
 func (l *lane) only() (Job, error) {
 	l.Consumer.AwaitSteps()
 	got, ok, err := l.poll()
@@ -139,7 +136,7 @@ func (l *lane) only() (Job, error) {
 	return j, err
 }
 
-// renew gives a delivery a whole deadline again if it has spent a tenth of it waiting for a handler.
+// renew restarts the ack deadline of a delivery that has spent a tenth of it waiting for a handler.
 func (l *lane) renew(d *Lease) {
 	if whole := l.extender.ackDeadline(); d.Deadline()-l.w.Clock.Now() < machine.Instant(whole-whole/10) {
 		_ = d.Extend(whole) // after an error the old deadline holds
@@ -152,9 +149,9 @@ func (l *lane) othersHaveRoom() bool {
 	return room
 }
 
-// standAside makes the queue send this consumer nothing for a while, so that what it gives back goes to others. When the queue knows
-// that, it calls meanwhile on a goroutine of its own. When that has returned, the consumer gets messages again and back is closed. It
-// returns nil if the consumer stands aside already, or the Work is over.
+// standAside suspends deliveries to this consumer, so that what it requeues goes to others. Once the queue knows, meanwhile runs on a new
+// goroutine. When it returns, deliveries resume and resumed is closed. The result is nil if the lane already stands aside, or the Work is
+// closing.
 func (l *lane) standAside(meanwhile func()) (resumed <-chan struct{}) {
 	if !l.aside.CompareAndSwap(false, true) {
 		return nil
@@ -162,7 +159,7 @@ func (l *lane) standAside(meanwhile func()) (resumed <-chan struct{}) {
 	done := make(chan struct{})
 	if !l.w.spawn(func() {
 		defer close(done)
-		if p := l.w.pool; p != nil { // which gives no credit to a lane that stands aside
+		if p := l.w.pool; p != nil { // the pool gives no credit to a lane that stands aside
 			p.step()
 			meanwhile()
 			l.aside.Store(false)
@@ -180,5 +177,5 @@ func (l *lane) standAside(meanwhile func()) (resumed <-chan struct{}) {
 	return done
 }
 
-// retryPrefetch is the pause after the log has not taken the prefetch of a consumer that comes back.
+// retryPrefetch is the backoff after the log has refused to restore a prefetch.
 const retryPrefetch = time.Second

@@ -11,42 +11,42 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// States of a lease.
+// The values of Lease.state.
 const (
 	leaseOpen uint32 = iota
 	leaseSettled
 	leaseAuto // acked by SubscribeOptions.AutoAck
 )
 
-// Lease is the consumer's side of a delivery. It makes sure that the delivery is settled once, and keeps the credit and the ctx of a
-// handler in step with it. The zero value belongs to a delivery that a test has made, and cannot be settled.
+// Lease is the consumer's side of an unacked delivery. It ensures that the delivery is settled once, and keeps the pool's credit and the
+// handler's context in step with it. The zero value belongs to a delivery that a test has built, and cannot be settled.
 type Lease struct {
-	Consumer backend.Consumer // fixed, as all above lane
+	Consumer backend.Consumer // fixed, like Ticket and id
 	Ticket   backend.Ticket
-	id       string          // of the message; the receiver may change that in the delivery
-	lane     *lane           // nil unless it belongs to a Work; set before the handler runs, as limit is
-	ctx      *handlerContext // the ctx of the handler
+	id       string // of the message; a copy, because the handler may modify the delivery
+	lane     *lane  // nil outside a Work; set before the handler runs, like ctx
+	ctx      *handlerContext
 
-	deadline atomic.Int64 // an instant
+	deadline atomic.Int64 // a machine.Instant
 	state    atomic.Uint32
-	left     atomic.Bool            // its credit no longer counts it, see leave
-	Result   atomic.Pointer[string] // nil: none
+	left     atomic.Bool            // the credit no longer counts it, see leaveCredit
+	Result   atomic.Pointer[string] // from Delivery.SetResult; may be nil
 
-	unacked atomic.Bool // a verdict other than an ack was accepted; verdict and note may be read from then on
+	unacked atomic.Bool // a nack, reject or release was accepted; verdict and note may be read from then on
 	verdict machine.Verdict
 	note    string
 }
 
-// Open makes l the lease of a delivery whose message has that ID.
+// Open initializes l for a delivery whose message has the given id.
 func (l *Lease) Open(c backend.Consumer, d *backend.Delivery, id string) {
 	l.Consumer, l.Ticket, l.id = c, d.Ticket, id
 	l.deadline.Store(int64(d.Deadline))
 }
 
-// Deadline returns the deadline.
+// Deadline returns the current ack deadline.
 func (l *Lease) Deadline() machine.Instant { return machine.Instant(l.deadline.Load()) }
 
-// Check returns why the delivery cannot be settled any more, as far as that is known here.
+// Check returns why the delivery can no longer be settled, as far as that is known without asking the queue.
 func (l *Lease) Check() error {
 	switch state := l.state.Load(); {
 	case l.Consumer == nil || state == leaseSettled:
@@ -57,7 +57,7 @@ func (l *Lease) Check() error {
 	return l.Consumer.Check(l.Ticket)
 }
 
-// begin reserves the delivery for one verdict. Unless that is accepted, the caller must call reopen.
+// begin reserves the delivery for one settlement. If that is not accepted, the caller must call reopen.
 func (l *Lease) begin(ctx context.Context) error {
 	if err := l.Check(); err != nil {
 		if errors.Is(err, backend.ErrStaleDelivery) {
@@ -77,12 +77,12 @@ func (l *Lease) reopen() {
 	l.state.Store(leaseOpen)
 }
 
-// Settle settles the delivery without waiting for the answer.
+// Settle acks, nacks, rejects or releases the delivery without waiting for the commit.
 func (l *Lease) Settle(v machine.Verdict, pause time.Duration, note string) error {
 	return l.Send(context.Background(), &backend.Settlement{Verdict: v, Pause: pause, Note: note})
 }
 
-// Send completes s and passes it to the queue.
+// Send fills in the ticket and the result of s, and proposes it.
 func (l *Lease) Send(ctx context.Context, s *backend.Settlement) error {
 	if err := l.begin(ctx); err != nil {
 		return err
@@ -132,14 +132,14 @@ func (l *Lease) AckAndPublish(ctx context.Context, source backend.Source, diedIn
 // removed reports whether the message was cancelled or aborted.
 func (l *Lease) removed() bool { return l.Consumer.Withdrawn(l.Ticket).Removed() }
 
-// abandonRemoved lets go of a delivery whose message was removed, so that its message group need not wait for the deadline.
+// abandonRemoved gives up a delivery whose message was removed, so that its message group need not wait for the ack deadline.
 func (l *Lease) abandonRemoved() {
 	if l.removed() {
 		l.Consumer.Abandon(l.Ticket)
 	}
 }
 
-// Extend moves the deadline to by from now, unless the delivery is known to be over.
+// Extend moves the ack deadline to by from now, unless the delivery is known to have ended.
 func (l *Lease) Extend(by time.Duration) error {
 	if err := l.Check(); err != nil {
 		return err
@@ -147,8 +147,8 @@ func (l *Lease) Extend(by time.Duration) error {
 	return l.extendUnchecked(by)
 }
 
-// extendUnchecked moves the end of the handler's ctx at once, because the old one might come before the answer. If the extension then
-// fails, lane.Notify ends the ctx.
+// extendUnchecked moves the handler's deadline at once, because the old one might pass before the extension commits. If the extension then
+// fails, lane.Notify ends the context.
 func (l *Lease) extendUnchecked(by time.Duration) error {
 	until, err := l.Consumer.Extend(l.Ticket, by)
 	if err == nil {
@@ -158,14 +158,14 @@ func (l *Lease) extendUnchecked(by time.Duration) error {
 	return err
 }
 
-// syncContext sets the end of the handler's ctx to the deadline, on the time that no correction of the clock changes.
+// syncContext sets the deadline of the handler's context to the ack deadline, converted from the cluster's time to this process's.
 func (l *Lease) syncContext() {
 	if l.ctx != nil {
 		l.ctx.setDeadline(time.Unix(0, int64(l.Deadline()-l.ctx.clock.Skew())))
 	}
 }
 
-// credit returns the credit that counts the delivery, or nil.
+// credit returns the credit that counts the delivery, or nil if there is no pool.
 func (l *Lease) credit() *credit {
 	if l.lane == nil {
 		return nil
@@ -173,17 +173,17 @@ func (l *Lease) credit() *credit {
 	return l.lane.creditOf(l.Ticket)
 }
 
-// leaveCredit is called before the delivery is settled, in whichever way. ctx ends the wait for room in the log.
+// leaveCredit must precede every settlement, see credit. ctx bounds the wait for room in the log.
 func (l *Lease) leaveCredit(ctx context.Context) {
 	if c := l.credit(); c != nil {
-		if !l.left.Swap(true) { // the handler settles it, and is not free yet
+		if !l.left.Swap(true) { // the handler settles the delivery itself, and is not free yet
 			c.forget(l.Ticket)
 		}
 		c.send(ctx)
 	}
 }
 
-// rejoinCredit undoes leave, if the delivery could not be settled.
+// rejoinCredit undoes leaveCredit if the delivery could not be settled.
 func (l *Lease) rejoinCredit() {
 	if c := l.credit(); c != nil && l.left.Swap(false) {
 		c.restore(l.Ticket)

@@ -9,16 +9,15 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// result is what the outcome of a handler means for its delivery. It has plain values only, so that using it calls no
-// code of the user.
+// result says how to settle the delivery of a handler that has returned. It holds only plain values, so using it runs no user code.
 type result struct {
 	verdict machine.Verdict // VerdictAck, VerdictNack, VerdictReject or VerdictRelease
-	backoff time.Duration   // of VerdictNack; negative: that of Queue.Retry
-	note    string          // the text of the error
+	backoff time.Duration   // for VerdictNack; negative: use Queue.Retry
+	note    string          // the error text
 	stopped bool            // the handler stopped because its Work did
 }
 
-// classify changes r, which is a nack, to what the error of a handler asks for.
+// classify changes r, which must be a nack, to what the handler's error asks for.
 func (r *result) classify(err error) {
 	var reject Rejection
 	var retry RetryAfter
@@ -27,12 +26,12 @@ func (r *result) classify(err error) {
 		r.verdict, r.backoff = machine.VerdictReject, 0
 	case errors.As(err, &retry):
 		r.backoff = retry.Pause
-	case errors.Is(err, backend.ErrUnknownKind): // Mux has released it already, unless that failed
+	case errors.Is(err, backend.ErrUnknownKind): // Mux has already released it, unless that failed
 		r.verdict, r.backoff = machine.VerdictRelease, maxUnknownDelay
 	}
 }
 
-// stopped reports whether err, which r was classified by, says that the handler stopped because its Work did.
+// stopped reports whether the handler returned err because its Work is stopping. r must be classified by err.
 func (w *Work) stopped(r *result, err error) bool {
 	if r.verdict != machine.VerdictNack || r.backoff >= 0 {
 		return false
@@ -47,14 +46,14 @@ func (w *Work) stopped(r *result, err error) bool {
 	}
 }
 
-// Rejection is an error that makes the message dead at once.
+// Rejection is a handler's error that dead-letters the message without a retry.
 type Rejection struct{ Cause error }
 
 func (r Rejection) Error() string { return r.Cause.Error() }
 
 func (r Rejection) Unwrap() error { return r.Cause }
 
-// RetryAfter is an error that says how long the message pauses.
+// RetryAfter is a handler's error that sets the backoff before the next attempt.
 type RetryAfter struct {
 	Cause error
 	Pause time.Duration
@@ -64,7 +63,7 @@ func (r RetryAfter) Error() string { return r.Cause.Error() }
 
 func (r RetryAfter) Unwrap() error { return r.Cause }
 
-// JobEnd is what a call of a handler has meant for its message.
+// JobEnd is the outcome of a call of a handler, as middleware reports it.
 type JobEnd byte
 
 const (
@@ -76,11 +75,11 @@ const (
 	EndUnknownKind
 )
 
-// errTooLate is the error of a handler that returned nil when its message had been requeued already.
+// errTooLate is reported for a handler that returned nil after its message was requeued.
 var errTooLate = errors.New("the handler returned after the deadline of the delivery")
 
-// Outcome returns what the call of a handler that returned err has meant, and the error to report for it.
-// The handler's error decides only if nothing has ended the delivery before, as in work.settle.
+// Outcome returns the outcome of a handler that returned err, and the error to report. As in Work.settle, err decides only if nothing has
+// ended the delivery before.
 func (l *Lease) Outcome(err error) (JobEnd, error) {
 	var why backend.Withdrawal
 	if l.Consumer != nil {

@@ -6,8 +6,8 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// planLocked finds a use for each free handler that has no claim. last is the credit whose handler has just become
-// free, or nil.
+// planLocked gives a claim or spare credit to each free handler without a claim. last is the credit whose handler has just finished, or
+// nil.
 func (p *pool) planLocked(last *credit) {
 	if p.closed || p.w.intake.Err() != nil {
 		return
@@ -19,7 +19,7 @@ func (p *pool) planLocked(last *credit) {
 	}
 	idle, surplus := p.free-p.claims, 0
 	if last != nil && last.spare < min(idle, max(idle/len(p.credits), 2)) {
-		last.spare++ // its prefetch stays as it is; with 2, a trickle of jobs needs no command at all
+		last.spare++ // keeps its prefetch unchanged; with at least 2, a trickle of jobs needs no command at all
 	}
 	for _, c := range p.credits {
 		switch {
@@ -44,8 +44,8 @@ func (p *pool) planLocked(last *credit) {
 	}
 }
 
-// claimLocked makes a claim on the queue whose turn it is, and returns false if none has a backlog. Of the shards of one
-// queue it chooses the one with the fewest jobs here, which is often that of last and then needs no command.
+// claimLocked makes a claim on the queue whose turn it is, and returns false if none has a backlog. Among the shards of a queue it chooses
+// the one with the fewest jobs in this Work, which is often that of last and then needs no command.
 func (p *pool) claimLocked(last *credit) bool {
 	for i, s := range p.shares {
 		var best *credit
@@ -69,8 +69,8 @@ func (p *pool) claimLocked(last *credit) bool {
 	return false
 }
 
-// Taking back spare credit costs a command for each queue, and giving it again another. A pool with many shards and few
-// handlers would pay that for every job. So it trims one queue in each trimEach on average, and at once up to trimBurst.
+// Revoking spare credit costs one command per queue, and granting it again another. A pool with many shards and few handlers would pay that
+// for every job. So trimming is rate-limited: one queue per trimEach, with bursts of trimBurst.
 const (
 	trimEach  = machine.Instant(time.Millisecond)
 	trimBurst = 256 * trimEach
@@ -95,10 +95,10 @@ func (p *pool) trimLocked(idle, n int) {
 	}
 }
 
-// stalledAfter is at which call of passStalledLocked without an answer of its log a queue loses its claims.
+// stalledAfter is the number of calls of passStalledLocked after which a queue whose log does not answer loses its claims.
 const stalledAfter = 2
 
-// passStalledLocked frees the handlers that wait for a log which does not answer. The queue gets no claims until it does.
+// passStalledLocked frees the handlers that wait for a stalled log. Its queue gets no claims until the log answers.
 func (p *pool) passStalledLocked() {
 	for _, c := range p.credits {
 		if c.claims > 0 && c.silent.Add(1) >= stalledAfter {
@@ -107,10 +107,10 @@ func (p *pool) passStalledLocked() {
 	}
 }
 
-// laneCredit is what a pool knows of a lane.
+// laneCredit is the state that a pool keeps for a lane.
 type laneCredit struct {
 	share   *share
-	credits []*credit // those of both that the pool has adopted
+	credits []*credit // those of lane.allCredits that the pool has adopted
 	served  uint64    // pool.served at its last job
 }
 
@@ -120,7 +120,7 @@ func (l *lane) precedesLocked(other *lane) bool {
 	return n < m || n == m && l.served < other.served
 }
 
-// backloggedLocked returns the credit through which the next message of the lane would come, or nil if there is none.
+// backloggedLocked returns the credit through which the lane's next message would come, or nil.
 func (l *lane) backloggedLocked(last *credit) (found *credit) {
 	for _, c := range l.credits {
 		if c.backloggedLocked(c == last) && (found == nil || c.precedes(found)) {

@@ -12,45 +12,43 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// pool feeds the handlers of a Work with the default prefetch. No delivery waits for a handler, so Rate, TTL, Pause and
-// all else that a queue does apply to a job until its handler starts.
+// pool feeds the handlers of a Work that has the default prefetch. No delivery waits for a handler, so the queue's Rate, TTL and Pause
+// apply to a job until its handler starts. The pool sets the prefetch of each consumer, see credit. A free handler is in one of two states:
 //
-// The pool sets the prefetch of each consumer, see credit. A free handler is in one of two states:
+//   - It has a claim: the queue whose turn it is showed a backlog, and got credit for one more delivery. Claims never exceed the free
+//     handlers.
+//   - It is idle, because no queue had a backlog. Every queue then has spare credit, so the next message is delivered at once, wherever it
+//     arrives.
 //
-//   - It has a claim: the local replica showed a backlog in the queue whose turn it is, and that queue got credit for
-//     one more delivery. Claims never exceed the free handlers.
-//   - It is idle, since no queue had a backlog. Every queue then has spare credit, so that the next message is
-//     delivered at once, wherever it arrives.
-//
-// Spare credit can bring more deliveries than there are idle handlers. This excess is requeued at once, and its queue
-// loses its spare credit first, so the message does not come back until a handler is free.
+// Spare credit can bring more deliveries than there are idle handlers. This excess is requeued at once. Its queue loses its spare credit
+// first, so the message does not come back until a handler is free.
 type pool struct {
-	w       *Work          // fixed, as all above stepping
-	signal  backend.Signal // that of all its subscriptions
+	w       *Work          // fixed, like all fields before stepping
+	signal  backend.Signal // shared by all lanes
 	initial int32          // the prefetch with which a consumer attaches
 	more    chan struct{}  // capacity 1: ready has a job, or the pool is closed
 
-	stepping invariant.Mutex // held by step; guards the slices below; taken before all other locks
+	stepping invariant.Mutex // held by step; guards the three scratch slices
 	started  []assigned
 	offered  []assigned
 	popped   []backend.Delivery
 
-	mu      invariant.Mutex // guards below, and parts of each credit; taken under credit.sending, before the locks of the backend
+	mu      invariant.Mutex // guards below, and some fields of each credit and lane
 	shares  shares
 	credits []*credit
 	changed []*credit  // those whose prefetch must be sent, see unlock
 	ready   []assigned // ready[taken:] are the jobs that free handlers are about to take
 	taken   int
 	free    int             // handlers without a job
-	claims  int             // of all credits
-	served  uint64          // counts claims, for lane.served
+	claims  int             // the sum over all credits
+	served  uint64          // counts turns, for laneCredit.served
 	trimmed machine.Instant // see trimLocked
 	timers  [poolTimers]func() bool
-	tickets []backend.Ticket // reused by reviewLocked
+	tickets []backend.Ticket // scratch for credit.reconcileLocked
 	closed  bool
 }
 
-// assigned is a delivery with the consumer that has got it.
+// assigned is a delivery with the credit that brought it.
 type assigned struct {
 	from  *credit
 	got   backend.Delivery
@@ -68,14 +66,14 @@ const (
 
 func newPool(w *Work, lanes int, signal backend.Signal) *pool {
 	n := w.Concurrency
-	p := &pool{w: w, signal: signal, initial: 1, more: make(chan struct{}, 1), free: n} // a consumer without a prefetch is one of Get
+	p := &pool{w: w, signal: signal, initial: 1, more: make(chan struct{}, 1), free: n} // prefetch 0 would mean the consumer of Get
 	if lanes == 1 {
 		p.initial = int32(n)
 	}
 	return p
 }
 
-// open begins to serve the lanes, which are all subscribed, and requeues what they have got in excess.
+// open starts serving the lanes, which must all be attached, and requeues their excess.
 func (p *pool) open(all shares) {
 	p.mu.Lock()
 	p.shares = all
@@ -91,7 +89,7 @@ func (p *pool) adoptLocked(c *credit) {
 	c.refreshLocked()
 }
 
-// dispatch takes the steps that no free handler takes, until intake ends.
+// dispatch runs the steps that no free handler runs, until intake ends.
 func (p *pool) dispatch() {
 	for {
 		select {
@@ -104,7 +102,7 @@ func (p *pool) dispatch() {
 	}
 }
 
-// close ends the changes of credit, and lets the handlers end. p may be nil.
+// close freezes the credit and lets the handler goroutines end. p may be nil.
 func (p *pool) close() {
 	if p == nil {
 		return
@@ -127,8 +125,8 @@ func (p *pool) close() {
 
 func (p *pool) wake() { p.signal.Wake() }
 
-// take waits for a job, and returns false when there will be none. A handler that is running takes the next job before a
-// sleeping one is woken for it. With a channel of jobs each ack would wake the log, and throughput would be halved.
+// take waits for a job, and returns false if there will be none. A running handler goroutine takes the next job before a sleeping one is
+// woken for it. With a channel of jobs each ack would wake the log's writer, which halves the throughput.
 func (p *pool) take() (a assigned, ok bool) {
 	for {
 		p.mu.Lock()
@@ -152,8 +150,7 @@ func (p *pool) take() (a assigned, ok bool) {
 	}
 }
 
-// next waits for the job of a free handler. The lane is nil when the pool is closed. If the job has no lease the handler
-// is free again.
+// next waits for a free handler's next job. The lane is nil once the pool is closed. After an error the handler counts as free again.
 func (p *pool) next() (*lane, Job, error) {
 	for a, ok := p.take(); ok; a, ok = p.take() {
 		c := a.from
@@ -168,7 +165,7 @@ func (p *pool) next() (*lane, Job, error) {
 		}
 		j, err := c.lane.read(a.got)
 		if j.Lease == nil {
-			c.markStale() // the queue may count the delivery until its deadline
+			c.markStale() // the queue may count the delivery until its ack deadline
 			p.finished(c, nil)
 		}
 		if j.Lease != nil || err != nil {
@@ -178,8 +175,8 @@ func (p *pool) next() (*lane, Job, error) {
 	return nil, Job{}, nil
 }
 
-// finished makes a handler free that had a job of c. It is called before the result is proposed, so that the room which
-// the result makes in the queue goes to the queue whose turn it is. l is nil if there will be no result.
+// finished frees a handler that had a job of c. It is called before the ack is proposed, so that the free handler goes to the queue whose
+// turn it is and not back to c. l is nil if the delivery will not be settled.
 func (p *pool) finished(c *credit, l *Lease) {
 	leaves := l != nil && !l.left.Swap(true)
 	p.mu.Lock()
@@ -192,7 +189,7 @@ func (p *pool) finished(c *credit, l *Lease) {
 	p.unlock()
 }
 
-// unlock unlocks mu, and then sends the prefetches that have changed.
+// unlock releases mu, and then sends the prefetches that have changed.
 func (p *pool) unlock() {
 	var room [4]*credit
 	changed := append(room[:0], p.changed...)
@@ -203,8 +200,7 @@ func (p *pool) unlock() {
 	}
 }
 
-// step gives the deliveries that have come to handlers, requeues the excess, and renews the credit. It reports whether
-// there were any.
+// step hands new deliveries to handlers, requeues the excess and renews the credit. It reports whether there were any deliveries.
 func (p *pool) step() bool {
 	p.stepping.Lock()
 	defer p.stepping.Unlock()
@@ -239,7 +235,7 @@ func (p *pool) step() bool {
 	return len(p.started)+len(excess) > 0
 }
 
-// collectLocked empties the buffers of a lane. Deliveries that were claimed start, and the others are offered.
+// collectLocked empties the buffer of a lane. Claimed deliveries start, and the others are offered to idle handlers.
 func (p *pool) collectLocked(l *lane) {
 	p.popped, _ = l.Consumer.NextBatch(p.popped[:0], math.MaxInt) // with credit there is no error
 	if len(l.credits) == 1 && l.hasOverlay.Load() {
@@ -265,7 +261,7 @@ func (p *pool) startLocked(a assigned) {
 // admitLocked starts an offered delivery for each idle handler, and returns the excess.
 func (p *pool) admitLocked() (excess []assigned) {
 	n := min(p.free-p.claims, len(p.offered))
-	if n < len(p.offered) { // those first whose requeueing would cost a delivery of their Rate
+	if n < len(p.offered) { // prefer those whose requeue would count against a Rate
 		slices.SortStableFunc(p.offered, func(a, b assigned) int { return b.from.requeueCost - a.from.requeueCost })
 	}
 	for _, a := range p.offered[:n] {
@@ -277,13 +273,13 @@ func (p *pool) admitLocked() (excess []assigned) {
 	}
 	for _, a := range p.offered[n:] {
 		a.from.spare = 0
-		a.from.stale.Store(true) // a running job may have ended in the queue, and left room there
+		a.from.stale.Store(true) // the queue may have ended the delivery of a running job, which left room there
 	}
 	return p.offered[n:]
 }
 
-// requeue returns the excess to its queues. The channel is closed when their logs have that, or after turnPatience. The
-// jobs that came with the excess wait for it: if one of them kills the process, no other job counts a failure.
+// requeue returns the excess to its queues. The channel is closed once that has committed, or after stallTimeout. The jobs that came with
+// the excess wait for it, so that if one of them kills the process, the excess counts no failure.
 func (p *pool) requeue(excess []assigned) <-chan struct{} {
 	if len(excess) == 0 {
 		return nil
@@ -313,7 +309,7 @@ func (p *pool) requeue(excess []assigned) <-chan struct{} {
 	return done
 }
 
-// afterLocked sets one of the timers, unless that is set. It calls f, if there is one, with mu held, and causes a step.
+// afterLocked sets a timer unless it is already set. The timer calls f, which may be nil, with mu held, and then causes a step.
 func (p *pool) afterLocked(timer int, d time.Duration, f func()) {
 	if p.timers[timer] != nil || p.closed {
 		return

@@ -7,14 +7,14 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 )
 
-// Receiver is a consumer with the signal that wakes the goroutines which wait for its deliveries.
+// Receiver adds blocking receives to a consumer. Subscription uses it too.
 type Receiver struct {
 	Consumer backend.Consumer
 	Info     backend.ConsumerInfo
 	Signal   backend.Signal
 }
 
-// Attach attaches the consumer. The Wake of the listener must be that of r.signal.
+// Attach attaches the consumer. The listener's Wake must wake r.Signal.
 func (r *Receiver) Attach(ctx context.Context, source backend.Source, queue string, opts backend.AttachOptions, to backend.Listener) error {
 	c, err := source.Attach(ctx, queue, opts, to)
 	if err != nil {
@@ -24,10 +24,8 @@ func (r *Receiver) Attach(ctx context.Context, source backend.Source, queue stri
 	return nil
 }
 
-// Await calls take each time that there may be a delivery, until it has one or fails, or ctx ends.
-//
-// A goroutine whose ctx has ended may just have received the signal. It passes that on, or another one could sleep although the buffer
-// is not empty.
+// Await calls take whenever there may be a delivery, until take succeeds or fails, or ctx ends. A goroutine whose ctx has ended may just
+// have consumed the signal. It passes the signal on, or another goroutine could sleep although the buffer is not empty.
 func (r *Receiver) Await(ctx context.Context, take func() (bool, error)) error {
 	for {
 		if err := ctx.Err(); err != nil {
@@ -53,7 +51,7 @@ func (r *Receiver) AwaitOne(ctx context.Context) (got backend.Delivery, err erro
 	return got, err
 }
 
-// Describe adds the queue and the operation to err, unless that is nil.
+// Describe adds the queue and the operation to a non-nil error.
 func (r *Receiver) Describe(op string, err error) error {
 	if err == nil {
 		return nil

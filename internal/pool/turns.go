@@ -10,46 +10,47 @@ import (
 	"github.com/boursemq/bourse/internal/invariant"
 )
 
-// turns decides which lane a free handler serves next, in a Work with several lanes and an explicit prefetch. Deliveries wait in the
-// buffers of the lanes, and the share that is due first and has one is served.
+// turns decides which lane a free handler serves next, in a Work with several lanes and an explicit prefetch. Deliveries wait in the lanes'
+// buffers, and the first share in order that has one is served.
 //
-// An empty buffer does not mean an empty queue: the next delivery comes only when the log has the verdict on an earlier one. If the turn
-// passed on then, a Work with one handler would serve two queues alternately, whatever their weights. So the handlers wait for that.
+// An empty buffer does not mean an empty queue: the next delivery comes only once the ack of an earlier one has committed. If the turn
+// passed on meanwhile, a Work with one handler would alternate between two queues whatever their weights. So the handlers wait for the
+// commit.
 type turns struct {
-	w      *Work          // fixed, as signal is
-	signal backend.Signal // that of all its subscriptions
+	w      *Work          // fixed, like signal
+	signal backend.Signal // shared by all lanes
 
-	mu       invariant.Mutex // guards below, and the laneTurn of each lane; taken before the locks of the backend
+	mu       invariant.Mutex // guards below, and each lane's laneTurn
 	shares   shares
-	starting []*lane     // those that have not had a whole prefetch yet
-	parked   []*lane     // those that stand aside until a handler is free
-	free     int         // handlers that are in next
-	stop     func() bool // stops the timer of look; nil: there is none
+	starting []*lane     // lanes that have not yet delivered a full prefetch
+	parked   []*lane     // lanes that stand aside until a handler is free
+	free     int         // handlers that are in wait
+	stop     func() bool // stops the timer of parkWaiting; nil if none is set
 	closed   bool
 }
 
-// laneTurn is what turns knows of a lane.
+// laneTurn is the state that turns keeps for a lane.
 type laneTurn struct {
-	taken   int32           // deliveries, up to the prefetch
+	taken   int32           // deliveries, counted up to the prefetch
 	settled bool            // a handler has returned since the queue was last asked
 	asking  bool            // a goroutine waits for the log
-	awaited bool            // and the handlers wait for that goroutine
-	head    backend.Ticket  // the head of the buffer at the last look
+	awaited bool            // the handlers wait for that goroutine
+	head    backend.Ticket  // of the buffer at the last parkWaiting
 	wanted  chan struct{}   // of a parked lane; closed when a handler is free
 	resumed <-chan struct{} // of a parked lane; see standAside
 }
 
-// stallTimeout is how long the handlers wait for the log of one queue while another has messages. It is also the time between two looks.
+// stallTimeout is how long handlers wait for the log of one queue while another queue has a backlog. It is also parkWaiting's interval.
 const stallTimeout = time.Second
 
 func newTurns(w *Work, order shares, signal backend.Signal) *turns {
-	starting := slices.Clone(w.lanes) // in the same order in each process, see suspectLocked
+	starting := slices.Clone(w.lanes) // sorted, so that suspectLocked sees the same order in every process
 	slices.SortFunc(starting, func(a, b *lane) int { return cmp.Compare(a.Info.Queue.ID, b.Info.Queue.ID) })
 	return &turns{w: w, signal: signal, shares: order, starting: starting}
 }
 
-// next is lane.next for all lanes. last is the lane that this handler has served before, or nil. An error comes with its lane,
-// unless it is that of ctx.
+// next waits for the next job of any lane. last is the lane that this handler served before, or nil. An error comes with its lane, unless
+// it is ctx.Err().
 func (t *turns) next(ctx context.Context, last *lane) (*lane, Job, error) {
 	for {
 		l, got, err := t.wait(ctx, last)
@@ -127,9 +128,9 @@ func (t *turns) pollLocked(l *lane) (backend.Delivery, bool, error) {
 	return got, ok, err
 }
 
-// suspectLocked returns the lane to serve out of turn, or nil. A message that kills its process fails together with all that waited for
-// a handler. If each new process began with it, they would die together. So of the first deliveries those that have failed go first, and
-// among them those with the fewest failures. The order among equals is reversed with each failure.
+// suspectLocked returns a lane to serve out of turn, or nil. When a poison message kills its process, all prefetched deliveries count a
+// failure. If every restart began with that message, they would all be dead-lettered with it. So among the first deliveries those that have
+// failed go first, fewest failures first. Ties are broken in reverse order after each failure.
 func (t *turns) suspectLocked() (first *lane) {
 	var fewest uint32
 	for _, l := range t.starting {
@@ -141,7 +142,7 @@ func (t *turns) suspectLocked() (first *lane) {
 	return first
 }
 
-// awaitsLocked reports whether a delivery may be on its way to one of the shares, whose buffers were empty a moment ago.
+// awaitsLocked reports whether a delivery may be in flight to one of the shares, whose buffers were empty a moment ago.
 func (t *turns) awaitsLocked(before shares) (awaits bool) {
 	for _, s := range before {
 		for _, l := range s.lanes {
@@ -155,7 +156,7 @@ func (t *turns) awaitsLocked(before shares) (awaits bool) {
 	return awaits
 }
 
-// awaitLocked keeps the turn for l until f has returned, for at most turnPatience.
+// awaitLocked keeps the turn for l until f returns, for at most stallTimeout.
 func (t *turns) awaitLocked(l *lane, f func()) {
 	end := func(returned bool) {
 		t.mu.Lock()
@@ -172,8 +173,8 @@ func (t *turns) awaitLocked(l *lane, f func()) {
 	l.awaited = l.asking
 }
 
-// parkWaiting parks the lanes whose first delivery has waited since the last look, if another consumer has room for it. It runs on a goroutine
-// of the clock, as long as all handlers are busy.
+// parkWaiting parks each lane whose first delivery has been waiting since the last call, if another consumer has room for it. It runs on a
+// timer for as long as all handlers are busy.
 func (t *turns) parkWaiting() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -190,7 +191,7 @@ func (t *turns) parkWaiting() {
 	t.stop = t.w.Clock.AfterFunc(stallTimeout, t.parkWaiting)
 }
 
-// parkLocked gives back what waits in l, which gets nothing more until a handler is free.
+// parkLocked requeues the buffer of l, and suspends its deliveries until a handler is free.
 func (t *turns) parkLocked(l *lane) {
 	wanted := make(chan struct{})
 	if resumed := l.standAside(func() {

@@ -11,25 +11,25 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// The pauses of messages of an unknown kind.
+// The backoff for messages of an unknown kind.
 const (
 	firstUnknownDelay = 100 * time.Millisecond
 	maxUnknownDelay   = 30 * time.Second
-	// A message returns to its old place, ahead of newer ones. So with a fixed pause enough of them would keep a consumer busy, and starve
-	// the others. After freeUnknownRounds they come back one in each unknownSpacing.
+	// A released message returns to its old position, ahead of newer ones. With a bounded backoff alone, enough of them would keep a
+	// consumer busy and starve the other messages. So after freeUnknownRounds they return one per unknownSpacing.
 	freeUnknownRounds = 3
 	minUnknownSpacing = 10 * time.Millisecond
 	maxUnknownSpacing = time.Second
 )
 
-// ReleaseUnknownKind releases a delivery of an unknown kind. round counts its deliveries that did not fail, from 1. After an error it is over
-// already, or Work releases it for ErrUnknownKind.
+// ReleaseUnknownKind releases a delivery for which this process has no handler. round counts its deliveries that did not fail, from 1.
+// Errors are ignored: either the delivery has ended, or the Work releases it when the handler returns ErrUnknownKind.
 func (l *Lease) ReleaseUnknownKind(ctx context.Context, clock *clock.Keeper, round int) {
 	if l.lane != nil && l.lane.handOver(ctx, l) {
 		return
 	}
 	half := min(firstUnknownDelay<<min(round-1, 16), maxUnknownDelay) / 2
-	// The pauses differ, or all would come back together while the process that knows them has room for few.
+	// Without jitter all would return together, while the process that knows their kind has room for few.
 	delay := half + half>>8*time.Duration(crc32.ChecksumIEEE([]byte(l.id))>>(round%24)&0xff)
 	release := backend.Settlement{Verdict: machine.VerdictRelease, Pause: delay}
 	if round > freeUnknownRounds {
@@ -38,7 +38,7 @@ func (l *Lease) ReleaseUnknownKind(ctx context.Context, clock *clock.Keeper, rou
 	_ = l.Send(context.Background(), &release)
 }
 
-// unknownSpacing is long enough that messages like this one fill a third of the prefetch, by the time that it has taken since it was sent.
+// unknownSpacing returns the spacing at which messages that take as long as this one has taken fill a third of the prefetch.
 func (l *Lease) unknownSpacing(now machine.Instant) time.Duration {
 	def := l.Consumer.Settings()
 	took := time.Duration(now-l.Deadline()) + def.AckDeadline
@@ -46,8 +46,8 @@ func (l *Lease) unknownSpacing(now machine.Instant) time.Duration {
 	return max(spacing, rateSpacing(l.Consumer, &def))
 }
 
-// rateSpacing is the time between two deliveries to each consumer with which all together take a sixth of Queue.Rate; 0 without one.
-// Pauses and hand-overs each keep to it.
+// rateSpacing returns the interval between deliveries to each consumer at which all consumers together use a sixth of Queue.Rate, or 0
+// without a Rate. Delayed releases and hand-overs each keep to it.
 func rateSpacing(c backend.Consumer, def *machine.QueueDef) time.Duration {
 	r := def.Rate
 	if r.Deliveries == 0 {
@@ -58,15 +58,15 @@ func rateSpacing(c backend.Consumer, def *machine.QueueDef) time.Duration {
 	return min(r.Per/time.Duration(r.Deliveries), machine.MaxDelay/shares) * shares
 }
 
-// A Work stands aside for handOverTime, at most once in each handOverPeriod. The periods are the same for all nodes. So a message can
-// pass several consumers that do not know it, before the first is back.
+// A Work stands aside for handOverTime, at most once per handOverPeriod. The periods are aligned on all nodes, so a message can pass
+// several consumers that do not know its kind before the first one resumes.
 const (
 	handOverTime   = 200 * time.Millisecond
 	handOverPeriod = machine.Instant(time.Second)
 )
 
-// handOver releases d while this consumer gets nothing, if another one has room. With a pause alone the queue might choose this one each
-// time, for its priority or because it holds fewer messages. It reports whether d was released.
+// handOver releases d while this consumer stands aside, if another one has room, and reports whether it did. With a backoff alone the queue
+// might choose this consumer every time, for its priority or because it has fewer unacked deliveries.
 func (l *lane) handOver(ctx context.Context, d *Lease) bool {
 	def := l.Consumer.Settings()
 	period := int64(l.w.Clock.Now() / max(handOverPeriod, machine.Instant(rateSpacing(l.Consumer, &def))))
@@ -76,7 +76,7 @@ func (l *lane) handOver(ctx context.Context, d *Lease) bool {
 	released := make(chan struct{})
 	if l.standAside(func() {
 		l.stoodAside.Store(period)
-		_ = d.Settle(machine.VerdictRelease, 0, "") // as in putBack
+		_ = d.Settle(machine.VerdictRelease, 0, "") // as in ReleaseUnknownKind
 		close(released)
 		l.w.sleep(handOverTime)
 	}) == nil {

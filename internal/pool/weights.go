@@ -5,13 +5,11 @@ import (
 	"slices"
 )
 
-// shares gives the queues of a Work turns by their weights, with stride scheduling. It is sorted by due.
-//
-// Each name has a share, which is due after a distance. The share that is due first and has a job is served, and is due again after its
-// stride, the inverse of its weight. A share without jobs stays due, and saves nothing up.
+// shares gives the queues of a Work turns in proportion to their weights, by stride scheduling. It is sorted by due. The first share that
+// has a job is served, and is due again after its stride, the inverse of its weight. A share without jobs stays due, and saves no turns.
 type shares []*share
 
-// share is the lanes of one name: a queue, or its shards.
+// share holds the lanes of one queue: one, or one per shard.
 type share struct {
 	lanes  []*lane
 	next   int // the lane that turns asks first
@@ -19,10 +17,10 @@ type share struct {
 	due    int64
 }
 
-// unitStride is the stride of weight 1. The weights 1 to 16 divide it, and for the others the rest is less than a billionth.
+// unitStride is the stride of weight 1. The weights 1 to 16 divide it, and for the others the rounding error is below a billionth.
 const unitStride = 720720 << 40
 
-// begin sets the first turns: the heaviest share is first, and a light one comes in the middle of a round.
+// begin sets the first turns: the heaviest share starts, and a light one comes in the middle of a round.
 func (all shares) begin() {
 	for _, s := range all {
 		s.due = s.stride / 2
@@ -30,7 +28,7 @@ func (all shares) begin() {
 	slices.SortStableFunc(all, func(a, b *share) int { return cmp.Compare(a.due, b.due) })
 }
 
-// served moves the share at i to its next turn. Those before it have no jobs.
+// served moves the share at i to its next turn. The shares before it have no jobs.
 func (all shares) served(i int) {
 	if passed := all[i].due; passed > 0 {
 		for _, other := range all {
@@ -40,7 +38,7 @@ func (all shares) served(i int) {
 	all.postpone(i, all[i].stride)
 }
 
-// servedEarly charges s for a job out of turn. It owes one turn at most, since the others may have had no jobs.
+// servedEarly charges s for a job that it got out of turn. It owes at most one turn, since the others may have had no jobs.
 func (all shares) servedEarly(s *share) {
 	all.postpone(slices.Index(all, s), min(s.due, s.stride)+s.stride)
 }

@@ -13,38 +13,40 @@ import (
 	"github.com/boursemq/bourse/internal/invariant"
 )
 
-// Work is one call of Work.
+// Work is one running call of Broker.Work or its variants.
 type Work struct {
 	*Workers
 	Assignment
-	ctx    context.Context // of the caller, shielded
-	values context.Context // handlers get its values
-	lanes  []*lane         // one for each subscription
-	pool   *pool           // nil unless pooled
-	turns  *turns          // nil if pooled, or if there is one lane
+	ctx    context.Context // the caller's, shielded so that it runs no user code
+	values context.Context // the caller's without its cancellation, for the handlers
+	lanes  []*lane         // one per queue or shard
+	pool   *pool           // nil unless Pooled
+	turns  *turns          // nil if Pooled, or with a single lane
 
 	intake     context.Context // ends when no more deliveries are to be taken
 	stopIntake context.CancelFunc
 	unregister func()      // from a TestClock
-	stopping   atomic.Bool // the timer of the grace is set
+	stopping   atomic.Bool // the grace timer is set
 
-	canceled chan struct{}  // closed when the handlers are told to stop
-	closing  chan struct{}  // closed under mu when the subscriptions are about to be closed
+	canceled chan struct{}  // closed by cancelHandlers
+	closing  chan struct{}  // closed under mu when the consumers are about to be closed
 	spawned  sync.WaitGroup // the goroutines of spawn
-	warnNil  sync.Once      // to log only once that a handler returned a nil pointer as its error
+	warnNil  sync.Once      // logs only once that a handler returned a nil pointer as its error
 
-	mu          invariant.Mutex // guards below; taken under the locks of the backend, before timeLimit.mu
+	mu          invariant.Mutex // guards below
 	running     []*handlerContext
-	cause       error // why the handlers were told to stop; nil before
-	lost        error // with which a subscription ended by itself
-	lostIn      *lane // that of lost
+	cause       error // why the handlers were canceled; nil before
+	lost        error // why the first consumer ended by itself
+	lostIn      *lane // that consumer
 	interrupted bool  // a handler was running at that moment
 	handled     bool  // WorkOne has got its message
 }
 
-// returnTimeout is how long a Work waits for handlers to return after it has ended their ctx.
+// returnTimeout is how long a Work waits for handlers to return after it has canceled their contexts.
 const returnTimeout = time.Second
 
+// run runs the handlers, and then stops in stages: it ends intake, waits for Grace, cancels the handlers, waits for returnTimeout, and
+// closes the consumers.
 func (w *Work) run() error {
 	defer w.remove()
 	defer w.unregister()
@@ -53,8 +55,7 @@ func (w *Work) run() error {
 	var handlers sync.WaitGroup
 	var start func()
 	start = func() {
-		// Each goroutine ends when intake or the subscription does and its handler has returned. run waits for them,
-		// but no longer than the grace and returnTime. If a handler ends its goroutine a new one takes its place.
+		// The goroutine ends with intake or a consumer, once its handler has returned. One that calls runtime.Goexit is replaced.
 		handlers.Go(func() {
 			returned := false
 			defer func() {
@@ -122,7 +123,7 @@ func (w *Work) run() error {
 	return w.Describe(lost)
 }
 
-// caughtUp reports whether the Work has reacted to all that has happened, so that a TestClock may move on.
+// caughtUp reports whether the Work has reacted to all events so far, so that a TestClock may advance.
 func (w *Work) caughtUp() bool {
 	if w.pool != nil && w.pool.step() {
 		return false
@@ -130,7 +131,7 @@ func (w *Work) caughtUp() bool {
 	return w.stopping.Load() || w.intake.Err() == nil && !isClosed(w.Draining)
 }
 
-// cancelHandlers ends the ctx of every handler.
+// cancelHandlers cancels the context of every running handler, and lets no other handler start.
 func (w *Work) cancelHandlers(cause error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -144,8 +145,7 @@ func (w *Work) cancelHandlers(cause error) {
 	}
 }
 
-// begin records that a handler runs, and returns false if the handlers were told to stop. end is its counterpart, and
-// returns true if they were.
+// begin registers a running handler, unless the handlers were canceled. end unregisters it.
 func (w *Work) begin(h *handlerContext) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -167,7 +167,7 @@ func (w *Work) end(h *handlerContext) (canceled bool) {
 	return w.cause != nil
 }
 
-// loop processes deliveries one after the other, until intake or a subscription ends.
+// loop handles one delivery after another, until intake or a consumer ends.
 func (w *Work) loop() {
 	var l *lane
 	for {
@@ -193,10 +193,10 @@ func (w *Work) loop() {
 		case w.intake.Err() != nil:
 			return
 		case errors.Is(err, backend.ErrUnreadable):
-			// The broker has settled this delivery, and the others go on.
+			// The backend has settled this delivery, and the consumer continues.
 			w.Log.Error("a message cannot be read", "queue", l.name, "err", err)
 		case l.Consumer.Err() == nil:
-			return // the subscription has been stopped, and intake is about to end
+			return // the consumer was stopped, and intake is about to end
 		default:
 			l.Ended(err)
 			return
@@ -204,8 +204,7 @@ func (w *Work) loop() {
 	}
 }
 
-// awaitStopped waits until the queue sends this Work nothing more. It returns false if the handlers are told to stop before
-// that.
+// awaitStopped stops l and waits until its queue knows. It returns false if the handlers are canceled first.
 func (w *Work) awaitStopped(l *lane) bool {
 	stopped := l.stop()
 	select {
@@ -216,12 +215,12 @@ func (w *Work) awaitStopped(l *lane) bool {
 	}
 }
 
-// subscribe makes the lanes. After an error there are none.
+// subscribe attaches all lanes, or none.
 func (w *Work) subscribe(ctx context.Context) error {
 	all, lanes := make([][]string, len(w.Queues)), 0
 	for i, q := range w.Queues {
 		var err error
-		// A missing queue is reported before any other one has sent messages.
+		// Report a missing queue before any other one has delivered messages.
 		if all[i], err = w.Source.Resolve(ctx, q.Name, len(w.Queues) > 1); err != nil {
 			return errtext.Errorf("work on %.255q: %w", q.Name, err)
 		}
@@ -251,8 +250,8 @@ func (w *Work) subscribe(ctx context.Context) error {
 	return nil
 }
 
-// unsubscribe closes the subscriptions. It waits for the goroutines of spawn first, because an attach after the detach would bring a
-// consumer back.
+// unsubscribe closes the consumers. It first waits for the goroutines of spawn, because a change of prefetch is an attach command, which
+// after the detach would bring the consumer back.
 func (w *Work) unsubscribe() error {
 	w.mu.Lock()
 	close(w.closing)
@@ -262,7 +261,7 @@ func (w *Work) unsubscribe() error {
 	w.spawned.Wait()
 	errs := make([]error, len(w.lanes))
 	var closing sync.WaitGroup
-	for i, l := range w.lanes { // together, since each waits for a commit
+	for i, l := range w.lanes { // concurrently, since each waits for a commit
 		closing.Go(func() {
 			<-l.stop()
 			errs[i] = l.Consumer.Close()
@@ -276,7 +275,7 @@ func (w *Work) unsubscribe() error {
 	return errors.Join(errs...)
 }
 
-// spawn runs f on a goroutine, unless the Work is over. f must return with an answer of the log, or when over is closed.
+// spawn runs f on a goroutine, unless the Work is closing. f may wait only for the log or for closing, since unsubscribe waits for f.
 func (w *Work) spawn(f func()) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -287,7 +286,7 @@ func (w *Work) spawn(f func()) bool {
 	return true
 }
 
-// sleep waits for d, and returns false if the Work is over before.
+// sleep waits for d, and returns false if the Work begins to close first.
 func (w *Work) sleep(d time.Duration) bool {
 	passed := make(chan struct{})
 	defer w.Clock.AfterFunc(d, func() { close(passed) })()

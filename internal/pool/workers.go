@@ -20,14 +20,14 @@ import (
 	"github.com/boursemq/bourse/internal/meter"
 )
 
-// Workers runs the calls of Work of one broker.
+// Workers runs and counts the calls of Work of one broker. The broker sets all exported fields before the first call.
 type Workers struct {
 	Source   backend.Source
 	Follower backend.Follower
 	Clock    *clock.Keeper
 	Log      *slog.Logger
 	Guard    guard.Guard
-	Draining chan struct{} // closed by workers.drain
+	Draining chan struct{} // closed by Drain, under mu
 
 	Open         func() error // ErrClosed once Close has begun
 	HandlerTimes func(machine.QueueID) *meter.Stopwatch
@@ -35,13 +35,13 @@ type Workers struct {
 	Read func(backend.Consumer, backend.Delivery) (Job, error)
 
 	mu   sync.Mutex    // guards below; leaf lock
-	n    int           // calls of Work that are running
-	idle chan struct{} // closed when n is 0; nil: nothing waits for that
+	n    int           // running calls of Work
+	idle chan struct{} // closed when n drops to 0; nil if nothing waits for that
 }
 
-// Assignment is what a Work was asked to do. Its options are those of WorkOptions, with their defaults filled in.
+// Assignment is the arguments of a Work. The options are those of bourse.WorkOptions, with defaults filled in.
 type Assignment struct {
-	Queues  []Weighted // by name
+	Queues  []Weighted // sorted by name
 	Handler func(ctx context.Context, delivery any) error
 
 	Concurrency, Prefetch, Priority int
@@ -49,9 +49,10 @@ type Assignment struct {
 	AutoExtend                      bool
 
 	once   bool // WorkOne
-	Pooled bool // the default prefetch, and not WorkOne
+	Pooled bool // the prefetch is the default, and this is no WorkOne
 }
 
+// Describe adds the operation and its queues to err.
 func (a *Assignment) Describe(err error) error {
 	return errtext.Errorf("work on %s: %w", quoted(a.Queues), err)
 }
@@ -62,7 +63,7 @@ type Weighted struct {
 	Weight int
 }
 
-// quoted names queues for an error: the first few of them.
+// quoted lists the first few queues for an error text.
 func quoted(queues []Weighted) string {
 	const maxNames = 3
 	var names []string
@@ -79,18 +80,19 @@ func quoted(queues []Weighted) string {
 	}
 }
 
-// KeepRunning runs w, which may be nil. Where all nodes of a cluster take calls it begins again after this node has lost its session.
+// KeepRunning runs w, which may be nil. In a cluster it subscribes again after this node has lost its session or, if any node can serve a
+// consumer, its leadership.
 func (ws *Workers) KeepRunning(ctx context.Context, w *Work) (err error) {
 	for w != nil {
 		if err = w.run(); !errors.Is(err, backend.ErrCutOff) && !(ws.Source.Traits().Resumes && errors.Is(err, engine.ErrNotLeader)) {
 			return err
 		}
-		for before := w; ; { // again if the session is lost while it subscribes
+		for before := w; ; { // retry if the session is lost again while subscribing
 			w, err = ws.Start(ctx, before.Assignment)
 			if err != nil && isClosed(ws.Draining) {
-				return ws.Open() // nil in a Shutdown, which a node without the others ends like this
+				return ws.Open() // nil during Shutdown, which ends this way on a node without a quorum
 			}
-			degraded := errors.Is(err, engine.ErrDiskFull) // the node comes back when it has space
+			degraded := errors.Is(err, engine.ErrDiskFull) // the node recovers once it has disk space
 			if !errors.Is(err, backend.ErrCutOff) && !errors.Is(err, engine.ErrUnknownOutcome) && !degraded || before.ctx.Err() != nil {
 				break
 			}
@@ -106,8 +108,8 @@ func (ws *Workers) KeepRunning(ctx context.Context, w *Work) (err error) {
 	return err
 }
 
-// untilDraining returns a context that also ends when the broker begins to shut down. In a cluster a call may wait for
-// the other nodes, and Shutdown waits for the Work that makes it. end must be called.
+// untilDraining returns a context that also ends when the broker begins to shut down. In a cluster a call may wait for other nodes
+// indefinitely, and Shutdown waits for the Work that makes the call. The caller must call end.
 func (ws *Workers) untilDraining(ctx context.Context) (_ context.Context, end context.CancelFunc) {
 	if !ws.Source.Traits().Waits {
 		return ctx, func() {}
@@ -123,7 +125,7 @@ func (ws *Workers) untilDraining(ctx context.Context) (_ context.Context, end co
 	return ctx, cancel
 }
 
-// Start subscribes. It returns nil without an error if ctx has ended.
+// Start subscribes, and returns a Work for KeepRunning. If ctx has ended it returns nil and no error.
 func (ws *Workers) Start(ctx context.Context, a Assignment) (*Work, error) {
 	safe := ws.Guard.Shield(ctx)
 	if safe.Err() != nil {
@@ -133,7 +135,8 @@ func (ws *Workers) Start(ctx context.Context, a Assignment) (*Work, error) {
 		return nil, a.Describe(engine.ErrClosed)
 	}
 	w := &Work{
-		Workers: ws, Assignment: a, ctx: safe, values: context.WithoutCancel(ctx), canceled: make(chan struct{}), closing: make(chan struct{}),
+		Workers: ws, Assignment: a, ctx: safe, values: context.WithoutCancel(ctx),
+		canceled: make(chan struct{}), closing: make(chan struct{}),
 	}
 	w.intake, w.stopIntake = context.WithCancel(safe)
 	subscribing, end := ws.untilDraining(safe)
@@ -167,7 +170,7 @@ func (ws *Workers) Done() <-chan struct{} {
 	return ws.idle
 }
 
-// add counts a Work as running, unless the broker is draining. uncount is its end.
+// add counts a running Work, unless the broker is draining.
 func (ws *Workers) add() bool {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -197,7 +200,7 @@ func (ws *Workers) Drain() {
 	}
 }
 
-// RunOnce handles the next message of the one queue of a. Of a queue with shards it tries one after the other.
+// RunOnce handles the next message of a's only queue. It tries the shards of a sharded queue in order.
 func (ws *Workers) RunOnce(ctx context.Context, a Assignment) error {
 	a.once, a.Pooled, a.Concurrency, a.Prefetch = true, false, 1, 1
 	safe := ws.Guard.Shield(ctx)

@@ -8,14 +8,13 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Maintainer has the calls of an operator: it changes single messages, and works on the broker's files. A change is durable when its call
-// returns.
+// Maintainer has an operator's calls, on single messages and on the broker's files. A change is durable when its call returns.
 type Maintainer interface {
 	// Change cancels, aborts, promotes or reprioritizes a message.
 	Change(ctx context.Context, l Locator, c Change) error
 	// Replace stores new content for a ready or delayed message. It returns false if the message has changed since it was read.
 	Replace(ctx context.Context, r Revision) (replaced bool, err error)
-	// Replay moves dead letters, in order, to the queues of their newest deaths. It returns an outcome for each, also with an error.
+	// Replay moves dead letters, in order, back to the queues that last dead-lettered them. It returns an outcome for each, even on error.
 	Replay(ctx context.Context, moves []Revision) ([]ReplayOutcome, error)
 
 	// Backup streams an archive of the broker to w.
@@ -34,12 +33,12 @@ type Change struct {
 // Revision is the content to store for a message that Browse or Peek has returned.
 type Revision struct {
 	Locator
-	Ref     engine.Ref // that was read, which reveals a concurrent change
+	Ref     engine.Ref // as it was read, to detect a concurrent change
 	Message machine.Message
 	Deaths  []machine.Death
 }
 
-// ReplayOutcome is the result of one move. It is zero if an error of the whole call has prevented the move, or leaves it open.
+// ReplayOutcome is the result of one move. It is zero if an error of the whole call prevented the move, or left its outcome unknown.
 type ReplayOutcome struct {
 	Moved   bool
 	Skipped bool  // the message was delivered or removed meanwhile
