@@ -233,7 +233,7 @@ func TestTimeWorkGrace(t *testing.T) {
 					pass(time.Second - 1)
 					require.Empty(t, worked)
 					pass(1)
-					require.ErrorContains(t, <-worked, "handlers still run: the grace of 1m0s is over")
+					require.ErrorContains(t, <-worked, "handlers still run: the grace period of 1m0s is over")
 					close(heard)
 				} else {
 					require.NoError(t, <-worked)

@@ -184,7 +184,7 @@ func TestUselessWorkIsTold(t *testing.T) {
 			<-time.After(time.Minute + time.Second/2)
 			return nil
 		})
-		const late = `level=WARN msg="a handler was done after the deadline of its message, which others have got" queue=slow id=m attempt=`
+		const late = `level=WARN msg="a handler finished after the ack deadline, and its message was requeued" queue=slow id=m attempt=`
 		const cure = ` cure="WorkOptions.AutoExtend, or a longer Queue.AckDeadline"`
 		require.Equal(t, []string{late + "1" + cure, late + "2" + cure}, l.told(t, b))
 	})

@@ -140,7 +140,7 @@ func TestHandlersContextAskedLate(t *testing.T) {
 		cause string
 	}{
 		"over":    {wait: 10 * time.Second, err: context.DeadlineExceeded, cause: context.DeadlineExceeded.Error()},
-		"stopped": {wait: 3500 * time.Millisecond, stops: true, err: context.Canceled, cause: "bourse: the grace of 3s is over"},
+		"stopped": {wait: 3500 * time.Millisecond, stops: true, err: context.Canceled, cause: "bourse: the grace period of 3s is over"},
 		"not yet": {wait: 2 * time.Second, stops: true},
 	} {
 		t.Run(name, func(t *testing.T) {

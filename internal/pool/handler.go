@@ -84,11 +84,11 @@ func (w *Work) settle(l *lane, j *Job, r *result, canceled bool) {
 		// ErrUnknownDelivery means that the handler settled the delivery itself. ErrStaleDelivery and ErrClosed mean that the delivery has
 		// ended: the message is elsewhere by now, and this result does not count.
 		if r.verdict == machine.VerdictAck && errors.Is(err, backend.ErrStaleDelivery) && !d.removed() {
-			w.Log.Warn("a handler was done after the deadline of its message, which others have got", "queue", j.Queue, "id", j.ID,
+			w.Log.Warn("a handler finished after the ack deadline, and its message was requeued", "queue", j.Queue, "id", j.ID,
 				"attempt", j.Attempt, "cure", "WorkOptions.AutoExtend, or a longer Queue.AckDeadline")
 			return
 		}
-		w.Log.Debug("a result came too late", "queue", j.Queue, "id", j.ID, "attempt", j.Attempt, "err", err)
+		w.Log.Debug("a handler returned after its delivery had ended", "queue", j.Queue, "id", j.ID, "attempt", j.Attempt, "err", err)
 	}
 }
 

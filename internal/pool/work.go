@@ -89,7 +89,7 @@ func (w *Work) run() error {
 	for _, l := range w.lanes {
 		l.stop()
 	}
-	stopGrace := w.Clock.AfterFunc(w.Grace, func() { w.cancelHandlers(errtext.Errorf("the grace of %v is over", w.Grace)) })
+	stopGrace := w.Clock.AfterFunc(w.Grace, func() { w.cancelHandlers(errtext.Errorf("the grace period of %v is over", w.Grace)) })
 	defer stopGrace()
 	w.stopping.Store(true)
 	select {
