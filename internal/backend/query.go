@@ -19,8 +19,7 @@ type Querier interface {
 	Mark(ctx context.Context, queue string) (Mark, error)
 	// Arrivals is bourse.Broker.Arrivals. The caller has checked limit.
 	Arrivals(ctx context.Context, queue, after string, limit int) (Arrivals, error)
-	// Track returns the status of a message id without reading the message. With durable it reports a final state only once that is
-	// durable.
+	// Track returns the status of a message id without reading the message. With durable it waits until a final state is on stable storage.
 	Track(ctx context.Context, queue, id string, durable bool) (Tracked, error)
 
 	// Stats returns the state of the broker and of all its queues.

@@ -149,9 +149,8 @@ func (l *lane) othersHaveRoom() bool {
 	return room
 }
 
-// standAside suspends deliveries to this consumer, so that what it requeues goes to others. Once the queue knows, meanwhile runs on a new
-// goroutine. When it returns, deliveries resume and resumed is closed. The result is nil if the lane already stands aside, or the Work is
-// closing.
+// standAside suspends deliveries to l, so that what it requeues goes to other consumers. Once the queue knows, meanwhile runs on a new
+// goroutine. Then deliveries resume and resumed is closed. The result is nil if l already stands aside, or the Work is closing.
 func (l *lane) standAside(meanwhile func()) (resumed <-chan struct{}) {
 	if !l.aside.CompareAndSwap(false, true) {
 		return nil

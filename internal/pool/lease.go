@@ -129,7 +129,7 @@ func (l *Lease) AckAndPublish(ctx context.Context, source backend.Source, diedIn
 	return err
 }
 
-// removed reports whether the message was cancelled or aborted.
+// removed reports whether the message was canceled or aborted.
 func (l *Lease) removed() bool { return l.Consumer.Withdrawn(l.Ticket).Removed() }
 
 // abandonRemoved gives up a delivery whose message was removed, so that its message group need not wait for the ack deadline.

@@ -6,8 +6,7 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// planLocked gives a claim or spare credit to each free handler without a claim. last is the credit whose handler has just finished, or
-// nil.
+// planLocked gives a claim or spare credit to each free handler that has no claim. last, if not nil, has just finished a job.
 func (p *pool) planLocked(last *credit) {
 	if p.closed || p.w.intake.Err() != nil {
 		return

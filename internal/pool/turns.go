@@ -13,9 +13,8 @@ import (
 // turns decides which lane a free handler serves next, in a Work with several lanes and an explicit prefetch. Deliveries wait in the lanes'
 // buffers, and the first share in order that has one is served.
 //
-// An empty buffer does not mean an empty queue: the next delivery comes only once the ack of an earlier one has committed. If the turn
-// passed on meanwhile, a Work with one handler would alternate between two queues whatever their weights. So the handlers wait for the
-// commit.
+// An empty buffer does not mean an empty queue: the next delivery comes only once the ack of an earlier one has committed. The handlers
+// wait for that commit. Otherwise a Work with one handler would alternate between two queues, whatever their weights.
 type turns struct {
 	w      *Work          // fixed, like signal
 	signal backend.Signal // shared by all lanes
@@ -49,8 +48,7 @@ func newTurns(w *Work, order shares, signal backend.Signal) *turns {
 	return &turns{w: w, signal: signal, shares: order, starting: starting}
 }
 
-// next waits for the next job of any lane. last is the lane that this handler served before, or nil. An error comes with its lane, unless
-// it is ctx.Err().
+// next waits for the next job of any lane. last is the lane that this handler served before, or nil. A lane's error comes with the lane.
 func (t *turns) next(ctx context.Context, last *lane) (*lane, Job, error) {
 	for {
 		l, got, err := t.wait(ctx, last)

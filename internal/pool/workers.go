@@ -49,7 +49,7 @@ type Assignment struct {
 	AutoExtend                      bool
 
 	once   bool // WorkOne
-	Pooled bool // the prefetch is the default, and this is no WorkOne
+	Pooled bool // the prefetch is the default, and this is not WorkOne
 }
 
 // Describe adds the operation and its queues to err.
@@ -80,8 +80,7 @@ func quoted(queues []Weighted) string {
 	}
 }
 
-// KeepRunning runs w, which may be nil. In a cluster it subscribes again after this node has lost its session or, if any node can serve a
-// consumer, its leadership.
+// KeepRunning runs w, which may be nil. It subscribes again after this node has lost its session, or its leadership (see Traits.Resumes).
 func (ws *Workers) KeepRunning(ctx context.Context, w *Work) (err error) {
 	for w != nil {
 		if err = w.run(); !errors.Is(err, backend.ErrCutOff) && !(ws.Source.Traits().Resumes && errors.Is(err, engine.ErrNotLeader)) {
