@@ -14,26 +14,25 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 )
 
-// Gate limits the unconfirmed publishes, in messages and in bytes, and keeps the broker to its memory limit. A
-// publish that does not fit waits in line, and later ones queue up behind it. Operations that free memory never block
-// on the memory limit, so they are admitted ahead of the publishes that might.
+// Gate limits the unconfirmed publishes, in messages and in bytes, and keeps the broker to its memory limit. A publish that does not fit
+// waits in line, and later ones queue up behind it. Operations that free memory never block on the memory limit, so they are admitted ahead
+// of the publishes that might.
 //
-// A publish that is in the log and finds its queue full leaves the in-flight limit, and waits at that queue
-// (see package replica). What stays inside needs no consumer to finish, so a queue without consumers does not block
-// publishes to other queues.
+// A publish that is in the log and finds its queue full leaves the in-flight limit, and waits at that queue (see package replica). What
+// stays in flight needs no consumer to finish, so a queue without consumers does not block publishes to other queues.
 //
-// A publish that need not wait takes no lock. No waiter is forgotten while there is room: a waiter first counts in
-// waits and then looks for room, while release first makes room and then looks at waits, so one of them sees the other.
+// A publish that need not wait takes no lock. No waiter is forgotten while there is room: a waiter first counts in waits and then looks for
+// room, while Release first makes room and then looks at waits, so one of them sees the other.
 type Gate struct {
 	maxCount     int64 // fixed, as maxBytes is
 	maxBytes     int64
 	memory       memoryLimit
 	waits        atomic.Int64 // publishes in line, plus one if the limit is closed
 	atFullQueues atomic.Int64 // a load: publishes that wait at full queues
-	coming       atomic.Int64 // a load: publishes that were admitted to a full queue and have not reached it yet
+	approaching  atomic.Int64 // a load: publishes that were admitted to a full queue and have not reached it yet
 
-	// in minus out is what is inside; both only grow. Publishers change one and the log changes the other, all the time
-	// and on different processors, so each has its own cache line.
+	// in minus out is what is in flight; both only grow. Publishers change one and the log changes the other, all the time and on different
+	// CPUs, so each has its own cache line.
 	_    [64]byte
 	in   atomic.Int64 // loads, as out is
 	seen atomic.Int64 // an earlier value of out, which is often enough to know that there is room
@@ -42,47 +41,47 @@ type Gate struct {
 	_    [64]byte
 
 	mu     sync.Mutex // guards below; leaf lock
-	line   []*inFlightWaiter
+	line   []*waiter
 	closed bool
 
-	outsideMu sync.Mutex // guards outside, and outsider.place; leaf lock, taken under shard.mu
-	outside   list.List  // of *outsider, in order of arrival: publishes to full queues while too many wait there
+	deferredMu sync.Mutex // guards deferred and Deferred.place; leaf lock, taken under Replica.mu
+	deferred   list.List  // of *Deferred, in order of arrival
 }
 
-type inFlightWaiter struct {
-	bytes int64
-	frees bool
-	let   chan error // capacity 1
+type waiter struct {
+	bytes    int64
+	frees    bool
+	admitted chan error // capacity 1
 }
 
-// Load is a number of publications, in the bits above bytesBits, and their bytes, in the bits below. For a moment it
-// also counts publications that are about to be refused, and those that come at the same time. So there are at most a
-// million publications with one GiB, plus one for each goroutine. Sums of loads may wrap; their differences are right.
+// Load packs a number of publishes, in the bits above bytesBits, and their bytes, in the bits below, so that one atomic add changes both.
+// The fields suffice for the highest limits, a million publishes and 1 GiB, plus one publish for each goroutine that is about to be
+// refused. Sums of loads may wrap; their differences are right.
 type Load int64
 
 const bytesBits = 40
 
+// LoadOf returns the load of one publish of n bytes.
 func LoadOf(n int64) Load { return 1<<bytesBits + Load(n) }
 
 func (l Load) Count() int64 { return int64(l >> bytesBits) }
 
 func (l Load) bytes() int64 { return int64(l & (1<<bytesBits - 1)) }
 
-// Loaded is what is inside. Changes during the call may or may not be counted.
-func (g *Gate) Loaded() Load {
+// InFlight returns the admitted load. Changes during the call may or may not be counted.
+func (g *Gate) InFlight() Load {
 	out := g.out.Load() // before in, see take
 	return Load(g.in.Load() - out)
 }
 
-// take adds a publication of n bytes, and reports whether there is room for it. If not, the caller must call undo. As
-// far as memory allows, one publication of any size may always enter an empty limit.
+// take adds a publish of n bytes, and reports whether there is room for it. If not, the caller must call undo. As far as memory allows, one
+// publish of any size is admitted when nothing is in flight.
 func (g *Gate) take(n int64, frees bool) bool {
-	// out is read before in, here and below. In the other order a publication that comes and goes in between would be
-	// subtracted and not added.
+	// out is read before in, here and below. In the other order a publish that comes and goes in between would be subtracted and not added.
 	seen := g.seen.Load()
 	most, waiting := Load(g.in.Add(int64(LoadOf(n)))-seen), Load(g.atFullQueues.Load())
 	if most.Count() <= g.maxCount && most.bytes() <= g.maxBytes &&
-		(frees || g.memory.roomy((most+waiting).Count(), (most+waiting).bytes())) {
+		(frees || g.memory.surelyAdmits((most+waiting).Count(), (most+waiting).bytes())) {
 		return true
 	}
 	out := g.out.Load()
@@ -106,13 +105,13 @@ func (g *Gate) Enter(n int64, frees bool) bool {
 	return false
 }
 
-// Acquire admits n bytes, and waits for room until ctx ends. frees is true for operations that free memory as well.
-// Errors: ErrClosed, ctx.Err(), and with that ErrMemoryFull if memory was the reason.
+// Acquire admits n bytes, and waits for room until ctx ends. frees is true for operations that free memory as well. Errors: ErrClosed,
+// ctx.Err(), and with that ErrMemoryFull if memory was the reason.
 func (g *Gate) Acquire(ctx context.Context, n int64, frees bool) error {
 	if g.Enter(n, frees) {
 		return nil
 	}
-	w := &inFlightWaiter{bytes: n, frees: frees, let: make(chan error, 1)}
+	w := &waiter{bytes: n, frees: frees, admitted: make(chan error, 1)}
 	g.mu.Lock()
 	if g.closed {
 		g.mu.Unlock()
@@ -120,23 +119,23 @@ func (g *Gate) Acquire(ctx context.Context, n int64, frees bool) error {
 	}
 	place := len(g.line)
 	if frees {
-		if place = slices.IndexFunc(g.line, func(o *inFlightWaiter) bool { return !o.frees }); place < 0 {
+		if place = slices.IndexFunc(g.line, func(o *waiter) bool { return !o.frees }); place < 0 {
 			place = len(g.line)
 		}
 	}
 	g.line = slices.Insert(g.line, place, w)
 	g.waits.Add(1)
-	g.letLocked()
+	g.admitLocked()
 	g.mu.Unlock()
-	if err, known := chans.Await(ctx, w.let); known {
+	if err, known := chans.Await(ctx, w.admitted); known {
 		return err
 	}
 	g.mu.Lock()
 	if i := slices.Index(g.line, w); i >= 0 {
 		g.line = slices.Delete(g.line, i, i+1)
 		g.waits.Add(-1)
-		full := !frees && g.memory.shut.Load()
-		g.letLocked() // the next one may be smaller
+		full := !frees && g.memory.full.Load()
+		g.admitLocked() // the next one may be smaller
 		g.mu.Unlock()
 		if full {
 			return errtext.Errorf("%w: %w", backend.ErrMemoryFull, ctx.Err())
@@ -145,7 +144,7 @@ func (g *Gate) Acquire(ctx context.Context, n int64, frees bool) error {
 	}
 	g.mu.Unlock()
 	// It was admitted, or the limit was closed, at the same moment.
-	if err := <-w.let; err != nil {
+	if err := <-w.admitted; err != nil {
 		return errors.Join(err, ctx.Err())
 	}
 	g.Release(n)
@@ -155,21 +154,17 @@ func (g *Gate) Acquire(ctx context.Context, n int64, frees bool) error {
 // Release removes n bytes, and admits waiting publishes.
 func (g *Gate) Release(n int64) { g.ReleaseAll(LoadOf(n)) }
 
-// ReleaseAll is release for any number of publications.
+// ReleaseAll is Release for any number of publishes.
 func (g *Gate) ReleaseAll(l Load) {
 	g.out.Add(int64(l))
-	if g.waits.Load() != 0 {
-		g.mu.Lock()
-		g.letLocked()
-		g.mu.Unlock()
-	}
+	g.admitWaiters()
 }
 
-// Pending is what is published and not confirmed.
-func (g *Gate) Pending() Load { return g.Loaded() + Load(g.atFullQueues.Load()) }
+// Pending returns the load of all unconfirmed publishes.
+func (g *Gate) Pending() Load { return g.InFlight() + Load(g.atFullQueues.Load()) }
 
-// letLocked admits publishes from the head of the line, as long as they fit.
-func (g *Gate) letLocked() {
+// admitLocked admits publishes from the head of the line, as long as they fit.
+func (g *Gate) admitLocked() {
 	for len(g.line) > 0 {
 		w := g.line[0]
 		if !g.take(w.bytes, w.frees) {
@@ -178,24 +173,41 @@ func (g *Gate) letLocked() {
 		}
 		g.line = g.line[1:]
 		g.waits.Add(-1)
-		w.let <- nil
+		w.admitted <- nil
 	}
 }
 
-// Close refuses all publishes that wait in line, and all later ones. Those inside are not affected.
+// Close refuses all publishes that wait in line, and all later ones. Those in flight are not affected.
 func (g *Gate) Close() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.closed = true
 	for _, w := range g.line {
-		w.let <- engine.ErrClosed
+		w.admitted <- engine.ErrClosed
 	}
 	g.waits.Add(1 - int64(len(g.line)))
 	g.line = nil
 }
 
-// Open sets the limits, before the first use.
-func (g *Gate) Open(pending int, pendingBytes, memory int64) {
+// Init sets the limits, before the first use.
+func (g *Gate) Init(pending int, pendingBytes, memory int64) {
 	g.maxCount, g.maxBytes = int64(pending), pendingBytes
 	g.memory.open(memory)
+}
+
+// admitWaiters admits publishes from the line, if there is room. It is called after room was made, and a waiter looks for room after it has
+// joined the line, so no wakeup is lost.
+func (g *Gate) admitWaiters() {
+	if g.waits.Load() != 0 {
+		g.mu.Lock()
+		g.admitLocked()
+		g.mu.Unlock()
+	}
+}
+
+// waiting is the number of publishes in line.
+func (g *Gate) waiting() int {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return len(g.line)
 }

@@ -1,5 +1,8 @@
 package admit
 
+// Goal: the gate keeps to the memory limit, and admits operations that free memory first.
+// Method: direct calls on a gate with known usage.
+
 import (
 	"context"
 	"errors"
@@ -35,10 +38,10 @@ func TestBudgetShares(t *testing.T) {
 func TestBudgetOfIDs(t *testing.T) {
 	g := &Gate{maxCount: 100, maxBytes: 1 << 30}
 	g.memory.open(LeastMemory)
-	g.Weighs(machine.Weight{IDs: LeastMemory})
+	g.AddWeight(machine.Weight{IDs: LeastMemory})
 	require.NoError(t, g.Acquire(context.Background(), 1, false))
 	require.False(t, g.Enter(1, false))
-	g.Weighs(machine.Weight{Messages: 50})
+	g.AddWeight(machine.Weight{Messages: 50})
 	g.Release(1)
 	require.False(t, g.Enter(1, false))
 	require.True(t, g.Enter(1, true), "it frees")
@@ -46,10 +49,10 @@ func TestBudgetOfIDs(t *testing.T) {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
 	require.ErrorIs(t, g.Acquire(ended, 1, false), backend.ErrMemoryFull)
-	g.Weighs(machine.Weight{Messages: -50})
+	g.AddWeight(machine.Weight{Messages: -50})
 	require.True(t, g.Enter(1, false))
 	g.Release(1)
-	g.Weighs(machine.Weight{IDs: -LeastMemory})
+	g.AddWeight(machine.Weight{IDs: -LeastMemory})
 	require.True(t, g.Enter(1, false))
 	require.True(t, g.Enter(1, false))
 }
@@ -112,11 +115,11 @@ func TestGateWithinBudget(t *testing.T) {
 				if now := inside.Add(1); now > g.maxCount {
 					t.Errorf("%d on their way, more than %d", now, g.maxCount)
 				}
-				// In this order, as a shard does: what is stored is counted, then no more as being on its way.
+				// In this order, as a replica does: what is stored is counted, then no more as being on its way.
 				if total := g.memory.messages.Load() + n; total > g.memory.high {
 					t.Errorf("%d in memory with one of %d on its way, more than %d", total, n, g.memory.high)
 				}
-				g.Weighs(machine.Weight{Messages: n})
+				g.AddWeight(machine.Weight{Messages: n})
 				inside.Add(-1)
 				g.Release(n)
 				stored <- n
@@ -126,7 +129,7 @@ func TestGateWithinBudget(t *testing.T) {
 	for range 2 {
 		consumers.Go(func() {
 			for n := range stored {
-				g.Weighs(machine.Weight{Messages: -n})
+				g.AddWeight(machine.Weight{Messages: -n})
 			}
 		})
 	}
@@ -134,8 +137,8 @@ func TestGateWithinBudget(t *testing.T) {
 	close(stored)
 	consumers.Wait()
 	require.Zero(t, g.memory.messages.Load())
-	require.Zero(t, g.Loaded().Count())
-	require.Zero(t, g.Loaded().bytes())
+	require.Zero(t, g.InFlight().Count())
+	require.Zero(t, g.InFlight().bytes())
 	require.Zero(t, g.waiting())
 	require.True(t, g.Enter(1, false))
 	require.Positive(t, gaveUp.Load())

@@ -2,8 +2,8 @@ package chans
 
 import "context"
 
-// Await returns the value that outcome brings, or false if ctx ends first. A value that is already there wins even if
-// ctx has ended too; a plain select would choose at random.
+// Await returns the value that outcome brings, or false if ctx ends first. A value that is already there wins even if ctx has ended too; a
+// plain select would choose at random.
 func Await[T any](ctx context.Context, outcome <-chan T) (got T, known bool) {
 	select {
 	case got = <-outcome:
@@ -31,14 +31,14 @@ func Notify(c chan<- struct{}) {
 	}
 }
 
-// Closed is closed.
+// Closed is a channel that is always ready.
 var Closed = func() chan struct{} {
 	c := make(chan struct{})
 	close(c)
 	return c
 }()
 
-// Ended has ended.
+// Ended is a cancelled context, for calls that must not wait.
 var Ended = func() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()

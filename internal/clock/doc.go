@@ -1,2 +1,6 @@
-// Package clock is where a broker reads the time: elapsed time, corrections, the skew to a cluster, and a clock for tests.
+// Package clock is where a broker reads the time. Durations follow elapsed time, so setting the wall clock moves no deadline.
+//
+//   - keeper.go: the broker's time, timers, and corrections of the wall clock
+//   - skew.go: the offset to the cluster time
+//   - manual.go: the clock that tests move by hand
 package clock

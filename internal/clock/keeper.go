@@ -16,52 +16,51 @@ type Source interface {
 
 type monotonic interface{ Elapsed() time.Duration }
 
-// Keeper reads the Clock of a broker. The broker's own time starts with that of the clock and advances by elapsed
-// time, so a correction of the clock moves no deadline.
+// Keeper reads the Clock of a broker. The broker's time starts at the wall-clock time and then advances by elapsed time, so setting the
+// wall clock moves no deadline.
 type Keeper struct {
-	log   *slog.Logger // told of corrections
-	clock Source       // nil: the system's; fixed, as are all fields above set
-	keeps keeping
-	start time.Time       // what the clock showed at the beginning
-	begin machine.Instant // the same
-	first time.Duration   // MonotonicClock.Elapsed at the beginning
+	log    *slog.Logger // for corrections of the wall clock
+	clock  Source       // nil: the system's; fixed, as are all fields above set
+	source elapsedSource
+	start  time.Time       // the wall-clock time at the beginning
+	begin  machine.Instant // the same
+	first  time.Duration   // MonotonicClock.Elapsed at the beginning
 
-	set atomic.Int64 // by how much the clock was corrected since then, as far as that was noticed; see Broker.lookAtClock
+	set atomic.Int64 // wall clock minus Now, as Correction last noticed it
 
-	// skew is by how much the time of the cluster is ahead of what this clock counts; 0 for a broker that is alone.
-	skew  atomic.Int64
-	heard heard
+	skew    atomic.Int64 // see Skew
+	samples skewSamples
 }
 
-// keeping is the source of elapsed time.
-type keeping byte
+// elapsedSource says where elapsed time comes from.
+type elapsedSource byte
 
 const (
-	keepsSystem   keeping = iota // the system's monotonic clock
-	keepsReadings                // the monotonic readings of Clock.Now
-	keepsElapsed                 // MonotonicClock.Elapsed
-	keepsShown                   // the differences of Clock.Now
+	fromSystem   elapsedSource = iota // the system's monotonic clock
+	fromReadings                      // the monotonic readings of Clock.Now
+	fromElapsed                       // MonotonicClock.Elapsed
+	fromWall                          // the differences of Clock.Now
 )
 
 // New returns a Keeper for c, or for the system clock if c is nil. log may be nil if Correction is never called.
 func New(c Source, log *slog.Logger) *Keeper {
-	k := &Keeper{log: log, clock: c, keeps: keepsShown}
+	k := &Keeper{log: log, clock: c, source: fromWall}
 	if c == nil {
-		k.keeps, k.start = keepsSystem, time.Now()
+		k.source, k.start = fromSystem, time.Now()
 	} else {
 		k.start = c.Now()
 		if m, ok := c.(monotonic); ok {
-			k.keeps, k.first = keepsElapsed, m.Elapsed()
+			k.source, k.first = fromElapsed, m.Elapsed()
 		} else if k.start != k.start.Round(0) { // Round(0) removes a monotonic reading
-			k.keeps = keepsReadings
+			k.source = fromReadings
 		}
 	}
 	k.begin = instantOf(k.start)
 	return k
 }
 
-// instantOf converts the time that a clock shows. A time outside of the years 1970 to 2220 is wrong, and becomes the
-// nearest one inside, so that differences of instants never overflow.
+// instantOf converts a wall-clock time. A time outside the years 1970 to 2220 is wrong and is clamped, so that differences of instants
+// never overflow.
 func instantOf(t time.Time) machine.Instant {
 	switch s := t.Unix(); {
 	case s < 0:
@@ -72,68 +71,68 @@ func instantOf(t time.Time) machine.Instant {
 	return machine.Instant(t.UnixNano())
 }
 
-// Now is the broker's time. Every command asks for it.
+// Now is the broker's time: the cluster time on a node. Every command reads it.
 func (k *Keeper) Now() machine.Instant { return k.Own() + k.Skew() }
 
-// Own is the broker's time by its own clock alone. For the system's clock it avoids a time.Time.
+// Own is the broker's time without the skew. For the system clock it avoids building a time.Time.
 func (k *Keeper) Own() machine.Instant {
-	if k.keeps == keepsSystem {
+	if k.source == fromSystem {
 		return k.begin + machine.Instant(time.Since(k.start))
 	}
 	now, _ := k.readOwn()
 	return now
 }
 
-// read returns the broker's time, and what the clock shows.
-func (k *Keeper) read() (now, shown machine.Instant) {
-	now, shown = k.readOwn()
-	return now + k.Skew(), shown
+// read returns the broker's time and the wall-clock time.
+func (k *Keeper) read() (now, wall machine.Instant) {
+	now, wall = k.readOwn()
+	return now + k.Skew(), wall
 }
 
-func (k *Keeper) readOwn() (now, shown machine.Instant) {
-	if k.keeps == keepsSystem {
+func (k *Keeper) readOwn() (now, wall machine.Instant) {
+	if k.source == fromSystem {
 		t := time.Now()
 		return k.begin + machine.Instant(t.Sub(k.start)), instantOf(t)
 	}
 	t := k.clock.Now()
-	shown = instantOf(t)
-	switch m, _ := k.clock.(monotonic); k.keeps {
-	case keepsElapsed:
-		return k.begin + machine.Instant(m.Elapsed()-k.first), shown
-	case keepsReadings:
-		return k.begin + machine.Instant(t.Sub(k.start)), shown
-	case keepsSystem, keepsShown:
+	wall = instantOf(t)
+	switch m, _ := k.clock.(monotonic); k.source {
+	case fromElapsed:
+		return k.begin + machine.Instant(m.Elapsed()-k.first), wall
+	case fromReadings:
+		return k.begin + machine.Instant(t.Sub(k.start)), wall
+	case fromSystem, fromWall:
 	}
-	return shown, shown
+	return wall, wall
 }
 
-// Time is the broker's time by its own clock alone, with a monotonic reading if that has one.
+// Time is Own as a time.Time, with a monotonic reading if the clock has one.
 func (k *Keeper) Time() time.Time {
-	switch k.keeps {
-	case keepsSystem:
+	switch k.source {
+	case fromSystem:
 		return k.start.Add(time.Since(k.start))
-	case keepsReadings:
+	case fromReadings:
 		return k.start.Add(k.clock.Now().Sub(k.start))
-	case keepsElapsed:
+	case fromElapsed:
 		return time.Unix(0, int64(k.Own()))
-	case keepsShown:
+	case fromWall:
 	}
 	return k.clock.Now()
 }
 
-// Shown is what the clock shows.
+// Shown is the wall-clock time.
 func (k *Keeper) Shown() time.Time {
-	if k.keeps == keepsSystem {
+	if k.source == fromSystem {
 		return time.Now()
 	}
 	return k.clock.Now()
 }
 
-// AfterFunc implements Clock. What is due already gets no timer of the system. In a synctest bubble such a timer runs on the thread that
-// sets it, and the race detector of Go 1.26 crashes if another timer runs at the same moment.
+// AfterFunc calls f after d on its own goroutine. A call that is already due gets no system timer. In a synctest bubble such a timer runs
+// on the thread that sets it, and the race detector of Go 1.26 crashes if another timer runs at the same moment.
 func (k *Keeper) AfterFunc(d time.Duration, f func()) (stop func() bool) {
 	switch {
-	case k.keeps != keepsSystem:
+	case k.source != fromSystem:
 		return k.clock.AfterFunc(d, f)
 	case d > 0:
 		return time.AfterFunc(d, f).Stop
@@ -142,7 +141,8 @@ func (k *Keeper) AfterFunc(d time.Duration, f func()) (stop func() bool) {
 	return func() bool { return false }
 }
 
-// At is AfterFunc for a time of Now. A TestClock may jump between Now and AfterFunc, and the timer would be late by that.
+// At is AfterFunc for a time on the scale of Time. A Manual clock could jump between reading the time and setting the timer, which would
+// make the timer late, so both happen under its lock.
 func (k *Keeper) At(t time.Time, f func()) (stop func() bool) {
 	if c, ok := k.clock.(*Manual); ok {
 		c.mu.Lock()
@@ -152,33 +152,31 @@ func (k *Keeper) At(t time.Time, f func()) (stop func() bool) {
 	return k.AfterFunc(t.Sub(k.Time()), f)
 }
 
-// Corrects reports whether the clock can be corrected without a change of elapsed time.
-func (k *Keeper) Corrects() bool { return k.keeps != keepsShown }
+// Corrects reports whether the wall clock can be set without changing elapsed time.
+func (k *Keeper) Corrects() bool { return k.source != fromWall }
 
-// Silent reports whether the clock can be corrected without notice, so that it must be checked regularly. A TestClock
-// gives notice.
+// Silent reports whether the wall clock can be set without notice, so that it must be polled. A Manual clock gives notice.
 func (k *Keeper) Silent() bool {
 	_, tells := k.clock.(*Manual)
 	return k.Corrects() && !tells
 }
 
-// TimeOf converts the broker's time to what the clock shows, as far as its corrections were noticed.
+// TimeOf converts the broker's time to wall-clock time, as far as corrections were noticed.
 func (k *Keeper) TimeOf(at machine.Instant) time.Time { return time.Unix(0, int64(at)+k.set.Load()) }
 
-// Early is how long it takes until the clock shows due, if that is within the tolerance for clocks, and else 0. A job
-// that is due at midnight must not see the old date.
+// Early returns the time until the wall clock shows due, if that is within the clock tolerance, and otherwise 0. A job that is due at
+// midnight must not see the old date.
 func (k *Keeper) Early(due machine.Instant) time.Duration {
 	if !k.Corrects() {
 		return 0
 	}
-	if _, shown := k.read(); machine.Near(shown, due, 2*machine.ClockSlack) {
-		return time.Duration(due - shown)
+	if _, wall := k.read(); machine.Near(wall, due, 2*machine.ClockSlack) {
+		return time.Duration(due - wall)
 	}
 	return 0
 }
 
-// Correction returns by how much the clock was corrected since the broker was opened. Each change by more than a
-// second is logged once.
+// Correction returns by how much the clock was corrected since the broker was opened. Each change by more than a second is logged once.
 func (k *Keeper) Correction() machine.Instant {
 	was := k.set.Load()
 	if !k.Corrects() {
@@ -186,8 +184,8 @@ func (k *Keeper) Correction() machine.Instant {
 	}
 	by := was
 	for range 3 { // a larger difference may mean that the goroutine was suspended between the two readings
-		now, shown := k.read()
-		if by = int64(shown - now); time.Duration(by-was).Abs() <= machine.ClockSlack {
+		now, wall := k.read()
+		if by = int64(wall - now); time.Duration(by-was).Abs() <= machine.ClockSlack {
 			return machine.Instant(was)
 		}
 	}
@@ -198,4 +196,4 @@ func (k *Keeper) Correction() machine.Instant {
 }
 
 // IsSystem reports whether this is the system clock, so that reading it runs no user code.
-func (k *Keeper) IsSystem() bool { return k.keeps == keepsSystem }
+func (k *Keeper) IsSystem() bool { return k.source == fromSystem }

@@ -18,47 +18,45 @@ type Manual struct {
 	idle      sync.Cond  // running is 0
 	elapsed   time.Duration
 	set       time.Duration // by how much Set has corrected Now
-	timers    []*testTimer  // in the order of their creation
+	timers    []*timer      // in the order of their creation
 	running   int           // functions of timers that are running
 	ran       int           // functions of timers that were started
 	followers []*Follower
 }
 
-type testTimer struct {
+type timer struct {
 	at time.Duration // of elapsed
 	f  func()
 }
 
 // NewManual returns a clock that shows start.
 func NewManual(start time.Time) *Manual {
-	c := &Manual{start: showable(start)}
+	c := &Manual{start: checkRange(start)}
 	c.idle.L = &c.mu
 	return c
 }
 
-// showable returns t without its monotonic reading. It panics if a broker could not follow a clock that shows t.
-func showable(t time.Time) time.Time {
+// checkRange returns t without its monotonic reading. It panics if a broker could not follow a clock that shows t.
+func checkRange(t time.Time) time.Time {
 	if year := t.UTC().Year(); year < 1970 || year > 2099 {
 		panic(fmt.Sprintf("bourse: a TestClock shows the years 1970 to 2099, and not %v", t))
 	}
 	return t.Round(0)
 }
 
-// Now implements Clock.
 func (c *Manual) Now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.start.Add(c.elapsed + c.set)
 }
 
-// Elapsed implements MonotonicClock. It is the sum of all calls of Advance.
+// Elapsed is the sum of all calls of Advance.
 func (c *Manual) Elapsed() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.elapsed
 }
 
-// AfterFunc implements Clock.
 func (c *Manual) AfterFunc(d time.Duration, f func()) (stop func() bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -66,7 +64,7 @@ func (c *Manual) AfterFunc(d time.Duration, f func()) (stop func() bool) {
 }
 
 func (c *Manual) afterLocked(d time.Duration, f func()) (stop func() bool) {
-	t := &testTimer{after(c.elapsed, d), f}
+	t := &timer{after(c.elapsed, d), f}
 	if d <= 0 {
 		c.runLocked(t)
 		return func() bool { return false }
@@ -83,10 +81,10 @@ func (c *Manual) afterLocked(d time.Duration, f func()) (stop func() bool) {
 	}
 }
 
-func (c *Manual) runLocked(t *testTimer) {
+func (c *Manual) runLocked(t *timer) {
 	c.running++
 	c.ran++
-	go func() { // ends with f; rest waits for it
+	go func() { // ends with f; awaitTimers waits for it
 		defer func() {
 			c.mu.Lock()
 			defer c.mu.Unlock()
@@ -108,8 +106,7 @@ func (c *Manual) Advance(d time.Duration) {
 	}
 }
 
-// step moves the clock to the next timer that is due by limit, and runs it. If there is none it moves the clock to
-// limit and returns false.
+// step moves the clock to the next timer that is due by limit, and runs it. If there is none it moves the clock to limit and returns false.
 func (c *Manual) step(limit time.Duration) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -132,14 +129,14 @@ func (c *Manual) step(limit time.Duration) bool {
 
 // Set corrects the time of day. No time elapses.
 func (c *Manual) Set(t time.Time) {
-	t = showable(t)
+	t = checkRange(t)
 	c.moving.Lock()
 	defer c.moving.Unlock()
 	c.settle()
 	c.mu.Lock()
 	c.set = t.Sub(c.start) - c.elapsed
 	c.mu.Unlock()
-	_, followers := c.rest()
+	_, followers := c.awaitTimers()
 	for _, f := range followers {
 		if f.Corrected != nil {
 			f.Corrected()
@@ -148,8 +145,8 @@ func (c *Manual) Set(t time.Time) {
 	c.settle()
 }
 
-// rest returns when no timer function is running. It returns how many were started, and the followers.
-func (c *Manual) rest() (ran int, followers []*Follower) {
+// awaitTimers waits until no timer function is running. It returns how many were started, and the followers.
+func (c *Manual) awaitTimers() (ran int, followers []*Follower) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for c.running > 0 {
@@ -162,12 +159,12 @@ func (c *Manual) rest() (ran int, followers []*Follower) {
 func (c *Manual) settle() {
 	busy := func(f *Follower) bool { return f.Idle != nil && !f.Idle() }
 	for {
-		before, followers := c.rest()
+		before, followers := c.awaitTimers()
 		done := !slices.ContainsFunc(followers, busy)
 		for _, f := range followers {
 			done = (f.CatchUp == nil || f.CatchUp()) && done
 		}
-		if after, followers := c.rest(); done && after == before && !slices.ContainsFunc(followers, busy) {
+		if after, followers := c.awaitTimers(); done && after == before && !slices.ContainsFunc(followers, busy) {
 			return
 		}
 		runtime.Gosched()

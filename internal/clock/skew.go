@@ -6,27 +6,26 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// heard is what a node has heard of the time of its cluster. It is guarded by the shard.mu of the catalogue.
-type heard struct {
+// skewSamples are the recent differences between the cluster time and Own. The lock of the first replica guards them.
+type skewSamples struct {
 	since  machine.Instant // when recent begins
-	recent machine.Instant // the highest difference to the own clock since then
-	before machine.Instant // and in the time before that
+	recent machine.Instant // the highest difference since then
+	before machine.Instant // the highest in the window before
 }
 
-// hearing is how long a difference counts.
-const hearing = machine.Instant(10 * time.Second)
+// skewWindow is the length of a sampling window.
+const skewWindow = machine.Instant(10 * time.Second)
 
-// Follow is told the time of the cluster, as a command has just brought it. A command takes a moment, never less than
-// none. So the highest of some differences is the one that is closest to the truth. With adopt the broker's time becomes
-// that of the cluster, as far as that is known.
+// Follow records the cluster time that a command has just brought. The command's latency only ever lowers a sample, so the highest recent
+// one is the best estimate. With adopt, that estimate becomes the skew.
 func (k *Keeper) Follow(at machine.Instant, adopt bool) {
-	now, h := k.Own(), &k.heard
+	now, h := k.Own(), &k.samples
 	by := at - now
 	switch {
-	case h.since == 0 || now-h.since > 2*hearing:
-		*h = heard{now, by, by}
-	case now-h.since > hearing:
-		*h = heard{now, by, h.recent}
+	case h.since == 0 || now-h.since > 2*skewWindow:
+		*h = skewSamples{now, by, by}
+	case now-h.since > skewWindow:
+		*h = skewSamples{now, by, h.recent}
 	default:
 		h.recent = max(h.recent, by)
 	}
@@ -35,11 +34,12 @@ func (k *Keeper) Follow(at machine.Instant, adopt bool) {
 	}
 }
 
-// skewSlack is by how much the time of a node may differ from that of its cluster, beside the time that a command takes.
+// skewSlack is how far a node's time may differ from the cluster time, in addition to the latency of a command.
 const skewSlack = 5 * time.Millisecond
 
+// SetSkew moves Now, and leaves the wall-clock time of TimeOf(Now) as it is.
 func (k *Keeper) SetSkew(to machine.Instant) {
-	k.set.Add(k.skew.Swap(int64(to)) - int64(to)) // what the clock shows is as before
+	k.set.Add(k.skew.Swap(int64(to)) - int64(to))
 }
 
 // Skew is how far the time of the cluster is ahead of Own. It is 0 in a single process.

@@ -3,84 +3,81 @@ package cluster
 import (
 	"context"
 	"errors"
-	"slices"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/invariant"
 )
 
-// Background does tasks that a machine orders but must not do itself, because they read from the disk or wait for the
-// log. One goroutine does them in the order in which they were added. The tasks are not stored: after a crash the
-// machine orders them again.
+// Background runs tasks that a machine orders but must not do itself, because they read from disk or wait for the log. One goroutine runs
+// them in order. Tasks are not stored: after a crash the machine orders them again.
 type Background[T any] struct {
-	done chan struct{} // closed when run has returned
-	// Over ends when run is to stop; quit ends it.
-	Over context.Context
+	done chan struct{}   // closed when Run has returned
+	Ctx  context.Context // ends with Stop
 	quit context.CancelFunc
 
-	mu      invariant.Mutex // guards below; taken under shard.mu
+	mu      invariant.Mutex // guards below; taken under Replica.mu
 	waiting []T             // in order
 	added   uint64          // tasks ever added
 	ready   uint64          // tasks done
-	signal  chan struct{}   // capacity 1; sent by add, received by run
+	signal  chan struct{}   // capacity 1; sent by Add, received by Run
 }
 
-// Prepare must be called first.
-func (e *Background[T]) Prepare() {
-	e.done, e.signal = make(chan struct{}), make(chan struct{}, 1)
-	e.Over, e.quit = context.WithCancel(context.Background())
+// Init must be called first.
+func (b *Background[T]) Init() {
+	b.done, b.signal = make(chan struct{}), make(chan struct{}, 1)
+	b.Ctx, b.quit = context.WithCancel(context.Background())
 }
 
 // Add appends a task and does not wait.
-func (e *Background[T]) Add(t T) {
-	e.mu.Lock()
-	e.waiting = append(e.waiting, t)
-	e.added++
-	e.mu.Unlock()
-	chans.Notify(e.signal)
+func (b *Background[T]) Add(t T) {
+	b.mu.Lock()
+	b.waiting = append(b.waiting, t)
+	b.added++
+	b.mu.Unlock()
+	chans.Notify(b.signal)
 }
 
 // Progress returns how many tasks are done, and whether that is all of them.
-func (e *Background[T]) Progress() (done uint64, all bool) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.ready, e.ready == e.added
+func (b *Background[T]) Progress() (done uint64, all bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.ready, b.ready == b.added
 }
 
-// Stop makes run return after its current task, and waits for that.
-func (e *Background[T]) Stop() {
-	e.quit()
-	<-e.done
+// Stop makes Run return after its current task, and waits for it.
+func (b *Background[T]) Stop() {
+	b.quit()
+	<-b.done
 }
 
-// Run does the tasks until stop.
-func (e *Background[T]) Run(do func(*T)) {
-	defer close(e.done)
+// Run runs the tasks until Stop.
+func (b *Background[T]) Run(do func(*T)) {
+	defer close(b.done)
 	var batch []T
-	for e.Over.Err() == nil {
-		e.mu.Lock()
-		e.ready += uint64(len(batch))
-		batch = e.waiting
-		e.waiting = nil
-		e.mu.Unlock()
+	for b.Ctx.Err() == nil {
+		b.mu.Lock()
+		b.ready += uint64(len(batch))
+		batch = b.waiting
+		b.waiting = nil
+		b.mu.Unlock()
 		for i := range batch {
-			if e.Over.Err() != nil {
+			if b.Ctx.Err() != nil {
 				return
 			}
 			do(&batch[i])
 		}
 		if len(batch) == 0 {
 			select {
-			case <-e.signal:
-			case <-e.Over.Done():
+			case <-b.signal:
+			case <-b.Ctx.Done():
 			}
 		}
 	}
 }
 
-// OrderedAnew reports whether a task that failed with err need not be repeated, because the machine will order it
-// again: when this node leads again, or when the broker is opened again.
-func OrderedAnew(err error) bool {
-	return slices.ContainsFunc([]error{engine.ErrNotLeader, engine.ErrStorage, engine.ErrClosed}, func(over error) bool { return errors.Is(err, over) })
+// Reissued reports whether a task that failed with err needs no retry, because the machine orders it again when this node next leads or the
+// broker is reopened.
+func Reissued(err error) bool {
+	return errors.Is(err, engine.ErrNotLeader) || errors.Is(err, engine.ErrStorage) || errors.Is(err, engine.ErrClosed)
 }

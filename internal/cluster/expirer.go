@@ -11,83 +11,80 @@ import (
 	"github.com/boursemq/bourse/internal/replica"
 )
 
-// expirer deletes queues that have expired or lost their last subscription, where the catalogue is in another shard: it
-// removes them from the catalogue. That such a queue is ending is part of the state of its shard. Every replica's
-// expirer hears of it, and the one whose node leads the catalogue makes the proposal.
+// expirer deletes queues that have expired or lost their last consumer, when the topology is in another replica than the queue. That a
+// queue is ending is part of its replica's state, so every node hears of it. The leader of the metadata group proposes the deletion.
 type expirer struct {
 	Background[machine.QueueID]
 	env *replica.Env
 	p   *Placement
 }
 
-// expire removes a queue from the catalogue, or tries again later.
-func (j *expirer) expire(id *machine.QueueID) {
-	if j.p.First.Elsewhere() {
-		return // the node that leads the catalogue does it
+// expire retires a queue, and retries after a failure.
+func (e *expirer) expire(id *machine.QueueID) {
+	if e.p.First.Elsewhere() {
+		return // the node that leads the metadata group does it
 	}
-	if j.env.Mode.AwaitEntry(j.Over) != nil { // its command has the time of the cluster
+	if e.env.Mode.AwaitEntry(e.Ctx) != nil { // the command must carry the cluster time
 		return
 	}
-	err := j.retire(j.Over, *id)
-	if err == nil || j.Over.Err() != nil {
+	err := e.retire(e.Ctx, *id)
+	if err == nil || e.Ctx.Err() != nil {
 		return
 	}
-	j.env.Log.Warn("a queue cannot be deleted now", "queue", j.env.QueueName(*id), "err", err)
+	e.env.Log.Warn("a queue cannot be deleted now", "queue", e.env.QueueName(*id), "err", err)
 	again := *id
-	j.env.Clock.AfterFunc(retryRetire, func() { j.Add(again) })
+	e.env.Clock.AfterFunc(retireBackoff, func() { e.Add(again) })
 }
 
-// retire removes a queue from the catalogue if it is ending, and returns when that has taken effect here. If another
-// node leads the catalogue, that node does it.
-func (j *expirer) retire(ctx context.Context, id machine.QueueID) error {
-	shard := j.p.Of(id)
-	if shard == nil {
+// retire deletes a queue from the topology if it is ending, and waits until this node routes without it. It does nothing if another node
+// leads the metadata group.
+func (e *expirer) retire(ctx context.Context, id machine.QueueID) error {
+	r := e.p.Of(id)
+	if r == nil {
 		return nil // gone already
 	}
-	revision, why := shard.Ending(id)
+	revision, why := r.Ending(id)
 	if why == machine.EndsNot {
 		return nil
 	}
 	how := replica.Freeing
-	if def, ok := j.env.Routes.Load().QueueByID(id); ok && def.Transient {
+	if def, ok := e.env.Routes.Load().QueueByID(id); ok && def.Transient {
 		how = replica.Passing
 	}
-	a, err := j.p.First.Call(ctx, how, func(dst []byte, at machine.Instant) []byte {
+	a, err := e.p.First.Call(ctx, how, func(dst []byte, at machine.Instant) []byte {
 		return machine.AppendRetire(dst, at, id, why, revision)
 	})
-	if OrderedAnew(err) {
+	if Reissued(err) {
 		return nil
 	}
 	if err == nil && a.Code == machine.AnswerStale {
-		_, err = j.p.Tell(ctx, j.env.QueueName(id))
+		_, err = e.p.SendUpdate(ctx, e.env.QueueName(id))
 	}
 	if err != nil {
 		return err
 	}
-	return j.p.Settled(ctx)
+	return e.p.Settled(ctx)
 }
 
-// retryRetire is the pause after a failed attempt.
-const retryRetire = time.Second
+const retireBackoff = time.Second
 
 func newExpirer(p *Placement) *expirer {
-	j := &expirer{env: p.env, p: p}
-	j.Prepare()
-	return j
+	e := &expirer{env: p.env, p: p}
+	e.Init()
+	return e
 }
 
-// reportAllEnding calls reportEnding for all shards, because this node may have begun to lead the catalogue.
+// reportAllEnding has all replicas report their ending queues again, because this node may have begun to lead the metadata group.
 func (p *Placement) reportAllEnding() {
-	for _, s := range p.All() {
-		if s != p.First {
-			s.ReportEnding()
+	for _, r := range p.All() {
+		if r != p.First {
+			r.ReportEnding()
 		}
 	}
 }
 
-// Renew tells the shards of declared queues about the declaration, so that their Expires starts again. had is the
-// topology before the declaration. If a queue in it was about to be deleted, or has been deleted since, the declaration
-// may have come too late: then again is true, and it must be repeated.
+// Renew restarts the Expires period of redeclared queues. had is the topology before the declaration. If one of its queues was about to be
+// deleted, or has been since, the declaration may have come too late: again is then true, and the caller must repeat it.
 func (p *Placement) Renew(ctx context.Context, had *machine.Topology, ds []machine.Declaration) (again bool, err error) {
 	for _, d := range ds {
 		q, ok := d.(machine.Settings)
@@ -96,18 +93,17 @@ func (p *Placement) Renew(ctx context.Context, had *machine.Topology, ds []machi
 		}
 		t := p.env.Routes.Load()
 		def, ok := t.Queue(q.Name)
-		s := p.Of(def.ID)
-		if !ok || def.Transient && s == p.First {
+		r := p.Of(def.ID)
+		if !ok || def.Transient && r == p.First {
 			_, known := had.Queue(q.Name)
 			again = again || known && (q.Transient || p.Separate)
 			continue
 		}
-		if s == nil || s == p.First {
+		if r == nil || r == p.First {
 			continue // the declaration itself has renewed it
 		}
-		// Expires starts with the first session. An error means that another node leads the shard, and learns of the
-		// declaration.
-		if err := p.Mode.UnlessDegraded(ctx, s.Serves); err != nil {
+		// Expires starts with the first leader. An error means that another node leads the replica, and learns of the declaration.
+		if err := p.Mode.UnlessDegraded(ctx, r.Serves); err != nil {
 			again = again || errors.Is(err, engine.ErrQueueGone)
 			if ctx.Err() != nil || errors.Is(err, engine.ErrNoQuorum) {
 				return false, errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, err)
@@ -115,7 +111,7 @@ func (p *Placement) Renew(ctx context.Context, had *machine.Topology, ds []machi
 			continue
 		}
 		if t.Revision(def.ID) > 0 {
-			_, err := p.Tell(ctx, q.Name)
+			_, err := p.SendUpdate(ctx, q.Name)
 			if errors.Is(err, engine.ErrQueueGone) {
 				again = true
 				continue
@@ -124,7 +120,7 @@ func (p *Placement) Renew(ctx context.Context, had *machine.Topology, ds []machi
 				return false, err
 			}
 		}
-		if _, why := s.Ending(def.ID); why == machine.EndsLeft {
+		if _, why := r.Ending(def.ID); why == machine.EndsLeft {
 			if err := p.Expirer.retire(ctx, def.ID); err != nil {
 				return false, err
 			}

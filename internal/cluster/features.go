@@ -10,38 +10,38 @@ import (
 	"github.com/boursemq/bourse/internal/replica"
 )
 
-// A cluster starts a feature by a command in the metadata group, which its leader proposes once the engine says that all members agree.
-// The leaders of the other groups follow the metadata group and ask no member. So a feature holds while members are down, and in groups
-// that are created later.
+// A cluster starts a feature by a command in the metadata group, which its leader proposes once the engine says that all members agree. The
+// leaders of the other groups follow the metadata group and ask no member. So a feature holds while members are down, and in groups that
+// are created later.
 
-func (m *membership) SetRules(s *replica.Replica) {
+func (m *membership) SetRules(r *replica.Replica) {
 	founds := false
-	s.Look(func(state *machine.Machine) { founds = s == m.p.First && !state.Opened() })
+	r.Look(func(state *machine.Machine) { founds = r == m.p.First && !state.Opened() })
 	if founds && m.upgrader != nil {
 		m.upgrader.Found(m.env.Over)
 	}
-	m.raiseRules(s)
+	m.raiseRules(r)
 }
 
 // raiseRules proposes newer rules for a replica that is led here, if the cluster allows them.
-func (m *membership) raiseRules(s *replica.Replica) {
-	switch have := s.Rules(); {
+func (m *membership) raiseRules(r *replica.Replica) {
+	switch have := r.Rules(); {
 	case have == machine.RulesLatest:
-	case s != m.p.First:
-		m.leaderOnly.SetRules(s)
+	case r != m.p.First:
+		m.leaderOnly.SetRules(r)
 	default:
 		if want := machine.RulesOf(m.agreed()); want > have {
-			s.SetRules(want)
+			r.SetRules(want)
 		}
 	}
 }
 
-// Need waits until the cluster has started f, if all members have it.
+// Need waits until the cluster has started f. It fails at once if a member lacks f.
 func (m *membership) Need(ctx context.Context, f engine.Feature, field string) error {
 	ctx = m.env.Guard.Shield(ctx)
 	for current := false; ; current = true {
 		var started bool
-		turned := m.p.First.Look(func(state *machine.Machine) { started = slices.Contains(state.Features(), f) })
+		changed := m.p.First.Look(func(state *machine.Machine) { started = slices.Contains(state.Features(), f) })
 		switch {
 		case started:
 			return m.Enter(ctx)
@@ -58,9 +58,9 @@ func (m *membership) Need(ctx context.Context, f engine.Feature, field string) e
 		if lacking := m.upgrader.Lacking(f); len(lacking) > 0 {
 			return &engine.FeatureError{Field: field, Feature: f, Members: lacking}
 		}
-		pause, end := m.patience(machine.Instant(memberPause)) // a member may go down before the others have agreed
+		pause, end := m.withTimeout(machine.Instant(tickInterval)) // a member may go down before the others have agreed
 		select {
-		case <-turned:
+		case <-changed:
 		case <-pause.Done():
 		case <-ctx.Done():
 		}

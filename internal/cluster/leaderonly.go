@@ -12,9 +12,9 @@ import (
 	"github.com/boursemq/bourse/internal/replica"
 )
 
-// leaderOnly is the mode in which a queue takes calls only where it is led, and its consumers end when the leader changes. It exists for
-// third-party engines, and for the data of clusters from before engine.FeatureAnyNode until they are upgraded. The other modes embed it
-// for what they do in the same way.
+// leaderOnly is the mode in which only a queue's leader takes calls for it, and consumers end when the leader changes. On its own it serves
+// only third-party engines, and clusters from before engine.FeatureAnyNode until they are upgraded. The other modes embed it for its
+// defaults.
 type leaderOnly struct {
 	env *replica.Env
 	p   *Placement
@@ -36,10 +36,10 @@ func (*leaderOnly) BeforeLead(uint64, *machine.Machine) func() bool     { return
 func (*leaderOnly) Lease(uint64, *machine.Machine) time.Duration        { return 0 }
 func (*leaderOnly) Applied(*machine.Machine, []engine.Entry, bool) bool { return false }
 func (*leaderOnly) IsNew(cmd []byte) bool                               { return cmd == nil }
-func (*leaderOnly) Leave(s *replica.Replica)                            { s.EndSession() }
+func (*leaderOnly) Leave(r *replica.Replica)                            { r.EndSession() }
 
 func (m *leaderOnly) Session() machine.SessionID                      { return m.id }
-func (*leaderOnly) NewConsumer(s *replica.Replica) machine.ConsumerID { return s.NextConsumer() }
+func (*leaderOnly) NewConsumer(r *replica.Replica) machine.ConsumerID { return r.NextConsumer() }
 func (*leaderOnly) Lifetime(machine.ConsumerID) context.Context       { return context.Background() }
 func (*leaderOnly) Holds(machine.ConsumerID, machine.Instant) bool    { return true }
 
@@ -72,17 +72,18 @@ func (*leaderOnly) UnlessDegraded(ctx context.Context, wait func(context.Context
 }
 
 // awaitServing fails only with ctx, since this node may lead later or never.
-func (*leaderOnly) awaitServing(ctx context.Context, s *replica.Replica) error {
-	if err := s.Serves(ctx); err != nil && ctx.Err() != nil {
+func (*leaderOnly) awaitServing(ctx context.Context, r *replica.Replica) error {
+	if err := r.Serves(ctx); err != nil && ctx.Err() != nil {
 		return err
 	}
 	return nil
 }
 
-// SetRules follows the first replica, and never raises the rules of that: a replica of an earlier release would stop at the command.
-func (m *leaderOnly) SetRules(s *replica.Replica) {
-	if want := m.p.First.Rules(); s != m.p.First && want > s.Rules() {
-		s.SetRules(want)
+// SetRules copies the rules of the first replica to the others. It never raises those of the first, because a node of an earlier release
+// would stop at that command.
+func (m *leaderOnly) SetRules(r *replica.Replica) {
+	if want := m.p.First.Rules(); r != m.p.First && want > r.Rules() {
+		r.SetRules(want)
 	}
 }
 

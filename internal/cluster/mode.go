@@ -10,12 +10,12 @@ import (
 	"github.com/boursemq/bourse/internal/replica"
 )
 
-// Mode is what differs between a single process, a cluster, and an engine that takes calls only at the leader of a queue. modeOf chooses it
+// Mode is what differs between a single process, a cluster, and an engine that takes calls only at a queue's leader. modeOf chooses it
 // once, and no other code asks what kind of engine there is.
 type Mode interface {
 	replica.Mode
 
-	// Enter is AwaitEntry for a caller, who gets an error if full disks are why it would wait.
+	// Enter is AwaitEntry for a user's call: it fails if full disks are the reason for waiting.
 	Enter(ctx context.Context) error
 
 	// start is called when the first replica is open, and stop when the broker closes.
@@ -23,9 +23,9 @@ type Mode interface {
 	stop()
 
 	// awaitServing waits for a replica that was opened at the start, if the broker must not be used before.
-	awaitServing(ctx context.Context, s *replica.Replica) error
+	awaitServing(ctx context.Context, r *replica.Replica) error
 
-	// HandOver lets other nodes take the lead, since this broker is about to close.
+	// HandOver lets other nodes take over leadership, because this broker is about to close.
 	HandOver()
 
 	// Session identifies this broker as the owner of exclusive queues.
@@ -34,25 +34,25 @@ type Mode interface {
 	// Grouping is what the metadata group needs to choose Raft groups for new queues.
 	Grouping() machine.Grouping
 
-	// unsure reports whether this node may have missed much, because it has not joined or its lease may be over.
+	// unsure reports whether this node may be far behind, because it has not joined or its lease may have expired.
 	unsure() bool
 
-	// Ascertain returns the result of a look at the topology, for calls without a context. An error counts only if that is current.
+	// Ascertain runs a lookup for a call without a context. It returns the lookup's error only if the topology is current.
 	Ascertain(look func() error) error
 
-	// confirmRoutes says that this node routes by a topology with so many changes of bindings. awaitRoutes waits until all nodes do.
+	// confirmRoutes announces that this node routes by a topology with that many binding changes. AwaitRoutes waits until all nodes do.
 	confirmRoutes(reroutes uint64)
 	AwaitRoutes(ctx context.Context, reroutes uint64) error
 
-	// Need returns nil if the broker can use a feature for field. It is called after enter.
+	// Need returns nil if the broker can use a feature for field. It is called after Enter.
 	Need(ctx context.Context, f engine.Feature, field string) error
 
 	// Degraded returns an ErrDiskFull while this node has no disk space to follow its cluster.
 	Degraded() error
 
-	// Report adds the figures of the engine to stats, and groupOf those of a replica: its leader and its Raft group, or zeros.
+	// Report adds the engine's statistics. GroupOf returns the leader and the Raft group of a replica, or zeros.
 	Report(stats *backend.Stats, now machine.Instant)
-	GroupOf(s *replica.Replica) (leader, group uint64)
+	GroupOf(r *replica.Replica) (leader, group uint64)
 
 	Health() backend.Health
 	Traits() backend.Traits

@@ -7,30 +7,31 @@ import (
 	"github.com/boursemq/bourse/internal/replica"
 )
 
-// receiptsAtOnce is how many receipts of a shard dropReceipts looks at. It is more than arrive between two calls.
-const receiptsAtOnce = 8192
+// receiptBatch is how many receipts of a replica dropReceipts checks in one call: more than arrive between two calls.
+const receiptBatch = 8192
 
-// dropReceipts makes a replica that is led here forget the receipts for messages that are not owed any more.
-func (m *membership) dropReceipts(s *replica.Replica) {
+// dropReceipts makes a replica that is led here forget the receipts of completed transfers. A receipt makes the transfer of a message from
+// another replica idempotent, so it is needed as long as the source may retry.
+func (m *membership) dropReceipts(r *replica.Replica) {
 	var some []machine.Receipt
-	s.Look(func(state *machine.Machine) { some = state.Receipts(m.audited[s.Number], receiptsAtOnce) })
-	if delete(m.audited, s.Number); len(some) == receiptsAtOnce {
-		m.audited[s.Number] = some[len(some)-1]
+	r.Look(func(state *machine.Machine) { some = state.Receipts(m.audited[r.Number], receiptBatch) })
+	if delete(m.audited, r.Number); len(some) == receiptBatch {
+		m.audited[r.Number] = some[len(some)-1]
 	}
-	paid := some[:0]
+	completed := some[:0]
 	for _, c := range some {
-		if c.Seen = m.p.paidAt(c); c.Seen != 0 {
-			paid = append(paid, c)
+		if c.Seen = m.p.completedAt(c); c.Seen != 0 {
+			completed = append(completed, c)
 		}
 	}
-	if len(paid) > 0 { // an error means that the log is closed
-		_ = s.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendForget(dst, at, paid) })
+	if len(completed) > 0 { // an error means that the log is closed
+		_ = r.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendForget(dst, at, completed) })
 	}
 }
 
-// paidAt returns the index of a command by which the source of c had ended the message; 0: this node knows of none.
-func (p *Placement) paidAt(c machine.Receipt) uint64 {
-	t := p.env.Routes.Load() // first: all its shards are open then
+// completedAt returns a log index by which the source of c had completed the transfer, or 0 if this node knows of none.
+func (p *Placement) completedAt(c machine.Receipt) uint64 {
+	t := p.env.Routes.Load() // read first, so that all of its replicas are open below
 	source := p.numbered(c.Source)
 	switch {
 	case source == nil && t.Deleted(machine.QueueID(c.Source-1)): // see machine.OwnShard

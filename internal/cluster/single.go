@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/replica"
 )
 
-// single is the mode of one process on the local engine. It is the leader of everything, from the start and until its log fails.
+// single is the mode of one process on the local engine. It leads everything from the start until its log fails.
 type single struct {
 	leaderOnly
 	engine *local.Engine
@@ -20,14 +20,14 @@ type single struct {
 func (*single) Alone() bool { return true }
 
 // awaitServing waits, or a publish could come before the command that sets the time.
-func (*single) awaitServing(ctx context.Context, s *replica.Replica) error { return s.Serves(ctx) }
+func (*single) awaitServing(ctx context.Context, r *replica.Replica) error { return r.Serves(ctx) }
 
-func (*single) SetRules(s *replica.Replica) { s.SetRules(machine.RulesLatest) }
+func (*single) SetRules(r *replica.Replica) { r.SetRules(machine.RulesLatest) }
 
-// Leave returns to the first rules, so that an earlier release can open a directory that was closed in good order.
-func (*single) Leave(s *replica.Replica) {
-	s.EndSession()
-	s.SetRules(machine.RulesFirst)
+// Leave returns to the first rules, so that an earlier release can open a directory after a clean shutdown.
+func (*single) Leave(r *replica.Replica) {
+	r.EndSession()
+	r.SetRules(machine.RulesFirst)
 }
 
 func (*single) Need(context.Context, engine.Feature, string) error { return nil }

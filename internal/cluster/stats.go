@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"slices"
+	"sync/atomic"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
@@ -10,8 +11,8 @@ import (
 	"github.com/boursemq/bourse/internal/replica"
 )
 
-// mostBusiest is the highest length of ClusterStats.Busiest.
-const mostBusiest = 10
+// maxBusiest limits the length of ClusterStats.Busiest.
+const maxBusiest = 10
 
 func (m *membership) Report(stats *backend.Stats, now machine.Instant) {
 	node, first := m.node, m.p.First
@@ -22,9 +23,9 @@ func (m *membership) Report(stats *backend.Stats, now machine.Instant) {
 	}
 	c.Nodes = first.NodeStats(now)
 	loads := map[*replica.Replica]backend.QueueLoad{}
-	for _, s := range m.p.All() {
-		load, lag := m.progress(s)
-		loads[s] = backend.QueueLoad{Leader: node.Leader(s.Number), Load: load, Lag: lag}
+	for _, r := range m.p.All() {
+		load, lag := m.progress(r)
+		loads[r] = backend.QueueLoad{Leader: node.Leader(r.Number), Load: load, Lag: lag}
 		c.Lag += lag
 	}
 	for def := range m.env.Routes.Load().Queues {
@@ -34,7 +35,7 @@ func (m *membership) Report(stats *backend.Stats, now machine.Instant) {
 		}
 	}
 	slices.SortStableFunc(c.Busiest, func(a, b backend.QueueLoad) int { return cmp.Compare(b.Load, a.Load) })
-	c.Busiest = c.Busiest[:min(len(c.Busiest), mostBusiest)]
+	c.Busiest = c.Busiest[:min(len(c.Busiest), maxBusiest)]
 	stats.Cluster = c
 }
 
@@ -56,8 +57,8 @@ func addLoad(c *backend.ClusterStats, q backend.QueueLoad) {
 	c.Nodes[i].Load += q.Load
 }
 
-func (m *membership) GroupOf(s *replica.Replica) (leader, group uint64) {
-	return m.node.Leader(s.Number), s.Number
+func (m *membership) GroupOf(r *replica.Replica) (leader, group uint64) {
+	return m.node.Leader(r.Number), r.Number
 }
 
 func (m *membership) Health() backend.Health {
@@ -72,8 +73,72 @@ func (m *membership) whyNotReady() string {
 	switch {
 	case m.unsure():
 		return "this node has no session in the cluster yet"
-	case m.p.owes.Load():
+	case m.p.outdated.Load():
 		return "this node is still opening its queues"
 	}
 	return ""
+}
+
+// traffic apportions the load of each Raft group to its queues, by their recent publishes and deliveries.
+type traffic struct {
+	at    machine.Instant                          // of the last measure; owned by membership.run
+	flows atomic.Pointer[map[machine.QueueID]flow] // of the queues that are not alone in their replicas; a stored map is never changed
+}
+
+func (t *traffic) measure(p *Placement) {
+	now := p.env.Clock.Own()
+	if now-t.at < machine.Instant(tickInterval) {
+		return
+	}
+	var before map[machine.QueueID]flow
+	if t.at = now; t.flows.Load() != nil {
+		before = *t.flows.Load()
+	}
+	flows := make(map[machine.QueueID]flow, len(before))
+	for _, r := range p.All() {
+		r.Look(func(m *machine.Machine) { divide(m.Order, before, flows) })
+	}
+	t.flows.Store(&flows)
+}
+
+func (t *traffic) share(id machine.QueueID) float64 {
+	if flows := t.flows.Load(); flows != nil {
+		if f, ok := (*flows)[id]; ok {
+			return f.share
+		}
+	}
+	return 1
+}
+
+type flow struct {
+	total  uint64
+	recent float64 // each measure halves it, and adds what is new
+	share  float64
+}
+
+// divide sets the flows of the queues of one replica.
+func divide(queues []*machine.Queue, before, flows map[machine.QueueID]flow) {
+	if len(queues) < 2 {
+		return
+	}
+	all, sum := make([]flow, len(queues)), 0.0
+	for i, q := range queues {
+		was, total := before[q.Def.ID], q.Count.Enqueued+q.Count.Delivered
+		all[i] = flow{total: total, recent: was.recent/2 + float64(total-was.total)}
+		sum += all[i].recent
+	}
+	for i, f := range all {
+		if f.recent > sum/1e6 {
+			f.share = f.recent / sum
+		}
+		flows[queues[i].Def.ID] = f
+	}
+}
+
+// progress is engine.Balancer.Progress, if the engine has that.
+func (m *membership) progress(r *replica.Replica) (load float64, lag uint64) {
+	if balancer, ok := m.node.(engine.Balancer); ok {
+		return balancer.Progress(r.Number)
+	}
+	return 0, 0
 }

@@ -13,30 +13,30 @@ import (
 // far its own clock is off, so the wall clock of one node moves no deadline. Without a leader the time in the log stands still. A leader
 // that has just started therefore takes the time from the nodes that stayed up.
 
-// takeTime makes the broker's time that of the cluster.
+// takeTime adopts the cluster time.
 func (m *membership) takeTime() {
 	m.p.First.Look(func(state *machine.Machine) {
 		if !m.p.First.LeadingLocked() {
 			m.env.Clock.Follow(state.Now-state.Ahead, true)
 		}
-		m.timely.Store(true)
+		m.knowsTime.Store(true)
 	})
 }
 
-// reportAfter is how far the time in the log must be behind that of a node to show that ticks are missing.
-const reportAfter = machine.Instant(memberPause * 3 / 2)
+// reportAfter is how far the time in the log must lag a node's time to show that ticks are missing.
+const reportAfter = machine.Instant(tickInterval * 3 / 2)
 
-// reportTime proposes this node's time, which is skew ahead of its own clock, if the log is behind it. It returns whether it did. It is
-// called right after an answer, since a report that waited for a majority would be out of date. A clock without a monotonic reading may
-// have been set meanwhile, and reports nothing.
+// reportTime proposes this node's time (local clock + skew) if the log lags it, and reports whether it did. It is called right after an
+// answer, because a report that waited for a quorum would be stale. A clock without a monotonic reading may have been set meanwhile, so it
+// reports nothing.
 func (m *membership) reportTime(skew machine.Instant) bool {
-	s, k := m.p.First, m.env.Clock
-	if !m.timely.Load() || !k.Corrects() || s.IsLeader() {
+	r, k := m.p.First, m.env.Clock
+	if !m.knowsTime.Load() || !k.Corrects() || r.IsLeader() {
 		return false
 	}
 	now, behind := k.Own()+skew, machine.Instant(0)
-	s.Look(func(state *machine.Machine) { behind = now - (state.Now - state.Ahead) })
-	return behind > reportAfter && s.Post(func(dst []byte, _ machine.Instant) []byte { return machine.AppendTimeReport(dst, now) }) == nil
+	r.Look(func(state *machine.Machine) { behind = now - (state.Now - state.Ahead) })
+	return behind > reportAfter && r.Post(func(dst []byte, _ machine.Instant) []byte { return machine.AppendTimeReport(dst, now) }) == nil
 }
 
 func (m *membership) Applied(state *machine.Machine, entries []engine.Entry, leading bool) (changed bool) {
@@ -44,14 +44,14 @@ func (m *membership) Applied(state *machine.Machine, entries []engine.Entry, lea
 		m.rules, changed = rules, true
 		m.wake() // the groups that are led here follow
 	}
-	if !m.shared.Load() {
-		m.shared.Store(state.Shared)
+	if !m.anyNode.Load() {
+		m.anyNode.Store(state.Shared)
 		m.wake()
 	}
 	if state.Shared && !leading {
 		m.env.Clock.Follow(state.Now-state.Ahead, m.ready.Load())
 	}
-	if state.Shared && m.listens.Load() {
+	if state.Shared && m.listening.Load() {
 		changed = changed || !m.isLive() // for findTime
 		m.listen(entries, m.p.First.IsLeader() && !leading)
 	}
@@ -66,9 +66,9 @@ func (m *membership) listen(entries []engine.Entry, elected bool) {
 		if machine.KnowsTime(cmd) {
 			m.running.Store(true)
 		}
-		if now, ok := machine.ReportedTime(cmd); ok && elected && !m.timely.Load() {
+		if now, ok := machine.ReportedTime(cmd); ok && elected && !m.knowsTime.Load() {
 			m.env.Clock.Follow(now, true)
-			m.timely.Store(true)
+			m.knowsTime.Store(true)
 		}
 		if elected || !machine.CarriesTime(cmd) {
 			continue
@@ -90,35 +90,37 @@ func (m *membership) BeforeLead(number uint64, state *machine.Machine) (wait fun
 		}
 		return func() bool { return m.AwaitEntry(context.Background()) == nil }
 	}
-	if m.listens.Store(true); !state.Shared || m.timely.Load() {
+	if m.listening.Store(true); !state.Shared || m.knowsTime.Load() {
 		return nil
 	}
 	sessions := state.SessionsBeside(m.node.Node())
 	return func() bool { return m.findTime(sessions) }
 }
 
-// findTime sets the time of a node that is to lead the metadata group right after its start. If another node is running, the time comes
-// from the ticks that this node has heard, or from that node's report. Earlier releases send no report, and then the time in the log has to
-// do. If all were down, it comes from the wall clock. That is assumed when the given sessions have ended, or have been silent for too long.
-// If the wall clock is close to the time in the log, findTime takes it at once. It returns false if the broker closes.
+// findTime sets the time of a node that is elected leader of the metadata group right after its start. It returns false if the broker
+// closes.
+//
+// If another node is running, the time comes from the ticks that this node has seen, or from that node's report. Earlier releases send no
+// report, and then the time in the log has to do. If all nodes were down, the time comes from the wall clock. That is assumed once the
+// given sessions have ended or been silent for too long, and at once if the wall clock is close to the time in the log.
 func (m *membership) findTime(sessions []uint32) bool {
-	s, k := m.p.First, m.env.Clock
-	ctx, end := m.patience(m.trust())
+	r, k := m.p.First, m.env.Clock
+	ctx, end := m.withTimeout(m.trustPeriod())
 	defer end()
 	for m.env.Over.Err() == nil {
 		set, found := k.Correction(), true
-		changed := s.Look(func(state *machine.Machine) {
+		changed := r.Look(func(state *machine.Machine) {
 			now := k.Now()
 			ahead := state.Resume(now, set, k.Corrects()).Ahead
 			sessions = slices.DeleteFunc(sessions, state.Over)
 			switch {
-			case m.timely.Load() || !s.IsLeader():
+			case m.knowsTime.Load() || !r.IsLeader():
 			case m.isLive(), m.running.Load() && ctx.Err() != nil:
 				k.Follow(state.Now-state.Ahead, true)
-				m.timely.Store(true)
-			case now+ahead-state.Now <= m.trust()/2 || len(sessions) == 0 && !m.running.Load() || ctx.Err() != nil:
+				m.knowsTime.Store(true)
+			case now+ahead-state.Now <= m.trustPeriod()/2 || len(sessions) == 0 && !m.running.Load() || ctx.Err() != nil:
 				k.SetSkew(ahead - state.Ahead + k.Skew())
-				m.timely.Store(true)
+				m.knowsTime.Store(true)
 			default:
 				found = false
 			}

@@ -12,8 +12,8 @@ import (
 	"github.com/boursemq/bourse/internal/replica"
 )
 
-// PrepareUpdates prepares queues, and their transient messages, for the settings of defs, which have their defaults. inSteps is for
-// the command. The other results are those of shard.prepare.
+// PrepareUpdates prepares queues and their overlays for defs, whose defaults are filled in. inSteps goes into the command. The caller must
+// call end, also after an error.
 func (p *Placement) PrepareUpdates(ctx context.Context, defs []machine.QueueDef) (end func(), inSteps bool, err error) {
 	var ends []func()
 	end = func() {
@@ -23,16 +23,16 @@ func (p *Placement) PrepareUpdates(ctx context.Context, defs []machine.QueueDef)
 	}
 	wanted := map[*replica.Replica][]machine.QueueDef{}
 	for _, def := range defs {
-		if s := p.Of(def.ID); s != nil {
-			wanted[s] = append(wanted[s], def)
+		if r := p.Of(def.ID); r != nil {
+			wanted[r] = append(wanted[r], def)
 		}
-		if s := p.Overlay(def.ID); s != nil {
-			wanted[s] = append(wanted[s], replica.OverlaySettings(def))
+		if r := p.Overlay(def.ID); r != nil {
+			wanted[r] = append(wanted[r], replica.OverlaySettings(def))
 		}
 	}
 	// A replica prepares for one call at a time, so all calls must take them in one order.
-	for _, s := range slices.SortedFunc(maps.Keys(wanted), func(a, b *replica.Replica) int { return cmp.Compare(a.Number, b.Number) }) {
-		endOne, err := s.PrepareUpdates(ctx, wanted[s])
+	for _, r := range slices.SortedFunc(maps.Keys(wanted), func(a, b *replica.Replica) int { return cmp.Compare(a.Number, b.Number) }) {
+		endOne, err := r.PrepareUpdates(ctx, wanted[r])
 		if ends = append(ends, endOne); err != nil {
 			return end, false, err
 		}
@@ -40,20 +40,20 @@ func (p *Placement) PrepareUpdates(ctx context.Context, defs []machine.QueueDef)
 	return end, slices.ContainsFunc(defs, p.First.EvictsMany), nil
 }
 
-// Tell sends the current definition of a queue to the queue's shard, if that is led here, and waits for the answer.
-func (p *Placement) Tell(ctx context.Context, name string) (code uint64, err error) {
+// SendUpdate sends the current definition of a queue to its replica, if that is led here, and waits for the answer.
+func (p *Placement) SendUpdate(ctx context.Context, name string) (code uint64, err error) {
 	t := p.env.Routes.Load()
 	def, ok := t.Queue(name)
-	s := p.Of(def.ID)
-	if !ok || s == nil {
+	r := p.Of(def.ID)
+	if !ok || r == nil {
 		return machine.AnswerGone, nil // deleted meanwhile
 	}
-	u := queueUpdate{p: p, def: def, revision: t.Revision(def.ID), inSteps: s.EvictsMany(def)}
+	u := queueUpdate{p: p, def: def, revision: t.Revision(def.ID), inSteps: r.EvictsMany(def)}
 	how := replica.Durably
-	if s.Lacks(def.ID, u.revision) {
+	if r.Lacks(def.ID, u.revision) {
 		how = replica.Freeing // see queueUpdate.Frees
 	}
-	a, err := s.Call(ctx, how, func(dst []byte, _ machine.Instant) []byte { return u.AppendTo(dst) })
+	a, err := r.Call(ctx, how, func(dst []byte, _ machine.Instant) []byte { return u.AppendTo(dst) })
 	if how == replica.Durably && replica.RefusedForSpace(err) {
 		return machine.AnswerOK, nil // the queue has the definition already
 	}
@@ -63,21 +63,20 @@ func (p *Placement) Tell(ctx context.Context, name string) (code uint64, err err
 	return a.Code, err
 }
 
-// tellAll sends changed queue definitions to the shards that are led here and have not got them yet. That happens if a
-// crash or a change of leader came between the change of the catalogue and that of the queue. It is called whenever the
-// catalogue has changed, and whenever a shard begins to lead.
-func (p *Placement) tellAll(t *machine.Topology) {
+// sendUpdates sends changed definitions to the replicas that are led here and lack them, as after a crash or a change of leader between the
+// update of the metadata group and that of the queue. It runs whenever the topology changes or a replica begins to lead.
+func (p *Placement) sendUpdates(t *machine.Topology) {
 	for def, revision := range t.Changes {
-		if s := p.Of(def.ID); s != nil && s.Behind(def.ID, revision) {
-			a := &queueUpdate{p: p, def: def, revision: revision, inSteps: s.EvictsMany(def)}
-			if err := s.Log.Propose(a); err != nil {
-				a.Done(engine.Answer{}, err)
+		if r := p.Of(def.ID); r != nil && r.Behind(def.ID, revision) {
+			u := &queueUpdate{p: p, def: def, revision: revision, inSteps: r.EvictsMany(def)}
+			if err := r.Log.Propose(u); err != nil {
+				u.Done(engine.Answer{}, err)
 			}
 		}
 	}
 }
 
-// queueUpdate is the proposal of an update whose answer no caller waits for.
+// queueUpdate proposes a queue's new definition to its replica.
 type queueUpdate struct {
 	p        *Placement
 	def      machine.QueueDef
@@ -85,22 +84,19 @@ type queueUpdate struct {
 	inSteps  bool
 }
 
-// AppendTo implements Proposal.
-func (a *queueUpdate) AppendTo(dst []byte) []byte {
-	return machine.AppendEvictInSteps(machine.AppendQueueUpdate(dst, a.p.env.Now(), a.def, a.revision), a.inSteps)
+func (u *queueUpdate) AppendTo(dst []byte) []byte {
+	return machine.AppendEvictInSteps(machine.AppendQueueUpdate(dst, u.p.env.Now(), u.def, u.revision), u.inSteps)
 }
 
-// Durable implements Proposal.
-func (a *queueUpdate) Durable() bool { return true }
+func (u *queueUpdate) Durable() bool { return true }
 
-// Frees implements storage.Freer. The metadata group has stored the change, so the queue follows on a full disk too.
-func (a *queueUpdate) Frees() bool { return true }
+// Frees is true because the metadata group has stored the change, so the queue must follow even on a full disk.
+func (u *queueUpdate) Frees() bool { return true }
 
-// Done implements Proposal. Nothing is retried if the shard is closed or led elsewhere: tellAll runs again when it is
-// led here.
-func (a *queueUpdate) Done(_ engine.Answer, err error) {
-	a.p.SyncOverlay(a.def.ID)
+// Done does not retry if the replica is closed or led elsewhere: sendUpdates runs again when it is led here.
+func (u *queueUpdate) Done(_ engine.Answer, err error) {
+	u.p.SyncOverlay(u.def.ID)
 	if err != nil && !errors.Is(err, engine.ErrNotLeader) && !errors.Is(err, engine.ErrClosed) {
-		a.p.env.Clock.AfterFunc(retryOpen, a.p.wake)
+		u.p.env.Clock.AfterFunc(openBackoff, u.p.wake)
 	}
 }

@@ -6,14 +6,13 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// MissedAfter is how late a fire may be before CatchUpSkip skips it.
+// MissedAfter is how late a run may be before CatchUpSkip skips it.
 const MissedAfter = time.Minute
 
-// maxCounted is the maximum number of fires that are counted in a gap.
+// maxCounted limits the counting of missed runs.
 const maxCounted = 10_000
 
-// Decide returns what a schedule does now that a.Due has come. If a.Due is not known yet it returns the first fire
-// time.
+// Decide returns what a schedule does now that a.Due has come. If a.Due is not known yet it returns the time of the first run.
 func Decide(a *machine.ScheduleState, tt *Times, now machine.Instant) machine.Fire {
 	c := machine.Fire{Schedule: a.ID, Due: a.Due}
 	if a.Due == 0 {
@@ -23,7 +22,7 @@ func Decide(a *machine.ScheduleState, tt *Times, now machine.Instant) machine.Fi
 		}
 		return c
 	}
-	happen := func(tick machine.Instant) machine.Fire {
+	runAt := func(tick machine.Instant) machine.Fire {
 		c.Outcome, c.Fire, c.Next = machine.OutcomeHere, tick, tt.After(tick)
 		return c
 	}
@@ -40,7 +39,7 @@ func Decide(a *machine.ScheduleState, tt *Times, now machine.Instant) machine.Fi
 			c.Skipped = uint64(tt.count(a.Due, c.Next-1, maxCounted))
 			return c
 		}
-		return happen(a.Due)
+		return runAt(a.Due)
 	}
 	if last > a.Due {
 		c.Skipped = uint64(tt.count(a.Due, last-1, maxCounted))
@@ -50,5 +49,5 @@ func Decide(a *machine.ScheduleState, tt *Times, now machine.Instant) machine.Fi
 		c.Next = tt.After(last)
 		return c
 	}
-	return happen(last)
+	return runAt(last)
 }

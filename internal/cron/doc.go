@@ -1,2 +1,6 @@
-// Package cron computes when a schedule runs: cron expressions, time zones and catch-up.
+// Package cron computes when a schedule runs. It reads no clock.
+//
+//   - parse.go: cron expressions, and errors that say what to write instead
+//   - times.go: run times in a time zone, across daylight saving changes
+//   - catchup.go: what a schedule does about missed runs
 package cron

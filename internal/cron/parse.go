@@ -11,18 +11,18 @@ import (
 	"github.com/robfig/cron/v3"
 )
 
-// expression are the times of a cron expression, on a calendar without time zones.
+// expression is a parsed cron expression, on a calendar without time zones.
 type expression struct{ cron.SpecSchedule }
 
-// starBit is set by the parser in a field that is *. In the hour field it selects every hour that passes
-// (fireTimes.hourly). If one of the two day fields has it a day must match both, otherwise one of them.
+// starBit is set by the parser in a field that is *. In the hour field it selects every hour that passes (Times.hourly). If one of the two
+// day fields has it a day must match both, otherwise one of them.
 const starBit = 1 << 63
 
 // lastYear is the last year that an instant can represent completely.
 const lastYear = 2261
 
-// Next is the first of the times after t, or the zero time if there is none. One search of the parser ends after five
-// years, but the next February 29th that is a Monday can be forty years away.
+// Next is the first of the times after t, or the zero time if there is none. One search of the parser ends after five years, but the next
+// February 29th that is a Monday can be forty years away.
 func (c *expression) Next(t time.Time) time.Time {
 	for t.Year() <= lastYear {
 		if next := c.SpecSchedule.Next(t); !next.IsZero() {
@@ -33,8 +33,7 @@ func (c *expression) Next(t time.Time) time.Time {
 	return time.Time{}
 }
 
-// cronField is one field of an expression.
-type cronField struct {
+type field struct {
 	name      string
 	kind      cron.ParseOption
 	low, high int
@@ -42,7 +41,7 @@ type cronField struct {
 	form      string   // for the text of an error
 }
 
-var crontabFields = [...]cronField{
+var crontabFields = [...]field{
 	{"second", cron.Second, 0, 59, nil, "0 to 59, such as 30 or 0,30 or */10"},
 	{"minute", cron.Minute, 0, 59, nil, "0 to 59, such as 30 or 0,30 or */15"},
 	{"hour", cron.Hour, 0, 23, nil, "0 to 23, such as 3 or 9-17 or */6"},
@@ -78,21 +77,21 @@ func parseCron(text string) (*expression, error) {
 			return nil, fmt.Errorf("%s is unknown, want @hourly, @daily, @midnight, @weekly, @monthly, @yearly or @annually", fields[0])
 		}
 		if len(fields) > 1 {
-			return nil, behindTimes(fields[1:])
+			return nil, trailingError(fields[1:])
 		}
 		return times, nil
 	}
 	times, err := parseFields(fields)
 	for n := min(len(fields)-1, 6); err != nil && n >= 5; n-- {
 		if _, bad := parseFields(fields[:n]); bad == nil && (n == 6 || !startsWithDigit(fields[n])) {
-			return nil, behindTimes(fields[n:])
+			return nil, trailingError(fields[n:])
 		}
 	}
 	return times, err
 }
 
-// behindTimes is the error for text after the times: a command, a comment, or the year that some tools add.
-func behindTimes(rest []string) error {
+// trailingError is the error for text after the times: a command, a comment, or the year that some tools add.
+func trailingError(rest []string) error {
 	return fmt.Errorf("leave out %q: only times belong here, and the consumer of the message does the work", strings.Join(rest, " "))
 }
 
@@ -150,9 +149,8 @@ func star(text string) uint64 {
 	return 0
 }
 
-// parse checks one field, and converts it for the parser. Sunday is only 0 there, so a range that ends with 7 is
-// listed: 5-7 becomes 5,6,0.
-func (f *cronField) parse(text string) (string, error) {
+// parse checks one field, and converts it for the parser. Sunday is only 0 there, so a range that ends with 7 is listed: 5-7 becomes 5,6,0.
+func (f *field) parse(text string) (string, error) {
 	if strings.Trim(text, ",") == "" || strings.Contains(text, "=") {
 		return "", f.wrong(text)
 	}
@@ -198,7 +196,7 @@ func (f *cronField) parse(text string) (string, error) {
 }
 
 // value is the number that text stands for, or -1.
-func (f *cronField) value(text string) int {
+func (f *field) value(text string) int {
 	if n := slices.Index(f.names, strings.ToUpper(text)); n >= 0 {
 		return f.low + n
 	}
@@ -209,7 +207,7 @@ func (f *cronField) value(text string) int {
 }
 
 // around splits a range that goes backwards into two: 22-6 into 22-23,0-6.
-func (f *cronField) around(from, to int, named bool) string {
+func (f *field) around(from, to int, named bool) string {
 	word := func(n int) string {
 		if named {
 			return f.names[n-f.low]
@@ -230,7 +228,7 @@ func (f *cronField) around(from, to int, named bool) string {
 }
 
 // wrong is the error for an invalid field, and says what to write instead.
-func (f *cronField) wrong(text string) error {
+func (f *field) wrong(text string) error {
 	const looks = ", and let the consumer look at Message.Timestamp"
 	switch letters := strings.Trim(strings.ToUpper(text), "0123456789,-"); {
 	case f.kind == cron.Dom && (letters == "L" || letters == "W" || letters == "LW"):

@@ -1,5 +1,8 @@
 package cron
 
+// Goal: cron expressions mean what they do in a crontab, and errors say what to write instead.
+// Method: tables, random expressions and fuzzing.
+
 import (
 	"fmt"
 	"math/rand/v2"
@@ -175,7 +178,7 @@ func TestCronRefused(t *testing.T) {
 	}
 }
 
-// Drawn expressions fire when a plain calendar says, which goes through all days and minutes.
+// Drawn expressions run when a plain calendar says, which goes through all days and minutes.
 func TestCronDrawn(t *testing.T) {
 	const seed, expressions, most = 11, 3000, 60
 	r := rand.New(rand.NewPCG(seed, 0))
@@ -255,7 +258,7 @@ type drawnField struct {
 	star   bool // it starts with *
 }
 
-func drawField(r *rand.Rand, f *cronField) drawnField {
+func drawField(r *rand.Rand, f *field) drawnField {
 	d := drawnField{values: map[int]bool{}}
 	high := f.high
 	word := func(n int) string {

@@ -9,19 +9,20 @@ import (
 	"github.com/boursemq/bourse/internal/zones"
 )
 
-// Times computes the times at which a schedule fires. Only the proposer of a fire uses it, never the machine.
+// Times computes when a schedule runs. Only the node that proposes a run uses it, never the machine, because time zone data differ between
+// nodes.
 type Times struct {
 	every  time.Duration   // 0: spec is used
 	anchor machine.Instant // the start of every
 
-	spec   *expression
-	loc    *time.Location
-	Own    bool // this system does not know the time zone, and loc comes from the table in package zones
-	hourly bool // the hour field is *: it fires in every hour that passes
+	spec        *expression
+	loc         *time.Location
+	BuiltinZone bool // this system does not know the time zone, and loc comes from the table in package zones
+	hourly      bool // the hour field is *: it runs in every hour that passes
 }
 
-// New returns the fire times of d, which was declared at since. It fails if the cron expression is invalid, or
-// if neither this system nor package zones knows the time zone.
+// New returns the run times of d, which was declared at since. It fails if the cron expression is invalid, or if neither this system nor
+// package zones knows the time zone.
 func New(d machine.Schedule, since machine.Instant) (Times, *engine.InvalidError) {
 	if d.Every != 0 {
 		return Times{every: d.Every, anchor: since}, nil
@@ -38,16 +39,15 @@ func New(d machine.Schedule, since machine.Instant) (Times, *engine.InvalidError
 	if err != nil {
 		return Times{}, engine.Invalid("Schedule.TimeZone", "%q: %v", zone, err)
 	}
-	return Times{spec: spec, loc: loc, Own: own, hourly: spec.Hour&starBit != 0}, nil
+	return Times{spec: spec, loc: loc, BuiltinZone: own, hourly: spec.Hour&starBit != 0}, nil
 }
 
-// After is the first fire time after t, or never.
+// After is the first run time after t, or never.
 //
-// A time zone consists of spans with a constant offset from UTC. Within a span the wall clock is a plain calendar, and
-// that is what the parser computes with, so it gets one span at a time. An hourly schedule fires at every match in
-// every span. Any other schedule fires once for each time that the wall clock shows. So a match that the previous span
-// has already shown is left out. A match that no span shows, because the clocks were put forward over it, fires at that
-// moment.
+// A time zone consists of spans with a constant offset from UTC. Within a span the wall clock is a plain calendar, and that is what the
+// parser computes with, so it gets one span at a time. An hourly schedule runs at every match in every span. Any other schedule runs once
+// for each time that the wall clock shows. So a match that the previous span has already shown is left out. A match that no span shows,
+// because the clocks were put forward over it, runs at that moment.
 func (tt *Times) After(t machine.Instant) machine.Instant {
 	if tt.every != 0 {
 		n := int64(0)
@@ -89,8 +89,8 @@ func (tt *Times) spanAt(t machine.Instant) span {
 	s := span{offset: offsetOf(at)}
 	start, end := at.ZoneBounds()
 	if !end.IsZero() && !end.After(at) {
-		// Beyond the table of a zone, package time ends each year after 365 days. So the last day of a leap year is
-		// outside of its year, and becomes a span of its own.
+		// Beyond the table of a zone, package time ends each year after 365 days. So the last day of a leap year is outside of its year,
+		// and becomes a span of its own.
 		end = time.Date(at.UTC().Year()+1, 1, 1, 0, 0, 0, 0, time.UTC)
 	}
 	if !start.IsZero() && start.Year() > 1678 {
@@ -102,7 +102,7 @@ func (tt *Times) spanAt(t machine.Instant) span {
 	return s
 }
 
-// lastUntil is the last fire time that is not after limit. low must be before it.
+// lastUntil is the last run time that is not after limit. low must be before it.
 func (tt *Times) lastUntil(low, limit machine.Instant) machine.Instant {
 	for high := limit; low+1 < high; { // after(low) <= limit < after(high)
 		middle := low + (high-low)/2
@@ -115,7 +115,7 @@ func (tt *Times) lastUntil(low, limit machine.Instant) machine.Instant {
 	return tt.After(low)
 }
 
-// count is the number of fire times from first up to limit, at most most.
+// count is the number of run times from first up to limit, capped at most.
 func (tt *Times) count(first, limit machine.Instant, most int) int {
 	if tt.every != 0 {
 		return int(min(int64(limit-first)/int64(tt.every)+1, int64(most)))
@@ -127,9 +127,8 @@ func (tt *Times) count(first, limit machine.Instant, most int) int {
 	return n
 }
 
-// repeats is how far the wall clock must be set back so that times which have fired fire again. The rule is that for
-// the end of summer time: every hour that passes counts, and other times fire once. A clock that is set back further
-// was wrong before.
+// repeats is how far the wall clock must be set back for past runs to be repeated. The rule is that for the end of daylight saving time:
+// every hour that passes counts, and other times run once. A clock that is set back further was wrong before.
 func (tt *Times) repeats() time.Duration {
 	if tt.hourly {
 		return time.Minute

@@ -1,5 +1,8 @@
 package cron
 
+// Goal: schedules run at the right times, across time zone changes and after downtime.
+// Method: computed run times are compared with expected ones; no clock is read.
+
 import (
 	"math/rand/v2"
 	"strconv"
@@ -168,16 +171,19 @@ func TestTimetableSpelling(t *testing.T) {
 		{"@hourly", time.Hour}, {"@daily", 24 * time.Hour}, {"@midnight", 24 * time.Hour}, {"@weekly", 5 * 24 * time.Hour},
 		{"@monthly", 31 * 24 * time.Hour}, {"@yearly", 365 * 24 * time.Hour}, {"@annually", 365 * 24 * time.Hour},
 		{"* * * * *", time.Minute}, {"*/10 * * * * *", 10 * time.Second}, {"30 5 * * * *", 5*time.Minute + 30*time.Second},
-		{"0 9 * * MON", 6*24*time.Hour + 9*time.Hour}, {"0 0 1 feb *", 31 * 24 * time.Hour}, {"0 0 29 2 *", (365*2 + 31 + 28) * 24 * time.Hour},
+		{"0 9 * * MON", 6*24*time.Hour + 9*time.Hour}, {"0 0 1 feb *", 31 * 24 * time.Hour},
+		{"0 0 29 2 *", (365*2 + 31 + 28) * 24 * time.Hour},
 	} {
 		tt, bad := New(machine.Schedule{Cron: row.cron}, 0)
 		require.Nil(t, bad, row.cron)
 		require.Equal(t, row.want, time.Duration(tt.After(start)-start), row.cron)
 	}
 	for _, row := range []struct{ cron, zone, field string }{
-		{"", "", "Schedule.Cron"}, {"* * * *", "", "Schedule.Cron"}, {"* * * * * * *", "", "Schedule.Cron"}, {"60 * * * *", "", "Schedule.Cron"},
+		{"", "", "Schedule.Cron"}, {"* * * *", "", "Schedule.Cron"}, {"* * * * * * *", "", "Schedule.Cron"},
+		{"60 * * * *", "", "Schedule.Cron"},
 		{"* 24 * * *", "", "Schedule.Cron"}, {"a * * * *", "", "Schedule.Cron"}, {"*/0 * * * *", "", "Schedule.Cron"},
-		{"5-1 * * * *", "", "Schedule.Cron"}, {"@never", "", "Schedule.Cron"}, {"@every 1h", "", "Schedule.Cron"}, {"@", "", "Schedule.Cron"},
+		{"5-1 * * * *", "", "Schedule.Cron"}, {"@never", "", "Schedule.Cron"}, {"@every 1h", "", "Schedule.Cron"},
+		{"@", "", "Schedule.Cron"},
 		{"TZ=UTC * * * * *", "", "Schedule.Cron"}, {"CRON_TZ=UTC * * * * *", "", "Schedule.Cron"}, {"TZ=", "", "Schedule.Cron"},
 		{"* * * * *", "Mars/Phobos", "Schedule.TimeZone"}, {"* * * * *", "Local", "Schedule.TimeZone"},
 		{"* * * * *", "../UTC", "Schedule.TimeZone"}, {"* * * * *", "EST5EDT4", "Schedule.TimeZone"},
@@ -240,7 +246,8 @@ func TestDecide(t *testing.T) {
 			{machine.CatchUpAll, 1, 1001*hour - 1, machine.Fire{Outcome: machine.OutcomeHere, Fire: 1, Next: 2}},
 			{machine.CatchUpAll, 1, 1001 * hour, machine.Fire{Next: 2, Skipped: 1}},
 			{machine.CatchUpAll, 7, 5000*hour + 1, machine.Fire{Next: 4001, Skipped: 3994}},
-			{machine.CatchUpOne, 1, 20_001*hour - 1, machine.Fire{Outcome: machine.OutcomeHere, Fire: 20_000, Next: 20_001, Skipped: 10_000}},
+			{machine.CatchUpOne, 1, 20_001*hour - 1,
+				machine.Fire{Outcome: machine.OutcomeHere, Fire: 20_000, Next: 20_001, Skipped: 10_000}},
 			{machine.CatchUpSkip, 1, 10_002*hour - 1, machine.Fire{Next: 10_002, Skipped: 10_001}},
 		} {
 			def := &machine.ScheduleDef{ID: 9, Schedule: form}

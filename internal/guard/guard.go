@@ -14,8 +14,8 @@ import (
 // Guard calls user code, and logs its panics.
 type Guard struct{ Log *slog.Logger }
 
-// Call calls f, which runs code of the user. A panic is logged with its stack, and returned as an error of plain
-// text. what names that code. If f ends its goroutine protected does not return.
+// Call runs f, which runs user code named by what. A panic is logged with its stack, and returned as an error of plain text. If f calls
+// runtime.Goexit, Call does not return.
 func (g Guard) Call(what, queue, id string, f func()) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -36,8 +36,8 @@ func (g Guard) Shield(ctx context.Context) context.Context {
 	return shielded{ctx, g}
 }
 
-// Printed returns the value of a panic as text. Package fmt handles a panic in a method of the value, but not one in
-// the methods of the value of that panic.
+// Printed returns the value of a panic as text. Package fmt survives a panic in a method of the value, but not a second one while it prints
+// the first.
 func Printed(p any) (text string) {
 	defer func() {
 		if recover() != nil {
@@ -47,8 +47,8 @@ func Printed(p any) (text string) {
 	return fmt.Sprint(p)
 }
 
-// Typed names the type of v, and says whether v is a nil pointer. A nil pointer in an error interface is not nil, which
-// is easy to overlook.
+// Typed names the type of v, and says whether v is a nil pointer. A nil pointer in an error interface is not nil, which is easy to
+// overlook.
 func Typed(v any) string {
 	if NilPointer(v) {
 		return fmt.Sprintf("a nil %T", v)
@@ -56,25 +56,25 @@ func Typed(v any) string {
 	return fmt.Sprintf("a %T", v)
 }
 
+// NilPointer reports whether v holds a nil pointer.
 func NilPointer(v any) bool {
 	r := reflect.ValueOf(v)
 	return r.Kind() == reflect.Pointer && r.IsNil()
 }
 
-// shielded wraps a context of the user. Its methods are called on goroutines of the broker and of package context,
-// where a panic would end the program.
+// shielded wraps a user's context. Its methods are called on goroutines of the broker and of package context, where a panic would end the
+// program.
 type shielded struct {
 	context.Context
 	g Guard
 }
 
-// Done implements context.Context. If the user's method panics, the panic is logged and the context never ends.
+// Done returns nil if the user's method panics, so the context never ends.
 func (c shielded) Done() (done <-chan struct{}) {
 	_ = c.g.Call("Done of a context", "", "", func() { done = c.Context.Done() })
 	return done
 }
 
-// Err implements context.Context.
 func (c shielded) Err() error {
 	ended, late := false, false
 	if c.g.Call("Err of a context", "", "", func() {
@@ -96,7 +96,6 @@ func (c shielded) Err() error {
 	return context.Canceled
 }
 
-// Value implements context.Context.
 func (c shielded) Value(key any) (v any) {
 	_ = c.g.Call("Value of a context", "", "", func() { v = c.Context.Value(key) })
 	return v

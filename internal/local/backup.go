@@ -23,7 +23,7 @@ func (e *Engine) Backup(ctx context.Context, w io.Writer) error {
 // pins are the backups and compactions that wait for the commit goroutine to capture the state.
 type pins struct {
 	waiting atomic.Int64
-	mu      sync.Mutex // guards list; leaf lock, but for that of the store
+	mu      sync.Mutex // guards list; only the store's lock is taken under it
 	list    []*pin
 }
 
@@ -34,7 +34,7 @@ type pin struct {
 	done   chan struct{} // closed when the other fields are set
 }
 
-// pin captures the state of all shards at one moment, and keeps the files that it needs. The caller must call Unpin.
+// pin captures the state of all replicas at one moment, and keeps the files that it needs from being deleted. The caller must call Unpin.
 func (e *Engine) pin(ctx context.Context) (*pin, error) {
 	p := &pin{done: make(chan struct{})}
 	e.pins.mu.Lock()
@@ -88,7 +88,7 @@ func (e *Engine) takePins() {
 	e.pins.list = nil
 }
 
-// endPins ends the waiting pins with an error.
+// endPins fails the waiting pins.
 func (e *Engine) endPins(why error) {
 	e.pins.mu.Lock()
 	defer e.pins.mu.Unlock()

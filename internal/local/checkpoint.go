@@ -20,8 +20,7 @@ func (e *Engine) Compact(ctx context.Context) error {
 	return cmp.Or(saving, StorageError(err))
 }
 
-// save writes a checkpoint of the state during the call. If a later checkpoint is being written it waits for that
-// instead.
+// save writes a checkpoint of the state during the call. If a later checkpoint is being written it waits for that instead.
 func (e *Engine) save(ctx context.Context) error {
 	p, err := e.pin(ctx)
 	if err != nil {
@@ -38,22 +37,22 @@ func (e *Engine) save(ctx context.Context) error {
 	return StorageError(err)
 }
 
-// Close writes a checkpoint if that costs little. It pays because damage to the log after the newest checkpoint
-// prevents the whole directory from opening, while damage before it costs a single message.
+// Close writes a checkpoint if that is cheap. It is worthwhile because corruption of the log after the newest checkpoint prevents the whole
+// directory from opening, while corruption before it costs a single message.
 //
-// A checkpoint costs little if it is no larger than the log that an open would replay without it, or than partingFree
-// if that is more. It is never larger than partingMost, which limits the time as well: a disk that writes 20 MB a
-// second needs less than half a second. If the disk hangs Close blocks, as it does for the end of the log.
+// A checkpoint is cheap if it is no larger than the log that an open would replay without it, or than finalCheckpointFree if that is more.
+// It is never larger than finalCheckpointMax, which limits the time as well: a disk that writes 20 MB a second needs less than half a
+// second. If the disk hangs Close blocks, as it does for the end of the log.
 const (
-	partingFree = 256 << 10
-	partingMost = 8 << 20
-	partingEach = 12 // approximate bytes of a checkpoint for each message
+	finalCheckpointFree       = 256 << 10
+	finalCheckpointMax        = 8 << 20
+	checkpointBytesPerMessage = 12 // approximate bytes of a checkpoint for each message
 )
 
 // closingMark is how Close gets the mark for its checkpoint, which the log only gives on its own goroutine.
 type closingMark struct {
-	leaves bool // fixed after NewLocalEngine: the directory outlives the engine, and may be written to
-	asked  atomic.Pointer[chan storage.Mark]
+	persistent bool // fixed after Open: the directory outlives the engine, and may be written to
+	asked      atomic.Pointer[chan storage.Mark]
 }
 
 // take sends the mark to Close, if that waits for it. It runs between two batches.
@@ -70,25 +69,25 @@ func (p *closingMark) end() {
 	}
 }
 
-// part writes the checkpoint of Close, after all shards are closed and no other checkpoint is being written. An error
-// is only logged at Debug, because without this checkpoint the next open just replays more.
-func (e *Engine) part() {
+// writeFinalCheckpoint runs in Close, when all replicas are closed and no other checkpoint is being written. An error is logged only at
+// Debug, because without this checkpoint the next open just replays more.
+func (e *Engine) writeFinalCheckpoint() {
 	tail := e.store.SinceCheckpoint()
 	stats := e.store.Stats()
-	most := min(max(tail, partingFree), partingMost)
+	limit := min(max(tail, finalCheckpointFree), finalCheckpointMax)
 	e.mu.Lock()
 	running := e.running
 	state := &checkpoint{}
 	for id, had := range e.unopened {
 		if had.closed == nil {
-			running = false // only the machine of that shard could name its messages
+			running = false // only the machine of that replica could name its messages
 			break
 		}
-		state.shards = append(state.shards, savedShard{id, had.closed})
+		state.replicas = append(state.replicas, savedReplica{id, had.closed})
 	}
 	e.mu.Unlock()
-	size := stats.Live * partingEach
-	if !e.last.leaves || !running || tail == 0 || stats.Failed || stats.Full || stats.Low || size > most {
+	size := stats.Live * checkpointBytesPerMessage
+	if !e.last.persistent || !running || tail == 0 || stats.Failed || stats.Full || stats.Low || size > limit {
 		return
 	}
 	asked := make(chan storage.Mark, 1)
@@ -98,43 +97,41 @@ func (e *Engine) part() {
 	if !ok {
 		return // the log has failed, and Close returns that error
 	}
-	if err := e.store.WriteCheckpoint(mark, &frugal{from: state, left: most}); err != nil {
+	if err := e.store.WriteCheckpoint(mark, &limitedWriterTo{from: state, left: limit}); err != nil {
 		e.log.Debug("no checkpoint was written by Close", "err", err)
 		return
 	}
 	e.saved.Add(1)
 }
 
-// frugal writes what from writes, and fails if that is more than left.
-type frugal struct {
+// limitedWriterTo writes what from writes, and fails if that is more than left bytes.
+type limitedWriterTo struct {
 	from io.WriterTo
 	left int64
 	w    io.Writer
 }
 
-// WriteTo implements io.WriterTo.
-func (f *frugal) WriteTo(w io.Writer) (int64, error) {
-	f.w = w
-	return f.from.WriteTo(f)
+func (l *limitedWriterTo) WriteTo(w io.Writer) (int64, error) {
+	l.w = w
+	return l.from.WriteTo(l)
 }
 
-// Write implements io.Writer.
-func (f *frugal) Write(b []byte) (int, error) {
-	if f.left -= int64(len(b)); f.left < 0 {
-		return 0, errDear
+func (l *limitedWriterTo) Write(b []byte) (int, error) {
+	if l.left -= int64(len(b)); l.left < 0 {
+		return 0, errCheckpointTooLarge
 	}
-	return f.w.Write(b)
+	return l.w.Write(b)
 }
 
-var errDear = errors.New("the state is larger than what it would save")
+var errCheckpointTooLarge = errors.New("the checkpoint would be larger than the log that it replaces")
 
 // checkpointDue reports whether the log has grown enough for a checkpoint, or one would free space.
 func (e *Engine) checkpointDue() bool {
 	return e.store.SinceCheckpoint() >= max(e.every, 8*e.size.Load()) || e.store.Reclaimable() > 0
 }
 
-// checkpoint starts to write the state of the machines, unless a checkpoint is already being written. The state is
-// captured here, between two batches, and written in the background.
+// checkpoint starts to write the state of the machines, unless a checkpoint is already being written. The state is captured here, between
+// two batches, and written in the background.
 func (e *Engine) checkpoint() {
 	if !e.busy.CompareAndSwap(false, true) {
 		return
@@ -164,28 +161,27 @@ func (e *Engine) checkpoint() {
 	}()
 }
 
-// capture takes the state of all shards. It returns nil if the engine is being closed, or if a shard was never opened,
-// because then no machine knows which messages that shard refers to. If the result is not nil the caller must call
-// saving.Done.
+// capture takes the state of all replicas. It returns nil if the engine is being closed, or if a replica was never opened, because then no
+// machine knows which messages that replica refers to. If the result is not nil the caller must call saving.Done.
 func (e *Engine) capture() (*checkpoint, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.closed {
 		return nil, nil
 	}
-	c := &checkpoint{shards: make([]savedShard, 0, len(e.shards)+len(e.unopened))}
+	c := &checkpoint{replicas: make([]savedReplica, 0, len(e.replicas)+len(e.unopened))}
 	for id, closed := range e.unopened {
 		if closed.closed == nil {
 			return nil, nil
 		}
-		c.shards = append(c.shards, savedShard{id, closed.closed})
+		c.replicas = append(c.replicas, savedReplica{id, closed.closed})
 	}
-	for id, s := range e.shards {
+	for id, s := range e.replicas {
 		state, err := s.m.Snapshot()
 		if err != nil {
 			return nil, err
 		}
-		c.shards = append(c.shards, savedShard{id, state})
+		c.replicas = append(c.replicas, savedReplica{id, state})
 	}
 	e.saving.Add(1) // under mu, so that it comes before Close waits
 	return c, nil

@@ -12,30 +12,30 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// checkpoint is the state of all shards of a local engine. It is written while the shards go on working. Its format:
+// checkpoint is the state of all replicas of a local engine. It is written while the replicas go on working. Its format:
 //
-//	version  1 byte
-//	count    uvarint
-//	shards   for each: id, then the snapshot in pieces, each with its length before it, and a length of 0
+//	version   1 byte
+//	count     uvarint
+//	replicas  for each: id, then the snapshot in length-prefixed chunks, and a length of 0
 //
-// A snapshot is written in pieces because its length is not known in advance. The log adds a checksum.
+// A snapshot is written in chunks because its length is not known in advance. The log adds a checksum.
 type checkpoint struct {
-	shards []savedShard
-	bytes  int64 // written
+	replicas []savedReplica
+	bytes    int64 // written
 }
 
-type savedShard struct {
+type savedReplica struct {
 	id    uint64
 	state io.WriterTo
 }
 
 const checkpointVersion = 1
 
-// WriteTo implements io.WriterTo. Calling it again writes everything again.
+// WriteTo may be called again, and then writes everything again.
 func (c *checkpoint) WriteTo(w io.Writer) (int64, error) {
-	p := pieces{w: w}
-	p.plain(wire.AppendUvarint([]byte{checkpointVersion}, uint64(len(c.shards))))
-	for _, s := range c.shards {
+	p := chunkWriter{w: w}
+	p.plain(wire.AppendUvarint([]byte{checkpointVersion}, uint64(len(c.replicas))))
+	for _, s := range c.replicas {
 		p.plain(wire.AppendUvarint(nil, s.id))
 		if _, err := s.state.WriteTo(&p); err != nil && p.err == nil {
 			p.err = err
@@ -46,14 +46,14 @@ func (c *checkpoint) WriteTo(w io.Writer) (int64, error) {
 	return p.n, p.err
 }
 
-// pieces writes each slice that it gets with its length before it.
-type pieces struct {
+// chunkWriter prefixes each write with its length.
+type chunkWriter struct {
 	w   io.Writer
 	n   int64
 	err error // the first; nothing is written after it
 }
 
-func (p *pieces) plain(b []byte) {
+func (p *chunkWriter) plain(b []byte) {
 	if p.err != nil {
 		return
 	}
@@ -62,8 +62,7 @@ func (p *pieces) plain(b []byte) {
 	p.err = err
 }
 
-// Write implements io.Writer.
-func (p *pieces) Write(b []byte) (int, error) {
+func (p *chunkWriter) Write(b []byte) (int, error) {
 	if len(b) > 0 {
 		p.plain(wire.AppendUvarint(nil, uint64(len(b))))
 		p.plain(b)
@@ -75,7 +74,7 @@ func (p *pieces) Write(b []byte) (int, error) {
 }
 
 // ScanCheckpoint calls fn for each snapshot in a checkpoint. fn need not read all of it. An error of fn ends the scan.
-func ScanCheckpoint(from io.Reader, fn func(shard uint64, state io.Reader) error) error {
+func ScanCheckpoint(from io.Reader, fn func(replica uint64, state io.Reader) error) error {
 	r := bufio.NewReaderSize(from, machine.PieceBytes)
 	malformed := errors.Join(engine.ErrStorage, errtext.Errorf("checkpoint: %w", wire.ErrMalformed))
 	bad := func(err error) error {
@@ -105,7 +104,7 @@ func ScanCheckpoint(from io.Reader, fn func(shard uint64, state io.Reader) error
 			return malformed
 		}
 		seen[id] = true
-		state := &joined{r: r}
+		state := &chunkReader{r: r}
 		if err := fn(id, state); err != nil {
 			return bad(err)
 		}
@@ -123,39 +122,39 @@ func ScanCheckpoint(from io.Reader, fn func(shard uint64, state io.Reader) error
 	return err
 }
 
-// joined reads what pieces wrote, up to the length of 0.
-type joined struct {
+// chunkReader reads what a chunkWriter wrote, up to the length of 0.
+type chunkReader struct {
 	r    *bufio.Reader
 	left uint64 // unread bytes of the piece
 	over bool
 }
 
-// Read implements io.Reader. It is io.ErrUnexpectedEOF if the input ends before the length of 0.
-func (j *joined) Read(b []byte) (int, error) {
-	for j.left == 0 && !j.over {
-		n, err := binary.ReadUvarint(j.r)
+// Read returns io.ErrUnexpectedEOF if the input ends before the length of 0.
+func (c *chunkReader) Read(b []byte) (int, error) {
+	for c.left == 0 && !c.over {
+		n, err := binary.ReadUvarint(c.r)
 		if err != nil {
-			return 0, cutOff(err)
+			return 0, unexpectedEOF(err)
 		}
-		j.left, j.over = n, n == 0
+		c.left, c.over = n, n == 0
 	}
-	if j.over {
+	if c.over {
 		return 0, io.EOF
 	}
-	n, err := j.r.Read(b[:min(uint64(len(b)), j.left)])
-	j.left -= uint64(n)
-	return n, cutOff(err)
+	n, err := c.r.Read(b[:min(uint64(len(b)), c.left)])
+	c.left -= uint64(n)
+	return n, unexpectedEOF(err)
 }
 
-// cutOff converts io.EOF to io.ErrUnexpectedEOF, where the input must not end.
-func cutOff(err error) error {
+// unexpectedEOF converts io.EOF to io.ErrUnexpectedEOF, where the input must not end.
+func unexpectedEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF
 	}
 	return err
 }
 
-// CheckpointOf returns a checkpoint with one state.
+// CheckpointOf returns a checkpoint with the state of one replica.
 func CheckpointOf(id uint64, state io.WriterTo) io.WriterTo {
-	return &checkpoint{shards: []savedShard{{id, state}}}
+	return &checkpoint{replicas: []savedReplica{{id, state}}}
 }

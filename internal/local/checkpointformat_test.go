@@ -1,5 +1,8 @@
 package local
 
+// Goal: a checkpoint reads back as it was written, and malformed input gives an error.
+// Method: round trips, and fuzzing of the reader.
+
 import (
 	"bytes"
 	"errors"
@@ -48,19 +51,19 @@ func (w *failingWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// decodeCheckpoint returns the snapshots in a checkpoint by shard.
+// decodeCheckpoint returns the snapshots in a checkpoint by replica.
 func decodeCheckpoint(b []byte) (map[uint64][]byte, error) {
-	shards := make(map[uint64][]byte)
-	err := ScanCheckpoint(bytes.NewReader(b), func(shard uint64, state io.Reader) error {
+	replicas := make(map[uint64][]byte)
+	err := ScanCheckpoint(bytes.NewReader(b), func(replica uint64, state io.Reader) error {
 		all, err := io.ReadAll(state)
-		shards[shard] = all
+		replicas[replica] = all
 		return err
 	})
-	return shards, err
+	return replicas, err
 }
 
 func TestCheckpointRoundTrip(t *testing.T) {
-	c := &checkpoint{shards: []savedShard{{1, inPieces("the state of shard one")}, {7, inPieces("seven")}, {9, inPieces(nil)}}}
+	c := &checkpoint{replicas: []savedReplica{{1, inPieces("the state of shard one")}, {7, inPieces("seven")}, {9, inPieces(nil)}}}
 	var out bytes.Buffer
 	n, err := c.WriteTo(&out)
 	require.NoError(t, err)
@@ -100,15 +103,15 @@ func TestCheckpointRoundTrip(t *testing.T) {
 
 func FuzzLocalCheckpoint(f *testing.F) {
 	var out bytes.Buffer
-	_, _ = (&checkpoint{shards: []savedShard{{1, inPieces("state")}, {2, inPieces("x")}}}).WriteTo(&out)
+	_, _ = (&checkpoint{replicas: []savedReplica{{1, inPieces("state")}, {2, inPieces("x")}}}).WriteTo(&out)
 	f.Add(out.Bytes())
 	f.Fuzz(func(t *testing.T, b []byte) {
-		shards, err := decodeCheckpoint(b)
+		replicas, err := decodeCheckpoint(b)
 		if err != nil {
 			return
 		}
 		total := 0
-		for _, state := range shards {
+		for _, state := range replicas {
 			total += len(state)
 		}
 		if total > len(b) {

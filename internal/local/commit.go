@@ -13,8 +13,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// commit applies a batch to the machines, in runs of one shard, and calls Done of the proposals. It runs on the log's
-// commit goroutine.
+// commit applies a batch to the machines, in runs of one replica, and calls Done of the proposals. It runs on the log's commit goroutine.
 func (e *Engine) commit(batch []storage.Committed, err error) {
 	if err != nil {
 		e.fail(batch, err)
@@ -24,11 +23,11 @@ func (e *Engine) commit(batch []storage.Committed, err error) {
 	}
 	for woken := 0; len(batch) > 0; {
 		n := 1
-		for n < min(len(batch), applyAtOnce) && batch[n].Stream == batch[0].Stream {
+		for n < min(len(batch), applyBatch) && batch[n].Stream == batch[0].Stream {
 			n++
 		}
 		woken += e.apply(batch[:n])
-		if batch = batch[n:]; woken >= wokenAtOnce || len(batch) == 0 && woken > applyAtOnce/2 {
+		if batch = batch[n:]; woken >= wakeBatch || len(batch) == 0 && woken > applyBatch/2 {
 			e.turn.give(runtime.Gosched)
 			woken = 0
 		}
@@ -42,20 +41,20 @@ func (e *Engine) commit(batch []storage.Committed, err error) {
 	}
 }
 
-// proposalOf is the proposal of a record: the log returns what Propose gave it.
+// proposalOf relies on the log returning the owner that Propose gave it.
 func proposalOf(c *storage.Committed) engine.Proposal {
 	p, ok := c.Owner.(engine.Proposal)
 	invariant.Check(ok, "a record in the log is no proposal")
 	return p
 }
 
-// applyAtOnce is how many commands are applied before Done is called for them. It is small, so that publishers and
-// consumers can go on while the rest of a large batch is applied.
-const applyAtOnce = 64
+// applyBatch is how many commands are applied before Done is called for them. It is small, so that publishers and consumers can go on while
+// the rest of a large batch is applied.
+const applyBatch = 64
 
-// wokenAtOnce is how many callers of Publish are woken before they get a turn within a batch. So they mostly fit into the run queue of a
-// processor, which holds 256 goroutines.
-const wokenAtOnce = 192
+// wakeBatch is how many publishers are woken before the commit goroutine yields within a batch. That many mostly fit into the run queue of
+// a Go scheduler P, which holds 256 goroutines.
+const wakeBatch = 192
 
 // Waker is a proposal whose Done may wake a publisher. The engine yields to publishers after it has woken many.
 type Waker interface {
@@ -63,11 +62,11 @@ type Waker interface {
 	Wakes() bool
 }
 
-// opened is the open shard with that number.
-func (e *Engine) opened(shard uint64) *Log {
+// opened returns the log of an open replica.
+func (e *Engine) opened(replica uint64) *Log {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.shards[shard]
+	return e.replicas[replica]
 }
 
 // apply returns how many callers of Publish it has woken.
@@ -95,9 +94,9 @@ func (e *Engine) apply(batch []storage.Committed) (woken int) {
 	return woken
 }
 
-// publishersTurn lets callers of Publish run that the commit goroutine has just woken. They are queued on its processor, and their next
-// messages would else miss the next sync. In a program that keeps all processors busy it takes long to get one back. So long turns get
-// a twentieth of the time at most, counted over the last second.
+// publishersTurn yields to the publishers that the commit goroutine has just woken. They are in the run queue of its P, and their next
+// messages would otherwise miss the next fsync. In a program that keeps all CPUs busy a yield takes long, so long yields get at most 5 % of
+// the time, counted over the last second.
 type publishersTurn struct {
 	clock *clock.Keeper
 	next  machine.Instant // no turn before

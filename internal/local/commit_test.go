@@ -1,5 +1,8 @@
 package local
 
+// Goal: yielding to publishers costs the commit goroutine only a small share of its time.
+// Method: yields that advance a manual clock.
+
 import (
 	"testing"
 	"time"

@@ -2,6 +2,8 @@ package local
 
 import (
 	"log/slog"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -10,22 +12,23 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Engine orders all shards in one storage.Log. The stream of a record is its shard.
+// Engine commits the commands of all replicas to one storage.Log. Each replica has its own stream of records in it, numbered like the
+// replica.
 type Engine struct {
-	store *storage.Log // fixed after NewLocalEngine, as all above mu
+	store *storage.Log // fixed after Open, as are all fields above mu
 	log   *slog.Logger
 	every int64                // minimum bytes of log between checkpoints
 	low   storage.LowDiskError // with the directory and the minimum
 
 	mu       sync.Mutex            // guards below, but not the atomics
-	shards   map[uint64]*Log       // the open shards; changed when a log is opened or closed, read for each batch
-	unopened map[uint64]*recovered // the data of shards that are not open
+	replicas map[uint64]*Log       // the open replicas; changed when a log is opened or closed, read for each batch
+	unopened map[uint64]*recovered // the data of replicas that are not open
 	running  bool                  // the log has been replayed
 	closed   bool
 	saving   sync.WaitGroup // checkpoints that are being written
 	busy     atomic.Bool    // a checkpoint is being written
 	saved    atomic.Uint64  // checkpoints written
-	size     atomic.Int64   // of the last checkpoint, by which the next one must be worth its cost
+	size     atomic.Int64   // bytes of the last checkpoint; the larger it is, the later the next is due
 	pins     pins           // backups and compactions that wait for the next batch
 	last     closingMark    // the checkpoint of Close
 
@@ -34,10 +37,8 @@ type Engine struct {
 	turn    publishersTurn // owned by commit
 }
 
-// Placement implements Engine.
 func (e *Engine) Placement() engine.Placement { return engine.OneShard }
 
-// Close implements Engine.
 func (e *Engine) Close() error {
 	e.mu.Lock()
 	if e.closed {
@@ -45,22 +46,19 @@ func (e *Engine) Close() error {
 		return nil
 	}
 	e.closed = true
-	open := make([]*Log, 0, len(e.shards))
-	for _, s := range e.shards {
-		open = append(open, s)
-	}
+	open := slices.Collect(maps.Values(e.replicas))
 	e.mu.Unlock()
-	for _, s := range open {
-		_ = s.Close()
+	for _, l := range open {
+		_ = l.Close()
 	}
 	e.saving.Wait()
-	e.part()
+	e.writeFinalCheckpoint()
 	err := StorageError(e.store.Close())
 	e.endPins(engine.ErrClosed)
 	return err
 }
 
-// Stats returns the figures of the log.
+// Stats returns the statistics of the log.
 func (e *Engine) Stats() backend.StorageStats {
 	s := e.store.Stats()
 	return backend.StorageStats{

@@ -10,27 +10,27 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// MemoryLog is a Log without a goroutine and without a disk: Propose applies the command before it returns. It keeps
-// only commands that have references. Each command is written once, into a slab, and a slab is reused when nothing in
-// it is needed any more. At a million messages a second, new memory for each would cost as much as everything else.
+// MemoryLog is a Log without a goroutine and without a disk: Propose applies the command before it returns. It keeps only commands that
+// have references. Each command is written once, into a slab, and a slab is reused when nothing in it is needed any more. At a million
+// messages a second, new memory for each would cost as much as everything else.
 type MemoryLog struct {
-	m        engine.Machine // fixed
-	inFlight *admit.Gate    // fixed: told how much memory is held; nil: nothing is
+	m    engine.Machine // fixed
+	gate *admit.Gate    // fixed: is told how much memory the log holds; may be nil
 
-	mu      sync.Mutex // held for each call of m; guards below. Taken before shard.mu and inFlight.mu
-	closed  bool
-	index   uint64
-	entries []engine.Entry // of one call of m; reused
-	slabs   []*memorySlab  // the slab of each entry's command, nil if that has memory of its own; reused
-	open    *memorySlab    // the slab that commands are written to; nil: none
-	usual   int            // typical size of a command
-	free    []uint32       // unused places in kept; a stack
-	freed   []engine.Ref   // commands without references after the current call of m
-	left    []*memorySlab  // slabs without commands, which a reader may still be using
-	full    int            // slabs with commands, without open
-	large   int64          // bytes of kept commands outside of slabs
-	told    int64          // the amount that was last reported to inFlight
-	renewed uint32         // number of commands ever kept: the upper half of a Ref
+	mu       sync.Mutex // held for each call of m; guards below. Taken before Replica.mu and the lock of gate
+	closed   bool
+	index    uint64
+	entries  []engine.Entry // of one call of m; reused
+	slabs    []*memorySlab  // the slab of each entry's command, nil if that has memory of its own; reused
+	open     *memorySlab    // the slab that commands are written to; nil: none
+	usual    int            // typical size of a command
+	free     []uint32       // unused places in kept; a stack
+	freed    []engine.Ref   // commands without references after the current call of m
+	retired  []*memorySlab  // slabs without commands, which a reader may still be using
+	full     int            // slabs with commands, without open
+	large    int64          // bytes of kept commands outside of slabs
+	reported int64          // the amount that was last reported to gate
+	renewed  uint32         // number of commands ever kept: the upper half of a Ref
 
 	readers atomic.Int64 // readers that are copying a command from kept
 
@@ -38,8 +38,8 @@ type MemoryLog struct {
 	kept   []keptCommand
 }
 
-// keptCommand is the command at one place of kept. The lower half of its Ref is the place plus 1. The upper half is
-// different for each command, so that a reader whose delivery is over cannot get the message that now has the place.
+// keptCommand is the command at one place of kept. The lower half of its Ref is the place plus 1. The upper half is different for each
+// command, so that a reader whose delivery is over cannot get the message that now has the place.
 type keptCommand struct {
 	cmd  []byte // nil: the place is free
 	slab *memorySlab
@@ -58,20 +58,21 @@ type memorySlab struct {
 var memorySlabs = sync.Pool{New: func() any { return &memorySlab{all: make([]byte, memorySlabBytes)} }}
 
 const (
+	keptBytes       = 64 // memory of a keptCommand
 	memorySlabBytes = 32 << 10
-	mostWasted      = 4 << 10 // bytes that may stay unused at the end of a slab
+	maxWasted       = 4 << 10 // bytes that may stay unused at the end of a slab
 	MemoryAtOnce    = 64      // commands in one call of the machine
-	mostLeft        = 256     // slabs that may wait for readers; more are left to the garbage collector
-	mostPlaces      = 4096    // places that kept has without commands; more are left to the garbage collector
+	maxRetired      = 256     // slabs that may wait for readers; more are left to the garbage collector
+	maxPlaces       = 4096    // places that kept has without commands; more are left to the garbage collector
 )
 
 // NewMemoryLog returns a log for m that reports its memory to gate, which may be nil.
 func NewMemoryLog(m engine.Machine, gate *admit.Gate) *MemoryLog {
-	return &MemoryLog{m: m, inFlight: gate}
+	return &MemoryLog{m: m, gate: gate}
 }
 
-// held is how many bytes the log has for commands that are kept. A full slab counts completely, however little of it is
-// still needed. Slabs that can be reused do not count, so a log without messages holds nothing.
+// held is how many bytes the log has for commands that are kept. A full slab counts completely, however little of it is still needed. Slabs
+// that can be reused do not count, so a log without messages holds nothing.
 func (l *MemoryLog) held() int64 {
 	held := l.large + memorySlabBytes*int64(l.full) + keptBytes*int64(len(l.kept)-len(l.free))
 	if s := l.open; s != nil && s.live > 0 {
@@ -80,13 +81,13 @@ func (l *MemoryLog) held() int64 {
 	return held
 }
 
-// settle reports to the memory limit what the last commands have changed.
-func (l *MemoryLog) settle(held int64) {
-	l.inFlight.Holds(held - l.told)
-	l.told = held
+// report tells the gate how much the held memory has changed.
+func (l *MemoryLog) report(held int64) {
+	l.gate.AddTransient(held - l.reported)
+	l.reported = held
 }
 
-// Propose implements Log. Done is called before it returns.
+// Propose calls Done before it returns.
 func (l *MemoryLog) Propose(p engine.Proposal) error { return l.ProposeAll([]engine.Proposal{p}) }
 
 // ProposeAll is Propose for several proposals, in order. After an error none was proposed.
@@ -118,7 +119,7 @@ func (l *MemoryLog) apply(ps []engine.Proposal) {
 	l.m.Apply(l, l.entries)
 	l.sweep()
 	l.recycle()
-	l.settle(l.held())
+	l.report(l.held())
 	for i, p := range ps {
 		p.Done(l.entries[i].Answer, nil)
 	}
@@ -134,7 +135,7 @@ func (l *MemoryLog) write(p engine.Proposal) ([]byte, *memorySlab) {
 		l.large += int64(len(cmd))
 		return cmd, nil
 	}
-	if l.open == nil || len(l.open.rest) < min(l.usual, mostWasted) {
+	if l.open == nil || len(l.open.rest) < min(l.usual, maxWasted) {
 		l.renew()
 	}
 	s := l.open
@@ -152,7 +153,7 @@ func (l *MemoryLog) write(p engine.Proposal) ([]byte, *memorySlab) {
 // renew opens another slab.
 func (l *MemoryLog) renew() {
 	if s := l.open; s != nil && s.live == 0 {
-		l.left = append(l.left, s)
+		l.retired = append(l.retired, s)
 	} else if s != nil {
 		l.full++
 	}
@@ -167,26 +168,26 @@ func (l *MemoryLog) leave(s *memorySlab, cmd []byte) {
 		return
 	}
 	if s.live--; s.live == 0 && s != l.open {
-		l.left = append(l.left, s)
+		l.retired = append(l.retired, s)
 		l.full--
 	}
 }
 
-// recycle makes the slabs in left available again, unless there are readers. A reader counts itself before it looks for
-// a command, so one that still uses a slab is seen here.
+// recycle returns the retired slabs to the pool, unless there are readers. A reader counts itself before it looks for a command, so one
+// that still uses a slab is seen here.
 func (l *MemoryLog) recycle() {
 	switch {
-	case len(l.left) == 0:
+	case len(l.retired) == 0:
 		return
 	case l.readers.Load() == 0:
-		for _, s := range l.left {
+		for _, s := range l.retired {
 			memorySlabs.Put(s)
 		}
-	case len(l.left) <= mostLeft:
+	case len(l.retired) <= maxRetired:
 		return
 	}
-	clear(l.left)
-	l.left = l.left[:0]
+	clear(l.retired)
+	l.retired = l.retired[:0]
 }
 
 // put stores the entries that may get references in kept, before the machine can tell a consumer of them.
@@ -236,17 +237,15 @@ func (l *MemoryLog) sweep() {
 		l.free = append(l.free, uint32(ref))
 	}
 	l.freed = l.freed[:0]
-	if len(l.kept) > mostPlaces && len(l.free) == len(l.kept) {
+	if len(l.kept) > maxPlaces && len(l.free) == len(l.kept) {
 		l.kept, l.free = nil, nil
 	}
 }
 
 func (l *MemoryLog) at(ref engine.Ref) *keptCommand { return &l.kept[uint32(ref)-1] }
 
-// Keep implements Bodies.
 func (l *MemoryLog) Keep(ref engine.Ref, n int) { l.at(ref).refs += n }
 
-// Free implements Bodies.
 func (l *MemoryLog) Free(ref engine.Ref) {
 	k := l.at(ref)
 	if k.refs--; k.refs == 0 {
@@ -254,7 +253,6 @@ func (l *MemoryLog) Free(ref engine.Ref) {
 	}
 }
 
-// Read implements Log.
 func (l *MemoryLog) Read(ref engine.Ref, _ int, dst []byte) ([]byte, error) {
 	l.readers.Add(1)
 	defer l.readers.Add(-1)
@@ -274,13 +272,10 @@ func (l *MemoryLog) find(ref engine.Ref) []byte {
 	return nil
 }
 
-// Close implements Log.
 func (l *MemoryLog) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.closed = true
-	l.settle(0)
+	l.report(0)
 	return nil
 }
-
-const keptBytes = 64

@@ -1,5 +1,8 @@
 package local
 
+// Goal: a memory log accounts for its memory, gives it back, and reuses none that a reader needs.
+// Method: commands are kept and freed, and the state of the log is compared with what they need.
+
 import (
 	"bytes"
 	"math/rand"
@@ -73,7 +76,7 @@ func TestMemoryLogHolds(t *testing.T) {
 	rng := rand.New(rand.NewSource(1))
 	k := &keepsSome{rng: rng}
 	l := NewMemoryLog(k, nil)
-	l.inFlight = &admit.Gate{}
+	l.gate = &admit.Gate{}
 	empty := 0
 	for range 20_000 {
 		size := sized(rng.Intn(3000))
@@ -99,7 +102,7 @@ func TestMemoryLogHolds(t *testing.T) {
 				}
 			}
 		}
-		if held := l.inFlight.Usage().Transient; held != bytes+keptBytes*n || n == 0 && held != 0 {
+		if held := l.gate.Usage().Transient; held != bytes+keptBytes*n || n == 0 && held != 0 {
 			t.Fatalf("%d held, %d in %d commands", held, bytes, n)
 		}
 		if n == 0 {
@@ -108,12 +111,12 @@ func TestMemoryLogHolds(t *testing.T) {
 	}
 	require.Positive(t, empty)
 	require.NoError(t, l.Close())
-	require.Zero(t, l.inFlight.Usage().Transient)
+	require.Zero(t, l.gate.Usage().Transient)
 }
 
 // After a long queue in memory was emptied, nothing is left of it, and who has an old reference finds no new message.
 func TestMemoryLogGivesPlacesBack(t *testing.T) {
-	k := &keepsLast{most: 2 * mostPlaces}
+	k := &keepsLast{most: 2 * maxPlaces}
 	l := NewMemoryLog(k, nil)
 	propose := func(most, size int) engine.Ref {
 		k.most = most
@@ -125,9 +128,9 @@ func TestMemoryLogGivesPlacesBack(t *testing.T) {
 		require.NoError(t, err)
 		require.Len(t, cmd, 1+size)
 	}
-	old := propose(2*mostPlaces, 10)
-	for range mostPlaces {
-		propose(2*mostPlaces, 10)
+	old := propose(2*maxPlaces, 10)
+	for range maxPlaces {
+		propose(2*maxPlaces, 10)
 	}
 	reads(propose(1, 15), 15)
 	require.NotEmpty(t, l.kept, "one is still there")
@@ -158,12 +161,12 @@ func TestMemoryLogWaitsForReaders(t *testing.T) {
 		require.NotEqual(t, first, k.last)
 	}
 	require.Equal(t, []byte(cmd('a')), found, "it was written to while it was read")
-	require.NotEmpty(t, l.left)
+	require.NotEmpty(t, l.retired)
 	_, err := l.Read(first, 0, nil)
 	require.ErrorIs(t, err, engine.ErrStorage)
 	l.readers.Add(-1)
 	require.NoError(t, l.Propose(cmd('c')))
-	require.Empty(t, l.left)
+	require.Empty(t, l.retired)
 	got, err := l.Read(k.last, 0, nil)
 	require.NoError(t, err)
 	require.Equal(t, []byte(cmd('c')), got)

@@ -35,21 +35,20 @@ const (
 	memoryCheckpointBytes  = 4 << 20
 )
 
-// dirPause is the time between two attempts to open a directory that is in use.
-const dirPause = 50 * time.Millisecond
+// dirRetry is the time between two attempts to open a directory that is in use.
+const dirRetry = 50 * time.Millisecond
 
-// openLog opens the log in dir. While dir is in use it waits, as long as opts and ctx allow. There is no notification
-// when a lock ends, so it tries again and again. Each attempt resolves the path anew, because that may lead elsewhere
-// by now.
+// openLog opens the log in dir. While dir is locked it retries, as long as opts and ctx allow, because nothing signals the release of a
+// lock. Each attempt resolves the path again, since it may lead elsewhere by now.
 func openLog(ctx context.Context, dir string, opts Options, log storage.Options) (*storage.Log, error) {
 	l, err := storage.Open(dir, log)
 	if opts.DirWait > 0 && errors.Is(err, storage.ErrLocked) {
 		opts.Logger.Info("the directory is in use, and waited for", "dir", dir, "most", opts.DirWait, "err", err)
 	}
 	clock := clock.New(opts.Clock, nil)
-	for left := opts.DirWait; left > 0 && errors.Is(err, storage.ErrLocked); left -= dirPause {
+	for left := opts.DirWait; left > 0 && errors.Is(err, storage.ErrLocked); left -= dirRetry {
 		come := make(chan struct{})
-		stop := clock.AfterFunc(min(left, dirPause), func() { close(come) })
+		stop := clock.AfterFunc(min(left, dirRetry), func() { close(come) })
 		select {
 		case <-come:
 			l, err = storage.Open(dir, log)
@@ -74,7 +73,7 @@ func RefuseNodeDir(dir string) error {
 	return nil
 }
 
-// Open is NewLocalEngine. ctx limits how long it waits for the directory.
+// Open implements bourse.NewLocalEngine. ctx limits how long it waits for the directory.
 func Open(ctx context.Context, dir string, opts Options) (*Engine, error) {
 	if opts.DirWait < 0 {
 		return nil, engine.Invalid("LocalOptions.DirWait", "%v, must not be negative", opts.DirWait)
@@ -123,7 +122,7 @@ func Open(ctx context.Context, dir string, opts Options) (*Engine, error) {
 		spare = int((opts.Preallocate + size - 1) / size)
 	}
 	e := &Engine{
-		log: opts.Logger, every: opts.CheckpointBytes, shards: make(map[uint64]*Log),
+		log: opts.Logger, every: opts.CheckpointBytes, replicas: make(map[uint64]*Log),
 		low:  storage.LowDiskError{Dir: dir, MinFree: opts.MinFreeDisk},
 		turn: publishersTurn{clock: clock.New(nil, nil)},
 	}
@@ -137,7 +136,7 @@ func Open(ctx context.Context, dir string, opts Options) (*Engine, error) {
 		return nil, openError(err)
 	}
 	e.store, e.bodies.store = log, log
-	e.last.leaves = !opts.ReadOnly && !inMemory
+	e.last.persistent = !opts.ReadOnly && !inMemory
 	if err := e.load(); err != nil {
 		return nil, errors.Join(openError(err), log.Close())
 	}
@@ -160,11 +159,10 @@ func StorageError(err error) error {
 	return errtext.Errorf("%w: %w", engine.ErrStorage, err)
 }
 
-// openError is storageError for errors that prevent a directory from opening. For damage it says how to repair the
-// directory.
+// openError is StorageError for errors that prevent a directory from opening. For corruption it says how to repair the directory.
 func openError(err error) error {
 	err = StorageError(err)
-	if damage := (*storage.CorruptError)(nil); errors.As(err, &damage) {
+	if corrupt := (*storage.CorruptError)(nil); errors.As(err, &corrupt) {
 		return errtext.Errorf("%w; to recover all that is intact, use Repair or the command: bourse repair DIR", err)
 	}
 	return err

@@ -12,13 +12,12 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// recovered is the state of a shard that is not open: what the directory holds for it, or what its machine was when its
-// log was closed.
+// recovered is the state of a replica that is not open: what the directory holds for it, or what its machine was when its log was closed.
 type recovered struct {
 	saved   bool           // it is in the checkpoint
 	bytes   int64          // its size there
 	entries []engine.Entry // the log after the checkpoint
-	closed  io.WriterTo    // replaces all others if the shard was open: the log already counts its references
+	closed  io.WriterTo    // replaces all others if the replica was open: the log already counts its references
 }
 
 // counted ignores references, because the log already counts them.
@@ -28,9 +27,8 @@ func (counted) Keep(engine.Ref, int) {}
 
 func (counted) Free(engine.Ref) {}
 
-// Open implements Engine. The first Open replays the log. Entries of other shards are kept in memory until those are
-// opened.
-func (e *Engine) Open(ctx context.Context, shard uint64, m engine.Machine) (engine.Log, error) {
+// Open replays the log on its first call. The entries of other replicas stay in memory until those are opened.
+func (e *Engine) Open(ctx context.Context, replica uint64, m engine.Machine) (engine.Log, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -39,10 +37,10 @@ func (e *Engine) Open(ctx context.Context, shard uint64, m engine.Machine) (engi
 	if e.closed {
 		return nil, engine.ErrClosed
 	}
-	if e.shards[shard] != nil {
-		return nil, errtext.Errorf("shard %d is open", shard)
+	if e.replicas[replica] != nil {
+		return nil, errtext.Errorf("replica %d is open", replica)
 	}
-	if had := e.unopened[shard]; had != nil {
+	if had := e.unopened[replica]; had != nil {
 		if had.closed != nil {
 			var b bytes.Buffer
 			if _, err := had.closed.WriteTo(&b); err != nil {
@@ -53,31 +51,31 @@ func (e *Engine) Open(ctx context.Context, shard uint64, m engine.Machine) (engi
 			}
 		}
 		if had.saved {
-			if err := e.restore(shard, m, had.bytes); err != nil {
+			if err := e.restore(replica, m, had.bytes); err != nil {
 				return nil, err
 			}
 		}
 		if len(had.entries) > 0 {
-			if err := replayed(m, &bodies{store: e.store}, had.entries); err != nil {
+			if err := applyReplayed(m, &bodies{store: e.store}, had.entries); err != nil {
 				return nil, err
 			}
 		}
 	}
 	if !e.running {
-		if err := e.replay(ctx, shard, m); err != nil {
+		if err := e.replay(ctx, replica, m); err != nil {
 			return nil, openError(err)
 		}
 		e.running = true
 	}
-	delete(e.unopened, shard)
-	s := &Log{e: e, shard: shard, m: m, empty: make(chan struct{}, 1)}
-	e.shards[shard] = s
+	delete(e.unopened, replica)
+	s := &Log{e: e, replica: replica, m: m, empty: make(chan struct{}, 1)}
+	e.replicas[replica] = s
 	m.Lead(true)
 	return s, nil
 }
 
-// replay brings the machine of a shard to where the log ends. It fails where there is no data yet, and no space to begin.
-func (e *Engine) replay(ctx context.Context, shard uint64, m engine.Machine) error {
+// replay applies the log to the machine of a replica. It fails for a new directory on a disk that is already low on space.
+func (e *Engine) replay(ctx context.Context, replica uint64, m engine.Machine) error {
 	err := e.store.Replay(func(batch []storage.Committed) error {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -86,7 +84,7 @@ func (e *Engine) replay(ctx context.Context, shard uint64, m engine.Machine) err
 		for i := range batch {
 			c := &batch[i]
 			entry := engine.Entry{Index: c.Sequence, Ref: engine.Ref(c.Pos), Cmd: c.Data}
-			if c.Stream == shard {
+			if c.Stream == replica {
 				e.entries = append(e.entries, entry)
 				continue
 			}
@@ -99,7 +97,7 @@ func (e *Engine) replay(ctx context.Context, shard uint64, m engine.Machine) err
 			other.entries = append(other.entries, entry)
 		}
 		if len(e.entries) > 0 {
-			return replayed(m, &e.bodies, e.entries)
+			return applyReplayed(m, &e.bodies, e.entries)
 		}
 		return nil
 	})
@@ -114,8 +112,8 @@ func (e *Engine) replay(ctx context.Context, shard uint64, m engine.Machine) err
 	return nil
 }
 
-// RefuseNewer is deferred during a replay. It turns the panic of a machine that cannot decode a command into ErrForeignDir: the checksum
-// of the record is right, so a newer version must have written it.
+// RefuseNewer is deferred during a replay. It turns the panic of a machine that cannot decode a command into ErrForeignDir: the checksum of
+// the record is right, so a newer version must have written it.
 func RefuseNewer(err *error) {
 	switch bad := recover().(type) {
 	case nil:
@@ -129,52 +127,51 @@ func RefuseNewer(err *error) {
 }
 
 // replayed applies entries that an earlier process wrote.
-func replayed(m engine.Machine, refs *bodies, entries []engine.Entry) (err error) {
+func applyReplayed(m engine.Machine, refs *bodies, entries []engine.Entry) (err error) {
 	defer RefuseNewer(&err)
 	m.Apply(refs, entries)
 	refs.flush()
 	return nil
 }
 
-// load reads the checkpoint once, which verifies it. Each shard reads its own part when it is opened. The log is
-// replayed when the first shard is opened, so that its entries need not be kept.
+// load reads the checkpoint once, which verifies it. Each replica reads its own snapshot when it is opened. The log is replayed when the
+// first replica is opened, so that its entries need not be kept.
 func (e *Engine) load() error {
 	e.unopened = make(map[uint64]*recovered)
-	_, err := e.checkpointed(func(shard uint64, state io.Reader) error {
+	return e.scanNewestCheckpoint(func(replica uint64, state io.Reader) error {
 		n, err := io.Copy(io.Discard, state)
-		e.unopened[shard] = &recovered{saved: true, bytes: n}
+		e.unopened[replica] = &recovered{saved: true, bytes: n}
 		e.size.Add(n)
 		return err
 	})
-	return err
 }
 
-// checkpointed calls scanCheckpoint for the newest checkpoint, if there is one.
-func (e *Engine) checkpointed(fn func(shard uint64, state io.Reader) error) (found bool, err error) {
+// scanNewestCheckpoint calls ScanCheckpoint for the newest checkpoint, if there is one.
+func (e *Engine) scanNewestCheckpoint(fn func(replica uint64, state io.Reader) error) error {
 	r, found, err := e.store.Checkpoint()
 	if err != nil || !found {
-		return false, err
+		return err
 	}
 	defer func() { _ = r.Close() }() // it was only read
-	return true, ScanCheckpoint(r, fn)
+	return ScanCheckpoint(r, fn)
 }
 
-// restore gives m its part of the checkpoint, which has that many bytes.
-func (e *Engine) restore(shard uint64, m engine.Machine, bytes int64) error {
+// restore gives m its snapshot from the checkpoint. bytes is the snapshot's size.
+func (e *Engine) restore(replica uint64, m engine.Machine, bytes int64) error {
 	done := errors.New("restored")
-	_, err := e.checkpointed(func(id uint64, state io.Reader) error {
-		if id != shard {
+	err := e.scanNewestCheckpoint(func(id uint64, state io.Reader) error {
+		if id != replica {
 			return nil
 		}
 		refs := bodies{store: e.store}
-		if err := m.Restore(&refs, &measured{state, int(bytes)}); err != nil {
+		if err := m.Restore(&refs, &sizedReader{state, int(bytes)}); err != nil {
 			return err
 		}
 		refs.flush()
 		return done
 	})
 	if err == nil {
-		err = errtext.Errorf("shard %d is not in the checkpoint any more", shard)
+		err = errtext.Errorf("replica %d is not in the checkpoint any more", replica)
 	} else if errors.Is(err, done) {
 		return nil
 	}
@@ -185,14 +182,14 @@ func (e *Engine) restore(shard uint64, m engine.Machine, bytes int64) error {
 }
 
 // measured is a reader that reports how much is left, see wire.ReaderOf.
-type measured struct {
+type sizedReader struct {
 	io.Reader
 	left int
 }
 
-func (s *measured) Len() int { return s.left }
+func (s *sizedReader) Len() int { return s.left }
 
-func (s *measured) Read(b []byte) (int, error) {
+func (s *sizedReader) Read(b []byte) (int, error) {
 	n, err := s.Reader.Read(b)
 	s.left -= n
 	return n, err

@@ -1,2 +1,5 @@
-// Package meter measures latencies by sampling.
+// Package meter collects the counters and latency histograms behind a broker's statistics.
+//
+//   - stopwatch.go: timing a sample of events
+//   - queues.go: sums for each queue and in total
 package meter

@@ -13,7 +13,6 @@ type perQueue[T any] struct {
 	kept int // values after the last pruning
 }
 
-// get returns the value of a queue, and makes it if necessary.
 func (p *perQueue[T]) get(id machine.QueueID) *T {
 	if p.all[id] == nil {
 		if p.all == nil {
@@ -24,7 +23,7 @@ func (p *perQueue[T]) get(id machine.QueueID) *T {
 	return p.all[id]
 }
 
-// grown reports whether a pruning is due. Queues may come and go while nobody reads their figures.
+// grown reports whether pruning is due. Queues may come and go while nobody reads their statistics.
 func (p *perQueue[T]) grown() bool { return len(p.all) > 2*p.kept+16 }
 
 func (p *perQueue[T]) prune(t *machine.Topology) {
@@ -32,7 +31,7 @@ func (p *perQueue[T]) prune(t *machine.Topology) {
 	p.kept = len(p.all)
 }
 
-// Queues sums up what machines have counted, for each queue and in total. The total keeps the figures of deleted queues.
+// Queues adds up the machines' counters, for each queue and in total. The total includes deleted queues.
 type Queues struct {
 	mu     sync.Mutex // guards below; leaf lock
 	queues perQueue[machine.Activity]
@@ -58,7 +57,7 @@ func (q *Queues) Collect(t *machine.Topology, m *machine.Machine, queues []*mach
 	}
 }
 
-// Total returns the figures of all queues, and forgets the queues that were deleted.
+// Total returns the counters of all queues, and forgets deleted queues.
 func (q *Queues) Total(t *machine.Topology) machine.Activity {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -66,7 +65,7 @@ func (q *Queues) Total(t *machine.Topology) machine.Activity {
 	return q.total
 }
 
-// Of returns the sum of the figures of some queues.
+// Of returns the sum of the counters of some queues.
 func (q *Queues) Of(queues []machine.QueueDef) (sum machine.Activity) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -78,14 +77,14 @@ func (q *Queues) Of(queues []machine.QueueDef) (sum machine.Activity) {
 	return sum
 }
 
-// Len returns for how many queues figures are kept.
+// Len returns the number of queues that have counters.
 func (q *Queues) Len() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return len(q.queues.all)
 }
 
-// Handlers has the times that handlers took, for each queue and in total. The total keeps the times of deleted queues.
+// Handlers holds the durations of handlers, for each queue and in total. The total includes deleted queues.
 type Handlers struct {
 	mu     sync.Mutex // guards below; taken before Stopwatch.mu
 	queues perQueue[handled]
@@ -136,7 +135,7 @@ func (h *Handlers) Of(queues []machine.QueueDef) (sum machine.Histogram) {
 	return sum
 }
 
-// Len returns for how many queues times are kept.
+// Len returns the number of queues that have durations.
 func (h *Handlers) Len() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()

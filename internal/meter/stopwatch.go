@@ -8,11 +8,11 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Stopwatch is a histogram of events whose duration costs a reading of the clock. It times the first exactEvents in
-// each exactPeriod. Of the others it times one in sampleOneIn, which counts for as many. The number of an event decides
-// that, and nothing of its duration does. So counts and sums have no bias, whenever the stopwatch changes between the two.
+// Stopwatch is a sampling histogram of durations, for events on which reading the clock is a noticeable cost. It times the first
+// exactEvents in each exactPeriod, and then one in sampleOneIn, with that weight. The choice depends on an event's number and never on its
+// duration, so counts and sums are unbiased whenever the stopwatch changes between the two.
 //
-// An event has a stamp: a time close to it that is known anyway. It shows that a pause has come, without a reading of the clock.
+// An event's stamp is a nearby time that the caller knows anyway. It reveals that the load has dropped without a reading of the clock.
 type Stopwatch struct {
 	full atomic.Int64 // the stamp at which this period had exactEvents; 0: it has had fewer
 	Off  atomic.Bool  // for the benchmark of what the stopwatch costs
@@ -31,7 +31,7 @@ const (
 	sampleOneIn = 1 << sampleBits
 )
 
-// Weight returns for how many events the one with that number counts. 0: it is not timed.
+// Weight returns the weight of the event with that number, or 0 if it is not to be timed.
 func (s *Stopwatch) Weight(number uint64, stamp machine.Instant) uint32 {
 	const golden = 0x9e3779b97f4a7c15 // its multiples are spread evenly, also over every second or every 64th number
 	switch full := machine.Instant(s.full.Load()); {
@@ -44,7 +44,7 @@ func (s *Stopwatch) Weight(number uint64, stamp machine.Instant) uint32 {
 	return 0
 }
 
-// Add records an event that was timed, and stands for so many.
+// Add records a timed event.
 func (s *Stopwatch) Add(begin, end, stamp machine.Instant, weight uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,5 +1,8 @@
 package meter
 
+// Goal: sampling does not bias a stopwatch.
+// Method: events with known durations are compared with its histogram.
+
 import (
 	"math/rand/v2"
 	"slices"

@@ -105,7 +105,7 @@ func (cs *convoys) start(n *Node) {
 // takes reports whether m should try a convoy. A body that may be compressed does not: that work belongs on its caller's goroutine.
 func (cs *convoys) takes(n *Node, m *machine.Message) bool {
 	return cs.log != nil && len(m.Body) < payload.LeastCompressed && !m.Transient && m.Delay == 0 && m.DeliverAt.IsZero() &&
-		(cs.served.Load() > 0 || n.Gate.Loaded().Count() >= cs.from) // served is cheaper to read, because it seldom changes
+		(cs.served.Load() > 0 || n.Gate.InFlight().Count() >= cs.from) // served is cheaper to read, because it seldom changes
 }
 
 // near returns the stop for the caller's CPU.
@@ -210,7 +210,7 @@ func (n *Node) durableTargets(m *machine.Message, made machine.MessageID) []mach
 
 // adapt sets the number of stops in use according to the load.
 func (cs *convoys) adapt(n *Node) {
-	if served := uint32(min(n.Gate.Loaded().Count()/cs.each, maxStops)); served != cs.served.Load() {
+	if served := uint32(min(n.Gate.InFlight().Count()/cs.each, maxStops)); served != cs.served.Load() {
 		cs.served.Store(served)
 	}
 }

@@ -265,7 +265,7 @@ func (n *Node) change(ctx context.Context, how replica.Durability, encode replic
 func (n *Node) awaitUpdates(ctx context.Context, defs []machine.QueueDef) error {
 	return cmp.Or(n.inParallel(ctx, len(defs), func(ctx context.Context, i int) error {
 		if n.Placement.Separate || defs[i].Transient {
-			if _, err := n.Placement.Tell(ctx, defs[i].Name); err != nil {
+			if _, err := n.Placement.SendUpdate(ctx, defs[i].Name); err != nil {
 				return err
 			}
 		}

@@ -159,7 +159,7 @@ func (p *publication) submitLegs() {
 	defer payload.Release(c)
 	for i := range all {
 		l := &all[i]
-		r, err := p.node.Placement.Within(l.replica, &p.message, l.targets[0])
+		r, err := p.node.Placement.TargetIn(l.replica, &p.message, l.targets[0])
 		if err == nil {
 			if !r.InMemory {
 				l.body = c

@@ -128,7 +128,7 @@ func (m *move) transfer() error {
 			near = append(near, id)
 			continue
 		}
-		a, err := m.source.Transfer(m.forwarder.Over, machine.DeadDebt(m.task.Queue, m.task.Seq), target, id, func(dst []byte) []byte {
+		a, err := m.source.Transfer(m.forwarder.Ctx, machine.DeadDebt(m.task.Queue, m.task.Seq), target, id, func(dst []byte) []byte {
 			return machine.AppendCompressed(dst, &m.message, m.body, m.made, m.deaths)
 		})
 		if err == nil && a.Code == machine.AnswerGone {
@@ -145,7 +145,7 @@ func (m *move) transfer() error {
 	if m.targets = near; len(near) > 0 {
 		return m.source.Log.Propose(m)
 	}
-	a, err := m.source.Call(m.forwarder.Over, replica.Lazily, func(dst []byte, at machine.Instant) []byte {
+	a, err := m.source.Call(m.forwarder.Ctx, replica.Lazily, func(dst []byte, at machine.Instant) []byte {
 		if dst = machine.AppendForwarded(dst, at, m.task.Queue, m.task.Seq); tracked {
 			dst = machine.AppendTargets(dst, m.task.copied)
 		}
@@ -228,13 +228,13 @@ func (m *move) logMissedDeadline(def machine.QueueDef) {
 
 // refused retries a task that the log has refused, unless the machine will request it again.
 func (f *forwarder) refused(task *forwardTask, err error) {
-	if !cluster.OrderedAnew(err) {
+	if !cluster.Reissued(err) {
 		f.retryLater(task, err)
 	}
 }
 
 func (f *forwarder) retryLater(task *forwardTask, err error) {
-	if f.Over.Err() != nil {
+	if f.Ctx.Err() != nil {
 		return
 	}
 	if task.tries == 0 {
@@ -247,9 +247,9 @@ func (f *forwarder) retryLater(task *forwardTask, err error) {
 
 // forward runs one task, on the forwarder's goroutine.
 func (f *forwarder) forward(task *forwardTask) {
-	if t := f.node.Routes.Load(); f.node.Placement.Lags() && !t.Deleted(task.Queue) {
+	if t := f.node.Routes.Load(); f.node.Placement.MayLag() && !t.Deleted(task.Queue) {
 		// The queue's replica may be ahead of this node's topology.
-		if _, ok := t.QueueByID(task.Queue); !ok && f.node.Placement.Current(f.Over) != nil {
+		if _, ok := t.QueueByID(task.Queue); !ok && f.node.Placement.Current(f.Ctx) != nil {
 			return // the node is closing
 		}
 	}
@@ -283,8 +283,8 @@ func (f *forwarder) forward(task *forwardTask) {
 	}
 	m.from = def
 	behind := f.node.Placement.Behind() // must come before Routes.Load: it says nothing about an earlier topology
-	if t = f.node.Routes.Load(); behind || f.node.Placement.Lags() && (task.missed || m.isUnroutable(t)) {
-		if err := f.node.Placement.Current(f.Over); err != nil {
+	if t = f.node.Routes.Load(); behind || f.node.Placement.MayLag() && (task.missed || m.isUnroutable(t)) {
+		if err := f.node.Placement.Current(f.Ctx); err != nil {
 			f.retryLater(&m.task, err)
 			return
 		}

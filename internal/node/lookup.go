@@ -39,7 +39,7 @@ func (n *Node) find(ctx context.Context, queue string, id machine.QueueID) (mach
 		return machine.QueueDef{}, nil, err
 	}
 	def, r, err := n.known(queue, id)
-	if err != nil && n.Placement.Lags() {
+	if err != nil && n.Placement.MayLag() {
 		if err := n.Placement.Current(ctx); err != nil {
 			return machine.QueueDef{}, nil, err
 		}
@@ -121,7 +121,7 @@ func (n *Node) known(queue string, id machine.QueueID) (machine.QueueDef, *repli
 // replaced is called when a queue is found to be deleted. It reports whether the queue has been recreated, which this node may not have
 // seen yet, and if so updates def and r.
 func (n *Node) replaced(ctx context.Context, def *machine.QueueDef, r **replica.Replica) bool {
-	if !n.Placement.Lags() || n.Placement.Current(ctx) != nil {
+	if !n.Placement.MayLag() || n.Placement.Current(ctx) != nil {
 		return false
 	}
 	now, its, err := n.find(ctx, def.Name, 0)

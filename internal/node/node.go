@@ -66,12 +66,12 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Node, error) {
 	}
 	n := &Node{opts: opts, engine: e, instance: replica.RandomID(), pullers: pullers{all: make(map[pullerKey]*puller)}}
 	n.Clock, n.Log, n.Guard, n.Compresses = opts.Clock, opts.Log, guard.Guard{Log: opts.Log}, opts.Compress
-	n.Gate.Open(opts.MaxPending, opts.MaxPendingBytes, opts.MemoryLimit)
+	n.Gate.Init(opts.MaxPending, opts.MaxPendingBytes, opts.MemoryLimit)
 	n.routeCache.seed = maphash.MakeSeed()
 	n.forwarder = &forwarder{node: n}
-	n.forwarder.Prepare()
+	n.forwarder.Init()
 	n.scheduler = &scheduler{node: n, copied: make(map[string]copies)}
-	n.scheduler.Prepare()
+	n.scheduler.Init()
 	n.deaths.node = n
 	n.On.Dying = func(e *machine.Effect) { n.forwarder.Add(forwardTask{Effect: *e}) }
 	n.On.Dropped = func(def machine.QueueDef, e *machine.Effect) {

@@ -102,7 +102,7 @@ func (p *publication) again() {
 		p.finish(engine.ErrQueueGone) // the caller has given up
 		return
 	}
-	if p.node.Placement.Lags() { // a stale topology would route it to the same deleted queues forever
+	if p.node.Placement.MayLag() { // a stale topology would route it to the same deleted queues forever
 		if _, err := p.routeAgain(); err != nil {
 			p.finish(err)
 			return
@@ -157,7 +157,7 @@ func (p *publication) finish(err error) {
 func (p *publication) came() {
 	if p.near {
 		p.near = false
-		p.node.Gate.Came(p.cost())
+		p.node.Gate.Arrived(p.cost())
 	}
 }
 
@@ -201,7 +201,7 @@ func (p *publication) aim(before *memoryRun) *replica.Replica {
 	if !behind {
 		targets, err = p.node.route(&p.message, p.id(), p.few[:0])
 	}
-	if behind || len(targets) == 0 && p.node.Placement.Lags() {
+	if behind || len(targets) == 0 && p.node.Placement.MayLag() {
 		before.submit()
 		targets, err = p.routeAgain()
 	}
@@ -217,9 +217,9 @@ func (p *publication) aim(before *memoryRun) *replica.Replica {
 		p.targets, p.at = targets, p.node.Now()
 		p.began = cmp.Or(p.began, p.at)
 		var r, other *replica.Replica
-		r, err = p.node.Placement.Toward(&p.message, targets[0])
+		r, err = p.node.Placement.Target(&p.message, targets[0])
 		for _, id := range targets[1:] {
-			if other, _ = p.node.Placement.Toward(&p.message, id); other != r {
+			if other, _ = p.node.Placement.Target(&p.message, id); other != r {
 				before.submit()
 				p.submitLegs()
 				return nil

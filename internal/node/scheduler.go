@@ -36,7 +36,7 @@ type scheduler struct {
 // times returns the run times of a schedule. A time zone that the system does not know is logged once.
 func (s *scheduler) times(d machine.Schedule, since machine.Instant) (cron.Times, *engine.InvalidError) {
 	tt, bad := cron.New(d, since)
-	if tt.Own && s.unknownZones.First(d.TimeZone) {
+	if tt.BuiltinZone && s.unknownZones.First(d.TimeZone) {
 		s.node.Log.Warn("this system does not know a time zone, so schedules use the built-in rules",
 			"zone", d.TimeZone, "cure", "install the tzdata package of the system")
 	}
@@ -154,7 +154,7 @@ func (r *scheduleRun) Done(a engine.Answer, err error) {
 // route builds the message of the run and finds its queues. Queues in other replicas get it at once, see Replica.Transfer.
 func (r *scheduleRun) route(a *machine.ScheduleState) error {
 	n := r.scheduler.node
-	if err := n.Placement.Settled(r.scheduler.Over); err != nil { // after a start the replicas of its queues may not be open yet
+	if err := n.Placement.Settled(r.scheduler.Ctx); err != nil { // after a start the replicas of its queues may not be open yet
 		return err
 	}
 	r.message = a.Message
@@ -195,7 +195,7 @@ func (r *scheduleRun) route(a *machine.ScheduleState) error {
 			body = nil
 		}
 		debt := machine.FireDebt(a.Name, r.command.Fire)
-		answer, err := n.Placement.First.Transfer(r.scheduler.Over, debt, target, id, func(dst []byte) []byte {
+		answer, err := n.Placement.First.Transfer(r.scheduler.Ctx, debt, target, id, func(dst []byte) []byte {
 			return machine.AppendCompressed(dst, &r.message, body, machine.MessageID{}, nil)
 		})
 		if err == nil && answer.Code == machine.AnswerFull {
@@ -238,7 +238,7 @@ func (n *Node) noRoute(s *machine.Schedule) string {
 
 // refused retries a run that the log has refused, unless the machine will request it again.
 func (s *scheduler) refused(r *scheduleRun, err error) {
-	if !cluster.OrderedAnew(err) {
+	if !cluster.Reissued(err) {
 		s.retryLater(r, runBackoff, err)
 	}
 }

@@ -47,7 +47,7 @@ func (w *scheduleWait) start(s *scheduler) {
 
 func (w *scheduleWait) begin() {
 	defer close(w.begun)
-	if w.limit == machine.NoWait || w.scheduler.node.Mode.AwaitEntry(w.scheduler.Over) != nil {
+	if w.limit == machine.NoWait || w.scheduler.node.Mode.AwaitEntry(w.scheduler.Ctx) != nil {
 		return
 	}
 	ends := w.scheduler.node.Clock.Own() + machine.Instant(w.limit)

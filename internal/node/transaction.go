@@ -182,7 +182,7 @@ func (tx *transaction) comeBack(m *machine.Message, targets []machine.QueueID) {
 // transaction which acks a delivery from the queue's overlay may publish to that overlay.
 func (tx *transaction) replicaFor(m *machine.Message, id machine.QueueID) *replica.Replica {
 	if tx.ack.replica != nil && m.Transient && tx.node.Placement.Overlay(id) == tx.ack.replica {
-		if def, ok := tx.node.Routes.Load().QueueByID(id); ok && cluster.Admits(&def, m) {
+		if def, ok := tx.node.Routes.Load().QueueByID(id); ok && cluster.FitsOverlay(&def, m) {
 			return tx.ack.replica
 		}
 	}
@@ -209,7 +209,7 @@ func (tx *transaction) refused(answer engine.Answer) error {
 func (tx *transaction) encode(ctx context.Context, m *machine.Message, made machine.MessageID) ([]byte, error) {
 	behind := tx.node.Placement.Behind() // must come before route: it says nothing about an earlier topology
 	targets, err := tx.node.route(m, made, tx.few[:0])
-	if len(targets) == 0 && tx.node.Placement.Lags() || behind {
+	if len(targets) == 0 && tx.node.Placement.MayLag() || behind {
 		targets, err = tx.node.routeCurrent(ctx, m, made, tx.few[:0])
 	}
 	switch {

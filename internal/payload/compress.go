@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	LeastCompressed  = 2 << 10 // a shorter body costs more to compress than to keep
-	compressPart     = 8       // a compressed body must save at least one part in so many
-	mostPooledMemory = 2 << 20 // a larger buffer is left to the garbage collector
+	LeastCompressed = 2 << 10 // a shorter body costs more to compress than to keep
+	minSavingShare  = 8       // a compressed body must save at least 1/8
+	maxPooledBytes  = 2 << 20 // a larger buffer is left to the garbage collector
 )
 
 var compressors = sync.Pool{New: func() any { return new(machine.Compressed) }}
@@ -29,7 +29,7 @@ func Compress(body []byte) *machine.Compressed {
 		c.Memory = make([]byte, most)
 	}
 	c.Block = s2.Encode(c.Memory[:cap(c.Memory)], body)
-	if c.Saved = len(body) - len(c.Block); c.Saved < len(body)/compressPart {
+	if c.Saved = len(body) - len(c.Block); c.Saved < len(body)/minSavingShare {
 		Release(c)
 		return nil
 	}
@@ -41,17 +41,17 @@ func Release(c *machine.Compressed) {
 	if c == nil {
 		return
 	}
-	if c.Block = nil; cap(c.Memory) > mostPooledMemory {
+	if c.Block = nil; cap(c.Memory) > maxPooledBytes {
 		c.Memory = nil
 	}
 	compressors.Put(c)
 }
 
+// ErrCompressed means that a stored body is corrupt.
 var ErrCompressed = errtext.Errorf("%w: a compressed body does not match its message", wire.ErrMalformed)
 
-// Expand restores the body of m as it was published. cmd ends with the body, and is extended if it has the capacity.
-// The memory that is allocated is limited by the length that the message states, which was checked when its attributes
-// were decoded.
+// Expand restores the body of m as it was published. cmd ends with the body, and is extended if it has the capacity. The memory that is
+// allocated is limited by the length that the message states, which was checked when its attributes were decoded.
 func Expand(m *machine.Envelope, cmd []byte) ([]byte, error) {
 	if m.Saved == 0 {
 		return cmd, nil

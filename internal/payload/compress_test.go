@@ -1,5 +1,8 @@
 package payload
 
+// Goal: bodies are compressed only when that saves space, and corrupt blocks are rejected.
+// Method: tables and fuzzing.
+
 import (
 	"bytes"
 	"testing"
@@ -34,7 +37,7 @@ func TestCompressWhenItPays(t *testing.T) {
 			continue
 		}
 		require.Equal(t, len(c.body), len(z.Block)+z.Saved, c.name)
-		require.GreaterOrEqual(t, z.Saved, len(c.body)/compressPart, c.name)
+		require.GreaterOrEqual(t, z.Saved, len(c.body)/minSavingShare, c.name)
 		got, err := s2.Decode(nil, z.Block)
 		require.NoError(t, err)
 		require.True(t, bytes.Equal(c.body, got), c.name)
@@ -62,7 +65,8 @@ func TestCompressedRefused(t *testing.T) {
 		{"a block of more than it says", sample.CompressedCommand(huge, 100), false},
 		{"no block", sample.CompressedCommand(nil, 100), false},
 		{"half a block", sample.CompressedCommand(block[:len(block)/2], saved+len(block)-len(block)/2), false},
-		{"no block, with the length of one", sample.CompressedCommand(append(wire.AppendUvarint(nil, 2000), make([]byte, 30)...), 2000-32), false},
+		{"no block, with the length of one",
+			sample.CompressedCommand(append(wire.AppendUvarint(nil, 2000), make([]byte, 30)...), 2000-32), false},
 	} {
 		env, err := foundIn(c.cmd)
 		if c.broken {

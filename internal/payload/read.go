@@ -9,8 +9,8 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Small bodies of deliveries are cut from slabs, unless the log gives away the memory that they are in. One allocation
-// for each would cost more than everything else that is done for it. Whoever keeps one body keeps its slab in memory.
+// Small bodies of deliveries are cut from slabs, unless the log gives away the memory that they are in. One allocation for each would cost
+// more than everything else that is done for it. Whoever keeps one body keeps its slab in memory.
 const (
 	slabBytes  = 128 << 10
 	MostInSlab = 4 << 10 // maximum size of a body in a slab
@@ -20,9 +20,9 @@ const (
 type Slab struct {
 	slab []byte
 
-	// Close says that the next message follows the previous one in the log. Memory that the log gives away then holds messages of this
+	// Sequential says that the next message follows the previous one in the log. Memory that the log gives away then holds messages of this
 	// consumer only.
-	Close bool
+	Sequential bool
 }
 
 // room returns an empty slice with a capacity of n bytes that nothing else uses.
@@ -46,9 +46,9 @@ type Reader struct {
 	Store *storage.Log // behind Log, if that is the local one; else nil
 }
 
-// sureBytes is the size up to which a command is read without looking up its length first. A longer one may be
-// compressed, and reading as much as its size says would then cost more than the lookup.
-const sureBytes = 32 << 10
+// maxBlindRead is the size up to which a command is read without looking up its length first. A longer one may be compressed, and reading
+// as much as its size says would then cost more than the lookup.
+const maxBlindRead = 32 << 10
 
 // Read fills m with the message in the command at ref, or in a part of it, and returns its deaths. The body is stored in memory from in.
 func (r *Reader) Read(in *Slab, ref engine.Ref, part uint8, size uint32, m *machine.Message) ([]machine.Death, error) {
@@ -77,20 +77,20 @@ func (r *Reader) ReadCompressed(ref engine.Ref, part uint8, size uint32, m *mach
 	return &machine.Compressed{Block: env.Body, Saved: env.Saved}, deaths, nil
 }
 
-// readEnvelope reads the command at ref, or a part of it, and finds the message in it. The memory is not shared, and
-// has room for the body as it was published. A small message for a consumer is not copied if the log can give its
-// memory away. The returned slice has room for an id at its end.
+// readEnvelope reads the command at ref, or a part of it, and finds the message in it. The memory is not shared, and has room for the body
+// as it was published. A small message for a consumer is not copied if the log can give its memory away. The returned slice has room for an
+// id at its end.
 func (r *Reader) readEnvelope(env *machine.Envelope, in *Slab, ref engine.Ref, part uint8, size uint32) (cmd []byte, err error) {
 	if part != 0 {
 		return r.readPart(env, in, ref, part, size)
 	}
-	if in != nil && in.Close && size <= MostInSlab && r.Store != nil {
+	if in != nil && in.Sequential && size <= MostInSlab && r.Store != nil {
 		if _, ok := r.Store.Take(storage.Position(ref), int(size), env.FindPlain); ok {
 			return in.room(2 * machine.MadeIDBytes), nil
 		}
 	}
 	known := int(size)
-	if known > sureBytes {
+	if known > maxBlindRead {
 		known = 0
 	}
 	if cmd, err = r.Log.Read(ref, known, in.room(int(size)+machine.MessageRoom)); err == nil {
@@ -123,5 +123,5 @@ func fill(m *machine.Message, cmd []byte, env *machine.Envelope) (deaths []machi
 	return deaths, env.Message(cmd, m)
 }
 
-// transactionBuffers has buffers for reading transactions, of which only a part is needed.
+// transactionBuffers holds buffers for reading a whole transaction when only one of its parts is needed.
 var transactionBuffers = sync.Pool{New: func() any { return new([]byte) }}

@@ -1,5 +1,8 @@
 package payload
 
+// Goal: bodies cut from a slab do not share memory.
+// Method: direct calls on a slab.
+
 import (
 	"bytes"
 	"testing"

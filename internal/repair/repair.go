@@ -19,7 +19,7 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Verify opens a directory as a broker does, and counts the messages that can be read and those that cannot.
+// Verify opens a directory as a broker does, and counts the readable and the unreadable messages.
 type Verify func(ctx context.Context, files storage.FS, dir string) (good, bad int, err error)
 
 // Run repairs dir in files. shadow returns a copy of files whose changes stay in memory.
@@ -50,7 +50,7 @@ func Run(ctx context.Context, files storage.FS, shadow func() storage.FS, dir st
 	case err != nil && !errors.Is(err, engine.ErrStorage) && !errors.Is(err, engine.ErrForeignDir): // as a corrupt FORMAT file is
 		return fail(err)
 	}
-	// First on a copy in memory, so that a directory that cannot be repaired stays as it is.
+	// Dry run on a copy in memory, so that a directory that cannot be repaired stays as it is.
 	if err := new(Report).salvage(ctx, shadow(), dir, true); err != nil {
 		return fail(err)
 	}
@@ -66,7 +66,7 @@ func Run(ctx context.Context, files storage.FS, shadow func() storage.FS, dir st
 	return r, nil
 }
 
-// isKnown reports whether err is one of the broker's, or of a context.
+// isKnown reports whether err is already an error of the broker or of a context.
 func isKnown(err error) bool {
 	return slices.ContainsFunc([]error{
 		engine.ErrDirInUse, engine.ErrForeignDir, engine.ErrDiskFull, engine.ErrStorage, context.Canceled, context.DeadlineExceeded,
@@ -125,9 +125,9 @@ func (r *Report) salvage(ctx context.Context, files storage.FS, dir string, dry 
 		return err
 	}
 	if found {
-		err = local.ScanCheckpoint(state, func(shard uint64, state io.Reader) error {
-			if shard != firstShard {
-				return errtext.Errorf("%w: it holds more than one shard", engine.ErrForeignDir)
+		err = local.ScanCheckpoint(state, func(replica uint64, state io.Reader) error {
+			if replica != firstReplica {
+				return errtext.Errorf("%w: it holds the data of more than one replica", engine.ErrForeignDir)
 			}
 			input, err := wire.ReaderOf(state)
 			if err != nil {
@@ -140,8 +140,7 @@ func (r *Report) salvage(ctx context.Context, files storage.FS, dir string, dry 
 		if err != nil {
 			return err
 		}
-	}
-	if !found {
+	} else {
 		remember(s, how)
 	}
 	if restored = true; missing {
@@ -157,7 +156,7 @@ func (r *Report) salvage(ctx context.Context, files storage.FS, dir string, dry 
 	log.Poke()
 	select {
 	case mark := <-marks:
-		return log.WriteCheckpoint(mark, local.CheckpointOf(firstShard, s.M.View()))
+		return log.WriteCheckpoint(mark, local.CheckpointOf(firstReplica, s.M.View()))
 	case err := <-failed:
 		return err
 	}
@@ -202,9 +201,9 @@ func remember(s *machine.Salvager, how *storage.Salvaging) {
 	if len(how.Remains) == 0 {
 		return
 	}
-	_ = local.ScanCheckpoint(bytes.NewReader(how.Remains), func(shard uint64, state io.Reader) error { // an error is why it is lost
+	_ = local.ScanCheckpoint(bytes.NewReader(how.Remains), func(replica uint64, state io.Reader) error { // an error is why it is lost
 		b, _ := io.ReadAll(state)
-		if shard == firstShard {
+		if replica == firstReplica {
 			s.Remember(b, how.Since)
 		}
 		return nil
@@ -220,8 +219,8 @@ func replaySalvaged(ctx context.Context, s *machine.Salvager, log *storage.Log, 
 	var out []machine.Effect
 	for i := range batch {
 		c, kept := &batch[i], 0
-		if c.Stream > firstShard { // 0: it is no longer known
-			return errtext.Errorf("%w: it holds more than one shard", engine.ErrForeignDir)
+		if c.Stream > firstReplica { // 0: it is no longer known
+			return errtext.Errorf("%w: it holds the data of more than one replica", engine.ErrForeignDir)
 		}
 		if kept, out = s.Apply(c.Sequence, engine.Ref(c.Pos), c.Data, out[:0]); kept > 0 {
 			log.Keep(c.Pos, kept)
@@ -235,5 +234,5 @@ func replaySalvaged(ctx context.Context, s *machine.Salvager, log *storage.Log, 
 	return ctx.Err()
 }
 
-// firstShard is the shard in which a local engine has all queues.
-const firstShard = 1
+// firstReplica is the replica in which the local engine has all queues.
+const firstReplica = 1

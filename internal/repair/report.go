@@ -21,7 +21,7 @@ type Loss struct {
 	Records   int
 }
 
-// note adds what is lost at d: one entry for each message whose id can be read there.
+// note records the losses at d: one for each message whose id can still be read.
 func (r *Report) note(t *machine.Topology, d storage.Damage) {
 	told := len(r.Losses)
 	add := func(id string, targets []byte) {

@@ -23,7 +23,7 @@ type fullQueue struct {
 	queue   machine.QueueID
 	waiters list.List // of *Waiter
 	flying  int       // waiters that are proposed and have no answer yet
-	outside list.List // of *admit.Outsider, see Approach
+	outside list.List // of *admit.Deferred, see Approach
 }
 
 // maxAdmitBatch is the maximum number of waiters that are proposed together.
@@ -174,8 +174,8 @@ func (r *Replica) leaveLocked(full *fullQueue, w *Waiter) {
 func (r *Replica) removeLocked(full *fullQueue) {
 	delete(r.fullQueues, full.queue)
 	for e := full.outside.Front(); e != nil; e = e.Next() {
-		if o, _ := e.Value.(*admit.Outsider); r.env.Gate.LeaveOutside(o) { // it holds nothing else
-			o.GoOn <- false
+		if o, _ := e.Value.(*admit.Deferred); r.env.Gate.RemoveDeferred(o) { // it holds nothing else
+			o.Admitted <- false
 		}
 	}
 }
@@ -196,12 +196,12 @@ func (r *Replica) Approach(ctx context.Context, queue machine.QueueID, n int64) 
 		full = &fullQueue{queue: queue}
 		r.fullQueues[queue] = full
 	}
-	o := &admit.Outsider{Bytes: n, GoOn: make(chan bool, 1)}
+	o := &admit.Deferred{Bytes: n, Admitted: make(chan bool, 1)}
 	place := full.outside.PushBack(o)
-	r.env.Gate.StayOutside(o)
+	r.env.Gate.AddDeferred(o)
 	r.mu.Unlock()
-	r.env.Gate.LetNear()
-	near, known := chans.Await(ctx, o.GoOn)
+	r.env.Gate.AdmitDeferred()
+	near, known := chans.Await(ctx, o.Admitted)
 	r.mu.Lock()
 	full.outside.Remove(place)
 	if r.fullQueues[queue] == full {
@@ -211,8 +211,8 @@ func (r *Replica) Approach(ctx context.Context, queue machine.QueueID, n int64) 
 	if known {
 		return near, nil
 	}
-	if !r.env.Gate.LeaveOutside(o) && <-o.GoOn { // admitted at the same moment
-		r.env.Gate.Came(n)
+	if !r.env.Gate.RemoveDeferred(o) && <-o.Admitted { // admitted at the same moment
+		r.env.Gate.Arrived(n)
 	}
 	return false, errtext.Errorf("%w: %w", backend.ErrQueueFull, ctx.Err())
 }
@@ -231,7 +231,7 @@ func (r *Replica) admitLocked(full *fullQueue) {
 	q := r.m.Queues[full.queue]
 	if full.waiters.Len() == 0 { // it exists for the outsiders, if there are any
 		if e := full.outside.Front(); e != nil && q != nil {
-			if o, _ := e.Value.(*admit.Outsider); q.HoldsUp(o.Bytes) { // it holds nothing else
+			if o, _ := e.Value.(*admit.Deferred); q.HoldsUp(o.Bytes) { // it holds nothing else
 				return
 			}
 		}

@@ -9,7 +9,7 @@ import (
 func (r *Replica) weighLocked(change machine.Weight) {
 	if change != (machine.Weight{}) {
 		r.weight = r.weight.Plus(change)
-		r.env.Gate.Weighs(change)
+		r.env.Gate.AddWeight(change)
 	}
 	if change.Outcomes == 0 {
 		return

@@ -20,7 +20,7 @@ func (c *Consumer) Read(d backend.Delivery, in *payload.Slab, m *machine.Message
 	if j := c.merged.Load(); j != nil {
 		from, public = c.origin(j, &d)
 	}
-	in.Close = from.adjacent(d.Ref)
+	in.Sequential = from.adjacent(d.Ref)
 	deaths, err := from.Replica.read(in, d.Ref, d.Part, d.Size, m)
 	if err != nil {
 		return backend.Details{}, from.readFailed(&d, err)
