@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/machine"
 )
 
 // Clock is the source of time for a broker: everything that waits for time uses it.
@@ -41,3 +42,8 @@ func (b *Broker) Clock() Clock { return shownClock{b.clock} }
 type shownClock struct{ *clock.Keeper }
 
 func (c shownClock) Now() time.Time { return c.Shown() }
+
+type (
+	instant = machine.Instant // on the broker's clock, unless a comment says otherwise
+	queueID = machine.QueueID
+)

@@ -1,6 +1,7 @@
 package bourse
 
 import (
+	"bytes"
 	"context"
 
 	"github.com/boursemq/bourse/engine"
@@ -129,4 +130,121 @@ func converted(ds []Declaration, validate func([]machine.Declaration) error) ([]
 		}
 	}
 	return out, validate(out)
+}
+
+// Update changes an existing Queue or Schedule to d, in one step and while it is in use. It returns when the change is
+// durable. All fields of d count, as in Declare, so start from the current declaration. If d is equal to it nothing
+// changes.
+//
+// A queue loses no message, its consumers stay, and unacked deliveries stay with them. New settings take effect as
+// follows:
+//
+//   - TTL: at once, counted from the arrival of each waiting message.
+//   - Priorities: at once. Fewer levels move the messages above them to the highest level, in the order of arrival.
+//     More levels leave messages where they are.
+//   - MaxRetries and Retry: from the next failure.
+//   - AckDeadline: from the next delivery.
+//   - Rate: at once. It starts with the deliveries that the old rate still allowed, in whole numbers, or with a full
+//     Burst if there was no rate.
+//   - DeadLetter: from the next death.
+//   - MaxMessages, MaxBytes and Overflow: from the next publish, so lower limits alone evict nothing. If thousands of
+//     messages are too many, that publish starts the eviction and does not wait for its end.
+//   - Dedup.Window: at once, counted from the arrival of each remembered message. A change between Window and
+//     UntilDone forgets what was remembered.
+//   - Inbox.Window: at once, counted from when each message was done.
+//   - Status: at once. A queue that had none knows only the messages that arrive from then on.
+//
+// Dedup, Inbox and Status stop acting as soon as they are switched off, but the queue keeps what it remembers for the old
+// Window, and goes on recording for 24 hours. So switching one of them off and on again, as two releases do in a deploy,
+// loses nothing. To free the memory sooner, update to a short Window first.
+//
+// Update may take seconds for a million messages, and for that time up to as much memory again as they take. The
+// queue and all others go on meanwhile.
+//
+// A schedule keeps its totals. If Cron, Every and TimeZone are as before it next fires when it would have; else at the
+// first of the new times that is to come. Fires that were due before the change and have not happened, because no
+// broker was open or a queue had no room, are not lost. The first of them keeps its time and gets the new Message.
+// After it the new times apply, also to the time that has passed since, and the new CatchUp decides how many of them
+// are made up for. So the result is as if the change had been made when that first fire became due. A change never
+// makes a schedule fire twice for the same time.
+//
+// Errors: an *InvalidError, also for ParkingQueue and if d is an Exchange or a Binding; ErrNotFound; a *PreconditionError
+// with every differing field that is fixed when the queue is declared. Those are Transient, Exclusive, AutoDelete,
+// AtomicSet, Shards and SingleActiveConsumer.
+//
+// If the engine gives each queue a log of its own, Check and Declare see the change first, and the queue follows as
+// soon as the node that leads it learns of it. If that is this node Update waits for it.
+func (b *Broker) Update(ctx context.Context, d Declaration) error {
+	switch d.(type) {
+	case Queue, Schedule:
+	default:
+		return errorf("update: %w", engine.Invalid("Declaration", "is of type %T, want a Queue or Schedule value", d))
+	}
+	ds, err := converted([]Declaration{d}, machine.ValidateDeclarations)
+	if err == nil {
+		err = b.backend.Update(ctx, ds[0])
+	}
+	if err != nil {
+		return errorf("update: %w", err)
+	}
+	return nil
+}
+
+// Declarations returns all that is declared: exchanges, queues, bindings and schedules, in that order and each by name.
+// Defaults are filled in, and Declare accepts the result. It belongs to the caller.
+//
+// The default exchange and ParkingQueue are left out, and so are the Exclusive queues of other brokers with their
+// bindings. A node of a cluster returns what it knows. No queue is stopped for the call.
+func (b *Broker) Declarations() []Declaration {
+	t, session := b.backend.Topology()
+	var all []Declaration
+	for ex := range t.Exchanges {
+		all = append(all, declarationOf(ex))
+	}
+	locked := map[string]bool{}
+	for def := range t.AllNamed {
+		if def.Exclusive && t.LockedFor(session, def) != nil {
+			locked[def.Name] = true
+		} else if def.Name != ParkingQueue {
+			all = append(all, queueOf(def.Settings))
+		}
+	}
+	for d := range t.Bindings {
+		if !locked[d.Queue] {
+			all = append(all, declarationOf(d))
+		}
+	}
+	for def := range t.Schedules {
+		all = append(all, declarationOf(def.Schedule))
+	}
+	return all
+}
+
+// declarationOf is the inverse of converted. The result shares nothing with d.
+func declarationOf(d machine.Declaration) Declaration {
+	switch d := d.(type) {
+	case route.Exchange:
+		return Exchange{Name: d.Name, Kind: ExchangeKind(d.Kind), Alternate: d.Alternate}
+	case machine.Settings:
+		return queueOf(d)
+	case route.Binding:
+		d.Headers = machine.CloneHeaders(d.Headers)
+		return Binding(d)
+	case machine.Schedule:
+		m := Message(d.Message)
+		m.Headers, m.Body = machine.CloneHeaders(m.Headers), bytes.Clone(m.Body)
+		return Schedule{Name: d.Name, Cron: d.Cron, Every: d.Every, TimeZone: d.TimeZone, CatchUp: CatchUp(d.CatchUp), Message: m}
+	}
+	return nil
+}
+
+// Queue returns the declaration of one queue with its defaults filled in, or false if there is none of that name. It is
+// what an Update starts from.
+func (b *Broker) Queue(name string) (Queue, bool) {
+	t, _ := b.backend.Topology()
+	def, ok := t.Named(name)
+	if def.IsPartition() {
+		def.Shards = 0 // it has none itself
+	}
+	return queueOf(def.Settings), ok
 }

@@ -171,3 +171,6 @@ func (e *BatchError) Unwrap() []error {
 	}
 	return errs
 }
+
+// errorf is fmt.Errorf for the errors of this package: it makes the text begin with the name of the package, once.
+func errorf(format string, args ...any) error { return errtext.Errorf(format, args...) }

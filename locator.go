@@ -51,17 +51,6 @@ func ParseLocator(queue, token string) (Locator, error) {
 	return Locator{}, engine.Invalid("Locator", "%.80q is neither the token nor the number of a message", token)
 }
 
-// Peek returns one message as it is now, in any state, and does not take it. If the message cannot be read the result
-// is that of Browse. Any other error comes with nil: ErrNotFound, ErrQueueGone, ErrClosed, ctx.Err().
-func (b *Broker) Peek(ctx context.Context, l Locator) (*Browsed, error) {
-	var m *Browsed
-	found, err := b.backend.Peek(ctx, l.plain())
-	if err == nil {
-		m, err = browsedOf(l.Queue, &found)
-	}
-	return m, l.describe("peek at", err)
-}
-
 // Mark divides the messages of a queue into those that had arrived at one moment, and later ones. Its fields are the
 // highest Locator.Seq that had been given. The zero value lies before all messages.
 type Mark struct {
@@ -89,4 +78,16 @@ func (l Locator) describe(op string, err error) error {
 		return nil
 	}
 	return errorf("%s message %d of %.255q: %w", op, l.Seq, l.Queue, err)
+}
+
+// Locator identifies one message of a queue. Browse returns it. It stays valid when the message changes its state, and
+// never identifies another message. A Locator that is made from Queue and Seq alone works too, but each use searches
+// the messages of the queue. In a queue with Shards each shard numbers its own messages, so such a Locator needs the
+// ShardName.
+type Locator struct {
+	Queue string
+	Seq   uint64 // number of the message in the queue, by arrival; from 1, and for transient messages from 1<<62 + 1
+
+	id       queueID          // of the queue that had the name at that time; 0: not known
+	position machine.Position // where the message was seen
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -155,86 +154,4 @@ func Metrics() Middleware {
 			j.b.kinds.add(&j)
 		}
 	})
-}
-
-// KindActivity is what the Middleware Metrics has counted for one kind in one queue, in this process. Each call of a
-// handler counts once, by what has happened to the job: it makes no difference whether the handler's result has settled
-// the delivery or the handler itself.
-type KindActivity struct {
-	Queue, Kind string
-	Done        uint64 // acked
-	Failed      uint64 // nacked, also after a panic, or past the deadline
-	Rejected    uint64 // rejected
-	Released    uint64 // requeued without a failure, by Delivery.Release or because the Work stopped
-	Aborted     uint64 // removed by Broker.Abort or Cancel
-	Unknown     uint64 // put back by Mux; they are counted under OtherKinds
-	// Handled has the times that handlers took, without those of Unknown.
-	Handled Histogram
-}
-
-const (
-	// MaxMeasuredKinds is how many entries of Activity.Kinds a broker makes. Further ones are summed up in one whose Queue and
-	// Kind are OtherKinds.
-	MaxMeasuredKinds = 500
-	// OtherKinds stands for the kinds that have no KindActivity of their own.
-	OtherKinds = "bourse.other"
-)
-
-// kindMeters has the figures of Activity.Kinds.
-type kindMeters struct {
-	mu  sync.Mutex // guards all; leaf lock
-	all map[queueKind]*KindActivity
-}
-
-func (m *kindMeters) add(j *observation) {
-	key := queueKind{j.queue, j.kind}
-	if j.end == pool.EndUnknownKind {
-		key.kind = OtherKinds
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	a := m.all[key]
-	if a == nil {
-		a = m.makeLocked(queueKindOf(key.queue, key.kind))
-	}
-	switch j.end {
-	case pool.EndUnknownKind:
-		a.Unknown++
-		return
-	case pool.EndDone:
-		a.Done++
-	case pool.EndFailed:
-		a.Failed++
-	case pool.EndRejected:
-		a.Rejected++
-	case pool.EndReleased:
-		a.Released++
-	case pool.EndAborted:
-		a.Aborted++
-	}
-	a.Handled.h.Add(j.took, 1)
-}
-
-func (m *kindMeters) makeLocked(key queueKind) *KindActivity {
-	if m.all == nil {
-		m.all = map[queueKind]*KindActivity{}
-	}
-	if m.all[key] == nil && len(m.all) >= MaxMeasuredKinds {
-		key = queueKind{OtherKinds, OtherKinds}
-	}
-	if m.all[key] == nil {
-		m.all[key] = &KindActivity{Queue: key.queue, Kind: key.kind}
-	}
-	return m.all[key]
-}
-
-// read returns the figures by queue and kind.
-func (m *kindMeters) read() (all []KindActivity) {
-	m.mu.Lock()
-	for _, a := range m.all {
-		all = append(all, *a)
-	}
-	m.mu.Unlock()
-	slices.SortFunc(all, func(a, b KindActivity) int { return cmp.Or(cmp.Compare(a.Queue, b.Queue), cmp.Compare(a.Kind, b.Kind)) })
-	return all
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -82,4 +83,57 @@ func (b *Broker) Enqueue(ctx context.Context, queue string, m Message) (id strin
 		return m.ID, err
 	}
 	return made.String(), err
+}
+
+// Confirm is the outcome of a PublishAsync, which may still be to come. Its methods may be called concurrently.
+type Confirm backend.Confirm
+
+// Done returns a channel that is closed once the outcome is known.
+func (c *Confirm) Done() <-chan struct{} { return (*backend.Confirm)(c).Done() }
+
+// Err returns the outcome once Done is closed, and nil before. The outcome is nil if the message is stored durably in
+// every queue it was routed to, or if it was dropped as unroutable (see Message.Mandatory).
+func (c *Confirm) Err() error {
+	_, err := (*backend.Confirm)(c).Outcome()
+	return err
+}
+
+// Wait blocks until the outcome is known, and returns it as Err does. If ctx ends first the error matches
+// ErrUnknownOutcome and ctx.Err().
+func (c *Confirm) Wait(ctx context.Context) error {
+	if known, err := (*backend.Confirm)(c).Outcome(); known {
+		return err
+	}
+	if _, known := chans.Await(ctx, c.Done()); !known {
+		return errorf("wait for a confirm: %w: %w", ErrUnknownOutcome, ctx.Err())
+	}
+	return c.Err()
+}
+
+// Limits of a PublishAtomic and of an AckAndPublish. The messages of one call are one record of the log, and reading
+// any of them reads the whole record.
+const (
+	MaxAtomicMessages = 255
+	MaxAtomicBytes    = 4 << 20 // of all messages together, as they are stored; a single message may be larger
+)
+
+// PublishAtomic publishes all messages of ms or none, in one commit. They become durable and visible to consumers
+// together, and after a crash either all are there or none. Within each queue they are in the order of ms.
+// PublishBatch, in contrast, has a separate outcome for each message.
+//
+// If one message is refused the error is an *AtomicError, which names it and matches the reason: an *InvalidError,
+// ErrUnroutable, ErrNotFound, ErrNoExchange or ErrQueueFull. PublishAtomic does not wait for room in a full queue, even if
+// Queue.Overflow is Block, and takes free room ahead of the publishes that wait. A message that no queue gets is refused,
+// or dropped and counted, as by Publish.
+//
+// Other errors are about all messages together: an *InvalidError if they exceed MaxAtomicMessages or MaxAtomicBytes;
+// ErrNotAtomic if their queues do not share one log, because some are transient or, in a cluster, they are not of one
+// Queue.AtomicSet; and those of Publish.
+//
+// ErrUnknownOutcome means that either all or none are stored: try again with the same Message.IDs.
+func (b *Broker) PublishAtomic(ctx context.Context, ms []Message) error {
+	if err := b.backend.PublishAtomic(ctx, plainMessages(ms)); err != nil {
+		return errorf("publish %d messages atomically: %w", len(ms), err)
+	}
+	return nil
 }

@@ -2,9 +2,9 @@ package bourse
 
 import (
 	"context"
+	"slices"
 	"time"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -227,64 +227,6 @@ const (
 
 func (a DuplicateAction) String() string { return machine.DuplicateAction(a).String() }
 
-// Update changes an existing Queue or Schedule to d, in one step and while it is in use. It returns when the change is
-// durable. All fields of d count, as in Declare, so start from the current declaration. If d is equal to it nothing
-// changes.
-//
-// A queue loses no message, its consumers stay, and unacked deliveries stay with them. New settings take effect as
-// follows:
-//
-//   - TTL: at once, counted from the arrival of each waiting message.
-//   - Priorities: at once. Fewer levels move the messages above them to the highest level, in the order of arrival.
-//     More levels leave messages where they are.
-//   - MaxRetries and Retry: from the next failure.
-//   - AckDeadline: from the next delivery.
-//   - Rate: at once. It starts with the deliveries that the old rate still allowed, in whole numbers, or with a full
-//     Burst if there was no rate.
-//   - DeadLetter: from the next death.
-//   - MaxMessages, MaxBytes and Overflow: from the next publish, so lower limits alone evict nothing. If thousands of
-//     messages are too many, that publish starts the eviction and does not wait for its end.
-//   - Dedup.Window: at once, counted from the arrival of each remembered message. A change between Window and
-//     UntilDone forgets what was remembered.
-//   - Inbox.Window: at once, counted from when each message was done.
-//   - Status: at once. A queue that had none knows only the messages that arrive from then on.
-//
-// Dedup, Inbox and Status stop acting as soon as they are switched off, but the queue keeps what it remembers for the old
-// Window, and goes on recording for 24 hours. So switching one of them off and on again, as two releases do in a deploy,
-// loses nothing. To free the memory sooner, update to a short Window first.
-//
-// Update may take seconds for a million messages, and for that time up to as much memory again as they take. The
-// queue and all others go on meanwhile.
-//
-// A schedule keeps its totals. If Cron, Every and TimeZone are as before it next fires when it would have; else at the
-// first of the new times that is to come. Fires that were due before the change and have not happened, because no
-// broker was open or a queue had no room, are not lost. The first of them keeps its time and gets the new Message.
-// After it the new times apply, also to the time that has passed since, and the new CatchUp decides how many of them
-// are made up for. So the result is as if the change had been made when that first fire became due. A change never
-// makes a schedule fire twice for the same time.
-//
-// Errors: an *InvalidError, also for ParkingQueue and if d is an Exchange or a Binding; ErrNotFound; a *PreconditionError
-// with every differing field that is fixed when the queue is declared. Those are Transient, Exclusive, AutoDelete,
-// AtomicSet, Shards and SingleActiveConsumer.
-//
-// If the engine gives each queue a log of its own, Check and Declare see the change first, and the queue follows as
-// soon as the node that leads it learns of it. If that is this node Update waits for it.
-func (b *Broker) Update(ctx context.Context, d Declaration) error {
-	switch d.(type) {
-	case Queue, Schedule:
-	default:
-		return errorf("update: %w", engine.Invalid("Declaration", "is of type %T, want a Queue or Schedule value", d))
-	}
-	ds, err := converted([]Declaration{d}, machine.ValidateDeclarations)
-	if err == nil {
-		err = b.backend.Update(ctx, ds[0])
-	}
-	if err != nil {
-		return errorf("update: %w", err)
-	}
-	return nil
-}
-
 // Purge removes all ready and delayed messages of a queue for good, and returns how many there were. Unacked messages
 // stay. Purge returns when that is durable. Each shard of Queue.Shards is purged in a step of its own: after
 // ErrUnknownOutcome some may be purged and others not.
@@ -316,4 +258,33 @@ func (b *Broker) Resume(ctx context.Context, queue string) error {
 		return errorf("resume %.255q: %w", queue, err)
 	}
 	return nil
+}
+
+// Limits of a queue with Shards.
+const (
+	MaxShards      = 256
+	MaxShardedName = 238 // bytes of its name; lower than MaxNameBytes, because the names of its shards are longer
+)
+
+// ShardName returns the name of one shard of a queue with Queue.Shards, from 0 to Shards-1: bourse.shard.orders.3 is the
+// fourth of orders. A shard is a queue like any other for the calls that consume, look or steer, such as Subscribe, Work
+// and Pause. It cannot be declared, updated, bound or deleted by itself. A message that is published to this name goes
+// to that shard whatever its key, and is out of order with the others of its key.
+func ShardName(queue string, shard int) string { return machine.PartitionName(queue, shard) }
+
+// queueOf is the inverse of Queue.settings.
+func queueOf(s machine.Settings) Queue {
+	s.Retry.Pauses = slices.Clone(s.Retry.Pauses)
+	return Queue{
+		Name: s.Name, Priorities: s.Priorities, Fairness: Fairness(s.Fairness), BumpOnRedelivery: s.BumpOnRedelivery,
+		MaxMessages: s.MaxMessages, MaxBytes: s.MaxBytes, Overflow: Overflow(s.Overflow), MaxRetries: s.MaxRetries,
+		Retry: Backoff(s.Retry), AckDeadline: s.AckDeadline, TTL: s.TTL, GroupConcurrency: s.GroupConcurrency,
+		SingleActiveConsumer: s.SingleActiveConsumer, Rate: Rate(s.Rate), DeadLetter: DeadLetter(s.DeadLetter),
+		Dedup: Dedup{
+			Window: s.Dedup.Window, UntilDone: s.Dedup.UntilDone, OnDuplicate: DuplicateAction(s.Dedup.OnDuplicate),
+			MaxIDs: s.Dedup.MaxIDs,
+		},
+		Transient: s.Transient, Inbox: InboxMemory(s.Inbox), Expires: s.Expires, AutoDelete: s.AutoDelete, Exclusive: s.Exclusive,
+		AtomicSet: s.AtomicSet, Status: StatusMemory(s.Status), Shards: s.Shards,
+	}
 }
