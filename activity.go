@@ -11,46 +11,39 @@ import (
 	"github.com/boursemq/bourse/internal/pool"
 )
 
-// Activity is what has happened since the broker was opened, and how long it took. No figure in it ever falls, so the
-// difference of two values is what happened in between. The totals of Stats, in contrast, survive restarts and go with
-// their queues.
+// Activity holds counters and latency histograms since the broker was opened. They never decrease, so the difference between two values
+// describes the interval between them. The totals in Stats, by contrast, survive restarts and are deleted with their queue.
 //
-// Confirm and QueueActivity.Handled are exact up to 1,000 events in 100 ms. Of further ones a sample of one in 64 is
-// timed, and each counts 64 times.
+// Confirm and QueueActivity.Handled time every event up to 1,000 per 100 ms. Beyond that they sample 1 in 64, with a weight of 64.
 type Activity struct {
-	Confirmed uint64 // publishes that were confirmed, as Stats.Published
-	Failed    uint64 // publishes that ended with an error
-	// Confirm has the times from a publish to its confirm, including waits for Options.MaxPending, for memory and for
-	// room in a queue. Publishes that failed are not in it, nor are those that no queue got, unless they were atomic.
-	// Of many concurrent calls of Publish, up to 64 that enter the log together are timed from the first.
+	Confirmed uint64 // confirmed publishes, as in Stats.Published
+	Failed    uint64 // publishes that returned an error
+	// Confirm is the latency from publish to confirm, including backpressure from Options.MaxPending, the memory limit and full queues. It
+	// excludes failed publishes, and unroutable ones unless they were atomic. Up to 64 concurrent calls of Publish that enter the log
+	// together are all timed from the first.
 	Confirm Histogram
-	Total   QueueActivity   // of all queues, including deleted ones; it has no Name and no ID
-	Queues  []QueueActivity // those that were asked for and exist, in that order
-	Kinds   []KindActivity  // what the Middleware Metrics has counted, by queue and kind
+	Total   QueueActivity   // sum over all queues, including deleted ones; without Name and ID
+	Queues  []QueueActivity // the requested queues that exist, in the order of the request
+	Kinds   []KindActivity  // recorded by the Metrics middleware, per queue and kind
 }
 
-// QueueActivity is what has happened in a queue since the broker was opened. The counters are those of QueueStats.
-//
-// In a cluster each node counts what happens in the queue, through whichever node. Only Handled is about this node alone.
+// QueueActivity holds the counters and latencies of a queue since the broker was opened. QueueStats describes the counters. In a cluster
+// they cover the operations of all nodes, except for Handled, which covers only this node.
 type QueueActivity struct {
 	Name string
-	ID   uint64 // another one if the queue is deleted and declared again; its figures then begin at 0
+	ID   uint64 // changes if the queue is deleted and declared again, which resets its counters
 
 	Enqueued, Delivered, Acked, Failed, Released, TimedOut, Rejected, Duplicates, Discarded uint64
 
-	Deaths DeathCounts
-	// Waited has the times from when a message became ready until it was first sent to a consumer. So it has neither
-	// delays and retries, nor the time in a consumer's prefetch.
-	Waited Histogram
-	// Handled has the times that handlers of Work took, whatever their result.
-	Handled Histogram
+	Deaths  DeathCounts
+	Waited  Histogram // time from ready to first delivery; excludes delays, retries and time in a prefetch buffer
+	Handled Histogram // run time of the handlers of Work, whatever their result
 }
 
-// DeathCounts counts the messages that died in a queue, by Death.Reason.
+// DeathCounts counts the dead letters of a queue by Death.Reason.
 type DeathCounts struct{ Rejected, DeliveryLimit, Expired, MaxLength uint64 }
 
-// Activity returns counters and latencies of the broker, and of the queues with these names. It looks at each queue
-// for a moment, as Stats does.
+// Activity returns the counters and latencies of the broker and of the named queues. Like Stats, it briefly blocks each queue.
 func (b *Broker) Activity(queues ...string) Activity {
 	a := b.backend.Activity(queues)
 	t, _ := b.backend.Topology()
@@ -78,36 +71,32 @@ func queueActivityOf(a *machine.Activity, handled machine.Histogram) QueueActivi
 	}
 }
 
-// handlerTimes returns the stopwatch for the handlers of a queue.
 func (b *Broker) handlerTimes(id queueID) *meter.Stopwatch {
 	t, _ := b.backend.Topology()
 	return b.handlers.Stopwatch(t, id)
 }
 
-// KindActivity is what the Middleware Metrics has counted for one kind in one queue, in this process. Each call of a
-// handler counts once, by what has happened to the job: it makes no difference whether the handler's result has settled
-// the delivery or the handler itself.
+// KindActivity is what the Metrics middleware has recorded in this process for one kind in one queue. Each handler call counts once, by the
+// outcome of the job, whether the handler returned that outcome or settled the delivery itself.
 type KindActivity struct {
 	Queue, Kind string
 	Done        uint64 // acked
-	Failed      uint64 // nacked, also after a panic, or past the deadline
-	Rejected    uint64 // rejected
-	Released    uint64 // requeued without a failure, by Delivery.Release or because the Work stopped
-	Aborted     uint64 // removed by Broker.Abort or Cancel
-	Unknown     uint64 // put back by Mux; they are counted under OtherKinds
-	// Handled has the times that handlers took, without those of Unknown.
-	Handled Histogram
+	Failed      uint64 // nacked, panicked or missed the ack deadline
+	Rejected    uint64
+	Released    uint64    // requeued without a failure, by Delivery.Release or because the Work stopped
+	Aborted     uint64    // removed by Broker.Abort or Cancel
+	Unknown     uint64    // requeued by Mux for lack of a handler; counted under OtherKinds
+	Handled     Histogram // run time of the handlers, excluding Unknown
 }
 
 const (
-	// MaxMeasuredKinds is how many entries of Activity.Kinds a broker makes. Further ones are summed up in one whose Queue and
-	// Kind are OtherKinds.
+	// MaxMeasuredKinds limits the entries of Activity.Kinds. Further kinds share one entry, whose Queue and Kind are OtherKinds.
 	MaxMeasuredKinds = 500
 	// OtherKinds stands for the kinds that have no KindActivity of their own.
 	OtherKinds = "bourse.other"
 )
 
-// kindMeters has the figures of Activity.Kinds.
+// kindMeters collects Activity.Kinds.
 type kindMeters struct {
 	mu  sync.Mutex // guards all; leaf lock
 	all map[queueKind]*KindActivity
@@ -155,7 +144,7 @@ func (m *kindMeters) makeLocked(key queueKind) *KindActivity {
 	return m.all[key]
 }
 
-// read returns the figures by queue and kind.
+// read returns a copy, sorted by queue and kind.
 func (m *kindMeters) read() (all []KindActivity) {
 	m.mu.Lock()
 	for _, a := range m.all {

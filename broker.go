@@ -19,10 +19,9 @@ import (
 	"github.com/boursemq/bourse/internal/pool"
 )
 
-// Broker routes messages to queues and delivers them to consumers. While a delivery is unacked its message stays in the
-// queue, and no other consumer gets it. All methods may be called concurrently.
+// Broker routes messages to queues and delivers them to consumers. It is safe for concurrent use.
 type Broker struct {
-	backend  backend.Backend // fixed after NewBroker, as all above closing
+	backend  backend.Backend // this group of fields is fixed after NewBroker
 	clock    *clock.Keeper
 	log      *slog.Logger
 	guard    guard.Guard
@@ -34,18 +33,18 @@ type Broker struct {
 	handlers meter.Handlers
 
 	kinds        kindMeters
-	resultless   logging.Once[string] // queues without a Status in which WithResult has discarded a result
+	resultless   logging.Once[string] // queues without Status for which WithResult has warned
 	unknownKinds unknownKinds
 
-	mu     sync.Mutex    // guards below; leaf lock
+	mu     sync.Mutex    // guards the fields below; leaf lock
 	closed chan struct{} // closed when Close has finished; nil before the first Close
-	err    error         // of that Close
+	err    error         // result of the first Close
 }
 
-// NewBroker opens a broker and recovers what opts.Dir holds. ctx limits the recovery, not the lifetime of the broker.
+// NewBroker opens a broker and recovers the data in opts.Dir. ctx bounds the recovery, not the lifetime of the broker.
 //
-// Errors: an *InvalidError, ErrDirInUse, ErrForeignDir, ErrDiskFull or ErrStorage. For damaged data the error has a
-// *storage.CorruptError with the file and the offset.
+// Errors: an *InvalidError, ErrDirInUse, ErrForeignDir, ErrDiskFull or ErrStorage. If data is corrupt, the error wraps a
+// *storage.CorruptError with the file and offset.
 func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 	opts, err := opts.withDefaults()
 	if err != nil {
@@ -75,7 +74,7 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 	return brokerOn(n, keeper, opts.Logger), nil
 }
 
-// brokerOn returns the API for a backend, wherever that keeps its queues.
+// brokerOn puts the API in front of any backend.
 func brokerOn(on backend.Backend, keeper *clock.Keeper, log *slog.Logger) *Broker {
 	b := &Broker{backend: on, clock: keeper, log: log, guard: guard.Guard{Log: log}, draining: make(chan struct{})}
 	b.workers = &pool.Workers{
@@ -93,12 +92,11 @@ func (b *Broker) open() error {
 	return nil
 }
 
-// Shutdown drains the broker and closes it. Each Work takes no more deliveries and lets its handlers finish within its
-// Grace; then everything is closed as by Close. If ctx ends first the broker is closed at once, which ends the ctx of
-// handlers that still run, and the error matches ctx.Err(). In a cluster the node first hands over the queues that it leads.
+// Shutdown closes the broker gracefully. A cluster node first transfers the leadership of its queues. Every Work stops taking deliveries
+// and gives its running handlers WorkOptions.Grace to finish. Shutdown then calls Close. If ctx ends first, it closes the broker
+// immediately, and the error matches ctx.Err().
 //
-// Shutdown waits for running handlers, so a handler must not wait for Shutdown: it would block until its grace is over.
-// Start it with a go statement there.
+// A handler must call Shutdown in a new goroutine. Otherwise the two wait for each other until the grace period ends.
 func (b *Broker) Shutdown(ctx context.Context) error {
 	b.drain()
 	var late error
@@ -115,10 +113,9 @@ func (b *Broker) drain() {
 	b.workers.Drain()
 }
 
-// Close closes the broker now. Publishes that were accepted are finished first; those that wait for room end with
-// ErrClosed. Subscriptions end with ErrClosed too, and their unacked messages return to the queues without a failure.
-// Before that the ctx of each running Handler ends; Close does not wait for the handlers. Closing again returns the
-// result of the first Close.
+// Close closes the broker immediately. It cancels the contexts of running handlers, but does not wait for them. Accepted publishes
+// complete, and those that are waiting for room fail with ErrClosed. Subscriptions end with ErrClosed, and their unacked messages are
+// requeued without counting a failure. Later calls return the result of the first.
 func (b *Broker) Close() error {
 	b.mu.Lock()
 	if closed := b.closed; closed != nil {

@@ -11,74 +11,70 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// State says where a message is on its way through the queue.
+// State is the stage of a message in its lifecycle.
 type State uint8
 
 const (
-	StateReady   State = iota + 1 // waits for a consumer
-	StateDelayed                  // waits for a time
-	StateUnacked                  // is with a consumer that has not settled it yet
-	StateDying                    // is on the way to its dead-letter queues
+	StateReady   State = iota + 1 // waiting for a consumer
+	StateDelayed                  // waiting for its delivery time, or for the end of a backoff
+	StateUnacked                  // delivered and not yet settled
+	StateDying                    // dead, and not yet moved to its dead-letter queues
 )
 
 func (s State) String() string { return machine.State(s).String() }
 
-// Browsed is a message as Browse found it in a queue.
+// Browsed is a snapshot of a message in a queue.
 type Browsed struct {
 	Message
 	Locator
 
 	State      State
-	Level      int       // priority level at which it waits; after SetPriority or a bump not that of Message.Priority
+	Level      int       // current priority level; differs from Message.Priority after SetPriority or a bump
 	EnqueuedAt time.Time // when it arrived in this queue
-	ReadyAt    time.Time // StateDelayed: when it is ready
-	ExpiresAt  time.Time // StateReady, StateDelayed: when its TTL ends; zero: never
-	Deliveries int       // times it was delivered
-	Failures   int       // deliveries that failed
-	Deaths     []Death   // its history of deaths, newest first
-	// LastError says why the latest of its Failures happened: the first 255 bytes of the handler's error, a missed deadline, or a lost
-	// consumer. It is empty after a Nack, which gives no reason.
+	ReadyAt    time.Time // StateDelayed: when it becomes ready
+	ExpiresAt  time.Time // StateReady, StateDelayed: when its TTL expires; zero: never
+	Deliveries int       // number of deliveries
+	Failures   int       // number of failed deliveries
+	Deaths     []Death   // dead-letter history, newest first
+	// LastError is the cause of the latest failure: the first 255 bytes of the handler's error, a missed ack deadline or a lost consumer.
+	// It is empty after Nack, which takes no reason.
 	LastError string
 
-	Holder   string    // StateUnacked: the consumer that has it, see Subscription.ID
+	Holder   string    // StateUnacked: the Subscription.ID of the consumer
 	Tag      uint64    // StateUnacked: Delivery.Tag at that consumer
-	Deadline time.Time // StateUnacked: when the delivery must be settled
+	Deadline time.Time // StateUnacked: the ack deadline
 
-	DiedAt time.Time // StateDying, as are Reason and Note
-	Reason string    // such as ReasonRejected
-	Note   string    // the consumer's reason, see Death.Note
+	DiedAt time.Time // StateDying: when it died
+	Reason string    // StateDying: see Death.Reason
+	Note   string    // StateDying: see Death.Note
 
 	ref Ref
 }
 
-// BrowseOptions say which messages Browse returns. The zero value is all.
+// BrowseOptions select the messages that Browse returns. The zero value selects all.
 type BrowseOptions struct {
-	States []State // only messages in these states; empty: in any
+	States []State // only messages in these states; empty: all states
 	Limit  int     // maximum number of messages; 0: no limit
-	// After continues behind the last message of an earlier Browse of the same queue, wherever that message is now.
-	After Locator
-	// Since leaves out the messages that had arrived at a Mark of the same queue, and does not read them.
-	Since Mark
+	After  Locator // resume after this message from an earlier Browse of the queue, even if it has since moved or gone
+	Since  Mark    // skip, without reading them, the messages that this Mark of the queue covers
 }
 
-// Browse iterates over the messages of queue and takes none. The order is:
+// Browse iterates over the messages of a queue without consuming them, in this order:
 //
-//  1. Ready messages, as they will be delivered: by level, highest first.
+//  1. Ready messages, in delivery order: highest priority level first.
 //  2. Delayed messages, by ReadyAt.
 //  3. Unacked messages, in no particular order.
-//  4. Dying messages, by arrival.
-//  5. Transient messages of a durable queue, in the same order of states.
+//  4. Dying messages, in order of arrival.
+//  5. The transient messages of a durable queue, in the same order of states.
 //
-// A queue with Shards is browsed shard after shard, each in that order and from when its turn comes.
+// A sharded queue is browsed one shard at a time, each as a separate iteration. In a cluster, Browse reads the state of this node.
 //
-// The queue goes on working meanwhile. Browse reads a page of up to 64 messages at a time, which ends early at 256 KiB, so
-// neither its memory nor its cost for the queue depends on the number of messages. A result shows its message as it was
-// when its page was read. Messages that arrive after the start, or can no longer be read because they are gone, are left
-// out. A message that changes its state during the iteration may come twice or not at all; all others come once.
+// The queue keeps running. Browse reads pages of up to 64 messages or 256 KiB, so its memory and its load on the queue do not depend on the
+// backlog. Each result shows the message as it was when its page was read. Messages that arrive after the start, or are removed before they
+// are read, are omitted. A message that changes state meanwhile may appear twice or not at all; all others appear once.
 //
-// A message that cannot be read comes with an error that matches ErrStorage, without its Message and Deaths, and the
-// iteration goes on. Any other error comes with nil and ends it: ErrNotFound, ErrQueueGone, ErrClosed, an
-// *InvalidError, ctx.Err(). With an Engine of several nodes Browse shows what this node knows.
+// An unreadable message is yielded without its Message and Deaths, with an error that matches ErrStorage, and the iteration continues. Any
+// other error comes with nil and ends the iteration: ErrNotFound, ErrQueueGone, ErrClosed, an *InvalidError or ctx.Err().
 func (b *Broker) Browse(ctx context.Context, queue string, opts BrowseOptions) iter.Seq2[*Browsed, error] {
 	return func(yield func(*Browsed, error) bool) {
 		for m, err := range b.browse(ctx, queue, opts) {
@@ -113,7 +109,7 @@ func (b *Broker) browse(ctx context.Context, queue string, opts BrowseOptions) i
 	}
 }
 
-// request checks the options, and returns the request for the first page.
+// request validates the options and returns the request for the first page.
 func (opts BrowseOptions) request(queue string) (backend.BrowseRequest, error) {
 	r := backend.BrowseRequest{Queue: queue, States: 255, Since: backend.Mark(opts.Since), Limit: opts.Limit}
 	if opts.Limit < 0 {
@@ -124,7 +120,7 @@ func (opts BrowseOptions) request(queue string) (backend.BrowseRequest, error) {
 	}
 	for _, s := range opts.States {
 		if s < StateReady || s > StateDying {
-			return r, engine.Invalid("BrowseOptions.States", "has %d, which is no state", s)
+			return r, engine.Invalid("BrowseOptions.States", "has %d, which is not a valid State", s)
 		}
 		r.States |= 1 << s
 	}
@@ -132,14 +128,14 @@ func (opts BrowseOptions) request(queue string) (backend.BrowseRequest, error) {
 	case after == Locator{}:
 		r.Cursor.After = machine.FirstPosition(machine.StateReady)
 	case after.Queue != queue || after.position.State == 0:
-		return r, engine.Invalid("BrowseOptions.After", "is not of a message that Browse has given of %q", queue)
+		return r, engine.Invalid("BrowseOptions.After", "is not a Locator that Browse returned for %q", queue)
 	default:
 		r.Cursor = backend.Cursor{QueueID: after.id, After: after.position}
 	}
 	return r, nil
 }
 
-// browsedOf converts a message of the backend. The error says that it is unreadable.
+// browsedOf converts a message from the backend. It returns an error as well if the message is unreadable.
 func browsedOf(queue string, s *backend.Browsed) (*Browsed, error) {
 	m := &Browsed{
 		Message: Message(s.Message), Deaths: deathsOf(s.Deaths), Locator: locatorAt(queue, s.QueueID, s.Position),
@@ -164,9 +160,7 @@ func browsedOf(queue string, s *backend.Browsed) (*Browsed, error) {
 	return m, nil
 }
 
-// Find returns the message of queue with that Message.ID, in any state. If there are several it returns the first in
-// the order of Browse, and if there is none ErrNotFound. There is no index of ids: Find reads the messages of the queue
-// one by one.
+// Find returns the first message with the given Message.ID in the order of Browse, or ErrNotFound. It scans the queue.
 func (b *Broker) Find(ctx context.Context, queue, id string) (*Browsed, error) {
 	m, err := b.search(ctx, queue, id, BrowseOptions{})
 	if err != nil {
@@ -191,8 +185,8 @@ func (b *Broker) search(ctx context.Context, queue, id string, opts BrowseOption
 	return nil, cmp.Or(unreadable, ErrNotFound) // an unreadable message may be the one
 }
 
-// Peek returns one message as it is now, in any state, and does not take it. If the message cannot be read the result
-// is that of Browse. Any other error comes with nil: ErrNotFound, ErrQueueGone, ErrClosed, ctx.Err().
+// Peek returns the current state of one message without consuming it. An unreadable message is reported as by Browse. Any other error comes
+// with nil: ErrNotFound, ErrQueueGone, ErrClosed or ctx.Err().
 func (b *Broker) Peek(ctx context.Context, l Locator) (*Browsed, error) {
 	var m *Browsed
 	found, err := b.backend.Peek(ctx, l.plain())
@@ -202,27 +196,27 @@ func (b *Broker) Peek(ctx context.Context, l Locator) (*Browsed, error) {
 	return m, l.describe("peek at", err)
 }
 
-// MaxArrivals is the most messages that one call of Broker.Arrivals returns.
+// MaxArrivals is the maximum number of messages that one call of Broker.Arrivals returns.
 const MaxArrivals = 256
 
-// Arrivals are the messages that have come into a queue between two calls of Broker.Arrivals.
+// Arrivals lists the messages that entered a queue between two calls of Broker.Arrivals.
 type Arrivals struct {
-	Messages []*Browsed // by arrival
-	Missed   uint64     // messages that arrived too, and are not among them
-	Next     string     // for the next call
+	Messages []*Browsed // in order of arrival
+	Missed   uint64     // number of messages that arrived but are not listed
+	Next     string     // cursor for the next call
 }
 
-// Arrivals follows a queue and takes no message. It returns at once, with the newest messages that have arrived since the call
-// whose Next is after, at most limit of them. With an empty after it returns those of the last arrivals that are still there.
+// Arrivals tails a queue without consuming from it, and does not block. It returns the newest messages, at most limit (0 to MaxArrivals),
+// that arrived after the cursor after, which is the Next of an earlier call. With an empty cursor it returns the latest arrivals that are
+// still in the queue.
 //
-// For ten seconds after a call the broker notes what the queue delivers to subscriptions, for up to 100 queues. So a message
-// that a consumer has finished meanwhile is returned too, as StateUnacked and without a Holder. That is not so for transient
-// messages, nor in a cluster.
+// For ten seconds after a call the broker records the queue's deliveries to subscriptions, for up to 100 queues. Messages that were
+// consumed between two calls are therefore listed too, as StateUnacked without a Holder, except transient messages and in a cluster.
 //
-// No publisher or consumer waits for the caller, so messages can be missed: those beyond limit, which is 0 to MaxArrivals,
-// those beyond 64 MiB, those that cannot be read any more, and others that have left the queue.
+// Publishers and consumers never wait for the caller, so it can miss messages: those beyond limit or 64 MiB, those that are no longer
+// readable, and others that have left the queue.
 //
-// Errors: ErrNotFound, ErrQueueGone, ErrLocked, ErrClosed, an *InvalidError, ctx.Err().
+// Errors: ErrNotFound, ErrQueueGone, ErrLocked, ErrClosed, an *InvalidError or ctx.Err().
 func (b *Broker) Arrivals(ctx context.Context, queue, after string, limit int) (Arrivals, error) {
 	var found backend.Arrivals
 	var err error

@@ -4,46 +4,37 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/clock"
-	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Clock is the source of time for a broker: everything that waits for time uses it.
+// Clock is the time source for all timers of a broker.
 //
-// It serves two kinds of time. Durations follow elapsed time: Message.Delay and TTL, deadlines, pauses, Queue.Rate,
-// Expires and Dedup.Window, and Schedule.Every. Times of day follow what Now shows: Message.DeliverAt and
-// Schedule.Cron. If the clock is corrected while the broker is open, times of day follow within 15 seconds, and
-// durations are not affected.
+// Durations follow monotonic time: Message.Delay, TTLs, ack deadlines, backoffs, Queue.Rate, Queue.Expires, Dedup.Window and
+// Schedule.Every. Message.DeliverAt and Schedule.Cron follow the wall clock, which Now returns. If the wall clock is adjusted while the
+// broker is open, these two follow within 15 seconds, and durations are unaffected.
 //
-// Elapsed time comes from the monotonic reading in the results of time.Now, or from a MonotonicClock. A clock that has
-// neither cannot be corrected: the difference between two results of Now is taken as elapsed time. The monotonic clock
-// of most computers stops while they sleep, and so do durations. When a broker is opened the time since the last Close
-// counts as elapsed.
+// Monotonic time comes from the monotonic reading of time.Now, or from a MonotonicClock. With a clock that has neither, every change of Now
+// counts as elapsed time. On most computers the monotonic clock, and with it every duration, stops during suspend. The downtime between
+// Close and the next NewBroker counts as elapsed.
 type Clock interface {
-	// Now returns the time. It must return at once and must not call the broker, which waits for it. A clock without a
-	// monotonic reading should not go back; if it does, the broker's time stands still until the clock has caught up.
+	// Now returns the current time. It must not block or call the broker. A clock without a monotonic reading should not go backwards; if
+	// it does, the broker's time stands still until the clock has caught up.
 	Now() time.Time
-	// AfterFunc calls f once, on its own goroutine, when at least d has elapsed. stop prevents the call and reports
-	// whether it did.
+	// AfterFunc calls f once, in its own goroutine, after at least d. stop cancels the call and reports whether it was in time.
 	AfterFunc(d time.Duration, f func()) (stop func() bool)
 }
 
-// MonotonicClock is a Clock that reports elapsed time itself, such as a clock for tests whose Now can be set. If Now
-// changes by another amount than Elapsed that is a correction.
+// MonotonicClock is a Clock that reports monotonic time itself, such as a test clock that can be set. If Now and Elapsed change by
+// different amounts, the broker treats the difference as an adjustment of the wall clock.
 type MonotonicClock interface {
 	Clock
-	// Elapsed returns the time since a fixed moment. It never goes back. The rules for Now hold for it, too.
+	// Elapsed returns the time since a fixed moment, and never decreases. Like Now, it must not block or call the broker.
 	Elapsed() time.Duration
 }
 
-// Clock returns the clock that the broker goes by: Options.Clock, or that of the system. Times such as
-// Browsed.EnqueuedAt are to be compared with its Now.
+// Clock returns the broker's clock: Options.Clock, or the system clock. Compare times such as Browsed.EnqueuedAt with its Now.
 func (b *Broker) Clock() Clock { return shownClock{b.clock} }
 
+// shownClock reports wall-clock time, and not the monotonic time that the broker uses internally.
 type shownClock struct{ *clock.Keeper }
 
 func (c shownClock) Now() time.Time { return c.Shown() }
-
-type (
-	instant = machine.Instant // on the broker's clock, unless a comment says otherwise
-	queueID = machine.QueueID
-)

@@ -7,11 +7,10 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// DeadLetterQueues returns the queues that the DeadLetter of other queues leads to, each with the names of these others.
-// Where the way depends on the key or the headers of the message, every queue counts that it might reach. A queue is
-// given with its first 100 sources, by name. ParkingQueue, which any queue may fall back on, is there without sources.
+// DeadLetterQueues maps each dead-letter queue to its source queues, of which it lists the first 100 by name. If routing depends on the
+// message's key or headers, every reachable queue counts. ParkingQueue, the fallback of all queues, is listed without sources.
 //
-// The result is shared until the declarations change, and must not be changed.
+// The result is cached until the declarations change, and must not be modified.
 func (b *Broker) DeadLetterQueues() map[string][]string {
 	t, _ := b.backend.Topology()
 	known := b.deadEnds.Load()
@@ -22,13 +21,13 @@ func (b *Broker) DeadLetterQueues() map[string][]string {
 	return known.sources
 }
 
-// deadEnds is the result of DeadLetterQueues for one topology.
+// deadEnds caches the result of DeadLetterQueues for one topology.
 type deadEnds struct {
 	of      weak.Pointer[machine.Topology]
 	sources map[string][]string
 }
 
-// mostSources keeps the result small where thousands of queues lead to thousands of others.
+// mostSources bounds the result if thousands of queues dead-letter to thousands of others.
 const mostSources = 100
 
 func findDeadEnds(t *machine.Topology) map[string][]string {
@@ -65,9 +64,9 @@ func findDeadEnds(t *machine.Topology) map[string][]string {
 	return sources
 }
 
-// fanOut is all that an exchange leads to.
+// fanOut lists all targets of an exchange.
 type fanOut struct {
-	byKey             bool // the routing key decides among them
+	byKey             bool // the routing key selects among them
 	queues, exchanges []string
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/boursemq/bourse/internal/route"
 )
 
-// Declaration is an Exchange, a Queue, a Binding or a Schedule. The set is closed.
+// Declaration is an Exchange, Queue, Binding or Schedule. No other type implements it.
 type Declaration interface{ declaration() }
 
 func (Exchange) declaration() {}
@@ -17,20 +17,20 @@ func (Queue) declaration()    {}
 func (Binding) declaration()  {}
 func (Schedule) declaration() {}
 
-// Declare creates the declarations that are missing, and requires that those which exist are equal. It applies all of
-// them or none, and returns when that is durable. In a cluster every node then routes by them. For that a new Binding
-// waits for all nodes, and for one that has just died until its lease is over.
+// Declare creates the declarations that are missing, and fails if an existing one differs. It is atomic and idempotent, and returns when
+// the change is durable. In a cluster all nodes then route by the new topology; to ensure that, a new Binding waits for every node, and for
+// a crashed node until its lease expires.
 //
-// A call with more than about a thousand declarations works in steps, and messages go on meanwhile. Other calls of
-// Declare, Reconcile and Delete wait for it, in a cluster at all nodes. If ctx ends during that wait nothing has changed,
-// and in a cluster the error matches ErrNoQuorum.
+// More than about a thousand declarations are applied in steps, while messages keep flowing. Other calls of Declare, Reconcile and Delete,
+// on any node, wait meanwhile. If ctx ends during that wait, nothing has changed, and in a cluster the error matches ErrNoQuorum.
 //
-// On a full disk the call succeeds if it has nothing to create but Transient queues and their bindings. Otherwise the error is ErrDiskFull.
+// Errors:
 //
-// Errors: an *InvalidError names the field that breaks a rule. A *PreconditionError names the fields in which an
-// existing declaration differs, or in which two of the same name in this call differ. ErrNotFound and ErrNoExchange say
-// that an end of a binding does not exist, and ErrTooMany that a limit is reached, such as MaxBindings, MaxBindingBytes
-// or MaxDeclarations.
+//   - An *InvalidError names an invalid field.
+//   - A *PreconditionError names the fields that differ from an existing declaration, or from another of the same name in the call.
+//   - ErrNotFound or ErrNoExchange: the source or target of a binding does not exist.
+//   - ErrTooMany: a limit such as MaxBindings, MaxBindingBytes or MaxDeclarations is reached.
+//   - ErrDiskFull: the disk is full, and the call would create something other than Transient queues and their bindings.
 func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error {
 	ds, err := validated(declarations, machine.ValidateDeclarations)
 	if err == nil {
@@ -42,10 +42,10 @@ func (b *Broker) Declare(ctx context.Context, declarations ...Declaration) error
 	return nil
 }
 
-// Check returns nil if all declarations exist as given, and changes nothing. Otherwise the error is that of the first
-// one that does not: ErrNotFound or ErrNoExchange if it is missing, a *PreconditionError if it differs. A node of a
-// cluster asks a majority before it says so, and returns ErrNoQuorum if it reaches none within some seconds. It may
-// still return nil for what another node has just changed or deleted.
+// Check is a passive Declare: it changes nothing, and returns nil if all declarations exist as given. Otherwise it reports the first
+// mismatch: ErrNotFound or ErrNoExchange if the declaration is missing, or a *PreconditionError if it differs. A cluster node confirms a
+// mismatch with a majority, and returns ErrNoQuorum if it reaches none within a few seconds. It may return nil for a declaration that
+// another node has just changed or deleted.
 func (b *Broker) Check(declarations ...Declaration) error {
 	ds, err := converted(declarations, machine.ValidateDeclarations)
 	if err == nil {
@@ -57,31 +57,26 @@ func (b *Broker) Check(declarations ...Declaration) error {
 	return nil
 }
 
-// DeleteOnly is a condition for DeleteIf.
+// DeleteOnly holds the conditions of DeleteIf.
 type DeleteOnly struct {
-	// IfUnused deletes only if none of the queues has consumers, and no bindings lead from any of the exchanges.
-	// Otherwise the error is ErrInUse.
+	// IfUnused fails with ErrInUse if one of the queues has consumers, or one of the exchanges is the source of a binding.
 	IfUnused bool
-	// IfEmpty deletes only if none of the queues holds a message in any state. Otherwise the error is ErrNotEmpty.
-	// Transient messages in durable queues are checked just before, not in the same step.
+	// IfEmpty fails with ErrNotEmpty if one of the queues holds a message in any state. Transient messages in durable queues are checked
+	// just before the deletion, not atomically with it.
 	IfEmpty bool
 }
 
-// Delete removes declarations, all or none, and returns when that is durable. Declarations that do not exist are no
-// error. For a Binding all fields count, and for any other declaration only the name: its other fields may be invalid.
+// Delete removes declarations atomically, and returns when that is durable. It ignores those that do not exist. A Binding is identified by
+// all its fields. Other declarations are identified by name, and their other fields are not validated.
 //
-// A queue is deleted with its messages, which are not dead-lettered, with its bindings, and with its subscriptions,
-// which end with ErrQueueGone. An exchange is deleted with its bindings.
-//
-// To dead-letter the waiting messages first, Update the queue to a TTL of one nanosecond, and then call DeleteIf with
-// IfEmpty until it returns nil.
+// Deleting a queue or an exchange deletes its bindings. The queue's subscriptions end with ErrQueueGone, and its messages are dropped. To
+// dead-letter the backlog instead, Update the queue to a TTL of one nanosecond, and call DeleteIf with IfEmpty until it succeeds.
 func (b *Broker) Delete(ctx context.Context, ds ...Declaration) error {
 	return b.DeleteIf(ctx, DeleteOnly{}, ds...)
 }
 
-// DeleteIf is Delete with conditions, which are checked in the same step. Errors: ErrInUse and ErrNotEmpty; an
-// *InvalidError if one of the queues is Transient, or if the engine gives each queue a log of its own; ErrTooMany above
-// MaxDeclarations.
+// DeleteIf is Delete with conditions, which are checked atomically with the deletion. Errors: ErrInUse; ErrNotEmpty; an *InvalidError if
+// one of the queues is Transient, or if the engine has a separate log per queue; ErrTooMany above MaxDeclarations.
 func (b *Broker) DeleteIf(ctx context.Context, only DeleteOnly, declarations ...Declaration) error {
 	var conditions machine.RemoveOnly
 	if only.IfUnused {
@@ -100,7 +95,7 @@ func (b *Broker) DeleteIf(ctx context.Context, only DeleteOnly, declarations ...
 	return nil
 }
 
-// validated is converted for a call that changes the topology, and so takes at most MaxDeclarations.
+// validated is converted plus the limit of MaxDeclarations, for the calls that change the topology.
 func validated(ds []Declaration, validate func([]machine.Declaration) error) ([]machine.Declaration, error) {
 	if len(ds) > MaxDeclarations {
 		return nil, errorf("%d declarations in one call, the limit is %d: %w", len(ds), MaxDeclarations, ErrTooMany)
@@ -108,8 +103,7 @@ func validated(ds []Declaration, validate func([]machine.Declaration) error) ([]
 	return converted(ds, validate)
 }
 
-// converted returns ds in a new slice for the backend. The error is about the first one that is invalid, or no Declaration
-// at all, such as nil or a pointer.
+// converted converts ds for the backend. It reports the first element that is invalid or has a wrong type, such as nil or a pointer.
 func converted(ds []Declaration, validate func([]machine.Declaration) error) ([]machine.Declaration, error) {
 	out := make([]machine.Declaration, 0, len(ds))
 	for _, d := range ds {
@@ -132,48 +126,40 @@ func converted(ds []Declaration, validate func([]machine.Declaration) error) ([]
 	return out, validate(out)
 }
 
-// Update changes an existing Queue or Schedule to d, in one step and while it is in use. It returns when the change is
-// durable. All fields of d count, as in Declare, so start from the current declaration. If d is equal to it nothing
-// changes.
+// Update atomically replaces the settings of an existing Queue or Schedule while it is in use, and returns when that is durable. All fields
+// of d count, so start from the current declaration. An equal declaration changes nothing. Transient, Exclusive, AutoDelete, AtomicSet,
+// Shards and SingleActiveConsumer cannot be changed.
 //
-// A queue loses no message, its consumers stay, and unacked deliveries stay with them. New settings take effect as
-// follows:
+// A queue keeps its messages, consumers and unacked deliveries. New settings take effect as follows:
 //
-//   - TTL: at once, counted from the arrival of each waiting message.
-//   - Priorities: at once. Fewer levels move the messages above them to the highest level, in the order of arrival.
-//     More levels leave messages where they are.
-//   - MaxRetries and Retry: from the next failure.
-//   - AckDeadline: from the next delivery.
-//   - Rate: at once. It starts with the deliveries that the old rate still allowed, in whole numbers, or with a full
-//     Burst if there was no rate.
-//   - DeadLetter: from the next death.
-//   - MaxMessages, MaxBytes and Overflow: from the next publish, so lower limits alone evict nothing. If thousands of
-//     messages are too many, that publish starts the eviction and does not wait for its end.
-//   - Dedup.Window: at once, counted from the arrival of each remembered message. A change between Window and
-//     UntilDone forgets what was remembered.
-//   - Inbox.Window: at once, counted from when each message was done.
-//   - Status: at once. A queue that had none knows only the messages that arrive from then on.
+//   - TTL: immediately, counted from the arrival of each waiting message.
+//   - Priorities: immediately. Messages of removed levels move to the new highest level in order of arrival; added levels move nothing.
+//   - MaxRetries and Retry: at the next failure.
+//   - AckDeadline: at the next delivery.
+//   - Rate: immediately. The new rate starts with the whole tokens left of the old one, or with a full Burst if there was no rate.
+//   - DeadLetter: for the next dead letter.
+//   - MaxMessages, MaxBytes and Overflow: at the next publish, so lowering a limit evicts nothing by itself. If thousands of messages are
+//     over the limit, that publish starts the eviction without waiting for it.
+//   - Dedup.Window: immediately, counted from each message's arrival. Switching between Window and UntilDone forgets all IDs.
+//   - Inbox.Window: immediately, counted from each Inbox.Done.
+//   - Status: immediately. If it was off, it covers only the messages that arrive afterwards.
 //
-// Dedup, Inbox and Status stop acting as soon as they are switched off, but the queue keeps what it remembers for the old
-// Window, and goes on recording for 24 hours. So switching one of them off and on again, as two releases do in a deploy,
-// loses nothing. To free the memory sooner, update to a short Window first.
+// Switching Dedup, Inbox or Status off takes effect immediately, but the queue keeps its records for the old Window and continues to record
+// for 24 hours. Nothing is lost if two releases switch it off and on during a deploy. To free the memory sooner, first update to a short
+// Window.
 //
-// Update may take seconds for a million messages, and for that time up to as much memory again as they take. The
-// queue and all others go on meanwhile.
+// With a million messages, Update can take seconds and temporarily double their memory. All queues keep running meanwhile.
 //
-// A schedule keeps its totals. If Cron, Every and TimeZone are as before it next fires when it would have; else at the
-// first of the new times that is to come. Fires that were due before the change and have not happened, because no
-// broker was open or a queue had no room, are not lost. The first of them keeps its time and gets the new Message.
-// After it the new times apply, also to the time that has passed since, and the new CatchUp decides how many of them
-// are made up for. So the result is as if the change had been made when that first fire became due. A change never
-// makes a schedule fire twice for the same time.
+// A schedule keeps its counters. Its next run stays the same unless Cron, Every or TimeZone changes; then it is the next of the new times.
+// Overdue runs, after downtime or because a queue was full, are not lost: the change applies as of the first overdue run. That run keeps
+// its time and publishes the new Message, and the new times and CatchUp govern everything after it. An update never makes a schedule run
+// twice for the same time.
 //
-// Errors: an *InvalidError, also for ParkingQueue and if d is an Exchange or a Binding; ErrNotFound; a *PreconditionError
-// with every differing field that is fixed when the queue is declared. Those are Transient, Exclusive, AutoDelete,
-// AtomicSet, Shards and SingleActiveConsumer.
+// If the engine has a separate log per queue, Check and Declare see the change first, and the queue follows when its leader learns of it.
+// Update waits for that only if this node is the leader.
 //
-// If the engine gives each queue a log of its own, Check and Declare see the change first, and the queue follows as
-// soon as the node that leads it learns of it. If that is this node Update waits for it.
+// Errors: an *InvalidError, also for ParkingQueue, an Exchange or a Binding; ErrNotFound; a *PreconditionError that lists the differing
+// fields which cannot be changed.
 func (b *Broker) Update(ctx context.Context, d Declaration) error {
 	switch d.(type) {
 	case Queue, Schedule:
@@ -190,11 +176,9 @@ func (b *Broker) Update(ctx context.Context, d Declaration) error {
 	return nil
 }
 
-// Declarations returns all that is declared: exchanges, queues, bindings and schedules, in that order and each by name.
-// Defaults are filled in, and Declare accepts the result. It belongs to the caller.
-//
-// The default exchange and ParkingQueue are left out, and so are the Exclusive queues of other brokers with their
-// bindings. A node of a cluster returns what it knows. No queue is stopped for the call.
+// Declarations returns a copy of the topology: exchanges, queues, bindings and schedules, in that order and each sorted by name. Defaults
+// are filled in, and Declare accepts the result. It omits the default exchange, ParkingQueue, and the Exclusive queues of other brokers
+// with their bindings. A cluster node returns its local view. The call blocks no queue.
 func (b *Broker) Declarations() []Declaration {
 	t, session := b.backend.Topology()
 	var all []Declaration
@@ -238,13 +222,12 @@ func declarationOf(d machine.Declaration) Declaration {
 	return nil
 }
 
-// Queue returns the declaration of one queue with its defaults filled in, or false if there is none of that name. It is
-// what an Update starts from.
+// Queue returns the declaration of a queue with its defaults filled in, or false if there is none. Use it as the basis for an Update.
 func (b *Broker) Queue(name string) (Queue, bool) {
 	t, _ := b.backend.Topology()
 	def, ok := t.Named(name)
 	if def.IsPartition() {
-		def.Shards = 0 // it has none itself
+		def.Shards = 0 // a shard is not itself sharded
 	}
 	return queueOf(def.Settings), ok
 }

@@ -10,32 +10,29 @@ import (
 	"github.com/boursemq/bourse/internal/pool"
 )
 
-// Delivery is a message that was delivered to a consumer. The message is unacked until the consumer settles the
-// delivery with Ack, AckSync, AckAndPublish, Nack, NackAfter, Reject or Release, or until its deadline passes.
+// Delivery is a message that was delivered to a consumer. The message is unacked until the ack deadline passes, or the consumer settles the
+// delivery with Ack, AckSync, AckAndPublish, Nack, NackAfter, Reject or Release. A delivery can be settled once. Later calls return
+// ErrUnknownDelivery, or ErrStaleDelivery if the deadline has passed.
 //
-// A delivery can be settled once. Later calls return ErrUnknownDelivery, or ErrStaleDelivery if the delivery was taken
-// back because its deadline passed.
-//
-// AckSync and AckAndPublish wait until the result is durable; the other methods return at once. What they say is in the
-// log with the next commit, and a crash before that brings the message back. Closing the subscription or the broker
-// right after the call does not.
+// AckSync and AckAndPublish wait until the result is durable. The other methods return immediately, and their result is written with the
+// next commit. A crash before that commit causes a redelivery, but closing the subscription or the broker does not.
 type Delivery struct {
-	// The receiver may keep and change Headers, Body and the other fields. Deliveries of messages up to 4 KiB share
-	// memory with their neighbours, up to 400 KiB: copy what you keep for long, strings too.
+	// The consumer may keep and modify all fields. Messages of up to 4 KiB share an allocation of up to 400 KiB with other deliveries, so
+	// copy whatever you keep for long, including strings.
 	Message
 
 	Queue      string
-	Tag        uint64    // its number on this subscription: 1, 2, 3, ...
-	Deliveries int       // times it was sent to a consumer, from 1, including those that returned before the consumer took them
-	Failures   int       // deliveries that failed before this one
+	Tag        uint64    // delivery tag, counted from 1 for each subscription
+	Deliveries int       // number of deliveries including this one, and those that were requeued before a consumer saw them
+	Failures   int       // number of earlier deliveries that failed
 	EnqueuedAt time.Time // when it arrived in this queue
-	Deaths     []Death   // its history of deaths, newest first
+	Deaths     []Death   // dead-letter history, newest first
 
-	b     *Broker // nil if a test has made the delivery
+	b     *Broker // nil if a test constructed the Delivery
 	lease pool.Lease
 }
 
-// describe adds the delivery and the operation to err, unless that is nil.
+// describe adds the operation and the delivery to a non-nil err.
 func (d *Delivery) describe(op string, err error) error {
 	if err == nil {
 		return nil
@@ -43,17 +40,14 @@ func (d *Delivery) describe(op string, err error) error {
 	return errorf("%s delivery %d of %.255q: %w", op, d.Tag, d.Queue, err)
 }
 
-// Redelivered reports whether the message was delivered before, to this or to another consumer.
+// Redelivered reports whether the message was delivered before, to any consumer.
 func (d *Delivery) Redelivered() bool { return d.Deliveries > 1 }
 
-// Epoch is a fencing token for the effects of a consumer outside of the broker. It is 0 unless
-// Queue.SingleActiveConsumer is set.
+// Epoch returns a fencing token for the consumer's side effects. It is 0 unless Queue.SingleActiveConsumer is set.
 //
-// All deliveries of a subscription have the same epoch. A subscription that becomes active later has a higher one, also
-// after a crash, a restart, or deleting and declaring the queue again. So a resource can remember the highest epoch
-// that it has seen, and refuse requests with a lower one. It is then safe from a consumer that was replaced and does
-// not know it yet. The broker does the same: if such a consumer settles its deliveries the error is ErrStaleDelivery or
-// ErrUnknownDelivery, and nothing changes.
+// All deliveries of a subscription have the same epoch. Each later active consumer has a higher one, even after a crash, a restart, or
+// deleting and redeclaring the queue. An external resource can therefore fence off a replaced consumer by refusing epochs below the highest
+// that it has seen. The broker does the same: that consumer's attempts to settle fail with ErrStaleDelivery or ErrUnknownDelivery.
 func (d *Delivery) Epoch() uint64 {
 	if d.b == nil {
 		return 0
@@ -61,13 +55,11 @@ func (d *Delivery) Epoch() uint64 {
 	return d.lease.Consumer.Epoch()
 }
 
-// blockDeliveries is how many deliveries are allocated together, since one allocation for each would cost more than reading the message.
-// Deliveries with large bodies are
-// allocated one by one: otherwise whoever keeps one would keep the bodies of its neighbours. This number fills a size
-// class of the allocator of which a span holds several, as does blockConfirms.
+// blockDeliveries is the number of deliveries per allocation, since allocating each one would cost more than reading its message. It fills
+// a size class of the allocator that has several objects per span.
 const blockDeliveries = 17
 
-// space is memory for future deliveries.
+// space is preallocated memory for deliveries.
 type space struct {
 	deliveries []Delivery
 	payload.Slab
@@ -75,7 +67,7 @@ type space struct {
 
 var spaces = sync.Pool{New: func() any { return new(space) }}
 
-// borrowSpace returns a space for one goroutine, until giveBack.
+// borrowSpace returns a space for the use of one goroutine, until giveBack.
 func borrowSpace() *space {
 	s, _ := spaces.Get().(*space) // the pool holds nothing else
 	return s
@@ -83,7 +75,8 @@ func borrowSpace() *space {
 
 func (s *space) giveBack() { spaces.Put(s) }
 
-// delivery returns an empty Delivery for a message whose command has size bytes.
+// delivery returns an empty Delivery for a message of size bytes. A large message gets its own allocation, so that keeping one delivery
+// does not keep the bodies of its neighbours alive.
 func (s *space) delivery(size uint32) *Delivery {
 	if size > payload.MostInSlab {
 		return new(Delivery)
@@ -96,7 +89,7 @@ func (s *space) delivery(size uint32) *Delivery {
 	return d
 }
 
-// read reads the message of got into memory from in. The error is ErrStaleDelivery if the delivery has ended meanwhile.
+// read reads the message of got into in. It returns ErrStaleDelivery if the delivery has ended meanwhile.
 func (b *Broker) read(in *space, c backend.Consumer, got *backend.Delivery) (*Delivery, error) {
 	d := in.delivery(got.Size)
 	details, err := c.Read(*got, &in.Slab, (*machine.Message)(&d.Message))
@@ -109,7 +102,7 @@ func (b *Broker) read(in *space, c backend.Consumer, got *backend.Delivery) (*De
 	return d, nil
 }
 
-// readOne is read with a space that it borrows.
+// readOne is read with a space from the pool.
 func (b *Broker) readOne(c backend.Consumer, got *backend.Delivery) (*Delivery, error) {
 	in := borrowSpace()
 	defer in.giveBack()

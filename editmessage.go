@@ -10,41 +10,36 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Cancel removes one message in any state, and returns when that is durable. The message is counted and not
-// dead-lettered.
+// Cancel removes one message in any state, and returns when that is durable. The message is counted, but not dead-lettered.
 //
-// If it is unacked, settling the delivery will return ErrStaleDelivery; a handler that processes it is not stopped, as
-// it is by Abort, and keeps its place in its group in the same way. If it is dying it is discarded, unless it has
-// already arrived in a dead-letter queue.
+// If the message is unacked, settling it will return ErrStaleDelivery. Unlike Abort, Cancel does not stop a running handler; the message
+// group stays blocked as it does after Abort. A dying message is discarded unless it has already reached a dead-letter queue.
 //
-// Errors: ErrNotFound if the message does not exist or no longer does, ErrQueueGone, ErrClosed, ErrStorage,
-// ErrNotLeader, and ErrUnknownOutcome if ctx ends first.
+// Errors: ErrNotFound if there is no such message, ErrQueueGone, ErrClosed, ErrStorage, ErrNotLeader, or ErrUnknownOutcome if ctx ends
+// first.
 func (b *Broker) Cancel(ctx context.Context, l Locator) error {
 	return l.describe("cancel", b.backend.Change(ctx, l.plain(), backend.Change{What: machine.ChangeCancel}))
 }
 
-// Promote makes a delayed message ready now, at its place by arrival, and returns when that is durable. A message that
-// is already ready stays as it is. The TTL counts as if the delay had ended. Errors are those of Cancel, and
-// ErrNotWaiting.
+// Promote makes a delayed message ready now, at its position by arrival, and returns when that is durable. Its TTL counts as if the delay
+// had ended. A ready message is unchanged. Errors: ErrNotWaiting and those of Cancel.
 func (b *Broker) Promote(ctx context.Context, l Locator) error {
 	return l.describe("promote", b.backend.Change(ctx, l.plain(), backend.Change{What: machine.ChangePromote}))
 }
 
-// SetPriority moves a ready or delayed message to the level of another priority in this queue, at its place by arrival.
-// It returns when that is durable. Message.Priority, which deliveries show and other queues use, does not change.
-// Errors are those of Cancel, and ErrNotWaiting.
+// SetPriority moves a ready or delayed message to another priority level of its queue, at its position by arrival, and returns when that is
+// durable. Deliveries and other queues still see the original Message.Priority. Errors: ErrNotWaiting and those of Cancel.
 func (b *Broker) SetPriority(ctx context.Context, l Locator, priority uint8) error {
 	c := backend.Change{What: machine.ChangePriority, Priority: priority}
 	return l.describe("set the priority of", b.backend.Change(ctx, l.plain(), c))
 }
 
-// Edit calls change to alter Body, Headers and Timestamp of a ready or delayed message, and stores the result in its
-// place. The message keeps its id, place, level, times and counts. Edit returns when that is durable. If something else
-// has changed the message meanwhile, change is called again with the new content.
+// Edit calls change to modify the Body, Headers or Timestamp of a ready or delayed message, and returns when the result is durable. The
+// message keeps its ID, position, level, times and counters. After a concurrent edit, change is called again with the new content.
 //
-// Errors are those of Cancel, and also: ErrNotWaiting; an *InvalidError if the result breaks a limit or another field
-// was changed; ErrQueueFull if the message grows beyond Queue.MaxBytes; ErrDiskFull; and the error of change, which may
-// be a panic. After an error the message is unchanged, except that ErrUnknownOutcome leaves that open.
+// Errors: ErrNotWaiting; an *InvalidError if the result exceeds a limit or another field was modified; ErrQueueFull if the message grows
+// beyond Queue.MaxBytes; ErrDiskFull; the error or panic of change; and those of Cancel. After any error but ErrUnknownOutcome the message
+// is unchanged.
 func (b *Broker) Edit(ctx context.Context, l Locator, change func(m *Message) error) error {
 	return l.describe("edit", b.edit(ctx, l.plain(), change))
 }
@@ -79,7 +74,7 @@ func (b *Broker) edit(ctx context.Context, l backend.Locator, change func(m *Mes
 	}
 }
 
-// checkEdit refuses a change of the fields that identify the message or that a queue acts on.
+// checkEdit refuses changes to the fields that identify the message or that a queue acts on.
 func checkEdit(before, after *Message) error {
 	was, is := reflect.ValueOf(before).Elem(), reflect.ValueOf(after).Elem()
 	for i := range was.NumField() {
@@ -94,23 +89,18 @@ func checkEdit(before, after *Message) error {
 	return nil
 }
 
-// Abort stops the job with an ID. It removes the message in any state, as Cancel does, and returns when that is durable.
-// So the message is not tried again and not dead-lettered, whatever crashes. One that has just died stays dead, and may
-// have reached a dead-letter queue.
+// Abort stops the job with the given Message.ID. Like Cancel, it removes the message in any state and returns when that is durable, so the
+// job is neither retried nor dead-lettered. A job that has just died stays dead, and may have reached a dead-letter queue.
 //
-// If a Handler has the message its ctx ends with the cause ErrAborted, on whichever node it runs, and its result is
-// ignored. Abort does not wait for the handler to return. A consumer without Work learns of it when it settles or
-// extends the delivery.
+// If a Handler is running the job on any node, its context is cancelled with the cause ErrAborted and its result is ignored. Abort does not
+// wait for it. A Subscription finds out when it settles or extends the delivery.
 //
-// A job with a GroupID keeps its place in the group until its handler returns, its consumer settles it, or its deadline
-// passes. So the next job of the group does not run beside it. WorkOptions.AutoExtend goes on moving that deadline, up to the
-// timeout of the job.
+// A job with a GroupID blocks its group until its handler returns, its consumer settles it or its ack deadline passes, so that the next job
+// does not overlap with it. WorkOptions.AutoExtend keeps extending that deadline, up to the job's timeout.
 //
-// A queue with Queue.Status finds the message at once: the one that Status shows. Other queues are read message by
-// message, the unacked ones first, and Abort may miss one that changes its state meanwhile. Of several messages with the
-// ID each call removes one.
-//
-// Errors are those of Cancel. ErrNotFound also means that the job has ended already.
+// With Queue.Status, Abort looks up the message that Status reports. Otherwise it scans the queue, unacked messages first, and may miss one
+// that changes state meanwhile. If several messages have the ID, each call removes one. Errors are those of Cancel; ErrNotFound can also
+// mean that the job has already finished.
 func (b *Broker) Abort(ctx context.Context, queue, id string) error {
 	l, err := b.locate(ctx, queue, id)
 	if err != nil {
@@ -119,7 +109,7 @@ func (b *Broker) Abort(ctx context.Context, queue, id string) error {
 	return l.describe("abort", b.backend.Change(ctx, l.plain(), backend.Change{What: machine.ChangeCancel, Abort: true}))
 }
 
-// locate finds a message by its id. It reads messages only if the queue does not know them all.
+// locate finds a message by ID. It scans the queue only if the status index does not cover all messages.
 func (b *Broker) locate(ctx context.Context, queue, id string) (Locator, error) {
 	t, err := b.backend.Track(ctx, queue, id, false)
 	switch {

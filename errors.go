@@ -9,134 +9,118 @@ import (
 	"github.com/boursemq/bourse/internal/errtext"
 )
 
-// Refusals: the call changed nothing, and the caller can act. Test for them with errors.Is.
+// Refusals: the call changed nothing, and the caller can handle the error. Test for them with errors.Is.
 var (
-	// ErrClosed: the broker or the subscription was closed, before the call or during it.
+	// ErrClosed means that the broker or subscription was closed before or during the call.
 	ErrClosed = engine.ErrClosed
-	// ErrInvalid: an argument breaks a rule or a limit. The error is an *InvalidError that names the field.
+	// ErrInvalid means that an argument breaks a rule or a limit. The error is an *InvalidError that names the field.
 	ErrInvalid = engine.ErrInvalid
-	// ErrNotFound: there is no queue of that name, or no such message in it.
+	// ErrNotFound means that the queue or message does not exist.
 	ErrNotFound = engine.ErrNotFound
-	// ErrNotWaiting: the operation needs a ready or delayed message, and this one is unacked or dying.
+	// ErrNotWaiting means that the operation needs a ready or delayed message, but the message is unacked or dying.
 	ErrNotWaiting = backend.ErrNotWaiting
-	// ErrNoExchange: there is no exchange of that name. Declare it first.
+	// ErrNoExchange means that the exchange does not exist. Declare it first.
 	ErrNoExchange = engine.ErrNoExchange
-	// ErrUnroutable: no binding and no alternate exchange leads this mandatory message to a queue. Nothing was stored.
+	// ErrUnroutable means that no binding or alternate exchange routes a mandatory message to a queue.
 	ErrUnroutable = backend.ErrUnroutable
-	// ErrPrecondition: a queue, exchange or schedule exists with other settings. The error is a *PreconditionError that
-	// names the fields.
+	// ErrPrecondition means that a queue, exchange or schedule exists with other settings. The error is a *PreconditionError.
 	ErrPrecondition = engine.ErrPrecondition
-	// ErrInUse: DeleteIf with IfUnused was called for a queue that has consumers, or for an exchange from which
-	// bindings lead.
+	// ErrInUse means that DeleteOnly.IfUnused found a queue with consumers, or an exchange that is the source of a binding.
 	ErrInUse = engine.ErrInUse
-	// ErrLocked: the queue is Exclusive and belongs to another Broker.
+	// ErrLocked means that the queue is Exclusive and belongs to another Broker.
 	ErrLocked = engine.ErrLocked
-	// ErrNotEmpty: DeleteIf with IfEmpty was called for a queue that holds messages.
+	// ErrNotEmpty means that DeleteOnly.IfEmpty found a queue with messages.
 	ErrNotEmpty = engine.ErrNotEmpty
-	// ErrEmpty: Get found no ready message.
+	// ErrEmpty means that Get or WorkOne found no ready message.
 	ErrEmpty = backend.ErrEmpty
-	// ErrHeldBack: Get was refused because the queue delivers nothing now: it is paused, or Queue.Rate is used up.
+	// ErrHeldBack means that Get was refused because the queue is paused or has reached its rate limit.
 	ErrHeldBack = backend.ErrHeldBack
-	// ErrQueueFull: a queue has no room, see Queue.Overflow. The error is a *RejectedError that names the queue. That
-	// queue has not stored the message.
+	// ErrQueueFull means that a full queue refused the message; see Queue.Overflow. The error is a *RejectedError that names the queue.
 	ErrQueueFull = backend.ErrQueueFull
-	// ErrMemoryFull: Options.MemoryLimit was reached until the context of the publish ended. The error matches that of
-	// the context, too. Nothing is stored. Consume what waits, or publish again later.
+	// ErrMemoryFull means that a publish was blocked by Options.MemoryLimit until its context ended. The error also matches that of the
+	// context. Consume the backlog, or retry later.
 	ErrMemoryFull = backend.ErrMemoryFull
-	// ErrQueueGone: the queue was deleted, and with it the message or the subscription.
+	// ErrQueueGone means that the queue was deleted, and with it the message or subscription.
 	ErrQueueGone = engine.ErrQueueGone
-	// ErrUnknownDelivery: the delivery is already settled, does not belong to this subscription, or its subscription is
-	// closed.
+	// ErrUnknownDelivery means that the delivery is already settled, belongs to another subscription, or its subscription is closed.
 	ErrUnknownDelivery = backend.ErrUnknownDelivery
-	// ErrStaleDelivery: the delivery was taken back, because its deadline passed or its consumer was given up. Another
+	// ErrStaleDelivery means that the broker has ended the delivery, because its ack deadline passed or its consumer was lost. Another
 	// consumer may have the message by now.
 	ErrStaleDelivery = backend.ErrStaleDelivery
-	// ErrAborted: Broker.Abort has removed the message. It is the cause with which the ctx of its handler ends, and the
-	// error of settling its delivery matches it beside ErrStaleDelivery.
+	// ErrAborted means that Broker.Abort removed the message. It is the cause of the handler's context, and the error from settling the
+	// delivery matches both ErrAborted and ErrStaleDelivery.
 	ErrAborted = backend.ErrAborted
-	// ErrUnknownKind: a Mux has no handler for the kind of a message, and has put it back. That is no failure of the message.
+	// ErrUnknownKind means that a Mux has no handler for the message's kind, and has requeued it without counting a failure.
 	ErrUnknownKind = backend.ErrUnknownKind
-	// ErrAutoAck: deliveries of an AutoAck subscription are settled when they are handed over, and cannot be settled
-	// again.
+	// ErrAutoAck means that the delivery came from an AutoAck subscription, and is already settled.
 	ErrAutoAck = backend.ErrAutoAck
-	// ErrTooMany: a limit is reached: on the number of queues, exchanges, bindings, schedules or consumers, on the bytes
-	// of all bindings (MaxBindingBytes), on the declarations in one call (MaxDeclarations), or on the exchanges that one
-	// publish may visit (MaxExchangeHops).
+	// ErrTooMany means that a limit is reached: the number of queues, exchanges, bindings, schedules or consumers, or MaxBindingBytes,
+	// MaxDeclarations or MaxExchangeHops.
 	ErrTooMany = engine.ErrTooMany
-	// ErrDirInUse: another process, or another broker of this process, has the directory open. If a new process starts
-	// before the old one has ended, set Options.DirWait.
+	// ErrDirInUse means that another broker, in any process, has the directory open. For overlapping restarts, set Options.DirWait.
 	ErrDirInUse = engine.ErrDirInUse
-	// ErrForeignDir: the directory contains something other than a broker's data, or data of a newer version. Files
-	// that other tools leave in empty directories are ignored: lost+found, .gitkeep, .DS_Store, Thumbs.db and the like.
+	// ErrForeignDir means that the directory contains files other than a broker's data, or data of a newer version. Files such as
+	// lost+found, .gitkeep, .DS_Store and Thumbs.db are ignored.
 	ErrForeignDir = engine.ErrForeignDir
-	// ErrNotAtomic: the queues of a PublishAtomic or an AckAndPublish do not share one log, so there can be no common
-	// commit. Some of the queues are transient, or in a cluster they are not of one Queue.AtomicSet. Nothing was stored.
+	// ErrNotAtomic means that the queues of a PublishAtomic or AckAndPublish do not share a log, and so cannot commit together. Either some
+	// are transient, or they are in a cluster and not in the same Queue.AtomicSet.
 	ErrNotAtomic = backend.ErrNotAtomic
-	// ErrNotLeader: another node of the cluster leads the queue. Make the call there. It comes only from an Engine whose
-	// nodes do not all take calls, such as a cluster that is being upgraded.
+	// ErrNotLeader means that another node leads the queue; make the call there. It occurs only with an Engine whose nodes do not all
+	// accept calls, such as a cluster during an upgrade.
 	ErrNotLeader = engine.ErrNotLeader
-	// ErrOldMember: the call needs a feature that the cluster has not started, because a member runs an earlier release or
-	// was down when the others were upgraded. The error is an *engine.FeatureError that names the members, and it matches
-	// ErrInvalid too. The call works once all members run this release.
+	// ErrOldMember means that the cluster has not enabled a feature that the call needs, because a member runs an earlier release or was
+	// down during the upgrade. Retry when all members are upgraded. The error is an *engine.FeatureError that names the members, and also
+	// matches ErrInvalid.
 	ErrOldMember = engine.ErrOldMember
 )
 
-// Faults: something outside of the broker failed.
+// Faults: something outside the broker failed.
 var (
-	// ErrStorage: reading or writing the log failed. After a failed write or sync the broker accepts nothing more.
-	// Close it and open it again to continue with what is on disk.
+	// ErrStorage means that reading or writing the log failed. After a failed write or fsync the broker refuses all further operations.
+	// Close and reopen it to continue from what is on disk.
 	//
-	// A single message that cannot be read is no reason to close the broker. If its record is damaged (the error has a
-	// *storage.CorruptError) the broker rejects the message, with the cause as the reason. The message stays in its
-	// queue as StateDying, where Browse shows it and limits count it. It is removed by Cancel, or moved to where dead
-	// letters go if a later open can read it.
+	// One unreadable message does not require that. If its record is corrupt (the error wraps a *storage.CorruptError), the broker rejects
+	// the message with that error as the reason. The message stays in its queue as StateDying, visible to Browse and counted against
+	// limits, until you Cancel it or a later start can read and dead-letter it.
 	//
-	// After any other error, or in a queue with DeadLetter.Discard, the message is redelivered when its deadline would
-	// have passed, without a failure. With an Engine of several nodes it stays unacked until then, because another node
-	// may have an intact copy. If the process had no file descriptor left (storage.ErrNoDescriptor), a local broker
-	// redelivers the message after a second.
+	// After any other read error, or with DeadLetter.Discard, the message is redelivered at its ack deadline without counting a failure. In
+	// a cluster it stays unacked until then, because another node may have an intact copy. If a local broker ran out of file descriptors
+	// (storage.ErrNoDescriptor), it redelivers the message after one second.
 	ErrStorage = engine.ErrStorage
-	// ErrDiskFull: there is no space for new messages. Acks and deliveries go on, and publishing works again once there
-	// is space.
+	// ErrDiskFull means that there is no space for new messages. Deliveries and acks continue, and publishing resumes once there is space.
 	ErrDiskFull = engine.ErrDiskFull
-	// ErrUnknownOutcome: the call may have taken effect, or may still do so. Repeat a publish with the same Message.ID.
+	// ErrUnknownOutcome means that the call may have taken effect, or may still do so. Retry a publish with the same Message.ID.
 	ErrUnknownOutcome = engine.ErrUnknownOutcome
-	// ErrNoQuorum: this node cannot reach a majority of the nodes. Another node may not help either: try again later.
-	// It comes with the error of the context if the call waited for the others, and ends the subscriptions of a node that
-	// was out of touch for too long.
+	// ErrNoQuorum means that this node cannot reach a majority of the cluster. Retry later; another node may fail in the same way. If the
+	// call waited for a quorum, the error also matches that of the context. It also ends the subscriptions of a node that was cut off for
+	// too long.
 	ErrNoQuorum = engine.ErrNoQuorum
 )
 
-// InvalidError names the argument that breaks a rule or a limit: its fields are Field and Reason. It matches
-// ErrInvalid.
+// InvalidError reports an argument that breaks a rule or a limit, in its fields Field and Reason. It matches ErrInvalid.
 type InvalidError = engine.InvalidError
 
-// PreconditionError says how an existing declaration differs from the requested one, or how two declarations of one
-// call differ. Object names the declaration, such as `queue "mail"`, and Fields lists the differences. Nothing was
-// changed. It matches ErrPrecondition.
+// PreconditionError reports how a declaration differs from the existing one, or from another in the same call. Object names the
+// declaration, such as `queue "mail"`, and Fields lists the differences. It matches ErrPrecondition.
 type PreconditionError = engine.PreconditionError
 
-// FieldDiff is one difference in a PreconditionError: Field is its name, Have the existing value, or that of the
-// earlier declaration, and Want the requested one.
+// FieldDiff is one difference between declarations. Field is the name, Have the existing or earlier value, and Want the requested value.
 type FieldDiff = engine.FieldDiff
 
-// AtomicError says which message made a PublishAtomic or an AckAndPublish fail, and why. No message of the call is
-// stored. Index is the position of the message in the call. Err is the reason, which the AtomicError matches.
+// AtomicError identifies the message that made a PublishAtomic or AckAndPublish fail. Index is its position in the call, and Err is the
+// cause, which the AtomicError matches. None of the messages was stored.
 type AtomicError = backend.AtomicError
 
-// RejectedError names the queues that refused a message: Refusals has a Refusal for each, sorted by name. Stored counts
-// the other queues that the message was routed to. They hold it durably, so publishing it again gives them a second
-// copy. A RejectedError matches the errors of its refusals, most often ErrQueueFull.
+// RejectedError lists the queues that refused a message in Refusals, sorted by name. It matches their errors, usually ErrQueueFull. Stored
+// counts the other queues, which stored the message durably and would get a duplicate from a retry.
 type RejectedError = backend.RejectedError
 
-// Refusal says why a queue refused a message. Queue is its name. Err is ErrQueueFull, joined with the error of the
-// context if the publish waited for room until that ended. If the message is larger than Queue.MaxBytes, Err is an
-// *InvalidError.
+// Refusal is the reason why the queue named Queue refused a message. Err is ErrQueueFull, joined with the context's error if the publish
+// was blocked until the context ended, or an *InvalidError if the message alone exceeds Queue.MaxBytes.
 type Refusal = backend.Refusal
 
-// BatchError has the outcome of each message of a PublishBatch in which at least one message was not stored, or may not
-// be. Errs[i] belongs to message i, and is nil if that is stored durably. A BatchError matches everything that one of
-// its errors matches, such as ErrUnknownOutcome.
+// BatchError is the result of a PublishBatch in which some message was not confirmed. Errs[i] is the outcome of message i, and is nil if it
+// was stored durably. A BatchError matches every error that one of them matches, such as ErrUnknownOutcome.
 type BatchError struct{ Errs []error }
 
 func (e *BatchError) Error() string {
@@ -161,7 +145,7 @@ func (e *BatchError) Error() string {
 	return errtext.Named(text)
 }
 
-// Unwrap returns the errors of the messages that have one.
+// Unwrap returns the non-nil elements of Errs.
 func (e *BatchError) Unwrap() []error {
 	var errs []error
 	for _, err := range e.Errs {
@@ -172,5 +156,5 @@ func (e *BatchError) Unwrap() []error {
 	return errs
 }
 
-// errorf is fmt.Errorf for the errors of this package: it makes the text begin with the name of the package, once.
+// errorf is fmt.Errorf, except that the text begins with the package name exactly once.
 func errorf(format string, args ...any) error { return errtext.Errorf(format, args...) }

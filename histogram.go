@@ -8,11 +8,10 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Histogram counts durations in buckets with fixed bounds, from 10 µs to 24 hours. It is a value: the zero value is
-// empty, and a copy does not change.
+// Histogram counts durations in fixed buckets from 10 µs to 24 hours. It is an immutable value, and the zero value is empty.
 type Histogram struct{ h machine.Histogram }
 
-// Count returns how many durations there are.
+// Count returns the number of durations.
 func (h Histogram) Count() (n uint64) {
 	for _, in := range h.h.Counts {
 		n += in
@@ -20,14 +19,13 @@ func (h Histogram) Count() (n uint64) {
 	return n
 }
 
-// Seconds returns the sum of all durations. It can be more than a time.Duration holds.
+// Seconds returns the sum of all durations, which could overflow a time.Duration.
 func (h Histogram) Seconds() float64 { return h.h.Sum / float64(time.Second) }
 
-// Mean returns the average duration, or 0 if there is none.
+// Mean returns the average duration, or 0 if h is empty.
 func (h Histogram) Mean() time.Duration { return time.Duration(h.h.Sum / float64(max(h.Count(), 1))) }
 
-// Buckets iterates over the bounds, from the lowest, each with the number of durations that are at most as long. Count
-// also has those above the last bound.
+// Buckets yields each upper bound, in ascending order, with its cumulative count. Durations above the last bound are only in Count.
 func (h Histogram) Buckets() iter.Seq2[time.Duration, uint64] {
 	return func(yield func(time.Duration, uint64) bool) {
 		n := uint64(0)
@@ -39,9 +37,8 @@ func (h Histogram) Buckets() iter.Seq2[time.Duration, uint64] {
 	}
 }
 
-// Quantile estimates the duration that a share q of all does not exceed: 0.5 is the median. It interpolates within a
-// bucket, as Prometheus does, and is at most the last bound. A q outside of 0 to 1 is changed to the nearest limit. The
-// result is 0 if there is no duration, or if q is NaN.
+// Quantile estimates the q-quantile, for example the median for 0.5. Like Prometheus, it interpolates within a bucket and returns at most
+// the last bound. q is clamped to the range 0 to 1. The result is 0 if h is empty or q is NaN.
 func (h Histogram) Quantile(q float64) time.Duration {
 	count := h.Count()
 	if count == 0 || math.IsNaN(q) {
@@ -58,7 +55,7 @@ func (h Histogram) Quantile(q float64) time.Duration {
 	return from
 }
 
-// Since returns the durations that were added after earlier, which is an earlier value of the same histogram.
+// Since returns the difference between h and an earlier value of the same histogram.
 func (h Histogram) Since(earlier Histogram) Histogram {
 	for i, n := range earlier.h.Counts {
 		h.h.Counts[i] -= min(n, h.h.Counts[i])

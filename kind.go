@@ -13,36 +13,33 @@ import (
 	"github.com/boursemq/bourse/internal/route"
 )
 
-// KindHeader is the header that has the Kind.Name of a message. A message with this header is a job: if it is published to
-// the default exchange and its queue does not exist, the error is ErrNotFound.
+// KindHeader is the header that holds the Kind.Name of a job. Publishing a message with this header to the default exchange fails with
+// ErrNotFound if its queue does not exist.
 const KindHeader = "bourse.kind"
 
-// Kind is a kind of job whose arguments are a T. Publishers and handlers share one declaration, so that they agree on the
-// type. One queue can hold jobs of many kinds, and Mux gives each to its handler.
+// Kind is a job type with arguments of type T. Publishers and handlers share one Kind value, so the compiler checks that they agree. A
+// queue can hold jobs of many kinds, and Mux dispatches each to its handler. A Kind needs no registration, and its methods never modify it.
 //
 //	var Welcome = bourse.Kind[Email]{Name: "welcome", Queue: "mail"}
 //
 //	id, err := Welcome.Enqueue(ctx, b, Email{To: "ann@example.com"})
 //	err = b.Work(ctx, "mail", bourse.Mux(Welcome.Handle(sendWelcome), Invoice.Handle(sendInvoice)), opts)
-//
-// A Kind is a value that no method changes, and the broker need not be told of it.
 type Kind[T any] struct {
-	// Name is stored with each job, in KindHeader, so it must stay the same while there are jobs. At most MaxNameBytes.
-	Name  string
-	Queue string   // where the jobs go; it may be empty if Defaults has an Exchange
+	Name  string   // at most MaxNameBytes; stored in each job's KindHeader, so do not change it while jobs exist
+	Queue string   // the queue for the jobs; may be empty if Defaults has an Exchange
 	Codec Codec[T] // default JSON
-	// Defaults has the other fields of each message, such as Priority, Timeout and Headers. The arguments of the job replace
-	// its Body, and Name replaces its KindHeader. Without an Exchange, its RoutingKey must be empty or equal to Queue.
+	// Defaults is the template for each message, with fields such as Priority, Timeout and Headers. Its Body and KindHeader are
+	// overwritten. Without an Exchange, its RoutingKey must be empty or equal to Queue.
 	Defaults Message
 }
 
-// Enqueuer is what Kind.Enqueue needs of a Broker. Types that wrap one implement it too, such as that of otelbourse.
+// Enqueuer is the part of a Broker that Kind.Enqueue needs. Wrappers, such as that of otelbourse, implement it too.
 type Enqueuer interface {
 	// Enqueue is Broker.Enqueue.
 	Enqueue(ctx context.Context, queue string, m Message) (id string, err error)
 }
 
-// Enqueue puts a job with v into k.Queue, and returns its id. Errors are those of Message and of Broker.Enqueue.
+// Enqueue adds a job with the arguments v to k.Queue and returns its ID. Errors are those of Kind.Message and Broker.Enqueue.
 func (k Kind[T]) Enqueue(ctx context.Context, b Enqueuer, v T) (id string, err error) {
 	if k.Queue == "" {
 		return "", k.describe(engine.Invalid("Kind.Queue", "is empty; to send a job to an exchange, publish its Message"))
@@ -54,15 +51,15 @@ func (k Kind[T]) Enqueue(ctx context.Context, b Enqueuer, v T) (id string, err e
 	return b.Enqueue(ctx, k.Queue, m)
 }
 
-// With returns k with other Defaults: each field of m that is not zero replaces that of k, and headers are added.
+// With returns a copy of k in which the non-zero fields of m override Defaults. Headers are merged.
 //
 //	id, err := Welcome.With(bourse.Message{ID: "welcome-17", Delay: time.Hour}).Enqueue(ctx, b, v)
 //
-// An Exchange or a RoutingKey in m changes where the jobs go. Without an exchange, the routing key names their queue and
-// becomes Queue. With an exchange, Queue becomes empty: publish the result of Message, since Enqueue is refused.
+// An Exchange or RoutingKey in m redirects the jobs. Without an exchange, the routing key becomes Queue. With an exchange, Queue becomes
+// empty and Enqueue fails: publish the result of Message instead.
 func (k Kind[T]) With(m Message) Kind[T] {
 	if !m.DeliverAt.IsZero() {
-		k.Defaults.Delay = 0 // which would count instead
+		k.Defaults.Delay = 0 // it would take precedence
 	}
 	if len(k.Defaults.Headers) > 0 && m.Headers != nil {
 		all := maps.Clone(k.Defaults.Headers)
@@ -83,13 +80,12 @@ func (k Kind[T]) With(m Message) Kind[T] {
 	return k
 }
 
-// Message returns the job with v as a message, for Publish, PublishAtomic, AckAndPublish or a Schedule. It is routed to
-// k.Queue. If Defaults has an Exchange it goes there instead, with k.Name as the default of its routing key.
+// Message returns a job with the arguments v, for Publish, PublishAtomic, AckAndPublish or a Schedule. Its error is an *InvalidError or
+// that of the Codec.
 //
-// If k.Queue does not exist, publishing the message fails with ErrNotFound, as Enqueue does. A Schedule reports that in
-// ScheduleStats.NoRoute. A job that an exchange routes to no queue is dropped like any message, unless it is Mandatory.
-//
-// The error of Message is an *InvalidError or that of the Codec.
+// The job is addressed to k.Queue. If that queue does not exist, publishing fails with ErrNotFound, and a Schedule reports
+// ScheduleStats.NoRoute. If Defaults has an Exchange, the job goes there instead, with k.Name as the default routing key. It is then
+// dropped if it is unroutable and not Mandatory, like any message.
 func (k Kind[T]) Message(v T) (Message, error) {
 	if err := route.ValidateName("Kind.Name", k.Name); err != nil {
 		return Message{}, k.describe(err)
@@ -116,8 +112,8 @@ func (k Kind[T]) Message(v T) (Message, error) {
 	return m, nil
 }
 
-// Decode returns the arguments in m, which may come from Get or Browse. The error is an *InvalidError if m is of another
-// kind, or else that of the Codec.
+// Decode returns the arguments of a job, for example one from Get or Browse. The error is that of the Codec, or an *InvalidError if m is of
+// another kind.
 func (k Kind[T]) Decode(m Message) (v T, err error) {
 	if is := m.Kind(); is != k.Name {
 		return v, k.describe(engine.Invalid("Message.Headers", "the kind is %.255q", is))
@@ -128,8 +124,8 @@ func (k Kind[T]) Decode(m Message) (v T, err error) {
 	return v, nil
 }
 
-// Handle returns the entry for Mux that gives the jobs of k to h. A body that cannot be decoded is rejected, because it
-// would fail each time. It panics if h is nil or k has no valid Name.
+// Handle returns the Mux entry that passes jobs of this kind to h. Like the function Handle, it rejects a job that cannot be decoded. It
+// panics if h is nil or k.Name is invalid.
 func (k Kind[T]) Handle(h func(ctx context.Context, v T, d *Delivery) error) KindHandler {
 	if err := route.ValidateName("Kind.Name", k.Name); err != nil {
 		panic(k.describe(err))
@@ -149,17 +145,14 @@ func (k Kind[T]) codec() Codec[T] {
 
 func (k Kind[T]) describe(err error) error { return errorf("kind %.255q: %w", k.Name, err) }
 
-// Kind returns the Kind.Name of m, which is its KindHeader as text, or "" if it has none.
+// Kind returns the KindHeader of m as a string, or "" if there is none.
 func (m Message) Kind() string { return (*machine.Message)(&m).Kind() }
 
-// WithResult adapts a function that has a result for Kind.Handle or Handle. If h succeeds, its result is stored as JSON for
-// Broker.Status. For another encoding call Delivery.SetResult.
+// WithResult adapts a function that returns a result to Kind.Handle or Handle. If h succeeds, its result is stored as JSON for
+// Broker.Status. For another encoding, call Delivery.SetResult.
 //
-// A queue without Queue.Status stores no results. There the job is acked, its result is discarded, and Options.Logger gets
-// one warning for the queue.
-//
-// If the queue has a Status and the result cannot be stored, for example because it is longer than MaxResultBytes, the job
-// is rejected with that reason: a retry would repeat the work and end in the same way.
+// If the result cannot be stored, for example because it exceeds MaxResultBytes, the job is rejected, since a retry would repeat the work
+// and fail again. A queue without Queue.Status acks the job and discards the result, and one warning is logged per queue.
 func WithResult[T, R any](h func(ctx context.Context, v T, d *Delivery) (R, error)) func(context.Context, T, *Delivery) error {
 	return func(ctx context.Context, v T, d *Delivery) error {
 		r, err := h(ctx, v, d)
@@ -172,7 +165,7 @@ func WithResult[T, R any](h func(ctx context.Context, v T, d *Delivery) (R, erro
 		} else if err = d.SetResult(encoded); !errors.Is(err, ErrInvalid) {
 			return nil // after any other error the delivery is over, and Work reports that for the ack
 		}
-		// A result that is too long or cannot be encoded does no harm where none is stored. The empty result finds that out.
+		// A bad result is harmless if the queue stores none. Setting an empty result tests for that.
 		if !errors.Is(err, errNoStatus) && !errors.Is(d.SetResult(nil), errNoStatus) {
 			return Reject(err)
 		}
@@ -183,15 +176,15 @@ func WithResult[T, R any](h func(ctx context.Context, v T, d *Delivery) (R, erro
 	}
 }
 
-// Codec converts values of T to message bodies and back. Publishers and handlers use the same one, so that they agree.
+// Codec converts values of T to and from message bodies. Publishers and handlers must use the same Codec.
 type Codec[T any] interface {
-	// Encode returns the body for v, for Message.Body. The caller owns it.
+	// Encode returns the Message.Body for v. The caller owns the result.
 	Encode(v T) ([]byte, error)
-	// Decode returns the value in body, and does not keep body.
+	// Decode returns the value in body. It must not retain body.
 	Decode(body []byte) (T, error)
 }
 
-// JSON is the Codec of encoding/json.
+// JSON returns a Codec that uses encoding/json.
 func JSON[T any]() Codec[T] { return jsonCodec[T]{} }
 
 type jsonCodec[T any] struct{}
@@ -204,8 +197,7 @@ func (jsonCodec[T]) Decode(body []byte) (T, error) {
 	return v, err
 }
 
-// Handle makes a Handler from a function that takes a T. A body that cannot be decoded is rejected, because it would
-// fail each time.
+// Handle returns a Handler that decodes the body and calls h. It rejects a message that cannot be decoded, since retries would fail too.
 func Handle[T any](codec Codec[T], h func(ctx context.Context, v T, d *Delivery) error) Handler {
 	return func(ctx context.Context, d *Delivery) error {
 		v, err := codec.Decode(d.Body)

@@ -11,15 +11,13 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// This file has the calls on unacked deliveries: settling them, and reading and extending their deadlines.
+// Operations on unacked deliveries: ack, nack, reject, release, and the ack deadline.
 
-// settle settles the delivery, once.
 func (d *Delivery) settle(op string, v machine.Verdict, pause time.Duration, note string) error {
 	return d.describe(op, d.lease.Settle(v, pause, note))
 }
 
-// Deadline is when the message returns to its queue unless the delivery is settled or extended, as the broker's clock
-// shows it.
+// Deadline returns the ack deadline by the broker's clock. The delivery fails at that time unless it is settled or extended.
 func (d *Delivery) Deadline() time.Time {
 	if d.b == nil {
 		return time.Unix(0, 0)
@@ -28,15 +26,14 @@ func (d *Delivery) Deadline() time.Time {
 	return d.b.clock.TimeOf(d.lease.Deadline())
 }
 
-// Ack says that the message is done, and removes it.
+// Ack acknowledges the message, which removes it from the queue.
 func (d *Delivery) Ack() error { return d.settle("ack", machine.VerdictAck, 0, "") }
 
-// AckSync is Ack, and returns when that is durable: the message will not come back, whatever crashes. If the delivery
-// had been taken back before, the error is certain to be ErrStaleDelivery.
+// AckSync acks the message and waits until the ack is durable, so that no crash can cause a redelivery. If the broker had already ended the
+// delivery, AckSync always returns ErrStaleDelivery.
 //
-// If ctx ends while the ack is on its way the error matches ErrUnknownOutcome. If it ends earlier, before the call or
-// before the log has room, the error matches only ctx.Err(). Then nothing was sent to the log, and the delivery can
-// still be settled.
+// If ctx ends while the ack is in flight, the error matches ErrUnknownOutcome. If it ends before the ack is submitted to the log, the error
+// matches only ctx.Err(), and the delivery can still be settled.
 func (d *Delivery) AckSync(ctx context.Context) error {
 	return d.settleSync(ctx, "ack", machine.VerdictAck, "")
 }
@@ -49,20 +46,15 @@ func (d *Delivery) settleSync(ctx context.Context, op string, v machine.Verdict,
 	return d.describe(op, d.lease.Send(ctx, &backend.Settlement{Verdict: v, Note: note, Sync: true}))
 }
 
-// AckAndPublish acks the message and publishes ms in one commit: both happen, or neither. It returns when that is
-// durable.
+// AckAndPublish acks the message and publishes ms in one transaction, and returns when that is durable. ms may include the acked message,
+// modified or not, to process it again later or to return it to the queue where it died; see Message and Dedup.
 //
 // Errors:
 //
-//   - ErrStaleDelivery: the delivery was taken back before, and nothing is published.
-//   - An *AtomicError, see PublishAtomic: a message was refused. Nothing is acked, and the delivery can be tried again
-//     or settled in another way.
-//   - ErrNotAtomic: the messages go to a log other than that of this delivery's queue, or this message is in memory
-//     only and they are not.
-//   - ErrUnknownOutcome: both have happened, or neither, and then the message is redelivered.
-//
-// The acked message may itself be among ms, unchanged or changed: to process it again later, or to return it to the
-// queue where it died. See Message and Dedup.
+//   - ErrStaleDelivery: the broker had already ended the delivery. Nothing is published.
+//   - An *AtomicError: a message was refused, as by PublishAtomic. The delivery is still unsettled.
+//   - ErrNotAtomic: the messages go to a different log than the delivery's queue, or the acked message is transient and they are not.
+//   - ErrUnknownOutcome: either both happened, or neither did and the message will be redelivered.
 func (d *Delivery) AckAndPublish(ctx context.Context, ms ...Message) error {
 	if d.b == nil {
 		return d.describe("ack and publish", ErrUnknownDelivery)
@@ -74,14 +66,12 @@ func (d *Delivery) AckAndPublish(ctx context.Context, ms ...Message) error {
 	return d.describe("ack and publish", d.lease.AckAndPublish(ctx, d.b.backend, diedIn, plainMessages(ms)))
 }
 
-// SetResult leaves up to MaxResultBytes for Broker.Status. It copies result, which replaces an earlier one. The result is
-// stored in the same commit as the ack of this delivery: by Ack, AckSync, AckAndPublish, Inbox.Done, or a Handler that
-// returns nil. Subscription.AckUpTo and all other verdicts drop it.
+// SetResult attaches a copy of result to the job for Broker.Status, replacing any earlier result. It is stored atomically with the ack by
+// Ack, AckSync, AckAndPublish, Inbox.Done or a Handler that returns nil. Any other way of settling, including AckUpTo, drops it.
 //
-// While publishes get ErrDiskFull the ack is stored without its result, because acks are what frees the disk.
-// Options.Logger is told, at most once a minute.
+// While the disk is full, acks are stored without their results, because acks are what frees space. This is logged at most once a minute.
 //
-// Errors: an *InvalidError if result is too long or the queue has no Queue.Status; those of Ack if the delivery is over.
+// Errors: an *InvalidError if result exceeds MaxResultBytes or the queue has no Queue.Status; those of Ack if the delivery has ended.
 func (d *Delivery) SetResult(result []byte) error {
 	err := d.lease.Check()
 	switch {
@@ -99,11 +89,11 @@ func (d *Delivery) SetResult(result []byte) error {
 	return nil
 }
 
-// Nack says that the delivery failed. The message is ready again after the pause of Queue.Retry, at its old place or at
-// the end of its level (see Backoff.AtTail). If that was one failure more than Queue.MaxRetries allows it is dead.
+// Nack reports that the delivery failed. The message is retried after the backoff of Queue.Retry, or dead-lettered if it has exceeded
+// Queue.MaxRetries. It keeps its position in the queue unless Backoff.AtTail is set.
 func (d *Delivery) Nack() error { return d.settle("nack", machine.VerdictNack, -1, "") }
 
-// NackAfter is Nack with this pause instead of that of Queue.Retry, at most MaxDelay.
+// NackAfter is Nack with an explicit backoff of at most MaxDelay, which overrides Queue.Retry.
 func (d *Delivery) NackAfter(pause time.Duration) error {
 	if err := checkPause("pause", pause); err != nil {
 		return d.describe("nack", err)
@@ -111,14 +101,12 @@ func (d *Delivery) NackAfter(pause time.Duration) error {
 	return d.settle("nack", machine.VerdictNack, pause, "")
 }
 
-// Reject says that the message must not be tried again. It is dead, and goes where Queue.DeadLetter says. Its history
-// keeps the reason, up to 255 bytes.
+// Reject dead-letters the message without further retries; see Queue.DeadLetter. Death.Note keeps the first 255 bytes of reason.
 func (d *Delivery) Reject(reason string) error {
 	return d.settle("reject", machine.VerdictReject, 0, reason)
 }
 
-// Release returns the message without a failure. It is ready at its old place, at once or after a time of at most
-// MaxDelay.
+// Release requeues the message at its original position without counting a failure, after a delay of 0 to MaxDelay.
 func (d *Delivery) Release(after time.Duration) error {
 	if err := checkPause("after", after); err != nil {
 		return d.describe("release", err)
@@ -126,9 +114,8 @@ func (d *Delivery) Release(after time.Duration) error {
 	return d.settle("release", machine.VerdictRelease, after, "")
 }
 
-// Extend moves the deadline of the delivery to by from now, at most MaxAckDeadline. The ctx of a Handler that processes
-// it ends then, too, unless WorkOptions.Timeout ends it earlier. Extend may be called any number of times until the
-// delivery is settled.
+// Extend sets the ack deadline to now plus by, which is at most MaxAckDeadline. The deadline of the Handler's context moves too, unless
+// WorkOptions.Timeout ends it earlier. Extend can be called repeatedly until the delivery is settled.
 func (d *Delivery) Extend(by time.Duration) error {
 	if by <= 0 || by > MaxAckDeadline {
 		return d.describe("extend", engine.Invalid("by", "%v, must be more than 0 and at most %v", by, MaxAckDeadline))
@@ -138,14 +125,14 @@ func (d *Delivery) Extend(by time.Duration) error {
 
 func checkPause(field string, d time.Duration) error {
 	if d < 0 || d > MaxDelay {
-		return &InvalidError{Field: field, Reason: fmt.Sprintf("%v, must be 0 to %v", d, time.Duration(MaxDelay))}
+		return engine.Invalid(field, "%v, must be 0 to %v", d, time.Duration(MaxDelay))
 	}
 	return nil
 }
 
-// AckUpTo acks all unsettled deliveries of this subscription with a tag up to and including tag. 0 means all that were
-// returned so far. If no delivery with that tag was returned yet the error is ErrUnknownDelivery, and nothing is
-// settled. More than 2,048 deliveries are acked in steps, and the call waits for all but the last.
+// AckUpTo acks all unsettled deliveries of the subscription up to and including tag, or with tag 0 all that it has returned so far. For a
+// tag that it has not returned yet, the error is ErrUnknownDelivery and nothing is acked. More than 2,048 deliveries are acked in batches,
+// and the call waits for all but the last batch.
 func (s *Subscription) AckUpTo(tag uint64) error {
 	var err error
 	switch handed := s.handed.Load(); {

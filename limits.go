@@ -2,26 +2,26 @@ package bourse
 
 import "time"
 
-// Limits of every broker. Options can lower some of them, as noted there.
+// Limits and defaults. Options can lower some of the limits. docs/limits.md lists all of them, including those of a cluster.
 const (
-	MaxNameBytes     = 255       // of a name, routing key, binding key or message id
+	MaxNameBytes     = 255       // of a name, routing key, binding key or message ID
 	MaxHeaders       = 64        // per message
-	MaxHeaderBytes   = 64 << 10  // of a message's headers, encoded
-	MaxBodyBytes     = 128 << 20 // of a body; Options.MaxBodyBytes defaults to 16 MiB
-	MaxPriorities    = 256       // levels of a queue
-	MaxPrefetch      = 65535     // unacked deliveries of a subscription
-	MaxExchangeHops  = 64        // exchanges that one publish may visit, over bindings and alternates
-	MaxQueues        = 10_000    // of a broker
-	MaxExchanges     = 10_000    // of a broker
-	MaxBindings      = 100_000   // of a broker
-	MaxBindingBytes  = 64 << 20  // of all bindings of a broker: names, keys and headers, encoded
-	MaxDeclarations  = 250_000   // in one Declare or Delete
+	MaxHeaderBytes   = 64 << 10  // encoded size of a message's headers
+	MaxBodyBytes     = 128 << 20 // upper bound for Options.MaxBodyBytes
+	MaxPriorities    = 256       // priority levels per queue
+	MaxPrefetch      = 65535     // unacked deliveries per subscription
+	MaxExchangeHops  = 64        // exchanges that one publish may pass through, by bindings and alternates
+	MaxQueues        = 10_000    // per broker
+	MaxExchanges     = 10_000    // per broker
+	MaxBindings      = 100_000   // per broker
+	MaxBindingBytes  = 64 << 20  // encoded size of the names, keys and headers of all bindings
+	MaxDeclarations  = 250_000   // per Declare, Reconcile or Delete
 	MaxWeight        = 100       // of a binding to a ConsistentHash exchange
 	MaxAckDeadline   = 7 * 24 * time.Hour
 	MaxDelay         = 10 * 365 * 24 * time.Hour
-	DefaultRetries   = 20               // failures a message survives
-	DefaultDeadline  = 30 * time.Minute // for a delivery to be settled
-	DefaultBodyBytes = 16 << 20
+	DefaultRetries   = 20               // for Queue.MaxRetries
+	DefaultDeadline  = 30 * time.Minute // for Queue.AckDeadline
+	DefaultBodyBytes = 16 << 20         // for Options.MaxBodyBytes
 )
 
 // MaxGroupConcurrency is the maximum of Queue.GroupConcurrency, apart from NoLimit.

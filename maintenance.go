@@ -9,24 +9,20 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// Backup writes the contents of the broker, at one moment during the call, to w. The format is a tar archive, from
-// which Restore makes a directory. Everything that was confirmed before the call is in it, except transient messages.
-// Publishing and consuming go on meanwhile. Files of the log that Backup reads are kept until it returns, so with a
-// slow w they take space on the disk.
+// Backup writes a consistent snapshot of the running broker to w, as a tar archive for Restore. It contains everything that was confirmed
+// before the call, except transient messages. Publishing and consuming continue. Backup keeps the log segments that it reads until it
+// returns, so a slow w costs disk space.
 //
-// To a broker that opens the copy, the consumers of that moment look like a crashed process: their unacked messages are
-// ready again, with one more failure.
+// A restored broker behaves as after a crash: messages that were unacked are requeued, with one more failure.
 //
-// Backup verifies all data before it writes it. A message that is damaged on disk ends it with a *storage.CorruptError.
-// Browse shows which message that is, and after it is cancelled the rest can be backed up.
-//
-// Errors: a *storage.CorruptError, an *InvalidError if the Engine is not a local one, ErrClosed, ErrStorage, ctx.Err(),
-// or the error of w. Restore refuses what was written before the error.
+// Backup verifies all data, and fails with a *storage.CorruptError at a corrupt message. Find that message with Browse and Cancel it to
+// back up the rest. Other errors: an *InvalidError if the Engine is not local, ErrClosed, ErrStorage, ctx.Err() or the error of w. Restore
+// refuses the output of a failed backup.
 func (b *Broker) Backup(ctx context.Context, w io.Writer) error {
 	out := &backupWriter{ctx: b.guard.Shield(ctx), b: b, w: w} // a panic in ctx would leave the files of the log pinned
 	err := b.backend.Backup(out.ctx, out)
 	if out.err != nil {
-		err = out.err // with its identity
+		err = out.err // so that errors.Is finds it
 	}
 	if err != nil {
 		return errorf("backup: %w", err)
@@ -34,7 +30,7 @@ func (b *Broker) Backup(ctx context.Context, w io.Writer) error {
 	return nil
 }
 
-// backupWriter ends a backup when its context or its broker does, and keeps the error.
+// backupWriter stops a backup when its context ends or the broker closes, and keeps the original error.
 type backupWriter struct {
 	ctx context.Context
 	b   *Broker
@@ -57,13 +53,11 @@ func (o *backupWriter) Write(p []byte) (n int, err error) {
 
 var errBackup = errors.New("the backup cannot be written")
 
-// Restore creates a broker's directory from a Backup. dir must be empty or not exist. Restore verifies the checksums of
-// everything that it reads, and when it returns nil all data is durable. After an error or a crash dir is no valid
-// directory: if anything is left in it, NewBroker and Restore refuse it.
+// Restore creates a data directory from a Backup. dir must be empty or not exist. Restore verifies all checksums, and returns nil once the
+// data is durable. If an error or a crash leaves anything in dir, both NewBroker and Restore refuse the directory.
 //
-// Errors: ErrForeignDir if the backup is of a newer version; ErrDiskFull; or ErrStorage, which then also matches the
-// cause: a *storage.BackupError if the backup is damaged or incomplete, fs.ErrExist if dir is not empty, or the error
-// of from or of the disk.
+// Errors: ErrForeignDir for a backup of a newer version, ErrDiskFull, or ErrStorage. ErrStorage wraps the cause: a *storage.BackupError for
+// a corrupt or truncated backup, fs.ErrExist if dir is not empty, or the error of from or of the disk.
 func Restore(dir string, from io.Reader) error {
 	if err := local.StorageError(storage.Restore(storage.OS, dir, from)); err != nil {
 		return errorf("%w", err)
@@ -71,14 +65,13 @@ func Restore(dir string, from io.Reader) error {
 	return nil
 }
 
-// Compact shrinks the directory of the broker to about the size of its contents. An idle broker does that by itself as
-// far as it pays. Compact also copies files of which an eighth or more is garbage, and makes Close remove the files
-// that are prepared for new messages. Use it for a directory that will be archived, moved or no longer written to.
+// Compact shrinks the data directory to about the size of its contents, for example before you archive or move it. An idle broker compacts
+// by itself where that is worthwhile. Compact also rewrites segments that are at least one eighth garbage, and makes Close delete the
+// preallocated segments.
 //
-// Compact blocks until it is done, and needs space for a few files of the log meanwhile. The broker goes on working,
-// more slowly. After an error the directory is as good as before, and what was already compacted stays so. Errors: an
-// *InvalidError if the Engine is not a local one, ErrDiskFull, ErrClosed, ErrStorage, a *storage.CorruptError for data
-// that it could not copy, or ctx.Err().
+// Compact blocks until it is done, and needs free space for a few segments. The broker keeps running, more slowly. An error leaves the
+// directory intact, and keeps the progress so far. Errors: an *InvalidError if the Engine is not local, ErrDiskFull, ErrClosed, ErrStorage,
+// a *storage.CorruptError for data that cannot be copied, or ctx.Err().
 func (b *Broker) Compact(ctx context.Context) error {
 	if err := b.backend.Compact(ctx); err != nil {
 		return errorf("compact: %w", err)

@@ -13,24 +13,22 @@ import (
 	"github.com/boursemq/bourse/internal/pool"
 )
 
-// Middleware wraps a Handler, as in net/http. It is called once, when a Work starts. The Handler that it returns runs for
-// each message, and its result and its panics count as those of next would.
+// Middleware wraps a Handler, as in net/http. It is called once, when a Work starts. The Handler that it returns runs for each message, and
+// its results and panics are treated like those of next.
 type Middleware func(next Handler) Handler
 
-// MiddlewareChain is a list of Middleware, made by Chain. It never changes. WorkOptions has a pointer to one, and not the
-// list itself, so that options can be compared with ==.
+// MiddlewareChain is an immutable list of Middleware, created by Chain. WorkOptions holds a pointer to it so as to stay comparable.
 type MiddlewareChain struct{ all []Middleware }
 
-// Chain returns middleware for WorkOptions.Middleware. The first is the outermost: it gets a message first, and the result
-// last.
+// Chain combines middleware for WorkOptions.Middleware. The first is the outermost: it sees the message first and the result last.
 //
 //	opts := bourse.WorkOptions{Middleware: bourse.Chain(bourse.Logging(logger), bourse.Metrics(), withTenant)}
 func Chain(middleware ...Middleware) *MiddlewareChain {
 	return &MiddlewareChain{slices.Clone(middleware)}
 }
 
-// Wrap returns h within the middleware of c, so it is a Middleware itself. A nil c is empty. The result is nil if h or a
-// Middleware is nil, or if one returns nil.
+// Wrap applies the chain to h, and is itself a Middleware. A nil chain is empty. The result is nil if h is nil, or if a Middleware is nil
+// or returns nil.
 func (c *MiddlewareChain) Wrap(h Handler) Handler {
 	if c == nil {
 		return h
@@ -44,18 +42,18 @@ func (c *MiddlewareChain) Wrap(h Handler) Handler {
 	return h
 }
 
-// wrap is Wrap for a Work.
+// wrap is Wrap with an error in place of a panic or a nil result.
 func (b *Broker) wrap(c *MiddlewareChain, queue string, h Handler) (Handler, error) {
 	if err := b.guard.Call("a Middleware", queue, "", func() { h = c.Wrap(h) }); err != nil {
 		return nil, err
 	}
 	if h == nil {
-		return nil, engine.Invalid("WorkOptions.Middleware", "has one that is nil, or that returns nil")
+		return nil, engine.Invalid("WorkOptions.Middleware", "contains a Middleware that is nil or returns nil")
 	}
 	return h, nil
 }
 
-// clock is that of the broker of d, or the system's if a test has made d.
+// clock returns the broker's clock, or the system clock if a test constructed d.
 func (d *Delivery) clock() *clock.Keeper {
 	if d.b == nil {
 		return clock.New(nil, nil)
@@ -63,10 +61,10 @@ func (d *Delivery) clock() *clock.Keeper {
 	return d.b.clock
 }
 
-// errNoReturn is the result of a handler that has none. Work logs the panic itself, with its stack.
+// errNoReturn stands for the result of a handler that did not return. Work logs the panic and its stack.
 var errNoReturn = errors.New("the handler panicked, or ended its goroutine")
 
-// observed returns a Middleware that reports how each call has ended. j has what the delivery said before the call.
+// observed returns a Middleware that reports the outcome of each call. It reads the delivery first, since the handler may modify it.
 func observed(report func(ctx context.Context, j observation)) Middleware {
 	return func(next Handler) Handler {
 		return func(ctx context.Context, d *Delivery) error {
@@ -86,7 +84,7 @@ func observed(report func(ctx context.Context, j observation)) Middleware {
 
 // observation is one call of a handler.
 type observation struct {
-	b               *Broker // nil if a test has made the delivery
+	b               *Broker // nil if a test constructed the Delivery
 	queue, id, kind string
 	attempt         int
 	took            time.Duration
@@ -94,17 +92,16 @@ type observation struct {
 	end             pool.JobEnd
 }
 
-// Logging returns a Middleware that writes one record for each call of a handler, when it has returned. The record says
-// what has happened to the job, also if the handler has settled the delivery itself:
+// Logging returns a Middleware that logs the outcome of each handler call, even if the handler settled the delivery itself:
 //
-//   - "job done" at Info: it was acked.
-//   - "job failed" at Warn: it was nacked or rejected, or missed its deadline.
-//   - "job released" at Info: it was requeued without a failure, by Delivery.Release or because the Work stops.
-//   - "job aborted" at Info: Broker.Abort or Cancel has removed it.
-//   - "job put back" at Debug: Mux does not know its kind.
+//   - "job done" at Info: acked.
+//   - "job failed" at Warn: nacked, rejected or past its ack deadline.
+//   - "job released" at Info: requeued without a failure, by Delivery.Release or because the Work is stopping.
+//   - "job aborted" at Info: removed by Broker.Abort or Cancel.
+//   - "job put back" at Debug: requeued because Mux has no handler for its kind.
 //
-// The attributes are queue, kind, id, attempt, took and, if there is an error, err. A nil logger is slog.Default. It is
-// called on the goroutine of the handler, with its ctx.
+// The attributes are queue, kind, id, attempt, took and, after an error, err. A nil logger means slog.Default. The logger is called on the
+// handler's goroutine with the handler's context, after the handler returns.
 func Logging(logger *slog.Logger) Middleware {
 	return observed(func(ctx context.Context, j observation) {
 		level, text := slog.LevelInfo, "job done"
@@ -130,11 +127,11 @@ func Logging(logger *slog.Logger) Middleware {
 	})
 }
 
-// Timeout returns a Middleware that ends the ctx of a handler with context.DeadlineExceeded after limit, by the clock of
-// the broker. Unlike WorkOptions.Timeout it can wrap one handler of a Mux, and leaves out the time of middleware before it.
+// Timeout returns a Middleware that ends the handler's context with context.DeadlineExceeded after limit, by the broker's clock. Unlike
+// WorkOptions.Timeout, it can wrap a single handler of a Mux, and excludes the time spent in outer middleware.
 //
-// It extends the delivery as WorkOptions.Timeout does, if Queue.AckDeadline is too short. A shorter WorkOptions.Timeout
-// still ends the ctx. A Message.Timeout overrides it, and a limit of 0 or less is none.
+// It extends a short ack deadline as WorkOptions.Timeout does. A shorter WorkOptions.Timeout still applies, and Message.Timeout overrides
+// limit. A limit of 0 or less means no timeout.
 func Timeout(limit time.Duration) Middleware {
 	return func(next Handler) Handler {
 		return func(ctx context.Context, d *Delivery) error {
@@ -146,8 +143,8 @@ func Timeout(limit time.Duration) Middleware {
 	}
 }
 
-// Metrics returns a Middleware that counts the results and times of handlers by queue and kind. Activity.Kinds has the
-// figures, and admin.Metrics writes them for Prometheus. Those of whole queues are there without it.
+// Metrics returns a Middleware that records the outcomes and run times of handlers per queue and kind. Read them from Activity.Kinds, or
+// export them to Prometheus with admin.Metrics. Per-queue metrics do not need this middleware.
 func Metrics() Middleware {
 	return observed(func(_ context.Context, j observation) {
 		if j.b != nil {

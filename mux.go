@@ -10,27 +10,21 @@ import (
 	"github.com/boursemq/bourse/engine"
 )
 
-// KindHandler is the Handler of one kind, for Mux. Kind.Handle makes a typed one.
+// KindHandler is the Mux entry for one kind. Kind.Handle creates a typed one.
 type KindHandler struct {
-	Kind    string // a Kind.Name; "" stands for the messages that have no kind
+	Kind    string // a Kind.Name, or "" for messages without a kind
 	Handler Handler
 }
 
-// Mux returns a Handler that gives each message to the handler of its kind. It panics if a kind has two handlers, or a
-// handler is nil.
+// Mux returns a Handler that dispatches each message to the handler for its kind. It panics if a handler is nil or a kind has two.
 //
-// A message of another kind is put back for a process that knows it, such as a newer release of the program. So is a
-// message without a kind, unless there is a handler for "". That is no failure, however often it happens. Options.Logger
-// is told once of each such kind in each queue, and the error is ErrUnknownKind. The delivery is settled by then, so no
-// Middleware can ack it by mistake.
+// A message without a matching handler is requeued for a process that knows its kind, such as a newer release. This never counts as a
+// failure, and is logged once per kind and queue. The Handler returns ErrUnknownKind after it has settled the delivery, so that no
+// Middleware can ack the message by mistake.
 //
-// If another consumer has room, a Work stands aside for a fifth of a second, so that the message goes there whatever
-// their priorities. It does that at most once a second. Otherwise the message pauses, and those behind it go on: at first
-// for up to 100 ms, and twice as long each time, up to 30 s. The pauses are longer if such messages would take more
-// than a third of a consumer's time or of Queue.Rate, or more than 100 a second would come back.
-//
-// Meanwhile its TTL runs and its group waits for it. With Queue.SingleActiveConsumer it waits until a process that knows
-// its kind is the active one.
+// The message goes to another consumer if one has room, regardless of consumer priorities. Otherwise it backs off for 100 ms or less at
+// first, doubling up to 30 s, or longer if there are many such messages. Meanwhile other messages pass it, but its TTL runs and it blocks
+// its group. See "Unknown kinds" in docs/jobs.md for the details.
 func Mux(handlers ...KindHandler) Handler {
 	byKind := make(map[string]Handler, len(handlers))
 	for _, h := range handlers {
@@ -47,7 +41,7 @@ func Mux(handlers ...KindHandler) Handler {
 		if h := byKind[kind]; h != nil {
 			return h(ctx, d)
 		}
-		if d.b != nil { // otherwise a test has made d
+		if d.b != nil { // otherwise a test constructed d
 			d.b.unknownKinds.tell(d.b.log, d.Queue, kind, d.ID)
 			d.lease.ReleaseUnknownKind(ctx, d.b.clock, max(d.Deliveries-d.Failures, 1))
 		}
@@ -55,21 +49,20 @@ func Mux(handlers ...KindHandler) Handler {
 	}
 }
 
-// unknownKinds is the kinds that the log was told of. It forgets none, or a stream of new names would fill the log.
+// unknownKinds is the set of unknown kinds that were logged. It never evicts, or a stream of new names would flood the log.
 type unknownKinds struct {
 	mu   sync.Mutex // guards told; leaf lock
 	told map[queueKind]bool
 }
 
-// queueKind is a kind in a queue.
 type queueKind struct{ queue, kind string }
 
-// queueKindOf makes kind a name of valid text, which shares no memory with a delivery.
+// queueKindOf returns a key with a bounded, valid UTF-8 kind, which shares no memory with a delivery.
 func queueKindOf(queue, kind string) queueKind {
 	return queueKind{strings.Clone(queue), strings.Clone(strings.ToValidUTF8(kind[:min(len(kind), MaxNameBytes)], "?"))}
 }
 
-// mostUnknownKinds is how many kinds a broker tells of.
+// mostUnknownKinds limits the number of kinds that a broker logs.
 const mostUnknownKinds = 1000
 
 func (u *unknownKinds) tell(log *slog.Logger, queue, kind, id string) {

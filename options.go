@@ -2,7 +2,6 @@ package bourse
 
 import (
 	"errors"
-	"fmt"
 	"log/slog"
 	"time"
 
@@ -11,91 +10,71 @@ import (
 	"github.com/boursemq/bourse/internal/logging"
 )
 
-// Options are the settings of a broker. The zero value is a broker in memory.
+// Options configure a broker. The zero value is an in-memory broker.
 type Options struct {
-	// Dir is the data directory. It is created if it does not exist. Empty: in memory only. The broker keeps the
-	// directory open, so it stays in the directory that it found, whatever happens to the path later.
+	// Dir is the data directory, which is created if necessary. If it is empty, the broker runs in memory. The broker keeps using the
+	// directory that it opened, even if the path later refers to another.
 	Dir string
-	// DirWait is how long NewBroker waits while another broker, of this process or of another one, has Dir open. In a
-	// rolling deploy the new process starts before the old one has ended, so set it to a little more than the old one
-	// takes to stop. If this time or the context of NewBroker ends first, the error is ErrDirInUse. Default: it does
-	// not wait.
+	// DirWait is how long NewBroker waits for another broker to release Dir before it fails with ErrDirInUse, as it also does if its
+	// context ends. The default is not to wait. For rolling deploys, set it a little above the old process's shutdown time.
 	DirWait time.Duration
-	// Engine stores what the broker holds. Nil: a local log in Dir. It cannot be set together with Dir. The broker
-	// closes it.
+	// Engine is the storage to use instead of a local log, such as a cluster node. It cannot be combined with Dir. The broker closes it.
 	Engine Engine
 
-	// Preallocate is how many bytes of log the broker keeps prepared on disk. Prepared files are written with zeros in
-	// the background, and are reused when their messages are gone. Writing to prepared space costs about half as much
-	// as growing a file, so it pays where bursts must be confirmed fast. Checkpoints become less frequent, and an open
-	// may have to replay a quarter of this. Default 32 MiB, at most 64 GiB. No effect in memory or with an Engine.
+	// Preallocate is the number of bytes of log to preallocate: 32 MiB by default, at most 64 GiB. Segments are zero-filled in the
+	// background and reused once drained. Writing to them costs about half as much as growing a file, which speeds up confirms during
+	// bursts. A higher value makes checkpoints rarer, and recovery may replay a quarter of it. It has no effect in memory or with an
+	// Engine.
 	Preallocate int64
 
-	// MinFreeDisk is how many bytes of the disk stay free, in addition to the space for a checkpoint as large as the
-	// last one. While less is free, whatever uses the space, publishes and declarations get ErrDiskFull, as a
-	// *storage.LowDiskError with the figures. Deliveries, acks, deletions and declarations that change nothing go on. So a
-	// broker can always be drained, and other programs are not starved. NewBroker returns the same error if Dir has no data yet.
+	// MinFreeDisk is the number of bytes to keep free, in addition to the size of the last checkpoint. Below that, whoever uses the space,
+	// publishes and declarations fail with ErrDiskFull, as a *storage.LowDiskError. So does NewBroker if Dir has no data yet. Deliveries,
+	// acks, deletions and declarations that change nothing still work, so the backlog can always be drained. Free space is checked once per
+	// 16 MiB segment and at each refusal, so publishing resumes as soon as there is space.
 	//
-	// Free space is checked once for each file of the log, of 16 MiB, and at each refusal, so publishes work again as
-	// soon as there is space. Default 64 MiB, which is the most that acks alone write between two checkpoints of a
-	// small state. Negative: none; publishes are refused when the disk is full, and then draining the broker may need
-	// space from elsewhere. No effect in memory, with an Engine (see replicate.Config.MinFreeDisk), and on systems that
-	// do not report free space.
+	// The default is 64 MiB, the most that acks alone write between two checkpoints of a small state. A negative value reserves nothing:
+	// publishes fail when the disk is full, and draining may then require freeing other space. MinFreeDisk has no effect in memory, with an
+	// Engine (see replicate.Config.MinFreeDisk), or on systems that do not report free space.
 	MinFreeDisk int64
 
-	// Compression says which bodies are stored compressed. No effect in memory.
+	// Compression determines whether bodies are stored compressed. It has no effect in memory.
 	Compression Compression
 
-	// MemoryLimit is how many bytes of memory the broker may use for what grows with messages: the cache of the log,
-	// unconfirmed publishes, an entry for each waiting message, the bodies of transient messages, and remembered IDs.
-	// The minimum is 8 MiB.
+	// MemoryLimit bounds the memory that grows with the number of messages: the log cache, unconfirmed publishes, an index entry per
+	// waiting message, the bodies of transient messages, and remembered IDs. It excludes the log of an in-memory broker and the caches of
+	// an Engine. The default is 512 MiB, enough for a backlog of nine million plain messages or seven million requeued ones, and the
+	// minimum is 8 MiB. "Memory" in docs/running.md has the cost per message, and Stats.Memory the current usage.
 	//
-	// A waiting durable message takes about 50 bytes, and about 15 in a deep queue, wherever its body is. If a consumer
-	// has returned it, it takes 60. If it has a group, a delay or a TTL of its own it takes some 100 more, and a group
-	// takes 150. So the default of 512 MiB is enough for nine million plain messages, or seven million that were
-	// returned, beside a cache of 32 MiB. Memory comes in blocks for 128 messages, at each priority level: the first
-	// message there takes 5 KiB.
+	// The broker applies backpressure when messages use about 6/7 of the limit. Blocked publishers resume, in order, once consumers have
+	// freed 1/8 of the limit. If the context of a publish ends first, the error is ErrMemoryFull.
 	//
-	// Publishers block once all but about a seventh of the limit is used by messages. They continue, in order, when
-	// consumers have freed an eighth of the limit. If the context of a publish ends first, the error is ErrMemoryFull.
-	//
-	// Operations that free memory, such as acks, deliveries and dead-lettering, never block on this limit. Neither do
-	// AckAndPublish, schedules and replays, and what they add may exceed the limit. A handler that publishes blocks
-	// like any other publisher, and holds its delivery meanwhile: let it ack first, or use AckAndPublish. See
-	// Stats.Memory.
-	//
-	// The log of a broker without Dir is not counted, because it takes the place of a disk. With an Engine this limit
-	// covers the broker alone; caches are the engine's own.
+	// Acks, deliveries, dead-lettering and other operations that free memory never block. Neither do AckAndPublish, schedules and Replay,
+	// which may exceed the limit. A handler that publishes does block, while it holds its delivery: ack first, or use AckAndPublish.
 	MemoryLimit int64
 
-	// ScheduleWait is how long after the start the stored schedules wait for the program to declare them. So a schedule
-	// that a new release changes or removes does not run once more by its old definition. Default DefaultScheduleWait,
-	// 10 seconds; at most MaxDelay. With NoWait, schedules run as soon as the broker is open.
+	// ScheduleWait is how long stored schedules are held after a start, so that a new release can change or remove a schedule before its
+	// old definition runs again. The default is DefaultScheduleWait and the maximum MaxDelay. NoWait disables the hold.
 	//
-	// The wait of a schedule ends when a Declare, Update or Reconcile that names it succeeds. Until then its runs are
-	// held: those that were missed, and those that become due meanwhile. Afterwards CatchUp treats each run as it would
-	// have without the wait. Runs that are still held at Close count as missed at the next start.
+	// A successful Declare, Update or Reconcile ends the hold of each schedule that it names. CatchUp then treats the held runs, whether
+	// missed before the start or due since, as if there had been no hold. Runs that are still held at Close count as missed.
 	//
-	// In a cluster the time counts from when this node has joined, and matters only while the node runs the schedules
-	// (ClusterStats.Leader). A call at another node ends the wait of the schedules that it creates or changes.
+	// In a cluster the time counts from when this node joined, and matters only while it runs the schedules (ClusterStats.Leader). A call
+	// on another node ends the hold of the schedules that it creates or changes.
 	ScheduleWait time.Duration
 
-	// Clock is the time for everything that waits. Nil: the system's clock. Tests can use a TestClock.
+	// Clock is the time source for all timers. The default is the system clock, and tests can use a TestClock.
 	Clock Clock
 
-	// Logger receives what an operator should know: deaths of messages at Warn, failures at Debug. Nil: nothing is
-	// logged.
+	// Logger receives events for operators, such as dead letters at Warn and failed deliveries at Debug. Nil disables logging.
 	//
-	// The handler is called on a goroutine of its own, so it may block, and may use the broker, which never waits for
-	// it. Up to 1,024 records wait. If more come than the handler takes they are dropped, and counted in
-	// Stats.LogDropped and in a record. NewBroker and Close return when the handler has taken all earlier records, but
-	// wait at most one second for a single record and ten seconds in all.
+	// Its handler runs on a separate goroutine, so it may block or call the broker. Up to 1,024 records are buffered. Further records are
+	// dropped, counted in Stats.LogDropped and reported in a later record. NewBroker and Close flush the buffer, but wait at most one
+	// second per record and ten seconds in total.
 	Logger *slog.Logger
 
-	// Limits. 0 is the default, which is also the maximum unless the field says otherwise. Publishes that wait for room
-	// in a full queue (see Block) are counted separately, against the same MaxPending and MaxPendingBytes, so they do
-	// not block publishes to other queues.
-	MaxPending      int   // unconfirmed publishes, then publishers block; default 10,000, at most 1,000,000
+	// Limits. 0 selects the default, which is also the maximum unless another is given. Publishes that are blocked on a full queue (see
+	// Block) have a separate budget of MaxPending and MaxPendingBytes, so they do not block publishes to other queues.
+	MaxPending      int   // unconfirmed publishes before publishers block; default 10,000, at most 1,000,000
 	MaxPendingBytes int64 // the same for their bodies; default 64 MiB, at most 1 GiB; a single message always fits
 	MaxBodyBytes    int   // of one message; default DefaultBodyBytes, at most MaxBodyBytes
 	MaxQueues       int   // default 10,000
@@ -103,14 +82,14 @@ type Options struct {
 	MaxSchedules    int   // default 1,000
 }
 
-// withDefaults returns the options completed, or an *InvalidError.
+// withDefaults validates the options and fills in the defaults.
 func (o Options) withDefaults() (Options, error) {
 	if o.Dir != "" && o.Engine != nil {
 		return o, &InvalidError{Field: "Options.Engine", Reason: "set together with Dir"}
 	}
 	limit := func(field string, v *int, def, most int) error {
 		if *v < 0 || *v > most {
-			return &InvalidError{Field: field, Reason: fmt.Sprintf("%d, must be 0 to %d", *v, most)}
+			return engine.Invalid(field, "%d, must be 0 to %d", *v, most)
 		}
 		if *v == 0 {
 			*v = def
@@ -163,16 +142,14 @@ const (
 	maxPreallocate      = 64 << 30
 )
 
-// Compression says which bodies a broker stores compressed. It applies to what this broker writes to its log; every
-// broker can read both kinds. Queue.MaxBytes, Options.MaxBodyBytes and Stats count bodies as they were published.
+// Compression determines whether a broker compresses the bodies that it writes to its log. Every broker reads both forms. Queue.MaxBytes,
+// Options.MaxBodyBytes and Stats count uncompressed sizes.
 type Compression uint8
 
 const (
-	// CompressAuto compresses bodies of 2 KiB or more with S2, and stores the result if it is at least an eighth
-	// smaller. Data that does not compress is detected early. This is the default. The log of text and JSON is a
-	// quarter to a half as large, and publishers are faster on disks that write less than about 500 MB a second.
+	// CompressAuto, the default, compresses bodies of 2 KiB or more with S2 if that saves at least an eighth, and gives up early on
+	// incompressible data. Text and JSON shrink to 25–50%, which raises throughput on disks that write less than about 500 MB/s.
 	CompressAuto Compression = iota
-	// CompressOff stores bodies as they are. It is for disks that write faster than the processor compresses, if space
-	// does not matter.
+	// CompressOff stores bodies unchanged. Use it if the disk writes faster than the CPU compresses and space does not matter.
 	CompressOff
 )

@@ -2,21 +2,16 @@ package bourse
 
 import "time"
 
-// Fairness gives the lower levels of a priority queue a share of the deliveries. The zero value is strict priority: a
-// level is served only while all levels above it are empty.
-//
-// Both rules compare the first message of each level. That is the one that arrived first or, with groups, the first
-// message of the group whose turn it is.
+// Fairness protects the lower levels of a priority queue from starvation. The zero value is strict priority: a level is served only while
+// all higher levels are empty. Both rules look at the head of each level, which is its oldest message or, with message groups, the first
+// message of the next group in the rotation.
 type Fairness struct {
-	// LowerOneIn gives every LowerOneIn-th delivery of the queue to the next lower level that is not empty, whatever
-	// waits above it. Levels further down get nothing by this rule; use Aging for them. 0 (default): off; else 2 to
-	// MaxLowerOneIn.
+	// LowerOneIn gives one in every LowerOneIn deliveries to the next lower non-empty level. Levels below that one gain nothing; use Aging
+	// for them. The range is 2 to MaxLowerOneIn, and the default, 0, is off.
 	LowerOneIn int
-	// Aging raises a message by one level, up to the highest, each time that it has been in the queue for this long,
-	// delays included. Among messages that reach the same level the one that arrived first goes first.
-	//
-	// So the longest wait is limited: after (Priorities-1-level)*Aging a message is at the top, and only messages that
-	// arrived before it, and the deliveries of LowerOneIn, still go first. 0 (default): off; at most MaxDelay.
+	// Aging raises a message by one level for each such period that it has been in the queue, including delays. Within a level the oldest
+	// message goes first. After (Priorities-1-level) × Aging a message is at the highest level, where only older messages and the
+	// deliveries of LowerOneIn precede it. The maximum is MaxDelay, and the default, 0, is off.
 	Aging time.Duration
 }
 

@@ -9,45 +9,40 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Publish routes m, and returns when every queue that it was routed to has stored it durably. As in AMQP, a message
-// that no queue gets is dropped unless it is Mandatory. If you know the name of the queue use Enqueue instead. A job of
-// a Kind that is addressed to a queue is never dropped: if the queue does not exist, the error is ErrNotFound.
+// Publish routes m and waits for the confirm, which means that every queue it was routed to has stored it durably. As in AMQP, an
+// unroutable message is dropped silently; Message.Mandatory describes the exceptions. To publish to a queue by name, use Enqueue.
 //
-// Publish blocks while Options.MaxPending, MaxPendingBytes or MemoryLimit is reached, and while a queue is full whose
-// Overflow is Block.
+// Publish blocks (backpressure) while Options.MaxPending, MaxPendingBytes or MemoryLimit is reached, or a queue with Block is full.
 //
-// An error that matches ErrUnknownOutcome means that m may or may not be stored, so publish it again with the same
-// Message.ID. That is so if ctx ended or the log failed while m was on its way, or if only some of the queues took it
-// where each queue has its own log.
+// Errors:
 //
-// A *RejectedError names the queues that refused m. The other queues, if there are any, have stored it.
-//
-// After any other error m is not stored: ErrUnroutable, ErrNotFound, ErrNoExchange, ErrTooMany (see MaxExchangeHops), an
-// *InvalidError, ErrDiskFull, ErrMemoryFull with ctx.Err(), ErrClosed, ErrStorage, ErrNotLeader, ErrQueueGone or
-// ctx.Err().
+//   - ErrUnknownOutcome: m may or may not be stored, so retry with the same Message.ID. Either ctx ended or the log failed while m was in
+//     flight, or its queues have separate logs and only some stored it.
+//   - A *RejectedError: the queues that it names refused m, and any others stored it.
+//   - Any other error: m is not stored. These are ErrUnroutable, ErrNotFound, ErrNoExchange, ErrTooMany (see MaxExchangeHops), an
+//     *InvalidError, ErrDiskFull, ErrMemoryFull, ErrClosed, ErrStorage, ErrNoQuorum, ErrNotLeader, ErrQueueGone and ctx.Err().
 func (b *Broker) Publish(ctx context.Context, m Message) error {
 	_, err := b.backend.Publish(ctx, machine.Message(m))
 	return err
 }
 
-// PublishAsync is Publish without the wait for durability. The Confirm is never nil, and has the error if m is refused.
-// The Confirms of one goroutine's publishes to the same queues are done in order.
+// PublishAsync is Publish without waiting for the confirm. The Confirm is never nil, and reports all errors. The Confirms of one
+// goroutine's publishes to the same queues complete in order.
 //
-// PublishAsync blocks only while Options.MaxPending, MaxPendingBytes or MemoryLimit is reached, until ctx ends. In a
-// cluster it also blocks to ask the other nodes before it says that no queue gets m.
+// PublishAsync blocks, until ctx ends, while Options.MaxPending, MaxPendingBytes or MemoryLimit is reached. In a cluster it also blocks to
+// check with the other nodes before it treats m as unroutable.
 //
-// Publishes that wait for room in a full queue, whose Overflow is Block, are counted separately: at Options.MaxPending
-// of them, further publishes to full queues block, and no others. Those that wait stay until they are stored, even if
-// ctx ends.
+// A publish to a full queue with Block stays pending until it is stored, even if ctx ends. Once Options.MaxPending of those are waiting,
+// further publishes to full queues block, and other publishes do not.
 func (b *Broker) PublishAsync(ctx context.Context, m Message) *Confirm {
 	return (*Confirm)(b.backend.PublishAsync(ctx, machine.Message(m)))
 }
 
-// PublishBatch publishes all messages of ms in order, and waits once for all of them. If any of them is not stored, or
-// may not be, the error is a *BatchError with the outcome of each message as Publish would return it.
+// PublishBatch publishes ms in order and waits for all confirms. Unlike PublishAtomic, it has a separate outcome for each message. Unless
+// all are confirmed, it returns a *BatchError with the error that Publish would have returned for each.
 //
-// If ctx ends first, messages that are confirmed by then have a nil error and refused ones their refusal. All others
-// have an error that matches ErrUnknownOutcome and ctx.Err(): publish these again, with the same Message.ID.
+// If ctx ends first, the errors of the messages that are neither confirmed nor refused match ErrUnknownOutcome and ctx.Err(). Retry those
+// with the same Message.ID.
 func (b *Broker) PublishBatch(ctx context.Context, ms []Message) error {
 	if len(ms) == 0 {
 		return nil
@@ -58,18 +53,14 @@ func (b *Broker) PublishBatch(ctx context.Context, ms []Message) error {
 	return nil
 }
 
-// Enqueue puts m into the queue of that name, and returns its Message.ID: that of m, or the one that the broker
-// generated. It returns when the queue has stored m durably.
+// Enqueue publishes m directly to the named queue, waits for the confirm and returns the Message.ID, which is generated if m has none. It
+// overrides Exchange and RoutingKey with the default exchange and the queue's name, so a delivered message can be forwarded as it is.
 //
-// Errors are those of Publish, with one exception. If there is no such queue Publish drops the message, as AMQP does,
-// while Enqueue returns ErrNotFound with the name. If the error matches ErrUnknownOutcome the id is returned too, so
-// that the call can be repeated with it (see Dedup), or Find can tell whether m is in the queue.
+// Errors are those of Publish, and ErrNotFound if the queue does not exist. With ErrUnknownOutcome the ID is returned too, so that you can
+// retry with it (see Dedup) or look for the message with Find.
 //
-// The queue gets m whatever its Exchange and RoutingKey say, so a message that was delivered from elsewhere can be
-// passed on as it is. In a delivery these fields are the default exchange and the name of the queue.
-//
-// For the same effect with PublishAsync, PublishBatch, PublishAtomic and Delivery.AckAndPublish, set RoutingKey to the
-// name of the queue and Mandatory to true. A wrong name is then ErrUnroutable. The result of Kind.Message needs neither.
+// To address a queue with PublishAsync, PublishBatch, PublishAtomic or AckAndPublish, set RoutingKey to its name and Mandatory to true. A
+// wrong name then fails with ErrUnroutable. The result of Kind.Message needs neither.
 func (b *Broker) Enqueue(ctx context.Context, queue string, m Message) (id string, err error) {
 	m.Exchange, m.RoutingKey, m.Mandatory = "", queue, true
 	made, err := b.backend.Publish(ctx, machine.Message(m))
@@ -85,21 +76,20 @@ func (b *Broker) Enqueue(ctx context.Context, queue string, m Message) (id strin
 	return made.String(), err
 }
 
-// Confirm is the outcome of a PublishAsync, which may still be to come. Its methods may be called concurrently.
+// Confirm is the future outcome of a PublishAsync. It is safe for concurrent use.
 type Confirm backend.Confirm
 
 // Done returns a channel that is closed once the outcome is known.
 func (c *Confirm) Done() <-chan struct{} { return (*backend.Confirm)(c).Done() }
 
-// Err returns the outcome once Done is closed, and nil before. The outcome is nil if the message is stored durably in
-// every queue it was routed to, or if it was dropped as unroutable (see Message.Mandatory).
+// Err returns the outcome once Done is closed, and nil before. A nil outcome means that the message is durable in every queue that it was
+// routed to, or was dropped as unroutable (see Message.Mandatory).
 func (c *Confirm) Err() error {
 	_, err := (*backend.Confirm)(c).Outcome()
 	return err
 }
 
-// Wait blocks until the outcome is known, and returns it as Err does. If ctx ends first the error matches
-// ErrUnknownOutcome and ctx.Err().
+// Wait blocks until the outcome is known and returns it. If ctx ends first, the error matches ErrUnknownOutcome and ctx.Err().
 func (c *Confirm) Wait(ctx context.Context) error {
 	if known, err := (*backend.Confirm)(c).Outcome(); known {
 		return err
@@ -110,27 +100,19 @@ func (c *Confirm) Wait(ctx context.Context) error {
 	return c.Err()
 }
 
-// Limits of a PublishAtomic and of an AckAndPublish. The messages of one call are one record of the log, and reading
-// any of them reads the whole record.
+// Limits of PublishAtomic and AckAndPublish. The messages of a call form one log record, which is read whole for each of them.
 const (
 	MaxAtomicMessages = 255
-	MaxAtomicBytes    = 4 << 20 // of all messages together, as they are stored; a single message may be larger
+	MaxAtomicBytes    = 4 << 20 // total size as stored; a call with a single message may exceed it
 )
 
-// PublishAtomic publishes all messages of ms or none, in one commit. They become durable and visible to consumers
-// together, and after a crash either all are there or none. Within each queue they are in the order of ms.
-// PublishBatch, in contrast, has a separate outcome for each message.
+// PublishAtomic publishes ms in one transaction. The messages become durable and visible together, or not at all, even in a crash. Each
+// queue receives its messages in the order of ms. Unroutable messages are refused or dropped as by Publish. The call never waits for room
+// in a full queue, even with Block, and takes free room ahead of blocked publishes.
 //
-// If one message is refused the error is an *AtomicError, which names it and matches the reason: an *InvalidError,
-// ErrUnroutable, ErrNotFound, ErrNoExchange or ErrQueueFull. PublishAtomic does not wait for room in a full queue, even if
-// Queue.Overflow is Block, and takes free room ahead of the publishes that wait. A message that no queue gets is refused,
-// or dropped and counted, as by Publish.
-//
-// Other errors are about all messages together: an *InvalidError if they exceed MaxAtomicMessages or MaxAtomicBytes;
-// ErrNotAtomic if their queues do not share one log, because some are transient or, in a cluster, they are not of one
-// Queue.AtomicSet; and those of Publish.
-//
-// ErrUnknownOutcome means that either all or none are stored: try again with the same Message.IDs.
+// If one message is refused, the error is an *AtomicError that identifies it and matches the cause: an *InvalidError, ErrUnroutable,
+// ErrNotFound, ErrNoExchange or ErrQueueFull. Other errors concern the whole call: an *InvalidError above MaxAtomicMessages or
+// MaxAtomicBytes, ErrNotAtomic, and the errors of Publish. After ErrUnknownOutcome all or none are stored: retry with the same IDs.
 func (b *Broker) PublishAtomic(ctx context.Context, ms []Message) error {
 	if err := b.backend.PublishAtomic(ctx, plainMessages(ms)); err != nil {
 		return errorf("publish %d messages atomically: %w", len(ms), err)

@@ -8,106 +8,90 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Queue holds messages until they are acked. The zero value of every field is its default.
+// Queue declares a queue, which stores messages until they are acked. The zero value of each field selects its default.
 type Queue struct {
 	Name string
-	// Priorities is the number of priority levels, 1 (default) to MaxPriorities. A message of priority p waits at level
-	// min(p, Priorities-1). The highest level is delivered first.
+	// Priorities is the number of priority levels, from 1 (the default) to MaxPriorities. A message with priority p waits at level min(p,
+	// Priorities-1). The highest level is delivered first.
 	Priorities int
-	// Fairness gives lower levels a share of the deliveries. Default: strict priority.
+	// Fairness gives lower levels a share of the deliveries. The default is strict priority.
 	Fairness Fairness
-	// BumpOnRedelivery raises a message by one level, up to the highest, with each failure that it survives. At the new
-	// level it waits at its place by arrival. Message.Priority, which a dead-letter queue uses, stays as it was.
+	// BumpOnRedelivery raises a message by one level, up to the highest, with each retry. It is ordered by arrival within the new level.
+	// Message.Priority, which a dead-letter queue uses, does not change.
 	BumpOnRedelivery bool
-	// MaxMessages limits how many messages wait here: those that are ready, delayed, or dead and not yet in their
-	// dead-letter queues. Unacked messages do not count, and may return even if the queue is at its limit. Default: no
-	// limit.
+	// MaxMessages limits the queue length: the number of ready, delayed and dying messages. Unacked messages do not count, and can be
+	// requeued even if the queue is full. The default is no limit.
 	MaxMessages int64
-	// MaxBytes limits the same messages by their size in the log before compression: body, headers, names, and up to
-	// sixty bytes for each message. A message that is larger than the limit by itself is refused. A duplicate may
-	// replace a smaller message, see Dedup. Default: no limit.
+	// MaxBytes limits the same messages by uncompressed size: body, headers, names and up to 60 bytes of overhead each. A message that
+	// alone exceeds the limit is refused. A duplicate may replace a smaller message; see Dedup. The default is no limit.
 	MaxBytes int64
-	// Overflow says what happens to a publish for which there is no room. Default RejectPublish.
+	// Overflow determines what happens to a publish when the queue is full. The default is RejectPublish.
 	Overflow Overflow
-	// MaxRetries is how many failures a message survives; after one more it is dead. Default DefaultRetries. NoRetry
-	// and NoLimit are special values.
+	// MaxRetries is the retry limit: failure number MaxRetries+1 dead-letters the message. The default is DefaultRetries. See also NoRetry
+	// and NoLimit.
 	MaxRetries int
-	// Retry is the pause before a failed message is ready again. Default: no pause, so a message uses up its MaxRetries
-	// within moments if something that its handler needs is down. DefaultBackoff survives an outage of half an hour,
-	// and Backoff{Min: time.Second, Max: time.Hour} one of nine hours.
+	// Retry is the backoff before each retry. The default is none, so even a short outage of a handler's dependency uses up MaxRetries.
+	// DefaultBackoff outlasts an outage of half an hour, and Backoff{Min: time.Second, Max: time.Hour} one of nine hours.
 	Retry Backoff
-	// AckDeadline is how long a consumer may keep a delivery unacked. After that the delivery counts as a failure and
-	// the message returns to the queue. Messages that were prefetched and not yet taken by the consumer return earlier,
-	// and without a failure, see Subscription. Default DefaultDeadline, at most MaxAckDeadline.
+	// AckDeadline, also known as the visibility timeout, is how long a delivery may stay unacked before it counts as a failure and is
+	// requeued. The default is DefaultDeadline and the maximum MaxAckDeadline. For prefetched messages, see Subscription.
 	AckDeadline time.Duration
-	// TTL is how long a message may wait here, at most MaxDelay, see Message.TTL. 0 means no limit; NoWait means not at
-	// all. Expired messages go where DeadLetter says if it has an Exchange or a RoutingKey; else they are dropped and
-	// counted.
+	// TTL limits how long any message may wait in the queue, like Message.TTL: 0 (no limit) to MaxDelay, or NoWait. Expired messages are
+	// dead-lettered if DeadLetter has an Exchange or RoutingKey, and otherwise dropped and counted.
 	TTL time.Duration
-	// GroupConcurrency is how many messages of one Message.GroupID may be unacked, or in the pause after a failure, at
-	// the same time: 1 (default) to MaxGroupConcurrency, or NoLimit. With more than one, a group's messages are started
-	// in order. With NoLimit the groups only take turns.
+	// GroupConcurrency is how many messages of one Message.GroupID may be unacked or in backoff at once: 1 (the default) to
+	// MaxGroupConcurrency, or NoLimit. Above 1, a group's messages still start in order. With NoLimit, groups are only served round-robin.
 	GroupConcurrency int
-	// SingleActiveConsumer delivers to one subscription at a time: the first one that came, until it ends. Then the
-	// next is, of those that exist, the one with the highest SubscribeOptions.Priority, and among equals the one that
-	// came first. It gets nothing before all that its predecessor held is back in its place. A later subscription never
-	// replaces the active one, whatever its priority.
+	// SingleActiveConsumer delivers to one subscription at a time and keeps the others on standby. The first subscription stays active
+	// until it ends, even if one with a higher priority joins. Its successor is the one with the highest SubscribeOptions.Priority, then
+	// the oldest, and receives nothing until all unacked messages of the first are requeued.
 	//
-	// Each change of the active consumer has a new epoch, see Delivery.Epoch. Get is refused. This field cannot be
-	// changed after the queue is declared.
+	// Each active consumer has a new Delivery.Epoch. Get is refused. This setting cannot be updated.
 	SingleActiveConsumer bool
-	// Rate limits how fast messages are delivered. Default: no limit.
+	// Rate limits the delivery rate. The default is no limit.
 	Rate Rate
-	// DeadLetter says where dead messages go. Default: to ParkingQueue.
+	// DeadLetter determines where dead letters go. The default is ParkingQueue.
 	DeadLetter DeadLetter
-	// Dedup says which publishes are duplicates. Default: none are.
+	// Dedup enables deduplication by Message.ID. It is off by default.
 	Dedup Dedup
-	// Transient keeps the messages of the queue in memory only, and a confirm means that the message is there. The log
-	// gets a few bytes when the queue is declared, bound or deleted, and is not synced for them. When the broker is
-	// closed or its process ends the queue is gone, with its messages, its declaration and its bindings. A cluster takes
-	// a transient queue only with AutoDelete or Exclusive, which then say when it ends, and replicates it like any other.
+	// Transient keeps the queue's messages in memory only, so a confirm does not imply durability. Declaring, binding or deleting the queue
+	// writes a few bytes to the log, without an fsync. The queue, its messages and its bindings are gone when the broker closes or crashes.
+	// A cluster replicates a transient queue like any other, and requires AutoDelete or Exclusive to define its lifetime.
 	Transient bool
-	// Inbox is how long the queue remembers the messages that consumers ended with Inbox.Done. Default: it has no
-	// inbox.
+	// Inbox enables Broker.Inbox for idempotent consumers. It is off by default.
 	Inbox InboxMemory
-	// Expires deletes the queue, as Delete does, after it was unused for this time, at most MaxDelay. Default: never.
+	// Expires deletes the queue, as Delete does, after it has been unused for this long, at most MaxDelay. The default is never.
 	//
-	// The queue is in use while it has a subscription. A Get, a Declare of the queue and an Update that changes it
-	// restart the time. A publish does not, and neither does an unacked delivery from Get. The time goes on while no
-	// broker is open. If subscriptions ended with a crash, the time starts when a broker is opened again.
+	// A queue is in use while it has a subscription. Get, Declare and an Update that changes the queue restart the timer; publishes and
+	// unacked deliveries from Get do not. Downtime counts, except that the timer starts at the next NewBroker if a crash ended the
+	// subscriptions.
 	Expires time.Duration
-	// AutoDelete deletes the queue, as Delete does, when its last subscription ends, which may be that of a Work.
-	// Before its first subscription the queue stays. What the last subscription held is deleted too, so the queue must
-	// be Transient. The queue is gone when Subscription.Close returns. A Get is not a subscription.
+	// AutoDelete deletes the queue, as Delete does, when its last subscription ends, before Subscription.Close returns. Work counts as a
+	// subscription and Get does not, and a queue that never had one stays. Unacked messages are deleted too, so the queue must be
+	// Transient.
 	AutoDelete bool
-	// Exclusive reserves the queue for the Broker that declares it. Another Broker on the same Engine gets ErrLocked
-	// when it consumes from the queue or inspects, declares, checks, binds, changes, purges, pauses or deletes it. Any
-	// Broker may publish to it.
+	// Exclusive reserves the queue for the Broker that declares it. Other brokers on the same Engine may publish to it, but get ErrLocked
+	// if they consume, inspect, declare, check, bind, change, purge, pause or delete it.
 	//
-	// The queue is deleted when its Broker is closed or its process ends, so it must be Transient. In a cluster it is
-	// deleted when the session of its node ends, so also when that has reached no majority for about half of its lease.
+	// The queue must be Transient, and is deleted when its Broker closes or crashes. In a cluster it is deleted when its node's session
+	// ends, which also happens after about half a lease without a quorum.
 	Exclusive bool
-	// AtomicSet is any name of up to MaxNameBytes. In a cluster, queues with the same AtomicSet share a log, and only such
-	// queues can be in one PublishAtomic or AckAndPublish. In a single process it has no effect: all durable queues share
-	// a log there. It cannot be changed after the queue is declared.
+	// AtomicSet is an arbitrary name of up to MaxNameBytes. In a cluster, queues with the same AtomicSet share a log, which PublishAtomic
+	// and AckAndPublish require. It has no effect in a single process, where all durable queues share one log. It cannot be updated.
 	AtomicSet string
-	// Status makes the queue know its messages by ID, and says how long it remembers how they have ended. See
-	// Broker.Status. Default: it does not know them.
+	// Status indexes the queue's messages by ID and retains their outcomes, for Broker.Status. It is off by default.
 	Status StatusMemory
-	// Shards makes this queue that many queues behind one name, 1 to MaxShards. In a cluster they go to different Raft
-	// groups, whose leaders spread over the nodes. Default 0: an ordinary queue. It cannot be changed after the queue is
-	// declared, since keys would move.
+	// Shards partitions the queue into 1 to MaxShards queues behind one name. In a cluster they go to different Raft groups, whose leaders
+	// are spread over the nodes. The default, 0, is an ordinary queue. It cannot be updated, because keys would move.
 	//
-	// A message goes to one shard, by the consistent hash of its key. The key is Message.GroupID, or without one
-	// Message.ID. So the messages of a group keep their order, also with many handlers and after failures. Dedup and
-	// Inbox find a repeated message if it has the same GroupID, or none. There is no order between shards.
+	// A message is assigned to a shard by a consistent hash of its GroupID, or of its ID if it has none. A group therefore stays in order,
+	// but there is no order across shards. Dedup and Inbox recognise a duplicate only if it has the same GroupID, or both have none.
 	//
-	// The name serves wherever that of a queue does, and deliveries and deaths show it. Only Subscribe refuses it: use
-	// Work, or subscribe to each ShardName. A Locator must come from Browse, or name the shard. Work treats the shards as
-	// WorkQueues does its queues: by default a message stays in its shard until a handler is free.
+	// The queue's name works in all calls except Subscribe, and appears in deliveries and deaths. Use Work, which serves the shards as
+	// WorkQueues serves queues, or subscribe to each ShardName. A Locator must come from Browse or name the shard.
 	//
-	// All other fields apply to each shard by itself: limits, Rate, priorities and SingleActiveConsumer too. Transient,
-	// Expires and AtomicSet cannot be set, and Name has at most MaxShardedName bytes.
+	// All other settings apply per shard, including limits, Rate, priorities and SingleActiveConsumer. Transient, Expires and AtomicSet are
+	// not allowed, and Name is limited to MaxShardedName bytes.
 	Shards int
 }
 
@@ -126,82 +110,71 @@ func (q Queue) settings() machine.Settings {
 	}
 }
 
-// Overflow says what happens to a publish when a queue has reached MaxMessages or MaxBytes.
+// Overflow is the policy for a publish to a queue that has reached MaxMessages or MaxBytes.
 type Overflow uint8
 
 const (
 	// RejectPublish refuses the new message with ErrQueueFull.
 	RejectPublish Overflow = iota
-	// DropHead evicts messages until the new one fits: first the oldest message of the lowest level, then the next.
-	// They die with ReasonMaxLength. The new message itself is evicted if it is alone in the lowest level.
+	// DropHead evicts messages with ReasonMaxLength until the new one fits, starting with the oldest of the lowest priority level. The new
+	// message is itself evicted if it is alone in the lowest level.
 	DropHead
-	// DeadLetterHead is DropHead with the promise that evicted messages are dead-lettered and never dropped. A queue
-	// can have it only if its DeadLetter has an Exchange or a RoutingKey.
+	// DeadLetterHead is DropHead, but guarantees that evicted messages are dead-lettered. DeadLetter must have an Exchange or RoutingKey.
 	DeadLetterHead
-	// Block makes publishers wait for room, in the order in which they came. Publish waits until its context ends, and
-	// the Confirm of PublishAsync until there is room.
+	// Block applies backpressure: publishes wait for room in FIFO order. Publish gives up when its context ends, while the Confirm of
+	// PublishAsync stays pending until there is room.
 	Block
 )
 
 func (o Overflow) String() string { return machine.Overflow(o).String() }
 
-// Rate limits how fast a queue delivers messages, over all subscriptions and Get together. The zero value is no limit.
-// In any period w, in whole nanoseconds, there are at most
+// Rate is a token-bucket rate limit on the deliveries of a queue, across all subscriptions and Get. The zero value is no limit. In any
+// period w, measured in whole nanoseconds, the number of deliveries is at most
 //
-//	Burst + w*Deliveries/Per
+//	floor(Burst + w*Deliveries/Per)
 //
-// deliveries, rounded down. A queue that always has messages, and consumers with room, reaches that number. If there
-// was nothing to deliver for a while, up to Burst deliveries are made up for at once. A redelivery counts again. A
-// message counts when it is sent to the subscription, which with prefetch is before the consumer asks for it.
+// A queue with a backlog and free consumers reaches that number. Redeliveries count too. A message counts when it is sent to a
+// subscription, which with prefetch is before the consumer asks for it.
 //
-// A rate only delays deliveries: it does not change which message goes next, or to which consumer. While it holds
-// messages back Get returns ErrHeldBack, and a message with the TTL NoWait expires. The limit also holds over a
-// restart. If the wall clock is set back between two runs there are no extra deliveries, but the queue waits that much
+// The limit only delays deliveries, and changes neither their order nor their consumer. While it is reached, Get returns ErrHeldBack and
+// messages with a TTL of NoWait expire. It holds across restarts: if the wall clock is set back during downtime, the queue waits that much
 // longer.
 type Rate struct {
 	Deliveries int           // 1 to MaxRate; 0: no limit
 	Per        time.Duration // 1ns to MaxDelay; default one second
-	// Burst is how many deliveries can be made at once after a time without any: 1 to MaxRate, and no more than Per and
-	// Deliveries allow within MaxDelay. Default Deliveries; 1 spaces them evenly.
+	// Burst is the number of deliveries that an idle queue may make at once: 1 to MaxRate, and no more than the rate allows within
+	// MaxDelay. The default is Deliveries, and 1 spaces deliveries evenly.
 	Burst int
 }
 
 // MaxRate is the maximum of Rate.Deliveries and Rate.Burst.
 const MaxRate = 1_000_000_000
 
-// Dedup says which publishes a queue treats as duplicates: those with a Message.ID that it remembers. The zero value
-// remembers nothing.
+// Dedup configures deduplication: a queue treats a publish as a duplicate if it remembers the Message.ID. The zero value disables it.
+// Generated IDs are remembered too, so after ErrUnknownOutcome you can retry Enqueue with the ID that it returned.
 //
-// A message without an ID is new, and the ID that the broker generates for it is remembered too. So after ErrUnknownOutcome
-// Enqueue can be repeated with the ID that it has returned.
+// A duplicate is confirmed without an error, takes no room, and is counted in QueueStats.Duplicates. Each queue deduplicates independently.
+// An ID is recorded atomically with its message, so a refused publish records nothing, and the IDs survive restarts and are replicated. IDs
+// are compared by the first 128 bits of their SHA-256.
 //
-// The publisher of a duplicate gets no error, because the queue has the message, or had it. A duplicate takes no room,
-// and is counted in QueueStats.Duplicates. If a publish is routed to several queues each of them decides independently.
-// An ID is remembered in the same commit as its message. So a refused publish leaves nothing behind, and the memory is
-// the same after a restart and on every replica. IDs are compared by the first 128 bits of their SHA-256.
+// Dead letters and replayed messages are neither checked nor recorded, so deduplication never loses one.
 //
-// Dead letters, and messages that return from where they died, are neither compared nor remembered, so no dead message
-// is lost as a duplicate.
-//
-// A delivered message has an ID, so publishing it again with Publish is a duplicate, which is not stored. Set its ID to
-// "" to make it a new message. Delivery.AckAndPublish needs no such care for the message that it acks: the queue that
-// the delivery came from, and the queues where the message died before, take it whatever they remember, and remember it
-// anew. Any other queue that remembers the ID treats it as a duplicate, also if the message returns there by way of a
-// third queue.
+// Republishing a delivered message is a duplicate unless you clear its ID. The exception is the message that AckAndPublish acks: its
+// current queue and the queues where it died accept it and record its ID again. Any other queue that remembers the ID treats it as a
+// duplicate, even if it returns there through a third queue.
 type Dedup struct {
-	// Window is how long an ID is remembered after the queue has taken its message, at most MaxDedupWindow. Duplicates
-	// do not prolong it. It does not matter what happens to the message: it may be acked, dead or purged.
+	// Window is how long an ID is remembered after its message arrived, at most MaxDedupWindow. Duplicates do not extend it, and acking,
+	// dead-lettering or purging the message does not shorten it.
 	Window time.Duration
-	// UntilDone remembers an ID as long as its message is in the queue and not dead: while it is ready, delayed or
-	// unacked, however often it comes back. When the message is acked, dies, expires or is removed in any other way,
-	// the next one with this ID is new. UntilDone cannot be combined with Window.
+	// UntilDone remembers an ID while its message is ready, delayed or unacked, across all retries, which makes jobs unique. The ID is free
+	// again when the message is acked, dies, expires or is removed. UntilDone cannot be combined with Window.
 	UntilDone bool
-	// OnDuplicate says what a duplicate does to the message that it repeats, while that is ready or delayed. An unacked
-	// message never changes, because its consumer may already have read it.
+	// OnDuplicate determines what a duplicate does to the original while that is ready or delayed. An unacked message never changes,
+	// because its consumer may already have read it.
 	OnDuplicate DuplicateAction
-	// MaxIDs limits the number of remembered IDs: default DefaultDedupIDs, at most MaxDedupIDs. Each takes about 150
-	// bytes of memory. Above it the oldest generated ID is forgotten early, or the oldest of yours if there is none, and
-	// counted in QueueStats.Forgotten. Refusing new messages instead would stop a busy queue for a whole Window.
+	// MaxIDs limits the number of remembered IDs, at about 150 bytes of memory each: DefaultDedupIDs by default, at most MaxDedupIDs.
+	// Beyond the limit the oldest ID is evicted, generated IDs first, and counted in QueueStats.Forgotten. Refusing new messages instead
+	// would stall a busy queue for a whole Window.
 	MaxIDs int
 }
 
@@ -212,24 +185,22 @@ const (
 	DefaultDedupIDs = 1 << 20
 )
 
-// DuplicateAction is what a duplicate does to the waiting message that it repeats.
+// DuplicateAction is the effect of a duplicate on the original message, while that is waiting.
 type DuplicateAction uint8
 
 const (
-	IgnoreDuplicate DuplicateAction = iota // the waiting message stays as it is
-	// ReplaceWaiting replaces the content of the waiting message: consumers will see the body, headers and keys of the
-	// later publish. Its level, arrival time, TTL, delay and counts stay.
+	IgnoreDuplicate DuplicateAction = iota // the original is unchanged
+	// ReplaceWaiting gives the original the body, headers and keys of the duplicate. It keeps its level, arrival time, TTL, delay and
+	// counters.
 	ReplaceWaiting
-	// BumpWaiting raises the waiting message to the level of the duplicate, if that is higher, at its place by arrival.
-	// Consumers will see the content of the first publish.
+	// BumpWaiting raises the original to the duplicate's priority level if that is higher, ordered by arrival. It keeps its content.
 	BumpWaiting
 )
 
 func (a DuplicateAction) String() string { return machine.DuplicateAction(a).String() }
 
-// Purge removes all ready and delayed messages of a queue for good, and returns how many there were. Unacked messages
-// stay. Purge returns when that is durable. Each shard of Queue.Shards is purged in a step of its own: after
-// ErrUnknownOutcome some may be purged and others not.
+// Purge permanently removes all ready and delayed messages of a queue, and returns their number when that is durable. Unacked messages
+// stay. Shards are purged separately, so after ErrUnknownOutcome only some of them may be purged.
 func (b *Broker) Purge(ctx context.Context, queue string) (int, error) {
 	n, err := b.backend.Purge(ctx, queue)
 	if err != nil {
@@ -238,12 +209,10 @@ func (b *Broker) Purge(ctx context.Context, queue string) (int, error) {
 	return n, nil
 }
 
-// Pause stops the deliveries of a queue to subscriptions and to Get, which returns ErrHeldBack. Publishing goes on.
-// Unacked deliveries can be settled and keep their deadlines, and messages still expire. Pause returns when that is
-// durable. The queue stays paused, also over restarts, until Resume. Pausing a paused queue changes nothing. Errors:
-// ErrNotFound, ErrClosed.
+// Pause stops a queue's deliveries until Resume, even across restarts, and returns when that is durable. It is idempotent. Get then returns
+// ErrHeldBack. Publishing continues, messages still expire, and unacked deliveries keep their deadlines and can be settled.
 //
-// Each shard of Queue.Shards is paused in a step of its own: after ErrUnknownOutcome some may be paused and others not.
+// Shards are paused separately, so after ErrUnknownOutcome only some of them may be paused. Errors: ErrNotFound or ErrClosed.
 func (b *Broker) Pause(ctx context.Context, queue string) error {
 	if err := b.backend.Pause(ctx, queue, true); err != nil {
 		return errorf("pause %.255q: %w", queue, err)
@@ -251,8 +220,7 @@ func (b *Broker) Pause(ctx context.Context, queue string) error {
 	return nil
 }
 
-// Resume makes a paused queue deliver again, at once. If the queue is not paused it changes nothing. It works on a
-// full disk too. Errors are those of Pause.
+// Resume restarts the deliveries of a paused queue immediately. It is idempotent, and works on a full disk. Errors are those of Pause.
 func (b *Broker) Resume(ctx context.Context, queue string) error {
 	if err := b.backend.Pause(ctx, queue, false); err != nil {
 		return errorf("resume %.255q: %w", queue, err)
@@ -260,16 +228,15 @@ func (b *Broker) Resume(ctx context.Context, queue string) error {
 	return nil
 }
 
-// Limits of a queue with Shards.
+// Limits of a sharded queue.
 const (
 	MaxShards      = 256
-	MaxShardedName = 238 // bytes of its name; lower than MaxNameBytes, because the names of its shards are longer
+	MaxShardedName = 238 // bytes in its name; below MaxNameBytes to leave room for ShardName
 )
 
-// ShardName returns the name of one shard of a queue with Queue.Shards, from 0 to Shards-1: bourse.shard.orders.3 is the
-// fourth of orders. A shard is a queue like any other for the calls that consume, look or steer, such as Subscribe, Work
-// and Pause. It cannot be declared, updated, bound or deleted by itself. A message that is published to this name goes
-// to that shard whatever its key, and is out of order with the others of its key.
+// ShardName returns the name of a shard, from 0 to Queue.Shards-1, such as bourse.shard.orders.3. Calls that consume, inspect or control a
+// queue, such as Subscribe, Work and Pause, accept this name. A shard cannot be declared, updated, bound or deleted by itself. A message
+// that is published to this name bypasses the hash, and is not ordered with other messages of its key.
 func ShardName(queue string, shard int) string { return machine.PartitionName(queue, shard) }
 
 // queueOf is the inverse of Queue.settings.

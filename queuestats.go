@@ -9,70 +9,63 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// QueueStats is the state of one queue. Its totals count from the declaration, and survive restarts.
+// QueueStats is a snapshot of one queue. Its cumulative counters start at the declaration and survive restarts.
 type QueueStats struct {
 	Name      string
-	Ready     int   // messages that wait for a consumer
-	Unacked   int   // messages that a consumer has and has not settled yet
-	Delayed   int   // messages that wait for a time
-	Dying     int   // messages on their way to a dead-letter queue, or that stay because they cannot be read
-	Bytes     int64 // size of all these messages with headers and names
-	Transient int   // how many of them are in memory only; the totals below include such messages until the broker is closed
+	Ready     int   // messages waiting for a consumer
+	Unacked   int   // messages delivered and not yet settled
+	Delayed   int   // messages waiting for their delivery time, or for the end of a backoff
+	Dying     int   // dead letters that are not yet in a dead-letter queue, or are stuck because they are unreadable
+	Bytes     int64 // size of all these messages, including headers and names
+	Transient int   // how many of them are in memory only; the counters include such messages until the broker closes
 	Consumers int
-	Leader    uint64 // in a cluster: the node that orders what happens in this queue; 0: none is known
+	Leader    uint64 // in a cluster: the node that leads the queue; 0: unknown
 	Shard     uint64 // in a cluster: the number of its Raft group, which other queues may share
-	Waiting   int    // publishes that wait for room in this queue, see Block
+	Waiting   int    // publishes blocked on this queue, see Block
 
 	Length      int64 // messages that count against MaxMessages
 	LengthBytes int64 // size of these messages, which counts against MaxBytes
 	MaxMessages int64 // the limits of the queue; 0: none
 	MaxBytes    int64
 
-	Oldest time.Duration // how long the next message has been in the queue; 0 if none is ready
-	Paused bool          // by Broker.Pause
-	// HeldUntil is the time until which Queue.Rate allows no delivery, whether there are messages or not. Zero: it
-	// allows one now.
-	HeldUntil time.Time
-	// Epoch is that of the active consumer, see Delivery.Epoch. 0: there is none, or the queue has no
-	// SingleActiveConsumer.
-	Epoch  uint64
-	Levels []LevelStats // by priority level, from 0; nil if there is only one
-	// Shards has the figures of each shard, if the queue has Queue.Shards. The other numbers are then their sums, also the
-	// limits and Consumers. Oldest is the highest and HeldUntil the earliest. Paused says that all shards are paused.
-	// Leader, Shard and Epoch are 0.
+	Oldest    time.Duration // age of the next ready message; 0 if there is none
+	Paused    bool          // by Broker.Pause
+	HeldUntil time.Time     // when Queue.Rate allows the next delivery, even if the queue is empty; zero: now
+	Epoch     uint64        // Delivery.Epoch of the single active consumer; 0: there is none
+	Levels    []LevelStats  // by priority level, from 0; nil if there is only one
+	// Shards holds the statistics of each shard of a sharded queue. The other numbers, including limits and Consumers, are then sums.
+	// Oldest is the maximum, HeldUntil the earliest, and Paused means that all shards are paused. Leader, Shard and Epoch are 0.
 	Shards []QueueStats
 
 	Enqueued  uint64 // messages that arrived
-	Delivered uint64 // deliveries made
+	Delivered uint64 // deliveries, including redeliveries
 	Acked     uint64 // messages that were acked
 	Failed    uint64 // deliveries that failed
-	Released  uint64 // deliveries that returned without a failure
-	TimedOut  uint64 // failed deliveries whose deadline had passed
+	Released  uint64 // deliveries that were requeued without a failure
+	TimedOut  uint64 // failed deliveries that missed the ack deadline
 	Dead      uint64 // messages that died
-	Expired   uint64 // dead messages that had waited too long
-	Evicted   uint64 // dead messages that were evicted at a limit
-	// Discarded counts the dead messages that were dropped: by DeadLetter.Discard, by Cancel, or because they expired
-	// or were evicted in a queue without a DeadLetter.
-	Discarded uint64
+	Expired   uint64 // dead messages that exceeded their TTL
+	Evicted   uint64 // dead messages that were evicted from the full queue
+	Discarded uint64 // dead messages dropped by DeadLetter.Discard or Cancel, or expired or evicted without a DeadLetter
 	Purged    uint64 // messages that Purge removed
 	Cancelled uint64 // messages that Cancel removed, except dying ones
 	Replayed  uint64 // messages that Replay returned to the queue where they had died
-	Rejected  uint64 // publishes that were refused at a limit
+	Rejected  uint64 // publishes that the full queue refused
 
 	IDs        int    // IDs that Queue.Dedup remembers; some of them may have expired
 	InboxIDs   int    // the same for Queue.Inbox
 	Duplicates uint64 // publishes that were duplicates
-	Forgotten  uint64 // IDs that were forgotten early because of Dedup.MaxIDs, InboxMemory.MaxIDs or StatusMemory.MaxBytes
-	Done       uint64 // acked messages that Inbox.Done ended
+	Forgotten  uint64 // IDs evicted early by Dedup.MaxIDs, InboxMemory.MaxIDs or StatusMemory.MaxBytes
+	Done       uint64 // messages acked by Inbox.Done
 }
 
 // LevelStats is the state of one priority level of a queue.
 type LevelStats struct {
-	Ready  int           // messages that wait for a consumer
-	Oldest time.Duration // how long the first of them has been in the queue; 0 if there is none
+	Ready  int           // messages waiting for a consumer
+	Oldest time.Duration // age of the first of them; 0 if there is none
 }
 
-// QueueStats returns the state of one queue, or false if there is none of that name.
+// QueueStats returns a snapshot of one queue, or false if it does not exist.
 func (b *Broker) QueueStats(queue string) (QueueStats, bool) {
 	q, ok := b.backend.QueueStats(queue)
 	return queueStatsOf(&q), ok
@@ -104,7 +97,7 @@ func queueStatsOf(q *backend.QueueStats) QueueStats {
 	return s
 }
 
-// add adds the overlay of a queue, which has its transient messages.
+// add adds the statistics of the queue's overlay, which holds its transient messages.
 func (s *QueueStats) add(a QueueStats) {
 	s.Transient = a.Ready + a.Unacked + a.Delayed + a.Dying
 	s.Ready += a.Ready
@@ -130,7 +123,7 @@ func (s *QueueStats) add(a QueueStats) {
 	s.Cancelled += a.Cancelled
 }
 
-// sumOf returns the figures of a queue with shards, as QueueStats.Shards describes them.
+// sumOf aggregates the shards of a queue, as QueueStats.Shards describes.
 func sumOf(name string, shards []QueueStats) QueueStats {
 	whole := QueueStats{Name: name, Shards: shards, Paused: true, HeldUntil: shards[0].HeldUntil}
 	sum := reflect.ValueOf(&whole).Elem()
@@ -159,20 +152,19 @@ func sumOf(name string, shards []QueueStats) QueueStats {
 	return whole
 }
 
-// addCapped adds two numbers that are not negative. Limits may be as high as the type allows.
+// addCapped adds two non-negative numbers and saturates, because a limit may be as high as math.MaxInt64.
 func addCapped(a, b int64) int64 { return a + min(b, math.MaxInt64-a) }
 
-// ConsumerStats is the state of one subscription, which may be that of a Work.
+// ConsumerStats is the state of one subscription, including that of a Work.
 type ConsumerStats struct {
 	ID       string // see Subscription.ID
-	Prefetch int    // how many messages it may hold now; 0 while it drains, or while its Work has no handler for this queue
-	Unacked  int    // messages that it holds, including those that Next has not returned yet
+	Prefetch int    // current limit of unacked messages; 0 while it drains, or while its Work has no free handler for this queue
+	Unacked  int    // includes prefetched messages that Next has not returned yet
 	Priority int
-	Standby  bool // another one is the active consumer, see Queue.SingleActiveConsumer
+	Standby  bool // another consumer is the active one, see Queue.SingleActiveConsumer
 }
 
-// Consumers returns the subscriptions of a queue in the order in which they came, in a cluster those of all nodes. It
-// returns none if there is no such queue. For a queue with Shards it returns those of one shard after the other.
+// Consumers returns the subscriptions of a queue on all nodes, oldest first and shard by shard. An unknown queue has none.
 func (b *Broker) Consumers(queue string) []ConsumerStats {
 	return convertEach(b.backend.Consumers(queue), func(c *machine.ConsumerStats) ConsumerStats {
 		return ConsumerStats{ID: c.ID.String(), Prefetch: c.Prefetch, Unacked: c.Unacked, Priority: c.Priority, Standby: c.Standby}

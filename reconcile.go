@@ -12,27 +12,25 @@ import (
 	"github.com/boursemq/bourse/internal/route"
 )
 
-// ReconcileOptions are the options of Reconcile. With the zero value it creates and updates, and removes nothing.
+// ReconcileOptions configure Reconcile. With the zero value it creates and updates, but removes nothing.
 type ReconcileOptions struct {
-	// Prune removes the schedules and bindings that the call does not declare. Queues and exchanges are never removed.
-	//
-	// A queue that is Transient or Expires belongs to the running program that declared it. So the bindings to such a
-	// queue stay, unless the call declares the queue.
+	// Prune removes the schedules and bindings that the call does not declare. It never removes queues or exchanges. A queue with Transient
+	// or Expires belongs to the running program that declared it, so its bindings stay unless the call declares the queue.
 	Prune bool
-	// PrunePrefix limits Prune to the schedules whose name begins with it, and to the bindings whose Queue or Destination
-	// does. It is for a broker that several programs, or parts of one, declare things in.
+	// PrunePrefix limits Prune to the schedules whose name, and the bindings whose Queue or Destination, has this prefix. Use it if several
+	// programs or modules share a broker.
 	PrunePrefix string
-	// DryRun changes nothing. The result and the error are those that the call would have now.
+	// DryRun returns the changes or the error that the call would produce, without changing anything.
 	DryRun bool
-	// Version is the release of the program, such as a build number or the Unix time of its commit. The broker remembers the
-	// highest one, and a call with a lower Version changes nothing. So an older release that starts during a deploy does not
-	// bring its settings back. That call returns no changes and no error, and Options.Logger gets a warning.
+	// Version identifies the program's release, such as a build number or commit time, so that an old release which starts during a deploy
+	// cannot revert the settings. The broker stores the highest Version. A call with a lower one only logs a warning, and returns no
+	// changes and no error.
 	//
-	// A call with Version 0 always applies, and leaves the remembered version as it is. To roll settings back on purpose, use
-	// that or a higher Version. While a cluster has a member of an earlier release, a Version is refused with ErrOldMember.
+	// Version 0 always applies, and leaves the stored version unchanged. To roll settings back, use 0 or a higher Version. While a cluster
+	// member runs an earlier release of bourse, a Version is refused with ErrOldMember.
 	Version uint64
-	// VersionKey keeps the versions of several programs apart, or of parts of one. Default: PrunePrefix. It has at most
-	// MaxNameBytes, and a broker remembers up to 1,000 keys.
+	// VersionKey separates the versions of several programs or modules. The default is PrunePrefix. A broker stores up to 1,000 keys of at
+	// most MaxNameBytes.
 	VersionKey string
 }
 
@@ -52,14 +50,14 @@ func (opts ReconcileOptions) check() error {
 	return nil
 }
 
-// Change is one thing that Reconcile did, or would do.
+// Change is one change that Reconcile made, or would make in a dry run.
 type Change struct {
 	Kind        ChangeKind
-	Declaration Declaration // as it was given to the call; if it is removed, as it was in the broker
-	Fields      []FieldDiff // of ChangeUpdate: Have is the value before, and Want the value after
+	Declaration Declaration // as passed to the call; for ChangeRemove, as it was stored
+	Fields      []FieldDiff // for ChangeUpdate: Have is the old value and Want the new one
 }
 
-// ChangeKind says what a Change does to its Declaration.
+// ChangeKind is what a Change does to its Declaration.
 type ChangeKind uint8
 
 const (
@@ -113,25 +111,20 @@ func (c Change) String() string {
 	return s.String()
 }
 
-// Reconcile makes the broker match the declarations, so that a program can call it at each start. It creates what is
-// missing, as Declare does, and changes queues and schedules that differ, as Update does. Of an exchange it changes the
-// Alternate. With opts.Prune it removes schedules and bindings that are not among the declarations.
+// Reconcile makes the topology match the declarations, and is meant to be called at every start. It creates what is missing, like Declare,
+// and changes queues and schedules that differ, like Update. It also updates Exchange.Alternate, and with opts.Prune removes undeclared
+// schedules and bindings. It returns the changes in the order of the declarations, but with new bindings and then removals last.
 //
-// It returns what it did, in the order of the declarations; new bindings come after the others, and removals last. If
-// the broker matches already there are no changes.
+// The comparison and all changes are one transaction, also in a cluster, which is durable when Reconcile returns. No publish sees a partial
+// change. Concurrent calls with equal declarations all succeed, and only one of them returns changes. If calls differ, the last one wins,
+// subject to opts.Version.
 //
-// All changes are one commit, which is durable when Reconcile returns. So no publish finds some of the bindings changed
-// and others not. The declarations are compared with the broker in that same step, also in a cluster. Of calls with
-// equal declarations at the same time all succeed, one returns the changes, and the others return none. Of calls that
-// differ the last one wins, unless opts.Version says that it is from an older release.
+// On a full disk, the call succeeds if it changes nothing, raises opts.Version, or creates only Transient queues and their bindings, so
+// that a program can start and drain its backlog. Other changes fail with ErrDiskFull.
 //
-// On a full disk the call succeeds if it changes nothing, raises opts.Version, or creates only Transient queues and their bindings. So a
-// program can start and drain the backlog. Any other change gets ErrDiskFull.
-//
-// An error that matches ErrUnknownOutcome means that all changes were made or none; call Reconcile again. After any
-// other error nothing has changed. Those are the errors of Declare, but a *PreconditionError names only fields that
-// cannot be changed: those that Update lists, and Exchange.Kind. In a cluster a dry run needs a majority too, and
-// ErrOldMember names a member whose release could not apply the call.
+// After ErrUnknownOutcome, all or none of the changes were made: call Reconcile again. After any other error nothing has changed. Errors
+// are those of Declare, but a *PreconditionError lists only fields that cannot change: Exchange.Kind and those that Update names. In a
+// cluster even a dry run needs a quorum, and ErrOldMember names a member whose release cannot apply the call.
 func (b *Broker) Reconcile(ctx context.Context, opts ReconcileOptions, declarations ...Declaration) ([]Change, error) {
 	if err := opts.check(); err != nil {
 		return nil, errorf("reconcile: %w", err)
@@ -145,7 +138,7 @@ func (b *Broker) Reconcile(ctx context.Context, opts ReconcileOptions, declarati
 		return nil, errorf("reconcile: %w", err)
 	}
 	if done.Newer != 0 {
-		b.log.Warn("Reconcile changes nothing, since a newer release has called it", "version", opts.Version, "newer", done.Newer)
+		b.log.Warn("Reconcile skipped: a newer version has already been applied", "version", opts.Version, "newer", done.Newer)
 	}
 	var changes []Change
 	for _, d := range done.Differences {

@@ -10,44 +10,42 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-// RepairReport says what Repair found and did.
+// RepairReport describes what Repair found and did.
 type RepairReport struct {
-	// Kept is the directory with the files as they were. It is a new directory inside the repaired one. Empty: nothing
-	// was damaged, and nothing was written.
+	// Kept is a new subdirectory with a copy of the original files. It is empty if nothing was corrupt, and then nothing was written.
 	Kept string
-	// Losses are the damaged places, with what was there as far as that can be determined.
+	// Losses lists the corrupt regions, and their contents as far as known.
 	Losses []RepairLoss
-	// Mended counts the places where one bit was wrong. They were restored, and nothing is missing there.
+	// Mended counts the single-bit errors that were corrected without loss.
 	Mended int
 	// Messages counts the intact messages in all queues.
 	Messages int
-	// Repeats counts acks and other results of deliveries that were dropped, because it is not certain which message
-	// they belong to. As many messages are delivered again, although they were done or had failed before.
+	// Repeats counts the acks and other delivery results that were dropped because their message is uncertain. That many messages are
+	// redelivered, although they had been acked or had failed.
 	Repeats int
-	// Parked counts the messages that are now in ParkingQueue because the declaration of their queue is lost. Replay
-	// skips them, because they did not die. Declare the queue, then Get each message and return it with AckAndPublish.
+	// Parked counts the messages that were moved to ParkingQueue because their queue's declaration is lost. Replay skips them, since they
+	// have no Deaths. Declare the queue, then Get each message and return it with AckAndPublish.
 	Parked int
 }
 
-// RepairLoss is one lost message, or a damaged place whose contents are unknown.
+// RepairLoss is one lost message, or a corrupt region with unknown contents.
 type RepairLoss struct {
 	File   string
 	Offset int64
-	// Queue and ID are those of the message, as the damaged place reads, so they may be damaged too. They are empty if
-	// they cannot be read.
+	// Queue and ID identify the message. They are read from the corrupt region, so they may be wrong, or empty if unreadable.
 	Queue string
 	ID    string
-	// Records is the maximum number of records that may be lost here: messages, results of deliveries, declarations and
-	// others. 0: none, except what other losses name.
+	// Records is an upper bound on the log records lost here, such as messages, acks and declarations. 0 means none beyond those in other
+	// losses.
 	Records int
 }
 
-// String returns a line for an operator.
+// String describes the loss in one line.
 func (l RepairLoss) String() string {
 	where := fmt.Sprintf("%s is damaged at offset %d", l.File, l.Offset)
 	switch {
 	case l.Records == 0:
-		return where + ", and no message is lost by that"
+		return where + ", but no message is lost"
 	case l.ID != "" && l.Queue != "":
 		return fmt.Sprintf("message %q of queue %q is lost: %s", l.ID, l.Queue, where)
 	case l.ID != "":
@@ -58,28 +56,22 @@ func (l RepairLoss) String() string {
 	return fmt.Sprintf("up to %d records are lost: %s", l.Records, where)
 }
 
-// Repair makes a damaged directory open again, with everything in it that is intact. NewBroker refuses a directory if
-// data is damaged that it needs to open, and never repairs by itself, because a backup may have what is missing. Repair
-// does not change a directory without damage. A last record that a crash cut off is no damage either: opening the
-// directory is enough.
+// Repair salvages everything that is intact in a corrupt data directory, so that it opens again. NewBroker refuses such a directory and
+// never repairs it automatically, because a backup may have the missing data. Repair leaves an intact directory unchanged. A last record
+// that a crash has truncated is not corruption, and needs no repair.
 //
-// Before the first change all files are copied to RepairReport.Kept, which takes as much space again. Remove the copy
-// when you no longer need it. After an error, a crash or a power cut Repair can be called again, and nothing is lost by
-// it.
+// Repair first copies all files to RepairReport.Kept, which doubles the disk usage until you delete the copy. It is safe to run again after
+// an error, a crash or a power cut.
 //
-// Data with a single flipped bit is restored. A message that cannot be read is removed, and reported in Losses. If more
-// is lost the broker prefers to deliver a message twice to losing one:
+// Single-bit errors are corrected. Unreadable messages are removed and listed in Losses. Where more is lost, Repair prefers duplicates to
+// lost messages:
 //
-//   - Behind the damage it is not known which messages were delivered and settled, so these are delivered again
-//     (Repeats). So may be messages that were purged or cancelled there, and publishes that were refused at a limit or
-//     as a duplicate.
-//   - Messages whose queue is not known are in ParkingQueue.
-//   - If the newest checkpoint is lost, and with it the contents of files that have been reused, all messages that are
-//     still in the files are delivered again. Messages of a queue whose declaration is not in the files are in
-//     ParkingQueue.
+//   - Acks that follow the corruption cannot be attributed, so their messages are redelivered (Repeats). Messages that were purged or
+//     cancelled there, or refused at a limit or as duplicates, may reappear too.
+//   - If the latest checkpoint is lost, together with the contents of reused segments, all messages still in the log are redelivered.
+//   - Messages whose queue is unknown, or whose queue's declaration is lost, go to ParkingQueue.
 //
-// Errors: ErrDirInUse; ErrForeignDir if it is no broker's directory or that of a newer version; ErrDiskFull;
-// ErrStorage; or ctx.Err(). The directory is then as it was, or as damaged as before.
+// Errors: ErrDirInUse, ErrForeignDir, ErrDiskFull, ErrStorage or ctx.Err(). After an error the directory is no worse than before.
 func Repair(ctx context.Context, dir string) (RepairReport, error) {
 	if err := local.RefuseNodeDir(dir); err != nil {
 		return RepairReport{}, errorf("repair: %w", err)
@@ -87,7 +79,7 @@ func Repair(ctx context.Context, dir string) (RepairReport, error) {
 	return repairOn(ctx, storage.OS, storage.Shadow, dir)
 }
 
-// repairOn is Repair on a file system. shadow returns a copy of it whose changes stay in memory.
+// repairOn is Repair on a given file system. shadow returns a view of it whose changes stay in memory.
 func repairOn(ctx context.Context, files storage.FS, shadow func() storage.FS, dir string) (RepairReport, error) {
 	r, err := repair.Run(ctx, files, shadow, dir, readAll)
 	out := RepairReport{Kept: r.Kept, Mended: r.Mended, Messages: r.Messages, Repeats: r.Repeats, Parked: r.Parked}
@@ -97,7 +89,7 @@ func repairOn(ctx context.Context, files storage.FS, shadow func() storage.FS, d
 	return out, err
 }
 
-// readAll is a repair.Verify.
+// readAll is the repair.Verify that opens a broker on dir and counts its readable and unreadable messages.
 func readAll(ctx context.Context, files storage.FS, dir string) (good, bad int, err error) {
 	e, err := NewLocalEngine(dir, LocalOptions{FS: files, MinFreeDisk: -1})
 	if err != nil {

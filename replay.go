@@ -13,55 +13,49 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// ReplayOptions say which messages Replay moves, and how fast. The zero value is all messages, at once.
+// ReplayOptions select the messages that Replay moves, and limit its rate. The zero value moves all messages at full speed.
 type ReplayOptions struct {
-	IDs    []string            // only messages with these ids; empty: any
-	Filter func(*Browsed) bool // only messages for which it returns true; nil: all. If it panics the message stays, and counts as Failed
-	Rate   int                 // messages a second, evenly spaced; 0: as fast as the log takes them
+	IDs    []string            // only messages with these IDs; empty: all
+	Filter func(*Browsed) bool // only messages for which it returns true; nil: all; after a panic the message stays, as Failed
+	Rate   int                 // messages per second, evenly spaced; 0: no limit
 	Limit  int                 // maximum number of messages; 0: no limit
-	Only   Locator             // only this message of the queue, which is found without reading the others; zero: any
+	Only   Locator             // only this message, which is found without a scan; zero: all
 }
 
 // Replayed is the result of a Replay.
 type Replayed struct {
-	Moved int // messages that are back in the queue where they died
-	// Skipped counts messages that were not moved because they have no Deaths, or because a consumer got them or they
-	// were removed before their turn.
-	Skipped  int
+	Moved    int             // messages returned to the queue where they died
+	Skipped  int             // messages that have no Deaths, or were delivered or removed before they could be moved
 	Failed   int             // messages that were not moved because of an error
 	Failures []ReplayFailure // the first 100 of these errors
 }
 
-// ReplayFailure says why a message was not moved.
+// ReplayFailure is the reason why a message was not moved.
 type ReplayFailure struct {
 	Locator
 	ID string // Message.ID
-	// Err is one of these: ErrQueueGone, if the queue where the message died no longer exists; ErrQueueFull, if that
-	// has no room; ErrStorage, if the message cannot be read; ErrNotFound, if there is no message with that id; or the
-	// panic of ReplayOptions.Filter.
+	// Err is ErrQueueGone or ErrQueueFull for the queue where the message died, ErrStorage if the message is unreadable, ErrNotFound for an
+	// ID that matches no message, or the panic of ReplayOptions.Filter.
 	Err error
 }
 
 const (
 	maxReplayFailures = 100
-	replayWindow      = 64 // moves that are under way at the same time
+	replayWindow      = 64 // maximum number of moves in flight
 )
 
-// Replay moves dead messages from a queue, for example ParkingQueue, back to the queues where they died. That queue is
-// the one in the newest of their Deaths.
+// Replay moves dead letters from a queue, such as ParkingQueue, back to the queue of their latest Death. It moves only the messages that
+// are ready or delayed and were there when it started, so it terminates even if they die again.
 //
-// Messages go there directly, not through an exchange, to the end of their level. Deliveries and Failures start at 0,
-// and Exchange and RoutingKey are those in that Death. The Deaths stay. A message that lost its TTL when it died (see
-// Death.TTL) does not get it back. Only ready and delayed messages are moved, and only those that are there when Replay
-// begins, so it ends even if messages die again.
+// Each message goes directly to the tail of its priority level, without routing. Deliveries and Failures restart at 0, and Exchange and
+// RoutingKey are restored from that Death. The message keeps its Deaths, and does not get its TTL back (see Death.TTL).
 //
-// Each message moves in one step, so after a crash it is in one of the two queues. If the engine gives each queue a log
-// of its own it may be in both. In a cluster the next Replay then only removes it, and makes no second copy.
-// A message that cannot be moved stays, and the others go on: see Replayed.Failed.
+// Each move is atomic, so after a crash the message is in exactly one of the two queues. If the engine has a separate log per queue it may
+// be in both; in a cluster the next Replay then removes it without making a second copy. A message that cannot be moved stays and counts as
+// Replayed.Failed, and Replay continues.
 //
-// An error means that Replay ended early; Replayed says what was done until then. Errors: ErrNotFound, ErrQueueGone,
-// ErrClosed, an *InvalidError, ErrDiskFull, ErrStorage, ErrNotLeader, ctx.Err(). The error also matches
-// ErrUnknownOutcome if the outcome of a move is not known.
+// An error means that Replay stopped early, and Replayed reports its progress. Errors: ErrNotFound, ErrQueueGone, ErrClosed, an
+// *InvalidError, ErrDiskFull, ErrStorage, ErrNotLeader or ctx.Err(). The error also matches ErrUnknownOutcome if a move is in doubt.
 func (b *Broker) Replay(ctx context.Context, from string, opts ReplayOptions) (Replayed, error) {
 	r := &replay{b: b, opts: opts, rest: slices.Clone(opts.IDs)}
 	err := r.run(ctx, from)
@@ -71,23 +65,26 @@ func (b *Broker) Replay(ctx context.Context, from string, opts ReplayOptions) (R
 	return r.done, err
 }
 
+// instant is a time on the broker's monotonic clock.
+type instant = machine.Instant
+
 // replay is the state of a Replay.
 type replay struct {
 	b     *Broker
 	opts  ReplayOptions
-	rest  []string // ids that were not found yet
+	rest  []string // IDs not found yet
 	start instant
-	tried int // messages that were proposed
+	tried int // moves proposed so far
 	done  Replayed
 
-	waiting []*Browsed            // moves under way, oldest first; at most replayWindow
-	moves   chan backend.Revision // to send
+	waiting []*Browsed            // moves in flight, oldest first; at most replayWindow
+	moves   chan backend.Revision // from all to send; closed by run
 	results chan replayResult     // from send, one for each move
 }
 
 type replayResult struct {
 	backend.ReplayOutcome
-	err error // that ends the Replay
+	err error // ends the Replay
 }
 
 func (r *replay) run(ctx context.Context, from string) error {
@@ -132,7 +129,7 @@ func (r *replay) candidates(ctx context.Context, from string) iter.Seq2[*Browsed
 			}
 			return
 		}
-		end, err := r.b.backend.Mark(ctx, from) // Browse would show what comes to a later shard while it is in an earlier one
+		end, err := r.b.backend.Mark(ctx, from) // Browse alone would include new arrivals in the shards that it visits later
 		if err != nil {
 			yield(nil, err)
 			return
@@ -208,7 +205,7 @@ func (r *replay) failed(m *Browsed, err error) {
 	}
 }
 
-// pace waits until it is the time for the next message.
+// pace waits until ReplayOptions.Rate allows the next move.
 func (r *replay) pace(ctx context.Context) error {
 	if r.opts.Rate == 0 {
 		return nil
@@ -233,8 +230,8 @@ func (r *replay) pace(ctx context.Context) error {
 	}
 }
 
-// send passes the moves to the backend, while the caller of Replay reads, filters and paces the next ones. Those that gather during one
-// call form the next batch. After an error it sends no more.
+// send submits moves to the backend while the caller of Replay reads, filters and paces the next ones. Moves that queue up during one call
+// form the next batch. After an error it submits no more.
 func (r *replay) send(ctx context.Context) {
 	var err error
 	for first := range r.moves {
@@ -254,13 +251,13 @@ func (r *replay) send(ctx context.Context) {
 	}
 }
 
-// mustSettle reports whether a result has come, or must come before the next move: the window is full, or the limit could be reached.
+// mustSettle reports whether a result is available, or is needed before the next move because of the window or the limit.
 func (r *replay) mustSettle() bool {
 	n := len(r.waiting)
 	return len(r.results) > 0 || n == replayWindow || n > 0 && r.opts.Limit > 0 && r.done.Moved+n >= r.opts.Limit
 }
 
-// settle waits for the result of the oldest move under way, and counts it.
+// settle waits for the result of the oldest move in flight, and counts it.
 func (r *replay) settle() error {
 	m, result := r.waiting[0], <-r.results
 	r.waiting = r.waiting[1:]

@@ -7,58 +7,43 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Schedule publishes a message repeatedly, at the times of a cron expression or at a fixed rate. It starts when it is
-// declared and goes on until Broker.Delete, also after a restart, and also if the program no longer declares it.
-// Broker.Update changes it. With an engine on several nodes, one of them runs the schedules.
+// Schedule publishes a message periodically, by a cron expression or at a fixed interval. It runs from its declaration until Broker.Delete,
+// across restarts and even if the program no longer declares it. Broker.Update changes it. After a restart, it is held until it is declared
+// again or Options.ScheduleWait has passed. In a cluster, one node runs all schedules.
 //
-// After a restart its runs are held until the program has declared it again, or for Options.ScheduleWait, by default 10
-// seconds. That gives a new release the time to change or remove it.
+// Each run publishes one message. Its ID is the schedule's name, "@" and the scheduled time, such as nightly@2030-01-01T03:00:00Z. Its
+// Timestamp is the scheduled time, even if the run is late.
 //
-// Each run, or fire, publishes one message. Its Message.ID is the name of the schedule, "@" and the scheduled time, such
-// as nightly@2030-01-01T03:00:00Z. Its Timestamp is the scheduled time, too, even if the message is late.
+// Each run happens exactly once, also in a cluster. It is at-least-once, with the same ID, in three cases: for the transient queues of a
+// single process, in a cluster that has not enabled engine.FeatureAnyNode, and with other engines that have a separate log per queue.
 //
-// Each run happens exactly once, also in a cluster. The exceptions get the message at least once, and a repetition has
-// the same ID: the transient queues of a single process, a cluster that has not started engine.FeatureAnyNode, and other
-// engines that give each queue a log of its own.
-//
-// A run that is routed to no queue, or to an exchange that does not exist, is dropped and counted in
-// ScheduleStats.Unroutable. ScheduleStats.NoRoute shows that from the declaration on, before the first run. If the message
-// cannot be stored now, for example because the disk is full, the schedule retries until it can be. Runs that become due
-// meanwhile count as missed.
+// A run that is unroutable, or whose exchange does not exist, is dropped and counted in ScheduleStats.Unroutable. ScheduleStats.NoRoute
+// warns of that even before the first run. If the message cannot be stored, for example on a full disk, the schedule retries until it
+// succeeds, and runs that become due meanwhile count as missed.
 type Schedule struct {
 	Name string // at most MaxScheduleName bytes
 
-	// Cron is a crontab expression: minute, hour, day of month, month, day of week (0 and 7 are Sunday). If there are
-	// six fields the first one is the second. A field is *, a number, a name such as JAN or MON, a range, one of these
-	// with a step, such as */15, or several of them with commas between. @hourly, @daily, @weekly, @monthly and @yearly
-	// stand for all fields. At most 255 bytes.
+	// Cron is a crontab expression of at most 255 bytes: minute, hour, day of month, month and day of week (0 and 7 are Sunday), with an
+	// optional leading field for seconds. A field is a comma-separated list of *, numbers, names such as JAN or MON, and ranges, each with
+	// an optional step such as */15. @hourly, @daily, @weekly, @monthly and @yearly are accepted too. Set exactly one of Cron and Every.
 	//
-	// If both day fields are restricted a day must match one of them: 0 9 1,15 * MON is the 1st, the 15th and every
-	// Monday. If one of them starts with *, a day must match both: 0 9 */2 * MON is every Monday with an odd date.
-	// Vixie cron does the same.
+	// As in Vixie cron, a day must match either day field if both are restricted: 0 9 1,15 * MON is the 1st, the 15th and every Monday. If
+	// one of them starts with *, a day must match both: 0 9 */2 * MON is every Monday with an odd date.
 	//
-	// If the hour is * the schedule fires in every hour that passes, also when the clocks are put back. With any other
-	// hour each time of day fires once: the first time if it occurs twice because the clocks are put back, and at the
-	// change if it is skipped because they are put forward.
-	//
-	// Exactly one of Cron and Every is set.
+	// At a daylight saving time change, a schedule whose hour is * runs in every hour that elapses, including a repeated one. Any other
+	// schedule runs once: a repeated time at its first occurrence, and a skipped time at the moment of the change.
 	Cron string
-	// Every is a fixed rate, MinEvery to MaxDelay. It is counted from the declaration, or from the Update that sets it.
+	// Every is a fixed interval from MinEvery to MaxDelay, counted from the declaration or from the Update that sets it.
 	Every time.Duration
-	// TimeZone is the time zone of Cron, by its IANA name. Default UTC.
+	// TimeZone is the IANA time zone for Cron. The default is UTC.
 	//
-	// Install the system's tzdata and keep it up to date, since zones change their rules at short notice. Without it, as
-	// in a scratch container image, a schedule follows the rules built into this release, and Options.Logger gets a
-	// warning. A linked time/tzdata takes precedence over those, and is as old as the Go version.
-	//
-	// If neither the system nor this package knows the zone, a new schedule is refused. An existing one waits, see
-	// ScheduleStats.Waiting, and continues as CatchUp says once the zone is known.
+	// Install the system's tzdata and keep it current, because rules change at short notice. The fallbacks are a linked time/tzdata, which
+	// is as old as the Go release, and then the rules built into bourse, whose use logs a warning. A new schedule in an unknown zone is
+	// refused. An existing one is suspended (see ScheduleStats.Waiting), and resumes according to CatchUp once the zone is known.
 	TimeZone string
-	// CatchUp says what happens to missed fires: those that were due while no broker was open, or that the clock jumped
-	// over.
+	// CatchUp is the policy for runs that were missed during downtime, or because the clock jumped forward.
 	CatchUp CatchUp
-	// Message is what is published. Its ID, Timestamp, Delay, DeliverAt and Mandatory must not be set. Its exchange or
-	// queue need not exist yet.
+	// Message is the message to publish, without ID, Timestamp, Delay, DeliverAt or Mandatory. Its exchange or queue need not exist yet.
 	Message Message
 }
 
@@ -69,16 +54,15 @@ func (d Schedule) settings() machine.Schedule {
 	}
 }
 
-// CatchUp says what happens to the missed fires of a Schedule: CatchUpSkip (default), CatchUpOne or CatchUpAll.
+// CatchUp is the policy for the missed runs of a Schedule.
 type CatchUp uint8
 
 const (
-	// CatchUpSkip skips fires that are more than a minute late. If several were missed it skips all but the last one
-	// anyway.
+	// CatchUpSkip, the default, skips missed runs, except the latest if it is at most a minute late.
 	CatchUpSkip CatchUp = iota
-	// CatchUpOne makes up for the last missed fire, however late, and skips the others.
+	// CatchUpOne publishes the latest missed run, however late, and skips the others.
 	CatchUpOne
-	// CatchUpAll makes up for each missed fire, in order. If there are more than MaxCatchUp it skips the oldest.
+	// CatchUpAll publishes all missed runs in order. Beyond MaxCatchUp it skips the oldest.
 	CatchUpAll
 )
 
@@ -86,10 +70,10 @@ func (c CatchUp) String() string { return machine.CatchUp(c).String() }
 
 // Limits of schedules.
 const (
-	MaxSchedules    = 1000     // of a broker; Options.MaxSchedules can lower it
-	MaxScheduleName = 200      // bytes; lower than MaxNameBytes, because the ids of its messages are longer than the name
+	MaxSchedules    = 1000     // per broker; Options.MaxSchedules can lower it
+	MaxScheduleName = 200      // bytes; below MaxNameBytes to leave room for the time in its message IDs
 	MaxScheduleBody = 64 << 10 // bytes of Schedule.Message.Body, which is kept in memory
-	MaxCatchUp      = 1000     // missed fires that CatchUpAll makes up for
+	MaxCatchUp      = 1000     // missed runs that CatchUpAll publishes
 	MinEvery        = time.Second
 )
 

@@ -9,27 +9,24 @@ import (
 	"github.com/boursemq/bourse/internal/logging"
 )
 
-// Stats is the state of a broker at one moment.
+// Stats is a snapshot of a broker's state.
 type Stats struct {
-	Queues     []QueueStats    // by name; includes ParkingQueue
-	Schedules  []ScheduleStats // by name
+	Queues     []QueueStats    // sorted by name; includes ParkingQueue
+	Schedules  []ScheduleStats // sorted by name
 	Published  uint64          // messages confirmed since the broker was opened, including unroutable ones
-	Unroutable uint64          // confirmed messages that were dropped because no queue was bound for them
+	Unroutable uint64          // confirmed messages that were dropped because they matched no queue
 	Pending    int             // unconfirmed publishes
-	// Parked counts the dead letters since the broker was opened that went to ParkingQueue although the DeadLetter of
-	// their queue names an exchange or a queue. Either that does not exist, or it led to no queue, or it led round in a
-	// cycle. The Logger names the queues.
+	// Parked counts the dead letters, since the broker was opened, that fell back to ParkingQueue because their Queue.DeadLetter target was
+	// missing, routed to no queue or formed a cycle. The log names the queues.
 	Parked uint64
-	// LogDropped counts the log records that the handler of Options.Logger did not get because it was too slow, and
-	// those during which it panicked.
+	// LogDropped counts the log records that were lost because the handler of Options.Logger was too slow or panicked.
 	LogDropped uint64
 	Storage    StorageStats // of the local log; zero with another Engine
 	Memory     MemoryStats
-	Cluster    ClusterStats // zero for a broker that is alone
+	Cluster    ClusterStats // zero for a single process
 }
 
-// Stats returns the state of the broker. It stops each queue for a moment, so call it every few seconds, not for each
-// message.
+// Stats returns a snapshot of the broker. It briefly blocks each queue, so call it every few seconds rather than for each message.
 func (b *Broker) Stats() Stats {
 	s := b.backend.Stats()
 	return Stats{
@@ -41,7 +38,7 @@ func (b *Broker) Stats() Stats {
 	}
 }
 
-// convertEach converts the elements of a slice. An empty one becomes nil.
+// convertEach converts the elements of a slice. An empty slice becomes nil.
 func convertEach[From, To any](from []From, convert func(*From) To) (to []To) {
 	to = slices.Grow(to, len(from))
 	for i := range from {
@@ -50,92 +47,82 @@ func convertEach[From, To any](from []From, convert func(*From) To) (to []To) {
 	return to
 }
 
-// ScheduleStats is the state of one schedule. Its totals count from the declaration, and survive restarts and Update.
+// ScheduleStats is a snapshot of one schedule. Its counters start at the declaration, and survive restarts and Update.
 type ScheduleStats struct {
-	Name string
-	// Next is the time of the next fire. Zero: there is none, or its time zone is unknown. In the past: it is due or held.
-	Next time.Time
-	// Last is the scheduled time of the last fire. Zero: there was none yet.
-	Last       time.Time
-	Fired      uint64 // messages published
-	Skipped    uint64 // missed fires that CatchUp skipped; at most 10,000 are counted for each gap
-	Unroutable uint64 // fires whose message went to no queue
-	// Waiting says why the fire that is due cannot happen yet, such as a full queue or an unknown time zone. The
-	// schedule tries again by itself. Empty: nothing prevents it. With an Engine of several nodes, the one that fires
-	// knows.
+	Name       string
+	Next       time.Time // time of the next run; zero: none, or unknown time zone; in the past: due or held
+	Last       time.Time // scheduled time of the last run; zero: none yet
+	Fired      uint64    // messages published
+	Skipped    uint64    // missed runs that CatchUp skipped; at most 10,000 are counted per gap
+	Unroutable uint64    // runs whose message matched no queue
+	// Waiting, if not empty, is the reason why a due run is blocked, such as a full queue or an unknown time zone. The schedule retries
+	// automatically. In a cluster, only the node that runs the schedules reports Waiting and Held.
 	Waiting string
-	// NoRoute says why no queue would get the message of a run now, such as: queue "mial": not found. Such runs are dropped
-	// and counted in Unroutable. Empty: the message reaches a queue.
+	// NoRoute, if not empty, is the reason why a run would now be dropped as unroutable, such as: queue "mial": not found.
 	NoRoute string
-	// Held says that a run is due and waits for the program to declare the schedule, see Options.ScheduleWait. In a cluster
-	// only the node that runs the schedules knows.
+	// Held means that a due run is waiting for the program to declare the schedule; see Options.ScheduleWait.
 	Held bool
 }
 
-// StorageStats describe the local log.
+// StorageStats describes the local write-ahead log.
 type StorageStats struct {
-	Segments    int    // files of the log in use
-	Spares      int    // files prepared for later use
+	Segments    int    // segment files in use
+	Spares      int    // preallocated segment files
 	Bytes       int64  // size of all these files
-	References  int64  // references from messages in queues to the log
+	References  int64  // references from queued messages to log records
 	Records     uint64 // records written since the broker was opened
 	Written     uint64 // bytes of these records
-	Syncs       uint64 // since the broker was opened
+	Syncs       uint64 // fsyncs since the broker was opened
 	Checkpoints uint64 // since the broker was opened
-	Tail        int64  // bytes of log since the last checkpoint, which an open would replay
-	DiskFull    bool   // there is no space for more segments, and publishes get ErrDiskFull
-	DiskLow     bool   // at the last check less than Options.MinFreeDisk was free, and publishes get ErrDiskFull
-	DiskFree    int64  // bytes free now in the file system of the directory; -1: not known
+	Tail        int64  // bytes of log since the last checkpoint, which recovery would replay
+	DiskFull    bool   // no space for more segments; publishes fail with ErrDiskFull
+	DiskLow     bool   // less than Options.MinFreeDisk was free at the last check; publishes fail with ErrDiskFull
+	DiskFree    int64  // free bytes in the directory's file system; -1: unknown
 }
 
-// MemoryStats is what a broker uses of Options.MemoryLimit, in bytes and by purpose. It counts what grows with
-// messages, not code, topology or what callers hold. The garbage collector needs about as much again.
+// MemoryStats breaks down the use of Options.MemoryLimit, in bytes. It excludes code, the topology and memory that callers hold. The
+// garbage collector needs about as much again.
 type MemoryStats struct {
 	Limit     int64 // Options.MemoryLimit, or its default
 	Used      int64 // the sum of the next six fields
-	Waiting   int64 // entries of the messages in queues, wherever their bodies are
+	Waiting   int64 // index entries of queued messages, without their bodies
 	Transient int64 // the bodies of transient messages
-	IDs       int64 // ids that Queue.Dedup and Queue.Inbox remember, and the outcomes of Queue.Status
+	IDs       int64 // IDs for Queue.Dedup and Queue.Inbox, and outcomes for Queue.Status
 	Pending   int64 // unconfirmed publishes
 	Cached    int64 // recent records of the local log
-	ReadAhead int64 // records of the local log that are likely to be read next
-	Full      bool  // publishers block until less is used
-	Waiters   int   // publishes that block before anything of them is stored, because of memory or Options.MaxPending
+	ReadAhead int64 // read-ahead buffers of the local log
+	Full      bool  // backpressure: publishers block until usage falls
+	Waiters   int   // publishes that are blocked by the memory limit or Options.MaxPending, with nothing stored yet
 }
 
-// ClusterStats describe a cluster as one node sees it. No other node is asked, so one that is cut off shows what it last heard.
+// ClusterStats is one node's view of its cluster. It involves no network call, so a partitioned node reports what it last heard.
 type ClusterStats struct {
-	Node   uint64 // this node
-	Leader uint64 // the node that leads the declarations, and fires the schedules; 0: none is known
-	// Lag counts the log entries that this node has received and not applied yet, over all queues. An entry is a batch of
-	// commands.
-	Lag        uint64
-	Leaderless int         // queues of which this node knows no leader
-	Nodes      []NodeStats // those that have a session or lead a queue, by ascending Node
-	Busiest    []QueueLoad // the ten queues with the highest Load, by descending Load; none without Load and Lag
+	Node       uint64      // this node
+	Leader     uint64      // leader of the metadata group, which also runs the schedules; 0: unknown
+	Lag        uint64      // log entries (batches of commands) that this node has received but not applied, over all queues
+	Leaderless int         // queues without a known leader
+	Nodes      []NodeStats // nodes that have a session or lead a queue, sorted by Node
+	Busiest    []QueueLoad // the ten queues with the highest Load, highest first; omits those with neither Load nor Lag
 
-	// Members are all members of the cluster, including this node and those that are down, by ascending Node.
-	Members []engine.MemberStats
-	// Problems are those that this node has found, and those that the members it hears report.
-	Problems []engine.Problem
+	Members  []engine.MemberStats // all members, including this node and those that are down, sorted by Node
+	Problems []engine.Problem     // found by this node, or reported by the members that it can reach
 }
 
 // NodeStats is the state of one node of a cluster.
 type NodeStats struct {
-	Node  uint64
-	Leads int     // queues that it leads
-	Load  float64 // of these queues together
-	// Session is higher each time that the node joins: after a start, and after it has lost its lease. 0: it has none.
-	Session uint32
-	Lease   time.Duration // what is left of the session unless the node renews it
+	Node    uint64
+	Leads   int           // number of queues that it leads
+	Load    float64       // total QueueLoad.Load of those queues
+	Session uint32        // increases each time the node joins, after a start or a lost lease; 0: no session
+	Lease   time.Duration // time until the session expires unless the node renews it
 }
 
-// QueueLoad is how much one queue of a cluster has to do.
+// QueueLoad is the load on one queue of a cluster.
 type QueueLoad struct {
 	Name   string
 	Leader uint64  // as in QueueStats
-	Load   float64 // commands a second, such as publishes and acks, as an average over some seconds
-	Lag    uint64  // the part of ClusterStats.Lag that is in its Raft group
+	Load   float64 // commands per second, such as publishes and acks, averaged over a few seconds
+	Lag    uint64  // its Raft group's share of ClusterStats.Lag
 }
 
 func clusterStatsOf(c *backend.ClusterStats) ClusterStats {

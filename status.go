@@ -11,63 +11,59 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// StatusMemory says how long a queue remembers how its messages have ended, for Broker.Status. With the zero value the
-// queue does not know its messages by ID, and they cost nothing for it. Otherwise each message in the queue takes about
-// 90 bytes more of Options.MemoryLimit.
+// StatusMemory configures how long a queue retains the outcomes of its messages for Broker.Status. The zero value disables that, and costs
+// nothing. Otherwise the index by ID takes about 90 bytes of Options.MemoryLimit per queued message.
 type StatusMemory struct {
-	// Window is how long an outcome is remembered after its message has left the queue, at most MaxStatusWindow.
+	// Window is how long an outcome is retained after its message has left the queue, at most MaxStatusWindow.
 	Window time.Duration
-	// MaxBytes limits the memory for outcomes: 8 KiB to 4 GiB, default DefaultStatusBytes. Each outcome counts 128 bytes and
-	// its result or note. Above the limit the oldest is forgotten early, and counted in QueueStats.Forgotten. With
-	// Queue.Shards the limit is for each shard, and the default is divided among them.
+	// MaxBytes limits the memory for outcomes: 8 KiB to 4 GiB, by default DefaultStatusBytes. Each takes 128 bytes plus its result or note.
+	// Beyond the limit, the oldest is evicted and counted in QueueStats.Forgotten. With Queue.Shards the limit is per shard, and the
+	// default is divided among the shards.
 	//
-	// The outcomes of all queues count against Options.MemoryLimit up to half of it, so that they never stop publishers by
-	// themselves. What they take beyond that comes on top, and Options.Logger is told.
+	// The outcomes of all queues count for at most half of Options.MemoryLimit, so that they alone never block publishers. Any excess is
+	// used in addition to the limit, and is logged.
 	MaxBytes int64
 }
 
 // Limits of a StatusMemory and of a Status.
 const (
 	MaxStatusWindow    = 90 * 24 * time.Hour
-	DefaultStatusBytes = 32 << 20 // a quarter of a million outcomes without results
+	DefaultStatusBytes = 32 << 20 // about 250,000 outcomes without results
 	MaxResultBytes     = 4 << 10
 )
 
-// JobState says whether a job waits, runs or has ended, and how.
+// JobState is the state or outcome of a job.
 type JobState string
 
 const (
-	JobWaiting   JobState = "waiting"   // for a consumer or for its time
-	JobRunning   JobState = "running"   // a consumer has it, which with a prefetch may not have begun yet
-	JobDone      JobState = "done"      // it was acked
-	JobDead      JobState = "dead"      // it was rejected, failed too often, expired or was evicted
-	JobCancelled JobState = "cancelled" // Cancel or Abort has removed it
+	JobWaiting   JobState = "waiting"   // ready or delayed
+	JobRunning   JobState = "running"   // delivered; a prefetched job may not have started yet
+	JobDone      JobState = "done"      // acked
+	JobDead      JobState = "dead"      // rejected, over the retry limit, expired or evicted
+	JobCancelled JobState = "cancelled" // removed by Cancel or Abort
 )
 
-// Status says what has become of a message in one queue. Fields that do not apply to its State are zero. As JSON it
-// leaves those out, so an HTTP API can pass it on.
+// Status is the state or outcome of a job in one queue. Fields that do not apply to its State are zero and omitted from its JSON, so an
+// HTTP API can return it directly.
 type Status struct {
 	State JobState `json:"state"`
-	// Attempt counts the deliveries that failed, and the one that is running or that ended the message.
+	// Attempt counts the failed deliveries, plus the one that is running or that finished the job.
 	Attempt int `json:"attempt,omitzero"`
-	// Since is when the message came to its State: when it arrived, was delivered, or ended. For a message that waits
-	// for a retry it is still the arrival.
+	// Since is when the job entered its State: when it arrived, was delivered or finished. While it awaits a retry, it is the arrival.
 	Since time.Time `json:"since"`
 
-	// Place is 1 for the first of the ready messages, in the order of Browse. With Queue.Shards it counts within one
-	// shard. Groups and Fairness may serve others earlier. Beyond 10,000 it may be too low. It is 0 while the message waits
-	// for Due.
+	// Place is the job's position among the ready messages of its queue or shard, from 1 and in the order of Browse, or 0 if the job is
+	// delayed. Groups and Fairness may change the actual order. Above 10,000 it may be too low.
 	Place int `json:"place,omitzero"`
-	// Due is when a delay, or the pause before a retry, is over.
+	// Due is when the delay or backoff ends.
 	Due time.Time `json:"due,omitzero"`
 
-	// LastError is that of Browsed, for a job that waits for a retry or runs again.
+	// LastError is Browsed.LastError, for a job that awaits or runs a retry.
 	LastError string `json:"last_error,omitzero"`
 
 	Reason string `json:"reason,omitzero"` // JobDead: such as ReasonRejected
 	Note   string `json:"note,omitzero"`   // JobDead: the error of the handler, see Death.Note
-	// Where names the queues that took the dead message, up to 64 that still exist. It is empty while the message is on
-	// its way there, and if it was dropped.
+	// Where lists up to 64 existing queues that received the dead letter. It is empty while the message is dying, or if it was dropped.
 	Where []string `json:"where,omitzero"`
 
 	Result []byte `json:"result_base64,omitzero"` // JobDone: see Delivery.SetResult; the caller owns it
@@ -76,14 +72,13 @@ type Status struct {
 // statusFields is Status without its methods.
 type statusFields Status
 
-// statusJSON has a result that is JSON as a value of its own.
+// statusJSON embeds a result that is valid JSON instead of encoding it in base64.
 type statusJSON struct {
 	statusFields
 	Value json.RawMessage `json:"result,omitzero"`
 }
 
-// MarshalJSON implements json.Marshaler. A Result that is JSON, as that of WithResult is, becomes the value of "result". Any
-// other becomes "result_base64".
+// MarshalJSON writes Result as "result" if it is valid JSON, as with WithResult, and otherwise as "result_base64".
 func (s Status) MarshalJSON() ([]byte, error) {
 	j := statusJSON{statusFields: statusFields(s)}
 	if json.Valid(s.Result) && utf8.Valid(s.Result) {
@@ -92,7 +87,7 @@ func (s Status) MarshalJSON() ([]byte, error) {
 	return json.Marshal(j)
 }
 
-// UnmarshalJSON implements json.Unmarshaler, for what MarshalJSON writes.
+// UnmarshalJSON is the inverse of MarshalJSON.
 func (s *Status) UnmarshalJSON(text []byte) error {
 	j := statusJSON{statusFields: statusFields(*s)}
 	if err := json.Unmarshal(text, &j); err != nil {
@@ -104,22 +99,20 @@ func (s *Status) UnmarshalJSON(text []byte) error {
 	return nil
 }
 
-// errNoStatus is the error for a queue that does not know its messages by ID.
 var errNoStatus = engine.Invalid("Queue.Status", "is not set")
 
-// Status returns what has become of the message with an ID in a queue that has Queue.Status. It reads no message
-// from the disk.
+// Status looks up a job by Message.ID in a queue that has Queue.Status. It reads no message from disk.
 //
-// An outcome is stored in the same commit as the end of its message, and Status reports it only when that is durable,
-// which may take a sync. So done, dead and cancelled hold after any crash. Each node of a cluster shows all that was confirmed
-// before the call.
+// An outcome is committed atomically with the end of its message, and is reported only once it is durable, which may take an fsync.
+// JobDone, JobDead and JobCancelled therefore hold after any crash. Every node of a cluster reflects all that was confirmed before the
+// call.
 //
-// If the queue has several messages with the ID, Status is of the newest. Outcomes count only when it has none, and a
-// new message, also one that Replay brings back, replaces the outcome. A duplicate (see Dedup) changes nothing.
+// If several queued messages have the ID, Status reports the newest, and it reports an outcome only if there is none. A new or replayed
+// message replaces the outcome, but a duplicate (see Dedup) does not.
 //
-// Errors: ErrNotFound if there is no such queue, or if it knows nothing of the ID. That is so after
-// StatusMemory.Window, for a message that Purge, Replay or Repair has taken out, and for one that came before Update
-// first set Queue.Status. An *InvalidError if Queue.Status is not set; ErrClosed, ErrStorage, ErrNoQuorum or ctx.Err().
+// The error is ErrNotFound if the queue or the ID is unknown. An ID is unknown after StatusMemory.Window, after Purge, Replay or Repair
+// removed its message, and if the message arrived before Queue.Status was first set. Other errors: an *InvalidError if Queue.Status is not
+// set, ErrClosed, ErrStorage, ErrNoQuorum or ctx.Err().
 func (b *Broker) Status(ctx context.Context, queue, id string) (Status, error) {
 	t, err := b.backend.Track(ctx, queue, id, true)
 	switch {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"iter"
 	"sync/atomic"
 
@@ -13,31 +12,27 @@ import (
 	"github.com/boursemq/bourse/internal/pool"
 )
 
-// SubscribeOptions are the options of a consumer.
+// SubscribeOptions configure a Subscription.
 type SubscribeOptions struct {
-	// Prefetch limits the unacked deliveries of the subscription, including those that Next has not returned yet.
-	// Default 256, at most MaxPrefetch. With a higher value a fast consumer waits less for its next message, and other
-	// consumers get fewer.
+	// Prefetch limits the subscription's unacked deliveries, including those that Next has not returned yet: 256 by default, at most
+	// MaxPrefetch. A higher value raises the throughput of a fast consumer, but leaves fewer messages to the others.
 	Prefetch int
-	// Priority is the priority of this consumer: while a subscription with a higher one has room in its prefetch, those
-	// with lower ones get nothing. From -MaxConsumerPriority to MaxConsumerPriority; default 0.
+	// Priority is the consumer priority, from -MaxConsumerPriority to MaxConsumerPriority. A subscription receives nothing while one with a
+	// higher priority has room in its prefetch.
 	Priority int
-	// AutoAck acks each delivery when Next returns it. If the consumer then fails or crashes the message is lost. This
-	// is not strictly at-most-once: the ack is in the log with the next commit, and after a crash before that the
-	// message is redelivered, with one more failure.
+	// AutoAck acks each delivery when Next returns it, so the message is lost if the consumer then fails. This is not strictly
+	// at-most-once: a crash before the ack is committed causes a redelivery, and counts a failure.
 	AutoAck bool
 }
 
 // defaultPrefetch is enough for a fast consumer, and leaves part of a backlog to the others.
 const defaultPrefetch = 256
 
-// Subscription is a consumer of one queue. Its methods may be called concurrently.
+// Subscription is a consumer of one queue. It is safe for concurrent use.
 //
-// Messages are sent to the subscription before Next asks for them, up to the prefetch. If Next has not taken them when
-// two thirds of Queue.AckDeadline have passed, they all return to their places in the queue, without a failure. They go
-// to another consumer that has room, or to this one again, which then gets fewer at a time until it has taken them all.
-// So only a delivery that Next has returned can miss its deadline. Delivery.Deliveries counts messages that went back,
-// and Delivery.Failures does not.
+// Messages are prefetched before Next asks for them. If Next has not taken them after two thirds of Queue.AckDeadline, they are all
+// requeued at their original positions, which counts in Delivery.Deliveries but not as a failure. They go to another consumer with room, or
+// to this one again in smaller batches until it has caught up. So only a delivery that Next has returned can miss its deadline.
 type Subscription struct {
 	b      *Broker
 	from   pool.Receiver
@@ -45,9 +40,9 @@ type Subscription struct {
 	handed atomic.Uint64 // highest tag that Next has returned
 }
 
-// Subscribe attaches a consumer to queue, until the Subscription is closed. Ready messages are delivered at once, up to
-// the prefetch. Errors: ErrNotFound, ErrLocked, ErrTooMany (a queue can have 1,000 consumers), an *InvalidError,
-// ErrClosed, ErrStorage, ErrNotLeader or ctx.Err(). Of a queue with Shards it takes one shard, see ShardName.
+// Subscribe starts a consumer on a queue, or on one shard (see ShardName), until the Subscription is closed. Prefetching begins
+// immediately. Errors: ErrNotFound, ErrLocked, ErrTooMany above 1,000 consumers per queue, an *InvalidError, ErrClosed, ErrStorage,
+// ErrNotLeader or ctx.Err().
 func (b *Broker) Subscribe(ctx context.Context, queue string, opts SubscribeOptions) (*Subscription, error) {
 	if opts.Prefetch < 0 || opts.Prefetch > MaxPrefetch {
 		return nil, errorf("subscribe to %.255q: %w", queue, engine.Invalid("SubscribeOptions.Prefetch",
@@ -65,11 +60,10 @@ func (b *Broker) Subscribe(ctx context.Context, queue string, opts SubscribeOpti
 	return s, nil
 }
 
-// Next returns the next delivery, and blocks until there is one.
+// Next blocks until a delivery is available, and returns it.
 //
-// Errors: ctx.Err(); ErrClosed after Close or Drain; ErrQueueGone if the queue was deleted; ErrStorage if the message
-// cannot be read. An unreadable message is reported once, and the next call continues with the following ones.
-// ErrStorage describes what happens to the message.
+// Errors: ctx.Err(); ErrClosed after Close or Drain; ErrQueueGone if the queue was deleted; ErrStorage for an unreadable message. Such a
+// message is reported once, and the next call continues after it; ErrStorage describes what happens to it.
 func (s *Subscription) Next(ctx context.Context) (*Delivery, error) {
 	for {
 		got, err := s.from.AwaitOne(ctx)
@@ -89,12 +83,11 @@ func (s *Subscription) Next(ctx context.Context) (*Delivery, error) {
 	}
 }
 
-// NextBatch returns between 1 and limit deliveries, as many as are there, and blocks until there is one. It returns at
-// most 4,096 at a time. Errors are those of Next. Deliveries may come together with an error; the messages after the
-// failed one come with the next call.
+// NextBatch blocks until a delivery is available, and returns all that are, up to limit and at most 4,096. Errors are those of Next. It can
+// return deliveries together with an error, and the next call continues after the message that failed.
 func (s *Subscription) NextBatch(ctx context.Context, limit int) ([]*Delivery, error) {
 	if limit < 1 {
-		return nil, s.from.Describe("next", &InvalidError{Field: "limit", Reason: fmt.Sprintf("%d, must be at least 1", limit)})
+		return nil, s.from.Describe("next", engine.Invalid("limit", "%d, must be at least 1", limit))
 	}
 	for {
 		got := make([]backend.Delivery, 0, min(limit, 64))
@@ -154,8 +147,7 @@ func (s *Subscription) handOver(tag uint64) {
 	}
 }
 
-// All iterates over the deliveries. It ends without an error when the subscription is closed. Otherwise it ends with
-// the error of Next, together with a nil delivery.
+// All iterates over the deliveries until the subscription is closed. Any other error of Next is yielded with nil, and ends the iteration.
 func (s *Subscription) All(ctx context.Context) iter.Seq2[*Delivery, error] {
 	return func(yield func(*Delivery, error) bool) {
 		for {
@@ -170,12 +162,9 @@ func (s *Subscription) All(ctx context.Context) iter.Seq2[*Delivery, error] {
 	}
 }
 
-// Active reports whether the queue delivers to this subscription now. Without Queue.SingleActiveConsumer that is always
-// so until the subscription ends, and epoch is 0. With it, active is true from when this subscription is the active
-// consumer, and epoch is the Delivery.Epoch of its deliveries.
-//
-// For the first subscription of a queue this is known when Subscribe returns, and for the next one when the Close of
-// its predecessor returns.
+// Active reports whether this is the queue's active consumer, and returns its Delivery.Epoch. Without Queue.SingleActiveConsumer, every
+// open subscription is active with epoch 0. The first subscription of a queue is active when Subscribe returns, and its successor when the
+// Close of the first returns.
 func (s *Subscription) Active() (epoch uint64, active bool) {
 	if s.Err() != nil {
 		return 0, false
@@ -184,25 +173,22 @@ func (s *Subscription) Active() (epoch uint64, active bool) {
 	return epoch, epoch != 0 || !s.from.Info.Queue.SingleActiveConsumer
 }
 
-// ID identifies the subscription among those of its queue, as Browsed.Holder does.
+// ID identifies the subscription within its queue, as in Browsed.Holder.
 func (s *Subscription) ID() string { return s.from.Info.ID.String() }
 
-// Done returns a channel that is closed when the subscription has ended: by Close or Drain, with the broker, or because
-// its queue is gone. A goroutine that works on deliveries, and is not in Next, learns from it that other consumers have
-// or will get its messages.
+// Done returns a channel that is closed when the subscription ends: by Close or Drain, or with its broker or queue. It tells a goroutine
+// that is busy with a delivery that the message may go to another consumer.
 func (s *Subscription) Done() <-chan struct{} { return s.from.Consumer.Done() }
 
-// Err returns nil until Done is closed, and then the reason: ErrClosed, ErrQueueGone, ErrStorage, ErrNotLeader
-// or ErrNoQuorum.
+// Err returns nil until Done is closed, and then the cause: ErrClosed, ErrQueueGone, ErrStorage, ErrNotLeader or ErrNoQuorum.
 func (s *Subscription) Err() error { return s.from.Consumer.Err() }
 
-// Drain ends the subscription in good order. The queue sends it nothing more, and Next returns ErrClosed. Messages that
-// Next has not returned go back without a failure. Deliveries that Next has returned can still be settled: Drain waits
-// until all of them are, or have missed their deadlines, and then closes the subscription. So the goroutine that
-// settles them must not call Drain.
+// Drain closes the subscription gracefully. Deliveries stop, Next returns ErrClosed, and prefetched messages are requeued without a
+// failure. Drain then waits until every delivery that Next has returned is settled or has missed its deadline, so do not call it from the
+// goroutine that settles them.
 //
-// If ctx ends first the error matches ctx.Err(), and unsettled deliveries stay unacked: call Drain again, or Close,
-// which returns them to the queue. If the subscription ends in another way the error is that of Err.
+// If ctx ends first, the error matches ctx.Err() and the remaining deliveries stay unacked: call Drain again, or Close to requeue them. If
+// the subscription ends for another reason, the error is that of Err.
 func (s *Subscription) Drain(ctx context.Context) error {
 	if err := s.from.Consumer.Drain(ctx); err != nil {
 		return s.from.Describe("drain", err)
@@ -210,18 +196,15 @@ func (s *Subscription) Drain(ctx context.Context) error {
 	return s.Close()
 }
 
-// Close ends the subscription. Its unacked messages, whether Next has returned them or not, go back to their places
-// without a failure. After Close has returned nothing more is sent to the subscription, and settling one of its
-// deliveries is ErrUnknownDelivery. Closing again returns the result of the first Close.
+// Close ends the subscription, and requeues all its unacked messages at their original positions without counting a failure. Afterwards
+// nothing is delivered, and settling a delivery returns ErrUnknownDelivery. Later calls return the result of the first.
 func (s *Subscription) Close() error { return s.from.Consumer.Close() }
 
-// Get takes one message from queue at once, without a subscription. The delivery is settled like any other; if it is
-// not, the message returns when its deadline passes or the broker is closed. Get is for tests and tools: each call
-// costs a round trip through the log, which a Subscription does not need.
+// Get polls a queue for one message, without a subscription. Settle the delivery as usual; otherwise the message is requeued at its ack
+// deadline or when the broker closes. Get is meant for tests and tools, because each call costs a round trip through the log.
 //
-// Errors: ErrNotFound if there is no such queue; ErrEmpty if no message is ready; ErrHeldBack if the queue delivers
-// nothing now, because it is paused or by its Rate (QueueStats.HeldUntil says until when); an *InvalidError if the
-// queue has a SingleActiveConsumer.
+// Errors: ErrNotFound; ErrEmpty if no message is ready; ErrHeldBack if the queue is paused or rate-limited (see QueueStats.HeldUntil); an
+// *InvalidError if the queue has SingleActiveConsumer.
 func (b *Broker) Get(ctx context.Context, queue string) (*Delivery, error) {
 	var d *Delivery
 	c, got, err := b.backend.Get(ctx, queue)

@@ -6,17 +6,15 @@ import (
 	"github.com/boursemq/bourse/internal/clock"
 )
 
-// TestClock is a Clock for tests: it stands still until Advance or Set moves it. It may be used concurrently, and by
-// several brokers.
+// TestClock is a fake Clock that moves only by Advance or Set. It is safe for concurrent use, and several brokers can share it.
 //
 //	clock := bourse.NewTestClock(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))
 //	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
 //
-// A test whose own goroutines wait for time, such as the handlers of Work, is simpler with testing/synctest. There a
-// broker without a Clock uses the time of the bubble, see the synctest example of this package.
+// If the test's own goroutines or handlers wait for time, testing/synctest is simpler; see the synctest example of this package.
 type TestClock clock.Manual
 
-// NewTestClock returns a clock that shows start. It panics if start is not in the years 1970 to 2099.
+// NewTestClock returns a clock that is set to start. It panics if start is outside the years 1970 to 2099.
 func NewTestClock(start time.Time) *TestClock { return (*TestClock)(clock.NewManual(start)) }
 
 // Now implements Clock.
@@ -30,18 +28,15 @@ func (c *TestClock) AfterFunc(d time.Duration, f func()) (stop func() bool) {
 	return (*clock.Manual)(c).AfterFunc(d, f)
 }
 
-// Advance moves the clock forward by d. It returns when the brokers that use the clock have done everything that was
-// due, each thing at its time: messages are ready, expired, retried or requeued, schedules have published, and the
-// contexts of handlers have ended whose timeout, deadline or WorkOptions.Grace is over.
+// Advance moves the clock forward by d, and returns when the brokers that use it have processed every timer that became due, each at its
+// own time. That covers delays, TTLs, retries, ack deadlines, schedules, handler timeouts and WorkOptions.Grace.
 //
-// Calls that the test made before, such as a Nack, take effect first. Advance does not wait for goroutines of the test,
-// nor for brokers with an Engine from outside of this package. A function that was passed to AfterFunc must not call
-// it.
+// Earlier calls of the test, such as a Nack, take effect first. Advance does not wait for the test's goroutines, or for brokers whose
+// Engine comes from another package. It must not be called from a function passed to AfterFunc.
 func (c *TestClock) Advance(d time.Duration) { (*clock.Manual)(c).Advance(d) }
 
-// Set makes the clock show t, like a correction of the system clock, and returns when the brokers have followed. No
-// time elapses: delays and deadlines are as far away as before, while Message.DeliverAt and Schedule.Cron follow the
-// new time. It panics if t is not in the years 1970 to 2099.
+// Set adjusts the wall clock to t, and returns when the brokers have followed. No time elapses, so it affects Message.DeliverAt and
+// Schedule.Cron but not delays or deadlines. It panics if t is outside the years 1970 to 2099.
 func (c *TestClock) Set(t time.Time) { (*clock.Manual)(c).Set(t) }
 
 // sourceOf unwraps a TestClock, so that the broker can register with it.

@@ -13,58 +13,50 @@ import (
 	"github.com/boursemq/bourse/internal/pool"
 )
 
-// Handler processes one delivery. Its result settles the delivery: nil acks it, an error nacks it, Reject(err) rejects
-// it, and RetryAfter(err, pause) nacks it with that pause. These count as an error, too: a panic, a panic in a method
-// of the returned error, and runtime.Goexit, which testing.T.FailNow calls. A handler may also settle the delivery
-// itself; its result is then ignored.
+// Handler processes one delivery, and its result settles the delivery: nil acks, an error nacks, Reject(err) dead-letters, and
+// RetryAfter(err, delay) nacks with that backoff. A panic, even in a method of the returned error, counts as an error, as does
+// runtime.Goexit (which testing.T.FailNow calls). If the handler settles the delivery itself, its result is ignored.
 //
 // ctx ends in these cases:
 //
-//   - With context.DeadlineExceeded at the deadline of the delivery, which Delivery.Extend and WorkOptions.AutoExtend
-//     move, or after Message.Timeout or WorkOptions.Timeout.
-//   - With context.Canceled when a Work stops and its Grace is over.
-//   - With context.Canceled as soon as the subscription is lost, and the delivery with it, for example because the
-//     broker was closed or the queue deleted. context.Cause has the reason. An error of the handler is then not
-//     counted as a failure of the message.
-//   - With context.Canceled and the cause ErrAborted when Broker.Abort removes the message.
+//   - With context.DeadlineExceeded after Message.Timeout or WorkOptions.Timeout, or at the ack deadline, which Delivery.Extend and
+//     WorkOptions.AutoExtend move.
+//   - With context.Canceled when the Work is stopping and its Grace has passed.
+//   - With context.Canceled when the subscription is lost, for example because the broker was closed or the queue deleted. context.Cause
+//     has the reason, and the handler's error then does not count as a failure.
+//   - With context.Canceled and the cause ErrAborted after Broker.Abort.
 //
-// ctx.Deadline returns the end as it is at the time of the call; with AutoExtend, that of Timeout. Call Extend before
-// you derive a context with a later end: context.WithTimeout sets no timer of its own for a time after ctx.Deadline, so
-// such a context ends only when ctx does.
+// ctx.Deadline returns the current deadline, or with AutoExtend the end of Timeout. Call Extend before you derive a context with a later
+// deadline: context.WithTimeout sets no timer beyond its parent's deadline, so that context would end only with ctx.
 type Handler func(ctx context.Context, d *Delivery) error
 
-// WorkOptions are the options of a Work.
+// WorkOptions configure the worker pool of Work.
 //
-// Without a Prefetch a queue delivers only to a free handler. So Rate, TTL, Pause, priorities and all other rules of the
-// queue apply to a message until its handler starts, and if the process dies only the running jobs count a failure. A
-// message that arrives when no handler is free after all is requeued at once: that counts in Delivery.Deliveries, and is
-// no failure. Until the log has that requeue the message is unacked, so a Purge in that moment spares it, and a crash counts
-// a failure for it.
+// By default there is no prefetch: a queue delivers only to a free handler. Rate, TTL, Pause, priorities and all other rules then apply
+// until the handler starts, and a crash counts a failure only for running jobs. An excess delivery, which finds no free handler after all,
+// is requeued immediately and counts in Delivery.Deliveries, but not as a failure. Until that requeue is logged the message is unacked, so
+// Purge skips it and a crash counts a failure for it.
 //
-// With a Prefetch higher than Concurrency a handler need not wait for its next message, which takes some 50 µs. That
-// matters if handlers are about as fast. The price: prefetched messages are unacked, so those rules no longer apply to
-// them, and if the process dies each has failed once. They are requeued without a failure when the Work stops, or when
-// they have waited for two thirds of Queue.AckDeadline. So a slow job costs the messages behind it no retry.
+// A Prefetch above Concurrency saves about 50 µs per message, which matters only for very short jobs. Prefetched messages are unacked, so
+// the queue's rules no longer apply to them, and a crash counts a failure for each. They are requeued without a failure when the Work stops
+// or after two thirds of Queue.AckDeadline, so a slow job does not use up their retries.
 type WorkOptions struct {
-	Concurrency int // handlers that run at the same time; default 1, at most MaxPrefetch
-	Prefetch    int // unacked messages of each queue or shard, from Concurrency to MaxPrefetch; default: see above
-	Priority    int // as SubscribeOptions.Priority
-	// Timeout is how long a handler may run before its ctx ends. Default: until the deadline of the delivery. A
-	// Message.Timeout overrides it. The handler has at least a third of Queue.AckDeadline after either timeout to clean
-	// up and return: if the deadline is too early for that, Work moves it to one AckDeadline after the timeout.
+	Concurrency int // number of concurrent handlers; default 1, at most MaxPrefetch
+	Prefetch    int // unacked messages per queue or shard, from Concurrency to MaxPrefetch; default: no prefetch
+	Priority    int // see SubscribeOptions.Priority
+	// Timeout is how long a handler may run before its context ends; by default, until the ack deadline. Message.Timeout overrides it.
+	// After either timeout the handler has at least a third of Queue.AckDeadline to return. If the ack deadline is too early for that, Work
+	// moves it to one AckDeadline after the timeout.
 	Timeout time.Duration
-	// Grace is how long handlers may go on when the Work stops. Then their ctx ends, and they have one more second.
-	// Default 10 s.
+	// Grace is how long running handlers may continue when the Work stops, before their contexts are cancelled. The default is 10 s.
 	Grace time.Duration
-	// AutoExtend extends the deadlines of all messages that the Work holds, while they wait for a handler and while the
-	// handler runs. Each time that a third of Queue.AckDeadline has passed they get a full AckDeadline again.
+	// AutoExtend is a heartbeat for long jobs: after each third of Queue.AckDeadline it renews the full deadline of all prefetched and
+	// running messages. AckDeadline can then be short, since it only determines how soon the messages of a lost process are requeued.
 	//
-	// So the deadline only limits how long the messages of a lost process are blocked, and may be short. How long a
-	// handler may run is set by Timeout, which is then 24 hours by default and at most MaxAckDeadline. After that the
-	// ctx of the handler ends and its delivery is no longer extended, so a handler that ignores its ctx loses the
-	// message within one deadline.
+	// Timeout then defaults to 24 hours, and is at most MaxAckDeadline. Renewals stop at the timeout, so a handler that ignores its context
+	// loses the message within one AckDeadline.
 	AutoExtend bool
-	// Middleware wraps the handler. Chain makes it from functions such as Logging, Timeout and Metrics.
+	// Middleware wraps the handler. Build it with Chain, from functions such as Logging, Timeout and Metrics.
 	Middleware *MiddlewareChain
 }
 
@@ -106,7 +98,7 @@ func (o WorkOptions) withDefaults() (WorkOptions, error) {
 	return o, nil
 }
 
-// Reject wraps a handler's error so that the message is dead at once, with the error as the reason in its history.
+// Reject wraps a handler's error so that the message is dead-lettered without further retries. The error becomes its Death.Note.
 func Reject(err error) error {
 	if err == nil {
 		err = errors.New("rejected")
@@ -114,8 +106,8 @@ func Reject(err error) error {
 	return pool.Rejection{Cause: err}
 }
 
-// RetryAfter wraps a handler's error so that the message fails and is ready again after pause, whatever Queue.Retry
-// says. A pause outside of 0 to MaxDelay is changed to the nearest limit.
+// RetryAfter wraps a handler's error so that the delivery fails with the backoff pause, which overrides Queue.Retry and is clamped to the
+// range 0 to MaxDelay.
 func RetryAfter(err error, pause time.Duration) error {
 	if err == nil {
 		err = errors.New("retry")
@@ -123,27 +115,23 @@ func RetryAfter(err error, pause time.Duration) error {
 	return pool.RetryAfter{Cause: err, Pause: min(max(pause, 0), MaxDelay)}
 }
 
-// Work runs h on the deliveries of queue until ctx ends or the broker shuts down. It then stops in these steps:
+// Work runs a pool of handlers on a queue until ctx ends or the broker shuts down. It then stops gracefully:
 //
-//  1. It takes no more deliveries, and releases those that no handler has begun.
-//  2. It waits for running handlers, up to opts.Grace, and then ends their ctx.
-//  3. It waits one more second for them, and releases what is still unsettled.
+//  1. It takes no more deliveries, and requeues those that no handler has started.
+//  2. It waits up to opts.Grace for running handlers, and then cancels their contexts.
+//  3. It waits one more second, and requeues whatever is still unsettled.
 //
-// Released messages have not failed. If the subscription ends by itself, with the broker, the queue or the log, the ctx
-// of running handlers ends at once, and Work waits for them for at most one second.
+// These requeues are not failures. A handler may also stop as soon as the ctx of Work ends: from then on, an error that matches
+// context.Canceled or the error of that ctx is not a failure either, unless it is wrapped in Reject or RetryAfter.
 //
-// A handler may also stop as soon as the ctx of Work ends, and return the error of that ctx. From then on
-// context.Canceled, that error, or one that wraps either of them is no failure. Reject and RetryAfter count all the
-// same.
+// If the subscription ends with its broker, queue or log, Work cancels the running handlers immediately and waits at most one second for
+// them. A cluster node that was cut off loses its deliveries, and Work resubscribes automatically.
 //
-// Work returns nil when every handler has returned, and also if ctx had ended before the call. Errors: ErrNotFound;
-// ErrTooMany; an *InvalidError; ErrClosed if the broker was closed before the call or during it; ErrQueueGone;
-// ErrStorage; ErrNotLeader; or an error that handlers still run, because they ignored the end of their ctx. The results
-// of those handlers have no effect.
+// Work returns nil once all handlers have returned, or if ctx had already ended. Errors: ErrNotFound, ErrTooMany, an *InvalidError,
+// ErrClosed if the broker is closed before or during the call, ErrQueueGone, ErrStorage or ErrNotLeader. It also returns an error if
+// handlers ignore their cancelled contexts and are still running; their results are discarded.
 //
-// In a cluster a Work begins again by itself if this node was out of touch with the others, which ends its deliveries.
-//
-// StartWork returns the errors that come before the first delivery early. WorkQueues serves several queues.
+// Use StartWork to get startup errors early, and WorkQueues for several queues.
 func (b *Broker) Work(ctx context.Context, queue string, h Handler, opts WorkOptions) error {
 	return b.work(ctx, []pool.Weighted{{Name: queue, Weight: 1}}, h, opts)
 }
@@ -156,15 +144,14 @@ func (b *Broker) work(ctx context.Context, queues []pool.Weighted, h Handler, op
 	return b.workers.KeepRunning(ctx, w)
 }
 
-// Worker is a Work in the background, started by StartWork.
+// Worker is a handle to a Work that runs in the background; see StartWork.
 type Worker struct {
 	done chan struct{}
 	err  error // written before done is closed
 }
 
-// StartWork runs Work in the background. It returns as soon as the queue delivers to it, or with the error that
-// prevents that, such as ErrNotFound or ErrTooMany. The Work stops when ctx ends or the broker shuts down. The Worker
-// tells when it has stopped, and its error.
+// StartWork runs Work in the background, until ctx ends or the broker shuts down. It returns once it has subscribed, or with the error that
+// prevented that, such as ErrNotFound or ErrTooMany. The Worker reports the final result.
 func (b *Broker) StartWork(ctx context.Context, queue string, h Handler, opts WorkOptions) (*Worker, error) {
 	return b.startWorker(ctx, []pool.Weighted{{Name: queue, Weight: 1}}, h, opts)
 }
@@ -195,8 +182,7 @@ func (w *Worker) Err() error {
 	}
 }
 
-// Wait waits for Done and returns Err. If ctx ends first it returns an error that matches ctx.Err(), and the Work goes
-// on.
+// Wait blocks until the Work has stopped and returns Err. If ctx ends first, the error matches ctx.Err() and the Work continues.
 func (w *Worker) Wait(ctx context.Context) error {
 	if _, known := chans.Await(ctx, w.done); !known {
 		return errorf("wait for a worker: %w", ctx.Err())
@@ -204,7 +190,7 @@ func (w *Worker) Wait(ctx context.Context) error {
 	return w.err
 }
 
-// assign checks the arguments of a Work.
+// assign validates the arguments of a Work and converts them for the pool.
 func (b *Broker) assign(queues []pool.Weighted, h Handler, opts WorkOptions) (a pool.Assignment, err error) {
 	a = pool.Assignment{Queues: queues, Pooled: opts.Prefetch == 0}
 	if opts, err = opts.withDefaults(); err == nil {
@@ -228,7 +214,7 @@ func (b *Broker) assign(queues []pool.Weighted, h Handler, opts WorkOptions) (a 
 	return a, nil
 }
 
-// startWork checks the arguments and subscribes. It returns nil without an error if ctx has ended.
+// startWork validates the arguments and subscribes. It returns nil without an error if ctx has ended.
 func (b *Broker) startWork(ctx context.Context, queues []pool.Weighted, h Handler, opts WorkOptions) (*pool.Work, error) {
 	a, err := b.assign(queues, h, opts)
 	if err != nil {
@@ -249,40 +235,34 @@ func (b *Broker) readJob(c backend.Consumer, got backend.Delivery) (pool.Job, er
 // MaxQueueWeight is the highest weight of a queue in WorkQueues.
 const MaxQueueWeight = 1_000_000
 
-// WorkQueues is Work on several queues with one pool of handlers: opts.Concurrency counts for all of them together.
-// weights has the name of each queue and its weight, 1 to MaxQueueWeight.
+// WorkQueues is Work for several queues that share one pool of opts.Concurrency handlers. weights maps each queue to its weight, from 1 to
+// MaxQueueWeight.
 //
 //	err := b.WorkQueues(ctx, map[string]int{"urgent": 6, "normal": 3, "bulk": 1}, h, bourse.WorkOptions{Concurrency: 8})
 //
-// While several queues have messages, their handlers begin in the ratio of the weights, evenly mixed. The share of a queue
-// without messages goes to the others, and the queue cannot claim it back later. Weights count messages, not the time
-// that handlers take.
+// Queues with a backlog are served by weighted round-robin, evenly interleaved. An empty queue's share goes to the others, and is not made
+// up later. Weights count messages, not handler time.
 //
-// By default a job stays in its queue until a handler is free, see WorkOptions.
+// An explicit opts.Prefetch applies per queue, so messages wait for a handler even if it equals Concurrency; see WorkOptions for the
+// consequences. If their queue has not been served for one to two seconds and another consumer has room, they are requeued without a
+// failure. A handler gets at least 90% of Queue.AckDeadline, however long its message waited.
 //
-// An explicit opts.Prefetch counts for each queue, so messages wait for a handler even if it equals Concurrency. They
-// still start after Pause, and if the process dies each of them has failed once. When a queue has had no turn for a
-// second or two they are requeued, without a failure, if another consumer has room. A handler has at least nine tenths of
-// Queue.AckDeadline, however long its message has waited.
-//
-// It stops as Work does. If one of the subscriptions ends by itself all of them end, and the error names that queue.
+// WorkQueues stops like Work. If one subscription ends by itself, all of them end, and the error names that queue.
 func (b *Broker) WorkQueues(ctx context.Context, weights map[string]int, h Handler, opts WorkOptions) error {
 	return b.work(ctx, byName(weights), h, opts)
 }
 
-// StartWorkQueues runs WorkQueues in the background, as StartWork runs Work. It returns when all queues deliver to it.
+// StartWorkQueues runs WorkQueues in the background, like StartWork. It returns once it has subscribed to all queues.
 func (b *Broker) StartWorkQueues(ctx context.Context, weights map[string]int, h Handler, opts WorkOptions) (*Worker, error) {
 	return b.startWorker(ctx, byName(weights), h, opts)
 }
 
-// WorkOne is Work for one message: it runs h on the next message of queue, and returns when the result has settled it.
-// It does not wait for a message: if the queue delivers none now the error is ErrEmpty. opts.Concurrency and
-// opts.Prefetch have no effect.
+// WorkOne runs h on the next message of a queue, and returns when the delivery is settled. It does not wait for a message, and ignores
+// opts.Concurrency and opts.Prefetch. It is meant for tests and tools, because each call subscribes and unsubscribes, which also deletes an
+// AutoDelete queue that has no other consumer.
 //
-// WorkOne is for tests and tools, since each call subscribes and unsubscribes. That also deletes a queue with AutoDelete,
-// unless it has another consumer.
-//
-// The error is not that of h. Other errors are those of Work, and ctx.Err() if ctx ends before there is a message.
+// WorkOne does not return the error of h. Errors: ErrEmpty if the queue delivers nothing now, ctx.Err() if ctx ends before there is a
+// message, and those of Work.
 func (b *Broker) WorkOne(ctx context.Context, queue string, h Handler, opts WorkOptions) error {
 	a, err := b.assign([]pool.Weighted{{Name: queue, Weight: 1}}, h, opts)
 	if err != nil {
