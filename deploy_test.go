@@ -142,5 +142,5 @@ func TestReconcileVersion(t *testing.T) {
 	_, err = d.Reconcile(ctx, bourse.ReconcileOptions{VersionKey: "other"})
 	require.ErrorIs(t, err, bourse.ErrInvalid)
 	require.NoError(t, d.Close())
-	require.Contains(t, d.log.String(), `a newer release has called it" version=1 newer=2`)
+	require.Contains(t, d.log.String(), `a newer version has already been applied" version=1 newer=2`)
 }

@@ -166,7 +166,7 @@ func TestUnknownKindIsToldOnce(t *testing.T) {
 		elapse(time.Hour)
 		told := strings.Join(l.told(t, b), "\n")
 		require.Equal(t, 2, strings.Count(told, "are put back"), told)
-		require.Contains(t, told, `level=WARN msg="messages of a kind that no handler here knows are put back" queue=q kind=new`)
+		require.Contains(t, told, `level=WARN msg="no handler for this kind; its messages are requeued" queue=q kind=new`)
 		require.Contains(t, told, `kind=""`)
 		s := stats(t, b, "q")
 		require.Zero(t, s.Failed)
@@ -179,7 +179,7 @@ func TestUnknownKindIsToldOnce(t *testing.T) {
 		elapse(time.Second)
 		lines := l.told(t, b)
 		require.Len(t, lines, 999)
-		require.Contains(t, lines[998], "further kinds that no handler knows are not logged")
+		require.Contains(t, lines[998], "further unknown kinds are not logged")
 	})
 }
 

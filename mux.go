@@ -80,8 +80,8 @@ func (u *unknownKinds) tell(log *slog.Logger, queue, kind, id string) {
 	switch {
 	case !first:
 	case before == mostUnknownKinds:
-		log.Warn("further kinds that no handler knows are not logged", "queue", queue, "kinds", before)
+		log.Warn("further unknown kinds are not logged", "queue", queue, "kinds", before)
 	default:
-		log.Warn("messages of a kind that no handler here knows are put back", "queue", queue, "kind", key.kind, "id", strings.Clone(id))
+		log.Warn("no handler for this kind; its messages are requeued", "queue", queue, "kind", key.kind, "id", strings.Clone(id))
 	}
 }

@@ -42,7 +42,7 @@ type RepairLoss struct {
 
 // String describes the loss in one line.
 func (l RepairLoss) String() string {
-	where := fmt.Sprintf("%s is damaged at offset %d", l.File, l.Offset)
+	where := fmt.Sprintf("%s is corrupt at offset %d", l.File, l.Offset)
 	switch {
 	case l.Records == 0:
 		return where + ", but no message is lost"

@@ -30,7 +30,7 @@ func TestRepair(t *testing.T) {
 
 	status, out, errs := bourseOn("repair", dir)
 	require.Equal(t, damaged, status, errs)
-	require.Regexp(t, `message "[0-9a-f]{32}" of queue "q" is lost: .*\.log is damaged at offset \d+\n`, out)
+	require.Regexp(t, `message "[0-9a-f]{32}" of queue "q" is lost: .*\.log is corrupt at offset \d+\n`, out)
 	kept := filepath.Join(dir, "damaged-1")
 	require.Contains(t, out, "it opens, with 2 whole messages; the old files are in "+kept+"\n")
 	for name, content := range files(t, kept) {

@@ -23,7 +23,7 @@ import (
 //	timestamp    varint, nanoseconds                 if flagTimestamp
 //	headers      length and bytes, see route.AppendHeaders if flagHeaders
 //	deaths       length and bytes, see appendDeaths  if flagDeaths
-//	body         the rest; if flagCompressed one block of S2, see compress.go in the root
+//	body         the rest; if flagCompressed one block of S2, see package payload
 const (
 	flagGivenID uint64 = 1 << iota
 	flagTimestamp
