@@ -145,8 +145,7 @@ func converted(ds []Declaration, validate func([]machine.Declaration) error) ([]
 //   - Status: immediately. If it was off, it covers only the messages that arrive afterwards.
 //
 // Switching Dedup, Inbox or Status off takes effect immediately, but the queue keeps its records for the old Window and continues to record
-// for 24 hours. Nothing is lost if two releases switch it off and on during a deploy. To free the memory sooner, first update to a short
-// Window.
+// for 24 hours. Nothing is lost if two releases switch it off and on during a deploy. To free the memory sooner, first set a short Window.
 //
 // With a million messages, Update can take seconds and temporarily double their memory. All queues keep running meanwhile.
 //

@@ -49,8 +49,7 @@ func (b *Broker) Inbox(queue string) (*Inbox, error) {
 	return &Inbox{b: b, name: queue, first: first, n: queueID(n)}, nil
 }
 
-// Seen reports whether Done has recorded the ID of d. It reads only memory and does not block. It fails if ctx has ended, or if d is from
-// another queue.
+// Seen reports whether Done has recorded the ID of d. It does not block. It fails if ctx has ended, or if d is from another queue.
 func (i *Inbox) Seen(ctx context.Context, d *Delivery) (bool, error) {
 	if err := i.check(ctx, d); err != nil {
 		return false, d.describe("look up", err)

@@ -112,8 +112,7 @@ func (k Kind[T]) Message(v T) (Message, error) {
 	return m, nil
 }
 
-// Decode returns the arguments of a job, for example one from Get or Browse. The error is that of the Codec, or an *InvalidError if m is of
-// another kind.
+// Decode returns the arguments of a job, such as one from Browse. Errors: that of the Codec, or an *InvalidError if m is of another kind.
 func (k Kind[T]) Decode(m Message) (v T, err error) {
 	if is := m.Kind(); is != k.Name {
 		return v, k.describe(engine.Invalid("Message.Headers", "the kind is %.255q", is))

@@ -165,7 +165,7 @@ func TestUnknownKindIsToldOnce(t *testing.T) {
 		startQueues(t, b, map[string]int{"q": 1}, bourse.Mux(), bourse.WorkOptions{})
 		elapse(time.Hour)
 		told := strings.Join(l.told(t, b), "\n")
-		require.Equal(t, 2, strings.Count(told, "are put back"), told)
+		require.Equal(t, 2, strings.Count(told, "no handler for this kind"), told)
 		require.Contains(t, told, `level=WARN msg="no handler for this kind; its messages are requeued" queue=q kind=new`)
 		require.Contains(t, told, `kind=""`)
 		s := stats(t, b, "q")

@@ -37,8 +37,7 @@ func (l Locator) plain() backend.Locator {
 	return backend.Locator{Queue: l.Queue, QueueID: l.id, Position: l.position}
 }
 
-// Token encodes l, without its Queue, as a short URL-safe string. ParseLocator decodes it in any process. Tokens may not survive an
-// upgrade.
+// Token encodes l, without its Queue, as a short URL-safe string. ParseLocator decodes it in any process of the same release.
 func (l Locator) Token() string {
 	if l.position.State == 0 || l.position.Number() != l.Seq {
 		return strconv.FormatUint(l.Seq, 10)
@@ -63,8 +62,7 @@ func ParseLocator(queue, token string) (Locator, error) {
 	return Locator{}, engine.Invalid("Locator", "%.80q is neither the token nor the number of a message", token)
 }
 
-// Mark is a position in the arrival order of a queue: the highest Locator.Seq assigned at some moment. The zero value precedes all
-// messages.
+// Mark is a position in the arrival order of a queue: the highest Locator.Seq at some moment. The zero value precedes all messages.
 type Mark struct {
 	Seq          uint64
 	TransientSeq uint64 // for the transient messages of a durable queue, which are numbered separately

@@ -11,8 +11,7 @@ import (
 //
 // A Message from a Delivery, Browse or Find can be published again unchanged:
 //
-//   - Exchange and RoutingKey are those of the original publish or, for a dead letter, of the dead-lettering. Use Enqueue to send it to
-//     another queue.
+//   - Exchange and RoutingKey are those of the original publish, or of the dead-lettering. Use Enqueue to send it to another queue.
 //   - It keeps its ID, so a queue with Dedup may treat it as a duplicate.
 //   - Its TTL restarts, and a DeliverAt in the past causes no delay.
 //   - It stays Transient if it was held in memory only.

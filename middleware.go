@@ -27,8 +27,7 @@ func Chain(middleware ...Middleware) *MiddlewareChain {
 	return &MiddlewareChain{slices.Clone(middleware)}
 }
 
-// Wrap applies the chain to h, and is itself a Middleware. A nil chain is empty. The result is nil if h is nil, or if a Middleware is nil
-// or returns nil.
+// Wrap applies the chain to h, and is itself a Middleware. A nil chain is empty. It returns nil if h, a Middleware or its result is nil.
 func (c *MiddlewareChain) Wrap(h Handler) Handler {
 	if c == nil {
 		return h

@@ -63,12 +63,10 @@ type Queue struct {
 	// Expires deletes the queue, as Delete does, after it has been unused for this long, at most MaxDelay. The default is never.
 	//
 	// A queue is in use while it has a subscription. Get, Declare and an Update that changes the queue restart the timer; publishes and
-	// unacked deliveries from Get do not. Downtime counts, except that the timer starts at the next NewBroker if a crash ended the
-	// subscriptions.
+	// unacked deliveries from Get do not. Downtime counts, but if a crash ended the subscriptions the timer starts at recovery.
 	Expires time.Duration
 	// AutoDelete deletes the queue, as Delete does, when its last subscription ends, before Subscription.Close returns. Work counts as a
-	// subscription and Get does not, and a queue that never had one stays. Unacked messages are deleted too, so the queue must be
-	// Transient.
+	// subscription and Get does not, and a queue that never had one stays. It must be Transient, as unacked messages are deleted too.
 	AutoDelete bool
 	// Exclusive reserves the queue for the Broker that declares it. Other brokers on the same Engine may publish to it, but get ErrLocked
 	// if they consume, inspect, declare, check, bind, change, purge, pause or delete it.
@@ -190,8 +188,7 @@ type DuplicateAction uint8
 
 const (
 	IgnoreDuplicate DuplicateAction = iota // the original is unchanged
-	// ReplaceWaiting gives the original the body, headers and keys of the duplicate. It keeps its level, arrival time, TTL, delay and
-	// counters.
+	// ReplaceWaiting gives the original the body, headers and keys of the duplicate. Level, arrival, TTL, delay and counters stay.
 	ReplaceWaiting
 	// BumpWaiting raises the original to the duplicate's priority level if that is higher, ordered by arrival. It keeps its content.
 	BumpWaiting

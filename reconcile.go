@@ -29,8 +29,7 @@ type ReconcileOptions struct {
 	// Version 0 always applies, and leaves the stored version unchanged. To roll settings back, use 0 or a higher Version. While a cluster
 	// member runs an earlier release of bourse, a Version is refused with ErrOldMember.
 	Version uint64
-	// VersionKey separates the versions of several programs or modules. The default is PrunePrefix. A broker stores up to 1,000 keys of at
-	// most MaxNameBytes.
+	// VersionKey keeps separate versions per program or module; default PrunePrefix. The limit is 1,000 keys of up to MaxNameBytes.
 	VersionKey string
 }
 

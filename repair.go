@@ -35,8 +35,7 @@ type RepairLoss struct {
 	// Queue and ID identify the message. They are read from the corrupt region, so they may be wrong, or empty if unreadable.
 	Queue string
 	ID    string
-	// Records is an upper bound on the log records lost here, such as messages, acks and declarations. 0 means none beyond those in other
-	// losses.
+	// Records bounds the log records lost here, such as messages, acks and declarations. 0 means none beyond those in other losses.
 	Records int
 }
 
@@ -63,8 +62,7 @@ func (l RepairLoss) String() string {
 // Repair first copies all files to RepairReport.Kept, which doubles the disk usage until you delete the copy. It is safe to run again after
 // an error, a crash or a power cut.
 //
-// Single-bit errors are corrected. Unreadable messages are removed and listed in Losses. Where more is lost, Repair prefers duplicates to
-// lost messages:
+// Single-bit errors are corrected. Unreadable messages are removed and listed in Losses. Beyond that, Repair prefers duplicates to loss:
 //
 //   - Acks that follow the corruption cannot be attributed, so their messages are redelivered (Repeats). Messages that were purged or
 //     cancelled there, or refused at a limit or as duplicates, may reappear too.

@@ -104,8 +104,7 @@ var errNoStatus = engine.Invalid("Queue.Status", "is not set")
 // Status looks up a job by Message.ID in a queue that has Queue.Status. It reads no message from disk.
 //
 // An outcome is committed atomically with the end of its message, and is reported only once it is durable, which may take an fsync.
-// JobDone, JobDead and JobCancelled therefore hold after any crash. Every node of a cluster reflects all that was confirmed before the
-// call.
+// JobDone, JobDead and JobCancelled therefore hold after any crash. Every cluster node reflects all that was confirmed before the call.
 //
 // If several queued messages have the ID, Status reports the newest, and it reports an outcome only if there is none. A new or replayed
 // message replaces the outcome, but a duplicate (see Dedup) does not.

@@ -106,8 +106,7 @@ func Reject(err error) error {
 	return pool.Rejection{Cause: err}
 }
 
-// RetryAfter wraps a handler's error so that the delivery fails with the backoff pause, which overrides Queue.Retry and is clamped to the
-// range 0 to MaxDelay.
+// RetryAfter wraps a handler's error so that the delivery fails with the backoff pause, clamped to [0, MaxDelay], instead of Queue.Retry.
 func RetryAfter(err error, pause time.Duration) error {
 	if err == nil {
 		err = errors.New("retry")
@@ -235,8 +234,7 @@ func (b *Broker) readJob(c backend.Consumer, got backend.Delivery) (pool.Job, er
 // MaxQueueWeight is the highest weight of a queue in WorkQueues.
 const MaxQueueWeight = 1_000_000
 
-// WorkQueues is Work for several queues that share one pool of opts.Concurrency handlers. weights maps each queue to its weight, from 1 to
-// MaxQueueWeight.
+// WorkQueues is Work for several queues that share one pool of opts.Concurrency handlers. Each queue has a weight of 1 to MaxQueueWeight.
 //
 //	err := b.WorkQueues(ctx, map[string]int{"urgent": 6, "normal": 3, "bulk": 1}, h, bourse.WorkOptions{Concurrency: 8})
 //
