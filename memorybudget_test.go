@@ -119,12 +119,6 @@ func BenchmarkDrain(b *testing.B) {
 	}
 }
 
-// Goal: a checkpoint of several shards comes back as it was, and nothing that a directory may hold in its place makes the decoder
-// panic. Method: a round trip with states in many pieces, a writer that fails, and a fuzz target.
-
-// Goal: a memory log writes to no memory that somebody reads, and a Ref stands for one command for ever. Method: a reader that is
-// stopped in the middle of a Read, while what it reads is freed and much else is written.
-
 // Callers of Publish that share a context and take no convoy get their own outcomes, and give up with the context.
 func TestPublishersShareAContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
