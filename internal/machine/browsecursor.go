@@ -254,7 +254,7 @@ func (q *Queue) lookDying(after Position, enough int, out []Item) []Item {
 	return out
 }
 
-// BrowsePage is how many messages a caller reads at a time while it holds the lock of the shard.
+// BrowsePage is how many messages a caller reads at a time while it holds the lock of the replica.
 const BrowsePage = 64
 
 // ItemAt returns the message that Locate has just found at p.

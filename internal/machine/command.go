@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// CommandKind is the first byte of a command, which is one entry of a shard's log:
+// CommandKind is the first byte of a command, which is one entry of a log:
 //
 //	kind     1 byte
 //	at       8 bytes   the proposer's clock, nanoseconds
@@ -28,28 +28,28 @@ const (
 	CmdAckUpTo     CommandKind = 5  // acks of all deliveries up to a tag
 	CmdTake        CommandKind = 6  // one message for a consumer without prefetch
 	CmdTick        CommandKind = 7  // time passes
-	CmdOpen        CommandKind = 8  // a broker begins to lead this shard
+	CmdOpen        CommandKind = 8  // a broker begins to lead this log
 	CmdDeclare     CommandKind = 9  // declarations to make
 	CmdRemove      CommandKind = 10 // declarations to undo
 	CmdMove        CommandKind = 11 // a dying message into its dead-letter queues
-	CmdForwarded   CommandKind = 12 // a dying message is in other shards
+	CmdForwarded   CommandKind = 12 // a dying message is in other logs
 	CmdPurge       CommandKind = 13 // remove what is ready or delayed
 	CmdChange      CommandKind = 14 // cancel, promote, edit or replay one message, or change its priority
 	CmdUpdate      CommandKind = 15 // change a queue or a schedule
-	CmdQueueUpdate CommandKind = 16 // bring that change into the queue's own shard
+	CmdQueueUpdate CommandKind = 16 // bring that change into the queue's own log
 	CmdTransaction CommandKind = 17 // several messages, and perhaps the ack of a delivery
 	CmdFire        CommandKind = 18 // what a schedule that is due does
 	CmdPause       CommandKind = 19 // stop or start the deliveries of a queue
 	CmdEnter       CommandKind = 20 // a message that was told to wait for room, to one queue
-	CmdRetire      CommandKind = 21 // a queue that is ending in its own shard leaves the catalogue
+	CmdRetire      CommandKind = 21 // a queue that is ending in its own log leaves the metadata group
 	CmdAcks        CommandKind = 22 // acks of some deliveries of one consumer
 	CmdRecall      CommandKind = 23 // time passes, and deliveries that consumers have not taken go back
-	CmdLead        CommandKind = 24 // a broker begins to lead this shard, to which all nodes propose
+	CmdLead        CommandKind = 24 // a broker begins to lead this log, to which all nodes propose
 	CmdMember      CommandKind = 25 // a node joins, stays or leaves
 	CmdPart        CommandKind = 26 // the consumers of a node go
 	CmdPrepare     CommandKind = 27 // all replicas do a step of the work for a long command that is to come
 	CmdPlace       CommandKind = 28 // queues come into their Raft group, or leave it
-	CmdTransfer    CommandKind = 29 // a message of another shard, to be taken once
+	CmdTransfer    CommandKind = 29 // a message of another Raft group, to be taken once
 	CmdForget      CommandKind = 30 // receipts of such messages are not needed any more
 	CmdPace        CommandKind = 31 // from now on long work goes in steps
 	CmdReconcile   CommandKind = 32 // declarations that the topology is to match
@@ -374,7 +374,7 @@ type Recall struct {
 	Most     int32 // its full prefetch, for a consumer that has taken all its deliveries
 }
 
-// AppendRecalls appends a tick with recalls: count, then each. They are one command, so that none of the messages is lent to another
+// AppendRecalls appends a tick with recalls: count, then each. They are one command, so that none of the messages is delivered to another
 // consumer before all are back. The tick comes last. So if the process was stopped for a while and both are late, deliveries that no
 // consumer has taken do not miss their deadline.
 func AppendRecalls(dst []byte, at Instant, list []Recall) []byte {
@@ -403,7 +403,7 @@ func decodeRecalls(r *wire.Reader) []Recall {
 	return list
 }
 
-// AppendOpen appends the command with which a broker begins to lead this shard. Consumers of earlier sessions are gone. If they were lost
+// AppendOpen appends the command with which a broker begins to lead this log. Consumers of earlier sessions are gone. If they were lost
 // with their process, each message that they held has failed once more. The answer is AnswerNumber and the number of the new session. A
 // broker that closes sends it too, to end all consumers in one step.
 func AppendOpen(dst []byte, at Instant, lost bool) []byte {
@@ -499,7 +499,7 @@ func AppendEnter(dst []byte, at Instant, turn uint64, first bool) []byte {
 	return wire.AppendBool(wire.AppendUvarint(AppendHeader(dst, CmdEnter, at), turn), first)
 }
 
-// AppendForwarded appends a command that ends a dying message of source, since its dead-letter queues, in other shards, hold it.
+// AppendForwarded appends a command that ends a dying message of source, since its dead-letter queues, in other logs, hold it.
 // For a source with a StatusMemory the caller appends these, as the targets of an enqueue.
 func AppendForwarded(dst []byte, at Instant, source QueueID, seq uint64) []byte {
 	dst = AppendHeader(dst, CmdForwarded, at)
@@ -526,7 +526,7 @@ const (
 	AnswerTargetGone        // no queue of a message in a transaction exists any more
 	AnswerHeld              // the queue delivers nothing now: it is paused, at its rate limit, or has a single active consumer
 	AnswerFull              // not all queues took the message; Data says which, see DecodeRefused
-	AnswerLater             // steps are left before a message can be lent: ask again
+	AnswerLater             // steps are left before a message can be delivered: ask again
 	AnswerNumber     uint64 = 1 << 32
 )
 
@@ -541,14 +541,14 @@ const (
 	EffectFree                           // this queue does not refer to the message any more; with Reason: it died and is dropped
 	EffectWake                           // propose a tick no earlier than At; this replaces the last wake; At 0: none
 	EffectTopology                       // the topology has changed
-	EffectFire                           // say what the schedule with the id Seq does at At; At 0: say when it fires first
+	EffectFire                           // say what the schedule with the id Seq does at At; At 0: say when it runs first
 	EffectActive                         // the consumer is the active one from now on, with the epoch Seq
-	EffectRetire                         // propose to the catalogue that the queue retires
+	EffectRetire                         // propose to the metadata group that the queue retires
 	EffectRecall                         // the consumer's deliveries from Tag on were taken back; Seq: by how much its prefetch was lowered
 	EffectMembers                        // a session of a node has begun or ended, or a node has said by what it routes
-	EffectPlaced                         // queues may have come into the group, or left it
+	EffectPlaced                         // queues may have come into the Raft group, or left it
 	EffectAbort                          // the handler of the delivery that was just withdrawn is to stop
-	EffectHold                           // the delivery that was just withdrawn holds its group until the consumer settles it
+	EffectHold                           // the delivery that was just withdrawn holds its message group until the consumer settles it
 )
 
 // ForConsumer reports whether an effect is for the broker that has the consumer.

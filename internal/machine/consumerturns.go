@@ -21,7 +21,7 @@ type consumer struct {
 	outstanding int32  // how many messages it holds
 	lastTag     uint64 // tags count from 1, and none is used again
 	turn        uint64 // when it was served last, by the roster's count of deliveries
-	oldest      SlotID // ends of the list of its loans
+	oldest      SlotID // ends of the list of its unacked deliveries
 	newest      SlotID
 	priority    int32 // the highest is served first
 	pull        bool  // it was attached without a prefetch, for Get

@@ -19,9 +19,9 @@
 // # Messages in memory
 //
 // A queue holds a message as a 40-byte Entry. Body, headers and names stay in the log, at Entry.Ref. Attributes that only some messages
-// have, such as a TTL or a group, are stored separately (optionalattributes.go). When more than a thousand messages wait at one priority
-// level, entries are packed into blocks, at about 8 bytes each, until they near the head (packedbacklog.go). Blocks use the same delta
-// encoding as snapshots, which does not reveal block boundaries. Replicas therefore write identical snapshots even if their blocks
+// have, such as a TTL or a message group, are stored separately (optionalattributes.go). When more than a thousand messages wait at one
+// priority level, entries are packed into blocks, at about 8 bytes each, until they near the head (packedbacklog.go). Blocks use the same
+// delta encoding as snapshots, which does not reveal block boundaries. Replicas therefore write identical snapshots even if their blocks
 // differ, as they do after a restore.
 //
 // A message has a sequence number, which orders it, and a number, which identifies it. The two differ only after Backoff.AtTail: the

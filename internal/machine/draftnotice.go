@@ -6,8 +6,8 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Notice tells the replicas of a catalogue of a long command that is to come, see preparetopology.go. In the log it is a message to no
-// queue. Every machine passes over that, so nodes of earlier releases can be among the replicas. Behind the header come
+// Notice tells the replicas of the metadata group of a long command that is to come, see preparetopology.go. In the log it is a message to
+// no queue. Every machine passes over that, so nodes of earlier releases can be among the replicas. Behind the header come
 //
 //	0 queues | flags, 0 | priority, 0 | verb | id, 8 | piece, the rest
 type Notice struct {
@@ -35,7 +35,7 @@ func (n Notice) AppendTo(dst []byte, at Instant) []byte {
 	return append(wire.AppendUint64(dst, n.ID), n.Piece...)
 }
 
-// NoticeOf returns the notice that cmd is. Piece is a part of cmd.
+// NoticeOf returns the notice that cmd is. Piece is a slice of cmd.
 func NoticeOf(cmd []byte) (n Notice, ok bool) {
 	const verbAt = CommandHeader + len(toNoQueue)
 	if len(cmd) < verbAt+9 || CommandKind(cmd[0]) != CmdEnqueue || string(cmd[CommandHeader:verbAt]) != toNoQueue {

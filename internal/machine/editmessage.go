@@ -12,7 +12,7 @@ const (
 	ChangeCancel   ChangeKind = iota + 1 // remove it, whatever its state
 	ChangePromote                        // make it ready now, if it is delayed
 	ChangePriority                       // move it to another level
-	ChangeReplayed                       // remove it, since another shard has put it back into the queue where it died
+	ChangeReplayed                       // remove it, since a command in another log has put it back into the queue where it died
 	ChangeEdit                           // replace it by the message that follows
 	ChangeReplay                         // put the message that follows into the targets that follow, and remove this one
 )
@@ -122,7 +122,7 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 
 // replay moves the message at p, which waits in q, to the end of another queue, as the message of the command at ref.
 func (m *Machine) replay(q *Queue, p Position, ref engine.Ref, size int, r *wire.Reader, out []Effect) (Applied, []Effect) {
-	// It leaves q first. If q is also the target, it must not be lent from its old place.
+	// It leaves q first. If q is also the target, it must not be delivered from its old place.
 	e := q.takeOut(p)
 	res, out := m.enqueue(ref, size, r, arrivesAgain, out)
 	if res.Kept == 0 {

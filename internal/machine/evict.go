@@ -35,7 +35,7 @@ func AppendEvictInSteps(cmd []byte, set bool) []byte {
 // decodeEvictInSteps reads what AppendEvictInSteps wrote.
 func decodeEvictInSteps(r *wire.Reader) bool { return r.Len() > 0 && r.Bool() }
 
-// updateEviction is the part of an update for q.eviction. New limits apply from the next publish.
+// updateEviction applies an update to q.eviction. New limits apply from the next publish.
 func (q *Queue) updateEviction(had *Settings, inSteps bool) {
 	if d := &q.Def; d.MaxMessages != had.MaxMessages || d.MaxBytes != had.MaxBytes || d.Overflow != had.Overflow {
 		q.eviction = eviction{inSteps: inSteps && d.evicts()}

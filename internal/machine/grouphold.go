@@ -9,9 +9,9 @@ import (
 )
 
 // A message that is cancelled or aborted while it is unacked leaves its queue at once, but its handler is still running. If the next
-// message of its group were delivered then, two handlers would work on one group. So the delivery leaves a hold, which counts against
-// the limit of the group as the message did. The hold ends as the delivery would have: when its consumer settles it in any way, when it is
-// recalled, when the consumer goes, or at its deadline, which can be extended.
+// message of its message group were delivered then, two handlers would work on one group. So the delivery leaves a hold, which counts
+// against the limit of the group as the message did. The hold ends as the delivery would have: when its consumer settles it in any way,
+// when it is recalled, when the consumer goes, or at its deadline, which can be extended.
 
 // hold is what is left of a cancelled delivery of a message with a group.
 type hold struct {

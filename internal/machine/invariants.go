@@ -108,11 +108,11 @@ func (q *Queue) checkRate(now Instant) {
 		invariant.Check(b == bucket{}, "queue 15: a bucket without a rate: %+v", b)
 		return
 	}
-	whole, part := r.span(1)
-	if part > 0 {
+	whole, fraction := r.span(1)
+	if fraction > 0 {
 		whole++
 	}
-	invariant.Check(int(b.part) < r.Deliveries, "queue 15: %d parts of a nanosecond, want less than %d", b.part, r.Deliveries)
+	invariant.Check(int(b.fraction) < r.Deliveries, "queue 15: %d parts of a nanosecond, want less than %d", b.fraction, r.Deliveries)
 	invariant.Check(r.opens(b) <= now+whole, "queue 15: held back until %d, now is %d, a delivery takes %d", r.opens(b), now, whole)
 }
 
@@ -166,7 +166,7 @@ func (q *Queue) checkExpiry(once map[uint64]bool, optionals int) {
 	}
 }
 
-// checkGroups counts the messages of each group, and compares that with the groups.
+// checkGroups counts the messages of each message group, and compares that with q.groups.
 func (q *Queue) checkGroups(updated bool) {
 	type tally struct{ ready, counted, lent int }
 	want := make(map[string]tally)

@@ -11,7 +11,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Machine is the state of one shard: what is declared, and the queues. Only Apply changes it, by one command of the log at a time. It is
+// Machine is the state of one replica: what is declared, and the queues. Only Apply changes it, by one command of the log at a time. It is
 // deterministic: equal commands give equal states, answers and effects. One goroutine at a time may call its methods.
 //
 // Invariants, tested by Check:
@@ -21,7 +21,7 @@ import (
 //  3. Every consumer belongs to the session of the last CmdOpen, or to that of a node.
 //  4. Each queue weighs what it did when it was weighed last, or is listed, once, to be weighed.
 //  5. Only a shared machine has members, in the order of their nodes, with sessions that were given.
-//  6. The group of a queue exists, and was given that queue.
+//  6. The Raft group of a queue exists, and was given that queue.
 type Machine struct {
 	Role Role
 	Now  Instant // the time of the machine, see Clock
@@ -58,16 +58,16 @@ type Machine struct {
 type Role byte
 
 const (
-	RoleAll       Role = iota // what is declared, and all queues but the transient: the one shard of OneShard
-	RoleCatalogue             // only what is declared: shard 1 of ShardPerQueue
-	RoleQueue                 // one queue: the other shards of ShardPerQueue, and the shards in memory
-	RoleGroup                 // the queues that the catalogue of a cluster has put there, see raftgroups.go
+	RoleAll       Role = iota // what is declared, and all queues but the transient: the one log of OneShard
+	RoleCatalogue             // only what is declared: log 1 of ShardPerQueue
+	RoleQueue                 // one queue: the other logs of ShardPerQueue, and the replicas in memory
+	RoleGroup                 // the queues that the metadata group of a cluster has put there, see raftgroups.go
 )
 
 // Declares reports whether a machine holds what is declared.
 func (r Role) Declares() bool { return r == RoleAll || r == RoleCatalogue }
 
-// NewMachine returns a machine with empty queues. topology is what is declared: for a new shard, that of NewTopology. NewQueueMachine is
+// NewMachine returns a machine with empty queues. topology is what is declared: for a new log, that of NewTopology. NewQueueMachine is
 // for RoleQueue.
 func NewMachine(role Role, topology *Topology) *Machine {
 	m := &Machine{Role: role, Topology: topology, Queues: make(map[QueueID]*Queue), timers: newTimers()}
@@ -121,9 +121,9 @@ type Applied struct {
 	Kept   int
 }
 
-// Apply carries out the command that the log holds at ref, and appends to out what the broker must do. The machine keeps no part of cmd.
-// A command that it does not know, or cannot decode, comes from a bug or from a newer version. Apply then panics with a NewerCommand or
-// an Undecodable, since the process must stop rather than guess.
+// Apply carries out the command that the log holds at ref, and appends to out what the broker must do. The machine keeps no reference to
+// cmd. A command that it does not know, or cannot decode, comes from a bug or from a newer version. Apply then panics with a NewerCommand
+// or an Undecodable, since the process must stop rather than guess.
 func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Effect) {
 	r := wire.NewReader(cmd)
 	kind := CommandKind(r.Byte())
@@ -298,7 +298,7 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 	return res, out
 }
 
-// applyShared is the part of Apply for the commands that only clusters have. r is behind the header.
+// applyShared is Apply for the commands that only clusters have. r is behind the header.
 func (m *Machine) applyShared(ref engine.Ref, cmd []byte, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
 	//exhaustive:ignore
 	switch CommandKind(cmd[0]) {
@@ -308,7 +308,7 @@ func (m *Machine) applyShared(ref engine.Ref, cmd []byte, r *wire.Reader, out []
 	case CmdMember:
 		res.Answer.Code, out = m.member(r, KnowsTime(cmd), out)
 	case CmdPart:
-		out = m.part(r, out)
+		out = m.dropSession(r, out)
 	case CmdPrepare:
 		m.prepare(r)
 	case CmdPlace:
@@ -436,7 +436,7 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival,
 	return res, out
 }
 
-// take lends one message to a consumer, whatever its prefetch. The answer holds the delivery.
+// take delivers one message to a consumer, whatever its prefetch. The answer holds the delivery.
 func (m *Machine) take(c Take, out []Effect) (engine.Answer, []Effect) {
 	out = m.sweep(out)
 	q := m.at(c.Queue)
@@ -484,7 +484,7 @@ func (m *Machine) open(lost bool, out []Effect) []Effect {
 	return m.sweep(out)
 }
 
-// Lead appends the effects that the broker must carry out when it begins to lead this shard: all that was ordered before and is not done.
+// Lead appends the effects that the broker must carry out when it begins to lead this log: all that was ordered before and is not done.
 func (m *Machine) Lead(out []Effect) []Effect {
 	return m.LeadInSteps(out, func(out []Effect) []Effect { return out })
 }

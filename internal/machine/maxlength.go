@@ -59,7 +59,7 @@ func (d Settings) validateLimits() *engine.InvalidError {
 	return nil
 }
 
-// compareLimits is the part of Settings.compare for these fields.
+// compareLimits is Settings.compare for these fields.
 func (d Settings) compareLimits(have Settings, f *route.Differences) {
 	f.Add("MaxMessages", strconv.FormatInt(have.MaxMessages, 10), strconv.FormatInt(d.MaxMessages, 10))
 	f.Add("MaxBytes", strconv.FormatInt(have.MaxBytes, 10), strconv.FormatInt(d.MaxBytes, 10))

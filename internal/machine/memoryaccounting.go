@@ -6,7 +6,7 @@ import "github.com/boursemq/bourse/internal/btree"
 type Weight struct {
 	Messages int64 // of messages; it is free again when they are gone
 	IDs      int64 // of the ids and outcomes that queues remember, which no consumer can free
-	Outcomes int64 // the part of IDs that is for outcomes and generated ids, which must not stop publishers by themselves
+	Outcomes int64 // the share of IDs that is for outcomes and generated ids, which must not stop publishers by themselves
 }
 
 // Plus returns the sum of w and o.
@@ -26,7 +26,7 @@ const (
 	packedBytes = 120                       // of a packed block, without its links
 
 	LoanBytes   = ledgerBytes + bufferBytes // of an unacked message
-	ledgerBytes = 110                       // of its loan and its slot
+	ledgerBytes = 110                       // of its unacked delivery and its slot
 	bufferBytes = 80                        // of its place in the buffer of the subscription
 
 	RecordBytes = 8 // of a message in any queue but a transient one: what the log knows of the record, see storage.Log.Keep
@@ -58,7 +58,7 @@ func (p *packedBlock) memory() int64 { return packedBytes + int64(len(p.links)) 
 // memory is what the unacked messages take. Free slots do not count.
 func (l *ledger) memory() int64 { return LoanBytes*int64(l.n) + l.extended.Bytes() }
 
-// memory is what the groups take, without the messages in them.
+// memory is what the message groups take, without the messages in them.
 func (s *groups) memory() int64 {
 	if s == nil {
 		return 0
@@ -69,7 +69,7 @@ func (s *groups) memory() int64 {
 // memory is what the remembered ids take.
 func (x *idIndex) memory() int64 { return x.byKey.Bytes() + x.inOrder.Bytes() + x.generated.Bytes() }
 
-// generatedMemory is the part of memory that is for generated ids.
+// generatedMemory is the share of memory that is for generated ids.
 func (x *idIndex) generatedMemory() int64 { return generatedBytes * int64(treeLen(x.generated)) }
 
 var generatedBytes = btree.ElementBytes[keyed]() + btree.ElementBytes[remembered]() + btree.ElementBytes[uint64]()
@@ -124,7 +124,7 @@ func (m *Machine) weighNoMore(q *Queue) {
 	}
 }
 
-// Weigh returns by how much the weight of all queues has changed since the last call. It also gives back the memory of loans that have
+// Weigh returns by how much the weight of all queues has changed since the last call. It also frees the memory of deliveries that have
 // ended.
 func (m *Machine) Weigh() (change Weight) {
 	change, m.scale.lost = m.scale.lost, Weight{}

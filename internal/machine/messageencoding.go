@@ -11,7 +11,7 @@ import (
 
 // A message in a command, behind the queue ids:
 //
-//	flags        uvarint   which of the optional parts are there
+//	flags        uvarint   which of the optional fields are there
 //	priority     1 byte
 //	ttl          uvarint, nanoseconds; 0: NoWait     if flagTTL
 //	ready at     varint, an instant                  if flagReadyAt; a time of day if flagTimeOfDay, else one of the proposer
@@ -37,7 +37,7 @@ const (
 	FlagsKnown = 1<<iota - 1 // all of them
 )
 
-// attributes are the parts of a message that decide what a queue does with it. They come first, so that the rest need not be decoded.
+// attributes are the fields of a message that decide what a queue does with it. They come first, so that the rest need not be decoded.
 type attributes struct {
 	flags    uint64
 	priority uint8
@@ -45,7 +45,7 @@ type attributes struct {
 	readyAt  Instant // 0: at once
 	part     uint8   // its number in a transaction, else 0; not decoded
 	key      IDKey   // only set where a queue remembers ids, since the id comes behind the attributes
-	group    []byte  // part of the command
+	group    []byte  // a slice of the command
 	Saved    int     // by how much compression has made the body shorter; 0: it is not compressed
 }
 
@@ -108,7 +108,7 @@ type Message struct {
 	ID         string         // "": the broker makes one
 	Priority   uint8          // see Settings.Priorities
 	Transient  bool           // a copy in memory will do
-	GroupID    string         // messages of one group are worked on in turn, see groups
+	GroupID    string         // messages with one GroupID are processed in order, see groups
 	TTL        time.Duration  // how long it may wait in a queue; 0: for ever; or NoWait
 	Timeout    time.Duration  // how long a handler may run; stored in TimeoutHeader
 	Delay      time.Duration  // it is not ready before so much time has passed
@@ -214,7 +214,7 @@ func AppendCompressed(dst []byte, m *Message, c *Compressed, made MessageID, dea
 	return append(dst, m.Body...)
 }
 
-// Envelope is an encoded message, taken apart in place: its slices are parts of the command. Use each value for one message only.
+// Envelope is an encoded message, taken apart in place: its slices point into the command. Use each value for one message only.
 type Envelope struct {
 	attributes
 	ID        []byte
@@ -256,8 +256,8 @@ func (m *Envelope) decode(r *wire.Reader) {
 	m.Body = r.Rest()
 }
 
-// Find finds the message in a command that holds one: an enqueue, an enter, a move, an edit, a replay, a fire or a transfer. m is the zero
-// value.
+// Find finds the message in a command that holds one: an enqueue, an enter, a move, an edit, a replay, a run of a schedule or a transfer. m
+// is the zero value.
 func (m *Envelope) Find(cmd []byte) error {
 	r := wire.NewReader(cmd)
 	kind := CommandKind(r.Byte())
@@ -288,7 +288,7 @@ func (m *Envelope) Find(cmd []byte) error {
 	return m.findBehindTargets(&r)
 }
 
-// FindPlain is Find for the most frequent kind: a message that was published to one queue and has no optional parts. It returns false for
+// FindPlain is Find for the most frequent kind: a message that was published to one queue and has no optional fields. It returns false for
 // any other command, and leaves m unchanged. One queue refers to such a message, so the consumer is the only reader of its memory unless
 // the message comes back.
 func (m *Envelope) FindPlain(cmd []byte) bool {
@@ -339,7 +339,7 @@ const MessageRoom = 48
 // An id that the broker made fits into that room, with the attributes of a compressed body, which do not count.
 const _ = uint(MessageRoom - 2*MadeIDBytes - 8)
 
-// Message fills out with the message. It copies nothing: strings and body are parts of the command in which m was found. So the caller
+// Message fills out with the message. It copies nothing: strings and body point into the command in which m was found. So the caller
 // gives up the command, and nothing may write to it again, except the receiver to the body, which cannot grow into what lies behind it.
 // An id that the broker made is written out behind room, if there is space: that is the command, or other memory of the receiver.
 func (m *Envelope) Message(room []byte, out *Message) error {

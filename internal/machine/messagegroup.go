@@ -11,8 +11,8 @@ import (
 const MaxGroupConcurrency = MaxPrefetch
 
 // groups is what a queue knows of the messages with a GroupID that are ready, unacked, or pause after a failure. It decides which message
-// is next: no group has more messages at work than the limit, each group goes in the order of arrival, and groups that can go on take
-// turns.
+// is next: no message group has more messages at work than the limit, each group goes in the order of arrival, and groups that can go on
+// take turns.
 //
 // Each group has one seat, at a level. It is held if no message of the group is ready, or if the limit is reached. Else it is at the
 // level of the group's first ready message. The next message comes from the highest level, and there from the group that was served
@@ -99,7 +99,7 @@ func (q *Queue) groupOf(e Entry) *group {
 	return q.groups.byName[q.optionalOf(e).group]
 }
 
-// groupLimit is how many messages of a group may be unacked, or pause after a failure.
+// groupLimit is how many messages with one GroupID may be unacked, or pause after a failure.
 func (d *Settings) groupLimit() int {
 	if d.GroupConcurrency == NoLimit {
 		return maxInt
@@ -219,7 +219,7 @@ func (q *Queue) nextFrom(from int) (level int, g *group) {
 	return level, g
 }
 
-// servable reports whether popReady has something to take. It has not if all ready messages belong to groups that are held.
+// servable reports whether popReady has something to take. It has not if all ready messages belong to message groups that are held.
 func (q *Queue) servable() bool {
 	if q.ready.n == 0 || q.groups.isEmpty() {
 		return q.ready.n > 0

@@ -104,8 +104,8 @@ func (q *Queue) popReady(e *Entry) {
 	q.unlist(e)
 }
 
-// takeReady removes a ready message that is not served: it ends, or is put back. Until then it counts against the limit of its group.
-// False: it is not there.
+// takeReady removes a ready message that is not served: it ends, or is put back. Until then it counts against the limit of its message
+// group. False: it is not there.
 func (q *Queue) takeReady(level uint8, seq uint64) (Entry, bool) {
 	e, ok := q.ready.remove(level, seq)
 	if !ok {

@@ -10,11 +10,11 @@ import (
 )
 
 // In a cluster whose nodes all take calls, consumers are on every node, and a change of the leader does not end them. They belong to the
-// session of their node: from when its broker has joined until it leaves, or until its lease is over. The catalogue gives sessions and
-// leases. When it has ended a session, the node that leads a queue makes the consumers of that session part from the queue. The messages of
+// session of their node: from when its broker has joined until it leaves, or until its lease is over. The metadata group gives sessions and
+// leases. When it has ended a session, the node that leads a queue removes the consumers of that session from the queue. The messages of
 // a node that left by itself are back by then, so what is still there was lost with the node, and counts as failed.
 //
-// A shard is shared from the first time on that a broker led it by these rules. The times in its commands are then those of the cluster:
+// A log is shared from the first time on that a broker led it by these rules. The times in its commands are then those of the cluster:
 // every node knows how far its clock is from them, and Clock.Ahead stays as it is.
 
 // nodeSession is set in the numbers of the sessions of nodes, and not in those that an open begins.
@@ -32,7 +32,7 @@ type clusterNode struct {
 	routes  uint64  // Topology.Reroutes of what it routes by
 }
 
-// members are the nodes whose brokers have joined. Only the catalogue has any.
+// members are the nodes whose brokers have joined. Only the metadata group has any.
 type members struct {
 	given uint32        // sessions given
 	all   []clusterNode // by ascending node
@@ -70,10 +70,10 @@ func (m *Machine) SessionsBeside(node uint64) (sessions []uint32) {
 	return sessions
 }
 
-// Opened reports whether a broker has led this shard.
+// Opened reports whether a broker has led this log.
 func (m *Machine) Opened() bool { return m.session > 0 }
 
-// AppendLead appends the command with which a broker begins to lead a shared shard: the clock of the machine, and how long the leases of
+// AppendLead appends the command with which a broker begins to lead a shared log: the clock of the machine, and how long the leases of
 // all nodes run from now on at least, since nobody could renew them without a leader. The answer is that of an open.
 func AppendLead(dst []byte, at Instant, now Clock, lease time.Duration) []byte {
 	return wire.AppendUint64(now.appendTo(AppendHeader(dst, CmdLead, at)), uint64(lease))
@@ -98,7 +98,7 @@ func decodeLease(r *wire.Reader) Instant {
 	return lease
 }
 
-// memberVerb is what a node says to the catalogue.
+// memberVerb is what a node says to the metadata group.
 type memberVerb byte
 
 const (
@@ -119,7 +119,7 @@ func AppendRejoin(dst []byte, node, start uint64, lease time.Duration) []byte {
 	return appendJoin(dst, 1, node, start, lease)
 }
 
-// KnowsTime reports whether the broker that proposed a command to a shared catalogue knew the time of the cluster. Until then it only
+// KnowsTime reports whether the broker that proposed a command to a shared metadata group knew the time of the cluster. Until then it only
 // joins, and says by what it routes. A CmdRules carries no time.
 func KnowsTime(cmd []byte) bool {
 	r := wire.NewReader(cmd)
@@ -163,7 +163,7 @@ func ReportedTime(cmd []byte) (now Instant, ok bool) {
 	return Instant(hours)*reportUnit + Instant(r.Uint64()), true
 }
 
-// CarriesTime reports whether a command to a shared catalogue has the time of the cluster in it. Joins and renewals do not.
+// CarriesTime reports whether a command to a shared metadata group has the time of the cluster in it. Joins and renewals do not.
 func CarriesTime(cmd []byte) bool { return KnowsTime(cmd) && TimeOf(cmd) > 1 }
 
 // AppendLeave appends the command with which a node ends its session.
@@ -242,7 +242,7 @@ func AppendPart(dst []byte, at Instant, session uint32, lost bool) []byte {
 	return wire.AppendBool(wire.AppendUint32(AppendHeader(dst, CmdPart, at), session), lost)
 }
 
-func (m *Machine) part(r *wire.Reader, out []Effect) []Effect {
+func (m *Machine) dropSession(r *wire.Reader, out []Effect) []Effect {
 	session, lost := r.Uint32(), r.Bool()
 	mustDecode(CmdPart, r.Done())
 	if session&nodeSession == 0 {

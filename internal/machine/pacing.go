@@ -13,11 +13,11 @@ import (
 // Steps change which consumer gets which message, and the acks in a log rely on that. So a command switches them on, when the broker sees
 // that there may be long work. In a single process the end of the session switches them off.
 
-// paceStep is about how many messages a command of a paced machine lends, takes back or lets expire. Logs depend on it.
+// paceStep is about how many messages a command of a paced machine delivers, requeues or lets expire. Logs depend on it.
 const paceStep = 1024
 
 const (
-	leastShare  = 4 // of each queue that a command names, so that a message for thousands of queues is lent in all of them
+	leastShare  = 4 // of each queue that a command names, so that a message for thousands of queues is delivered in all of them
 	dismissWork = 8 // what the end of an unused queue counts
 )
 
@@ -69,7 +69,7 @@ func (p *pace) spent() bool { return p.step > 0 && p.left <= 0 }
 // most is how much one command does of each thing that is due.
 func (q *Queue) most() int { return cmp.Or(q.share, stepLimit) }
 
-// touchPaced does a step of each kind of work. A message that must not wait makes it lend all that it can.
+// touchPaced does a step of each kind of work. A message that must not wait makes it deliver all that it can.
 func (m *Machine) touchPaced(q *Queue, out []Effect) []Effect {
 	q.work = 0
 	if q.roster.returning > 0 {
@@ -89,19 +89,19 @@ func (m *Machine) touchPaced(q *Queue, out []Effect) []Effect {
 // lends reports whether a message can go to a consumer now.
 func (q *Queue) lends() bool { return q.roster.next() != nil && !q.heldBack() && q.servable() }
 
-// unsorted reports whether lending has to wait for further steps: a message is ready that has expired, or older ones may come back.
+// unsorted reports whether delivering has to wait for further steps: a message is ready that has expired, or older ones may come back.
 // A queue with limits does not wait for those, or it would refuse or evict although consumers have room.
 func (q *Queue) unsorted() bool {
 	next, _, ok := q.nextExpiry()
 	return ok && next.at <= q.now || q.roster.returning > 0 && len(q.lapsing) == 0 && !q.Def.Limited()
 }
 
-// unfinished reports whether steps are left to lend messages or to take them back. For a queue with a rate, refills says the former.
+// unfinished reports whether steps are left to deliver or requeue messages. For a queue with a rate, refills says the former.
 func (q *Queue) unfinished() bool {
 	return q.share > 0 && (q.roster.returning > 0 || q.Def.Rate.Deliveries == 0 && q.lends())
 }
 
-// StepsLeft reports whether ticks have yet to take messages back in a queue, or to lend some. until bounds the latter, for a caller that
+// StepsLeft reports whether ticks have yet to requeue or deliver messages in a queue. until bounds the latter, for a caller that
 // asks again while consumers make room: it is the result of the last call, at first 0.
 func (m *Machine) StepsLeft(id QueueID, until uint64) (more bool, _ uint64) {
 	q := m.Queues[id]
@@ -123,7 +123,7 @@ func (p *pace) inTurn(due []timer) {
 	slices.SortFunc(due, func(a, b timer) int { return cmp.Compare(uint64(a.queue-p.last-1), uint64(b.queue-p.last-1)) })
 }
 
-// unpace does at once what is left to take back, and ends the steps. The caller lends what can be lent then.
+// unpace does at once what is left to requeue, and ends the steps. The caller delivers what can be delivered then.
 func (m *Machine) unpace(out []Effect) []Effect {
 	m.pace = pace{}
 	for _, q := range m.Order {

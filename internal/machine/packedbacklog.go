@@ -21,9 +21,9 @@ var usualShape = blockShape{full: blockEntries, warm: 8}
 // queue.
 func ShrinkBlocks() { usualShape = blockShape{full: 3, warm: 1} }
 
-// packed is the older part of a long line: all of it comes before the row. Only its first block is open. The others are packed into a few
-// bytes a message, since it takes long until they are needed. Each block is packed once, when the row gets too long, and unpacked once,
-// when those before it are gone. A short line has no packed part.
+// packed is the older section of a long line: all of it comes before the row. Only its first block is open. The others are packed into a
+// few bytes a message, since it takes long until they are needed. Each block is packed once, when the row gets too long, and unpacked once,
+// when those before it are gone. A short line has no packed section.
 //
 // Invariants, tested by check:
 //  1. front has at least one entry, and so has each packed block.
@@ -246,7 +246,7 @@ func uvarintAt(b []byte, at int) (v uint64, next int) {
 // unzigzag returns the number that AppendVarint wrote as the uvarint v.
 func unzigzag(v uint64) int64 { return int64(v>>1) ^ -int64(v&1) }
 
-// packOld shortens the row of a long line: its first block goes to the packed part.
+// packOld shortens the row of a long line: its first block goes to the packed section.
 func (r *readySet) packOld(l *line) {
 	b := l.row[l.head]
 	l.cut(l.head)
@@ -278,7 +278,7 @@ func (c *packed) append(p *packedBlock) {
 	c.row = append(c.row, p)
 }
 
-// dropFirst removes the first entry of the packed part of l. If front is empty then, the next block is unpacked.
+// dropFirst removes the first entry of the packed section of l. If front is empty then, the next block is unpacked.
 func (c *packed) dropFirst(r *readySet, l *line) {
 	b := c.front
 	if b.first++; b.first < b.last {
@@ -319,7 +319,7 @@ func (c *packed) find(seq uint64) (Entry, bool) {
 	return c.row[n].find(seq)
 }
 
-// remove removes the entry with a seq from the packed part of l. False: it is not there.
+// remove removes the entry with a seq from the packed section of l. False: it is not there.
 func (c *packed) remove(r *readySet, l *line, seq uint64) (Entry, bool) {
 	if b := c.front; seq <= b.entries[b.last-1].Seq {
 		i, ok := b.search(seq)
@@ -367,7 +367,7 @@ func (c *packed) merge(r *readySet, n int) {
 	c.row = slices.Delete(c.row, n+1, n+2)
 }
 
-// packedCursor is the position of a walk through the packed part of a line.
+// packedCursor is the position of a walk through the packed section of a line.
 type packedCursor struct {
 	front  []Entry
 	packed []*packedBlock // blocks behind front

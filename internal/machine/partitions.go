@@ -12,7 +12,7 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// A queue with Settings.Shards is that many ordinary queues, its partitions. The API calls them shards, which in the code are logs.
+// A queue with Settings.Shards is that many ordinary queues, its partitions. The API calls them shards.
 // Partitions have reserved names, consecutive ids, and the settings of the whole. The whole has no QueueDef. It is a name in the routing
 // table, whose id is that of the first partition with wholeBit added. So bindings lead to it as to any queue, and whoever routes a
 // message replaces that id by a partition, see Pick.
@@ -154,7 +154,7 @@ func AnyWhole(targets []QueueID) bool {
 	return len(targets) > 0 && targets[len(targets)-1]&wholeBit != 0
 }
 
-// Pick replaces each whole in a result of t.Route by the partition for a message with that group and id. The key is the group, or else
+// Pick replaces each whole in a result of t.Route by the partition for a message with that GroupID and id. The key is the GroupID, or else
 // the id.
 func (t *Topology) Pick(targets []QueueID, group, id string) {
 	if !AnyWhole(targets) {
@@ -184,9 +184,9 @@ func (e *editor) addPartitions(d Settings) error {
 		return route.TooMany(fmt.Sprintf("queue %q with %d shards", d.Name, d.Shards), e.limits.Queues, "queues")
 	}
 	first := e.nextID
-	for i, part := 0, d; i < d.Shards; i++ {
-		part.Name = PartitionName(d.Name, i)
-		if err := e.createQueue(part); err != nil {
+	for i, partition := 0, d; i < d.Shards; i++ {
+		partition.Name = PartitionName(d.Name, i)
+		if err := e.createQueue(partition); err != nil {
 			return err
 		}
 	}

@@ -20,7 +20,7 @@ func (t throttle) appendTo(dst []byte, r Rate) []byte {
 	if r.Deliveries == 0 {
 		return dst
 	}
-	return wire.AppendUvarint(wire.AppendVarint(dst, int64(t.bucket.full)), uint64(t.bucket.part))
+	return wire.AppendUvarint(wire.AppendVarint(dst, int64(t.bucket.full)), uint64(t.bucket.fraction))
 }
 
 func (q *Queue) decodeThrottle(r *wire.Reader) {
@@ -29,7 +29,7 @@ func (q *Queue) decodeThrottle(r *wire.Reader) {
 		return
 	}
 	t.bucket = bucket{Instant(r.Varint()), decodeUint32(r)}
-	if int(t.bucket.part) >= q.Def.Rate.Deliveries || t.bucket.full == 0 && t.bucket.part != 0 {
+	if int(t.bucket.fraction) >= q.Def.Rate.Deliveries || t.bucket.full == 0 && t.bucket.fraction != 0 {
 		r.Fail()
 	}
 }

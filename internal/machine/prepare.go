@@ -56,7 +56,7 @@ func (m *Machine) wallElements() (n int) {
 	return n
 }
 
-// PrepareUpdate does a part of the work for a command that gives a queue the valid settings d, at that time of the broker or later.
+// PrepareUpdate does some of the work for a command that gives a queue the valid settings d, at that time of the broker or later.
 // It reports whether all is done. What was prepared for other settings is dropped.
 func (m *Machine) PrepareUpdate(id QueueID, d Settings, at Instant) (done bool) {
 	q, n := m.Queues[id], m.prepareAtOnce()

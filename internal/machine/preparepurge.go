@@ -49,7 +49,7 @@ func (k *survivors) Stop() { k.q.ledger.survivors = nil }
 
 func (k *survivors) lent(s SlotID, e Entry) {
 	if s >= k.slot {
-		k.count(e, 0) // its group has a new turn
+		k.count(e, 0) // its message group has a new turn
 		return
 	}
 	k.count(e, 1)
@@ -105,14 +105,14 @@ func (k *survivors) keepID(id remembered) {
 	}
 }
 
-// count adds n to the unacked messages of the group of e, and brings its seat up to date.
+// count adds n to the unacked messages of the message group of e, and brings its seat up to date.
 func (k *survivors) count(e Entry, n int) {
 	if e.counted {
 		k.countIn(k.q.groupOf(e), n)
 	}
 }
 
-// countIn is count for a group of the queue.
+// countIn is count for a message group of the queue.
 func (k *survivors) countIn(now *group, n int) {
 	s := k.groups
 	g := s.byName[now.name]

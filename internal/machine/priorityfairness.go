@@ -7,8 +7,8 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// Fairness says how lower levels get their part, as bourse.Fairness describes it. The zero value is strict priority. In each level the
-// rules look at one message: the one that came first or, of groups, the one whose turn it is.
+// Fairness says how lower levels get their share, as bourse.Fairness describes it. The zero value is strict priority. In each level the
+// rules look at one message: the one that came first or, among message groups, the one whose turn it is.
 type Fairness struct {
 	LowerOneIn int           // one delivery in so many goes to the next lower level that is not empty; 0: none
 	Aging      time.Duration // a message rises by a level for each such time since it arrived; 0: never
@@ -55,8 +55,8 @@ func (c contender) before(o contender) bool {
 	return o.level == held || c.raised > o.raised || c.raised == o.raised && c.seq < o.seq
 }
 
-// fairNext is next under Fairness. It looks at the next message of each level only. Without groups that is the one that came first, and
-// no message behind it has risen further.
+// fairNext is next under Fairness. It looks at the next message of each level only. Without message groups that is the one that came first,
+// and no message behind it has risen further.
 func (q *Queue) fairNext(at Instant) (level int, g *group) {
 	f := q.Def.Fairness
 	first, second := contender{level: held}, contender{level: held} // the best, and the best of those that have risen less

@@ -26,8 +26,8 @@ func WallTime(at, offset Instant) time.Time {
 //  1. Each message that was accepted is in exactly one state: ready, unacked, delayed, dying or gone. The numbers add up, in messages and
 //     in bytes.
 //  2. A consumer has at most its prefetch unacked.
-//  3. After a command, no message is ready while a consumer has room and may be served, unless its group is held, the queue is paused
-//     or at its rate limit, the wait for the rate limit has ended since the command, or steps are left, see pacing.go.
+//  3. After a command, no message is ready while a consumer has room and may be served, unless its message group is held, the queue is
+//     paused or at its rate limit, the wait for the rate limit has ended since the command, or steps are left, see pacing.go.
 //  4. now never decreases, and is not ahead of the machine.
 //  5. The failures of a message are at most its deliveries, and at most the retry limit unless it is dying or the queue was updated.
 //  6. optionals holds exactly the optional attributes of the messages that say they have some.
@@ -42,18 +42,18 @@ func WallTime(at, offset Instant) time.Time {
 //  14. With a single active consumer, only that one has unacked messages and may be served; it is attached, not for Get, and has an
 //     epoch. No consumer is active only if none could be. Without the setting, singleActive is the zero value.
 //  15. The rate holds messages back for at most the time of one delivery. Without a rate the bucket is the zero value.
-//  16. A queue has a lifetime if it expires, except for one with a shard of its own before its first session.
-//  17. Only a queue with a shard of its own is ending, and then only consumers of Get are left.
+//  16. A queue has a lifetime if it expires, except for one with a log of its own before its first session.
+//  17. Only a queue with a log of its own is ending, and then only consumers of Get are left.
 //  18. No message has the number or the seq of another as its number. A number that is not the seq is lower; tailed counts those.
 //  19. numbers lists these messages, and pausing the delayed ones that were delivered before.
 //  20. Each last error belongs to a message that is in the queue and has failed.
-//  21. Each hold belongs to a consumer that is attached, and counts in its group.
+//  21. Each hold belongs to a consumer that is attached, and counts in its message group.
 type Queue struct {
 	Def     QueueDef
 	now     Instant
 	rules   Rules  // those of its machine
 	NextSeq uint64 // of the next message that arrives; the first is 1
-	// Revision is the number of the last change that has come here from a catalogue in another shard.
+	// Revision is the number of the last change that has come here from the metadata group.
 	Revision uint64
 
 	ready     readySet
@@ -68,7 +68,7 @@ type Queue struct {
 	numbers   *btree.BTreeG[renumbered] // of optionals, those that have first set; nil until there is one
 	timed     int                       // of optionals, how many have timed set
 	expiring  *btree.BTreeG[expiring]   // of the ready messages; nil until one must be listed
-	groups    *groups                   // nil until a message has a group
+	groups    *groups                   // nil until a message has a GroupID
 	holds     *holds                    // nil while there is none
 	lapsing   []expiring                // messages that came with this command and must not wait; empty between commands
 
@@ -150,7 +150,7 @@ func (q *Queue) enqueue(ref engine.Ref, size uint32, a *attributes) {
 // level returns the level for a message of that priority.
 func (q *Queue) level(priority uint8) uint8 { return uint8(min(int(priority), q.Def.Priorities-1)) }
 
-// dispatch lends ready messages to consumers, until there are no more of the one or the other, or the queue is held back.
+// dispatch delivers ready messages to consumers, until there are no more of the one or the other, or the queue is held back.
 func (q *Queue) dispatch(out []Effect) []Effect {
 	for !q.heldBack() && q.servable() {
 		c := q.roster.next()

@@ -12,22 +12,22 @@ import (
 // This file deletes unused queues. With Expires, a queue has a lifetime, which starts anew with each use. With AutoDelete, it goes with
 // its last consumer.
 //
-// Where the catalogue is in the same shard, the queue is deleted by the command that finds its lifetime over. A queue with a shard of its
-// own cannot remove itself from the catalogue. It is ending: it lets no consumer in any more, and orders the broker to propose a
-// CmdRetire to the catalogue. The log of the catalogue then decides between that and a redeclare, by the number of changes that the queue
-// has heard of. A redeclare is a change. So a retire that comes after it does nothing, and when the change comes to the queue, it starts
-// another lifetime.
+// Where the declarations are in the same log, the queue is deleted by the command that finds its lifetime over. A queue with a log of its
+// own cannot remove itself from the metadata group. It is ending: it lets no consumer in any more, and orders the broker to propose a
+// CmdRetire to the metadata group. The log of the metadata group then decides between that and a redeclare, by the number of changes that
+// the queue has heard of. A redeclare is a change. So a retire that comes after it does nothing, and when the change comes to the queue, it
+// starts another lifetime.
 //
 // A queue whose last consumer has left always goes. A redeclare that comes meanwhile waits for that, and makes another queue.
 
 // lifetime says when a queue was last used. The zero value belongs to a queue that does not expire.
 type lifetime struct {
-	begun  bool    // false: the queue does not expire, or has a shard of its own in which no session was opened yet
+	begun  bool    // false: the queue does not expire, or has a log of its own in which no session was opened yet
 	since  Instant // the last use, if begun; it does not matter while there are consumers
 	ending Ending
 }
 
-// Ending says why a queue with a shard of its own is about to be deleted.
+// Ending says why a queue with a log of its own is about to be deleted.
 type Ending byte
 
 const (
@@ -52,7 +52,7 @@ func (q *Queue) use() {
 	}
 }
 
-// begin starts the lifetime of a queue with a shard of its own, if it has not started.
+// begin starts the lifetime of a queue with a log of its own, if it has not started.
 func (q *Queue) begin() {
 	if !q.lifetime.begun && q.lifetime.ending == EndsNot {
 		q.renew()
@@ -133,15 +133,15 @@ func (m *Machine) dismiss(def QueueDef, out []Effect) []Effect {
 	return append(m.dropAll(removed, m.adopt(next, out)), Effect{Kind: EffectTopology})
 }
 
-// AppendRetire appends a command that removes a queue that is ending from the catalogue: its id, why it ends, and the number of changes
-// that it has heard of.
+// AppendRetire appends a command that removes a queue that is ending from the metadata group: its id, why it ends, and the number of
+// changes that it has heard of.
 func AppendRetire(dst []byte, at Instant, id QueueID, why Ending, revision uint64) []byte {
 	dst = append(wire.AppendUvarint(AppendHeader(dst, CmdRetire, at), uint64(id)), byte(why))
 	return wire.AppendUvarint(dst, revision)
 }
 
-// retireNamed carries out a CmdRetire in the catalogue. If the queue ends because it was unused, a change since then keeps it: the change
-// brings the queue back. A redeclare is such a change.
+// retireNamed carries out a CmdRetire in the metadata group. If the queue ends because it was unused, a change since then keeps it: the
+// change brings the queue back. A redeclare is such a change.
 func (m *Machine) retireNamed(r *wire.Reader, out []Effect) (engine.Answer, []Effect) {
 	id, why, revision := QueueID(r.Uvarint()), Ending(r.Byte()), r.Uvarint()
 	if why == EndsNot || why > endsLast {
@@ -158,7 +158,7 @@ func (m *Machine) retireNamed(r *wire.Reader, out []Effect) (engine.Answer, []Ef
 	return engine.Answer{Code: AnswerOK}, m.dismiss(def, out)
 }
 
-// renewed starts the lifetime of the queues among ds that had knows already. For a queue with a shard of its own that takes a change
+// renewed starts the lifetime of the queues among ds that had knows already. For a queue with a log of its own that takes a change
 // without new settings, in the topology that it returns in place of next.
 func (m *Machine) renewed(ds []Declaration, had, next *Topology, out []Effect) (*Topology, []Effect) {
 	for _, d := range ds {
@@ -191,7 +191,7 @@ func (l lifetime) appendTo(dst []byte) []byte {
 	return dst
 }
 
-// decodeLifetime reads what appendTo wrote. own: the queue has a shard of its own.
+// decodeLifetime reads what appendTo wrote. own: the queue has a log of its own.
 func (q *Queue) decodeLifetime(r *wire.Reader, own bool) {
 	b := r.Byte()
 	q.lifetime.begun, q.lifetime.ending = b&1 != 0, Ending(b>>1)
@@ -205,7 +205,7 @@ func (q *Queue) decodeLifetime(r *wire.Reader, own bool) {
 	}
 }
 
-// checkLifetime tests invariants 16 and 17 of a queue. own: it has a shard of its own.
+// checkLifetime tests invariants 16 and 17 of a queue. own: it has a log of its own.
 func (q *Queue) checkLifetime(own bool, now Instant) {
 	l := q.lifetime
 	invariant.Check(l.begun == (q.Def.Expires != 0) || !l.begun && own, "queue 16: a lifetime of %v has begun: %v", q.Def.Expires, l.begun)
@@ -215,5 +215,5 @@ func (q *Queue) checkLifetime(own bool, now Instant) {
 	invariant.Check(l.ending == EndsNot || own && !q.attended(), "queue 17: a queue is ending (%d) that may not", l.ending)
 }
 
-// Ending returns why q is about to be deleted from a catalogue in another shard.
+// Ending returns why q is about to be deleted from the metadata group.
 func (q *Queue) Ending() Ending { return q.lifetime.ending }

@@ -19,14 +19,14 @@ const (
 	MaxAckDeadline   = 7 * 24 * time.Hour
 	MaxDelay         = 10 * 365 * 24 * time.Hour
 	DefaultRetries   = 20               // failures a message survives
-	DefaultDeadline  = 30 * time.Minute // of a loan
+	DefaultDeadline  = 30 * time.Minute // of an unacked delivery
 	DefaultBodyBytes = 16 << 20
 )
 
 // Values for Settings.MaxRetries. NoLimit is also one for Settings.GroupConcurrency.
 const (
 	NoRetry = -2 // the first failure is death
-	NoLimit = -1 // no number of failures is too high; a group may have any number of unacked messages
+	NoLimit = -1 // no number of failures is too high; a message group may have any number of unacked messages
 )
 
 // ParkingQueue is the queue for messages that were rejected, or failed too often, and that no other queue took. It always exists, is
@@ -43,7 +43,7 @@ type Declaration interface {
 type Settings struct {
 	Name                 string
 	Priorities           int           // number of levels
-	Fairness             Fairness      // how lower levels get their part
+	Fairness             Fairness      // how lower levels get their share
 	BumpOnRedelivery     bool          // a message rises by a level with each failure that it survives
 	MaxMessages          int64         // how many messages may wait; 0: any number
 	MaxBytes             int64         // bytes of these, as if nothing were compressed; 0: any number
@@ -52,7 +52,7 @@ type Settings struct {
 	Retry                Backoff       // the pause after a failure
 	AckDeadline          time.Duration // a delivery that is not settled by then has failed
 	TTL                  time.Duration // how long a message may wait; 0: for ever; or NoWait
-	GroupConcurrency     int           // how many messages of a group may be unacked, or pause after a failure, at a time; or NoLimit
+	GroupConcurrency     int           // how many messages with one GroupID may be unacked, or pause after a failure, at a time; or NoLimit
 	SingleActiveConsumer bool          // one consumer at a time gets messages, see singleActive
 	Rate                 Rate          // how fast messages are delivered
 	DeadLetter           DeadLetter    // where dead messages go
@@ -342,15 +342,15 @@ func (d Settings) appendTo(dst []byte) []byte {
 	dst = wire.AppendBool(dst, d.DeadLetter.Discard)
 	dst = d.Inbox.appendTo(d.Dedup.appendTo(dst))
 	dst = wire.AppendBool(wire.AppendVarint(dst, int64(d.Expires)), d.AutoDelete)
-	parts := d.parts()
-	dst = append(dst, byte(bit(d.Exclusive))|parts)
-	if parts&withAtomicSet != 0 {
+	fields := d.optionalFields()
+	dst = append(dst, byte(bit(d.Exclusive))|fields)
+	if fields&withAtomicSet != 0 {
 		dst = wire.AppendString(dst, d.AtomicSet)
 	}
-	if parts&withStatus != 0 {
+	if fields&withStatus != 0 {
 		dst = d.Status.appendTo(dst)
 	}
-	if parts&withPartitions != 0 {
+	if fields&withPartitions != 0 {
 		dst = wire.AppendVarint(dst, int64(d.Shards))
 	}
 	return dst
@@ -363,14 +363,14 @@ const (
 	withPartitions
 )
 
-// parts returns which of the optional fields are set.
-func (d *Settings) parts() byte {
+// optionalFields returns which of the optional fields are set.
+func (d *Settings) optionalFields() byte {
 	return withAtomicSet*byte(bit(d.AtomicSet != "")) | withStatus*byte(bit(d.Status != StatusMemory{})) |
 		withPartitions*byte(bit(d.Shards != 0))
 }
 
 // extended reports whether d has fields that need snapshotExtended.
-func (d *Settings) extended() bool { return d.parts() > withAtomicSet }
+func (d *Settings) extended() bool { return d.optionalFields() > withAtomicSet }
 
 func decodeQueue(r *wire.Reader) Settings {
 	d := Settings{
@@ -405,7 +405,7 @@ func decodeQueue(r *wire.Reader) Settings {
 	if last&withPartitions != 0 {
 		d.Shards = r.Int()
 	}
-	if d.Exclusive = last&1 != 0; last&^1 != d.parts() {
+	if d.Exclusive = last&1 != 0; last&^1 != d.optionalFields() {
 		r.Fail()
 	}
 	return d

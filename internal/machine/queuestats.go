@@ -26,7 +26,7 @@ func (q *Queue) Stats() Stats {
 }
 
 // Deliverable returns an upper bound of the messages that a consumer with room would get at a time. It is 0 only if there are none: the
-// queue is empty, paused or at its rate limit, or all ready messages belong to groups that are held.
+// queue is empty, paused or at its rate limit, or all ready messages belong to message groups that are held.
 func (q *Queue) Deliverable(now Instant) int {
 	switch {
 	case q.throttle.paused || !q.servable() || q.HeldUntil(now) != 0:

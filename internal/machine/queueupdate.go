@@ -8,9 +8,9 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// This file changes queues that are in use. The catalogue has the last word on the settings of a queue. Where queues have shards of their
-// own, the catalogue numbers the changes, and each comes into the shard of the queue by a CmdQueueUpdate. Whenever a replica opens such a
-// shard, it starts with the queue as it was first declared. The settings then change only by the log of the shard, so that all replicas
+// This file changes queues that are in use. The metadata group has the last word on the settings of a queue. Where queues have logs of
+// their own, the metadata group numbers the changes, and each comes into the log of the queue by a CmdQueueUpdate. Whenever a replica opens
+// such a log, it starts with the queue as it was first declared. The settings then change only by that log, so that all replicas
 // treat each message by the same settings.
 
 // mutable sets the fields that Broker.Update can change. The others are fixed when a queue is declared: its name, Transient, Exclusive,
@@ -128,12 +128,12 @@ func (t *Topology) decodeRevision(r *wire.Reader, def *QueueDef) bool {
 	return true
 }
 
-// AppendUpdate appends a command that changes a queue or a schedule in the catalogue: session, one declaration.
+// AppendUpdate appends a command that changes a queue or a schedule in the metadata group: session, one declaration.
 func AppendUpdate(dst []byte, at Instant, session SessionID, d Declaration) []byte {
 	return AppendDeclarations(wire.AppendUint64(AppendHeader(dst, CmdUpdate, at), uint64(session)), []Declaration{d})
 }
 
-// AppendQueueUpdate appends a command that brings a change into the shard of the queue: queue id, number of the change, the settings.
+// AppendQueueUpdate appends a command that brings a change into the log of the queue: queue id, number of the change, the settings.
 func AppendQueueUpdate(dst []byte, at Instant, def QueueDef, revision uint64) []byte {
 	dst = AppendHeader(dst, CmdQueueUpdate, at)
 	dst = wire.AppendUvarint(dst, uint64(def.ID))
@@ -174,7 +174,7 @@ func (m *Machine) updateSchedule(d Schedule, out []Effect) (engine.Answer, []Eff
 	return engine.Answer{Code: AnswerOK}, append(m.adopt(next, out), Effect{Kind: EffectTopology})
 }
 
-// update changes a queue in the catalogue, and the queue itself if it is here.
+// update changes a queue in the metadata group, and the queue itself if it is here.
 func (m *Machine) update(session SessionID, d Settings, inSteps bool, out []Effect) (engine.Answer, []Effect) {
 	out = m.sweep(out)
 	if err := m.Topology.AnyLockedFor(session, []Declaration{d}); err != nil {
@@ -191,7 +191,7 @@ func (m *Machine) update(session SessionID, d Settings, inSteps bool, out []Effe
 	return engine.Answer{Code: AnswerOK}, append(m.updateHere(next.QueuesOf(d.Name), inSteps, out), Effect{Kind: EffectTopology})
 }
 
-// updateHere gives queues the settings that the catalogue has just given them, as far as they are in this machine.
+// updateHere gives queues the settings that the metadata group has just given them, as far as they are in this machine.
 func (m *Machine) updateHere(changed []QueueDef, inSteps bool, out []Effect) []Effect {
 	for _, def := range changed {
 		if q := m.at(def.ID); q != nil {
@@ -202,7 +202,7 @@ func (m *Machine) updateHere(changed []QueueDef, inSteps bool, out []Effect) []E
 	return out
 }
 
-// updateQueue brings a change of the catalogue into the shard of the queue. One that is not newer than the last does nothing.
+// updateQueue brings a change of the metadata group into the log of the queue. One that is not newer than the last does nothing.
 func (m *Machine) updateQueue(id QueueID, revision uint64, d Settings, inSteps bool, out []Effect) (engine.Answer, []Effect) {
 	q := m.at(id)
 	if q == nil || q.lifetime.ending == EndsLeft {
@@ -233,7 +233,7 @@ func (m *Machine) updatedHere(q *Queue) bool {
 //   - A TTL counts from the arrival of each message that waits, as if it had always been set. expire finds messages that have waited too
 //     long.
 //   - With fewer priorities, messages above the highest level join it, in order of arrival. With more of them, messages keep their level.
-//   - A group that has more messages at work than a lower GroupConcurrency allows goes on when it has fewer.
+//   - A message group that has more messages at work than a lower GroupConcurrency allows goes on when it has fewer.
 //   - Deliveries keep their deadlines, and pauses their end.
 //   - A rate allows as many deliveries at once as the one before it did, in whole deliveries and up to its Burst; without one before, it
 //     allows all of its Burst.

@@ -8,16 +8,16 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// In a cluster several queues share a shard, their Raft group. The catalogue gives each new queue its group. A group has the number that
-// the shard of its first queue would have had, and it stays when its queues are deleted.
+// In a cluster several queues share a log, that of their Raft group. The metadata group gives each new queue its group. A group has the
+// number that the log of its first queue would have had, and it stays when its queues are deleted.
 //
-// The machine of a group starts empty. Each broker compares it with the catalogue and proposes what is missing, as a CmdPlace. Ids rise,
-// and a group takes queues in that order. So a command that comes twice, or from a broker that lags, brings no deleted queue back.
+// The machine of a group starts empty. Each broker compares it with the metadata group and proposes what is missing, as a CmdPlace. Ids
+// rise, and a group takes queues in that order. So a command that comes twice, or from a broker that lags, brings no deleted queue back.
 
 // MaxGroups is the highest Grouping.Most.
 const MaxGroups = 1024
 
-// raftGroup is a group as the catalogue knows it.
+// raftGroup is a Raft group as the topology records it.
 type raftGroup struct {
 	number uint64
 	last   QueueID // the newest queue that it was given, which may be deleted
@@ -31,7 +31,7 @@ type home struct {
 
 func byHome(a, b home) bool { return a.id < b.id }
 
-// OwnShard returns the number of the shard for a queue that is in no group.
+// OwnShard returns the number of the log for a queue that is in no group.
 func OwnShard(id QueueID) uint64 { return uint64(id) + 1 }
 
 // Group returns the number of the group of a queue; 0: it is in none.
@@ -49,7 +49,7 @@ func (t *Topology) findGroup(number uint64) (int, bool) {
 	return slices.BinarySearchFunc(t.raftGroups, number, func(g raftGroup, n uint64) int { return cmp.Compare(g.number, n) })
 }
 
-// Grouping is what the proposer of a declaration says about groups. With the zero value each new queue gets a shard of its own.
+// Grouping is what the proposer of a declaration says about groups. With the zero value each new queue gets a log of its own.
 type Grouping struct {
 	Most  int // groups that there may be
 	Loads []Load
@@ -193,7 +193,7 @@ func (c *Place) AppendTo(dst []byte, at Instant) []byte {
 	return dst
 }
 
-// appendPlaced appends a queue that is not where the catalogue is: id, settings, revision.
+// appendPlaced appends a queue that is not in the log of the declarations: id, settings, revision.
 func appendPlaced(dst []byte, def QueueDef, revision uint64) []byte {
 	return wire.AppendUvarint(def.Settings.appendTo(wire.AppendUvarint(dst, uint64(def.ID))), revision)
 }
@@ -241,7 +241,7 @@ func (m *Machine) place(r *wire.Reader, out []Effect) []Effect {
 	return append(out, Effect{Kind: EffectPlaced})
 }
 
-// appendGroups encodes the groups for a snapshot of the catalogue: count, then number, last and the queues of each.
+// appendGroups encodes the groups for a snapshot of the metadata group: count, then number, last and the queues of each.
 func (t *Topology) appendGroups(dst []byte) []byte {
 	dst = wire.AppendUvarint(dst, uint64(len(t.raftGroups)))
 	for _, p := range t.Plans() {

@@ -77,14 +77,15 @@ func decodeRate(r *wire.Reader) Rate {
 }
 
 // bucket is a token bucket: the time at which it is full again if nothing is delivered until then. That time is exact: full, and
-// part/Deliveries of a nanosecond. Once it has passed the bucket is full, however long ago that was; so the zero value is a full bucket.
+// fraction/Deliveries of a nanosecond. Once it has passed the bucket is full, however long ago that was; so the zero value is a full
+// bucket.
 type bucket struct {
-	full Instant
-	part uint32
+	full     Instant
+	fraction uint32
 }
 
-// span returns how long n deliveries take, at most Burst: whole nanoseconds, and part/Deliveries of one.
-func (r Rate) span(n int) (whole Instant, part uint32) {
+// span returns how long n deliveries take, at most Burst: whole nanoseconds, and fraction/Deliveries of one.
+func (r Rate) span(n int) (whole Instant, fraction uint32) {
 	high, low := bits.Mul64(uint64(n), uint64(r.Per))
 	q, rest := bits.Div64(high, low, uint64(r.Deliveries))
 	return Instant(q), uint32(rest)
@@ -98,9 +99,9 @@ func quotient(high, low, by uint64) uint64 {
 
 // opens returns the first time at which b allows a delivery.
 func (r Rate) opens(b bucket) Instant {
-	whole, part := r.span(r.Burst - 1)
+	whole, fraction := r.span(r.Burst - 1)
 	at := b.full - whole
-	if b.part > part {
+	if b.fraction > fraction {
 		at++
 	}
 	return at
@@ -109,13 +110,13 @@ func (r Rate) opens(b bucket) Instant {
 // spent returns b after a delivery at now, which b allowed. Time comes in whole nanoseconds. So a bucket that became full within the last
 // one is not late, and keeps the fraction: else a rate that is no whole number of nanoseconds would fall behind.
 func (r Rate) spent(b bucket, now Instant) bucket {
-	if b.full < now-1 || b.full == now-1 && b.part == 0 {
+	if b.full < now-1 || b.full == now-1 && b.fraction == 0 {
 		b = bucket{full: now}
 	}
-	whole, part := r.span(1)
+	whole, fraction := r.span(1)
 	b.full += whole
-	if b.part += part; b.part >= uint32(r.Deliveries) {
-		b.part -= uint32(r.Deliveries)
+	if b.fraction += fraction; b.fraction >= uint32(r.Deliveries) {
+		b.fraction -= uint32(r.Deliveries)
 		b.full++
 	}
 	return b
@@ -127,7 +128,7 @@ func (r Rate) holds(b bucket, now Instant) int {
 		return r.Burst
 	}
 	high, low := bits.Mul64(uint64(b.full-now), uint64(r.Deliveries))
-	low, carry := bits.Add64(low, uint64(b.part)+uint64(r.Per)-1, 0)
+	low, carry := bits.Add64(low, uint64(b.fraction)+uint64(r.Per)-1, 0)
 	return r.Burst - int(quotient(high+carry, low, uint64(r.Per)))
 }
 
@@ -136,8 +137,8 @@ func (r Rate) holding(n int, now Instant) bucket {
 	if n >= r.Burst {
 		return bucket{}
 	}
-	whole, part := r.span(r.Burst - n)
-	return bucket{now + whole, part}
+	whole, fraction := r.span(r.Burst - n)
+	return bucket{now + whole, fraction}
 }
 
 // spend takes a delivery out of the bucket.
@@ -153,12 +154,12 @@ func (q *Queue) refund() {
 	if r.Deliveries == 0 {
 		return
 	}
-	whole, part := r.span(1)
-	if b.part < part {
-		b.part += uint32(r.Deliveries)
+	whole, fraction := r.span(1)
+	if b.fraction < fraction {
+		b.fraction += uint32(r.Deliveries)
 		whole++
 	}
-	if b.full, b.part = b.full-whole, b.part-part; b.full < q.now {
+	if b.full, b.fraction = b.full-whole, b.fraction-fraction; b.full < q.now {
 		*b = bucket{}
 	}
 }

@@ -21,15 +21,15 @@ type Entry struct {
 	Failures    uint32     // deliveries that failed
 	Level       uint8      // its priority level; the highest is served first
 	hasOptional bool       // there is more about it in Queue.optionals
-	counted     bool       // it counts against the limit of its group: it is unacked, or pauses after a failure
+	counted     bool       // it counts against the limit of its message group: it is unacked, or pauses after a failure
 	Part        uint8      // which message of the command at Ref, from 1; 0: the command holds one
 }
 
 // readySet holds the messages that wait for a consumer. There is one line for each priority level, in order of arrival. Push and pop cost
 // the same for 1 level or 256, and for ten messages or ten million. A message that comes back goes to its old place.
 //
-// Messages with a group are in grouped, beside the lines, since they may have to wait for others of their group. messagegroup.go decides
-// which of them is next. The methods top, pop and first only look at the lines; all others look at both.
+// Messages with a GroupID are in grouped, beside the lines, since they may have to wait for others of their message group. messagegroup.go
+// decides which of them is next. The methods top, pop and first only look at the lines; all others look at both.
 //
 // Invariants, tested by check:
 //  1. Each line is in ascending order of seq, and all messages in it have its level.
@@ -41,7 +41,7 @@ type Entry struct {
 type readySet struct {
 	lines    []line // by level; they end at the highest level that has had a message, see reach
 	occupied [MaxPriorities / 64]uint64
-	grouped  *btree.BTreeG[Entry] // messages with a group, by level and seq; nil until there is one
+	grouped  *btree.BTreeG[Entry] // messages with a GroupID, by level and seq; nil until there is one
 	perLevel []int                // how many of grouped are at each level; nil as long as grouped is
 	n        int
 	bytes    int64
@@ -51,7 +51,7 @@ type readySet struct {
 }
 
 // line holds the messages of one level. New messages have the highest seq so far, and go to the end of a row of blocks. When the row is
-// long, its first block goes to the packed part. A message that comes back, or comes from another level, may have any seq, and goes into
+// long, its first block goes to the packed section. A message that comes back, or comes from another level, may have any seq, and goes into
 // returned. That is nil in a queue where no message ever comes back. The next message is the one with the lower seq of both heads.
 type line struct {
 	packed   *packed  // what comes before the row; nil while the line is short
@@ -173,7 +173,7 @@ func (r *readySet) insert(e Entry) {
 	r.added(&e)
 }
 
-// insertGrouped adds e, which has a group.
+// insertGrouped adds e, which has a GroupID.
 func (r *readySet) insertGrouped(e Entry) {
 	if r.grouped == nil {
 		r.grouped, r.perLevel = newGrouped(), make([]int, MaxPriorities)
@@ -184,7 +184,7 @@ func (r *readySet) insertGrouped(e Entry) {
 	r.bytes += int64(e.Size)
 }
 
-// removeGrouped removes a message with a group. False: it is not there.
+// removeGrouped removes a message with a GroupID. False: it is not there.
 func (r *readySet) removeGrouped(level uint8, seq uint64) (Entry, bool) {
 	if r.grouped == nil {
 		return Entry{}, false
@@ -206,7 +206,7 @@ func (r *readySet) at(level int) int {
 	return r.lines[level].n + r.perLevel[level]
 }
 
-// loose returns the number of messages without a group.
+// loose returns the number of messages without a GroupID.
 func (r *readySet) loose() int { return r.n - treeLen(r.grouped) }
 
 func (r *readySet) added(e *Entry) {
@@ -226,7 +226,7 @@ func (r *readySet) top() int {
 	panic("bourse: top of an empty ready set")
 }
 
-// occupiedFrom returns the highest level, up to the given one, that has messages, with or without a group; -1 if there is none.
+// occupiedFrom returns the highest level, up to the given one, that has messages, with or without a GroupID; -1 if there is none.
 func (r *readySet) occupiedFrom(level int) int {
 	found := r.lineFrom(level)
 	if level >= 0 && r.grouped != nil {
@@ -299,7 +299,7 @@ func (r *readySet) removed(e *Entry) {
 // first returns the message that pop would take. The lines must not be empty.
 func (r *readySet) first() Entry { return r.firstOf(r.top()) }
 
-// lowest returns the oldest message of the lowest level, with or without a group: the first to be evicted. The set must not be empty.
+// lowest returns the oldest message of the lowest level, with or without a GroupID: the first to be evicted. The set must not be empty.
 func (r *readySet) lowest() Entry {
 	if r.loose() == 0 {
 		e, _ := r.grouped.Min()
@@ -329,7 +329,7 @@ func (r *readySet) firstOf(level int) Entry {
 	return first
 }
 
-// any returns one of the messages: the first of the highest level or, if all have groups, one of these. The set must not be empty.
+// any returns one of the messages: the first of the highest level or, if all have a GroupID, one of these. The set must not be empty.
 func (r *readySet) any() Entry {
 	if r.loose() > 0 {
 		return r.first()
@@ -529,8 +529,8 @@ type readyView struct {
 type lineView struct {
 	level    uint8
 	n        int            // messages, with those in returned
-	front    blockView      // the open block of the packed part; without a block if there is none
-	packed   []*packedBlock // the other blocks of that part
+	front    blockView      // the open block of the packed section; without a block if there is none
+	packed   []*packedBlock // the other blocks of that section
 	blocks   []blockView
 	returned *btree.BTreeG[Entry]
 	grouped  *btree.BTreeG[Entry] // of all levels; nil: none
@@ -603,7 +603,7 @@ func (v readyView) each(yield func(Entry) bool) {
 	}
 }
 
-// each yields the messages of the line, with those of groups in between. It returns false if yield did.
+// each yields the messages of the line, with those of message groups in between. It returns false if yield did.
 func (l *lineView) each(yield func(Entry) bool) bool { return l.walk(lineCursor{yield: yield}) }
 
 // walk goes over the line with c. It returns false if a function of c did.

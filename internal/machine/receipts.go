@@ -12,18 +12,18 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// A message that goes from one shard of a cluster to another is stored in its target first, and then ends in its source. After a crash or a
+// A message that goes from one Raft group to another is stored in its target first, and then ends in its source. After a crash or a
 // change of the leader it is sent again. So the target keeps a receipt, and takes each transfer once.
 //
 // A receipt can go when the source no longer owes the message. But a node that lags may not know that yet, and still send it. So a transfer
 // says at which command of the source it was owed, and the command that drops a receipt says at which it was not. From then on the target
 // refuses transfers that were decided before that command. Their senders catch up and look again. No time is involved.
 
-// Debt is a message that a shard owes to queues in other shards. A shard that has stopped owing it never does so again.
+// Debt is a message that a group owes to queues in other groups. A group that has stopped owing it never does so again.
 type Debt struct {
 	kind  debtKind
 	from  uint64     // a queue, or the hash of the name of a schedule
-	which uint64     // a message, or the time of a fire
+	which uint64     // a message, or the time of a schedule's run
 	ref   engine.Ref // of a message that is replayed
 }
 
@@ -47,7 +47,7 @@ func ReplayDebt(queue QueueID, number uint64, ref engine.Ref) Debt {
 	return Debt{owesReplay, uint64(queue), number, ref}
 }
 
-// FireDebt is a fire of a schedule. It goes by the name, since an update gives the schedule another id.
+// FireDebt is a run of a schedule. It goes by the name, since an update gives the schedule another id.
 func FireDebt(name string, fire Instant) Debt { return Debt{owesFire, hashName(name), uint64(fire), 0} }
 
 func hashName(name string) uint64 {
@@ -70,9 +70,9 @@ func (m *Machine) Owes(d Debt) bool {
 	return holds && e.Ref == d.ref
 }
 
-// Receipt says that a queue has got a message of another shard.
+// Receipt says that a queue has got a message of another Raft group.
 type Receipt struct {
-	Source uint64 // that shard
+	Source uint64 // that group
 	Debt   Debt
 	Queue  QueueID
 	Seen   uint64 // engine.Entry.Index of the source: the message was owed then or, in AppendForget, not any more
@@ -126,7 +126,7 @@ func decodeReceipt(r *wire.Reader) Receipt {
 	return c
 }
 
-// AppendTransfer appends the beginning of a command that brings a message of another shard: the receipt, and its queue as the target of an
+// AppendTransfer appends the beginning of a command that brings a message of another group: the receipt, and its queue as the target of an
 // enqueue. The message follows. The answer is that of an enqueue, AnswerOK if the queue has got the message before, or AnswerStale.
 func AppendTransfer(dst []byte, at Instant, c Receipt) []byte {
 	return AppendTargets(c.appendTo(AppendHeader(dst, CmdTransfer, at)), []QueueID{c.Queue})

@@ -10,8 +10,8 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// This file makes the topology match a list of declarations, in one command. The catalogue itself compares them with what exists. So what
-// the proposer knew does not matter, and of several equal commands only the first changes anything.
+// This file makes the topology match a list of declarations, in one command. The metadata group itself compares them with what exists. So
+// what the proposer knew does not matter, and of several equal commands only the first changes anything.
 
 // Pruning says which schedules and bindings a CmdReconcile removes if it does not declare them.
 type Pruning struct {

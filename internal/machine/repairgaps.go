@@ -15,7 +15,7 @@ import (
 // Up to the first missing command the machine does what it always does. Behind it the outcome of a command is uncertain: with one publish
 // less, the next consumer gets other messages, and its acks would remove those. So from there on:
 //
-//   - Nothing is lent, and nothing dies of its age, its failures or a limit.
+//   - Nothing is delivered, and nothing dies of its age, its failures or a limit.
 //   - A command removes a message only if it is certain which one it means: by a verdict on a delivery from before, or with its queue. An
 //     ack of all deliveries up to a tag is no such verdict, since some of them may have gone back.
 //   - Each message that a command brings is taken in, whatever a limit or a deduplication says. That includes messages that were edited
@@ -29,7 +29,7 @@ type Salvager struct {
 	certain map[QueueID]uint64 // for each queue that existed at the loss: this seq or a higher one may mean another message
 
 	applied uint64   // sequence of the last command
-	later   *Machine // what was declared at the newest checkpoint, if only that part of it can be read
+	later   *Machine // what was declared at the newest checkpoint, if only that section of it can be read
 	since   uint64   // sequence of the first command after that checkpoint
 
 	Again    int // verdicts without effect: their messages come again
@@ -39,7 +39,7 @@ type Salvager struct {
 // NewSalvager returns a Salvager with a new machine.
 func NewSalvager() *Salvager { return &Salvager{M: NewMachine(RoleAll, NewTopology(TopologyLimits{}))} }
 
-// Begin says that a part of the log is missing from here on.
+// Begin says that a range of the log is missing from here on.
 func (s *Salvager) Begin() {
 	if s.lost {
 		return
@@ -60,7 +60,7 @@ func (s *Salvager) Begin() {
 	_ = s.M.unpace(nil) // nothing dies now, so nothing is freed
 }
 
-// spare keeps all queues from lending, and from ending messages by themselves. It is not known which messages would have been delivered,
+// spare keeps all queues from delivering, and from ending messages by themselves. It is not known which messages would have been delivered,
 // so none is too old, has failed too often or is one too many. The queues count as changed, as after an Update: what they hold may be
 // beyond their limits.
 func (s *Salvager) spare() {
@@ -227,7 +227,7 @@ func (s *Salvager) bring(kind CommandKind, ref engine.Ref, cmd []byte, r wire.Re
 			_, out = q.moved(seq, r, out)
 		} else if kept > 0 {
 			q.untrack(p)
-			out = q.cancel(p, out) // its death is in the missing part
+			out = q.cancel(p, out) // its death is in the missing range
 		}
 		m.armOutcomes(q)
 		return kept, out
@@ -235,7 +235,7 @@ func (s *Salvager) bring(kind CommandKind, ref engine.Ref, cmd []byte, r wire.Re
 		c := DecodeFire(&r)
 		if a := m.schedules.find(c.Schedule); a != nil && QueueID(c.Schedule) < s.known {
 			if c.Due != a.Due && c.Next <= max(a.Due, a.Last) {
-				return 0, out // this fire has happened
+				return 0, out // this run has happened
 			}
 			a.Due, a.Asked = c.Next, false
 			if c.Fire != 0 {
@@ -381,10 +381,10 @@ func (s *Salvager) repeats(q *Queue, key IDKey) bool {
 	return ok && id.seq < s.certain[q.Def.ID] && id.until > q.now
 }
 
-// Stand applies a damaged command, if it is the publish of a usual message and the damage can only be in parts that no queue looks at. ok
-// tells whether it did. The message is in its queue then, and cannot be read. So it stays known which messages consumers got after it.
+// Stand applies a corrupt command, if it is the publish of a usual message and the corruption can only be in fields that no queue looks at.
+// ok tells whether it did. The message is in its queue then, and cannot be read. So it stays known which messages consumers got after it.
 //
-// The queues in the command count as intact if its exchange leads to them. That also confirms where the other parts begin. Messages with
+// The queues in the command count as intact if its exchange leads to them. That also confirms where the other fields begin. Messages with
 // a priority level, a time or another attribute that a queue acts on are left out.
 func (s *Salvager) Stand(ref engine.Ref, cmd []byte) (kept int, ok bool) {
 	r := wire.NewReader(cmd)

@@ -125,7 +125,7 @@ func (q *Queue) allBack(c *consumer, out []Effect) []Effect {
 	return out
 }
 
-// recall takes back deliveries that consumers have not taken, before any of them can miss its deadline. Then it lends the messages to
+// recall takes back deliveries that consumers have not taken, before any of them can miss its deadline. Then it delivers the messages to
 // consumers with room.
 func (m *Machine) recall(list []Recall, out []Effect) []Effect {
 	for _, c := range list {

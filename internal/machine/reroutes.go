@@ -8,12 +8,12 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// A node that has not heard of a new queue or exchange notices that by itself, since it does not find the name. A group tells it that a
-// queue is deleted. But nothing tells it of a binding. So the catalogue counts such changes, each node says up to which of them it routes,
-// and the call that made one waits for all nodes that have a session.
+// A node that has not heard of a new queue or exchange notices that by itself, since it does not find the name. A Raft group tells it that
+// a queue is deleted. But nothing tells it of a binding. So the metadata group counts such changes, each node says up to which of them it
+// routes, and the call that made one waits for all nodes that have a session.
 
-// AppendRoutes appends the command with which a node says that it routes by a topology with so many Reroutes. The catalogue counts them
-// from the first such command on.
+// AppendRoutes appends the command with which a node says that it routes by a topology with so many Reroutes. The metadata group counts
+// them from the first such command on.
 func AppendRoutes(dst []byte, node, reroutes uint64) []byte {
 	dst = append(AppendHeader(dst, CmdMember, 0), byte(memberRoutes))
 	return wire.AppendUvarint(wire.AppendUint64(dst, node), reroutes)

@@ -5,8 +5,8 @@ package machine
 // number. Seqs and numbers come from one row, so the number of a message is never the seq of another.
 
 // toTail gives e, whose pause is over, a place behind all messages that are here, if Backoff.AtTail is set. A message that was never
-// delivered keeps its place by arrival: it was waiting for its time of delivery. So does a message of a group, since its group goes in
-// order.
+// delivered keeps its place by arrival: it was waiting for its time of delivery. So does a message with a GroupID, since its message group
+// goes in order.
 func (q *Queue) toTail(e Entry) Entry {
 	if !q.Def.Retry.AtTail || e.Deliveries == 0 || e.counted {
 		return e

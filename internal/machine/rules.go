@@ -22,7 +22,7 @@ const (
 	// RulesJobs adds:
 	//
 	//   - Dedup remembers generated ids too (dedupindex.go).
-	//   - An unacked message that is cancelled keeps its place in its group (grouphold.go).
+	//   - An unacked message that is cancelled keeps its place in its message group (grouphold.go).
 	//   - An update that switches off Dedup, Inbox or Status keeps what they remember (retained.go).
 	//   - A message that has failed keeps its last error (lasterror.go).
 	//   - A release with the pause NotStarted does not count against Rate (ratelimit.go).
@@ -77,7 +77,7 @@ func (m *Machine) SetRules(r Rules) {
 	}
 }
 
-// ruled reports whether the snapshot needs the parts that came with RulesJobs.
+// ruled reports whether the snapshot needs the sections that came with RulesJobs.
 func (m *Machine) ruled() bool {
 	if m.rules != RulesFirst || len(m.Topology.versions) > 0 {
 		return true
@@ -90,7 +90,7 @@ func (m *Machine) ruled() bool {
 	return false
 }
 
-// ruledLayout is the version of those parts. The first byte of a snapshot has no bit left, so later formats raise this number.
+// ruledLayout is the version of those sections. The first byte of a snapshot has no bit left, so later formats raise this number.
 const ruledLayout = 1
 
 func (m *Machine) appendRules(dst []byte) []byte { return append(dst, ruledLayout, byte(m.rules)) }

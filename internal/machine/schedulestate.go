@@ -22,7 +22,7 @@ const (
 	MaxSchedules     = 1000     // of a broker; Options.MaxSchedules can lower it
 	MaxScheduleName  = 200      // bytes; the ids of its messages are longer, and have their own limit
 	MaxScheduleBody  = 64 << 10 // bytes of Schedule.Message.Body, which is kept in memory
-	MaxCatchUp       = 1000     // missed fires that CatchUpAll makes up for
+	MaxCatchUp       = 1000     // missed runs that CatchUpAll makes up for
 	MinEvery         = time.Second
 	maxCronBytes     = 255
 	maxTimeZoneBytes = 100
@@ -34,15 +34,15 @@ type Schedule struct {
 	Cron     string        // when, as the fields of a crontab; or Every is set
 	Every    time.Duration // a fixed rate, from the declaration on, or from the update that sets it
 	TimeZone string        // of Cron, by its IANA name; default UTC
-	CatchUp  CatchUp       // what happens to fires that were missed
+	CatchUp  CatchUp       // what happens to runs that were missed
 	Message  Message       // what is published, without ID, Timestamp, Delay, DeliverAt and Mandatory
 }
 
-// CatchUp says what happens to missed fires of a Schedule: CatchUpSkip, which is the default, CatchUpOne or CatchUpAll.
+// CatchUp says what happens to missed runs of a Schedule: CatchUpSkip, which is the default, CatchUpOne or CatchUpAll.
 type CatchUp uint8
 
 const (
-	// CatchUpSkip skips fires that are late by more than a minute, and all but the last if several are late.
+	// CatchUpSkip skips runs that are late by more than a minute, and all but the last if several are late.
 	CatchUpSkip CatchUp = iota
 	// CatchUpOne makes up for the last of them, however late it is, and skips the others.
 	CatchUpOne
@@ -309,21 +309,21 @@ func (e *editor) decodeSchedules(r *wire.Reader) error {
 	return r.Err()
 }
 
-// Never is the time of the next fire of a schedule that has none, and later than any other time.
+// Never is the time of the next run of a schedule that has none, and later than any other time.
 const Never Instant = math.MaxInt64
 
 // schedules is the state of the schedules of a topology. The machine knows no calendar. When a schedule is due it asks the broker, with
 // an EffectFire. The answer is a CmdFire with what to publish, and when to ask again. So the parser and the time zones of one broker
 // decide, once, and every replica does the same. An answer for a time that is not due any more does nothing, so neither a repetition nor
-// a second node can fire twice.
+// a second node can repeat a run.
 //
 // Invariants, tested by check:
 //  1. all holds the schedules of the topology, by ascending id.
 //  2. next is the earliest time of those that the broker was not asked about; 0 if there is none.
-//  3. If Due is not known, the broker has been asked, and the schedule has not fired after Since unless the clock on the wall was set
+//  3. If Due is not known, the broker has been asked, and the schedule has not run after Since unless the clock on the wall was set
 //     back.
 //  4. Last < Due, if Due is known.
-//  5. Last is set if and only if a fire was counted.
+//  5. Last is set if and only if a run was counted.
 type schedules struct {
 	all    []*ScheduleState
 	next   Instant // by the time of the machine
@@ -334,22 +334,22 @@ type schedules struct {
 // ScheduleState is the state of one schedule. Its times are those of the machine or, with Cron, those of the clock on the wall, see Wall.
 type ScheduleState struct {
 	*ScheduleDef
-	Since Instant // it fires at times after this one: when it was declared, or what succeed says
-	Due   Instant // time of the next fire; 0: not known yet
+	Since Instant // it runs at times after this one: when it was declared, or what succeed says
+	Due   Instant // time of the next run; 0: not known yet
 	Asked bool    // the broker was asked what to do at Due
 	Back  bool    // Due is not known because the clock on the wall was set back to before Last
-	Last  Instant // time of the last fire; 0: none
+	Last  Instant // time of the last run; 0: none
 
 	Fired, Skipped, Unroutable uint64
 }
 
-// Outcome says what happened to the fire that was due.
+// Outcome says what happened to the run that was due.
 type Outcome byte
 
 const (
-	OutcomeNone       Outcome = iota // nothing: it is the first command of a schedule, or missed fires are skipped
+	OutcomeNone       Outcome = iota // nothing: it is the first command of a schedule, or missed runs are skipped
 	OutcomeHere                      // the command holds the message, with its queues
-	OutcomeElsewhere                 // the queues of the message, in other shards, have it already
+	OutcomeElsewhere                 // the queues of the message, in other logs, have it already
 	OutcomeUnroutable                // the message was routed to no queue
 )
 
@@ -358,11 +358,11 @@ const (
 //	schedule, due, outcome, fire, next, skipped; then as an enqueue, with OutcomeHere
 type Fire struct {
 	Schedule ScheduleID
-	Due      Instant // which fire it is about, as in the effect
+	Due      Instant // which run it is about, as in the effect
 	Outcome  Outcome
-	Fire     Instant // the time for which the schedule fires: Due, or later if fires were skipped; 0 with OutcomeNone
-	Next     Instant // time of the next fire, or Never
-	Skipped  uint64  // how many fires were skipped
+	Fire     Instant // the time for which the schedule runs: Due, or later if runs were skipped; 0 with OutcomeNone
+	Next     Instant // time of the next run, or Never
+	Skipped  uint64  // how many runs were skipped
 }
 
 // AppendTo appends the command. With OutcomeHere the caller appends targets and message, as in an enqueue.
@@ -428,7 +428,7 @@ func (g *schedules) follow(t *Topology, now Instant, out []Effect) []Effect {
 }
 
 // succeed makes a, which begins now, continue had, the same schedule before it was updated. If its times are the same, they go on as they
-// were. New times begin now. But a fire that is due and has not happened stays due, and the new times begin then, so that it is not lost.
+// were. New times begin now. But a run that is due and has not happened stays due, and the new times begin then, so that it is not lost.
 //
 // a has a new id. An answer that is on its way was found by the old times, and must not decide the next one.
 func (a *ScheduleState) succeed(had *ScheduleState, now, offset Instant) {
@@ -449,7 +449,7 @@ func (a *ScheduleState) succeed(had *ScheduleState, now, offset Instant) {
 	a.Back = a.Due == 0 && a.Last > a.Since
 }
 
-// before returns the time after which the next fire comes: that of the last one or, if the clock on the wall was set back beyond that,
+// before returns the time after which the next run comes: that of the last one or, if the clock on the wall was set back beyond that,
 // the time to which it was set.
 func (a *ScheduleState) before() Instant {
 	if a.Back {

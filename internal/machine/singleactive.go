@@ -8,7 +8,7 @@ import (
 )
 
 // singleActive says which consumer of a queue with SingleActiveConsumer is served, and with which epoch. A consumer stays the active one
-// until it is detached. Then the messages that it held go back, and elect chooses the next one before anything is lent. All other
+// until it is detached. Then the messages that it held go back, and elect chooses the next one before anything is delivered. All other
 // consumers are on standby, and not eligible.
 //
 // The epoch rises with each change of the active consumer, over restarts and redeclarations, as long as there is a queue of that name.

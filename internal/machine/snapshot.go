@@ -16,9 +16,9 @@ import (
 
 // A snapshot of a machine:
 //
-//	version   1 byte: 1, without the parts in brackets; 3; or 7, which has members too. 8 is added while a queue evicts in steps,
-//	          16 if there is something in the part for clusters, 32 while the machine is paced, 64 see Machine.extended, and
-//	          128 for the parts in braces, see Machine.ruled
+//	version   1 byte: 1, without the sections in brackets; 3; or 7, which has members too. 8 is added while a queue evicts in steps,
+//	          16 if there is something in the section for clusters, 32 while the machine is paced, 64 see Machine.extended, and
+//	          128 for the sections in braces, see Machine.ruled
 //	role      1 byte
 //	now       varint
 //	session   uvarint
@@ -43,7 +43,7 @@ import (
 //	          dying     count, then by seq: entry, at, reason, note
 //	          consumers count, then by attachment: id, prefetch, priority, pull, lastTag, turn
 //	          active    with Settings.SingleActiveConsumer: see appendSingleActive
-//	          slots     length, count of loans in the order of their deadlines, those in the
+//	          slots     length, count of unacked deliveries in the order of their deadlines, those in the
 //	                    list first: slot, index of the consumer, tag, deadline, extended, entry
 //	          free      slots, the top of the stack last
 //	          {holds    see holds.appendTo}
@@ -55,7 +55,7 @@ import (
 const (
 	snapshotVersion  = 1
 	snapshotTimed    = snapshotVersion | 2 // for a state in which times of day matter
-	snapshotShared   = snapshotTimed | 4   // for a shard to which all nodes propose
+	snapshotShared   = snapshotTimed | 4   // for a log to which all nodes propose
 	snapshotEvicts   = 8                   // added to any of them
 	snapshotCluster  = 16                  // likewise
 	snapshotPaced    = 32                  // likewise
@@ -64,7 +64,7 @@ const (
 	snapshotAdded    = snapshotEvicts | snapshotCluster | snapshotPaced | snapshotExtended | snapshotRuled
 )
 
-// clustered reports whether the snapshot must have the part for clusters.
+// clustered reports whether the snapshot must have the section for clusters.
 func (m *Machine) clustered() bool {
 	return m.members.confirm || len(m.Topology.raftGroups) > 0 || !m.receipts.isEmpty()
 }
@@ -155,7 +155,7 @@ type View struct {
 	tail   []byte
 }
 
-// queueView is the part of a view for one queue, in the order in which it is written.
+// queueView is the section of a view for one queue, in the order in which it is written.
 type queueView struct {
 	head      []byte
 	optionals *btree.BTreeG[optional]
@@ -163,7 +163,7 @@ type queueView struct {
 	status    *statuses
 	errors    *btree.BTreeG[lastError]
 	groups    *btree.BTreeG[seat]
-	order     []byte // of the groups
+	order     []byte // of the message groups
 	ready     readyView
 	delayed   *btree.BTreeG[delayed]
 	dying     *btree.BTreeG[dying]
@@ -640,7 +640,7 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled bool, keep
 
 func (q *Queue) decodeOptionals(r *wire.Reader, timed bool) {
 	last := uint64(0)
-	names := map[string]string{} // so that the messages of a group share its name
+	names := map[string]string{} // so that the messages with one GroupID share the string
 	for range r.Count(5) {
 		x := optional{seq: r.Uvarint(), ttl: time.Duration(r.Varint()), start: Instant(r.Varint())}
 		if name := r.Bytes(); len(name) > 0 {
@@ -665,7 +665,7 @@ func (q *Queue) decodeLoans(r *wire.Reader, take func() Entry) {
 	l := &q.ledger
 	slots := r.Uvarint()
 	loans := r.Count(smallestEntry)
-	// Each slot without a loan is listed as free, which takes at least a byte.
+	// Each slot without a delivery is listed as free, which takes at least a byte.
 	if slots > uint64(loans+r.Len()) {
 		r.Fail()
 		return

@@ -177,7 +177,7 @@ func (q *Queue) track(key IDKey) {
 	}
 }
 
-// trackLoan notes that e is lent in a slot.
+// trackLoan notes that e is unacked, in a slot.
 func (q *Queue) trackLoan(e *Entry, slot SlotID) {
 	if t, ok := q.status.messages.Get(tracked{number: q.number(*e)}); ok {
 		t.lent, t.slot = q.now, slot

@@ -70,7 +70,7 @@ type Topology struct {
 	updated       *btree.BTreeG[updated]  // the queues that were changed since they were declared
 	scheduleNames *btree.BTreeG[named[*ScheduleDef]]
 	owners        *btree.BTreeG[owned] // the sessions of exclusive queues
-	homes         *btree.BTreeG[home]  // of the queues that are in groups
+	homes         *btree.BTreeG[home]  // of the queues that are in Raft groups
 	raftGroups    []raftGroup          // by ascending number
 	wholes        map[QueueID]*Whole   // by their first partition; replaced, never changed
 	versions      []Version            // by key; replaced, never changed
@@ -464,7 +464,7 @@ func (t *Topology) EndedTransients() []QueueID { return t.ended }
 //	count | count times: a binding                      as bindings yields them
 //	count | count times: id, a schedule                 by name
 //
-// with the parts as queuesettings.go encodes them. Everything is in the one order it can have,
+// with the fields as queuesettings.go encodes them. Everything is in the one order it can have,
 // so equal topologies have equal encodings, whatever their history.
 const topologyVersion = 1
 
@@ -674,7 +674,7 @@ func (m *Machine) dropAll(removed []QueueDef, out []Effect) []Effect {
 	for _, def := range removed {
 		q := m.Queues[def.ID]
 		if q == nil {
-			continue // it is in a shard of its own
+			continue // it is in a log of its own
 		}
 		out = m.drop(q, out)
 		if q.timer != 0 {

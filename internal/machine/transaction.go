@@ -159,7 +159,7 @@ func (m *Machine) each(p *transactionPart, yield func(*Queue)) {
 }
 
 // transaction carries out all of a transaction or nothing. The delivery to ack must not be over, each message must have at least one
-// queue that exists, and all queues must have room. Its messages are lent only when all of them are there.
+// queue that exists, and all queues must have room. Its messages are delivered only when all of them are there.
 func (m *Machine) transaction(ref engine.Ref, x *transaction, out []Effect) (res Applied, _ []Effect) {
 	var touched []*Queue
 	var first []uint64 // for each of touched, the number of the first message of this transaction there

@@ -28,8 +28,8 @@ func newDying() *btree.BTreeG[dying] {
 	return btree.NewSized(func(a, b dying) bool { return bySeqDying(b, a) }, func(d dying) int { return len(d.note) })
 }
 
-// newOptionals counts the name of a group with each message that arrived with a delay. Such a message mostly comes before the others of its
-// group, and then it has the name for itself.
+// newOptionals counts the name of a message group with each message that arrived with a delay. Such a message mostly comes before the
+// others of its group, and then it has the name for itself.
 func newOptionals() *btree.BTreeG[optional] {
 	return btree.NewSized(func(a, b optional) bool { return bySeqOptional(b, a) }, func(x optional) int {
 		if x.start == 0 {
@@ -43,7 +43,7 @@ func newExpiring() *btree.BTreeG[expiring] {
 	return btree.New(func(a, b expiring) bool { return byExpiry(b, a) })
 }
 
-// newSeats counts the groups with their seats. groupBytes is for a group and its place in groups.byName.
+// newSeats counts the message groups with their seats. groupBytes is for a group and its place in groups.byName.
 func newSeats() *btree.BTreeG[seat] {
 	const groupBytes = 104
 	return btree.NewSized(func(a, b seat) bool { return bySeat(b, a) }, func(s seat) int { return groupBytes + len(s.group.name) })

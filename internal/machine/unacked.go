@@ -6,36 +6,36 @@ import "github.com/boursemq/bourse/internal/btree"
 type loan struct {
 	Entry
 	holder   *consumer
-	tag      uint64 // names the loan to its holder
+	tag      uint64 // names the delivery to its holder
 	deadline Instant
 	extended bool // in ledger.extended instead of the list by deadline
 
-	olderOf, newerOf int32 // neighbours among the loans of the holder, by tag; or noSlot
-	older, newer     int32 // neighbours among all loans that were not extended, by deadline
+	olderOf, newerOf int32 // neighbours among the deliveries of the holder, by tag; or noSlot
+	older, newer     int32 // neighbours among all deliveries that were not extended, by deadline
 
 	next *loan // of ledger.spare
 }
 
-// SlotID is an index in the ledger. A consumer sends it back with its verdict, so that finding the loan needs no search. The tag tells
-// whether the slot still holds the same loan.
+// SlotID is an index in the ledger. A consumer sends it back with its ack, nack or reject, so that finding the delivery needs no search.
+// The tag tells whether the slot still holds the same delivery.
 type SlotID = int32
 
 const noSlot SlotID = -1
 
-// ledger records which consumer holds which message, and until when. Its operations cost the same whatever the number of loans. Only a
-// loan that was extended costs a search in a tree.
+// ledger records which consumer holds which message, and until when. Its operations cost the same whatever the number of unacked
+// deliveries. Only a delivery that was extended costs a search in a tree.
 //
-// Consumers and logs name slots, and which slot is used next depends on all loans before. So there are always as many slots as there ever
-// were loans at a time, with the same numbers, and a free one takes some 14 bytes. The memory of the loans is apart from the slots, and is
-// given back when there are fewer loans.
+// Consumers and logs name slots, and which slot is used next depends on all deliveries before. So there are always as many slots as there
+// ever were deliveries at a time, with the same numbers, and a free one takes some 14 bytes. The memory of the deliveries is apart from the
+// slots, and is given back when there are fewer deliveries.
 //
 // Invariants, tested by check:
-//  1. A slot is either free and listed once in free, or holds a loan. The loan is in its holder's list, and either in the list by
+//  1. A slot is either free and listed once in free, or holds a delivery. The delivery is in its holder's list, and either in the list by
 //     deadline or, if it was extended, in the tree.
 //  2. A holder's list is in ascending order of tag; its length is holder.outstanding.
 //  3. The list by deadline is in ascending order of deadline.
-//  4. n and bytes are the sums over all loans.
-//  5. spare is a list of spares loans that are in no slot, linked by next.
+//  4. n and bytes are the sums over all deliveries.
+//  5. spare is a list of spares loan structs that are in no slot, linked by next.
 type ledger struct {
 	slots    []*loan  // nil: the slot is free
 	free     []SlotID // a stack
@@ -43,15 +43,15 @@ type ledger struct {
 	bytes    int64
 	oldest   SlotID // ends of the list by deadline
 	newest   SlotID
-	extended *btree.BTreeG[extension] // nil until a loan is extended
+	extended *btree.BTreeG[extension] // nil until a delivery is extended
 
-	spare  *loan // memory of loans that have ended, for the next ones
+	spare  *loan // memory of deliveries that have ended, for the next ones
 	spares int
 
-	survivors *survivors // is told of loans while a purge is prepared; else nil
+	survivors *survivors // is told of deliveries while a purge is prepared; else nil
 }
 
-// spareLoans is how many loans trim leaves in ledger.spare, beside one for eight that are in slots.
+// spareLoans is how many loan structs trim leaves in ledger.spare, beside one for eight that are in slots.
 const spareLoans = 64
 
 type extension struct {
@@ -84,15 +84,15 @@ func (l *ledger) fresh() SlotID {
 	return SlotID(len(l.slots) - 1)
 }
 
-// trim gives back the memory of ended loans if there are far more of them than the next commands are likely to need. It costs the same for
-// any number of them.
+// trim gives back the memory of ended deliveries if there are far more of them than the next commands are likely to need. It costs the same
+// for any number of them.
 func (l *ledger) trim() {
 	if l.spares > spareLoans+l.n/8 {
 		l.spare, l.spares = nil, 0
 	}
 }
 
-// grant lends the message in s, a slot from fresh, to c until deadline, under the next tag of c. The caller has checked the prefetch of
+// grant delivers the message in s, a slot from fresh, to c until deadline, under the next tag of c. The caller has checked the prefetch of
 // c.
 func (l *ledger) grant(s SlotID, c *consumer, deadline Instant) {
 	c.lastTag++
@@ -104,7 +104,7 @@ func (l *ledger) grant(s SlotID, c *consumer, deadline Instant) {
 	}
 }
 
-// link adds the loan in slot s to the end of its holder's list and to the deadlines, and counts it.
+// link adds the delivery in slot s to the end of its holder's list and to the deadlines, and counts it.
 func (l *ledger) link(s SlotID) {
 	l.linkToHolder(s)
 	if ln := l.slots[s]; l.newest != noSlot && l.slots[l.newest].deadline > ln.deadline {
@@ -129,7 +129,7 @@ func (l *ledger) linkToHolder(s SlotID) {
 	l.bytes += int64(ln.Size)
 }
 
-// append adds the loan in s to the end of the list by deadline. No deadline in the list may be later.
+// append adds the delivery in s to the end of the list by deadline. No deadline in the list may be later.
 func (l *ledger) append(s SlotID) {
 	ln := l.slots[s]
 	ln.extended = false
@@ -142,7 +142,7 @@ func (l *ledger) append(s SlotID) {
 	l.newest = s
 }
 
-// file puts the loan in s into the tree, with a deadline.
+// file puts the delivery in s into the tree, with a deadline.
 func (l *ledger) file(s SlotID, deadline Instant) {
 	if l.extended == nil {
 		l.extended = newExtended()
@@ -171,14 +171,14 @@ func (l *ledger) clearDeadline(s SlotID) {
 	}
 }
 
-// extend gives the loan in s another deadline. The loan moves to the tree, since the end of the list must stay open for new loans, whose
-// deadlines are usually earlier.
+// extend gives the delivery in s another deadline. The delivery moves to the tree, since the end of the list must stay open for new
+// deliveries, whose deadlines are usually earlier.
 func (l *ledger) extend(s SlotID, deadline Instant) {
 	l.clearDeadline(s)
 	l.file(s, deadline)
 }
 
-// find returns s if that slot still holds the loan that the consumer knows by tag, and else noSlot.
+// find returns s if that slot still holds the delivery that the consumer knows by tag, and else noSlot.
 func (l *ledger) find(id ConsumerID, tag uint64, s SlotID) SlotID {
 	if s < 0 || int(s) >= len(l.slots) {
 		return noSlot
@@ -189,7 +189,7 @@ func (l *ledger) find(id ConsumerID, tag uint64, s SlotID) SlotID {
 	return s
 }
 
-// end removes the loan in s and returns its message.
+// end removes the delivery in s and returns its message.
 func (l *ledger) end(s SlotID) Entry {
 	l.clearDeadline(s)
 	ln := l.slots[s]
@@ -219,7 +219,7 @@ func (l *ledger) end(s SlotID) Entry {
 	return e
 }
 
-// nextDeadline returns the slot of the loan with the earliest deadline, or noSlot.
+// nextDeadline returns the slot of the delivery with the earliest deadline, or noSlot.
 func (l *ledger) nextDeadline() SlotID {
 	first := l.oldest
 	if l.extended != nil && l.extended.Len() > 0 {
@@ -263,7 +263,7 @@ func (q *Queue) UnackedOf(id ConsumerID) int {
 	return 0
 }
 
-// Tags returns the last tag that q gave to a consumer, and the tags of the loans that it holds, oldest first. Without such a consumer
+// Tags returns the last tag that q gave to a consumer, and the tags of the deliveries that it holds, oldest first. Without such a consumer
 // the result is 0 and nil.
 func (q *Queue) Tags(id ConsumerID) (last uint64, held []uint64) {
 	c := q.roster.find(id)
@@ -276,7 +276,7 @@ func (q *Queue) Tags(id ConsumerID) (last uint64, held []uint64) {
 	return c.lastTag, held
 }
 
-// Lent returns the seq of the message that a consumer holds under a tag, with the slot that came with it; 0 if the loan is over.
+// Lent returns the seq of the message that a consumer holds under a tag, with the slot that came with it; 0 if the delivery is over.
 func (q *Queue) Lent(id ConsumerID, tag uint64, slot SlotID) uint64 {
 	if s := q.ledger.find(id, tag, slot); s != noSlot {
 		return q.ledger.slots[s].Seq

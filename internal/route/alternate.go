@@ -1,8 +1,8 @@
 package route
 
 // askAlternates follows the alternates of hops that led to no queue. It reports whether there were any. If one such hop leads to another,
-// only the inner one has its turn: what its alternate routes, the outer hop has routed too. Hops that lead to each other have their turn
-// together. So the result does not depend on the order of hops.
+// only the inner one's alternate is followed: what its alternate routes, the outer hop has routed too. Hops that lead to each other are
+// followed together. So the result does not depend on the order of hops.
 func (w *walk) askAlternates() bool {
 	for k := range w.n { // close links and routed over paths
 		for i := range w.n {
@@ -17,7 +17,7 @@ func (w *walk) askAlternates() bool {
 		}
 	}
 	waiting := w.alternates &^ w.routed
-	var turn hopSet
+	var due hopSet
 	for i := range w.n {
 		if waiting&(1<<i) == 0 {
 			continue
@@ -27,14 +27,14 @@ func (w *walk) askAlternates() bool {
 			inner = inner || (waiting&w.links[i])&(1<<k) != 0 && w.links[k]&(1<<i) == 0
 		}
 		if !inner {
-			turn |= 1 << i
+			due |= 1 << i
 		}
 	}
 	for i := range w.n { // new hops are added behind these
-		if turn&(1<<i) != 0 {
+		if due&(1<<i) != 0 {
 			w.follow(i, w.hops[i].Alternate)
 		}
 	}
-	w.alternates &^= turn
-	return turn != 0
+	w.alternates &^= due
+	return due != 0
 }

@@ -23,7 +23,7 @@ type QueueID uint64
 // Invariants, tested by Check:
 //  1. Every binding leads from an existing exchange to an existing queue or exchange, and to the present incarnation of the queue.
 //  2. The bindings of all exchanges are those in inbound.
-//  3. The part of an exchange that is made for matching holds exactly its bindings.
+//  3. The index that an exchange has for matching holds exactly its bindings.
 //  4. bytes is the size of all bindings.
 type Table struct {
 	exchanges *btree.BTreeG[named[*exchange]]

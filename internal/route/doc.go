@@ -1,5 +1,5 @@
 // Package route decides which queues a message goes to. A Table is an immutable value that holds exchanges, bindings and queue names. Any
-// number of goroutines can route with it, without locks, while an Editor builds the next version, which shares the unchanged parts.
+// number of goroutines can route with it, without locks, while an Editor builds the next version, which shares what has not changed.
 //
 // # Routing a message
 //
