@@ -181,7 +181,7 @@ func parseHeader(b []byte) header {
 }
 
 // commands appends the commands in payload to dst. payload is the Raft entry at index, and first is the Index of its
-// first command. The commands are parts of payload.
+// first command. The commands are slices of payload.
 func commands(dst []bourse.Entry, payload []byte, h header, index, first uint64) []bourse.Entry {
 	at := batchHeader
 	for i := range h.commands {

@@ -8,7 +8,7 @@ import (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// bodies are the commands that the machine of a shard keeps: in the log, see bodylog.go, or in memory if the directory has the log store
+// bodies are the commands that the machine of a group keeps: in the log, see bodylog.go, or in memory if the directory has the log store
 // of the Raft library. len and read may be called at any time, and the others under replica.run.
 type bodies interface {
 	// len returns the number of kept commands.

@@ -13,7 +13,7 @@ import (
 // catchUps keeps a leader from sending the same entries many times to a follower that is behind.
 //
 // Until the follower has accepted some, the Raft library reads and sends up to 64 MiB of log again for each answer to a heartbeat. All
-// shards of the leader wait meanwhile. Their heartbeats then go out together, and each answer costs as much again. So one node that comes
+// groups of the leader wait meanwhile. Their heartbeats then go out together, and each answer costs as much again. So one node that comes
 // back can cost all nodes their leaders and their sessions.
 //
 // While entries are on their way, catchUps turns such answers into "the log matches up to index 0". That is always true. It tells the
@@ -72,7 +72,7 @@ func (c *catchUps) received(all []pb.Message, now time.Time) []pb.Message {
 }
 
 func (c *catchUps) quietLocked(f follower, now time.Time, d time.Duration) {
-	if now.Sub(c.swept) > time.Minute { // else past terms and closed shards would stay
+	if now.Sub(c.swept) > time.Minute { // else past terms and closed groups would stay
 		current := map[follower]time.Time{}
 		for f, until := range c.quiet {
 			if now.Before(until) {
@@ -85,7 +85,7 @@ func (c *catchUps) quietLocked(f follower, now time.Time, d time.Duration) {
 }
 
 // need is the entry behind which a follower goes on. If the leader cut its log beyond that, the follower would need one snapshot after the
-// other for as long as the shard is busy.
+// other for as long as the group is busy.
 type need struct {
 	index uint64
 	heard time.Time
@@ -121,7 +121,7 @@ func (c *catchUps) shipping(chunk *pb.Chunk, now time.Time) {
 	c.needLocked(raftio.GetNodeInfo(chunk.ShardID, chunk.ReplicaID), chunk.Index, now)
 }
 
-// needed returns the highest index up to which the log of a shard may be cut, at least 1.
+// needed returns the highest index up to which the log of a group may be cut, at least 1.
 func (c *catchUps) needed(shard uint64, now time.Time) uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()

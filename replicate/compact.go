@@ -9,16 +9,16 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 )
 
-// When a shard takes a snapshot, and how much of its log stays then.
+// When a group takes a snapshot, and how much of its log stays then.
 
 const (
 	mostLog    = 8 << 30     // bytes of log that may stay for a node that catches up
-	idleLog    = 1 << 20     // bytes that an idle shard may keep without need
+	idleLog    = 1 << 20     // bytes that an idle group may keep without need
 	idleAfter  = time.Minute // without a command
 	entryBytes = 256         // what an entry counts at least, since each takes memory
 )
 
-// resting is what run knows about a shard that may be idle.
+// resting is what run knows about a group that may be idle.
 type resting struct {
 	commands uint64    // that were applied,
 	since    time.Time // and since when they are so many
@@ -147,7 +147,7 @@ func (l *shardLog) needed(space *spaceState, now time.Time) uint64 {
 	return c.needed(l.shard, now)
 }
 
-// restsWithGarbage reports whether the shard is idle, and keeps more without need than its messages take.
+// restsWithGarbage reports whether the group is idle, and keeps more without need than its messages take.
 func (l *shardLog) restsWithGarbage(now time.Time) bool {
 	if n := l.replica.commands.Load(); n != l.resting.commands || l.resting.since.IsZero() {
 		l.resting.commands, l.resting.since = n, now

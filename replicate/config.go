@@ -21,7 +21,7 @@ const MaxGroups = 1024
 
 const (
 	defaultGroups = 32
-	// applyWorkers is the number of goroutines that apply entries. The library assigns a shard to a worker by its number modulo this
+	// applyWorkers is the number of goroutines that apply entries. The library assigns a group to a worker by its number modulo this
 	// one. So the metadata group, whose commands take longest, has a worker to itself while no group has a higher number.
 	applyWorkers = defaultGroups + 2
 )
@@ -109,7 +109,7 @@ type Config struct {
 const (
 	electionRTT     = 10
 	heartbeatRTT    = 1
-	maxInMemLog     = 64 << 20 // bytes of a shard's log that are not applied yet
+	maxInMemLog     = 64 << 20 // bytes of a group's log that are not applied yet
 	maxQueue        = 64 << 20 // bytes in the queue to, or from, another node
 	compactOverhead = 1024     // log entries that a snapshot leaves, for slow followers, before there are keptLog bytes
 )
@@ -200,7 +200,7 @@ func (c Config) nodeHost() config.NodeHostConfig {
 	}
 }
 
-// replica returns the configuration of this node's replica of a shard.
+// replica returns the configuration of this node's replica of a group.
 func (c Config) replica(shard uint64) config.Config {
 	return config.Config{
 		ShardID:             shard,

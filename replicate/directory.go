@@ -36,8 +36,8 @@ var ErrDamaged = fmt.Errorf("%w: the data of this node is corrupt, see replicate
 // owner is whose a log is.
 type owner struct {
 	node    uint64
-	replica uint64   // its id in the shards of joined; in all others that is node
-	joined  []uint64 // the shards that existed when the node was last replaced
+	replica uint64   // its id in the groups of joined; in all others that is node
+	joined  []uint64 // the groups that existed when the node was last replaced
 }
 
 func (i owner) encode() []byte {
@@ -56,7 +56,7 @@ func decodeOwner(r *wire.Reader) owner {
 	return i
 }
 
-// replicaID returns the id of this node in a shard.
+// replicaID returns the id of this node in a group.
 func (n *Node) replicaID(shard uint64) uint64 {
 	if slices.Contains(n.self.joined, shard) {
 		return n.self.replica

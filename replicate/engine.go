@@ -25,7 +25,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
 
-// Node is the member of a cluster in this process. It is a bourse.Engine with one Raft group for each shard.
+// Node is the member of a cluster in this process. It is a bourse.Engine with one Raft group for each log that the broker opens.
 type Node struct {
 	cfg        Config
 	host       *dragonboat.NodeHost
@@ -58,7 +58,7 @@ type Node struct {
 
 	leaveOnce sync.Once
 	leaving   atomic.Bool    // by HandOver
-	pause     atomic.Int64   // rounds until spread takes shards again
+	pause     atomic.Int64   // rounds until spread takes groups again
 	spreading sync.WaitGroup // spread and scrub
 
 	closeOnce sync.Once
@@ -250,7 +250,7 @@ func (n *Node) proposeAtHost(s *client.Session, cmd []byte, timeout time.Duratio
 // running reports whether the Raft library has started. Until then host and store are not set; from then on they are fixed.
 func (n *Node) running() bool { return n.hosting.Load() }
 
-// listener receives changes of leaders from the library, on a goroutine that all shards share.
+// listener receives changes of leaders from the library, on a goroutine that all groups share.
 type listener struct{ n *Node }
 
 func (l listener) LeaderUpdated(info raftio.LeaderInfo) {
@@ -274,7 +274,7 @@ func (l listener) LeaderUpdated(info raftio.LeaderInfo) {
 // Placement implements bourse.Engine.
 func (n *Node) Placement() bourse.Placement { return bourse.ShardPerQueue }
 
-// Open implements bourse.Engine. It starts this node's replica of the shard and returns when m is restored from the
+// Open implements bourse.Engine. It starts this node's replica of the group numbered shard, and returns when m is restored from the
 // newest snapshot of the node. The log after the snapshot is applied once its commit index is
 // known, which may require a quorum. Lead(true) tells m that it has caught up and that this node accepts proposals.
 //
@@ -454,7 +454,7 @@ func (n *Node) forget(l *shardLog) {
 	}
 }
 
-// Close implements bourse.Engine. It closes the logs, hands over the shards that this node leads, and releases
+// Close implements bourse.Engine. It closes the logs, hands over the groups that this node leads, and releases
 // RaftAddress.
 func (n *Node) Close() error {
 	n.closeOnce.Do(func() { n.closeErr = n.close() })
@@ -498,7 +498,7 @@ func (n *Node) close() (err error) {
 	return errors.Join(errs...)
 }
 
-// Leader returns the NodeID of the node that leads an open shard, as far as this node knows. 0: it knows none.
+// Leader returns the NodeID of the node that leads an open group, as far as this node knows. 0: it knows none.
 func (n *Node) Leader(shard uint64) uint64 {
 	leader, _, known, err := n.leaderOf(shard)
 	if err != nil || !known {

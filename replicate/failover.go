@@ -32,10 +32,10 @@ type failover struct {
 
 	// owned by watchLeaders
 	starts  map[uint64]uint64  // the last accepted hello.Start, by node
-	orphans map[uint64]*orphan // by shard
+	orphans map[uint64]*orphan // by group
 }
 
-// lossReport is the part of a hello that lists the groups whose leader a node has lost.
+// lossReport is the section of a hello that lists the groups whose leader a node has lost.
 type lossReport struct {
 	Groups []lostGroup `json:",omitempty"` // by ascending shard
 }
@@ -247,7 +247,7 @@ func (o *orphan) place(cfg *Config, views map[uint64]peerView, now time.Time) (a
 }
 
 // ranking orders the nodes that have reported: those that pass come last, and longer logs first. Between equals the order rotates with
-// the shard, so that the survivors share the groups.
+// the group, so that the survivors share the groups.
 func ranking(members map[uint64]string, leader, shard uint64, reports map[uint64]lostGroup) []uint64 {
 	nodes := slices.DeleteFunc(slices.Sorted(maps.Keys(members)), func(node uint64) bool { return node == leader })
 	first := shard % uint64(len(nodes))

@@ -37,7 +37,7 @@ const (
 	foundLimit = 30 * time.Second
 )
 
-// features is what a node knows about the features of the members. The lists only grow, and each is a part of the one before.
+// features is what a node knows about the features of the members. The lists only grow, and each is a subset of the one before.
 type features struct {
 	told chan struct{} // fixed; capacity 1; sent when required has grown, received by watchFeatures
 

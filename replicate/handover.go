@@ -72,7 +72,7 @@ func (l *shardLog) noted(n note) {
 	l.poke()
 }
 
-// move does the part of this node in handovers. It reports whether batches are held back.
+// move does this node's work in handovers. It reports whether batches are held back.
 func (l *shardLog) move(leads bool, now time.Time) (held bool) {
 	l.mu.Lock()
 	notes, begun, closing := l.notes, l.begun, l.closing
@@ -126,7 +126,7 @@ func (l *shardLog) calling(now time.Time) bool {
 	return now.Before(h.ownUntil) && h.own.term == l.term && h.own != h.call
 }
 
-// offer calls for a successor, and again while none comes. Each call holds the shard up, so the pauses grow.
+// offer calls for a successor, and again while none comes. Each call holds the group up, so the pauses grow.
 func (l *shardLog) offer(closing bool, now time.Time) {
 	h := &l.handover
 	hopeless := h.offers >= closingOffers || h.offers > 0 && h.successor() == 0

@@ -28,7 +28,7 @@ const (
 	maxToldBytes    = helloMost / 4
 )
 
-// progressReport is the part of a hello that says how far a node has caught up, and what problems it has found.
+// progressReport is the section of a hello that says how far a node has caught up, and what problems it has found.
 type progressReport struct {
 	Votes    bool          `json:",omitempty"`
 	CaughtUp bool          `json:",omitempty"` // in all groups

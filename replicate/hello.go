@@ -45,7 +45,7 @@ const (
 	openingMark = "hello "
 )
 
-// settings returns the part of a hello that anybody who passes TLS may see.
+// settings returns the section of a hello that anybody who passes TLS may see.
 func (t *transport) settings() hello {
 	return hello{Cluster: t.cfg.Cluster, Node: t.cfg.NodeID, Members: t.cfg.Members, Address: t.cfg.RaftAddress, Start: t.start}
 }

@@ -164,7 +164,7 @@ func (c *Config) joinedAddresses(store *raftlog.Store, id raftio.NodeInfo) map[u
 // bootstrapKeys is the range of the keys in the library's own log store whose values are a pb.Bootstrap.
 var bootstrapKeys = pebble.IterOptions{LowerBound: []byte{6, 6}, UpperBound: []byte{6, 7}}
 
-// pebbleAddresses returns the first members of a shard in the library's own log store. If that cannot be opened, the library reports it.
+// pebbleAddresses returns the first members of a group in the library's own log store. If that cannot be opened, the library reports it.
 func pebbleAddresses(dir string, deployment uint64) map[uint64]string {
 	host, _ := os.Hostname() // adoptDir has given the folder that name
 	path := filepath.Join(dir, host, fmt.Sprintf("%020d", deployment), libraryStoreFolder)

@@ -16,12 +16,12 @@ import (
 )
 
 const (
-	flightBatches = 32      // maximum number of batches of a shard that are proposed and not applied yet
+	flightBatches = 32      // maximum number of batches of a group that are proposed and not applied yet
 	flightBytes   = 8 << 20 // maximum bytes of these batches; a single batch may be larger
 	waitingBytes  = 4 << 20 // so many bytes not proposed yet make Propose wait
 )
 
-// shardLog is one open shard. It puts proposals into batches, sends these to the Raft group while this node leads it,
+// shardLog is this node's replica of one group. It puts proposals into batches, sends these to the Raft group while this node leads it,
 // and follows their outcome.
 //
 // The outcome of a batch is taken from Update of this node's own replica. It is never taken from the answer to a Raft
@@ -377,7 +377,7 @@ func (l *shardLog) step(now time.Time) (again time.Duration, more bool) {
 	return again, true
 }
 
-// leads returns the term in which this node leads the shard now, or 0 if it does not. The library reports the leader in
+// leads returns the term in which this node leads the group now, or 0 if it does not. The library reports the leader in
 // two ways, and sure says whether these agree. The listener may be earlier, or may report about a previous replica, so
 // it is only a hint.
 //
@@ -662,7 +662,7 @@ func (l *shardLog) shut(term uint64, now time.Time) bool {
 		l.closeBy = now.Add(l.node.patience())
 	}
 	if pending > 0 {
-		// The time without a leader counts as waited. A broker closes its first shard after the others, and would wait twice.
+		// The time without a leader counts as waited. A broker closes the metadata group after the others, and would wait twice.
 		if now.Before(l.closeBy) && !cutOff {
 			return false
 		}

@@ -26,8 +26,8 @@ import (
 // A node that has lost data must not vote under its old replica id, since it has forgotten what it promised. So another member removes that
 // id from each Raft group and adds a new one, which has the lower half of the NodeID and a random upper half. NodeID and address stay.
 //
-// The first shard comes first. From then on the old node hears of no new shard, even if it is alive. So in later shards the new node can
-// have the plain NodeID, and all nodes begin a shard with the same members without having to agree on them.
+// The metadata group comes first. From then on the old node hears of no new group, even if it is alive. So in later groups the new node can
+// have the plain NodeID, and all nodes begin a group with the same members without having to agree on them.
 
 // Replace prepares cfg.Dir for a new node that takes the place of the member cfg.NodeID. After the next Start, that node copies all data
 // from the other members. A node does this automatically if its directory is empty, corrupt or stale. Call Replace if Config.NoRejoin is
@@ -250,7 +250,7 @@ func (a *application) try(ctx context.Context, s identity.Status) (self owner, r
 
 var errOvertaken = errors.New("a later Replace has taken its place")
 
-// ask sends a frameReplace: the number of the cluster, and self. The answer has the text of an error, and self with its shards.
+// ask sends a frameReplace: the number of the cluster, and self. The answer has the text of an error, and self with its groups.
 func (t *transport) ask(ctx context.Context, address string, self owner) (owner, error) {
 	ctx, cancel := context.WithTimeout(ctx, t.cfg.admitLimit()+netPatience)
 	defer cancel()
@@ -344,7 +344,7 @@ func (n *Node) beginAdmission(ctx context.Context, node uint64) (_ context.Conte
 	return ctx, func() { a.cancel(); close(a.ended) }
 }
 
-// admit puts a new replica of a node in the place of the old one, in all shards. It sets other.joined.
+// admit puts a new replica of a node in the place of the old one, in all groups. It sets other.joined.
 func (n *Node) admit(ctx context.Context, other *owner) error {
 	n.mu.Lock()
 	first := n.logs[1]
@@ -386,7 +386,7 @@ func (n *Node) admit(ctx context.Context, other *owner) error {
 	return err
 }
 
-// swap is admit for one shard. When it returns nil, the replica here has applied all up to the change.
+// swap is admit for one group. When it returns nil, the replica here has applied all up to the change.
 func (n *Node) swap(ctx context.Context, shard uint64, other *owner) error {
 	for {
 		done, err := n.swapStep(ctx, shard, other)

@@ -36,7 +36,7 @@ type attempt struct {
 	heard   time.Time
 }
 
-// claim is the part of a hello that says whose data a node has.
+// claim is the section of a hello that says whose data a node has.
 type claim = identity.Claim
 
 // refusalHeld is the kind of a refusal that is no problem by itself: it is brief, or the roster reports its cause.

@@ -37,7 +37,7 @@ const (
 	resendRTT       = catchUpRTT         // between two attempts to send something to a degraded member
 )
 
-// spaceReport is the part of a hello that describes the disk.
+// spaceReport is the section of a hello that describes the disk.
 type spaceReport struct {
 	Free, Total int64 // bytes of the file system; 0, 0: unknown
 	Full        bool  // it has no room for new messages
@@ -283,9 +283,9 @@ type spaceWatch struct {
 	node   *Node
 	told   spaceReport          // to the others
 	raised map[uint64]time.Time // when each member was last seen full; 0: too many were
-	moved  map[uint64]time.Time // when this node last tried to move the leader of each shard
+	moved  map[uint64]time.Time // when this node last tried to move the leader of each group
 	roomy  time.Time            // when this node last had space, or a majority had none
-	turn   int                  // of the members to which it offers a shard
+	turn   int                  // counts offers of a group, so that the members get them in turn
 }
 
 func (w *spaceWatch) act(state *spaceState, now time.Time) {
@@ -310,7 +310,7 @@ func (w *spaceWatch) act(state *spaceState, now time.Time) {
 		}
 	}
 	if state.Headroom < s.segment || state.Degraded {
-		n.pause.Store(max(n.pause.Load(), 2)) // spread takes no shard
+		n.pause.Store(max(n.pause.Load(), 2)) // spread takes no group
 	}
 	if state.tight || len(state.degraded) > 0 || state.Full || len(w.raised) > 0 {
 		for _, l := range n.openLogs() {
@@ -320,7 +320,7 @@ func (w *spaceWatch) act(state *spaceState, now time.Time) {
 	}
 }
 
-// moveLeader takes a shard from a full leader, where the broker could not run schedules. A degraded leader cannot store the notes of such a
+// moveLeader takes a group from a full leader, where the broker could not run schedules. A degraded leader cannot store the notes of such a
 // handover, and earlier releases take nothing. Then the leader asks the library itself.
 func (w *spaceWatch) moveLeader(l *shardLog, state *spaceState, now time.Time) {
 	n := w.node

@@ -23,9 +23,9 @@ type intake struct {
 	written   int64 // by the log, at the last measurement
 	blocked   int64 // cost of the entry that was last dropped, while it would not fit
 
-	arriving map[uint64]arrival      // by shard
-	lacking  map[uint64]uint64       // the shards whose snapshots were refused, and what their replicas had applied then
-	resent   map[[2]uint64]time.Time // by shard and degraded member: when the library last sent to it again
+	arriving map[uint64]arrival      // by group
+	lacking  map[uint64]uint64       // the groups whose snapshots were refused, and what their replicas had applied then
+	resent   map[[2]uint64]time.Time // by group and degraded member: when the library last sent to it again
 }
 
 // arrival is a snapshot that is being received or restored.
@@ -73,7 +73,7 @@ func (s *space) settleLocked(state *spaceState, d storage.Space, logs []*shardLo
 	}
 }
 
-// promisedLocked returns the room that arriving snapshots still need, except that of one shard.
+// promisedLocked returns the room that arriving snapshots still need, except that of one group.
 func (s *space) promisedLocked(except uint64) (bytes int64) {
 	for shard, a := range s.arriving {
 		if shard != except {
@@ -167,7 +167,7 @@ func (n *Node) worthSending(m *pb.Message, state *spaceState) bool {
 	return true
 }
 
-// logOf returns the log of a shard; nil: it is not open.
+// logOf returns the log of a group; nil: it is not open.
 func (n *Node) logOf(shard uint64) *shardLog {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -13,22 +13,22 @@ import (
 
 // # Spreading
 //
-// Every node applies every command, so each knows who leads what, and under which load. It decides for itself only: whether to take a shard
+// Every node applies every command, so each knows who leads what, and under which load. It decides for itself only: whether to take a group
 // from another node. So no leader goes to a node that is down or leaving, and the nodes need not tell each other how they are.
 
 const (
 	roundElections = 2   // a round takes so many of the shortest elections: a second by default
 	loadRounds     = 5   // the load is an average over about so many rounds
-	firstRest      = 5   // rounds for which a shard stays where a node has first seen it led
+	firstRest      = 5   // rounds for which a group stays where a node has first seen it led
 	rest           = 30  // rounds for which it stays after a change of its leader
 	mostPause      = 600 // rounds for which a node takes nothing after attempts that have failed
-	takenInRound   = 8   // shards that a node takes in one round at most
+	takenInRound   = 8   // groups that a node takes in one round at most
 	busyLoad       = 100 // commands a second; a load below counts as none
 	loadShare      = 0.8 // a move for load must leave the taker with this share of what the giver had, or less
-	mostLag        = 64  // entries of a shard that a node may have to apply, and still take leaders
+	mostLag        = 64  // entries of a group that a node may have to apply, and still take leaders
 )
 
-// seat is what a node knows of a shard.
+// seat is what a node knows of a group.
 type seat struct {
 	shard  uint64
 	leader uint64  // 0: none is known
@@ -44,7 +44,7 @@ func (s seat) weight() float64 {
 	return s.load
 }
 
-// tally returns how many shards each node leads, and their weight.
+// tally returns how many groups each node leads, and their weight.
 func tally(seats []seat) (count map[uint64]int, weight map[uint64]float64) {
 	count, weight = map[uint64]int{}, map[uint64]float64{}
 	for _, s := range seats {
@@ -54,11 +54,11 @@ func tally(seats []seat) (count map[uint64]int, weight map[uint64]float64) {
 	return count, weight
 }
 
-// apart is what the machine of the catalogue may have: sets of shards that should be led by different nodes. Those are the Raft groups of a
-// queue with Shards.
+// apart is what the machine of the metadata group may have: sets of groups that should be led by different nodes. Those are the Raft groups
+// of a queue with Shards.
 type apart interface{ Apart() [][]uint64 }
 
-// crowding returns for shards of the sets how a move to the node self would change the sum, over all sets and nodes, of the squares of what
+// crowding returns for groups of the sets how a move to the node self would change the sum, over all sets and nodes, of the squares of what
 // a node leads of a set. It is given in halves.
 func crowding(self uint64, seats []seat, sets [][]uint64) map[uint64]int {
 	leaders, change := map[uint64]uint64{}, map[uint64]int{}
@@ -77,8 +77,8 @@ func crowding(self uint64, seats []seat, sets [][]uint64) map[uint64]int {
 	return change
 }
 
-// choose returns the shard that the node self should take over; 0: none. Load comes first, then the sets that are to be apart, then the
-// number of shards.
+// choose returns the group that the node self should take over; 0: none. Load comes first, then the sets that are to be apart, then the
+// number of groups.
 //
 // A move for load lowers the sum of the squares of the nodes' weights. A move for a set does not raise that, and lowers the sum of
 // crowding. A move for numbers raises neither, and lowers the sum of the squares of the nodes' counts. So under a steady load the moves
@@ -112,7 +112,7 @@ func choose(self uint64, seats []seat, sets ...[]uint64) uint64 {
 	return 0
 }
 
-// successors returns for each shard that the node self leads which of the others should get it.
+// successors returns for each group that the node self leads which of the others should get it.
 func successors(self uint64, others []uint64, seats []seat) map[uint64]uint64 {
 	count, weight := tally(seats)
 	next := map[uint64]uint64{}
@@ -133,7 +133,7 @@ func successors(self uint64, others []uint64, seats []seat) map[uint64]uint64 {
 	return next
 }
 
-// gauge follows a shard from round to round.
+// gauge follows a group from round to round.
 type gauge struct {
 	load     float64 // commands a second
 	commands uint64  // applied up to the last round
@@ -160,14 +160,14 @@ func (g gauge) after(round time.Duration, term, commands uint64, caughtUp bool) 
 	return g
 }
 
-// openLogs returns the logs by ascending shard.
+// openLogs returns the logs by ascending group.
 func (n *Node) openLogs() []*shardLog {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return slices.SortedFunc(maps.Values(n.logs), func(a, b *shardLog) int { return cmp.Compare(a.shard, b.shard) })
 }
 
-// ledBy returns the leader of the shard and its term, or zeros.
+// ledBy returns the leader of the group and its term, or zeros.
 func (l *shardLog) ledBy() (leader, term uint64) {
 	leader, term, known, err := l.node.leader(l.shard)
 	if err != nil || !known {
@@ -182,7 +182,7 @@ func (l *shardLog) lag() uint64 {
 	return last - min(last, max(before, l.replica.index.Load()))
 }
 
-// storedAt returns the index before the first entry of a shard's log, and that of the last. It must not ask the reader for its snapshot:
+// storedAt returns the index before the first entry of a group's log, and that of the last. It must not ask the reader for its snapshot:
 // that takes a reference, which keeps the files for ever.
 func (n *Node) storedAt(shard uint64) (before, last uint64) {
 	n.mu.Lock()
@@ -198,8 +198,8 @@ func (n *Node) storedAt(shard uint64) (before, last uint64) {
 	return first - 1, last
 }
 
-// survey returns a seat for each log. The catalogue stays, since its leader keeps the time. No stream begins before Share, so until then
-// all replicas count as lagging.
+// survey returns a seat for each log. The metadata group stays, since its leader keeps the time. No stream begins before Share, so until
+// then all replicas count as lagging.
 func (n *Node) survey(logs []*shardLog) []seat {
 	seats := make([]seat, len(logs))
 	for i, l := range logs {
@@ -215,7 +215,7 @@ func (n *Node) survey(logs []*shardLog) []seat {
 	return seats
 }
 
-// Progress returns the throughput of an open shard on this node, in commands per second averaged over a few seconds, and its lag: the
+// Progress returns the throughput of an open group on this node, in commands per second averaged over a few seconds, and its lag: the
 // number of log entries that are stored but not yet applied.
 func (n *Node) Progress(shard uint64) (load float64, lag uint64) {
 	n.mu.Lock()
@@ -230,7 +230,7 @@ func (n *Node) Progress(shard uint64) (load float64, lag uint64) {
 	return math.Round(100*l.gauge.load) / 100, lag // so that it comes to zero
 }
 
-// measure ends a round for all shards.
+// measure ends a round for all groups.
 func (n *Node) measure(round time.Duration) {
 	n.pause.Add(-1)
 	for _, l := range n.openLogs() {
@@ -241,7 +241,7 @@ func (n *Node) measure(round time.Duration) {
 	}
 }
 
-// spread measures and takes shards over, round after round, until Close.
+// spread measures and takes groups over, round after round, until Close.
 func (n *Node) spread() {
 	pause := 0 // in rounds
 	for last := time.Now(); n.waits(roundElections * n.cfg.election()); {
@@ -269,7 +269,7 @@ func (n *Node) waits(pause time.Duration) bool {
 	}
 }
 
-// takeShare takes over shards, one after the other. It returns false if one was held up in vain.
+// takeShare takes over groups, one after the other. It returns false if one was held up in vain.
 func (n *Node) takeShare() bool {
 	for range takenInRound {
 		l, term := n.next()
@@ -285,7 +285,7 @@ func (n *Node) takeShare() bool {
 		}
 		if !moved {
 			l.mu.Lock()
-			l.gauge.rest = rest // so that other shards are tried first
+			l.gauge.rest = rest // so that other groups are tried first
 			l.mu.Unlock()
 			return false
 		}
