@@ -53,12 +53,12 @@ type reported struct {
 
 // Mark is a point in the log, together with the segments that were in use at that point. See Log.Mark.
 type Mark struct {
-	base   base
-	live   []uint32 // segments before base.segment that have references, ascending
-	rolls  []rollView
-	refs   int64
-	logged int64
-	turn   uint64 // number of the mark: of two marks at one sequence, the later one may need fewer segments
+	base       base
+	live       []uint32 // segments before base.segment that have references, ascending
+	rolls      []rollView
+	refs       int64
+	logged     int64
+	generation uint64 // number of the mark: of two marks at one sequence, the later one may need fewer segments
 }
 
 // Mark returns the point after the last committed record, together with the segments that have references now.
@@ -74,7 +74,7 @@ func (l *Log) Mark() Mark {
 	}
 	m.rolls, m.refs = l.viewRollsLocked(), l.refs
 	l.marks++
-	m.turn = l.marks
+	m.generation = l.marks
 	l.segMu.RLock()
 	defer l.segMu.RUnlock()
 	for n, s := range l.segments {
@@ -113,7 +113,7 @@ func (l *Log) WriteCheckpoint(m Mark, w io.WriterTo) error {
 
 	// 1. Sync the records that w refers to, since they may only be written yet. Earlier segments are synced already
 	// (invariant 2). syncTo remembers a failure, so that the syncer does not trust a sync that succeeds after a failed one.
-	if s := l.segment(m.base.segment); s == nil || m.base.next < l.saved || m.turn < l.savedTurn {
+	if s := l.segment(m.base.segment); s == nil || m.base.next < l.saved || m.generation < l.savedGeneration {
 		return fmt.Errorf("write checkpoint: %w", ErrSuperseded)
 	} else if err := l.syncTo(s, m.base.next-1); err != nil {
 		return err
@@ -144,7 +144,7 @@ func (l *Log) WriteCheckpoint(m Mark, w io.WriterTo) error {
 	if l.checkpoint != "" && l.checkpoint != name {
 		l.remove(l.checkpoint) // an error does no harm: only the newest is valid
 	}
-	l.checkpoint, l.saved, l.savedTurn = name, m.base.next, m.turn
+	l.checkpoint, l.saved, l.savedGeneration = name, m.base.next, m.generation
 	l.sinceBase.Store(m.logged)
 	l.rollMu.Lock()
 	l.checkpointRefs = m.refs

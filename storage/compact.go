@@ -187,7 +187,7 @@ func (l *Log) stays(s *segment, adds bool) bool {
 }
 
 // restPauses is how many pauses in a row must pass without an append before a log counts as idle. One pause may fit
-// between two acks of a consumer: these reach the log in groups of hundreds. Some dozens may fit into the time in which
+// between two acks of a consumer: these reach the log in batches of hundreds. Some dozens may fit into the time in which
 // the consumer has no processor.
 const restPauses = 128
 

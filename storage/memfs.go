@@ -182,7 +182,7 @@ func (m *MemFS) enter() func() {
 
 func notExist(op, name string) error { return &fs.PathError{Op: op, Path: name, Err: fs.ErrNotExist} }
 
-// dirLocked returns the directory of name, and the last part of name.
+// dirLocked returns the directory of name, and the last element of name.
 func (m *MemFS) dirLocked(op, name string) (*memDir, string, error) {
 	dir, base := filepath.Split(filepath.Clean(name))
 	d := m.dirs[filepath.Clean(dir)]

@@ -44,9 +44,9 @@ type openFiles struct {
 	opens   atomic.Int64 // number of files opened so far; the clock of segmentFile.read
 	waiting atomic.Int32 // goroutines that are about to wait for changed
 
-	// turn is read-locked to open a file, and locked to retry that, so that the log does not compete with itself for a freed descriptor.
+	// opening is read-locked to open a file, and locked to retry that, so that the log does not compete with itself for a freed descriptor.
 	// It is taken before mu.
-	turn sync.RWMutex
+	opening sync.RWMutex
 
 	mu      invariant.Mutex // guards below; leaf lock, not held while a file is opened, read or written
 	changed sync.Cond       // a file was opened or closed, or is no longer in use
@@ -162,14 +162,14 @@ func (f *segmentFile) reserve() (mine bool, _ error) {
 
 // retry calls open. If the process has no descriptor left, it closes an idle segment file and tries again, unless only leave are open.
 func (t *openFiles) retry(leave int, open func() error) error {
-	t.turn.RLock()
+	t.opening.RLock()
 	err := open()
-	t.turn.RUnlock()
+	t.opening.RUnlock()
 	if !noDescriptor(err) {
 		return err
 	}
-	t.turn.Lock()
-	defer t.turn.Unlock()
+	t.opening.Lock()
+	defer t.opening.Unlock()
 	for try := 1; try < openTries && noDescriptor(err); try++ {
 		t.mu.Lock()
 		had := len(t.list)

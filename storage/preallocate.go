@@ -189,7 +189,7 @@ func (l *Log) shareSpare() {
 	l.replaceReserve(won)
 }
 
-// leastHalved is the size from which on a segment is halved. Both parts must be of use.
+// leastHalved is the size from which on a segment is halved. Both halves must be of use.
 const leastHalved = 2 << 10
 
 // halve takes up to half of s, in which nothing was written yet, for a reserve, and returns how many bytes that is. It is for a disk that

@@ -54,7 +54,7 @@ type runs struct {
 	trails [trailLimit]Position // where earlier reads of files ended
 	misses [trailLimit]uint8    // for each trail, the number of reads in close succession
 	next   int                  // index of the trail that is replaced next
-	turn   uint64               // counts reads
+	reads  uint64               // counts reads
 	bytes  int                  // see invariant 1
 	usual  int                  // size of the first run in a series; less while runs go unused
 	hits   int64                // reads served from runs
@@ -70,7 +70,7 @@ type run struct {
 	mem      []byte // mem[:to-from] was read; its length is a power of two
 	window   int    // how much of mem a load fills; a power of two
 	served   int    // number of records served since the load
-	used     uint64 // turn of the last read that used it
+	used     uint64 // number of the last read that used it
 	claims   claims // the records that were given away
 }
 
@@ -82,7 +82,7 @@ func (rs *runs) read(s *segment, pos, home Position, size int, dst []byte, may f
 		return dst, false
 	}
 	rs.mu.Lock()
-	rs.turn++
+	rs.reads++
 	r, what := rs.find(pos)
 	if what == runEnds || what == runNone {
 		r = rs.toLoad(r, pos, size)
@@ -100,7 +100,7 @@ func (rs *runs) read(s *segment, pos, home Position, size int, dst []byte, may f
 		return dst, false // it was given away
 	}
 	r.pins++
-	r.used = rs.turn
+	r.used = rs.reads
 	b := r.mem[offset : r.to-r.from]
 	rs.mu.Unlock()
 	record, bad := decodeRecord(b, s.number, pos.offset())
@@ -225,7 +225,7 @@ func (rs *runs) toLoad(r *run, pos Position, size int) *run {
 	}
 	rs.fit(r)
 	r.claims.clear()
-	r.loading, r.served, r.used = true, 0, rs.turn
+	r.loading, r.served, r.used = true, 0, rs.reads
 	r.from, r.to = pos, pos
 	return r
 }
@@ -260,7 +260,7 @@ func (r *run) wasUsed() bool { return Position(r.served)*runGap >= r.to-r.from }
 func (rs *runs) share() int {
 	busy := 1
 	for i := range rs.all[:rs.n] {
-		if rs.turn-rs.all[i].used < runIdle {
+		if rs.reads-rs.all[i].used < runIdle {
 			busy++
 		}
 	}
@@ -273,7 +273,7 @@ func (rs *runs) fresh() *run {
 	var idle *run
 	for i := range rs.all[:rs.n] {
 		r := &rs.all[i]
-		if r.pins == 0 && !r.loading && rs.turn-r.used >= runIdle && (idle == nil || r.used < idle.used) {
+		if r.pins == 0 && !r.loading && rs.reads-r.used >= runIdle && (idle == nil || r.used < idle.used) {
 			idle = r
 		}
 	}

@@ -112,7 +112,7 @@ func sealRecord(b []byte, offset uint32, synced uint64) int {
 	return recordSize(n)
 }
 
-// record is a decoded record. payload is a part of the memory that it was decoded from.
+// record is a decoded record. payload is a slice of the memory that it was decoded from.
 type record struct {
 	sequence, stream, synced uint64
 	kind                     kind

@@ -200,17 +200,17 @@ type Log struct {
 
 	weighed usage // owned by the committer: its last survey
 
-	blocks     invariant.Mutex // held while blocks are taken from the disk, other than for records
-	whole      bool            // the reserve has its full size; guarded by blocks
-	ckptMu     invariant.Mutex
-	checkpoint string       // file of the newest checkpoint; empty if there is none
-	saved      uint64       // the sequence where replay from it starts
-	savedTurn  uint64       // Mark.turn of its mark; 0: an earlier process made it
-	tabled     bool         // its table has been read; owned by Checkpoint and Replay
-	lent       bool         // the checkpoint in progress uses the blocks of the reserve; its goroutine holds blocks
-	reserve    atomic.Bool  // the reserve file exists
-	logged     atomic.Int64 // bytes of log replayed and reported so far
-	sinceBase  atomic.Int64 // logged at the last checkpoint
+	blocks          invariant.Mutex // held while blocks are taken from the disk, other than for records
+	whole           bool            // the reserve has its full size; guarded by blocks
+	ckptMu          invariant.Mutex
+	checkpoint      string       // file of the newest checkpoint; empty if there is none
+	saved           uint64       // the sequence where replay from it starts
+	savedGeneration uint64       // Mark.generation of its mark; 0: an earlier process made it
+	tabled          bool         // its table has been read; owned by Checkpoint and Replay
+	lent            bool         // the checkpoint in progress uses the blocks of the reserve; its goroutine holds blocks
+	reserve         atomic.Bool  // the reserve file exists
+	logged          atomic.Int64 // bytes of log replayed and reported so far
+	sinceBase       atomic.Int64 // logged at the last checkpoint
 
 	checkpointBytes atomic.Int64  // size of the newest checkpoint
 	foreseen        atomic.Int64  // see Foresee
