@@ -67,7 +67,7 @@ func (n *Node) Peek(ctx context.Context, l backend.Locator) (backend.Browsed, er
 		return backend.Browsed{}, err
 	}
 	for {
-		m, err := r.See(id, l.Position)
+		m, err := r.Locate(id, l.Position)
 		if err != nil || r.Fill(&m) {
 			return m, err
 		}

@@ -26,7 +26,7 @@ func (n *Node) Declare(ctx context.Context, ds []machine.Declaration) error {
 	}
 	limits, before := n.opts.Limits, n.Routes.Load()
 	admitted, err := before.Admit(limits, ds)
-	if errors.Is(err, engine.ErrTooMany) && !n.Placement.First.Leads.Load() { // this node may not have seen recent deletions
+	if errors.Is(err, engine.ErrTooMany) && !n.Placement.First.IsLeader() { // this node may not have seen recent deletions
 		if !n.Mode.AnyNode() {
 			return n.LostLog
 		}

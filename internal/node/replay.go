@@ -18,7 +18,7 @@ type replayMove struct {
 	backend.Revision
 	node    *Node
 	source  *replica.Replica
-	call    *replica.Calling // not nil while the answer is outstanding
+	call    *replica.PendingCall // not nil while the answer is outstanding
 	outcome *backend.ReplayOutcome
 }
 
@@ -124,7 +124,7 @@ func (m *replayMove) again(ctx context.Context) error {
 // copyTo moves the message to a queue in another replica: it stores a copy there, and then removes the original. An interruption leaves the
 // message in both queues.
 func (m *replayMove) copyTo(ctx context.Context, there *replica.Replica, target machine.QueueID, body *machine.Compressed) error {
-	if now, err := m.source.See(m.QueueID, m.Position); err != nil || now.Entry.Ref != m.Ref { // the target replica cannot check this
+	if now, err := m.source.Locate(m.QueueID, m.Position); err != nil || now.Entry.Ref != m.Ref { // the target replica cannot check this
 		return m.again(ctx)
 	}
 	debt := machine.ReplayDebt(m.QueueID, m.Position.Number(), m.Ref)

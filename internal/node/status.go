@@ -31,7 +31,7 @@ func (n *Node) Track(ctx context.Context, queue, id string, durable bool) (best 
 	}
 	best.KnowsAll = knowsAll && n.Placement.Overlay(best.QueueID) == nil
 	if durable && best.Tracks && best.Found && (best.Fate != 0 || best.Position.State == machine.StateDying) {
-		err = holder.Secure(ctx, best.At)
+		err = holder.AwaitDurable(ctx, best.At)
 	}
 	return best, err
 }

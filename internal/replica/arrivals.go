@@ -75,7 +75,7 @@ type Arrived struct{ Seq, Count uint64 }
 
 // Arrival returns the message with a seq. One that has left the queue is returned as it was at its first delivery, if Follow recorded it.
 func (r *Replica) Arrival(id machine.QueueID, seq uint64) (backend.Browsed, bool) {
-	m, err := r.See(id, machine.Position{Seq: seq})
+	m, err := r.Locate(id, machine.Position{Seq: seq})
 	if err == nil && r.Fill(&m) && m.Err == nil {
 		return m, true
 	}

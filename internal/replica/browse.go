@@ -39,8 +39,8 @@ func (r *Replica) Browse(req *backend.BrowseRequest, page []backend.Browsed) ([]
 	return page, cur, nil
 }
 
-// See returns the message that was at p as it is now, without its content.
-func (r *Replica) See(id machine.QueueID, p machine.Position) (m backend.Browsed, err error) {
+// Locate returns the message that was at p as it is now, without its content.
+func (r *Replica) Locate(id machine.QueueID, p machine.Position) (m backend.Browsed, err error) {
 	err = engine.ErrQueueGone
 	r.inQueue(id, func(q *machine.Queue) {
 		err = engine.ErrNotFound
@@ -58,7 +58,7 @@ func (r *Replica) Fill(m *backend.Browsed) bool {
 		return true
 	}
 	m.Message, m.Deaths, m.Err = machine.Message{}, nil, errtext.Errorf("%w: %w", backend.ErrUnreadable, err)
-	now, err := r.See(m.QueueID, m.Position)
+	now, err := r.Locate(m.QueueID, m.Position)
 	return err == nil && now.Entry.Ref == m.Entry.Ref
 }
 

@@ -19,7 +19,7 @@ type session struct {
 
 // Lead implements engine.Machine. It may be called before Opened.
 func (r *Replica) Lead(leading bool) {
-	r.Leads.Store(leading)
+	r.elected.Store(leading)
 	if !leading {
 		defer func() { // after mu is released
 			if !r.env.Mode.AnyNode() {
@@ -63,7 +63,7 @@ func (r *Replica) beginLocked() {
 		}
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if r.Leads.Load() && !r.leading && !r.closing {
+		if r.elected.Load() && !r.leading && !r.closing {
 			r.beginLocked()
 		}
 	})
@@ -244,7 +244,7 @@ func (r *Replica) NextConsumer() machine.ConsumerID {
 func (r *Replica) LeadingLocked() bool { return r.leading }
 
 // IsLeader reports whether the engine has made this replica the leader.
-func (r *Replica) IsLeader() bool { return r.Leads.Load() }
+func (r *Replica) IsLeader() bool { return r.elected.Load() }
 
 // Elsewhere reports whether another node carries out the effects. Where only leaders propose it is false, and the log refuses instead.
-func (r *Replica) Elsewhere() bool { return r.env.Mode.AnyNode() && !r.Leads.Load() }
+func (r *Replica) Elsewhere() bool { return r.env.Mode.AnyNode() && !r.elected.Load() }

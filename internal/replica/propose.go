@@ -48,8 +48,8 @@ const (
 	moving                    // as Durably, and admitted below MinFreeDisk because the original is removed next
 )
 
-// Calling is a proposal whose caller waits for the answer.
-type Calling struct {
+// PendingCall is a proposal whose caller waits for the answer.
+type PendingCall struct {
 	posting
 	ctx    context.Context
 	answer engine.Answer
@@ -58,9 +58,9 @@ type Calling struct {
 }
 
 // Patience implements storage.Impatient.
-func (p *Calling) Patience() context.Context { return p.env.Guard.Shield(p.ctx) }
+func (p *PendingCall) Patience() context.Context { return p.env.Guard.Shield(p.ctx) }
 
-func (p *Calling) Done(a engine.Answer, err error) {
+func (p *PendingCall) Done(a engine.Answer, err error) {
 	p.answer, p.err = engine.Answer{Code: a.Code, Data: append([]byte(nil), a.Data...)}, err
 	close(p.done)
 }
@@ -78,15 +78,15 @@ func (r *Replica) Call(ctx context.Context, how Durability, encode Encoder) (eng
 }
 
 // Begin proposes a command whose answer the caller waits for later.
-func (r *Replica) Begin(ctx context.Context, how Durability, encode Encoder) (*Calling, error) {
-	p := &Calling{posting: posting{env: r.env, how: how, encode: encode}, ctx: ctx, done: make(chan struct{})}
+func (r *Replica) Begin(ctx context.Context, how Durability, encode Encoder) (*PendingCall, error) {
+	p := &PendingCall{posting: posting{env: r.env, how: how, encode: encode}, ctx: ctx, done: make(chan struct{})}
 	if err := r.Propose(p); err != nil {
 		return nil, err
 	}
 	return p, nil
 }
 
-func (p *Calling) Wait() (engine.Answer, error) {
+func (p *PendingCall) Wait() (engine.Answer, error) {
 	if _, known := chans.Await(p.ctx, p.done); !known {
 		return engine.Answer{}, errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, p.ctx.Err())
 	}
@@ -118,10 +118,10 @@ func RefusedForSpace(err error) bool {
 	return errors.Is(err, engine.ErrDiskFull) && !errors.Is(err, engine.ErrUnknownOutcome) && !errors.Is(err, engine.ErrNoQuorum)
 }
 
-// Secure returns when what the machine did at the instant done is fsynced. A local log applies settlements before it fsyncs them; the log
-// of a cluster fsyncs everything first.
-func (r *Replica) Secure(ctx context.Context, done machine.Instant) error {
-	if r.InMemory || r.env.Mode.SyncsFirst() || !r.Leads.Load() || int64(done) < r.synced.Load() {
+// AwaitDurable returns when what the machine did at the instant done is fsynced. A local log applies settlements before it fsyncs them;
+// the log of a cluster fsyncs everything first.
+func (r *Replica) AwaitDurable(ctx context.Context, done machine.Instant) error {
+	if r.InMemory || r.env.Mode.SyncsFirst() || !r.elected.Load() || int64(done) < r.synced.Load() {
 		return nil
 	}
 	at := r.env.Now()

@@ -29,7 +29,7 @@ type Replica struct {
 
 	// Read without mu.
 	gone           atomic.Bool  // closed because its queue was deleted
-	Leads          atomic.Bool  // the engine has made it the leader
+	elected        atomic.Bool  // the engine has made it the leader
 	ahead, Offset  atomic.Int64 // copies of m.Ahead and m.Offset
 	synced         atomic.Int64 // an instant of the machine: all that happened before it is fsynced
 	resultsDropped atomic.Int64 // the last minute in which dropping results was logged

@@ -208,7 +208,7 @@ func (r *Replica) Place(ctx context.Context, plan machine.Plan) bool {
 			continue
 		case answered == nil:
 			answered = make(chan struct{})
-			if r.Propose(&Calling{posting: posting{env: r.env, how: Freeing, encode: step.AppendTo}, ctx: ctx, done: answered}) != nil {
+			if r.Propose(&PendingCall{posting: posting{env: r.env, how: Freeing, encode: step.AppendTo}, ctx: ctx, done: answered}) != nil {
 				return false
 			}
 		}

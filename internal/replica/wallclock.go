@@ -56,7 +56,7 @@ func (r *Replica) adjustClock(at machine.Instant) {
 // later, see adjustClockInSteps.
 func (r *Replica) KeepTime() {
 	set := r.env.Clock.Correction()
-	if now := (machine.Clock{Ahead: machine.Instant(r.ahead.Load()), Offset: machine.Instant(r.Offset.Load())}); r.Leads.Load() {
+	if now := (machine.Clock{Ahead: machine.Instant(r.ahead.Load()), Offset: machine.Instant(r.Offset.Load())}); r.elected.Load() {
 		if _, late := now.Behind(set); late && !r.env.Mode.Waits() { // a node that has not joined may not know the time
 			r.adjustClock(0)
 		}
