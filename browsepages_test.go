@@ -43,3 +43,16 @@ func TestReplayIntoAnotherLogAfterAChange(t *testing.T) {
 	require.Equal(t, bourse.Replayed{Moved: 1, Skipped: 1}, replay(t, b, bourse.ParkingQueue, bourse.ReplayOptions{Filter: change}))
 	require.Equal(t, "ready:new ", seen(t, b, "q"))
 }
+
+// Goal: a listing that is complete ends without an error. Method: the queue is deleted while the caller has its last message.
+func TestBrowseEndsWithItsLastPage(t *testing.T) {
+	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
+	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q"}))
+	seen := 0
+	for _, err := range b.Browse(ctx, "q", bourse.BrowseOptions{}) {
+		require.NoError(t, err)
+		require.NoError(t, b.Delete(ctx, bourse.Queue{Name: "q"}))
+		seen++
+	}
+	require.Equal(t, 1, seen)
+}

@@ -18,7 +18,17 @@ func (n *Node) Browse(ctx context.Context, req backend.BrowseRequest, page []bac
 	if err := cmp.Or(ctx.Err(), n.CheckOpen()); err != nil {
 		return page, req.Cursor, err
 	}
-	return r.Browse(&req, page)
+	page, next, err := r.Browse(&req, page)
+	// A further call only to learn of the end would fail if the queue is deleted, or the broker closed, while the caller reads this page.
+	if overlay := n.Placement.Overlay(next.QueueID); next.After.State > machine.StateDying && (overlay == nil || overlay == r) {
+		next.Done = !n.hasNextShard(req.Queue, next.QueueID)
+	}
+	return page, next, err
+}
+
+func (n *Node) hasNextShard(queue string, id machine.QueueID) bool {
+	whole := n.Routes.Load().Whole(queue)
+	return whole != nil && whole.Has(id+1)
 }
 
 // advance returns the replica that has the next page. At the end of a replica it moves c on: to the queue's overlay, to the next shard, or
@@ -50,7 +60,7 @@ func (n *Node) advance(ctx context.Context, queue string, c *backend.Cursor) (*r
 	if overlay != nil {
 		return overlay, nil
 	}
-	if whole := n.Routes.Load().Whole(queue); whole == nil || !whole.Has(def.ID+1) {
+	if !n.hasNextShard(queue, def.ID) {
 		c.Done = true
 		return nil, nil
 	}

@@ -28,7 +28,9 @@ func (n *Node) Replay(ctx context.Context, revisions []backend.Revision) (outcom
 	moves := make([]replayMove, len(revisions))
 	for i := 0; i < len(moves) && err == nil; i++ {
 		moves[i] = replayMove{Revision: revisions[i], node: n, outcome: &outcomes[i]}
-		err = moves[i].start(ctx)
+		if err = ctx.Err(); err == nil {
+			err = moves[i].start(ctx)
+		}
 	}
 	for i := range moves { // also after an error, because these messages may have moved
 		switch failed := moves[i].wait(ctx); {

@@ -11,14 +11,14 @@ import (
 
 // Browse appends the messages after req.Cursor to page, and returns the next cursor. It reads the bodies outside the lock.
 func (r *Replica) Browse(req *backend.BrowseRequest, page []backend.Browsed) ([]backend.Browsed, backend.Cursor, error) {
-	cur, limit := req.Cursor, min(cmp.Or(req.Limit, machine.BrowsePage), machine.BrowsePage)
-	items := make([]machine.Item, 0, limit)
+	cur, before := req.Cursor, len(page)
+	items := make([]machine.Item, 0, machine.BrowsePage)
 	var since uint64
 	var offset machine.Instant
 	if !r.inQueue(cur.QueueID, func(q *machine.Queue) {
 		cur.End = cmp.Or(cur.End, q.NextSeq)
 		since, offset = req.Since.Last(cur.QueueID, cur.End), r.m.Offset
-		items, cur.After = q.Look(cur.After.SkipTo(since), req.States, limit, items)
+		items, cur.After = q.Look(cur.After.SkipTo(since), req.States, machine.BrowsePage, items)
 	}) {
 		return page, cur, engine.ErrQueueGone
 	}
@@ -31,7 +31,7 @@ func (r *Replica) Browse(req *backend.BrowseRequest, page []backend.Browsed) ([]
 		page = append(page, backend.Browsed{Item: *item, QueueID: cur.QueueID, Offset: offset})
 		if !r.Fill(&page[len(page)-1]) {
 			page = page[:len(page)-1]
-		} else if bytes += int64(item.Entry.Size); bytes >= backend.PageBytes {
+		} else if bytes += int64(item.Entry.Size); bytes >= backend.PageBytes || len(page)-before == req.Limit {
 			cur.After = item.Position
 			break
 		}

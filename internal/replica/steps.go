@@ -92,7 +92,8 @@ func (r *Replica) prepareEverywhere(ctx context.Context, p preparation) error {
 				return p.command, !p.long()
 			}
 			left--
-			return p.command, left == 0 || r.m.StepsDone(p.work, p.queue) || p.work == machine.WorkWall && !r.leading
+			lost := r.env.Mode.Waits() || p.work == machine.WorkWall && !r.leading // the clock that counts is the leader's
+			return p.command, left == 0 || lost || r.m.StepsDone(p.work, p.queue)
 		})
 	}
 	return ctx.Err()

@@ -33,7 +33,9 @@ func (r *Replica) adjustClock(at machine.Instant) {
 	}
 	stale := false
 	_ = r.drive(context.Background(), Passing, func() (_ Encoder, done bool) { // it proposes nothing, so it cannot fail
+		r.mu.Unlock() // the clock may be the user's
 		set, now := r.env.Clock.Correction(), r.env.Now()
+		r.mu.Lock()
 		stale = r.session.resuming && !r.m.Shared
 		offset, _ = r.m.Behind(set)
 		if done = stale || r.closing || !r.Alone(); !done {
