@@ -46,7 +46,7 @@ linters:
       forbid:
         - pattern: ^time\.(Now|Sleep|After|NewTimer|AfterFunc|Tick|NewTicker|Since|Until)$
           pkg: ^time$
-          msg: time comes from the Clock (clock.go), so that tests and replicas can set it
+          msg: time comes from the Clock (internal/clock), so that tests and replicas can set it
         - pattern: ^os\.(Chdir|Chmod|Chown|Chtimes|Copy|Create|DirFS|Lchown|Link|Lstat|Mkdir|NewFile)
           pkg: ^os$
           msg: files are opened by storage.FS (storage/fs*.go), so that tests can fail and cut each call
@@ -58,7 +58,7 @@ linters:
           msg: randomness is a seed that a test prints, or a hash of the message id
   exclusions:
     rules:
-      - path: ^(clock\.go|(bench|examples|cmd|replicate)/.*)$
+      - path: ^(internal/clock|bench|examples|cmd|replicate)/.*$
         linters: [forbidigo]
         text: time comes from
       - path: ^(storage/fs.*\.go|(bench|examples|cmd|replicate|internal/(enginetest|brokertest|jobtest|patience))/.*|(.*/)?[^/]*_test\.go)$

@@ -56,6 +56,7 @@ func (b *Broker) Activity(queues ...string) Activity {
 		named.Name, named.ID = q.Name, uint64(q.ID)
 		return named
 	})
+	out.Queues = slices.Grow(out.Queues, len(queues)-len(out.Queues)) // not nil if none of them exists
 	return out
 }
 
