@@ -5,6 +5,7 @@ package bourse_test
 // departs. One test lets real goroutines give up at random.
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -74,6 +75,7 @@ func TestConvoyStoresEach(t *testing.T) {
 			switch i % 3 {
 			case 0:
 				m.Headers, m.TTL, m.GroupID = map[string]any{"i": fmt.Sprint(i)}, time.Hour, "g"
+				m.Body = bytes.Repeat(m.Body, 2<<10) // it is compressed
 			case 1:
 				m.Exchange, m.Priority, queues = "all", 3, []string{"a", "b", "c"}
 			case 2:
@@ -131,7 +133,7 @@ func TestConvoyIsForManyAndPlainMessages(t *testing.T) {
 		}
 		for _, m := range []bourse.Message{
 			{RoutingKey: "q", Delay: time.Hour}, {RoutingKey: "q", DeliverAt: time.Now().Add(time.Hour)},
-			{RoutingKey: "q", Body: make([]byte, 2<<10)},
+			{RoutingKey: "q", Body: make([]byte, 16<<10)},
 		} {
 			calls = append(calls, calling(ctx, b, m))
 		}

@@ -24,10 +24,11 @@ import (
 // continues as if it had published alone.
 
 const (
-	convoyFrom  = 32  // with fewer unconfirmed publishes, callers publish alone
-	convoySeats = 64  // one for each bit of a uint64
-	maxStops    = 16  // convoys that can be open at the same time
-	stopEach    = 128 // unconfirmed publishes per stop in use, so that convoys still fill up
+	convoyFrom  = 32       // with fewer unconfirmed publishes, callers publish alone
+	convoyBody  = 16 << 10 // bytes from which a body stays with its caller, because copying it costs far more than waiting alone
+	convoySeats = 64       // one for each bit of a uint64
+	maxStops    = 16       // convoys that can be open at the same time
+	stopEach    = 128      // unconfirmed publishes per stop in use, so that convoys still fill up
 )
 
 // convoys holds the stops where callers join a convoy. Under high load each CPU uses its own stop, because the lock and the seats of a
@@ -59,8 +60,9 @@ func (s *leavesStop) Unlock() { s.mu.Unlock() }
 // seat is one message of a convoy.
 type seat struct {
 	message   machine.Message
-	ctx       context.Context // the caller's; a convoy never calls it
-	made      uint64          // this and the following fields are as in publication
+	body      *machine.Compressed // compressed by the caller, and released by depart; nil: message.Body is stored
+	ctx       context.Context     // the caller's; a convoy never calls it
+	made      uint64              // this and the following fields are as in publication
 	targets   []machine.QueueID
 	few       [2]machine.QueueID
 	abandoned bool
@@ -102,9 +104,9 @@ func (cs *convoys) start(n *Node) {
 	}
 }
 
-// takes reports whether m should try a convoy. A body that may be compressed does not: that work belongs on its caller's goroutine.
+// takes reports whether m should try a convoy.
 func (cs *convoys) takes(n *Node, m *machine.Message) bool {
-	return cs.log != nil && len(m.Body) < payload.LeastCompressed && !m.Transient && m.Delay == 0 && m.DeliverAt.IsZero() &&
+	return cs.log != nil && len(m.Body) < convoyBody && !m.Transient && m.Delay == 0 && m.DeliverAt.IsZero() &&
 		(cs.served.Load() > 0 || n.Gate.InFlight().Count() >= cs.from) // served is cheaper to read, because it seldom changes
 }
 
@@ -169,6 +171,7 @@ func (n *Node) takeSeat(ctx context.Context, m *machine.Message) (t ticket) {
 		return t
 	}
 
+	body := n.Compress(m.Body)
 	at := n.convoys.near()
 	at.mu.Lock()
 	if at.open == nil {
@@ -180,7 +183,7 @@ func (n *Node) takeSeat(ctx context.Context, m *machine.Message) (t ticket) {
 		t.made = c.made + 1 + uint64(t.seat)
 	}
 	s := &c.seats[t.seat]
-	s.message, s.ctx, s.made, s.targets = *m, ctx, t.made, append(s.few[:0], targets...)
+	s.message, s.body, s.ctx, s.made, s.targets = *m, body, ctx, t.made, append(s.few[:0], targets...)
 	if c.n++; c.n == convoySeats {
 		at.open = nil
 	}
@@ -302,6 +305,9 @@ func (c *convoy) depart(propose local.ProposeMany) {
 	for range propose(c, bits.OnesCount64(wanted)) {
 		c.refused &= c.refused - 1
 	}
+	for i := range c.n {
+		payload.Release(c.seats[i].body)
+	}
 	c.appended = wanted &^ c.refused
 	for left := c.refused; left != 0; left &= left - 1 {
 		c.leaveLocked(bits.TrailingZeros64(left))
@@ -317,7 +323,7 @@ func (c *convoy) AppendTo(dst []byte) []byte {
 	c.coming &= c.coming - 1
 	dst = machine.AppendHeader(dst, machine.CmdEnqueue, c.at)
 	dst = machine.AppendTargets(dst, s.targets)
-	return machine.AppendCompressed(dst, &s.message, nil, c.node.messageID(s.made), nil)
+	return machine.AppendCompressed(dst, &s.message, s.body, c.node.messageID(s.made), nil)
 }
 
 func (c *convoy) Durable() bool { return true }
