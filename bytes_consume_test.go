@@ -61,17 +61,12 @@ func (c bytesConsumer) Stop() <-chan struct{}           { return c.far.Stop() }
 func (c bytesConsumer) Drain(ctx context.Context) error { return viaBytes(c.far.Drain(ctx)) }
 func (c bytesConsumer) Close() error                    { return viaBytes(c.far.Close()) }
 
-func (c bytesConsumer) Next() (backend.Delivery, bool, error) {
-	d, ok, err := c.far.Next()
-	return viaBytes(d), viaBytes(ok), viaBytes(err)
-}
-
-func (c bytesConsumer) NextBatch(dst []backend.Delivery, limit int) ([]backend.Delivery, error) {
-	got, err := resultViaBytes(c.far.NextBatch(nil, viaBytes(limit)))
+func (c bytesConsumer) Take(dst []backend.Delivery, limit int) ([]backend.Delivery, error) {
+	got, err := resultViaBytes(c.far.Take(nil, viaBytes(limit)))
 	return append(dst, got...), err
 }
 
-func (c bytesConsumer) Read(d backend.Delivery, _ *payload.Slab, m *machine.Message) (backend.Details, error) {
+func (c bytesConsumer) Read(d *backend.Delivery, _ *payload.Slab, m *machine.Message) (backend.Details, error) {
 	var far machine.Message
 	details, err := c.far.Read(viaBytes(d), new(payload.Slab), &far)
 	*m = viaBytes(far)
@@ -83,6 +78,7 @@ func (c bytesConsumer) PutBack(ds []backend.Delivery)  { c.far.PutBack(viaBytes(
 
 func (c bytesConsumer) Check(t backend.Ticket) error             { return viaBytes(c.far.Check(viaBytes(t))) }
 func (c bytesConsumer) Abandon(t backend.Ticket)                 { c.far.Abandon(viaBytes(t)) }
+func (c bytesConsumer) Ack(t backend.Ticket) error               { return viaBytes(c.far.Ack(viaBytes(t))) }
 func (c bytesConsumer) AckUpTo(tag uint64) error                 { return viaBytes(c.far.AckUpTo(viaBytes(tag))) }
 func (c bytesConsumer) Requeue(t backend.Ticket) <-chan struct{} { return c.far.Requeue(viaBytes(t)) }
 func (c bytesConsumer) Seen(id string) (bool, error)             { return resultViaBytes(c.far.Seen(viaBytes(id))) }

@@ -62,6 +62,7 @@ const blockDeliveries = 17
 // space is preallocated memory for deliveries.
 type space struct {
 	deliveries []Delivery
+	taken      [1]backend.Delivery // a local variable would escape through the backend's interface
 	payload.Slab
 }
 
@@ -92,7 +93,7 @@ func (s *space) delivery(size uint32) *Delivery {
 // read reads the message of got into in. It returns ErrStaleDelivery if the delivery has ended meanwhile.
 func (b *Broker) read(in *space, c backend.Consumer, got *backend.Delivery) (*Delivery, error) {
 	d := in.delivery(got.Size)
-	details, err := c.Read(*got, &in.Slab, (*machine.Message)(&d.Message))
+	details, err := c.Read(got, &in.Slab, (*machine.Message)(&d.Message))
 	if err != nil {
 		return nil, err
 	}
@@ -100,11 +101,4 @@ func (b *Broker) read(in *space, c backend.Consumer, got *backend.Delivery) (*De
 	d.b, d.EnqueuedAt, d.Deaths = b, b.clock.TimeOf(got.Arrived), deathsOf(details.Deaths)
 	d.lease.Open(c, got, d.ID)
 	return d, nil
-}
-
-// readOne is read with a space from the pool.
-func (b *Broker) readOne(c backend.Consumer, got *backend.Delivery) (*Delivery, error) {
-	in := borrowSpace()
-	defer in.giveBack()
-	return b.read(in, c, got)
 }

@@ -66,19 +66,24 @@ func (b *Broker) Subscribe(ctx context.Context, queue string, opts SubscribeOpti
 // message is reported once, and the next call continues after it; ErrStorage describes what happens to it.
 func (s *Subscription) Next(ctx context.Context) (*Delivery, error) {
 	for {
-		got, err := s.from.AwaitOne(ctx)
-		if err != nil {
+		if err := s.from.Interrupted(ctx); err != nil {
 			return nil, err
 		}
+		var d *Delivery
 		in := borrowSpace()
-		d, err := s.deliver(in, &got)
-		in.giveBack()
-		if err != nil {
-			return nil, err
+		got, err := s.from.Consumer.Take(in.taken[:0], 1)
+		if len(got) > 0 {
+			d, err = s.deliver(in, &got[0])
 		}
-		if d != nil {
+		in.giveBack()
+		switch {
+		case err != nil:
+			return nil, s.from.Describe("next", err)
+		case d != nil:
 			s.handOver(d.Tag)
 			return d, nil
+		case len(got) == 0:
+			s.from.Wait(ctx)
 		}
 	}
 }
@@ -89,14 +94,18 @@ func (s *Subscription) NextBatch(ctx context.Context, limit int) ([]*Delivery, e
 	if limit < 1 {
 		return nil, s.from.Describe("next", engine.Invalid("limit", "%d, must be at least 1", limit))
 	}
+	room := make([]backend.Delivery, 0, min(limit, 64))
 	for {
-		got := make([]backend.Delivery, 0, min(limit, 64))
-		err := s.from.Await(ctx, func() (ok bool, err error) {
-			got, err = s.from.Consumer.NextBatch(got, min(limit, 4096))
-			return len(got) > 0, err
-		})
-		if err != nil {
+		if err := s.from.Interrupted(ctx); err != nil {
 			return nil, err
+		}
+		got, err := s.from.Consumer.Take(room, min(limit, 4096))
+		if err != nil {
+			return nil, s.from.Describe("next", err)
+		}
+		if len(got) == 0 {
+			s.from.Wait(ctx)
+			continue
 		}
 		batch := make([]*Delivery, 0, len(got))
 		in := borrowSpace()
@@ -115,7 +124,7 @@ func (s *Subscription) NextBatch(ctx context.Context, limit int) ([]*Delivery, e
 			s.handOver(batch[n-1].Tag)
 		}
 		if len(batch) > 0 || err != nil {
-			return batch, err
+			return batch, s.from.Describe("next", err)
 		}
 	}
 }
@@ -134,7 +143,7 @@ func (s *Subscription) deliver(in *space, got *backend.Delivery) (*Delivery, err
 	case errors.Is(err, ErrUnknownDelivery):
 		err = ErrClosed
 	}
-	return nil, s.from.Describe("next", err)
+	return nil, err
 }
 
 // handOver records that deliveries up to tag were returned to the caller.
@@ -209,7 +218,10 @@ func (b *Broker) Get(ctx context.Context, queue string) (*Delivery, error) {
 	var d *Delivery
 	c, got, err := b.backend.Get(ctx, queue)
 	if err == nil {
-		if d, err = b.readOne(c, &got); errors.Is(err, ErrQueueGone) {
+		in := borrowSpace()
+		defer in.giveBack()
+		in.taken[0] = got
+		if d, err = b.read(in, c, &in.taken[0]); errors.Is(err, ErrQueueGone) {
 			err = ErrNotFound // it was deleted meanwhile
 		}
 	}

@@ -223,12 +223,15 @@ func (b *Broker) startWork(ctx context.Context, queues []pool.Weighted, h Handle
 }
 
 // readJob reads a delivery for a Work.
-func (b *Broker) readJob(c backend.Consumer, got backend.Delivery) (pool.Job, error) {
-	d, err := b.readOne(c, &got)
-	if err != nil {
-		return pool.Job{}, err
+func (b *Broker) readJob(c backend.Consumer, got *backend.Delivery, j *pool.Job) error {
+	in := borrowSpace()
+	d, err := b.read(in, c, got)
+	in.giveBack()
+	if err == nil {
+		j.Lease, j.Delivery, j.Queue, j.ID = &d.lease, d, d.Queue, d.ID
+		j.Attempt, j.Tag, j.Timeout = d.Failures+1, d.Tag, d.Timeout
 	}
-	return pool.Job{Lease: &d.lease, Delivery: d, Queue: d.Queue, ID: d.ID, Attempt: d.Failures + 1, Tag: d.Tag, Timeout: d.Timeout}, nil
+	return err
 }
 
 // MaxQueueWeight is the highest weight of a queue in WorkQueues.

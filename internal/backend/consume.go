@@ -73,16 +73,14 @@ type Consumer interface {
 
 // Receiver is the buffer of a consumer, which the queue fills up to the prefetch. No method waits for a delivery: see Listener.Wake.
 type Receiver interface {
-	// Next takes one delivery. Unlike NextBatch it needs no slice, which would escape to the heap. The error is the reason why the consumer
-	// has ended, or ErrClosed after Stop.
-	Next() (d Delivery, ok bool, err error)
-	// NextBatch appends up to limit deliveries to dst. With AttachOptions.Credit it returns no error.
-	NextBatch(dst []Delivery, limit int) ([]Delivery, error)
+	// Take appends up to limit deliveries to dst. The error is the reason why the consumer has ended, or ErrClosed after Stop. With
+	// AttachOptions.Credit there is none.
+	Take(dst []Delivery, limit int) ([]Delivery, error)
 	// Peek returns the first delivery in the buffer, or else the first one of the overlay, without taking it.
 	Peek() (d Delivery, ok bool)
 	// Read fills m with the message of a taken delivery, allocating from in. The error is ErrStaleDelivery if the delivery has ended
 	// meanwhile. After ErrUnreadable the backend has settled the delivery, and the consumer can continue.
-	Read(d Delivery, in *payload.Slab, m *machine.Message) (Details, error)
+	Read(d *Delivery, in *payload.Slab, m *machine.Message) (Details, error)
 	// PutBack returns deliveries that were taken but not read to the buffer.
 	PutBack(ds []Delivery)
 }
@@ -98,6 +96,8 @@ type Settler interface {
 
 	// Settle proposes s. If accepted is false nothing was proposed, and the delivery is unchanged. ctx is used only with s.Sync.
 	Settle(ctx context.Context, s Settlement) (accepted bool, err error)
+	// Ack is Settle for a plain ack. Its argument fits in registers, and a Settlement does not.
+	Ack(t Ticket) error
 	// AckUpTo acks all deliveries up to a Details.Tag. With 0 it only returns the error of a consumer that has ended.
 	AckUpTo(tag uint64) error
 	// Requeue releases a delivery that no handler has started. The channel is closed when the queue has answered.
@@ -229,7 +229,7 @@ type Backlog struct {
 // Listener receives the events of a consumer. Its methods run on the backend's goroutines, mostly under its locks. They must not block or
 // call the Consumer, except that on Answered they may call Backlog, and on Discarding SetPrefetch.
 type Listener interface {
-	// Wake says that Next may have something to return.
+	// Wake says that Take may have something to return.
 	Wake()
 	// Ended says that the consumer has ended other than by its Close. It comes before the messages can go to other consumers.
 	Ended(err error)

@@ -21,6 +21,8 @@ type Job struct {
 	Attempt   int // failures before this attempt, plus one
 	Tag       uint64
 	Timeout   time.Duration // Message.Timeout
+
+	taken [1]backend.Delivery // the delivery to read
 }
 
 // handle runs the handler for one job and settles the delivery, even if the handler panics or calls runtime.Goexit.

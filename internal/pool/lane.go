@@ -92,48 +92,55 @@ func (l *lane) stop() <-chan struct{} {
 	return l.Consumer.Stop()
 }
 
-func (l *lane) poll() (got backend.Delivery, ok bool, err error) {
-	got, ok, err = l.Consumer.Next()
-	return got, ok, l.Describe("next", err)
+func (l *lane) poll(j *Job) (bool, error) {
+	got, err := l.Consumer.Take(j.taken[:0], 1)
+	return len(got) > 0, l.Describe("next", err)
 }
 
-// read reads the message of a delivery. If the delivery has ended meanwhile, it returns a job without a lease and no error.
-func (l *lane) read(got backend.Delivery) (Job, error) {
-	j, err := l.w.Read(l.Consumer, got)
+// read reads the message of the delivery in j. If the delivery has ended meanwhile, j gets no lease and there is no error.
+func (l *lane) read(j *Job) error {
+	err := l.w.Read(l.Consumer, &j.taken[0], j)
 	if err == nil {
 		j.Lease.lane = l
 	} else if errors.Is(err, backend.ErrStaleDelivery) {
 		err = nil
 	}
-	return j, l.Describe("next", err)
+	return l.Describe("next", err)
 }
 
 // next waits for the next job of a Work that has no other lane and no pool.
-func (l *lane) next(ctx context.Context) (j Job, err error) {
-	for j.Lease == nil && err == nil {
-		var got backend.Delivery
-		if got, err = l.AwaitOne(ctx); err == nil {
-			j, err = l.read(got)
+func (l *lane) next(ctx context.Context, j *Job) error {
+	for j.Lease == nil {
+		if err := l.Interrupted(ctx); err != nil {
+			return err
+		}
+		ok, err := l.poll(j)
+		if ok {
+			err = l.read(j)
+		} else if err == nil {
+			l.Wait(ctx)
+		}
+		if err != nil {
+			return err
 		}
 	}
-	return j, err
+	return nil
 }
 
-// only returns the job of a WorkOne, if there is one. The queue delivers nothing after it.
-func (l *lane) only() (Job, error) {
+// only reads the job of a WorkOne, if there is one. The queue delivers nothing after it.
+func (l *lane) only(j *Job) error {
 	l.Consumer.AwaitSteps()
-	got, ok, err := l.poll()
-	if !ok {
-		return Job{}, err
+	if ok, err := l.poll(j); !ok {
+		return err
 	}
 	<-l.stop()
-	j, err := l.read(got)
+	err := l.read(j)
 	if j.Lease != nil {
 		l.w.mu.Lock()
 		l.w.handled = true
 		l.w.mu.Unlock()
 	}
-	return j, err
+	return err
 }
 
 // renew restarts the ack deadline of a delivery that has spent a tenth of it waiting for a handler.

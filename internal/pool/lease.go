@@ -79,7 +79,16 @@ func (l *Lease) reopen() {
 
 // Settle acks, nacks, rejects or releases the delivery without waiting for the commit.
 func (l *Lease) Settle(v machine.Verdict, pause time.Duration, note string) error {
-	return l.Send(context.Background(), &backend.Settlement{Verdict: v, Pause: pause, Note: note})
+	if v != machine.VerdictAck || l.Result.Load() != nil {
+		return l.Send(context.Background(), &backend.Settlement{Verdict: v, Pause: pause, Note: note})
+	}
+	err := l.begin(context.Background())
+	if err == nil {
+		if err = l.Consumer.Ack(l.Ticket); err != nil {
+			l.reopen()
+		}
+	}
+	return err
 }
 
 // Send fills in the ticket and the result of s, and proposes it.

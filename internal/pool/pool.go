@@ -151,7 +151,7 @@ func (p *pool) take() (a assigned, ok bool) {
 }
 
 // next waits for a free handler's next job. The lane is nil once the pool is closed. After an error the handler counts as free again.
-func (p *pool) next() (*lane, Job, error) {
+func (p *pool) next(j *Job) (*lane, error) {
 	for a, ok := p.take(); ok; a, ok = p.take() {
 		c := a.from
 		if a.after != nil {
@@ -163,16 +163,17 @@ func (p *pool) next() (*lane, Job, error) {
 			}
 			continue
 		}
-		j, err := c.lane.read(a.got)
+		j.taken[0] = a.got
+		err := c.lane.read(j)
 		if j.Lease == nil {
 			c.markStale() // the queue may count the delivery until its ack deadline
 			p.finished(c, nil)
 		}
 		if j.Lease != nil || err != nil {
-			return c.lane, j, err
+			return c.lane, err
 		}
 	}
-	return nil, Job{}, nil
+	return nil, nil
 }
 
 // finished frees a handler that had a job of c. It is called before the ack is proposed, so that the free handler goes to the queue whose
@@ -237,7 +238,7 @@ func (p *pool) step() bool {
 
 // collectLocked empties the buffer of a lane. Claimed deliveries start, and the others are offered to idle handlers.
 func (p *pool) collectLocked(l *lane) {
-	p.popped, _ = l.Consumer.NextBatch(p.popped[:0], math.MaxInt) // with credit there is no error
+	p.popped, _ = l.Consumer.Take(p.popped[:0], math.MaxInt) // with credit there is no error
 	if len(l.credits) == 1 && l.hasOverlay.Load() {
 		p.adoptLocked(l.allCredits[1])
 	}

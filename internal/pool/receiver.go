@@ -24,31 +24,24 @@ func (r *Receiver) Attach(ctx context.Context, source backend.Source, queue stri
 	return nil
 }
 
-// Await calls take whenever there may be a delivery, until take succeeds or fails, or ctx ends. A goroutine whose ctx has ended may just
-// have consumed the signal. It passes the signal on, or another goroutine could sleep although the buffer is not empty.
-func (r *Receiver) Await(ctx context.Context, take func() (bool, error)) error {
-	for {
-		if err := ctx.Err(); err != nil {
-			r.Signal.Wake()
-			return r.Describe("next", err)
-		}
-		if ok, err := take(); ok || err != nil {
-			return r.Describe("next", err)
-		}
-		select {
-		case <-r.Signal:
-		case <-ctx.Done():
-		}
+// Interrupted returns an error if ctx has ended. It must be called before each attempt to take a delivery.
+//
+// A goroutine whose ctx has ended may just have received the signal. It passes the signal on, or another goroutine could sleep although
+// the buffer is not empty.
+func (r *Receiver) Interrupted(ctx context.Context) error {
+	err := ctx.Err()
+	if err != nil {
+		r.Signal.Wake()
 	}
+	return r.Describe("next", err)
 }
 
-// AwaitOne waits for a delivery and takes it.
-func (r *Receiver) AwaitOne(ctx context.Context) (got backend.Delivery, err error) {
-	err = r.Await(ctx, func() (ok bool, err error) {
-		got, ok, err = r.Consumer.Next()
-		return ok, err
-	})
-	return got, err
+// Wait blocks until there may be a delivery, or ctx ends.
+func (r *Receiver) Wait(ctx context.Context) {
+	select {
+	case <-r.Signal:
+	case <-ctx.Done():
+	}
 }
 
 // Describe adds the queue and the operation to a non-nil error.

@@ -49,23 +49,23 @@ func newTurns(w *Work, order shares, signal backend.Signal) *turns {
 }
 
 // next waits for the next job of any lane. last is the lane that this handler served before, or nil. A lane's error comes with the lane.
-func (t *turns) next(ctx context.Context, last *lane) (*lane, Job, error) {
+func (t *turns) next(ctx context.Context, last *lane, j *Job) (*lane, error) {
 	for {
-		l, got, err := t.wait(ctx, last)
+		l, err := t.wait(ctx, last, j)
 		if err != nil {
-			return l, Job{}, err
+			return l, err
 		}
-		if j, err := l.read(got); j.Lease != nil || err != nil {
-			return l, j, err
+		if err := l.read(j); j.Lease != nil || err != nil {
+			return l, err
 		}
 		last = l
 	}
 }
 
-func (t *turns) wait(ctx context.Context, last *lane) (l *lane, got backend.Delivery, err error) {
+func (t *turns) wait(ctx context.Context, last *lane, j *Job) (l *lane, err error) {
 	defer t.signal.Wake() // there may be more, for another handler
 	if err := ctx.Err(); err != nil {
-		return nil, got, err
+		return nil, err
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -75,7 +75,7 @@ func (t *turns) wait(ctx context.Context, last *lane) (l *lane, got backend.Deli
 	t.free++
 	for l == nil && err == nil {
 		t.unparkLocked()
-		if l, got, err = t.takeLocked(); l == nil {
+		if l, err = t.takeLocked(j); l == nil {
 			t.mu.Unlock()
 			select {
 			case <-t.signal:
@@ -88,14 +88,14 @@ func (t *turns) wait(ctx context.Context, last *lane) (l *lane, got backend.Deli
 	if t.free--; t.free == 0 && t.stop == nil && !t.closed {
 		t.stop = t.w.Clock.AfterFunc(stallTimeout, t.parkWaiting)
 	}
-	return l, got, err
+	return l, err
 }
 
 // takeLocked takes the delivery whose turn it is. The lane is nil if the handlers have to wait.
-func (t *turns) takeLocked() (*lane, backend.Delivery, error) {
+func (t *turns) takeLocked(j *Job) (*lane, error) {
 	if l := t.suspectLocked(); l != nil {
-		if got, ok, err := t.pollLocked(l); ok || err != nil {
-			return l, got, err
+		if ok, err := t.pollLocked(l, j); ok || err != nil {
+			return l, err
 		}
 	}
 	for i, s := range t.shares {
@@ -103,27 +103,27 @@ func (t *turns) takeLocked() (*lane, backend.Delivery, error) {
 			l := s.lanes[s.next]
 			if i > 0 {
 				if _, has := l.Consumer.Peek(); has && t.awaitsLocked(t.shares[:i]) {
-					return nil, backend.Delivery{}, nil
+					return nil, nil
 				}
 			}
 			s.next = (s.next + 1) % len(s.lanes)
-			if got, ok, err := t.pollLocked(l); ok || err != nil {
+			if ok, err := t.pollLocked(l, j); ok || err != nil {
 				t.shares.served(i)
-				return l, got, err
+				return l, err
 			}
 		}
 	}
-	return nil, backend.Delivery{}, nil
+	return nil, nil
 }
 
-func (t *turns) pollLocked(l *lane) (backend.Delivery, bool, error) {
-	got, ok, err := l.poll()
+func (t *turns) pollLocked(l *lane, j *Job) (bool, error) {
+	ok, err := l.poll(j)
 	if ok && l.taken < l.Info.Prefetch {
 		if l.taken++; l.taken == l.Info.Prefetch {
 			t.starting = slices.DeleteFunc(t.starting, func(other *lane) bool { return other == l })
 		}
 	}
-	return got, ok, err
+	return ok, err
 }
 
 // suspectLocked returns a lane to serve out of turn, or nil. When a poison message kills its process, all prefetched deliveries count a

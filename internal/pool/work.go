@@ -170,26 +170,27 @@ func (w *Work) end(h *handlerContext) (canceled bool) {
 // loop handles one delivery after another, until intake or a consumer ends.
 func (w *Work) loop() {
 	var l *lane
+	j := new(Job) // filled in place, because it is too large to be passed in registers
 	for {
-		var j Job
+		*j = Job{} // an idle handler must not keep its last message in memory
 		var err error
 		switch {
 		case w.pool != nil:
-			l, j, err = w.pool.next()
+			l, err = w.pool.next(j)
 		case w.turns != nil:
-			l, j, err = w.turns.next(w.intake, l)
+			l, err = w.turns.next(w.intake, l, j)
 		case w.once:
 			l = w.lanes[0]
-			j, err = l.only()
+			err = l.only(j)
 		default:
 			l = w.lanes[0]
-			j, err = l.next(w.intake)
+			err = l.next(w.intake, j)
 		}
 		switch {
 		case err == nil && j.Lease == nil:
 			return // WorkOne has found nothing, or the pool is closed
 		case err == nil:
-			w.handle(l, &j)
+			w.handle(l, j)
 		case w.intake.Err() != nil:
 			return
 		case errors.Is(err, backend.ErrUnreadable):

@@ -31,8 +31,8 @@ type Workers struct {
 
 	Open         func() error // ErrClosed once Close has begun
 	HandlerTimes func(machine.QueueID) *meter.Stopwatch
-	// Read reads the message of a delivery, and fails as backend.Receiver.Read does.
-	Read func(backend.Consumer, backend.Delivery) (Job, error)
+	// Read reads the message of a delivery into j, and fails as backend.Receiver.Read does.
+	Read func(c backend.Consumer, d *backend.Delivery, j *Job) error
 
 	mu   sync.Mutex    // guards below; leaf lock
 	n    int           // running calls of Work

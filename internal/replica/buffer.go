@@ -47,13 +47,7 @@ func (c *Consumer) push() {
 
 func (c *Consumer) wake() { c.listener.Wake() }
 
-func (c *Consumer) Next() (backend.Delivery, bool, error) {
-	var one [1]backend.Delivery
-	got, err := c.NextBatch(one[:0], 1)
-	return one[0], len(got) > 0, err
-}
-
-func (c *Consumer) NextBatch(dst []backend.Delivery, limit int) ([]backend.Delivery, error) {
+func (c *Consumer) Take(dst []backend.Delivery, limit int) ([]backend.Delivery, error) {
 	j := c.merged.Load()
 	if c.credit != 0 {
 		return c.popCredited(j, dst, limit), nil

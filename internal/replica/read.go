@@ -12,18 +12,18 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-func (c *Consumer) Read(d backend.Delivery, in *payload.Slab, m *machine.Message) (backend.Details, error) {
+func (c *Consumer) Read(d *backend.Delivery, in *payload.Slab, m *machine.Message) (backend.Details, error) {
 	if c.id.OfNode() && !c.env.Mode.Holds(c.id, d.Deadline) {
 		return backend.Details{}, backend.ErrStaleDelivery
 	}
 	from, public := c, d.Tag
 	if j := c.merged.Load(); j != nil {
-		from, public = c.origin(j, &d)
+		from, public = c.origin(j, d)
 	}
 	in.Sequential = from.adjacent(d.Ref)
 	deaths, err := from.Replica.read(in, d.Ref, d.Part, d.Size, m)
 	if err != nil {
-		return backend.Details{}, from.readFailed(&d, err)
+		return backend.Details{}, from.readFailed(d, err)
 	}
 	if !m.DeliverAt.IsZero() && c.env.Clock.Correction() != 0 { // one that came from a Delay is on the broker's clock
 		if now := c.env.Clock.Shown(); m.DeliverAt.After(now) {

@@ -62,10 +62,7 @@ func (c *Consumer) accept(v *backend.Settlement, awaited *awaitedSettling) error
 	c.settlements.enter()
 	defer c.settlements.leave()
 	if err := c.Check(v.Ticket); err != nil {
-		if errors.Is(err, backend.ErrStaleDelivery) {
-			c.Abandon(v.Ticket)
-		}
-		return err
+		return c.tooLate(v.Ticket, err)
 	}
 	if v.Spacing != 0 {
 		v.Pause = c.space(v.Pause, v.Spacing)
@@ -79,6 +76,23 @@ func (c *Consumer) accept(v *backend.Settlement, awaited *awaitedSettling) error
 	}
 	awaited.set(from, v)
 	return from.Replica.Log.Propose(awaited)
+}
+
+func (c *Consumer) Ack(t backend.Ticket) error {
+	c.settlements.enter()
+	defer c.settlements.leave()
+	if err := c.Check(t); err != nil {
+		return c.tooLate(t, err)
+	}
+	return c.of(t.Overlay).send(&backend.Settlement{Ticket: t, Verdict: machine.VerdictAck})
+}
+
+// tooLate returns err, the result of Check. The consumer is done with a withdrawn delivery once it tries to settle it.
+func (c *Consumer) tooLate(t backend.Ticket, err error) error {
+	if errors.Is(err, backend.ErrStaleDelivery) {
+		c.Abandon(t)
+	}
+	return err
 }
 
 // space lengthens pause so that the message returns at least spacing after the previous one.
