@@ -150,7 +150,7 @@ func TestErrorsOfHandlersThatPanic(t *testing.T) {
 			require.Equal(t, reason, d.Deaths[0].Reason)
 			require.NoError(t, b.Close())
 			if !c.quiet {
-				require.Len(t, log.lines("level=ERROR", "a handler panicked", "queue=q", "id=job-7", "job.go"), times)
+				require.Len(t, log.lines("level=ERROR", "a handler panicked", "queue=q", "id=job-7", "handler.go"), times)
 			}
 			require.Len(t, log.lines("level=DEBUG", "a handler failed", "queue=q", "id=job-7", fmt.Sprint("attempt=", times)), 1)
 		})

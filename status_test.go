@@ -178,7 +178,7 @@ type lateClock struct {
 }
 
 func (c *lateClock) Now() time.Time {
-	if bytes.Contains(debug.Stack(), []byte("newTimeLimit")) {
+	if bytes.Contains(debug.Stack(), []byte("newHandlerContext")) {
 		c.once.Do(c.late)
 	}
 	return c.TestClock.Now()
