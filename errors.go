@@ -106,17 +106,54 @@ type PreconditionError = engine.PreconditionError
 // FieldDiff is one difference between declarations. Field is the name, Have the existing or earlier value, and Want the requested value.
 type FieldDiff = engine.FieldDiff
 
-// AtomicError identifies the message that made a PublishAtomic or AckAndPublish fail. Index is its position in the call, and Err is the
-// cause, which the AtomicError matches. None of the messages was stored.
-type AtomicError = backend.AtomicError
+// AtomicError identifies the message that made a PublishAtomic or AckAndPublish fail. None of the messages was stored.
+type AtomicError struct {
+	Index int // the position of the message in the call
+	Err   error
+}
 
-// RejectedError lists the queues that refused a message in Refusals, sorted by name. It matches their errors, usually ErrQueueFull. Stored
-// counts the other queues, which stored the message durably and would get a duplicate from a retry.
-type RejectedError = backend.RejectedError
+func (e *AtomicError) Error() string { return (*backend.AtomicError)(e).Error() }
 
-// Refusal is the reason why the queue named Queue refused a message. Err is ErrQueueFull, joined with the context's error if the publish
-// was blocked until the context ended, or an *InvalidError if the message alone exceeds Queue.MaxBytes.
-type Refusal = backend.Refusal
+// Unwrap returns why the message was refused.
+func (e *AtomicError) Unwrap() error { return e.Err }
+
+// RejectedError lists the queues that refused a message. It matches their errors, usually ErrQueueFull.
+type RejectedError struct {
+	Refusals []Refusal // sorted by queue
+	Stored   int       // the other queues, which stored the message durably and would get a duplicate from a retry
+}
+
+// Refusal is the reason why a queue refused a message. Err is ErrQueueFull, joined with the context's error if the publish was blocked
+// until the context ended, or an *InvalidError if the message alone exceeds Queue.MaxBytes.
+type Refusal struct {
+	Queue string
+	Err   error
+}
+
+func (e *RejectedError) Error() string { return e.plain().Error() }
+
+// Unwrap returns the errors of the refusals.
+func (e *RejectedError) Unwrap() []error { return e.plain().Unwrap() }
+
+func (e *RejectedError) plain() *backend.RejectedError {
+	refusals := convertEach(e.Refusals, func(r *Refusal) backend.Refusal { return backend.Refusal(*r) })
+	return &backend.RejectedError{Refusals: refusals, Stored: e.Stored}
+}
+
+// publishError replaces the backend's error types in the outcome of a publish by those of this package, and keeps the text.
+func publishError(err error) error {
+	if err == nil {
+		return nil
+	}
+	if e, ok := errors.AsType[*backend.AtomicError](err); ok {
+		return errtext.Wrap(err.Error(), &AtomicError{Index: e.Index, Err: publishError(e.Err)})
+	}
+	if e, ok := errors.AsType[*backend.RejectedError](err); ok {
+		refusals := convertEach(e.Refusals, func(r *backend.Refusal) Refusal { return Refusal(*r) })
+		return errtext.Wrap(err.Error(), &RejectedError{Refusals: refusals, Stored: e.Stored})
+	}
+	return err
+}
 
 // BatchError is the result of a PublishBatch in which some message was not confirmed. Errs[i] is the outcome of message i, and is nil if it
 // was stored durably. A BatchError matches every error that one of them matches, such as ErrUnknownOutcome.

@@ -63,7 +63,7 @@ func (d *Delivery) AckAndPublish(ctx context.Context, ms ...Message) error {
 	for _, death := range d.Deaths {
 		diedIn = append(diedIn, death.Queue)
 	}
-	return d.describe("ack and publish", d.lease.AckAndPublish(ctx, d.b.backend, diedIn, plainMessages(ms)))
+	return d.describe("ack and publish", publishError(d.lease.AckAndPublish(ctx, d.b.backend, diedIn, plainMessages(ms))))
 }
 
 // SetResult attaches a copy of result to the job for Broker.Status, replacing any earlier result. It is stored atomically with the ack by

@@ -23,7 +23,7 @@ import (
 //     *InvalidError, ErrDiskFull, ErrMemoryFull, ErrClosed, ErrStorage, ErrNoQuorum, ErrNotLeader, ErrQueueGone and ctx.Err().
 func (b *Broker) Publish(ctx context.Context, m Message) error {
 	_, err := b.backend.Publish(ctx, machine.Message(m))
-	return err
+	return publishError(err)
 }
 
 // PublishAsync is Publish without waiting for the confirm. The Confirm is never nil, and reports all errors. The Confirms of one
@@ -48,6 +48,9 @@ func (b *Broker) PublishBatch(ctx context.Context, ms []Message) error {
 		return nil
 	}
 	if errs := b.backend.PublishBatch(ctx, plainMessages(ms)); errs != nil {
+		for i, err := range errs {
+			errs[i] = publishError(err)
+		}
 		return errorf("publish a batch: %w", &BatchError{Errs: errs})
 	}
 	return nil
@@ -64,6 +67,7 @@ func (b *Broker) PublishBatch(ctx context.Context, ms []Message) error {
 func (b *Broker) Enqueue(ctx context.Context, queue string, m Message) (id string, err error) {
 	m.Exchange, m.RoutingKey, m.Mandatory = "", queue, true
 	made, err := b.backend.Publish(ctx, machine.Message(m))
+	err = publishError(err)
 	var wrong *InvalidError
 	switch {
 	case errors.Is(err, ErrUnroutable), errors.As(err, &wrong) && wrong.Field == "Message.RoutingKey": // no queue can have such a name
@@ -86,13 +90,13 @@ func (c *Confirm) Done() <-chan struct{} { return (*backend.Confirm)(c).Done() }
 // routed to, or was dropped as unroutable (see Message.Mandatory).
 func (c *Confirm) Err() error {
 	_, err := (*backend.Confirm)(c).Outcome()
-	return err
+	return publishError(err)
 }
 
 // Wait blocks until the outcome is known and returns it. If ctx ends first, the error matches ErrUnknownOutcome and ctx.Err().
 func (c *Confirm) Wait(ctx context.Context) error {
 	if known, err := (*backend.Confirm)(c).Outcome(); known {
-		return err
+		return publishError(err)
 	}
 	if _, known := chans.Await(ctx, c.Done()); !known {
 		return errorf("wait for a confirm: %w: %w", ErrUnknownOutcome, ctx.Err())
@@ -115,7 +119,7 @@ const (
 // MaxAtomicBytes, ErrNotAtomic, and the errors of Publish. After ErrUnknownOutcome all or none are stored: retry with the same IDs.
 func (b *Broker) PublishAtomic(ctx context.Context, ms []Message) error {
 	if err := b.backend.PublishAtomic(ctx, plainMessages(ms)); err != nil {
-		return errorf("publish %d messages atomically: %w", len(ms), err)
+		return errorf("publish %d messages atomically: %w", len(ms), publishError(err))
 	}
 	return nil
 }

@@ -31,6 +31,9 @@ func Errorf(format string, args ...any) error {
 	return &wrapped{text, err}
 }
 
+// Wrap returns an error with that text, which unwraps to err.
+func Wrap(text string, err error) error { return &wrapped{text, err} }
+
 // wrapped is what Errorf makes.
 type wrapped struct {
 	text string
