@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -140,10 +141,10 @@ func browsedOf(queue string, s *backend.Browsed) (*Browsed, error) {
 	m := &Browsed{
 		Message: Message(s.Message), Deaths: deathsOf(s.Deaths), Locator: locatorAt(queue, s.QueueID, s.Position),
 		State: State(s.Position.State), Level: int(s.Entry.Level),
-		EnqueuedAt: machine.WallTime(s.Entry.Arrived, s.Offset), ExpiresAt: machine.WallTime(s.Expires, s.Offset),
+		EnqueuedAt: clock.WallTime(s.Entry.Arrived, s.Offset), ExpiresAt: clock.WallTime(s.Expires, s.Offset),
 		Deliveries: int(s.Entry.Deliveries), Failures: int(s.Entry.Failures), LastError: s.Error, ref: s.Entry.Ref,
 	}
-	switch at := machine.WallTime(s.At, s.Offset); m.State {
+	switch at := clock.WallTime(s.At, s.Offset); m.State {
 	case StateReady:
 	case StateDelayed:
 		m.ReadyAt = at

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/route"
 )
@@ -211,11 +212,11 @@ func declarationOf(d machine.Declaration) Declaration {
 	case machine.Settings:
 		return queueOf(d)
 	case route.Binding:
-		d.Headers = machine.CloneHeaders(d.Headers)
+		d.Headers = backend.CloneHeaders(d.Headers)
 		return Binding(d)
 	case machine.Schedule:
 		m := Message(d.Message)
-		m.Headers, m.Body = machine.CloneHeaders(m.Headers), bytes.Clone(m.Body)
+		m.Headers, m.Body = backend.CloneHeaders(m.Headers), bytes.Clone(m.Body)
 		return Schedule{Name: d.Name, Cron: d.Cron, Every: d.Every, TimeZone: d.TimeZone, CatchUp: CatchUp(d.CatchUp), Message: m}
 	}
 	return nil

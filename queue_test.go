@@ -35,7 +35,9 @@ func TestSemanticsExclusive(t *testing.T) {
 	b := start()
 	// stranger proposes what another broker would.
 	stranger := func(encode func(dst []byte, at instant, session machine.SessionID) []byte) error {
-		a, err := b.inner().Placement.First.Call(ctx, replica.Durably, func(dst []byte, at instant) []byte { return encode(dst, at, b.inner().Mode.Session()+2) })
+		a, err := b.inner().Placement.First.Call(ctx, replica.Durably, func(dst []byte, at instant) []byte {
+			return encode(dst, at, b.inner().Mode.Session()+2)
+		})
 		require.NoError(t, err)
 		if a.Code == machine.AnswerError {
 			return machine.DecodeError(a.Data)

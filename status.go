@@ -8,6 +8,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -128,10 +129,10 @@ func (b *Broker) Status(ctx context.Context, queue, id string) (Status, error) {
 }
 
 func statusOf(t *backend.Tracked, names *machine.Topology) Status {
-	s := Status{Attempt: int(t.Attempts), Since: machine.WallTime(t.At, t.Offset)}
+	s := Status{Attempt: int(t.Attempts), Since: clock.WallTime(t.At, t.Offset)}
 	switch at := t.Position.State; {
 	case at == machine.StateReady || at == machine.StateDelayed:
-		s.State, s.Place, s.Due, s.Since = JobWaiting, t.Place, s.Since, machine.WallTime(t.Arrived, t.Offset)
+		s.State, s.Place, s.Due, s.Since = JobWaiting, t.Place, s.Since, clock.WallTime(t.Arrived, t.Offset)
 		s.LastError = t.Error
 	case at == machine.StateUnacked:
 		s.State, s.LastError = JobRunning, t.Error

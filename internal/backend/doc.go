@@ -1,5 +1,5 @@
 // Package backend is the interface between the API and the place where queues live. Package node implements it in this process. The root
-// package's bytes_*_test.go is a second implementation, which passes every call through bytes as a connection to another process would.
+// package's tests have a second implementation, which passes every call through bytes as a connection to another process would.
 //
 // A Backend carries four kinds of traffic, and an operator's calls (Maintainer):
 //   - Propose (Proposer): a publish or a declaration, and its outcome. Requests name exchanges and queues; the backend routes and encodes.

@@ -1,7 +1,9 @@
 package backend
 
 import (
+	"bytes"
 	"context"
+	"maps"
 
 	"github.com/boursemq/bourse/internal/machine"
 )
@@ -63,4 +65,15 @@ type ReconcileOptions struct {
 	DryRun      bool
 	Version     uint64
 	VersionKey  string
+}
+
+// CloneHeaders copies h and the values in it.
+func CloneHeaders(h map[string]any) map[string]any {
+	h = maps.Clone(h)
+	for name, v := range h {
+		if b, ok := v.([]byte); ok {
+			h[name] = bytes.Clone(b)
+		}
+	}
+	return h
 }

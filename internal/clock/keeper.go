@@ -197,3 +197,11 @@ func (k *Keeper) Correction() machine.Instant {
 
 // IsSystem reports whether this is the system clock, so that reading it runs no user code.
 func (k *Keeper) IsSystem() bool { return k.source == fromSystem }
+
+// WallTime converts an instant of a machine to wall-clock time; offset is Clock.Offset of that machine. 0 becomes the zero time.
+func WallTime(at, offset machine.Instant) time.Time {
+	if at == 0 {
+		return time.Time{}
+	}
+	return time.Unix(0, int64(at+offset))
+}

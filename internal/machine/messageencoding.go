@@ -2,6 +2,7 @@ package machine
 
 import (
 	"encoding/hex"
+	"fmt"
 	"time"
 	"unsafe"
 
@@ -372,3 +373,20 @@ func (m *Envelope) Message(room []byte, out *Message) error {
 
 // text returns b as a string without a copy. Nothing may write to b any more.
 func text(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
+
+// KindHeader is bourse.KindHeader.
+const KindHeader = "bourse.kind"
+
+// Kind returns the KindHeader of m as text, or "" if it has none.
+func (m *Message) Kind() string {
+	switch v := m.Headers[KindHeader].(type) {
+	case nil:
+		return ""
+	case string:
+		return v
+	case []byte: // as bridges from other brokers write it
+		return string(v)
+	default:
+		return fmt.Sprint(v)
+	}
+}

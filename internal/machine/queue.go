@@ -1,8 +1,6 @@
 package machine
 
 import (
-	"time"
-
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
 )
@@ -10,14 +8,6 @@ import (
 // Instant is a time in nanoseconds since 1970: of a machine, of a broker, or on the clock on the wall, see Clock. It comes into the
 // machine by command only.
 type Instant int64
-
-// WallTime converts an instant of a machine to wall-clock time; offset is Clock.Offset of that machine. 0 becomes the zero time.
-func WallTime(at, offset Instant) time.Time {
-	if at == 0 {
-		return time.Time{}
-	}
-	return time.Unix(0, int64(at+offset))
-}
 
 // Queue is the state of one queue. Only the machine changes it, for each command in the order of the log. What the broker must do is
 // appended to out as effects.

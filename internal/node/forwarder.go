@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/cluster"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
@@ -182,7 +183,7 @@ func (m *move) route(t *machine.Topology, def machine.QueueDef) {
 	}
 	death.TTL, m.message.TTL = m.message.TTL, 0
 	m.message.DeliverAt = time.Time{} // that time has passed, or a consumer got the message early
-	death.First = machine.WallTime(m.task.At, machine.Instant(m.source.Offset.Load()))
+	death.First = clock.WallTime(m.task.At, machine.Instant(m.source.Offset.Load()))
 	death.Last = death.First
 	m.deaths = machine.Bury(m.deaths, death)
 	if !def.DeadLetter.Leads() {

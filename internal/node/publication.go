@@ -95,7 +95,7 @@ func (p *publication) again() {
 	abandoned := p.abandoned.Load()
 	if !abandoned {
 		p.message.Body = bytes.Clone(p.message.Body)
-		p.message.Headers = machine.CloneHeaders(p.message.Headers)
+		p.message.Headers = backend.CloneHeaders(p.message.Headers)
 	}
 	p.mu.Unlock()
 	if abandoned {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/cluster"
 	"github.com/boursemq/bourse/internal/cron"
 	"github.com/boursemq/bourse/internal/errtext"
@@ -159,7 +160,7 @@ func (r *scheduleRun) route(a *machine.ScheduleState) error {
 	}
 	r.message = a.Message
 	r.message.ID = runID(a.Name, r.command.Fire+r.shown)
-	r.message.Timestamp = machine.WallTime(r.command.Fire, r.shown)
+	r.message.Timestamp = clock.WallTime(r.command.Fire, r.shown)
 	targets, err := n.Routes.Load().RouteMessage(r.message.Exchange, r.message.RoutingKey, &r.message)
 	if err != nil || len(targets) == 0 {
 		r.command.Outcome = machine.OutcomeUnroutable

@@ -2,6 +2,7 @@ package node
 
 import (
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/cron"
 	"github.com/boursemq/bourse/internal/machine"
 )
@@ -84,9 +85,9 @@ func (n *Node) scheduleStats() (all []backend.ScheduleStats) {
 			}
 		}
 		if a.Due != 0 && a.Due != machine.Never {
-			s.Next = machine.WallTime(a.Due, offset-a.Wall(offset))
+			s.Next = clock.WallTime(a.Due, offset-a.Wall(offset))
 		}
-		s.Last = machine.WallTime(a.Last, offset-a.Wall(offset))
+		s.Last = clock.WallTime(a.Last, offset-a.Wall(offset))
 		all = append(all, s)
 	}
 	return all

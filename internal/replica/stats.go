@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/meter"
 )
@@ -30,7 +31,7 @@ func (r *Replica) QueueStats(id machine.QueueID, now machine.Instant, stats *bac
 		*stats = backend.QueueStats{
 			Stats: q.Stats(), Name: q.Def.Name, Count: q.Count, Levels: q.Levels(now), Oldest: q.Oldest(now), Epoch: q.Epoch(),
 			MaxMessages: q.Def.MaxMessages, MaxBytes: q.Def.MaxBytes, Waiting: r.waitersLocked(id),
-			HeldUntil: machine.WallTime(q.HeldUntil(now), r.m.Offset), Paused: q.Paused(),
+			HeldUntil: clock.WallTime(q.HeldUntil(now), r.m.Offset), Paused: q.Paused(),
 		}
 		stats.Length, stats.LengthBytes = q.Length()
 	})
