@@ -64,7 +64,7 @@ linters:
       - path: ^(storage/fs.*\.go|(bench|examples|cmd|replicate|internal/(enginetest|brokertest|jobtest|patience))/.*|(.*/)?[^/]*_test\.go)$
         linters: [forbidigo]
         text: files are opened
-      - path: ^((bench|internal/(sim|enginetest|brokertest))/.*|(.*/)?[^/]*_test\.go)$
+      - path: ^((bench|internal/(sim|sample|enginetest|brokertest))/.*|(.*/)?[^/]*_test\.go)$
         linters: [forbidigo]
         text: randomness is
       # What waits for a log handler is no business of the broker's clock.
