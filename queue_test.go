@@ -342,7 +342,6 @@ func TestLimitsAreThoseOfTheMachine(t *testing.T) {
 		"CatchUpSkip":         {CatchUpSkip, machine.CatchUpSkip},
 		"ConsistentHash":      {ConsistentHash, route.ConsistentHash},
 		"DeadLetterHead":      {DeadLetterHead, machine.DeadLetterHead},
-		"DefaultBodyBytes":    {DefaultBodyBytes, machine.DefaultBodyBytes},
 		"DefaultDeadline":     {DefaultDeadline, machine.DefaultDeadline},
 		"DefaultDedupIDs":     {DefaultDedupIDs, machine.DefaultDedupIDs},
 		"DefaultRetries":      {DefaultRetries, machine.DefaultRetries},

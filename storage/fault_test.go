@@ -367,3 +367,17 @@ func TestLostReserveComesBack(t *testing.T) {
 	}, "a checkpoint")
 	require.NoError(t, a.log.Close())
 }
+
+// forget marks unsynced content of a file as synced although it is not durable. Some kernels do that to pages that
+// could not be written.
+func (m *MemFS) forget(name string) error {
+	f, err := m.Open(name)
+	if err != nil {
+		return err
+	}
+	n := f.(*memFile).node
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.pending = nil
+	return nil
+}

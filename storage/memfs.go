@@ -10,8 +10,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
-
-	"github.com/boursemq/bourse/internal/invariant"
 )
 
 // MemFS is an in-memory file system, for tests and for brokers that need no durability. The zero value is empty and ready to use. It
@@ -512,22 +510,6 @@ func (f *memFile) Sync() error {
 		f.node.durable.apply(op)
 	}
 	f.node.pending = nil
-	return nil
-}
-
-// forget marks unsynced content of a file as synced although it is not durable. Some kernels do that to pages that
-// could not be written.
-func (m *MemFS) forget(name string) error {
-	f, err := m.Open(name)
-	if err != nil {
-		return err
-	}
-	file, ok := f.(*memFile)
-	invariant.Check(ok, "%s is not a file of this MemFS", name)
-	n := file.node
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.pending = nil
 	return nil
 }
 

@@ -12,15 +12,14 @@ import (
 
 // Limits that hold for every broker. Those that Options can lower say so there.
 const (
-	MaxBodyBytes     = 128 << 20 // of a body; Options.MaxBodyBytes defaults to 16 MiB
-	MaxPriorities    = 256       // levels of a queue
-	MaxPrefetch      = 65535     // unacked deliveries of a subscription
-	MaxQueues        = 10_000    // of a broker
-	MaxAckDeadline   = 7 * 24 * time.Hour
-	MaxDelay         = 10 * 365 * 24 * time.Hour
-	DefaultRetries   = 20               // failures a message survives
-	DefaultDeadline  = 30 * time.Minute // of an unacked delivery
-	DefaultBodyBytes = 16 << 20
+	MaxBodyBytes    = 128 << 20 // of a body; Options.MaxBodyBytes defaults to 16 MiB
+	MaxPriorities   = 256       // levels of a queue
+	MaxPrefetch     = 65535     // unacked deliveries of a subscription
+	MaxQueues       = 10_000    // of a broker
+	MaxAckDeadline  = 7 * 24 * time.Hour
+	MaxDelay        = 10 * 365 * 24 * time.Hour
+	DefaultRetries  = 20               // failures a message survives
+	DefaultDeadline = 30 * time.Minute // of an unacked delivery
 )
 
 // Values for Settings.MaxRetries. NoLimit is also one for Settings.GroupConcurrency.

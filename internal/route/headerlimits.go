@@ -5,16 +5,6 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
-// ValidateHeaders checks the headers of a message: at most MaxHeaders, of MaxHeaderBytes encoded. Names have 1 to MaxNameBytes bytes, as
-// any name. Values are of the types string, bool, every integer type but uintptr, float32, float64, time.Time and []byte. The error names
-// field and header. Equal headers always give the same error.
-func ValidateHeaders(field string, h map[string]any) error {
-	if err := ValidateHeaderSet(field, h, false); err != nil {
-		return err
-	}
-	return nil
-}
-
 // validateCriteria checks the criteria of a binding, as headers. There a value may also be nil, for a header that must only be present.
 func validateCriteria(field string, h map[string]any) *engine.InvalidError {
 	if err := ValidateHeaderSet(field, h, true); err != nil {
@@ -28,7 +18,9 @@ func validateCriteria(field string, h map[string]any) *engine.InvalidError {
 	return nil
 }
 
-// ValidateHeaderSet is ValidateHeaders with a concrete error type. With criteria, values may be nil.
+// ValidateHeaderSet checks the headers of a message: at most MaxHeaders, of MaxHeaderBytes encoded. Names have 1 to MaxNameBytes bytes, as
+// any name. Values are of the types string, bool, every integer type but uintptr, float32, float64, time.Time and []byte; with criteria
+// they may also be nil. The error names field and header. Equal headers always give the same error.
 func ValidateHeaderSet(field string, h map[string]any, criteria bool) *engine.InvalidError {
 	if len(h) == 0 {
 		return nil

@@ -157,7 +157,7 @@ func headerValueSize(v any) (int, bool) {
 	return 1, ok
 }
 
-// AppendHeaders appends h, which has passed ValidateHeaders or validateCriteria. Equal headers have equal encodings.
+// AppendHeaders appends h, which has passed ValidateHeaderSet. Equal headers have equal encodings.
 func AppendHeaders(dst []byte, h map[string]any) []byte {
 	if len(h) == 0 {
 		return dst

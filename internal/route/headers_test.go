@@ -34,7 +34,7 @@ func TestHeadersRoundTrip(t *testing.T) {
 	}
 	for _, row := range rows {
 		h := map[string]any{"k": row.in}
-		require.NoError(t, ValidateHeaders("Message.Headers", h))
+		require.Nil(t, ValidateHeaderSet("Message.Headers", h, false))
 		b := AppendHeaders(nil, h)
 		got, err := DecodeHeaders(b)
 		require.NoError(t, err)
@@ -87,19 +87,20 @@ func TestHeadersRefused(t *testing.T) {
 		{map[string]any{"k": make([]byte, fits+1)}, "takes 65537 bytes"},
 	}
 	for _, row := range rows {
-		err := ValidateHeaders("Message.Headers", row.h)
+		err := ValidateHeaderSet("Message.Headers", row.h, false)
 		if row.want == "" {
-			require.NoError(t, err)
-			_, err = DecodeHeaders(AppendHeaders(nil, row.h))
+			require.Nil(t, err)
+			_, err := DecodeHeaders(AppendHeaders(nil, row.h))
 			require.NoError(t, err)
 			continue
 		}
+		require.NotNil(t, err)
 		require.ErrorIs(t, err, engine.ErrInvalid)
 		require.ErrorContains(t, err, "Message.Headers")
 		require.ErrorContains(t, err, row.want)
 	}
 	delete(many, "0")
-	require.NoError(t, ValidateHeaders("Message.Headers", many))
+	require.Nil(t, ValidateHeaderSet("Message.Headers", many, false))
 	require.Nil(t, validateCriteria("Binding.Headers", map[string]any{"k": nil}))
 }
 
