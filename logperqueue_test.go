@@ -148,7 +148,7 @@ func TestPublishToSomeOfItsQueues(t *testing.T) {
 	ctx := context.Background()
 	e, err := NewLocalEngine("", LocalOptions{})
 	require.NoError(t, err)
-	b, err := NewBroker(ctx, Options{Engine: elsewhere{perQueue{e}, machine.OwnShard(machine.ParkingID + 2)}})
+	b, err := NewBroker(ctx, Options{Engine: elsewhere{perQueue{e}, machine.OwnLog(machine.ParkingID + 2)}})
 	require.NoError(t, err)
 	require.NoError(t, b.Declare(ctx, Exchange{Name: "all", Kind: Fanout}, Queue{Name: "a"}, Queue{Name: "b"},
 		Binding{Exchange: "all", Queue: "a"}, Binding{Exchange: "all", Queue: "b"}))
@@ -255,7 +255,7 @@ type deafness struct{ error }
 
 func (e deaf) Open(ctx context.Context, shard uint64, m Machine) (Log, error) {
 	log, err := e.perQueue.Open(ctx, shard, m)
-	if shard > machine.OwnShard(machine.ParkingID) {
+	if shard > machine.OwnLog(machine.ParkingID) {
 		log = deafLog{log, e.refuse}
 	}
 	return log, err

@@ -29,7 +29,7 @@ func startDrafted(t *testing.T) (*drafted, *callers) {
 	b, c := &drafted{meddled: &meddled{brokers: &brokers{cluster: newCluster(t, 30*time.Millisecond)}}}, newCallers(t)
 	c.ok(b.start())
 	t.Cleanup(func() { b.closeAll(t) })
-	b.plain = &mirror{m: machine.NewMachine(machine.RoleCatalogue, machine.NewTopology(machine.TopologyLimits{}))}
+	b.plain = &mirror{m: machine.NewMachine(machine.RoleMetadata, machine.NewTopology(machine.TopologyLimits{}))}
 	start := time.Now()
 	for i, n := range b.nodes {
 		firstLeads(n)

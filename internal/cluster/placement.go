@@ -65,7 +65,7 @@ func NewPlacement(env *replica.Env, e engine.Engine, rerouted func()) *Placement
 	env.Over, p.quit = context.WithCancel(context.Background())
 	role, empty := machine.RoleAll, machine.NewTopology(machine.TopologyLimits{})
 	if p.Separate {
-		role = machine.RoleCatalogue
+		role = machine.RoleMetadata
 	}
 	p.First = replica.New(env, 1, machine.NewMachine(role, empty))
 	env.Routes.Store(empty)

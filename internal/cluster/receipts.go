@@ -34,7 +34,7 @@ func (p *Placement) completedAt(c machine.Receipt) uint64 {
 	t := p.env.Routes.Load() // read first, so that all of its replicas are open below
 	source := p.numbered(c.Source)
 	switch {
-	case source == nil && t.Deleted(machine.QueueID(c.Source-1)): // see machine.OwnShard
+	case source == nil && t.Deleted(machine.QueueID(c.Source-1)): // see machine.OwnLog
 		return math.MaxUint64
 	case source == nil:
 		return 0

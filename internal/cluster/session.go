@@ -259,7 +259,7 @@ func (m *membership) removeLost(r *replica.Replica) {
 	})
 	for _, session := range sessions {
 		if m.p.First.IsOver(session) {
-			_ = r.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendPart(dst, at, session, true) })
+			_ = r.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendDropSession(dst, at, session, true) })
 		}
 	}
 }

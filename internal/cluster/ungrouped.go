@@ -31,11 +31,11 @@ func (p *Placement) followUngrouped(ctx context.Context, t *machine.Topology) (f
 			continue
 		}
 		first := machine.QueueDef{ID: def.ID, Settings: t.Declared(def)}
-		if err := p.open(ctx, machine.OwnShard(def.ID), machine.NewQueueMachine(first, 1)); err != nil {
+		if err := p.open(ctx, machine.OwnLog(def.ID), machine.NewQueueMachine(first, 1)); err != nil {
 			failed = errors.Join(failed, errtext.Errorf("queue %q: %w", def.Name, err))
 			continue
 		}
-		p.put(machine.OwnShard(def.ID), def.ID)
+		p.put(machine.OwnLog(def.ID), def.ID)
 	}
 	return failed
 }

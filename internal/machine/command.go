@@ -46,7 +46,7 @@ const (
 	CmdRecall      CommandKind = 23 // time passes, and deliveries that consumers have not taken go back
 	CmdLead        CommandKind = 24 // a broker begins to lead this log, to which all nodes propose
 	CmdMember      CommandKind = 25 // a node joins, stays or leaves
-	CmdPart        CommandKind = 26 // the consumers of a node go
+	CmdDropSession CommandKind = 26 // the consumers of a node go
 	CmdPrepare     CommandKind = 27 // all replicas do a step of the work for a long command that is to come
 	CmdPlace       CommandKind = 28 // queues come into their Raft group, or leave it
 	CmdTransfer    CommandKind = 29 // a message of another Raft group, to be taken once

@@ -186,7 +186,7 @@ func TestCommandNumbers(t *testing.T) {
 	require.Equal(t, numbers, []CommandKind{
 		CmdEnqueue, CmdAttach, CmdDetach, CmdSettle, CmdAckUpTo, CmdTake, CmdTick, CmdOpen, CmdDeclare, CmdRemove, CmdMove,
 		CmdForwarded, CmdPurge, CmdChange, CmdUpdate, CmdQueueUpdate, CmdTransaction, CmdFire, CmdPause, CmdEnter, CmdRetire,
-		CmdAcks, CmdRecall, CmdLead, CmdMember, CmdPart, CmdPrepare, CmdPlace, CmdTransfer, CmdForget, CmdPace, CmdReconcile,
+		CmdAcks, CmdRecall, CmdLead, CmdMember, CmdDropSession, CmdPrepare, CmdPlace, CmdTransfer, CmdForget, CmdPace, CmdReconcile,
 		CmdRules,
 	})
 	require.Equal(t, []Verdict{0, 1, 2, 3, 4, 5}, []Verdict{

@@ -26,7 +26,7 @@ func (m *Machine) Check() {
 	if m.Role == RoleAll {
 		want -= m.Topology.transients.Len()
 	}
-	if m.Role == RoleCatalogue {
+	if m.Role == RoleMetadata {
 		want = 0
 	}
 	if m.Role == RoleGroup {

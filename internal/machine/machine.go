@@ -58,14 +58,14 @@ type Machine struct {
 type Role byte
 
 const (
-	RoleAll       Role = iota // what is declared, and all queues but the transient: the one log of OneShard
-	RoleCatalogue             // only what is declared: log 1 of ShardPerQueue
-	RoleQueue                 // one queue: the other logs of ShardPerQueue, and the replicas in memory
-	RoleGroup                 // the queues that the metadata group of a cluster has put there, see raftgroups.go
+	RoleAll      Role = iota // what is declared, and all queues but the transient: the one log of OneShard
+	RoleMetadata             // only what is declared: log 1 of ShardPerQueue
+	RoleQueue                // one queue: the other logs of ShardPerQueue, and the replicas in memory
+	RoleGroup                // the queues that the metadata group of a cluster has put there, see raftgroups.go
 )
 
 // Declares reports whether a machine holds what is declared.
-func (r Role) Declares() bool { return r == RoleAll || r == RoleCatalogue }
+func (r Role) Declares() bool { return r == RoleAll || r == RoleMetadata }
 
 // NewMachine returns a machine with empty queues. topology is what is declared: for a new log, that of NewTopology. NewQueueMachine is
 // for RoleQueue.
@@ -85,7 +85,7 @@ func NewQueueMachine(def QueueDef, firstSeq uint64) *Machine {
 
 // populate makes the queues of the topology that belong here. They are empty.
 func (m *Machine) populate() {
-	if m.Role == RoleCatalogue {
+	if m.Role == RoleMetadata {
 		return
 	}
 	for def := range m.Topology.Queues {
@@ -212,7 +212,7 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		mustDecode(kind, r.Done())
 		out = m.open(lost, out)
 		res.Answer.Code = AnswerNumber + uint64(m.session)
-	case CmdLead, CmdMember, CmdPart, CmdPrepare, CmdPlace, CmdTransfer, CmdForget:
+	case CmdLead, CmdMember, CmdDropSession, CmdPrepare, CmdPlace, CmdTransfer, CmdForget:
 		res, out = m.applyShared(ref, cmd, &r, out)
 	case CmdPace:
 		m.pace.step = decodeStep(&r)
@@ -307,7 +307,7 @@ func (m *Machine) applyShared(ref engine.Ref, cmd []byte, r *wire.Reader, out []
 		res.Answer.Code = AnswerNumber + uint64(m.session)
 	case CmdMember:
 		res.Answer.Code, out = m.member(r, KnowsTime(cmd), out)
-	case CmdPart:
+	case CmdDropSession:
 		out = m.dropSession(r, out)
 	case CmdPrepare:
 		m.prepare(r)

@@ -236,15 +236,15 @@ func (m *Machine) endLeases(out []Effect) []Effect {
 	return out
 }
 
-// AppendPart appends a command that removes all consumers of the session of a node. If they were lost with the node, each message that they
-// held has failed once more. They are removed together, so that none of them gets the messages of another.
-func AppendPart(dst []byte, at Instant, session uint32, lost bool) []byte {
-	return wire.AppendBool(wire.AppendUint32(AppendHeader(dst, CmdPart, at), session), lost)
+// AppendDropSession appends a command that removes all consumers of the session of a node. If they were lost with the node, each message
+// that they held has failed once more. They are removed together, so that none of them gets the messages of another.
+func AppendDropSession(dst []byte, at Instant, session uint32, lost bool) []byte {
+	return wire.AppendBool(wire.AppendUint32(AppendHeader(dst, CmdDropSession, at), session), lost)
 }
 
 func (m *Machine) dropSession(r *wire.Reader, out []Effect) []Effect {
 	session, lost := r.Uint32(), r.Bool()
-	mustDecode(CmdPart, r.Done())
+	mustDecode(CmdDropSession, r.Done())
 	if session&nodeSession == 0 {
 		return out
 	}

@@ -53,7 +53,7 @@ func (s *shared) passes(d time.Duration) {
 }
 
 func TestNodesAndTheirLeases(t *testing.T) {
-	s := newShared(t, NewMachine(RoleCatalogue, NewTopology(TopologyLimits{})))
+	s := newShared(t, NewMachine(RoleMetadata, NewTopology(TopologyLimits{})))
 	a, b := s.joins(7, 1), s.joins(3, 2)
 	require.Equal(t, a, s.joins(7, 1), "a repeat")
 	s.passes(time.Second)
@@ -94,7 +94,7 @@ func kinds(all []Effect) (kinds []EffectKind) {
 }
 
 func TestNodesMost(t *testing.T) {
-	s := newShared(t, NewMachine(RoleCatalogue, NewTopology(TopologyLimits{})))
+	s := newShared(t, NewMachine(RoleMetadata, NewTopology(TopologyLimits{})))
 	for node := range uint64(MostNodes) {
 		s.joins(node+1, 1)
 	}
@@ -139,7 +139,7 @@ func TestConsumersOfNodes(t *testing.T) {
 
 	// The node is lost, and its messages go to the other one, with a failure each. All are back before one is lent again.
 	require.Equal(t, AnswerOK, attach(id(other, 1)))
-	s.apply(AppendPart(nil, s.now, one, true))
+	s.apply(AppendDropSession(nil, s.now, one, true))
 	require.Equal(t, []uint32{other}, s.m.Sessions(nil))
 	require.Equal(t, []uint64{1, 2}, held(id(other, 1), 0))
 	require.EqualValues(t, 4, q.Count.Failed)
@@ -147,21 +147,21 @@ func TestConsumersOfNodes(t *testing.T) {
 	require.False(t, attached)
 
 	// The other one leaves by itself: no failure.
-	s.apply(AppendPart(nil, s.now, other, false))
+	s.apply(AppendDropSession(nil, s.now, other, false))
 	require.Equal(t, 4, q.ready.n)
 	require.EqualValues(t, 4, q.Count.Failed)
 
 	// It was lost twice with two of them: these are dead.
 	attach(id(one, 3))
-	s.apply(AppendPart(nil, s.now, one, true))
+	s.apply(AppendDropSession(nil, s.now, one, true))
 	require.Equal(t, []int{2, 2}, []int{q.ready.n, q.dyingLen()})
-	s.apply(AppendPart(nil, s.now, 1, true))
+	s.apply(AppendDropSession(nil, s.now, 1, true))
 	require.Equal(t, 2, q.ready.n, "no session of a node")
 }
 
 // Times in the commands of a shared shard are those of the cluster, and only a leader sets the clock on the wall.
 func TestLeadSetsTheClock(t *testing.T) {
-	s := newShared(t, NewMachine(RoleCatalogue, NewTopology(TopologyLimits{})))
+	s := newShared(t, NewMachine(RoleMetadata, NewTopology(TopologyLimits{})))
 	c := Clock{Ahead: Instant(time.Minute), Offset: -Instant(time.Second)}
 	s.apply(AppendLead(nil, s.now, c, 0))
 	require.Equal(t, c, s.m.Clock)
@@ -171,10 +171,10 @@ func TestLeadSetsTheClock(t *testing.T) {
 }
 
 func TestNodeCommandsThatDoNotDecode(t *testing.T) {
-	s := newShared(t, NewMachine(RoleCatalogue, NewTopology(TopologyLimits{})))
+	s := newShared(t, NewMachine(RoleMetadata, NewTopology(TopologyLimits{})))
 	for _, cmd := range [][]byte{
 		AppendLead(nil, s.now, Clock{}, 0), AppendJoin(nil, 1, 1, 0), AppendStay(nil, 1, 0), AppendLeave(nil, 1),
-		AppendPart(nil, s.now, 1, true), AppendPreparePurge(nil, s.now, 1), AppendPrepareWall(nil, s.now, 1),
+		AppendDropSession(nil, s.now, 1, true), AppendPreparePurge(nil, s.now, 1), AppendPrepareWall(nil, s.now, 1),
 		AppendPrepareUpdate(nil, s.now, QueueDef{ID: 1, Settings: Settings{Name: "q"}}),
 	} {
 		require.Panics(t, func() { s.apply(cmd[:len(cmd)-1]) }, "kind %d cut short", cmd[0])
@@ -200,13 +200,13 @@ func TestActiveConsumerOfNode(t *testing.T) {
 	require.Zero(t, q.EpochOf(ids[1]))
 	s.apply(AppendLead(nil, s.now, Clock{}, 0))
 	require.Equal(t, first, q.EpochOf(ids[0]))
-	s.apply(AppendPart(nil, s.now, nodeSession|1, true))
+	s.apply(AppendDropSession(nil, s.now, nodeSession|1, true))
 	require.Zero(t, q.EpochOf(ids[0]))
 	require.Greater(t, q.EpochOf(ids[1]), first)
 }
 
 func TestNodesThatKnowTheTime(t *testing.T) {
-	m := NewMachine(RoleCatalogue, NewTopology(TopologyLimits{}))
+	m := NewMachine(RoleMetadata, NewTopology(TopologyLimits{}))
 	for i, c := range []struct {
 		cmd   []byte
 		knows bool
@@ -225,7 +225,7 @@ func TestNodesThatKnowTheTime(t *testing.T) {
 }
 
 func TestTimeReportChangesNothing(t *testing.T) {
-	s := newShared(t, NewMachine(RoleCatalogue, NewTopology(TopologyLimits{})))
+	s := newShared(t, NewMachine(RoleMetadata, NewTopology(TopologyLimits{})))
 	s.apply(AppendJoin(nil, 1, 7, time.Second))
 	before := s.m.AppendTo(nil)
 	for _, now := range []Instant{0, Instant(time.Hour), firstRight + 1, LastShown} {

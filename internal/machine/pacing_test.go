@@ -91,7 +91,7 @@ func TestMachinePacesLongCommands(t *testing.T) {
 			}
 			fill(s, Message{})
 			s.attach(2, n)
-			return AppendPart(nil, s.now, nodeSession|1, true)
+			return AppendDropSession(nil, s.now, nodeSession|1, true)
 		}},
 		"recall": {long: func(s *single) []byte {
 			s.attach(1, n)

@@ -58,7 +58,7 @@ func decodeDraft(role Role, cmd []byte, pause func()) (*Draft, error) {
 	if d.ds = decodeDeclarationsCounted(&r, every(draftStep, pause)); r.Err() != nil && d.removes() && wellFormed(list) {
 		return nil, nil
 	}
-	if !d.removes() && role == RoleCatalogue && r.Len() > 0 {
+	if !d.removes() && role == RoleMetadata && r.Len() > 0 {
 		d.grouping = decodeGrouping(&r)
 	}
 	return d, r.Done()

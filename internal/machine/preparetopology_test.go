@@ -66,7 +66,7 @@ func TestDraftCountsShardsAndHeaders(t *testing.T) {
 		"wide":   binding(wide),
 		"large":  binding(map[string]any{"a": strings.Repeat("v", 62<<10)}),
 	} {
-		m := NewMachine(RoleCatalogue, NewTopology(TopologyLimits{}))
+		m := NewMachine(RoleMetadata, NewTopology(TopologyLimits{}))
 		ds := []Declaration{route.Exchange{Name: "x", Kind: route.HeadersMatch}, Settings{Name: "q"}}
 		for i := range 100 {
 			ds = append(ds, one(fmt.Sprint("n", i)))
@@ -103,7 +103,7 @@ func TestRehearsalEncodesNoAnswer(t *testing.T) {
 
 // Goal: a notice changes nothing in a machine, and neither does a command in notices that is cut short.
 func TestNoticeIsPassedOver(t *testing.T) {
-	m := NewMachine(RoleCatalogue, NewTopology(TopologyLimits{}))
+	m := NewMachine(RoleMetadata, NewTopology(TopologyLimits{}))
 	before, piece := m.AppendTo(nil), AppendDeclare(nil, 0, 0, TopologyLimits{}, []Declaration{Settings{Name: "q"}})
 	want := Notice{Verb: NoticePiece, ID: 7, Piece: piece}
 	cmd := want.AppendTo(nil, 0)

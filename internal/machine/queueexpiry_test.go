@@ -185,7 +185,7 @@ func TestLeaseOfOwnShard(t *testing.T) {
 	for walk := range uint64(300) {
 		c := &couple{
 			t: t, rng: rand.New(rand.NewPCG(seed, walk)), now: Instant(1_700_000_000 * time.Second),
-			catalogue: NewMachine(RoleCatalogue, NewTopology(TopologyLimits{})), def: Settings{Name: "q", Expires: 10 * time.Second},
+			catalogue: NewMachine(RoleMetadata, NewTopology(TopologyLimits{})), def: Settings{Name: "q", Expires: 10 * time.Second},
 		}
 		c.def.AutoDelete = walk%3 == 1
 		c.def.Transient = c.def.AutoDelete

@@ -31,8 +31,8 @@ type home struct {
 
 func byHome(a, b home) bool { return a.id < b.id }
 
-// OwnShard returns the number of the log for a queue that is in no group.
-func OwnShard(id QueueID) uint64 { return uint64(id) + 1 }
+// OwnLog returns the number of the log for a queue that is in no group.
+func OwnLog(id QueueID) uint64 { return uint64(id) + 1 }
 
 // Group returns the number of the group of a queue; 0: it is in none.
 func (t *Topology) Group(id QueueID) uint64 {
@@ -114,7 +114,7 @@ func (t *Topology) assign(created []QueueDef, g Grouping) {
 		i, known := sets[def.AtomicSet]
 		if !known {
 			if len(work) < g.Most && !slices.Contains(work, 0) {
-				t.raftGroups, work = append(t.raftGroups, raftGroup{number: OwnShard(def.ID)}), append(work, 0)
+				t.raftGroups, work = append(t.raftGroups, raftGroup{number: OwnLog(def.ID)}), append(work, 0)
 			}
 			for other := range work {
 				if cmp.Or(siblings[other]-siblings[i], cmp.Compare(work[other], work[i])) < 0 {
@@ -251,10 +251,10 @@ func (t *Topology) appendGroups(dst []byte) []byte {
 }
 
 func (t *Topology) decodeGroups(r *wire.Reader) {
-	before := OwnShard(ParkingID)
+	before := OwnLog(ParkingID)
 	for range r.Count(3) {
 		g, last := raftGroup{r.Uvarint(), QueueID(r.Uvarint())}, QueueID(0)
-		if g.number <= before || g.last >= t.nextID || g.number > OwnShard(g.last) {
+		if g.number <= before || g.last >= t.nextID || g.number > OwnLog(g.last) {
 			r.Fail()
 		}
 		t.raftGroups, before = append(t.raftGroups, g), g.number

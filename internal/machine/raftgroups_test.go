@@ -16,7 +16,7 @@ import (
 // message of another shard arrives once. Method: command by command; after each of them a snapshot says the same.
 
 func newCatalogue(t *testing.T) *shared {
-	return newShared(t, NewMachine(RoleCatalogue, NewTopology(TopologyLimits{})))
+	return newShared(t, NewMachine(RoleMetadata, NewTopology(TopologyLimits{})))
 }
 
 func (s *shared) declares(g Grouping, ds ...Declaration) uint64 {

@@ -50,7 +50,7 @@ func (m *Machine) reroute(had, next *Topology, ds []Declaration, removes bool) e
 	}
 	_, before, _ := had.Size()
 	_, bindings, _ := next.Size()
-	if !m.members.confirm || m.Role != RoleCatalogue || bindings == before && !slices.ContainsFunc(ds, unnoticed) {
+	if !m.members.confirm || m.Role != RoleMetadata || bindings == before && !slices.ContainsFunc(ds, unnoticed) {
 		return engine.Answer{Code: AnswerOK}
 	}
 	if next.Table != had.Table {

@@ -235,7 +235,7 @@ func (m *Machine) decodeDeclared(r *wire.Reader, timed bool) (err error) {
 	tr := wire.NewReader(r.Bytes())
 	var queues []*Queue
 	switch m.Role {
-	case RoleAll, RoleCatalogue:
+	case RoleAll, RoleMetadata:
 		if m.Topology, err = decodeTopology(&tr, TopologyLimits{}); err != nil {
 			return errtext.Errorf("snapshot: topology: %w", err)
 		}

@@ -34,7 +34,7 @@ func TestSecondBeginOfADraft(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			env := &Env{Clock: clock.New(clock.NewManual(time.Unix(0, 0)), nil), Mode: followerMode{}}
-			r := New(env, 1, machine.NewMachine(machine.RoleCatalogue, machine.NewTopology(machine.TopologyLimits{})))
+			r := New(env, 1, machine.NewMachine(machine.RoleMetadata, machine.NewTopology(machine.TopologyLimits{})))
 			apply := func(cmd []byte) engine.Answer {
 				r.mu.Lock()
 				defer r.mu.Unlock()

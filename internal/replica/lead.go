@@ -228,7 +228,7 @@ func (r *Replica) RemoveNode(session uint32) {
 	consumed := r.consumed // some may have just ended without a detach
 	r.mu.Unlock()
 	if consumed && !r.gone.Load() {
-		_ = r.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendPart(dst, at, session, false) })
+		_ = r.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendDropSession(dst, at, session, false) })
 	}
 }
 

@@ -124,7 +124,7 @@ func (r *Replica) Shards() (all []uint64) {
 	}
 	for def := range t.Queues {
 		if t.Group(def.ID) == 0 {
-			all = append(all, machine.OwnShard(def.ID))
+			all = append(all, machine.OwnLog(def.ID))
 		}
 	}
 	return all

@@ -140,7 +140,7 @@ func (r *Replica) Close(why error) error {
 
 // OpenInMemory returns a replica of m on a log in memory, which it leads. base is the replica whose overlay this is, or nil.
 func OpenInMemory(env *Env, id machine.QueueID, m *machine.Machine, base *Replica) *Replica {
-	r := New(env, machine.OwnShard(id), m)
+	r := New(env, machine.OwnLog(id), m)
 	r.Base, r.InMemory = base, true
 	r.Lead(true)
 	r.Opened(local.NewMemoryLog(r, &env.Gate))

@@ -253,7 +253,7 @@ func TestIdleCommands(t *testing.T) {
 	}
 	for kind := 1; kind <= commandKinds(); kind++ {
 		switch machine.CommandKind(kind) { //nolint:exhaustive // these are for clusters, or come once in a session
-		case machine.CmdLead, machine.CmdMember, machine.CmdPart, machine.CmdPrepare, machine.CmdPlace, machine.CmdTransfer,
+		case machine.CmdLead, machine.CmdMember, machine.CmdDropSession, machine.CmdPrepare, machine.CmdPlace, machine.CmdTransfer,
 			machine.CmdForget, machine.CmdPace, machine.CmdRules:
 			continue
 		}
