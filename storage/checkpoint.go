@@ -46,8 +46,7 @@ type base struct {
 
 // reported is how far the log has been reported to its owner.
 type reported struct {
-	last uint64 // sequence of the last reported record
-	next uint64 // sequence of the record after it
+	next uint64 // sequence of the first record that is not reported yet
 	end  Position
 }
 

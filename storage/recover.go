@@ -293,7 +293,7 @@ func (l *Log) findCheckpoint(names []string) (live []uint32, err error) {
 		}
 		l.base, live, l.saved = m.base, m.live, m.base.next
 	}
-	l.reported = reported{l.base.next - 1, l.base.next, at(l.base.segment, l.base.offset)}
+	l.reported = reported{l.base.next, at(l.base.segment, l.base.offset)}
 	return live, nil
 }
 
@@ -585,7 +585,7 @@ func cmpErr(err, otherwise error) error {
 
 // replayBatch calls fn with batch, whose records end before end. next is the sequence that is expected there.
 func (l *Log) replayBatch(fn func([]Committed) error, batch []Committed, next uint64, end Position) error {
-	l.reported = reported{next - 1, next, end}
+	l.reported = reported{next, end}
 	if len(batch) == 0 {
 		return nil
 	}
@@ -714,7 +714,7 @@ func (l *Log) goOn(t tail) error {
 		s.size = min(s.size, int64(l.opts.SegmentBytes))
 	}
 	l.startLocked(s, first, hasHeader)
-	l.reported = reported{first - 1, first, at(s.number, headerBytes)}
+	l.reported = reported{first, at(s.number, headerBytes)}
 	l.settled.Store(s.number)
 	return nil
 }

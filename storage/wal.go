@@ -592,7 +592,7 @@ func (l *Log) report() {
 		if b.err == nil && (len(b.owners) > 0 || b.inner) {
 			l.logged.Add(int64(b.bytes))
 			l.rollMu.Lock()
-			l.reported = reported{b.last, b.last + 1, b.end}
+			l.reported = reported{b.last + 1, b.end}
 			l.rollMu.Unlock()
 			again = l.settled.Swap(b.end.segment()) != b.end.segment() || again
 		}
