@@ -83,7 +83,7 @@ func TestMiddlewareRefusals(t *testing.T) {
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 	for want, m := range map[string]bourse.Middleware{
 		"WorkOptions.Middleware":      nil,
-		"that returns nil":            func(bourse.Handler) bourse.Handler { return nil },
+		"or returns nil":              func(bourse.Handler) bourse.Handler { return nil },
 		"a Middleware panicked: boom": func(bourse.Handler) bourse.Handler { panic("boom") },
 	} {
 		require.ErrorContains(t, b.Work(ctx, "q", acks, bourse.WorkOptions{Middleware: bourse.Chain(bourse.Metrics(), m)}), want)

@@ -1,8 +1,5 @@
 package bourse_test
 
-// Goal: every rule of SEMANTICS 6 (purge), 10 (Replay) and 11 (delayed messages can be listed, cancelled and promoted), and what
-// each operation on one message does in each state, is a case here. Method: brokers in memory with a clock moved by hand.
-
 import (
 	"context"
 	"errors"
@@ -18,8 +15,12 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/storage"
 )
+
+// Goal: every rule of SEMANTICS 6 (purge), 10 (Replay) and 11 (delayed messages can be listed, cancelled and promoted), and what
+// each operation on one message does in each state, is a case here. Method: brokers in memory with a clock moved by hand.
 
 // browsed is all that Browse gives.
 func browsed(t require.TestingT, b *bourse.Broker, queue string, opts bourse.BrowseOptions) (all []*bourse.Browsed) {
@@ -631,8 +632,10 @@ func TestSemanticsReplayUnknown(t *testing.T) {
 		patient, giveUp := context.WithCancel(ctx)
 		fs.hold(true)
 		defer fs.hold(false)
+		before := b.Stats().Storage.Records
 		_, err := b.Replay(patient, bourse.ParkingQueue, bourse.ReplayOptions{Rate: 1, Filter: func(m *bourse.Browsed) bool {
 			if m.ID == "two" {
+				patience.Until(t, func() bool { return b.Stats().Storage.Records > before })
 				giveUp() // the first is in the log, and not synced
 			}
 			return true
