@@ -611,8 +611,8 @@ func TestSemanticsScheduleRefused(t *testing.T) {
 	}{
 		{bourse.Schedule{Name: "n", Cron: "61 * * * *"}, bourse.ErrInvalid, "Schedule.Cron"},
 		{bourse.Schedule{Name: "n", Cron: "0 0 30 2 *"}, bourse.ErrInvalid, "no such time"},
-		{bourse.Schedule{Name: "n", Cron: "@every 1h"}, bourse.ErrInvalid, "belongs into Every"},
-		{bourse.Schedule{Name: "n", Cron: "TZ=UTC * * * * *"}, bourse.ErrInvalid, "belongs into TimeZone"},
+		{bourse.Schedule{Name: "n", Cron: "@every 1h"}, bourse.ErrInvalid, "belongs in Every"},
+		{bourse.Schedule{Name: "n", Cron: "TZ=UTC * * * * *"}, bourse.ErrInvalid, "belongs in TimeZone"},
 		{bourse.Schedule{Name: "n", Cron: "@daily", TimeZone: "Mars/Phobos"}, bourse.ErrInvalid, "Schedule.TimeZone"},
 		{bourse.Schedule{Name: "n", Every: time.Hour, Message: bourse.Message{Body: make([]byte, 101)}}, bourse.ErrInvalid, "Schedule.Message.Body: 101 bytes, limit 100"},
 		{bourse.Schedule{Name: "n", Every: time.Hour}, bourse.ErrTooMany, `schedule "n": the limit is 2 schedules`},

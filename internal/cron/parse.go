@@ -66,9 +66,9 @@ func parseCron(text string) (*expression, error) {
 	}
 	switch first := strings.ToLower(fields[0]); {
 	case strings.HasPrefix(first, "tz="), strings.HasPrefix(first, "cron_tz="):
-		return nil, errors.New("the time zone belongs into TimeZone")
+		return nil, errors.New("the time zone belongs in TimeZone")
 	case strings.HasPrefix(first, "@every"):
-		return nil, errors.New("a fixed rate belongs into Every")
+		return nil, errors.New("a fixed rate belongs in Every")
 	case first == "@reboot":
 		return nil, errors.New("@reboot is no time: publish the message when the program starts")
 	case first[0] == '@':
