@@ -169,9 +169,9 @@ func TestCronRefused(t *testing.T) {
 		{"0 12 ? * MON *", `leave out "*"`},
 		{"@reboot", "when the program starts"},
 		{"@REBOOT /usr/bin/x", "when the program starts"},
-		{"@every 5m", "belongs in Every"}, {"@Every 5m", "belongs into Every"}, {"@every_minute", "belongs into Every"},
+		{"@every 5m", "belongs in Every"}, {"@Every 5m", "belongs in Every"}, {"@every_minute", "belongs in Every"},
 		{"@never", "@never is unknown, want @hourly"}, {"@", "@ is unknown"},
-		{"CRON_TZ=Europe/Berlin 0 3 * * *", "belongs in TimeZone"}, {"TZ=UTC", "belongs into TimeZone"},
+		{"CRON_TZ=Europe/Berlin 0 3 * * *", "belongs in TimeZone"}, {"TZ=UTC", "belongs in TimeZone"},
 	} {
 		_, err := parseCron(row.line)
 		require.ErrorContains(t, err, row.says, "%q", row.line)
