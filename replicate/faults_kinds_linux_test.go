@@ -1,20 +1,22 @@
 package replicate
 
-// The kinds of faults, and those that strike processes, the network and disks. An operator's are in faults_operator_linux_test.go.
-
 import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
 
 	"github.com/boursemq/bourse/storage"
 )
+
+// The kinds of faults, and those that strike processes, the network and disks. An operator's are in faults_operator_linux_test.go.
 
 type faultKind struct {
 	run       func(l *faultLoop, n *faultNode) // returns when the cause is gone and all processes run
@@ -117,20 +119,32 @@ func (l *faultLoop) slowDisk(n *faultNode) {
 	l.lasts(5 * time.Second)
 }
 
-// ballast takes all free space of the volumes, as another program might, until free is called.
-func (l *faultLoop) ballast(nodes ...*faultNode) (free func()) {
-	for _, n := range nodes {
-		f, err := os.Create(filepath.Join(n.volume, "ballast"))
-		l.must(err)
-		for size, step := int64(0), int64(64<<20); step >= 4096; {
-			if err := syscall.Fallocate(int(f.Fd()), 0, size, step); errors.Is(err, syscall.ENOSPC) {
-				step /= 4
-			} else if size += step; !errors.Is(err, syscall.EINTR) {
-				l.must(err)
+// ballast takes all free space of the volumes, as another program might, until free is called. It goes on taking while noticed runs: a
+// node that has just drained a backlog deletes its old segments, and would soon be right to say that its disk is not full.
+func (l *faultLoop) ballast(noticed func(), nodes ...*faultNode) (free func()) {
+	take := func() (err error) {
+		for _, n := range nodes {
+			err = errors.Join(err, takeFreeSpace(filepath.Join(n.volume, "ballast")))
+		}
+		return err
+	}
+	l.must(take())
+	var taking sync.WaitGroup
+	defer taking.Wait()
+	ticker, done := time.NewTicker(200*time.Millisecond), make(chan struct{})
+	defer ticker.Stop()
+	defer close(done)
+	taking.Go(func() { // ends with done
+		for {
+			select {
+			case <-ticker.C:
+				_ = take() // it has worked once, and noticed fails if the disks are not full
+			case <-done:
+				return
 			}
 		}
-		l.must(f.Close())
-	}
+	})
+	noticed()
 	return func() {
 		for _, n := range nodes {
 			l.must(os.Remove(filepath.Join(n.volume, "ballast")))
@@ -138,10 +152,29 @@ func (l *faultLoop) ballast(nodes ...*faultNode) (free func()) {
 	}
 }
 
+// takeFreeSpace grows a file until its volume is full.
+func takeFreeSpace(name string) error {
+	f, err := os.OpenFile(name, os.O_CREATE|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	size, err := f.Seek(0, io.SeekEnd)
+	for step := int64(64 << 20); step >= 4096 && err == nil; {
+		switch err = syscall.Fallocate(int(f.Fd()), 0, size, step); {
+		case errors.Is(err, syscall.ENOSPC):
+			step, err = step/4, nil
+		case errors.Is(err, syscall.EINTR):
+			err = nil
+		default:
+			size += step
+		}
+	}
+	return errors.Join(err, f.Close())
+}
+
 // fullDisk fills one volume, which must not stop the other nodes.
 func (l *faultLoop) fullDisk(n *faultNode) {
-	free := l.ballast(n)
-	l.naming(problemDiskFull, l.nodes...)
+	free := l.ballast(func() { l.naming(problemDiskFull, l.nodes...) }, n)
 	const more = 3 * storage.DefaultSegmentBytes >> 20 // than the log has allocated ahead
 	if size := l.fill(l.others(n)[0], more); size < more {
 		l.fail("one full disk has stopped the other nodes after %d MiB", size)
@@ -154,8 +187,7 @@ func (l *faultLoop) fullDisk(n *faultNode) {
 }
 
 func (l *faultLoop) allDisksFull(*faultNode) {
-	free := l.ballast(l.nodes...)
-	l.refusing()
+	free := l.ballast(l.refusing, l.nodes...)
 	l.crash()
 	l.lasts(4 * time.Second)
 	free()
