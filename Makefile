@@ -25,7 +25,7 @@ EXECS     ?= 100000  # executions of all fuzz targets together, at least
 TARGETS   ?= 22      # fuzz targets, at least
 TIMES     ?= 10      # rounds of make flaky
 CLUSTER   ?= 500     # faults of clusters of three processes, 56 for each; needs root
-PARALLEL  ?= 3       # clusters that run at the same time; each takes 2 GB of memory and a third of a core
+PARALLEL  ?= 2       # clusters that run at the same time; each takes 2 GB of memory
 CUT       ?= 2m      # duration of a long network partition among these faults
 CONFIRMED ?= 100000  # confirmed messages that the fault loop goes on for
 RELEASED  ?= 979eacf # the commit from which a cluster is upgraded
@@ -102,7 +102,7 @@ power:            ## the power of real file systems is cut in a loop: nothing co
 full:             ## real disks fill up, and have space again: nothing confirmed is lost, and all goes on by itself
 	.ci/suite ./internal/suites '^TestFull$$' -full.fills $(FILLS) -v
 
-cluster:          ## CLUSTER crashes, partitions, full disks and operator errors: nothing confirmed is lost, all heals; half an hour
+cluster:          ## CLUSTER crashes, partitions, full disks and operator errors: nothing confirmed is lost, all heals; about an hour
 	cd replicate && ../.ci/suite . '^TestCluster(Faults|Poison)$$' -timeout 0 -faults $(CLUSTER) -confirmed $(CONFIRMED) \
 		-faults.cut $(CUT) -faults.back 5s -parallel $(PARALLEL) -v
 

@@ -4,8 +4,8 @@ package replicate
 // output, a line for each event: time, kind, name, count. A line on its standard input is an order:
 //
 //	clock 3600      its clock goes forward by so many seconds, or back
-//	burst           its publishers send some batches at full speed, and a round of its probes begins
-//	calm, busy      it makes far fewer calls, with as many messages in larger batches, and then all again
+//	burst           its publishers send some full batches at full speed
+//	calm, busy      it makes a tenth of its calls, with as many messages in larger batches, and then all again
 //	fill 100        it publishes 100 messages of 1 MiB to the queue "backlog", or until the disks are full
 //	drain, keep     it begins to consume that queue, and stops
 //	quiet           its publishers stop; "quiet" comes when they have
@@ -68,9 +68,9 @@ const (
 	faultConsumers  = 2
 	faultRetries    = 3
 
-	lightBatch, lightPace    = 5, 200 * time.Millisecond
-	burstBatch, burstBatches = 20, 60 // of all publishers of a node together
-	calmTicks                = faultBatch / lightBatch
+	lightBatch, lightPace = 5, 200 * time.Millisecond
+	burstBatches          = 60 // of all publishers of a node together
+	calmTicks             = faultBatch / lightBatch
 
 	// lightIDs is how many ids the queue remembers under the light load: those of 7 minutes, which is longer than any publish is repeated.
 	// Each start of a node loads them, so the fault loop would get slower with each fault if it kept all.
@@ -86,10 +86,9 @@ type faultApp struct {
 	out  *bufio.Writer
 	deep deep
 
-	burst    atomic.Int64  // batches that are left of it
-	hurry    chan struct{} // begins a round of probes
-	calm     atomic.Bool   // see rest
-	filled   atomic.Bool   // see faultStatus
+	burst    atomic.Int64 // batches that are left of it
+	calm     atomic.Bool  // see rest
+	filled   atomic.Bool  // see faultStatus
 	draining atomic.Pointer[context.Context]
 }
 
@@ -140,7 +139,7 @@ func faultBody(name string) []byte {
 }
 
 func faultChild(text string) (code int) {
-	a := &faultApp{out: bufio.NewWriterSize(os.Stdout, 64<<10), hurry: make(chan struct{}, 1)}
+	a := &faultApp{out: bufio.NewWriterSize(os.Stdout, 64<<10)}
 	if err := json.Unmarshal([]byte(text), &a.args); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 2
@@ -238,10 +237,6 @@ func faultChild(text string) (code int) {
 		switch in.Text() {
 		case "burst":
 			a.burst.Store(burstBatches)
-			select {
-			case a.hurry <- struct{}{}:
-			default:
-			}
 		case "calm", "busy":
 			a.calm.Store(in.Text() == "calm")
 		case "drain":
@@ -359,8 +354,6 @@ func (a *faultApp) publish(ctx context.Context, publisher int) {
 			}
 		case a.args.Probes && a.burst.Add(-1) < 0:
 			size = lightBatch * a.rest(pace.C)
-		case a.args.Probes:
-			size = burstBatch
 		}
 		batch := make([]bourse.Message, size)
 		for i := range batch {

@@ -72,7 +72,7 @@ var probed = []bourse.Declaration{
 // observe reports leaders, and by which bindings this node routes.
 func (a *faultApp) observe(ctx context.Context, node *Node) {
 	terms := map[uint64]uint64{}
-	for i, pace := 0, time.Tick(100*time.Millisecond); ctx.Err() == nil; a.rest(pace) {
+	for i, pace := 0, time.Tick(50*time.Millisecond); ctx.Err() == nil; a.rest(pace) {
 		for _, l := range node.openLogs() {
 			if leader, term := l.ledBy(); leader != 0 && term != terms[l.shard] {
 				terms[l.shard] = term
@@ -102,15 +102,8 @@ func (a *faultApp) probe(ctx context.Context, healed *atomic.Bool) {
 		}
 		return r.err == nil
 	}
-	for pace := time.Tick(2 * time.Second); ctx.Err() == nil; {
-		if !a.calm.Load() {
-			whole(ctx)
-		}
-		select { // rounds are most of the load, so they are rare; but each fault finds one under way
-		case <-pace:
-		case <-a.hurry:
-		case <-ctx.Done():
-		}
+	for pace := time.Tick(500 * time.Millisecond); ctx.Err() == nil; a.rest(pace) {
+		whole(ctx)
 	}
 	if !healed.Load() {
 		return
