@@ -36,9 +36,10 @@ type Broker struct {
 	resultless   logging.Once[string] // queues without Status for which WithResult has warned
 	unknownKinds unknownKinds
 
-	mu     sync.Mutex    // guards the fields below; leaf lock
-	closed chan struct{} // closed when Close has finished; nil before the first Close
-	err    error         // result of the first Close
+	mu     sync.Mutex       // guards the fields below; leaf lock
+	closed chan struct{}    // closed when Close has finished; nil before the first Close
+	err    error            // result of the first Close
+	before map[*func()]bool // see beforeClose
 }
 
 // NewBroker opens a broker and recovers the data in opts.Dir. ctx bounds the recovery, not the lifetime of the broker.
@@ -78,10 +79,36 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 func brokerOn(on backend.Backend, keeper *clock.Keeper, log *slog.Logger) *Broker {
 	b := &Broker{backend: on, clock: keeper, log: log, guard: guard.Guard{Log: log}, draining: make(chan struct{})}
 	b.workers = &pool.Workers{
-		Source: on, Follower: on, Clock: keeper, Log: log, Guard: b.guard, Draining: b.draining,
+		Source: on, Clock: keeper, Log: log, Guard: b.guard, Draining: b.draining,
 		Open: b.open, HandlerTimes: b.handlerTimes, Read: b.readJob,
 	}
 	return b
+}
+
+func init() {
+	backend.NewBroker = func(on backend.Backend, keeper *clock.Keeper, log *slog.Logger) any { return brokerOn(on, keeper, log) }
+	backend.PartsOf = func(broker any) backend.Parts {
+		b, _ := broker.(*Broker)
+		return backend.Parts{Backend: b.backend, Clock: b.clock, Log: b.log, BeforeClose: b.beforeClose}
+	}
+}
+
+// beforeClose implements backend.Parts.BeforeClose. A server uses it to send its clients elsewhere, so that their calls do not fail.
+func (b *Broker) beforeClose(f func()) (remove func(), ok bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.closed != nil {
+		return nil, false
+	}
+	if b.before == nil {
+		b.before = map[*func()]bool{}
+	}
+	b.before[&f] = true
+	return func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		delete(b.before, &f)
+	}, true
 }
 
 // open returns ErrClosed once Close has begun.
@@ -126,9 +153,14 @@ func (b *Broker) Close() error {
 	}
 	b.closed = make(chan struct{})
 	b.closing.Store(true)
+	before := b.before
+	b.before = nil
 	b.mu.Unlock()
 
 	b.drain() // after closing is set, by which Work distinguishes Close from Shutdown
+	for f := range before {
+		(*f)()
+	}
 	if err := b.backend.Close(); err != nil {
 		b.err = errorf("close: %w", err)
 	}

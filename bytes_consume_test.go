@@ -54,6 +54,8 @@ type bytesConsumer struct{ far backend.Consumer }
 
 func (c bytesConsumer) Info() backend.ConsumerInfo      { return viaBytes(c.far.Info()) }
 func (c bytesConsumer) Settings() machine.QueueDef      { return viaBytes(c.far.Settings()) }
+func (c bytesConsumer) AckDeadline() time.Duration      { return viaBytes(c.far.AckDeadline()) }
+func (c bytesConsumer) Lose() error                     { return viaBytes(c.far.Lose()) }
 func (c bytesConsumer) Epoch() uint64                   { return viaBytes(c.far.Epoch()) }
 func (c bytesConsumer) Done() <-chan struct{}           { return c.far.Done() }
 func (c bytesConsumer) Err() error                      { return viaBytes(c.far.Err()) }

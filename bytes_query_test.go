@@ -68,3 +68,7 @@ type bytesWriter struct{ to io.Writer }
 func (w bytesWriter) Write(p []byte) (int, error) { return resultViaBytes(w.to.Write(viaBytes(p))) }
 
 func (w *bytesBackend) Compact(ctx context.Context) error { return viaBytes(w.far.Compact(ctx)) }
+
+func (w *bytesBackend) Disconnect(ctx context.Context, client string) error {
+	return viaBytes(w.far.Disconnect(ctx, viaBytes(client)))
+}

@@ -10,8 +10,9 @@ import (
 // bytesBackend is a second implementation of backend.Backend. It passes every argument, result and error through bytes, as a connection to
 // another process would, so the API shares no memory with the backend behind it. Only contexts are passed on as they are.
 type bytesBackend struct {
-	far      backend.Backend
-	confirms pendingConfirms
+	backend.Relayer // only a server calls it
+	far             backend.Backend
+	confirms        pendingConfirms
 
 	mu        sync.Mutex        // guards below
 	farLatest *machine.Topology // the last one that far has returned
@@ -20,7 +21,7 @@ type bytesBackend struct {
 
 // ThroughBytes returns a broker that reaches the backend of b through a bytesBackend. Close it in place of b.
 func ThroughBytes(b *Broker) *Broker {
-	return brokerOn(&bytesBackend{far: b.backend}, b.clock, b.log)
+	return brokerOn(&bytesBackend{Relayer: b.backend, far: b.backend}, b.clock, b.log)
 }
 
 func (w *bytesBackend) HandOver() { w.far.HandOver() }

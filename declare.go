@@ -98,8 +98,8 @@ func (b *Broker) DeleteIf(ctx context.Context, only DeleteOnly, declarations ...
 
 // validated is converted plus the limit of MaxDeclarations, for the calls that change the topology.
 func validated(ds []Declaration, validate func([]machine.Declaration) error) ([]machine.Declaration, error) {
-	if len(ds) > MaxDeclarations {
-		return nil, errorf("%d declarations in one call, the limit is %d: %w", len(ds), MaxDeclarations, ErrTooMany)
+	if err := backend.CheckCount(len(ds)); err != nil {
+		return nil, err
 	}
 	return converted(ds, validate)
 }

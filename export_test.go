@@ -22,8 +22,14 @@ import (
 // Goal: tests from outside can compare whole topologies, and see what must not grow. Method: the encoding, which is equal for
 // equal topologies; counts.
 
+// Behind maps the clients that the flag -remote makes to the brokers of their servers.
+var Behind sync.Map
+
 // inner returns the backend of a broker in this process.
 func (b *Broker) inner() *node.Node {
+	if far, ok := Behind.Load(b); ok {
+		b, _ = far.(*Broker)
+	}
 	on := b.backend
 	if bytes, ok := on.(*bytesBackend); ok {
 		on = bytes.far

@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/internal/remotetest"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -44,7 +45,15 @@ var (
 func init() {
 	brokertest.Resting = (*bourse.Broker).Resting
 	flag.BoolFunc("bytes", "pass all calls of the brokers that brokertest.Open makes through bytes", func(string) error {
-		brokertest.Wrap = bourse.ThroughBytes
+		brokertest.Wrap = func(b *bourse.Broker, _ bourse.Options) (*bourse.Broker, error) { return bourse.ThroughBytes(b), nil }
+		return nil
+	})
+	flag.BoolFunc("remote", "reach the brokers that brokertest.Open makes through package remote", func(string) error {
+		brokertest.Wrap = func(far *bourse.Broker, opts bourse.Options) (*bourse.Broker, error) {
+			near, err := remotetest.Through(far, opts)
+			bourse.Behind.Store(near, far)
+			return near, err
+		}
 		return nil
 	})
 }

@@ -49,7 +49,8 @@ func (b *Broker) Inbox(queue string) (*Inbox, error) {
 	return &Inbox{b: b, name: queue, first: first, n: queueID(n)}, nil
 }
 
-// Seen reports whether Done has recorded the ID of d. It does not block. It fails if ctx has ended, or if d is from another queue.
+// Seen reports whether Done has recorded the ID of d. It blocks only to ask a server. It fails if ctx has ended, or if d is from
+// another queue.
 func (i *Inbox) Seen(ctx context.Context, d *Delivery) (bool, error) {
 	if err := i.check(ctx, d); err != nil {
 		return false, d.describe("look up", err)
@@ -74,8 +75,7 @@ func (i *Inbox) check(ctx context.Context, d *Delivery) error {
 	case d.b == nil:
 		return ErrUnknownDelivery
 	case d.lease.Consumer.Info().Queue.ID-i.first < i.n:
-		t, _ := i.b.backend.Topology()
-		if def, ok := t.QueueByID(i.first); ok && def.Inbox.Window == 0 {
+		if d.lease.Consumer.Settings().Inbox.Window == 0 && d.lease.Consumer.Err() == nil {
 			return backend.ErrNoInbox // Update has removed it
 		}
 		if d.lease.Ticket.Overlay {

@@ -680,6 +680,7 @@ var undrawn = map[string]string{
 	"Options.MemoryLimit":     "memorylimit_test.go",
 	"Options.Logger":          "nothing to compare",
 	"Options.MaxPending":      "backpressure_test.go",
+	"Broker.Disconnect":       "package remote",
 	"Options.MaxPendingBytes": "backpressure_test.go",
 	"Options.MaxBodyBytes":    "refusal_test.go",
 	"Options.MaxQueues":       "refusal_test.go",

@@ -346,6 +346,8 @@ func TestLimitsAreThoseOfTheMachine(t *testing.T) {
 		"DefaultDedupIDs":     {DefaultDedupIDs, machine.DefaultDedupIDs},
 		"DefaultRetries":      {DefaultRetries, machine.DefaultRetries},
 		"Direct":              {Direct, route.Direct},
+		"MaxArrivals":         {MaxArrivals, backend.MaxArrivals},
+		"MaxDeclarations":     {MaxDeclarations, backend.MaxDeclarations},
 		"MaxAtomicBytes":      {MaxAtomicBytes, backend.MaxAtomicBytes},
 		"MaxAtomicMessages":   {MaxAtomicMessages, backend.MaxAtomicMessages},
 		"DropHead":            {DropHead, machine.DropHead},

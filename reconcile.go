@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/route"
@@ -31,22 +30,6 @@ type ReconcileOptions struct {
 	Version uint64
 	// VersionKey keeps separate versions per program or module; default PrunePrefix. The limit is 1,000 keys of up to MaxNameBytes.
 	VersionKey string
-}
-
-func (opts ReconcileOptions) check() error {
-	if opts.PrunePrefix != "" && !opts.Prune {
-		return engine.Invalid("ReconcileOptions.PrunePrefix", "is set without Prune")
-	}
-	if err := route.ValidateKey("ReconcileOptions.PrunePrefix", opts.PrunePrefix); err != nil {
-		return err
-	}
-	if err := route.ValidateKey("ReconcileOptions.VersionKey", opts.VersionKey); err != nil {
-		return err
-	}
-	if opts.VersionKey != "" && opts.Version == 0 {
-		return engine.Invalid("ReconcileOptions.VersionKey", "is set without Version")
-	}
-	return nil
 }
 
 // Change is one change that Reconcile made, or would make in a dry run.
@@ -125,7 +108,7 @@ func (c Change) String() string {
 // are those of Declare, but a *PreconditionError lists only fields that cannot change: Exchange.Kind and those that Update names. In a
 // cluster even a dry run needs a quorum, and ErrOldMember names a member whose release cannot apply the call.
 func (b *Broker) Reconcile(ctx context.Context, opts ReconcileOptions, declarations ...Declaration) ([]Change, error) {
-	if err := opts.check(); err != nil {
+	if err := backend.ReconcileOptions(opts).Check(); err != nil {
 		return nil, errorf("reconcile: %w", err)
 	}
 	ds, err := validated(declarations, machine.ValidateDeclarations)

@@ -23,7 +23,8 @@ type Stats struct {
 	LogDropped uint64
 	Storage    StorageStats // of the local log; zero with another Engine
 	Memory     MemoryStats
-	Cluster    ClusterStats // zero for a single process
+	Cluster    ClusterStats  // zero for a single process
+	Clients    []ClientStats // processes that are connected through package remote, oldest first; in a cluster, to this node
 }
 
 // Stats returns a snapshot of the broker. It briefly blocks each queue, so call it every few seconds rather than for each message.
@@ -35,6 +36,7 @@ func (b *Broker) Stats() Stats {
 		Published: s.Published, Unroutable: s.Unroutable, Pending: s.Pending, Parked: s.Parked,
 		LogDropped: s.LogDropped + logging.Dropped(b.log),
 		Storage:    StorageStats(s.Storage), Memory: MemoryStats(s.Memory), Cluster: clusterStatsOf(&s.Cluster),
+		Clients: convertEach(s.Clients, clientStatsOf),
 	}
 }
 

@@ -122,7 +122,10 @@ func (b *Broker) Status(ctx context.Context, queue, id string) (Status, error) {
 	case !t.Found:
 		err = ErrNotFound
 	default:
-		names, _ := b.backend.Topology()
+		var names *machine.Topology
+		if len(t.Where) > 0 { // over a connection this is another round trip
+			names, _ = b.backend.Topology()
+		}
 		return statusOf(&t, names), nil
 	}
 	return Status{}, errorf("status of %.255q in %.255q: %w", id, queue, err)

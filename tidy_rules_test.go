@@ -228,9 +228,9 @@ func hasMap(t types.Type) bool {
 
 // checkClock keeps the system clock behind the Clock interface. The programs that are not
 // the library are free, and so are replicate, whose Raft library reads the clock anyway, and
-// logging: how long a log handler may take is no affair of the broker's time.
+// logging and remote: how long a log handler or the network may take is no affair of the broker's time.
 func checkClock(s *source) (found []string) {
-	if s.isTestCode() || s.under("internal/clock", "bench", "examples", "cmd", "replicate", "internal/logging") {
+	if s.isTestCode() || s.under("internal/clock", "bench", "examples", "cmd", "replicate", "internal/logging", "remote") {
 		return nil
 	}
 	s.selectors(func(pkg, name string, pos token.Pos) {
@@ -247,10 +247,10 @@ func checkClock(s *source) (found []string) {
 var errno = regexp.MustCompile(`^E[A-Z0-9]+$|^Errno$`)
 
 // checkFileCalls keeps the file system behind storage.FS. Package replicate looks at the folder and the certificates
-// that its Raft library opens by itself.
+// that its Raft library opens by itself, and a socket cannot be simulated.
 func checkFileCalls(s *source) (found []string) {
 	home := s.dir() == "storage" && strings.HasPrefix(path.Base(s.path), "fs")
-	if home || s.isTestCode() || s.under("cmd", "examples", "bench", "replicate") {
+	if home || s.isTestCode() || s.under("cmd", "examples", "bench", "replicate") || strings.HasPrefix(s.path, "remote/socket") {
 		return nil
 	}
 	for _, spec := range s.file.Imports {
@@ -271,7 +271,7 @@ func checkFileCalls(s *source) (found []string) {
 
 // checkRandomness keeps math/rand to code that prints its seed.
 func checkRandomness(s *source) (found []string) {
-	if s.isTestCode() || s.under("bench", "internal/sim") {
+	if s.isTestCode() || s.under("bench", "internal/sim", "remote/internal/client") { // a client spreads its reconnects
 		return nil
 	}
 	for _, spec := range s.file.Imports {

@@ -37,7 +37,7 @@ var pureFolders = []string{"internal/machine", "internal/route"}
 // pureImports is all that pure files may import. The list is closed because a ban would
 // have to know every package with a clock, a lock or a random seed (hash/maphash has one).
 var pureImports = []string{
-	"bytes", "cmp", "crypto/sha256", "encoding/binary", "encoding/hex",
+	"bytes", "cmp", "container/list", "crypto/sha256", "encoding/binary", "encoding/hex",
 	"errors", "fmt", "hash/crc32", "hash/fnv", "io", "iter", "maps", "math",
 	"math/bits",
 	"slices", "sort", "strconv", "strings", "time", "unicode", "unicode/utf8", "unsafe",
@@ -55,7 +55,7 @@ var pureTime = []string{"Duration", "Nanosecond", "Microsecond", "Millisecond", 
 // of them asks what time it is: time.Now is as closed to them as to the others.
 var calendarFiles = []string{
 	"internal/route/headers.go", "internal/machine/queuesettings.go", "internal/machine/deathhistory.go",
-	"internal/machine/messageencoding.go",
+	"internal/machine/messageencoding.go", "internal/machine/messagecheck.go",
 }
 
 // Modules by who may use them. linkedModules is all that a program with a broker links.
@@ -98,7 +98,7 @@ var layout = map[string]struct {
 		"github.com/google/btree",
 	}},
 	"internal/backend": {tests: testModules, imports: []string{
-		"engine", "internal/machine", "internal/errtext", "internal/chans", "internal/payload",
+		"engine", "internal/machine", "internal/errtext", "internal/chans", "internal/payload", "internal/clock", "internal/route",
 	}},
 	"internal/repair": {tests: testModules, imports: []string{
 		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/local", "internal/payload",
@@ -142,20 +142,26 @@ var layout = map[string]struct {
 	"internal/enginetest": {imports: append([]string{".", "storage", "internal/wire", "internal/invariant"}, testModules...)},
 	"internal/brokertest": {imports: append([]string{".", "storage", "internal/machine"}, testModules...)},
 	"internal/jobtest":    {imports: append([]string{"."}, testModules...)},
-	"internal/suites":     {tests: append([]string{".", "storage", "internal/machine", "internal/invariant"}, testModules...)},
-	"admin":               {imports: []string{".", "engine", "internal/route", "admin/internal"}, tests: append(testModules, "storage")},
+	"internal/suites":     {tests: append(testModules, ".", "storage", "remote", "internal/machine", "internal/invariant")},
+	"admin": {imports: []string{".", "engine", "internal/route", "admin/internal"},
+		tests: append(testModules, "storage", "remote")},
+	"remote": {below: true, tests: append([]string{"admin", "remote", "storage"}, testModules...), imports: []string{
+		".", "engine", "storage", "remote/internal", "internal/backend", "internal/machine", "internal/route", "internal/errtext",
+		"internal/wire", "internal/chans", "internal/clock", "internal/guard", "internal/logging", "internal/payload",
+	}},
+	"internal/remotetest": {imports: append([]string{".", "remote", "internal/backend"}, testModules...)},
 	"admin/internal":      {below: true, tests: append([]string{"admin/internal"}, testModules...)},
 	"boursetest":          {imports: []string{"."}, tests: testModules},
-	"admin/browsertest":   {tests: []string{".", "admin", "*"}}, // a module of its own: it drives a browser
-	"examples":            {below: true, imports: []string{".", "admin", "replicate"}, tests: append(testModules, "boursetest")},
-	"cmd":                 {below: true, imports: []string{".", "storage", "admin", "replicate"}, tests: testModules},
-	"bench":               {below: true, imports: []string{".", "storage", "replicate", "bench"}},
+	"admin/browsertest":   {tests: []string{".", "admin", "remote", "*"}}, // a module of its own: it drives a browser
+	"examples":            {below: true, imports: []string{".", "admin", "remote", "replicate"}, tests: append(testModules, "boursetest")},
+	"cmd":                 {below: true, imports: []string{".", "storage", "admin", "remote", "replicate"}, tests: testModules},
+	"bench":               {below: true, imports: []string{".", "storage", "remote", "replicate", "bench"}},
 	"otelbourse":          {imports: []string{".", "internal/machine", "*"}},
 	"watermillbourse":     {imports: []string{".", "*"}, tests: []string{"replicate"}},
 	"examples/outbox":     {imports: []string{".", "*"}},         // a module of its own: it needs a database
 	"bench/peers":         {below: true, imports: []string{"*"}}, // a module of its own: the peers we compare with
 	"replicate/examples":  {below: true, imports: []string{".", "admin", "replicate"}},
-	"replicate": {below: true, tests: []string{"internal/machine", "admin"},
+	"replicate": {below: true, tests: []string{"internal/machine", "admin", "remote"},
 		imports: []string{".", "storage", "internal/wire", "internal/invariant", "internal/logging", "engine", "replicate", "*"}},
 }
 
@@ -163,6 +169,7 @@ var layout = map[string]struct {
 // imports the root package is imported there by an external test (package bourse_test).
 var testOnly = []string{
 	"internal/sim", "internal/enginetest", "internal/brokertest", "internal/jobtest", "internal/patience", "internal/sample",
+	"internal/remotetest",
 }
 
 // Calls that have one home each, so that tests can put a clock and a disk of

@@ -20,10 +20,12 @@ const (
 	// handler has started. With it, an aborted job keeps blocking its message group, and Dedup, Inbox and Status keep their data while
 	// they are disabled.
 	FeatureJobRules Feature = "job_rules"
+	// FeatureClients lets nodes serve clients in other processes (package remote): a publish that a client resends is stored once.
+	FeatureClients Feature = "clients"
 )
 
 // Features returns the features that this build of the broker supports, oldest first.
-func Features() []Feature { return []Feature{FeatureAnyNode, FeatureJobRules} }
+func Features() []Feature { return []Feature{FeatureAnyNode, FeatureJobRules, FeatureClients} }
 
 // Upgrader is a Member that knows which features the other members support. With any other Member the broker enables only FeatureAnyNode,
 // based on Member.Upgraded. The methods may be called concurrently, and after Close.

@@ -128,7 +128,7 @@ func TestFeatureWaitsForTheLastMember(t *testing.T) {
 	b.close(t, 2)
 	c.ok(versioned())
 	c.declare(deduplicating(c.r))
-	c.equal("1 [any_node job_rules]", c.stored(c.r, func() {}), b.nodes[0].Features())
+	c.equal("1 [any_node job_rules clients]", c.stored(c.r, func() {}), b.nodes[0].Features())
 }
 
 func TestNewClusterHasAllFeatures(t *testing.T) {
@@ -168,7 +168,7 @@ func TestRequiredFeaturesOutlastARestart(t *testing.T) {
 			t.Errorf("a member with the hello %+v gets %+v", h, r)
 		}
 	}
-	later := &hello{Node: 3, Features: []string{"any_node", "job_rules", "later"}}
+	later := &hello{Node: 3, Features: []string{"any_node", "job_rules", "clients", "later"}}
 	c.equal("<nil> true", n.transport.judgeFeatures(3, later), n.transport.hasFeatures(3))
 
 	// This release is the earlier one.
@@ -177,7 +177,7 @@ func TestRequiredFeaturesOutlastARestart(t *testing.T) {
 		t.Errorf("a member that requires a later feature gets %+v", r)
 	}
 	c.ok(n.Close())
-	c.ok(os.WriteFile(filepath.Join(cfg.Dir, featuresFile), withChecksum([]byte("any_node\njob_rules\nlater\n")), 0o600))
+	c.ok(os.WriteFile(filepath.Join(cfg.Dir, featuresFile), withChecksum([]byte("any_node\njob_rules\nclients\nlater\n")), 0o600))
 	_, err = Start(cfg)
 	c.is(err, bourse.ErrForeignDir)
 	c.equal("true", strings.Contains(err.Error(), `"later"`))

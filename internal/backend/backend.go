@@ -9,6 +9,7 @@ type Backend interface {
 	Querier
 	Maintainer
 	Follower
+	Relayer
 
 	// HandOver announces Close: a cluster node transfers the leadership of its Raft groups. It may be called more than once.
 	HandOver()
@@ -19,6 +20,6 @@ type Backend interface {
 
 // Follower follows the declared exchanges, queues, bindings and schedules.
 type Follower interface {
-	// Topology returns an immutable snapshot, and the session that owns this broker's exclusive queues. It must be cheap and not block.
+	// Topology returns an immutable snapshot, and the session that owns this broker's exclusive queues. It may ask a server.
 	Topology() (*machine.Topology, machine.SessionID)
 }

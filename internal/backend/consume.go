@@ -56,6 +56,8 @@ type Consumer interface {
 	Info() ConsumerInfo
 	// Settings returns the current definition of the queue, or the one in Info if the queue is gone.
 	Settings() machine.QueueDef
+	// AckDeadline is Settings().AckDeadline as last declared. It takes no lock.
+	AckDeadline() time.Duration
 	// Epoch returns the fencing token of a single active consumer, and 0 until it is the active one.
 	Epoch() uint64
 
@@ -69,6 +71,8 @@ type Consumer interface {
 	Drain(ctx context.Context) error
 	// Close detaches the consumer after all accepted settlements, and requeues its deliveries without a failure. It is idempotent.
 	Close() error
+	// Lose is Close for a consumer whose process has died: each of its deliveries counts a failure.
+	Lose() error
 }
 
 // Receiver is the buffer of a consumer, which the queue fills up to the prefetch. No method waits for a delivery: see Listener.Wake.
@@ -229,7 +233,7 @@ type Backlog struct {
 // Listener receives the events of a consumer. Its methods run on the backend's goroutines, mostly under its locks. They must not block or
 // call the Consumer, except that on Answered they may call Backlog, and on Discarding SetPrefetch.
 type Listener interface {
-	// Wake says that Take may have something to return.
+	// Wake says that Take may have something to return, or that Epoch has changed.
 	Wake()
 	// Ended says that the consumer has ended other than by its Close. It comes before the messages can go to other consumers.
 	Ended(err error)
@@ -246,7 +250,7 @@ const (
 	NotExtended                  // an accepted extension failed, or came after the deadline
 	NotSettled                   // an accepted settlement or a Requeue failed, so the delivery is still unacked
 	Discarding                   // Read is about to settle a delivery whose message cannot be read
-	Withdrew                     // the queue may have ended deliveries that had left the buffer
+	Withdrew                     // the queue has ended a delivery that had left the buffer; Withdrawn says why
 	Answered                     // the queue has applied a settlement or a prefetch
 	PrefetchUnknown              // the queue's prefetch may differ from the last one that was set
 	OverlayAttached              // the consumer has an overlay from now on; it comes before the first delivery from there

@@ -1,5 +1,5 @@
-// Package backend is the interface between the API and the place where queues live. Package node implements it in this process. The root
-// package's tests have a second implementation, which passes every call through bytes as a connection to another process would.
+// Package backend is the interface between the API and the place where queues live. Package node implements it in this process, and
+// package remote over a connection.
 //
 // A Backend carries four kinds of traffic, and an operator's calls (Maintainer):
 //   - Propose (Proposer): a publish or a declaration, and its outcome. Requests name exchanges and queues; the backend routes and encodes.
@@ -21,5 +21,6 @@
 //   - consume.go: consumers, deliveries, acks and events
 //   - query.go, stats.go: browsing and status; statistics and health
 //   - maintain.go: changing single messages, replaying dead letters, backup and compaction
+//   - relay.go: acting for clients in other processes
 //   - errors.go: the errors that package engine does not define
 package backend

@@ -17,6 +17,9 @@ type Maintainer interface {
 	// Replay moves dead letters, in order, back to the queues that last dead-lettered them. It returns an outcome for each, even on error.
 	Replay(ctx context.Context, moves []Revision) ([]ReplayOutcome, error)
 
+	// Disconnect ends the session of a client.
+	Disconnect(ctx context.Context, client string) error
+
 	// Backup streams an archive of the broker to w.
 	Backup(ctx context.Context, w io.Writer) error
 	// Compact shrinks the broker's directory.

@@ -5,7 +5,10 @@ import (
 	"context"
 	"maps"
 
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/route"
 )
 
 // The limits of an atomic publish. Package bourse documents them.
@@ -13,6 +16,39 @@ const (
 	MaxAtomicMessages = machine.MaxParts // each part of a transaction must have a number
 	MaxAtomicBytes    = 4 << 20
 )
+
+// MaxDeclarations is bourse.MaxDeclarations.
+const MaxDeclarations = 250_000
+
+// CheckCount applies MaxDeclarations to a call with n declarations.
+func CheckCount(n int) error {
+	if n > MaxDeclarations {
+		return errtext.Errorf("%d declarations in one call, the limit is %d: %w", n, MaxDeclarations, engine.ErrTooMany)
+	}
+	return nil
+}
+
+// CheckAtomic validates the messages of a transaction individually and together, and returns the total size of their bodies.
+func CheckAtomic(ms []machine.Message, maxBodyBytes int, clock machine.WallClock) (bytes int64, err error) {
+	if len(ms) > MaxAtomicMessages {
+		return 0, engine.Invalid("Messages", "has %d messages, the limit is %d", len(ms), MaxAtomicMessages)
+	}
+	for i := range ms {
+		if err := ms[i].Check(maxBodyBytes, clock); err != nil {
+			return 0, RefusedBy(ms, i, err)
+		}
+		bytes += int64(len(ms[i].Body))
+	}
+	return bytes, FitsAtomic(ms, bytes)
+}
+
+// FitsAtomic applies MaxAtomicBytes to messages that have that many bytes together.
+func FitsAtomic(ms []machine.Message, bytes int64) error {
+	if len(ms) > 1 && bytes > MaxAtomicBytes {
+		return engine.Invalid("Messages", "has %d bytes together, the limit is %d", bytes, MaxAtomicBytes)
+	}
+	return nil
+}
 
 // Proposer publishes messages, and changes queues and declarations. The methods of bourse.Broker with the same names document the results.
 // No method modifies a message, or keeps it after its outcome is known or the caller has given up. Messages are passed by value, because a
@@ -65,6 +101,23 @@ type ReconcileOptions struct {
 	DryRun      bool
 	Version     uint64
 	VersionKey  string
+}
+
+// Check returns an *InvalidError if the options break a rule.
+func (opts ReconcileOptions) Check() error {
+	if opts.PrunePrefix != "" && !opts.Prune {
+		return engine.Invalid("ReconcileOptions.PrunePrefix", "is set without Prune")
+	}
+	if err := route.ValidateKey("ReconcileOptions.PrunePrefix", opts.PrunePrefix); err != nil {
+		return err
+	}
+	if err := route.ValidateKey("ReconcileOptions.VersionKey", opts.VersionKey); err != nil {
+		return err
+	}
+	if opts.VersionKey != "" && opts.Version == 0 {
+		return engine.Invalid("ReconcileOptions.VersionKey", "is set without Version")
+	}
+	return nil
 }
 
 // CloneHeaders copies h and the values in it.

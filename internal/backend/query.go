@@ -54,6 +54,9 @@ type Browsed struct {
 // PageBytes limits a page of Browse: the message that reaches it is the last. A page also has at most machine.BrowsePage messages.
 const PageBytes = 256 << 10
 
+// MaxArrivals is bourse.MaxArrivals.
+const MaxArrivals = 256
+
 // BrowseRequest asks for a page of a queue.
 type BrowseRequest struct {
 	Queue  string

@@ -17,6 +17,7 @@ type Stats struct {
 	Storage                       StorageStats
 	Memory                        MemoryStats
 	Cluster                       ClusterStats
+	Clients                       []ClientStats
 }
 
 // QueueStats is the source of bourse.QueueStats. A queue with shards has only Name and Shards.

@@ -59,14 +59,15 @@ func Open(t testing.TB, opts bourse.Options, ds ...bourse.Declaration) *bourse.B
 	patience.NoLeaks(t)
 	b, err := bourse.NewBroker(ctx, opts)
 	require.NoError(t, err)
-	b = Wrap(b)
+	b, err = Wrap(b, opts)
+	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, b.Close()) })
 	require.NoError(t, b.Declare(ctx, ds...))
 	return b
 }
 
 // Wrap is applied to each broker of Open. The tests of the root package can set it to put another backend in between.
-var Wrap = func(b *bourse.Broker) *bourse.Broker { return b }
+var Wrap = func(b *bourse.Broker, _ bourse.Options) (*bourse.Broker, error) { return b, nil }
 
 // OnFS returns a local engine with small files on fs. The file system may outlive the engine.
 func OnFS(t require.TestingT, fs storage.FS) bourse.Engine {

@@ -6,7 +6,8 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// skewSamples are the recent differences between the cluster time and Own. The lock of the first replica guards them.
+// skewSamples are the recent differences between the cluster time and Own. The caller guards them: the lock of the first
+// replica, or of a client.
 type skewSamples struct {
 	since  machine.Instant // when recent begins
 	recent machine.Instant // the highest difference since then
@@ -32,6 +33,12 @@ func (k *Keeper) Follow(at machine.Instant, adopt bool) {
 	if best := max(h.recent, h.before); adopt && !machine.Near(best, k.Skew(), skewSlack) {
 		k.SetSkew(best)
 	}
+}
+
+// Adopt forgets the samples and takes the time of another server.
+func (k *Keeper) Adopt(at machine.Instant) {
+	k.samples = skewSamples{}
+	k.Follow(at, true)
 }
 
 // skewSlack is how far a node's time may differ from the cluster time, in addition to the latency of a command.

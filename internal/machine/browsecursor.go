@@ -288,6 +288,9 @@ func DecodePosition(b []byte) (p Position, ok bool) {
 	return p, p.State >= StateReady && p.State <= StateDying
 }
 
+// Storable reports whether a Change can hold p.
+func (p Position) Storable() bool { return p.State <= StateDying && p.slot >= 0 }
+
 // MarshalBinary implements encoding.BinaryMarshaler.
 func (p Position) MarshalBinary() ([]byte, error) { return p.AppendTo(nil), nil }
 

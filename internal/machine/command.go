@@ -459,13 +459,13 @@ func AppendRemove(dst []byte, at Instant, session SessionID, only RemoveOnly, ds
 	dst = wire.AppendUint64(append(AppendHeader(dst, CmdRemove, at), byte(only)), uint64(session))
 	names := make([]Declaration, len(ds))
 	for i, d := range ds {
-		names[i] = nameOf(d)
+		names[i] = Identity(d)
 	}
 	return AppendDeclarations(dst, names)
 }
 
-// nameOf is d with only what a removal looks at. ValidateRemovals does not check the other fields, so a log with them might not decode.
-func nameOf(d Declaration) Declaration {
+// Identity is d with only what a removal looks at. ValidateRemovals does not check the other fields, so a log with them might not decode.
+func Identity(d Declaration) Declaration {
 	switch d := d.(type) {
 	case route.Exchange:
 		return route.Exchange{Name: d.Name}

@@ -101,6 +101,7 @@
 //
 //   - machine.go: Apply, dispatch by command kind, sessions
 //   - command.go, messageencoding.go: encoding of commands, answers and effects; of a message in a command
+//   - messagecheck.go: the rules and limits for a published message
 //   - snapshot.go: encoding of the state, for checkpoints and replicas
 //   - rules.go: versions of the machine's behaviour, and the command that switches between them
 //   - timers.go, clockcorrection.go: when a queue needs a tick; elapsed time and wall clock corrections
@@ -132,6 +133,7 @@
 //   - ratelimit.go, pause.go: rate limits; paused queues
 //   - dedupindex.go, inbox.go, status.go: remembered ids; completed ids; job status by id
 //   - retained.go: what Dedup, Inbox and Status keep after they are disabled
+//   - senders.go: storing a publish once, however often its client resends it
 //   - transaction.go: several publishes and an ack in one command
 //   - browsecursor.go, editmessage.go: finding and paging by position; cancel, promote, set priority, edit and replay
 //   - purge.go: purging or deleting a queue in one command, and freeing its records incrementally

@@ -57,6 +57,16 @@ func (t *Topology) AnyLockedFor(session SessionID, ds []Declaration) error {
 	return nil
 }
 
+// OwnedBy returns a copy of t in which the given exclusive queues belong to session. It is the view of a client, whose exclusive queues
+// belong to its server as far as the log knows.
+func (t *Topology) OwnedBy(session SessionID, queues []QueueID) *Topology {
+	t = t.clone()
+	for _, id := range queues {
+		t.owners.ReplaceOrInsert(owned{id, session})
+	}
+	return t
+}
+
 // own makes session the owner of the exclusive queues among created. If there are any, t must not be shared yet.
 func (t *Topology) own(session SessionID, created []QueueDef) {
 	for _, def := range created {

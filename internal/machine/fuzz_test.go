@@ -352,8 +352,9 @@ func FuzzSnapshot(f *testing.F) {
 
 func FuzzEnvelope(f *testing.F) {
 	targets := AppendTargets(AppendHeader(nil, CmdEnqueue, 1), []QueueID{1, 2})
-	f.Add(AppendMessage(targets[:len(targets):len(targets)], &Message{Body: []byte("body")}, MessageID{1, 2}, nil))
-	f.Add(AppendMessage(AppendTargets(Change{What: ChangeEdit}.AppendTo(nil, 1), nil), &Message{Body: []byte("new")}, MessageID{3, 4}, nil))
+	f.Add(AppendMessage(targets[:len(targets):len(targets)], &Message{Body: []byte("body")}, MessageID{Instance: 1, Number: 2}, nil))
+	f.Add(AppendMessage(AppendTargets(Change{What: ChangeEdit}.AppendTo(nil, 1), nil), &Message{Body: []byte("new")},
+		MessageID{Instance: 3, Number: 4}, nil))
 	f.Add(AppendMessage(AppendTargets(AppendMove(nil, 1, 2, 3), []QueueID{1}), &Message{
 		ID: "id", Exchange: "ex", RoutingKey: "key", Priority: 3, Headers: map[string]any{"a": "b", "n": 1}, Timestamp: time.Unix(5, 0),
 	}, MessageID{}, history("q/rejected r/cycle*3")))

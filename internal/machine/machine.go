@@ -33,6 +33,7 @@ type Machine struct {
 	Topology  *Topology // what is declared; a change replaces it
 	placed    QueueID   // with RoleGroup: no queue up to this one is added any more
 	receipts  receipts
+	senders   senders
 	Queues    map[QueueID]*Queue // for look-up only, never walked
 	last      *Queue             // the queue that was found last, or nil: the next command is often for the same
 	Order     []*Queue           // all queues, by ascending id
@@ -109,7 +110,7 @@ func (m *Machine) create(q *Queue) {
 }
 
 func (m *Machine) add(q *Queue) {
-	m.Queues[q.Def.ID], q.rules = q, m.rules
+	m.Queues[q.Def.ID], q.rules, q.senders = q, m.rules, &m.senders
 	i, _ := slices.BinarySearchFunc(m.Order, q, func(a, b *Queue) int { return cmp.Compare(a.Def.ID, b.Def.ID) })
 	m.Order = slices.Insert(m.Order, i, q)
 }

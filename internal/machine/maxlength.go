@@ -184,6 +184,9 @@ func (m *Machine) acceptLimited(q *Queue, ref engine.Ref, size uint32, a *attrib
 
 // knows reports whether the message with the attributes a is a duplicate. r is behind the attributes.
 func (q *Queue) knows(a *attributes, r *wire.Reader) bool {
+	if a.flags&flagStamp != 0 && q.senders.has(q.Def.ID, a.stamp) {
+		return true
+	}
 	if !q.Def.Dedup.on() {
 		return false
 	}
@@ -306,7 +309,7 @@ func (m *Machine) transactionRefused(x *transaction, out []Effect) ([]Refusal, [
 			s := &sums[at]
 			// A duplicate needs no room, unless this transaction may make the queue forget its id.
 			mayForget := x.ack && x.loan.Queue == q.Def.ID || s.messages > 0 || x.comesBack(uint8(i+1), q.Def.ID)
-			if !mayForget && q.knows(&p.attributes, &p.rest) {
+			if p.flags&flagStamp != 0 && q.senders.has(q.Def.ID, p.stamp) || !mayForget && q.knows(&p.attributes, &p.rest) {
 				return
 			}
 			s.messages, s.bytes = s.messages+1, s.bytes+int64(p.size)

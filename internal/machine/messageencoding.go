@@ -18,6 +18,7 @@ import (
 //	ready at     varint, an instant                  if flagReadyAt; a time of day if flagTimeOfDay, else one of the proposer
 //	group        length and bytes                    if flagGroup
 //	saved        uvarint, by how much the body is shorter if flagCompressed
+//	stamp        see Stamp.AppendTo                  if flagStamp
 //	id           length and bytes if flagGivenID, else the 16 bytes that the broker made
 //	exchange     length and bytes
 //	routing key  length and bytes
@@ -35,6 +36,7 @@ const (
 	flagGroup
 	flagCompressed
 	flagTimeOfDay
+	flagStamp
 	FlagsKnown = 1<<iota - 1 // all of them
 )
 
@@ -48,6 +50,7 @@ type attributes struct {
 	key      IDKey   // only set where a queue remembers ids, since the id comes behind the attributes
 	group    []byte  // a slice of the command
 	Saved    int     // by how much compression has made the body shorter; 0: it is not compressed
+	stamp    Stamp   // if flagStamp
 }
 
 // decode reads what AppendMessage wrote into a, which is the zero value. It fills in a value of the caller, as Envelope.decode does: each
@@ -85,6 +88,9 @@ func (a *attributes) decode(r *wire.Reader) {
 			a.Saved = 0
 		}
 	}
+	if a.flags&flagStamp != 0 {
+		a.stamp = DecodeStamp(r)
+	}
 }
 
 // compressedCost is by how much the attributes are longer because the body is compressed.
@@ -120,7 +126,10 @@ type Message struct {
 }
 
 // MessageID is an id that the broker made. Instance was drawn at random when the broker was opened, and Number counts.
-type MessageID struct{ Instance, Number uint64 }
+type MessageID struct {
+	Instance, Number uint64
+	Stamp            *Stamp // not part of the id, but stored with it; nil unless a client may resend the publish
+}
 
 // MadeIDBytes is the length of an encoded MessageID.
 const MadeIDBytes = 16
@@ -150,6 +159,9 @@ func AppendCompressed(dst []byte, m *Message, c *Compressed, made MessageID, dea
 	flags := uint64(0)
 	if c != nil {
 		flags |= flagCompressed
+	}
+	if made.Stamp != nil {
+		flags |= flagStamp
 	}
 	if m.ID != "" {
 		flags |= flagGivenID
@@ -191,6 +203,9 @@ func AppendCompressed(dst []byte, m *Message, c *Compressed, made MessageID, dea
 	}
 	if c != nil {
 		dst = wire.AppendUvarint(dst, uint64(c.Saved))
+	}
+	if made.Stamp != nil {
+		dst = made.Stamp.AppendTo(dst)
 	}
 	if m.ID != "" {
 		dst = wire.AppendString(dst, m.ID)

@@ -58,7 +58,7 @@ func TestEnvelopeRoundTrip(t *testing.T) {
 		if rapid.Bool().Draw(t, "plain") {
 			want = Message{Exchange: want.Exchange, RoutingKey: want.RoutingKey, Priority: want.Priority, Body: want.Body}
 		}
-		made := MessageID{rapid.Uint64().Draw(t, "instance"), rapid.Uint64().Draw(t, "number")}
+		made := MessageID{Instance: rapid.Uint64().Draw(t, "instance"), Number: rapid.Uint64().Draw(t, "number")}
 		var cmd []byte
 		if rapid.Bool().Draw(t, "move") {
 			cmd = AppendMove(nil, 5, 3, 1<<40)
@@ -103,7 +103,7 @@ func madeIDText(id MessageID) string {
 // What a receiver does to a body reaches neither the strings of the message nor its id, which lies behind the body.
 func TestEnvelopeOwnership(t *testing.T) {
 	cmd := AppendTargets(AppendHeader(nil, CmdEnqueue, 1), []QueueID{1})
-	cmd = AppendMessage(cmd, &Message{Exchange: "ex", RoutingKey: "key", Body: []byte("body")}, MessageID{1, 2}, nil)
+	cmd = AppendMessage(cmd, &Message{Exchange: "ex", RoutingKey: "key", Body: []byte("body")}, MessageID{Instance: 1, Number: 2}, nil)
 	room := append(make([]byte, 0, len(cmd)+MessageRoom), cmd...)
 	env, err := envelopeOf(room)
 	require.NoError(t, err)
@@ -112,13 +112,13 @@ func TestEnvelopeOwnership(t *testing.T) {
 	m.Body[0] = 'x'
 	_ = append(m.Body[:0], "12345678"...)
 	_ = append(m.Body, "12345678"...)
-	require.Equal(t, madeIDText(MessageID{1, 2})+" ex key", m.ID+" "+m.Exchange+" "+m.RoutingKey)
+	require.Equal(t, madeIDText(MessageID{Instance: 1, Number: 2})+" ex key", m.ID+" "+m.Exchange+" "+m.RoutingKey)
 }
 
 // A message needs no allocation but that of the command, if that has room for the id.
 func TestEnvelopeAllocations(t *testing.T) {
 	cmd := AppendTargets(AppendHeader(nil, CmdEnqueue, 1), []QueueID{1})
-	cmd = AppendMessage(cmd, &Message{RoutingKey: "key", Body: make([]byte, 100)}, MessageID{1, 2}, nil)
+	cmd = AppendMessage(cmd, &Message{RoutingKey: "key", Body: make([]byte, 100)}, MessageID{Instance: 1, Number: 2}, nil)
 	cmd = append(make([]byte, 0, len(cmd)+MessageRoom), cmd...)
 	var out Message
 	require.Equal(t, 0.0, testing.AllocsPerRun(100, func() {

@@ -45,10 +45,11 @@ func (d *Settings) WholeName() string {
 	if d.Shards == 0 {
 		return d.Name
 	}
-	return wholeName(d.Name)
+	return WholeName(d.Name)
 }
 
-func wholeName(name string) string {
+// WholeName returns the declared name of the queue that a name is a shard of, or else the name itself.
+func WholeName(name string) string {
 	rest, ok := strings.CutPrefix(name, partitionPrefix)
 	if dot := strings.LastIndexByte(rest, '.'); ok && dot >= 0 {
 		return rest[:dot]

@@ -41,8 +41,9 @@ type Instant int64
 type Queue struct {
 	Def     QueueDef
 	now     Instant
-	rules   Rules  // those of its machine
-	NextSeq uint64 // of the next message that arrives; the first is 1
+	rules   Rules    // those of its machine
+	senders *senders // of its machine
+	NextSeq uint64   // of the next message that arrives; the first is 1
 	// Revision is the number of the last change that has come here from the metadata group.
 	Revision uint64
 

@@ -111,7 +111,7 @@ func TestTransferArrivesOnce(t *testing.T) {
 	s := newShared(t, NewQueueMachine(QueueDef{2, Settings{Name: "q", MaxMessages: 3}.WithDefaults()}, 1))
 	sends := func(c Receipt, answer uint64, holds int) {
 		t.Helper()
-		cmd := AppendMessage(AppendTransfer(nil, s.now, c), &Message{Body: []byte("dead")}, MessageID{1, 1}, nil)
+		cmd := AppendMessage(AppendTransfer(nil, s.now, c), &Message{Body: []byte("dead")}, MessageID{Instance: 1, Number: 1}, nil)
 		var e Envelope
 		require.NoError(t, e.Find(cmd))
 		require.Equal(t, "dead", string(e.Body))

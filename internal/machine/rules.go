@@ -27,13 +27,17 @@ const (
 	//   - A message that has failed keeps its last error (lasterror.go).
 	//   - A release with the pause NotStarted does not count against Rate (ratelimit.go).
 	RulesJobs
+	// RulesClients changes no command. It says that all replicas can read a message with a Stamp (senders.go).
+	RulesClients
 
 	// RulesLatest is the highest version that this release knows.
-	RulesLatest = RulesJobs
+	RulesLatest = RulesClients
 )
 
 // featureOfRules has the feature that all members of a cluster need for each version. A new version gets a new engine.Feature.
-var featureOfRules = [RulesLatest + 1]engine.Feature{RulesFirst: engine.FeatureAnyNode, RulesJobs: engine.FeatureJobRules}
+var featureOfRules = [RulesLatest + 1]engine.Feature{
+	RulesFirst: engine.FeatureAnyNode, RulesJobs: engine.FeatureJobRules, RulesClients: engine.FeatureClients,
+}
 
 // RulesOf returns the highest version that needs no other features than these.
 func RulesOf(features []engine.Feature) (r Rules) {
@@ -79,7 +83,7 @@ func (m *Machine) SetRules(r Rules) {
 
 // ruled reports whether the snapshot needs the sections that came with RulesJobs.
 func (m *Machine) ruled() bool {
-	if m.rules != RulesFirst || len(m.Topology.versions) > 0 {
+	if m.rules != RulesFirst || len(m.Topology.versions) > 0 || m.senders.used {
 		return true
 	}
 	for _, q := range m.Order {
@@ -90,17 +94,27 @@ func (m *Machine) ruled() bool {
 	return false
 }
 
-// ruledLayout is the version of those sections. The first byte of a snapshot has no bit left, so later formats raise this number.
-const ruledLayout = 1
+// The layouts of those sections. The first byte of a snapshot has no bit left, so later formats add a layout.
+const (
+	ruledLayout   = 1
+	sendersLayout = 2 // the senders follow the rules
+)
 
-func (m *Machine) appendRules(dst []byte) []byte { return append(dst, ruledLayout, byte(m.rules)) }
+func (m *Machine) appendRules(dst []byte) []byte {
+	if m.senders.used {
+		return m.senders.appendTo(append(dst, sendersLayout, byte(m.rules)))
+	}
+	return append(dst, ruledLayout, byte(m.rules))
+}
 
 func (m *Machine) readRules(r *wire.Reader) error {
 	layout, rules := r.Byte(), Rules(r.Byte())
-	if r.Err() == nil && (layout != ruledLayout || rules > RulesLatest) {
-		return errtext.Errorf("%w: snapshot of layout %d with rules %d, this binary reads layout %d and rules up to %d",
-			engine.ErrForeignDir, layout, rules, ruledLayout, RulesLatest)
+	if r.Err() == nil && (layout < ruledLayout || layout > sendersLayout || rules > RulesLatest) {
+		return errtext.Errorf("%w: snapshot of layout %d with rules %d, this binary reads layouts up to %d and rules up to %d",
+			engine.ErrForeignDir, layout, rules, sendersLayout, RulesLatest)
 	}
-	m.rules = rules
+	if m.rules = rules; layout == sendersLayout {
+		m.senders.decode(r)
+	}
 	return nil
 }

@@ -88,7 +88,7 @@ func TestScheduleMessageInOneForm(t *testing.T) {
 	message := AppendMessage(nil, &Message{}, MessageID{}, nil)
 	head := b[:len(b)-len(message)-1]
 	for name, bad := range map[string][]byte{
-		"an id that a broker made": AppendMessage(nil, &Message{}, MessageID{1, 2}, nil),
+		"an id that a broker made": AppendMessage(nil, &Message{}, MessageID{Instance: 1, Number: 2}, nil),
 		"a history":                AppendMessage(nil, &Message{}, MessageID{}, []Death{{Queue: "q"}}),
 		"headers of none": append([]byte{byte(flagHeaders), 0},
 			append(make([]byte, MadeIDBytes+2), route.AppendHeaders([]byte{2}, nil)...)...),

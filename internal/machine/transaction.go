@@ -227,6 +227,9 @@ func (m *Machine) transaction(ref engine.Ref, x *transaction, out []Effect) (res
 // accept takes the message at ref, unless it is a duplicate. r is behind the attributes a. kept is how many references to ref the queue
 // took.
 func (q *Queue) accept(ref engine.Ref, size uint32, a *attributes, r *wire.Reader, out []Effect) (kept int, _ []Effect) {
+	if a.flags&flagStamp != 0 && !q.senders.add(q.Def.ID, a.stamp, q.now) {
+		return 0, out
+	}
 	if q.dedup().on() {
 		var again bool
 		if again, kept, out = q.repeated(ref, size, a, *r, out); again {

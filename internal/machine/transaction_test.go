@@ -36,7 +36,7 @@ at +1s
 		q := s.m.Queues[c.queue]
 		ack := Settle{Queue: c.queue, Consumer: c.id, Tag: 3, Slot: s.slots[plainTag{c.queue, c.id, 3}]}
 		m := Message{Body: []byte("new"), Priority: row.priority}
-		part := AppendMessage(AppendTargets(nil, []QueueID{c.queue}), &m, MessageID{1, 2}, nil)
+		part := AppendMessage(AppendTargets(nil, []QueueID{c.queue}), &m, MessageID{Instance: 1, Number: 2}, nil)
 		res := s.apply(AppendTransaction(AppendHeader(nil, CmdTransaction, s.now), &ack, nil, [][]byte{part}))
 		require.Equal(t, Applied{Answer: engine.Answer{Code: AnswerOK}, Kept: 1}, res)
 		require.Equal(t, row.stay, q.Size(), "%+v", row)
@@ -47,7 +47,7 @@ at +1s
 
 func TestBundleDecodes(t *testing.T) {
 	message := func(body string, targets ...QueueID) []byte {
-		return AppendMessage(AppendTargets(nil, targets), &Message{Body: []byte(body), Priority: 3}, MessageID{1, 2}, nil)
+		return AppendMessage(AppendTargets(nil, targets), &Message{Body: []byte(body), Priority: 3}, MessageID{Instance: 1, Number: 2}, nil)
 	}
 	parts := [][]byte{message("one", 2), message("", 2, 3), message("three", 300)}
 	ack := &Settle{Queue: 2, Consumer: 1 << 40, Tag: 7, Slot: 3}

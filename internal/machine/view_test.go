@@ -52,7 +52,7 @@ func TestViewIsOfItsMoment(t *testing.T) {
 		switch k := r.IntN(10); {
 		case k < 5 && m.Queues[def.ID].Size() < 3000:
 			cmd := AppendTargets(AppendHeader(nil, CmdEnqueue, now), []QueueID{def.ID})
-			apply(AppendMessage(cmd, &Message{Priority: uint8(r.IntN(3)), Body: []byte("x")}, MessageID{1, 1}, nil))
+			apply(AppendMessage(cmd, &Message{Priority: uint8(r.IntN(3)), Body: []byte("x")}, MessageID{Instance: 1, Number: 1}, nil))
 		case k < 9 && len(held) > 0:
 			i := r.IntN(len(held))
 			e := held[i]

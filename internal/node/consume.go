@@ -75,7 +75,8 @@ func (n *Node) AckAndPublish(ctx context.Context, c backend.Consumer, ack backen
 		return backend.ErrUnknownDelivery
 	}
 	return own.AckAtomically(&ack, func(in *replica.Replica, settle machine.Settle) error {
-		return n.publishAtomic(ctx, ms, atomicAck{replica: in, settle: settle, messageID: ack.MessageID, diedIn: ack.DiedIn})
+		acked := atomicAck{replica: in, settle: settle, messageID: ack.MessageID, diedIn: ack.DiedIn}
+		return (&transaction{node: n, messages: ms, ack: acked}).run(ctx)
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/admit"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/local"
@@ -281,7 +282,7 @@ func (c *convoy) outcome(ctx context.Context, m *machine.Message, i int) error {
 		return unknownOutcome(ctx, m)
 	}
 	c.node.Meters.Failed.Add(1)
-	return publishError(m, ctx.Err())
+	return backend.PublishError(m, ctx.Err())
 }
 
 // depart closes the convoy and proposes its messages. It runs on the log's writer, so no answer arrives before it returns. If the log does

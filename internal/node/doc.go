@@ -19,6 +19,7 @@
 //   - lookup.go: from the name of a queue to its replica or its shards
 //   - validate.go: checks of messages and declarations that depend on the node's options or engine
 //   - publish.go, publishbatch.go, transaction.go: Publish and PublishAsync; PublishBatch; PublishAtomic
+//   - relay.go: publishes of clients in other processes
 //   - publication.go: one message on its way through backpressure and routing into the log
 //   - convoy.go: batching of many concurrent calls of Publish
 //   - fanout.go: a publish to several replicas, or one that waits at full queues

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/cluster"
 	"github.com/boursemq/bourse/internal/guard"
@@ -56,6 +57,7 @@ type Node struct {
 	strays        logging.Once[string] // missing queues for which a dropped message was logged
 
 	pullers pullers
+	servers backend.Servers
 }
 
 // Open recovers the queues of e and starts the background goroutines. After an error the caller must close e.

@@ -45,7 +45,12 @@ type publication struct {
 }
 
 // id returns the id that the message gets if it has none.
-func (p *publication) id() machine.MessageID { return p.node.messageID(p.made) }
+func (p *publication) id() machine.MessageID {
+	if r, ok := p.owner.(*relayedPublish); ok {
+		return r.id
+	}
+	return p.node.messageID(p.made)
+}
 
 func (p *publication) AppendTo(dst []byte) []byte {
 	dst = machine.AppendHeader(dst, machine.CmdEnqueue, p.at)
@@ -79,10 +84,11 @@ func (p *publication) Done(a engine.Answer, err error) {
 	}
 }
 
-// waitsWith returns the context that ends the waits of p at full queues. It is nil for PublishAsync, whose context counts only until p is
-// first proposed.
+// waitsWith returns the context that ends the waits of p at full queues. It is nil for PublishAsync and Relay, whose context counts only
+// until p is first proposed.
 func (p *publication) waitsWith() context.Context {
-	if _, async := p.owner.(*asyncPublish); async {
+	switch p.owner.(type) {
+	case *asyncPublish, *relayedPublish:
 		return nil
 	}
 	return p.ctx
@@ -167,11 +173,7 @@ func (p *publication) cost() int64 { return int64(len(p.message.Body)) }
 // describe counts p as failed, and adds its exchange and routing key to err.
 func (p *publication) describe(err error) error {
 	p.node.Meters.Failed.Add(1)
-	return publishError(&p.message, err)
-}
-
-func publishError(m *machine.Message, err error) error {
-	return errtext.Errorf("publish to %.255q with key %.255q: %w", m.Exchange, m.RoutingKey, err)
+	return backend.PublishError(&p.message, err)
 }
 
 // submit routes p and proposes it. Its owner gets the outcome, now or later.

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/local"
@@ -76,7 +77,7 @@ func (b *publishBatch) outcomes(why error) []error {
 		if told := b.items[i].outcome.Load(); told != nil {
 			errs[i] = *told
 		} else {
-			errs[i] = publishError(&b.items[i].pub.message, errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, why))
+			errs[i] = backend.PublishError(&b.items[i].pub.message, errtext.Errorf("%w: %w", engine.ErrUnknownOutcome, why))
 		}
 	}
 	if cmp.Or(errs...) == nil {

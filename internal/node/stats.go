@@ -14,6 +14,7 @@ func (n *Node) Stats() backend.Stats {
 		Pending: int(n.Gate.Pending().Count()), Memory: n.Gate.Usage(), Schedules: n.scheduleStats(),
 	}
 	n.Mode.Report(&out, now)
+	out.Clients = n.servers.Clients()
 	m := &out.Memory
 	m.Used = m.Waiting + m.Transient + m.IDs + m.Pending + m.Cached + m.ReadAhead
 	t := n.Routes.Load()

@@ -8,7 +8,6 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/cluster"
-	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/payload"
@@ -28,7 +27,7 @@ type transaction struct {
 	node     *Node
 	ack      atomicAck
 	messages []machine.Message // owned by the caller; never modified
-	made     uint64            // their generated ids start after this number
+	first    machine.MessageID // the generated id and the stamp of the first; the others count on from there
 
 	// Each call of try resets the fields below.
 	parts     [][]byte            // the encoded messages, without the unroutable ones
@@ -40,20 +39,31 @@ type transaction struct {
 }
 
 func (n *Node) PublishAtomic(ctx context.Context, ms []machine.Message) error {
-	return n.publishAtomic(ctx, ms, atomicAck{})
+	return (&transaction{node: n, messages: ms}).run(ctx)
 }
 
-// publishAtomic publishes ms and acks the delivery in ack, if any, in the same commit.
-func (n *Node) publishAtomic(ctx context.Context, ms []machine.Message, ack atomicAck) error {
-	began, tx := n.Now(), &transaction{node: n, ack: ack, messages: ms}
+// run publishes the messages and acks the delivery, if any, in the same commit.
+func (tx *transaction) run(ctx context.Context) error {
+	began := tx.node.Now()
 	err := tx.commit(ctx)
-	n.countAtomic(len(ms), began, err)
+	tx.node.countAtomic(len(tx.messages), began, err)
 	return err
+}
+
+// id returns the generated id and the stamp of message i.
+func (tx *transaction) id(i int) machine.MessageID {
+	id := tx.first
+	if id.Number += uint64(i); id.Stamp != nil {
+		stamp := *id.Stamp
+		stamp.Seq += uint64(i)
+		id.Stamp = &stamp
+	}
+	return id
 }
 
 func (tx *transaction) commit(ctx context.Context) error {
 	n := tx.node
-	bytes, err := tx.check()
+	bytes, err := backend.CheckAtomic(tx.messages, n.opts.MaxBodyBytes, n.Clock)
 	if err == nil {
 		err = n.CheckOpen()
 	}
@@ -67,7 +77,9 @@ func (tx *transaction) commit(ctx context.Context) error {
 		return err
 	}
 	defer n.Gate.Release(bytes)
-	tx.made = n.made.Add(uint64(len(tx.messages))) - uint64(len(tx.messages))
+	if count := uint64(len(tx.messages)); tx.first.Stamp == nil {
+		tx.first = n.messageID(n.made.Add(count) - count + 1)
+	}
 	for sure := !n.Mode.AnyNode(); ; sure = true {
 		again, err := tx.try(ctx)
 		switch {
@@ -90,33 +102,6 @@ func (tx *transaction) commit(ctx context.Context) error {
 	}
 }
 
-// check validates the messages individually and together, and returns the total size of their bodies.
-func (tx *transaction) check() (bytes int64, err error) {
-	if len(tx.messages) > backend.MaxAtomicMessages {
-		return 0, engine.Invalid("Messages", "has %d messages, the limit is %d", len(tx.messages), backend.MaxAtomicMessages)
-	}
-	for i := range tx.messages {
-		if err := tx.node.checkMessage(&tx.messages[i]); err != nil {
-			return 0, tx.refusedBy(i, err)
-		}
-		bytes += int64(len(tx.messages[i].Body))
-	}
-	return bytes, tx.fits(bytes)
-}
-
-// refusedBy attributes err to message i.
-func (tx *transaction) refusedBy(i int, err error) error {
-	m := &tx.messages[i]
-	return &backend.AtomicError{Index: i, Err: errtext.Errorf("exchange %.255q, key %.255q: %w", m.Exchange, m.RoutingKey, err)}
-}
-
-func (tx *transaction) fits(bytes int64) error {
-	if len(tx.messages) > 1 && bytes > backend.MaxAtomicBytes {
-		return engine.Invalid("Messages", "has %d bytes together, the limit is %d", bytes, backend.MaxAtomicBytes)
-	}
-	return nil
-}
-
 // try routes the messages and proposes the transaction. again means that a queue was deleted in between, so the messages must be routed
 // once more.
 func (tx *transaction) try(ctx context.Context) (again bool, err error) {
@@ -125,16 +110,16 @@ func (tx *transaction) try(ctx context.Context) (again bool, err error) {
 	total := int64(0)
 	for i, m := range tx.messages {
 		tx.node.startDelay(&m)
-		part, err := tx.encode(ctx, &m, tx.node.messageID(tx.made+1+uint64(i)))
+		part, err := tx.encode(ctx, &m, tx.id(i))
 		if err != nil {
-			return false, tx.refusedBy(i, err)
+			return false, backend.RefusedBy(tx.messages, i, err)
 		}
 		if part != nil {
 			tx.parts, tx.indexes = append(tx.parts, part), append(tx.indexes, i)
 			total += int64(len(part))
 		}
 	}
-	if err := tx.fits(total); err != nil || tx.replica == nil {
+	if err := backend.FitsAtomic(tx.messages, total); err != nil || tx.replica == nil {
 		return false, err
 	}
 	answer, err := tx.replica.Call(ctx, replica.Durably, tx.appendTo)
@@ -202,7 +187,8 @@ func (tx *transaction) byChance(id machine.QueueID) bool {
 func (tx *transaction) refused(answer engine.Answer) error {
 	_, refused, err := machine.DecodeRefused(answer.Data)
 	invariant.Check(err == nil && len(refused) == 1, "decode the refusal of a transaction: %v", err)
-	return tx.refusedBy(tx.indexes[refused[0].Turn], &backend.RejectedError{Refusals: []backend.Refusal{tx.node.refusal(refused[0])}})
+	rejected := &backend.RejectedError{Refusals: []backend.Refusal{tx.node.refusal(refused[0])}}
+	return backend.RefusedBy(tx.messages, tx.indexes[refused[0].Turn], rejected)
 }
 
 // encode routes a message and encodes it with its targets. It returns nil for an unroutable message that may be dropped.

@@ -3,55 +3,12 @@ package node
 import (
 	"context"
 	"errors"
-	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/machine"
-	"github.com/boursemq/bourse/internal/route"
 )
 
-// checkMessage returns an *InvalidError if m breaks a rule or a limit. The exchange name is checked later, by routing.
-func (n *Node) checkMessage(m *machine.Message) error {
-	if err := route.ValidateKey("Message.RoutingKey", m.RoutingKey); err != nil {
-		return err
-	}
-	if m.ID != "" {
-		if err := route.ValidateName("Message.ID", m.ID); err != nil {
-			return err
-		}
-	}
-	if err := route.ValidateKey("Message.GroupID", m.GroupID); err != nil {
-		return err
-	}
-	if len(m.Body) > n.opts.MaxBodyBytes {
-		return engine.Invalid("Message.Body", "%d bytes, limit %d", len(m.Body), n.opts.MaxBodyBytes)
-	}
-	if t := m.Timestamp; !t.IsZero() && !time.Unix(0, t.UnixNano()).Equal(t) {
-		return engine.Invalid("Message.Timestamp", "is %v, want a time in the years 1678 to 2261", t)
-	}
-	if len(m.Headers) > 0 || m.Timeout != 0 {
-		if err := m.ValidateHeaders(""); err != nil {
-			return err
-		}
-	}
-	return n.checkTimes(m)
-}
-
-func (n *Node) checkTimes(m *machine.Message) error {
-	switch {
-	case m.TTL < machine.NoWait || m.TTL > machine.MaxDelay:
-		return engine.Invalid("Message.TTL", "is %v, want 0 to %v, or NoWait", m.TTL, time.Duration(machine.MaxDelay))
-	case m.Delay < 0 || m.Delay > machine.MaxDelay:
-		return engine.Invalid("Message.Delay", "is %v, want 0 to %v", m.Delay, time.Duration(machine.MaxDelay))
-	case m.DeliverAt.IsZero() || m.Delay != 0: // a republished delivery has an old DeliverAt, so Delay takes precedence
-		return nil
-	case !time.Unix(0, m.DeliverAt.UnixNano()).Equal(m.DeliverAt):
-		return engine.Invalid("Message.DeliverAt", "is %v, want a time in the years 1678 to 2261", m.DeliverAt)
-	case m.DeliverAt.Sub(n.Clock.Shown()) > machine.MaxDelay:
-		return engine.Invalid("Message.DeliverAt", "is %v, more than %v ahead", m.DeliverAt, time.Duration(machine.MaxDelay))
-	}
-	return nil
-}
+func (n *Node) checkMessage(m *machine.Message) error { return m.Check(n.opts.MaxBodyBytes, n.Clock) }
 
 // checkPlacement refuses queues that the engine cannot hold. In a cluster it first waits until the cluster's features are known.
 func (n *Node) checkPlacement(ctx context.Context, ds []machine.Declaration) error {

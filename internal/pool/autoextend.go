@@ -95,13 +95,7 @@ func (x *extender) setLocked(after time.Duration) {
 }
 
 // ackDeadline returns the current Queue.AckDeadline.
-func (x *extender) ackDeadline() time.Duration {
-	t, _ := x.lane.w.Follower.Topology()
-	if def, ok := t.QueueByID(x.lane.Info.Queue.ID); ok {
-		return def.AckDeadline
-	}
-	return x.lane.Info.Queue.AckDeadline // the queue was deleted, and the Work ends
-}
+func (x *extender) ackDeadline() time.Duration { return x.lane.Consumer.AckDeadline() }
 
 func (x *extender) interval() time.Duration { return x.ackDeadline() / 6 }
 

@@ -23,7 +23,6 @@ import (
 // Workers runs and counts the calls of Work of one broker. The broker sets all exported fields before the first call.
 type Workers struct {
 	Source   backend.Source
-	Follower backend.Follower
 	Clock    *clock.Keeper
 	Log      *slog.Logger
 	Guard    guard.Guard

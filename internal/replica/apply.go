@@ -113,10 +113,13 @@ func (r *Replica) dispatchLocked(c *Consumer, e *machine.Effect) {
 		r.deliverLocked(c, e)
 	case machine.EffectActive:
 		c.epoch.Store(e.Seq)
+		c.wake()
 	case machine.EffectWithdraw:
 		c.push() // the delivery may be in incoming
-		if c.withdraw(e.Tag); e.Ref == 0 {
-			c.removedBy(backend.ByCancel, e.Tag)
+		if e.Ref == 0 {
+			c.withdraw(e.Tag, backend.ByCancel)
+		} else {
+			c.withdraw(e.Tag, backend.ByDeadline)
 		}
 	case machine.EffectAbort:
 		if c.removedBy(backend.ByAbort, e.Tag) {

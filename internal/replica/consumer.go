@@ -6,6 +6,7 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
@@ -76,6 +77,13 @@ func (c *Consumer) Info() backend.ConsumerInfo {
 
 func (c *Consumer) Settings() machine.QueueDef {
 	return cmp.Or(c.Replica.Base, c.Replica).SettingsOr(c.queue)
+}
+
+func (c *Consumer) AckDeadline() time.Duration {
+	if def, ok := c.env.Routes.Load().QueueByID(c.queue.ID); ok {
+		return def.AckDeadline
+	}
+	return c.queue.AckDeadline // the queue was deleted, and the consumer ends
 }
 
 func (c *Consumer) Epoch() uint64 { return c.epoch.Load() }

@@ -181,12 +181,16 @@ func (r *Replica) notifyIdleLocked() {
 	}
 }
 
-func (c *Consumer) Close() error {
-	c.once.Do(func() { c.err = c.close() })
+func (c *Consumer) Close() error { return c.closeOnce(false) }
+
+func (c *Consumer) Lose() error { return c.closeOnce(true) }
+
+func (c *Consumer) closeOnce(failed bool) error {
+	c.once.Do(func() { c.err = c.close(failed) })
 	return c.err
 }
 
-func (c *Consumer) close() error {
+func (c *Consumer) close(failed bool) error {
 	c.mu.Lock()
 	before, stopped := c.ended, c.stopped
 	c.endLocked(engine.ErrClosed)
@@ -205,14 +209,14 @@ func (c *Consumer) close() error {
 			defer c.merging.Unlock()
 			j.order.Lock()
 			defer j.order.Unlock()
-			_ = j.overlay.Close()
+			_ = j.overlay.closeOnce(failed)
 		}()
 	}
 	if before != nil {
 		return nil // the consumer is already gone, with its queue, its broker or its log
 	}
 	life := c.env.Mode.Lifetime(c.id)
-	_, err := c.Replica.Call(life, attachment(&c.queue), machine.Detach{Queue: c.queue.ID, Consumer: c.id}.AppendTo)
+	_, err := c.Replica.Call(life, attachment(&c.queue), machine.Detach{Queue: c.queue.ID, Consumer: c.id, Failed: failed}.AppendTo)
 	if err != nil && !errors.Is(err, engine.ErrClosed) && life.Err() == nil {
 		return errtext.Errorf("subscription to %.255q: close: %w", c.queue.Name, err)
 	}

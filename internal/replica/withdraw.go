@@ -12,15 +12,15 @@ import (
 var errAbortedDelivery = errtext.Errorf("%w: %w", backend.ErrStaleDelivery, backend.ErrAborted)
 
 // withdraw records that the queue has ended a delivery: its deadline passed, or its message was cancelled or aborted.
-func (c *Consumer) withdraw(tag uint64) {
-	if !c.unbuffer(tag) {
+func (c *Consumer) withdraw(tag uint64, why backend.Withdrawal) {
+	if !c.unbuffer(tag, why) {
 		c.returned(tag)
-		c.notify(backend.Withdrew)
+		c.listener.Notify(backend.Withdrew, c.ticket(tag, 0))
 	}
 }
 
 // unbuffer removes a delivery that was withdrawn, and reports whether Next had not taken it.
-func (c *Consumer) unbuffer(tag uint64) bool {
+func (c *Consumer) unbuffer(tag uint64, why backend.Withdrawal) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if i, found := c.findLocked(tag); found {
@@ -31,7 +31,7 @@ func (c *Consumer) unbuffer(tag uint64) bool {
 	if c.stale == nil {
 		c.stale = make(map[uint64]backend.Withdrawal)
 	}
-	c.stale[tag] = backend.ByDeadline
+	c.stale[tag] = why
 	return false
 }
 

@@ -1,0 +1,119 @@
+package backend
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// Relayer is what a server needs to act for clients in other processes.
+type Relayer interface {
+	// CanRelay returns nil once all replicas can store a machine.Stamp, and the largest body that a publish may have.
+	CanRelay(ctx context.Context) (maxBodyBytes int, err error)
+
+	// Relay is PublishAsync for a message whose id and stamp come from a client. done gets the outcome once, and must not block. Unlike
+	// PublishAsync, the publish can be abandoned while it waits at a full queue.
+	Relay(ctx context.Context, m machine.Message, id machine.MessageID, done Outcome) Abandoner
+
+	// RelayAtomic is PublishAtomic. The messages have consecutive ids and stamps, beginning with first.
+	RelayAtomic(ctx context.Context, ms []machine.Message, first machine.MessageID) error
+
+	// Known returns the topology as far as it is known without asking a server. It is cheap.
+	Known() *machine.Topology
+
+	// Servers returns the servers whose clients appear in Stats.
+	Servers() *Servers
+}
+
+// Outcome receives the outcome of a relayed publish.
+type Outcome interface{ Published(err error) }
+
+// Abandoner is a publish in flight.
+type Abandoner interface {
+	// Abandon ends the waits at full queues, with ErrQueueFull and why. The outcome still comes.
+	Abandon(why error)
+}
+
+// ClientStats is bourse.ClientStats.
+type ClientStats struct {
+	ID, Name, Address    string
+	Program, Host        string
+	PID                  int
+	Since                time.Time
+	Connected            bool
+	Published, Delivered uint64
+	Pending              int
+	Consumers            []ClientConsumer
+}
+
+// ClientConsumer is bourse.ClientConsumer.
+type ClientConsumer struct {
+	ID, Queue         string
+	Prefetch, Unacked int
+}
+
+// Server is a server of package remote, as its backend sees it.
+type Server interface {
+	Clients() []ClientStats
+	// Disconnect ends the session of a client, and returns false if the server has none with that id.
+	Disconnect(id string) bool
+}
+
+// Servers is the servers of one backend. The zero value is ready for use.
+type Servers struct {
+	mu  sync.Mutex // guards all, whose array is never modified; leaf lock
+	all []Server
+}
+
+// Add lists a server until remove is called.
+func (s *Servers) Add(server Server) (remove func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.all = append(slices.Clip(s.all), server)
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.all = slices.DeleteFunc(slices.Clone(s.all), func(other Server) bool { return other == server })
+	}
+}
+
+func (s *Servers) list() []Server {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.all
+}
+
+// Clients returns the clients of all servers, oldest first.
+func (s *Servers) Clients() (all []ClientStats) {
+	for _, server := range s.list() {
+		all = append(all, server.Clients()...)
+	}
+	slices.SortStableFunc(all, func(a, b ClientStats) int { return a.Since.Compare(b.Since) })
+	return all
+}
+
+// Disconnect is Server.Disconnect on all servers.
+func (s *Servers) Disconnect(id string) bool {
+	return slices.ContainsFunc(s.list(), func(server Server) bool { return server.Disconnect(id) })
+}
+
+// Parts is what a bourse.Broker is made of.
+type Parts struct {
+	Backend Backend
+	Clock   *clock.Keeper
+	Log     *slog.Logger
+	// BeforeClose registers a function that Close calls before it closes the backend. ok is false if Close has already begun.
+	BeforeClose func(f func()) (remove func(), ok bool)
+}
+
+// Package bourse sets these functions when it is initialized. They let package remote look behind a *bourse.Broker and make one, without
+// an exported name that users could come to depend on.
+var (
+	PartsOf   func(broker any) Parts
+	NewBroker func(on Backend, keeper *clock.Keeper, log *slog.Logger) (broker any)
+)

@@ -1,0 +1,181 @@
+package machine
+
+import (
+	"cmp"
+	"container/list"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// A client in another process resends the publishes whose confirms it has not received when it loses its server. Each carries a Stamp,
+// which commits with the message, and a queue stores a stamp once. That is decided for each queue, because some queues of a publish may
+// have stored it while others refused it or are in another log.
+
+// Stamp identifies a publish that its sender may resend.
+type Stamp struct {
+	Sender uint64
+	Seq    uint64 // counts the publishes of the sender, to all queues
+	// Floor is at most Seq. The sender no longer waits for any publish below it, so a queue forgets those and drops their late copies.
+	Floor uint64
+}
+
+const (
+	// SenderMemory is how long a queue remembers a sender after its last publish. A client must not resend for that long.
+	SenderMemory = 24 * time.Hour
+	// MaxStampSpan bounds Seq - Floor. A client whose oldest publish is blocked continues as a new sender.
+	MaxStampSpan = 1 << 17
+	// MaxStampSeq keeps the arithmetic on sequence numbers from overflowing.
+	MaxStampSeq = 1 << 62
+
+	// Above maxSenderWeight the least recently used windows are forgotten early. A unit is about 16 bytes: a run, or part of a window.
+	maxSenderWeight = 1 << 20
+	windowWeight    = 8
+)
+
+// Valid reports whether s can be stored.
+func (s Stamp) Valid() bool {
+	return s.Floor <= s.Seq && s.Seq-s.Floor <= MaxStampSpan && s.Seq < MaxStampSeq
+}
+
+// AppendTo appends the sender, the sequence number and its distance from the floor.
+func (s Stamp) AppendTo(dst []byte) []byte {
+	return wire.AppendUvarint(wire.AppendUvarint(wire.AppendUint64(dst, s.Sender), s.Seq), s.Seq-s.Floor)
+}
+
+// DecodeStamp reads what Stamp.AppendTo wrote, and fails r unless it is valid.
+func DecodeStamp(r *wire.Reader) Stamp {
+	s := Stamp{Sender: r.Uint64(), Seq: r.Uvarint()}
+	if s.Floor = s.Seq - r.Uvarint(); !s.Valid() {
+		r.Fail()
+	}
+	return s
+}
+
+// senders holds the stamps that the queues of a machine have stored.
+type senders struct {
+	// used stays set once a message had a stamp. An earlier release cannot read that message, so it must refuse the snapshot.
+	used   bool
+	byKey  map[windowKey]*window // for lookup only
+	byUse  list.List             // of *window, least recently used first
+	weight int
+}
+
+type windowKey struct {
+	sender uint64
+	queue  QueueID
+}
+
+// window is what one queue has stored from one sender.
+type window struct {
+	windowKey
+	floor uint64
+	runs  []seqRun // ascending and disjoint; all end above floor
+	used  Instant
+	place *list.Element
+}
+
+// seqRun is the sequence numbers from first up to, but not including, end.
+type seqRun struct{ first, end uint64 }
+
+// find returns the index of the first run that ends above seq, and whether seq was stored.
+func (w *window) find(seq uint64) (i int, stored bool) {
+	if n := len(w.runs); n == 0 || w.runs[n-1].end <= seq {
+		return n, seq < w.floor
+	}
+	i, _ = slices.BinarySearchFunc(w.runs, seq+1, func(r seqRun, end uint64) int { return cmp.Compare(r.end, end) })
+	return i, seq < w.floor || w.runs[i].first <= seq
+}
+
+func (s *senders) has(queue QueueID, stamp Stamp) (stored bool) {
+	if w := s.byKey[windowKey{stamp.Sender, queue}]; w != nil {
+		_, stored = w.find(stamp.Seq)
+	}
+	return stored
+}
+
+// add records a stamp, and returns false if the queue has stored it before.
+func (s *senders) add(queue QueueID, stamp Stamp, now Instant) bool {
+	w := s.byKey[windowKey{stamp.Sender, queue}]
+	if w == nil {
+		w = &window{windowKey: windowKey{stamp.Sender, queue}}
+		s.insert(w)
+	}
+	i, stored := w.find(stamp.Seq)
+	if stored {
+		return false
+	}
+	s.weight -= len(w.runs)
+	if i > 0 && w.runs[i-1].end == stamp.Seq {
+		w.runs[i-1].end++
+	} else {
+		w.runs = slices.Insert(w.runs, i, seqRun{stamp.Seq, stamp.Seq + 1})
+	}
+	for w.floor = max(w.floor, stamp.Floor); w.runs[0].end <= w.floor; {
+		w.runs = w.runs[1:]
+	}
+	s.weight += len(w.runs)
+	w.used = now
+	s.byUse.MoveToBack(w.place)
+	s.forget(now)
+	return true
+}
+
+func (s *senders) insert(w *window) {
+	if s.byKey == nil {
+		s.byKey = make(map[windowKey]*window)
+	}
+	s.used, s.byKey[w.windowKey], w.place = true, w, s.byUse.PushBack(w)
+	s.weight += windowWeight + len(w.runs)
+}
+
+// forget drops up to two old windows. A publish adds at most one, so that keeps up and bounds the work of a command.
+func (s *senders) forget(now Instant) {
+	for range 2 {
+		w, _ := s.byUse.Front().Value.(*window) // it holds nothing else, and the newest window is never dropped
+		if s.weight <= maxSenderWeight && now-w.used < Instant(SenderMemory) {
+			return
+		}
+		s.byUse.Remove(w.place)
+		delete(s.byKey, w.windowKey)
+		s.weight -= windowWeight + len(w.runs)
+	}
+}
+
+// appendTo encodes the windows for a snapshot, least recently used first: count, then sender, queue, floor, time of use and runs. A run is
+// its distance from the previous one, and its length.
+func (s *senders) appendTo(dst []byte) []byte {
+	dst = wire.AppendUvarint(dst, uint64(s.byUse.Len()))
+	for e := s.byUse.Front(); e != nil; e = e.Next() {
+		w, _ := e.Value.(*window)
+		dst = wire.AppendUvarint(wire.AppendUvarint(wire.AppendUint64(dst, w.sender), uint64(w.queue)), w.floor)
+		dst = wire.AppendUvarint(wire.AppendVarint(dst, int64(w.used)), uint64(len(w.runs)))
+		last := uint64(0)
+		for _, r := range w.runs {
+			dst, last = wire.AppendUvarint(wire.AppendUvarint(dst, r.first-last), r.end-r.first), r.end
+		}
+	}
+	return dst
+}
+
+func (s *senders) decode(r *wire.Reader) {
+	s.used = true
+	for range r.Count(14) {
+		w := &window{windowKey: windowKey{r.Uint64(), QueueID(r.Uvarint())}, floor: r.Uvarint(), used: Instant(r.Varint())}
+		w.runs = make([]seqRun, r.Count(2))
+		last := uint64(0)
+		for i := range w.runs {
+			gap, length := r.Uvarint(), r.Uvarint()
+			w.runs[i] = seqRun{last + gap, last + gap + length}
+			if last = w.runs[i].end; length == 0 || max(gap, length, last) > MaxStampSeq || last <= w.floor {
+				r.Fail()
+			}
+		}
+		if len(w.runs) == 0 || s.byKey[w.windowKey] != nil || r.Err() != nil {
+			r.Fail()
+			return
+		}
+		s.insert(w)
+	}
+}

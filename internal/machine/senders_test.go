@@ -1,0 +1,116 @@
+package machine
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"github.com/boursemq/bourse/engine"
+)
+
+// Goal: a queue stores a stamped publish once, in whatever order its copies come and wherever a snapshot is taken. Method: commands with
+// random stamps, compared with a plain set.
+
+// stampedQueues is a machine with two queues, of which the second refuses more than three messages.
+type stampedQueues struct {
+	m   *Machine
+	ids []QueueID
+	now Instant
+	ref engine.Ref
+}
+
+func newStampedQueues() *stampedQueues {
+	s := &stampedQueues{m: NewMachine(RoleAll, NewTopology(TopologyLimits{})), now: 1}
+	ds := []Declaration{Settings{Name: "open"}, Settings{Name: "small", MaxMessages: 3, Overflow: RejectPublish}}
+	s.apply(AppendDeclare(nil, s.now, 0, TopologyLimits{}, ds))
+	for _, name := range []string{"open", "small"} {
+		def, _ := s.m.Topology.Queue(name)
+		s.ids = append(s.ids, def.ID)
+	}
+	return s
+}
+
+func (s *stampedQueues) apply(cmd []byte) Applied {
+	s.ref++
+	res, _ := s.m.Apply(s.ref, cmd, nil)
+	return res
+}
+
+func (s *stampedQueues) publish(stamp Stamp, atomic bool, targets ...QueueID) Applied {
+	message := AppendMessage(AppendTargets(nil, targets), &Message{Body: []byte("body")}, MessageID{Stamp: &stamp}, nil)
+	if atomic {
+		return s.apply(AppendTransaction(AppendHeader(nil, CmdTransaction, s.now), nil, nil, [][]byte{message}))
+	}
+	return s.apply(append(AppendHeader(nil, CmdEnqueue, s.now), message...))
+}
+
+func TestStampsAreStoredOnce(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		s := newStampedQueues()
+		stored, floors, small := map[[3]uint64]bool{}, map[[2]uint64]uint64{}, 0
+		for range rapid.IntRange(1, 100).Draw(t, "publishes") {
+			queue := rapid.IntRange(0, 1).Draw(t, "queue")
+			stamp := Stamp{Sender: rapid.Uint64Range(1, 2).Draw(t, "sender"), Seq: rapid.Uint64Range(0, 30).Draw(t, "seq")}
+			stamp.Floor = stamp.Seq - min(stamp.Seq, rapid.Uint64Range(0, 40).Draw(t, "span"))
+			window := [2]uint64{stamp.Sender, uint64(queue)}
+			key := [3]uint64{stamp.Sender, uint64(queue), stamp.Seq}
+			res := s.publish(stamp, rapid.Bool().Draw(t, "atomic"), s.ids[queue])
+			switch {
+			case stored[key] || stamp.Seq < floors[window]:
+				require.Equal(t, Applied{}, res, "a copy is confirmed, also by a full queue, and not stored")
+			case queue == 1 && small == 3:
+				require.Equal(t, AnswerFull, res.Answer.Code)
+			default:
+				require.Equal(t, Applied{Kept: 1}, res)
+				stored[key], floors[window], small = true, max(floors[window], stamp.Floor), small+queue
+			}
+			switch rapid.IntRange(0, 9).Draw(t, "then") {
+			case 0:
+				snapshot := s.m.AppendTo(nil)
+				restored, err := DecodeMachine(snapshot, func(engine.Ref) {})
+				require.NoError(t, err)
+				require.Equal(t, snapshot, restored.AppendTo(nil))
+				require.Equal(t, s.m.senders.weight, restored.senders.weight)
+				s.m = restored
+			case 1:
+				s.apply(AppendPurge(nil, s.now, s.ids[1]))
+				small = 0
+			}
+		}
+	})
+}
+
+func TestAResentFanOutFillsOnlyTheQueuesThatLackIt(t *testing.T) {
+	s, stamp := newStampedQueues(), Stamp{Sender: 1, Seq: 1, Floor: 1}
+	require.Equal(t, 1, s.publish(stamp, false, s.ids[0]).Kept)
+	require.Equal(t, 1, s.publish(stamp, false, s.ids...).Kept)
+	require.Equal(t, 0, s.publish(stamp, false, s.ids...).Kept)
+}
+
+func TestSendersAreForgotten(t *testing.T) {
+	s := newStampedQueues()
+	publish := func(sender uint64) int { return s.publish(Stamp{Sender: sender}, false, s.ids[0]).Kept }
+	require.Equal(t, 1, publish(1))
+	s.now += Instant(SenderMemory) - 1
+	require.Equal(t, []int{1, 0}, []int{publish(2), publish(1)})
+	s.now++
+	require.Equal(t, []int{1, 1}, []int{publish(3), publish(1)})
+
+	var many senders
+	for sender := range uint64(maxSenderWeight / 4) {
+		many.add(1, Stamp{Sender: sender}, 1)
+	}
+	require.LessOrEqual(t, many.weight, maxSenderWeight)
+	require.False(t, many.has(1, Stamp{Sender: 0}))
+	require.True(t, many.has(1, Stamp{Sender: maxSenderWeight/4 - 1}))
+}
+
+// An earlier release would take a stamped message for a corrupt one, so it must refuse the snapshot whatever the rules are.
+func TestAStampRaisesTheLayoutOfSnapshots(t *testing.T) {
+	s := newStampedQueues()
+	require.False(t, s.m.ruled())
+	s.publish(Stamp{}, false, s.ids[0])
+	require.True(t, s.m.ruled())
+	require.EqualValues(t, sendersLayout, s.m.appendRules(nil)[0])
+}

@@ -1,0 +1,55 @@
+package node
+
+import (
+	"context"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+func (n *Node) CanRelay(ctx context.Context) (maxBodyBytes int, err error) {
+	if err = n.CheckOpen(); err == nil {
+		err = n.Mode.Need(ctx, engine.FeatureClients, "remote.Server")
+	}
+	return n.opts.MaxBodyBytes, err
+}
+
+// relayedPublish is the publisher of Relay.
+type relayedPublish struct {
+	pub   publication
+	id    machine.MessageID
+	stamp machine.Stamp
+	done  backend.Outcome
+}
+
+func (r *relayedPublish) published(_ *publication, err error) { r.done.Published(err) }
+
+func (r *relayedPublish) Abandon(why error) { r.pub.abandon(why) }
+
+func (n *Node) Relay(ctx context.Context, m machine.Message, id machine.MessageID, done backend.Outcome) backend.Abandoner {
+	r := &relayedPublish{id: machine.MessageID{Instance: id.Instance, Number: id.Number}, stamp: *id.Stamp, done: done}
+	p := &r.pub
+	r.id.Stamp, p.node, p.owner, p.message = &r.stamp, n, r, m
+	if err := p.start(ctx, nil); err != nil {
+		done.Published(err)
+	} else {
+		p.submit()
+	}
+	return r
+}
+
+func (n *Node) RelayAtomic(ctx context.Context, ms []machine.Message, first machine.MessageID) error {
+	return (&transaction{node: n, messages: ms, first: first}).run(ctx)
+}
+
+func (n *Node) Known() *machine.Topology { return n.Routes.Load() }
+
+func (n *Node) Servers() *backend.Servers { return &n.servers }
+
+func (n *Node) Disconnect(_ context.Context, client string) error {
+	if err := n.CheckOpen(); err != nil || n.servers.Disconnect(client) {
+		return err
+	}
+	return engine.ErrNotFound
+}

@@ -1,0 +1,31 @@
+package remote
+
+// Action is what a client wants to do.
+type Action string
+
+// The actions. Every client that may connect can read the declarations, including the messages of schedules, and the statistics of queues.
+const (
+	// Connect is checked for each connection.
+	Connect Action = "connect"
+	// Publish is needed on the exchange of a message, or for the default exchange on its queue. It is also needed on the target of a
+	// binding, a schedule, an alternate exchange or Queue.DeadLetter, on the queue of an Edit, and on the queue to which Replay moves a
+	// message. It allows Status.
+	Publish Action = "publish"
+	// Consume is needed on a queue to subscribe, browse, purge, cancel, abort, promote, edit or replay, and on the source exchange of a
+	// binding. It allows Status.
+	Consume Action = "consume"
+	// Configure is needed on a queue, exchange or schedule to declare, update or delete it, and on a queue to pause it.
+	Configure Action = "configure"
+	// Administer is needed for Backup, Compact, Disconnect, Stats.Clients, and Reconcile with Prune or Version.
+	Administer Action = "administer"
+)
+
+// Access is a question for ServerOptions.Authorize. For Connect and Administer the last three fields are empty, and otherwise one is set.
+type Access struct {
+	Client string // the name in its token, or the common name of its certificate; empty on a Unix socket
+	Action Action
+
+	Queue    string // for a shard, the name of its queue
+	Exchange string
+	Schedule string
+}

@@ -1,0 +1,191 @@
+package remote
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/guard"
+	"github.com/boursemq/bourse/internal/logging"
+	"github.com/boursemq/bourse/remote/internal/auth"
+	"github.com/boursemq/bourse/remote/internal/client"
+)
+
+// Options configure a client. Over TCP it needs Token, TLS or both.
+type Options struct {
+	// Token is the client's credential, from NewToken or `bourse token`. Unless TLS is set, it also identifies the server.
+	Token string
+	// TLS is for a server with ServerOptions.TLS. Only TLS 1.3 is used. ServerName defaults to the host of the address.
+	TLS *tls.Config
+	// Dialer opens connections, for example through a proxy. It gets the addresses as they were given. By default the client resolves a
+	// name to all its addresses, and treats each as a server.
+	Dialer func(ctx context.Context, network, address string) (net.Conn, error)
+
+	// Clock and Logger are those of bourse.Options. The lease of a session always runs on the system clock.
+	Clock  bourse.Clock
+	Logger *slog.Logger
+}
+
+// Dial returns a broker whose queues are in the process at address. That is host:port, or several of those separated by commas for the
+// nodes of a cluster, or "unix:" and the path of a socket or of a directory that Share has opened. The client uses one server at a time,
+// and moves to another if that dies or is not ready.
+//
+// Dial tries each server once, within ctx. If none can be reached it still succeeds, so that a client may start before its server: it
+// keeps trying, calls wait, and Broker.Health says why. Closing the broker closes only this client.
+//
+// Errors: a *bourse.InvalidError, ErrDenied, ErrUnsupported, or ErrDisconnected with ctx.Err().
+func Dial(ctx context.Context, address string, opts Options) (*bourse.Broker, error) {
+	log := logging.Detach(opts.Logger)
+	defer logging.Flush(log)
+	d := &dialer{custom: opts.Dialer, guard: guard.Guard{Log: log}}
+	cfg := client.Config{Targets: d.targets, MaxBackoff: time.Second, Clock: clock.New(opts.Clock, log), Log: log}
+	err := d.parse(address)
+	if err == nil {
+		err = d.secure(&opts, &cfg)
+	}
+	var b *bourse.Broker
+	if err == nil {
+		b, err = connect(ctx, cfg, true)
+	}
+	if err != nil {
+		return nil, errtext.Errorf("dial: %w", err)
+	}
+	return b, nil
+}
+
+// connect starts a client, and waits as client.Client.Await does.
+func connect(ctx context.Context, cfg client.Config, firstAttempt bool) (*bourse.Broker, error) {
+	c := client.New(cfg)
+	if err := c.Await(ctx, firstAttempt); err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	b, _ := backend.NewBroker(c, cfg.Clock, cfg.Log).(*bourse.Broker)
+	return b, nil
+}
+
+// dialer turns the argument of Dial into targets.
+type dialer struct {
+	socket    string   // the path of a Unix socket, or of its directory
+	addresses []string // otherwise
+	tls       *tls.Config
+	custom    func(ctx context.Context, network, address string) (net.Conn, error)
+	guard     guard.Guard
+}
+
+func (d *dialer) parse(address string) error {
+	if path, ok := strings.CutPrefix(strings.TrimSpace(address), "unix:"); ok && path != "" {
+		var err error
+		d.socket, err = filepath.Abs(path)
+		return err
+	}
+	for one := range strings.FieldsFuncSeq(address, func(r rune) bool { return r == ',' || unicode.IsSpace(r) }) {
+		_, port, err := net.SplitHostPort(one)
+		if n, bad := strconv.ParseUint(port, 10, 16); err != nil || bad != nil || n == 0 || strings.Contains(one, "/") {
+			d.addresses = nil
+			break
+		}
+		d.addresses = append(d.addresses, one)
+	}
+	if len(d.addresses) == 0 {
+		return engine.Invalid("address", "is %.255q, want host:port, several of those with commas between, or unix:PATH", address)
+	}
+	return nil
+}
+
+func (d *dialer) secure(opts *Options, cfg *client.Config) (err error) {
+	if opts.Token != "" {
+		token, err := auth.ParseToken(opts.Token)
+		if err != nil {
+			return engine.Invalid("Options.Token", "%v", err)
+		}
+		if d.socket == "" { // it would go out unencrypted, to a server that does not ask for it
+			cfg.Name, cfg.Key, d.tls = token.Name, token.Key, token.ClientConfig()
+		}
+	}
+	switch {
+	case opts.TLS != nil && d.socket != "":
+		return engine.Invalid("Options.TLS", "is set, but a Unix socket has no TLS")
+	case opts.TLS != nil:
+		d.tls, err = onlyTLS13("Options.TLS", opts.TLS)
+	case d.tls == nil && d.socket == "":
+		return engine.Invalid("Options.Token", "is empty; make one from the server's secret with remote.NewToken or `bourse token`")
+	}
+	return err
+}
+
+func (d *dialer) targets(ctx context.Context) (all []client.Target, err error) {
+	if d.socket != "" {
+		return []client.Target{{Name: d.socket, Dial: d.dialSocket}}, nil
+	}
+	for _, address := range d.addresses {
+		host, port, _ := net.SplitHostPort(address)
+		hosts := []string{host}
+		if d.custom == nil && host != "" {
+			lookup, cancel := context.WithTimeout(ctx, lookupTimeout)
+			hosts, err = net.DefaultResolver.LookupHost(lookup, host)
+			cancel()
+		}
+		for _, one := range hosts {
+			address := net.JoinHostPort(one, port)
+			dial := func(ctx context.Context) (net.Conn, error) { return d.dialTLS(ctx, host, address) }
+			all = append(all, client.Target{Name: address, Dial: dial})
+		}
+	}
+	if len(all) > 0 {
+		return all, nil
+	}
+	return nil, err
+}
+
+const lookupTimeout = 5 * time.Second
+
+func (d *dialer) dial(ctx context.Context, network, address string) (conn net.Conn, err error) {
+	if d.custom == nil {
+		return new(net.Dialer).DialContext(ctx, network, address)
+	}
+	panicked := d.guard.Call("Options.Dialer", "", "", func() { conn, err = d.custom(ctx, network, address) })
+	return conn, cmp.Or(panicked, err)
+}
+
+func (d *dialer) dialSocket(ctx context.Context) (net.Conn, error) {
+	if d.custom != nil {
+		return d.dial(ctx, "unix", d.socket)
+	}
+	return dialSocket(ctx, d.socket)
+}
+
+func (d *dialer) dialTLS(ctx context.Context, host, address string) (net.Conn, error) {
+	raw, err := d.dial(ctx, "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	cfg := d.tls.Clone()
+	cfg.ServerName, cfg.DynamicRecordSizingDisabled = cmp.Or(cfg.ServerName, host), true
+	conn := tls.Client(raw, cfg)
+	panicked := d.guard.Call("a callback of Options.TLS", "", "", func() { err = conn.HandshakeContext(ctx) })
+	if err = cmp.Or(panicked, err); err == nil {
+		return conn, nil
+	}
+	_ = raw.Close()
+	if _, unverified := errors.AsType[*tls.CertificateVerificationError](err); unverified || errors.Is(err, auth.ErrOtherServer) {
+		return nil, fmt.Errorf("%w: %w", ErrDenied, err)
+	}
+	if _, plain := errors.AsType[tls.RecordHeaderError](err); plain {
+		return nil, errors.New("it is not a bourse server; is this the port of the web UI?")
+	}
+	return nil, err
+}

@@ -1,0 +1,23 @@
+// Package remote lets a process use a broker that runs in another process, through the same *bourse.Broker. Kinds, Work, Status, package
+// admin and traces work unchanged. It needs only the standard library, so a worker links no Raft library even if its servers are a cluster.
+//
+// Processes on one host share a directory, as they would an SQLite database:
+//
+//	b, err := remote.Share(ctx, bourse.Options{Dir: "data"})
+//
+// Across hosts, a process that has a broker serves it, and the others dial it with a token from NewToken:
+//
+//	srv, err := remote.NewServer(b, remote.ServerOptions{Secret: secret})
+//	go srv.Serve(listener)
+//
+//	b, err := remote.Dial(ctx, "jobs.internal:7001", remote.Options{Token: token})
+//
+// # When a connection or a server is lost
+//
+// Calls wait for a server until their context ends, and are sent again if necessary. A resent publish is stored once. A short interruption
+// affects nothing else. If the server restarts, the client moves to another node, or the interruption outlasts ServerOptions.Lease, the
+// client's session ends: the contexts of its running handlers are cancelled, their acks are refused, and their jobs are requeued. Work then
+// subscribes again, while a Subscription ends with ErrDisconnected.
+//
+// docs/remote.md describes deployment, permissions, limits, and the few differences from a broker in the same process.
+package remote

@@ -1,0 +1,15 @@
+package remote
+
+import "github.com/boursemq/bourse/remote/internal/protocol"
+
+// The errors that a broker in another process adds to those of package bourse. Test for them with errors.Is.
+var (
+	// ErrDisconnected means that the context of a call ended while there was no connection to a server, in which case the error matches
+	// ctx.Err() too, or that a subscription or handler has lost its session. The text says why. A call that may have taken effect also
+	// matches bourse.ErrUnknownOutcome.
+	ErrDisconnected = protocol.ErrDisconnected
+	// ErrDenied means that the client and the server do not accept each other's credentials, or that ServerOptions.Authorize has refused.
+	ErrDenied = protocol.ErrDenied
+	// ErrUnsupported means that the other side runs an earlier release, which lacks a call or an option. Upgrade it.
+	ErrUnsupported = protocol.ErrUnsupported
+)

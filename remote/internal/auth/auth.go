@@ -1,0 +1,169 @@
+// Package auth derives the identity of a server and the tokens of its clients from one secret. The derivations are part of the protocol,
+// and never change.
+//
+// The server's TLS key comes from the secret. A token holds the public half, which the client pins, and a key that is an HMAC of the
+// client's name. The client sends that key only after TLS has proved the server. Neither part leads back to the secret, so a client can
+// pose neither as the server nor as another client, and cannot join a cluster that uses the same secret.
+//
+// A token is tokenPrefix and then, in URL-safe base64:
+//
+//	server  32 bytes  Ed25519 public key
+//	key     32 bytes
+//	name    the rest, up to the checksum
+//	check   4 bytes   CRC-32 of all before it, which tells a mistyped token from a wrong one
+package auth
+
+import (
+	"crypto/ed25519"
+	"crypto/hkdf"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/base64"
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"math/big"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+)
+
+const (
+	minSecretBytes = 32
+	maxNameBytes   = 255
+	tokenPrefix    = "bourse1_"
+	byteOrderMark  = "\xef\xbb\xbf"
+	keyBytes       = sha256.Size
+)
+
+// ErrOtherServer means that the server's key is not the one in the token.
+var ErrOtherServer = errors.New("the server has another secret than the one that this token was made from")
+
+// Secret is what a server derives from its secret.
+type Secret struct {
+	server ed25519.PrivateKey
+	tokens []byte
+}
+
+// stripped drops white space and a byte order mark, which files, shells and editors add.
+func stripped(text string) []byte {
+	return slices.DeleteFunc([]byte(strings.TrimPrefix(text, byteOrderMark)), func(b byte) bool {
+		return strings.IndexByte(" \t\r\n", b) >= 0
+	})
+}
+
+// NewSecret returns an error if text cannot be a secret. The error never contains text.
+func NewSecret(text string) (*Secret, error) {
+	material := stripped(text)
+	size := len(text) // raw random bytes may contain white space
+	if utf8.ValidString(text) {
+		size = len(material)
+	}
+	switch {
+	case strings.HasPrefix(string(material), tokenPrefix):
+		return nil, errors.New("is a client's token, not the secret that tokens are made from")
+	case size < minSecretBytes: // a handshake allows offline guessing
+		return nil, fmt.Errorf("has %d bytes, and needs at least %d random ones; make one with `bourse secret`", size, minSecretBytes)
+	}
+	derived, err := hkdf.Key(sha256.New, material, nil, "bourse remote secret 1", ed25519.SeedSize+keyBytes)
+	if err != nil {
+		return nil, err
+	}
+	return &Secret{ed25519.NewKeyFromSeed(derived[:ed25519.SeedSize]), derived[ed25519.SeedSize:]}, nil
+}
+
+func (s *Secret) public() ed25519.PublicKey { return ed25519.PublicKey(s.server[ed25519.SeedSize:]) }
+
+func (s *Secret) keyOf(name string) []byte {
+	mac := hmac.New(sha256.New, s.tokens)
+	mac.Write([]byte(name))
+	return mac.Sum(nil)
+}
+
+// Accepts reports whether key is from the token of that name.
+func (s *Secret) Accepts(name string, key []byte) bool { return hmac.Equal(s.keyOf(name), key) }
+
+// CheckName returns why name cannot be the name of a client.
+func CheckName(name string) error {
+	if name == "" || len(name) > maxNameBytes || !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) {
+		return fmt.Errorf("is %.64q, want 1 to %d bytes of text without control characters", name, maxNameBytes)
+	}
+	return nil
+}
+
+// Token returns the token of a client.
+func (s *Secret) Token(name string) string {
+	b := slices.Concat(s.public(), s.keyOf(name), []byte(name))
+	return tokenPrefix + base64.RawURLEncoding.EncodeToString(binary.LittleEndian.AppendUint32(b, crc32.ChecksumIEEE(b)))
+}
+
+// Token is a client's credential.
+type Token struct {
+	Name   string
+	Key    []byte
+	server ed25519.PublicKey
+}
+
+// ParseToken reads what Secret.Token returned. The error never contains text.
+func ParseToken(text string) (*Token, error) {
+	encoded, ok := strings.CutPrefix(string(stripped(text)), tokenPrefix)
+	if !ok {
+		return nil, fmt.Errorf("does not begin with %q; make a token from the secret with remote.NewToken or `bourse token`", tokenPrefix)
+	}
+	b, err := base64.RawURLEncoding.DecodeString(encoded)
+	const keys = ed25519.PublicKeySize + keyBytes
+	end := len(b) - crc32.Size
+	if err != nil || end <= keys || crc32.ChecksumIEEE(b[:end]) != binary.LittleEndian.Uint32(b[end:]) {
+		return nil, errors.New("is truncated or mistyped; copy it again")
+	}
+	return &Token{Name: string(b[keys:end]), Key: b[ed25519.PublicKeySize:keys], server: b[:ed25519.PublicKeySize]}, nil
+}
+
+// protocolOf names a key in ALPN, so that a server with two secrets presents the one that the client expects.
+func protocolOf(server ed25519.PublicKey) string { return "bourse-" + hex.EncodeToString(server[:8]) }
+
+// ServerConfig returns the TLS settings of a server with these secrets. Certificates carry no names or meaningful dates: clients pin the
+// key, so a wrong clock or a new address cannot lock them out.
+func ServerConfig(secrets []*Secret) (*tls.Config, error) {
+	var certificates []tls.Certificate
+	for _, s := range secrets {
+		template := &x509.Certificate{
+			SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "bourse server"},
+			NotBefore: time.Unix(0, 0), NotAfter: time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC),
+		}
+		der, err := x509.CreateCertificate(rand.Reader, template, template, s.public(), s.server)
+		if err != nil {
+			return nil, err
+		}
+		certificates = append(certificates, tls.Certificate{Certificate: [][]byte{der}, PrivateKey: s.server})
+	}
+	return &tls.Config{
+		MinVersion: tls.VersionTLS13, SessionTicketsDisabled: true,
+		GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+			i := slices.IndexFunc(secrets, func(s *Secret) bool { return slices.Contains(hello.SupportedProtos, protocolOf(s.public())) })
+			return &certificates[max(i, 0)], nil
+		},
+	}, nil
+}
+
+// ClientConfig returns TLS settings that accept only the server of t.
+func (t *Token) ClientConfig() *tls.Config {
+	return &tls.Config{
+		MinVersion: tls.VersionTLS13, NextProtos: []string{protocolOf(t.server)},
+		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection pins the key instead
+		VerifyConnection: func(state tls.ConnectionState) error {
+			if !t.server.Equal(state.PeerCertificates[0].PublicKey) {
+				return ErrOtherServer
+			}
+			return nil
+		},
+	}
+}

@@ -1,0 +1,217 @@
+package client
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
+	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+// buffer holds the deliveries that have arrived and are not read yet. Delivery.Ref is the size of its frame.
+type buffer struct {
+	waiting  []backend.Delivery // waiting[first:] are not taken
+	first    int
+	contents map[deliveryKey][]byte // the rest of the frame, which the goroutine that reads it decodes
+	freed    int64                  // bytes that have left waiting, of which the server does not know yet
+	halted   bool                   // Stop has emptied the buffer for good
+	recall   func() bool            // stops the timer of recallOverdue; nil: none is set
+}
+
+// deliveryKey is a ticket without its slot, which events do not carry.
+type deliveryKey struct {
+	tag     uint64
+	overlay bool
+}
+
+func keyOf(t backend.Ticket) deliveryKey { return deliveryKey{t.Tag, t.Overlay} }
+
+func (d *consumer) arrive(r *wire.Reader, bytes int) {
+	got := backend.Delivery{Ref: engine.Ref(bytes)}
+	protocol.DecodeDelivery(r, &got)
+	content := r.Rest()
+	if got.Overlay {
+		d.notify(protocol.Event{What: backend.OverlayAttached, Ticket: backend.Ticket{Overlay: true}})
+	}
+	d.mu.Lock()
+	if d.ended != nil || r.Err() != nil {
+		d.mu.Unlock()
+		return
+	}
+	if d.first > 0 && len(d.waiting) == cap(d.waiting) {
+		d.waiting, d.first = d.waiting[:copy(d.waiting, d.waiting[d.first:])], 0
+	}
+	d.waiting, d.contents[keyOf(got.Ticket)] = append(d.waiting, got), content
+	wake := len(d.waiting)-d.first == 1
+	if d.recall == nil && !d.credit { // a pool leaves nothing in the buffer
+		d.setRecallLocked(got.Recall)
+	}
+	d.mu.Unlock()
+	if wake {
+		d.listener.Wake()
+	}
+}
+
+// freeLocked notes that a delivery has left the buffer, and lets the server send more.
+func (d *consumer) freeLocked(got *backend.Delivery) {
+	if d.freed, got.Ref = d.freed+int64(got.Ref), 0; d.freed >= protocol.ConsumerWindow/4 {
+		d.commandLocked(protocol.Command{Op: protocol.OpTaken, Number: d.freed})
+		d.freed = 0
+	}
+}
+
+func (d *consumer) Take(dst []backend.Delivery, limit int) (_ []backend.Delivery, err error) {
+	d.mu.Lock()
+	if !d.credit {
+		if err = d.ended; err == nil && d.stopped != nil {
+			err = engine.ErrClosed
+		}
+	}
+	for ; err == nil && limit > 0 && d.first < len(d.waiting); limit-- {
+		d.freeLocked(&d.waiting[d.first])
+		dst = append(dst, d.waiting[d.first])
+		d.first++
+	}
+	more := d.first < len(d.waiting)
+	if !more {
+		d.waiting, d.first = d.waiting[:0], 0
+	}
+	d.mu.Unlock()
+	if more || err != nil {
+		d.listener.Wake() // for another goroutine
+	}
+	return dst, err
+}
+
+func (d *consumer) Peek() (first backend.Delivery, ok bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if ok = d.first < len(d.waiting); ok {
+		first = d.waiting[d.first]
+	}
+	return first, ok
+}
+
+func (d *consumer) Read(got *backend.Delivery, _ *payload.Slab, m *machine.Message) (backend.Details, error) {
+	key := keyOf(got.Ticket)
+	d.mu.Lock()
+	frame, ok := d.contents[key]
+	delete(d.contents, key)
+	ended := d.ended
+	if !got.Overlay {
+		d.lastRead = max(d.lastRead, got.Tag)
+	}
+	if !ok && !d.pulled { // it was withdrawn, and nobody else will end its hold on a message group
+		d.commandLocked(protocol.Command{Op: protocol.OpAbandon, Settlement: backend.Settlement{Ticket: got.Ticket}})
+	}
+	d.mu.Unlock()
+	if !ok || d.s.expired() {
+		return backend.Details{}, cmp.Or(ended, backend.ErrStaleDelivery)
+	}
+	tag, content, err := protocol.DecodeContent(frame, m)
+	if err != nil {
+		content.Err = errtext.Errorf("%w: the server has sent a malformed delivery", backend.ErrUnreadable)
+	}
+	if content.Err != nil {
+		d.forsake(got.Ticket)
+		d.listener.Notify(backend.Discarding, got.Ticket)
+		return backend.Details{}, content.Err
+	}
+	if tag != got.Tag || got.Overlay {
+		d.noteTag(key, tag)
+	}
+	return backend.Details{Queue: d.info.Queue.WholeName(), Tag: tag, Deaths: content.Deaths}, nil
+}
+
+func (d *consumer) PutBack(ds []backend.Delivery) {
+	d.mu.Lock()
+	ds = slices.DeleteFunc(ds, func(got backend.Delivery) bool { return d.contents[keyOf(got.Ticket)] == nil })
+	if d.waiting, d.first = slices.Concat(ds, d.waiting[d.first:]), 0; d.halted {
+		d.releaseLocked(func(*backend.Delivery) bool { return true })
+	}
+	d.mu.Unlock()
+	d.listener.Wake()
+}
+
+// removeLocked takes the waiting deliveries that match out of the buffer, and returns their tickets.
+func (d *consumer) removeLocked(match func(*backend.Delivery) bool) (removed []backend.Ticket) {
+	rest := slices.DeleteFunc(d.waiting[d.first:], func(got backend.Delivery) bool {
+		if !match(&got) {
+			return false
+		}
+		removed = append(removed, got.Ticket)
+		delete(d.contents, keyOf(got.Ticket))
+		d.freeLocked(&got)
+		return true
+	})
+	d.waiting = d.waiting[:d.first+len(rest)]
+	return removed
+}
+
+// releaseLocked requeues the waiting deliveries that match, without a failure.
+func (d *consumer) releaseLocked(match func(*backend.Delivery) bool) {
+	release := backend.Settlement{Verdict: machine.VerdictRelease}
+	if d.credit {
+		release.Pause = machine.NotStarted
+	}
+	for _, release.Ticket = range d.removeLocked(match) {
+		d.commandLocked(protocol.Command{Op: protocol.OpSettle, Settlement: release})
+	}
+}
+
+func (d *consumer) GiveBack() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.commandLocked(protocol.Command{Op: protocol.OpGiveBack})
+	d.releaseLocked(func(got *backend.Delivery) bool { return !got.Overlay })
+}
+
+func (d *consumer) dropBufferLocked() {
+	d.waiting, d.first = nil, 0
+	if clear(d.contents); d.recall != nil {
+		d.recall()
+	}
+}
+
+func (d *consumer) setRecallLocked(at machine.Instant) {
+	clock := d.s.c.Clock
+	d.recall = clock.AfterFunc(time.Duration(min(at, machine.Never-1)-clock.Now()), d.recallOverdue)
+}
+
+// recallOverdue requeues the whole buffer if a delivery has waited there for most of its ack deadline, as package replica does. Nobody has
+// seen these messages, so they must not count a failure.
+func (d *consumer) recallOverdue() {
+	now := d.s.c.Clock.Now()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	next := machine.Never
+	for _, got := range d.waiting[d.first:] {
+		next = min(next, got.Recall)
+	}
+	if d.recall = nil; next <= now {
+		d.releaseLocked(func(*backend.Delivery) bool { return true })
+	} else if next != machine.Never {
+		d.setRecallLocked(next)
+	}
+}
+
+func (d *consumer) ExtendWaiting(by time.Duration, limit machine.Instant) {
+	until := d.s.c.Clock.Now() + machine.Instant(by)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for i := d.first; i < len(d.waiting); i++ {
+		if got := &d.waiting[i]; got.Deadline <= limit {
+			got.Deadline, got.Recall = until, until-machine.Instant(by/3)
+			d.commandLocked(protocol.Command{Op: protocol.OpExtend, Settlement: backend.Settlement{Ticket: got.Ticket, Pause: by}})
+		}
+	}
+	if !d.credit && d.first < len(d.waiting) { // the server holds deliveries back only while this buffer is full
+		d.commandLocked(protocol.Command{Op: protocol.OpExtendWaiting, Settlement: backend.Settlement{Pause: by}, Number: int64(limit)})
+	}
+}

@@ -1,0 +1,249 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"io"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+// Purge may run twice, which equals one purge at the later time. Only its count is then too low.
+func (c *Client) Purge(ctx context.Context, queue string) (int, error) {
+	return change(ctx, c, protocol.Purge, protocol.Queue{Queue: queue})
+}
+
+func (c *Client) Pause(ctx context.Context, queue string, paused bool) error {
+	return errorOf(change(ctx, c, protocol.Pause, protocol.Pausing{Queue: queue, Paused: paused}))
+}
+
+func (c *Client) Declare(ctx context.Context, ds []machine.Declaration) error {
+	return errorOf(change(ctx, c, protocol.Declare, protocol.Declarations{All: ds}))
+}
+
+func (c *Client) Check(ds []machine.Declaration) error {
+	return errorOf(query(context.Background(), c, protocol.Check, protocol.Declarations{All: ds}))
+}
+
+func (c *Client) Update(ctx context.Context, d machine.Declaration) error {
+	return errorOf(change(ctx, c, protocol.Update, protocol.Declarations{All: []machine.Declaration{d}}))
+}
+
+func (c *Client) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds []machine.Declaration) (machine.Reconciled, error) {
+	return change(ctx, c, protocol.Reconcile, protocol.Reconciling{All: ds, Options: opts})
+}
+
+func (c *Client) Delete(ctx context.Context, only machine.RemoveOnly, ds []machine.Declaration) error {
+	for i, d := range ds {
+		ds[i] = machine.Identity(d) // its other fields are not validated, and may have no encoding
+	}
+	return errorOf(change(ctx, c, protocol.Delete, protocol.Deleting{All: ds, Only: only}))
+}
+
+func (c *Client) Change(ctx context.Context, l backend.Locator, what backend.Change) error {
+	return errorOf(change(ctx, c, protocol.Change, protocol.Changing{Locator: l, Change: what}))
+}
+
+func (c *Client) Replace(ctx context.Context, rev backend.Revision) (bool, error) {
+	m := &rev.Message
+	if err := m.Check(int(c.maxBodyBytes.Load()), c.Clock); err != nil {
+		return false, err
+	}
+	content := machine.Message{Body: m.Body, Headers: m.Headers, Timestamp: m.Timestamp}
+	r := newCall(protocol.Replace, protocol.Replacing{Locator: rev.Locator, Ref: rev.Ref, Message: content})
+	replaced, err := exchange[bool](ctx, c, r, nil)
+	if err == nil && !replaced && !r.doubted.IsZero() { // the change may be this one, which the caller would then apply twice
+		err = backend.HalfDone(protocol.ErrDisconnected)
+	}
+	return replaced, err
+}
+
+func (c *Client) Replay(ctx context.Context, moves []backend.Revision) ([]backend.ReplayOutcome, error) {
+	var a protocol.Replaying
+	for i := range moves {
+		a.Moves = append(a.Moves, moves[i].Locator)
+	}
+	got, err := change(ctx, c, protocol.Replay, a)
+	outcomes := make([]backend.ReplayOutcome, len(moves))
+	copy(outcomes, got)
+	return outcomes, err
+}
+
+func (c *Client) Compact(ctx context.Context) error {
+	return errorOf(change(ctx, c, protocol.Compact, protocol.None{}))
+}
+
+func (c *Client) Disconnect(ctx context.Context, client string) error {
+	if c.servers.Disconnect(client) {
+		return nil
+	}
+	return errorOf(change(ctx, c, protocol.Disconnect, protocol.Client{ID: client}))
+}
+
+// Backup starts again in a new session only if it has written nothing yet.
+func (c *Client) Backup(ctx context.Context, w io.Writer) error {
+	return c.inSession(ctx, func(s *session) (again bool, err error) {
+		a := protocol.BackupPiece{Backup: c.consumerIDs.Add(1), First: true}
+		for ; ; a.First = false {
+			piece, err := ask(ctx, s, protocol.Backup, a)
+			if err == nil && len(piece) == 0 {
+				return false, nil
+			} else if err == nil {
+				a.First = false
+				_, err = w.Write(piece)
+			}
+			if err != nil {
+				post(s, protocol.Backup, protocol.BackupPiece{Backup: a.Backup, Abort: true})
+				return a.First, err
+			}
+		}
+	})
+}
+
+// inSession calls f with the current session, waiting for one if necessary. It repeats that if the session is lost and f allows it.
+func (c *Client) inSession(ctx context.Context, f func(*session) (again bool, err error)) error {
+	for {
+		if err := c.Await(ctx, false); err != nil {
+			return err
+		}
+		if s := c.current(); s != nil {
+			again, err := f(s)
+			if _, lost := errors.AsType[lostError](err); !lost || !again {
+				return err
+			}
+		}
+	}
+}
+
+// ask makes a call that only s can answer, and whose effects end with s.
+func ask[A, R any](ctx context.Context, s *session, call protocol.Call[A, R], args A) (R, error) {
+	r := newCall(call, args)
+	r.bound, r.query = s, true
+	return exchange[R](ctx, s.c, r, nil)
+}
+
+// post is ask in the background.
+func post[A, R any](s *session, call protocol.Call[A, R], args A) {
+	go func() { _, _ = ask(context.Background(), s, call, args) }() // ends with the session at the latest
+}
+
+func (c *Client) Resolve(ctx context.Context, queue string, check bool) ([]string, error) {
+	return query(ctx, c, protocol.Resolve, protocol.Resolving{Queue: queue, Check: check})
+}
+
+func (c *Client) FindInbox(queue string) (machine.QueueID, int, error) {
+	in, err := query(context.Background(), c, protocol.FindInbox, protocol.Queue{Queue: queue})
+	return in.First, in.Count, err
+}
+
+func (c *Client) Browse(ctx context.Context, r backend.BrowseRequest, page []backend.Browsed) ([]backend.Browsed, backend.Cursor, error) {
+	got, err := query(ctx, c, protocol.Browse, r)
+	return append(page, got.Messages...), got.Next, err
+}
+
+func (c *Client) Peek(ctx context.Context, l backend.Locator) (backend.Browsed, error) {
+	return query(ctx, c, protocol.Peek, l)
+}
+
+func (c *Client) Mark(ctx context.Context, queue string) (backend.Mark, error) {
+	return query(ctx, c, protocol.Mark, protocol.Queue{Queue: queue})
+}
+
+func (c *Client) Arrivals(ctx context.Context, queue, after string, limit int) (backend.Arrivals, error) {
+	return query(ctx, c, protocol.Arrivals, protocol.Following{Queue: queue, After: after, Limit: limit})
+}
+
+func (c *Client) Track(ctx context.Context, queue, id string, durable bool) (backend.Tracked, error) {
+	return query(ctx, c, protocol.Track, protocol.Tracking{Queue: queue, ID: id, Durable: durable})
+}
+
+// glanceTimeout is how long the calls without a context and without an error wait for a server.
+const glanceTimeout = 5 * time.Second
+
+// glance is query for such a call. The time counts from the loss of the connection, so that a page of several calls waits only once.
+func glance[A, R any](c *Client, call protocol.Call[A, R], args A) (R, bool) {
+	deadline := time.Now()
+	c.mu.Lock()
+	if c.trouble != nil {
+		deadline = c.since
+	}
+	c.mu.Unlock()
+	ctx, cancel := context.WithDeadline(context.Background(), deadline.Add(glanceTimeout))
+	defer cancel()
+	result, err := query(ctx, c, call, args)
+	return result, err == nil
+}
+
+func (c *Client) Stats() backend.Stats {
+	stats, _ := glance(c, protocol.Stats, protocol.None{})
+	stats.Clients = append(stats.Clients, c.servers.Clients()...)
+	return stats
+}
+
+func (c *Client) QueueStats(queue string) (backend.QueueStats, bool) {
+	if stats, _ := glance(c, protocol.QueueStats, protocol.Queue{Queue: queue}); stats != nil {
+		return *stats, true
+	}
+	return backend.QueueStats{}, false
+}
+
+func (c *Client) Activity(queues []string) backend.Activity {
+	a, _ := glance(c, protocol.Activity, protocol.Queues{Queues: queues})
+	return a
+}
+
+func (c *Client) Consumers(queue string) []machine.ConsumerStats {
+	all, _ := glance(c, protocol.Consumers, protocol.Queue{Queue: queue})
+	return all
+}
+
+// topologyCache is the topology that a server last sent. It is fetched on demand: pushing each change would cost every client its size.
+type topologyCache struct {
+	last  atomic.Pointer[knownTopology]
+	stale atomic.Bool // a consumer has heard of a change
+}
+
+type knownTopology struct {
+	*machine.Topology
+	version string
+}
+
+// ownSession owns the exclusive queues of this client, in its copy of the topology.
+const ownSession = ^machine.SessionID(0)
+
+func (c *Client) Topology() (*machine.Topology, machine.SessionID) {
+	known := c.known()
+	u, _ := glance(c, protocol.Topology, protocol.TopologyQuery{Have: known.version})
+	if u.Encoded != nil {
+		t, err := machine.DecodeTopology(u.Encoded)
+		if err != nil {
+			c.Log.Error("the server's declarations cannot be read; upgrade this client", "err", errtext.Unnamed(err.Error()))
+			return known.Topology, ownSession
+		}
+		known = &knownTopology{t, u.Version}
+		c.topology.last.Store(known)
+	}
+	if len(u.Own) > 0 {
+		return known.OwnedBy(ownSession, u.Own), ownSession
+	}
+	return known.Topology, ownSession
+}
+
+func (c *Client) known() *knownTopology {
+	if c.topology.last.Load() == nil {
+		c.topology.last.CompareAndSwap(nil, &knownTopology{Topology: machine.NewTopology(machine.TopologyLimits{})})
+	}
+	return c.topology.last.Load()
+}
+
+func (c *Client) Known() *machine.Topology {
+	if c.topology.stale.Load() && c.topology.stale.Swap(false) {
+		go c.Topology() // ends within glanceTimeout
+	}
+	return c.known().Topology
+}

@@ -1,0 +1,175 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/guard"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+// Target is one server.
+type Target struct {
+	Name string
+	Dial func(context.Context) (net.Conn, error) // including TLS
+}
+
+// Config says how a Client finds its servers.
+type Config struct {
+	Targets    func(context.Context) ([]Target, error) // called for each attempt, since names may resolve differently
+	Name       string
+	Key        []byte
+	MaxBackoff time.Duration
+	Clock      *clock.Keeper
+	Log        *slog.Logger
+
+	// Unreachable, if set, is called when no server has answered. An error fails all calls until a later attempt succeeds.
+	Unreachable func(context.Context) (retryNow bool, err error)
+	// Closed, if set, is the last step of Close.
+	Closed func() error
+}
+
+// Client implements backend.Backend.
+type Client struct {
+	Config  // fixed, like all fields before maxBodyBytes
+	guard   guard.Guard
+	ctx     context.Context // ends when Close gives up
+	cancel  context.CancelFunc
+	closing chan struct{} // closed under mu when Close begins
+	running sync.WaitGroup
+	servers backend.Servers
+
+	maxBodyBytes atomic.Int64 // of the last server
+	consumerIDs  atomic.Uint64
+	topology     topologyCache
+
+	mu        sync.Mutex
+	session   *session // nil: there is none
+	replaces  string   // the secret of the last session, if its server may still have it
+	trouble   error    // why there is no connection; nil while there is one
+	since     time.Time
+	refusal   error         // trouble that waiting will not cure
+	changed   chan struct{} // closed and replaced when one of the fields above changes
+	lastID    uint64
+	requests  map[uint64]*request
+	budgets   [2]protocol.Budget // by request.class
+	room      chan struct{}      // closed when a budget falls; nil if nothing waits for that
+	sender    *sender
+	announced bool // the log says that there is trouble
+}
+
+var errNotYet = errors.New("no attempt has ended yet")
+
+// New returns a client that connects in the background.
+func New(cfg Config) *Client {
+	c := &Client{
+		Config: cfg, guard: guard.Guard{Log: cfg.Log}, closing: make(chan struct{}), changed: make(chan struct{}),
+		trouble: errNotYet, since: time.Now(), requests: map[uint64]*request{},
+	}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.maxBodyBytes.Store(machine.MaxBodyBytes)
+	c.running.Go(c.run) // ends with Close
+	return c
+}
+
+func (c *Client) changeLocked() {
+	close(c.changed)
+	c.changed = make(chan struct{})
+}
+
+// Await returns nil when the client is connected, or with firstAttempt when an attempt has found no server. Otherwise it returns the
+// refusal of a server, or when ctx ends why there is no connection.
+func (c *Client) Await(ctx context.Context, firstAttempt bool) error {
+	ctx = c.guard.Shield(ctx)
+	for {
+		c.mu.Lock()
+		trouble, refusal, changed := c.trouble, c.refusal, c.changed
+		c.mu.Unlock()
+		if refusal != nil || trouble == nil || firstAttempt && !errors.Is(trouble, errNotYet) {
+			return refusal
+		}
+		select {
+		case <-changed:
+		case <-c.closing:
+			return engine.ErrClosed
+		case <-ctx.Done():
+			return disconnected(trouble, ctx.Err())
+		}
+	}
+}
+
+// disconnected is the error of a call that has waited for a connection until its context ended.
+func disconnected(trouble, why error) error {
+	return errtext.Errorf("%w (%s): %w", protocol.ErrDisconnected, errtext.Unnamed(trouble.Error()), why)
+}
+
+func (c *Client) isClosing() bool {
+	select {
+	case <-c.closing:
+		return true
+	default:
+		return false
+	}
+}
+
+// Health is live whatever the server's state, since restarting this process would not help.
+func (c *Client) Health() backend.Health {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	h := backend.Health{Live: true, SafeToStop: true}
+	switch s := c.session; {
+	case c.trouble != nil:
+		h.WhyNotReady = "not connected to a server: " + errtext.Unnamed(c.trouble.Error())
+	case !s.health.Ready:
+		h.WhyNotReady = "the server is not ready: " + s.health.WhyNotReady
+	default:
+		h.Ready = true
+	}
+	return h
+}
+
+func (*Client) HandOver() {}
+
+func (*Client) Traits() backend.Traits { return backend.Traits{Waits: true, Resumes: true} }
+
+func (c *Client) Servers() *backend.Servers { return &c.servers }
+
+// closeTimeout is how long Close tries to complete the accepted publishes.
+const closeTimeout = 5 * time.Second
+
+func (c *Client) Close() error {
+	c.mu.Lock()
+	close(c.closing)
+	s := c.session
+	failed := c.removeLocked(func(r *request) bool { return r.class == calling && !r.sent })
+	c.mu.Unlock()
+	fail(failed, engine.ErrClosed)
+	if s != nil {
+		s.endConsumers(engine.ErrClosed) // first, so that every accepted ack precedes the bye
+		s.bye()
+	}
+	giveUp := time.AfterFunc(closeTimeout, c.cancel)
+	c.running.Wait()
+	giveUp.Stop()
+	c.cancel()
+	c.mu.Lock()
+	failed, trouble := c.removeLocked(func(*request) bool { return true }), c.trouble
+	c.mu.Unlock()
+	if len(failed) > 0 {
+		fail(failed, disconnected(trouble, engine.ErrClosed))
+	}
+	if c.Closed != nil {
+		return c.Closed()
+	}
+	return nil
+}

@@ -1,0 +1,262 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/remote/internal/link"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+const (
+	// attemptTimeout bounds dialling and the handshake with one server, so that a dead host does not keep the client from the others.
+	attemptTimeout = 4 * time.Second
+	firstBackoff   = 2 * time.Millisecond
+)
+
+// connection is one whose handshake has succeeded.
+type connection struct {
+	net.Conn
+	target  string
+	others  bool // there are other servers
+	sent    time.Time
+	welcome protocol.Welcome
+}
+
+// hangUp closes the connection without waiting to write a TLS alert.
+func hangUp(conn net.Conn) {
+	if secured, ok := conn.(interface{ NetConn() net.Conn }); ok {
+		conn = secured.NetConn()
+	}
+	_ = conn.Close()
+}
+
+// run keeps the client connected until it is closed.
+func (c *Client) run() {
+	defer func() { c.drop(c.current(), ending{cause: errors.New("the client has closed")}) }()
+	var next *connection
+	for backoff := time.Duration(0); next != nil || c.needsServer(true); {
+		var err error
+		if next == nil {
+			next, err = c.connect()
+		}
+		if err == nil {
+			began := time.Now()
+			if next = c.use(next); time.Since(began) > c.MaxBackoff {
+				backoff = 0 // else a server that ends each session at once would be hammered
+			}
+		} else if c.ctx.Err() != nil || c.failed(err) {
+			continue
+		} else if !c.needsServer(false) {
+			return
+		}
+		if backoff > 0 && next == nil {
+			c.sleep(backoff/2 + rand.N(backoff/2)) //nolint:gosec // jitter, so that clients do not all return at once
+		}
+		backoff = min(max(2*backoff, firstBackoff), c.MaxBackoff)
+	}
+}
+
+func (c *Client) sleep(d time.Duration) {
+	closing := c.closing
+	if c.isClosing() {
+		closing = nil
+	}
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-closing:
+	case <-c.ctx.Done():
+	}
+}
+
+// needsServer is false once the client is closing and has nothing left to send. With resume, the last acks of a session count.
+func (c *Client) needsServer(resume bool) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.ctx.Err() == nil && (!c.isClosing() || c.budgets[publishing].Count > 0 || resume && c.session != nil)
+}
+
+func (c *Client) current() *session {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.session
+}
+
+// refused marks the error of an attempt that another attempt would get too.
+type refused struct{ error }
+
+func (r refused) Unwrap() error { return r.error }
+
+// failed records that no server has accepted the client, and reports whether to try again at once.
+func (c *Client) failed(err error) (retryNow bool) {
+	_, permanent := errors.AsType[refused](err)
+	if !permanent && c.Unreachable != nil {
+		retry, fatal := c.Unreachable(c.ctx)
+		if retry {
+			return true
+		}
+		err, permanent = cmp.Or(fatal, err), fatal != nil && c.ctx.Err() == nil
+	}
+	var failed []*request
+	if permanent {
+		c.drop(c.current(), ending{cause: err})
+	}
+	c.mu.Lock()
+	// A shared directory has no server for a moment whenever its owner changes.
+	announce := !c.announced && (permanent || c.Unreachable == nil || time.Since(c.since) > time.Second)
+	c.announced = c.announced || announce
+	if c.trouble, c.refusal = err, nil; permanent {
+		c.refusal, failed = err, c.removeLocked(func(*request) bool { return true })
+	}
+	c.changeLocked()
+	c.mu.Unlock()
+	if fail(failed, err); announce {
+		c.Log.Warn("there is no connection to a server; the client keeps trying", "err", err)
+	}
+	return false
+}
+
+// connect tries each server once: first that of the session, and those that are ready before those that are not.
+func (c *Client) connect() (*connection, error) {
+	ctx, cancel := c.attemptContext()
+	defer cancel()
+	targets, err := c.Targets(ctx)
+	if err != nil {
+		return nil, err
+	}
+	rand.Shuffle(len(targets), func(i, j int) { targets[i], targets[j] = targets[j], targets[i] })
+	s := c.current()
+	if i := slices.IndexFunc(targets, func(t Target) bool { return s != nil && t.Name == s.target }); i > 0 {
+		targets[0], targets[i] = targets[i], targets[0]
+	}
+	several, answered, refusals := len(targets) > 1, []Target(nil), 0
+	var errs []error
+	for _, t := range targets {
+		conn, reached, err := c.attempt(ctx, t, several, true)
+		switch {
+		case err == nil:
+			conn.others = several
+			return conn, nil
+		case errors.Is(err, protocol.ErrDenied), errors.Is(err, protocol.ErrUnsupported):
+			refusals++
+		case reached && several:
+			answered = append(answered, t)
+		}
+		errs = append(errs, err)
+	}
+	for _, t := range answered {
+		if conn, _, err := c.attempt(ctx, t, false, true); err == nil {
+			conn.others = true
+			return conn, nil
+		}
+	}
+	if err = errs[0]; several {
+		err = errtext.Wrap(strings.ReplaceAll(errors.Join(errs...).Error(), "\n", "; "), errors.Join(errs...))
+	}
+	if refusals == len(targets) {
+		return nil, refused{err}
+	}
+	return nil, err
+}
+
+// attemptContext ends when the client is closed and needs no server any more.
+func (c *Client) attemptContext() (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(c.ctx)
+	go func() { // ends with ctx
+		select {
+		case <-c.closing:
+			if !c.needsServer(true) {
+				cancel()
+			}
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, cancel
+}
+
+// elsewhere returns a connection to another server that is ready, or nil.
+func (c *Client) elsewhere(s *session) *connection {
+	ctx, cancel := context.WithTimeout(c.ctx, attemptTimeout)
+	defer cancel()
+	targets, _ := c.Targets(ctx)
+	for _, i := range rand.Perm(len(targets)) {
+		if t := targets[i]; t.Name != s.target {
+			if conn, _, err := c.attempt(ctx, t, true, false); err == nil {
+				conn.others = true
+				return conn
+			}
+		}
+	}
+	return nil
+}
+
+// attempt does the handshake with one server. reached is true if that has answered.
+func (c *Client) attempt(ctx context.Context, t Target, needsReady, resume bool) (_ *connection, reached bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	raw, err := t.Dial(ctx)
+	if err != nil {
+		return nil, false, errtext.Errorf("%s: %w", t.Name, err)
+	}
+	conn := &connection{Conn: raw, target: t.Name, sent: time.Now()}
+	stop := context.AfterFunc(ctx, func() { hangUp(raw) })
+	conn.welcome, err = greet(raw, c.hello(needsReady, resume))
+	if reached = err == nil; !stop() {
+		err = fmt.Errorf("no answer to the hello: %w", ctx.Err())
+	}
+	if err = cmp.Or(err, conn.welcome.Refusal); err != nil {
+		hangUp(raw)
+		return nil, reached, errtext.Errorf("%s: %w", t.Name, err)
+	}
+	return conn, true, nil
+}
+
+func (c *Client) hello(needsReady, resume bool) protocol.Hello {
+	h := protocol.Hello{
+		Version: protocol.Version, OldestVersion: protocol.Version, Name: c.Name, Key: c.Key, PID: os.Getpid(), NeedsReady: needsReady,
+	}
+	if h.Host, _ = os.Hostname(); len(os.Args) > 0 {
+		h.Program = filepath.Base(os.Args[0])
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if h.Replaces = c.replaces; c.session != nil && resume {
+		h.Resume, h.Received = c.session.secret, c.session.link.Received()
+	}
+	return h
+}
+
+func greet(conn net.Conn, hello protocol.Hello) (w protocol.Welcome, err error) {
+	if _, err := conn.Write(link.Finish(protocol.Append(link.AppendHeader(nil, protocol.FrameHello), hello), 0)); err != nil {
+		return w, err
+	}
+	kind, body, err := link.ReadOne(conn, protocol.MaxWelcomeBytes)
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" { // in TLS 1.3 this is how a certificate is refused
+		return w, fmt.Errorf("%w: %w", protocol.ErrDenied, err)
+	} else if err != nil {
+		return w, err
+	}
+	r := wire.NewReader(body)
+	w, err = protocol.Read[protocol.Welcome](&r)
+	switch {
+	case err != nil || kind != protocol.FrameWelcome || w.Refusal == nil && (w.Session == "" || w.Lease <= 0):
+		return w, errors.New("the answer is not that of a bourse server")
+	case w.Refusal == nil && w.Version != protocol.Version:
+		return w, errtext.Errorf("%w: the server needs protocol version %d, and this client has %d; upgrade the client",
+			protocol.ErrUnsupported, w.Version, protocol.Version)
+	}
+	return w, nil
+}

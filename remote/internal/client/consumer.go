@@ -1,0 +1,335 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+// consumer implements backend.Consumer. What a pool asks about its queue is answered from the last State, without a round trip.
+type consumer struct {
+	s        *session // fixed, like all fields before settings
+	id       uint64
+	listener backend.Listener
+	credit   bool // a pool controls the prefetch
+	pulled   bool // it holds the delivery of one Get, of which the server sends no events
+	done     chan struct{}
+	info     backend.ConsumerInfo // written before Attach returns
+
+	settings atomic.Pointer[machine.QueueDef]
+	epoch    atomic.Uint64
+	drained  atomic.Bool
+	once     sync.Once // of Close
+	err      error     // its result
+
+	mu sync.Mutex // guards below; held while a command is queued, so that none follows the close
+	buffer
+	ledger
+	backlogs   [2]backend.Backlog
+	hasOverlay bool
+	attached   bool          // the listener may hear of the end
+	ended, why error         // as in package replica: ended becomes ErrClosed with Close, and why is its first value
+	stopped    chan struct{} // nil until Stop
+}
+
+func (s *session) newConsumer(listener backend.Listener) *consumer {
+	d := &consumer{s: s, id: s.c.consumerIDs.Add(1), listener: listener, done: make(chan struct{})}
+	d.contents = map[deliveryKey][]byte{}
+	return d
+}
+
+func (s *session) find(id uint64) *consumer {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.consumers[id]
+}
+
+func (s *session) register(d *consumer) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ended == nil {
+		s.consumers[d.id] = d
+	}
+	return s.ended
+}
+
+func (s *session) unregister(d *consumer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.consumers, d.id)
+}
+
+// create makes the call that creates d at the server. If the caller has left when that succeeds, d is closed again.
+func create[A, R any](ctx context.Context, d *consumer, call protocol.Call[A, R], args A) (R, error) {
+	r := newCall(call, args)
+	r.bound, r.query = d.s, true
+	return exchange[R](ctx, d.s.c, r, func(err error) {
+		if err == nil {
+			_ = d.Close()
+		}
+	})
+}
+
+func (c *Client) Attach(ctx context.Context, queue string, opts backend.AttachOptions, to backend.Listener) (backend.Consumer, error) {
+	var d *consumer
+	err := c.inSession(ctx, func(s *session) (again bool, err error) {
+		d = s.newConsumer(to)
+		d.credit = opts.Credit != 0
+		if err = s.register(d); err == nil {
+			d.info, err = create(ctx, d, protocol.Attach, protocol.Attaching{Consumer: d.id, Queue: queue, Options: opts})
+		}
+		if err != nil {
+			s.unregister(d)
+		}
+		return true, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	d.settings.CompareAndSwap(nil, &d.info.Queue)
+	d.mu.Lock()
+	ended := d.ended
+	d.attached = true
+	d.mu.Unlock()
+	if ended != nil {
+		to.Ended(ended)
+	}
+	return d, nil
+}
+
+// Get does not register its consumer, which may never be settled. Check looks at the session instead.
+func (c *Client) Get(ctx context.Context, queue string) (_ backend.Consumer, got backend.Delivery, _ error) {
+	var d *consumer
+	var answer protocol.Got
+	err := c.inSession(ctx, func(s *session) (again bool, err error) {
+		d = s.newConsumer(backend.Signal(nil))
+		d.pulled = true
+		answer, err = create(ctx, d, protocol.Get, protocol.Getting{Consumer: d.id, Queue: queue})
+		return true, err
+	})
+	if err != nil {
+		return nil, got, err
+	}
+	r := wire.NewReader(answer.Delivery)
+	protocol.DecodeDelivery(&r, &got)
+	d.info, d.contents[keyOf(got.Ticket)] = answer.Info, r.Rest()
+	d.settings.Store(&answer.Settings)
+	return d, got, r.Err()
+}
+
+func (d *consumer) Info() backend.ConsumerInfo { return d.info }
+
+func (d *consumer) Settings() machine.QueueDef { return *d.settings.Load() }
+
+func (d *consumer) AckDeadline() time.Duration { return d.settings.Load().AckDeadline }
+
+func (d *consumer) Epoch() uint64 { return d.epoch.Load() }
+
+func (d *consumer) Done() <-chan struct{} { return d.done }
+
+func (d *consumer) Err() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.why
+}
+
+func (d *consumer) endLocked(why error) {
+	if d.ended == nil {
+		d.why = why
+		close(d.done)
+	}
+	d.ended = why
+	d.dropBufferLocked()
+	for _, requeued := range d.requeues {
+		close(requeued)
+	}
+	d.requeues = nil
+}
+
+// end ends the consumer other than by its Close.
+func (d *consumer) end(why error) {
+	d.mu.Lock()
+	first := d.ended == nil
+	tell := first && d.attached
+	if first {
+		d.endLocked(why)
+	}
+	d.mu.Unlock()
+	if tell {
+		d.listener.Ended(why)
+	}
+	d.listener.Wake()
+}
+
+// commandLocked sends a command, unless the consumer has ended.
+func (d *consumer) commandLocked(cmd protocol.Command) {
+	if d.ended == nil {
+		cmd.Consumer = d.id
+		d.s.link.End(cmd.AppendTo(d.s.link.Begin(protocol.FrameCommand)))
+		d.s.flush()
+	}
+}
+
+func (d *consumer) command(cmd protocol.Command) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.commandLocked(cmd)
+}
+
+func (d *consumer) setState(s *protocol.State) {
+	d.epoch.Store(s.Epoch)
+	d.mu.Lock()
+	d.backlogs = s.Backlogs
+	d.mu.Unlock()
+	if s.Answered {
+		d.listener.Notify(backend.Answered, backend.Ticket{})
+		d.listener.Notify(backend.Answered, backend.Ticket{Overlay: true})
+	}
+	if !d.credit { // the epoch has changed
+		d.listener.Wake()
+	}
+}
+
+func (d *consumer) notify(e protocol.Event) {
+	d.mu.Lock()
+	tell := d.ended == nil
+	switch e.What { //nolint:exhaustive // the others only concern the listener
+	case backend.Withdrew:
+		tell = d.withdrawLocked(e.Ticket, e.Why) && tell
+	case backend.Aborted:
+		tell = d.abortLocked(e.Ticket) && tell
+	case backend.OverlayAttached:
+		tell, d.hasOverlay = tell && !d.hasOverlay, true
+	case protocol.Requeued:
+		tell = false
+		d.requeuedLocked(e.Ticket)
+	}
+	d.mu.Unlock()
+	if tell {
+		d.listener.Notify(e.What, e.Ticket)
+	}
+}
+
+func (d *consumer) Backlog(overlay bool) (b backend.Backlog, ok bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	b = d.backlogs[side(overlay)]
+	for _, waiting := range d.waiting[d.first:] {
+		if waiting.Overlay == overlay {
+			b.Buffered++
+		}
+	}
+	return b, d.ended == nil
+}
+
+func side(overlay bool) int {
+	if overlay {
+		return 1
+	}
+	return 0
+}
+
+func (d *consumer) SetPrefetch(_ context.Context, overlay bool, n int32, resend bool) {
+	s := backend.Settlement{Ticket: backend.Ticket{Overlay: overlay}, Sync: resend}
+	d.command(protocol.Command{Op: protocol.OpSetPrefetch, Settlement: s, Number: int64(n)})
+}
+
+func (d *consumer) StandAside(aside bool) error {
+	return errorOf(ask(context.Background(), d.s, protocol.StandAside, protocol.StandingAside{Consumer: d.id, Aside: aside}))
+}
+
+// Peers gives up soon, because a pool may hold a lock. Its answer only decides whether to hand messages to other consumers.
+func (d *consumer) Peers() (n int, room bool) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	peers, _ := ask(ctx, d.s, protocol.Peers, protocol.Consumer{Consumer: d.id})
+	return peers.Count, peers.Room
+}
+
+func (d *consumer) wait(ctx context.Context, call protocol.Call[protocol.Consumer, protocol.None]) error {
+	return errorOf(ask(ctx, d.s, call, protocol.Consumer{Consumer: d.id}))
+}
+
+func (d *consumer) CatchUp() { _ = d.wait(context.Background(), protocol.CatchUp) }
+
+func (d *consumer) AwaitSteps() { _ = d.wait(context.Background(), protocol.AwaitSteps) }
+
+func (d *consumer) Stop() <-chan struct{} {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.ended != nil && d.stopped == nil {
+		return chans.Closed
+	}
+	if d.stopped == nil {
+		stopped := make(chan struct{})
+		d.stopped = stopped
+		go func() { // ends with the session at the latest
+			defer close(stopped)
+			d.listener.Wake()
+			_ = d.wait(context.Background(), protocol.Stop) // no delivery follows the answer
+			d.mu.Lock()
+			d.halted = true
+			d.releaseLocked(func(*backend.Delivery) bool { return true })
+			d.mu.Unlock()
+		}()
+	}
+	return d.stopped
+}
+
+func (d *consumer) Drain(ctx context.Context) error {
+	if d.drained.Load() {
+		return nil
+	}
+	err := d.Err()
+	if err == nil {
+		if _, stopped := chans.Await(ctx, d.Stop()); !stopped {
+			return ctx.Err()
+		}
+		err = d.wait(ctx, protocol.Drain)
+	}
+	switch {
+	case err == nil || d.drained.Load():
+		d.drained.Store(true)
+		return nil
+	case ctx.Err() != nil:
+		return ctx.Err()
+	}
+	return cmp.Or(d.Err(), err)
+}
+
+func (d *consumer) Close() error { return d.close(false) }
+
+func (d *consumer) Lose() error { return d.close(true) }
+
+func (d *consumer) close(lost bool) error {
+	d.once.Do(func() {
+		d.mu.Lock()
+		stopped := d.stopped
+		d.mu.Unlock()
+		if stopped != nil {
+			<-stopped // so that its requeues come before the detach
+		}
+		d.mu.Lock()
+		before := d.ended
+		d.endLocked(engine.ErrClosed)
+		d.mu.Unlock()
+		d.listener.Wake()
+		d.s.unregister(d)
+		err := errorOf(ask(context.Background(), d.s, protocol.Close, protocol.Closing{Consumer: d.id, Lost: lost}))
+		if before == nil && !errors.Is(err, backend.ErrCutOff) && !errors.Is(err, engine.ErrClosed) &&
+			!errors.Is(err, backend.ErrStaleDelivery) { // in these cases the consumer has ended anyway
+			d.err = err
+		}
+	})
+	return d.err
+}

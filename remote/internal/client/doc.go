@@ -1,0 +1,20 @@
+// Package client is the backend whose queues are in another process. It keeps a session with one server at a time, and hides the loss of a
+// connection, a session or a server as far as that is safe:
+//
+//   - After a lost connection the session resumes, and nothing else notices (package link).
+//   - After a lost session, unanswered requests are sent again in order. A publish carries a stamp, so it is stored once. The other calls
+//     are idempotent, or report an unknown outcome.
+//   - Consumers end with their session, before the server can give their deliveries to others. Package pool then attaches new ones.
+//
+// Its goroutines are Client.run, which connects, and for each session a writer and the reader of its connection. The reader calls the
+// listeners of consumers, without a lock. The lock order is Client.mu or consumer.mu, and then the link's.
+//
+// Files:
+//   - client.go: the Client, its health, and closing it
+//   - connect.go: finding a server, and the handshake
+//   - session.go: the lease, incoming frames, and the end of a session
+//   - requests.go: sending, resending, cancelling and answering requests
+//   - publish.go: publishes and their stamps
+//   - calls.go: declarations, queries and maintenance
+//   - consumer.go, buffer.go, settle.go: the life of a consumer; its prefetched deliveries; acks and nacks
+package client

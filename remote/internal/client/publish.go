@@ -1,0 +1,201 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"sync/atomic"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+// sender issues stamps, and knows the oldest that is still unanswered. Client.mu guards it.
+type sender struct {
+	id       uint64
+	floor    uint64
+	answered []bool // for each sequence number from floor on
+}
+
+// stampLocked gives r n consecutive stamps, and returns the first with its generated id. A blocked publish holds the floor, and queues
+// remember all that is above it. So after half of the span the client continues as a new sender.
+func (c *Client) stampLocked(r *request, n int) machine.MessageID {
+	if c.sender == nil || len(c.sender.answered) > machine.MaxStampSpan/2 {
+		var id [8]byte
+		_, _ = rand.Read(id[:]) // it never fails
+		c.sender = &sender{id: binary.LittleEndian.Uint64(id[:]), floor: 1}
+	}
+	s := c.sender
+	r.sender, r.stamps, r.stamp = s, n, machine.Stamp{Sender: s.id, Seq: s.floor + uint64(len(s.answered)), Floor: s.floor}
+	s.answered = append(s.answered, make([]bool, n)...)
+	return machine.MessageID{Instance: s.id, Number: r.stamp.Seq, Stamp: &r.stamp}
+}
+
+func (r *request) releaseStamps() {
+	s := r.sender
+	if s == nil {
+		return
+	}
+	r.sender = nil
+	for i := range uint64(r.stamps) {
+		s.answered[r.stamp.Seq+i-s.floor] = true
+	}
+	for len(s.answered) > 0 && s.answered[0] {
+		s.floor, s.answered = s.floor+1, s.answered[1:]
+	}
+}
+
+// start validates the message of r and submits it. After an error r gets no outcome.
+func (c *Client) start(ctx context.Context, r *request) error {
+	m := &r.message
+	err := m.Check(int(c.maxBodyBytes.Load()), c.Clock)
+	if err == nil && len(m.Exchange) > route.MaxNameBytes {
+		err = engine.ErrNoExchange
+	}
+	if err = cmp.Or(err, ctx.Err()); err == nil {
+		r.class, r.payload = publishing, protocol.EncodeHeaders(m.Headers)
+		r.bytes = protocol.PublishBytes(m, r.payload)
+		err = c.submit(ctx, r)
+	}
+	if err != nil {
+		return backend.PublishError(m, err)
+	}
+	return nil
+}
+
+func (c *Client) Publish(ctx context.Context, m machine.Message) (machine.MessageID, error) {
+	ctx = c.guard.Shield(ctx)
+	w := make(waiter, 1)
+	r := &request{message: m, done: w}
+	if err := c.start(ctx, r); err != nil {
+		return machine.MessageID{}, err
+	}
+	got, known := await(ctx, c, w, r)
+	if !known {
+		got.err = c.unknownOutcome(ctx, &m)
+	}
+	return machine.MessageID{Instance: r.made.Instance, Number: r.made.Number}, got.err
+}
+
+func (c *Client) unknownOutcome(ctx context.Context, m *machine.Message) error {
+	return backend.PublishError(m, backend.HalfDone(c.explain(ctx.Err())))
+}
+
+// asyncPublish is the request and the outcome of a PublishAsync.
+type asyncPublish struct {
+	request
+	confirm backend.Confirm
+}
+
+func (p *asyncPublish) answered(_ *request, _ []byte, err error) {
+	p.message, p.payload = machine.Message{}, nil // the caller may keep the Confirm
+	p.confirm.Resolve(err)
+}
+
+func (c *Client) PublishAsync(ctx context.Context, m machine.Message) *backend.Confirm {
+	p := new(asyncPublish)
+	p.message, p.done = m, p
+	if err := c.start(c.guard.Shield(ctx), &p.request); err != nil {
+		p.answered(nil, nil, err)
+	}
+	return &p.confirm
+}
+
+// batchItem is one message of a PublishBatch.
+type batchItem struct {
+	request
+	outcome atomic.Pointer[error]
+	left    *atomic.Int64
+	all     chan struct{} // closed when left is 0
+}
+
+func (p *batchItem) answered(_ *request, _ []byte, err error) {
+	if p.outcome.Store(&err); p.left.Add(-1) == 0 {
+		close(p.all)
+	}
+}
+
+func (c *Client) PublishBatch(ctx context.Context, ms []machine.Message) []error {
+	ctx = c.guard.Shield(ctx)
+	items, started := make([]batchItem, len(ms)), make([]*request, 0, len(ms))
+	left, all := new(atomic.Int64), make(chan struct{})
+	left.Store(int64(len(ms)))
+	for i := range items {
+		p := &items[i]
+		p.message, p.done, p.left, p.all = ms[i], p, left, all
+		if err := c.start(ctx, &p.request); err != nil {
+			p.answered(nil, nil, err)
+		} else {
+			started = append(started, &p.request)
+		}
+	}
+	await(ctx, c, all, started...)
+	errs := make([]error, len(ms))
+	for i := range items {
+		if told := items[i].outcome.Load(); told != nil {
+			errs[i] = *told
+		} else {
+			errs[i] = c.unknownOutcome(ctx, &ms[i])
+		}
+	}
+	if cmp.Or(errs...) == nil {
+		return nil
+	}
+	return errs
+}
+
+func (c *Client) PublishAtomic(ctx context.Context, ms []machine.Message) error {
+	return c.RelayAtomic(ctx, ms, machine.MessageID{})
+}
+
+func (c *Client) RelayAtomic(ctx context.Context, ms []machine.Message, first machine.MessageID) error {
+	if _, err := backend.CheckAtomic(ms, int(c.maxBodyBytes.Load()), c.Clock); err != nil {
+		return err
+	}
+	r := &request{class: publishing, call: protocol.PublishAtomic.Name, made: first}
+	if first.Stamp == nil {
+		c.mu.Lock()
+		r.made = c.stampLocked(r, len(ms))
+		c.mu.Unlock()
+		defer func() {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			if r.id == 0 { // it was not submitted
+				r.releaseStamps()
+			}
+		}()
+	}
+	r.payload = protocol.Append(nil, protocol.Transaction{Messages: ms, First: r.made})
+	r.bytes = len(r.payload)
+	return errorOf(exchange[protocol.None](ctx, c, r, nil))
+}
+
+func (c *Client) CanRelay(ctx context.Context) (maxBodyBytes int, err error) {
+	err = c.Await(ctx, false)
+	return int(c.maxBodyBytes.Load()), err
+}
+
+// relayedPublish is the publish of a client of this process, which keeps its own stamp.
+type relayedPublish struct {
+	request
+	c  *Client
+	to backend.Outcome
+}
+
+func (p *relayedPublish) answered(_ *request, _ []byte, err error) { p.to.Published(err) }
+
+func (p *relayedPublish) Abandon(why error) { p.c.abandon(&p.request, why) }
+
+func (c *Client) Relay(ctx context.Context, m machine.Message, id machine.MessageID, done backend.Outcome) backend.Abandoner {
+	p := &relayedPublish{c: c, to: done}
+	p.message, p.done, p.stamp = m, p, *id.Stamp
+	p.made = machine.MessageID{Instance: id.Instance, Number: id.Number, Stamp: &p.stamp}
+	if err := c.start(ctx, &p.request); err != nil {
+		done.Published(err)
+	}
+	return p
+}

@@ -1,0 +1,323 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+// The values of request.class.
+const (
+	publishing = iota
+	calling
+)
+
+// request is a publish or a call that has no answer yet. Client.mu guards it while it is in Client.requests.
+type request struct {
+	id    uint64
+	class int
+	bytes int
+	done  outcome
+
+	call    string // "" for a publish
+	payload []byte // the arguments of a call, or the headers of a publish
+	query   bool   // the call changes nothing
+	bound   *session
+	message machine.Message
+	made    machine.MessageID // of a publish
+	stamp   machine.Stamp
+	sender  *sender // nil unless this client has made the stamp
+	stamps  int     // how many
+
+	sent       bool      // in the current session
+	doubted    time.Time // since when an earlier session may have carried it out; zero: none has
+	abandoned  bool      // its caller has left, so it is not sent again
+	unsendable error
+}
+
+// outcome receives the answer to a request, once and without a lock. It must not block.
+type outcome interface {
+	answered(r *request, result []byte, err error)
+}
+
+// submit registers r and sends it if there is a session. It blocks while too many requests are unanswered.
+func (c *Client) submit(ctx context.Context, r *request) error {
+	limit := [...]int{publishing: protocol.MaxPublishes, calling: protocol.MaxCalls}[r.class]
+	c.mu.Lock()
+	for !c.budgets[r.class].Admits(limit) && !c.isClosing() {
+		if c.room == nil {
+			c.room = make(chan struct{})
+		}
+		room := c.room
+		c.mu.Unlock()
+		select {
+		case <-room:
+		case <-c.closing:
+		case <-ctx.Done():
+			return c.explain(ctx.Err())
+		}
+		c.mu.Lock()
+	}
+	defer c.mu.Unlock()
+	s := c.session
+	switch {
+	case c.isClosing():
+		return engine.ErrClosed
+	case r.bound != nil && r.bound != s:
+		return lostError{errEnded}
+	case c.refusal != nil:
+		return c.refusal
+	case s != nil:
+		if err := s.accepts(r); err != nil {
+			return err
+		}
+	}
+	if r.call == "" && r.made.Stamp == nil {
+		r.made = c.stampLocked(r, 1)
+	}
+	c.lastID++
+	r.id, c.requests[c.lastID] = c.lastID, r
+	if c.budgets[r.class].Add(r.bytes); s != nil {
+		s.sendLocked(r)
+	}
+	return nil
+}
+
+// explain adds to the error of a context why there is no connection, if there is none.
+func (c *Client) explain(why error) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.trouble != nil {
+		return disconnected(c.trouble, why)
+	}
+	return why
+}
+
+// accepts returns why the server cannot take r.
+func (s *session) accepts(r *request) error {
+	const idAndName = 64
+	switch {
+	case r.bytes+idAndName > s.maxFrame && r.call == "":
+		return engine.Invalid("Message.Body", "%d bytes, limit %d", len(r.message.Body), s.c.maxBodyBytes.Load())
+	case r.bytes+idAndName > s.maxFrame:
+		return engine.Invalid("arguments", "take %d bytes, and the server reads at most %d at once; split the call", r.bytes, s.maxFrame)
+	case r.call != "" && !slices.Contains(s.features, r.call):
+		return errtext.Errorf("%w: the server does not know the call %q; upgrade it", protocol.ErrUnsupported, r.call)
+	case !r.doubted.IsZero() && r.made.Stamp != nil && time.Since(r.doubted) > machine.SenderMemory/2:
+		return errtext.Errorf("%w for too long to resend it safely", protocol.ErrDisconnected)
+	}
+	return nil
+}
+
+func (s *session) sendLocked(r *request) {
+	if r.sent = true; r.call != "" {
+		b := wire.AppendString(wire.AppendUvarint(s.link.Begin(protocol.FrameCall), r.id), r.call)
+		s.link.End(append(b, r.payload...))
+	} else {
+		s.link.End(protocol.AppendPublish(s.link.Begin(protocol.FramePublish), r.id, r.made, &r.message, r.payload))
+	}
+	s.flush()
+}
+
+// resendLocked sends all requests in a new session, and returns those that its server cannot take.
+func (c *Client) resendLocked() (failed []*request) {
+	for _, id := range slices.Sorted(maps.Keys(c.requests)) {
+		r := c.requests[id]
+		if r.unsendable = c.session.accepts(r); r.unsendable == nil {
+			c.session.sendLocked(r)
+		} else {
+			c.forgetLocked(r)
+			failed = append(failed, r)
+		}
+	}
+	return failed
+}
+
+func (c *Client) forgetLocked(r *request) {
+	delete(c.requests, r.id)
+	r.releaseStamps()
+	if c.budgets[r.class].Remove(r.bytes); c.room != nil {
+		close(c.room)
+		c.room = nil
+	}
+}
+
+// removeLocked forgets the requests that match, and returns them in order.
+func (c *Client) removeLocked(match func(*request) bool) (removed []*request) {
+	for _, r := range c.requests {
+		if match(r) {
+			c.forgetLocked(r)
+			removed = append(removed, r)
+		}
+	}
+	slices.SortFunc(removed, func(a, b *request) int { return cmp.Compare(a.id, b.id) })
+	return removed
+}
+
+func fail(all []*request, err error) {
+	for _, r := range all {
+		r.finish(nil, err)
+	}
+}
+
+// finish passes on the outcome. A request that an earlier session may have carried out cannot claim that nothing has changed, unless the
+// error would have been the same there. A queue that has stored a publish does not refuse it later.
+func (r *request) finish(result []byte, err error) {
+	if err != nil && !r.doubted.IsZero() && !r.query {
+		_, rejected := errors.AsType[*backend.RejectedError](err)
+		same := errors.Is(err, engine.ErrInvalid) || errors.Is(err, engine.ErrPrecondition) ||
+			r.class == publishing && (rejected || errors.Is(err, backend.ErrUnroutable))
+		if !same {
+			err = backend.HalfDone(err)
+		}
+	}
+	r.done.answered(r, result, err)
+}
+
+// takeLocked removes a request that s has answered. It returns nil if s was dropped, since the request then belongs to the next session.
+func (s *session) takeLocked(id uint64) *request {
+	r := s.c.requests[id]
+	if r == nil || s.c.session != s {
+		return nil
+	}
+	s.c.forgetLocked(r)
+	return r
+}
+
+func (s *session) answer(id uint64, result []byte, err error) {
+	s.c.mu.Lock()
+	r := s.takeLocked(id)
+	s.c.mu.Unlock()
+	if r != nil {
+		r.finish(result, err)
+	}
+}
+
+func (s *session) confirm(ids *wire.Reader) {
+	for ids.Len() > 0 {
+		var room [64]*request
+		stored := room[:0]
+		s.c.mu.Lock()
+		for ids.Len() > 0 && len(stored) < len(room) {
+			if r := s.takeLocked(ids.Uvarint()); r != nil {
+				stored = append(stored, r)
+			}
+		}
+		s.c.mu.Unlock()
+		for _, r := range stored {
+			r.done.answered(r, nil, nil)
+		}
+	}
+}
+
+// abandon gives the message of r back to a caller whose context has ended, and asks the server to stop. The outcome still comes. It reports
+// whether that can be soon.
+func (c *Client) abandon(r *request, why error) (soon bool) {
+	c.mu.Lock()
+	if c.requests[r.id] != r {
+		c.mu.Unlock()
+		return true
+	}
+	r.abandoned, r.message.Body, r.message.Headers = true, nil, nil
+	if s := c.session; r.sent {
+		b := wire.AppendUvarint(s.link.Begin(protocol.FrameCancel), r.id)
+		s.link.End(wire.AppendBool(b, errors.Is(why, context.DeadlineExceeded)))
+		s.flush()
+		defer c.mu.Unlock()
+		return c.trouble == nil
+	}
+	c.forgetLocked(r)
+	c.mu.Unlock()
+	r.finish(nil, c.explain(why))
+	return true
+}
+
+// cancelTimeout is how long a caller whose context has ended waits to learn that nothing was changed, as at a full queue.
+const cancelTimeout = 250 * time.Millisecond
+
+// await returns the value from done. If ctx ends first it abandons the requests, and unless they are queries waits briefly for it.
+func await[T any](ctx context.Context, c *Client, done <-chan T, all ...*request) (v T, known bool) {
+	if v, known = chans.Await(ctx, done); known {
+		return v, true
+	}
+	soon, why := true, ctx.Err()
+	for _, r := range slices.Backward(all) { // so that none takes the place of an earlier one
+		soon = c.abandon(r, why) && !r.query && soon
+	}
+	if !soon {
+		return chans.Await(chans.Ended, done)
+	}
+	brief, cancel := context.WithTimeout(context.Background(), cancelTimeout)
+	defer cancel()
+	return chans.Await(brief, done)
+}
+
+// reply is the answer to a call.
+type reply struct {
+	result []byte
+	err    error
+}
+
+// waiter is the outcome of a request whose caller waits.
+type waiter chan reply
+
+func (w waiter) answered(_ *request, result []byte, err error) { w <- reply{result, err} }
+
+func newCall[A, R any](call protocol.Call[A, R], args A) *request {
+	payload := protocol.Append(nil, args)
+	return &request{class: calling, bytes: len(payload), call: call.Name, payload: payload}
+}
+
+// exchange submits a call and decodes its result. If ctx ends first, late gets the error that the server then sends; it may be nil.
+func exchange[R any](ctx context.Context, c *Client, r *request, late func(error)) (result R, err error) {
+	ctx = c.guard.Shield(ctx)
+	w := make(waiter, 1)
+	if r.done, err = w, ctx.Err(); err == nil {
+		err = c.submit(ctx, r)
+	}
+	if err != nil {
+		return result, err
+	}
+	got, known := await(ctx, c, w, r)
+	if !known {
+		if late != nil {
+			go func() { late((<-w).err) }() // ends with the session at the latest
+		}
+		if err = c.explain(ctx.Err()); !r.query {
+			err = backend.HalfDone(err)
+		}
+		return result, err
+	}
+	if len(got.result) > 0 {
+		in := wire.NewReader(got.result)
+		if result, err = protocol.Read[R](&in); err != nil {
+			return result, backend.HalfDone(errtext.Errorf("the server's answer to %s: %w", r.call, err))
+		}
+	}
+	return result, got.err
+}
+
+// change makes a call that is safe to repeat.
+func change[A, R any](ctx context.Context, c *Client, call protocol.Call[A, R], args A) (R, error) {
+	return exchange[R](ctx, c, newCall(call, args), nil)
+}
+
+// query makes a call that changes nothing.
+func query[A, R any](ctx context.Context, c *Client, call protocol.Call[A, R], args A) (R, error) {
+	r := newCall(call, args)
+	r.query = true
+	return exchange[R](ctx, c, r, nil)
+}
+
+func errorOf[R any](_ R, err error) error { return err }

@@ -1,0 +1,356 @@
+package client
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/remote/internal/link"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+// session is the client's side of a session with one server.
+type session struct {
+	c         *Client // fixed, like all fields before validFor
+	secret    string
+	target    string
+	features  []string
+	maxFrame  int
+	lease     time.Duration
+	resumable bool
+	began     time.Time
+	link      *link.Link
+	wake      chan struct{} // capacity 1: the writer has work
+	unready   chan struct{} // capacity 1: the server has not been ready for a while
+	done      chan struct{} // closed when the session has been dropped
+
+	validFor atomic.Int64 // from began; until then the server has not given its deliveries to others
+	rest     atomic.Bool  // for link.Link.Rest
+	saidBye  atomic.Bool
+
+	conn     *connection // guarded by Client.mu, like the next three
+	health   backend.Health
+	timer    *time.Timer
+	nextPing time.Duration
+
+	mu        sync.Mutex // guards below; leaf lock
+	consumers map[uint64]*consumer
+	ended     error // of all consumers
+}
+
+// Fractions of the lease. The last quarter is the margin by which handlers are cancelled before the server requeues their jobs.
+func (s *session) pingInterval() time.Duration { return s.lease / 5 }
+func (s *session) maxSilence() time.Duration   { return s.lease * 2 / 5 }
+func (s *session) renew(sent time.Duration) {
+	s.validFor.Store(max(s.validFor.Load(), int64(sent+s.lease*3/4)))
+}
+
+// expired reports whether the lease may be over. A process that was suspended finds that out here before its timer fires.
+func (s *session) expired() bool { return int64(time.Since(s.began)) >= s.validFor.Load() }
+
+func (s *session) flush() { chans.Notify(s.wake) }
+
+// use runs a session on conn until that fails. It returns the connection to a better server if it has found one.
+func (c *Client) use(conn *connection) (next *connection) {
+	s := c.adopt(conn)
+	if s == nil {
+		hangUp(conn.Conn)
+		return nil
+	}
+	read := make(chan error, 1)
+	go func() { read <- s.link.Run(conn, conn.welcome.Received, protocol.MaxAnswerBytes, s.handle) }() // ends with conn
+	for giveUp := c.ctx.Done(); ; {
+		select {
+		case <-s.unready:
+			if conn.others && next == nil {
+				if next = c.elsewhere(s); next != nil {
+					c.drop(s, ending{cause: errors.New("the server is not ready, and another one is"), bye: true})
+				}
+			}
+		case <-giveUp:
+			giveUp = nil
+			hangUp(conn.Conn)
+		case err := <-read:
+			c.interrupted(s, conn, err)
+			return next
+		}
+	}
+}
+
+// adopt resumes the session or begins a new one, whichever the server has done. It returns nil if the session has just been dropped.
+func (c *Client) adopt(conn *connection) *session {
+	w := &conn.welcome
+	if old := c.current(); old != nil && old.secret != w.Session {
+		c.drop(old, ending{cause: errors.New("the server has restarted, or another one has taken over")})
+	}
+	c.mu.Lock()
+	s, announced := c.session, c.announced
+	var failed []*request
+	if s == nil && w.Session == c.replaces {
+		c.mu.Unlock()
+		return nil
+	} else if s == nil {
+		s = c.beginLocked(conn)
+		failed = c.resendLocked()
+	}
+	s.conn, s.health, c.trouble, c.refusal, c.announced = conn, w.Health, nil, nil, false
+	s.renew(conn.sent.Sub(s.began))
+	c.changeLocked()
+	closing := c.isClosing()
+	c.mu.Unlock()
+	for _, r := range failed {
+		r.finish(nil, r.unsendable)
+	}
+	if announced {
+		c.Log.Info("the client is connected to a server", "server", conn.target)
+	}
+	if closing {
+		s.endConsumers(engine.ErrClosed)
+		s.bye()
+	}
+	return s
+}
+
+func (c *Client) beginLocked(conn *connection) *session {
+	w := &conn.welcome
+	s := &session{
+		c: c, secret: w.Session, target: conn.target, features: w.Features, maxFrame: protocol.MaxFrameBytes(w.MaxBodyBytes),
+		lease: w.Lease, resumable: w.Resumable, began: conn.sent, consumers: map[uint64]*consumer{},
+		wake: make(chan struct{}, 1), unready: make(chan struct{}, 1), done: make(chan struct{}),
+	}
+	s.link, s.nextPing = link.New(s.flush), s.pingInterval()
+	s.timer = time.AfterFunc(s.nextPing, s.tick)
+	c.session, c.replaces = s, ""
+	c.maxBodyBytes.Store(int64(w.MaxBodyBytes))
+	c.Clock.Adopt(w.Now)
+	c.running.Go(s.write) // ends with the session
+	return s
+}
+
+// write is the writer. At the end it sends what is left, which may be acks that a server still takes.
+func (s *session) write() {
+	for {
+		select {
+		case <-s.wake:
+			if s.link.Flush(); s.rest.Load() && s.rest.Swap(false) {
+				s.link.Rest()
+			}
+		case <-s.done:
+			s.link.Flush()
+			hangUp(s.conn.Conn)
+			return
+		}
+	}
+}
+
+func (s *session) bye() {
+	if !s.saidBye.Swap(true) {
+		s.link.End(s.link.Begin(protocol.FrameBye))
+		s.flush()
+	}
+}
+
+// tick pings the server, gives up a silent connection, and ends the session with its lease.
+func (s *session) tick() {
+	c := s.c
+	if s.expired() {
+		c.drop(s, ending{cause: errtext.Errorf("the server has not answered within the lease of %v", s.lease)})
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.session != s {
+		return
+	}
+	now := time.Since(s.began)
+	if now >= s.nextPing {
+		s.nextPing = now + s.pingInterval()
+		s.link.End(wire.AppendVarint(s.link.Begin(protocol.FramePing), int64(now)))
+		s.rest.Store(true)
+		s.flush()
+	}
+	if s.resumable && c.trouble == nil && s.link.Silence() > s.maxSilence() && time.Since(s.conn.sent) > s.maxSilence() {
+		hangUp(s.conn.Conn)
+	}
+	s.timer.Reset(min(s.nextPing, time.Duration(s.validFor.Load())) - now)
+}
+
+// interrupted handles the end of a connection.
+func (c *Client) interrupted(s *session, conn *connection, err error) {
+	if errors.Is(err, errEnded) {
+		return // the writer closes the connection
+	}
+	hangUp(conn.Conn)
+	err = errtext.Errorf("%s: the connection was lost: %w", conn.target, err)
+	if !s.resumable || errors.Is(err, link.ErrProtocol) {
+		c.drop(s, ending{cause: err})
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.troubleLocked(err)
+}
+
+func (c *Client) troubleLocked(err error) {
+	if c.trouble == nil {
+		c.trouble, c.since = err, time.Now()
+		c.changeLocked()
+	}
+}
+
+// lostError ends the consumers of a session, and the calls that depend on them. It matches backend.ErrCutOff, at which a Work subscribes
+// again.
+type lostError struct{ cause error }
+
+func (e lostError) Error() string {
+	return errtext.Named("disconnected: the session has ended, and its messages are requeued: " + errtext.Unnamed(e.cause.Error()))
+}
+
+func (lostError) Is(target error) bool {
+	return target == protocol.ErrDisconnected || target == backend.ErrCutOff
+}
+
+// ending says how a session is dropped.
+type ending struct {
+	cause error
+	bye   bool          // tell the server
+	end   *protocol.End // from the server
+}
+
+// drop ends s, which may be nil or over. Its requests wait for the next session, unless they depend on its consumers.
+func (c *Client) drop(s *session, how ending) {
+	c.mu.Lock()
+	if s == nil || c.session != s {
+		c.mu.Unlock()
+		return
+	}
+	c.session, c.replaces = nil, s.secret
+	c.troubleLocked(how.cause)
+	s.timer.Stop()
+	now := time.Now()
+	for _, r := range c.requests {
+		if r.sent && (how.end == nil || r.id <= how.end.Accepted) && r.doubted.IsZero() {
+			r.doubted = now
+		}
+		r.sent = false
+	}
+	violation := how.end != nil && how.end.Violation
+	failed := c.removeLocked(func(r *request) bool { return r.bound != nil || r.abandoned || violation })
+	c.mu.Unlock()
+	lost := lostError{how.cause}
+	if had := s.endConsumers(lost); violation {
+		c.Log.Error("the server has ended the session because of a malformed request", "err", how.cause)
+	} else if had {
+		c.Log.Warn("the session has ended, and running handlers are cancelled", "server", s.target, "err", how.cause)
+	}
+	if fail(failed, lost); how.bye {
+		s.bye()
+	}
+	_ = s.conn.SetWriteDeadline(time.Now().Add(time.Second / 2))
+	close(s.done)
+}
+
+// endConsumers ends all consumers, and any later ones. It reports whether there were some.
+func (s *session) endConsumers(why error) bool {
+	s.mu.Lock()
+	all := slices.Collect(maps.Values(s.consumers))
+	if clear(s.consumers); s.ended == nil {
+		s.ended = why
+	}
+	s.mu.Unlock()
+	for _, d := range all {
+		d.end(why)
+	}
+	return len(all) > 0
+}
+
+var errEnded = errors.New("the session has ended")
+
+func (s *session) handle(kind byte, body []byte) error {
+	r := wire.NewReader(body)
+	switch kind {
+	case protocol.FrameConfirms:
+		s.confirm(&r)
+	case protocol.FrameDelivery:
+		if d := s.find(r.Uvarint()); d != nil {
+			d.arrive(&r, len(body))
+		}
+	case protocol.FrameState:
+		if d, state := s.find(r.Uvarint()), protocol.DecodeState(&r); d != nil {
+			d.setState(&state)
+		}
+	default:
+		return s.handleRare(kind, body)
+	}
+	if r.Err() != nil {
+		return link.Violation("malformed frame of kind %d", kind)
+	}
+	return nil
+}
+
+// handleRare is apart from handle because decoding by name moves its reader to the heap.
+func (s *session) handleRare(kind byte, body []byte) error {
+	r := wire.NewReader(body)
+	switch kind {
+	case protocol.FrameAnswer:
+		id := r.Uvarint()
+		if outcome, err := protocol.Read[error](&r); err == nil {
+			s.answer(id, r.Rest(), outcome)
+		}
+	case protocol.FrameEvent:
+		e := protocol.DecodeEvent(&r)
+		if d := s.find(e.Consumer); d != nil && r.Err() == nil {
+			d.notify(e)
+		}
+	case protocol.FrameSettings:
+		d := s.find(r.Uvarint())
+		if def, err := protocol.Read[machine.QueueDef](&r); d != nil && err == nil {
+			d.settings.Store(&def)
+			s.c.topology.stale.Store(true)
+		}
+	case protocol.FrameEnded:
+		d := s.find(r.Uvarint())
+		if why, _ := protocol.Read[error](&r); d != nil && why != nil {
+			d.end(why)
+		}
+	case protocol.FramePong:
+		if pong, err := protocol.Read[protocol.Pong](&r); err == nil {
+			s.pong(&pong)
+		}
+	case protocol.FrameEnd:
+		if end, err := protocol.Read[protocol.End](&r); err == nil {
+			s.c.drop(s, ending{cause: errors.New(end.Reason), end: &end})
+			return errEnded
+		}
+	default:
+		return link.Violation("unknown frame kind %d", kind)
+	}
+	if r.Err() != nil {
+		return link.Violation("malformed frame of kind %d", kind)
+	}
+	return nil
+}
+
+func (s *session) pong(p *protocol.Pong) {
+	c := s.c
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.session != s || s.expired() { // a lease that has been seen as over stays so
+		return
+	}
+	if s.renew(min(p.Sent, time.Since(s.began))); c.Clock.IsSystem() { // a clock for tests may jump while a pong is on its way
+		c.Clock.Follow(p.Now, true)
+	}
+	if !p.Health.Ready && !s.health.Ready {
+		chans.Notify(s.unready)
+	}
+	s.health = p.Health
+}

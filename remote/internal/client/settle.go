@@ -1,0 +1,261 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+// ledger is what a consumer knows of the deliveries that it has handed out. Its maps are nil until they are needed.
+type ledger struct {
+	over     map[deliveryKey]backend.Withdrawal // ended by the queue; NotWithdrawn: ended for a reason that the client does not know
+	ackedTo  [2]uint64                          // by AckUpTo, in the queue and in its overlay
+	lastRead uint64                             // the highest tag in the queue itself
+	requeues map[deliveryKey]chan struct{}
+
+	// With an overlay, the tags that users see differ from those of the tickets.
+	publicTags map[deliveryKey]uint64 // of the unsettled deliveries for which they differ
+}
+
+var errAborted = errtext.Errorf("%w: %w", backend.ErrStaleDelivery, backend.ErrAborted)
+
+func (d *consumer) Check(t backend.Ticket) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.checkLocked(t)
+}
+
+func (d *consumer) checkLocked(t backend.Ticket) error {
+	ended := d.ended
+	if d.pulled && ended == nil {
+		d.s.mu.Lock()
+		ended = d.s.ended
+		d.s.mu.Unlock()
+	}
+	switch why := d.over[keyOf(t)]; {
+	case ended == nil && d.s.expired():
+		return backend.ErrStaleDelivery
+	case ended == nil && t.Tag <= d.ackedTo[side(t.Overlay)]:
+		return backend.ErrUnknownDelivery
+	case ended == nil && why == backend.ByAbort:
+		return errAborted
+	case ended == nil && why != backend.NotWithdrawn:
+		return backend.ErrStaleDelivery
+	case ended == nil:
+		return nil
+	case errors.Is(ended, engine.ErrClosed):
+		return backend.ErrUnknownDelivery
+	case errors.Is(ended, backend.ErrCutOff):
+		return backend.ErrStaleDelivery
+	}
+	return ended
+}
+
+func (d *consumer) markLocked(t backend.Ticket, why backend.Withdrawal) {
+	if d.over == nil {
+		d.over = map[deliveryKey]backend.Withdrawal{}
+	}
+	d.over[keyOf(t)] = why
+	delete(d.publicTags, keyOf(t))
+}
+
+// forsake notes that the queue may no longer count a delivery.
+func (d *consumer) forsake(t backend.Ticket) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.markLocked(t, d.over[keyOf(t)])
+}
+
+// withdrawLocked ends a delivery, and reports whether it had been taken.
+func (d *consumer) withdrawLocked(t backend.Ticket, why backend.Withdrawal) (taken bool) {
+	key := keyOf(t)
+	if _, unread := d.contents[key]; unread {
+		for _, buffered := range d.removeLocked(func(got *backend.Delivery) bool { return keyOf(got.Ticket) == key }) {
+			d.commandLocked(protocol.Command{Op: protocol.OpAbandon, Settlement: backend.Settlement{Ticket: buffered}})
+			return false
+		}
+		delete(d.contents, key)
+	}
+	d.markLocked(t, why)
+	return true
+}
+
+// abortLocked follows withdrawLocked, and has the same result.
+func (d *consumer) abortLocked(t backend.Ticket) (taken bool) {
+	if _, taken = d.over[keyOf(t)]; taken {
+		d.markLocked(t, backend.ByAbort)
+	}
+	return taken
+}
+
+func (d *consumer) Withdrawn(t backend.Ticket) backend.Withdrawal {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.over[keyOf(t)]
+}
+
+func (d *consumer) Ended(held []backend.Ticket) []backend.Ticket {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.DeleteFunc(held, func(t backend.Ticket) bool {
+		_, over := d.over[keyOf(t)]
+		return !over
+	})
+}
+
+func (d *consumer) Abandon(t backend.Ticket) {
+	if !d.pulled {
+		d.command(protocol.Command{Op: protocol.OpAbandon, Settlement: backend.Settlement{Ticket: t}})
+	}
+}
+
+func (d *consumer) Ack(t backend.Ticket) error {
+	if d.pulled {
+		return errorOf(d.Settle(context.Background(), backend.Settlement{Ticket: t}))
+	}
+	return d.send(protocol.OpAck, backend.Settlement{Ticket: t})
+}
+
+// send queues a settlement whose caller does not wait.
+func (d *consumer) send(op protocol.Op, s backend.Settlement) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	err := d.checkLocked(s.Ticket)
+	if err == nil {
+		delete(d.publicTags, keyOf(s.Ticket))
+		d.commandLocked(protocol.Command{Op: op, Settlement: s})
+	} else if errors.Is(err, backend.ErrStaleDelivery) {
+		d.commandLocked(protocol.Command{Op: protocol.OpAbandon, Settlement: backend.Settlement{Ticket: s.Ticket}})
+	}
+	return err
+}
+
+// Settle asks the server about a delivery of Get, since only that knows whether the delivery has ended.
+func (d *consumer) Settle(ctx context.Context, s backend.Settlement) (accepted bool, err error) {
+	if !s.Sync && !d.pulled {
+		err = d.send(protocol.OpSettle, s)
+		return err == nil, err
+	}
+	accepted, err = settleAtServer(ctx, d, s.Ticket, protocol.Settle, protocol.Settling{Consumer: d.id, Settlement: s})
+	if !s.Sync && errors.Is(err, engine.ErrUnknownOutcome) {
+		return true, nil // as after a crash: it may be delivered again
+	}
+	return accepted || errors.Is(err, engine.ErrUnknownOutcome), err
+}
+
+// settleAtServer makes a call that ends a delivery. If the session ends before the server has the call, the delivery is stale.
+func settleAtServer[A, R any](ctx context.Context, d *consumer, t backend.Ticket, call protocol.Call[A, R], args A) (result R, err error) {
+	if err = d.Check(t); err != nil {
+		return result, err
+	}
+	r := newCall(call, args)
+	r.bound = d.s
+	result, err = exchange[R](ctx, d.s.c, r, nil)
+	if _, lost := errors.AsType[lostError](err); lost && !errors.Is(err, engine.ErrUnknownOutcome) {
+		err = backend.ErrStaleDelivery
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err == nil {
+		delete(d.publicTags, keyOf(t))
+	} else if errors.Is(err, engine.ErrUnknownOutcome) || errors.Is(err, backend.ErrStaleDelivery) {
+		d.markLocked(t, d.over[keyOf(t)])
+	}
+	return result, err
+}
+
+func (c *Client) AckAndPublish(ctx context.Context, from backend.Consumer, ack backend.AtomicAck, ms []machine.Message) error {
+	d, ok := from.(*consumer)
+	if !ok {
+		return backend.ErrUnknownDelivery
+	}
+	if _, err := backend.CheckAtomic(ms, int(c.maxBodyBytes.Load()), c.Clock); err != nil {
+		return err
+	}
+	args := protocol.AckedTransaction{Consumer: d.id, Ack: ack, Messages: ms}
+	return errorOf(settleAtServer(ctx, d, ack.Ticket, protocol.AckAndPublish, args))
+}
+
+func (d *consumer) noteTag(key deliveryKey, public uint64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.credit {
+		return // a pool has no AckUpTo
+	}
+	if d.publicTags == nil {
+		d.publicTags = map[deliveryKey]uint64{}
+	}
+	d.publicTags[key] = public
+}
+
+func (d *consumer) AckUpTo(tag uint64) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	switch {
+	case errors.Is(d.ended, engine.ErrClosed):
+		return backend.ErrUnknownDelivery
+	case d.ended != nil || tag == 0:
+		return d.ended
+	case d.s.expired():
+		return backend.ErrStaleDelivery
+	}
+	own := tag // public tags ascend, and are never below those of the queue's tickets
+	for key, public := range d.publicTags {
+		switch {
+		case public <= tag:
+			if delete(d.publicTags, key); key.overlay {
+				d.ackedTo[1] = max(d.ackedTo[1], key.tag)
+			}
+		case !key.overlay:
+			own = min(own, key.tag-1)
+		}
+	}
+	d.ackedTo[0] = max(d.ackedTo[0], min(own, d.lastRead))
+	d.commandLocked(protocol.Command{Op: protocol.OpAckUpTo, Settlement: backend.Settlement{Ticket: backend.Ticket{Tag: tag}}})
+	return nil
+}
+
+func (d *consumer) Requeue(t backend.Ticket) <-chan struct{} {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	done := make(chan struct{})
+	if delete(d.contents, keyOf(t)); d.ended != nil {
+		close(done)
+		return done
+	}
+	if d.requeues == nil {
+		d.requeues = map[deliveryKey]chan struct{}{}
+	}
+	d.requeues[keyOf(t)] = done
+	d.commandLocked(protocol.Command{Op: protocol.OpRequeue, Settlement: backend.Settlement{Ticket: t}})
+	return done
+}
+
+func (d *consumer) requeuedLocked(t backend.Ticket) {
+	if done := d.requeues[keyOf(t)]; done != nil {
+		close(done)
+		delete(d.requeues, keyOf(t))
+	}
+}
+
+// Extend counts from now. The server counts from a little later, so the handler's deadline comes first.
+func (d *consumer) Extend(t backend.Ticket, by time.Duration) (machine.Instant, error) {
+	s := backend.Settlement{Ticket: t, Pause: by}
+	if d.pulled {
+		return ask(context.Background(), d.s, protocol.Extend, protocol.Settling{Consumer: d.id, Settlement: s})
+	}
+	until := d.s.c.Clock.Now() + machine.Instant(by)
+	d.command(protocol.Command{Op: protocol.OpExtend, Settlement: s})
+	return until, nil
+}
+
+func (d *consumer) Seen(id string) (bool, error) {
+	return ask(context.Background(), d.s, protocol.Seen, protocol.Seeing{Consumer: d.id, ID: id})
+}

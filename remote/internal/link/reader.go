@@ -1,0 +1,83 @@
+package link
+
+import (
+	"encoding/binary"
+	"io"
+
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// maxBlockBytes is the size of the blocks that a busy Reader cuts its frames from. A body that is kept keeps its block.
+const maxBlockBytes = 64 << 10
+
+// Reader parses frames. It reads ahead, and never reuses memory, so messages can point into their frames.
+type Reader struct {
+	From     io.Reader
+	MaxFrame int // of a body; it is checked before memory is allocated
+
+	block []byte // read and not returned yet; its capacity is the room for more
+	size  int    // of the last block
+}
+
+// Next returns the next frame.
+func (r *Reader) Next() (kind byte, body []byte, err error) {
+	if err := r.fill(HeaderBytes); err != nil {
+		return 0, nil, err
+	}
+	n, err := bodyLength(r.block, r.MaxFrame)
+	if err == nil {
+		err = r.fill(HeaderBytes + n)
+	}
+	if err != nil {
+		return 0, nil, err
+	}
+	end := HeaderBytes + n
+	kind, body, r.block = r.block[HeaderBytes-1], r.block[HeaderBytes:end:end], r.block[end:]
+	return kind, body, nil
+}
+
+func bodyLength(header []byte, limit int) (int, error) {
+	n := binary.LittleEndian.Uint32(header)
+	if uint64(n) > uint64(limit) {
+		return 0, Violation("a frame has %d bytes, the limit is %d", n, limit)
+	}
+	return int(n), nil
+}
+
+// fill reads until the block has n bytes. A large frame gets its memory as its bytes arrive, so a header alone costs little.
+func (r *Reader) fill(n int) error {
+	for len(r.block) < n {
+		if have := len(r.block); cap(r.block) < n && (n <= maxBlockBytes || have == cap(r.block)) {
+			r.size = min(max(2*r.size, idleBytes), maxBlockBytes)
+			room := max(r.size, min(n, max(8*have, maxBlockBytes)))
+			r.block = append(wire.Unzeroed(room)[:0], r.block...)
+		}
+		got, err := r.From.Read(r.block[len(r.block):cap(r.block)])
+		if r.block = r.block[:len(r.block)+got]; got == 0 && err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Shrink drops a large block that holds nothing.
+func (r *Reader) Shrink() {
+	if len(r.block) == 0 && r.size > idleBytes {
+		r.block, r.size = nil, 0
+	}
+}
+
+// ReadOne reads exactly one frame, for a handshake.
+func ReadOne(from io.Reader, limit int) (kind byte, body []byte, err error) {
+	var header [HeaderBytes]byte
+	if _, err := io.ReadFull(from, header[:]); err != nil {
+		return 0, nil, err
+	}
+	n, err := bodyLength(header[:], limit)
+	if err != nil {
+		return 0, nil, err
+	}
+	body = make([]byte, n)
+	_, err = io.ReadFull(from, body)
+	return header[HeaderBytes-1], body, err
+}

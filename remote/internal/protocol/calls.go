@@ -1,0 +1,182 @@
+package protocol
+
+import (
+	"reflect"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// Call is a request with arguments A and result R. Unless a comment says otherwise, it is the method of package backend with that name.
+type Call[A, R any] struct{ Name string }
+
+// Signatures has the argument and result types of all calls, by name.
+var Signatures = map[string][2]reflect.Type{}
+
+func newCall[A, R any](name string) Call[A, R] {
+	Signatures[name] = [2]reflect.Type{reflect.TypeFor[A](), reflect.TypeFor[R]()}
+	return Call[A, R]{name}
+}
+
+// The calls that change something.
+var (
+	PublishAtomic = newCall[Transaction, None]("publishAtomic")
+	Purge         = newCall[Queue, int]("purge")
+	Pause         = newCall[Pausing, None]("pause")
+	Declare       = newCall[Declarations, None]("declare")
+	Update        = newCall[Declarations, None]("update")
+	Reconcile     = newCall[Reconciling, machine.Reconciled]("reconcile")
+	Delete        = newCall[Deleting, None]("delete")
+	Change        = newCall[Changing, None]("change")
+	Replace       = newCall[Replacing, bool]("replace")
+	Replay        = newCall[Replaying, []backend.ReplayOutcome]("replay")
+	Compact       = newCall[None, None]("compact")
+	Disconnect    = newCall[Client, None]("disconnect")
+)
+
+// The queries.
+var (
+	Check      = newCall[Declarations, None]("check")
+	Topology   = newCall[TopologyQuery, TopologyUpdate]("topology")
+	Resolve    = newCall[Resolving, []string]("resolve")
+	FindInbox  = newCall[Queue, Inbox]("findInbox")
+	Browse     = newCall[backend.BrowseRequest, Page]("browse")
+	Peek       = newCall[backend.Locator, backend.Browsed]("peek")
+	Mark       = newCall[Queue, backend.Mark]("mark")
+	Arrivals   = newCall[Following, backend.Arrivals]("arrivals")
+	Track      = newCall[Tracking, backend.Tracked]("track")
+	Stats      = newCall[None, backend.Stats]("stats")
+	QueueStats = newCall[Queue, *backend.QueueStats]("queueStats")
+	Activity   = newCall[Queues, backend.Activity]("activity")
+	Consumers  = newCall[Queue, []machine.ConsumerStats]("consumers")
+	// Backup returns the next piece of a backup, and an empty one at its end.
+	Backup = newCall[BackupPiece, []byte]("backup")
+)
+
+// The calls of consumers. The client numbers its consumers, so that deliveries can precede the answer to Attach. Each delivery of a Get has
+// a consumer of its own.
+var (
+	Attach        = newCall[Attaching, backend.ConsumerInfo]("attach")
+	Get           = newCall[Getting, Got]("get")
+	Settle        = newCall[Settling, bool]("settle")
+	AckAndPublish = newCall[AckedTransaction, None]("ackAndPublish")
+	Extend        = newCall[Settling, machine.Instant]("extend") // for a Get; Settlement.Pause is the extension
+	Seen          = newCall[Seeing, bool]("seen")
+	StandAside    = newCall[StandingAside, None]("standAside")
+	Peers         = newCall[Consumer, PeerCount]("peers")
+	CatchUp       = newCall[Consumer, None]("catchUp")
+	AwaitSteps    = newCall[Consumer, None]("awaitSteps")
+	Stop          = newCall[Consumer, None]("stop")
+	Drain         = newCall[Consumer, None]("drain")
+	Close         = newCall[Closing, None]("close")
+)
+
+// The arguments and results of calls.
+type (
+	None     struct{}
+	Queue    struct{ Queue string }
+	Queues   struct{ Queues []string }
+	Client   struct{ ID string }
+	Consumer struct{ Consumer uint64 }
+
+	Transaction struct {
+		Messages []machine.Message
+		First    machine.MessageID
+	}
+	Pausing struct {
+		Queue  string
+		Paused bool
+	}
+	Declarations struct{ All []machine.Declaration }
+	Reconciling  struct {
+		All     []machine.Declaration
+		Options backend.ReconcileOptions
+	}
+	Deleting struct {
+		All  []machine.Declaration
+		Only machine.RemoveOnly
+	}
+	Changing struct {
+		Locator backend.Locator
+		Change  backend.Change
+	}
+	// Replacing and Replaying leave out the history of a message. The server reads it itself, so that a client cannot forge it.
+	Replacing struct {
+		Locator backend.Locator
+		Ref     engine.Ref
+		Message machine.Message // only Body, Headers and Timestamp count
+	}
+	Replaying struct{ Moves []backend.Locator }
+
+	TopologyQuery  struct{ Have string } // a TopologyUpdate.Version
+	TopologyUpdate struct {
+		Version string
+		Encoded []byte            // machine.Topology.AppendTo; nil if the client has this version
+		Own     []machine.QueueID // the exclusive queues of this session
+	}
+	Resolving struct {
+		Queue string
+		Check bool
+	}
+	Inbox struct {
+		First machine.QueueID
+		Count int
+	}
+	Page struct {
+		Messages []backend.Browsed
+		Next     backend.Cursor
+	}
+	Following struct {
+		Queue, After string
+		Limit        int
+	}
+	Tracking struct {
+		Queue, ID string
+		Durable   bool
+	}
+	BackupPiece struct {
+		Backup       uint64 // numbered by the client
+		First, Abort bool
+	}
+
+	Attaching struct {
+		Consumer uint64
+		Queue    string
+		Options  backend.AttachOptions
+	}
+	Getting struct {
+		Consumer uint64
+		Queue    string
+	}
+	Got struct {
+		Info     backend.ConsumerInfo
+		Settings machine.QueueDef
+		Delivery []byte // see AppendDelivery
+	}
+	Settling struct {
+		Consumer   uint64
+		Settlement backend.Settlement
+	}
+	AckedTransaction struct {
+		Consumer uint64
+		Ack      backend.AtomicAck
+		Messages []machine.Message
+	}
+	Seeing struct {
+		Consumer uint64
+		ID       string
+	}
+	StandingAside struct {
+		Consumer uint64
+		Aside    bool
+	}
+	PeerCount struct {
+		Count int
+		Room  bool
+	}
+	Closing struct {
+		Consumer uint64
+		Lost     bool
+	}
+)

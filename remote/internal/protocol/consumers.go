@@ -1,0 +1,118 @@
+package protocol
+
+import (
+	"time"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// Op is what a Command does: the method of backend.Consumer with that name, unless a comment says otherwise.
+type Op byte
+
+// The values of Op.
+const (
+	OpAck           Op = 1
+	OpSettle        Op = 2
+	OpAckUpTo       Op = 3 // Tag is a public tag
+	OpRequeue       Op = 4 // the server reports Requeued
+	OpExtend        Op = 5 // by Pause
+	OpExtendWaiting Op = 6 // by Pause; Number is the limit
+	OpAbandon       Op = 7
+	OpSetPrefetch   Op = 8 // to Number; Sync stands for resend
+	OpGiveBack      Op = 9
+	OpTaken         Op = 10 // Number more bytes of deliveries have left the client's buffer, see ConsumerWindow
+)
+
+// Command is a call of a consumer that has no answer. A server carries out commands in order, and before any later request.
+type Command struct {
+	Op       Op
+	Consumer uint64
+	backend.Settlement
+	Number int64
+}
+
+// AppendTo appends op, consumer and ticket, and except for an ack all other fields.
+func (c *Command) AppendTo(dst []byte) []byte {
+	dst = appendTicket(wire.AppendUvarint(append(dst, byte(c.Op)), c.Consumer), c.Ticket)
+	if c.Op == OpAck {
+		return dst
+	}
+	for _, n := range [...]int64{int64(c.Pause), int64(c.Spacing), c.Number} {
+		dst = wire.AppendVarint(dst, n)
+	}
+	dst = wire.AppendBool(wire.AppendString(append(dst, byte(c.Verdict)), c.Note), c.Sync)
+	if dst = wire.AppendBool(dst, c.Result != nil); c.Result != nil {
+		dst = wire.AppendString(dst, *c.Result)
+	}
+	return dst
+}
+
+// Decode reads what AppendTo wrote.
+func (c *Command) Decode(body []byte) error {
+	r := wire.NewReader(body)
+	c.Op, c.Consumer, c.Ticket = Op(r.Byte()), r.Uvarint(), decodeTicket(&r)
+	if c.Op != OpAck {
+		c.Pause, c.Spacing, c.Number = time.Duration(r.Varint()), time.Duration(r.Varint()), r.Varint()
+		if c.Verdict, c.Note, c.Sync = machine.Verdict(r.Byte()), r.String(), r.Bool(); r.Bool() {
+			c.Result = new(r.String())
+		}
+	}
+	return r.Done()
+}
+
+// Requeued is the event that answers an OpRequeue.
+const Requeued backend.Event = 128
+
+// Event is a call of backend.Listener.Notify.
+type Event struct {
+	Consumer uint64
+	What     backend.Event
+	Ticket   backend.Ticket
+	Why      backend.Withdrawal // for Withdrew
+}
+
+// AppendTo appends all fields in order.
+func (e Event) AppendTo(dst []byte) []byte {
+	return append(appendTicket(append(wire.AppendUvarint(dst, e.Consumer), byte(e.What)), e.Ticket), byte(e.Why))
+}
+
+// DecodeEvent reads what Event.AppendTo wrote.
+func DecodeEvent(r *wire.Reader) Event {
+	return Event{Consumer: r.Uvarint(), What: backend.Event(r.Byte()), Ticket: decodeTicket(r), Why: backend.Withdrawal(r.Byte())}
+}
+
+// State is what a pool of handlers reads about its queue without waiting. A client keeps the latest.
+type State struct {
+	Epoch    uint64
+	Backlogs [2]backend.Backlog // of the queue and of its overlay
+	Answered bool               // the queue has applied a command of the consumer since the last State
+}
+
+// AppendTo appends epoch, Answered and both backlogs. In a frame the consumer comes first.
+func (s *State) AppendTo(dst []byte) []byte {
+	dst = wire.AppendBool(wire.AppendUvarint(dst, s.Epoch), s.Answered)
+	for i := range s.Backlogs {
+		b := &s.Backlogs[i]
+		for _, n := range [...]int64{
+			int64(b.Deliverable), int64(b.Buffered), int64(b.Unacked), int64(b.Opens), int64(b.Refill), int64(b.Next.Arrived),
+		} {
+			dst = wire.AppendVarint(dst, n)
+		}
+		dst = wire.AppendBool(wire.AppendBool(wire.AppendBool(append(dst, b.Next.Level), b.Grouped), b.NoWait), b.Charged)
+	}
+	return dst
+}
+
+// DecodeState reads what State.AppendTo wrote.
+func DecodeState(r *wire.Reader) (s State) {
+	s.Epoch, s.Answered = r.Uvarint(), r.Bool()
+	for i := range s.Backlogs {
+		b := &s.Backlogs[i]
+		b.Deliverable, b.Buffered, b.Unacked = int(r.Varint()), int(r.Varint()), int(r.Varint())
+		b.Opens, b.Refill, b.Next.Arrived = machine.Instant(r.Varint()), time.Duration(r.Varint()), machine.Instant(r.Varint())
+		b.Next.Level, b.Grouped, b.NoWait, b.Charged = r.Byte(), r.Bool(), r.Bool(), r.Bool()
+	}
+	return s
+}

@@ -1,0 +1,117 @@
+package protocol
+
+import (
+	"time"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// Version is the version of the protocol. It rises only if the two sides can no longer be told apart by features.
+const Version = 1
+
+// The kinds of frames that a client sends. A request is a publish or a call. Requests have ascending ids, and each gets one answer.
+const (
+	FrameHello   = 1 // Hello
+	FramePing    = 2 // a varint for Pong.Sent
+	FramePublish = 3 // see AppendPublish
+	FrameCall    = 4 // request id, name, arguments
+	FrameCancel  = 5 // request id, and whether the caller's deadline has passed
+	FrameCommand = 6 // see Command
+	FrameBye     = 7 // empty: the client is closing
+)
+
+// The kinds of frames that a server sends.
+const (
+	FrameWelcome  = 65 // Welcome
+	FramePong     = 66 // Pong
+	FrameConfirms = 67 // the request ids of stored publishes
+	FrameAnswer   = 68 // request id, error, and for a call the result
+	FrameDelivery = 69 // see AppendDelivery
+	FrameEvent    = 70 // see Event
+	FrameState    = 71 // see State
+	FrameSettings = 72 // consumer, machine.QueueDef
+	FrameEnded    = 73 // consumer, error
+	FrameEnd      = 74 // End
+)
+
+// Limits of a session. A client keeps to them, and a server ends the session of one that does not.
+const (
+	MaxHelloBytes   = 4 << 10
+	MaxWelcomeBytes = 64 << 10
+	MaxAnswerBytes  = 512 << 20
+	MaxConsumers    = 1 << 16 // including the unsettled deliveries of Get
+
+	MaxPublishes = 8192 // unanswered
+	MaxCalls     = 256  // unanswered, without transactions, which count as publishes
+	// MaxRequestBytes applies to publishes and to calls separately. A request of any size is admitted while less is unanswered.
+	MaxRequestBytes = 16 << 20
+
+	// ConsumerWindow is how many bytes of deliveries a server sends ahead of what a consumer has taken, whatever its prefetch.
+	ConsumerWindow = 4 << 20
+)
+
+// MaxFrameBytes is the size of the largest frame that a server with that limit on bodies reads.
+func MaxFrameBytes(maxBodyBytes int) int { return maxBodyBytes + 32<<20 }
+
+// Budget counts the unanswered requests of one kind.
+type Budget struct{ Count, Bytes int }
+
+// Admits reports whether another request may be sent.
+func (b *Budget) Admits(limit int) bool { return b.Count < limit && b.Bytes < MaxRequestBytes }
+
+// Add counts a request of that size.
+func (b *Budget) Add(bytes int) { b.Count, b.Bytes = b.Count+1, b.Bytes+bytes }
+
+// Remove undoes Add.
+func (b *Budget) Remove(bytes int) { b.Count, b.Bytes = b.Count-1, b.Bytes-bytes }
+
+// Hello opens a connection.
+type Hello struct {
+	Version, OldestVersion int
+	Features               []string
+
+	Name string // from the token, like Key
+	Key  []byte
+
+	Program, Host string
+	PID           int
+
+	Resume   string // the Welcome.Session to continue; if the server does not have it, a new session begins
+	Received uint64 // with Resume, see link.Link.Received
+	Replaces string // a session that the client has given up, so the server need not wait for its lease
+
+	NeedsReady bool // refuse a new session unless the broker is ready, because the client knows other servers
+}
+
+// Welcome answers a Hello.
+type Welcome struct {
+	Refusal error // the connection ends; trying again soon is pointless if it matches ErrDenied or ErrUnsupported
+
+	Version  int
+	Features []string // the names of the calls that the server knows
+
+	Session  string // secret
+	Received uint64
+	Lease    time.Duration
+	// Resumable is false on a Unix socket, where a connection only ends with a process. Its session then ends at once.
+	Resumable bool
+
+	MaxBodyBytes int
+	Now          machine.Instant
+	Health       backend.Health
+}
+
+// Pong answers a ping. The session lasts for at least a lease from when the ping was sent.
+type Pong struct {
+	Sent   time.Duration
+	Now    machine.Instant
+	Health backend.Health
+}
+
+// End is the last frame of a session.
+type End struct {
+	Reason    string
+	Violation bool   // the client is at fault, so it must not resend its requests
+	Accepted  uint64 // the server has ignored the requests with a higher id
+}

@@ -1,0 +1,164 @@
+package protocol
+
+import (
+	"time"
+	"unsafe"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// A message, at the end of a frame:
+//
+//	flags     1 byte
+//	priority  1 byte
+//	exchange, routing key, id, group, headers   length and bytes each; for headers see route.AppendHeaders
+//	ttl, timeout, delay, deliver at, timestamp  if hasTimes: three varints, and two times as in the codec
+//	body      the rest
+const (
+	isMandatory = 1 << iota
+	isTransient
+	hasTimes
+	messageFlags = 1<<iota - 1
+)
+
+// messageOverhead is more than a publish takes apart from its names, headers and body.
+const messageOverhead = 160
+
+// EncodeHeaders encodes valid headers for AppendPublish and AppendDelivery.
+func EncodeHeaders(h map[string]any) []byte {
+	if len(h) == 0 {
+		return nil
+	}
+	return route.AppendHeaders(nil, h)
+}
+
+// PublishBytes is an upper bound for the size of a publish frame.
+func PublishBytes(m *machine.Message, headers []byte) int {
+	return messageOverhead + len(m.Exchange) + len(m.RoutingKey) + len(m.ID) + len(m.GroupID) + len(headers) + len(m.Body)
+}
+
+func flag(set bool, bit byte) byte {
+	if set {
+		return bit
+	}
+	return 0
+}
+
+func appendMessage(dst []byte, m *machine.Message, headers []byte) []byte {
+	timed := m.TTL|m.Timeout|m.Delay != 0 || !m.DeliverAt.IsZero() || !m.Timestamp.IsZero()
+	dst = append(dst, flag(m.Mandatory, isMandatory)|flag(m.Transient, isTransient)|flag(timed, hasTimes), m.Priority)
+	for _, s := range [...]string{m.Exchange, m.RoutingKey, m.ID, m.GroupID} {
+		dst = wire.AppendString(dst, s)
+	}
+	if dst = wire.AppendBytes(dst, headers); timed {
+		for _, d := range [...]time.Duration{m.TTL, m.Timeout, m.Delay} {
+			dst = wire.AppendVarint(dst, int64(d))
+		}
+		dst = appendTime(appendTime(dst, m.DeliverAt), m.Timestamp)
+	}
+	return append(dst, m.Body...)
+}
+
+// decodeMessage fills m, whose strings and body then point into the frame.
+func decodeMessage(r *wire.Reader, m *machine.Message) {
+	flags := r.Byte()
+	if flags&^messageFlags != 0 {
+		r.Fail()
+	}
+	m.Mandatory, m.Transient, m.Priority = flags&isMandatory != 0, flags&isTransient != 0, r.Byte()
+	m.Exchange, m.RoutingKey, m.ID, m.GroupID = text(r), text(r), text(r), text(r)
+	if m.Headers = decodeHeaders(r); flags&hasTimes != 0 {
+		m.TTL, m.Timeout, m.Delay = time.Duration(r.Varint()), time.Duration(r.Varint()), time.Duration(r.Varint())
+		m.DeliverAt, m.Timestamp = decodeTime(r), decodeTime(r)
+	}
+	m.Body = r.Rest()
+}
+
+func text(r *wire.Reader) string {
+	b := r.Bytes()
+	return unsafe.String(unsafe.SliceData(b), len(b))
+}
+
+func decodeHeaders(r *wire.Reader) map[string]any {
+	b := r.Bytes()
+	if len(b) == 0 {
+		return nil
+	}
+	if len(b) <= route.MaxHeaderBytes {
+		if h, err := route.DecodeHeaders(b); err == nil {
+			return h
+		}
+	}
+	r.Fail()
+	return nil
+}
+
+// AppendPublish appends the body of a publish frame: request id, generated id, stamp, message.
+func AppendPublish(dst []byte, request uint64, id machine.MessageID, m *machine.Message, headers []byte) []byte {
+	dst = wire.AppendUvarint(wire.AppendUint64(wire.AppendUvarint(dst, request), id.Instance), id.Number)
+	return appendMessage(id.Stamp.AppendTo(dst), m, headers)
+}
+
+// DecodePublish reads what follows the request id of a publish.
+func DecodePublish(r *wire.Reader, m *machine.Message) (id machine.MessageID, stamp machine.Stamp) {
+	id.Instance, id.Number, stamp = r.Uint64(), r.Uvarint(), machine.DecodeStamp(r)
+	decodeMessage(r, m)
+	return id, stamp
+}
+
+func appendTicket(dst []byte, t backend.Ticket) []byte {
+	return wire.AppendBool(wire.AppendUvarint(wire.AppendUvarint(dst, t.Tag), uint64(uint32(t.Slot))), t.Overlay)
+}
+
+func decodeTicket(r *wire.Reader) backend.Ticket {
+	tag, slot := r.Uvarint(), r.Uvarint()
+	if slot > 1<<31-1 {
+		r.Fail()
+	}
+	return backend.Ticket{Tag: tag, Slot: machine.SlotID(slot), Overlay: r.Bool()}
+}
+
+// Content is the result of backend.Receiver.Read. Only a few messages have a history or an error, so these two are encoded by name.
+type Content struct {
+	Deaths []machine.Death
+	Err    error
+}
+
+// AppendDelivery appends a delivery: ticket, deadline, recall, arrival, size, deliveries, failures, level and public tag; whether a Content
+// follows; the message. In a frame the consumer comes first.
+func AppendDelivery(dst []byte, d *backend.Delivery, tag uint64, c Content, m *machine.Message, headers []byte) []byte {
+	dst = appendTicket(dst, d.Ticket)
+	for _, at := range [...]machine.Instant{d.Deadline, d.Recall, d.Arrived} {
+		dst = wire.AppendUint64(dst, uint64(at))
+	}
+	for _, n := range [...]uint32{d.Size, d.Deliveries, d.Failures} {
+		dst = wire.AppendUvarint(dst, uint64(n))
+	}
+	rare := len(c.Deaths) > 0 || c.Err != nil
+	if dst = wire.AppendBool(wire.AppendUvarint(append(dst, d.Level), tag), rare); rare {
+		dst = Append(dst, c)
+	}
+	return appendMessage(dst, m, headers)
+}
+
+// DecodeDelivery reads a delivery up to its public tag. The rest is for DecodeContent.
+func DecodeDelivery(r *wire.Reader, d *backend.Delivery) {
+	d.Ticket = decodeTicket(r)
+	d.Deadline, d.Recall, d.Arrived = machine.Instant(r.Uint64()), machine.Instant(r.Uint64()), machine.Instant(r.Uint64())
+	d.Size, d.Deliveries, d.Failures, d.Level = uint32(r.Uvarint()), uint32(r.Uvarint()), uint32(r.Uvarint()), r.Byte()
+}
+
+// DecodeContent reads the rest of a delivery.
+func DecodeContent(b []byte, m *machine.Message) (tag uint64, c Content, err error) {
+	r := wire.NewReader(b)
+	if tag = r.Uvarint(); r.Bool() {
+		rest := r // a copy, so that r does not escape to the heap for every message
+		c, _ = Read[Content](&rest)
+		r = rest
+	}
+	decodeMessage(&r, m)
+	return tag, c, r.Err()
+}

@@ -1,0 +1,99 @@
+package server
+
+import (
+	"fmt"
+
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+// Action is remote.Action.
+type Action string
+
+// The values of Action.
+const (
+	Connect    Action = "connect"
+	Publish    Action = "publish"
+	Consume    Action = "consume"
+	Configure  Action = "configure"
+	Administer Action = "administer"
+)
+
+// Access is remote.Access.
+type Access struct {
+	Client                    string
+	Action                    Action
+	Queue, Exchange, Schedule string
+}
+
+// permit returns ErrDenied unless the hook allows a. A hook that panics allows nothing.
+func (s *Server) permit(a Access) error {
+	allowed := s.Authorize == nil
+	if !allowed {
+		a.Queue = machine.WholeName(a.Queue)
+		_ = s.guard.Call("ServerOptions.Authorize", a.Queue, "", func() { allowed = s.Authorize(a) })
+	}
+	if allowed {
+		return nil
+	}
+	what := string(a.Action)
+	switch preposition := map[Action]string{Publish: " to", Consume: " from"}[a.Action]; {
+	case a.Exchange != "":
+		what += fmt.Sprintf("%s exchange %.255q", preposition, a.Exchange)
+	case a.Schedule != "":
+		what += fmt.Sprintf(" schedule %.255q", a.Schedule)
+	case a.Action != Connect && a.Action != Administer:
+		what += fmt.Sprintf("%s queue %.255q", preposition, a.Queue)
+	}
+	return errtext.Errorf("%w: client %q may not %s; see ServerOptions.Authorize", protocol.ErrDenied, a.Client, what)
+}
+
+// may is permit for the client of the session.
+func (c *session) may(a Access) error {
+	a.Client = c.who.Name
+	return c.permit(a)
+}
+
+// mayUse checks an action on a queue, which must not be exclusive to somebody else.
+func (c *session) mayUse(action Action, queue string) error {
+	if err := c.may(Access{Action: action, Queue: queue}); err != nil {
+		return err
+	}
+	return c.checkLock(queue)
+}
+
+func (c *session) mayPublish(m *machine.Message) error {
+	return c.mayPublishTo(m.Exchange, m.RoutingKey)
+}
+
+func (c *session) mayPublishTo(exchange, key string) error {
+	switch {
+	case c.Authorize == nil:
+		return nil
+	case exchange != "":
+		return c.may(Access{Action: Publish, Exchange: exchange})
+	}
+	return c.may(Access{Action: Publish, Queue: key})
+}
+
+// mayDeclare checks what a declaration names, and unless it is removed, where it would send messages.
+func (c *session) mayDeclare(d machine.Declaration, removes bool) error {
+	var own Access
+	var exchange, key string
+	switch d := d.(type) {
+	case machine.Settings:
+		own, exchange, key = Access{Action: Configure, Queue: d.Name}, d.DeadLetter.Exchange, d.DeadLetter.RoutingKey
+	case route.Exchange:
+		own, exchange = Access{Action: Configure, Exchange: d.Name}, d.Alternate
+	case machine.Schedule:
+		own, exchange, key = Access{Action: Configure, Schedule: d.Name}, d.Message.Exchange, d.Message.RoutingKey
+	case route.Binding: // removing it changes what its target gets, too
+		own, exchange, key, removes = Access{Action: Consume, Exchange: d.Exchange}, d.Destination, d.Queue, false
+	}
+	if err := c.may(own); err != nil || removes || exchange == "" && key == "" {
+		return err
+	}
+	return c.mayPublishTo(exchange, key)
+}

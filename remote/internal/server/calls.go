@@ -1,0 +1,328 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/remote/internal/link"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+// handler runs a call. It returns the answer, or an error if the arguments are malformed.
+type handler struct {
+	run   func(ctx context.Context, c *session, args []byte) ([]byte, error)
+	order order
+}
+
+// order says what a call waits for before it runs.
+type order byte
+
+const (
+	// atOnce is for consumers, which must not depend on a blocked publisher.
+	atOnce order = iota
+	// afterPublishes sees the earlier publishes of the client, as in one process, unless the publisher is blocked.
+	afterPublishes
+	// largeResult is afterPublishes, and also waits until few such results are unsent.
+	largeResult
+	// asPublish waits for earlier publishes however long they are blocked, and counts as one.
+	asPublish
+)
+
+const (
+	maxQueries = 4
+	// publisherPatience is how long a call waits for a publisher that makes no progress.
+	publisherPatience = 100 * time.Millisecond
+)
+
+var handlers = map[string]handler{}
+
+func handle[A, R any](call protocol.Call[A, R], order order, f func(*session, context.Context, A) (R, error)) {
+	handlers[call.Name] = handler{order: order, run: func(ctx context.Context, c *session, encoded []byte) ([]byte, error) {
+		var result R
+		args, err := protocol.DecodeArguments[A](encoded)
+		switch {
+		case err == nil:
+			result, err = f(c, ctx, args)
+		case !errors.Is(err, protocol.ErrUnsupported):
+			return nil, link.Violation("malformed arguments of %s", call.Name)
+		}
+		return protocol.Append(protocol.Append(nil, err), result), nil
+	}}
+}
+
+// handleAction is handle for a call without a result.
+func handleAction[A any](call protocol.Call[A, protocol.None], order order, f func(*session, context.Context, A) error) {
+	handle(call, order, func(c *session, ctx context.Context, args A) (protocol.None, error) {
+		return protocol.None{}, f(c, ctx, args)
+	})
+}
+
+func (c *session) startCall(id uint64, name string, args []byte) error {
+	h, ok := handlers[name]
+	if !ok {
+		return link.Violation("unknown call %.64q", name)
+	}
+	class := calling
+	if h.order == asPublish {
+		class = publishing
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r, err := c.admitLocked(id, class, len(args))
+	if r == nil {
+		return err
+	}
+	ctx, cancel := newRequestContext(c.calling)
+	r.cancel = cancel
+	var mark <-chan struct{} = chans.Closed
+	if h.order == afterPublishes || h.order == largeResult {
+		mark = c.publisher.markLocked()
+	}
+	start := func() {
+		c.workers.Go(func() { // ends with ctx at the latest
+			defer cancel(nil)
+			c.publisher.awaitMark(c, mark, publisherPatience)
+			c.runCall(ctx, r, h, args)
+		})
+	}
+	if h.order == asPublish {
+		c.queueLocked(queuedPublish{request: r, call: start})
+	} else {
+		start()
+	}
+	return nil
+}
+
+func (c *session) runCall(ctx context.Context, r *request, h handler, args []byte) {
+	if h.order == largeResult {
+		select {
+		case c.queries <- struct{}{}:
+			r.sent = func() { <-c.queries }
+		case <-ctx.Done():
+			r.finish(protocol.Append(nil, ctx.Err()))
+			return
+		}
+	}
+	answer, err := h.run(ctx, c, args)
+	if err != nil {
+		c.violated(err)
+		return
+	}
+	r.finish(answer)
+}
+
+func init() {
+	handleAction(protocol.PublishAtomic, asPublish, (*session).publishAtomic)
+	handle(protocol.Purge, afterPublishes, func(c *session, ctx context.Context, a protocol.Queue) (int, error) {
+		if err := c.mayUse(Consume, a.Queue); err != nil {
+			return 0, err
+		}
+		return c.backend.Purge(ctx, a.Queue)
+	})
+	handleAction(protocol.Pause, afterPublishes, func(c *session, ctx context.Context, a protocol.Pausing) error {
+		if err := c.mayUse(Configure, a.Queue); err != nil {
+			return err
+		}
+		return c.backend.Pause(ctx, a.Queue, a.Paused)
+	})
+	handleAction(protocol.Change, afterPublishes, (*session).change)
+	handle(protocol.Replace, afterPublishes, (*session).replace)
+	handle(protocol.Replay, largeResult, (*session).replay)
+	handleAction(protocol.Compact, afterPublishes, func(c *session, ctx context.Context, _ protocol.None) error {
+		if err := c.may(Access{Action: Administer}); err != nil {
+			return err
+		}
+		return c.backend.Compact(ctx)
+	})
+	handleAction(protocol.Disconnect, atOnce, func(c *session, ctx context.Context, a protocol.Client) error {
+		if err := c.may(Access{Action: Administer}); err != nil {
+			return err
+		}
+		return c.backend.Disconnect(ctx, a.ID)
+	})
+	handle(protocol.Backup, afterPublishes, (*session).backupPiece)
+
+	handle(protocol.Browse, largeResult, (*session).browse)
+	handle(protocol.Peek, largeResult, (*session).peek)
+	handle(protocol.Arrivals, largeResult, (*session).arrivals)
+	handle(protocol.Track, afterPublishes, (*session).track)
+	handle(protocol.Mark, afterPublishes, func(c *session, ctx context.Context, a protocol.Queue) (backend.Mark, error) {
+		if err := c.mayUse(Consume, a.Queue); err != nil {
+			return backend.Mark{}, err
+		}
+		return c.backend.Mark(ctx, a.Queue)
+	})
+	handle(protocol.Stats, largeResult, func(c *session, _ context.Context, _ protocol.None) (backend.Stats, error) {
+		stats := c.backend.Stats()
+		if c.may(Access{Action: Administer}) != nil {
+			stats.Clients = nil
+		}
+		return stats, nil
+	})
+	handle(protocol.QueueStats, largeResult, func(c *session, _ context.Context, a protocol.Queue) (*backend.QueueStats, error) {
+		if stats, ok := c.backend.QueueStats(a.Queue); ok {
+			return &stats, nil
+		}
+		return nil, nil
+	})
+	handle(protocol.Activity, largeResult, func(c *session, _ context.Context, a protocol.Queues) (backend.Activity, error) {
+		if len(a.Queues) > machine.MaxQueues { // a result is far larger than a name, and a name may be repeated
+			a.Queues = slices.Compact(slices.Sorted(slices.Values(a.Queues)))
+		}
+		return c.backend.Activity(a.Queues), nil
+	})
+	handle(protocol.Consumers, largeResult, func(c *session, _ context.Context, a protocol.Queue) ([]machine.ConsumerStats, error) {
+		return c.backend.Consumers(a.Queue), nil
+	})
+}
+
+func (c *session) publishAtomic(ctx context.Context, a protocol.Transaction) error {
+	if a.First.Stamp == nil || !a.First.Stamp.Valid() {
+		return engine.Invalid("Stamp", "is missing or out of range")
+	}
+	last := *a.First.Stamp
+	if last.Seq += uint64(len(a.Messages)); !last.Valid() {
+		return engine.Invalid("Stamp", "is out of range")
+	}
+	if err := c.mayPublishAll(a.Messages); err != nil {
+		return err
+	}
+	a.First.Stamp.Sender = c.senderOf(a.First.Stamp.Sender)
+	err := c.backend.RelayAtomic(ctx, a.Messages, a.First)
+	if err == nil {
+		c.published.Add(uint64(len(a.Messages)))
+	}
+	return err
+}
+
+func (c *session) mayPublishAll(ms []machine.Message) error {
+	for i := range ms {
+		if err := c.mayPublish(&ms[i]); err != nil {
+			return backend.RefusedBy(ms, i, err)
+		}
+	}
+	return nil
+}
+
+// mayLocate checks access to the queue of a locator, and that a command can hold its position.
+func (c *session) mayLocate(l backend.Locator) error {
+	if !l.Position.Storable() {
+		return engine.Invalid("Locator", "is not one that Browse returned")
+	}
+	return c.mayUse(Consume, l.Queue)
+}
+
+func (c *session) change(ctx context.Context, a protocol.Changing) error {
+	valid := backend.Change{What: a.Change.What}
+	switch a.Change.What { //nolint:exhaustive // the others carry a message, or are the broker's own
+	case machine.ChangeCancel:
+		valid.Abort = a.Change.Abort
+	case machine.ChangePriority:
+		valid.Priority = a.Change.Priority
+	default:
+		valid.What = machine.ChangePromote
+	}
+	if a.Change != valid {
+		return engine.Invalid("Change", "is not a cancel, a promotion or a new priority")
+	}
+	if err := c.mayLocate(a.Locator); err != nil {
+		return err
+	}
+	return c.backend.Change(ctx, a.Locator, a.Change)
+}
+
+func (c *session) peek(ctx context.Context, l backend.Locator) (backend.Browsed, error) {
+	if err := c.mayLocate(l); err != nil {
+		return backend.Browsed{}, err
+	}
+	return c.backend.Peek(ctx, l)
+}
+
+func revisionOf(l backend.Locator, m *backend.Browsed) backend.Revision {
+	l.QueueID, l.Position = m.QueueID, m.Position
+	return backend.Revision{Locator: l, Ref: m.Entry.Ref, Message: m.Message, Deaths: m.Deaths}
+}
+
+func (c *session) replace(ctx context.Context, a protocol.Replacing) (bool, error) {
+	if err := c.may(Access{Action: Publish, Queue: a.Locator.Queue}); err != nil {
+		return false, err
+	}
+	now, err := c.peek(ctx, a.Locator)
+	if err = cmp.Or(err, now.Err); err != nil || now.Entry.Ref != a.Ref {
+		return false, err
+	}
+	r := revisionOf(a.Locator, &now)
+	r.Message.Body, r.Message.Headers, r.Message.Timestamp = a.Message.Body, a.Message.Headers, a.Message.Timestamp
+	return c.backend.Replace(ctx, r)
+}
+
+// maxMoves bounds a Replay, for which the server reads all messages at once.
+const maxMoves = 64
+
+func (c *session) replay(ctx context.Context, a protocol.Replaying) ([]backend.ReplayOutcome, error) {
+	if len(a.Moves) > maxMoves {
+		return nil, engine.Invalid("Moves", "has %d, the limit is %d", len(a.Moves), maxMoves)
+	}
+	outcomes := make([]backend.ReplayOutcome, len(a.Moves))
+	var moves []backend.Revision
+	var places []int
+	for i, l := range a.Moves {
+		m, err := c.peek(ctx, l)
+		switch {
+		case errors.Is(err, engine.ErrNotFound), err == nil && m.Err == nil && len(m.Deaths) == 0:
+			outcomes[i].Skipped = true
+		case err != nil:
+			return outcomes, err
+		case m.Err != nil:
+			outcomes[i].Failure = errtext.Errorf("message %d: %w", m.Position.Number(), m.Err)
+		default:
+			if outcomes[i].Failure = c.may(Access{Action: Publish, Queue: m.Deaths[0].Queue}); outcomes[i].Failure == nil {
+				moves, places = append(moves, revisionOf(l, &m)), append(places, i)
+			}
+		}
+	}
+	done, err := c.backend.Replay(ctx, moves)
+	for i, outcome := range done {
+		outcomes[places[i]] = outcome
+	}
+	return outcomes, err
+}
+
+func (c *session) browse(ctx context.Context, r backend.BrowseRequest) (page protocol.Page, err error) {
+	if r.Limit < 0 || r.Cursor.After.Seq > math.MaxInt64 {
+		return page, engine.Invalid("BrowseOptions", "has a negative limit, or a position that Browse did not return")
+	}
+	if err = c.mayUse(Consume, r.Queue); err == nil {
+		page.Messages, page.Next, err = c.backend.Browse(ctx, r, nil)
+	}
+	return page, err
+}
+
+func (c *session) arrivals(ctx context.Context, a protocol.Following) (found backend.Arrivals, err error) {
+	if a.Limit < 0 || a.Limit > backend.MaxArrivals {
+		return found, engine.Invalid("limit", "is %d, want 0 to %d", a.Limit, backend.MaxArrivals)
+	}
+	if err = c.mayUse(Consume, a.Queue); err != nil {
+		return found, err
+	}
+	return c.backend.Arrivals(ctx, a.Queue, a.After, a.Limit)
+}
+
+// track is open to publishers too, who want to know what became of their jobs.
+func (c *session) track(ctx context.Context, a protocol.Tracking) (backend.Tracked, error) {
+	if c.mayUse(Publish, a.Queue) != nil {
+		if err := c.mayUse(Consume, a.Queue); err != nil {
+			return backend.Tracked{}, err
+		}
+	}
+	return c.backend.Track(ctx, a.Queue, a.ID, a.Durable)
+}

@@ -1,0 +1,219 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/remote/internal/link"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+// command carries out a command of a consumer, on the reader. It blocks only while the log is full.
+func (c *session) command(body []byte) error {
+	var cmd protocol.Command
+	if cmd.Decode(body) != nil {
+		return link.Violation("malformed command")
+	}
+	d := c.find(cmd.Consumer)
+	if d == nil {
+		return nil // the session is ending, and has closed it
+	}
+	if !d.permits(&cmd) {
+		return link.Violation("command %d is unknown, or has arguments that are out of range", cmd.Op)
+	}
+	switch t := cmd.Ticket; cmd.Op {
+	case protocol.OpAck:
+		d.reportUnsettled(t, d.Ack(t))
+	case protocol.OpSettle:
+		if accepted, err := d.Settle(c.calling, cmd.Settlement); !accepted {
+			d.reportUnsettled(t, err)
+		}
+	case protocol.OpAckUpTo:
+		_ = d.AckUpTo(t.Tag) // an error ends the consumer
+	case protocol.OpRequeue:
+		done := d.Requeue(t)
+		go func() { // ends with the answer of the log
+			<-done
+			d.Notify(protocol.Requeued, t)
+		}()
+	case protocol.OpExtend:
+		if _, err := d.Extend(t, cmd.Pause); err != nil {
+			d.Notify(backend.NotExtended, t)
+		}
+	case protocol.OpExtendWaiting:
+		d.ExtendWaiting(cmd.Pause, machine.Instant(cmd.Number))
+	case protocol.OpAbandon:
+		d.Abandon(t)
+	case protocol.OpSetPrefetch:
+		d.prefetch[side(t.Overlay)].Store(int32(cmd.Number))
+		d.SetPrefetch(c.calling, t.Overlay, int32(cmd.Number), cmd.Sync)
+	case protocol.OpGiveBack:
+		d.GiveBack()
+	case protocol.OpTaken:
+		if d.untaken.Add(-cmd.Number)+cmd.Number >= protocol.ConsumerWindow {
+			d.Wake()
+		}
+	}
+	return nil
+}
+
+// permits reports whether the API could have made cmd. Anything else might not decode when the log is applied.
+func (d *consumer) permits(cmd *protocol.Command) bool {
+	if d.pulled != nil {
+		return false
+	}
+	switch cmd.Op {
+	case protocol.OpAck, protocol.OpRequeue, protocol.OpAbandon:
+		return d.holds(cmd.Ticket)
+	case protocol.OpSettle:
+		return !cmd.Sync && d.canSettle(&cmd.Settlement)
+	case protocol.OpExtend:
+		return d.holds(cmd.Ticket) && canExtend(cmd.Pause)
+	case protocol.OpExtendWaiting:
+		return canExtend(cmd.Pause)
+	case protocol.OpAckUpTo:
+		return cmd.Tag <= d.lastTag[0].Load() || d.hasOverlay.Load()
+	case protocol.OpSetPrefetch:
+		return d.credit && cmd.Number >= 0 && cmd.Number <= machine.MaxPrefetch && (!cmd.Overlay || d.hasOverlay.Load())
+	case protocol.OpGiveBack:
+		return true
+	case protocol.OpTaken:
+		return cmd.Number > 0 && cmd.Number < 1<<40
+	}
+	return false
+}
+
+// holds reports whether t may be a delivery that the client has got.
+func (d *consumer) holds(t backend.Ticket) bool {
+	if d.pulled != nil {
+		return t == *d.pulled
+	}
+	return t.Slot >= 0 && t.Tag > 0 && t.Tag <= d.lastTag[side(t.Overlay)].Load()
+}
+
+func canExtend(by time.Duration) bool { return by > 0 && by <= machine.MaxAckDeadline }
+
+func (d *consumer) canSettle(s *backend.Settlement) bool {
+	return d.holds(s.Ticket) && s.Verdict <= machine.VerdictDone && s.Verdict != machine.VerdictExtend &&
+		s.Pause >= -1 && s.Pause <= machine.MaxDelay && s.Spacing >= 0 && s.Spacing <= machine.MaxDelay &&
+		s.Note == machine.ClipNote(s.Note) && (s.Result == nil || len(*s.Result) <= machine.MaxResultBytes)
+}
+
+// reportUnsettled tells the client if a delivery is still unacked. It hears in other ways of one that has ended.
+func (d *consumer) reportUnsettled(t backend.Ticket, err error) {
+	if err != nil && !errors.Is(err, backend.ErrStaleDelivery) && !errors.Is(err, backend.ErrUnknownDelivery) {
+		d.Notify(backend.NotSettled, t)
+	}
+}
+
+var errOutOfRange = engine.Invalid("Delivery", "is not one of this consumer, or an argument is out of range")
+
+// handleConsumer is handle for a call of the consumer that id names. Only calls with anyKind are allowed for the consumer of a Get, which
+// all clients share.
+func handleConsumer[A, R any](
+	call protocol.Call[A, R], anyKind bool, id func(A) uint64, f func(*consumer, context.Context, A) (R, error),
+) {
+	handle(call, atOnce, func(c *session, ctx context.Context, args A) (result R, _ error) {
+		d := c.find(id(args))
+		if d == nil || d.pulled != nil && !anyKind {
+			return result, backend.ErrStaleDelivery
+		}
+		return f(d, ctx, args)
+	})
+}
+
+// handleWait is for the calls that name a consumer and only wait.
+func handleWait(call protocol.Call[protocol.Consumer, protocol.None], f func(*consumer, context.Context) error) {
+	handleConsumer(call, false, consumerOf, func(d *consumer, ctx context.Context, _ protocol.Consumer) (protocol.None, error) {
+		return protocol.None{}, f(d, ctx)
+	})
+}
+
+func consumerOf(a protocol.Consumer) uint64 { return a.Consumer }
+
+func init() {
+	handle(protocol.Attach, afterPublishes, (*session).attach)
+	handle(protocol.Get, largeResult, (*session).get)
+	handle(protocol.Resolve, afterPublishes, func(c *session, ctx context.Context, a protocol.Resolving) ([]string, error) {
+		return c.backend.Resolve(ctx, a.Queue, a.Check)
+	})
+	handle(protocol.FindInbox, afterPublishes, func(c *session, _ context.Context, a protocol.Queue) (in protocol.Inbox, err error) {
+		if err = c.checkLock(a.Queue); err == nil {
+			in.First, in.Count, err = c.backend.FindInbox(a.Queue)
+		}
+		return in, err
+	})
+	settling := func(a protocol.Settling) uint64 { return a.Consumer }
+	handleConsumer(protocol.Settle, true, settling, (*consumer).settle)
+	handleConsumer(protocol.Extend, true, settling, (*consumer).extend)
+	handleConsumer(protocol.AckAndPublish, true, func(a protocol.AckedTransaction) uint64 { return a.Consumer }, (*consumer).ackAndPublish)
+	handleConsumer(protocol.Seen, true, func(a protocol.Seeing) uint64 { return a.Consumer },
+		func(d *consumer, _ context.Context, a protocol.Seeing) (bool, error) { return d.Seen(a.ID) })
+	handleConsumer(protocol.Peers, true, consumerOf, func(d *consumer, _ context.Context, _ protocol.Consumer) (protocol.PeerCount, error) {
+		n, room := d.Peers()
+		return protocol.PeerCount{Count: n, Room: room}, nil
+	})
+	handleConsumer(protocol.StandAside, false, func(a protocol.StandingAside) uint64 { return a.Consumer }, (*consumer).standAside)
+	handleConsumer(protocol.Close, true, func(a protocol.Closing) uint64 { return a.Consumer },
+		func(d *consumer, _ context.Context, a protocol.Closing) (protocol.None, error) {
+			d.s.unregister(d)
+			return protocol.None{}, d.close(a.Lost)
+		})
+	handleWait(protocol.CatchUp, func(d *consumer, _ context.Context) error { d.CatchUp(); return nil })
+	handleWait(protocol.AwaitSteps, func(d *consumer, _ context.Context) error { d.AwaitSteps(); return nil })
+	handleWait(protocol.Stop, func(d *consumer, _ context.Context) error { <-d.Stop(); return nil })
+	handleWait(protocol.Drain, func(d *consumer, ctx context.Context) error { return d.Drain(ctx) })
+}
+
+func (d *consumer) settle(ctx context.Context, a protocol.Settling) (bool, error) {
+	if !d.canSettle(&a.Settlement) {
+		return false, errOutOfRange
+	}
+	accepted, err := d.Settle(ctx, a.Settlement)
+	if accepted && d.pulled != nil {
+		d.s.unregister(d)
+	}
+	return accepted, err
+}
+
+func (d *consumer) extend(_ context.Context, a protocol.Settling) (machine.Instant, error) {
+	t, by := a.Settlement.Ticket, a.Settlement.Pause
+	if !d.holds(t) || !canExtend(by) {
+		return 0, errOutOfRange
+	}
+	if err := d.Check(t); err != nil {
+		return 0, err
+	}
+	return d.Extend(t, by)
+}
+
+func (d *consumer) ackAndPublish(ctx context.Context, a protocol.AckedTransaction) (none protocol.None, err error) {
+	if !d.holds(a.Ack.Ticket) || len(a.Ack.Result) > machine.MaxResultBytes {
+		return none, errOutOfRange
+	}
+	if err = d.s.mayPublishAll(a.Messages); err == nil {
+		err = d.Check(a.Ack.Ticket)
+	}
+	if err == nil {
+		err = d.s.backend.AckAndPublish(ctx, d.Consumer, a.Ack, a.Messages)
+	}
+	if err == nil {
+		if d.s.published.Add(uint64(len(a.Messages))); d.pulled != nil {
+			d.s.unregister(d)
+		}
+	}
+	return none, err
+}
+
+func (d *consumer) standAside(_ context.Context, a protocol.StandingAside) (protocol.None, error) {
+	d.attaching.Lock()
+	defer d.attaching.Unlock()
+	if d.credit || d.closed.Load() {
+		return protocol.None{}, errOutOfRange
+	}
+	return protocol.None{}, d.StandAside(a.Aside)
+}

@@ -1,0 +1,350 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
+	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/remote/internal/link"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+// consumer is a consumer of a client, and the listener of its counterpart in the backend.
+type consumer struct {
+	s      *session // fixed, like id and credit
+	id     uint64
+	credit bool // the client controls the prefetch
+
+	backend.Consumer // fixed once ready is set, like the next two
+	info             backend.ConsumerInfo
+	pulled           *backend.Ticket // the only delivery, for a Get; all clients share the backend's consumer
+	ready            bool            // guarded by session.mu
+
+	dirty      atomic.Bool      // it is in the outbox, or not ready yet
+	answered   atomic.Bool      // for State.Answered
+	hasOverlay atomic.Bool      // OverlayAttached has come
+	closed     atomic.Bool      // the client has closed it
+	untaken    atomic.Int64     // bytes, see protocol.ConsumerWindow
+	prefetch   [2]atomic.Int32  // with credit, of the queue and of its overlay
+	lastTag    [2]atomic.Uint64 // likewise, of the last delivery that was sent
+
+	// attaching orders StandAside before the close. A prefetch is an attach command, which would bring the consumer back.
+	attaching sync.Mutex
+
+	// Owned by the sender.
+	taken    [1]backend.Delivery
+	state    protocol.State
+	settings machine.Settings
+	polling  atomic.Bool
+	told     bool // of its end
+}
+
+// side is 1 for the overlay of a queue, and otherwise 0.
+func side(overlay bool) int {
+	if overlay {
+		return 1
+	}
+	return 0
+}
+
+// register reserves an id. The consumer stays invisible until enable.
+func (c *session) register(id uint64, credit int32) (*consumer, error) {
+	d := &consumer{s: c, id: id, credit: credit != 0}
+	d.dirty.Store(true)
+	d.prefetch[0].Store(credit)
+	d.prefetch[1].Store(credit)
+	c.mu.Lock()
+	full := len(c.consumers) >= protocol.MaxConsumers
+	c.mu.Unlock()
+	if full {
+		c.dropEndedPulls()
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case c.consumers[id] != nil:
+		return nil, engine.Invalid("Consumer", "%d is in use", id)
+	case len(c.consumers) >= protocol.MaxConsumers:
+		return nil, errtext.Errorf("%w consumers and unsettled deliveries of Get, limit %d", engine.ErrTooMany, protocol.MaxConsumers)
+	}
+	c.consumers[id] = d
+	return d, nil
+}
+
+// dropEndedPulls forgets the deliveries of Get that the client has left to expire.
+func (c *session) dropEndedPulls() {
+	for _, d := range c.listConsumers(true) {
+		if d.Check(*d.pulled) != nil {
+			c.unregister(d)
+		}
+	}
+}
+
+func (c *session) unregister(d *consumer) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.consumers[d.id] == d {
+		delete(c.consumers, d.id)
+	}
+}
+
+// find returns nil if the client has no such consumer, or no longer.
+func (c *session) find(id uint64) *consumer {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if d := c.consumers[id]; d != nil && d.ready {
+		return d
+	}
+	return nil
+}
+
+// listConsumers returns those of Get, or the others, oldest first.
+func (c *session) listConsumers(pulled bool) (all []*consumer) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, d := range c.consumers {
+		if d.ready && (d.pulled != nil) == pulled {
+			all = append(all, d)
+		}
+	}
+	slices.SortFunc(all, func(a, b *consumer) int { return cmp.Compare(a.id, b.id) })
+	return all
+}
+
+func (c *session) attach(ctx context.Context, a protocol.Attaching) (info backend.ConsumerInfo, err error) {
+	if o := a.Options; o.Prefetch < 1 || o.Prefetch > machine.MaxPrefetch || o.Credit < 0 || o.Credit > machine.MaxPrefetch ||
+		o.Priority < -machine.MaxConsumerPriority || o.Priority > machine.MaxConsumerPriority {
+		return info, engine.Invalid("SubscribeOptions", "has a prefetch or a priority that is out of range")
+	}
+	if err := c.mayUse(Consume, a.Queue); err != nil {
+		return info, err
+	}
+	d, err := c.register(a.Consumer, a.Options.Credit)
+	if err != nil {
+		return info, err
+	}
+	if d.Consumer, err = c.backend.Attach(ctx, a.Queue, a.Options, d); err != nil {
+		c.unregister(d)
+		return info, err
+	}
+	d.info = d.Info()
+	d.settings = d.info.Queue.Settings
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	d.ready, c.outbox.dirty = true, append(c.outbox.dirty, d) // the answer wakes the sender
+	return d.info, nil
+}
+
+func (c *session) get(ctx context.Context, a protocol.Getting) (got protocol.Got, err error) {
+	if err := c.mayUse(Consume, a.Queue); err != nil {
+		return got, err
+	}
+	d, err := c.register(a.Consumer, 0)
+	if err != nil {
+		return got, err
+	}
+	var m machine.Message
+	var details backend.Details
+	if d.Consumer, d.taken[0], err = c.backend.Get(ctx, a.Queue); err == nil {
+		details, err = d.Read(&d.taken[0], new(payload.Slab), &m)
+	}
+	if err != nil {
+		c.unregister(d)
+		return got, err
+	}
+	d.info, d.pulled = d.Info(), &d.taken[0].Ticket
+	content := protocol.Content{Deaths: details.Deaths}
+	got = protocol.Got{Info: d.info, Settings: d.Settings()}
+	got.Delivery = protocol.AppendDelivery(nil, &d.taken[0], details.Tag, content, &m, protocol.EncodeHeaders(m.Headers))
+	c.delivered.Add(1)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	d.ready = true
+	return got, nil
+}
+
+// close requeues the deliveries of d, with a failure if its client is lost.
+func (d *consumer) close(lost bool) error {
+	d.attaching.Lock()
+	defer d.attaching.Unlock()
+	switch d.closed.Store(true); {
+	case d.pulled != nil:
+		s := backend.Settlement{Ticket: *d.pulled, Verdict: machine.VerdictRelease}
+		if lost {
+			s.Verdict = machine.VerdictNack
+		}
+		_, err := d.Settle(context.Background(), s)
+		return err
+	case lost:
+		return d.Lose()
+	}
+	return d.Close()
+}
+
+// Wake implements backend.Listener.
+func (d *consumer) Wake() {
+	if d.dirty.Load() || d.dirty.Swap(true) {
+		return
+	}
+	d.s.mu.Lock()
+	d.s.outbox.dirty = append(d.s.outbox.dirty, d)
+	d.s.mu.Unlock()
+	d.s.notify()
+}
+
+// Ended implements backend.Listener.
+func (d *consumer) Ended(error) { d.Wake() }
+
+// event is a backend.Event that waits for the sender.
+type event struct {
+	of     *consumer
+	what   backend.Event
+	ticket backend.Ticket
+}
+
+// maxEvents is more than the deliveries of several full prefetches. Only a client that has stopped reading gets that far.
+const maxEvents = 1 << 19
+
+// Notify implements backend.Listener.
+func (d *consumer) Notify(e backend.Event, t backend.Ticket) {
+	switch e { //nolint:exhaustive // the others are passed on
+	case backend.Discarding: // the client's Read reports it
+		return
+	case backend.Answered:
+		if d.credit {
+			d.answered.Store(true)
+			d.Wake()
+		}
+		return
+	case backend.OverlayAttached: // it must precede a delivery of this round, so the delivery itself tells the client too
+		d.hasOverlay.Store(true)
+	}
+	c := d.s
+	c.mu.Lock()
+	full := len(c.outbox.events) >= maxEvents
+	if !full {
+		c.outbox.events = append(c.outbox.events, event{d, e, t})
+	}
+	c.mu.Unlock()
+	if c.notify(); full {
+		c.end(ending{reason: "it does not read its events", lost: true})
+	}
+}
+
+func (e *event) send() {
+	d := e.of
+	frame := protocol.Event{Consumer: d.id, What: e.what, Ticket: e.ticket}
+	if e.what == backend.Withdrew { // only a delivery that was sent is withdrawn, so d is ready
+		frame.Why = d.Withdrawn(e.ticket)
+	}
+	d.s.link.End(frame.AppendTo(d.s.link.Begin(protocol.FrameEvent)))
+}
+
+// roundBytes is how much one consumer sends before the others, and the answers, have their turn.
+const roundBytes = 256 << 10
+
+// send sends the deliveries of d that fit, and then its state.
+func (d *consumer) send() {
+	d.dirty.Store(false)
+	if d.closed.Load() || d.told {
+		return
+	}
+	c, answered := d.s, d.answered.Swap(false)
+	d.sendEpoch()
+	slab, _ := slabs.Get().(*payload.Slab) // the pool holds nothing else
+	for sent := 0; d.untaken.Load() < protocol.ConsumerWindow; {
+		if sent >= roundBytes || sent > 0 && c.link.Backlog() >= maxBacklog {
+			d.Wake()
+			break
+		}
+		got, _ := d.Take(d.taken[:0], 1) // Err has the error
+		if len(got) == 0 {
+			break
+		}
+		sent += d.deliver(&got[0], slab)
+	}
+	slabs.Put(slab)
+	if err := d.Err(); err != nil && !d.closed.Load() {
+		d.told = true
+		c.link.End(protocol.Append(wire.AppendUvarint(c.link.Begin(protocol.FrameEnded), d.id), err))
+	} else if d.credit {
+		d.refresh(answered)
+	}
+}
+
+var slabs = sync.Pool{New: func() any { return new(payload.Slab) }}
+
+func (d *consumer) deliver(got *backend.Delivery, slab *payload.Slab) (bytes int) {
+	d.sendEpoch() // it may have become the active one just now
+	var m machine.Message
+	details, err := d.Read(got, slab, &m)
+	if err != nil && !errors.Is(err, backend.ErrUnreadable) {
+		return 1 // the delivery or the consumer has ended
+	}
+	d.lastTag[side(got.Overlay)].Store(max(got.Tag, d.lastTag[side(got.Overlay)].Load()))
+	c, headers := d.s, protocol.EncodeHeaders(m.Headers)
+	b := wire.AppendUvarint(c.link.Begin(protocol.FrameDelivery), d.id)
+	bytes = c.link.End(protocol.AppendDelivery(b, got, details.Tag, protocol.Content{Deaths: details.Deaths, Err: err}, &m, headers))
+	d.untaken.Add(int64(bytes - link.HeaderBytes))
+	c.delivered.Add(1)
+	return bytes
+}
+
+// pollInterval is how often an empty queue is checked for a consumer without room. No event says that a message has arrived there, and the
+// client's pool needs to know in order to keep to the weights of its queues.
+const pollInterval = 50 * time.Millisecond
+
+// refresh sends the state of the queue if it has changed.
+func (d *consumer) refresh(answered bool) {
+	state, poll := protocol.State{Epoch: d.state.Epoch}, false
+	for i := range 1 + side(d.hasOverlay.Load()) {
+		b, _ := d.Backlog(i == 1)
+		state.Backlogs[i], poll = b, poll || b.Deliverable == 0 && b.Unacked >= int(d.prefetch[i].Load())
+	}
+	if state != d.state || answered {
+		d.state, state.Answered = state, answered
+		d.sendState(&state)
+	}
+	if poll && !d.polling.Swap(true) {
+		time.AfterFunc(pollInterval, func() {
+			d.polling.Store(false)
+			d.Wake()
+		})
+	}
+}
+
+func (d *consumer) sendEpoch() {
+	if epoch := d.Epoch(); epoch != d.state.Epoch {
+		d.state.Epoch = epoch
+		d.sendState(&d.state)
+	}
+}
+
+func (d *consumer) sendState(s *protocol.State) {
+	d.s.link.End(s.AppendTo(wire.AppendUvarint(d.s.link.Begin(protocol.FrameState), d.id)))
+}
+
+// sendSettings tells the consumers whose queues have been updated. It runs before each delivery and answer, and with every ping.
+func (c *session) sendSettings() {
+	t := c.backend.Known()
+	if t == c.topology {
+		return
+	}
+	c.topology = t
+	for _, d := range c.listConsumers(false) {
+		if def, ok := t.QueueByID(d.info.Queue.ID); ok && !def.Settings.Equal(d.settings) {
+			d.settings = def.Settings
+			c.link.End(protocol.Append(wire.AppendUvarint(c.link.Begin(protocol.FrameSettings), d.id), def))
+		}
+	}
+}

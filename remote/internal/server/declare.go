@@ -1,0 +1,222 @@
+package server
+
+import (
+	"context"
+	"crypto/rand"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+func init() {
+	handleAction(protocol.Declare, afterPublishes, func(c *session, ctx context.Context, a protocol.Declarations) error {
+		return c.declare(ctx, a.All, func(ctx context.Context) error { return c.backend.Declare(ctx, slices.Clone(a.All)) })
+	})
+	handleAction(protocol.Update, afterPublishes, (*session).update)
+	handle(protocol.Reconcile, afterPublishes, (*session).reconcile)
+	handleAction(protocol.Delete, afterPublishes, (*session).delete)
+	handleAction(protocol.Check, afterPublishes, func(c *session, _ context.Context, a protocol.Declarations) error {
+		if err := machine.ValidateDeclarations(a.All); err != nil {
+			return err
+		}
+		if err := c.checkLocks(a.All); err != nil {
+			return err
+		}
+		return c.backend.Check(a.All)
+	})
+	handle(protocol.Topology, largeResult, (*session).follow)
+}
+
+func (c *session) mayDeclareAll(ds []machine.Declaration, removes bool) error {
+	validate := machine.ValidateDeclarations
+	if removes {
+		validate = machine.ValidateRemovals
+	}
+	if err := backend.CheckCount(len(ds)); err != nil {
+		return err
+	}
+	if err := validate(ds); err != nil {
+		return err
+	}
+	for _, d := range ds {
+		if err := c.mayDeclare(d, removes); err != nil {
+			return err
+		}
+	}
+	return c.checkLocks(ds)
+}
+
+// declare checks ds and calls change, which may create them. To the log an exclusive queue belongs to the server's broker, so the session
+// notes which are its own. It must learn the outcome for that, so the client cannot cancel such a change.
+func (c *session) declare(ctx context.Context, ds []machine.Declaration, change func(context.Context) error) error {
+	var exclusive []string
+	for _, d := range ds {
+		if q, ok := d.(machine.Settings); ok && q.Exclusive {
+			exclusive = append(exclusive, q.Name)
+		}
+	}
+	if len(exclusive) > 0 {
+		select {
+		case c.exclusive <- struct{}{}:
+			defer func() { <-c.exclusive }()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.Background(), c.Lease)
+		defer cancel()
+	}
+	if err := c.mayDeclareAll(ds, false); err != nil {
+		return err
+	}
+	err := change(ctx)
+	if len(exclusive) > 0 {
+		c.own(exclusive)
+	}
+	return err
+}
+
+func (c *session) own(names []string) {
+	t, _ := c.backend.Topology()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.owned == nil {
+		c.owned = map[machine.QueueID]string{}
+	}
+	maps.DeleteFunc(c.owned, func(id machine.QueueID, _ string) bool { return t.Deleted(id) })
+	for _, name := range names {
+		if def, ok := t.Queue(name); ok && def.Exclusive {
+			c.owned[def.ID] = name
+		}
+	}
+}
+
+// deleteOwned deletes the exclusive queues of a session whose calls have ended.
+func (c *session) deleteOwned() {
+	c.mu.Lock()
+	owned := c.owned
+	c.owned = nil
+	c.mu.Unlock()
+	if len(owned) == 0 {
+		return
+	}
+	c.exclusive <- struct{}{}
+	defer func() { <-c.exclusive }()
+	t, _ := c.backend.Topology()
+	var ds []machine.Declaration
+	for id, name := range owned {
+		if !t.Deleted(id) {
+			ds = append(ds, machine.Settings{Name: name})
+		}
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), c.Lease)
+	defer cancel()
+	if err := c.backend.Delete(ctx, 0, ds); err != nil && c.ctx.Err() == nil {
+		c.log.Warn("the exclusive queues of a client were not deleted, and stay until the broker closes", "client", c.who.ID, "err", err)
+	}
+}
+
+// checkLock returns ErrLocked if a queue is exclusive to another client, or to the server's own broker.
+func (c *session) checkLock(queue string) error {
+	t, _ := c.backend.Topology()
+	return c.checkLockIn(t, queue)
+}
+
+func (c *session) checkLockIn(t *machine.Topology, queue string) error {
+	def, _ := t.Queue(queue)
+	if !def.Exclusive {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if _, own := c.owned[def.ID]; !own {
+		return engine.ErrLocked
+	}
+	return nil
+}
+
+func (c *session) checkLocks(ds []machine.Declaration) error {
+	t, _ := c.backend.Topology()
+	for _, d := range ds {
+		var name string
+		switch d := d.(type) {
+		case machine.Settings:
+			name = d.Name
+		case route.Binding:
+			name = d.Queue
+		}
+		if err := c.checkLockIn(t, name); err != nil {
+			return errtext.Errorf("queue %q: %w", name, err)
+		}
+	}
+	return nil
+}
+
+func (c *session) update(ctx context.Context, a protocol.Declarations) error {
+	if len(a.All) == 1 {
+		switch a.All[0].(type) {
+		case machine.Settings, machine.Schedule:
+			if err := c.mayDeclareAll(a.All, false); err != nil {
+				return err
+			}
+			return c.backend.Update(ctx, a.All[0])
+		}
+	}
+	return engine.Invalid("Declaration", "is not one Queue or Schedule")
+}
+
+func (c *session) reconcile(ctx context.Context, a protocol.Reconciling) (done machine.Reconciled, err error) {
+	if err = a.Options.Check(); err == nil && (a.Options.Prune || a.Options.Version != 0) { // both reach beyond what the call names
+		err = c.may(Access{Action: Administer})
+	}
+	if err != nil {
+		return done, err
+	}
+	err = c.declare(ctx, a.All, func(ctx context.Context) (err error) {
+		done, err = c.backend.Reconcile(ctx, a.Options, slices.Clone(a.All))
+		return err
+	})
+	return done, err
+}
+
+func (c *session) delete(ctx context.Context, a protocol.Deleting) error {
+	if a.Only&^(machine.OnlyUnused|machine.OnlyEmpty) != 0 {
+		return engine.Invalid("DeleteOnly", "has an unknown condition")
+	}
+	if err := c.mayDeclareAll(a.All, true); err != nil {
+		return err
+	}
+	return c.backend.Delete(ctx, a.Only, a.All)
+}
+
+// topologyCache names the current topology, so that a client fetches it only when it has changed.
+type topologyCache struct {
+	mu      sync.Mutex
+	of      *machine.Topology
+	version string
+}
+
+func (c *session) follow(_ context.Context, a protocol.TopologyQuery) (u protocol.TopologyUpdate, _ error) {
+	t, _ := c.backend.Topology()
+	cache := &c.Server.topology
+	cache.mu.Lock()
+	if cache.of != t {
+		cache.of, cache.version = t, rand.Text()
+	}
+	u.Version = cache.version
+	cache.mu.Unlock()
+	if u.Version != a.Have {
+		u.Encoded = t.AppendTo(nil)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	u.Own = slices.Sorted(maps.Keys(c.owned))
+	return u, nil
+}

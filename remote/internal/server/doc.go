@@ -1,0 +1,24 @@
+// Package server serves a backend to clients in other processes. It trusts nothing that a client sends: each request is decoded within
+// limits, authorized and validated before the backend sees it.
+//
+// A client has a session, which outlives its connections and ends with its lease. A session has these goroutines:
+//
+//   - The reader, one for each connection, carries out the commands of consumers in order, and hands requests to the others.
+//   - The publisher submits publishes in order. It is apart from the reader so that backpressure holds up no ack and no ping.
+//   - Each call has a goroutine of its own.
+//   - The sender (session.run) writes everything. It sends deliveries and events before the answers that came after them, so a client sees
+//     the effects of a call when that returns, as in one process. It does nothing while the client is behind, which bounds memory.
+//
+// Server.mu and session.mu are leaves. The backend's listeners take session.mu, so no backend call is made under it.
+//
+// Files:
+//   - server.go: listeners, sessions and shutdown
+//   - handshake.go: TLS, authentication, and starting or resuming a session
+//   - session.go, ending.go: reading and sending frames; how a session ends
+//   - publish.go: the publisher
+//   - calls.go: running calls, and those on queues and messages
+//   - declare.go: calls on the topology, and exclusive queues
+//   - consumer.go, commands.go: sending deliveries and events; what a client may do with them
+//   - backup.go: sending a backup in pieces
+//   - access.go: permissions
+package server

@@ -1,0 +1,148 @@
+package server
+
+import (
+	"io"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+// ending says why and how a session ends.
+type ending struct {
+	reason    string
+	lost      bool // its deliveries count a failure
+	orderly   bool // the client is alive, so requests in flight get time to finish
+	bye       bool // the client has closed
+	violation bool
+}
+
+const (
+	// finishTimeout is how long an orderly end waits for requests. Those that remain are blocked, and their client resends them.
+	finishTimeout = 200 * time.Millisecond
+	// farewellTimeout is how long a client has to take the last frame, send its last acks and close the connection.
+	farewellTimeout = time.Second
+	// byeTimeout bounds each wait for the publishes of a closing client.
+	byeTimeout = 2 * time.Second
+)
+
+// end begins to end the session, and returns false if that has already begun.
+func (c *session) end(how ending) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ending != nil {
+		return false
+	}
+	c.ending = &how
+	go c.wind(&how) // ends within its timeouts, and the sender waits for it
+	return true
+}
+
+// wind gives the requests in flight their time, while the sender still runs.
+func (c *session) wind(how *ending) {
+	defer close(c.over)
+	switch {
+	case how.bye: // as in Broker.Close, accepted publishes complete and blocked ones fail
+		c.publisher.await(c, byeTimeout/4)
+		c.cancelRequests()
+		await(c.whenSettled(), byeTimeout)
+	case how.orderly:
+		await(c.whenSettled(), finishTimeout)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if how.orderly || how.violation {
+		_ = c.conn.raw.SetDeadline(time.Now().Add(farewellTimeout)) // the sender may be blocked by a client that does not read
+	} else {
+		_ = c.conn.raw.SetDeadline(time.Now())
+	}
+}
+
+func (c *session) whenSettled() <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.requests) == 0 {
+		return chans.Closed
+	}
+	c.settled = make(chan struct{})
+	return c.settled
+}
+
+func (c *session) cancelRequests() {
+	c.mu.Lock()
+	ids := slices.Sorted(maps.Keys(c.requests))
+	c.mu.Unlock()
+	for _, id := range slices.Backward(ids) { // so that none takes the place of an earlier one
+		c.cancelRequest(id, engine.ErrClosed)
+	}
+}
+
+func (c *session) hangUp() {
+	c.mu.Lock()
+	conn := c.conn
+	c.mu.Unlock()
+	_ = conn.raw.Close()
+}
+
+// finishSession is the last step of the sender. A live client hears of the end before its deliveries can go to others, so that its handlers
+// are cancelled first. A closing client hears of it afterwards, so that its Close returns when they are requeued.
+func (c *session) finishSession(spare *outbox) {
+	how := c.ending
+	if how.bye {
+		c.release(false)
+	}
+	if how.orderly || how.violation {
+		c.farewell(spare, how)
+	}
+	c.hangUp()
+	<-c.conn.done
+	if how.lost {
+		c.log.Warn("a client is lost, and its unacked messages count a failure",
+			"client", c.who.ID, "name", c.who.Name, "program", c.who.Program, "address", c.who.Address, "reason", how.reason)
+	} else {
+		c.log.Debug("a client has left", "client", c.who.ID, "name", c.who.Name, "reason", how.reason)
+	}
+	c.release(how.lost)
+	c.lease.Stop()
+	c.Server.mu.Lock()
+	defer c.Server.mu.Unlock()
+	delete(c.sessions, c.secret)
+}
+
+func (c *session) farewell(spare *outbox, how *ending) {
+	_ = c.conn.raw.SetDeadline(time.Now().Add(farewellTimeout))
+	c.send(spare)
+	end := protocol.End{Reason: how.reason, Violation: how.violation, Accepted: c.accepted}
+	c.link.End(protocol.Append(c.link.Begin(protocol.FrameEnd), end))
+	c.link.Flush()
+	if <-c.conn.done; how.violation {
+		_, _ = io.CopyN(io.Discard, c.conn, 1<<20) // closing with unread data would reset the connection, and could lose the reason
+	}
+}
+
+// release ends the requests, consumers, backups and exclusive queues of the session.
+func (c *session) release(lost bool) {
+	c.abort()
+	c.cancelRequests()
+	c.closeConsumers(lost) // at once, since a call may be slow to end
+	c.workers.Wait()
+	c.closeConsumers(lost)
+	c.deleteOwned()
+}
+
+func (c *session) closeConsumers(lost bool) {
+	var closing sync.WaitGroup
+	c.mu.Lock()
+	for id, d := range c.consumers {
+		if d.ready {
+			delete(c.consumers, id)
+			closing.Go(func() { _ = d.close(lost) }) // concurrently, since each waits for a commit
+		}
+	}
+	c.mu.Unlock()
+	closing.Wait()
+}

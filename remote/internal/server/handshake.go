@@ -1,0 +1,256 @@
+package server
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"errors"
+	"io"
+	"maps"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/remote/internal/auth"
+	"github.com/boursemq/bourse/remote/internal/link"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+const (
+	// maxHandshakes bounds the memory that strangers can make the server use.
+	maxHandshakes    = 256
+	handshakeTimeout = 10 * time.Second
+	// slowHandshake is the age at which a handshake must give way to a new one, so that idle connections cannot lock clients out.
+	slowHandshake = time.Second
+	// relayTimeout is how long a new client waits for a cluster to agree on the feature that it needs. It then tries again.
+	relayTimeout = 2 * time.Second
+)
+
+// handshakes are the connections that have not authenticated yet.
+type handshakes struct {
+	slots chan struct{}
+
+	mu  sync.Mutex   // guards all; leaf lock
+	all []*handshake // oldest first
+}
+
+type handshake struct {
+	conn  net.Conn
+	began time.Time
+}
+
+// begin waits for a slot, and returns the function that frees it.
+func (hs *handshakes) begin(conn net.Conn) (end func()) {
+	for admitted := false; !admitted; {
+		select {
+		case hs.slots <- struct{}{}:
+			admitted = true
+		default:
+			admitted = hs.makeRoom()
+		}
+	}
+	h := &handshake{conn, time.Now()}
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	hs.all = append(hs.all, h)
+	return func() {
+		hs.mu.Lock()
+		defer hs.mu.Unlock()
+		hs.all = slices.DeleteFunc(hs.all, func(other *handshake) bool { return other == h })
+		<-hs.slots
+	}
+}
+
+// makeRoom ends the oldest handshake if it is slow, and waits briefly for a slot.
+func (hs *handshakes) makeRoom() (admitted bool) {
+	var slow net.Conn
+	hs.mu.Lock()
+	if len(hs.all) > 0 && time.Since(hs.all[0].began) >= slowHandshake {
+		slow, hs.all = hs.all[0].conn, hs.all[1:]
+	}
+	hs.mu.Unlock()
+	if slow != nil {
+		_ = slow.Close()
+	}
+	select {
+	case hs.slots <- struct{}{}:
+		return true
+	case <-time.After(slowHandshake / 10):
+		return false
+	}
+}
+
+// connection is an authenticated connection of a session.
+type connection struct {
+	io.ReadWriter
+	raw  net.Conn      // closing it does not wait to write a TLS alert
+	done chan struct{} // closed when its reader has ended
+}
+
+func (s *Server) accept(raw net.Conn, local bool) {
+	end := s.handshakes.begin(raw)
+	// The goroutine ends with the handshake. The reader gets a new one, because TLS has left this one with a large stack.
+	s.goroutines.Go(func() {
+		defer end()
+		defer context.AfterFunc(s.ctx, func() { _ = raw.SetDeadline(time.Now()) })()
+		conn := &connection{ReadWriter: raw, raw: raw, done: make(chan struct{})}
+		if err := s.greet(conn, local); err != nil {
+			_ = raw.Close()
+			s.warnOfRefusal(raw, err)
+		}
+	})
+}
+
+// warnOfRefusal logs at most once a second, since anybody can cause it. A port probe is not worth a record.
+func (s *Server) warnOfRefusal(conn net.Conn, err error) {
+	now, next := time.Now().UnixNano(), s.nextWarning.Load()
+	if !errors.Is(err, io.EOF) && s.ctx.Err() == nil && now >= next && s.nextWarning.CompareAndSwap(next, now+int64(time.Second)) {
+		s.log.Warn("a connection was refused", "address", addressOf(conn), "err", err)
+	}
+}
+
+func addressOf(conn net.Conn) string {
+	if a := conn.RemoteAddr(); a != nil && a.Network() != "unix" {
+		return a.String()
+	}
+	return ""
+}
+
+// greet does the handshake, and hands the connection to its session.
+func (s *Server) greet(conn *connection, local bool) error {
+	_ = conn.raw.SetDeadline(time.Now().Add(handshakeTimeout))
+	var secured *tls.Conn
+	if !local {
+		secured = tls.Server(conn.raw, s.TLS)
+		var err error
+		if panicked := s.guard.Call("a callback of ServerOptions.TLS", "", "", func() { err = secured.Handshake() }); panicked != nil {
+			return panicked
+		}
+		if conn.ReadWriter = secured; err != nil {
+			return err
+		}
+	}
+	hello, err := readHello(conn)
+	if err == nil {
+		hello.Name, err = s.authenticate(&hello, secured)
+	}
+	var c *session
+	if err == nil {
+		c, err = s.sessionFor(&hello, conn, local)
+	}
+	welcome := protocol.Welcome{Refusal: err, Version: protocol.Version}
+	if err == nil {
+		welcome = protocol.Welcome{
+			Version: protocol.Version, Features: features, Session: c.secret, Received: c.link.Received(), Lease: s.Lease,
+			Resumable: !local, MaxBodyBytes: int(s.maxBodyBytes.Load()), Now: s.clock.Now(), Health: s.backend.Health(),
+		}
+	}
+	// If this fails, so does the reader.
+	_, _ = conn.Write(link.Finish(protocol.Append(link.AppendHeader(nil, protocol.FrameWelcome), welcome), 0))
+	if err != nil {
+		return err
+	}
+	if _ = conn.raw.SetDeadline(time.Time{}); hello.Resume != c.secret {
+		hello.Received = 0
+	}
+	s.goroutines.Go(func() { c.read(conn, hello.Received) }) // ends with the connection, which the session closes at its end
+	return nil
+}
+
+var features = slices.Sorted(maps.Keys(protocol.Signatures))
+
+func readHello(from io.Reader) (hello protocol.Hello, err error) {
+	kind, body, err := link.ReadOne(from, protocol.MaxHelloBytes)
+	if err != nil {
+		return hello, err
+	}
+	r := wire.NewReader(body)
+	if hello, err = protocol.Read[protocol.Hello](&r); err != nil || kind != protocol.FrameHello || hello.Version < 1 {
+		return hello, link.Violation("the connection does not begin with a hello")
+	}
+	if hello.OldestVersion > protocol.Version {
+		return hello, errtext.Errorf("%w: the client needs protocol version %d, and the server has %d; upgrade the server",
+			protocol.ErrUnsupported, hello.OldestVersion, protocol.Version)
+	}
+	return hello, nil
+}
+
+// authenticate returns the name of a client. secured is nil on a Unix socket, which relies on file permissions.
+func (s *Server) authenticate(hello *protocol.Hello, secured *tls.Conn) (name string, _ error) {
+	switch {
+	case secured == nil:
+	case slices.ContainsFunc(s.Secrets, func(secret *auth.Secret) bool { return secret.Accepts(hello.Name, hello.Key) }):
+		name = hello.Name
+	case len(s.Secrets) > 0:
+		return "", errtext.Errorf("%w: the client has no token from this server's secret", protocol.ErrDenied)
+	case len(secured.ConnectionState().VerifiedChains) == 0:
+		return "", errtext.Errorf("%w: the client has no certificate that the server accepts", protocol.ErrDenied)
+	default:
+		name = secured.ConnectionState().VerifiedChains[0][0].Subject.CommonName
+	}
+	return name, s.permit(Access{Client: name, Action: Connect})
+}
+
+// sessionFor returns the session that conn now belongs to: the one that the client resumes, or else a new one.
+func (s *Server) sessionFor(hello *protocol.Hello, conn *connection, local bool) (*session, error) {
+	s.mu.Lock()
+	resumed, replaced := s.sessions[hello.Resume], s.sessions[hello.Replaces]
+	s.mu.Unlock()
+	if resumed != nil && resumed.who.Name == hello.Name && resumed.resume(conn) {
+		return resumed, nil
+	}
+	if replaced != nil && replaced.who.Name == hello.Name {
+		replaced.end(ending{reason: "the client has given up its session", lost: true})
+	}
+	if err := s.canServe(hello.NeedsReady); err != nil {
+		return nil, err
+	}
+	c := newSession(s, conn, local, backend.ClientStats{
+		ID: strings.ToLower(rand.Text()[:12]), Name: hello.Name, Address: addressOf(conn.raw),
+		Program: printable(hello.Program), Host: printable(hello.Host), PID: hello.PID, Since: s.clock.Shown(),
+	})
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case s.ctx.Err() != nil:
+		return nil, errors.New("the server is shutting down")
+	case len(s.sessions) >= s.MaxClients:
+		return nil, errtext.Errorf("%w clients, limit %d: raise ServerOptions.MaxClients", engine.ErrTooMany, s.MaxClients)
+	}
+	s.sessions[c.secret] = c
+	s.goroutines.Go(c.run) // ends with the session
+	return c, nil
+}
+
+func (s *Server) canServe(needsReady bool) error {
+	if h := s.backend.Health(); !h.Live || needsReady && !h.Ready {
+		return errtext.Errorf("the server is not ready: %s", h.WhyNotReady)
+	}
+	if s.maxBodyBytes.Load() != 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(s.ctx, relayTimeout)
+	defer cancel()
+	limit, err := s.backend.CanRelay(ctx)
+	if err == nil {
+		s.maxBodyBytes.Store(int64(limit))
+	}
+	return err
+}
+
+// printable makes what a client says about itself short and safe to print on a terminal.
+func printable(s string) string {
+	return strings.Map(func(r rune) rune {
+		if !strconv.IsPrint(r) {
+			return '?'
+		}
+		return r
+	}, s[:min(len(s), 128)])
+}

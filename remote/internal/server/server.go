@@ -1,0 +1,188 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"log/slog"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/guard"
+	"github.com/boursemq/bourse/remote/internal/auth"
+)
+
+// Config is remote.ServerOptions, checked and with its defaults.
+type Config struct {
+	TLS        *tls.Config    // nil: only Unix sockets can be served
+	Secrets    []*auth.Secret // none: a client's name is that of its certificate
+	Authorize  func(Access) bool
+	Lease      time.Duration
+	MaxClients int
+}
+
+// Server is remote.Server.
+type Server struct {
+	Config  // fixed, like all fields before mu
+	backend backend.Backend
+	clock   *clock.Keeper
+	log     *slog.Logger
+	guard   guard.Guard
+	ctx     context.Context // ends when Shutdown begins
+	cancel  context.CancelFunc
+	undo    []func()
+	done    chan struct{} // closed when all goroutines have ended
+
+	goroutines   sync.WaitGroup // added to under mu while ctx is live, or by one of them
+	handshakes   handshakes
+	maxBodyBytes atomic.Int64 // 0 until the backend can relay
+	topology     topologyCache
+	exclusive    chan struct{} // capacity 1: held while an exclusive queue is declared or deleted
+	nextWarning  atomic.Int64  // see warnOfRefusal
+
+	mu       sync.Mutex
+	sessions map[string]*session // by secret
+}
+
+// New returns a server for a broker. The broker shuts it down before it closes.
+func New(of backend.Parts, cfg Config) (*Server, error) {
+	s := &Server{
+		Config: cfg, backend: of.Backend, clock: of.Clock, log: of.Log, guard: guard.Guard{Log: of.Log},
+		done: make(chan struct{}), exclusive: make(chan struct{}, 1), sessions: map[string]*session{},
+	}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.handshakes.slots = make(chan struct{}, maxHandshakes)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	remove, ok := of.BeforeClose(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
+		defer cancel()
+		_ = s.Shutdown(ctx) // what is left ends with the backend
+	})
+	if !ok {
+		s.cancel()
+		return nil, engine.ErrClosed
+	}
+	s.undo = []func(){remove, of.Backend.Servers().Add(s)}
+	return s, nil
+}
+
+// closeTimeout bounds how long a broker's Close waits for sessions whose calls hang, as in a cluster without a quorum.
+const closeTimeout = 3 * time.Second
+
+// enter counts a goroutine, unless the server is shutting down.
+func (s *Server) enter() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ctx.Err() != nil {
+		return false
+	}
+	s.goroutines.Add(1)
+	return true
+}
+
+// Serve is remote.Server.Serve.
+func (s *Server) Serve(l net.Listener) error {
+	closeListener := sync.OnceFunc(func() { _ = l.Close() })
+	local := l.Addr().Network() == "unix"
+	if !local && s.TLS == nil {
+		closeListener()
+		return engine.Invalid("ServerOptions.Secret", "is needed to serve %s, unless TLS is set; make one with `bourse secret`", l.Addr())
+	}
+	if !s.enter() {
+		closeListener()
+		return nil
+	}
+	defer s.goroutines.Done()
+	defer closeListener()
+	defer context.AfterFunc(s.ctx, closeListener)()
+	for backoff := time.Duration(0); ; {
+		conn, err := l.Accept()
+		switch {
+		case err == nil:
+			backoff = 0
+			s.accept(conn, local)
+		case s.ctx.Err() != nil:
+			return nil
+		case errors.Is(err, net.ErrClosed):
+			return errtext.Errorf("serve: %w", err)
+		default: // such as a shortage of file descriptors
+			if backoff == 0 {
+				s.log.Warn("connections cannot be accepted for now", "err", err)
+			}
+			backoff = min(2*backoff+5*time.Millisecond, time.Second)
+			await(s.ctx.Done(), backoff)
+		}
+	}
+}
+
+// await waits until c has a value or is closed, and returns false if that takes longer than d.
+func await(c <-chan struct{}, d time.Duration) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-c:
+		return true
+	case <-timer.C:
+		return false
+	}
+}
+
+// Shutdown is remote.Server.Shutdown.
+func (s *Server) Shutdown(ctx context.Context) error {
+	s.mu.Lock()
+	if s.ctx.Err() == nil {
+		s.cancel()
+		go func() { // ends with the sessions
+			s.goroutines.Wait()
+			for _, undo := range s.undo {
+				undo()
+			}
+			close(s.done)
+		}()
+	}
+	s.mu.Unlock()
+	for _, c := range s.list() {
+		c.end(ending{reason: "the server is shutting down", orderly: true})
+	}
+	select {
+	case <-s.done:
+		return nil
+	case <-ctx.Done():
+	}
+	for _, c := range s.list() {
+		c.hangUp()
+	}
+	return errtext.Errorf("shut down the server: %w", ctx.Err())
+}
+
+func (s *Server) list() []*session {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Values(s.sessions))
+}
+
+// Clients implements backend.Server.
+func (s *Server) Clients() (all []backend.ClientStats) {
+	for _, c := range s.list() {
+		if stats, live := c.stats(); live {
+			all = append(all, stats)
+		}
+	}
+	return all
+}
+
+// Disconnect implements backend.Server.
+func (s *Server) Disconnect(id string) bool {
+	return slices.ContainsFunc(s.list(), func(c *session) bool {
+		return c.who.ID == id && c.end(ending{reason: "an operator has disconnected this client", orderly: true})
+	})
+}

@@ -1,0 +1,319 @@
+package server
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/remote/internal/link"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+// maxBacklog is how many unacknowledged bytes stop the sender. It limits throughput to that much per round trip.
+const maxBacklog = 1 << 20
+
+// session is one client, from its first connection until it closes or its lease ends.
+type session struct {
+	*Server // fixed, like all fields before mu
+	secret  string
+	who     backend.ClientStats
+	local   bool // on a Unix socket
+	link    *link.Link
+	wake    chan struct{} // capacity 1: the sender has work
+	over    chan struct{} // closed when the session has nothing more to send, see wind
+	queries chan struct{} // semaphore of the calls with large results
+	calling context.Context
+	abort   context.CancelFunc // ends calling
+	workers sync.WaitGroup     // the publisher and the calls; added to under mu while ending is nil
+
+	published, delivered atomic.Uint64
+	topology             *machine.Topology // the one whose settings the consumers have; owned by the sender
+	publisher            publisher
+
+	mu        sync.Mutex
+	conn      *connection // the latest
+	connected bool
+	lease     *time.Timer
+	ending    *ending
+	lastID    uint64 // of a request
+	accepted  uint64 // of the last request that was not ignored
+	requests  map[uint64]*request
+	budgets   [2]protocol.Budget // by request.class
+	settled   chan struct{}      // closed when requests becomes empty; nil if nothing waits for that
+	outbox    outbox
+	consumers map[uint64]*consumer
+	owned     map[machine.QueueID]string // its exclusive queues
+	backups   map[uint64]*backup
+}
+
+// outbox is what waits for the sender.
+type outbox struct {
+	dirty   []*consumer
+	events  []event
+	answers []*request
+	ping    *time.Duration
+}
+
+// The values of request.class.
+const (
+	publishing = iota
+	calling
+)
+
+// request is a publish or a call whose answer has not been sent.
+type request struct {
+	s      *session
+	id     uint64
+	class  int
+	bytes  int
+	answer []byte // error and result; nil for a stored publish
+	sent   func() // called when the answer has left the outbox; may be nil
+
+	cancel    func(why error) // guarded by session.mu, like the fields below; nil: not possible now
+	pending   backend.Abandoner
+	cancelled error
+}
+
+func newSession(s *Server, conn *connection, local bool, who backend.ClientStats) *session {
+	c := &session{
+		Server: s, secret: rand.Text(), who: who, local: local, conn: conn, connected: true,
+		wake: make(chan struct{}, 1), over: make(chan struct{}), queries: make(chan struct{}, maxQueries),
+		requests: map[uint64]*request{}, consumers: map[uint64]*consumer{},
+	}
+	c.link = link.New(c.notify)
+	c.calling, c.abort = context.WithCancel(context.Background())
+	return c
+}
+
+func (c *session) notify() { chans.Notify(c.wake) }
+
+// resume makes conn the connection of the session, once the reader of the previous one has ended.
+func (c *session) resume(conn *connection) bool {
+	c.mu.Lock()
+	before := c.conn
+	c.mu.Unlock()
+	if _ = before.raw.Close(); !await(before.done, c.Lease/2) {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ending != nil || c.conn != before {
+		return false
+	}
+	c.conn, c.connected = conn, true
+	return true
+}
+
+// read is the reader of one connection.
+func (c *session) read(conn *connection, from uint64) {
+	defer close(conn.done)
+	err := c.link.Run(conn, from, protocol.MaxFrameBytes(int(c.maxBodyBytes.Load())), c.handle)
+	if errors.Is(err, link.ErrProtocol) {
+		c.violated(err) // the sender says why, and then closes the connection
+		return
+	}
+	_ = conn.raw.Close()
+	c.mu.Lock()
+	c.connected = false
+	c.mu.Unlock()
+	if c.local {
+		c.end(ending{reason: "its process has ended", lost: true})
+	}
+}
+
+func (c *session) violated(err error) {
+	c.end(ending{reason: err.Error(), lost: true, violation: true})
+}
+
+func (c *session) handle(kind byte, body []byte) error {
+	r := wire.NewReader(body)
+	switch kind {
+	case protocol.FrameCommand:
+		return c.command(body)
+	case protocol.FramePublish:
+		if id := r.Uvarint(); r.Err() == nil {
+			return c.queuePublish(id, r.Rest())
+		}
+	case protocol.FrameCall:
+		if id, name := r.Uvarint(), r.String(); r.Err() == nil {
+			return c.startCall(id, name, r.Rest())
+		}
+	case protocol.FrameCancel:
+		id, why := r.Uvarint(), context.Canceled
+		if r.Bool() {
+			why = context.DeadlineExceeded
+		}
+		c.cancelRequest(id, why)
+	case protocol.FramePing:
+		sent := time.Duration(r.Varint())
+		c.mu.Lock()
+		c.outbox.ping = &sent
+		c.mu.Unlock()
+		c.notify()
+	case protocol.FrameBye:
+		c.end(ending{reason: "the client has closed", orderly: true, bye: true})
+	default:
+		return link.Violation("unknown frame kind %d", kind)
+	}
+	if r.Done() != nil {
+		return link.Violation("malformed frame of kind %d", kind)
+	}
+	return nil
+}
+
+// admitLocked registers a request. It returns nil without an error if the session is ending: End tells the client to resend it.
+func (c *session) admitLocked(id uint64, class, bytes int) (*request, error) {
+	limit := [...]int{publishing: protocol.MaxPublishes, calling: protocol.MaxCalls}[class]
+	switch {
+	case id <= c.lastID:
+		return nil, link.Violation("request %d follows request %d", id, c.lastID)
+	case !c.budgets[class].Admits(limit):
+		return nil, link.Violation("more than %d requests or %d bytes are unanswered", limit, protocol.MaxRequestBytes)
+	}
+	if c.lastID = id; c.ending != nil {
+		return nil, nil
+	}
+	r := &request{s: c, id: id, class: class, bytes: bytes}
+	c.accepted, c.requests[id] = id, r
+	c.budgets[class].Add(bytes)
+	return r, nil
+}
+
+func (c *session) cancelRequest(id uint64, why error) {
+	c.mu.Lock()
+	r := c.requests[id]
+	if r == nil || r.cancelled != nil {
+		c.mu.Unlock()
+		return
+	}
+	if r.cancelled = why; r.cancel != nil {
+		r.cancel(why)
+	}
+	pending := r.pending
+	c.mu.Unlock()
+	if pending != nil {
+		pending.Abandon(why)
+	}
+}
+
+// finish queues the answer to a request.
+func (r *request) finish(answer []byte) {
+	c := r.s
+	c.mu.Lock()
+	r.answer, c.outbox.answers = answer, append(c.outbox.answers, r)
+	if delete(c.requests, r.id); len(c.requests) == 0 && c.settled != nil {
+		close(c.settled)
+		c.settled = nil
+	}
+	first := len(c.outbox.answers) == 1
+	c.mu.Unlock()
+	if first {
+		c.notify()
+	}
+}
+
+// run is the sender.
+func (c *session) run() {
+	c.log.Debug("a client has connected", "client", c.who.ID, "name", c.who.Name, "address", c.who.Address)
+	c.mu.Lock()
+	c.lease = time.AfterFunc(c.Lease, c.checkLease)
+	c.mu.Unlock()
+	var spare outbox
+	for {
+		select {
+		case <-c.wake:
+			if c.link.Backlog() < maxBacklog {
+				c.send(&spare)
+			}
+			c.link.Flush()
+		case <-c.over:
+			c.finishSession(&spare)
+			return
+		}
+	}
+}
+
+// checkLease ends the session if the client has been silent for a whole lease.
+func (c *session) checkLease() {
+	left := c.Lease - c.link.Silence()
+	if left <= 0 {
+		c.end(ending{reason: "its lease has expired", lost: true})
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ending == nil {
+		c.lease.Reset(left)
+	}
+}
+
+// send empties the outbox into the link. spare lends its memory to the next outbox.
+func (c *session) send(spare *outbox) {
+	c.mu.Lock()
+	box := c.outbox
+	c.outbox = *spare
+	for _, r := range box.answers {
+		c.budgets[r.class].Remove(r.bytes)
+	}
+	c.mu.Unlock()
+	c.sendSettings()
+	for i := range box.events { // they concern deliveries of earlier rounds
+		box.events[i].send()
+	}
+	for _, d := range box.dirty {
+		d.send()
+	}
+	c.sendAnswers(box.answers)
+	if box.ping != nil {
+		pong := protocol.Pong{Sent: *box.ping, Now: c.clock.Now(), Health: c.backend.Health()}
+		c.link.End(protocol.Append(c.link.Begin(protocol.FramePong), pong))
+		c.link.Rest()
+		*spare = outbox{}
+		return
+	}
+	clear(box.dirty)
+	clear(box.events)
+	clear(box.answers)
+	*spare = outbox{dirty: box.dirty[:0], events: box.events[:0], answers: box.answers[:0]}
+}
+
+func (c *session) sendAnswers(all []*request) {
+	for len(all) > 0 {
+		if r := all[0]; r.answer != nil {
+			c.link.End(append(wire.AppendUvarint(c.link.Begin(protocol.FrameAnswer), r.id), r.answer...))
+			if all = all[1:]; r.sent != nil {
+				r.sent()
+			}
+			continue
+		}
+		b := c.link.Begin(protocol.FrameConfirms)
+		for ; len(all) > 0 && all[0].answer == nil; all = all[1:] {
+			b = wire.AppendUvarint(b, all[0].id)
+		}
+		c.link.End(b)
+	}
+}
+
+func (c *session) stats() (_ backend.ClientStats, live bool) {
+	s := c.who
+	s.Published, s.Delivered = c.published.Load(), c.delivered.Load()
+	c.mu.Lock()
+	s.Address, s.Connected, s.Pending = addressOf(c.conn.raw), c.connected, c.budgets[publishing].Count
+	live = c.ending == nil
+	c.mu.Unlock()
+	for _, d := range c.listConsumers(false) {
+		if b, ok := d.Backlog(false); ok && d.Err() == nil {
+			s.Consumers = append(s.Consumers, backend.ClientConsumer{
+				ID: d.info.ID.String(), Queue: d.info.Queue.Name, Prefetch: int(d.info.Prefetch), Unacked: b.Unacked,
+			})
+		}
+	}
+	return s, live
+}

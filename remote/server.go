@@ -1,0 +1,117 @@
+package remote
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"net"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/remote/internal/auth"
+	"github.com/boursemq/bourse/remote/internal/server"
+)
+
+// ServerOptions configure a Server. Without Secret and TLS it can serve only Unix sockets. It logs to the broker's Options.Logger.
+type ServerOptions struct {
+	// Secret is what the server's TLS key and the tokens of its clients are derived from. It has at least 32 random bytes, such as the
+	// output of `bourse secret`, and is the same on all nodes of a cluster. It may be replicate.Config.Secret. Clients never get it.
+	Secret string
+	// PreviousSecret keeps the tokens of an earlier Secret valid during a rotation.
+	PreviousSecret string
+	// TLS replaces the key that Secret gives the server, for programs with their own certificates. Only TLS 1.3 is used. Without Secret,
+	// ClientAuth must be tls.RequireAndVerifyClientCert, and a client's name is the common name of its certificate.
+	TLS *tls.Config
+
+	// Authorize reports whether a client may do something. Nil allows everything to every authenticated client. It is called concurrently
+	// and for every message, so it should be fast. A panic is logged, and refuses the access. A changed answer does not end running
+	// consumers: call Broker.Disconnect for that.
+	Authorize func(Access) bool
+
+	// Lease is how long a client may be silent before its unacked messages are requeued, with one failure each: 10 seconds by default, and
+	// from 100 ms to one hour. The client cancels its handlers after three quarters of that. On a Unix socket the end of a process is
+	// noticed at once.
+	Lease time.Duration
+	// MaxClients limits the sessions. The default is 10,000. Further clients wait, and try again.
+	MaxClients int
+}
+
+// config validates the options.
+func (o *ServerOptions) config() (cfg server.Config, err error) {
+	cfg = server.Config{Lease: cmp.Or(o.Lease, 10*time.Second), MaxClients: cmp.Or(o.MaxClients, 10_000)}
+	switch {
+	case cfg.Lease < 100*time.Millisecond || cfg.Lease > time.Hour:
+		return cfg, engine.Invalid("ServerOptions.Lease", "is %v, want 100ms to 1h, or 0", o.Lease)
+	case o.MaxClients < 0:
+		return cfg, engine.Invalid("ServerOptions.MaxClients", "is %d, which is negative", o.MaxClients)
+	case o.Secret == "" && o.PreviousSecret != "":
+		return cfg, engine.Invalid("ServerOptions.PreviousSecret", "is set without Secret")
+	case o.Secret == "" && o.TLS != nil && o.TLS.ClientAuth != tls.RequireAndVerifyClientCert:
+		return cfg, engine.Invalid("ServerOptions.TLS", "would admit anybody: set Secret, or ClientAuth to tls.RequireAndVerifyClientCert")
+	}
+	for _, s := range [][2]string{{"ServerOptions.Secret", o.Secret}, {"ServerOptions.PreviousSecret", o.PreviousSecret}} {
+		if s[1] != "" {
+			secret, err := parseSecret(s[0], s[1])
+			if err != nil {
+				return cfg, err
+			}
+			cfg.Secrets = append(cfg.Secrets, secret)
+		}
+	}
+	if authorize := o.Authorize; authorize != nil {
+		cfg.Authorize = func(a server.Access) bool {
+			return authorize(Access{Client: a.Client, Action: Action(a.Action), Queue: a.Queue, Exchange: a.Exchange, Schedule: a.Schedule})
+		}
+	}
+	if o.TLS != nil {
+		cfg.TLS, err = onlyTLS13("ServerOptions.TLS", o.TLS)
+	} else if o.Secret != "" {
+		cfg.TLS, err = auth.ServerConfig(cfg.Secrets)
+	}
+	if cfg.TLS != nil {
+		cfg.TLS.DynamicRecordSizingDisabled = true // small records cost a system call each
+	}
+	return cfg, err
+}
+
+func onlyTLS13(field string, own *tls.Config) (*tls.Config, error) {
+	if own.MaxVersion != 0 && own.MaxVersion < tls.VersionTLS13 {
+		return nil, engine.Invalid(field, "has a MaxVersion below TLS 1.3")
+	}
+	own = own.Clone()
+	own.MinVersion = tls.VersionTLS13
+	return own, nil
+}
+
+// Server serves a broker to the clients of Dial. It is safe for concurrent use.
+type Server struct{ s *server.Server }
+
+// NewServer returns a server for b, which may be a single process, a node of a cluster, or the result of Share. Closing b shuts the server
+// down. Errors: a *bourse.InvalidError, or bourse.ErrClosed.
+func NewServer(b *bourse.Broker, opts ServerOptions) (*Server, error) {
+	cfg, err := opts.config()
+	if err == nil && b == nil {
+		err = engine.Invalid("broker", "is nil")
+	}
+	var s *server.Server
+	if err == nil {
+		s, err = server.New(backend.PartsOf(b), cfg)
+	}
+	if err != nil {
+		return nil, errtext.Errorf("new server: %w", err)
+	}
+	return &Server{s}, nil
+}
+
+// Serve accepts clients on l until the server is shut down, and then returns nil. It closes l. It may be called for several listeners.
+//
+// Pass a plain listener: the server adds TLS itself. A Unix socket has neither TLS nor tokens, and admits whoever can open its file.
+func (s *Server) Serve(l net.Listener) error { return s.s.Serve(l) }
+
+// Shutdown closes the listeners and ends all sessions. Requests in flight get a moment to finish, and the clients resend the rest to the
+// next server that they find. Their handlers are cancelled, and their unacked messages are requeued without counting a failure. The broker
+// stays open. If ctx ends first, Shutdown closes the connections and returns an error that matches ctx.Err().
+func (s *Server) Shutdown(ctx context.Context) error { return s.s.Shutdown(ctx) }
