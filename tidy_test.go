@@ -143,8 +143,8 @@ var layout = map[string]struct {
 	"internal/brokertest": {imports: append([]string{".", "storage", "internal/machine"}, testModules...)},
 	"internal/jobtest":    {imports: append([]string{"."}, testModules...)},
 	"internal/suites":     {tests: append(testModules, ".", "storage", "remote", "internal/machine", "internal/invariant")},
-	"admin": {imports: []string{".", "engine", "internal/route", "admin/internal"},
-		tests: append(testModules, "storage", "remote")},
+	"admin": {imports: []string{".", "engine", "internal/route", "internal/backend", "admin/internal"},
+		tests: append(testModules, "storage", "remote", "internal/machine")},
 	"remote": {below: true, tests: append([]string{"admin", "remote", "storage"}, testModules...), imports: []string{
 		".", "engine", "storage", "remote/internal", "internal/backend", "internal/machine", "internal/route", "internal/errtext",
 		"internal/wire", "internal/chans", "internal/clock", "internal/guard", "internal/logging", "internal/payload",

@@ -105,5 +105,9 @@ func clusterProblems(all []engine.Problem) []problemJSON {
 }
 
 func (s *server) getCluster(*request) (any, error) {
-	return clusterToJSON(s.history.current().stats.Cluster, s.b.Health()), nil
+	snap, err := s.history.current()
+	if err != nil {
+		return nil, err
+	}
+	return clusterToJSON(snap.stats.Cluster, s.b.Health()), nil
 }

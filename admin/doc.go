@@ -25,6 +25,7 @@
 //   - jsonvalues.go: the JSON encoding of durations, times, bodies and headers
 //   - duration.go: ParseDuration
 //   - errors.go: error types, their HTTP statuses, and the JSON names of Go fields
+//   - connection.go: what differs if the broker is in another process
 //   - page.go: serves the web UI from the directory page
 //
 // Declarations and messages:
@@ -43,6 +44,7 @@
 // Monitoring:
 //
 //   - overview.go, queues.go, cluster.go: the overview, the queue statistics and the cluster status
+//   - clients.go: the routes and metrics for the clients of package remote
 //   - problems.go: problem detection
 //   - history.go: samples for the charts, and the statistics cache
 //   - health.go: Health and the probes

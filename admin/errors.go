@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/backend"
 )
 
 // apiError is an error as the API sends it.
@@ -41,6 +42,8 @@ var apiErrorTypes = []struct {
 	{"invalid", http.StatusBadRequest, bourse.ErrInvalid},
 	{"read_only", http.StatusForbidden, nil},
 	{"cross_origin", http.StatusForbidden, nil},
+	{"denied", http.StatusForbidden, backend.ErrDenied},
+	{"unsupported", http.StatusNotImplemented, backend.ErrUnsupported},
 	{"unroutable", http.StatusUnprocessableEntity, bourse.ErrUnroutable}, // first: a mandatory job matches ErrNotFound too
 	{"not_found", http.StatusNotFound, bourse.ErrNotFound},
 	{"no_exchange", http.StatusNotFound, bourse.ErrNoExchange},
@@ -62,6 +65,7 @@ var apiErrorTypes = []struct {
 	{"memory_full", http.StatusServiceUnavailable, bourse.ErrMemoryFull},
 	{"no_quorum", http.StatusServiceUnavailable, bourse.ErrNoQuorum},
 	{"not_leader", http.StatusServiceUnavailable, bourse.ErrNotLeader},
+	{"disconnected", http.StatusServiceUnavailable, backend.ErrDisconnected},
 	{"unhealthy", http.StatusServiceUnavailable, nil},
 	{"interrupted", http.StatusServiceUnavailable, context.Canceled},
 	{"interrupted", http.StatusServiceUnavailable, context.DeadlineExceeded},

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"slices"
@@ -30,7 +31,8 @@ type Options struct {
 // It works under any path prefix, with or without http.StripPrefix. The URL of the web UI may omit the trailing slash.
 //
 // For its charts, the handler samples the statistics of b every five seconds, on b's Clock. It needs no cleanup: sampling stops when b is
-// closed or the handler is garbage collected. After b is closed, the API returns status 503.
+// closed or the handler is garbage collected. After b is closed, the API returns status 503, as it does while a broker from
+// package remote has no server.
 func Handler(b *bourse.Broker, opts Options) http.Handler {
 	if opts.CrossOrigin == nil {
 		opts.CrossOrigin = http.NewCrossOriginProtection()
@@ -98,14 +100,21 @@ func (s *server) call(w http.ResponseWriter, r *http.Request, path []string) (an
 	if err != nil {
 		return nil, err
 	}
-	if !isProbe(path) && s.b.Check() != nil {
-		return nil, refusal("closed", "the broker is closed")
+	if isProbe(path) {
+		return found.serve(s, req)
+	}
+	if err := unavailable(s.b); err != nil {
+		return nil, err
 	}
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	defer s.clock.AfterFunc(requestPatience, cancel)()
 	req.ctx = ctx
-	return found.serve(s, req)
+	answer, err := found.serve(s, req)
+	if found.method == http.MethodGet {
+		err = cmp.Or(disconnected(s.b), err) // if the connection was lost meanwhile, the answer may be made of empty results
+	}
+	return answer, err
 }
 
 // servedAsPage answers a request for the page or one of its files, and reports whether r was one.

@@ -172,6 +172,9 @@ func TestLinking(t *testing.T) {
 	for _, pkg := range []string{"github.com/boursemq/bourse/admin", "net/http"} {
 		assert.NotContains(t, core, pkg, "a program without admin links it")
 	}
+	for _, pkg := range deps("{{.ImportPath}}", ".") {
+		assert.NotContains(t, pkg, "bourse/remote", "admin links it")
+	}
 	const module = "{{with .Module}}{{.Path}}{{end}}"
 	assert.Subset(t, deps(module, ".."), deps(module, "."), "admin links a module of its own")
 }

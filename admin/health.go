@@ -3,6 +3,7 @@ package admin
 import (
 	"net/http"
 	"path"
+	"strings"
 
 	"github.com/boursemq/bourse"
 )
@@ -27,6 +28,9 @@ func Health(b *bourse.Broker) http.Handler {
 			writeError(w, refusal("method_not_allowed", "a probe takes GET or HEAD"))
 		default:
 			if answer, err := probe.answer(b); err != nil {
+				if before, _, found := strings.Cut(err.Error(), notConnected); found { // the rest has addresses
+					err = refusal("unhealthy", "%s", before+notConnected)
+				}
 				writeError(w, err)
 			} else {
 				writeJSON(w, http.StatusOK, answer)

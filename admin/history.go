@@ -64,7 +64,7 @@ func startHistory(b *bourse.Broker) *history {
 // sampleLater goes on until the broker is closed or nothing else refers to the history.
 func sampleLater(clock bourse.Clock, of weak.Pointer[history]) {
 	clock.AfterFunc(historyStep, func() {
-		if h := of.Value(); h != nil && h.b.Check() == nil {
+		if h := of.Value(); h != nil && !isClosed(h.b) {
 			h.sample()
 			sampleLater(clock, of)
 		}
@@ -75,21 +75,28 @@ func sampleLater(clock bourse.Clock, of weak.Pointer[history]) {
 func (h *history) outdate() { h.changes.Add(1) }
 
 // current returns a snapshot that is recent enough for a request.
-func (h *history) current() *snapshot { return h.read(historyShared) }
+func (h *history) current() (*snapshot, error) { return h.read(historyShared) }
 
-// read returns a snapshot that is younger than age.
-func (h *history) read(age time.Duration) *snapshot {
+// read returns a snapshot that is younger than age. It fails if the broker is in another process and does not answer.
+func (h *history) read(age time.Duration) (*snapshot, error) {
 	h.reading.Lock()
 	defer h.reading.Unlock()
 	now, changes := h.clock.Now(), h.changes.Load()
 	if s := h.latest; s == nil || len(s.stats.Queues) <= historyFewQueues || s.changes != changes || now.Sub(s.at).Abs() >= age {
-		h.latest = &snapshot{b: h.b, at: now, changes: changes, stats: h.b.Stats()}
+		stats, err := readStats(h.b)
+		if err != nil {
+			return nil, err
+		}
+		h.latest = &snapshot{b: h.b, at: now, changes: changes, stats: stats}
 	}
-	return h.latest
+	return h.latest, nil
 }
 
 func (h *history) sample() {
-	s := h.read(0)
+	s, err := h.read(0)
+	if err != nil {
+		return // the next sample covers the gap
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	elapsed := s.at.Sub(h.at)

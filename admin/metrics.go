@@ -36,9 +36,9 @@ type MetricsOptions struct {
 //
 //	mux.Handle("GET /metrics", admin.Metrics(b))
 //
-// It exposes the names of queues, schedules and job kinds, but no message content. It has no authentication, starts no goroutine, and is
-// safe for concurrent use. After b is closed it returns status 503. Create it once and reuse it, because it remembers which queues have
-// their own series.
+// It exposes the names of queues, schedules, job kinds and clients, but no message content. It has no authentication, starts no goroutine,
+// and is safe for concurrent use. It returns status 503 after b is closed, and while a broker from package remote has no server. Create it
+// once and reuse it, because it remembers which queues have their own series.
 //
 // docs/monitoring.md lists the metrics.
 func Metrics(b *bourse.Broker) http.Handler {
@@ -119,11 +119,15 @@ func (h *metricsHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "bourse: metrics are read with GET", http.StatusMethodNotAllowed)
 		return
 	}
-	if h.b.Check() != nil {
+	if isClosed(h.b) {
 		http.Error(w, bourse.ErrClosed.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	text := h.scrape()
+	text, err := h.scrape()
+	if err != nil { // whose text has addresses
+		http.Error(w, "bourse: the broker is unreachable", http.StatusServiceUnavailable)
+		return
+	}
 	w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
 	w.Header().Set("Content-Length", strconv.Itoa(len(text)))
 	w.Header().Set("X-Content-Type-Options", "nosniff")
@@ -133,13 +137,19 @@ func (h *metricsHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (h *metricsHandler) scrape() []byte {
+func (h *metricsHandler) scrape() ([]byte, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	stats := h.b.Stats()
+	stats, err := readStats(h.b)
+	if err != nil {
+		return nil, err
+	}
 	h.choose(stats.Queues)
 	names, queues := h.divide(stats.Queues, h.b.DeadLetterQueues())
 	activity := h.b.Activity(names...)
+	if len(activity.Queues) == 0 && len(names) > 0 && connectionOf(h.b) != nil { // zeros would look like a reset of all counters
+		return nil, noAnswer(h.b)
+	}
 	total := metricValuesOf(&activity.Total)
 	h.count(activity.Queues, total)
 	if h.crowded {
@@ -153,9 +163,10 @@ func (h *metricsHandler) scrape() []byte {
 	t.queues(queues)
 	t.kinds(activity.Kinds)
 	t.schedules(stats.Schedules)
+	t.clients(stats.Clients)
 	t.cluster(&stats.Cluster)
 	h.size = len(t.buf)
-	return t.buf
+	return t.buf, nil
 }
 
 // choose takes the series from queues that are gone, and fills the free places. all is sorted by name.

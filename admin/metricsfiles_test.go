@@ -14,6 +14,8 @@ import (
 
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/remotetest"
+	"github.com/boursemq/bourse/remote"
 )
 
 func metricFile(t *testing.T, name string) string {
@@ -40,7 +42,9 @@ func metricQueries(t *testing.T) (all []string) {
 // metricsOfAll is a scrape with every metric, those of a cluster too.
 func metricsOfAll(t *testing.T) scraped {
 	cluster := admin.ClusterMetrics(troubledCluster())
-	return parseScrape(t, scrape(t, admin.Metrics(busyBroker(t))).text+cluster)
+	b := busyBroker(t)
+	remotetest.Dial(t, remotetest.Serve(t, b, remote.ServerOptions{}))
+	return parseScrape(t, scrape(t, admin.Metrics(b)).text+cluster)
 }
 
 func TestMetricsInFiles(t *testing.T) {

@@ -203,7 +203,7 @@ var tour = []string{
 	`POST /publish {"exchange":"e","headers":{"a":1}}`, `POST /queues/q/messages {"body":"x"}`,
 	"GET /overview", "GET /cluster", "GET /openapi.json", "GET /exchanges", "GET /exchanges/e", "GET /bindings", "GET /schedules",
 	"GET /schedules/s", "GET /queues", "GET /queues/q", "GET /queues/dead/messages", "GET /queues/dead/summary",
-	"GET /health/live", "GET /health/ready", "GET /health/safe-to-stop",
+	"GET /health/live", "GET /health/ready", "GET /health/safe-to-stop", "GET /clients",
 	"GET /queues/q/arrivals", "GET /definitions", `POST /definitions {"queues":[{"name":"imported"}]}`,
 	"GET /queues/q/messages/1", "GET /queues/q/messages/2/body", `PATCH /queues/q/messages/1 {"body":"y"}`, "DELETE /queues/q/messages/1",
 	"POST /queues/later/messages/1/promote", "POST /queues/later/promote", "POST /queues/later/cancel?all=true",
@@ -230,6 +230,7 @@ func TestOpenAPITour(t *testing.T) {
 		_, name := operationOf(parts[0], parts[1])
 		delete(left, name)
 	}
+	delete(left, "DELETE /clients/{id}") // needs an ID; see TestDisconnectClient
 	assert.Empty(t, left, "not called")
 	assert.Equal(t, openAPI(), f.ok("GET /openapi.json"))
 	for _, param := range []string{"sort", "problem"} {

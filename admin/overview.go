@@ -8,6 +8,7 @@ type overviewJSON struct {
 	Queues    int      `json:"queues"`
 	Schedules int      `json:"schedules"`
 	Consumers int      `json:"consumers"`
+	Clients   int      `json:"clients"`
 	Messages  struct {
 		Ready   int   `json:"ready"`
 		Unacked int   `json:"unacked"`
@@ -51,11 +52,14 @@ type diskJSON struct {
 }
 
 func (s *server) getOverview(*request) (any, error) {
-	snap := s.history.current()
+	snap, err := s.history.current()
+	if err != nil {
+		return nil, err
+	}
 	st := &snap.stats
 	j := overviewJSON{
 		Now: timeJSON(s.clock.Now()), ReadOnly: s.opts.ReadOnly, Queues: len(st.Queues), Schedules: len(st.Schedules),
-		Published: st.Published, Unroutable: st.Unroutable, Pending: st.Pending,
+		Published: st.Published, Unroutable: st.Unroutable, Pending: st.Pending, Clients: len(st.Clients),
 		Memory: memoryJSON{st.Memory.Limit, st.Memory.Used, st.Memory.Full, st.Memory.Waiters},
 		Disk:   diskJSON{st.Storage.Bytes, st.Storage.DiskFree, st.Storage.DiskFull, st.Storage.DiskLow, st.Storage.Segments},
 		Rates:  s.history.rates(""), History: s.history.toJSON(""),

@@ -31,10 +31,10 @@ type judgedQueue struct {
 // queues returns all queues by name. They are judged only if a request asks.
 func (s *snapshot) queues() []judgedQueue {
 	s.once.Do(func() {
-		sources := s.b.DeadLetterQueues()
+		sources, saturated := s.b.DeadLetterQueues(), findAtPrefetch(s.b, s.stats.Queues)
 		s.judged = make([]judgedQueue, len(s.stats.Queues))
 		for i := range s.judged {
-			s.judged[i] = judgeQueue(s.b, &s.stats.Queues[i], sources)
+			s.judged[i] = judgeQueue(&s.stats.Queues[i], sources, saturated)
 		}
 	})
 	return s.judged
@@ -65,8 +65,8 @@ var problemKindsInJSON = []string{
 
 func (k problemKind) MarshalText() ([]byte, error) { return []byte(problemKindsInJSON[k]), nil }
 
-// judgeQueue finds the problems of q. sources is the result of Broker.DeadLetterQueues.
-func judgeQueue(b *bourse.Broker, q *bourse.QueueStats, sources map[string][]string) judgedQueue {
+// judgeQueue finds the problems of q. sources is the result of Broker.DeadLetterQueues, and saturated that of findAtPrefetch.
+func judgeQueue(q *bourse.QueueStats, sources map[string][]string, saturated map[string]bool) judgedQueue {
 	j := judgedQueue{QueueStats: q}
 	has := func(kind problemKind, yes bool) {
 		if yes {
@@ -86,11 +86,10 @@ func judgeQueue(b *bourse.Broker, q *bourse.QueueStats, sources map[string][]str
 	has(problemQueueFull, q.Waiting > 0 || q.MaxMessages > 0 && q.Length >= q.MaxMessages ||
 		q.MaxBytes > 0 && q.Length > 0 && q.LengthBytes+q.LengthBytes/q.Length > q.MaxBytes) // one more of the mean size does not fit
 	has(problemNoConsumers, backlog && q.Consumers == 0 && j.deadLetters == 0)
-	has(problemAtPrefetch, backlog && q.Consumers > 0 && q.Unacked > 0 &&
-		!slices.ContainsFunc(b.Consumers(q.Name), func(c bourse.ConsumerStats) bool { return !c.Standby && !atPrefetch(c) }))
+	has(problemAtPrefetch, saturated[q.Name])
 	has(problemPaused, q.Paused)
 	for i := range q.Shards { // one may be full, or left alone, while the sums look well
-		for _, kind := range judgeQueue(b, &q.Shards[i], nil).problems {
+		for _, kind := range judgeQueue(&q.Shards[i], nil, saturated).problems {
 			has(kind, !slices.Contains(j.problems, kind) && (kind != problemNoConsumers || j.deadLetters == 0))
 		}
 		slices.Sort(j.problems)

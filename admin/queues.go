@@ -108,7 +108,11 @@ func (s *server) listQueues(r *request) (any, error) {
 		key   float64
 		index int // in the order of the names
 	}
-	all, searched := s.history.current().queues(), r.searched()
+	snap, err := s.history.current()
+	if err != nil {
+		return nil, err
+	}
+	all, searched := snap.queues(), r.searched()
 	chosen := make([]ranked, 0, len(all))
 	for i := range all {
 		if q := &all[i]; searched(q.Name) && (problem < 0 || slices.Contains(q.problems, problemKind(problem))) {
@@ -151,6 +155,8 @@ type consumerJSON struct {
 	Priority   int    `json:"priority"`
 	AtPrefetch bool   `json:"at_prefetch"`
 	Standby    bool   `json:"standby"`
+
+	Client *clientNameJSON `json:"client,omitempty"`
 }
 
 type levelJSON struct {
@@ -161,17 +167,26 @@ type levelJSON struct {
 func (s *server) getQueue(r *request) (any, error) {
 	stats, ok := s.b.QueueStats(r.name)
 	settings, declared := s.b.Queue(r.name)
+	var holders map[string]*clientNameJSON
+	if !ok || stats.Consumers > 0 { // a server that does not answer also seems to lack the queue
+		snap, err := s.history.current()
+		if err != nil {
+			return nil, err
+		}
+		holders = snap.clientsByConsumer()
+	}
 	if !ok || !declared {
 		return nil, refusal("not_found", "there is no queue %.255q", r.name)
 	}
 	sources := s.b.DeadLetterQueues()
+	judged := judgeQueue(&stats, sources, findAtPrefetch(s.b, []bourse.QueueStats{stats}))
 	j := queueDetailJSON{
-		Now: timeJSON(s.clock.Now()), Queue: s.queueToJSON(new(judgeQueue(s.b, &stats, sources))), Settings: settingsToJSON(settings),
+		Now: timeJSON(s.clock.Now()), Queue: s.queueToJSON(&judged), Settings: settingsToJSON(settings),
 		Consumers: []consumerJSON{}, Levels: []levelJSON{}, DeadLettersFrom: append([]string{}, sources[r.name]...),
 		History: s.history.toJSON(r.name),
 	}
 	for _, c := range s.b.Consumers(r.name) {
-		j.Consumers = append(j.Consumers, consumerJSON{c.ID, c.Prefetch, c.Unacked, c.Priority, atPrefetch(c), c.Standby})
+		j.Consumers = append(j.Consumers, consumerJSON{c.ID, c.Prefetch, c.Unacked, c.Priority, atPrefetch(c), c.Standby, holders[c.ID]})
 	}
 	for _, l := range stats.Levels {
 		j.Levels = append(j.Levels, levelJSON{l.Ready, ageMillis(l.Oldest)})

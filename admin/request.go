@@ -27,7 +27,7 @@ const (
 type request struct {
 	*http.Request
 	ctx       context.Context // ends with the request, or after requestPatience
-	name, ref string          // from the path
+	name, ref string          // from the path; ref is {ref} or {id}
 	query     url.Values
 	wrong     error // the first error in a parameter that was read
 }
@@ -46,7 +46,7 @@ func newRequest(r *http.Request, to *route, path []string) (*request, error) {
 		switch segment {
 		case "{name}":
 			req.name, known = path[i], append(known, "name")
-		case "{ref}":
+		case "{ref}", "{id}":
 			req.ref = path[i]
 		}
 	}

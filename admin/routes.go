@@ -10,7 +10,7 @@ import (
 // route is one operation of the API. A test holds openapi.json against the table of routes.
 type route struct {
 	method string // all but GET change something
-	path   string // segments; {name} and {ref} stand for any one
+	path   string // segments; {name}, {ref} and {id} stand for any one
 	params string // of the query, with spaces between them; {name} adds "name"
 	// serve returns what is sent as JSON, an http.HandlerFunc that sends something else, or nil for no content.
 	serve func(*server, *request) (any, error)
@@ -23,6 +23,9 @@ var routes = []route{
 	{"GET", "health/ready", "", probes["ready"].serve},
 	{"GET", "health/safe-to-stop", "", probes["safe-to-stop"].serve},
 	{"GET", "openapi.json", "", (*server).getOpenAPI},
+
+	{"GET", "clients", "search offset limit", (*server).listClients},
+	{"DELETE", "clients/{id}", "", (*server).disconnectClient},
 
 	{"GET", "definitions", "vhost", (*server).getDefinitions},
 	{"POST", "definitions", "vhost dry_run", (*server).postDefinitions},

@@ -35,9 +35,13 @@ func scheduleSettingsToJSON(d bourse.Schedule) scheduleSettingsJSON {
 }
 
 // schedulesToJSON returns the schedules that keep accepts, with their figures.
-func (s *server) schedulesToJSON(keep func(bourse.Schedule) bool) []scheduleJSON {
+func (s *server) schedulesToJSON(keep func(bourse.Schedule) bool) ([]scheduleJSON, error) {
+	snap, err := s.history.current()
+	if err != nil {
+		return nil, err
+	}
 	figures := map[string]bourse.ScheduleStats{}
-	for _, f := range s.history.current().stats.Schedules {
+	for _, f := range snap.stats.Schedules {
 		figures[f.Name] = f
 	}
 	list := []scheduleJSON{}
@@ -48,11 +52,11 @@ func (s *server) schedulesToJSON(keep func(bourse.Schedule) bool) []scheduleJSON
 			f.NoRoute, f.Held,
 		})
 	}
-	return list
+	return list, nil
 }
 
 func (s *server) listSchedules(*request) (any, error) {
-	list := s.schedulesToJSON(func(bourse.Schedule) bool { return true })
+	list, err := s.schedulesToJSON(func(bourse.Schedule) bool { return true })
 	for i := range list {
 		m := &list[i].Settings.Message
 		m.Body, m.BodyBase64 = nil, nil // a thousand of them may have 64 MiB
@@ -60,11 +64,13 @@ func (s *server) listSchedules(*request) (any, error) {
 	return struct {
 		Now       timeJSON       `json:"now"`
 		Schedules []scheduleJSON `json:"schedules"`
-	}{timeJSON(s.clock.Now()), list}, nil
+	}{timeJSON(s.clock.Now()), list}, err
 }
 
 func (s *server) schedule(name string) (scheduleJSON, error) {
-	if found := s.schedulesToJSON(func(d bourse.Schedule) bool { return d.Name == name }); len(found) > 0 {
+	if found, err := s.schedulesToJSON(func(d bourse.Schedule) bool { return d.Name == name }); err != nil {
+		return scheduleJSON{}, err
+	} else if len(found) > 0 {
 		return found[0], nil
 	}
 	return scheduleJSON{}, refusal("not_found", "there is no schedule %.255q", name)

@@ -26,6 +26,13 @@ var (
 	ErrNotAtomic       = errors.New("bourse: queues are not in one log")
 )
 
+// The errors that package remote adds and documents. They are defined here so that package admin can match them without linking remote.
+var (
+	ErrDisconnected = errors.New("bourse: disconnected")
+	ErrDenied       = errors.New("bourse: access denied")
+	ErrUnsupported  = errors.New("bourse: unsupported")
+)
+
 var (
 	// ErrUnreadable is an engine.ErrStorage that concerns one message; the log continues to work.
 	ErrUnreadable = errtext.Errorf("%w: unreadable", engine.ErrStorage)

@@ -102,6 +102,13 @@ func (s *Servers) Disconnect(id string) bool {
 	return slices.ContainsFunc(s.list(), func(server Server) bool { return server.Disconnect(id) })
 }
 
+// Connection is implemented by a Backend whose queues are in another process.
+type Connection interface {
+	// Await returns nil when there is a connection, or with firstAttempt when an attempt has found no server. Otherwise it returns the
+	// refusal of a server, or ErrDisconnected when ctx ends. If ctx has already ended, it reports the current state.
+	Await(ctx context.Context, firstAttempt bool) error
+}
+
 // Parts is what a bourse.Broker is made of.
 type Parts struct {
 	Backend Backend

@@ -13,9 +13,9 @@ import (
 
 // The errors that package remote adds. It documents them.
 var (
-	ErrDisconnected = errors.New("bourse: disconnected")
-	ErrDenied       = errors.New("bourse: access denied")
-	ErrUnsupported  = errors.New("bourse: unsupported")
+	ErrDisconnected = backend.ErrDisconnected
+	ErrDenied       = backend.ErrDenied
+	ErrUnsupported  = backend.ErrUnsupported
 )
 
 type sentinel struct {

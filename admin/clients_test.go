@@ -1,0 +1,97 @@
+package admin_test
+
+// Goal: the API and the metrics show the clients of a broker with their consumers, and an operator can disconnect one. Method: real
+// clients over loopback.
+
+import (
+	"fmt"
+	"os"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/internal/remotetest"
+	"github.com/boursemq/bourse/remote"
+)
+
+// newClientsFixture has the client "worker", with two of three messages unacked, and then the client "test", which has published them.
+func newClientsFixture(t *testing.T) *fixture {
+	f := newFixture(t, bourse.Queue{Name: "mail"})
+	address := remotetest.Serve(t, f.b, remote.ServerOptions{Lease: patience.Limit})
+	worker, err := remote.Dial(f.ctx, address, remote.Options{Token: remotetest.Token(t, "worker")})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, worker.Close()) })
+	f.clock.Advance(1)
+	m := bourse.Message{RoutingKey: "mail"}
+	require.NoError(t, remotetest.Dial(t, address).PublishBatch(f.ctx, []bourse.Message{m, m, m}))
+	sub, err := worker.Subscribe(f.ctx, "mail", bourse.SubscribeOptions{Prefetch: 2})
+	require.NoError(t, err)
+	for range 2 {
+		_, err := sub.Next(f.ctx)
+		require.NoError(t, err)
+	}
+	patience.Until(t, func() bool {
+		all := f.b.Stats().Clients
+		return all[0].Delivered == 2 && all[1].Published == 3 && all[1].Pending == 0
+	})
+	return f
+}
+
+func TestListClients(t *testing.T) {
+	newFixture(t).ok("GET /clients").has(t, `{"total":0,"clients":[]}`)
+
+	f := newClientsFixture(t)
+	list := f.ok("GET /clients")
+	list.has(t, fmt.Sprintf(`{"total":2,"clients.0.name":"worker","clients.0.pid":%d,"clients.0.connected":true,"clients.0.delivered":2,
+		"clients.0.since":"2030-01-01T00:00:00Z","clients.0.consumers.0.queue":"mail","clients.0.consumers.0.prefetch":2,
+		"clients.0.consumers.0.unacked":2,"clients.1.name":"test","clients.1.published":3,"clients.1.consumers":[]}`, os.Getpid()))
+	require.Contains(t, list.text("clients.0.address"), "127.0.0.1:")
+	require.Equal(t, "worker", f.ok("GET /clients?search=WORKER").column("clients", "name"))
+	require.Equal(t, "test", f.ok("GET /clients?offset=1&limit=1").column("clients", "name"))
+	f.fails("invalid", "limit", "GET /clients?limit=0")
+	f.ok("GET /overview").has(t, `{"clients":2}`)
+
+	_, err := f.b.Subscribe(f.ctx, "mail", bourse.SubscribeOptions{})
+	require.NoError(t, err)
+	queue := f.ok("GET /queues/mail")
+	require.Equal(t, "worker <nil>", queue.column("consumers", "client.name"))
+	require.Equal(t, list.at("clients.0.id"), queue.at("consumers.0.client.id"))
+
+	scrape(t, admin.Metrics(f.b)).has(t, map[string]float64{
+		"clients": 2, `client_sessions{client="worker"}`: 1, `client_consumers{client="worker"}`: 1, `client_consumers{client="test"}`: 0,
+		`client_messages_unacked{client="worker"}`: 2, `client_sessions_reconnecting{client="worker"}`: 0,
+	})
+}
+
+func TestDisconnectClient(t *testing.T) {
+	f := newClientsFixture(t)
+	id := f.ok("GET /clients").text("clients.0.id")
+	line, readOnly := "DELETE /clients/"+id, *f
+	readOnly.h = admin.Handler(f.b, admin.Options{ReadOnly: true})
+	readOnly.fails("read_only", "", line)
+	f.fails("cross_origin", "", line, "Sec-Fetch-Site", "cross-site")
+	f.fails("invalid", "request", line+` {"force":true}`)
+	require.Equal(t, id, f.ok("GET /clients").at("clients.0.id"))
+
+	f.ok(line)
+	require.NotContains(t, f.ok("GET /clients").column("clients", "id"), id)
+	patience.Until(t, func() bool { return f.stats("mail").Ready == 3 })
+	require.Zero(t, f.stats("mail").Failed)
+	f.fails("not_found", "", line)
+}
+
+func TestClientMetricsAreBounded(t *testing.T) {
+	all := []bourse.ClientStats{{Name: "a\"} 1\n\\\xff"}, {Name: ""}}
+	for i := range 1000 {
+		all = append(all, bourse.ClientStats{ID: fmt.Sprint(i), Name: fmt.Sprint("w", i%500), Connected: i < 500})
+	}
+	s := parseScrape(t, admin.ClientMetrics(all))
+	s.has(t, map[string]float64{
+		"clients": 1002, `client_sessions{client="a\"} 1\n\\�"}`: 1, `client_sessions{client=""}`: 1, `client_sessions{client="w97"}`: 2,
+		`client_sessions_reconnecting{client="w97"}`: 1, `client_sessions{client="bourse.other"}`: 804,
+	})
+	require.Len(t, s.series, 1+4*101)
+}
