@@ -80,7 +80,7 @@ func (c *call) act(done string, rate *int) error {
 	}
 	check := func(api *client) (bool, error) {
 		n, mark, err := api.matching(queue, one, filter, rate != nil, *dry)
-		if n == 0 && err == nil && c.dir == "" { // in a running program, a scan can miss a message that changes its state
+		if n == 0 && err == nil && !api.offline { // in a running program, a scan can miss a message that changes its state
 			n, mark, err = api.matching(queue, one, filter, rate != nil, *dry)
 		}
 		switch {

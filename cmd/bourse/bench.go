@@ -8,8 +8,6 @@ import (
 	"math"
 	"os"
 	"runtime"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -110,11 +108,7 @@ func bench(c *call) error {
 
 // bytesOf reads -size.
 func bytesOf(text string) (int, error) {
-	digits := strings.TrimRight(text, "kKmMiIbB ")
-	unit := map[string]float64{"": 1, "b": 1, "kb": 1e3, "mb": 1e6, "k": 1 << 10, "m": 1 << 20, "kib": 1 << 10, "mib": 1 << 20}[strings.
-		ToLower(strings.TrimSpace(text[len(digits):]))]
-	n, err := strconv.ParseFloat(digits, 64)
-	if n *= unit; err == nil && unit > 0 && n >= 0 && n <= bourse.DefaultBodyBytes && n == math.Trunc(n) {
+	if n, ok := parseBytes(text); ok && n <= bourse.DefaultBodyBytes {
 		return int(n), nil
 	}
 	return 0, fmt.Errorf("-size is %q, want 0 to 16MiB, such as 200, 4KiB or 1MB", text)

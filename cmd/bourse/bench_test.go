@@ -19,7 +19,8 @@ func benched(t *testing.T, options string) (m measured) {
 	t.Helper()
 	dir := t.TempDir()
 	var out strings.Builder
-	require.Equal(t, well, steer(console{ctx, nil, &out, io.Discard}, "bench", append(strings.Fields(options), "-json", "-dir", dir)))
+	require.Equal(t, well, steer(console{ctx, nil, &out, io.Discard}, "bench", bench,
+		append(strings.Fields(options), "-json", "-dir", dir)))
 	require.NoError(t, json.Unmarshal([]byte(out.String()), &m))
 	require.Empty(t, files(t, dir))
 	return m

@@ -7,16 +7,22 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"os"
+	"os/signal"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 )
 
-// steering are the commands that work on a running program or on a closed directory, and bench.
+// steering are the commands that work on a running program or on a directory, and bench.
 var steering = map[string]func(*call) error{
 	"stats": overview, "top": top, "browse": browse, "find": find, "tail": tail, "replay": replay, "cancel": cancel, "purge": purge,
 	"pause": pauseQueue, "resume": pauseQueue, "publish": publishOne, "definitions": definitions, "cluster": cluster, "bench": bench,
 }
+
+// standalone are the commands that reach no other broker, and so have none of sharedFlags.
+var standalone = map[string]func(*call) error{"serve": serve, "secret": printSecret, "token": printToken}
 
 // console is what a command has of its process.
 type console struct {
@@ -25,7 +31,7 @@ type console struct {
 	out, errs io.Writer
 }
 
-// call is one run of a steering command.
+// call is one run of a command of steering, standalone or servedMaintenance.
 type call struct {
 	console
 	name   string
@@ -35,13 +41,14 @@ type call struct {
 
 	at      string
 	login   []string
+	token   string // set by dial
 	timeout time.Duration
 	json    bool
 	dir     string // set by target if there is no -at
 }
 
 // sharedFlags may also stand before the command. The value says whether the option takes one.
-var sharedFlags = map[string]bool{"at": true, "H": true, "timeout": true, "json": false}
+var sharedFlags = map[string]bool{"at": true, "H": true, "token-file": true, "timeout": true, "json": false}
 
 // shared reports whether arg is one of sharedFlags, and whether the next argument is its value.
 func shared(arg string) (is, takes bool) {
@@ -76,15 +83,22 @@ func isURL(arg string) bool {
 	return strings.HasPrefix(arg, "http://") || strings.HasPrefix(arg, "https://")
 }
 
-// steer runs one of steering, and returns the exit status.
-func steer(con console, name string, args []string) int {
+// steer runs a command until it ends or is interrupted, and returns the exit status.
+func steer(con console, name string, command func(*call) error, args []string) int {
+	ctx, stop := signal.NotifyContext(con.ctx, os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	context.AfterFunc(ctx, stop) // a second interrupt ends the process
+	con.ctx = ctx
 	c := &call{console: con, name: name, args: args, flags: flag.NewFlagSet(name, flag.ContinueOnError)}
 	c.flags.SetOutput(io.Discard)
-	c.flags.StringVar(&c.at, "at", "", "")
-	c.flags.Func("H", "", func(s string) error { c.login = append(c.login, s); return nil }) // package flag would print a refused value
-	c.flags.DurationVar(&c.timeout, "timeout", time.Minute, "")
-	c.flags.BoolVar(&c.json, "json", false, "")
-	err := steering[name](c)
+	if standalone[name] == nil {
+		c.flags.StringVar(&c.at, "at", "", "")
+		c.flags.String(tokenSource.option, "", "")
+		c.flags.Func("H", "", func(s string) error { c.login = append(c.login, s); return nil }) // package flag would print a refused value
+		c.flags.DurationVar(&c.timeout, "timeout", time.Minute, "")
+		c.flags.BoolVar(&c.json, "json", false, "")
+	}
+	err := command(c)
 	switch {
 	case errors.Is(err, flag.ErrHelp):
 		return help([]string{name}, c.out, c.errs)
@@ -116,6 +130,12 @@ func (c *call) parse() error {
 	c.args = others
 	if c.given("H") && !c.given("at") {
 		return errors.New("-H passes credentials for -at, which is not given; for a message header use -header NAME=VALUE")
+	}
+	if c.given("H") && c.dials() {
+		return fmt.Errorf("-H is for the HTTP API; -at HOST:PORT takes a token in %v, and a shared directory needs none", tokenSource)
+	}
+	if c.given(tokenSource.option) && !isServed(c.at) {
+		return errors.New("-token-file is for -at HOST:PORT; the HTTP API takes -H, and a directory needs no token")
 	}
 	return within("timeout", c.timeout, 0, 1000*time.Hour)
 }

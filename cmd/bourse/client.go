@@ -21,7 +21,7 @@ import (
 	"github.com/boursemq/bourse/admin"
 )
 
-// client calls admin.Handler: that of a running program, or one in this process that serves a closed directory.
+// client calls admin.Handler: that of a running program, or one in this process that serves a closed directory or a connection.
 type client struct {
 	ctx       context.Context
 	transport http.RoundTripper // not an http.Client, which would follow a redirect and take the login along
@@ -29,6 +29,7 @@ type client struct {
 	where     string            // for errors
 	login     http.Header
 	timeout   time.Duration // of a request; 0: none
+	offline   bool          // the command has opened the directory itself, so nothing else changes it
 }
 
 // mostAnswerBytes is more than the largest body takes.
@@ -55,7 +56,16 @@ func (c *call) changing(check func(*client) (bool, error), f func(*client) error
 
 func (c *call) reach(as bourse.LocalOptions, f func(*client) error) error {
 	api := &client{ctx: c.ctx, base: "http://localhost", where: c.dir, timeout: c.timeout}
-	if c.dir == "" {
+	switch {
+	case c.dials():
+		conn, err := c.dial()
+		if err != nil {
+			return err
+		}
+		defer conn.close()
+		api.transport, api.where = conn, c.at
+		return f(api)
+	case c.dir == "":
 		transport, err := api.aim(c.at, c.login)
 		if err != nil {
 			return err
@@ -64,15 +74,17 @@ func (c *call) reach(as bourse.LocalOptions, f func(*client) error) error {
 		api.transport = transport
 		return f(api)
 	}
-	status, err := open(c.ctx, c.dir, as, func(_ context.Context, b *bourse.Broker) (int, error) {
-		api.transport = inProcess{admin.Handler(b, admin.Options{})}
+	status, err := openOrJoin(c.ctx, c.dir, func() (int, error) {
+		return open(c.ctx, c.dir, as, func(_ context.Context, b *bourse.Broker) (int, error) {
+			api.transport, api.offline = inProcess{admin.Handler(b, admin.Options{})}, true
+			return well, f(api)
+		})
+	}, func(conn *connection) (int, error) {
+		api.transport = conn
 		return well, f(api)
 	})
 	if status == damaged {
 		c.status = damaged
-	}
-	if errors.Is(err, bourse.ErrDirInUse) {
-		return fmt.Errorf("%w; -at reaches a running program that serves admin.Handler", err)
 	}
 	return err
 }
@@ -121,7 +133,7 @@ func (api *client) aim(at string, headers []string) (*http.Transport, error) {
 	u, err := url.Parse(at)
 	switch {
 	case !isURL(at):
-		return nil, errors.New("-at wants http://HOST/PREFIX, https://HOST/PREFIX, unix:SOCKET or unix:SOCKET:/PREFIX")
+		return nil, errors.New("-at wants http://HOST/PREFIX, https://HOST/PREFIX, unix:SOCKET, unix:SOCKET:/PREFIX or HOST:PORT")
 	case err != nil || u.Hostname() == "" || strings.Contains(u.EscapedPath()+u.Fragment, "@"):
 		return nil, errors.New("-at is not a valid address; in a password, write / ? # and % as %2F %3F %23 and %25")
 	case u.RawQuery != "":
@@ -146,6 +158,15 @@ type refusal struct {
 
 func (r *refusal) Error() string { return r.Message }
 
+// forbids reports whether the login was accepted, but does not allow the request.
+func (r *refusal) forbids() bool { return r.Type == "read_only" || r.Type == "denied" }
+
+// isAway reports whether err means that the broker does not answer at present, as during a restart.
+func isAway(err error) bool {
+	refused, ok := errors.AsType[*refusal](err)
+	return errors.Is(err, errUnreachable) || ok && (refused.Type == "closed" || refused.Type == "disconnected")
+}
+
 // errUnreachable means that no answer has come.
 var errUnreachable = errors.New("no answer")
 
@@ -162,12 +183,8 @@ func (api *client) get(path string, query url.Values, answer any) error {
 
 // call makes a request. answer is nil if none is expected, a *[]byte for a body as it is, and else gets the JSON.
 func (api *client) call(method, path string, query url.Values, body []byte, answer any) error {
-	ctx := api.ctx
-	if api.timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, api.timeout, fmt.Errorf("-timeout of %v has expired", api.timeout))
-		defer cancel()
-	}
+	ctx, cancel := limited(api.ctx, api.timeout)
+	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, method, api.base+path, bytes.NewReader(body))
 	if err != nil {
 		return err
@@ -215,7 +232,7 @@ func (api *client) decode(method string, status int, text []byte, answer any) er
 	ours := json.Unmarshal(text, &problem) == nil && problem.Error != nil && problem.Error.Type != "" && problem.Error.Message != ""
 	said := fmt.Sprintf("%s answers %d %s", api.where, status, http.StatusText(status))
 	switch {
-	case status == http.StatusUnauthorized, status == http.StatusForbidden && (!ours || problem.Error.Type != "read_only"):
+	case status == http.StatusUnauthorized, status == http.StatusForbidden && (!ours || !problem.Error.forbids()):
 		return fmt.Errorf("%s: pass valid credentials with -H, with BOURSE_HEADER, or as user and password in the URL", said)
 	case ours && problem.Error.Type != "no_route":
 		problem.Error.result = problem.Result
@@ -260,15 +277,15 @@ func (k *kept[T]) UnmarshalJSON(text []byte) error {
 
 func (k kept[T]) MarshalJSON() ([]byte, error) { return k.text, nil }
 
-// follow calls step until the command is interrupted, with a pause in between. After the first step it outlasts a restart of the program.
+// follow calls step until the command is interrupted, with a pause in between. After the first step it outlasts a restart of the program
+// at -at. A directory that has lost its owner may never get another, so there it returns the error.
 func (c *call) follow(every time.Duration, step func() (more bool, err error)) error {
 	for began, lost := false, false; ; began = true {
 		more, err := step()
-		refused, _ := errors.AsType[*refusal](err)
 		switch {
 		case c.ctx.Err() != nil:
 			return nil
-		case began && (errors.Is(err, errUnreachable) || refused != nil && refused.Type == "closed"):
+		case began && c.dir == "" && isAway(err):
 			if !lost {
 				c.note("%v; trying again", err)
 			}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,7 +12,8 @@ import (
 )
 
 const clusterHelp = `  -probe NAME  run one health probe: live, ready or safe-to-stop. -at may then also be
-               a server that has admin.Health at ADDRESS/health/, which needs no credentials
+               a server that has admin.Health at ADDRESS/health/, which needs no credentials;
+               live and safe-to-stop need an HTTP address
   -wait TIME   retry until the check succeeds, for at most this long; for a preStop hook or a rolling restart
 
 The exit status is 0 if all members are up and there is no problem, or if the probe passes. It is 1 if not, and also if a
@@ -62,6 +64,9 @@ func cluster(c *call) error {
 	if c.given("probe") && !slices.Contains([]string{"live", "ready", "safe-to-stop"}, *probe) {
 		return fmt.Errorf("-probe is %q, want live, ready or safe-to-stop", *probe)
 	}
+	if c.dials() && c.given("probe") && *probe != "ready" { // the answer would be about this process
+		return fmt.Errorf("-probe %s needs the HTTP address of the node, as in -at http://HOST:PORT", *probe)
+	}
 	if err := c.operands(0, 0); err != nil {
 		return err
 	}
@@ -80,8 +85,7 @@ func cluster(c *call) error {
 func (c *call) until(wait time.Duration, ask func() (bool, error)) (ok bool, err error) {
 	for end := time.Now().Add(wait); ; {
 		ok, err = ask()
-		refused, _ := errors.AsType[*refusal](err)
-		passing := err == nil || errors.Is(err, errUnreachable) || refused != nil && refused.Type == "closed"
+		passing := err == nil || isAway(err)
 		if ok || !passing || !time.Now().Before(end) || !pause(c.ctx, askAgain) {
 			return ok, err
 		}
@@ -126,10 +130,32 @@ func (c *call) members(api *client, wait time.Duration) error {
 	if !ok {
 		c.status = unwell
 	}
-	if c.json {
+	if c.json && c.dials() {
+		return c.printReadinessOnly(view.text)
+	} else if c.json {
 		return c.printJSON(view)
 	}
 	return c.printCluster(view.v)
+}
+
+// printReadinessOnly prints the answer of GET /cluster without the probes that a connection answers for itself, and not for its server.
+func (c *call) printReadinessOnly(text json.RawMessage) error {
+	var view map[string]json.RawMessage
+	var health struct {
+		Ready       bool   `json:"ready"`
+		WhyNotReady string `json:"why_not_ready,omitempty"`
+	}
+	err := json.Unmarshal(text, &view)
+	if err == nil {
+		err = json.Unmarshal(view["health"], &health)
+	}
+	if err == nil {
+		view["health"], err = json.Marshal(health)
+	}
+	if err != nil {
+		return err
+	}
+	return c.printJSON(view)
 }
 
 func (v clusterView) well() bool {
@@ -149,7 +175,9 @@ func (c *call) printCluster(v clusterView) (err error) {
 	}
 	if h := v.Health; h != nil {
 		say("ready: %s", yesOr(h.Ready, h.WhyNotReady))
-		say("safe to stop: %s", yesOr(h.SafeToStop, h.WhyNotSafe))
+		if !c.dials() { // a connection does not carry it
+			say("safe to stop: %s", yesOr(h.SafeToStop, h.WhyNotSafe))
+		}
 	} else if v.Clustered {
 		say("this node runs an earlier release, which lists only the members that have a lease or lead a queue")
 	}

@@ -2,8 +2,10 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 
 	"github.com/boursemq/bourse"
@@ -15,7 +17,7 @@ func compact(ctx context.Context, dir string, _ options, out io.Writer) (int, er
 	if err != nil {
 		return unknown, err
 	}
-	status, err := open(ctx, dir, bourse.LocalOptions{}, func(ctx context.Context, b *bourse.Broker) (int, error) {
+	status, err := use(ctx, dir, bourse.LocalOptions{}, func(ctx context.Context, b *bourse.Broker) (int, error) {
 		err := b.Compact(ctx)
 		if err != nil {
 			return statusOf(err), err // after corruption, everything that could be copied was copied
@@ -26,10 +28,14 @@ func compact(ctx context.Context, dir string, _ options, out io.Writer) (int, er
 		return status, err
 	}
 	after, err := sizeOf(dir)
-	if err == nil {
-		_, err = fmt.Fprintf(out, "%d bytes on disk before, %d now\n", before, after)
-	}
 	if err != nil {
+		return unknown, err
+	}
+	return printSizes(out, before, after)
+}
+
+func printSizes(out io.Writer, before, after int64) (int, error) {
+	if _, err := fmt.Fprintf(out, "%d bytes on disk before, %d now\n", before, after); err != nil {
 		return unknown, err
 	}
 	return well, nil
@@ -43,7 +49,9 @@ func sizeOf(dir string) (sum int64, err error) {
 	}
 	for _, f := range files {
 		info, err := f.Info()
-		if err != nil {
+		if errors.Is(err, fs.ErrNotExist) { // the owner of a shared directory has just removed it
+			continue
+		} else if err != nil {
 			return 0, err
 		}
 		sum += info.Size()

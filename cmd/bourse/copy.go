@@ -26,46 +26,49 @@ func twoNames(command string, args []string, errs io.Writer) bool {
 	return true
 }
 
-// backup writes a backup of a directory. The file gets its name only when it is complete and durable. An existing file
-// is not replaced.
+// backup writes a backup of a directory.
 func backup(args []string, errs io.Writer) int {
 	if !twoNames("backup", args, errs) {
 		return unknown
 	}
-	to := args[1]
-	if s, err := os.Stat(to); err == nil && s.IsDir() {
-		to = filepath.Join(to, "bourse-backup.tar")
-	}
 	status, err := look(context.Background(), args[0], func(ctx context.Context, b *bourse.Broker) (int, error) {
-		if _, err := os.Lstat(to); err == nil {
-			return unknown, fmt.Errorf("%s already exists", to)
-		}
-		temp := to + ".tmp"
-		f, err := createNew(temp)
-		if err != nil {
-			return unknown, err
-		}
-		err = b.Backup(ctx, io.NewOffsetWriter(f, 0))
-		if err == nil {
-			err = f.Sync()
-		}
-		err = errors.Join(err, f.Close())
-		if err == nil {
-			err = os.Rename(temp, to)
-		}
-		if err == nil {
-			err = syncDir(filepath.Dir(to))
-		}
-		if err == nil {
-			return well, nil
-		}
-		_ = os.Remove(temp) // it is incomplete, or gone already
-		return statusOf(err), err
+		return writeBackup(ctx, b, args[1])
 	})
 	if err != nil {
 		failed(errs, "backup", err)
 	}
 	return status
+}
+
+// writeBackup gives the file its name only when it is complete and durable. An existing file is not replaced.
+func writeBackup(ctx context.Context, b *bourse.Broker, to string) (int, error) {
+	if s, err := os.Stat(to); err == nil && s.IsDir() {
+		to = filepath.Join(to, "bourse-backup.tar")
+	}
+	if _, err := os.Lstat(to); err == nil {
+		return unknown, fmt.Errorf("%s already exists", to)
+	}
+	temp := to + ".tmp"
+	f, err := createNew(temp)
+	if err != nil {
+		return unknown, err
+	}
+	err = b.Backup(ctx, io.NewOffsetWriter(f, 0))
+	if err == nil {
+		err = f.Sync()
+	}
+	err = errors.Join(err, f.Close())
+	if err == nil {
+		err = os.Rename(temp, to)
+	}
+	if err == nil {
+		err = syncDir(filepath.Dir(to))
+	}
+	if err == nil {
+		return well, nil
+	}
+	_ = os.Remove(temp) // it is incomplete, or gone already
+	return statusOf(err), err
 }
 
 // createNew creates a file that must not exist. Its owner and group access follow its directory, as in a data directory, so that the
@@ -96,7 +99,7 @@ func restore(args []string, errs io.Writer) int {
 	if err == nil {
 		return well
 	}
-	failed(errs, "restore", err)
+	failed(errs, "restore", alone(err))
 	return statusOf(err)
 }
 

@@ -137,8 +137,12 @@ func dump(ctx context.Context, b *bourse.Broker, o options, out io.Writer) (int,
 	}
 	names := []string{o.queue}
 	if o.queue == "" {
+		all, err := statsOf(b)
+		if err != nil {
+			return unknown, err
+		}
 		names = nil
-		for _, q := range b.Stats().Queues {
+		for _, q := range all.Queues {
 			names = append(names, q.Name)
 		}
 	}

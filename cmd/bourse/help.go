@@ -46,6 +46,9 @@ var verbs = []verb{
 	{"publish", "[options] DIR QUEUE [BODY]", "publishes a message", publishHelp},
 	{"definitions", "[options] import FILE DIR | export DIR [FILE]", "imports or exports a RabbitMQ definitions file", definitionsHelp},
 	{"cluster", "[options] -at ADDRESS", "shows the members of a cluster with state, leaders, lag and disk, or runs a probe", clusterHelp},
+	{"serve", "-dir DIR [options]", "runs a broker for other processes, with the web UI, metrics and health probes", serveHelp},
+	{"secret", "", "prints a new secret for a server", secretHelp},
+	{"token", "[-secret-file FILE] NAME", "prints the token of a client", tokenHelp},
 	{"bench", "[options]", "measures throughput and latency on this machine", benchHelp},
 	{"help", "[COMMAND]", "explains the commands", ""},
 	{"version", "", "prints the version", ""},
@@ -53,13 +56,22 @@ var verbs = []verb{
 
 // atHelp explains the options that stats and the commands from top to cluster have.
 const atHelp = `  -at ADDRESS    instead of DIR, a running program that serves admin.Handler: http://HOST/PREFIX, https://HOST/PREFIX,
-                 unix:SOCKET or unix:SOCKET:/PREFIX
-  -H HEADER      credentials, such as "Authorization: Bearer TOKEN"; default: the environment variable BOURSE_HEADER,
+                 unix:SOCKET or unix:SOCKET:/PREFIX; or HOST:PORT[,HOST:PORT] of bourse serve or remote.NewServer
+  -token-file F  for HOST:PORT, a file with a token from bourse token; default: the environment variable BOURSE_TOKEN
+  -H HEADER      HTTP credentials, such as "Authorization: Bearer TOKEN"; default: the environment variable BOURSE_HEADER,
                  which does not show in the process list; for basic authentication, use http://USER:PASSWORD@HOST/PREFIX
   -timeout TIME  per request; default 1m, and none for replay and cancel; 0: none
   -json          print JSON instead of a table
-Read-only commands do not change DIR. Modifying commands open DIR as a broker does, so overdue messages and unused
-queues expire. Schedules do not run; their missed runs are left to the program.
+If bourse serve or remote.Share has DIR open, commands go through that process. Otherwise read-only commands do not
+change DIR, and modifying commands open DIR as a broker does, so overdue messages and unused queues expire. Schedules
+do not run; their missed runs are left to the program.
+`
+
+// servedHelp explains the options of servedMaintenance.
+const servedHelp = `  -at HOST:PORT  instead of DIR, the address of bourse serve or remote.NewServer
+  -token-file F  a file with a token from bourse token; default: the environment variable BOURSE_TOKEN
+  -timeout TIME  with -at, for the whole command; default: none
+If bourse serve or remote.Share has DIR open, the command goes through that process.
 `
 
 // verbNamed returns the zero verb if there is no such command.
@@ -72,7 +84,7 @@ func verbNamed(name string) verb {
 
 // statuses explains the exit status.
 const statuses = "The exit status is 0 on success, 1 if corruption was found, and 2 for any other error, for example if the\n" +
-	"directory is not a broker's, is in use by a broker, or the command line is invalid.\n"
+	"directory is not a broker's, is in use and not shared, or the command line is invalid.\n"
 
 func (v verb) line() string { return strings.TrimSpace("bourse " + v.name + " " + v.args) }
 
@@ -92,7 +104,7 @@ func asksForHelp(args []string) bool {
 
 // help explains the named command, or all of them.
 func help(args []string, out, errs io.Writer) int {
-	text := "bourse inspects, backs up and repairs a broker's data directory, and manages a running broker.\n\n"
+	text := "bourse inspects, backs up and repairs a broker's data directory, manages a running broker, and runs one by itself.\n\n"
 	switch len(args) {
 	case 0:
 		for _, v := range verbs {
@@ -110,6 +122,10 @@ func help(args []string, out, errs io.Writer) int {
 		}
 		if steering[v.name] != nil && v.name != "bench" {
 			text += "\n" + atHelp
+		} else if servedMaintenance[v.name] != nil {
+			text += "\n" + servedHelp
+		} else if commands[v.name] != nil || copies[v.name] != nil {
+			text += "\nIt needs the files to itself, so no other process may have DIR open.\n"
 		}
 	default:
 		_, _ = fmt.Fprintf(errs, "bourse: help: want one command, got %d\n%s", len(args), usage())

@@ -1,4 +1,4 @@
-// Command bourse inspects, backs up and repairs a broker's data directory, and manages a running broker.
+// Command bourse inspects, backs up and repairs a broker's data directory, manages a running broker, and runs one by itself.
 //
 //	bourse check DIR              verifies every message, and reports corruption and any log tail truncated after a crash
 //	bourse stats DIR              prints statistics for queues, schedules, disk and memory
@@ -10,7 +10,7 @@
 //	bourse help [COMMAND]         explains the commands
 //	bourse version                prints the version
 //
-// The following commands, and stats, work either offline on a directory, or with -at URL on a program that serves admin.Handler:
+// The following commands, and stats, work either on a directory, or with -at on a program that serves admin.Handler or package remote:
 //
 //	bourse top DIR                     shows the largest queues and their throughput, continuously
 //	bourse browse DIR QUEUE            lists messages
@@ -25,13 +25,18 @@
 //
 // bourse cluster -at URL shows the members of a cluster or runs a health probe. bourse bench measures throughput and latency.
 //
+// bourse serve -dir DIR runs a broker for other processes. bourse secret and bourse token NAME print its credentials.
+//
+// If a process has opened the directory with remote.Share, commands go through that process. Only check, repair and restore need the files
+// to themselves.
+//
 // Offline commands show the state that a broker would recover if it started now: unacked messages are requeued, and elapsed delays and TTLs
 // have taken effect. Read-only commands write nothing. Modifying commands, such as compact and publish, open the directory as a broker
 // does, and so make these changes permanent. Schedules do not run: missed runs are left to the program, which may change or delete the
 // schedule first.
 //
 // The exit status is 0 on success, 1 if corruption was found, and 2 for any other error, for example if the directory is not a broker's, is
-// in use by a broker, or the command line is invalid. docs/cli.md has the details.
+// in use and not shared, or the command line is invalid. docs/cli.md has the details.
 package main
 
 import (
@@ -42,11 +47,9 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"text/tabwriter"
 
 	"github.com/boursemq/bourse"
@@ -81,15 +84,15 @@ func runOn(con console, args []string) int {
 	if asksForHelp(args[1:]) {
 		return help(args[:1], out, errs)
 	}
-	if steering[args[0]] != nil && (args[0] != "stats" || usesAPI(args[1:])) {
-		ctx, stop := signal.NotifyContext(con.ctx, os.Interrupt, syscall.SIGTERM)
-		defer stop()
-		context.AfterFunc(ctx, stop) // a second interrupt ends the process
-		con.ctx = ctx
-		return steer(con, args[0], args[1:])
-	}
-	if usesAPI(args[1:]) && (copies[args[0]] != nil || commands[args[0]] != nil) {
-		failed(errs, args[0], errors.New("this command works only on a closed directory, and supports neither -at nor -json"))
+	switch name, rest := args[0], args[1:]; {
+	case standalone[name] != nil:
+		return steer(con, name, standalone[name], rest)
+	case steering[name] != nil && (name != "stats" || usesAPI(rest)):
+		return steer(con, name, steering[name], rest)
+	case usesAPI(rest) && servedMaintenance[name] != nil:
+		return steer(con, name, servedMaintenance[name], rest)
+	case usesAPI(rest) && (copies[name] != nil || commands[name] != nil):
+		failed(errs, name, errors.New(needsFiles+", and supports neither -at nor -json"))
 		return unknown
 	}
 	if copying := copies[args[0]]; copying != nil {
@@ -104,9 +107,7 @@ func runOn(con console, args []string) int {
 	flags.SetOutput(errs)
 	flags.Usage = func() { _, _ = io.WriteString(errs, usage()) }
 	if args[0] == "dump" {
-		flags.StringVar(&o.queue, "queue", "", "only messages of this queue")
-		flags.StringVar(&o.state, "state", "", "only messages in this state")
-		flags.IntVar(&o.limit, "limit", 0, "at most N messages of each queue; 0: all")
+		o.register(flags)
 	}
 	if flags.Parse(args[1:]) != nil {
 		return unknown
@@ -133,6 +134,12 @@ type options struct {
 	limit int
 }
 
+func (o *options) register(flags *flag.FlagSet) {
+	flags.StringVar(&o.queue, "queue", "", "only messages of this queue")
+	flags.StringVar(&o.state, "state", "", "only messages in this state")
+	flags.IntVar(&o.limit, "limit", 0, "at most N messages of each queue; 0: all")
+}
+
 // commands are the commands that take one directory.
 var commands = map[string]func(ctx context.Context, dir string, o options, out io.Writer) (int, error){
 	"check": check, "stats": looking(stats), "dump": looking(dump), "compact": compact, "repair": repair,
@@ -146,9 +153,23 @@ func looking(f func(context.Context, *bourse.Broker, options, io.Writer) (int, e
 	}
 }
 
-// look opens a shadow of the directory and runs f.
+// look runs f on a shadow of the directory, or on its owner.
 func look(ctx context.Context, dir string, f func(context.Context, *bourse.Broker) (int, error)) (int, error) {
-	return open(ctx, dir, bourse.LocalOptions{ReadOnly: true}, f)
+	return use(ctx, dir, bourse.LocalOptions{ReadOnly: true}, f)
+}
+
+// use is open for a directory that may be shared and in use.
+func use(ctx context.Context, dir string, as bourse.LocalOptions, f func(context.Context, *bourse.Broker) (int, error)) (int, error) {
+	return openOrJoin(ctx, dir, func() (int, error) { return open(ctx, dir, as, f) },
+		func(conn *connection) (int, error) { return conn.run(ctx, f) })
+}
+
+// alone explains ErrDirInUse for a command that cannot work through a connection.
+func alone(err error) error {
+	if errors.Is(err, bourse.ErrDirInUse) {
+		return fmt.Errorf("%w; %s: stop every process that uses it", err, needsFiles)
+	}
+	return err
 }
 
 // open opens the directory, which must exist, and runs f. Without an error it returns the status of f.
@@ -177,12 +198,13 @@ func open(ctx context.Context, dir string, as bourse.LocalOptions, f func(contex
 func check(ctx context.Context, dir string, _ options, out io.Writer) (int, error) {
 	var told notes
 	as := bourse.LocalOptions{ReadOnly: true, Logger: slog.New(&told)}
-	return open(ctx, dir, as, func(ctx context.Context, b *bourse.Broker) (int, error) {
+	status, err := open(ctx, dir, as, func(ctx context.Context, b *bourse.Broker) (int, error) {
 		if _, err := io.WriteString(out, told.text()); err != nil {
 			return unknown, err
 		}
 		return readAll(ctx, b, out)
 	})
+	return status, alone(err)
 }
 
 func readAll(ctx context.Context, b *bourse.Broker, out io.Writer) (int, error) {
@@ -216,7 +238,10 @@ func readAll(ctx context.Context, b *bourse.Broker, out io.Writer) (int, error) 
 
 // stats prints a table of the queues.
 func stats(_ context.Context, b *bourse.Broker, _ options, out io.Writer) (int, error) {
-	all := b.Stats()
+	all, err := statsOf(b)
+	if err != nil {
+		return unknown, err
+	}
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	_, _ = fmt.Fprintln(w, "queue\tready\tdelayed\tdying\tbytes\tenqueued\tacked\tdead\t") // Flush returns the error
 	for _, q := range all.Queues {
@@ -227,7 +252,7 @@ func stats(_ context.Context, b *bourse.Broker, _ options, out io.Writer) (int, 
 		return unknown, err
 	}
 	disk, memory := all.Storage, all.Memory
-	_, err := fmt.Fprintf(out, "%d bytes on disk in %d files, %d bytes of memory for messages and ids\n",
+	_, err = fmt.Fprintf(out, "%d bytes on disk in %d files, %d bytes of memory for messages and ids\n",
 		disk.Bytes, disk.Segments+disk.Spares, memory.Waiting+memory.IDs)
 	if err != nil {
 		return unknown, err

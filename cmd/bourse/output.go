@@ -30,10 +30,15 @@ func harmless(text string) string {
 	return b.String()
 }
 
-var userinfo = regexp.MustCompile(`://\S*@`)
+var (
+	userinfo  = regexp.MustCompile(`://\S*@`)
+	tokenText = regexp.MustCompile(`bourse1_[\w-]{40,}`)
+)
 
-// withoutLogins removes user and password from the addresses in text.
-func withoutLogins(text string) string { return userinfo.ReplaceAllString(text, "://") }
+// withoutLogins removes tokens from text, and user and password from its addresses.
+func withoutLogins(text string) string {
+	return tokenText.ReplaceAllString(userinfo.ReplaceAllString(text, "://"), "TOKEN")
+}
 
 // shortened returns at most n characters of text.
 func shortened(text string, n int) string {

@@ -13,7 +13,7 @@ import (
 func repair(ctx context.Context, dir string, _ options, out io.Writer) (int, error) {
 	r, err := bourse.Repair(ctx, dir)
 	if err != nil {
-		return unknown, err
+		return unknown, alone(err)
 	}
 	p := printer{out: out}
 	for _, loss := range r.Losses {

@@ -61,10 +61,11 @@ func running(t *testing.T, dir string) place {
 	return place{t, dir, served(t, mux) + "/ops/queues", b}
 }
 
-// everywhere runs f on the directory of filled, closed and running.
+// everywhere runs f on the directory of filled: closed, running, shared and served.
 func everywhere(t *testing.T, f func(*testing.T, place)) {
 	t.Run("closed", func(t *testing.T) { f(t, place{t: t, dir: filled(t)}) })
 	t.Run("running", func(t *testing.T) { f(t, running(t, filled(t))) })
+	connected(t, f)
 }
 
 func (p place) args(args []string) []string {

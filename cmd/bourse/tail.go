@@ -47,7 +47,7 @@ func tail(c *call) error {
 					return false, nil
 				}
 			}
-			return c.dir == "", nil
+			return !api.offline, nil
 		})
 	})
 }

@@ -165,12 +165,12 @@ func top(c *call) error {
 				return false, err
 			}
 			shown++
-			more := c.dir == "" && shown != *count // a directory does not change, and its program could not start meanwhile
+			more := !api.offline && shown != *count // a closed directory does not change, and its program could not start meanwhile
 			if c.json {
 				return more, c.printJSON(p)
 			}
 			var screen bytes.Buffer
-			if c.dir == "" && redraws(c.out) {
+			if !api.offline && redraws(c.out) {
 				screen.WriteString("\x1b[H\x1b[J")
 			} else if shown > 1 {
 				screen.WriteString("\n")
