@@ -77,18 +77,7 @@ func (b *Bench) floorDrain(l limit) (int, []time.Duration, error) {
 	if err := <-failed; err != nil {
 		return n, nil, err
 	}
-	return n, nil, f.flush()
-}
-
-// flush waits until all appended records are on disk.
-func (f *floor) flush() error {
-	done, l := make(chan error, 1), f.log
-	l.mu.Lock()
-	l.appendLocked(logHeader, 0, nil)
-	l.open.told = append(l.open.told, floorMessage{done: done})
-	l.mu.Unlock()
-	l.work.Signal()
-	return <-done
+	return n, nil, <-f.end(nil)
 }
 
 // scan reads the first n messages of the file, or all if there are fewer. It reads large pieces and sends each message with its
@@ -127,24 +116,33 @@ func (b *Bench) brokerDrain(limit) (int, []time.Duration, error) {
 	if !ok || stats.Ready == 0 {
 		return 0, nil, errors.New("the queue is empty")
 	}
-	s, err := b.broker.Subscribe(b.ctx, wideName(0), bourse.SubscribeOptions{Prefetch: b.cfg.Prefetch})
+	s, err := b.takeAndAck(stats.Ready)
 	if err != nil {
 		return 0, nil, err
 	}
-	for n := range stats.Ready {
+	return stats.Ready, nil, s.Close()
+}
+
+// takeAndAck consumes n messages of the first queue, and returns when their acks are on disk. The caller closes the subscription.
+func (b *Bench) takeAndAck(n int) (*bourse.Subscription, error) {
+	s, err := b.broker.Subscribe(b.ctx, wideName(0), bourse.SubscribeOptions{Prefetch: b.cfg.Prefetch})
+	if err != nil {
+		return nil, err
+	}
+	for i := range n {
 		d, err := s.Next(b.ctx)
 		switch {
 		case err != nil:
-		case n < stats.Ready-1:
+		case i < n-1:
 			err = d.Ack()
 		default:
 			err = d.AckSync(b.ctx)
 		}
 		if err != nil {
-			return n, nil, errors.Join(err, s.Close())
+			return nil, errors.Join(err, s.Close())
 		}
 	}
-	return stats.Ready, nil, s.Close()
+	return s, nil
 }
 
 // Backlogs holds the rounds for one backlog size.

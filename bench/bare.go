@@ -39,10 +39,7 @@ func tellBare(ms []bareMessage, err error) {
 			n++
 		}
 		if q := ms[0].to; q != nil {
-			q.mu.Lock()
-			q.ready = append(q.ready, ms[:n]...)
-			q.mu.Unlock()
-			wake(q.signal)
+			q.add(ms[:n])
 		}
 		ms[0].by.confirmed.Add(uint64(n))
 		wake(ms[0].by.signal)
@@ -102,20 +99,36 @@ func (b *bareLog) queue() *bareQueue { return &bareQueue{b: b, signal: make(chan
 // receive returns a copy of the body for the consumer. The publisher must not change m.body before that.
 func (m bareMessage) receive() []byte { return append([]byte(nil), m.body...) }
 
-// take returns all ready messages and reuses memory, the slice of an earlier take, for the next ones. It returns nothing once the
-// queue is closed and empty.
-func (q *bareQueue) take(memory []bareMessage) []bareMessage {
-	for {
+func (q *bareQueue) add(ms []bareMessage) {
+	q.mu.Lock()
+	q.ready = append(q.ready, ms...)
+	q.mu.Unlock()
+	wake(q.signal)
+}
+
+// consume starts a goroutine that calls handle with all ready messages at once, and then reuses their slice. stop closes the queue and
+// waits until it is empty.
+func (q *bareQueue) consume(handle func([]bareMessage)) (stop func()) {
+	var consumer sync.WaitGroup
+	consumer.Go(func() {
+		var got []bareMessage
+		for closed := false; !closed; {
+			q.mu.Lock()
+			got, q.ready, closed = q.ready, got[:0], q.closed
+			q.mu.Unlock()
+			if len(got) > 0 {
+				handle(got)
+			} else if !closed {
+				<-q.signal
+			}
+		}
+	})
+	return func() {
 		q.mu.Lock()
-		got, closed := q.ready, q.closed
-		if len(got) > 0 {
-			q.ready = memory[:0]
-		}
+		q.closed = true
 		q.mu.Unlock()
-		if len(got) > 0 || closed {
-			return got
-		}
-		<-q.signal
+		wake(q.signal)
+		consumer.Wait()
 	}
 }
 
@@ -126,13 +139,6 @@ func (q *bareQueue) ack() {
 	l.appendLocked(q.b.sizes.ack, l.seq, nil)
 	l.mu.Unlock()
 	l.work.Signal()
-}
-
-func (q *bareQueue) close() {
-	q.mu.Lock()
-	q.closed = true
-	q.mu.Unlock()
-	wake(q.signal)
 }
 
 // The bare log's side of the scenarios.
@@ -152,22 +158,14 @@ func bareCycle(queues int) func(*Bench, limit) (int, []time.Duration, error) {
 	return func(b *Bench, l limit) (int, []time.Duration, error) {
 		return inParallel(queues, func(int) (int, error) {
 			q, p, w := b.bare.queue(), b.bare.publisher(), newWindow(b.cfg.Ahead)
-			done := make(chan struct{})
 			received := 0
-			go func() { // ends when q is closed, below
-				defer close(done)
-				var got []bareMessage
-				for {
-					if got = q.take(got); len(got) == 0 {
-						return
-					}
-					for _, m := range got {
-						received += len(m.receive())
-						q.ack()
-						w.ack(1)
-					}
+			stop := q.consume(func(got []bareMessage) {
+				for _, m := range got {
+					received += len(m.receive())
+					q.ack()
+					w.ack(1)
 				}
-			}()
+			})
 			n := 0
 			for l := l.share(queues); !l.soon(n); n++ {
 				p.publish(q, b.body)
@@ -176,8 +174,7 @@ func bareCycle(queues int) func(*Bench, limit) (int, []time.Duration, error) {
 			}
 			p.wait(0)
 			w.wait(0)
-			q.close()
-			<-done
+			stop()
 			if received != n*b.cfg.Payload {
 				return n, fmt.Errorf("the bare log delivered %d bytes of %d messages", received, n)
 			}
@@ -188,39 +185,27 @@ func bareCycle(queues int) func(*Bench, limit) (int, []time.Duration, error) {
 
 func (b *Bench) bareAlone(l limit) (int, []time.Duration, error) {
 	p := b.bare.publisher()
-	took := make([]time.Duration, 0, 1<<16)
-	for !l.reached(len(took)) {
-		start := time.Now()
+	return oneByOne(l, func() error {
 		p.publish(nil, b.body)
 		p.wait(0)
-		took = append(took, time.Since(start))
-	}
-	return len(took), took, nil
+		return nil
+	})
 }
 
 func (b *Bench) barePaced(l limit) (int, []time.Duration, error) {
 	q, p := b.bare.queue(), b.bare.publisher()
 	var took []time.Duration
-	done := make(chan struct{})
-	go func() { // ends when q is closed, below
-		defer close(done)
-		var got []bareMessage
-		for {
-			if got = q.take(got); len(got) == 0 {
-				return
-			}
-			for _, m := range got {
-				took = append(took, b.age(m.receive()))
-				q.ack()
-			}
+	stop := q.consume(func(got []bareMessage) {
+		for _, m := range got {
+			took = append(took, b.age(m.receive()))
+			q.ack()
 		}
-	}()
+	})
 	n := b.paced(l, func(body []byte) error {
 		p.publish(q, body)
 		return nil
 	})
 	p.wait(0)
-	q.close()
-	<-done
+	stop()
 	return n, took, nil
 }

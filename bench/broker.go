@@ -3,6 +3,7 @@ package bench
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -54,10 +55,7 @@ func (b *Bench) publishAsync(l limit) (int, []time.Duration, error) {
 }
 
 func (b *Bench) publishBatch(l limit) (int, []time.Duration, error) {
-	batch := make([]bourse.Message, b.cfg.InFlight)
-	for i := range batch {
-		batch[i] = b.message
-	}
+	batch := slices.Repeat([]bourse.Message{b.message}, b.cfg.InFlight)
 	n := 0
 	for ; !l.reached(n); n += len(batch) {
 		if err := b.broker.PublishBatch(b.ctx, batch); err != nil {
@@ -124,6 +122,22 @@ func brokerCycle(queues int, consume consumer) func(*Bench, limit) (int, []time.
 
 // cycle publishes to a queue and consumes from it on another goroutine. It returns when all messages are acked.
 func (b *Bench) cycle(queue string, consume consumer, l limit) (int, error) {
+	message := b.message
+	message.RoutingKey = queue
+	return b.whileConsuming(queue, consume, func(w *window) (n int, err error) {
+		ring := newConfirms(b.cfg.InFlight)
+		for ; !l.soon(n); n++ {
+			if err := ring.add(b.ctx, b.broker.PublishAsync(b.ctx, message)); err != nil {
+				return n, err
+			}
+			w.publish(1)
+		}
+		return n, ring.wait(b.ctx)
+	})
+}
+
+// whileConsuming calls publish, which counts its messages in w, while another goroutine consumes them. It returns when all are acked.
+func (b *Bench) whileConsuming(queue string, consume consumer, publish func(w *window) (int, error)) (int, error) {
 	s, err := b.broker.Subscribe(b.ctx, queue, bourse.SubscribeOptions{Prefetch: b.cfg.Prefetch})
 	if err != nil {
 		return 0, err
@@ -138,18 +152,10 @@ func (b *Bench) cycle(queue string, consume consumer, l limit) (int, error) {
 		}
 		failed <- err
 	}()
-	message := b.message
-	message.RoutingKey = queue
-	ring := newConfirms(b.cfg.InFlight)
-	n := 0
-	for ; err == nil && !l.soon(n); n++ {
-		err = ring.add(b.ctx, b.broker.PublishAsync(b.ctx, message))
-		w.publish(1)
-	}
+
+	n, err := publish(w)
 	if err == nil {
-		if err = ring.wait(b.ctx); err == nil {
-			w.wait(0)
-		}
+		w.wait(0)
 	}
 	stop()
 	if lost := <-failed; !errors.Is(lost, context.Canceled) {
@@ -159,57 +165,38 @@ func (b *Bench) cycle(queue string, consume consumer, l limit) (int, error) {
 }
 
 func (b *Bench) brokerAlone(l limit) (int, []time.Duration, error) {
-	took := make([]time.Duration, 0, 1<<16)
-	for !l.reached(len(took)) {
-		start := time.Now()
-		if err := b.broker.Publish(b.ctx, b.message); err != nil {
-			return len(took), took, err
-		}
-		took = append(took, time.Since(start))
-	}
-	return len(took), took, nil
+	return oneByOne(l, func() error { return b.broker.Publish(b.ctx, b.message) })
 }
 
 func (b *Bench) brokerPaced(l limit) (int, []time.Duration, error) {
-	s, err := b.broker.Subscribe(b.ctx, wideName(0), bourse.SubscribeOptions{Prefetch: b.cfg.Prefetch})
-	if err != nil {
-		return 0, nil, err
-	}
 	var took []time.Duration
-	w := newWindow(b.cfg.Ahead)
-	ctx, stop := context.WithCancel(b.ctx)
-	failed := make(chan error, 1)
-	go func() { // ends by stop, below
+	consume := func(ctx context.Context, s *bourse.Subscription, w *window) error {
 		for {
 			d, err := s.Next(ctx)
-			if err == nil {
-				took = append(took, b.age(d.Body))
-				err = d.Ack()
-			}
 			if err != nil {
-				failed <- err
-				return
+				return err
+			}
+			took = append(took, b.age(d.Body))
+			if err := d.Ack(); err != nil {
+				return err
 			}
 			w.ack(1)
 		}
-	}()
-	ring := newConfirms(b.cfg.InFlight)
-	n := b.paced(l, func(body []byte) error {
-		message := b.message
-		message.Body = body
-		if err = ring.add(b.ctx, b.broker.PublishAsync(b.ctx, message)); err == nil {
-			w.publish(1)
+	}
+	n, err := b.whileConsuming(wideName(0), consume, func(w *window) (n int, err error) {
+		ring := newConfirms(b.cfg.InFlight)
+		n = b.paced(l, func(body []byte) error {
+			message := b.message
+			message.Body = body
+			if err = ring.add(b.ctx, b.broker.PublishAsync(b.ctx, message)); err == nil {
+				w.publish(1)
+			}
+			return err
+		})
+		if err != nil {
+			return n, err
 		}
-		return err
+		return n, ring.wait(b.ctx)
 	})
-	if err == nil {
-		if err = ring.wait(b.ctx); err == nil {
-			w.wait(0)
-		}
-	}
-	stop()
-	if lost := <-failed; !errors.Is(lost, context.Canceled) {
-		err = errors.Join(err, lost)
-	}
-	return n, took, errors.Join(err, s.Close())
+	return n, took, err
 }

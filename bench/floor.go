@@ -57,8 +57,7 @@ func (c Config) logBytes(sizes recordSizes) int64 {
 
 // openFloor creates a floor with a file of cfg.logBytes.
 func openFloor(cfg Config, sizes recordSizes) (*floor, error) {
-	size := cfg.logBytes(sizes)
-	log, err := openLog(cfg.Dir, "floor", size, tellFloor)
+	log, err := openLog(cfg.Dir, "floor", cfg.logBytes(sizes), tellFloor)
 	return &floor{log, sizes}, err
 }
 
@@ -107,14 +106,16 @@ func (f *floor) ack(seq uint64) {
 	l.work.Signal()
 }
 
-// end closes the channel to after all messages published to it are delivered.
-func (f *floor) end(to chan delivery) {
-	l := f.log
+// end closes the channel to, unless it is nil, after all messages published to it are delivered. The result receives once all earlier
+// records are on disk.
+func (f *floor) end(to chan delivery) <-chan error {
+	done, l := make(chan error, 1), f.log
 	l.mu.Lock()
 	l.appendLocked(logHeader, 0, nil)
-	l.open.told = append(l.open.told, floorMessage{done: make(chan error, 1), to: to, last: true})
+	l.open.told = append(l.open.told, floorMessage{done: done, to: to, last: to != nil})
 	l.mu.Unlock()
 	l.work.Signal()
+	return done
 }
 
 // outcomes is a ring of the pending publishes of one goroutine.
@@ -197,19 +198,12 @@ func floorCycle(queues int) func(*Bench, limit) (int, []time.Duration, error) {
 }
 
 func (b *Bench) floorAlone(l limit) (int, []time.Duration, error) {
-	took := make([]time.Duration, 0, 1<<16)
-	for !l.reached(len(took)) {
-		start := time.Now()
-		done := b.floor.publish(nil, b.body)
-		if done == nil {
-			break
+	return oneByOne(l, func() error {
+		if done := b.floor.publish(nil, b.body); done != nil {
+			return <-done
 		}
-		if err := <-done; err != nil {
-			return len(took), took, err
-		}
-		took = append(took, time.Since(start))
-	}
-	return len(took), took, nil
+		return errFull
+	})
 }
 
 func (b *Bench) floorPaced(l limit) (int, []time.Duration, error) {

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
@@ -76,12 +77,7 @@ func (l *groupLog[M]) close() error {
 	l.work.Signal()
 	l.mu.Unlock()
 	<-l.stopped
-	for _, err := range []error{l.file.Close(), os.Remove(l.file.Name())} {
-		if l.err == nil {
-			l.err = err
-		}
-	}
-	return l.err
+	return cmp.Or(l.err, l.file.Close(), os.Remove(l.file.Name()))
 }
 
 // startOver puts the next batch at the beginning of the file.

@@ -2,6 +2,7 @@ package bench
 
 import (
 	"bufio"
+	"cmp"
 	"os"
 	"strings"
 	"syscall"
@@ -32,23 +33,13 @@ func fileSystem(dir string) string {
 	if syscall.Statfs(dir, &s) != nil {
 		return "unknown"
 	}
-	switch uint32(s.Type) {
-	case 0xef53:
-		return "ext4"
-	case 0x58465342:
-		return "xfs"
-	case 0x9123683e:
-		return "btrfs"
-	case 0x2fc12fc1:
-		return "zfs"
-	case 0xf2f52010:
-		return "f2fs"
-	case 0x794c7630:
-		return "overlayfs"
-	case 0x01021994:
-		return "tmpfs"
-	}
-	return "unknown"
+	return cmp.Or(fileSystems[uint32(s.Type)], "unknown")
+}
+
+// fileSystems has the magic numbers of statfs.
+var fileSystems = map[uint32]string{
+	0xef53: "ext4", 0x58465342: "xfs", 0x9123683e: "btrfs", 0x2fc12fc1: "zfs", 0xf2f52010: "f2fs", 0x794c7630: "overlayfs",
+	0x01021994: "tmpfs",
 }
 
 func processorModel() string {

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
@@ -28,17 +29,13 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
-	for _, d := range []struct {
-		field *int
-		value int
-	}{{&c.Payload, 1024}, {&c.InFlight, 1000}, {&c.Prefetch, 1000}, {&c.Batch, 256}, {&c.Ahead, 10_000}, {&c.Rate, 1000}} {
-		if *d.field == 0 {
-			*d.field = d.value
-		}
-	}
-	if c.Duration == 0 {
-		c.Duration = 2 * time.Second
-	}
+	c.Payload = cmp.Or(c.Payload, 1024)
+	c.InFlight = cmp.Or(c.InFlight, 1000)
+	c.Prefetch = cmp.Or(c.Prefetch, 1000)
+	c.Batch = cmp.Or(c.Batch, 256)
+	c.Ahead = cmp.Or(c.Ahead, 10_000)
+	c.Rate = cmp.Or(c.Rate, 1000)
+	c.Duration = cmp.Or(c.Duration, 2*time.Second)
 	return c
 }
 
@@ -116,9 +113,7 @@ func Open(cfg Config) (*Bench, error) {
 	b := &Bench{cfg: cfg.withDefaults(), epoch: time.Now()}
 	b.ctx, b.cancel = context.WithCancel(context.Background())
 	b.body = make([]byte, b.cfg.Payload)
-	if _, err := rand.Read(b.body); err != nil {
-		return nil, err
-	}
+	_, _ = rand.Read(b.body) // Read cannot fail
 	b.message = bourse.Message{RoutingKey: wideName(0), Body: b.body}
 	prepared := b.cfg.logBytes(recordSizes{b.cfg.Payload + 128, 64})
 	var err error
@@ -175,23 +170,9 @@ func (b *Bench) calibrate() (recordSizes, error) {
 		return recordSizes{}, err
 	}
 	published := b.broker.Stats().Storage.Written
-	s, err := b.broker.Subscribe(b.ctx, wideName(0), bourse.SubscribeOptions{Prefetch: b.cfg.Prefetch})
+	s, err := b.takeAndAck(n)
 	if err != nil {
 		return recordSizes{}, err
-	}
-	for i := range n {
-		d, err := s.Next(b.ctx)
-		if err != nil {
-			return recordSizes{}, err
-		}
-		if i < n-1 {
-			err = d.Ack()
-		} else {
-			err = d.AckSync(b.ctx)
-		}
-		if err != nil {
-			return recordSizes{}, err
-		}
 	}
 	acked := b.broker.Stats().Storage.Written
 	return recordSizes{
@@ -268,6 +249,21 @@ func (b *Bench) Round(s Scenario) (r Round, err error) {
 	}
 	r.Bare, err = b.Run(s, Bare)
 	return r, err
+}
+
+// oneByOne times calls of publish, one after the other. errFull ends the run without an error.
+func oneByOne(l limit, publish func() error) (int, []time.Duration, error) {
+	took := make([]time.Duration, 0, 1<<16)
+	for !l.reached(len(took)) {
+		start := time.Now()
+		if err := publish(); errors.Is(err, errFull) {
+			break
+		} else if err != nil {
+			return len(took), took, err
+		}
+		took = append(took, time.Since(start))
+	}
+	return len(took), took, nil
 }
 
 // paced calls publish Rate times per second. Each body carries the time of the call. A late message is published at once to

@@ -1,9 +1,8 @@
 package bench
 
 import (
-	"context"
-	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -25,38 +24,16 @@ func transientCycle(queues int) func(*Bench, limit) (int, []time.Duration, error
 }
 
 func (b *Bench) cycleBatches(queue string, l limit) (int, error) {
-	s, err := b.broker.Subscribe(b.ctx, queue, bourse.SubscribeOptions{Prefetch: b.cfg.Prefetch})
-	if err != nil {
-		return 0, err
-	}
-	w := newWindow(b.cfg.Ahead)
-	ctx, stop := context.WithCancel(b.ctx)
-	failed := make(chan error, 1)
-	go func() { // ends by stop, below
-		err := consumeBatch(ctx, s, w)
-		if ctx.Err() == nil {
-			b.cancel() // otherwise the publisher would wait forever
+	message := b.message
+	message.RoutingKey = queue
+	batch := slices.Repeat([]bourse.Message{message}, b.cfg.Batch)
+	return b.whileConsuming(queue, consumeBatch, func(w *window) (n int, err error) {
+		for ; err == nil && !l.reached(n); n += len(batch) {
+			err = b.broker.PublishBatch(b.ctx, batch)
+			w.publish(len(batch))
 		}
-		failed <- err
-	}()
-	batch := make([]bourse.Message, b.cfg.Batch)
-	for i := range batch {
-		batch[i] = b.message
-		batch[i].RoutingKey = queue
-	}
-	n := 0
-	for ; err == nil && !l.reached(n); n += len(batch) {
-		err = b.broker.PublishBatch(b.ctx, batch)
-		w.publish(len(batch))
-	}
-	if err == nil {
-		w.wait(0)
-	}
-	stop()
-	if lost := <-failed; !errors.Is(lost, context.Canceled) {
-		err = errors.Join(err, lost)
-	}
-	return n, errors.Join(err, s.Close())
+		return n, err
+	})
 }
 
 // channelCycle is the floor of transientCycle.
@@ -92,36 +69,25 @@ func sliceCycle(queues int) func(*Bench, limit) (int, []time.Duration, error) {
 	return func(b *Bench, l limit) (int, []time.Duration, error) {
 		return inParallel(queues, func(int) (int, error) {
 			q, w := b.bare.queue(), newWindow(b.cfg.Ahead)
-			received := make(chan int, 1)
-			go func() { // ends when q is closed, below
-				var got []bareMessage
-				size := 0
-				for {
-					if got = q.take(got); len(got) == 0 {
-						received <- size
-						return
-					}
-					for _, m := range got {
-						size += len(m.body)
-					}
-					w.ack(len(got))
+			size := 0
+			stop := q.consume(func(got []bareMessage) {
+				for _, m := range got {
+					size += len(m.body)
 				}
-			}()
+				w.ack(len(got))
+			})
 			batch := make([]bareMessage, b.cfg.Batch)
 			n := 0
 			for l := l.share(queues); !l.reached(n); n += len(batch) {
 				for i := range batch {
 					batch[i].body = append([]byte(nil), b.body...)
 				}
-				q.mu.Lock()
-				q.ready = append(q.ready, batch...)
-				q.mu.Unlock()
-				wake(q.signal)
+				q.add(batch)
 				w.publish(len(batch))
 			}
 			w.wait(0)
-			q.close()
-			if size := <-received; size != n*b.cfg.Payload {
+			stop()
+			if size != n*b.cfg.Payload {
 				return n, fmt.Errorf("the slice delivered %d bytes of %d messages", size, n)
 			}
 			return n, nil

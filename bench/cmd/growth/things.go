@@ -81,21 +81,28 @@ const cycles = 200
 
 // cycle publishes a message, takes the next one and acks it, some times.
 func cycle(message func(i int) bourse.Message) func(s *site) (int, error) {
+	return repeated(func(s *site) error {
+		s.added++
+		m := message(s.added)
+		if m.Exchange == "" {
+			m.RoutingKey = "work"
+		}
+		if err := s.Publish(ctx, m); err != nil {
+			return err
+		}
+		d, err := s.Get(ctx, "work")
+		if err != nil {
+			return err
+		}
+		return d.Ack()
+	})
+}
+
+// repeated times cycles calls of one operation together.
+func repeated(operation func(s *site) error) func(s *site) (int, error) {
 	return func(s *site) (int, error) {
 		for range cycles {
-			s.added++
-			m := message(s.added)
-			if m.Exchange == "" {
-				m.RoutingKey = "work"
-			}
-			if err := s.Publish(ctx, m); err != nil {
-				return 0, err
-			}
-			d, err := s.Get(ctx, "work")
-			if err != nil {
-				return 0, err
-			}
-			if err := d.Ack(); err != nil {
+			if err := operation(s); err != nil {
 				return 0, err
 			}
 		}
@@ -196,14 +203,9 @@ var things = []thing{
 			}
 			return s.Update(ctx, bourse.Queue{Name: "work", MaxMessages: int64(s.n), Overflow: bourse.DropHead})
 		},
-		operate: func(s *site) (int, error) {
-			for range cycles {
-				if err := s.PublishAtomic(ctx, []bourse.Message{{RoutingKey: "work"}, {RoutingKey: "work"}}); err != nil {
-					return 0, err
-				}
-			}
-			return cycles, nil
-		},
+		operate: repeated(func(s *site) error {
+			return s.PublishAtomic(ctx, []bourse.Message{{RoutingKey: "work"}, {RoutingKey: "work"}})
+		}),
 	},
 	{
 		name: "queues", count: 90, restore: nothing, operate: cycle(plain),
@@ -214,14 +216,7 @@ var things = []thing{
 		fill: declare(func(i int) []bourse.Declaration {
 			return []bourse.Declaration{bourse.Queue{Name: name(i), Transient: true}}
 		}),
-		operate: func(s *site) (int, error) {
-			for range cycles {
-				if err := request(s); err != nil {
-					return 0, err
-				}
-			}
-			return cycles, nil
-		},
+		operate: repeated(request),
 	},
 	{
 		name: "bindings", count: 900, restore: nothing,
@@ -274,23 +269,18 @@ func subscribe(s *site, n int) error {
 
 // inTurns gives one consumer after the other a message, which it settles with ack.
 func inTurns(ack func(*bourse.Subscription, *bourse.Delivery) error) func(*site) (int, error) {
-	return func(s *site) (int, error) {
-		for range cycles {
-			if err := s.Publish(ctx, bourse.Message{RoutingKey: "work"}); err != nil {
-				return 0, err
-			}
-			sub := s.ready[0] // the one that was served longest ago
-			d, err := sub.Next(ctx)
-			if err != nil {
-				return 0, err
-			}
-			s.ready = append(s.ready[1:], sub)
-			if err := ack(sub, d); err != nil {
-				return 0, err
-			}
+	return repeated(func(s *site) error {
+		if err := s.Publish(ctx, bourse.Message{RoutingKey: "work"}); err != nil {
+			return err
 		}
-		return cycles, nil
-	}
+		sub := s.ready[0] // the one that was served longest ago
+		d, err := sub.Next(ctx)
+		if err != nil {
+			return err
+		}
+		s.ready = append(s.ready[1:], sub)
+		return ack(sub, d)
+	})
 }
 
 // request makes a queue for one answer, which comes at once.

@@ -102,17 +102,11 @@ func run(o options) (err error) {
 	}
 	var results []bench.Result
 	for _, s := range chosen {
-		r := bench.Result{Scenario: s}
-		for i := range o.rounds + 1 {
-			round, err := b.Round(s)
-			if err != nil {
-				return err
-			}
-			if i > 0 { // the first round only warms up the files
-				r.Rounds = append(r.Rounds, round)
-			}
+		rounds, err := afterWarmUp(o.rounds, func() (bench.Round, error) { return b.Round(s) })
+		if err != nil {
+			return err
 		}
-		results = append(results, r)
+		results = append(results, bench.Result{Scenario: s, Rounds: rounds})
 	}
 	fmt.Printf("Medians of %d rounds after a warm-up round. Floor, bourse and bare log run in turn, %g s each.\n\n", o.rounds, o.seconds)
 	bench.WriteTables(os.Stdout, results)
@@ -122,18 +116,25 @@ func run(o options) (err error) {
 	return nil
 }
 
-// backlogs measures a deep queue.
-func backlogs(b *bench.Bench, o options) error {
-	var all bench.Backlogs
-	for i := range o.rounds + 1 {
-		d, err := b.Backlog(o.backlog)
-		if err != nil {
-			return err
-		}
-		if i > 0 { // the first round is a warm-up, as in the scenarios
-			all = append(all, d)
+// afterWarmUp returns the results of n rounds. One more round comes first, and only warms up the files.
+func afterWarmUp[R any](n int, round func() (R, error)) ([]R, error) {
+	all := make([]R, n+1)
+	for i := range all {
+		var err error
+		if all[i], err = round(); err != nil {
+			return nil, err
 		}
 	}
+	return all[1:], nil
+}
+
+// backlogs measures a deep queue.
+func backlogs(b *bench.Bench, o options) error {
+	rounds, err := afterWarmUp(o.rounds, func() (bench.Backlog, error) { return b.Backlog(o.backlog) })
+	if err != nil {
+		return err
+	}
+	all := bench.Backlogs(rounds)
 	fmt.Printf("Medians of %d rounds after a warm-up round, with a backlog of %d messages. W2/Next runs for %g s.\n\n",
 		o.rounds, o.backlog, o.seconds)
 	all.Write(os.Stdout)
