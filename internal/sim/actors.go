@@ -16,7 +16,6 @@ type actor struct {
 	id    uint64
 	queue uint64
 	kind  behaviour
-	pull  bool
 	held  []hold
 	lost  []hold // loans it no longer holds, perhaps without knowing
 }
@@ -39,12 +38,9 @@ const (
 
 // lose takes a loan from a.
 func (a *actor) lose(tag uint64) {
-	for i, h := range a.held {
-		if h.tag == tag {
-			a.held = append(a.held[:i], a.held[i+1:]...)
-			a.lost = append(a.lost, h)
-			return
-		}
+	if i := slices.IndexFunc(a.held, func(h hold) bool { return h.tag == tag }); i >= 0 {
+		a.lost = append(a.lost, a.held[i])
+		a.held = slices.Delete(a.held, i, i+1)
 	}
 }
 
@@ -59,18 +55,11 @@ func (w *Runner) actor(id uint64) *actor {
 
 // dismiss forgets a consumer.
 func (w *Runner) dismiss(id uint64) {
-	for i, a := range w.actors {
-		if a.id == id {
-			w.actors = append(w.actors[:i], w.actors[i+1:]...)
-			w.idle = append(w.idle, a)
-			return
-		}
-	}
+	w.actors = slices.DeleteFunc(w.actors, func(a *actor) bool { return a.id == id })
 }
 
 // dismissAll forgets everything that a process has in memory: its consumers and the pending work of its forwarder.
 func (w *Runner) dismissAll() {
-	w.idle = append(w.idle, w.actors...)
 	w.actors, w.orders, w.repeats, w.again = w.actors[:0], w.orders[:0], w.repeats[:0], w.again[:0]
 }
 
@@ -139,7 +128,6 @@ func (w *Runner) act() {
 
 // newSession starts the session of another leader in the same process.
 func (w *Runner) newSession() {
-	w.idle = append(w.idle, w.actors...)
 	w.actors = w.actors[:0]
 	w.session, w.numbers = w.obs.session, 0
 }
@@ -195,9 +183,8 @@ func (w *Runner) publish() {
 }
 
 func (w *Runner) publishOne() {
-	var ids [8]uint64
-	c := Command{Kind: Publish, At: w.at(), Targets: append(ids[:0], w.queueID())}
-	for w.one(4) && len(c.Targets) < len(ids) {
+	c := Command{Kind: Publish, At: w.at(), Targets: []uint64{w.queueID()}}
+	for w.one(4) && len(c.Targets) < 8 {
 		if id := w.queueID(); !slices.Contains(c.Targets, id) {
 			c.Targets = append(c.Targets, id)
 		}
@@ -230,12 +217,9 @@ func (w *Runner) settle() {
 		w.attach()
 		return
 	}
-	a := w.actors[w.rng.IntN(len(w.actors))]
-	for range 4 {
-		if len(a.held) > 0 {
-			break
-		}
-		a = w.actors[w.rng.IntN(len(w.actors))]
+	a := w.anyActor()
+	for tries := 0; tries < 4 && len(a.held) == 0; tries++ {
+		a = w.anyActor()
 	}
 	var h hold
 	mine := false
@@ -253,7 +237,7 @@ func (w *Runner) settle() {
 	}
 	c := Command{Kind: Settle, At: w.at(), Queue: h.queue, Consumer: a.id, Tag: h.tag, Slot: h.slot, Sync: w.one(4)}
 	if w.one(40) { // a loan of another consumer, or of none
-		b := w.actors[w.rng.IntN(len(w.actors))]
+		b := w.anyActor()
 		if c.Consumer = b.id; len(b.held) > 0 && w.one(2) {
 			c.Tag = b.held[0].tag
 		}
@@ -316,26 +300,26 @@ func (w *Runner) attach() {
 	if c.Sync = w.lasting(c.Queue); c.Sync {
 		c.Rank = w.rng.IntN(3)
 	}
-	if w.failing {
-		w.submit(&c)
-		return
-	}
-	if v := w.obs.queue(c.Queue); v != nil && w.actor(c.Consumer) == nil && c.Consumer>>32 == w.session {
-		w.hire(c.Consumer, c.Queue, behaviour(w.rng.IntN(4)), c.Prefetch == 0)
+	if !w.failing && w.obs.queue(c.Queue) != nil && w.actor(c.Consumer) == nil && c.Consumer>>32 == w.session {
+		w.hire(c.Consumer, c.Queue, behaviour(w.rng.IntN(4)))
 	}
 	w.submit(&c)
 }
 
 // hire creates a consumer before its attach is proposed, since the attach itself may already deliver messages to it.
-func (w *Runner) hire(id, queue uint64, kind behaviour, pull bool) *actor {
-	a := &actor{}
-	if n := len(w.idle); n > 0 {
-		a, w.idle = w.idle[n-1], w.idle[:n-1]
-		*a = actor{held: a.held[:0], lost: a.lost[:0]}
+func (w *Runner) hire(id, queue uint64, kind behaviour) {
+	w.actors = append(w.actors, &actor{id: id, queue: queue, kind: kind})
+}
+
+// anyActor returns a random consumer. There must be one.
+func (w *Runner) anyActor() *actor { return w.actors[w.rng.IntN(len(w.actors))] }
+
+// orAnyQueue returns id, and now and then the id of a random queue.
+func (w *Runner) orAnyQueue(id uint64) uint64 {
+	if w.one(30) {
+		return w.queueID()
 	}
-	a.id, a.queue, a.kind, a.pull = id, queue, kind, pull
-	w.actors = append(w.actors, a)
-	return a
+	return id
 }
 
 // detach ends a consumer: either it detaches cleanly, or its process vanishes.
@@ -343,11 +327,9 @@ func (w *Runner) detach() {
 	if len(w.actors) == 0 {
 		return
 	}
-	a := w.actors[w.rng.IntN(len(w.actors))]
+	a := w.anyActor()
 	c := Command{Kind: Detach, At: w.at(), Queue: a.queue, Consumer: a.id, Lost: w.one(2)}
-	if w.one(30) {
-		c.Queue = w.queueID()
-	}
+	c.Queue = w.orAnyQueue(c.Queue)
 	c.Sync = w.lasting(c.Queue)
 	if w.submit(&c) && c.Queue == a.queue {
 		w.dismiss(a.id)
@@ -361,11 +343,9 @@ func (w *Runner) take() {
 	if len(w.actors) == 0 {
 		return
 	}
-	a := w.actors[w.rng.IntN(len(w.actors))]
+	a := w.anyActor()
 	c := Command{Kind: Take, At: w.at(), Queue: a.queue, Consumer: a.id}
-	if w.one(30) {
-		c.Queue = w.queueID()
-	}
+	c.Queue = w.orAnyQueue(c.Queue)
 	if w.submit(&c) && w.out.Code == OK {
 		w.receive(&w.out.Lent)
 	}
@@ -375,7 +355,7 @@ func (w *Runner) ackUpTo() {
 	if len(w.actors) == 0 {
 		return
 	}
-	a := w.actors[w.rng.IntN(len(w.actors))]
+	a := w.anyActor()
 	c := Command{Kind: AckUpTo, At: w.at(), Queue: a.queue, Consumer: a.id, Sync: w.one(4)}
 	if len(a.held) > 0 {
 		c.Tag = a.held[w.rng.IntN(len(a.held))].tag
@@ -392,10 +372,9 @@ func (w *Runner) ackUpTo() {
 }
 
 func (w *Runner) purge() {
-	if w.one(2) {
-		return
+	if !w.one(2) {
+		w.submit(&Command{Kind: Purge, At: w.at(), Queue: w.queueID()})
 	}
-	w.submit(&Command{Kind: Purge, At: w.at(), Queue: w.queueID()})
 }
 
 // move carries out one of the orders to move a dead message. An order may be abandoned and retried later, or be proposed twice.
@@ -428,13 +407,12 @@ func (w *Runner) move() {
 	if m == nil || m.state != dying {
 		return // its queue was deleted, or the order came twice
 	}
-	w.body(e.Ref)
-	at, from, s := w.at(), len(w.log), &w.steps[e.Ref-1]
+	dead := w.body(e.Ref)
+	at, from := w.at(), len(w.log)
 	var targets []uint64
-	w.log, targets = w.sys.Bury(w.log, at, &e, w.log[s.from:s.to])
+	w.log, targets = w.sys.Bury(w.log, at, &e, dead)
 	c := Command{Kind: Move, At: at, Queue: e.Queue, Seq: e.Seq, Targets: targets, Message: Message{Number: m.number, Priority: m.priority}}
-	var room [16]uint64
-	want := w.obs.destinations(room[:0], v, m)
+	want := w.obs.destinations(v, m)
 	slices.Sort(want)
 	if got := slices.Sorted(slices.Values(targets)); !slices.Equal(got, want) {
 		fail("I10", "queue %d: message %d goes to queues %v, want %v", v.id, m.number, got, want)
@@ -490,13 +468,8 @@ func (w *Runner) spec(name string) Spec {
 func (w *Runner) delete() {
 	c := Command{Kind: Delete, At: w.at(), Spec: Spec{Name: fmt.Sprintf("q%d", w.rng.IntN(6))}, Unused: w.one(2), Emptied: w.one(2)}
 	have := w.obs.named(c.Spec.Name)
-	if have == nil {
-		w.submit(&c)
-		return
-	}
-	id := have.id
-	if w.submit(&c) && w.out.Code == OK {
-		w.gone = append(w.gone, id)
+	if w.submit(&c) && have != nil && w.out.Code == OK {
+		w.gone = append(w.gone, have.id)
 		w.report.Deleted++
 	}
 }
@@ -509,15 +482,12 @@ func (w *Runner) drain() {
 	for _, v := range w.obs.order {
 		w.numbers++
 		c := Command{Kind: Attach, At: w.clock, Queue: v.id, Consumer: w.session<<32 | uint64(w.numbers), Prefetch: 1 + w.rng.IntN(20)}
-		w.hire(c.Consumer, v.id, good, false)
+		w.hire(c.Consumer, v.id, good)
 		w.submit(&c)
 	}
-	for n := 0; ; n++ {
+	for n := 1; w.drainOnce(); n++ {
 		if n > 10_000 {
 			fail("I21", "the queues do not run empty")
-		}
-		if !w.drainOnce() {
-			break
 		}
 	}
 	w.sys.Check()

@@ -9,9 +9,7 @@ func (w *Runner) change() {
 			c.Seq, c.Ref = m.seq, m.ref
 		}
 	}
-	if w.one(30) {
-		c.Queue = w.queueID()
-	}
+	c.Queue = w.orAnyQueue(c.Queue)
 	switch c.Change {
 	case Cancel, Promote:
 	case Reprioritize:
@@ -23,11 +21,9 @@ func (w *Runner) change() {
 		if c.Ref == 0 {
 			return // there is nothing to read
 		}
-		ids := [1]uint64{w.queueID()}
-		c.Targets = ids[:]
-		w.body(c.Ref)
-		from, s := len(w.log), &w.steps[c.Ref-1]
-		w.log = w.sys.Resend(w.log, &c, w.log[s.from:s.to])
+		c.Targets = []uint64{w.queueID()}
+		from := len(w.log)
+		w.log = w.sys.Resend(w.log, &c, w.body(c.Ref))
 		w.submitted(&c, from)
 		return
 	}
@@ -46,16 +42,9 @@ func (o *observer) changed(ref uint64, c *Command, out *Outcome) {
 		o.effect(&out.Effects[i])
 		i++
 	}
-	at := -1
-	for j := range v.copies {
-		if x := &v.copies[j]; x.seq == c.Seq && x.state != ended {
-			at = j
-		}
-	}
-	if at < 0 {
+	if m := v.numbered(c.Seq); m == nil {
 		answered(c, out, Absent)
-	} else if o.changeOne(ref, v, at, c, out) {
-		m := &v.copies[at]
+	} else if o.changeOne(ref, v, m, c, out) {
 		var e Effect
 		if i < len(out.Effects) {
 			e = out.Effects[i]
@@ -70,9 +59,8 @@ func (o *observer) changed(ref uint64, c *Command, out *Outcome) {
 	}
 }
 
-// changeOne checks a change of v.copies[at], and reports whether a consumer must be told.
-func (o *observer) changeOne(ref uint64, v *view, at int, c *Command, out *Outcome) (told bool) {
-	m := &v.copies[at]
+// changeOne checks a change of m, and reports whether a consumer must be told.
+func (o *observer) changeOne(ref uint64, v *view, m *message, c *Command, out *Outcome) (told bool) {
 	switch {
 	case c.Change == Cancel:
 		answered(c, out, OK)
@@ -101,7 +89,7 @@ func (o *observer) changeOne(ref uint64, v *view, at int, c *Command, out *Outco
 		r.number = c.Message.Number
 		m.ref, m.number, m.priority, m.circle = ref, c.Message.Number, 0, 0
 	case c.Change == Replay:
-		o.replay(ref, v, at, c, out)
+		o.replay(ref, v, m, c, out)
 	}
 	return told
 }
@@ -136,14 +124,13 @@ func (o *observer) promote(v *view, m *message) {
 	o.expireDue(v, m)
 }
 
-// replay moves the message at v.copies[at] to the end of another queue. If that queue does not exist, the message stays.
-func (o *observer) replay(ref uint64, v *view, at int, c *Command, out *Outcome) {
+// replay moves m to the end of another queue. If that queue does not exist, the message stays.
+func (o *observer) replay(ref uint64, v *view, m *message, c *Command, out *Outcome) {
 	target := o.queue(c.Targets[0])
 	if target == nil {
 		o.kept(c, out, 0, 0)
 		return
 	}
-	m := &v.copies[at]
 	msg := Message{Number: m.number, Priority: m.priority}
 	v.count.Replayed++
 	o.end(v, m)

@@ -1,6 +1,11 @@
 package sim
 
-import "time"
+import (
+	"cmp"
+	"iter"
+	"slices"
+	"time"
+)
 
 // observer models the queues from what publishers and consumers know. It sees each command with its outcome, and fails if that outcome
 // is impossible. It never looks into the system. It keeps a message until it has seen the message end.
@@ -13,7 +18,6 @@ type observer struct {
 	refs    []reference // by ref
 	dirty   []uint64    // refs whose counts changed with this command
 
-	free []*view // unused views, kept for their memory
 }
 
 // reference counts the uses of a command in the log that holds a message.
@@ -31,7 +35,7 @@ type view struct {
 	copies    []message
 	ended     int // how many of copies have ended
 	consumers []member
-	ids       []remembered
+	ids       map[uint64]int64 // message ids, each with the time before which the queue takes no other message with it
 	turn      uint64
 	active    uint64 // the single active consumer; 0: none
 	due       int64  // when something will be due here; 0: never
@@ -40,28 +44,15 @@ type view struct {
 	lapsed    bool // a message that must not wait ended with this command
 }
 
-// remembered is a message id. The queue takes no other message with that id before until.
-type remembered struct {
-	key   uint64
-	until int64
-}
-
 // repeats reports whether v has taken a message with that id within its window. If not, it remembers the id from now on.
 func (v *view) repeats(key uint64, now int64) bool {
 	if key == 0 || v.spec.Window == 0 {
 		return false
 	}
-	until := now + int64(v.spec.Window)
-	for i := range v.ids {
-		if id := &v.ids[i]; id.key == key {
-			if id.until > now {
-				return true
-			}
-			id.until = until
-			return false
-		}
+	if v.ids[key] > now {
+		return true
 	}
-	v.ids = append(v.ids, remembered{key, until})
+	v.ids[key] = now + int64(v.spec.Window)
 	return false
 }
 
@@ -113,19 +104,13 @@ type member struct {
 
 func (o *observer) reset() {
 	o.now, o.session, o.lastID = 0, 0, 1
-	o.free = append(o.free, o.order...)
 	clear(o.byID)
 	o.byID, o.order, o.refs, o.dirty = o.byID[:0], o.order[:0], o.refs[:0], o.dirty[:0]
 	o.add(1, Spec{Name: Parking, Levels: 1, Retries: Unlimited, Deadline: 30 * time.Minute})
 }
 
 func (o *observer) add(id uint64, spec Spec) {
-	v := &view{}
-	if n := len(o.free); n > 0 {
-		v, o.free = o.free[n-1], o.free[:n-1]
-		*v = view{copies: v.copies[:0], consumers: v.consumers[:0], ids: v.ids[:0]}
-	}
-	v.id, v.spec, v.now = id, spec, o.now
+	v := &view{id: id, spec: spec, now: o.now, ids: map[uint64]int64{}}
 	for uint64(len(o.byID)) <= id {
 		o.byID = append(o.byID, nil)
 	}
@@ -139,6 +124,15 @@ func (o *observer) queue(id uint64) *view {
 		return nil
 	}
 	return o.byID[id]
+}
+
+// alive returns the view of the queue of an effect, which must exist.
+func (o *observer) alive(e *Effect) *view {
+	v := o.queue(e.Queue)
+	if v == nil {
+		fail("I23", "queue %d is gone, and has the effect %+v", e.Queue, *e)
+	}
+	return v
 }
 
 func (o *observer) named(name string) *view {
@@ -228,11 +222,7 @@ func (o *observer) effect(e *Effect) {
 
 // pass advances the time in v to v.now.
 func (o *observer) pass(v *view) {
-	for i := range v.copies {
-		m := &v.copies[i]
-		if m.state != waiting || m.hi > v.now {
-			continue
-		}
+	for m := range v.readyAt(v.now) {
 		if m.deliveries == 0 && m.start > m.arrived && v.life(m) == NoWait {
 			m.start = v.now // its delay ends only now, so its TTL starts now
 		}
@@ -243,14 +233,10 @@ func (o *observer) pass(v *view) {
 // life returns how long m may wait in v; 0 means for ever. It is the shorter of the TTLs of the message and the queue. NoWait is
 // shorter than any other.
 func (v *view) life(m *message) time.Duration {
-	a, b := m.ttl, v.spec.TTL
-	switch {
-	case a == 0:
-		return b
-	case b == 0:
-		return a
+	if m.ttl == 0 || v.spec.TTL == 0 {
+		return cmp.Or(m.ttl, v.spec.TTL)
 	}
-	return min(a, b)
+	return min(m.ttl, v.spec.TTL)
 }
 
 // expires returns when m, which is ready, expires, or 0 for never. A message that may not wait and was never delivered has until the
@@ -278,8 +264,7 @@ func (o *observer) expireDue(v *view, m *message) {
 func (o *observer) finish(v *view) {
 	v.due = 0
 	ready, unsure, delayed, held, dead := 0, 0, 0, 0, 0
-	for i := range v.copies {
-		m := &v.copies[i]
+	for m := range v.present {
 		at := int64(0)
 		switch m.state {
 		case waiting:
@@ -323,19 +308,39 @@ func (o *observer) finish(v *view) {
 	v.lapsed = false
 	v.count.Ready, v.count.Delayed, v.count.Unacked, v.count.Dying = ready, delayed+unsure, held, dead
 	if v.ended > 16 && v.ended > len(v.copies)/2 {
-		v.compact()
+		v.copies, v.ended = slices.DeleteFunc(v.copies, func(m message) bool { return m.state == ended }), 0
 	}
 }
 
-// compact forgets the copies that have ended.
-func (v *view) compact() {
-	kept := v.copies[:0]
+// present yields the copies that have not ended, in the order of their arrival.
+func (v *view) present(yield func(*message) bool) {
 	for i := range v.copies {
-		if v.copies[i].state != ended {
-			kept = append(kept, v.copies[i])
+		if m := &v.copies[i]; m.state != ended && !yield(m) {
+			return
 		}
 	}
-	v.copies, v.ended = kept, 0
+}
+
+// readyAt yields the copies that are surely ready at now.
+func (v *view) readyAt(now int64) iter.Seq[*message] {
+	return func(yield func(*message) bool) {
+		v.present(func(m *message) bool { return m.state != waiting || m.hi > now || yield(m) })
+	}
+}
+
+// find returns the first copy that has not ended and that match accepts, or nil.
+func (v *view) find(match func(*message) bool) *message {
+	for m := range v.present {
+		if match(m) {
+			return m
+		}
+	}
+	return nil
+}
+
+// numbered returns the copy with that sequence number, or nil if it has ended.
+func (v *view) numbered(seq uint64) *message {
+	return v.find(func(m *message) bool { return m.seq == seq })
 }
 
 // agree compares the counters of v with those that the system shows.
@@ -371,10 +376,8 @@ func (o *observer) timed(wake int64) {
 // empty checks that no queue holds a message and no command in the log is still referred to.
 func (o *observer) empty() {
 	for _, v := range o.order {
-		for i := range v.copies {
-			if m := &v.copies[i]; m.state != ended {
-				fail("I21", "queue %d: message %d is still there, in state %d", v.id, m.number, m.state)
-			}
+		for m := range v.present {
+			fail("I21", "queue %d: message %d is still there, in state %d", v.id, m.number, m.state)
 		}
 		c := &v.count
 		if gone := c.Acked + c.Discarded + c.Moved + c.Purged + c.Cancelled + c.Replayed; c.Enqueued != gone {
@@ -422,25 +425,21 @@ func (o *observer) leave(v *view, m *message) {
 
 // die marks m as dead in v, or ends it if v drops such messages.
 func (o *observer) die(v *view, m *message, why Reason) {
-	o.leave(v, m)
 	v.count.Dead++
 	if why == Expired {
 		v.count.Expired++
 	}
 	if v.spec.Dead == DeadDropped || why == Expired && v.spec.Dead == DeadParked {
 		v.count.Discarded++
-		m.state = ended
-		v.ended++
-		o.reference(m.ref).live--
+		o.end(v, m)
 		return
 	}
+	o.leave(v, m)
 	m.state, m.reason, m.ordered = dying, why, false
 }
 
 // failed returns m to the queue after a failure. m pauses for between lo and hi, or dies if it is over the retry limit.
 func (o *observer) failed(v *view, m *message, lo, hi time.Duration) {
-	o.leave(v, m)
-	m.state = waiting
 	m.failures++
 	v.count.Failed++
 	if v.spec.Retries != Unlimited && int(m.failures) > v.spec.Retries {
@@ -487,30 +486,17 @@ func (v *view) member(id uint64) *member {
 
 // loan returns the message that the consumer holds under that tag, or nil.
 func (v *view) loan(consumer, tag uint64) *message {
-	for i := range v.copies {
-		if m := &v.copies[i]; m.state == lent && m.consumer == consumer && m.tag == tag {
-			return m
-		}
-	}
-	return nil
+	return v.find(func(m *message) bool { return m.state == lent && m.consumer == consumer && m.tag == tag })
 }
 
 // copyOf returns the message of v that refers to ref and has not ended, or nil.
 func (v *view) copyOf(ref uint64) *message {
-	for i := range v.copies {
-		if m := &v.copies[i]; m.ref == ref && m.state != ended {
-			return m
-		}
-	}
-	return nil
+	return v.find(func(m *message) bool { return m.ref == ref })
 }
 
 // withdraw checks the effect that takes a loan back.
 func (o *observer) withdraw(e *Effect) {
-	v := o.queue(e.Queue)
-	if v == nil {
-		fail("I23", "queue %d, which is gone, takes a loan back", e.Queue)
-	}
+	v := o.alive(e)
 	m := v.loan(e.Consumer, e.Tag)
 	if m == nil {
 		fail("I6", "queue %d takes back tag %d of consumer %x, which is not on loan", e.Queue, e.Tag, e.Consumer)
@@ -528,10 +514,7 @@ func (o *observer) withdraw(e *Effect) {
 
 // forward checks the order to move a dead message.
 func (o *observer) forward(e *Effect) {
-	v := o.queue(e.Queue)
-	if v == nil {
-		fail("I23", "queue %d, which is gone, has a message to move", e.Queue)
-	}
+	v := o.alive(e)
 	m := v.copyOf(e.Ref)
 	if m == nil {
 		fail("I10", "queue %d: the order to move what lies at %d, which is not there", v.id, e.Ref)
@@ -564,9 +547,8 @@ func circleBit(name string) uint64 {
 	return 1 << (h % 64)
 }
 
-// destinations appends the ids of the queues that a dead message of v must go to.
-func (o *observer) destinations(dst []uint64, v *view, m *message) []uint64 {
-	parked := true
+// destinations returns the ids of the queues that a dead message of v must go to.
+func (o *observer) destinations(v *view, m *message) (dst []uint64) {
 	circle := false
 	for _, t := range o.order {
 		if v.spec.Dead == DeadDirect && t.spec.Name == v.spec.DeadTo || v.spec.Dead == DeadFan && t.spec.Joined {
@@ -574,11 +556,10 @@ func (o *observer) destinations(dst []uint64, v *view, m *message) []uint64 {
 				circle = true
 				continue
 			}
-			parked = false
 			dst = append(dst, t.id)
 		}
 	}
-	if parked || circle {
+	if len(dst) == 0 || circle {
 		dst = append(dst, 1)
 	}
 	return dst
@@ -586,10 +567,7 @@ func (o *observer) destinations(dst []uint64, v *view, m *message) []uint64 {
 
 // deliver checks a loan. If taken is set, the consumer asked for the message, and its prefetch does not matter.
 func (o *observer) deliver(e *Effect, taken bool) {
-	v := o.queue(e.Queue)
-	if v == nil {
-		fail("I23", "queue %d delivers, and is gone", e.Queue)
-	}
+	v := o.alive(e)
 	m := v.copyOf(e.Ref)
 	if m == nil {
 		fail("I5", "queue %d delivers what lies at %d, which has ended or never came", v.id, e.Ref)
@@ -636,20 +614,11 @@ func (o *observer) deliver(e *Effect, taken bool) {
 // ranked checks that m is the next message to deliver. No message of a higher level may be ready, and none of the same level that
 // arrived earlier.
 func (o *observer) ranked(v *view, m *message) {
-	earlier := true
-	for i := range v.copies {
-		x := &v.copies[i]
-		if x == m {
-			earlier = false
-			continue
-		}
-		if x.state != waiting || x.hi > v.now {
-			continue
-		}
+	for x := range v.readyAt(v.now) {
 		if x.level > m.level {
 			fail("I9", "queue %d delivers message %d of level %d before %d of level %d", v.id, m.number, m.level, x.number, x.level)
 		}
-		if x.level == m.level && earlier {
+		if x.level == m.level && x.seq < m.seq {
 			fail("I8", "queue %d delivers message %d before %d, which came before it", v.id, m.number, x.number)
 		}
 	}
@@ -671,17 +640,13 @@ func (v *view) balanced(c *member) {
 
 // ordered checks the effects at a start. There must be a new order to move each dead message, and nothing else.
 func (o *observer) ordered(out *Outcome) {
-	n, dead := 0, 0
+	n, dead := len(out.Effects), 0
 	for i := range out.Effects {
 		e := &out.Effects[i]
 		if e.Kind != Forward {
 			fail("I10", "effect %+v at a start", *e)
 		}
-		n++
-		v := o.queue(e.Queue)
-		if v == nil {
-			fail("I23", "queue %d, which is gone, has a message to move at a start", e.Queue)
-		}
+		v := o.alive(e)
 		if m := v.copyOf(e.Ref); m == nil || m.state != dying || m.reason != e.Reason || m.failures != e.Failures || m.seq != e.Seq {
 			fail("I10", "queue %d: the order %+v at a start, for what is not dead", v.id, *e)
 		}

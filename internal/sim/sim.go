@@ -31,6 +31,7 @@
 package sim
 
 import (
+	"encoding/binary"
 	"fmt"
 	"time"
 )
@@ -168,7 +169,7 @@ type Message struct {
 func AppendBody(dst []byte, number uint64) []byte {
 	x := number
 	for range 2 + number%5 {
-		dst = append(dst, byte(x), byte(x>>8), byte(x>>16), byte(x>>24), byte(x>>32), byte(x>>40), byte(x>>48), byte(x>>56))
+		dst = binary.LittleEndian.AppendUint64(dst, x)
 		x = (x ^ x>>29) * 0xbf58476d1ce4e5b9
 	}
 	return dst

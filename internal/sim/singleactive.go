@@ -7,10 +7,7 @@ func (v *view) serves(id uint64) bool { return !v.spec.Single || v.active == id 
 
 // activated checks the effect that makes a consumer the active one.
 func (o *observer) activated(e *Effect) {
-	v := o.queue(e.Queue)
-	if v == nil {
-		fail("I23", "queue %d, which is gone, has an active consumer", e.Queue)
-	}
+	v := o.alive(e)
 	c := v.member(e.Consumer)
 	switch {
 	case !v.spec.Single || !v.touched:
@@ -20,8 +17,8 @@ func (o *observer) activated(e *Effect) {
 	case v.active != 0:
 		fail("I26", "queue %d: consumer %x becomes active while %x is", v.id, c.id, v.active)
 	}
-	for i := range v.copies {
-		if m := &v.copies[i]; m.state == lent {
+	for m := range v.present {
+		if m.state == lent {
 			fail("I26", "queue %d: consumer %x becomes active while %x holds message %d", v.id, c.id, m.consumer, m.number)
 		}
 	}

@@ -1,55 +1,44 @@
 package sim
 
+import "slices"
+
 // command applies the direct changes of a command to the views, and checks the answer. It marks the queues whose time the command
 // advances.
 func (o *observer) command(ref uint64, c *Command, out *Outcome) {
-	v := o.queue(c.Queue)
+	inQueue := func(check func(*view, *Command, *Outcome), missing Code) {
+		if v := o.queue(c.Queue); v == nil {
+			answered(c, out, missing)
+		} else {
+			v.touched = true
+			check(v, c, out)
+		}
+	}
 	switch c.Kind {
 	case Publish:
 		o.publish(ref, c, out)
-		return
 	case Move:
 		o.move(ref, c, out)
-		return
 	case Tick, Open:
 		o.everywhere(c, out)
-		return
 	case Declare:
 		o.declare(c, out)
-		return
 	case Delete:
 		o.delete(c, out)
-		return
-	case Attach, Detach, Settle, AckUpTo, Take, Purge, Change:
-	}
-	if v == nil {
-		want := Gone
-		if c.Kind == Detach {
-			want = OK
-		}
-		answered(c, out, want)
-		return
-	}
-	v.touched = true
-	if c.Kind == Change {
-		return // see calls changed once everything that is due has happened
-	}
-	// The other kinds have returned above.
-	//exhaustive:ignore
-	switch c.Kind {
 	case Attach:
-		o.attach(v, c, out)
+		inQueue(o.attach, Gone)
 	case Detach:
 		answered(c, out, OK)
-		o.detach(v, c.Consumer, c.Lost)
+		inQueue(func(v *view, c *Command, _ *Outcome) { o.detach(v, c.Consumer, c.Lost) }, OK)
 	case Settle:
-		o.settle(v, c, out)
+		inQueue(o.settle, Gone)
 	case AckUpTo:
-		o.ackUpTo(v, c, out)
+		inQueue(o.ackUpTo, Gone)
 	case Take:
-		o.take(v, c, out)
+		inQueue(o.take, Gone)
 	case Purge:
-		o.purge(v, c, out)
+		inQueue(o.purge, Gone)
+	case Change:
+		inQueue(func(*view, *Command, *Outcome) {}, Gone) // see calls changed once everything that is due has happened
 	}
 }
 
@@ -104,13 +93,9 @@ func (o *observer) move(ref uint64, c *Command, out *Outcome) {
 	source := o.queue(c.Queue)
 	var dead *message
 	if source != nil {
-		for i := range source.copies {
-			if m := &source.copies[i]; m.state == dying && m.seq == c.Seq {
-				dead = m
-			}
-		}
+		dead = source.numbered(c.Seq)
 	}
-	if dead == nil {
+	if dead == nil || dead.state != dying {
 		if out.Kept != 0 {
 			fail("I10", "a message of queue %d was moved twice", c.Queue)
 		}
@@ -119,15 +104,9 @@ func (o *observer) move(ref uint64, c *Command, out *Outcome) {
 	}
 	kept := 0
 	msg := Message{Number: dead.number, Priority: dead.priority}
-	circle, at := dead.circle, -1
-	for i := range source.copies {
-		if &source.copies[i] == dead {
-			at = i
-		}
-	}
 	for _, id := range c.Targets {
 		if v := o.queue(id); v != nil {
-			o.arrive(v, ref, &msg, circle)
+			o.arrive(v, ref, &msg, dead.circle)
 			v.touched = true
 			kept++
 		}
@@ -136,7 +115,7 @@ func (o *observer) move(ref uint64, c *Command, out *Outcome) {
 	if kept > 0 {
 		source.count.Moved++
 		source.count.Dying--
-		o.end(source, &source.copies[at]) // dead may be an old pointer: arrive can reallocate copies if the queue is a target
+		o.end(source, source.numbered(c.Seq)) // dead may be an old pointer: arrive can reallocate copies if the queue is a target
 	}
 }
 
@@ -172,8 +151,7 @@ func (o *observer) attach(v *view, c *Command, out *Outcome) {
 
 // detach removes a consumer. Its loans return to the queue at once. If the consumer was lost, each of them counts as a failure.
 func (o *observer) detach(v *view, id uint64, lost bool) {
-	for i := range v.copies {
-		m := &v.copies[i]
+	for m := range v.present {
 		switch {
 		case m.state != lent || m.consumer != id:
 		case lost:
@@ -186,12 +164,7 @@ func (o *observer) detach(v *view, id uint64, lost bool) {
 	if v.active == id {
 		v.active = 0
 	}
-	for i := range v.consumers {
-		if v.consumers[i].id == id {
-			v.consumers = append(v.consumers[:i], v.consumers[i+1:]...)
-			return
-		}
-	}
+	v.consumers = slices.DeleteFunc(v.consumers, func(c member) bool { return c.id == id })
 }
 
 func (o *observer) settle(v *view, c *Command, out *Outcome) {
@@ -225,8 +198,8 @@ func (o *observer) settle(v *view, c *Command, out *Outcome) {
 
 func (o *observer) ackUpTo(v *view, c *Command, out *Outcome) {
 	n := uint64(0)
-	for i := range v.copies {
-		if m := &v.copies[i]; m.state == lent && m.consumer == c.Consumer && m.tag <= c.Tag {
+	for m := range v.present {
+		if m.state == lent && m.consumer == c.Consumer && m.tag <= c.Tag {
 			o.end(v, m)
 			n++
 		}
@@ -253,11 +226,7 @@ func (o *observer) take(v *view, c *Command, out *Outcome) {
 
 // refused checks that no message of v is ready. A message that is just becoming due may still end before it is lent.
 func (v *view) refused(now int64) {
-	for i := range v.copies {
-		m := &v.copies[i]
-		if m.state != waiting || m.hi > now {
-			continue
-		}
+	for m := range v.readyAt(now) {
 		if life := v.life(m); life == 0 || life > 0 && m.start+int64(life) > now {
 			fail("I21", "queue %d: message %d is ready, and is not given to who asks", v.id, m.number)
 		}
@@ -267,8 +236,8 @@ func (v *view) refused(now int64) {
 // purge drops all messages that are neither on loan nor dead. It does so before anything that is due at this moment happens.
 func (o *observer) purge(v *view, c *Command, out *Outcome) {
 	n := uint64(0)
-	for i := range v.copies {
-		if m := &v.copies[i]; m.state == waiting {
+	for m := range v.present {
+		if m.state == waiting {
 			o.end(v, m)
 			n++
 		}
@@ -336,17 +305,9 @@ func (o *observer) delete(c *Command, out *Outcome) {
 	if told != len(v.consumers) {
 		fail("I23", "queue %d is gone: %d of %d consumers are told", v.id, told, len(v.consumers))
 	}
-	for i := range v.copies {
-		if m := &v.copies[i]; m.state != ended {
-			o.end(v, m)
-		}
+	for m := range v.present {
+		o.end(v, m)
 	}
 	o.byID[v.id] = nil
-	for i, x := range o.order {
-		if x == v {
-			o.order = append(o.order[:i], o.order[i+1:]...)
-			break
-		}
-	}
-	o.free = append(o.free, v)
+	o.order = slices.DeleteFunc(o.order, func(x *view) bool { return x == v })
 }

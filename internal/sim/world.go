@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"hash/fnv"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 )
 
@@ -20,7 +22,6 @@ type Runner struct {
 	steps    []step
 	log      []byte   // the encoded commands, one after the other
 	effects  []Effect // of the steps
-	targets  []uint64 // of the steps
 	durable  int      // how many steps survive a power cut
 	saved    int      // how many steps the snapshot covers
 	snapshot []byte
@@ -29,7 +30,6 @@ type Runner struct {
 	failing  bool // commands are written to the log, but the process ends before it applies them
 
 	actors  []*actor // the consumers of this session
-	idle    []*actor // unused actors, kept for their memory
 	numbers uint32   // how many consumers got an id in this session
 	session uint64
 	orders  []Effect // moves of dead messages that are still to be made
@@ -66,33 +66,12 @@ type Report struct {
 
 // Add adds the counts of another report.
 func (r *Report) Add(o *Report) {
-	r.Runs += o.Runs
-	r.Commands += o.Commands
-	r.Delivered += o.Delivered
-	r.Acked += o.Acked
-	r.Deaths += o.Deaths
-	r.Moves += o.Moves
-	r.Repeated += o.Repeated
-	r.Parked += o.Parked
-	r.Deadlines += o.Deadlines
-	r.Expired += o.Expired
-	r.Delayed += o.Delayed
-	r.Stale += o.Stale
-	r.Taken += o.Taken
-	r.Kills += o.Kills
-	r.PowerCuts += o.PowerCuts
-	r.LostCommands += o.LostCommands
-	r.Unknown += o.Unknown
-	r.Snapshots += o.Snapshots
-	r.Restores += o.Restores
-	r.Replays += o.Replays
-	r.Vanished += o.Vanished
-	r.Deleted += o.Deleted
-	r.Purged += o.Purged
-	r.LateTicks += o.LateTicks
-	r.Activated += o.Activated
-	r.Changed += o.Changed
-	r.Repetitions += o.Repetitions
+	more := reflect.ValueOf(o).Elem()
+	for field, sum := range reflect.ValueOf(r).Elem().Fields() {
+		if sum.CanInt() {
+			sum.SetInt(sum.Int() + more.FieldByIndex(field.Index).Int())
+		}
+	}
 	r.Trace ^= o.Trace
 }
 
@@ -133,11 +112,9 @@ func (w *Runner) Run(seed uint64, commands int) (report Report, err error) {
 }
 
 func checksum(b []byte) uint64 {
-	h := uint64(14695981039346656037)
-	for _, c := range b {
-		h = (h ^ uint64(c)) * 1099511628211
-	}
-	return h
+	h := fnv.New64a()
+	h.Write(b)
+	return h.Sum64()
 }
 
 func (w *Runner) begin(seed uint64) {
@@ -146,7 +123,7 @@ func (w *Runner) begin(seed uint64) {
 	w.obs.reset()
 	w.report = Report{}
 	w.clock, w.wake, w.durable, w.saved, w.session = start, 0, 0, 0, 0
-	w.steps, w.log, w.effects, w.targets = w.steps[:0], w.log[:0], w.effects[:0], w.targets[:0]
+	w.steps, w.log, w.effects = w.steps[:0], w.log[:0], w.effects[:0]
 	w.snapshot, w.message, w.gone = w.snapshot[:0], 0, w.gone[:0]
 	w.failing, w.epochs = false, map[string]uint64{}
 	w.dismissAll()
@@ -173,9 +150,7 @@ func (w *Runner) submit(c *Command) bool {
 
 // submitted is submit for a command that is already in the log, starting at from.
 func (w *Runner) submitted(c *Command, from int) bool {
-	n := len(w.targets)
-	w.targets = append(w.targets, c.Targets...)
-	c.Targets = w.targets[n:len(w.targets):len(w.targets)]
+	c.Targets = slices.Clone(c.Targets)
 	w.steps = append(w.steps, step{command: *c, from: from, to: len(w.log)})
 	if w.failing {
 		return false
@@ -185,14 +160,20 @@ func (w *Runner) submitted(c *Command, from int) bool {
 	return true
 }
 
-// apply applies step i for the first time, and lets the observer check it.
-func (w *Runner) apply(i int) {
+// execute applies step i to the system, which leaves its outcome in out.
+func (w *Runner) execute(i int) *step {
 	s := &w.steps[i]
 	w.out.Clear()
 	w.sys.Apply(uint64(i+1), w.log[s.from:s.to], &w.out)
 	if s.command.Kind == Declare && w.out.Code == OK {
 		w.out.Number = w.sys.QueueID(s.command.Spec.Name)
 	}
+	return s
+}
+
+// apply applies step i for the first time, and lets the observer check it.
+func (w *Runner) apply(i int) {
+	s := w.execute(i)
 	s.code, s.number, s.kept, s.lent, s.applied = w.out.Code, w.out.Number, w.out.Kept, w.out.Lent, true
 	s.first = len(w.effects)
 	w.effects = append(w.effects, w.out.Effects...)
@@ -287,16 +268,16 @@ func (w *Runner) carryOut() {
 
 // receive checks the body of a message and hands the message to its consumer.
 func (w *Runner) receive(e *Effect) {
-	if w.body(e.Ref); w.actor(e.Consumer) == nil {
+	w.body(e.Ref)
+	a := w.actor(e.Consumer)
+	if a == nil {
 		fail("I6", "message at %d is delivered to consumer %x, which is gone", e.Ref, e.Consumer)
-	} else {
-		a := w.actor(e.Consumer)
-		a.held = append(a.held, hold{e.Queue, e.Tag, e.Slot})
 	}
+	a.held = append(a.held, hold{e.Queue, e.Tag, e.Slot})
 }
 
-// body checks that the command at ref has not been freed, and that it still holds the body that was published.
-func (w *Runner) body(ref uint64) {
+// body checks that the command at ref has not been freed, and that it still holds the body that was published. It returns the command.
+func (w *Runner) body(ref uint64) []byte {
 	r := w.obs.refs[ref]
 	if r.held <= 0 {
 		fail("I2", "the command at %d is read and was freed", ref)
@@ -306,6 +287,7 @@ func (w *Runner) body(ref uint64) {
 	if got := w.sys.Body(w.log[s.from:s.to]); !bytes.Equal(got, w.scratch) {
 		fail("I2", "the body at %d is %x, want message %d: %x", ref, got, r.number, w.scratch)
 	}
+	return w.log[s.from:s.to]
 }
 
 // tick proposes the tick that the timer asks for.
@@ -417,12 +399,7 @@ func (w *Runner) replay(from, n int) []int32 {
 		}
 	}
 	for i := from; i < n; i++ {
-		s := &w.steps[i]
-		w.out.Clear()
-		w.sys.Apply(uint64(i+1), w.log[s.from:s.to], &w.out)
-		if s.command.Kind == Declare && w.out.Code == OK {
-			w.out.Number = w.sys.QueueID(s.command.Spec.Name)
-		}
+		s := w.execute(i)
 		if w.out.Code != s.code || w.out.Number != s.number || w.out.Kept != s.kept || w.out.Lent != s.lent {
 			fail("I17", "step %d, %v: answer %+v in a replay from step %d, first %d %d %d %+v",
 				i, s.command.Kind, w.out, from, s.code, s.number, s.kept, s.lent)
