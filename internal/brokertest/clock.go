@@ -90,10 +90,16 @@ func (c *Clock) Step(limit time.Time) (fired bool) {
 	defer c.mu.Unlock()
 	at := limit
 	for _, t := range c.timers {
-		if t.at.Before(at) || t.at.Equal(at) {
+		if !t.at.After(at) {
 			at, fired = t.at, true
 		}
 	}
+	c.moveLocked(at)
+	return fired
+}
+
+// moveLocked sets the clock, and fires the timers that are due then.
+func (c *Clock) moveLocked(at time.Time) {
 	c.now = at
 	c.timers = slices.DeleteFunc(c.timers, func(t *timer) bool {
 		if t.at.After(at) {
@@ -102,7 +108,6 @@ func (c *Clock) Step(limit time.Time) (fired bool) {
 		c.fireLocked(t)
 		return true
 	})
-	return fired
 }
 
 // Set sets the clock to now. No timer fires before the next Step.
@@ -117,17 +122,7 @@ func (c *Clock) Set(now time.Time) {
 func (c *Clock) Jump(t require.TestingT, b *bourse.Broker, d time.Duration) {
 	Barrier(t, b, c)
 	c.mu.Lock()
-	c.now = c.now.Add(d)
-	now := c.now
-	due := c.timers
-	c.timers = nil
-	for _, timer := range due {
-		if timer.at.After(now) {
-			c.timers = append(c.timers, timer)
-		} else {
-			c.fireLocked(timer)
-		}
-	}
+	c.moveLocked(c.now.Add(d))
 	c.mu.Unlock()
 	Barrier(t, b, c)
 }

@@ -1,8 +1,10 @@
 package brokertest
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -127,11 +129,7 @@ func DamageFiles(rng *rand.Rand, f, early Files, spared string) (broken Files, k
 			broken[name] = slices.Clone(old)
 		}
 	}
-	same := len(broken) == len(f)
-	for name, b := range broken {
-		same = same && string(b) == string(f[name])
-	}
-	if same {
+	if maps.EqualFunc(broken, f, bytes.Equal) {
 		return nil, "", ""
 	}
 	return broken, kind, name + ": " + kind + " " + what

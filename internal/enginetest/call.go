@@ -126,14 +126,13 @@ func (c *call) Durable() bool { return c.durable }
 // Done implements bourse.Proposal.
 func (c *call) Done(a bourse.Answer, err error) {
 	cs := c.to
-	if cs.s.m.busy.Load() != 0 {
-		cs.mu.Lock()
-		cs.problem("Done while the machine was in a call")
-		cs.mu.Unlock()
-	}
+	busy := cs.s.m.busy.Load() != 0
 	line, applied := cs.s.m.line(a.Code)
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
+	if busy {
+		cs.problem("Done while the machine was in a call")
+	}
 	if c.dones++; c.dones > 1 {
 		cs.problem("Done twice")
 		return
@@ -169,11 +168,9 @@ func (cs *calls) wait() {
 	}
 	settled := cs.settled
 	cs.mu.Unlock()
-	deadline := time.NewTimer(cs.s.Patience)
-	defer deadline.Stop()
 	select {
 	case <-settled:
-	case <-deadline.C:
+	case <-time.After(cs.s.Patience):
 		cs.mu.Lock()
 		defer cs.mu.Unlock()
 		cs.s.Fatalf("%d of %d proposals not done within %v", cs.open, cs.open+len(cs.order), cs.s.Patience)
@@ -205,15 +202,7 @@ func (cs *calls) finished() []*call {
 
 // confirmed returns how many calls are done without an error.
 func (cs *calls) confirmed() int {
-	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	n := 0
-	for _, c := range cs.order {
-		if c.err == nil {
-			n++
-		}
-	}
-	return n
+	return len(slices.DeleteFunc(cs.finished(), func(c *call) bool { return c.err != nil }))
 }
 
 // check fails if anything was wrong with a call of Done so far. If refusals is true, it accepts

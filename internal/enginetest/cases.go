@@ -51,9 +51,10 @@ func inOrder(s *subject) {
 	}
 }
 
-// count fails unless the machine holds n commands.
+// count fails unless the machine holds n commands, and holds them in order.
 func count(s *subject, n int) {
 	s.Helper()
+	inOrder(s)
 	if got := s.m.Count(); got != n {
 		s.Fatalf("shard %d: the machine has %d commands, proposed were %d", s.shard, got, n)
 	}
@@ -68,7 +69,6 @@ func order(tb TB, h Harness) {
 		cs.must(command(opPlain, ids(0, i), 20+i%50))
 	}
 	cs.settle()
-	inOrder(s)
 	count(s, n)
 	for i, c := range cs.finished() {
 		if c.id != ids(0, i) {
@@ -83,23 +83,30 @@ func propose(cs *calls, proposers, n int, next func(p, i int) ([]byte, bool)) {
 	var wg sync.WaitGroup
 	errs := make([]error, proposers)
 	for p := range proposers {
-		wg.Add(1)
-		go func() { // ends after n proposals; waited for below
-			defer wg.Done()
-			for i := range n {
-				if _, err := cs.propose(next(p, i)); err != nil {
-					errs[p] = err
-					return
-				}
+		wg.Go(func() { // ends after n proposals; waited for below
+			for i := 0; i < n && errs[p] == nil; i++ {
+				_, errs[p] = cs.propose(next(p, i))
 			}
-		}()
+		})
 	}
 	wg.Wait()
-	for _, err := range errs {
-		if err != nil {
-			cs.s.Fatalf("Propose: %v", err)
-		}
+	if err := errors.Join(errs...); err != nil {
+		cs.s.Fatalf("Propose: %v", err)
 	}
+}
+
+// proposeMeanwhile makes n proposals on another goroutine, and stops early if one is refused. It then closes the result.
+func proposeMeanwhile(cs *calls, n int, next func(i int) ([]byte, bool)) <-chan struct{} {
+	made := make(chan struct{})
+	go func() { // ends after its proposals; the caller waits for made
+		defer close(made)
+		for i := range n {
+			if _, err := cs.propose(next(i)); err != nil {
+				return
+			}
+		}
+	}()
+	return made
 }
 
 // With concurrent proposers, Done is called once for each proposal, in log order, and with the machine's answer.
@@ -111,7 +118,6 @@ func concurrentProposers(tb TB, h Harness) {
 		return command(opPlain, ids(p, i), 30+p*i%400), true
 	})
 	cs.settle()
-	inOrder(s)
 	count(s, proposers*n)
 	s.close()
 }
@@ -130,11 +136,9 @@ func durability(tb TB, h Harness) {
 		return command(opKeep, ids(proposers, i), 100), false
 	})
 	cs.settle()
-	inOrder(s)
 	count(s, proposers*n+10)
 	s.readable()
 	s = s.restart()
-	s.readable()
 	s.close()
 }
 
@@ -145,7 +149,6 @@ func manySmall(tb TB, h Harness) {
 	const proposers, n = 4, 5000
 	propose(cs, proposers, n, func(p, i int) ([]byte, bool) { return command(opPlain, ids(p, i), 0), i%2 == 0 })
 	cs.settle()
-	inOrder(s)
 	count(s, proposers*n)
 	s.close()
 }
@@ -159,7 +162,6 @@ func large(tb TB, h Harness) {
 		cs.must(command(opKeep, ids(0, i), size))
 	}
 	cs.settle()
-	inOrder(s)
 	count(s, len(sizes))
 	for i, b := range s.m.Bodies() {
 		if b.Size != max(sizes[i], opHead) {
@@ -168,18 +170,13 @@ func large(tb TB, h Harness) {
 	}
 	s.readable()
 	s = s.restart()
-	s.readable()
 	s.close()
 }
 
 // keepSome proposes n commands. The machine keeps every third of them and does not keep the others.
 func keepSome(cs *calls, proposer, n int) {
 	propose(cs, 1, n, func(_, i int) ([]byte, bool) {
-		op := byte(opPlain)
-		if i%3 == 0 {
-			op = opKeep
-		}
-		return command(op, ids(proposer, i), 50+i*37%3000), true
+		return Command(ids(proposer, i), 50+i*37%3000, i%3 == 0), true
 	})
 	cs.settle()
 }
@@ -193,15 +190,7 @@ func readKept(tb TB, h Harness) {
 	s.readable()
 	keepSome(cs, 1, 2000)
 	s.readable()
-	done := make(chan struct{})
-	go func() { // ends after its proposals; waited for below
-		defer close(done)
-		for i := range 1000 {
-			if _, err := cs.propose(command(opKeep, ids(2, i), 500), false); err != nil {
-				return
-			}
-		}
-	}()
+	done := proposeMeanwhile(cs, 1000, func(i int) ([]byte, bool) { return command(opKeep, ids(2, i), 500), false })
 	s.readable()
 	<-done
 	cs.settle()
@@ -214,11 +203,9 @@ func readAfterRestart(tb TB, h Harness) {
 	s := newRig(tb, h).open(1)
 	keepSome(newCalls(s), 0, 300)
 	s = s.restart()
-	s.readable()
 	keepSome(newCalls(s), 1, 300)
 	s.readable()
 	s = s.restart()
-	s.readable()
 	s.close()
 }
 
@@ -229,15 +216,12 @@ func readAfterSnapshot(tb TB, h Harness) {
 	s.snapshot()
 	s.readable()
 	s = s.restart()
-	s.readable()
 	keepSome(newCalls(s), 1, 300)
 	s.snapshot()
 	keepSome(newCalls(s), 2, 30)
 	s = s.restart()
-	s.readable()
 	s.snapshot()
 	s = s.restart()
-	s.readable()
 	s.close()
 }
 
@@ -272,7 +256,6 @@ func free(tb TB, h Harness) {
 	s.snapshot()
 	held()
 	s = s.restart()
-	s.readable()
 	held()
 	cs = newCalls(s)
 	for i, b := range s.m.Bodies() {
@@ -284,7 +267,6 @@ func free(tb TB, h Harness) {
 	s.snapshot()
 	held()
 	s = s.restart()
-	s.readable()
 	held()
 	if n := len(s.m.Bodies()); n != 0 {
 		s.Fatalf("%d commands are kept after all were freed", n)
@@ -304,9 +286,7 @@ func closeDrains(tb TB, h Harness) {
 	closed := make(chan struct{})  // closed when Close has returned
 	errs := make([]error, proposers)
 	for p := range proposers {
-		wg.Add(1)
-		go func() { // ends at the first refusal, or soon after Close; waited for below
-			defer wg.Done()
+		wg.Go(func() { // ends at the first refusal, or soon after Close; waited for below
 			for i, late := 0, 0; late < 10; i++ {
 				select {
 				case <-closed:
@@ -321,7 +301,7 @@ func closeDrains(tb TB, h Harness) {
 					once.Do(func() { close(flowing) })
 				}
 			}
-		}()
+		})
 	}
 	<-flowing
 	s.Helper()
@@ -345,7 +325,6 @@ func closeDrains(tb TB, h Harness) {
 		s.Fatalf("%d proposals were done after Close returned", after-before)
 	}
 	cs.check(true)
-	inOrder(s)
 	if _, err := cs.propose(command(opPlain, ids(proposers, 0), 0), true); !errors.Is(err, bourse.ErrClosed) {
 		s.Fatalf("Propose after Close: %v", err)
 	}
@@ -415,7 +394,6 @@ func openTwice(tb TB, h Harness) {
 	s.close()
 	n := r.open(1)
 	n.sameAs(s.m)
-	n.readable()
 	n.close()
 }
 
@@ -449,9 +427,7 @@ func snapshotAndTail(tb TB, h Harness) {
 	keepSome(newCalls(s), 2, 100)
 	s.snapshot()
 	s = s.restart()
-	s.readable()
 	count(s, 400)
-	inOrder(s)
 	s.close()
 }
 
@@ -463,19 +439,7 @@ func snapshotUnderLoad(tb TB, h Harness) {
 	}
 	cs := newCalls(s)
 	for round := range 3 {
-		made := make(chan struct{}) // closed when all proposals of the round are made
-		go func() {                 // ends after its proposals; waited for below
-			defer close(made)
-			for i := range 400 {
-				op := byte(opPlain)
-				if i%2 == 0 {
-					op = opKeep
-				}
-				if _, err := cs.propose(command(op, ids(round, i), 300), i%2 == 0); err != nil {
-					return
-				}
-			}
-		}()
+		made := proposeMeanwhile(cs, 400, func(i int) ([]byte, bool) { return Command(ids(round, i), 300, i%2 == 0), i%2 == 0 })
 		for more := true; more; {
 			s.snapshot()
 			select {
@@ -488,7 +452,6 @@ func snapshotUnderLoad(tb TB, h Harness) {
 	}
 	count(s, 1200)
 	s = s.restart()
-	s.readable()
 	inOrder(s)
 	s.close()
 }
@@ -504,23 +467,14 @@ func shards(tb TB, h Harness) {
 		all = append(all, newCalls(s))
 	}
 	const n = 300
-	var wg sync.WaitGroup
+	var made []<-chan struct{}
 	for k, cs := range all {
-		wg.Add(1)
-		go func() { // ends after n proposals; waited for below
-			defer wg.Done()
-			for i := range n {
-				if _, err := cs.propose(command(opKeep, ids(k, i), 100), true); err != nil {
-					return
-				}
-			}
-		}()
+		made = append(made, proposeMeanwhile(cs, n, func(i int) ([]byte, bool) { return command(opKeep, ids(k, i), 100), true }))
 	}
-	wg.Wait()
 	for k, cs := range all {
+		<-made[k]
 		cs.settle()
 		count(subjects[k], n)
-		inOrder(subjects[k])
 		subjects[k].readable()
 	}
 	// After one shard is closed, the others still work.
@@ -537,7 +491,6 @@ func shards(tb TB, h Harness) {
 	for _, old := range subjects {
 		s := r.open(old.shard)
 		s.sameAs(old.m)
-		s.readable()
 		for _, l := range s.m.Lines() {
 			if p := l.ID >> 32; p != old.shard && p != 10 {
 				r.Fatalf("shard %d has a command of another", old.shard)

@@ -8,6 +8,8 @@
 package enginetest
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"testing"
 	"time"
@@ -72,12 +74,8 @@ type rig struct {
 }
 
 func newRig(tb TB, h Harness) *rig {
-	if h.MaxCommand == 0 {
-		h.MaxCommand = 4 << 20
-	}
-	if h.Patience == 0 {
-		h.Patience = 30 * time.Second
-	}
+	h.MaxCommand = cmp.Or(h.MaxCommand, 4<<20)
+	h.Patience = cmp.Or(h.Patience, 30*time.Second)
 	r := &rig{TB: tb, Harness: h}
 	r.start()
 	tb.Cleanup(func() {
@@ -144,7 +142,7 @@ func (s *subject) close() {
 }
 
 // restart closes the log and the engine and opens both again. The new machine must have the
-// same state as the old one.
+// same state as the old one, and its bodies must be readable.
 func (s *subject) restart() *subject {
 	s.Helper()
 	s.close()
@@ -174,12 +172,13 @@ func (s *subject) sound() {
 	}
 }
 
-// sameAs fails unless the machine has exactly the same state as o.
+// sameAs fails unless the machine has exactly the same state as o, and its bodies are readable.
 func (s *subject) sameAs(o *Machine) {
 	s.Helper()
 	if diff := s.m.Diff(o); diff != "" {
 		s.Fatalf("shard %d after recovery: %s", s.shard, diff)
 	}
+	s.readable()
 }
 
 // readable fails if a body that the machine keeps cannot be read or has changed.
@@ -195,7 +194,7 @@ func (s *subject) readable() {
 		if err != nil {
 			s.Fatalf("shard %d: read of command %d, %d bytes: %v", s.shard, b.Ordinal, b.Size, err)
 		}
-		if len(got) < len(prefix) || string(got[:len(prefix)]) != string(prefix) {
+		if !bytes.HasPrefix(got, prefix) {
 			s.Fatalf("shard %d: Read of command %d lost what dst held", s.shard, b.Ordinal)
 		}
 		if got = got[len(prefix):]; len(got) != b.Size || digest(got) != b.Sum {

@@ -25,8 +25,8 @@ func Features() []Feature {
 	return []Feature{
 		{"ttl", []bourse.Queue{{Name: "ttl"}}, func(ctx context.Context, b *bourse.Broker) error {
 			return errors.Join(
-				put(ctx, b, bourse.Message{RoutingKey: "ttl", Body: []byte("1"), TTL: 100 * time.Millisecond}),
-				put(ctx, b, bourse.Message{RoutingKey: "ttl", Body: []byte("2"), TTL: time.Hour}),
+				b.Publish(ctx, bourse.Message{RoutingKey: "ttl", Body: []byte("1"), TTL: 100 * time.Millisecond}),
+				b.Publish(ctx, bourse.Message{RoutingKey: "ttl", Body: []byte("2"), TTL: time.Hour}),
 			)
 		}, func(ctx context.Context, b *bourse.Broker) error {
 			if err := comes(ctx, b, "ttl", func(s bourse.QueueStats) bool { return s.Expired == 1 && s.Ready == 1 }); err != nil {
@@ -36,9 +36,9 @@ func Features() []Feature {
 		}},
 		{"delay", []bourse.Queue{{Name: "delay"}}, func(ctx context.Context, b *bourse.Broker) error {
 			return errors.Join(
-				put(ctx, b, bourse.Message{RoutingKey: "delay", Body: []byte("1"), Delay: time.Second}),
-				put(ctx, b, bourse.Message{RoutingKey: "delay", Body: []byte("2"), Delay: time.Hour}),
-				put(ctx, b, bourse.Message{RoutingKey: "delay", Body: []byte("3")}),
+				b.Publish(ctx, bourse.Message{RoutingKey: "delay", Body: []byte("1"), Delay: time.Second}),
+				b.Publish(ctx, bourse.Message{RoutingKey: "delay", Body: []byte("2"), Delay: time.Hour}),
+				b.Publish(ctx, bourse.Message{RoutingKey: "delay", Body: []byte("3")}),
 			)
 		}, func(ctx context.Context, b *bourse.Broker) error {
 			if err := comes(ctx, b, "delay", func(s bourse.QueueStats) bool { return s.Ready == 2 && s.Delayed == 1 }); err != nil {
@@ -61,22 +61,22 @@ func Features() []Feature {
 			{Name: "dedup", Dedup: bourse.Dedup{Window: time.Hour}},
 		}, func(ctx context.Context, b *bourse.Broker) error {
 			m := bourse.Message{RoutingKey: "dedup", ID: "x", Body: []byte("1")}
-			return errors.Join(put(ctx, b, m), put(ctx, b, m), takes(ctx, b, "dedup", "1"))
+			return errors.Join(b.Publish(ctx, m), b.Publish(ctx, m), takes(ctx, b, "dedup", "1"))
 		}, func(ctx context.Context, b *bourse.Broker) error {
 			return errors.Join(
-				put(ctx, b, bourse.Message{RoutingKey: "dedup", ID: "x", Body: []byte("2")}),
-				put(ctx, b, bourse.Message{RoutingKey: "dedup", ID: "y", Body: []byte("3")}), takes(ctx, b, "dedup", "3"),
+				b.Publish(ctx, bourse.Message{RoutingKey: "dedup", ID: "x", Body: []byte("2")}),
+				b.Publish(ctx, bourse.Message{RoutingKey: "dedup", ID: "y", Body: []byte("3")}), takes(ctx, b, "dedup", "3"),
 				comes(ctx, b, "dedup", func(s bourse.QueueStats) bool { return s.Duplicates >= 2 }))
 		}},
 		{"groups", []bourse.Queue{{Name: "groups"}}, func(ctx context.Context, b *bourse.Broker) error {
 			for _, m := range []struct{ group, body string }{{"g", "g1"}, {"g", "g2"}, {"h", "h1"}, {"g", "g3"}} {
-				if err := put(ctx, b, bourse.Message{RoutingKey: "groups", GroupID: m.group, Body: []byte(m.body)}); err != nil {
+				if err := b.Publish(ctx, bourse.Message{RoutingKey: "groups", GroupID: m.group, Body: []byte(m.body)}); err != nil {
 					return err
 				}
 			}
 			return takes(ctx, b, "groups", "g1")
 		}, func(ctx context.Context, b *bourse.Broker) error {
-			if err := holds(ctx, b, "groups", "h1", "g2"); err != nil { // group g has had its turn
+			if _, err := holds(ctx, b, "groups", "h1", "g2"); err != nil { // group g has had its turn
 				return err
 			}
 			_, err := b.Get(ctx, "groups")
@@ -137,7 +137,7 @@ func Features() []Feature {
 		}, func(ctx context.Context, b *bourse.Broker) error {
 			for i := range 8 {
 				m := bourse.Message{RoutingKey: "fairness", Priority: uint8(i % 2 * 2), Body: []byte{byte('1' + i)}}
-				if err := put(ctx, b, m); err != nil {
+				if err := b.Publish(ctx, m); err != nil {
 					return err
 				}
 			}
@@ -153,11 +153,9 @@ func changed(every time.Duration) bourse.Schedule {
 	return bourse.Schedule{Name: "changed", Every: every, Message: bourse.Message{RoutingKey: "schedules"}}
 }
 
-func put(ctx context.Context, b *bourse.Broker, m bourse.Message) error { return b.Publish(ctx, m) }
-
 func puts(ctx context.Context, b *bourse.Broker, queue string, bodies ...string) error {
 	for _, body := range bodies {
-		if err := put(ctx, b, bourse.Message{RoutingKey: queue, Body: []byte(body)}); err != nil {
+		if err := b.Publish(ctx, bourse.Message{RoutingKey: queue, Body: []byte(body)}); err != nil {
 			return err
 		}
 	}
@@ -172,16 +170,10 @@ func want(err, is error) error {
 	return fmt.Errorf("got %w, want %w", err, is)
 }
 
-// holds takes the next messages without an ack, and checks their bodies.
-func holds(ctx context.Context, b *bourse.Broker, queue string, bodies ...string) error {
-	_, err := get(ctx, b, queue, bodies)
-	return err
-}
-
 // takes takes and acks the next messages, and checks their bodies.
 func takes(ctx context.Context, b *bourse.Broker, queue string, bodies ...string) error {
-	for i := range bodies {
-		ds, err := get(ctx, b, queue, bodies[i:i+1])
+	for _, body := range bodies {
+		ds, err := holds(ctx, b, queue, body)
 		if err == nil {
 			err = ds[0].AckSync(ctx)
 		}
@@ -192,7 +184,8 @@ func takes(ctx context.Context, b *bourse.Broker, queue string, bodies ...string
 	return nil
 }
 
-func get(ctx context.Context, b *bourse.Broker, queue string, bodies []string) (ds []*bourse.Delivery, err error) {
+// holds takes the next messages without an ack, and checks their bodies.
+func holds(ctx context.Context, b *bourse.Broker, queue string, bodies ...string) (ds []*bourse.Delivery, err error) {
 	var have []string
 	for range bodies {
 		d, err := b.Get(ctx, queue)

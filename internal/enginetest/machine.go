@@ -8,6 +8,7 @@ import (
 	"encoding/gob"
 	"fmt"
 	"io"
+	"maps"
 	"runtime"
 	"slices"
 	"sync"
@@ -118,9 +119,7 @@ func (m *Machine) apply(bodies bourse.Bodies, e *bourse.Entry) {
 		return
 	}
 	h := sha256.New()
-	var num [8]byte
-	binary.LittleEndian.PutUint64(num[:], m.last().Hash)
-	h.Write(num[:])
+	h.Write(binary.LittleEndian.AppendUint64(nil, m.last().Hash))
 	h.Write(e.Cmd)
 	ordinal := uint64(len(m.state.Lines) + 1)
 	line := Line{
@@ -185,11 +184,7 @@ func (m *Machine) Lead(leading bool) {
 // Snapshot implements bourse.Machine.
 func (m *Machine) Snapshot() (io.WriterTo, error) {
 	defer m.enter("Snapshot")()
-	s := state{Lines: slices.Clone(m.state.Lines), Bodies: map[uint64]Body{}}
-	for k, b := range m.state.Bodies {
-		s.Bodies[k] = b
-	}
-	return writer{s}, nil
+	return writer{state{Lines: slices.Clone(m.state.Lines), Bodies: maps.Clone(m.state.Bodies)}}, nil
 }
 
 type writer struct{ state }
@@ -229,12 +224,10 @@ func (m *Machine) forbid() { m.forbidden.Store(true) }
 
 // AwaitLead waits until the first Lead(true).
 func (m *Machine) AwaitLead(patience time.Duration) bool {
-	deadline := time.NewTimer(patience)
-	defer deadline.Stop()
 	select {
 	case <-m.led:
 		return true
-	case <-deadline.C:
+	case <-time.After(patience):
 		return false
 	}
 }
@@ -295,12 +288,7 @@ func (m *Machine) line(ordinal uint64) (Line, bool) {
 func (m *Machine) Bodies() []Body {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	var bs []Body
-	for _, b := range m.state.Bodies {
-		bs = append(bs, b)
-	}
-	slices.SortFunc(bs, func(a, b Body) int { return cmp.Compare(a.Ordinal, b.Ordinal) })
-	return bs
+	return slices.SortedFunc(maps.Values(m.state.Bodies), func(a, b Body) int { return cmp.Compare(a.Ordinal, b.Ordinal) })
 }
 
 // Problems returns the calls so far that the seam forbids.

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"maps"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -21,8 +23,7 @@ type Disk struct {
 // shardFile is one shard's log on a Disk.
 type shardFile struct {
 	mu       sync.Mutex
-	first    uint64         // index of cmds[0]; indexes and Refs are the same numbers
-	cmds     [][]byte       // nil if deleted: a snapshot covers the command and nothing refers to it
+	cmds     [][]byte       // from index 1, which is the Ref too; nil if deleted: a snapshot covers the command and nothing refers to it
 	refs     map[uint64]int // references by index
 	snapshot []byte         // nil if there is none
 	covered  uint64         // index of the last command in the snapshot
@@ -67,7 +68,7 @@ func (e *MemoryEngine) Open(ctx context.Context, shard uint64, m bourse.Machine)
 		at = 1
 	}
 	if e.disk.shards[at] == nil {
-		e.disk.shards[at] = &shardFile{first: 1}
+		e.disk.shards[at] = &shardFile{}
 	}
 	l := &memoryLog{engine: e, shard: shard, file: e.disk.shards[at], m: m, done: make(chan struct{})}
 	l.changed.L = &l.mu
@@ -96,10 +97,7 @@ func (e *MemoryEngine) Close() error {
 		return bourse.ErrClosed
 	}
 	e.closed = true
-	var logs []*memoryLog
-	for _, l := range e.open {
-		logs = append(logs, l)
-	}
+	logs := slices.Collect(maps.Values(e.open))
 	e.mu.Unlock()
 	for _, l := range logs {
 		_ = l.Close()
@@ -204,7 +202,7 @@ func (l *memoryLog) commit(batch []memoryCall) {
 	defer l.machine.Unlock()
 	f := l.file
 	f.mu.Lock()
-	next := f.first + uint64(len(f.cmds))
+	next := 1 + uint64(len(f.cmds))
 	for i, c := range batch {
 		if d.has(loseLast) && i == len(batch)-1 && l.closing() {
 			break
@@ -299,7 +297,7 @@ func (b memoryBodies) Free(ref bourse.Ref) {
 		delete(f.refs, uint64(ref))
 	}
 	if b.l.engine.disk.has(freeAll) {
-		f.cmds[uint64(ref)-f.first] = nil
+		f.cmds[uint64(ref)-1] = nil
 	}
 }
 
@@ -314,7 +312,7 @@ func (l *memoryLog) snapshot() error {
 	l.snapshots.Add(-1)
 	f := l.file
 	f.mu.Lock()
-	covered := f.first + uint64(len(f.cmds)) - 1
+	covered := uint64(len(f.cmds))
 	f.mu.Unlock()
 	if !d.has(unlockedSnapshot) {
 		l.machine.Unlock()
@@ -330,7 +328,7 @@ func (l *memoryLog) snapshot() error {
 	defer f.mu.Unlock()
 	f.snapshot, f.covered = buf.Bytes(), covered
 	for i := range f.cmds {
-		index := f.first + uint64(i)
+		index := 1 + uint64(i)
 		if index <= covered && (f.refs[index] == 0 || d.has(forgetBody)) {
 			f.cmds[i] = nil
 		}
@@ -359,7 +357,7 @@ func (l *memoryLog) recover() error {
 	f.mu.Lock()
 	var entries []bourse.Entry
 	for i, c := range f.cmds {
-		index := f.first + uint64(i)
+		index := 1 + uint64(i)
 		if index <= covered && snapshot != nil {
 			continue
 		}
@@ -386,8 +384,8 @@ func (l *memoryLog) Read(ref bourse.Ref, _ int, dst []byte) ([]byte, error) {
 	f := l.file
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	i := uint64(ref) - f.first
-	if uint64(ref) < f.first || i >= uint64(len(f.cmds)) || f.cmds[i] == nil {
+	i := uint64(ref) - 1
+	if i >= uint64(len(f.cmds)) || f.cmds[i] == nil {
 		return dst, fmt.Errorf("memory: read %d of shard %d: no such command", ref, l.shard)
 	}
 	if l.engine.disk.has(aliasBody) && i+100 < uint64(len(f.cmds)) {
