@@ -12,7 +12,8 @@ import (
 	"github.com/google/btree"
 )
 
-// BTreeG is a btree.BTreeG of google/btree. Its methods have the contracts that they have there.
+// BTreeG is a btree.BTreeG of google/btree. Its methods have the contracts that they have there. Bytes, Len, Clone, Get, Has, Ascend
+// and AscendGreaterOrEqual take a nil tree as an empty one.
 type BTreeG[T any] struct {
 	descending btree.BTreeG[T]
 	outside    func(T) int // nil: elements have no memory outside of the tree
@@ -24,6 +25,11 @@ type BTreeG[T any] struct {
 // New returns an empty tree. after reports whether a comes after b. (If it said what comes before, there would have to be another function
 // around it, and each comparison would cost twice as much.)
 func New[T any](after func(a, b T) bool) *BTreeG[T] { return NewSized(after, nil) }
+
+// Maker returns a function that calls NewSized with these arguments.
+func Maker[T any](after func(a, b T) bool, outside func(T) int) func() *BTreeG[T] {
+	return func() *BTreeG[T] { return NewSized(after, outside) }
+}
 
 // NewSized is New for elements that have memory outside of the tree, such as strings. outside returns how many bytes that is.
 func NewSized[T any](after func(a, b T) bool, outside func(T) int) *BTreeG[T] {
@@ -50,10 +56,18 @@ func ElementBytes[T any]() int64 {
 }
 
 // Len returns the number of elements.
-func (t *BTreeG[T]) Len() int { return t.descending.Len() }
+func (t *BTreeG[T]) Len() int {
+	if t == nil {
+		return 0
+	}
+	return t.descending.Len()
+}
 
 // Clone returns a copy that shares its nodes with t until one of them changes.
 func (t *BTreeG[T]) Clone() *BTreeG[T] {
+	if t == nil {
+		return nil
+	}
 	return &BTreeG[T]{descending: *t.descending.Clone(), outside: t.outside, bytes: t.bytes, after: t.after}
 }
 
@@ -64,10 +78,15 @@ func (t *BTreeG[T]) Clear() {
 }
 
 // Get returns the element that is equal to x, and whether there is one.
-func (t *BTreeG[T]) Get(x T) (T, bool) { return t.descending.Get(x) }
+func (t *BTreeG[T]) Get(x T) (none T, _ bool) {
+	if t == nil {
+		return none, false
+	}
+	return t.descending.Get(x)
+}
 
 // Has reports whether there is an element equal to x.
-func (t *BTreeG[T]) Has(x T) bool { return t.descending.Has(x) }
+func (t *BTreeG[T]) Has(x T) bool { return t != nil && t.descending.Has(x) }
 
 // Min returns the first element, and whether there is one.
 func (t *BTreeG[T]) Min() (T, bool) { return t.descending.Max() }
@@ -108,11 +127,17 @@ func (t *BTreeG[T]) removed(x T, was bool) (T, bool) {
 }
 
 // Ascend yields all elements in order, until yield returns false.
-func (t *BTreeG[T]) Ascend(yield func(T) bool) { t.descending.Descend(yield) }
+func (t *BTreeG[T]) Ascend(yield func(T) bool) {
+	if t != nil {
+		t.descending.Descend(yield)
+	}
+}
 
 // AscendGreaterOrEqual yields the elements from x on in order, until yield returns false.
 func (t *BTreeG[T]) AscendGreaterOrEqual(x T, yield func(T) bool) {
-	t.descending.DescendLessOrEqual(x, yield)
+	if t != nil {
+		t.descending.DescendLessOrEqual(x, yield)
+	}
 }
 
 // DescendLessOrEqual yields the elements from x back to the first, until yield returns false.

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"math"
 	"strconv"
@@ -71,9 +72,7 @@ func (b Backoff) Validate() *engine.InvalidError {
 }
 
 func (b Backoff) withDefaults() Backoff {
-	if b.Max == 0 {
-		b.Max = b.Min
-	}
+	b.Max = cmp.Or(b.Max, b.Min)
 	if b.Factor == 0 && b.Min > 0 {
 		b.Factor = 2
 	}

@@ -1,7 +1,7 @@
 package machine
 
 import (
-	"encoding/binary"
+	"cmp"
 	"math"
 
 	"github.com/boursemq/bourse/internal/wire"
@@ -18,17 +18,10 @@ const (
 )
 
 func (s State) String() string {
-	switch s {
-	case StateReady:
-		return "ready"
-	case StateDelayed:
-		return "delayed"
-	case StateUnacked:
-		return "unacked"
-	case StateDying:
-		return "dying"
+	if s < StateReady || s > StateDying {
+		return "unknown"
 	}
-	return "unknown"
+	return [...]string{StateReady: "ready", StateDelayed: "delayed", StateUnacked: "unacked", StateDying: "dying"}[s]
 }
 
 // Position says where in its queue a message was seen. As long as the message is there, it is found without a search.
@@ -43,12 +36,7 @@ type Position struct {
 
 // Number returns the number of the message that was seen at p. The number names a message to the outside: it stays the same when
 // Backoff.AtTail gives the message another seq.
-func (p Position) Number() uint64 {
-	if p.first != 0 {
-		return p.first
-	}
-	return p.Seq
-}
+func (p Position) Number() uint64 { return cmp.Or(p.first, p.Seq) }
 
 // Locate finds the message that was seen at p: there, or wherever it is now. If it has moved, that costs a walk over all that is unacked.
 func (q *Queue) Locate(p Position) (Position, Entry, bool) {
@@ -96,10 +84,8 @@ func (q *Queue) entryAt(p Position) (e Entry, ok bool) {
 			return q.ready.find(p.level, p.Seq)
 		}
 	case StateDelayed:
-		if q.delayed != nil {
-			d, ok := q.delayed.Get(delayed{p.at, Entry{Seq: p.Seq}})
-			return d.Entry, ok
-		}
+		d, ok := q.delayed.Get(delayed{p.at, Entry{Seq: p.Seq}})
+		return d.Entry, ok
 	case StateUnacked:
 		if p.slot >= 0 && int(p.slot) < len(q.ledger.slots) {
 			if ln := q.ledger.slots[p.slot]; ln != nil {
@@ -107,10 +93,8 @@ func (q *Queue) entryAt(p Position) (e Entry, ok bool) {
 			}
 		}
 	case StateDying:
-		if q.dying != nil {
-			d, ok := q.dying.Get(dying{Entry: Entry{Seq: p.Seq}})
-			return d.Entry, ok
-		}
+		d, ok := q.dyingMessage(p.Seq)
+		return d.Entry, ok
 	}
 	return Entry{}, false
 }
@@ -172,13 +156,13 @@ func (q *Queue) lookBehind(after Position, states uint8, enough int, out []Item)
 		if states&(1<<after.State) == 0 {
 			continue
 		}
-		over := true
 		switch after.State {
 		case StateReady:
 			out = q.lookReady(after, enough, out)
 		case StateDelayed:
 			out = q.lookDelayed(after, enough, out)
 		case StateUnacked:
+			var over bool
 			if out, after.slot, over = q.ledger.look(after.slot, enough, out); !over {
 				return out, after
 			}
@@ -209,9 +193,6 @@ func (q *Queue) lookReady(after Position, enough int, out []Item) []Item {
 }
 
 func (q *Queue) lookDelayed(after Position, enough int, out []Item) []Item {
-	if q.delayed == nil {
-		return out
-	}
 	q.delayed.AscendGreaterOrEqual(delayed{after.at, Entry{Seq: after.Seq + 1}}, func(d delayed) bool {
 		p := Position{Seq: d.Seq, State: StateDelayed, at: d.at}
 		out = append(out, Item{Position: p, Entry: d.Entry, At: d.at, Expires: q.expiry(d.Entry)})
@@ -242,9 +223,6 @@ func (l *ledger) look(after SlotID, enough int, out []Item) ([]Item, SlotID, boo
 }
 
 func (q *Queue) lookDying(after Position, enough int, out []Item) []Item {
-	if q.dying == nil {
-		return out
-	}
 	q.dying.AscendGreaterOrEqual(dying{Entry: Entry{Seq: after.Seq + 1}}, func(d dying) bool {
 		out = append(out, Item{
 			Position: Position{Seq: d.Seq, State: StateDying}, Entry: d.Entry, At: d.at, Reason: d.reason, Note: d.note,
@@ -296,17 +274,12 @@ func (p Position) MarshalBinary() ([]byte, error) { return p.AppendTo(nil), nil 
 
 // UnmarshalBinary implements encoding.BinaryUnmarshaler. Unlike DecodePosition it also accepts the positions between messages.
 func (p *Position) UnmarshalBinary(b []byte) error {
-	var n [4]uint64
-	for i := range n {
-		var size int
-		if n[i], size = binary.Uvarint(b); size <= 0 {
-			return wire.ErrMalformed
-		}
-		b = b[size:]
-	}
-	if slot := int64(n[3]); len(b) != 2 || slot < -1 || slot > math.MaxInt32-lookSlots {
+	r := wire.NewReader(b)
+	seq, first, at, slot := r.Uvarint(), r.Uvarint(), Instant(r.Uvarint()), int64(r.Uvarint())
+	state, level := State(r.Byte()), r.Byte()
+	if r.Done() != nil || slot < -1 || slot > math.MaxInt32-lookSlots {
 		return wire.ErrMalformed
 	}
-	*p = Position{Seq: n[0], first: n[1], at: Instant(n[2]), slot: SlotID(n[3]), State: State(b[0]), level: b[1]}
+	*p = Position{Seq: seq, first: first, at: at, slot: SlotID(slot), State: state, level: level}
 	return nil
 }

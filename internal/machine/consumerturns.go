@@ -1,6 +1,9 @@
 package machine
 
-import "strconv"
+import (
+	"slices"
+	"strconv"
+)
 
 // ConsumerID names a consumer: the session that attached it in the upper 32 bits, its number in that session in the lower. The broker
 // chooses the ids, and the machine only compares them.
@@ -89,11 +92,8 @@ func (r *roster) detach(c *consumer) {
 	c.prefetch = 0
 	r.fix(c)
 	delete(r.byID, c.id)
-	for i := range r.all {
-		if r.all[i] == c {
-			r.all = append(r.all[:i], r.all[i+1:]...)
-			return
-		}
+	if i := slices.Index(r.all, c); i >= 0 {
+		r.all = slices.Delete(r.all, i, i+1)
 	}
 }
 
@@ -162,11 +162,7 @@ func (r *roster) up(i int) {
 // down moves the element at i towards the leaves and reports whether it moved.
 func (r *roster) down(i int) bool {
 	start := i
-	for {
-		child := 2*i + 1
-		if child >= len(r.eligible) {
-			break
-		}
+	for child := 2*i + 1; child < len(r.eligible); child = 2*i + 1 {
 		if child+1 < len(r.eligible) && r.before(child+1, child) {
 			child++
 		}

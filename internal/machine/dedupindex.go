@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"strconv"
@@ -39,13 +40,8 @@ const (
 )
 
 func (a DuplicateAction) String() string {
-	switch a {
-	case IgnoreDuplicate:
-		return "ignore"
-	case ReplaceWaiting:
-		return "replace"
-	case BumpWaiting:
-		return "bump"
+	if a <= BumpWaiting {
+		return [...]string{IgnoreDuplicate: "ignore", ReplaceWaiting: "replace", BumpWaiting: "bump"}[a]
 	}
 	return "action " + strconv.Itoa(int(a))
 }
@@ -160,15 +156,10 @@ func byKey(a, b keyed) bool {
 	return a.key.high < b.key.high || a.key.high == b.key.high && a.key.low < b.key.low
 }
 
-func inOrder(a, b remembered) bool { return a.seq < b.seq }
-
-func (x *idIndex) len() int { return treeLen(x.inOrder) }
+func (x *idIndex) len() int { return x.inOrder.Len() }
 
 // find returns the id with a key, even if it has expired.
 func (x *idIndex) find(key IDKey) (remembered, bool) {
-	if x.byKey == nil {
-		return remembered{}, false
-	}
 	k, ok := x.byKey.Get(keyed{key: key})
 	if !ok {
 		return remembered{}, false
@@ -177,12 +168,7 @@ func (x *idIndex) find(key IDKey) (remembered, bool) {
 }
 
 // at returns the id with a number.
-func (x *idIndex) at(seq uint64) (remembered, bool) {
-	if x.inOrder == nil {
-		return remembered{}, false
-	}
-	return x.inOrder.Get(remembered{seq: seq})
-}
+func (x *idIndex) at(seq uint64) (remembered, bool) { return x.inOrder.Get(remembered{seq: seq}) }
 
 // add inserts an id that is not there, with a number higher than all others. It then forgets ids until at most limit are left, and
 // returns how many these were. limit is not 0.
@@ -210,7 +196,7 @@ func (x *idIndex) put(id remembered) {
 // retry of one publish, while the program relies on its own ids for the whole window. x is not empty.
 func (x *idIndex) expendable() remembered {
 	id, _ := x.oldest()
-	if !id.generated && treeLen(x.generated) > 0 {
+	if !id.generated && x.generated.Len() > 0 {
 		seq, _ := x.generated.Min()
 		id, _ = x.at(seq)
 	}
@@ -235,10 +221,7 @@ func (x *idIndex) forget(key IDKey) {
 	}
 }
 
-func (x *idIndex) has(seq uint64) bool {
-	_, ok := x.at(seq)
-	return ok
-}
+func (x *idIndex) has(seq uint64) bool { return x.inOrder.Has(remembered{seq: seq}) }
 
 // oldest is the id that came first.
 func (x *idIndex) oldest() (remembered, bool) {
@@ -292,7 +275,7 @@ func (q *Queue) repeated(ref engine.Ref, size uint32, a *attributes, r wire.Read
 	case q.Def.Dedup.OnDuplicate == ReplaceWaiting:
 		return true, 1, q.edit(at, ref, a.part, size, out)
 	default:
-		if level := uint8(min(int(a.priority), q.Def.Priorities-1)); level > e.Level {
+		if level := q.level(a.priority); level > e.Level {
 			q.move(at, level)
 		}
 	}
@@ -301,10 +284,7 @@ func (q *Queue) repeated(ref engine.Ref, size uint32, a *attributes, r wire.Read
 
 // waiting returns the message of an id, if it is ready or delayed.
 func (q *Queue) waiting(id remembered) (at Position, e Entry, ok bool) {
-	seq := id.seq
-	if id.now != 0 {
-		seq = id.now
-	}
+	seq := cmp.Or(id.now, id.seq)
 	if id.rests != 0 {
 		at = Position{Seq: seq, State: StateDelayed, at: id.rests}
 		if e, ok = q.entryAt(at); ok {
@@ -353,17 +333,13 @@ func (q *Queue) expireIDs() {
 // idsDue returns at, or the time at which expireIDs should be called if that is earlier; 0: never.
 func (q *Queue) idsDue(at Instant) Instant {
 	if q.dedup().Window != 0 {
-		if due := q.ids.due(q.dedup().Window); due != 0 && (at == 0 || due < at) {
-			at = due
-		}
+		at = earlier(at, q.ids.due(q.dedup().Window))
 	}
 	if q.inboxMemory().Window != 0 {
-		if due := q.inbox.due(q.inboxMemory().Window); due != 0 && (at == 0 || due < at) {
-			at = due
-		}
+		at = earlier(at, q.inbox.due(q.inboxMemory().Window))
 	}
 	if q.status != nil {
-		at = q.outcomesDue(at)
+		at = earlier(at, q.outcomesDue())
 	}
 	return at
 }
@@ -402,12 +378,7 @@ func (q *Queue) done(e *Entry) {
 }
 
 // view returns the ids as they are now, unaffected by later changes; nil if there never were any.
-func (x *idIndex) view() *btree.BTreeG[remembered] {
-	if x.inOrder == nil {
-		return nil
-	}
-	return x.inOrder.Clone()
-}
+func (x *idIndex) view() *btree.BTreeG[remembered] { return x.inOrder.Clone() }
 
 // appendTo encodes an id for a snapshot. When its message is ready, and which seq it has, follows from the messages there.
 func (id remembered) appendTo(dst []byte, ruled bool) []byte {

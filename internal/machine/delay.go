@@ -16,9 +16,7 @@ type pausing struct {
 
 // delay makes e ready at a time.
 func (q *Queue) delay(e Entry, at Instant) {
-	if q.delayed == nil {
-		q.delayed = newDelayed()
-	}
+	makeTree(&q.delayed, newDelayed)
 	q.delayed.ReplaceOrInsert(delayed{at, e})
 	q.delayedBytes += int64(e.Size)
 	q.rests(&e, at)
@@ -38,10 +36,8 @@ func (q *Queue) undelayed(d *delayed) {
 
 // delayOf returns until when the message with a seq is delayed, if it is.
 func (q *Queue) delayOf(seq uint64) Instant {
-	if q.pausing != nil {
-		if p, ok := q.pausing.Get(pausing{seq: seq}); ok {
-			return p.at
-		}
+	if p, ok := q.pausing.Get(pausing{seq: seq}); ok {
+		return p.at
 	}
 	return q.optionalOf(Entry{Seq: seq, hasOptional: q.optionals != nil}).start
 }
@@ -58,13 +54,6 @@ func (q *Queue) rested(e Entry) {
 		}
 	}
 	q.insertReady(e)
-}
-
-func (q *Queue) delayedLen() int {
-	if q.delayed == nil {
-		return 0
-	}
-	return q.delayed.Len()
 }
 
 // endDelays makes the delayed messages ready whose time has come. Its steps are long, since priorities count only within one.

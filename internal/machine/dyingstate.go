@@ -27,17 +27,12 @@ const (
 )
 
 func (r DeathReason) String() string {
-	switch r {
-	case DeadRejected:
-		return ReasonRejected
-	case DeadLimit:
-		return ReasonDeliveryLimit
-	case DeadExpired:
-		return ReasonExpired
-	case DeadLength:
-		return ReasonMaxLength
+	if r < DeadRejected || r > deadLast {
+		return "unknown"
 	}
-	return "unknown"
+	return [...]string{
+		DeadRejected: ReasonRejected, DeadLimit: ReasonDeliveryLimit, DeadExpired: ReasonExpired, DeadLength: ReasonMaxLength,
+	}[r]
 }
 
 // drops reports whether a message that dies for this reason is dropped if the queue has no dead-letter exchange or key.
@@ -59,9 +54,7 @@ func (q *Queue) kill(e Entry, reason DeathReason, note string, out []Effect) []E
 		}
 		return out
 	}
-	if q.dying == nil {
-		q.dying = newDying()
-	}
+	makeTree(&q.dying, newDying)
 	d := dying{Entry: e, at: q.now, reason: reason, note: note}
 	q.dying.ReplaceOrInsert(d)
 	q.dyingBytes += int64(e.Size)
@@ -98,17 +91,10 @@ func (q *Queue) IsDying(seq uint64) bool {
 }
 
 func (q *Queue) dyingMessage(seq uint64) (dying, bool) {
-	if q == nil || q.dying == nil {
+	if q == nil {
 		return dying{}, false
 	}
 	return q.dying.Get(dying{Entry: Entry{Seq: seq}})
-}
-
-func (q *Queue) dyingLen() int {
-	if q.dying == nil {
-		return 0
-	}
-	return q.dying.Len()
 }
 
 // move is an enqueue that also takes the message out of the queue where it died, in one step. If the message is not dying there any more,

@@ -20,7 +20,7 @@ func (m *Machine) EvictsMany(id QueueID, d Settings) bool {
 	if q == nil || !d.evicts() {
 		return false
 	}
-	n := int64(q.ready.n + q.delayedLen())
+	n := int64(q.ready.n + q.delayed.Len())
 	return n > stepLimit && d.exceeds(n-stepLimit, q.ready.bytes+q.delayedBytes)
 }
 

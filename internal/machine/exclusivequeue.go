@@ -92,12 +92,11 @@ func (m *Machine) mayOwn(session SessionID, created []QueueDef) error {
 // sessionsChanged deletes the exclusive queues of sessions that have ended, and tells the broker.
 func (m *Machine) sessionsChanged(out []Effect) []Effect {
 	had := m.Topology
-	had.owners.Ascend(func(o owned) bool {
+	for o := range had.owners.Ascend {
 		if def, _ := had.QueueByID(o.id); m.abandoned(o.owner) {
 			out = m.dismiss(def, out)
 		}
-		return true
-	})
+	}
 	return append(out, Effect{Kind: EffectMembers})
 }
 

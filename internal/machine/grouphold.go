@@ -50,10 +50,7 @@ func (q *Queue) addHold(h hold) {
 	}
 	q.holds.byDelivery.ReplaceOrInsert(h)
 	q.holds.byEnd.ReplaceOrInsert(h)
-	g := q.groups.byName[h.group]
-	q.unseat(g)
-	g.counted++
-	q.sit(g)
+	q.recount(q.groups.byName[h.group], 1)
 }
 
 func (q *Queue) endHold(h hold) {
@@ -61,10 +58,7 @@ func (q *Queue) endHold(h hold) {
 	if q.holds.byEnd.Delete(h); q.holds.byEnd.Len() == 0 {
 		q.holds = nil
 	}
-	g := q.groups.byName[h.group]
-	q.unseat(g)
-	g.counted--
-	q.sit(g)
+	q.recount(q.groups.byName[h.group], -1)
 }
 
 // extendHold moves the deadline of a hold, if there is one.
@@ -85,14 +79,7 @@ func (q *Queue) endHolds(id ConsumerID, first, last uint64) bool {
 	if q.holds == nil {
 		return false
 	}
-	var ending []hold
-	q.holds.byDelivery.AscendGreaterOrEqual(hold{consumer: id, tag: first}, func(h hold) bool {
-		if h.consumer != id || h.tag > last {
-			return false
-		}
-		ending = append(ending, h)
-		return true
-	})
+	ending := q.holds.between(id, first, last)
 	for _, h := range ending {
 		q.endHold(h)
 	}
@@ -107,13 +94,8 @@ func (m *Machine) Holds(queue QueueID, id ConsumerID, tag uint64) bool {
 
 // HoldsOf returns the tags of the cancelled deliveries of a consumer that still hold their groups.
 func (q *Queue) HoldsOf(id ConsumerID) (tags []uint64) {
-	if q.holds != nil {
-		q.holds.byDelivery.AscendGreaterOrEqual(hold{consumer: id}, func(h hold) bool {
-			if h.consumer == id {
-				tags = append(tags, h.tag)
-			}
-			return h.consumer == id
-		})
+	for _, h := range q.holds.between(id, 0, lastTag) {
+		tags = append(tags, h.tag)
 	}
 	return tags
 }
@@ -133,21 +115,25 @@ func (q *Queue) expireHolds() {
 	}
 }
 
-// holdsDue returns at, or the deadline of a hold if that is earlier; 0: never.
-func (q *Queue) holdsDue(at Instant) Instant {
-	if q.holds != nil {
-		if h, _ := q.holds.byEnd.Min(); at == 0 || h.deadline < at {
-			return h.deadline
-		}
-	}
-	return at
-}
-
 // all yields the holds by consumer and tag. s may be nil, as in the methods below.
 func (s *holds) all(yield func(hold) bool) {
 	if s != nil {
 		s.byDelivery.Ascend(yield)
 	}
+}
+
+// between returns the holds of a consumer with tags from first to last.
+func (s *holds) between(id ConsumerID, first, last uint64) (found []hold) {
+	if s != nil {
+		s.byDelivery.AscendGreaterOrEqual(hold{consumer: id, tag: first}, func(h hold) bool {
+			if h.consumer != id || h.tag > last {
+				return false
+			}
+			found = append(found, h)
+			return true
+		})
+	}
+	return found
 }
 
 func (s *holds) len() int {

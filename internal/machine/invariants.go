@@ -23,14 +23,14 @@ func (m *Machine) inspect() {
 // Check panics if an invariant of the machine, or of anything in it, does not hold. It walks over all messages.
 func (m *Machine) Check() {
 	want := m.Topology.queueNames.Len()
-	if m.Role == RoleAll {
+	switch m.Role {
+	case RoleAll:
 		want -= m.Topology.transients.Len()
-	}
-	if m.Role == RoleMetadata {
+	case RoleMetadata:
 		want = 0
-	}
-	if m.Role == RoleGroup {
+	case RoleGroup:
 		want = len(m.Queues)
+	case RoleQueue:
 	}
 	invariant.Check(len(m.Order) == want, "machine 1: %d queues, %d in the topology", len(m.Order), want)
 	invariant.Check(len(m.Order) == len(m.Queues), "machine 1: %d queues in order, %d by id", len(m.Order), len(m.Queues))
@@ -66,9 +66,7 @@ func (q *Queue) walkFrom(first uint64) (n int64) {
 		}
 	}
 	q.ready.each(func(e Entry) bool { count(e); return true })
-	if q.delayed != nil {
-		q.delayed.Ascend(func(d delayed) bool { count(d.Entry); return true })
-	}
+	q.delayed.Ascend(func(d delayed) bool { count(d.Entry); return true })
 	return n
 }
 
@@ -120,28 +118,25 @@ func (q *Queue) checkRate(now Instant) {
 // optional attributes.
 func (q *Queue) checkExpiry(once map[uint64]bool, optionals int) {
 	invariant.Check(len(q.lapsing) == 0, "queue 8: %d messages that must not wait do", len(q.lapsing))
-	invariant.Check(treeLen(q.optionals) == optionals, "queue 6: %d optional attributes, %d messages have some", treeLen(q.optionals),
+	invariant.Check(q.optionals.Len() == optionals, "queue 6: %d optional attributes, %d messages have some", q.optionals.Len(),
 		optionals)
 	tailed, timed := 0, 0
-	if q.optionals != nil {
-		q.optionals.Ascend(func(x optional) bool {
-			invariant.Check(once[x.seq], "queue 6: optional attributes of message %d, which is gone", x.seq)
-			timed += int(bit(x.timed))
-			if x.first != 0 {
-				tailed++
-				invariant.Check(x.first < x.seq && !once[x.first], "queue 18: message %d has the number %d", x.seq, x.first)
-				invariant.Check(q.seqOf(x.first) == x.seq, "queue 19: message %d is not found by its number", x.seq)
-				once[x.first] = true
-				id, ok := q.ids.at(x.first)
-				invariant.Check(!ok || q.dedup().OnDuplicate == IgnoreDuplicate || id.now == x.seq,
-					"queue 18: message %d is at %d for its id", x.seq, id.now)
-			}
-			return true
-		})
+	for x := range q.optionals.Ascend {
+		invariant.Check(once[x.seq], "queue 6: optional attributes of message %d, which is gone", x.seq)
+		timed += int(bit(x.timed))
+		if x.first != 0 {
+			tailed++
+			invariant.Check(x.first < x.seq && !once[x.first], "queue 18: message %d has the number %d", x.seq, x.first)
+			invariant.Check(q.seqOf(x.first) == x.seq, "queue 19: message %d is not found by its number", x.seq)
+			once[x.first] = true
+			id, ok := q.ids.at(x.first)
+			invariant.Check(!ok || q.dedup().OnDuplicate == IgnoreDuplicate || id.now == x.seq,
+				"queue 18: message %d is at %d for its id", x.seq, id.now)
+		}
 	}
 	invariant.Check(timed == q.timed, "queue 6: %d messages wait for a time of day, counted %d", timed, q.timed)
 	invariant.Check(tailed == q.tailed, "queue 18: %d messages have another number, counted %d", tailed, q.tailed)
-	invariant.Check(tailed == treeLen(q.numbers), "queue 19: %d numbers, want %d", treeLen(q.numbers), tailed)
+	invariant.Check(tailed == q.numbers.Len(), "queue 19: %d numbers, want %d", q.numbers.Len(), tailed)
 	listed := 0
 	list := func(e Entry) bool {
 		if x := (expiring{q.expiry(e), e.Seq, e.Level}); x.at != 0 {
@@ -153,14 +148,10 @@ func (q *Queue) checkExpiry(once map[uint64]bool, optionals int) {
 		return true
 	}
 	for i := range q.ready.lines {
-		if l := &q.ready.lines[i]; l.returned != nil {
-			l.returned.Ascend(list)
-		}
+		q.ready.lines[i].returned.Ascend(list)
 	}
-	if q.ready.grouped != nil {
-		q.ready.grouped.Ascend(list)
-	}
-	invariant.Check(listed == treeLen(q.expiring), "queue 7: %d listed, %d expire", treeLen(q.expiring), listed)
+	q.ready.grouped.Ascend(list)
+	invariant.Check(listed == q.expiring.Len(), "queue 7: %d listed, %d expire", q.expiring.Len(), listed)
 	if next, _, ok := q.nextExpiry(); ok && next.at <= q.now {
 		invariant.Check(q.timer != 0 && q.timer <= q.now, "queue 8: message %d expired at %d, now is %d", next.seq, next.at, q.now)
 	}
@@ -171,19 +162,16 @@ func (q *Queue) checkGroups(updated bool) {
 	type tally struct{ ready, counted, lent int }
 	want := make(map[string]tally)
 	members := 0
-	if q.ready.grouped != nil {
-		q.ready.grouped.Ascend(func(e Entry) bool {
-			name := q.optionalOf(e).group
-			c := want[name]
-			c.ready++
-			want[name] = c
-			members++
-			g := q.groupOf(e)
-			invariant.Check(name != "" && g != nil && !e.counted, "groups 1: message %d is ready in %q", e.Seq, name)
-			is, _ := q.groups.members.Get(member{group: g.number, seq: e.Seq})
-			invariant.Check(is == member{g.number, e.Seq, e.Level}, "groups 2: message %d is no member", e.Seq)
-			return true
-		})
+	for e := range q.ready.grouped.Ascend {
+		name := q.optionalOf(e).group
+		c := want[name]
+		c.ready++
+		want[name] = c
+		members++
+		g := q.groupOf(e)
+		invariant.Check(name != "" && g != nil && !e.counted, "groups 1: message %d is ready in %q", e.Seq, name)
+		is, _ := q.groups.members.Get(member{group: g.number, seq: e.Seq})
+		invariant.Check(is == member{g.number, e.Seq, e.Level}, "groups 2: message %d is no member", e.Seq)
 	}
 	count := func(e Entry, lent int) {
 		name := q.optionalOf(e).group
@@ -197,15 +185,12 @@ func (q *Queue) checkGroups(updated bool) {
 			count(q.ledger.slots[i].Entry, 1)
 		}
 	}
-	if q.delayed != nil {
-		q.delayed.Ascend(func(d delayed) bool {
-			if d.Deliveries > 0 {
-				count(d.Entry, 0)
-			} else {
-				invariant.Check(!d.counted, "groups 1: message %d counts before it was ready", d.Seq)
-			}
-			return true
-		})
+	for d := range q.delayed.Ascend {
+		if d.Deliveries > 0 {
+			count(d.Entry, 0)
+		} else {
+			invariant.Check(!d.counted, "groups 1: message %d counts before it was ready", d.Seq)
+		}
 	}
 	for h := range q.holds.all {
 		c := want[h.group]
@@ -227,7 +212,7 @@ func (q *Queue) checkGroups(updated bool) {
 		invariant.Check(turn == 0 || !turns[turn] && turn <= s.turn, "groups 3: turn %d of no group", turn)
 		turns[turn] = true
 	}
-	s.seats.Ascend(func(at seat) bool {
+	for at := range s.seats.Ascend {
 		g := at.group
 		c := want[g.name]
 		invariant.Check(s.byName[g.name] == g, "groups 1: group %q is another", g.name)
@@ -242,8 +227,7 @@ func (q *Queue) checkGroups(updated bool) {
 			g.name, at.level, level)
 		invariant.Check(g.turn > 0 && g.turn <= s.turn && !turns[g.turn], "groups 3: turn %d of group %q", g.turn, g.name)
 		turns[g.turn] = true
-		return true
-	})
+	}
 }
 
 func (q *Queue) check(updated bool) {
@@ -253,7 +237,7 @@ func (q *Queue) check(updated bool) {
 	bytes := q.ready.bytes + q.ledger.bytes + q.delayedBytes + q.dyingBytes
 	invariant.Check(q.Count.bytesIn == uint64(bytes)+q.Count.bytesGone, "queue 1: %d bytes arrived, %d held, %d gone",
 		q.Count.bytesIn, bytes, q.Count.bytesGone)
-	invariant.Check(q.Count.Dead == q.Count.Discarded+q.Count.Moved+uint64(q.dyingLen()), "queue 1: the dead do not add up")
+	invariant.Check(q.Count.Dead == q.Count.Discarded+q.Count.Moved+uint64(q.dying.Len()), "queue 1: the dead do not add up")
 	waits := (q.Def.Rate.Deliveries != 0 || q.share > 0) && q.timer != 0 && q.timer <= q.now // for a tick that is due
 	invariant.Check(!q.servable() || q.heldBack() || q.roster.next() == nil || waits, "queue 3: %d ready while a consumer has room",
 		q.ready.n)
@@ -283,23 +267,21 @@ func (q *Queue) check(updated bool) {
 	q.ready.check(once)
 	q.ledger.check(&q.roster, once)
 	q.roster.check()
-	if q.delayed != nil {
-		bytes, pausing := int64(0), 0
-		q.delayed.Ascend(func(d delayed) bool {
-			once(d.Entry, false)
-			bytes += int64(d.Size)
-			pausing += int(bit(d.Deliveries > 0))
-			invariant.Check(d.Deliveries == 0 || q.delayOf(d.Seq) == d.at, "queue 19: message %d is not found in its pause", d.Seq)
-			return true
-		})
-		invariant.Check(pausing == treeLen(q.pausing), "queue 19: %d messages pause, %d are listed", pausing, treeLen(q.pausing))
-		invariant.Check(bytes == q.delayedBytes, "queue 1: delayed bytes")
+	bytes, pausing := int64(0), 0
+	for d := range q.delayed.Ascend {
+		once(d.Entry, false)
+		bytes += int64(d.Size)
+		pausing += int(bit(d.Deliveries > 0))
+		invariant.Check(d.Deliveries == 0 || q.delayOf(d.Seq) == d.at, "queue 19: message %d is not found in its pause", d.Seq)
 	}
-	if q.dying != nil {
-		bytes := int64(0)
-		q.dying.Ascend(func(d dying) bool { once(d.Entry, true); bytes += int64(d.Size); return true })
-		invariant.Check(bytes == q.dyingBytes, "queue 1: dying bytes")
+	invariant.Check(pausing == q.pausing.Len(), "queue 19: %d messages pause, %d are listed", pausing, q.pausing.Len())
+	invariant.Check(bytes == q.delayedBytes, "queue 1: delayed bytes")
+	bytes = 0
+	for d := range q.dying.Ascend {
+		once(d.Entry, true)
+		bytes += int64(d.Size)
 	}
+	invariant.Check(bytes == q.dyingBytes, "queue 1: dying bytes")
 	q.checkExpiry(seen, optionals)
 	q.checkIDs(alive)
 	q.checkErrors(errors)
@@ -384,12 +366,9 @@ func (l *ledger) check(r *roster, once func(Entry, bool)) {
 		last = l.slots[s].deadline
 		listed++
 	}
-	if l.extended != nil {
-		l.extended.Ascend(func(x extension) bool {
-			invariant.Check(l.slots[x.slot].extended && l.slots[x.slot].deadline == x.deadline, "ledger 1: slot %d in the tree", x.slot)
-			listed++
-			return true
-		})
+	for x := range l.extended.Ascend {
+		invariant.Check(l.slots[x.slot].extended && l.slots[x.slot].deadline == x.deadline, "ledger 1: slot %d in the tree", x.slot)
+		listed++
 	}
 	invariant.Check(listed == l.n, "ledger 1: %d loans have a deadline, %d exist", listed, l.n)
 	held := 0
@@ -441,28 +420,23 @@ func (q *Queue) checkIDs(alive map[uint64]bool) {
 	d, most := q.dedup(), q.inboxMemory().MaxIDs
 	invariant.Check(q.inbox.len() <= most, "queue 9: %d ids in the inbox, the limit is %d", q.inbox.len(), most)
 	invariant.Check(q.ids.len() <= d.MaxIDs, "queue 9: %d ids, the limit is %d", q.ids.len(), d.MaxIDs)
-	if d.UntilDone && q.ids.inOrder != nil {
-		q.ids.inOrder.Ascend(func(id remembered) bool {
+	if d.UntilDone {
+		for id := range q.ids.inOrder.Ascend {
 			invariant.Check(alive[id.seq], "queue 10: an id of message %d, which is done", id.seq)
-			return true
-		})
+		}
 	}
-	if d.OnDuplicate != IgnoreDuplicate && q.delayed != nil {
-		q.delayed.Ascend(func(m delayed) bool {
+	if d.OnDuplicate != IgnoreDuplicate {
+		for m := range q.delayed.Ascend {
 			id, ok := q.ids.at(q.number(m.Entry))
 			invariant.Check(!ok || id.rests == m.at, "queue 11: message %d is ready at %d, its id says %d", m.Seq, m.at, id.rests)
-			return true
-		})
+		}
 	}
 }
 
 func (x *idIndex) check() {
-	invariant.Check(treeLen(x.byKey) == treeLen(x.inOrder), "ids 1: %d by key, %d in order", treeLen(x.byKey), treeLen(x.inOrder))
-	if x.inOrder == nil {
-		return
-	}
+	invariant.Check(x.byKey.Len() == x.inOrder.Len(), "ids 1: %d by key, %d in order", x.byKey.Len(), x.inOrder.Len())
 	last, generated := Instant(0), 0
-	x.inOrder.Ascend(func(id remembered) bool {
+	for id := range x.inOrder.Ascend {
 		k, ok := x.byKey.Get(keyed{key: id.key})
 		invariant.Check(ok && k.seq == id.seq, "ids 1: id %d is not found by its key", id.seq)
 		invariant.Check(id.until >= last, "ids 2: id %d expires before the one before it", id.seq)
@@ -470,7 +444,6 @@ func (x *idIndex) check() {
 			generated++
 			invariant.Check(x.generated.Has(id.seq), "ids 3: generated id %d is not listed", id.seq)
 		}
-		return true
-	})
-	invariant.Check(generated == treeLen(x.generated), "ids 3: %d generated ids, %d listed", generated, treeLen(x.generated))
+	}
+	invariant.Check(generated == x.generated.Len(), "ids 3: %d generated ids, %d listed", generated, x.generated.Len())
 }

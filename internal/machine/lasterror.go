@@ -42,7 +42,7 @@ func (q *Queue) forgetError(e *Entry) {
 
 // lastError returns the last error of e, or "".
 func (q *Queue) lastError(e *Entry) string {
-	if e.Failures == 0 || q.lastErrors == nil {
+	if e.Failures == 0 {
 		return ""
 	}
 	x, _ := q.lastErrors.Get(lastError{number: q.number(*e)})
@@ -68,5 +68,5 @@ func (q *Queue) decodeErrors(r *wire.Reader) {
 
 // checkErrors tests invariant 20 of a queue. found is how many of its messages have a last error.
 func (q *Queue) checkErrors(found int) {
-	invariant.Check(found == treeLen(q.lastErrors), "queue 20: %d last errors, %d messages have one", treeLen(q.lastErrors), found)
+	invariant.Check(found == q.lastErrors.Len(), "queue 20: %d last errors, %d messages have one", q.lastErrors.Len(), found)
 }

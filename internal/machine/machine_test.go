@@ -90,7 +90,7 @@ func TestMachineStepLimit(t *testing.T) {
 			}
 			require.Equal(t, n, s.q.ledger.n)
 			c.setup(s)
-			waiting := func() int { return s.q.ledger.n + s.q.delayedLen() }
+			waiting := func() int { return s.q.ledger.n + s.q.delayed.Len() }
 			s.now += Instant(time.Minute)
 			s.apply(AppendTick(nil, s.now))
 			require.Equal(t, n-stepLimit, waiting())

@@ -29,15 +29,8 @@ const (
 )
 
 func (o Overflow) String() string {
-	switch o {
-	case RejectPublish:
-		return "RejectPublish"
-	case DropHead:
-		return "DropHead"
-	case DeadLetterHead:
-		return "DeadLetterHead"
-	case Block:
-		return "Block"
+	if o <= Block {
+		return [...]string{RejectPublish: "RejectPublish", DropHead: "DropHead", DeadLetterHead: "DeadLetterHead", Block: "Block"}[o]
 	}
 	return "overflow " + strconv.Itoa(int(o))
 }
@@ -90,9 +83,9 @@ func (d *Settings) evicts() bool { return d.Overflow == DropHead || d.Overflow =
 // Length returns what counts against the limits: messages that are ready or delayed, and dead ones that are not in their dead-letter
 // queues yet. Where messages are evicted the dead do not count, since evicting would make no room then.
 func (q *Queue) Length() (messages, bytes int64) {
-	messages, bytes = int64(q.ready.n+q.delayedLen()), q.ready.bytes+q.delayedBytes
+	messages, bytes = int64(q.ready.n+q.delayed.Len()), q.ready.bytes+q.delayedBytes
 	if !q.Def.evicts() {
-		messages += int64(q.dyingLen())
+		messages += int64(q.dying.Len())
 		bytes += q.dyingBytes
 	}
 	return messages, bytes
@@ -271,7 +264,7 @@ func (q *Queue) waitingFrom(first uint64) int64 {
 			q.ready.from(level, first, count)
 		}
 	}
-	if treeLen(q.delayed) > 0 && treeLen(q.optionals) > 0 { // each of them that was never delivered says when it is due
+	if q.delayed.Len() > 0 && q.optionals.Len() > 0 { // each of them that was never delivered says when it is due
 		q.optionals.AscendGreaterOrEqual(optional{seq: first}, func(x optional) bool {
 			if d, ok := q.delayed.Get(delayed{x.start, Entry{Seq: x.seq}}); ok {
 				count(d.Entry)

@@ -1,6 +1,10 @@
 package machine
 
-import "github.com/boursemq/bourse/internal/btree"
+import (
+	"slices"
+
+	"github.com/boursemq/bourse/internal/btree"
+)
 
 // Weight is about how many bytes of memory something takes.
 type Weight struct {
@@ -42,7 +46,7 @@ func (r *readySet) memory() int64 { return r.weight + r.grouped.Bytes() }
 func weightOf(lines []line) (weight int64) {
 	for i := range lines {
 		l := &lines[i]
-		weight += blockBytes*int64(len(l.row)-l.head) + ReturnedBytes*int64(treeLen(l.returned))
+		weight += blockBytes*int64(len(l.row)-l.head) + ReturnedBytes*int64(l.returned.Len())
 		if c := l.packed; c != nil {
 			weight += blockBytes
 			for _, p := range c.row[c.head:] {
@@ -70,7 +74,7 @@ func (s *groups) memory() int64 {
 func (x *idIndex) memory() int64 { return x.byKey.Bytes() + x.inOrder.Bytes() + x.generated.Bytes() }
 
 // generatedMemory is the share of memory that is for generated ids.
-func (x *idIndex) generatedMemory() int64 { return generatedBytes * int64(treeLen(x.generated)) }
+func (x *idIndex) generatedMemory() int64 { return generatedBytes * int64(x.generated.Len()) }
 
 var generatedBytes = btree.ElementBytes[keyed]() + btree.ElementBytes[remembered]() + btree.ElementBytes[uint64]()
 
@@ -114,13 +118,7 @@ func (m *Machine) weighNoMore(q *Queue) {
 	m.scale.lost = m.scale.lost.Minus(q.scaled.weight)
 	q.scaled.weight = Weight{}
 	if q.scaled.due {
-		rest := m.scale.due[:0]
-		for _, o := range m.scale.due {
-			if o != q {
-				rest = append(rest, o)
-			}
-		}
-		m.scale.due = rest
+		m.scale.due = slices.DeleteFunc(m.scale.due, func(o *Queue) bool { return o == q })
 	}
 }
 

@@ -154,7 +154,7 @@ var memoryFeatures = []struct {
 	}},
 	{"dead", Settings{DeadLetter: DeadLetter{Exchange: "dead"}}, withSlots, func(s *single) {
 		s.settleEach(s.lendSeveral(), Settle{Verdict: VerdictReject, Note: longText})
-		require.Equal(s.t, filled, s.q.dyingLen())
+		require.Equal(s.t, filled, s.q.dying.Len())
 	}},
 }
 

@@ -66,8 +66,6 @@ type member struct {
 	level uint8
 }
 
-func byMember(a, b member) bool { return a.group < b.group || a.group == b.group && a.seq < b.seq }
-
 func newGroups(levels int) *groups {
 	return &groups{
 		byName: make(map[string]*group), seats: newSeats(), members: newMembers(),
@@ -102,12 +100,10 @@ func (q *Queue) groupOf(e Entry) *group {
 // groupLimit is how many messages with one GroupID may be unacked, or pause after a failure.
 func (d *Settings) groupLimit() int {
 	if d.GroupConcurrency == NoLimit {
-		return maxInt
+		return math.MaxInt
 	}
 	return d.GroupConcurrency
 }
-
-const maxInt = int(^uint(0) >> 1)
 
 // insertGrouped makes a message with a group ready.
 func (q *Queue) insertGrouped(e Entry, name string) {
@@ -279,9 +275,13 @@ func (q *Queue) uncount(e *Entry) {
 		return
 	}
 	e.counted = false
-	g := q.groupOf(*e)
+	q.recount(q.groupOf(*e), -1)
+}
+
+// recount adds n to what counts against the limit of g, and brings its seat up to date.
+func (q *Queue) recount(g *group, n int) {
 	q.unseat(g)
-	g.counted--
+	g.counted += n
 	q.sit(g)
 }
 

@@ -74,9 +74,7 @@ func (q *Queue) insertReady(e Entry) {
 // list adds e, which is ready, to expiring if it expires.
 func (q *Queue) list(e Entry) {
 	if at := q.expiry(e); at != 0 {
-		if q.expiring == nil {
-			q.expiring = newExpiring()
-		}
+		makeTree(&q.expiring, newExpiring)
 		x := expiring{at, e.Seq, e.Level}
 		q.expiring.ReplaceOrInsert(x)
 		q.mayLapse(x, e)
@@ -124,7 +122,7 @@ func (q *Queue) unlist(e *Entry) {
 	if p := q.prepared.update; p != nil && p.left != nil {
 		p.left(*e)
 	}
-	if q.expiring != nil && q.expiring.Len() > 0 {
+	if q.expiring.Len() > 0 {
 		q.expiring.Delete(expiring{q.expiry(*e), e.Seq, e.Level})
 	}
 }
@@ -154,7 +152,7 @@ func (q *Queue) nextExpiry() (next expiring, listed, ok bool) {
 
 // expireReady ends messages that have waited too long, in the order in which they expire.
 func (q *Queue) expireReady(out []Effect) []Effect {
-	if q.spares || q.Def.TTL == 0 && (q.expiring == nil || q.expiring.Len() == 0) {
+	if q.spares || q.Def.TTL == 0 && q.expiring.Len() == 0 {
 		return out
 	}
 	for range q.most() {

@@ -430,9 +430,9 @@ func (w *walker) stateOf(q *Queue, p *plainQueue) {
 		w.t.Fatalf("queue %q counted %+v, want %+v", p.def.Name, count, p.count)
 	}
 	if q.ready.n != p.in(plainReady) || q.ledger.n != p.in(plainLent) ||
-		q.delayedLen() != p.in(plainDelayed) || q.dyingLen() != p.in(plainDying) {
+		q.delayed.Len() != p.in(plainDelayed) || q.dying.Len() != p.in(plainDying) {
 		w.t.Fatalf("queue %q: %d ready, %d lent, %d delayed, %d dying; want %d, %d, %d, %d", p.def.Name,
-			q.ready.n, q.ledger.n, q.delayedLen(), q.dyingLen(),
+			q.ready.n, q.ledger.n, q.delayed.Len(), q.dying.Len(),
 			p.in(plainReady), p.in(plainLent), p.in(plainDelayed), p.in(plainDying))
 	}
 	q.ready.each(func(e Entry) bool {

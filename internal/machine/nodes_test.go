@@ -154,7 +154,7 @@ func TestConsumersOfNodes(t *testing.T) {
 	// It was lost twice with two of them: these are dead.
 	attach(id(one, 3))
 	s.apply(AppendDropSession(nil, s.now, one, true))
-	require.Equal(t, []int{2, 2}, []int{q.ready.n, q.dyingLen()})
+	require.Equal(t, []int{2, 2}, []int{q.ready.n, q.dying.Len()})
 	s.apply(AppendDropSession(nil, s.now, 1, true))
 	require.Equal(t, 2, q.ready.n, "no session of a node")
 }

@@ -14,8 +14,6 @@ type optional struct {
 	timed bool          // it waits for a time of day: start is that time, by the present offset of the clock on the wall
 }
 
-func bySeqOptional(a, b optional) bool { return a.seq < b.seq }
-
 // optionalOf returns the optional attributes of e, or the zero value.
 func (q *Queue) optionalOf(e Entry) optional {
 	if !e.hasOptional {
@@ -26,9 +24,7 @@ func (q *Queue) optionalOf(e Entry) optional {
 }
 
 func (q *Queue) setOptional(x optional) {
-	if q.optionals == nil {
-		q.optionals = newOptionals()
-	}
+	makeTree(&q.optionals, newOptionals)
 	had, _ := q.optionals.ReplaceOrInsert(x)
 	q.news.starts = q.news.starts || x.start != 0
 	q.timed += int(bit(x.timed)) - int(bit(had.timed))

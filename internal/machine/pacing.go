@@ -2,6 +2,7 @@ package machine
 
 import (
 	"cmp"
+	"math"
 	"slices"
 
 	"github.com/boursemq/bourse/internal/wire"
@@ -128,7 +129,7 @@ func (m *Machine) unpace(out []Effect) []Effect {
 	m.pace = pace{}
 	for _, q := range m.Order {
 		if q.share = 0; q.roster.returning > 0 {
-			out = m.at(q.Def.ID).takeBackSome(maxInt, out)
+			out = m.at(q.Def.ID).takeBackSome(math.MaxInt, out)
 			m.arm(q)
 		}
 	}

@@ -27,7 +27,7 @@ func restored(t testing.TB, m *Machine) *Machine {
 func moves(m *Machine) int {
 	n := -len(m.Order)
 	for _, q := range m.Order {
-		n += int(q.Count.Delivered+q.Count.Failed+q.Count.Released+q.Count.Dead) - q.delayedLen()
+		n += int(q.Count.Delivered+q.Count.Failed+q.Count.Released+q.Count.Dead) - q.delayed.Len()
 	}
 	return n
 }

@@ -256,26 +256,13 @@ func (r *readySet) packOld(l *line) {
 		return
 	}
 	// It is packed in two halves, since a packed block can only be read from its beginning.
-	entries := b.entries[b.first:b.last]
-	for half := (len(entries) + 1) / 2; len(entries) > 0; {
-		n := min(half, len(entries))
+	for entries := range slices.Chunk(b.entries[b.first:b.last], (b.len()+1)/2) {
 		var p *packedBlock
-		p, c.bytes = pack(entries[:n], c.bytes)
-		c.append(p)
+		p, c.bytes = pack(entries, c.bytes)
+		c.row = appendToRow(c.row, &c.head, p)
 		r.weight += p.memory()
-		entries = entries[n:]
 	}
 	r.recycle(b)
-}
-
-// append adds p to the end of the row. It uses the space of unpacked blocks again before the row grows.
-func (c *packed) append(p *packedBlock) {
-	if len(c.row) == cap(c.row) && c.head > len(c.row)/2 {
-		n := copy(c.row, c.row[c.head:])
-		clear(c.row[n:])
-		c.row, c.head = c.row[:n], 0
-	}
-	c.row = append(c.row, p)
 }
 
 // dropFirst removes the first entry of the packed section of l. If front is empty then, the next block is unpacked.
@@ -306,11 +293,10 @@ func (c *packed) search(seq uint64) int {
 // find returns the entry with a seq, and whether it is here.
 func (c *packed) find(seq uint64) (Entry, bool) {
 	if b := c.front; seq <= b.entries[b.last-1].Seq {
-		i, ok := b.search(seq)
-		if !ok {
-			return Entry{}, false
+		if i, ok := b.search(seq); ok {
+			return b.entries[i], true
 		}
-		return b.entries[i], true
+		return Entry{}, false
 	}
 	n := c.search(seq)
 	if n == len(c.row) || seq < c.row[n].first.Seq {
@@ -338,14 +324,14 @@ func (c *packed) remove(r *readySet, l *line, seq uint64) (Entry, bool) {
 	if n == len(c.row) || seq < c.row[n].first.Seq {
 		return Entry{}, false
 	}
-	r.weight -= c.row[n].memory()
 	e, rest, ok := c.row[n].without(seq)
-	switch {
-	case !ok:
-		r.weight += c.row[n].memory()
-	case rest == nil:
+	if !ok {
+		return e, false
+	}
+	r.weight -= c.row[n].memory()
+	if rest == nil {
 		c.row = slices.Delete(c.row, n, n+1)
-	default:
+	} else {
 		c.row[n] = rest
 		r.weight += rest.memory()
 		if n+1 < len(c.row) && rest.n+c.row[n+1].n <= r.shape.full/2 {

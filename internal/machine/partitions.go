@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -161,12 +162,9 @@ func (t *Topology) Pick(targets []QueueID, group, id string) {
 	if !AnyWhole(targets) {
 		return
 	}
-	if group == "" {
-		group = id
-	}
 	for i, target := range targets {
 		if w := t.wholeOf(target); w != nil {
-			targets[i] = w.hash.Pick(group)
+			targets[i] = w.hash.Pick(cmp.Or(group, id))
 		}
 	}
 	slices.Sort(targets)

@@ -43,7 +43,7 @@ func (m *Machine) UpdateIsLong(id QueueID) bool {
 // PurgeIsLong is UpdateIsLong for a purge.
 func (m *Machine) PurgeIsLong(id QueueID) bool {
 	q := m.Queues[id]
-	return q != nil && q.dyingLen()+q.ledger.n > m.prepareAtOnce()
+	return q != nil && q.dying.Len()+q.ledger.n > m.prepareAtOnce()
 }
 
 // WallIsLong is UpdateIsLong for a correction of the clock.

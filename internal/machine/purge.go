@@ -1,6 +1,8 @@
 package machine
 
 import (
+	"cmp"
+
 	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 )
@@ -27,15 +29,12 @@ const freeBeside = 16
 
 // atOnce returns how many messages a command may free by itself.
 func (m *Machine) atOnce() int {
-	if m.step > 0 {
-		return m.step
-	}
-	return stepLimit
+	return cmp.Or(m.step, stepLimit)
 }
 
 // purge removes what is ready or delayed in q, and returns how many messages that was.
 func (m *Machine) purge(q *Queue, out []Effect) (uint64, []Effect) {
-	n := q.ready.n + q.delayedLen()
+	n := q.ready.n + q.delayed.Len()
 	if n <= m.atOnce() {
 		return q.purge(out)
 	}
@@ -96,10 +95,10 @@ func (r *remnant) take() Entry {
 		first, _ := r.ready.grouped.Min()
 		e, _ := r.ready.removeGrouped(first.Level, first.Seq)
 		return e
-	case r.delayed != nil && r.delayed.Len() > 0:
+	case r.delayed.Len() > 0:
 		d, _ := r.delayed.DeleteMin()
 		return d.Entry
-	case r.dying != nil && r.dying.Len() > 0:
+	case r.dying.Len() > 0:
 		d, _ := r.dying.DeleteMin()
 		return d.Entry
 	}
@@ -116,7 +115,7 @@ func (m *Machine) SetAside() (n int) {
 	return n
 }
 
-func (r *remnant) size() int { return r.ready.n + r.ledger.n + treeLen(r.delayed) + treeLen(r.dying) }
+func (r *remnant) size() int { return r.ready.n + r.ledger.n + r.delayed.Len() + r.dying.Len() }
 
 // weight is what the messages that were set aside take.
 func (r *remnant) weight() int64 {
@@ -136,7 +135,7 @@ func (q *Queue) purge(out []Effect) (uint64, []Effect) {
 		out = q.gone(e, out)
 		n++
 	}
-	for q.delayed != nil && q.delayed.Len() > 0 {
+	for q.delayed.Len() > 0 {
 		d, _ := q.delayed.DeleteMin()
 		q.undelayed(&d)
 		out = q.gone(d.Entry, out)
@@ -155,7 +154,7 @@ func (q *Queue) drop(out []Effect) []Effect {
 		out = append(out, Effect{Kind: EffectGone, Queue: q.Def.ID, Consumer: c.id})
 	}
 	_, out = q.purge(out)
-	for q.dying != nil && q.dying.Len() > 0 {
+	for q.dying.Len() > 0 {
 		d, _ := q.dying.DeleteMin()
 		out = append(out, Effect{Kind: EffectFree, Ref: d.Ref})
 	}

@@ -200,4 +200,4 @@ func (q *Queue) gone(e Entry, out []Effect) []Effect {
 }
 
 // Size returns the number of messages in the queue, whatever their state.
-func (q *Queue) Size() int { return q.ready.n + q.ledger.n + q.delayedLen() + q.dyingLen() }
+func (q *Queue) Size() int { return q.ready.n + q.ledger.n + q.delayed.Len() + q.dying.Len() }

@@ -82,14 +82,6 @@ func (q *Queue) lifetimeEnd() Instant {
 	return q.lifetime.since + Instant(q.Def.Expires)
 }
 
-// lifetimeDue returns at, or the end of the lifetime if that is earlier; 0: never.
-func (q *Queue) lifetimeDue(at Instant) Instant {
-	if end := q.lifetimeEnd(); end != 0 && (at == 0 || end < at) {
-		return end
-	}
-	return at
-}
-
 // sweep deletes the queues whose lifetime is over. Each command to which that matters begins with it, so the result does not depend on
 // whether the tick was in time. A paced machine deletes only some of very many, and a use keeps the others.
 func (m *Machine) sweep(out []Effect) []Effect {
@@ -97,17 +89,12 @@ func (m *Machine) sweep(out []Effect) []Effect {
 		return out
 	}
 	var over []*Queue
-	m.timers.Ascend(func(t timer) bool {
-		if t.at > m.Now {
-			return false
+	for t := range m.dueTimers {
+		q := m.Queues[t.queue]
+		if end := q.lifetimeEnd(); end != 0 && end <= m.Now {
+			over = append(over, q)
 		}
-		if q := m.Queues[t.queue]; q.lifetime.begun {
-			if end := q.lifetimeEnd(); end != 0 && end <= m.Now {
-				over = append(over, q)
-			}
-		}
-		return true
-	})
+	}
 	slices.SortFunc(over, func(a, b *Queue) int { return cmp.Compare(a.Def.ID, b.Def.ID) }) // timers may differ between replicas
 	for _, q := range over {
 		if m.pace.spent() {

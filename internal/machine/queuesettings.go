@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"math"
 	"time"
 
@@ -75,10 +76,7 @@ type DeadLetter struct {
 
 // Validate checks everything that does not depend on what else is declared.
 func (d Settings) Validate() *engine.InvalidError {
-	if err := route.ValidateOwnName("Queue.Name", d.Name); err != nil {
-		return err
-	}
-	return d.validateSettings()
+	return cmp.Or(route.ValidateOwnName("Queue.Name", d.Name), d.validateSettings())
 }
 
 // validateSettings checks all fields but the name, for the queues that the broker declares itself.
@@ -105,59 +103,31 @@ func (d Settings) validateSettings() *engine.InvalidError {
 	case d.DeadLetter.Discard && d.DeadLetter.RoutingKey != "":
 		return engine.Invalid("Queue.DeadLetter.Discard", "is set together with RoutingKey")
 	}
-	if d.DeadLetter.Exchange != "" {
-		if err := route.ValidateName("Queue.DeadLetter.Exchange", d.DeadLetter.Exchange); err != nil {
-			return err
-		}
-	}
-	if err := route.ValidateKey("Queue.AtomicSet", d.AtomicSet); err != nil {
-		return err
-	}
-	if err := d.validatePartitions(); err != nil {
-		return err
-	}
-	if err := d.validateFairness(); err != nil {
-		return err
-	}
-	if err := d.Retry.Validate(); err != nil {
-		return err
-	}
-	if err := d.Rate.Validate(); err != nil {
-		return err
-	}
-	if err := d.Dedup.Validate(); err != nil {
-		return err
-	}
-	if err := d.Inbox.Validate(); err != nil {
-		return err
-	}
-	if err := d.Status.Validate(); err != nil {
-		return err
-	}
-	if err := d.validateLimits(); err != nil {
-		return err
-	}
-	return route.ValidateKey("Queue.DeadLetter.RoutingKey", d.DeadLetter.RoutingKey)
+	return cmp.Or(
+		route.ValidateKey("Queue.DeadLetter.Exchange", d.DeadLetter.Exchange),
+		route.ValidateKey("Queue.AtomicSet", d.AtomicSet),
+		d.validatePartitions(),
+		d.validateFairness(),
+		d.Retry.Validate(),
+		d.Rate.Validate(),
+		d.Dedup.Validate(),
+		d.Inbox.Validate(),
+		d.Status.Validate(),
+		d.validateLimits(),
+		route.ValidateKey("Queue.DeadLetter.RoutingKey", d.DeadLetter.RoutingKey),
+	)
 }
 
 // ValidateDeclarations checks each of ds by itself, and returns the first error. Only declarations that pass may be encoded.
 func ValidateDeclarations(ds []Declaration) error {
 	for _, d := range ds {
-		var err *engine.InvalidError
-		switch d := d.(type) {
-		case route.Exchange:
-			err = d.Validate()
-		case Settings:
-			err = d.Validate()
-		case route.Binding:
-			err = d.Validate()
-		case Schedule:
-			err = d.Validate()
+		switch d.(type) {
+		case route.Exchange, Settings, route.Binding, Schedule:
+			if err := d.Validate(); err != nil {
+				return err
+			}
 		default:
-			err = notDeclaration(d)
-		}
-		if err != nil {
-			return err
+			return notDeclaration(d)
 		}
 	}
 	return nil
@@ -193,23 +163,15 @@ func notDeclaration(d Declaration) *engine.InvalidError {
 
 // WithDefaults returns d with the default in each field that is not set.
 func (d Settings) WithDefaults() Settings {
-	if d.Priorities == 0 {
-		d.Priorities = 1
-	}
-	if d.MaxRetries == 0 {
-		d.MaxRetries = DefaultRetries
-	}
+	d.Priorities = cmp.Or(d.Priorities, 1)
+	d.MaxRetries = cmp.Or(d.MaxRetries, DefaultRetries)
 	d.Retry = d.Retry.withDefaults()
 	d.Rate = d.Rate.withDefaults()
 	d.Dedup = d.Dedup.withDefaults()
 	d.Inbox = d.Inbox.withDefaults()
 	d.Status = d.Status.withDefaults(d.Shards)
-	if d.AckDeadline == 0 {
-		d.AckDeadline = DefaultDeadline
-	}
-	if d.GroupConcurrency == 0 {
-		d.GroupConcurrency = 1
-	}
+	d.AckDeadline = cmp.Or(d.AckDeadline, DefaultDeadline)
+	d.GroupConcurrency = cmp.Or(d.GroupConcurrency, 1)
 	return d
 }
 

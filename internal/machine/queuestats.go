@@ -19,7 +19,7 @@ type Stats struct {
 // Stats returns what q holds now. The totals are in Count.
 func (q *Queue) Stats() Stats {
 	return Stats{
-		Ready: q.ready.n, Unacked: q.ledger.n, Delayed: q.delayedLen(), Dying: q.dyingLen(),
+		Ready: q.ready.n, Unacked: q.ledger.n, Delayed: q.delayed.Len(), Dying: q.dying.Len(),
 		Bytes:     q.ready.bytes + q.ledger.bytes + q.delayedBytes + q.dyingBytes,
 		Consumers: q.consumers(), IDs: q.ids.len(), InboxIDs: q.inbox.len(),
 	}

@@ -95,12 +95,11 @@ func (t *Topology) assign(created []QueueDef, g Grouping) {
 			sets[def.AtomicSet] = i
 		}
 	}
-	t.queueIDs.Ascend(func(q numbered) bool {
+	for q := range t.queueIDs.Ascend {
 		if i, ok := t.findGroup(t.Group(q.id)); ok {
 			count(q.def, i)
 		}
-		return true
-	})
+	}
 	for _, l := range g.Loads {
 		if i, ok := t.findGroup(l.Group); ok && work[i] > 0 {
 			work[i] += uint64(l.Commands)
@@ -143,11 +142,10 @@ func (t *Topology) Plans() []Plan {
 	for i, g := range t.raftGroups {
 		plans[i] = Plan{Group: g.number, last: g.last, of: t}
 	}
-	t.homes.Ascend(func(h home) bool {
+	for h := range t.homes.Ascend {
 		i, _ := t.findGroup(h.group)
 		plans[i].Queues = append(plans[i].Queues, h.id)
-		return true
-	})
+	}
 	return plans
 }
 
@@ -269,9 +267,8 @@ func (t *Topology) decodeGroups(r *wire.Reader) {
 }
 
 func (t *Topology) checkGroups() {
-	t.homes.Ascend(func(h home) bool {
+	for h := range t.homes.Ascend {
 		i, ok := t.findGroup(h.group)
 		invariant.Check(ok && h.id <= t.raftGroups[i].last && !t.Deleted(h.id), "machine 6: queue %d is in group %d", h.id, h.group)
-		return true
-	})
+	}
 }

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"math/bits"
 	"strconv"
 	"time"
@@ -47,14 +48,8 @@ func (r Rate) Validate() *engine.InvalidError {
 }
 
 func (r Rate) withDefaults() Rate {
-	if r.Deliveries == 0 {
-		return r
-	}
-	if r.Per == 0 {
-		r.Per = time.Second
-	}
-	if r.Burst == 0 {
-		r.Burst = r.Deliveries
+	if r.Deliveries != 0 {
+		r.Per, r.Burst = cmp.Or(r.Per, time.Second), cmp.Or(r.Burst, r.Deliveries)
 	}
 	return r
 }

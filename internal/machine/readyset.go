@@ -29,7 +29,7 @@ type Entry struct {
 // the same for 1 level or 256, and for ten messages or ten million. A message that comes back goes to its old place.
 //
 // Messages with a GroupID are in grouped, beside the lines, since they may have to wait for others of their message group. messagegroup.go
-// decides which of them is next. The methods top, pop and first only look at the lines; all others look at both.
+// decides which of them is next. The methods top, pop and firstOf only look at the lines; all others look at both.
 //
 // Invariants, tested by check:
 //  1. Each line is in ascending order of seq, and all messages in it have its level.
@@ -70,8 +70,6 @@ type block struct {
 
 const blockEntries = 128
 
-func bySeq(a, b Entry) bool { return a.Seq < b.Seq }
-
 func byLevel(a, b Entry) bool { return a.Level < b.Level || a.Level == b.Level && a.Seq < b.Seq }
 
 func newReadySet(levels int) readySet {
@@ -93,7 +91,7 @@ func (r *readySet) push(e *Entry) {
 		if n-l.head >= r.shape.warm {
 			r.packOld(l)
 		}
-		l.append(r.fresh())
+		l.row = appendToRow(l.row, &l.head, r.fresh())
 		n = len(l.row)
 	}
 	b := l.row[n-1]
@@ -122,14 +120,12 @@ func (r *readySet) recycle(b *block) {
 	}
 }
 
-// append adds b to the end of the row. It uses the space of removed blocks again before the row grows.
-func (l *line) append(b *block) {
-	if len(l.row) == cap(l.row) && l.head > len(l.row)/2 {
-		n := copy(l.row, l.row[l.head:])
-		clear(l.row[n:])
-		l.row, l.head = l.row[:n], 0
+// appendToRow adds b to the end of row[*head:]. It uses the space of removed blocks again before the row grows.
+func appendToRow[B any](row []*B, head *int, b *B) []*B {
+	if len(row) == cap(row) && *head > len(row)/2 {
+		row, *head = slices.Delete(row, 0, *head), 0
 	}
-	l.row = append(l.row, b)
+	return append(row, b)
 }
 
 // cut removes block i from the row.
@@ -158,16 +154,10 @@ func (l *line) next() *Entry {
 	return &b.entries[b.first]
 }
 
-func (l *line) empty() bool {
-	return l.packed == nil && l.head == len(l.row) && (l.returned == nil || l.returned.Len() == 0)
-}
-
 // insert adds e at the place that its seq gives it in its level.
 func (r *readySet) insert(e Entry) {
 	l := &r.lines[e.Level]
-	if l.returned == nil {
-		l.returned = newReturned()
-	}
+	makeTree(&l.returned, newReturned)
 	l.returned.ReplaceOrInsert(e)
 	r.weight += ReturnedBytes
 	r.added(&e)
@@ -207,7 +197,7 @@ func (r *readySet) at(level int) int {
 }
 
 // loose returns the number of messages without a GroupID.
-func (r *readySet) loose() int { return r.n - treeLen(r.grouped) }
+func (r *readySet) loose() int { return r.n - r.grouped.Len() }
 
 func (r *readySet) added(e *Entry) {
 	r.occupied[e.Level/64] |= 1 << (e.Level % 64)
@@ -260,7 +250,7 @@ func (r *readySet) pop() (e Entry) {
 func (r *readySet) popOf(level int, e *Entry) {
 	l := &r.lines[level]
 	next := l.next()
-	if l.returned != nil && l.returned.Len() > 0 {
+	if l.returned.Len() > 0 {
 		if first, _ := l.returned.Min(); next == nil || first.Seq < next.Seq {
 			*e, _ = l.returned.DeleteMin()
 			r.weight -= ReturnedBytes
@@ -296,9 +286,6 @@ func (r *readySet) removed(e *Entry) {
 	r.bytes -= int64(e.Size)
 }
 
-// first returns the message that pop would take. The lines must not be empty.
-func (r *readySet) first() Entry { return r.firstOf(r.top()) }
-
 // lowest returns the oldest message of the lowest level, with or without a GroupID: the first to be evicted. The set must not be empty.
 func (r *readySet) lowest() Entry {
 	if r.loose() == 0 {
@@ -310,7 +297,7 @@ func (r *readySet) lowest() Entry {
 		w++
 	}
 	e := r.firstOf(w*64 + bits.TrailingZeros64(r.occupied[w]))
-	if treeLen(r.grouped) > 0 {
+	if r.grouped.Len() > 0 {
 		if g, _ := r.grouped.Min(); byLevel(g, e) {
 			return g
 		}
@@ -322,17 +309,18 @@ func (r *readySet) lowest() Entry {
 func (r *readySet) firstOf(level int) Entry {
 	l := &r.lines[level]
 	next := l.next()
-	first, ok := l.firstReturned()
-	if !ok || next != nil && next.Seq < first.Seq {
-		return *next
+	if l.returned.Len() > 0 {
+		if oldest, _ := l.returned.Min(); next == nil || oldest.Seq < next.Seq {
+			return oldest
+		}
 	}
-	return first
+	return *next
 }
 
 // any returns one of the messages: the first of the highest level or, if all have a GroupID, one of these. The set must not be empty.
 func (r *readySet) any() Entry {
 	if r.loose() > 0 {
-		return r.first()
+		return r.firstOf(r.top())
 	}
 	e, _ := r.grouped.Min()
 	return e
@@ -349,13 +337,8 @@ func (r *readySet) find(level uint8, seq uint64) (Entry, bool) {
 			return e, true
 		}
 	}
-	if l.returned != nil {
-		if e, ok := l.returned.Get(Entry{Seq: seq}); ok {
-			return e, true
-		}
-	}
-	if r.grouped == nil {
-		return Entry{}, false
+	if e, ok := l.returned.Get(Entry{Seq: seq}); ok {
+		return e, true
 	}
 	return r.grouped.Get(Entry{Level: level, Seq: seq})
 }
@@ -376,18 +359,14 @@ func (l *line) search(seq uint64) (n, i int, found bool) {
 
 // search returns the index of the first entry of b with that seq or a higher one, and whether it has that seq.
 func (b *block) search(seq uint64) (int, bool) {
-	i, found := searchEntries(b.entries[b.first:b.last], seq)
+	i, found := slices.BinarySearchFunc(b.entries[b.first:b.last], seq, func(e Entry, seq uint64) int { return cmp.Compare(e.Seq, seq) })
 	return b.first + i, found
-}
-
-func searchEntries(entries []Entry, seq uint64) (int, bool) {
-	return slices.BinarySearchFunc(entries, seq, func(e Entry, seq uint64) int { return cmp.Compare(e.Seq, seq) })
 }
 
 // from yields the messages of a level in order, beginning at seq.
 func (r *readySet) from(level int, seq uint64, yield func(Entry) bool) {
 	l := &r.lines[level]
-	if treeLen(r.grouped) == 0 {
+	if r.grouped.Len() == 0 {
 		l.from(seq, yield)
 		return
 	}
@@ -426,13 +405,11 @@ func (l *line) from(seq uint64, yield func(Entry) bool) {
 			}
 		}
 	}
-	if l.returned != nil {
-		l.returned.AscendGreaterOrEqual(Entry{Seq: seq}, func(e Entry) bool {
-			upTo(e.Seq)
-			more = more && yield(e)
-			return more
-		})
-	}
+	l.returned.AscendGreaterOrEqual(Entry{Seq: seq}, func(e Entry) bool {
+		upTo(e.Seq)
+		more = more && yield(e)
+		return more
+	})
 	upTo(math.MaxUint64)
 }
 
@@ -510,13 +487,6 @@ func (r *readySet) merge(l *line, n int) {
 	r.recycle(b)
 }
 
-func (l *line) firstReturned() (Entry, bool) {
-	if l.returned == nil || l.returned.Len() == 0 {
-		return Entry{}, false
-	}
-	return l.returned.Min()
-}
-
 // each yields every message, by level from the lowest, and by seq within a level. The set must not change meanwhile.
 func (r *readySet) each(yield func(Entry) bool) { r.look(false).each(yield) }
 
@@ -549,14 +519,14 @@ func (r *readySet) view() readyView { return r.look(true) }
 func (r *readySet) look(share bool) readyView {
 	v := readyView{n: r.n}
 	grouped := r.grouped
-	if treeLen(grouped) == 0 {
+	if grouped.Len() == 0 {
 		grouped = nil
 	} else if share {
 		grouped = grouped.Clone()
 	}
 	for i := range r.lines {
 		l := &r.lines[i]
-		if l.empty() && grouped == nil {
+		if l.n == 0 && grouped == nil {
 			continue
 		}
 		lv := l.look(share)
@@ -564,7 +534,7 @@ func (r *readySet) look(share bool) readyView {
 		if grouped != nil {
 			lv.n += r.perLevel[i]
 		}
-		if share && l.returned != nil {
+		if share {
 			lv.returned = l.returned.Clone()
 		}
 		v.lines = append(v.lines, lv)
@@ -597,35 +567,30 @@ func (v blockView) entries() []Entry { return v.block.entries[v.first:v.last] }
 // each is readySet.each for a view.
 func (v readyView) each(yield func(Entry) bool) {
 	for _, l := range v.lines {
-		if !l.each(yield) {
+		if !l.walk(lineCursor{yield: yield}) {
 			return
 		}
 	}
 }
 
-// each yields the messages of the line, with those of message groups in between. It returns false if yield did.
-func (l *lineView) each(yield func(Entry) bool) bool { return l.walk(lineCursor{yield: yield}) }
-
-// walk goes over the line with c. It returns false if a function of c did.
+// walk goes over the line with c, with the messages of message groups in between. It returns false if a function of c did.
 func (l *lineView) walk(c lineCursor) bool {
 	c.packed, c.blocks = packedCursor{packed: l.packed}, l.blocks
 	if l.front.block != nil {
 		c.packed.front = l.front.entries()
 	}
-	if l.returned != nil && l.returned.Len() > 0 {
+	if l.returned.Len() > 0 {
 		c.back = make([]Entry, 0, l.returned.Len())
 		l.returned.Ascend(func(e Entry) bool { c.back = append(c.back, e); return true })
 	}
 	on := true
-	if l.grouped != nil {
-		l.grouped.AscendGreaterOrEqual(Entry{Level: l.level}, func(e Entry) bool {
-			if e.Level != l.level {
-				return false
-			}
-			on = c.before(e.Seq) && c.yield(e)
-			return on
-		})
-	}
+	l.grouped.AscendGreaterOrEqual(Entry{Level: l.level}, func(e Entry) bool {
+		if e.Level != l.level {
+			return false
+		}
+		on = c.before(e.Seq) && c.yield(e)
+		return on
+	})
 	return on && c.before(math.MaxUint64)
 }
 

@@ -43,7 +43,7 @@ func requireReady(t require.TestingT, r *readySet, p *plainReadySet) {
 	require.Equal(t, plainChain(want), readyChain(r.look(false)), "in a snapshot")
 	if r.n > 0 {
 		p.sort()
-		require.Equal(t, (*p)[0], r.first())
+		require.Equal(t, (*p)[0], r.firstOf(r.top()))
 	}
 }
 
@@ -72,7 +72,7 @@ func TestReadySetModel(t *testing.T) {
 		pop := func(n int) {
 			for range min(n, r.n) {
 				want := p.pop()
-				require.Equal(t, want, r.first())
+				require.Equal(t, want, r.firstOf(r.top()))
 				got := r.pop()
 				require.Equal(t, want, got)
 				out = append(out, got)

@@ -176,10 +176,9 @@ func (s *receipts) appendTo(dst []byte) []byte {
 	s.open()
 	for _, tree := range []*btree.BTreeG[Receipt]{s.kept, s.floors} {
 		dst = wire.AppendUvarint(dst, uint64(tree.Len()))
-		tree.Ascend(func(c Receipt) bool {
+		for c := range tree.Ascend {
 			dst = c.appendTo(dst)
-			return true
-		})
+		}
 	}
 	return dst
 }

@@ -297,12 +297,7 @@ func (s *Salvager) bring(kind CommandKind, ref engine.Ref, cmd []byte, r wire.Re
 
 // isUncertain reports whether one of the queue ids with which r begins may mean another queue.
 func (s *Salvager) isUncertain(r wire.Reader) bool {
-	for range r.Count(1) {
-		if QueueID(r.Uvarint()) >= s.known {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(decodeIDList(&r), func(id QueueID) bool { return id >= s.known })
 }
 
 // take puts a message into its queues. r begins with their ids, and also names more of them. If it is uncertain which queue an id means,
@@ -311,17 +306,9 @@ func (s *Salvager) isUncertain(r wire.Reader) bool {
 func (s *Salvager) take(
 	ref engine.Ref, part uint8, size uint32, r wire.Reader, out []Effect, also ...QueueID,
 ) (kept int, _ []Effect) {
-	for range r.Count(1) {
-		also = append(also, QueueID(r.Uvarint()))
-	}
-	var ids []QueueID
-	astray := false
-	for _, id := range also {
-		astray = astray || id >= s.known
-		if id < s.known {
-			ids = append(ids, id)
-		}
-	}
+	named := slices.Concat(also, decodeIDList(&r))
+	ids := slices.DeleteFunc(named, func(id QueueID) bool { return id >= s.known })
+	astray := len(ids) < len(named)
 	var e Envelope
 	e.decode(&r)
 	mustDecode(CmdEnqueue, r.Err())
@@ -396,10 +383,8 @@ func (s *Salvager) Stand(ref engine.Ref, cmd []byte) (kept int, ok bool) {
 	if at < s.M.Now-Instant(time.Hour) || at > s.M.Now+Instant(time.Hour) || timed && first.at <= max(at, s.M.Now) {
 		return 0, false // the time is damaged, or something is due that may come first
 	}
-	var ids []QueueID
-	for range r.Count(1) {
-		id := QueueID(r.Uvarint())
-		ids = append(ids, id)
+	ids := decodeIDList(&r)
+	for _, id := range ids {
 		q := s.M.Queues[id]
 		if q == nil || q.Def.Priorities > 1 || q.dedup().on() || q.Def.Limited() {
 			return 0, false
@@ -426,23 +411,19 @@ func (s *Salvager) Stand(ref engine.Ref, cmd []byte) (kept int, ok bool) {
 // Discard removes the messages for which read returns an error, whatever their state. It reports each to lost, and to free what no queue
 // refers to any more.
 func (s *Salvager) Discard(read func(*Item) error, lost func(queue string, m *Item), free func(engine.Ref)) {
-	var page []Item
 	var out []Effect
 	for _, q := range s.M.Order {
-		for after := FirstPosition(StateReady); after.State <= StateDying; {
-			page, after = q.Look(after, 255, BrowsePage, page[:0])
-			for i := range page {
-				if read(&page[i]) == nil {
-					continue
-				}
-				lost(q.Def.Name, &page[i])
-				s.M.at(q.Def.ID).roster.stop() // a consumer that held the message has room now
-				q.untrack(page[i].Position)
-				out = q.cancel(page[i].Position, out[:0])
-				for j := range out {
-					if out[j].Kind == EffectFree {
-						free(out[j].Ref)
-					}
+		for m := range q.Messages {
+			if read(&m) == nil {
+				continue
+			}
+			lost(q.Def.Name, &m)
+			s.M.at(q.Def.ID).roster.stop() // a consumer that held the message has room now
+			q.untrack(m.Position)
+			out = q.cancel(m.Position, out[:0])
+			for j := range out {
+				if out[j].Kind == EffectFree {
+					free(out[j].Ref)
 				}
 			}
 		}

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"math"
 	"slices"
 	"time"
 )
@@ -42,7 +43,7 @@ func (q *Queue) detach(id ConsumerID, failed bool, out []Effect) []Effect {
 	c.prefetch = 0
 	q.roster.returns(c, giveBack{why: returnsClosed + returnReason(bit(failed))})
 	if q.share == 0 {
-		out = q.takeBack(c, maxInt, out)
+		out = q.takeBack(c, math.MaxInt, out)
 	}
 	return out
 }
@@ -61,7 +62,7 @@ func (q *Queue) recall(r Recall, out []Effect) []Effect {
 	}
 	q.roster.returns(c, giveBack{why: returnsRecalled, from: r.From})
 	if none || q.share == 0 {
-		out = q.takeBack(c, maxInt, out)
+		out = q.takeBack(c, math.MaxInt, out)
 	}
 	return out
 }

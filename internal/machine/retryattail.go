@@ -1,5 +1,7 @@
 package machine
 
+import "cmp"
+
 // A message has a number and a seq. The number, by arrival, names it to the outside and in the ids that the queue remembers. The seq
 // orders it. Both are the same until Backoff.AtTail gives the message a new seq, as if it had just arrived; optional.first then keeps the
 // number. Seqs and numbers come from one row, so the number of a message is never the seq of another.
@@ -13,9 +15,7 @@ func (q *Queue) toTail(e Entry) Entry {
 	}
 	x := q.optionalOf(e)
 	q.forget(e)
-	if x.first == 0 {
-		x.first = e.Seq
-	}
+	x.first = cmp.Or(x.first, e.Seq)
 	e.Seq, e.hasOptional = q.NextSeq, true
 	x.seq = e.Seq
 	q.NextSeq++
@@ -29,10 +29,7 @@ func (q *Queue) number(e Entry) uint64 {
 	if q.tailed == 0 {
 		return e.Seq
 	}
-	if x := q.optionalOf(e); x.first != 0 {
-		return x.first
-	}
-	return e.Seq
+	return cmp.Or(q.optionalOf(e).first, e.Seq)
 }
 
 // renumbered is a message whose seq is not its number.
@@ -40,10 +37,8 @@ type renumbered struct{ number, seq uint64 }
 
 // seqOf returns the seq that a message with a number would have.
 func (q *Queue) seqOf(number uint64) uint64 {
-	if q.tailed > 0 {
-		if r, ok := q.numbers.Get(renumbered{number: number}); ok {
-			return r.seq
-		}
+	if r, ok := q.numbers.Get(renumbered{number: number}); ok {
+		return r.seq
 	}
 	return number
 }
@@ -53,10 +48,9 @@ func (q *Queue) nameAll() {
 	if q.tailed == 0 {
 		return
 	}
-	q.optionals.Ascend(func(x optional) bool {
+	for x := range q.optionals.Ascend {
 		q.names(x)
-		return true
-	})
+	}
 }
 
 // names notes, with the id of a message, the seq that the message has now. A duplicate finds the message by that.

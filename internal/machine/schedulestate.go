@@ -51,13 +51,8 @@ const (
 )
 
 func (c CatchUp) String() string {
-	switch c {
-	case CatchUpSkip:
-		return "skip"
-	case CatchUpOne:
-		return "one"
-	case CatchUpAll:
-		return "all"
+	if c <= CatchUpAll {
+		return [...]string{CatchUpSkip: "skip", CatchUpOne: "one", CatchUpAll: "all"}[c]
 	}
 	return "catch-up " + strconv.Itoa(int(c))
 }
@@ -92,13 +87,7 @@ func (d Schedule) Validate() *engine.InvalidError {
 	case d.CatchUp > CatchUpAll:
 		return engine.Invalid("Schedule.CatchUp", "is %d, which is not a valid catch-up policy", d.CatchUp)
 	}
-	if err := route.ValidateKey("Schedule.Cron", d.Cron); err != nil {
-		return err
-	}
-	if err := route.ValidateKey("Schedule.TimeZone", d.TimeZone); err != nil {
-		return err
-	}
-	return d.validateMessage()
+	return cmp.Or(route.ValidateKey("Schedule.Cron", d.Cron), route.ValidateKey("Schedule.TimeZone", d.TimeZone), d.validateMessage())
 }
 
 func (d Schedule) validateMessage() *engine.InvalidError {
@@ -121,16 +110,12 @@ func (d Schedule) validateMessage() *engine.InvalidError {
 	case m.TTL < NoWait || m.TTL > MaxDelay:
 		return engine.Invalid("Schedule.Message.TTL", "is %v, want 0 to %v, or NoWait", m.TTL, time.Duration(MaxDelay))
 	}
-	if err := route.ValidateKey("Schedule.Message.Exchange", m.Exchange); err != nil {
-		return err
-	}
-	if err := route.ValidateKey("Schedule.Message.RoutingKey", m.RoutingKey); err != nil {
-		return err
-	}
-	if err := route.ValidateKey("Schedule.Message.GroupID", m.GroupID); err != nil {
-		return err
-	}
-	return m.ValidateHeaders("Schedule.")
+	return cmp.Or(
+		route.ValidateKey("Schedule.Message.Exchange", m.Exchange),
+		route.ValidateKey("Schedule.Message.RoutingKey", m.RoutingKey),
+		route.ValidateKey("Schedule.Message.GroupID", m.GroupID),
+		m.ValidateHeaders("Schedule."),
+	)
 }
 
 // WithDefaults returns d with the default in each field that is not set.
@@ -219,7 +204,7 @@ func (e *editor) addSchedule(d Schedule) error {
 		return d.compare(have.Schedule)
 	}
 	if e.scheduleNames.Len() >= e.limits.Schedules {
-		return errtext.Errorf("schedule %q: the limit is %d schedules: %w", d.Name, e.limits.Schedules, engine.ErrTooMany)
+		return route.TooMany(fmt.Sprintf("schedule %q", d.Name), e.limits.Schedules, "schedules")
 	}
 	e.putSchedule(d)
 	return nil
@@ -281,10 +266,9 @@ func (t *Topology) Schedules(yield func(*ScheduleDef) bool) {
 
 func (t *Topology) appendSchedules(dst []byte) []byte {
 	dst = wire.AppendUvarint(dst, uint64(t.scheduleNames.Len()))
-	t.Schedules(func(s *ScheduleDef) bool {
+	for s := range t.Schedules {
 		dst = s.appendTo(wire.AppendUvarint(dst, uint64(s.ID)))
-		return true
-	})
+	}
 	return dst
 }
 
@@ -406,10 +390,10 @@ func (g *schedules) find(id ScheduleID) *ScheduleState {
 func (g *schedules) follow(t *Topology, now Instant, out []Effect) []Effect {
 	known := schedules{all: g.all}
 	g.all = nil
-	t.Schedules(func(s *ScheduleDef) bool {
+	for s := range t.Schedules {
 		if a := known.find(s.ID); a != nil {
 			g.all = append(g.all, a)
-			return true
+			continue
 		}
 		a := &ScheduleState{ScheduleDef: s, Asked: true}
 		a.Since = now + a.Wall(g.offset)
@@ -420,8 +404,7 @@ func (g *schedules) follow(t *Topology, now Instant, out []Effect) []Effect {
 		if a.Asked {
 			out = append(out, a.effect())
 		}
-		return true
-	})
+	}
 	slices.SortFunc(g.all, func(a, b *ScheduleState) int { return cmp.Compare(a.ID, b.ID) })
 	g.look()
 	return out

@@ -644,13 +644,13 @@ func (s *script) show(q *Queue) {
 		}
 		s.say("%s", text)
 	}
-	if q.delayedLen() > 0 {
+	if q.delayed.Len() > 0 {
 		q.delayed.Ascend(func(d delayed) bool {
 			s.say("delayed: %s%s until %s", s.messages[d.Ref], counts(d.Deliveries, 0, d.Failures), s.when(d.at))
 			return true
 		})
 	}
-	if q.dyingLen() > 0 {
+	if q.dying.Len() > 0 {
 		q.dying.Ascend(func(d dying) bool {
 			s.say("dying: %s", s.death(s.messages[d.Ref], d.reason, d.note, d.at, q.Def.Name))
 			return true

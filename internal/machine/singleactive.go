@@ -2,6 +2,7 @@ package machine
 
 import (
 	"math"
+	"slices"
 
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/wire"
@@ -80,12 +81,7 @@ func (q *Queue) retire(c *consumer) {
 
 // onlyActiveHolds reports whether no consumer on standby holds a message.
 func (q *Queue) onlyActiveHolds() bool {
-	for _, c := range q.roster.all {
-		if c.standby && c.outstanding > 0 {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(q.roster.all, func(c *consumer) bool { return c.standby && c.outstanding > 0 })
 }
 
 func (q *Queue) checkSingleActive() {
@@ -114,12 +110,7 @@ func (q *Queue) appendSingleActive(dst []byte) []byte {
 	if !q.Def.SingleActiveConsumer {
 		return dst
 	}
-	place := 0
-	for i, c := range q.roster.all {
-		if c == q.singleActive.active {
-			place = i + 1
-		}
-	}
+	place := slices.Index(q.roster.all, q.singleActive.active) + 1
 	return wire.AppendUvarint(wire.AppendUvarint(dst, uint64(q.singleActive.count)), uint64(place))
 }
 

@@ -40,7 +40,7 @@ func everyAccount(t testing.TB) *single {
 	}
 	q := s.q
 	require.Positive(t, q.ready.n)
-	require.Equal(t, []int{3, 2}, []int{q.delayedLen(), q.dyingLen()})
+	require.Equal(t, []int{3, 2}, []int{q.delayed.Len(), q.dying.Len()})
 	require.Equal(t, 1, q.ledger.extended.Len())
 	require.GreaterOrEqual(t, len(q.ledger.free), 2)
 	s.m.Check()

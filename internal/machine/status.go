@@ -121,8 +121,6 @@ type outcome struct {
 
 func (o *outcome) size() int64 { return int64(OutcomeBytes + len(o.text) + len(o.where)) }
 
-func byKeyAndSeq(a, b keyed) bool { return byKey(a, b) || a.key == b.key && a.seq < b.seq }
-
 func newPresent() present { return present{newTrackedKeys(), newTracked()} }
 
 // newStatuses returns nil if d is the zero value.
@@ -228,11 +226,16 @@ func decodeWhere(r *wire.Reader) (ids []QueueID) {
 	if r.Len() == 0 {
 		return nil
 	}
+	if ids = decodeIDList(r); len(ids) == 0 {
+		r.Fail()
+	}
+	return ids
+}
+
+// decodeIDList reads what AppendTargets wrote.
+func decodeIDList(r *wire.Reader) (ids []QueueID) {
 	for range r.Count(1) {
 		ids = append(ids, QueueID(r.Uvarint()))
-	}
-	if len(ids) == 0 {
-		r.Fail()
 	}
 	return ids
 }
@@ -269,23 +272,18 @@ func (q *Queue) forgetOutcomes(most int) (n int) {
 	return n
 }
 
-// outcomesDue returns at, or the time at which forgetOutcomes should be called if that is earlier; 0: never. It is late on purpose, as
-// idIndex.due is.
-func (q *Queue) outcomesDue(at Instant) Instant {
+// outcomesDue returns when forgetOutcomes should be called; 0: never. It is late on purpose, as idIndex.due is.
+func (q *Queue) outcomesDue() Instant {
 	o, ok := q.status.outcomes.Min()
 	if !ok {
-		return at
+		return 0
 	}
-	window := q.statusMemory().Window
-	due := o.at + Instant(window+max(window/16, time.Second))
 	if q.status.bytes > q.statusMemory().MaxBytes {
 		newest, _ := q.status.outcomes.Max()
-		due = newest.at // a time that has passed, and is the same after a restart
+		return newest.at // a time that has passed, and is the same after a restart
 	}
-	if at == 0 || due < at {
-		return due
-	}
-	return at
+	window := q.statusMemory().Window
+	return o.at + Instant(window+max(window/16, time.Second))
 }
 
 // armOutcomes is arm for a command that lets a message leave q and does not touch q afterwards.
@@ -374,12 +372,8 @@ func (r *readySet) before(level uint8, seq uint64) int {
 		return walked < ExactPlaces
 	}
 	l := &r.lines[level]
-	if l.returned != nil {
-		l.returned.Ascend(count)
-	}
-	if r.grouped != nil {
-		r.grouped.AscendGreaterOrEqual(Entry{Level: level}, count)
-	}
+	l.returned.Ascend(count)
+	r.grouped.AscendGreaterOrEqual(Entry{Level: level}, count)
 	n := walked + l.before(seq)
 	for above := int(level) + 1; above < len(r.lines); above++ {
 		n += r.at(above)
@@ -483,19 +477,17 @@ func (q *Queue) checkStatus(updated bool) {
 	}
 	invariant.Check(updated || q.KnowsAll(), "statuses 1: %d of %d messages", s.messages.Len(), q.Size())
 	invariant.Check(s.keys.Len() == s.messages.Len() && s.outcomeKeys.Len() == s.outcomes.Len(), "statuses 2: the trees differ in length")
-	s.messages.Ascend(func(t tracked) bool {
+	for t := range s.messages.Ascend {
 		_, _, there := q.Locate(Position{Seq: t.number})
 		invariant.Check(there, "statuses 1: message %d is gone", t.number)
 		invariant.Check(s.keys.Has(keyed{t.key, t.number}), "statuses 2: message %d is not found by its id", t.number)
-		return true
-	})
+	}
 	bytes, before := int64(0), Instant(0)
-	s.outcomes.Ascend(func(o outcome) bool {
+	for o := range s.outcomes.Ascend {
 		k, _ := s.outcomeKeys.Get(keyed{key: o.key})
 		invariant.Check(k.seq == o.number && o.valid(), "statuses 2: outcome %+v, and %d by its id", o, k.seq)
 		invariant.Check(o.at >= before, "statuses 3: an outcome at %d behind one at %d", o.at, before)
 		bytes, before = bytes+o.size(), o.at
-		return true
-	})
+	}
 	invariant.Check(bytes == s.bytes && (updated || bytes <= q.Def.Status.MaxBytes), "statuses 4: %d bytes, counted %d", bytes, s.bytes)
 }

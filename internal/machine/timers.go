@@ -6,7 +6,13 @@ type timer struct {
 	queue QueueID
 }
 
-func byTimer(a, b timer) bool { return a.at < b.at || a.at == b.at && a.queue < b.queue }
+// earlier returns the earlier of two times, of which 0 stands for never.
+func earlier(a, b Instant) Instant {
+	if a == 0 || b != 0 && b < a {
+		return b
+	}
+	return a
+}
 
 // arm sets the timer of q to when something becomes due there. A timer that is too early stays: to move it with every ack would cost more
 // than the one tick that it may waste.
@@ -25,13 +31,8 @@ func (m *Machine) arm(q *Queue) {
 
 // wake orders the next tick, if its time has changed.
 func (m *Machine) wake(out []Effect) []Effect {
-	at := Instant(0)
-	if first, ok := m.timers.Min(); ok {
-		at = first.at
-	}
-	if next := m.schedules.next; next != 0 && (at == 0 || next < at) {
-		at = next
-	}
+	first, _ := m.timers.Min()
+	at := earlier(first.at, m.schedules.next)
 	if len(m.remnants) > 0 && (at == 0 || m.remnants[0].since < at) {
 		at = m.remnants[0].since
 	}
@@ -42,6 +43,11 @@ func (m *Machine) wake(out []Effect) []Effect {
 	return append(out, Effect{Kind: EffectWake, At: at})
 }
 
+// dueTimers yields the timers that have come, from the earliest.
+func (m *Machine) dueTimers(yield func(timer) bool) {
+	m.timers.Ascend(func(t timer) bool { return t.at <= m.Now && yield(t) })
+}
+
 // tick looks at every queue whose timer has come.
 func (m *Machine) tick(out []Effect) []Effect {
 	if m.woken <= m.Now {
@@ -49,13 +55,9 @@ func (m *Machine) tick(out []Effect) []Effect {
 	}
 	out = m.endLeases(m.sweep(out))
 	var due []timer
-	m.timers.Ascend(func(t timer) bool {
-		if t.at <= m.Now {
-			due = append(due, t)
-			return true
-		}
-		return false
-	})
+	for t := range m.dueTimers {
+		due = append(due, t)
+	}
 	if m.pace.step > 0 {
 		m.pace.inTurn(due)
 		m.pace.left = m.pace.step
@@ -109,16 +111,16 @@ func (q *Queue) due() Instant {
 	if s := q.ledger.nextDeadline(); s != noSlot {
 		at = q.ledger.slots[s].deadline
 	}
-	if q.delayed != nil && q.delayed.Len() > 0 {
-		if d, _ := q.delayed.Min(); at == 0 || d.at < at {
-			at = d.at
-		}
+	if q.delayed.Len() > 0 {
+		d, _ := q.delayed.Min()
+		at = earlier(at, d.at)
 	}
-	if x, _, ok := q.nextExpiry(); ok && (at == 0 || x.at < at) {
-		at = x.at
+	if x, _, ok := q.nextExpiry(); ok {
+		at = earlier(at, x.at)
 	}
-	if opens := q.refills(); opens != 0 && (at == 0 || opens < at) {
-		at = opens
+	if q.holds != nil {
+		h, _ := q.holds.byEnd.Min()
+		at = earlier(at, h.deadline)
 	}
-	return q.lifetimeDue(q.idsDue(q.holdsDue(at)))
+	return earlier(q.idsDue(earlier(at, q.refills())), q.lifetimeEnd())
 }

@@ -474,11 +474,10 @@ func (t *Topology) AppendTo(dst []byte) []byte {
 	dst = wire.AppendUvarint(dst, uint64(t.nextID))
 	dst = t.AppendExchanges(dst)
 	dst = wire.AppendUvarint(dst, uint64(t.queueNames.Len()))
-	t.Queues(func(q QueueDef) bool {
+	for q := range t.Queues {
 		dst = wire.AppendUvarint(dst, uint64(q.ID))
 		dst = t.appendOwner(t.appendRevision(q.Settings.appendTo(dst), q.ID), q)
-		return true
-	})
+	}
 	return t.appendSchedules(t.AppendBindings(dst))
 }
 
@@ -590,10 +589,9 @@ func (t *Topology) durable() *Topology {
 		return t
 	}
 	change := t.edit()
-	t.transients.Ascend(func(n numbered) bool {
+	for n := range t.transients.Ascend {
 		change.removeQueue(n.def.Name)
-		return true
-	})
+	}
 	return change.done()
 }
 

@@ -144,9 +144,7 @@ func (l *ledger) append(s SlotID) {
 
 // file puts the delivery in s into the tree, with a deadline.
 func (l *ledger) file(s SlotID, deadline Instant) {
-	if l.extended == nil {
-		l.extended = newExtended()
-	}
+	makeTree(&l.extended, newExtended)
 	ln := l.slots[s]
 	ln.deadline, ln.extended = deadline, true
 	ln.older, ln.newer = noSlot, noSlot
@@ -222,7 +220,7 @@ func (l *ledger) end(s SlotID) Entry {
 // nextDeadline returns the slot of the delivery with the earliest deadline, or noSlot.
 func (l *ledger) nextDeadline() SlotID {
 	first := l.oldest
-	if l.extended != nil && l.extended.Len() > 0 {
+	if l.extended.Len() > 0 {
 		if x, _ := l.extended.Min(); first == noSlot || x.deadline < l.slots[first].deadline {
 			return x.slot
 		}
