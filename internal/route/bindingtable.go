@@ -97,14 +97,13 @@ func (t *Table) Bindings(yield func(Binding) bool) {
 }
 
 func (t *Table) eachBinding(yield func(*binding) bool) {
-	t.exchanges.Ascend(func(ex named[*exchange]) bool {
-		on := true
-		ex.value.bindings.Ascend(func(b *binding) bool {
-			on = yield(b)
-			return on
-		})
-		return on
-	})
+	for ex := range t.exchanges.Ascend {
+		for b := range ex.value.bindings.Ascend {
+			if !yield(b) {
+				return
+			}
+		}
+	}
 }
 
 // Size returns how many exchanges were declared, how many bindings there are, and how many bytes these take, encoded as by
@@ -178,8 +177,7 @@ func (t *Table) MissesBinding(d Binding) error {
 	if err := d.validateFor(ex.Kind); err != nil {
 		return err
 	}
-	b := newBinding(d, ex.Kind, 0)
-	if !ex.bindings.Has(b) {
+	if !t.HasBinding(d) {
 		return errtext.Errorf("%s: %w", d.Title(), engine.ErrNotFound)
 	}
 	return nil
@@ -242,7 +240,7 @@ func (e *Editor) UpdateExchange(d Exchange) (before Exchange, err error) {
 
 // AddQueue adds a queue, or gives the name of one to another incarnation.
 func (e *Editor) AddQueue(name string, id QueueID) {
-	if have, _ := e.queues.Get(named[QueueID]{name: name}); have.value != id {
+	if e.Target(name) != id {
 		e.write().queues.ReplaceOrInsert(named[QueueID]{name, id})
 	}
 }
@@ -259,11 +257,9 @@ func (e *Editor) AddBinding(d Binding, most int) error {
 	}
 	var id QueueID
 	if d.Queue != "" {
-		q, ok := e.queues.Get(named[QueueID]{name: d.Queue})
-		if !ok {
+		if id = e.Target(d.Queue); id == 0 {
 			return errtext.Errorf("queue %q: %w", d.Queue, engine.ErrNotFound)
 		}
-		id = q.value
 	} else if !e.HasExchange(d.Destination) {
 		return noExchange(d.Destination)
 	}
@@ -299,11 +295,10 @@ func (e *Editor) RemoveExchange(name string) {
 	t := e.write()
 	e.removeInbound(&binding{Binding: Binding{Destination: name, Weight: -1}})
 	// Its bindings to itself are gone, from inbound and perhaps from a copy of ex.
-	ex.bindings.Ascend(func(b *binding) bool {
+	for b := range ex.bindings.Ascend {
 		e.Each()
 		t.dropInbound(b)
-		return true
-	})
+	}
 	t.exchanges.Delete(named[*exchange]{name: name})
 }
 
@@ -352,20 +347,18 @@ func (e *Editor) removeInbound(first *binding) {
 // AppendExchanges appends the number of exchanges, and each as Exchange.AppendTo does, in the order of their names.
 func (t *Table) AppendExchanges(dst []byte) []byte {
 	dst = wire.AppendUvarint(dst, uint64(t.exchanges.Len()-1))
-	t.Exchanges(func(d Exchange) bool {
+	for d := range t.Exchanges {
 		dst = d.AppendTo(dst)
-		return true
-	})
+	}
 	return dst
 }
 
 // AppendBindings appends the number of bindings, and each as Binding.AppendTo does, in the order of Bindings.
 func (t *Table) AppendBindings(dst []byte) []byte {
 	dst = wire.AppendUvarint(dst, uint64(t.inbound.Len()))
-	t.eachBinding(func(b *binding) bool {
+	for b := range t.eachBinding {
 		dst = appendBinding(dst, &b.Binding, b.identity)
-		return true
-	})
+	}
 	return dst
 }
 
@@ -433,12 +426,7 @@ func (b *binding) size() int64 {
 	return int64(len(appendBinding(nil, &b.Binding, "")) - 1 + wire.UvarintLen(uint64(len(b.identity))) + len(b.identity))
 }
 
-func (b *binding) targetName() string {
-	if b.Queue != "" {
-		return b.Queue
-	}
-	return b.Destination
-}
+func (b *binding) targetName() string { return cmp.Or(b.Queue, b.Destination) }
 
 func (b *binding) sameTarget(o *binding) bool {
 	return b.Queue == o.Queue && b.Destination == o.Destination
@@ -446,29 +434,17 @@ func (b *binding) sameTarget(o *binding) bool {
 
 // compareTarget orders by target: exchanges before queues, then by name.
 func (b *binding) compareTarget(o *binding) int {
-	if c := strings.Compare(b.Queue, o.Queue); c != 0 {
-		return c
-	}
-	return strings.Compare(b.Destination, o.Destination)
+	return cmp.Or(strings.Compare(b.Queue, o.Queue), strings.Compare(b.Destination, o.Destination))
 }
 
 // compareRest orders bindings of one exchange to one target.
 func (b *binding) compareRest(o *binding) int {
-	if c := strings.Compare(b.Key, o.Key); c != 0 {
-		return c
-	}
-	if c := strings.Compare(b.identity, o.identity); c != 0 {
-		return c
-	}
-	return cmp.Compare(b.Weight, o.Weight)
+	return cmp.Or(strings.Compare(b.Key, o.Key), strings.Compare(b.identity, o.identity), cmp.Compare(b.Weight, o.Weight))
 }
 
 // compareBinding is the order of the bindings of one exchange, and of Table.Bindings.
 func compareBinding(a, b *binding) int {
-	if c := strings.Compare(a.Exchange, b.Exchange); c != 0 {
-		return c
-	}
-	if c := a.compareTarget(b); c != 0 {
+	if c := cmp.Or(strings.Compare(a.Exchange, b.Exchange), a.compareTarget(b)); c != 0 {
 		return c
 	}
 	return a.compareRest(b)
@@ -476,21 +452,8 @@ func compareBinding(a, b *binding) int {
 
 // compareInbound is the order of Table.inbound.
 func compareInbound(a, b *binding) int {
-	if c := a.compareTarget(b); c != 0 {
-		return c
-	}
-	if c := strings.Compare(a.Exchange, b.Exchange); c != 0 {
+	if c := cmp.Or(a.compareTarget(b), strings.Compare(a.Exchange, b.Exchange)); c != 0 {
 		return c
 	}
 	return a.compareRest(b)
-}
-
-func compareBool(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case b:
-		return -1
-	}
-	return 1
 }

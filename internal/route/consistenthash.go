@@ -27,11 +27,9 @@ type hashTarget struct {
 	drains int     // bindings with a negative weight: with one, the target gets no keys
 }
 
+// compareHashTarget orders by name, and a queue before an exchange of its name.
 func compareHashTarget(a, b hashTarget) int {
-	if c := cmp.Compare(a.name, b.name); c != 0 {
-		return c
-	}
-	return compareBool(a.queue == 0, b.queue == 0)
+	return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(min(b.queue, 1), min(a.queue, 1)))
 }
 
 // hashTargets are the targets of one exchange, by name. They never change; they are replaced.
@@ -40,10 +38,8 @@ type hashTargets struct{ sortedList[hashTarget] }
 // change returns the targets after n more bindings like b, which is 1, or -1 if b is gone. A target without bindings is gone too.
 func (ts hashTargets) change(b *binding, n int) hashTargets {
 	t := hashTarget{name: b.targetName(), queue: b.queue, point: hashPoint(b.targetName(), b.queue != 0)}
-	if len(ts.sortedList) > 0 {
-		if c, i, found := ts.find(t, compareHashTarget); found {
-			t = ts.sortedList[c][i]
-		}
+	if c, i, found := ts.find(t, compareHashTarget); found {
+		t = ts.sortedList[c][i]
 	}
 	if b.Weight < 0 {
 		t.drains += n

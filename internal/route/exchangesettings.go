@@ -21,17 +21,9 @@ const (
 )
 
 func (k ExchangeKind) String() string {
-	switch k {
-	case Direct:
-		return "direct"
-	case Fanout:
-		return "fanout"
-	case Topic:
-		return "topic"
-	case HeadersMatch:
-		return "headers"
-	case ConsistentHash:
-		return "consistent-hash"
+	names := [...]string{Direct: "direct", Fanout: "fanout", Topic: "topic", HeadersMatch: "headers", ConsistentHash: "consistent-hash"}
+	if int(k) < len(names) {
+		return names[k]
 	}
 	return "kind " + strconv.Itoa(int(k))
 }
@@ -62,10 +54,7 @@ func (d Exchange) Validate() *engine.InvalidError {
 	if d.Kind > ConsistentHash {
 		return engine.Invalid("Exchange.Kind", "is %d, which is not a valid exchange kind", d.Kind)
 	}
-	if d.Alternate != "" {
-		return ValidateName("Exchange.Alternate", d.Alternate)
-	}
-	return nil
+	return ValidateKey("Exchange.Alternate", d.Alternate)
 }
 
 // Validate checks everything that does not depend on what else is declared. What depends on the kind of the exchange is checked when the
@@ -88,13 +77,7 @@ func (d Binding) Validate() *engine.InvalidError {
 	} else {
 		err = ValidateExchangeName("Binding.Destination", d.Destination)
 	}
-	if err != nil {
-		return err
-	}
-	if err := ValidateKey("Binding.Key", d.Key); err != nil {
-		return err
-	}
-	return validateCriteria("Binding.Headers", d.Headers)
+	return cmp.Or(err, ValidateKey("Binding.Key", d.Key), validateCriteria("Binding.Headers", d.Headers))
 }
 
 // validateFor checks the fields that have a meaning only for some kinds of exchange. A field without a meaning is refused rather than
@@ -112,12 +95,7 @@ func (d Binding) validateFor(kind ExchangeKind) *engine.InvalidError {
 // WithDefaults returns d with its defaults for a kind of exchange. Two declarations of the same binding are equal then.
 func (d Binding) WithDefaults(kind ExchangeKind) Binding {
 	if kind == ConsistentHash {
-		switch {
-		case d.Weight == 0:
-			d.Weight = 1
-		case d.Weight < 0:
-			d.Weight = -1
-		}
+		d.Weight = max(cmp.Or(d.Weight, 1), -1)
 	}
 	return d
 }

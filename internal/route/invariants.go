@@ -11,11 +11,11 @@ import (
 // Check panics if an invariant of the table does not hold. It walks over all bindings.
 func (t *Table) Check() {
 	count, bytes := 0, int64(0)
-	t.exchanges.Ascend(func(e named[*exchange]) bool {
+	for e := range t.exchanges.Ascend {
 		ex := e.value
 		invariant.Check(e.name == ex.Name, "exchange %q is known as %q", ex.Name, e.name)
 		rebuilt := newExchange(ex.Exchange)
-		ex.bindings.Ascend(func(b *binding) bool {
+		for b := range ex.bindings.Ascend {
 			count++
 			bytes += b.size()
 			invariant.Check(b.Exchange == ex.Name && t.inbound.Has(b), "binding %+v of exchange %q is not inbound", b.Binding, ex.Name)
@@ -26,14 +26,12 @@ func (t *Table) Check() {
 				invariant.Check(b.queue == 0 && t.HasExchange(b.Destination), "binding %+v leads to no exchange", b.Binding)
 			}
 			rebuilt.add(b)
-			return true
-		})
+		}
 		invariant.Check(rebuilt.matchers() == ex.matchers(), "exchange %q matches by something else than its bindings", ex.Name)
 		if ex.Kind == HeadersMatch {
 			ex.checkHeaders()
 		}
-		return true
-	})
+	}
 	invariant.Check(count == t.inbound.Len(), "%d bindings, and %d inbound", count, t.inbound.Len())
 	invariant.Check(bytes == t.bytes, "bindings of %d bytes, and %d counted", bytes, t.bytes)
 }
@@ -42,14 +40,10 @@ func (t *Table) Check() {
 // asks for all depends on the bindings that were there before.
 func (ex *exchange) checkHeaders() {
 	has := func(pair uint64, b *binding) bool {
-		l := ex.headers.under(pair)
-		if len(l) == 0 {
-			return false
-		}
-		_, _, found := l.find(b, compareBinding)
+		_, _, found := ex.headers.under(pair).find(b, compareBinding)
 		return found
 	}
-	ex.bindings.Ascend(func(b *binding) bool {
+	for b := range ex.bindings.Ascend {
 		c, places := &b.criteria, 0
 		for i := range c.list {
 			if has(c.list[i].pair, b) {
@@ -62,9 +56,8 @@ func (ex *exchange) checkHeaders() {
 		}
 		invariant.Check(places == want, "%s is listed under %d of its pairs, want %d", b.Title(), places, want)
 		invariant.Check(has(noPair, b) == (len(c.list) == 0 && !c.any), "%s is listed for every message, or not", b.Title())
-		return true
-	})
-	ex.headers.Ascend(func(l listed) bool {
+	}
+	for l := range ex.headers.Ascend {
 		invariant.Check(len(l.bindings) > 0, "a pair without bindings")
 		for _, chunk := range l.bindings {
 			for _, b := range chunk {
@@ -73,8 +66,7 @@ func (ex *exchange) checkHeaders() {
 				invariant.Check(have == b && known, "%s is listed, and gone or without that pair", b.Title())
 			}
 		}
-		return true
-	})
+	}
 }
 
 // matchers returns as text what ex matches by.
@@ -87,10 +79,9 @@ func (ex *exchange) matchers() string {
 		return fmt.Sprint(ts.queues, ts.exchanges)
 	}
 	if ex.direct != nil {
-		ex.direct.Ascend(func(e named[*targets]) bool {
+		for e := range ex.direct.Ascend {
 			fmt.Fprintln(&s, "direct", e.name, set(e.value))
-			return true
-		})
+		}
 	}
 	fmt.Fprintln(&s, "fanout", set(ex.fanout), "hash", slices.Concat(ex.hash.sortedList...))
 	var walk func(n *topicNode, path string)
@@ -103,10 +94,9 @@ func (ex *exchange) matchers() string {
 		walk(n.hash, path+"/#")
 		edges := n.words.few
 		if n.words.many != nil {
-			n.words.many.Ascend(func(e wordEdge) bool {
+			for e := range n.words.many.Ascend {
 				edges = append(edges, e)
-				return true
-			})
+			}
 		}
 		for _, e := range edges {
 			walk(e.node, path+"/"+e.word)

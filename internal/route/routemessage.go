@@ -82,8 +82,7 @@ func withElement[E cmp.Ordered](sorted []E, e E) []E {
 	if found {
 		return sorted
 	}
-	out := make([]E, 0, len(sorted)+1)
-	return append(append(append(out, sorted[:i]...), e), sorted[i:]...)
+	return inserted(sorted, i, e)
 }
 
 func withoutElement[E cmp.Ordered](sorted []E, e E) []E {

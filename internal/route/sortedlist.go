@@ -9,11 +9,11 @@ const chunkItems = 256
 // of chunks. (A tree would do, but its iterator takes a function, which would move the walk of a message to the heap.)
 type sortedList[T any] [][]T
 
-// find returns the chunk that holds x, or to which it belongs, and the place of x in it. The list must not be empty.
+// find returns the chunk that holds x, or to which it belongs, and the place of x in it.
 func (l sortedList[T]) find(x T, compare func(a, b T) int) (chunk, place int, found bool) {
 	chunk, found = slices.BinarySearchFunc(l, x, func(c []T, x T) int { return compare(c[0], x) })
-	if found {
-		return chunk, 0, true
+	if found || len(l) == 0 {
+		return chunk, 0, found
 	}
 	chunk = max(chunk-1, 0)
 	place, found = slices.BinarySearchFunc(l[chunk], x, compare)
@@ -46,9 +46,6 @@ func (l sortedList[T]) with(x T, compare func(a, b T) int) sortedList[T] {
 
 // without returns the list without the equal of x. False: there was none.
 func (l sortedList[T]) without(x T, compare func(a, b T) int) (sortedList[T], bool) {
-	if len(l) == 0 {
-		return l, false
-	}
 	c, i, found := l.find(x, compare)
 	if !found {
 		return l, false

@@ -143,9 +143,7 @@ func (e wordEdges) set(word string, node *topicNode) wordEdges {
 		few[i].node = node
 		return wordEdges{few: few}
 	case len(e.few) < maxFewEdges:
-		few := make([]wordEdge, 0, len(e.few)+1)
-		few = append(append(append(few, e.few[:i]...), wordEdge{word, node}), e.few[i:]...)
-		return wordEdges{few: few}
+		return wordEdges{few: inserted(e.few, i, wordEdge{word, node})}
 	}
 	tree := btree.NewG(wordTreeDegree, lessWordEdge)
 	for _, edge := range e.few {
