@@ -83,10 +83,7 @@ func (p *Pinned) Backup(state io.WriterTo, out io.Writer) error {
 		return p.log.corrupt(p.base.segment, int64(p.base.offset), "all segments of the backup", "a missing segment")
 	}
 	a := &archive{tar: tar.NewWriter(out)}
-	text := func(s string) func(io.Writer) error {
-		return func(w io.Writer) error { _, err := io.WriteString(w, s); return err }
-	}
-	if err := a.add(backupName, int64(len(backupText)), text(backupText)); err != nil {
+	if err := a.add(backupName, int64(len(backupText)), writing([]byte(backupText))); err != nil {
 		return err
 	}
 	var content []byte
@@ -119,8 +116,7 @@ func (p *Pinned) Backup(state io.WriterTo, out io.Writer) error {
 			h.size = size
 			putSegmentHeader(content, h)
 		}
-		err = a.add(name, size, func(w io.Writer) error { _, err := w.Write(content); return err })
-		if err != nil {
+		if err := a.add(name, size, writing(content)); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
 	}
@@ -134,15 +130,21 @@ func (p *Pinned) Backup(state io.WriterTo, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	format := fmt.Sprintf("%s%d\n", formatPrefix, formatVersion)
-	if err := a.add(formatName, int64(len(format)), text(format)); err != nil {
+	if err := a.add(formatName, int64(len(formatText)), writing([]byte(formatText))); err != nil {
 		return err
 	}
-	sums := a.sums.String()
-	if err := a.add(sumsName, int64(len(sums)), text(sums)); err != nil {
+	if err := a.add(sumsName, int64(a.sums.Len()), writing(a.sums.Bytes())); err != nil {
 		return err
 	}
 	return a.tar.Close()
+}
+
+// writing returns a function that writes b.
+func writing(b []byte) func(io.Writer) error {
+	return func(w io.Writer) error {
+		_, err := w.Write(b)
+		return err
+	}
 }
 
 // verify checks b, the content of a segment, and returns the first damage that matters to a log restored from it.
@@ -356,8 +358,8 @@ func (r *restoring) run(from io.Reader) error {
 	if err != nil {
 		return err
 	}
-	if want := fmt.Sprintf("%s%d\n", formatPrefix, formatVersion); string(format) != want {
-		return fmt.Errorf("%w: the backup contains a log of format %q, this release reads %q", ErrForeign, format, want)
+	if string(format) != formatText {
+		return fmt.Errorf("%w: the backup contains a log of format %q, this release reads %q", ErrForeign, format, formatText)
 	}
 	sum := sha256.Sum256(format)
 	r.sum(sum[:], formatName)
@@ -373,7 +375,7 @@ func (r *restoring) run(from io.Reader) error {
 		return err
 	}
 	temp := formatName + tempSuffix
-	if err := r.write(temp, func(w io.Writer) error { _, err := w.Write(format); return err }); err != nil {
+	if err := r.write(temp, writing(format)); err != nil {
 		return err
 	}
 	if err := r.fs.Rename(r.path(temp), r.path(formatName)); err != nil {
@@ -416,13 +418,7 @@ func (r *restoring) write(name string, fn func(io.Writer) error) error {
 		return err
 	}
 	r.made = append(r.made, name)
-	if err = fn(&fileWriter{file: f}); err == nil {
-		err = f.Sync()
-	}
-	if e := f.Close(); err == nil {
-		err = e
-	}
-	return err
+	return fillAndClose(f, func(f File) error { return fn(io.NewOffsetWriter(f, 0)) })
 }
 
 // clear removes the created files, FORMAT first and RESTORING last. If some cannot be removed, dir is still not a log.
@@ -431,18 +427,6 @@ func (r *restoring) clear() {
 		_ = r.fs.Remove(r.path(r.made[len(r.made)-1-i]))
 	}
 	_ = r.fs.SyncDir(r.dir)
-}
-
-// fileWriter writes a file from the start.
-type fileWriter struct {
-	file   File
-	offset int64
-}
-
-func (w *fileWriter) Write(b []byte) (int, error) {
-	n, err := w.file.WriteAt(b, w.offset)
-	w.offset += int64(n)
-	return n, err
 }
 
 // readDamage turns read errors of an archive into BackupErrors.

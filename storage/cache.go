@@ -86,12 +86,7 @@ func (l *Log) newChunkLocked(size int) *chunk {
 		}
 		gone++
 	}
-	if gone > 0 {
-		n := copy(r.chunks, r.chunks[gone:])
-		clear(r.chunks[n:])
-		r.chunks = r.chunks[:n]
-		r.starts = r.starts[:copy(r.starts, r.starts[gone:])]
-	}
+	r.chunks, r.starts = slices.Delete(r.chunks, 0, gone), slices.Delete(r.starts, 0, gone)
 
 	c := &chunk{}
 	if need := size + headerBytes + endBytes; need > l.memory {

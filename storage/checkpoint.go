@@ -121,13 +121,7 @@ func (l *Log) WriteCheckpoint(m Mark, w io.WriterTo) error {
 	// 2. Write and sync the file before it gets its name. In the other order a power cut after the rename could leave a
 	// name without content.
 	name := l.checkpointName(m.base.next - 1)
-	temp := name + tempSuffix
-	err := l.writeFile(temp, func(f File) error { return l.writeCheckpoint(f, m, w) })
-	if err == nil {
-		err = l.fs.Rename(temp, name)
-	}
-	if err != nil {
-		_ = l.fs.Remove(temp)
+	if err := l.replaceFile(name, func(f File) error { return l.writeCheckpoint(f, m, w) }); err != nil {
 		return fmt.Errorf("write checkpoint: %w", asFull(err))
 	}
 	if err := l.fs.SyncDir(l.dir); noDescriptor(err) {
@@ -366,11 +360,14 @@ func (r *blockReader) next() error {
 	if r.block == nil {
 		r.block = make([]byte, maxBlock)
 	}
-	b := r.block[:blockHeader]
-	if n, err := r.file.ReadAt(b, r.offset); n < len(b) {
-		if err == nil || errors.Is(err, io.EOF) {
-			return bad("the end of the file")
+	read := func(b []byte) error {
+		if n, err := r.file.ReadAt(b, r.offset); n < len(b) {
+			return cmpErr(err, bad("the end of the file"))
 		}
+		return nil
+	}
+	b := r.block[:blockHeader]
+	if err := read(b); err != nil {
 		return err
 	}
 	n := binary.LittleEndian.Uint32(b)
@@ -378,10 +375,7 @@ func (r *blockReader) next() error {
 		return bad(fmt.Sprintf("a block of %d bytes", n))
 	}
 	b = r.block[:blockHeader+n]
-	if k, err := r.file.ReadAt(b, r.offset); k < len(b) {
-		if err == nil || errors.Is(err, io.EOF) {
-			return bad("the end of the file")
-		}
+	if err := read(b); err != nil {
 		return err
 	}
 	sum := blockSum(r.crc, b)

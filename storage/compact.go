@@ -55,12 +55,7 @@ func (l *Log) compact() {
 }
 
 // wakeCompactor makes the compactor look for work. It never blocks.
-func (l *Log) wakeCompactor() {
-	select {
-	case l.thin <- struct{}{}:
-	default:
-	}
-}
+func (l *Log) wakeCompactor() { wake(l.thin) }
 
 // usage sums up the segments that have records, without the one that is written to.
 type usage struct {
@@ -226,11 +221,7 @@ func (l *Log) survivors(s *segment) (list []moved) {
 		}
 	}
 	for _, home := range s.copies {
-		r := l.rollOfLocked(home.segment())
-		if r == nil {
-			continue
-		}
-		if i, found := r.find(home.offset()); found && r.refs[i] > 0 && r.place(home, i).segment() == s.number {
+		if r, i := l.findKeptLocked(home); r != nil && r.place(home, i).segment() == s.number {
 			list = append(list, moved{home: home, at: r.place(home, i)})
 		}
 	}
@@ -329,12 +320,8 @@ func (l *Log) applyMoves(payload []byte) error {
 	for ; len(payload) >= moveBytes; payload = payload[moveBytes:] {
 		home := Position(binary.LittleEndian.Uint64(payload))
 		to := Position(binary.LittleEndian.Uint64(payload[8:]))
-		r := l.rollOfLocked(home.segment())
-		if r == nil {
-			continue
-		}
-		i, found := r.find(home.offset())
-		if !found || r.refs[i] == 0 || r.place(home, i) == to {
+		r, i := l.findKeptLocked(home)
+		if r == nil || r.place(home, i) == to {
 			continue
 		}
 		old, now := l.segment(r.place(home, i).segment()), l.segment(to.segment())

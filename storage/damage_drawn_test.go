@@ -3,8 +3,10 @@ package storage
 import (
 	"flag"
 	"fmt"
+	"maps"
 	"math/rand"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -290,7 +292,7 @@ func TestDamageDrawn(t *testing.T) {
 		}
 	}
 	each := ""
-	for _, kind := range sortedKeys(counts) {
+	for _, kind := range slices.Sorted(maps.Keys(counts)) {
 		each += fmt.Sprintf(", %s %d/%d", kind, counts[kind].noticed, counts[kind].opens)
 	}
 	if *damageOpens >= 10*damageEach {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
 	"math/rand"
 	"runtime"
 	"slices"
@@ -143,7 +144,7 @@ func TestEveryCallFails(t *testing.T) {
 		}
 	}
 	each := ""
-	for _, op := range sortedKeys(counts.ops) {
+	for _, op := range slices.Sorted(maps.Keys(counts.ops)) {
 		each += fmt.Sprintf(", %s %d", op, counts.ops[op])
 	}
 	for _, op := range []string{ // no kind of call is left out

@@ -68,12 +68,7 @@ func (f *FaultFS) check(op, name string) error {
 }
 
 // Mkdir implements FS.
-func (f *FaultFS) Mkdir(dir string) error {
-	if err := f.check("mkdir", dir); err != nil {
-		return err
-	}
-	return f.FS.Mkdir(dir)
-}
+func (f *FaultFS) Mkdir(dir string) error { return f.do("mkdir", dir, f.FS.Mkdir) }
 
 // ReadDir implements FS.
 func (f *FaultFS) ReadDir(dir string) ([]string, error) {
@@ -84,53 +79,40 @@ func (f *FaultFS) ReadDir(dir string) ([]string, error) {
 }
 
 // Create implements FS.
-func (f *FaultFS) Create(name string) (File, error) {
-	if err := f.check("create", name); err != nil {
-		return nil, err
-	}
-	return f.wrap(f.FS.Create(name))(name)
-}
+func (f *FaultFS) Create(name string) (File, error) { return f.open("create", name, f.FS.Create) }
 
 // Open implements FS.
-func (f *FaultFS) Open(name string) (File, error) {
-	if err := f.check("open", name); err != nil {
+func (f *FaultFS) Open(name string) (File, error) { return f.open("open", name, f.FS.Open) }
+
+func (f *FaultFS) open(op, name string, how func(string) (File, error)) (File, error) {
+	if err := f.check(op, name); err != nil {
 		return nil, err
 	}
-	return f.wrap(f.FS.Open(name))(name)
+	file, err := how(name)
+	if err != nil {
+		return nil, err
+	}
+	return &faultFile{file, f, name}, nil
 }
 
-func (f *FaultFS) wrap(file File, err error) func(name string) (File, error) {
-	return func(name string) (File, error) {
-		if err != nil {
-			return nil, err
-		}
-		return &faultFile{file, f, name}, nil
+// do calls the operation, unless Rule fails it.
+func (f *FaultFS) do(op, name string, operation func(name string) error) error {
+	if err := f.check(op, name); err != nil {
+		return err
 	}
+	return operation(name)
 }
 
 // Rename implements FS.
 func (f *FaultFS) Rename(oldname, newname string) error {
-	if err := f.check("rename", newname); err != nil {
-		return err
-	}
-	return f.FS.Rename(oldname, newname)
+	return f.do("rename", newname, func(string) error { return f.FS.Rename(oldname, newname) })
 }
 
 // Remove implements FS.
-func (f *FaultFS) Remove(name string) error {
-	if err := f.check("remove", name); err != nil {
-		return err
-	}
-	return f.FS.Remove(name)
-}
+func (f *FaultFS) Remove(name string) error { return f.do("remove", name, f.FS.Remove) }
 
 // SyncDir implements FS.
-func (f *FaultFS) SyncDir(dir string) error {
-	if err := f.check("syncdir", dir); err != nil {
-		return err
-	}
-	return f.FS.SyncDir(dir)
-}
+func (f *FaultFS) SyncDir(dir string) error { return f.do("syncdir", dir, f.FS.SyncDir) }
 
 // Free implements FS.
 func (f *FaultFS) Free(dir string) (int64, error) {
@@ -195,24 +177,15 @@ func (f *faultFile) WriteAt(b []byte, offset int64) (int, error) {
 }
 
 func (f *faultFile) Truncate(size int64) error {
-	if err := f.fs.check("truncate", f.name); err != nil {
-		return err
-	}
-	return f.File.Truncate(size)
+	return f.fs.do("truncate", f.name, func(string) error { return f.File.Truncate(size) })
 }
 
 func (f *faultFile) Allocate(size int64) error {
-	if err := f.fs.check("allocate", f.name); err != nil {
-		return err
-	}
-	return f.File.Allocate(size)
+	return f.fs.do("allocate", f.name, func(string) error { return f.File.Allocate(size) })
 }
 
 func (f *faultFile) Sync() error {
-	if err := f.fs.check("sync", f.name); err != nil {
-		return err
-	}
-	return f.File.Sync()
+	return f.fs.do("sync", f.name, func(string) error { return f.File.Sync() })
 }
 
 func (f *faultFile) Size() (int64, error) {

@@ -99,8 +99,8 @@ var (
 )
 
 func isOneOf(err error, list []syscall.Errno) bool {
-	var number syscall.Errno
-	return errors.As(err, &number) && slices.Contains(list, number)
+	number, ok := errors.AsType[syscall.Errno](err)
+	return ok && slices.Contains(list, number)
 }
 
 // cannot reports whether err means that this user or this file system cannot do something at all. It is for calls that
@@ -242,7 +242,10 @@ func (osFS) SyncDir(dir string) error {
 	return syncOpenDir(f)
 }
 
-func (osFS) Free(dir string) (int64, error) { return freeBytes(dir) }
+func (osFS) Free(dir string) (int64, error) {
+	free, _, err := diskSpace(dir)
+	return free, err
+}
 
 func (osFS) Lock(name string) (io.Closer, error) {
 	if r, err := following(name); err != nil {

@@ -9,16 +9,11 @@ import (
 	"syscall"
 )
 
-func freeBytes(dir string) (int64, error) {
-	free, _, err := diskSpace(dir)
-	return free, err
-}
-
 func diskSpace(dir string) (free, total int64, _ error) {
 	return countBlocks(dir, func(s *syscall.Statfs_t) error { return syscall.Statfs(dir, s) })
 }
 
-// freeBytesOf is freeBytes for an open directory.
+// freeBytesOf returns the free bytes of diskSpace for an open directory.
 func freeBytesOf(dir *os.File) (int64, error) {
 	raw, err := dir.SyscallConn()
 	if err != nil {

@@ -7,7 +7,6 @@ import (
 	"os"
 )
 
-func freeBytes(string) (int64, error)     { return 0, errors.ErrUnsupported }
 func freeBytesOf(*os.File) (int64, error) { return 0, errors.ErrUnsupported }
 
 func diskSpace(string) (free, total int64, _ error) { return 0, 0, errors.ErrUnsupported }

@@ -36,8 +36,7 @@ func lockFile(f *os.File, err error, shared bool) (io.Closer, error) {
 		_ = f.Close()
 		err = &os.PathError{Op: "lock", Path: f.Name(), Err: err}
 	}
-	var p *os.PathError
-	if isLocked(err) && errors.As(err, &p) {
+	if p, ok := errors.AsType[*os.PathError](err); ok && isLocked(err) {
 		return nil, fmt.Errorf("%s: %w%s", p.Path, ErrLocked, last)
 	}
 	return nil, err

@@ -89,8 +89,7 @@ func (r *osRoot) name(path string) string {
 
 // pathError puts the full path into an error of os.Root, as package os does.
 func pathError(err error, path string) error {
-	var p *fs.PathError
-	if errors.As(err, &p) {
+	if p, ok := errors.AsType[*fs.PathError](err); ok {
 		return &fs.PathError{Op: strings.TrimSuffix(p.Op, "at"), Path: path, Err: p.Err}
 	}
 	return err
@@ -154,8 +153,7 @@ func (r *osRoot) Open(name string) (File, error) { return asFile(r.openToWrite(n
 
 func (r *osRoot) Rename(oldname, newname string) error {
 	err := r.root.Rename(r.name(oldname), r.name(newname))
-	var l *os.LinkError
-	if errors.As(err, &l) {
+	if l, ok := errors.AsType[*os.LinkError](err); ok {
 		return &os.LinkError{Op: "rename", Old: oldname, New: newname, Err: l.Err}
 	}
 	return err

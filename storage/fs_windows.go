@@ -72,12 +72,7 @@ var (
 	getDiskFreeSpace = kernel32.NewProc("GetDiskFreeSpaceExW")
 )
 
-// freeBytes returns what this user may still write, which a quota can limit.
-func freeBytes(dir string) (int64, error) {
-	free, _, err := diskSpace(dir)
-	return free, err
-}
-
+// diskSpace returns as free what this user may still write, which a quota can limit.
 func diskSpace(dir string) (free, total int64, _ error) {
 	path, err := syscall.UTF16PtrFromString(filepath.Clean(dir) + `\`) // a share of a server needs the end
 	if err != nil {
@@ -91,8 +86,8 @@ func diskSpace(dir string) (free, total int64, _ error) {
 	return int64(min(left, math.MaxInt64)), int64(min(size, math.MaxInt64)), nil
 }
 
-// freeBytesOf is freeBytes for a directory that openRoot opened.
-func freeBytesOf(dir *os.File) (int64, error) { return freeBytes(dir.Name()) }
+// freeBytesOf returns the free bytes of diskSpace for a directory that openRoot opened.
+func freeBytesOf(dir *os.File) (int64, error) { return osFS{}.Free(dir.Name()) }
 
 // behindAll is the upper half of the offset of the locked byte. No file is that long, so the lock does not keep others
 // from reading the file.

@@ -3,9 +3,7 @@
 package storage
 
 import (
-	"errors"
 	"os"
-	"slices"
 	"syscall"
 )
 
@@ -18,7 +16,7 @@ var notOffered = []syscall.Errno{syscall.ENOSYS, syscall.EOPNOTSUPP, syscall.EPE
 // writeBack starts to write a range of f to the disk. It ignores the errors in notOffered, since the sync then does all the work.
 func writeBack(f *os.File, off, n int64) error {
 	err := control(f, "sync_file_range", func(fd int) error { return syscall.SyncFileRange(fd, off, n, startsWriting) })
-	if errno, ok := errors.AsType[syscall.Errno](err); ok && slices.Contains(notOffered, errno) {
+	if isOneOf(err, notOffered) {
 		return nil
 	}
 	return err

@@ -107,7 +107,7 @@ func sealBackup(b []byte) []byte {
 	var sums bytes.Buffer
 	for at := 0; at+block <= len(b); {
 		h := b[at : at+block]
-		if allZero(h) {
+		if allZeros(h) {
 			break
 		}
 		name, _, _ := strings.Cut(string(h[:100]), "\x00")

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -119,7 +120,7 @@ func (c *content) writeAt(b []byte, offset int64) {
 		if i >= len(c.pages) {
 			c.pages = append(c.pages, make([][]byte, i+1-len(c.pages))...)
 		}
-		if c.pages[i] == nil && !allZero(b[:k]) {
+		if c.pages[i] == nil && !allZeros(b[:k]) {
 			c.pages[i] = make([]byte, pageBytes)
 		}
 		if c.pages[i] != nil {
@@ -146,9 +147,7 @@ func (c *content) resize(size int64) {
 func (c *content) clone() content {
 	d := content{size: c.size, pages: make([][]byte, len(c.pages))}
 	for i, p := range c.pages {
-		if p != nil {
-			d.pages[i] = slices.Clone(p)
-		}
+		d.pages[i] = slices.Clone(p)
 	}
 	return d
 }
@@ -159,15 +158,6 @@ func (c *content) apply(op contentOp) {
 	} else {
 		c.resize(op.size)
 	}
-}
-
-func allZero(b []byte) bool {
-	for _, x := range b {
-		if x != 0 {
-			return false
-		}
-	}
-	return true
 }
 
 func (m *MemFS) enter() func() {
@@ -249,10 +239,7 @@ func (m *MemFS) ReadDir(dir string) ([]string, error) {
 	if d == nil {
 		return nil, notExist("readdir", dir)
 	}
-	names := make([]string, 0, len(d.names))
-	for n := range d.names {
-		names = append(names, n)
-	}
+	names := slices.AppendSeq(make([]string, 0, len(d.names)), maps.Keys(d.names))
 	for _, below := range m.belowLocked(filepath.Clean(dir)) {
 		names = append(names, filepath.Base(below))
 	}
@@ -541,7 +528,7 @@ func (m *MemFS) Crash(mode CrashMode, choose func(n int) int) *MemFS {
 	out := &MemFS{dirs: map[string]*memDir{}, locks: map[string]bool{}}
 	out.capacity.Store(m.capacity.Load())
 	clones := map[*memNode]*memNode{}
-	for _, dir := range sortedKeys(m.dirs) {
+	for _, dir := range slices.Sorted(maps.Keys(m.dirs)) {
 		d := m.dirs[dir]
 		if mode == CrashKilled {
 			out.dirs[dir] = d.clone(clones)
@@ -553,10 +540,7 @@ func (m *MemFS) Crash(mode CrashMode, choose func(n int) int) *MemFS {
 		if !d.named && (mode == CrashLost || mode == CrashRandom && choose(2) == 0) {
 			continue
 		}
-		names := map[string]*memNode{}
-		for n, node := range d.durable {
-			names[n] = node
-		}
+		names := maps.Clone(d.durable)
 		for _, op := range d.pending {
 			if mode == CrashLost || mode == CrashRandom && choose(2) == 0 {
 				continue
@@ -564,7 +548,7 @@ func (m *MemFS) Crash(mode CrashMode, choose func(n int) int) *MemFS {
 			op.apply(names)
 		}
 		e := newMemDir(true)
-		for _, n := range sortedKeys(names) {
+		for _, n := range slices.Sorted(maps.Keys(names)) {
 			node := names[n]
 			if clones[node] == nil {
 				clones[node] = node.crash(mode, choose)
@@ -604,15 +588,6 @@ func (d *memDir) clone(clones map[*memNode]*memNode) *memDir {
 		e.pending = append(e.pending, nameOp{op.name, op.old, node(op.node)})
 	}
 	return e
-}
-
-func sortedKeys[V any](m map[string]V) []string {
-	keys := make([]string, 0, len(m))
-	for k := range m {
-		keys = append(keys, k)
-	}
-	slices.Sort(keys)
-	return keys
 }
 
 // sectors splits a write at the sector boundaries of the file.
@@ -659,6 +634,5 @@ func (n *memNode) crash(mode CrashMode, choose func(n int) int) *memNode {
 			c.apply(op)
 		}
 	}
-	d := c.clone()
-	return &memNode{now: c, durable: d}
+	return &memNode{now: c, durable: c.clone()}
 }

@@ -101,14 +101,6 @@ func (l *Log) spareLocked(want int) int {
 	return want
 }
 
-// keepLocked returns how many unused files to keep. keep is the number without regard to the watermark.
-func (l *Log) keepLocked(keep int) int {
-	if l.scarceLocked() {
-		return 0
-	}
-	return keep
-}
-
 // surplusLocked removes and returns the prepared segments that are too many below the watermark. They have the highest
 // numbers, and no record names them.
 func (l *Log) surplusLocked() (list []*segment) {

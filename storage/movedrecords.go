@@ -2,11 +2,14 @@ package storage
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"io"
 	"math"
 	"slices"
+
+	"github.com/boursemq/bourse/internal/wire"
 )
 
 // The table in a checkpoint: where the records are that the state refers to. It comes first in the blocks, before what
@@ -31,11 +34,7 @@ func writeTable(w io.Writer, views []rollView) error {
 		buf = binary.AppendUvarint(buf, uint64(v.segment-last))
 		last = v.segment
 		buf = binary.AppendUvarint(buf, uint64(len(v.offsets)))
-		moved := byte(0)
-		if v.where != nil {
-			moved = 1
-		}
-		buf = append(buf, moved)
+		buf = wire.AppendBool(buf, v.where != nil)
 		before := uint32(0)
 		for j, offset := range v.offsets {
 			buf = binary.AppendUvarint(buf, uint64(offset-before)/chunkAlign)
@@ -64,11 +63,7 @@ func writeTable(w io.Writer, views []rollView) error {
 // what a count claims.
 func readTable(r *bufio.Reader, rolls map[uint32]*roll) error {
 	var failed error
-	fail := func(err error) {
-		if failed == nil {
-			failed = err
-		}
-	}
+	fail := func(err error) { failed = cmp.Or(failed, err) }
 	number := func(most uint64) uint64 {
 		if failed != nil {
 			return 0
@@ -99,11 +94,7 @@ func readTable(r *bufio.Reader, rolls map[uint32]*roll) error {
 			}
 			roll.offsets, roll.sizes = append(roll.offsets, uint32(offset)), append(roll.sizes, size)
 			if moved {
-				place := Position(number(math.MaxUint64))
-				if place == 0 {
-					place = at(uint32(segment), uint32(offset))
-				}
-				roll.where = append(roll.where, place)
+				roll.where = append(roll.where, cmp.Or(Position(number(math.MaxUint64)), at(uint32(segment), uint32(offset))))
 			}
 		}
 		if failed != nil {

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"slices"
@@ -28,10 +29,23 @@ const leastLastResort = 64 << 10
 func (l *Log) reserveSize() int64 { return int64(min(l.opts.SegmentBytes, reserveBytes)) }
 
 // wakePreparer makes the preparer check what is missing. It never blocks.
-func (l *Log) wakePreparer() {
+func (l *Log) wakePreparer() { wake(l.kick) }
+
+// wake signals a channel of capacity 1, unless a signal is pending.
+func wake(c chan<- struct{}) {
 	select {
-	case l.kick <- struct{}{}:
+	case c <- struct{}{}:
 	default:
+	}
+}
+
+// quitting reports whether Close has told the preparer and the compactor to stop.
+func (l *Log) quitting() bool {
+	select {
+	case <-l.quit:
+		return true
+	default:
+		return false
 	}
 }
 
@@ -46,10 +60,8 @@ func (l *Log) prepare() {
 		case <-l.kick:
 		}
 		for l.prepareOne() {
-			select {
-			case <-l.quit:
+			if l.quitting() {
 				return
-			default:
 			}
 		}
 	}
@@ -73,7 +85,7 @@ func (l *Log) prepareOne() bool {
 		surplus := append(l.free, l.surplusLocked()...)
 		l.free = nil
 		l.mu.Unlock()
-		l.removeSegments(surplus)
+		l.removeSegments(surplus...)
 		l.writeAgain()
 		return false
 	}
@@ -89,14 +101,13 @@ func (l *Log) prepareOne() bool {
 		// Checkpoints free several segments at once, and the log needs them one by one. So some files are kept. Otherwise
 		// the preparer would keep removing files and filling new ones with zeros.
 		keep := min(len(l.free), max(keepFree, l.opts.Spare))
-		if l.opts.Spare <= leastSpare && !l.busy.Load() {
+		if l.scarceLocked() || l.opts.Spare <= leastSpare && !l.busy.Load() {
 			keep = 0
 		}
-		keep = l.keepLocked(keep)
 		surplus := append(slices.Clone(l.free[keep:]), l.surplusLocked()...)
 		l.free = l.free[:keep:keep]
 		l.mu.Unlock()
-		l.removeSegments(surplus)
+		l.removeSegments(surplus...)
 		l.blocks.Lock()
 		l.prepareReserve()
 		l.blocks.Unlock()
@@ -219,7 +230,7 @@ func (l *Log) makeSegment(number uint32, old *segment, reserved bool) (*segment,
 	case old == nil:
 		return l.createSegment(number, int64(l.opts.SegmentBytes), !l.bulk())
 	case !reserved || !l.lengthen(old):
-		l.removeSegments([]*segment{old})
+		l.removeSegments(old)
 		return nil, nil
 	}
 	// A late reader may still use the old struct. It gets an error, and looks the record up again.
@@ -227,7 +238,7 @@ func (l *Log) makeSegment(number uint32, old *segment, reserved bool) (*segment,
 	old = &segment{number: old.number, file: l.segmentFile(old.number), size: int64(l.opts.SegmentBytes)}
 	err := l.fs.Rename(l.segmentName(old.number), l.segmentName(number))
 	if err != nil && !isFull(err) {
-		l.removeSegments([]*segment{old})
+		l.removeSegments(old)
 		return nil, nil
 	}
 	if err == nil {
@@ -311,10 +322,8 @@ func (l *Log) shorten(s *segment, end int64) {
 
 // hurry reports whether the next spare is needed now, or the log is closing.
 func (l *Log) hurry() bool {
-	select {
-	case <-l.quit:
+	if l.quitting() {
 		return true
-	default:
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -341,13 +350,7 @@ func (l *Log) prepareReserve() bool {
 
 // makeReserve creates the reserve file, in place of a shorter one if there is one.
 func (l *Log) makeReserve(size int64) error {
-	name, temp := l.path(reserveName), l.path(reserveName+tempSuffix)
-	err := l.writeFile(temp, func(f File) error { return occupy(f, size) })
-	if err == nil {
-		err = l.fs.Rename(temp, name)
-	}
-	if err != nil {
-		_ = l.fs.Remove(temp)
+	if err := l.replaceFile(l.path(reserveName), func(f File) error { return occupy(f, size) }); err != nil {
 		return err
 	}
 	l.whole = size >= l.reserveSize()
@@ -395,18 +398,35 @@ func (l *Log) writeFile(name string, fn func(File) error) error {
 	if err != nil {
 		return err
 	}
-	if err = fn(f); err == nil {
+	return fillAndClose(f, fn)
+}
+
+// fillAndClose fills a new file by fn and syncs it. It closes f in any case.
+func fillAndClose(f File, fn func(File) error) error {
+	err := fn(f)
+	if err == nil {
 		err = f.Sync()
 	}
-	if e := f.Close(); err == nil {
-		err = e
+	return cmp.Or(err, f.Close())
+}
+
+// replaceFile is writeFile under a temporary name, which then gives way to name. The caller makes that durable. After an error the
+// temporary file is removed.
+func (l *Log) replaceFile(name string, fn func(File) error) error {
+	temp := name + tempSuffix
+	err := l.writeFile(temp, fn)
+	if err == nil {
+		err = l.fs.Rename(temp, name)
+	}
+	if err != nil {
+		_ = l.fs.Remove(temp)
 	}
 	return err
 }
 
 // removeSegments removes unused files. If a file cannot be removed, or comes back after a power cut, that only costs
 // space: the next Open frees it again.
-func (l *Log) removeSegments(list []*segment) {
+func (l *Log) removeSegments(list ...*segment) {
 	for _, s := range list {
 		s.file.Close()
 		l.remove(l.segmentName(s.number))

@@ -1,10 +1,12 @@
 package storage
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -38,6 +40,9 @@ const (
 	formatPrefix  = "bourse log, format "
 )
 
+// formatText is the content of FORMAT.
+var formatText = fmt.Sprintf("%s%d\n", formatPrefix, formatVersion)
+
 func (l *Log) path(name string) string { return filepath.Join(l.dir, name) }
 
 func (l *Log) segmentName(n uint32) string { return l.path(fmt.Sprintf("%016d%s", n, segmentSuffix)) }
@@ -56,6 +61,27 @@ func numbered(name, suffix string) (uint64, bool) {
 	return n, err == nil && name == fmt.Sprintf("%016d%s", n, suffix)
 }
 
+// segmentNumbers returns the numbers of the segments among names, in their order there.
+func segmentNumbers(names []string) (numbers []uint32) {
+	for _, name := range names {
+		if n, ok := numbered(name, segmentSuffix); ok && n > 0 && n < math.MaxUint32 {
+			numbers = append(numbers, uint32(n))
+		}
+	}
+	return numbers
+}
+
+// checkpointsIn returns the sequences of the checkpoints among names, in ascending order.
+func checkpointsIn(names []string) (all []uint64) {
+	for _, name := range names {
+		if seq, ok := numbered(name, checkSuffix); ok {
+			all = append(all, seq)
+		}
+	}
+	slices.Sort(all)
+	return all
+}
+
 // chain holds the segment files that Replay may have to follow: those from the checkpoint on, used and prepared, by number.
 type chain map[uint32]*segment
 
@@ -65,16 +91,9 @@ func Open(dir string, opts Options) (*Log, error) {
 	if opts.FS == nil {
 		opts.FS = OS
 	}
-	if opts.SegmentBytes == 0 {
-		opts.SegmentBytes = DefaultSegmentBytes
-	}
-	opts.SegmentBytes = min(max(opts.SegmentBytes, 512), maxPayload) &^ (chunkAlign - 1)
-	if opts.CacheBytes == 0 {
-		opts.CacheBytes = 32 << 20
-	}
-	if opts.AheadBytes == 0 {
-		opts.AheadBytes = defaultAheadBytes
-	}
+	opts.SegmentBytes = min(max(cmp.Or(opts.SegmentBytes, DefaultSegmentBytes), 512), maxPayload) &^ (chunkAlign - 1)
+	opts.CacheBytes = cmp.Or(opts.CacheBytes, 32<<20)
+	opts.AheadBytes = cmp.Or(opts.AheadBytes, defaultAheadBytes)
 	opts.Spare = max(opts.Spare, 2)
 	if opts.OpenSegments == 0 {
 		opts.OpenSegments = openSegmentsFor(descriptorLimit())
@@ -191,9 +210,8 @@ func (l *Log) createDir(names []string) error {
 // writeFormat writes FORMAT, which makes the directory a log.
 func (l *Log) writeFormat() error {
 	temp := l.path(formatName + tempSuffix)
-	text := fmt.Sprintf("%s%d\n", formatPrefix, formatVersion)
 	err := l.writeFile(temp, func(f File) error {
-		_, err := f.WriteAt([]byte(text), 0)
+		_, err := f.WriteAt([]byte(formatText), 0)
 		return err
 	})
 	if err != nil {
@@ -265,15 +283,8 @@ func (l *Log) removeTemp(names []string) error {
 
 // findCheckpoint sets base and returns the earlier segments that the checkpoint needs.
 func (l *Log) findCheckpoint(names []string) (live []uint32, err error) {
-	var all []uint64
-	for _, n := range names {
-		if seq, ok := numbered(n, checkSuffix); ok {
-			all = append(all, seq)
-		}
-	}
 	l.base = base{segment: 1, offset: headerBytes, next: 1}
-	if len(all) > 0 {
-		slices.Sort(all)
+	if all := checkpointsIn(names); len(all) > 0 {
 		l.checkpoint = l.checkpointName(all[len(all)-1])
 		f, err := l.fs.Open(l.checkpoint)
 		if err != nil {
@@ -306,11 +317,7 @@ func (l *Log) openSegment(number uint32) (*segment, error) {
 	if err == nil || errors.Is(err, io.EOF) {
 		s.size, err = f.Size()
 	}
-	if err != nil {
-		f.Close()
-		return nil, err
-	}
-	if err := l.checkVersion(number, b[:n]); err != nil {
+	if err := cmp.Or(err, l.checkVersion(number, b[:n])); err != nil {
 		f.Close()
 		return nil, err
 	}
@@ -328,12 +335,7 @@ func (l *Log) openSegment(number uint32) (*segment, error) {
 
 // findSegments sorts the segment files into live ones, those to be replayed, prepared ones and free ones.
 func (l *Log) findSegments(names []string, live []uint32) error {
-	for _, name := range names {
-		n, ok := numbered(name, segmentSuffix)
-		if !ok || n == 0 || n >= 1<<32-1 {
-			continue
-		}
-		number := uint32(n)
+	for _, number := range segmentNumbers(names) {
 		s, err := l.openSegment(number)
 		if err != nil {
 			return err
@@ -665,12 +667,12 @@ func (l *Log) goOn(t tail) error {
 			l.free = append(l.free, other)
 		}
 	}
-	slices.SortFunc(spares, func(a, b *segment) int { return int(int64(a.number) - int64(b.number)) })
+	slices.SortFunc(spares, func(a, b *segment) int { return cmp.Compare(a.number, b.number) })
 	for _, other := range spares {
 		if other.size == int64(l.opts.SegmentBytes) && len(l.spares) < l.opts.Spare {
 			l.spares = append(l.spares, other)
 		} else {
-			l.removeSegments([]*segment{other})
+			l.removeSegments(other)
 		}
 	}
 	first := t.seq

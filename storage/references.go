@@ -266,12 +266,7 @@ func (l *Log) sizeOfLocked(pos Position) int {
 	if l.toldAt < len(l.told) && l.told[l.toldAt].Pos == pos {
 		return recordSize(len(l.told[l.toldAt].Data))
 	}
-	i, found := slices.BinarySearchFunc(l.told, pos, func(c Committed, pos Position) int {
-		if c.Pos < pos {
-			return -1
-		}
-		return int(min(c.Pos-pos, 1))
-	})
+	i, found := slices.BinarySearchFunc(l.told, pos, func(c Committed, pos Position) int { return cmp.Compare(c.Pos, pos) })
 	if found {
 		return recordSize(len(l.told[i].Data))
 	}
@@ -330,15 +325,20 @@ func (l *Log) dropRefLocked(pos Position) {
 func (l *Log) locate(home Position) (Position, bool) {
 	l.rollMu.Lock()
 	defer l.rollMu.Unlock()
-	r := l.rollOfLocked(home.segment())
-	if r == nil {
-		return 0, false
+	if r, i := l.findKeptLocked(home); r != nil {
+		return r.place(home, i), true
 	}
-	i, found := r.find(home.offset())
-	if !found || r.refs[i] == 0 {
-		return 0, false
+	return 0, false
+}
+
+// findKeptLocked returns the roll of the record with that home and its index there, or nil if the record has no references.
+func (l *Log) findKeptLocked(home Position) (*roll, int) {
+	if r := l.rollOfLocked(home.segment()); r != nil {
+		if i, found := r.find(home.offset()); found && r.refs[i] > 0 {
+			return r, i
+		}
 	}
-	return r.place(home, i), true
+	return nil, 0
 }
 
 // tell sets the batch that is being reported, from which Keep learns the size of a record. Nil: there is none.

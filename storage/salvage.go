@@ -3,14 +3,12 @@ package storage
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
 	"io/fs"
-	"math"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -141,20 +139,16 @@ func (l *Log) prepareSalvage(names []string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range names {
-		n, ok := numbered(name, segmentSuffix)
-		if !ok || n == 0 || n >= math.MaxUint32 {
-			continue
-		}
-		needed := slices.Contains(live, uint32(n))
-		live = slices.DeleteFunc(live, func(have uint32) bool { return have == uint32(n) })
-		if needed || uint32(n) >= first {
-			if err := l.salvageHeader(uint32(n), needed); err != nil {
+	for _, n := range segmentNumbers(names) {
+		needed := slices.Contains(live, n)
+		live = slices.DeleteFunc(live, func(have uint32) bool { return have == n })
+		if needed || n >= first {
+			if err := l.salvageHeader(n, needed); err != nil {
 				return nil, err
 			}
 		}
 		if needed {
-			if err := l.mendSegment(uint32(n)); err != nil {
+			if err := l.mendSegment(n); err != nil {
 				return nil, err
 			}
 		}
@@ -221,12 +215,8 @@ func (l *Log) isGarbled(names []string) bool {
 			return false
 		}
 	}
-	return slices.ContainsFunc(names, func(name string) bool {
-		n, ok := numbered(name, segmentSuffix)
-		if !ok || n == 0 || n >= math.MaxUint32 {
-			return false
-		}
-		s, err := l.openSegment(uint32(n))
+	return slices.ContainsFunc(segmentNumbers(names), func(n uint32) bool {
+		s, err := l.openSegment(n)
 		if err != nil {
 			return false
 		}
@@ -301,13 +291,8 @@ func readWhatIs(f File, b []byte, off int64) {
 // salvageCheckpoint removes damaged checkpoints. It returns what the remaining one needs: the earlier segments, and the
 // first segment of the replay, which is 1 if no checkpoint remains.
 func (l *Log) salvageCheckpoint(names []string) (live []uint32, first uint32, err error) {
-	var all []uint64
-	for _, name := range names {
-		if seq, ok := numbered(name, checkSuffix); ok {
-			all = append(all, seq)
-		}
-	}
-	slices.SortFunc(all, func(a, b uint64) int { return cmp.Compare(b, a) })
+	all := checkpointsIn(names)
+	slices.Reverse(all)
 	for i, seq := range all {
 		name := l.checkpointName(seq)
 		m, err := l.verifyCheckpoint(name, seq)
@@ -388,10 +373,7 @@ func (l *Log) remains(name string) ([]byte, uint64) {
 	if readTable(in, make(map[uint32]*roll)) != nil {
 		return nil, 0
 	}
-	rest, err := io.ReadAll(in)
-	if err != nil {
-		return nil, 0
-	}
+	rest, _ := io.ReadAll(in) // it reads from memory
 	return rest, m.base.next
 }
 
@@ -421,7 +403,6 @@ func (l *Log) verifyCheckpoint(name string, seq uint64) (m Mark, err error) {
 		if err != nil && !l.mendBlock(r) {
 			return m, err
 		}
-		r.rest = nil
 	}
 }
 

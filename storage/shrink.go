@@ -110,6 +110,6 @@ func (l *Log) giveBack() {
 	list := slices.Concat(l.spares, l.free)
 	l.spares, l.free = nil, nil
 	l.mu.Unlock()
-	l.removeSegments(list)
+	l.removeSegments(list...)
 	l.useReserve()
 }
