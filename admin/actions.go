@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -73,8 +74,9 @@ func (j *resultJSON) skipUnseen(f *filter) {
 	}
 }
 
-// actionFilter reads the parameters that all actions have.
-func (s *server) actionFilter(r *request) (f *filter, limit int, err error) {
+// actionFilter reads the parameters that all actions have. If the action is possible in some states only, it narrows the filter to
+// those, and refuses others.
+func (s *server) actionFilter(r *request, states ...bourse.State) (f *filter, limit int, err error) {
 	limit = r.number("limit", math.MaxInt, 1, math.MaxInt32)
 	selected, err := r.selection()
 	r.refuse(err)
@@ -82,20 +84,15 @@ func (s *server) actionFilter(r *request) (f *filter, limit int, err error) {
 		return nil, 0, err
 	}
 	f.selected, f.taken, f.narrows = selected, newSelection(), f.narrows || selected != nil
-	return f, limit, nil
-}
-
-// onlyIn narrows f to the states in which an action is possible, and refuses others.
-func (f *filter) onlyIn(states ...bourse.State) error {
 	for _, state := range f.states {
-		if !slices.Contains(states, state) {
-			return invalid("state", "is %v, but this action is for messages in the states %v", state, states)
+		if len(states) > 0 && !slices.Contains(states, state) {
+			return nil, 0, invalid("state", "is %v, but this action is for messages in the states %v", state, states)
 		}
 	}
 	if len(f.states) == 0 {
 		f.states = states
 	}
-	return nil
+	return f, limit, nil
 }
 
 func (s *server) cancelMatching(r *request) (any, error) {
@@ -111,10 +108,7 @@ func (s *server) cancelMatching(r *request) (any, error) {
 }
 
 func (s *server) promoteMatching(r *request) (any, error) {
-	f, limit, err := s.actionFilter(r)
-	if err == nil {
-		err = f.onlyIn(bourse.StateDelayed)
-	}
+	f, limit, err := s.actionFilter(r, bourse.StateDelayed)
 	if err != nil {
 		return nil, err
 	}
@@ -149,16 +143,13 @@ func (s *server) changeInOnePass(r *request, f *filter, limit int, change messag
 		case errors.Is(err, bourse.ErrNotFound), errors.Is(err, bourse.ErrNotWaiting): // a consumer was faster
 			j.Skipped++
 		default:
-			if j.Failed++; failed == nil {
-				failed = err
-			}
+			j.Failed++
+			failed = cmp.Or(failed, err)
 		}
 	}
 	for m, err := range s.b.Browse(ctx, r.name, bourse.BrowseOptions{States: f.states, Since: f.since}) {
 		if m == nil {
-			if failed == nil {
-				failed = err
-			}
+			failed = cmp.Or(failed, err)
 			break
 		}
 		if f.exhausted() {
@@ -185,10 +176,7 @@ func (s *server) changeInOnePass(r *request, f *filter, limit int, change messag
 
 func (s *server) replayMatching(r *request) (any, error) {
 	rate := r.number("rate", 0, 1, bourse.MaxRate)
-	f, limit, err := s.actionFilter(r)
-	if err == nil {
-		err = f.onlyIn(bourse.StateReady, bourse.StateDelayed)
-	}
+	f, limit, err := s.actionFilter(r, bourse.StateReady, bourse.StateDelayed)
 	if err != nil {
 		return nil, err
 	}

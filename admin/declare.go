@@ -17,11 +17,7 @@ func (s *server) putQueue(r *request) (any, error) {
 	if err := r.decode(maxRequestBytes, &j); err != nil {
 		return nil, err
 	}
-	q, err := s.queueOfJSON(r.name, &j)
-	if err != nil {
-		return nil, err
-	}
-	return s.settingsAfter(q, s.b.Declare(r.ctx, q))
+	return s.setQueue(r, &j, func(q bourse.Queue) error { return s.b.Declare(r.ctx, q) })
 }
 
 // patchQueue lays the request over the current settings, as a JSON Merge Patch does: null restores the default of a setting.
@@ -34,22 +30,16 @@ func (s *server) patchQueue(r *request) (any, error) {
 	if _, err := r.decodeRequired(maxRequestBytes, &j, `{"max_length": 1000}`); err != nil {
 		return nil, err
 	}
-	q, err := s.queueOfJSON(r.name, &j)
-	if err != nil {
+	return s.setQueue(r, &j, func(q bourse.Queue) error { return s.b.Update(r.ctx, q) })
+}
+
+// setQueue declares or updates the queue of r, and answers with the settings that it has afterwards.
+func (s *server) setQueue(r *request, j *settingsJSON, set func(bourse.Queue) error) (any, error) {
+	q, err := j.queue(r.name)
+	if err := cmp.Or(s.checkReplicas(j.Replicas), err); err != nil {
 		return nil, err
 	}
-	return s.settingsAfter(q, s.b.Update(r.ctx, q))
-}
-
-func (s *server) queueOfJSON(name string, j *settingsJSON) (bourse.Queue, error) {
-	if err := s.checkReplicas(j.Replicas); err != nil {
-		return bourse.Queue{}, err
-	}
-	return j.queue(name)
-}
-
-// settingsAfter is the answer to a Declare or Update of q.
-func (s *server) settingsAfter(q bourse.Queue, err error) (any, error) {
+	err = set(q)
 	have, ok := s.b.Queue(q.Name)
 	if !ok {
 		have = q

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -162,9 +163,4 @@ func (c *rabbitImport) unknownFields(kind, name string, t rabbitTable, known ...
 }
 
 // rabbitSetting returns a key as the Setting of an Omission, where an empty one would mean that the whole thing is left out.
-func rabbitSetting(key string) string {
-	if key == "" {
-		return `""`
-	}
-	return key
-}
+func rabbitSetting(key string) string { return cmp.Or(key, `""`) }

@@ -8,10 +8,11 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"strconv"
 	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/boursemq/bourse/admin/internal/jsonc"
 )
 
 // maxLiteralBytes bounds a JSON number. A float64 that is written without an exponent has up to 327 characters.
@@ -138,7 +139,7 @@ func (s *jsonScanner) text(field string, most int) (string, error) {
 
 func (s *jsonScanner) escape(field string) (rune, error) {
 	ahead, err := s.in.Peek(maxEscapeBytes)
-	r, size := jsonEscape(ahead)
+	r, size := jsonc.Escape(ahead)
 	switch {
 	case size == 0 && err != nil && !errors.Is(err, io.EOF):
 		return 0, readError(err)
@@ -153,33 +154,3 @@ func (s *jsonScanner) escape(field string) (rune, error) {
 
 // maxEscapeBytes is the length of an escaped surrogate pair.
 const maxEscapeBytes = 12
-
-// jsonEscape decodes the escape sequence at the start of b. The size is 0 if there is none. A lone surrogate is returned as it is.
-func jsonEscape(b []byte) (r rune, size int) {
-	if len(b) < 2 || b[0] != '\\' {
-		return 0, 0
-	}
-	if i := strings.IndexByte(`"\/bfnrt`, b[1]); i >= 0 {
-		return rune("\"\\/\b\f\n\r\t"[i]), 2
-	}
-	first, ok := codeUnit(b)
-	if !ok {
-		return 0, 0
-	}
-	if utf16.IsSurrogate(first) {
-		second, _ := codeUnit(b[6:])
-		if r := utf16.DecodeRune(first, second); r != utf8.RuneError {
-			return r, maxEscapeBytes
-		}
-	}
-	return first, 6
-}
-
-// codeUnit decodes \uXXXX.
-func codeUnit(b []byte) (rune, bool) {
-	if len(b) < 6 || b[0] != '\\' || b[1] != 'u' {
-		return 0, false
-	}
-	n, err := strconv.ParseUint(string(b[2:6]), 16, 16)
-	return rune(n), err == nil
-}

@@ -78,10 +78,7 @@ func (j *publishJSON) refuseNullBody(nulls []string, prefix string) error {
 func (r *request) message() (bourse.Message, error) {
 	var j publishJSON
 	nulls, err := r.decodeRequired(maxMessageRequestBytes, &j, `{"body": "hello"}`)
-	if err != nil {
-		return bourse.Message{}, err
-	}
-	if err := j.refuseNullBody(nulls, ""); err != nil {
+	if err := cmp.Or(err, j.refuseNullBody(nulls, "")); err != nil {
 		return bourse.Message{}, err
 	}
 	if j.Delay > 0 && !j.DeliverAt.IsZero() { // the broker would ignore DeliverAt

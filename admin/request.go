@@ -2,6 +2,7 @@ package admin
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -69,11 +70,7 @@ func newRequest(r *http.Request, to *route, path []string) (*request, error) {
 	return req, nil
 }
 
-func (r *request) refuse(err error) {
-	if r.wrong == nil {
-		r.wrong = err
-	}
-}
+func (r *request) refuse(err error) { r.wrong = cmp.Or(r.wrong, err) }
 
 // number returns a parameter, or def if it is not there. An error goes to r.wrong, as with flag and choice.
 func (r *request) number(param string, def, least, most int) int {

@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin/internal/jsonc"
 )
 
 // maxEscapeLevels is how deep a search follows JSON that is stored in a string of other JSON.
@@ -59,7 +60,7 @@ func unescaped(b []byte) []byte {
 		if i < 0 {
 			return append(out, b...)
 		}
-		r, size := jsonEscape(b[i:])
+		r, size := jsonc.Escape(b[i:])
 		if size == 0 {
 			r, size = '\\', 1
 		}

@@ -327,7 +327,7 @@ func (p *parser) quoted() *Error {
 		case c < ' ':
 			return p.unexpected(`the closing quote; write a line break as \n, and a tab as \t`)
 		case c == '\\':
-			r, size := escape(p.text[p.at:])
+			r, size := Escape(p.text[p.at:])
 			if size == 0 {
 				p.at++
 				return p.unexpected(`an escape such as \n or \u00e9; write a backslash as \\`)

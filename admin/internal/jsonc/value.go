@@ -145,13 +145,14 @@ func unquote(quoted []byte) []byte {
 		case out == nil:
 			out = make([]byte, 0, len(text))
 		}
-		r, size := escape(text[i:])
+		r, size := Escape(text[i:])
 		out, text = utf8.AppendRune(append(out, text[:i]...), r), text[i+size:]
 	}
 }
 
-// escape decodes the escape at the start of text. The size is 0 if it is invalid. Half of a surrogate pair is returned as it is.
-func escape(text []byte) (r rune, size int) {
+// Escape decodes the escape sequence whose backslash is text[0]. The size is 0 if it is invalid. Half of a surrogate pair is returned as it
+// is.
+func Escape(text []byte) (r rune, size int) {
 	if len(text) > 1 {
 		if i := strings.IndexByte(`"\/bfnrt`, text[1]); i >= 0 {
 			return rune("\"\\/\b\f\n\r\t"[i]), 2
