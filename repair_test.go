@@ -2,8 +2,7 @@ package bourse_test
 
 // Goal: a damaged directory opens after Repair, nothing is missing that is whole, and nothing is left that cannot be read. Method: brokers
 // that were killed, and the golden directories, of which a part is damaged that a seed draws. The test knows which bytes it changed, so
-// it knows which messages may be missing: those whose record these are in. Also a repair that is cut off at each of its calls, and the
-// directories that are refused.
+// it knows which messages may be missing: those whose record these are in. Also a repair that is cut off at each of its calls.
 
 import (
 	"bytes"
@@ -613,30 +612,6 @@ func TestRepairOtherFiles(t *testing.T) {
 			require.Subset(t, append(whole["q"], whole[bourse.ParkingQueue]...), bodies, name)
 		}
 	}
-}
-
-func TestRepairRefused(t *testing.T) {
-	dir := t.TempDir()
-	_, err := bourse.Repair(ctx, dir)
-	require.ErrorIs(t, err, bourse.ErrForeignDir, "empty")
-	_, err = bourse.Repair(ctx, filepath.Join(dir, "none"))
-	require.ErrorIs(t, err, os.ErrNotExist)
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "letter"), []byte("dear"), 0o600))
-	_, err = bourse.Repair(ctx, dir)
-	require.ErrorIs(t, err, bourse.ErrForeignDir)
-
-	dir = t.TempDir()
-	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir})
-	require.NoError(t, err)
-	_, err = bourse.Repair(ctx, dir)
-	require.ErrorIs(t, err, bourse.ErrDirInUse)
-	require.NoError(t, b.Close())
-	r, err := bourse.Repair(ctx, dir)
-	require.NoError(t, err)
-	require.Equal(t, bourse.RepairReport{}, r)
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "FORMAT"), []byte("bourse log, format 2\n"), 0o600))
-	_, err = bourse.Repair(ctx, dir)
-	require.ErrorIs(t, err, bourse.ErrForeignDir, "newer")
 }
 
 // A message that its consumer acked and put back in one commit is there after a repair, also if the damage lies before that commit.

@@ -79,7 +79,7 @@ var layout = map[string]struct {
 			"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/payload", "internal/pool",
 			"internal/node", "internal/admit", "internal/local", "internal/repair", // only to open a backend, see checkBackend
 		}},
-	"internal/pool": {tests: testModules, imports: []string{
+	"internal/pool": {tests: append([]string{".", "storage"}, testModules...), imports: []string{
 		"engine", "internal/machine", "internal/errtext", "internal/invariant", "internal/backend", "internal/chans", "internal/clock",
 		"internal/guard", "internal/meter",
 	}},
@@ -100,7 +100,7 @@ var layout = map[string]struct {
 	"internal/backend": {tests: testModules, imports: []string{
 		"engine", "internal/machine", "internal/errtext", "internal/chans", "internal/payload", "internal/clock", "internal/route",
 	}},
-	"internal/repair": {tests: testModules, imports: []string{
+	"internal/repair": {tests: append([]string{"."}, testModules...), imports: []string{
 		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/local", "internal/payload",
 	}},
 	"internal/payload": {tests: testModules, imports: []string{
@@ -114,7 +114,7 @@ var layout = map[string]struct {
 		"engine", "internal/machine", "internal/errtext", "internal/backend", "internal/chans",
 	}},
 	"internal/cron":   {tests: testModules, imports: []string{"engine", "internal/machine", "internal/zones", "github.com/robfig/cron/v3"}},
-	"internal/clock":  {tests: testModules, imports: []string{"internal/machine"}},
+	"internal/clock":  {tests: append([]string{"."}, testModules...), imports: []string{"internal/machine"}},
 	"internal/meter":  {tests: testModules, imports: []string{"internal/machine"}},
 	"internal/guard":  {tests: testModules, imports: []string{"internal/errtext"}},
 	"internal/chans":  {tests: testModules},

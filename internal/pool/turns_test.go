@@ -1,4 +1,4 @@
-package bourse_test
+package pool_test
 
 // Goal: WorkQueues gives each queue its share with one pool of handlers, and what waits for a handler comes to no harm. Method: the order
 // in which handlers begin, in synctest bubbles, so that no log is ever slow. Package jobtest has the cases for three nodes.
@@ -18,58 +18,6 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/storage"
 )
-
-// bubble runs f in a synctest bubble, with a broker in memory.
-func bubble(t *testing.T, opts bourse.Options, ds []bourse.Declaration, f func(t *testing.T, b *bourse.Broker)) {
-	synctest.Test(t, func(t *testing.T) {
-		b, err := bourse.NewBroker(ctx, opts)
-		require.NoError(t, err)
-		defer func() { require.NoError(t, b.Shutdown(ctx)) }()
-		require.NoError(t, b.Declare(ctx, ds...))
-		f(t, b)
-	})
-}
-
-// elapse lets time pass in a bubble. It sets no timer that is due at once: those crash the race detector, see timekeeper.AfterFunc.
-func elapse(d time.Duration) {
-	_ = takes(context.Background(), d)
-	synctest.Wait()
-}
-
-// takes waits for d, or for the end of ctx.
-func takes(ctx context.Context, d time.Duration) error {
-	if d <= 0 {
-		return nil
-	}
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-func queuesLike(q bourse.Queue, names ...string) (ds []bourse.Declaration) {
-	for _, q.Name = range names {
-		ds = append(ds, q)
-	}
-	return ds
-}
-
-func backlog(t *testing.T, b *bourse.Broker, n int, m bourse.Message, queues ...string) {
-	var ms []bourse.Message
-	for _, m.RoutingKey = range queues {
-		for range n {
-			ms = append(ms, m)
-		}
-	}
-	require.NoError(t, b.PublishBatch(ctx, ms))
-}
-
-func startQueues(t *testing.T, b *bourse.Broker, weights map[string]int, h bourse.Handler, opts bourse.WorkOptions) {
-	_, err := b.StartWorkQueues(ctx, weights, h, opts)
-	require.NoError(t, err)
-}
 
 // turnsTaken has the names of the queues whose handlers have begun, one letter each.
 type turnsTaken struct {
@@ -202,15 +150,22 @@ func TestWorkQueuesPassesASlowLog(t *testing.T) {
 
 func passesASlowLog(t *testing.T, opts bourse.WorkOptions) {
 	synctest.Test(t, func(t *testing.T) {
-		fs := newHeldFS()
+		var held atomic.Bool
+		freed := make(chan struct{})
+		fs := &storage.FaultFS{FS: new(storage.MemFS), Rule: func(op, _ string, _ int) error {
+			if op == "sync" && held.Load() {
+				<-freed
+			}
+			return nil
+		}}
 		b, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs)})
 		require.NoError(t, err)
-		defer func() { fs.hold(false); require.NoError(t, b.Shutdown(ctx)) }()
+		defer func() { close(freed); require.NoError(t, b.Shutdown(ctx)) }()
 		require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "a"}, bourse.Queue{Name: "b", Transient: true}))
 		backlog(t, b, 10, bourse.Message{}, "a", "b")
 		o := &turnsTaken{each: time.Millisecond}
 		startQueues(t, b, map[string]int{"a": 100, "b": 1}, o.handle, opts)
-		fs.hold(true)
+		held.Store(true)
 		b.PublishAsync(ctx, bourse.Message{RoutingKey: "a"})
 		elapse(1100 * time.Millisecond)
 		require.Equal(t, "a"+strings.Repeat("b", 10), o.take())

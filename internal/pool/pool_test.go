@@ -1,4 +1,4 @@
-package bourse_test
+package pool_test
 
 // Goal: with the default prefetch no job waits in the process, so all rules of its queue apply until its handler starts. Method: synctest
 // bubbles in which all handlers are kept busy while jobs arrive. Package jobtest has the cases for three nodes.
