@@ -106,18 +106,11 @@ func (t *transport) saveAddresses(change func(*savedAddresses)) error {
 		return nil
 	}
 	_ = os.Remove(path + ".tmp") // of a crash
-	f, err := createFile(path + ".tmp")
-	if err != nil {
+	if err := replaceFile(path, b); err != nil {
 		return err
 	}
-	_, err = f.WriteAt(b, 0)
-	if err = cmp.Or(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err = cmp.Or(os.Rename(path+".tmp", path), syncDir(t.cfg.Dir)); err == nil {
-		t.book.saved = s
-	}
-	return err
+	t.book.saved = s
+	return nil
 }
 
 // keepAddresses saves the addresses of members that have moved, until Close.
@@ -141,10 +134,7 @@ func (t *transport) keepAddresses() {
 
 func (t *transport) noteMove(node uint64, from, to string) {
 	t.cfg.Logger.Info("a member has a new address", "node", node, "from", from, "to", to)
-	select {
-	case t.book.moved <- struct{}{}:
-	default:
-	}
+	signal(t.book.moved)
 }
 
 // noteOffer remembers the library addresses of a member that may admit this node, for the next nameMembers.

@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"os"
@@ -35,7 +36,7 @@ func resizeBallast(dir string, change func(size int64) int64) bool {
 	if want == size {
 		return false
 	}
-	f, err := inDir(name, func(root storage.Root) (storage.File, error) { return root.Open(name) })
+	f, err := openFile(name)
 	if errors.Is(err, fs.ErrNotExist) {
 		f, err = createOwned(name)
 	}
@@ -130,6 +131,24 @@ func createFile(name string) (storage.File, error) {
 		return nil, err
 	}
 	return f, nil
+}
+
+// writeFile writes b at the start of the file that open returns, and syncs it.
+func writeFile(open func(string) (storage.File, error), path string, b []byte) error {
+	f, err := open(path)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt(b, 0)
+	return cmp.Or(err, f.Sync(), f.Close())
+}
+
+// replaceFile gives one of the node's small files the content b, atomically and durably.
+func replaceFile(path string, b []byte) error {
+	if err := writeFile(createFile, path+".tmp", b); err != nil {
+		return err
+	}
+	return cmp.Or(os.Rename(path+".tmp", path), syncDir(filepath.Dir(path)))
 }
 
 type smallFile struct {

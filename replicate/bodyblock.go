@@ -6,7 +6,6 @@ import (
 	"errors"
 	"hash/crc32"
 	"io"
-	"iter"
 	"os"
 	"slices"
 	"sort"
@@ -58,17 +57,15 @@ func (c content) command(offset uint32) []byte {
 }
 
 // offsets yields those of all commands.
-func (c content) offsets() iter.Seq[uint32] {
-	return func(yield func(uint32) bool) {
-		for i := 0; c.packed && i < c.number(0); i++ {
-			if !yield(uint32(c.number(4 + 8*i))) {
-				return
-			}
+func (c content) offsets(yield func(uint32) bool) {
+	for i := 0; c.packed && i < c.number(0); i++ {
+		if !yield(uint32(c.number(4 + 8*i))) {
+			return
 		}
-		for at := batchHeader; !c.packed && at < len(c.b); at += lengthBytes + c.number(at) {
-			if !yield(uint32(at + lengthBytes)) {
-				return
-			}
+	}
+	for at := batchHeader; !c.packed && at < len(c.b); at += lengthBytes + c.number(at) {
+		if !yield(uint32(at + lengthBytes)) {
+			return
 		}
 	}
 }
@@ -152,7 +149,7 @@ func readBodies(path string, into restorer, stop <-chan struct{}) error {
 			break
 		}
 		c := contentOf(b[blockHeader:])
-		for offset := range c.offsets() {
+		for offset := range c.offsets {
 			if err := into.add(refAt(index, offset), c.command(offset)); err != nil {
 				return err
 			}

@@ -57,12 +57,7 @@ func (b *memoryBodies) capture(m *moment) {
 	for ref, x := range b.held {
 		all = append(all, kept{ref, x})
 	}
-	slices.SortFunc(all, func(x, y kept) int {
-		if x.ref < y.ref {
-			return -1
-		}
-		return 1
-	})
+	slices.SortFunc(all, func(x, y kept) int { return cmp.Compare(x.ref, y.ref) })
 	m.kept = all
 }
 
@@ -89,15 +84,7 @@ func (a applying) Keep(ref bourse.Ref, n int) {
 		x.refs += n
 		return
 	}
-	i, ok := slices.BinarySearchFunc(a.entries, ref, func(e bourse.Entry, ref bourse.Ref) int {
-		switch {
-		case e.Ref < ref:
-			return -1
-		case e.Ref > ref:
-			return 1
-		}
-		return 0
-	})
+	i, ok := slices.BinarySearchFunc(a.entries, ref, func(e bourse.Entry, ref bourse.Ref) int { return cmp.Compare(e.Ref, ref) })
 	invariant.Check(ok, "Keep of command %d, which is neither applied now nor held", ref)
 	data := append([]byte(nil), a.entries[i].Cmd...)
 	a.held[ref] = &body{data: data, sum: crc32.Checksum(data, castagnoli), refs: n}
@@ -106,10 +93,14 @@ func (a applying) Keep(ref bourse.Ref, n int) {
 func (a applying) Free(ref bourse.Ref) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	x := a.held[ref]
+	freeBody(a.held, ref)
+}
+
+func freeBody(held map[bourse.Ref]*body, ref bourse.Ref) {
+	x := held[ref]
 	invariant.Check(x != nil, "Free of command %d, which is not held", ref)
 	if x.refs--; x.refs == 0 {
-		delete(a.held, ref)
+		delete(held, ref)
 	}
 }
 
@@ -123,26 +114,16 @@ type restoring struct {
 
 func (r *restoring) Keep(ref bourse.Ref, n int) {
 	invariant.Check(n > 0, "Keep of %d references", n)
-	x := r.held[ref]
+	x := r.found[ref]
 	if x == nil {
-		if x = r.found[ref]; x == nil {
-			if r.lost == 0 {
-				r.lost = ref
-			}
-			return
-		}
-		r.held[ref] = x
+		r.lost = cmp.Or(r.lost, ref)
+		return
 	}
+	r.held[ref] = x
 	x.refs += n
 }
 
-func (r *restoring) Free(ref bourse.Ref) {
-	x := r.held[ref]
-	invariant.Check(x != nil, "Free of command %d, which is not held", ref)
-	if x.refs--; x.refs == 0 {
-		delete(r.held, ref)
-	}
-}
+func (r *restoring) Free(ref bourse.Ref) { freeBody(r.held, ref) }
 
 func (r *restoring) add(ref bourse.Ref, cmd []byte) error {
 	r.found[ref] = &body{data: slices.Clone(cmd), sum: crc32.Checksum(cmd, castagnoli)}

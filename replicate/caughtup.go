@@ -3,6 +3,7 @@ package replicate
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -164,12 +165,10 @@ func unopened(logs []*shardLog) (missing int) {
 
 // verify asks the groups that are in doubt, and returns how many still are. It stops early if one does not answer.
 func (c *catchUpCheck) verify(ctx context.Context, logs []*shardLog) (left int) {
-	var doubted []*shardLog
-	for _, l := range logs {
-		if _, ok := c.verified[l]; !ok {
-			doubted = append(doubted, l)
-		}
-	}
+	doubted := slices.DeleteFunc(slices.Clone(logs), func(l *shardLog) bool {
+		_, verified := c.verified[l]
+		return verified
+	})
 	for len(doubted) > 0 && left == 0 {
 		some := doubted[:min(len(doubted), readsAtOnce)]
 		doubted = doubted[len(some):]

@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"cmp"
 	"fmt"
 	"hash/fnv"
 	"log/slog"
@@ -121,18 +122,10 @@ func invalid(field, format string, args ...any) error {
 // complete returns a checked copy with the defaults filled in.
 func (c Config) complete() (Config, error) {
 	c.Members = maps.Clone(c.Members)
-	if c.Cluster == "" {
-		c.Cluster = "bourse"
-	}
-	if c.RTT == 0 {
-		c.RTT = 50 * time.Millisecond
-	}
-	if c.SnapshotBytes == 0 {
-		c.SnapshotBytes = 64 << 20
-	}
-	if c.Groups == 0 {
-		c.Groups = defaultGroups
-	}
+	c.Cluster = cmp.Or(c.Cluster, "bourse")
+	c.RTT = cmp.Or(c.RTT, 50*time.Millisecond)
+	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, 64<<20)
+	c.Groups = cmp.Or(c.Groups, defaultGroups)
 	c.Logger = logging.Detach(c.Logger)
 	switch {
 	case c.NodeID == 0:

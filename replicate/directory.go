@@ -208,16 +208,8 @@ func verify(records iter.Seq2[int, error], step int, more func() bool) (left boo
 
 // scrub reads the log now and then until Close, so that damage is found while the other nodes still have good copies.
 func (n *Node) scrub() {
-	wait := func(d time.Duration) bool {
-		select {
-		case <-time.After(d):
-			return true
-		case <-n.stop:
-			return false
-		}
-	}
-	for now := n.unverified; now || wait(scrubEvery); now = false {
-		_, err := verify(n.store.Verify(), scrubBytes, func() bool { return wait(scrubPause) })
+	for now := n.unverified; now || n.waits(scrubEvery); now = false {
+		_, err := verify(n.store.Verify(), scrubBytes, func() bool { return n.waits(scrubPause) })
 		if errors.Is(storeError(err), ErrDamaged) {
 			n.damaged(err)
 		} else if err != nil {
@@ -238,12 +230,7 @@ func (n *Node) damaged(err error) {
 }
 
 func markDamaged(dir, why string) error {
-	f, err := createFile(filepath.Join(dir, damagedFile))
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteAt([]byte(why), 0)
-	return cmp.Or(err, f.Sync(), f.Close(), syncDir(dir))
+	return cmp.Or(writeFile(createFile, filepath.Join(dir, damagedFile), []byte(why)), syncDir(dir))
 }
 
 func syncDir(dir string) error {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -85,15 +84,9 @@ var dirs struct {
 func claimDir(dir string) bool {
 	dirs.Lock()
 	defer dirs.Unlock()
-	if dirs.open[dir] {
-		return false
-	}
-	// A directory can have two paths: because of a mount, or in a file system that ignores case.
-	if this, err := os.Stat(dir); err == nil {
-		for open := range dirs.open {
-			if other, err := os.Stat(open); err == nil && os.SameFile(this, other) {
-				return false
-			}
+	for open := range dirs.open {
+		if open == dir || same(open, dir) { // a directory can have two paths: because of a mount, or in a file system that ignores case
+			return false
 		}
 	}
 	if dirs.open == nil {
@@ -163,10 +156,9 @@ func startWith(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.
 		unclaimDir(cfg.Dir)
 		return nil, fmt.Errorf("replicate: start node %d in %s: %w", cfg.NodeID, cfg.Dir, err)
 	}
-	for _, watch := range []func(){n.spread, n.watchSpace, n.watchLeaders, n.watchHealth, n.watchFeatures} {
+	for _, watch := range []func(){n.spread, n.watchSpace, n.watchLeaders, n.watchHealth, n.watchFeatures, n.watchRoster} {
 		n.spreading.Go(watch) // until Close, which waits for it
 	}
-	n.spreading.Go(n.watchRoster) // likewise
 	return n, nil
 }
 
@@ -250,13 +242,18 @@ func (n *Node) proposeAtHost(s *client.Session, cmd []byte, timeout time.Duratio
 // running reports whether the Raft library has started. Until then host and store are not set; from then on they are fixed.
 func (n *Node) running() bool { return n.hosting.Load() }
 
+// logOf returns the open log of a group, or nil.
+func (n *Node) logOf(shard uint64) *shardLog {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.logs[shard]
+}
+
 // listener receives changes of leaders from the library, on a goroutine that all groups share.
 type listener struct{ n *Node }
 
 func (l listener) LeaderUpdated(info raftio.LeaderInfo) {
-	l.n.mu.Lock()
-	log := l.n.logs[info.ShardID]
-	l.n.mu.Unlock()
+	log := l.n.logOf(info.ShardID)
 	if log == nil {
 		return
 	}
@@ -475,11 +472,7 @@ func (n *Node) close() (err error) {
 	errs := make([]error, len(logs)+1)
 	var wg sync.WaitGroup
 	for i, l := range logs {
-		wg.Add(1)
-		go func() { // ends with the log; waited for below
-			defer wg.Done()
-			errs[i] = l.Close()
-		}()
+		wg.Go(func() { errs[i] = l.Close() }) // ends with the log; waited for below
 	}
 	wg.Wait()
 	func() {

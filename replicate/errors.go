@@ -38,12 +38,7 @@ func (n *Node) otherMembers() error {
 func started(err error) error {
 	text := err.Error()
 	has := func(parts ...string) bool {
-		for _, p := range parts {
-			if strings.Contains(text, p) {
-				return true
-			}
-		}
-		return false
+		return slices.ContainsFunc(parts, func(p string) bool { return strings.Contains(text, p) })
 	}
 	var port *net.OpError
 	switch {

@@ -297,9 +297,7 @@ func (n *Node) ballot(shard uint64) ballot {
 		stored, _ = n.store.ReadRaftState(shard, n.replicaID(shard), 0) // an error means that nothing is stored
 	}
 	_, term, known, err := n.leader(shard) // second, since the library shows a new leader before it stores the term
-	n.mu.Lock()
-	l := n.logs[shard]
-	n.mu.Unlock()
+	l := n.logOf(shard)
 	if err != nil || l == nil {
 		return ballot{}
 	}

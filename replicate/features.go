@@ -1,7 +1,6 @@
 package replicate
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -101,16 +100,8 @@ func (n *Node) storeFeatures() error {
 	if !news {
 		return nil
 	}
-	path := filepath.Join(n.cfg.Dir, featuresFile)
-	file, err := createFile(path + ".tmp")
-	if err != nil {
-		return err
-	}
-	_, err = file.WriteAt(withChecksum([]byte(strings.Join(required, "\n")+"\n")), 0)
-	if err := cmp.Or(err, file.Sync(), file.Close()); err != nil {
-		return err
-	}
-	if err := cmp.Or(os.Rename(path+".tmp", path), syncDir(n.cfg.Dir)); err != nil {
+	text := withChecksum([]byte(strings.Join(required, "\n") + "\n"))
+	if err := replaceFile(filepath.Join(n.cfg.Dir, featuresFile), text); err != nil {
 		return err
 	}
 	f.mu.Lock()
@@ -122,13 +113,9 @@ func (n *Node) storeFeatures() error {
 }
 
 func (f *features) requireLocked(name string) {
-	if slices.Contains(f.required, name) {
-		return
-	}
-	f.required = append(f.required, name)
-	select {
-	case f.told <- struct{}{}:
-	default:
+	if !slices.Contains(f.required, name) {
+		f.required = append(f.required, name)
+		signal(f.told)
 	}
 }
 
@@ -300,9 +287,7 @@ func (n *Node) Lacking(feature engine.Feature) (members []uint64) {
 // Features returns the features that the cluster has started, as far as this node has applied its log. An upgrade is complete when they
 // equal engine.Features. The result is empty while no broker is open on the node.
 func (n *Node) Features() []engine.Feature {
-	n.mu.Lock()
-	first := n.logs[1]
-	n.mu.Unlock()
+	first := n.logOf(1)
 	if first == nil {
 		return nil
 	}

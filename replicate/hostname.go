@@ -227,13 +227,8 @@ func openFile(name string) (storage.File, error) {
 }
 
 func writeLibraryFile(open func(string) (storage.File, error), path string, status *pb.RaftDataStatus) error {
-	f, err := open(path)
-	if err != nil {
-		return err
-	}
 	b := pb.MustMarshal(status)
-	_, err = f.WriteAt(append(librarySum(b), b...), 0)
-	return cmp.Or(err, f.Sync(), f.Close())
+	return writeFile(open, path, append(librarySum(b), b...))
 }
 
 // same reports whether two paths lead to one file.

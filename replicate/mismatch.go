@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"time"
 )
 
 // mismatch compares the settings in a hello with this node's. The addresses in Members may differ, since members move.
@@ -118,18 +117,7 @@ func (t *transport) withdraw(why *refusal, other uint64) {
 }
 
 // expireComplaints runs until Close.
-func (t *transport) expireComplaints() {
-	tick := time.NewTicker(silenceTick)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-			t.ageComplaints()
-		case <-t.over.Done():
-			return
-		}
-	}
-}
+func (t *transport) expireComplaints() { t.every(silenceTick, t.ageComplaints) }
 
 func (t *transport) ageComplaints() {
 	c := &t.complaints

@@ -39,13 +39,11 @@ func (t *transport) keepContact(r *remote) {
 		}
 		tie.release()
 		rested = pause == t.pingEvery()
-		timer := time.NewTimer(pause)
 		select {
-		case <-timer.C:
+		case <-time.After(pause):
 		case <-r.poked:
 		case <-t.over.Done():
 		}
-		timer.Stop()
 	}
 }
 

@@ -133,9 +133,12 @@ func newShardLog(n *Node, shard uint64, m bourse.Machine) *shardLog {
 }
 
 // poke makes run check what there is to do.
-func (l *shardLog) poke() {
+func (l *shardLog) poke() { signal(l.wake) }
+
+// signal leaves a token in c, unless one is there already.
+func signal(c chan<- struct{}) {
 	select {
-	case l.wake <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
 }
@@ -256,16 +259,14 @@ func (l *shardLog) CatchUp(ctx context.Context) error {
 			l.caught.Store(changes + 1)
 			return nil
 		}
-		pause := time.NewTimer(l.node.cfg.RTT)
 		select {
-		case <-pause.C:
+		case <-time.After(l.node.cfg.RTT):
 		case <-reign.Done():
 		case <-l.ended:
 			err = bourse.ErrClosed
 		case <-ctx.Done():
 			err = fmt.Errorf("%w: %w", bourse.ErrNoQuorum, ctx.Err())
 		}
-		pause.Stop()
 		if errors.Is(err, bourse.ErrClosed) || errors.Is(err, bourse.ErrNoQuorum) {
 			return fmt.Errorf("replicate: catch up with shard %d: %w", l.shard, err)
 		}

@@ -42,7 +42,7 @@ type recordFile struct {
 // read opens the file. found is false if there is none.
 func (f *recordFile) read() (r identity.Record, found bool, _ error) {
 	path := filepath.Join(f.dir, identityFile)
-	file, err := inDir(path, func(root storage.Root) (storage.File, error) { return root.Open(path) })
+	file, err := openFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return r, false, nil
 	}
@@ -129,7 +129,7 @@ func (f *recordFile) create(slot []byte, at int64) error {
 	if err := cmp.Or(os.Rename(path+".tmp", path), syncDir(f.dir)); err != nil {
 		return err
 	}
-	f.file, err = inDir(path, func(root storage.Root) (storage.File, error) { return root.Open(path) })
+	f.file, err = openFile(path)
 	return err
 }
 

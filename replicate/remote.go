@@ -28,12 +28,7 @@ type remote struct {
 	unfit    *refusal  // about what answers at its address
 }
 
-func (r *remote) poke() {
-	select {
-	case r.poked <- struct{}{}:
-	default:
-	}
-}
+func (r *remote) poke() { signal(r.poked) }
 
 // tie ends a connection, or an attempt to open one, when the process that it leads to is no longer the member.
 type tie struct {

@@ -90,12 +90,7 @@ func (t *transport) consult(f func(*identity.Node)) {
 	}
 }
 
-func (r *roster) poke() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
-}
+func (r *roster) poke() { signal(r.wake) }
 
 // storeRecord stores the record that next returns, if that is due.
 func (t *transport) storeRecord(next func(*identity.Node) (identity.Record, bool), before func(identity.Record) error) (bool, error) {

@@ -281,7 +281,7 @@ type chunkReader struct {
 
 func (c *chunkReader) Read(p []byte) (int, error) {
 	for len(c.buf) == 0 && c.err == nil && len(p) > 0 {
-		c.next()
+		c.err = c.next()
 	}
 	if len(c.buf) == 0 {
 		return 0, c.err
@@ -291,39 +291,35 @@ func (c *chunkReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func (c *chunkReader) next() {
-	damaged := func(err error) {
-		c.err = fmt.Errorf("%w: %w: chunk %d of the machine's state: %w", bourse.ErrStorage, errSnapshot, c.n+1, err)
+func (c *chunkReader) next() error {
+	damaged := func(err error) error {
+		return fmt.Errorf("%w: %w: chunk %d of the machine's state: %w", bourse.ErrStorage, errSnapshot, c.n+1, err)
 	}
 	if stopped(c.stop) {
-		c.err = sm.ErrSnapshotStopped
-		return
+		return sm.ErrSnapshotStopped
 	}
 	var b [8]byte
 	if _, err := io.ReadFull(c.from, b[:]); err != nil {
-		damaged(err)
-		return
+		return damaged(err)
 	}
 	size := binary.LittleEndian.Uint32(b[:])
 	if size > chunkBytes {
-		damaged(fmt.Errorf("it has %d bytes", size))
-		return
+		return damaged(fmt.Errorf("it has %d bytes", size))
 	}
 	if c.all == nil {
 		c.all = make([]byte, chunkBytes)
 	}
 	data := c.all[:size]
 	if _, err := io.ReadFull(c.from, data); err != nil {
-		damaged(err)
-		return
+		return damaged(err)
 	}
 	if chunkSum(c.n, data) != binary.LittleEndian.Uint32(b[4:]) {
-		damaged(errors.New("wrong checksum"))
-		return
+		return damaged(errors.New("wrong checksum"))
 	}
 	c.n++
 	c.buf = data
 	if size == 0 {
-		c.err = io.EOF
+		return io.EOF
 	}
+	return nil
 }

@@ -154,10 +154,7 @@ func (s *space) nextMeasurement() <-chan struct{} {
 	if s.measured == nil {
 		s.measured = make(chan struct{})
 	}
-	select {
-	case s.kick <- struct{}{}:
-	default:
-	}
+	signal(s.kick)
 	return s.measured
 }
 

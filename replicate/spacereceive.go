@@ -167,13 +167,6 @@ func (n *Node) worthSending(m *pb.Message, state *spaceState) bool {
 	return true
 }
 
-// logOf returns the log of a group; nil: it is not open.
-func (n *Node) logOf(shard uint64) *shardLog {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.logs[shard]
-}
-
 // roomForChunk reports whether a chunk of a snapshot may be stored. There must be space for the rest of the snapshot too, and for a copy of
 // it in the log. One that is small, or frees more than it takes, may use the reserve and the ballast: that is how a degraded node learns
 // that its messages are gone.

@@ -218,9 +218,7 @@ func (n *Node) survey(logs []*shardLog) []seat {
 // Progress returns the throughput of an open group on this node, in commands per second averaged over a few seconds, and its lag: the
 // number of log entries that are stored but not yet applied.
 func (n *Node) Progress(shard uint64) (load float64, lag uint64) {
-	n.mu.Lock()
-	l := n.logs[shard]
-	n.mu.Unlock()
+	l := n.logOf(shard)
 	if l == nil {
 		return 0, 0
 	}

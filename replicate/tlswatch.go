@@ -21,13 +21,16 @@ type tlsFault struct {
 }
 
 // watchCredentials verifies open connections again when the credentials change. It runs until the transport closes.
-func (t *transport) watchCredentials() {
-	tick := time.NewTicker(reviewEvery)
+func (t *transport) watchCredentials() { t.every(reviewEvery, t.reviewCredentials) }
+
+// every calls f once per period, until the transport closes.
+func (t *transport) every(period time.Duration, f func()) {
+	tick := time.NewTicker(period)
 	defer tick.Stop()
 	for {
 		select {
 		case <-tick.C:
-			t.reviewCredentials()
+			f()
 		case <-t.over.Done():
 			return
 		}
