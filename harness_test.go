@@ -7,6 +7,7 @@ import (
 	"context"
 	"flag"
 	"sync"
+	"testing"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/brokertest"
@@ -49,6 +50,7 @@ func init() {
 		return nil
 	})
 	flag.BoolFunc("remote", "reach the brokers that brokertest.Open makes through package remote", func(string) error {
+		throughRemote = true
 		brokertest.Wrap = func(far *bourse.Broker, opts bourse.Options) (*bourse.Broker, error) {
 			near, err := remotetest.Through(far, opts)
 			bourse.Behind.Store(near, far)
@@ -56,6 +58,15 @@ func init() {
 		}
 		return nil
 	})
+}
+
+var throughRemote bool
+
+// inProcessOnly skips a test under the flag -remote.
+func inProcessOnly(t *testing.T, why string) {
+	if throughRemote {
+		t.Skip(why)
+	}
 }
 
 // heldFS is a file system in memory whose syncs wait while it is held.

@@ -644,6 +644,7 @@ func TestSemanticsReplayUnknown(t *testing.T) {
 		require.ErrorIs(t, err, bourse.ErrUnknownOutcome)
 	})
 	t.Run("in both queues", func(t *testing.T) {
+		inProcessOnly(t, "the cancel must come between two steps of the broker")
 		patient, giveUp := context.WithCancel(ctx)
 		var moving atomic.Bool
 		clock := watchedClock{newHandClock(), func() {

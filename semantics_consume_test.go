@@ -607,6 +607,7 @@ func TestSemanticsUntakenGoesBack(t *testing.T) {
 
 // A process that was stopped for longer than the deadline comes too late for both, and still only what was taken has failed.
 func TestSemanticsUntakenAfterAStop(t *testing.T) {
+	inProcessOnly(t, "a server cannot know what its client has taken")
 	clock := newHandClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: 3 * time.Second, MaxRetries: bourse.NoRetry})
 	s := consume(t, b, "q", 0)
@@ -680,6 +681,7 @@ func TestSemanticsSlowConsumerLosesNothing(t *testing.T) {
 
 // Who lets messages go back is sent less at a time, down to one, and all again once it has taken what it was sent.
 func TestSemanticsPrefetchFollowsTheConsumer(t *testing.T) {
+	inProcessOnly(t, "a client requeues its buffer, and keeps its prefetch")
 	clock := newHandClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: 3 * time.Second, MaxRetries: bourse.NoRetry})
 	for i := range 300 {

@@ -734,6 +734,7 @@ func TestCheckReadsCronAsDeclareDoes(t *testing.T) {
 
 // What is beyond a limit does not come into the log, and neither does what a call repeats.
 func TestSemanticsDeclareCountsFirst(t *testing.T) {
+	inProcessOnly(t, "a call of that size is refused before it is sent")
 	b := open(t, bourse.Options{}, bourse.Exchange{Name: "h", Kind: bourse.HeadersMatch}, bourse.Queue{Name: "q"})
 	large, many := make([]bourse.Declaration, 2000), make([]bourse.Declaration, bourse.MaxBindings+1)
 	for i := range large {

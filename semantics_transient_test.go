@@ -206,6 +206,7 @@ func TestTransientMessageGoesToWhoIsFree(t *testing.T) {
 
 // One that has come to a consumer already is given back as soon as that takes a durable one.
 func TestTransientMessageIsGivenBack(t *testing.T) {
+	inProcessOnly(t, "the server takes the durable message before Next does")
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 	busy := consume(t, b, "q", 1)
 	send(t, b, "q", "job")
@@ -511,6 +512,7 @@ func TestTransientMessageFanOut(t *testing.T) {
 
 // Who loses the leadership of a queue loses its transient messages: another leader does not have them.
 func TestTransientMessageLeader(t *testing.T) {
+	inProcessOnly(t, "a client hears of the end of its consumer a moment later")
 	e := &leadEngine{Engine: onFS(t, new(storage.MemFS))}
 	b := open(t, bourse.Options{Engine: e}, bourse.Queue{Name: "q"})
 	sendWith(t, b, "q", "m", inMemory)
@@ -614,6 +616,7 @@ func TestTransientMessageTogether(t *testing.T) {
 
 // A subscription that Work has stopped takes no more, whether it had a part in the transient part then or not.
 func TestTransientMessageStopped(t *testing.T) {
+	inProcessOnly(t, "it reaches into the consumer")
 	b := open(t, bourse.Options{}, bourse.Queue{Name: "q"})
 	before := consume(t, b, "q", 5)
 	before.Pause()

@@ -17,8 +17,9 @@ type Relayer interface {
 	CanRelay(ctx context.Context) (maxBodyBytes int, err error)
 
 	// Relay is PublishAsync for a message whose id and stamp come from a client. done gets the outcome once, and must not block. Unlike
-	// PublishAsync, the publish can be abandoned while it waits at a full queue.
-	Relay(ctx context.Context, m machine.Message, id machine.MessageID, done Outcome) Abandoner
+	// PublishAsync, the publish can be abandoned while it waits at a full queue. If too many wait at full queues, a further
+	// publish to one of them blocks; without patient, Relay then does nothing and returns nil.
+	Relay(ctx context.Context, m machine.Message, id machine.MessageID, patient bool, done Outcome) Abandoner
 
 	// RelayAtomic is PublishAtomic. The messages have consecutive ids and stamps, beginning with first.
 	RelayAtomic(ctx context.Context, ms []machine.Message, first machine.MessageID) error

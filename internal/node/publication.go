@@ -12,6 +12,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/payload"
@@ -270,7 +271,11 @@ func (p *publication) start(ctx context.Context, before *memoryRun) error {
 	if p.began = 0; p.node.Gate.Crowded() {
 		p.began = p.node.Now()
 		before.submit()
-		if err := p.approach(p.node.Guard.Shield(ctx)); err != nil {
+		if r, ok := p.owner.(*relayedPublish); ok && !r.patient {
+			if p.approach(chans.Ended) != nil {
+				return errWouldBlock
+			}
+		} else if err := p.approach(p.node.Guard.Shield(ctx)); err != nil {
 			return p.describe(err)
 		}
 	}

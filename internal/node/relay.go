@@ -2,36 +2,45 @@ package node
 
 import (
 	"context"
+	"errors"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
+// CanRelay takes the program's word for an engine that cannot tell the releases of its replicas: starting a server is its choice.
 func (n *Node) CanRelay(ctx context.Context) (maxBodyBytes int, err error) {
-	if err = n.CheckOpen(); err == nil {
+	err = n.CheckOpen()
+	if _, knows := n.engine.(engine.Upgrader); knows && err == nil {
 		err = n.Mode.Need(ctx, engine.FeatureClients, "remote.Server")
 	}
 	return n.opts.MaxBodyBytes, err
 }
 
+var errWouldBlock = errors.New("too many publishes wait at full queues")
+
 // relayedPublish is the publisher of Relay.
 type relayedPublish struct {
-	pub   publication
-	id    machine.MessageID
-	stamp machine.Stamp
-	done  backend.Outcome
+	pub     publication
+	id      machine.MessageID
+	stamp   machine.Stamp
+	done    backend.Outcome
+	patient bool
 }
 
 func (r *relayedPublish) published(_ *publication, err error) { r.done.Published(err) }
 
 func (r *relayedPublish) Abandon(why error) { r.pub.abandon(why) }
 
-func (n *Node) Relay(ctx context.Context, m machine.Message, id machine.MessageID, done backend.Outcome) backend.Abandoner {
+func (n *Node) Relay(ctx context.Context, m machine.Message, id machine.MessageID, patient bool, done backend.Outcome) backend.Abandoner {
 	r := &relayedPublish{id: machine.MessageID{Instance: id.Instance, Number: id.Number}, stamp: *id.Stamp, done: done}
+	r.patient = patient
 	p := &r.pub
 	r.id.Stamp, p.node, p.owner, p.message = &r.stamp, n, r, m
-	if err := p.start(ctx, nil); err != nil {
+	if err := p.start(ctx, nil); errors.Is(err, errWouldBlock) {
+		return nil
+	} else if err != nil {
 		done.Published(err)
 	} else {
 		p.submit()

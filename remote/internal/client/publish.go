@@ -190,7 +190,7 @@ func (p *relayedPublish) answered(_ *request, _ []byte, err error) { p.to.Publis
 
 func (p *relayedPublish) Abandon(why error) { p.c.abandon(&p.request, why) }
 
-func (c *Client) Relay(ctx context.Context, m machine.Message, id machine.MessageID, done backend.Outcome) backend.Abandoner {
+func (c *Client) Relay(ctx context.Context, m machine.Message, id machine.MessageID, _ bool, done backend.Outcome) backend.Abandoner {
 	p := &relayedPublish{c: c, to: done}
 	p.message, p.done, p.stamp = m, p, *id.Stamp
 	p.made = machine.MessageID{Instance: id.Instance, Number: id.Number, Stamp: &p.stamp}

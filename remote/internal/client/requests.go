@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"hash/maphash"
 	"maps"
 	"slices"
 	"time"
@@ -29,6 +30,7 @@ type request struct {
 	class int
 	bytes int
 	done  outcome
+	line  *protocol.Budget // of a publish: one of Client.lines
 
 	call    string // "" for a publish
 	payload []byte // the arguments of a call, or the headers of a publish
@@ -53,9 +55,11 @@ type outcome interface {
 
 // submit registers r and sends it if there is a session. It blocks while too many requests are unanswered.
 func (c *Client) submit(ctx context.Context, r *request) error {
-	limit := [...]int{publishing: protocol.MaxPublishes, calling: protocol.MaxCalls}[r.class]
+	if r.class == publishing {
+		r.line = &c.lines[maphash.Comparable(c.seed, protocol.DestinationOf(&r.message))%uint64(len(c.lines))]
+	}
 	c.mu.Lock()
-	for !c.budgets[r.class].Admits(limit) && !c.isClosing() {
+	for !c.admitsLocked(r) && !c.isClosing() {
 		if c.room == nil {
 			c.room = make(chan struct{})
 		}
@@ -88,10 +92,26 @@ func (c *Client) submit(ctx context.Context, r *request) error {
 	}
 	c.lastID++
 	r.id, c.requests[c.lastID] = c.lastID, r
+	if r.line != nil {
+		r.line.Add(r.bytes)
+	}
 	if c.budgets[r.class].Add(r.bytes); s != nil {
 		s.sendLocked(r)
 	}
 	return nil
+}
+
+// admitsLocked keeps half of the budget of publishes for destinations that have few unanswered ones. Otherwise publishes that are blocked
+// at a full queue could take it all, and the handlers that drain that queue could not publish.
+func (c *Client) admitsLocked(r *request) bool {
+	all := &c.budgets[r.class]
+	if r.class == calling {
+		return all.Admits(protocol.MaxCalls)
+	}
+	below := func(b *protocol.Budget, share int) bool {
+		return b.Count < protocol.MaxPublishes/share && b.Bytes < protocol.MaxRequestBytes/share
+	}
+	return below(all, 2) || below(all, 1) && below(r.line, 256)
 }
 
 // explain adds to the error of a context why there is no connection, if there is none.
@@ -111,7 +131,7 @@ func (s *session) accepts(r *request) error {
 	case r.bytes+idAndName > s.maxFrame && r.call == "":
 		return engine.Invalid("Message.Body", "%d bytes, limit %d", len(r.message.Body), s.c.maxBodyBytes.Load())
 	case r.bytes+idAndName > s.maxFrame:
-		return engine.Invalid("arguments", "take %d bytes, and the server reads at most %d at once; split the call", r.bytes, s.maxFrame)
+		return errtext.Errorf("%w bytes in one call: %d, and the server reads at most %d; split it", engine.ErrTooMany, r.bytes, s.maxFrame)
 	case r.call != "" && !slices.Contains(s.features, r.call):
 		return errtext.Errorf("%w: the server does not know the call %q; upgrade it", protocol.ErrUnsupported, r.call)
 	case !r.doubted.IsZero() && r.made.Stamp != nil && time.Since(r.doubted) > machine.SenderMemory/2:
@@ -146,7 +166,9 @@ func (c *Client) resendLocked() (failed []*request) {
 
 func (c *Client) forgetLocked(r *request) {
 	delete(c.requests, r.id)
-	r.releaseStamps()
+	if r.releaseStamps(); r.line != nil {
+		r.line.Remove(r.bytes)
+	}
 	if c.budgets[r.class].Remove(r.bytes); c.room != nil {
 		close(c.room)
 		c.room = nil

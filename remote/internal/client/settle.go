@@ -257,5 +257,5 @@ func (d *consumer) Extend(t backend.Ticket, by time.Duration) (machine.Instant, 
 }
 
 func (d *consumer) Seen(id string) (bool, error) {
-	return ask(context.Background(), d.s, protocol.Seen, protocol.Seeing{Consumer: d.id, ID: id})
+	return ask(context.Background(), d.s, protocol.Seen, protocol.Seeing{Consumer: d.id, Queue: d.info.Queue.ID, ID: id})
 }

@@ -165,6 +165,7 @@ type (
 	}
 	Seeing struct {
 		Consumer uint64
+		Queue    machine.QueueID // for a Get, whose consumer ends when its delivery is settled
 		ID       string
 	}
 	StandingAside struct {

@@ -42,10 +42,10 @@ const (
 	MaxAnswerBytes  = 512 << 20
 	MaxConsumers    = 1 << 16 // including the unsettled deliveries of Get
 
-	MaxPublishes = 8192 // unanswered
-	MaxCalls     = 256  // unanswered, without transactions, which count as publishes
+	MaxPublishes = 16384 // unanswered
+	MaxCalls     = 256   // unanswered, without transactions, which count as publishes
 	// MaxRequestBytes applies to publishes and to calls separately. A request of any size is admitted while less is unanswered.
-	MaxRequestBytes = 16 << 20
+	MaxRequestBytes = 32 << 20
 
 	// ConsumerWindow is how many bytes of deliveries a server sends ahead of what a consumer has taken, whatever its prefetch.
 	ConsumerWindow = 4 << 20

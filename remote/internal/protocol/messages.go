@@ -40,7 +40,7 @@ func PublishBytes(m *machine.Message, headers []byte) int {
 	return messageOverhead + len(m.Exchange) + len(m.RoutingKey) + len(m.ID) + len(m.GroupID) + len(headers) + len(m.Body)
 }
 
-func flag(set bool, bit byte) byte {
+func bitIf(set bool, bit byte) byte {
 	if set {
 		return bit
 	}
@@ -49,7 +49,7 @@ func flag(set bool, bit byte) byte {
 
 func appendMessage(dst []byte, m *machine.Message, headers []byte) []byte {
 	timed := m.TTL|m.Timeout|m.Delay != 0 || !m.DeliverAt.IsZero() || !m.Timestamp.IsZero()
-	dst = append(dst, flag(m.Mandatory, isMandatory)|flag(m.Transient, isTransient)|flag(timed, hasTimes), m.Priority)
+	dst = append(dst, bitIf(m.Mandatory, isMandatory)|bitIf(m.Transient, isTransient)|bitIf(timed, hasTimes), m.Priority)
 	for _, s := range [...]string{m.Exchange, m.RoutingKey, m.ID, m.GroupID} {
 		dst = wire.AppendString(dst, s)
 	}
@@ -161,4 +161,15 @@ func DecodeContent(b []byte, m *machine.Message) (tag uint64, c Content, err err
 	}
 	decodeMessage(&r, m)
 	return tag, c, r.Err()
+}
+
+// Destination is where a publisher sends a message: an exchange, or a queue through the default exchange.
+type Destination struct{ Exchange, Queue string }
+
+// DestinationOf returns the destination of m.
+func DestinationOf(m *machine.Message) Destination {
+	if m.Exchange != "" {
+		return Destination{Exchange: m.Exchange}
+	}
+	return Destination{Queue: m.RoutingKey}
 }

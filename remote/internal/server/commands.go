@@ -151,8 +151,7 @@ func init() {
 	handleConsumer(protocol.Settle, true, settling, (*consumer).settle)
 	handleConsumer(protocol.Extend, true, settling, (*consumer).extend)
 	handleConsumer(protocol.AckAndPublish, true, func(a protocol.AckedTransaction) uint64 { return a.Consumer }, (*consumer).ackAndPublish)
-	handleConsumer(protocol.Seen, true, func(a protocol.Seeing) uint64 { return a.Consumer },
-		func(d *consumer, _ context.Context, a protocol.Seeing) (bool, error) { return d.Seen(a.ID) })
+	handle(protocol.Seen, atOnce, (*session).seen)
 	handleConsumer(protocol.Peers, true, consumerOf, func(d *consumer, _ context.Context, _ protocol.Consumer) (protocol.PeerCount, error) {
 		n, room := d.Peers()
 		return protocol.PeerCount{Count: n, Room: room}, nil
@@ -216,4 +215,20 @@ func (d *consumer) standAside(_ context.Context, a protocol.StandingAside) (prot
 		return protocol.None{}, errOutOfRange
 	}
 	return protocol.None{}, d.StandAside(a.Aside)
+}
+
+func (c *session) seen(_ context.Context, a protocol.Seeing) (bool, error) {
+	c.mu.Lock()
+	from := c.inboxes[a.Queue]
+	c.mu.Unlock()
+	if d := c.find(a.Consumer); d != nil {
+		from = d.Consumer
+	}
+	switch {
+	case from == nil:
+		return false, backend.ErrStaleDelivery
+	case from.Settings().Inbox.Window == 0 && from.Err() == nil:
+		return false, backend.ErrNoInbox
+	}
+	return from.Seen(a.ID)
 }

@@ -169,7 +169,9 @@ func (c *session) get(ctx context.Context, a protocol.Getting) (got protocol.Got
 	c.delivered.Add(1)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	d.ready = true
+	if d.ready = true; got.Settings.Inbox.Window != 0 {
+		c.inboxes[d.info.Queue.ID] = d.Consumer
+	}
 	return got, nil
 }
 

@@ -134,15 +134,30 @@ func (c *session) release(lost bool) {
 	c.deleteOwned()
 }
 
+// closeConsumers stops all consumers before it closes one. Otherwise a requeued message could go to another consumer of the same lost
+// client, and fail twice. Stopping also requeues, without a failure, what the client was never sent.
 func (c *session) closeConsumers(lost bool) {
-	var closing sync.WaitGroup
+	var all []*consumer
 	c.mu.Lock()
 	for id, d := range c.consumers {
 		if d.ready {
 			delete(c.consumers, id)
-			closing.Go(func() { _ = d.close(lost) }) // concurrently, since each waits for a commit
+			all = append(all, d)
 		}
 	}
 	c.mu.Unlock()
+	var stopping []<-chan struct{}
+	for _, d := range all {
+		if d.pulled == nil {
+			stopping = append(stopping, d.Stop())
+		}
+	}
+	for _, stopped := range stopping {
+		<-stopped
+	}
+	var closing sync.WaitGroup
+	for _, d := range all {
+		closing.Go(func() { _ = d.close(lost) }) // concurrently, since each waits for a commit
+	}
 	closing.Wait()
 }

@@ -26,10 +26,24 @@ type publisher struct {
 
 	stuckAt atomic.Uint64 // started plus 1, when a wait for the publisher last timed out
 
-	// Owned by the goroutine. All publishes share one context, which is replaced when it has been cancelled.
+	// detours has the publishes to destinations with a full queue, at which too many wait already. Each has a goroutine, so that handlers
+	// can still publish elsewhere and so drain that queue. It is guarded by session.mu.
+	detours map[protocol.Destination][]decodedPublish
+}
+
+// submitter is the state of a goroutine that submits publishes. They share one context, which is replaced when it has been cancelled.
+type submitter struct {
 	ctx             *requestContext
 	cancel          func(error)
-	claimed, sender uint64 // the last result of senderOf
+	claimed, sender uint64        // the last result of senderOf
+	stamp           machine.Stamp // a local variable would escape through the backend's interface
+}
+
+type decodedPublish struct {
+	*request
+	m     machine.Message
+	id    machine.MessageID
+	stamp machine.Stamp
 }
 
 type queuedPublish struct {
@@ -66,7 +80,7 @@ func (c *session) queueLocked(q queuedPublish) {
 }
 
 func (c *session) publishAll() {
-	p := &c.publisher
+	p, with := &c.publisher, new(submitter)
 	for {
 		select {
 		case <-p.wake:
@@ -80,44 +94,89 @@ func (c *session) publishAll() {
 		for _, q := range batch {
 			if q.call != nil {
 				q.call()
-				c.started(q.request, nil)
-			} else if err := c.publish(q.request, q.frame); err != nil {
+			} else if err := c.publish(with, q); err != nil {
 				c.violated(err)
 				return
 			}
+			c.started()
 		}
 	}
 }
 
-func (c *session) publish(r *request, frame []byte) error {
-	var m machine.Message
-	in := wire.NewReader(frame)
-	id, stamp := protocol.DecodePublish(&in, &m)
-	if in.Err() != nil {
+func (c *session) publish(with *submitter, q queuedPublish) error {
+	d, in := decodedPublish{request: q.request}, wire.NewReader(q.frame)
+	if d.id, d.stamp = protocol.DecodePublish(&in, &d.m); in.Err() != nil {
 		return link.Violation("malformed publish")
 	}
-	p := &c.publisher
-	if p.ctx == nil || p.ctx.Err() != nil {
-		p.ctx, p.cancel = newRequestContext(c.calling)
+	if err := c.mayPublish(&d.m); err != nil {
+		d.Published(backend.PublishError(&d.m, err))
+	} else if !c.detour(&d, false) && !c.submit(with, &d, false) {
+		c.detour(&d, true)
+	}
+	return nil
+}
+
+// submit hands d to the backend. Without patient it returns false in place of blocking at a full queue.
+func (c *session) submit(with *submitter, d *decodedPublish, patient bool) bool {
+	if with.ctx == nil || with.ctx.Err() != nil {
+		with.ctx, with.cancel = newRequestContext(c.calling)
+	}
+	if with.claimed != d.stamp.Sender || with.sender == 0 {
+		with.claimed, with.sender = d.stamp.Sender, c.senderOf(d.stamp.Sender)
 	}
 	c.mu.Lock()
-	err := r.cancelled
-	r.cancel = p.cancel
+	why := d.cancelled
+	d.cancel = with.cancel
 	c.mu.Unlock()
-	if err == nil {
-		err = c.mayPublish(&m)
+	if why != nil {
+		d.Published(backend.PublishError(&d.m, why))
+		return true
 	}
-	if err != nil {
-		r.Published(backend.PublishError(&m, err))
-		c.started(r, nil)
-		return nil
+	with.stamp = d.stamp
+	with.stamp.Sender = with.sender
+	id := machine.MessageID{Instance: d.id.Instance, Number: d.id.Number, Stamp: &with.stamp}
+	pending := c.backend.Relay(with.ctx, d.m, id, patient, d.request)
+	c.mu.Lock()
+	d.cancel, d.pending, why = nil, pending, d.cancelled
+	c.mu.Unlock()
+	if why != nil && pending != nil {
+		pending.Abandon(why)
 	}
-	if p.claimed != stamp.Sender || p.sender == 0 {
-		p.claimed, p.sender = stamp.Sender, c.senderOf(stamp.Sender)
+	return pending != nil
+}
+
+// detour queues d behind the blocked publishes to its destination. It returns false if there are none, unless d is to be the first.
+func (c *session) detour(d *decodedPublish, first bool) bool {
+	p, to := &c.publisher, protocol.DestinationOf(&d.m)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	behind, open := p.detours[to]
+	if !open && !first {
+		return false
 	}
-	stamp.Sender, id.Stamp = p.sender, &stamp
-	c.started(r, c.backend.Relay(p.ctx, m, id, r))
-	return nil
+	if p.detours == nil {
+		p.detours = map[protocol.Destination][]decodedPublish{}
+	}
+	if p.detours[to] = append(behind, *d); !open {
+		c.workers.Go(func() { c.followDetour(to) }) // ends when the detour is empty, with c.calling at the latest
+	}
+	return true
+}
+
+func (c *session) followDetour(to protocol.Destination) {
+	for with, detours := new(submitter), c.publisher.detours; ; {
+		c.mu.Lock()
+		batch := detours[to]
+		if detours[to] = nil; len(batch) == 0 {
+			delete(detours, to)
+			c.mu.Unlock()
+			return
+		}
+		c.mu.Unlock()
+		for i := range batch {
+			c.submit(with, &batch[i], true)
+		}
+	}
 }
 
 // senderOf binds a sender to the client's name. Generated message ids reveal senders, and a client that used another's could make the
@@ -127,22 +186,15 @@ func (c *session) senderOf(claimed uint64) uint64 {
 	return binary.LittleEndian.Uint64(sum[:])
 }
 
-// started records that the publisher is done with r. pending is nil unless the backend has it.
-func (c *session) started(r *request, pending backend.Abandoner) {
+// started records that the publisher is done with one more publish.
+func (c *session) started() {
 	p := &c.publisher
 	c.mu.Lock()
-	if pending != nil {
-		r.cancel, r.pending = nil, pending
-	}
+	defer c.mu.Unlock()
 	p.unstarted, p.started = p.unstarted-1, p.started+1
 	for len(p.marks) > 0 && p.marks[0].started <= p.started {
 		close(p.marks[0].reached)
 		p.marks = p.marks[1:]
-	}
-	why := r.cancelled
-	c.mu.Unlock()
-	if why != nil && pending != nil {
-		pending.Abandon(why)
 	}
 }
 

@@ -49,7 +49,8 @@ type session struct {
 	settled   chan struct{}      // closed when requests becomes empty; nil if nothing waits for that
 	outbox    outbox
 	consumers map[uint64]*consumer
-	owned     map[machine.QueueID]string // its exclusive queues
+	owned     map[machine.QueueID]string           // its exclusive queues
+	inboxes   map[machine.QueueID]backend.Consumer // of Get, for the queues with an inbox
 	backups   map[uint64]*backup
 }
 
@@ -85,7 +86,7 @@ func newSession(s *Server, conn *connection, local bool, who backend.ClientStats
 	c := &session{
 		Server: s, secret: rand.Text(), who: who, local: local, conn: conn, connected: true,
 		wake: make(chan struct{}, 1), over: make(chan struct{}), queries: make(chan struct{}, maxQueries),
-		requests: map[uint64]*request{}, consumers: map[uint64]*consumer{},
+		requests: map[uint64]*request{}, consumers: map[uint64]*consumer{}, inboxes: map[machine.QueueID]backend.Consumer{},
 	}
 	c.link = link.New(c.notify)
 	c.calling, c.abort = context.WithCancel(context.Background())
@@ -257,6 +258,10 @@ func (c *session) checkLease() {
 // send empties the outbox into the link. spare lends its memory to the next outbox.
 func (c *session) send(spare *outbox) {
 	c.mu.Lock()
+	if !c.connected { // a delivery that stays in the backend counts no failure if the client is gone
+		c.mu.Unlock()
+		return
+	}
 	box := c.outbox
 	c.outbox = *spare
 	for _, r := range box.answers {

@@ -1,0 +1,86 @@
+package remote_test
+
+// Goal: what belongs to one client: its entry in Stats, its exclusive queues, and its backups.
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/remotetest"
+	"github.com/boursemq/bourse/remote"
+)
+
+func TestClientsAreVisible(t *testing.T) {
+	inBubble(t, func(s *site) {
+		s.start(bourse.Queue{Name: "q"})
+		c := s.client("mailer")
+		brokertest.Send(s, c, "q", "a", "b", "c")
+		sub := brokertest.Consume(s, c, "q", 2)
+		all := s.b.Stats().Clients
+		require.Len(s, all, 1)
+		got := all[0]
+		require.Equal(s, []any{"mailer", os.Getpid(), filepath.Base(os.Args[0]), true},
+			[]any{got.Name, got.PID, got.Program, got.Connected})
+		require.Equal(s, []uint64{3, 2}, []uint64{got.Published, got.Delivered})
+		require.Equal(s, []bourse.ClientConsumer{{ID: sub.ID(), Queue: "q", Prefetch: 2, Unacked: 2}}, got.Consumers)
+		require.Equal(s, got.ID, c.Stats().Clients[0].ID)
+
+		heal := s.cut(true)
+		synctest.Wait()
+		require.False(s, s.b.Stats().Clients[0].Connected)
+		heal()
+		require.NoError(s, c.Close())
+		require.Empty(s, s.b.Stats().Clients)
+	})
+}
+
+func TestAnExclusiveQueueBelongsToItsClient(t *testing.T) {
+	inBubble(t, func(s *site) {
+		servers, replies := bourse.Queue{Name: "server's", Transient: true, Exclusive: true}, bourse.Queue{Name: "replies"}
+		replies.Transient, replies.Exclusive = true, true
+		s.start(servers)
+		owner, other := s.client("owner"), s.client("other")
+		require.NoError(s, owner.Declare(ctx, replies))
+		require.NoError(s, owner.Declare(ctx, replies))
+		require.Len(s, owner.Declarations(), 1)
+		require.Empty(s, other.Declarations())
+		for _, q := range []bourse.Queue{servers, replies} {
+			require.ErrorIs(s, other.Declare(ctx, q), bourse.ErrLocked)
+			require.ErrorIs(s, other.Delete(ctx, q), bourse.ErrLocked)
+			_, err := other.Subscribe(ctx, q.Name, bourse.SubscribeOptions{})
+			require.ErrorIs(s, err, bourse.ErrLocked)
+		}
+		brokertest.Send(s, other, "replies", "reply")
+		require.Equal(s, []string{"reply"}, brokertest.Drain(s, owner, "replies"))
+		require.NoError(s, owner.Close())
+		_, there := other.Queue("replies")
+		require.False(s, there)
+	})
+}
+
+func TestBackupAndCompactRunAtTheServer(t *testing.T) {
+	b := brokertest.Open(t, bourse.Options{Dir: t.TempDir(), Compression: bourse.CompressOff}, bourse.Queue{Name: "q"})
+	c := remotetest.Dial(t, remotetest.Serve(t, b, remote.ServerOptions{}))
+	large := string(bytes.Repeat([]byte("several pieces "), 50_000))
+	brokertest.Send(t, c, "q", "small", large)
+	require.NoError(t, c.Compact(ctx))
+	for range 10 { // more than may run at a time, so each must have been released
+		require.ErrorIs(t, c.Backup(ctx, failingWriter{}), os.ErrClosed)
+	}
+	var archive bytes.Buffer
+	require.NoError(t, c.Backup(ctx, &archive))
+	dir := t.TempDir()
+	require.NoError(t, bourse.Restore(dir, &archive))
+	require.Equal(t, []string{"small", large}, bodies(t, brokertest.Open(t, bourse.Options{Dir: dir}), "q"))
+}
+
+type failingWriter struct{}
+
+func (failingWriter) Write([]byte) (int, error) { return 0, os.ErrClosed }

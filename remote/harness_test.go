@@ -1,0 +1,193 @@
+package remote_test
+
+// What the tests share: a server that can crash and restart on a disk in memory, and a network in memory that can fail. Both work in a
+// synctest bubble, so leases and backoffs take no time.
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/remotetest"
+	"github.com/boursemq/bourse/remote"
+	"github.com/boursemq/bourse/storage"
+)
+
+var ctx = context.Background()
+
+// site is a server with its network.
+type site struct {
+	*testing.T
+	opts   remote.ServerOptions
+	broker bourse.Options
+	disk   *storage.MemFS
+	b      *bourse.Broker
+	srv    *remote.Server
+
+	mu      sync.Mutex
+	pipes   *remotetest.Pipes // nil: connections are refused
+	conns   []*faultyConn
+	deaf    atomic.Bool // what the server sends is lost
+	budget  func() int  // bytes after which a new connection breaks; nil: never
+	dialled int
+}
+
+// inBubble runs f with a site that is not started yet.
+func inBubble(t *testing.T, f func(s *site)) {
+	synctest.Test(t, func(t *testing.T) {
+		f(&site{T: t, opts: remote.ServerOptions{Secret: remotetest.Secret}, disk: new(storage.MemFS)})
+	})
+}
+
+func (s *site) start(ds ...bourse.Declaration) {
+	s.Helper()
+	opts := s.broker
+	opts.Engine = brokertest.OnFS(s, s.disk)
+	b, err := bourse.NewBroker(ctx, opts)
+	require.NoError(s, err)
+	s.Cleanup(func() { require.NoError(s, b.Close()) })
+	require.NoError(s, b.Declare(ctx, ds...))
+	s.b = b
+	s.serve()
+}
+
+func (s *site) serve() {
+	srv, err := remote.NewServer(s.b, s.opts)
+	require.NoError(s, err)
+	pipes := remotetest.NewPipes()
+	go func() { _ = srv.Serve(pipes) }() // ends when the broker closes
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.srv, s.pipes = srv, pipes
+}
+
+// cut breaks all connections. With refuse no new ones succeed until the function that it returns is called.
+func (s *site) cut(refuse bool) (heal func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	pipes := s.pipes
+	if refuse {
+		s.pipes = nil
+	}
+	for _, c := range s.conns {
+		_ = c.Close()
+	}
+	s.conns = nil
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.pipes = pipes
+	}
+}
+
+// crash ends the server as a kill does: the clients hear nothing more, and the disk keeps what was written.
+func (s *site) crash() {
+	s.cut(true)
+	synctest.Wait()
+	s.disk = brokertest.Crashed(s.disk)
+	require.NoError(s, s.b.Close())
+	s.deaf.Store(false)
+}
+
+func (s *site) Dial(ctx context.Context, network, address string) (net.Conn, error) {
+	s.mu.Lock()
+	pipes := s.pipes
+	s.dialled++
+	s.mu.Unlock()
+	if pipes == nil {
+		return nil, errors.New("connection refused")
+	}
+	raw, err := pipes.Dial(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := &faultyConn{Conn: raw, s: s}
+	if c.left.Store(1 << 62); s.budget != nil {
+		c.left.Store(int64(s.budget()))
+	}
+	s.conns = append(s.conns, c)
+	return c, nil
+}
+
+// client returns a client with that name, which is closed at the end.
+func (s *site) client(name string) *bourse.Broker {
+	s.Helper()
+	b, err := remote.Dial(ctx, "site:1", remote.Options{Token: remotetest.Token(s, name), Dialer: s.Dial})
+	require.NoError(s, err)
+	s.Cleanup(func() { require.NoError(s, b.Close()) })
+	return b
+}
+
+// faultyConn is the client's end of a connection.
+type faultyConn struct {
+	net.Conn
+	s    *site
+	left atomic.Int64
+}
+
+// spend returns how many of n bytes still pass.
+func (c *faultyConn) spend(n int) int { return n + int(max(min(c.left.Add(-int64(n)), 0), -int64(n))) }
+
+func (c *faultyConn) Read(p []byte) (int, error) {
+	for {
+		n, err := c.Conn.Read(p)
+		if passed := c.spend(n); passed < n {
+			return passed, errors.Join(net.ErrClosed, c.Close())
+		}
+		if err != nil || !c.s.deaf.Load() {
+			return n, err
+		}
+	}
+}
+
+func (c *faultyConn) Write(p []byte) (int, error) {
+	passed := c.spend(len(p))
+	n, err := c.Conn.Write(p[:passed])
+	if passed < len(p) {
+		err = errors.Join(net.ErrClosed, c.Close())
+	}
+	return n, err
+}
+
+// bodies returns the bodies in a queue, in order.
+func bodies(t require.TestingT, b *bourse.Broker, queue string) (all []string) {
+	for m, err := range b.Browse(ctx, queue, bourse.BrowseOptions{}) {
+		require.NoError(t, err)
+		all = append(all, string(m.Body))
+	}
+	return all
+}
+
+// running is a handler that has started.
+type running struct {
+	ctx context.Context
+	*bourse.Delivery
+}
+
+// holdJobs starts a Work whose handlers report themselves and then wait for the end of their context. acks gets what an ack then returns.
+func holdJobs(t *testing.T, b *bourse.Broker, queue string) (started <-chan running, acks <-chan error, w *bourse.Worker) {
+	jobs, acked := make(chan running, 100), make(chan error, 100)
+	working, stop := context.WithCancel(ctx)
+	w, err := b.StartWork(working, queue, func(ctx context.Context, d *bourse.Delivery) error {
+		jobs <- running{ctx, d}
+		select {
+		case <-ctx.Done():
+			acked <- d.Ack()
+		case <-working.Done():
+		}
+		return context.Canceled
+	}, bourse.WorkOptions{Concurrency: 2, AutoExtend: true})
+	require.NoError(t, err)
+	t.Cleanup(func() { stop(); <-w.Done() })
+	return jobs, acked, w
+}

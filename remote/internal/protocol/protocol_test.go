@@ -1,0 +1,195 @@
+package protocol
+
+// Goal: values and errors arrive as they were sent, other releases are understood, and no input makes a decoder panic or allocate much.
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+func through[T any](t *testing.T, v T) T {
+	got, err := DecodeArguments[T](Append(nil, v))
+	require.NoError(t, err)
+	return got
+}
+
+var fullMessage = machine.Message{
+	Exchange: "x", RoutingKey: "k", Mandatory: true, ID: "id", Priority: 3, Transient: true, GroupID: "\xff", TTL: machine.NoWait,
+	Timeout: time.Second, Delay: time.Minute, DeliverAt: time.Unix(1, 2), Timestamp: time.Unix(-3, 4), Body: []byte("body"),
+	Headers: map[string]any{"text": "t", "number": int64(-1), "bytes": []byte{0}, "float": 0.5},
+}
+
+func TestValuesArrive(t *testing.T) {
+	for field, value := range reflect.ValueOf(fullMessage).Fields() {
+		require.False(t, value.IsZero(), "the fixed layout must carry Message.%s: add it here, and to a new kind of frame", field.Name)
+	}
+	stamp := machine.Stamp{Sender: 1, Seq: 5, Floor: 3}
+	r := wire.NewReader(AppendPublish(nil, 7, machine.MessageID{Instance: 8, Number: 9, Stamp: &stamp}, &fullMessage,
+		EncodeHeaders(fullMessage.Headers)))
+	require.EqualValues(t, 7, r.Uvarint())
+	var m machine.Message
+	id, got := DecodePublish(&r, &m)
+	require.NoError(t, r.Done())
+	require.Equal(t, []any{machine.MessageID{Instance: 8, Number: 9}, stamp, fullMessage}, []any{id, got, m})
+
+	ds := Declarations{[]machine.Declaration{
+		route.Exchange{Name: "x"}, machine.Settings{Name: "q", MaxRetries: -1}, route.Binding{Headers: fullMessage.Headers},
+		machine.Schedule{Message: fullMessage},
+	}}
+	require.Equal(t, ds, through(t, ds))
+}
+
+func TestErrorsArrive(t *testing.T) {
+	for _, s := range sentinels {
+		require.True(t, s.err == through(t, s.err), s.name) //nolint:errorlint,testifylint // the identity is the point
+	}
+	invalid := engine.Invalid("f", "why")
+	rejected := &backend.RejectedError{Refusals: []backend.Refusal{{Queue: "q", Err: backend.ErrQueueFull}}, Stored: 1}
+	sent := errtext.Errorf("call: %w", errors.Join(&backend.AtomicError{Index: 2, Err: rejected}, invalid, context.Canceled))
+	got := through(t, sent)
+	require.EqualError(t, got, sent.Error())
+	for _, s := range sentinels {
+		require.Equal(t, errors.Is(sent, s.err), errors.Is(got, s.err), s.name)
+	}
+	atomic, _ := errors.AsType[*backend.AtomicError](got)
+	require.Equal(t, &backend.AtomicError{Index: 2, Err: rejected}, atomic)
+	require.Equal(t, error(invalid), through[error](t, invalid))
+	require.NoError(t, through[error](t, nil))
+}
+
+func TestFieldsOfAnotherRelease(t *testing.T) {
+	type later struct {
+		Option int
+		Queue  string
+	}
+	require.Equal(t, Append(nil, Queue{"q"}), Append(nil, later{Queue: "q"}), "an option that is not used changes nothing")
+	b := Append(nil, later{Option: 1, Queue: "q"})
+	_, err := DecodeArguments[Queue](b)
+	require.ErrorIs(t, err, ErrUnsupported)
+	require.ErrorContains(t, err, `"Option"`)
+	r := wire.NewReader(b)
+	result, err := Read[Queue](&r)
+	require.NoError(t, err)
+	require.Equal(t, Queue{"q"}, result)
+}
+
+func TestArgumentsCannotExpandWithoutBound(t *testing.T) {
+	_, err := DecodeArguments[Transaction](Append(nil, Transaction{Messages: make([]machine.Message, 100_000)}))
+	require.ErrorIs(t, err, wire.ErrMalformed)
+	many := Declarations{slices.Repeat([]machine.Declaration{machine.Settings{Name: "q"}}, 20_000)}
+	require.Len(t, through(t, many).All, 20_000)
+}
+
+var rewrite = flag.Bool("rewrite", false, "add new calls and fields to testdata/schema.txt")
+
+// describe adds a line for each field that can be reached from t, and returns the name of its encoding.
+func describe(t *testing.T, of reflect.Type, lines map[string]bool) string {
+	switch of {
+	case timeType, positionType, headersType:
+		return of.String()
+	case errorType:
+		return "error"
+	case declarationType:
+		for i, d := range DeclarationTypes {
+			lines[fmt.Sprintf("declaration %d is %s", i, describe(t, d, lines))] = true
+		}
+		return "declaration"
+	}
+	switch of.Kind() { //nolint:exhaustive // the others are numbers and strings
+	case reflect.Pointer:
+		return "*" + describe(t, of.Elem(), lines)
+	case reflect.Slice:
+		return "[]" + describe(t, of.Elem(), lines)
+	case reflect.Array:
+		return fmt.Sprintf("[%d]%s", of.Len(), describe(t, of.Elem(), lines))
+	case reflect.Map, reflect.Interface, reflect.Func, reflect.Chan:
+		t.Fatalf("%v has no encoding", of)
+	case reflect.Struct:
+		if name := "struct " + of.String(); !lines[name] {
+			lines[name] = true
+			for f := range of.Fields() {
+				if f.IsExported() {
+					lines[fmt.Sprintf("%v.%s is %s", of, f.Name, describe(t, f.Type, lines))] = true
+				} else {
+					require.Contains(t, []string{"machine.Entry", "machine.Counters"}, of.String(), "its field %s would be lost", f.Name)
+				}
+			}
+		}
+		return of.String()
+	}
+	return of.Kind().String()
+}
+
+// A released client or server relies on every line of the schema. Renaming a type is harmless: change its name in the file too.
+func TestSchemaOnlyGrows(t *testing.T) {
+	lines := map[string]bool{}
+	for name, s := range Signatures {
+		lines[fmt.Sprintf("call %s(%s) %s", name, describe(t, s[0], lines), describe(t, s[1], lines))] = true
+	}
+	for _, v := range []any{Hello{}, Welcome{}, Pong{}, End{}, Content{}, ErrorValue{}} {
+		describe(t, reflect.TypeOf(v), lines)
+	}
+	for _, s := range sentinels {
+		lines["error "+s.name] = true
+	}
+	maps.DeleteFunc(lines, func(line string, _ bool) bool { return strings.HasPrefix(line, "struct ") })
+	const file = "testdata/schema.txt"
+	released, err := os.ReadFile(file)
+	require.NoError(t, err)
+	for line := range strings.Lines(string(released)) {
+		require.True(t, lines[strings.TrimSpace(line)], "other releases need: %s", line)
+	}
+	now := strings.Join(slices.Sorted(maps.Keys(lines)), "\n") + "\n"
+	if *rewrite {
+		require.NoError(t, os.WriteFile(file, []byte(now), 0o600))
+	} else {
+		require.Equal(t, now, strings.ReplaceAll(string(released), "\r", ""), "run this test with -rewrite")
+	}
+}
+
+func TestFixedLayoutsStay(t *testing.T) {
+	m := machine.Message{RoutingKey: "q", TTL: 1, Body: []byte("b")}
+	ticket := backend.Ticket{Tag: 1, Slot: 2, Overlay: true}
+	settlement := backend.Settlement{Ticket: ticket, Verdict: machine.VerdictDone, Pause: 3, Note: "n", Result: new("r")}
+	var all []string
+	for _, b := range [][]byte{
+		AppendPublish(nil, 1, machine.MessageID{Instance: 2, Number: 3, Stamp: &machine.Stamp{Sender: 4, Seq: 6, Floor: 5}}, &m, nil),
+		AppendDelivery(nil, &backend.Delivery{Ticket: ticket, Deadline: 3, Recall: 4, Arrived: 5, Size: 6, Level: 7}, 8,
+			Content{}, &m, nil),
+		(&Command{Op: OpSettle, Consumer: 9, Settlement: settlement, Number: 4}).AppendTo(nil),
+		(&State{Epoch: 1, Backlogs: [2]backend.Backlog{{Deliverable: 2, Unacked: 3, NoWait: true}}}).AppendTo(nil),
+		Event{Consumer: 1, What: backend.OverlayAttached, Ticket: ticket, Why: backend.ByAbort}.AppendTo(nil),
+		{
+			byte(backend.Aborted), byte(backend.NotExtended), byte(backend.NotSettled), byte(backend.Withdrew),
+			byte(backend.PrefetchUnknown), byte(backend.ByDeadline), byte(backend.ByCancel),
+		},
+	} {
+		all = append(all, fmt.Sprintf("%x", b))
+	}
+	require.Equal(t, []string{
+		"01020000000000000003040000000000000006010400000171000000020000ffdb8ff9ce0300ffdb8ff9ce030062",
+		"0102010300000000000000040000000000000005000000000000000600000708000400000171000000020000ffdb8ff9ce0300ffdb8ff9ce030062",
+		"020901020106000805016e00010172",
+		"01000400060000000000010000000000000000000000",
+		"010701020103",
+		"00010204060102",
+	}, all)
+}

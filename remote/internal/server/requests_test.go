@@ -1,0 +1,233 @@
+package server
+
+// Goal: whatever a client sends, the server stays up, its log stays readable, and a malformed request ends only that session, with a
+// reason. Method: a client that writes frames by hand, and a fuzzer that starts from one valid request of each kind.
+
+import (
+	"context"
+	"maps"
+	"net"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/remote/internal/link"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+	"github.com/boursemq/bourse/storage"
+)
+
+// rawClient has a session on a broker with a queue "q" of five messages, one of them dead. Its consumer 1 holds the first delivery, and
+// consumer 2 is a Get.
+type rawClient struct {
+	*testing.T
+	disk *storage.MemFS
+	b    *bourse.Broker
+	srv  *Server
+	conn net.Conn
+	end  chan protocol.End
+}
+
+const firstFreeID = 3
+
+func withRawClient(t *testing.T, f func(c *rawClient)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &rawClient{T: t, disk: new(storage.MemFS), end: make(chan protocol.End, 1)}
+		var err error
+		c.b, err = bourse.NewBroker(t.Context(), bourse.Options{Engine: smallEngine(t, c.disk)})
+		require.NoError(t, err)
+		defer func() { require.NoError(t, c.b.Close()) }()
+		q := bourse.Queue{Name: "q", Priorities: 2, Status: bourse.StatusMemory{Window: time.Hour}}
+		require.NoError(t, c.b.Declare(t.Context(), q))
+		brokertest.Send(t, c.b, "q", "dead", "a", "b", "c", "d")
+		d, err := c.b.Get(t.Context(), "q")
+		require.NoError(t, err)
+		require.NoError(t, d.Reject(""))
+		c.srv, err = New(backend.PartsOf(c.b), Config{Lease: time.Minute, MaxClients: 2})
+		require.NoError(t, err)
+		require.NoError(t, c.greet(protocol.Hello{Version: protocol.Version}).Refusal)
+		go c.read() // ends with the connection
+		options := backend.AttachOptions{Prefetch: 2, Credit: 1}
+		c.send(protocol.FrameCall, callOf(1, protocol.Attach, protocol.Attaching{Consumer: 1, Queue: "q", Options: options}))
+		c.send(protocol.FrameCall, callOf(2, protocol.Get, protocol.Getting{Consumer: 2, Queue: "q"}))
+		f(c)
+	})
+}
+
+func smallEngine(t *testing.T, disk storage.FS) bourse.Engine {
+	e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: disk, SegmentBytes: 16 << 10, CheckpointBytes: 64 << 10})
+	require.NoError(t, err)
+	return e
+}
+
+func (c *rawClient) greet(hello protocol.Hello) protocol.Welcome {
+	near, far := net.Pipe()
+	c.srv.accept(far, true)
+	c.conn = near
+	c.send(protocol.FrameHello, protocol.Append(nil, hello))
+	_, body, err := link.ReadOne(near, protocol.MaxWelcomeBytes)
+	require.NoError(c, err)
+	r := wire.NewReader(body)
+	w, err := protocol.Read[protocol.Welcome](&r)
+	require.NoError(c, err)
+	return w
+}
+
+func (c *rawClient) read() {
+	in := link.Reader{From: c.conn, MaxFrame: protocol.MaxAnswerBytes}
+	for kind, body, err := in.Next(); err == nil; kind, body, err = in.Next() {
+		if r := wire.NewReader(body); kind == protocol.FrameEnd {
+			end, _ := protocol.Read[protocol.End](&r)
+			c.end <- end
+		}
+	}
+}
+
+func (c *rawClient) send(kind byte, body []byte) {
+	_, _ = c.conn.Write(link.Finish(append(link.AppendHeader(nil, kind), body...), 0)) // the session may have ended
+	synctest.Wait()
+}
+
+func callOf[A, R any](id uint64, call protocol.Call[A, R], args A) []byte {
+	return protocol.Append(wire.AppendString(wire.AppendUvarint(nil, id), call.Name), args)
+}
+
+func commandOf(op protocol.Op, s backend.Settlement, number int64) []byte {
+	return (&protocol.Command{Op: op, Consumer: 1, Settlement: s, Number: number}).AppendTo(nil)
+}
+
+func publishOf(id uint64, m machine.Message) []byte {
+	made := machine.MessageID{Stamp: &machine.Stamp{Sender: 1, Seq: id, Floor: id}}
+	return protocol.AppendPublish(nil, id, made, &m, protocol.EncodeHeaders(m.Headers))
+}
+
+var held = backend.Ticket{Tag: 1}
+
+func TestMalformedInputEndsOnlyThatSession(t *testing.T) {
+	valid := publishOf(firstFreeID, machine.Message{RoutingKey: "q"})
+	foreign := backend.Settlement{Ticket: backend.Ticket{Tag: 2}}
+	settle := func(s backend.Settlement) []byte { s.Ticket = held; return commandOf(protocol.OpSettle, s, 0) }
+	for name, c := range map[string]struct {
+		kind byte
+		body []byte
+		says string
+	}{
+		"a kind":            {99, nil, "unknown frame kind 99"},
+		"a server's frame":  {protocol.FrameConfirms, nil, "unknown frame kind"},
+		"a call":            {protocol.FrameCall, callOf(firstFreeID, protocol.Call[int, int]{Name: "open"}, 0), `unknown call "open"`},
+		"its arguments":     {protocol.FrameCall, callOf(firstFreeID, protocol.Call[int, int]{Name: "purge"}, 7), "arguments of purge"},
+		"an old id":         {protocol.FramePublish, publishOf(1, machine.Message{}), "follows request"},
+		"half a publish":    {protocol.FramePublish, valid[:len(valid)/2], "malformed publish"},
+		"a verdict":         {protocol.FrameCommand, settle(backend.Settlement{Verdict: 9}), "out of range"},
+		"a pause":           {protocol.FrameCommand, settle(backend.Settlement{Verdict: 1, Pause: 1 << 62}), "out of range"},
+		"a result":          {protocol.FrameCommand, settle(backend.Settlement{Result: new(string(make([]byte, 5000)))}), "out of range"},
+		"a prefetch":        {protocol.FrameCommand, commandOf(protocol.OpSetPrefetch, backend.Settlement{}, 1<<16), "out of range"},
+		"a foreign tag":     {protocol.FrameCommand, commandOf(protocol.OpAck, foreign, 0), "out of range"},
+		"an acknowledgment": {0, []byte{0xff, 0xff, 0x7f}, "were sent"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRawClient(t, func(client *rawClient) {
+				before := brokertest.Stats(t, client.b, "q")
+				client.send(c.kind, c.body)
+				end := <-client.end
+				require.True(t, end.Violation)
+				require.Contains(t, end.Reason, c.says)
+				<-time.After(2 * time.Second)
+				after := brokertest.Stats(t, client.b, "q")
+				require.Equal(t, []any{before.Enqueued, before.Acked, 0}, []any{after.Enqueued, after.Acked, after.Unacked})
+				require.NoError(t, client.greet(protocol.Hello{Version: protocol.Version}).Refusal)
+				require.NoError(t, client.conn.Close())
+			})
+		})
+	}
+}
+
+func TestUnansweredRequestsAreBounded(t *testing.T) {
+	withRawClient(t, func(c *rawClient) {
+		for id := range uint64(protocol.MaxCalls + 1) { // each waits for the ack of the delivery
+			require.Empty(t, c.end)
+			c.send(protocol.FrameCall, callOf(firstFreeID+id, protocol.Drain, protocol.Consumer{Consumer: 1}))
+		}
+		require.Contains(t, (<-c.end).Reason, "unanswered")
+	})
+}
+
+func TestVersions(t *testing.T) {
+	withRawClient(t, func(c *rawClient) {
+		require.ErrorIs(t, c.greet(protocol.Hello{Version: 3, OldestVersion: 2}).Refusal, protocol.ErrUnsupported)
+		w := c.greet(protocol.Hello{Version: 2, OldestVersion: 1, Features: []string{"later"}})
+		require.NoError(t, w.Refusal)
+		require.Equal(t, slices.Sorted(maps.Keys(handlers)), w.Features)
+		require.NoError(t, c.conn.Close())
+	})
+}
+
+func addSeeds(f *testing.F) {
+	m := machine.Message{RoutingKey: "q", ID: "id", Headers: map[string]any{"h": 1}, TTL: time.Hour, Delay: 1, Body: []byte("body")}
+	ms, id := []machine.Message{m, m}, uint64(firstFreeID)
+	at := backend.Locator{Queue: "q", Position: machine.Position{Seq: 5, State: machine.StateReady}}
+	dead := backend.Locator{Queue: bourse.ParkingQueue, Position: machine.Position{Seq: 1}}
+	queue := machine.Settings{Name: "q", Priorities: 2, MaxRetries: 3, TTL: time.Hour, DeadLetter: machine.DeadLetter{RoutingKey: "r"}}
+	ds := []machine.Declaration{
+		route.Exchange{Name: "x", Kind: 1}, machine.Settings{Name: "r", Shards: 2, MaxMessages: 5},
+		route.Binding{Exchange: "x", Queue: "q"},
+		machine.Schedule{Name: "s", Cron: "@daily", Message: machine.Message{RoutingKey: "q"}},
+	}
+	nack := backend.Settlement{Ticket: held, Verdict: machine.VerdictNack, Pause: time.Second, Note: "note"}
+	done := backend.Settlement{Ticket: held, Verdict: machine.VerdictDone, Result: new("result"), Sync: true}
+	for _, body := range [][]byte{
+		callOf(id, protocol.PublishAtomic, protocol.Transaction{Messages: ms, First: machine.MessageID{Stamp: &machine.Stamp{Seq: 1}}}),
+		callOf(id, protocol.Declare, protocol.Declarations{All: ds}),
+		callOf(id, protocol.Update, protocol.Declarations{All: []machine.Declaration{queue}}),
+		callOf(id, protocol.Reconcile, protocol.Reconciling{All: ds, Options: backend.ReconcileOptions{Prune: true, Version: 1}}),
+		callOf(id, protocol.Delete, protocol.Deleting{All: append(ds, queue), Only: machine.OnlyEmpty}),
+		callOf(id, protocol.Change, protocol.Changing{Locator: at, Change: backend.Change{What: machine.ChangePriority, Priority: 1}}),
+		callOf(id, protocol.Replace, protocol.Replacing{Locator: at, Ref: 1, Message: m}),
+		callOf(id, protocol.Replay, protocol.Replaying{Moves: []backend.Locator{dead, at}}),
+		callOf(id, protocol.Browse, backend.BrowseRequest{Queue: "q", States: 255, Cursor: backend.Cursor{After: at.Position, End: 9}}),
+		callOf(id, protocol.Peek, at),
+		callOf(id, protocol.Arrivals, protocol.Following{Queue: "q", After: "1.1", Limit: 5}),
+		callOf(id, protocol.Track, protocol.Tracking{Queue: "q", ID: "id", Durable: true}),
+		callOf(id, protocol.Pause, protocol.Pausing{Queue: "q", Paused: true}),
+		callOf(id, protocol.Backup, protocol.BackupPiece{Backup: 1, First: true}),
+		callOf(id, protocol.Attach, protocol.Attaching{Consumer: 3, Queue: "q", Options: backend.AttachOptions{Prefetch: 5, Priority: 1}}),
+		callOf(id, protocol.Settle, protocol.Settling{Consumer: 1, Settlement: done}),
+		callOf(id, protocol.Extend, protocol.Settling{Consumer: 2, Settlement: nack}),
+		callOf(id, protocol.AckAndPublish, protocol.AckedTransaction{Consumer: 1, Ack: backend.AtomicAck{Ticket: held}, Messages: ms}),
+		callOf(id, protocol.Close, protocol.Closing{Consumer: 1, Lost: true}),
+	} {
+		f.Add(byte(protocol.FrameCall), body, commandOf(protocol.OpAck, nack, 0))
+	}
+	f.Add(byte(protocol.FramePublish), publishOf(id, m), []byte(nil))
+	for op := protocol.OpAck; op <= protocol.OpTaken; op++ {
+		f.Add(byte(protocol.FrameCommand), commandOf(op, nack, 2), commandOf(protocol.OpSettle, nack, 0))
+	}
+}
+
+func FuzzRequests(f *testing.F) {
+	addSeeds(f)
+	f.Fuzz(func(t *testing.T, kind byte, body, command []byte) {
+		withRawClient(t, func(c *rawClient) {
+			t := c.T
+			c.send(kind, body)
+			c.send(protocol.FrameCommand, command)
+			replayed, err := bourse.NewBroker(t.Context(), bourse.Options{Engine: smallEngine(t, brokertest.Crashed(c.disk))})
+			require.NoError(t, err)
+			for _, q := range replayed.Stats().Queues {
+				for _, err := range replayed.Browse(context.Background(), q.Name, bourse.BrowseOptions{}) {
+					require.NoError(t, err)
+				}
+			}
+			require.NoError(t, replayed.Close())
+			require.NoError(t, c.conn.Close())
+		})
+	})
+}
