@@ -37,6 +37,7 @@ var opened = sync.OnceValues(func() (*Bench, error) {
 var cleanUp []func() error
 
 func TestMain(m *testing.M) {
+	runAsChild()
 	code := m.Run()
 	for i := len(cleanUp) - 1; i >= 0; i-- {
 		if err := cleanUp[i](); err != nil {

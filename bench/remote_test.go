@@ -1,0 +1,260 @@
+package bench
+
+// Goal: what package remote costs. Method: this test binary starts itself again as a server, as a crowd of idle clients, or as the owner of
+// a shared directory. Each figure is the median of rounds that alternate with their reference.
+
+import (
+	"bufio"
+	"context"
+	"crypto/rand"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"runtime"
+	"runtime/debug"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/remote"
+)
+
+var remoteBounds = flag.Bool("remote.bounds", false, "fail if a benchmark of package remote misses its target")
+
+const (
+	roleVariable = "BOURSE_BENCH_ROLE"
+	benchSecret  = "only for benchmarks on the loopback interface"
+	idleClients  = 1000
+)
+
+// playRole is the main function of a child process. It prints one line when it is ready, and one for each line of input. It ends with that.
+func playRole(role, argument string) error {
+	ctx := context.Background()
+	var brokers []*bourse.Broker
+	var err error
+	ready := "ready"
+	switch role {
+	case "server":
+		brokers = make([]*bourse.Broker, 1)
+		if brokers[0], err = bourse.NewBroker(ctx, bourse.Options{Dir: argument}); err == nil {
+			ready, err = serve(brokers[0])
+		}
+	case "owner":
+		brokers = make([]*bourse.Broker, 1)
+		brokers[0], err = remote.Share(ctx, bourse.Options{Dir: argument})
+	case "idle":
+		brokers = make([]*bourse.Broker, idleClients)
+		for i := 0; i < len(brokers) && err == nil; i++ { // each is a worker without jobs
+			if brokers[i], err = dial(ctx, argument); err == nil {
+				_, err = brokers[i].StartWork(ctx, "idle", func(context.Context, *bourse.Delivery) error { return nil },
+					bourse.WorkOptions{})
+			}
+		}
+	}
+	if err != nil {
+		return err
+	}
+	fmt.Println(ready)
+	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
+		debug.FreeOSMemory()
+		var m runtime.MemStats
+		runtime.ReadMemStats(&m)
+		fmt.Println(m.HeapInuse + m.StackInuse)
+	}
+	for _, b := range brokers {
+		err = errors.Join(err, b.Close())
+	}
+	return err
+}
+
+func serve(b *bourse.Broker) (address string, _ error) {
+	srv, err := remote.NewServer(b, remote.ServerOptions{Secret: benchSecret})
+	if err != nil {
+		return "", err
+	}
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return "", err
+	}
+	go func() { _ = srv.Serve(l) }() // ends when b closes
+	return l.Addr().String(), nil
+}
+
+func dial(ctx context.Context, address string) (*bourse.Broker, error) {
+	token, err := remote.NewToken(benchSecret, "bench")
+	if err != nil {
+		return nil, err
+	}
+	return remote.Dial(ctx, address, remote.Options{Token: token})
+}
+
+// child is a process in a role.
+type child struct {
+	*exec.Cmd
+	in    io.WriteCloser
+	out   *bufio.Scanner
+	ready string
+}
+
+func startChild(b *testing.B, role, argument string) *child {
+	c := &child{Cmd: exec.Command(os.Args[0])}
+	c.Env, c.Stderr = append(os.Environ(), roleVariable+"="+role+" "+argument), os.Stderr
+	var err error
+	c.in, err = c.StdinPipe()
+	check(b, err)
+	out, err := c.StdoutPipe()
+	check(b, err)
+	check(b, c.Start())
+	b.Cleanup(c.stop)
+	if c.out = bufio.NewScanner(out); !c.out.Scan() {
+		b.Fatalf("the %s did not start", role)
+	}
+	c.ready = c.out.Text()
+	return c
+}
+
+func (c *child) stop() {
+	_ = c.in.Close()
+	_ = c.Wait() // it may have been killed, or stopped before
+}
+
+// memory returns the bytes of heap and stacks that the process uses.
+func (c *child) memory(b *testing.B) float64 {
+	_, err := io.WriteString(c.in, "\n")
+	check(b, err)
+	c.out.Scan()
+	n, err := strconv.ParseFloat(c.out.Text(), 64)
+	check(b, err)
+	return n
+}
+
+func tempDir(b *testing.B) string {
+	dir, err := Dir(os.Getenv("BOURSE_BENCH_DIR"))
+	check(b, err)
+	b.Cleanup(func() { check(b, os.RemoveAll(dir)) })
+	return dir
+}
+
+// on returns the scenarios' workload on a broker, with 1 KB bodies and a durable queue.
+func on(b *testing.B, broker *bourse.Broker, err error) *Bench {
+	check(b, err)
+	b.Cleanup(func() { check(b, broker.Close()) })
+	w := &Bench{cfg: Config{}.withDefaults(), broker: broker, message: bourse.Message{RoutingKey: "lone", Body: make([]byte, 1024)}}
+	w.ctx, w.cancel = context.WithCancel(b.Context())
+	_, _ = rand.Read(w.message.Body)
+	check(b, broker.Declare(w.ctx, bourse.Queue{Name: "q"}, bourse.Queue{Name: "lone"}, bourse.Queue{Name: "idle"}))
+	return w
+}
+
+func inProcess(b *testing.B) *Bench {
+	broker, err := bourse.NewBroker(b.Context(), bourse.Options{Dir: tempDir(b)})
+	return on(b, broker, err)
+}
+
+func throughTLS(b *testing.B) (*Bench, *child) {
+	server := startChild(b, "server", tempDir(b))
+	broker, err := dial(b.Context(), server.ready)
+	return on(b, broker, err), server
+}
+
+// throughput is W2 for one second.
+func throughput(b *testing.B, w *Bench) float64 {
+	begin := time.Now()
+	n, err := w.cycle("q", consumeNext, limit{until: begin.Add(time.Second)})
+	check(b, err)
+	return float64(n) / time.Since(begin).Seconds()
+}
+
+// report reports the median of values, and with the flag fails if it is not within bounds.
+func report(b *testing.B, unit string, values []float64, least, most float64) {
+	v := quantile(values, 0.5)
+	if b.ReportMetric(v, unit); *remoteBounds && (v < least || most > 0 && v > most) {
+		b.Errorf("%s: %.3g, want at least %g and at most %g (0: any)", unit, v, least, most)
+	}
+}
+
+func BenchmarkRemoteThroughput(b *testing.B) {
+	near := inProcess(b)
+	far, _ := throughTLS(b)
+	throughput(b, near)
+	throughput(b, far)
+	var rates, ratios []float64
+	for b.Loop() {
+		local, remote := throughput(b, near), throughput(b, far)
+		rates, ratios = append(rates, remote), append(ratios, remote/local)
+	}
+	report(b, "msgs/s", rates, 0, 0)
+	report(b, "x-in-process", ratios, 0.3, 0)
+}
+
+func BenchmarkRemoteConfirm(b *testing.B) {
+	lone := func(w *Bench) float64 {
+		_, took, err := w.brokerAlone(limit{messages: 500})
+		check(b, err)
+		return quantile(took, 0.5).Seconds() * 1000
+	}
+	near := inProcess(b)
+	far, _ := throughTLS(b)
+	var times, slower []float64
+	for b.Loop() {
+		local, remote := lone(near), lone(far)
+		times, slower = append(times, remote), append(slower, remote-local)
+	}
+	report(b, "ms", times, 0, 0)
+	report(b, "ms-slower", slower, -1, 0.15)
+}
+
+func BenchmarkRemoteIdleClients(b *testing.B) {
+	far, server := throughTLS(b)
+	throughput(b, far)
+	twoSeconds := func() float64 { return throughput(b, far) + throughput(b, far) } // every idle client pings once
+	var bytes, ratios []float64
+	for b.Loop() {
+		before, empty := twoSeconds(), server.memory(b)
+		crowd := startChild(b, "idle", server.ready)
+		bytes = append(bytes, (server.memory(b)-empty)/idleClients/1000)
+		beside := twoSeconds()
+		crowd.stop()
+		ratios = append(ratios, 2*beside/(before+twoSeconds()))
+	}
+	report(b, "KB/client", bytes, 0, 100)
+	report(b, "x-alone", ratios, 0.9, 0)
+}
+
+// BenchmarkRemoteTakeover measures from the kill of an owner, with a backlog of 1,000 messages, to the next confirm in another process.
+func BenchmarkRemoteTakeover(b *testing.B) {
+	var times []float64
+	for b.Loop() {
+		dir := tempDir(b)
+		owner := startChild(b, "owner", dir)
+		broker, err := remote.Share(b.Context(), bourse.Options{Dir: dir})
+		w := on(b, broker, err)
+		_, _, err = w.publishAsync(limit{messages: 1000})
+		check(b, err)
+		begin := time.Now()
+		check(b, owner.Process.Kill())
+		owner.stop()
+		check(b, broker.Publish(w.ctx, w.message))
+		times = append(times, time.Since(begin).Seconds()*1000)
+		check(b, broker.Close())
+	}
+	report(b, "ms", times, 0, 300)
+	b.ReportMetric(quantile(times, 1), "worst-ms")
+}
+
+// runAsChild does not return in a child process.
+func runAsChild() {
+	if role, argument, ok := strings.Cut(os.Getenv(roleVariable), " "); ok {
+		if err := playRole(role, argument); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		os.Exit(0)
+	}
+}
