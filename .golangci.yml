@@ -67,6 +67,12 @@ linters:
       - path: ^((bench|internal/(sim|sample|enginetest|brokertest))/.*|(.*/)?[^/]*_test\.go)$
         linters: [forbidigo]
         text: randomness is
+      # Sockets go by the real clock and the real file system, and clients spread their reconnects at random.
+      - path: ^remote/
+        linters: [forbidigo]
+        text: time comes from
+      - path: ^remote/(socket[a-z_]*|internal/client/connect)\.go$
+        linters: [forbidigo]
       # What waits for a log handler is no business of the broker's clock.
       - path: ^internal/logging/logging\.go$
         linters: [forbidigo]

@@ -28,7 +28,7 @@ func viaShortPath(path string, use func(string) error) error {
 	if err != nil {
 		return err
 	}
-	defer open.Close()
+	defer open.Close() //nolint:errcheck // it is only a name for the directory
 	if alias := fmt.Sprintf("/proc/self/fd/%d", open.Fd()); isDir(alias) {
 		return use(filepath.Join(alias, name))
 	}

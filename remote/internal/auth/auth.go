@@ -158,7 +158,7 @@ func ServerConfig(secrets []*Secret) (*tls.Config, error) {
 func (t *Token) ClientConfig() *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, NextProtos: []string{protocolOf(t.server)},
-		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection pins the key instead
+		InsecureSkipVerify: true, // VerifyConnection pins the key instead
 		VerifyConnection: func(state tls.ConnectionState) error {
 			if !t.server.Equal(state.PeerCertificates[0].PublicKey) {
 				return ErrOtherServer

@@ -62,7 +62,7 @@ func (c *Client) run() {
 			return
 		}
 		if backoff > 0 && next == nil {
-			c.sleep(backoff/2 + rand.N(backoff/2)) //nolint:gosec // jitter, so that clients do not all return at once
+			c.sleep(backoff/2 + rand.N(backoff/2)) // jitter, so that clients do not all return at once
 		}
 		backoff = min(max(2*backoff, firstBackoff), c.MaxBackoff)
 	}

@@ -59,7 +59,7 @@ func TestValuesArrive(t *testing.T) {
 
 func TestErrorsArrive(t *testing.T) {
 	for _, s := range sentinels {
-		require.True(t, s.err == through(t, s.err), s.name) //nolint:errorlint,testifylint // the identity is the point
+		require.True(t, s.err == through(t, s.err), s.name) //nolint:errorlint // the identity is the point
 	}
 	invalid := engine.Invalid("f", "why")
 	rejected := &backend.RejectedError{Refusals: []backend.Refusal{{Queue: "q", Err: backend.ErrQueueFull}}, Stored: 1}
