@@ -62,6 +62,10 @@
 //   - [ErrDiskFull]: free space is below Options.MinFreeDisk. Publishes fail until there is space; deliveries and acks continue.
 //   - [ErrStorage]: after a failed write or fsync the state of the disk is unknown. Close and reopen the broker.
 //
+// # Several processes
+//
+// Package remote returns a Broker whose queues are in another process: one that shares its directory, or a server on another host.
+//
 // # Testing
 //
 // A broker without Options.Dir runs in memory. In a testing/synctest bubble it uses the bubble's fake time, and synctest.Wait returns when
