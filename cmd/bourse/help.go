@@ -45,6 +45,8 @@ var verbs = []verb{
 	{"resume", "DIR QUEUE", "resumes the deliveries of a paused queue", ""},
 	{"publish", "[options] DIR QUEUE [BODY]", "publishes a message", publishHelp},
 	{"definitions", "[options] import FILE DIR | export DIR [FILE]", "imports or exports a RabbitMQ definitions file", definitionsHelp},
+	{"clients", "DIR", "lists the processes that use the broker, with their consumers", clientsHelp},
+	{"disconnect", "DIR ID", "ends the session of a client, and requeues its unacked messages", disconnectHelp},
 	{"cluster", "[options] -at ADDRESS", "shows the members of a cluster with state, leaders, lag and disk, or runs a probe", clusterHelp},
 	{"serve", "-dir DIR [options]", "runs a broker for other processes, with the web UI, metrics and health probes", serveHelp},
 	{"secret", "", "prints a new secret for a server", secretHelp},

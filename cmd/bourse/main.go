@@ -21,6 +21,8 @@
 //	bourse purge -all DIR QUEUE        deletes all ready and delayed messages
 //	bourse pause DIR QUEUE             pauses deliveries until bourse resume
 //	bourse publish DIR QUEUE BODY      publishes a message
+//	bourse clients DIR                 lists the processes that use the broker, with their consumers
+//	bourse disconnect DIR ID           ends the session of one of them
 //	bourse definitions import FILE DIR imports a RabbitMQ definitions file; export writes one
 //
 // bourse cluster -at URL shows the members of a cluster or runs a health probe. bourse bench measures throughput and latency.
