@@ -73,7 +73,10 @@ func queueActivityOf(a *machine.Activity, handled machine.Histogram) QueueActivi
 }
 
 func (b *Broker) handlerTimes(id queueID) *meter.Stopwatch {
-	t, _ := b.backend.Topology()
+	t := b.backend.Known()
+	if b.handlers.Grown() { // only then are deleted queues dropped, which is worth asking a server
+		t, _ = b.backend.Topology()
+	}
 	return b.handlers.Stopwatch(t, id)
 }
 

@@ -41,3 +41,8 @@ func (w *bytesBackend) Topology() (*machine.Topology, machine.SessionID) {
 	}
 	return w.latest, session
 }
+
+func (w *bytesBackend) Known() *machine.Topology {
+	t, _ := w.Topology()
+	return t
+}

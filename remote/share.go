@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -48,7 +49,7 @@ func Share(ctx context.Context, opts bourse.Options) (*bourse.Broker, error) {
 	}
 	log := logging.Detach(opts.Logger)
 	defer logging.Flush(log)
-	var owned *bourse.Broker // written by the client's goroutine, and read after that has ended
+	var owned atomic.Pointer[bourse.Broker] // after a takeover
 	socket := []client.Target{{Name: dir, Dial: func(ctx context.Context) (net.Conn, error) { return dialSocket(ctx, dir) }}}
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
@@ -56,21 +57,29 @@ func Share(ctx context.Context, opts bourse.Options) (*bourse.Broker, error) {
 		Targets:    func(context.Context) ([]client.Target, error) { return socket, nil },
 		MaxBackoff: takeoverBackoff, Clock: clock.New(opts.Clock, log), Log: log,
 		Unreachable: func(ctx context.Context) (retryNow bool, err error) {
-			if owned != nil {
+			if owned.Load() != nil {
 				return false, nil
 			}
-			if owned, err = own(ctx, opts); errors.Is(err, bourse.ErrDirInUse) {
+			b, err := own(ctx, opts)
+			if errors.Is(err, bourse.ErrDirInUse) {
 				return false, nil
 			} else if err == nil {
+				owned.Store(b)
 				log.Info("this process has taken over the shared directory", "dir", dir)
 			}
 			return err == nil, err
 		},
-		Closed: func() error {
-			if owned == nil {
-				return nil
+		Own: func() (h backend.Health, ok bool) {
+			if b := owned.Load(); b != nil {
+				return backend.Health(b.Health()), true
 			}
-			return owned.Close()
+			return h, false
+		},
+		Closed: func() error {
+			if b := owned.Load(); b != nil {
+				return b.Close()
+			}
+			return nil
 		},
 	}, false)
 	if errors.Is(err, ErrDisconnected) {

@@ -22,4 +22,7 @@ type Backend interface {
 type Follower interface {
 	// Topology returns an immutable snapshot, and the session that owns this broker's exclusive queues. It may ask a server.
 	Topology() (*machine.Topology, machine.SessionID)
+
+	// Known returns the topology as far as it is known without asking a server. It is cheap.
+	Known() *machine.Topology
 }

@@ -24,9 +24,6 @@ type Relayer interface {
 	// RelayAtomic is PublishAtomic. The messages have consecutive ids and stamps, beginning with first.
 	RelayAtomic(ctx context.Context, ms []machine.Message, first machine.MessageID) error
 
-	// Known returns the topology as far as it is known without asking a server. It is cheap.
-	Known() *machine.Topology
-
 	// Servers returns the servers whose clients appear in Stats.
 	Servers() *Servers
 }

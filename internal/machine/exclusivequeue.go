@@ -3,6 +3,8 @@ package machine
 import (
 	"slices"
 
+	"github.com/google/btree"
+
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/route"
@@ -60,11 +62,16 @@ func (t *Topology) AnyLockedFor(session SessionID, ds []Declaration) error {
 // OwnedBy returns a copy of t in which the given exclusive queues belong to session. It is the view of a client, whose exclusive queues
 // belong to its server as far as the log knows.
 func (t *Topology) OwnedBy(session SessionID, queues []QueueID) *Topology {
-	t = t.clone()
-	for _, id := range queues {
-		t.owners.ReplaceOrInsert(owned{id, session})
-	}
-	return t
+	view := *t
+	view.owners = btree.NewG(treeDegree, byOwned) // a Clone would write to t, which other goroutines read
+	t.owners.Ascend(func(o owned) bool {
+		if slices.Contains(queues, o.id) {
+			o.owner = session
+		}
+		view.owners.ReplaceOrInsert(o)
+		return true
+	})
+	return &view
 }
 
 // own makes session the owner of the exclusive queues among created. If there are any, t must not be shared yet.

@@ -135,6 +135,13 @@ func (h *Handlers) Of(queues []machine.QueueDef) (sum machine.Histogram) {
 	return sum
 }
 
+// Grown reports whether Stopwatch would look for deleted queues.
+func (h *Handlers) Grown() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.queues.grown()
+}
+
 // Len returns the number of queues that have durations.
 func (h *Handlers) Len() int {
 	h.mu.Lock()

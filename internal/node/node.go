@@ -97,6 +97,8 @@ func (n *Node) Topology() (*machine.Topology, machine.SessionID) {
 	return n.Routes.Load(), n.Mode.Session()
 }
 
+func (n *Node) Known() *machine.Topology { return n.Routes.Load() }
+
 func (n *Node) HandOver() { n.Mode.HandOver() }
 
 func (n *Node) Close() error {

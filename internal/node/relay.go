@@ -52,8 +52,6 @@ func (n *Node) RelayAtomic(ctx context.Context, ms []machine.Message, first mach
 	return (&transaction{node: n, messages: ms, first: first}).run(ctx)
 }
 
-func (n *Node) Known() *machine.Topology { return n.Routes.Load() }
-
 func (n *Node) Servers() *backend.Servers { return &n.servers }
 
 func (n *Node) Disconnect(_ context.Context, client string) error {

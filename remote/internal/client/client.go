@@ -36,6 +36,8 @@ type Config struct {
 
 	// Unreachable, if set, is called when no server has answered. An error fails all calls until a later attempt succeeds.
 	Unreachable func(context.Context) (retryNow bool, err error)
+	// Own, if set, returns the health of the server if this process runs it.
+	Own func() (h backend.Health, ok bool)
 	// Closed, if set, is the last step of Close.
 	Closed func() error
 }
@@ -125,8 +127,13 @@ func (c *Client) isClosing() bool {
 	}
 }
 
-// Health is live whatever the server's state, since restarting this process would not help.
+// Health is live whatever the state of a server in another process, since restarting this one would not help.
 func (c *Client) Health() backend.Health {
+	if c.Own != nil {
+		if h, ok := c.Own(); ok && !h.Live {
+			return h
+		}
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	h := backend.Health{Live: true, SafeToStop: true}

@@ -165,7 +165,7 @@ func (d *consumer) end(why error) {
 		d.endLocked(why)
 	}
 	d.mu.Unlock()
-	if tell {
+	if d.s.unregister(d); tell {
 		d.listener.Ended(why)
 	}
 	d.listener.Wake()

@@ -189,8 +189,16 @@ func (c *Client) removeLocked(match func(*request) bool) (removed []*request) {
 
 func fail(all []*request, err error) {
 	for _, r := range all {
-		r.finish(nil, err)
+		r.fail(err)
 	}
+}
+
+// fail is finish for an error that no server has described.
+func (r *request) fail(err error) {
+	if r.call == "" {
+		err = backend.PublishError(&r.message, err)
+	}
+	r.finish(nil, err)
 }
 
 // finish passes on the outcome. A request that an earlier session may have carried out cannot claim that nothing has changed, unless the
@@ -261,7 +269,7 @@ func (c *Client) abandon(r *request, why error) (soon bool) {
 	}
 	c.forgetLocked(r)
 	c.mu.Unlock()
-	r.finish(nil, c.explain(why))
+	r.fail(c.explain(why))
 	return true
 }
 

@@ -57,6 +57,10 @@ func (s *session) renew(sent time.Duration) {
 // expired reports whether the lease may be over. A process that was suspended finds that out here before its timer fires.
 func (s *session) expired() bool { return int64(time.Since(s.began)) >= s.validFor.Load() }
 
+func (s *session) expiry() ending {
+	return ending{cause: errtext.Errorf("the lease of %v was not renewed in time", s.lease)}
+}
+
 func (s *session) flush() { chans.Notify(s.wake) }
 
 // use runs a session on conn until that fails. It returns the connection to a better server if it has found one.
@@ -91,6 +95,8 @@ func (c *Client) adopt(conn *connection) *session {
 	w := &conn.welcome
 	if old := c.current(); old != nil && old.secret != w.Session {
 		c.drop(old, ending{cause: errors.New("the server has restarted, or another one has taken over")})
+	} else if old != nil && old.expired() { // acks may have been refused meanwhile
+		c.drop(old, old.expiry())
 	}
 	c.mu.Lock()
 	s, announced := c.session, c.announced
@@ -108,7 +114,7 @@ func (c *Client) adopt(conn *connection) *session {
 	closing := c.isClosing()
 	c.mu.Unlock()
 	for _, r := range failed {
-		r.finish(nil, r.unsendable)
+		r.fail(r.unsendable)
 	}
 	if announced {
 		c.Log.Info("the client is connected to a server", "server", conn.target)
@@ -128,6 +134,7 @@ func (c *Client) beginLocked(conn *connection) *session {
 		wake: make(chan struct{}, 1), unready: make(chan struct{}, 1), done: make(chan struct{}),
 	}
 	s.link, s.nextPing = link.New(s.flush), s.pingInterval()
+	s.renew(0)
 	s.timer = time.AfterFunc(s.nextPing, s.tick)
 	c.session, c.replaces = s, ""
 	c.maxBodyBytes.Store(int64(w.MaxBodyBytes))
@@ -163,7 +170,7 @@ func (s *session) bye() {
 func (s *session) tick() {
 	c := s.c
 	if s.expired() {
-		c.drop(s, ending{cause: errtext.Errorf("the server has not answered within the lease of %v", s.lease)})
+		c.drop(s, s.expiry())
 		return
 	}
 	c.mu.Lock()

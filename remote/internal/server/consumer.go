@@ -279,6 +279,8 @@ func (d *consumer) send() {
 	if err := d.Err(); err != nil && !d.closed.Load() {
 		d.told = true
 		c.link.End(protocol.Append(wire.AppendUvarint(c.link.Begin(protocol.FrameEnded), d.id), err))
+		c.unregister(d) // a program need not close a subscription that has ended
+		c.workers.Go(func() { _ = d.close(false) })
 	} else if d.credit {
 		d.refresh(answered)
 	}

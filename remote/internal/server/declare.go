@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
@@ -53,6 +54,9 @@ func (c *session) mayDeclareAll(ds []machine.Declaration, removes bool) error {
 	return c.checkLocks(ds)
 }
 
+// exclusiveTimeout bounds a change of exclusive queues, which only a cluster without a quorum makes wait.
+const exclusiveTimeout = 10 * time.Second
+
 // declare checks ds and calls change, which may create them. To the log an exclusive queue belongs to the server's broker, so the session
 // notes which are its own. It must learn the outcome for that, so the client cannot cancel such a change.
 func (c *session) declare(ctx context.Context, ds []machine.Declaration, change func(context.Context) error) error {
@@ -70,7 +74,7 @@ func (c *session) declare(ctx context.Context, ds []machine.Declaration, change 
 			return ctx.Err()
 		}
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(context.Background(), c.Lease)
+		ctx, cancel = context.WithTimeout(context.Background(), exclusiveTimeout)
 		defer cancel()
 	}
 	if err := c.mayDeclareAll(ds, false); err != nil {
@@ -116,7 +120,7 @@ func (c *session) deleteOwned() {
 			ds = append(ds, machine.Settings{Name: name})
 		}
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), c.Lease)
+	ctx, cancel := context.WithTimeout(context.Background(), exclusiveTimeout)
 	defer cancel()
 	if err := c.backend.Delete(ctx, 0, ds); err != nil && c.ctx.Err() == nil {
 		c.log.Warn("the exclusive queues of a client were not deleted, and stay until the broker closes", "client", c.who.ID, "err", err)

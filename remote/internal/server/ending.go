@@ -118,9 +118,20 @@ func (c *session) farewell(spare *outbox, how *ending) {
 	c.send(spare)
 	end := protocol.End{Reason: how.reason, Violation: how.violation, Accepted: c.accepted}
 	c.link.End(protocol.Append(c.link.Begin(protocol.FrameEnd), end))
-	c.link.Flush()
-	if <-c.conn.done; how.violation {
-		_, _ = io.CopyN(io.Discard, c.conn, 1<<20) // closing with unread data would reset the connection, and could lose the reason
+	late := time.NewTimer(farewellTimeout)
+	defer late.Stop()
+	for {
+		c.link.Flush()
+		select {
+		case <-c.wake: // the reader of a new connection may only now have given it to the link
+		case <-late.C:
+			return
+		case <-c.conn.done:
+			if c.link.Flush(); how.violation { // closing with unread data would reset the connection, and could lose the reason
+				_, _ = io.CopyN(io.Discard, c.conn, 1<<20)
+			}
+			return
+		}
 	}
 }
 
