@@ -13,6 +13,7 @@ import { text, timeOfDay, visible } from "./format.js";
 import { empty, heading } from "./parts.js";
 import { session } from "./session.js";
 import { themeButton } from "./theme.js";
+import { clientsView } from "./views/clients.js";
 import { clusterView } from "./views/cluster.js";
 import { exchangesView, exchangeView } from "./views/exchanges.js";
 import { messageView } from "./views/message.js";
@@ -23,7 +24,10 @@ import { schedulesView } from "./views/schedules.js";
 
 const pause = 2000; // between the end of a refresh and the next
 
-const sections = [["", "Overview"], ["queues", "Queues"], ["exchanges", "Exchanges"], ["schedules", "Schedules"], ["cluster", "Cluster"]];
+const sections = [
+  ["", "Overview"], ["queues", "Queues"], ["exchanges", "Exchanges"], ["schedules", "Schedules"], ["clients", "Clients"],
+  ["cluster", "Cluster"],
+];
 const views = new Map([
   ["", { section: "", open: overviewView }],
   ["queues", { section: "queues", open: queuesView }],
@@ -32,6 +36,7 @@ const views = new Map([
   ["exchanges", { section: "exchanges", open: exchangesView }],
   ["exchange", { section: "exchanges", open: exchangeView }],
   ["schedules", { section: "schedules", open: schedulesView }],
+  ["clients", { section: "clients", open: clientsView }],
   ["cluster", { section: "cluster", open: clusterView }],
 ]);
 const unknown = { open: () => ({ title: "Not found", load() {}, draw: () => missing("There is no such view.") }) };
@@ -132,8 +137,9 @@ function drawFrame() {
   const broken = failure && !failure.gone;
   document.title = `${problems ? `(${problems}) ` : ""}\u2068${visible(view.title)}\u2069 · bourse`;
 
-  render(document.getElementById("sections"), sections.map(([name, label]) =>
-    h("a", { href: href(name), "aria-current": name === section && "page" }, label,
+  const shown = sections.filter(([name]) => name !== "clients" || name === section || session.overview?.clients > 0);
+  render(document.getElementById("sections"), shown.map(([name, label]) =>
+    h("a", { key: label, href: href(name), "aria-current": name === section && "page" }, label,
       name === "" && problems > 0 && h("span.count", { class: severity, title: "Problems" }, problems > 99 ? "99+" : problems))));
 
   render(document.getElementById("controls"), [

@@ -9,9 +9,10 @@ import { bytes, duration, number, relative, text } from "../format.js";
 import { askToBind, askToDeleteQueue, askToPublish } from "../forms.js";
 import { perform } from "../notices.js";
 import {
-  badge, change, count, empty, exchangeLink, facts, goString, heading, pager, pageSize, panel, queueLink, table, tabs,
+  badge, change, count, empty, exchangeLink, facts, goString, heading, pager, pageSize, panel, queueLink, quiet, table, tabs,
 } from "../parts.js";
 import { session } from "../session.js";
+import { clientLink } from "./clients.js";
 import { bindingTable } from "./exchanges.js";
 import { messageList } from "./messages.js";
 import { problemBadges } from "./problems.js";
@@ -76,6 +77,8 @@ function consumersPanel({ queue, consumers }) {
     table(consumers, (c) => c.id, [
       { label: "Consumer", style: "main", cell: (c) => h("span.named", null, h("code", null, text(c.id)),
         c.at_prefetch && badge("at prefetch", "warning"), c.standby && badge("standby")) },
+      consumers.some((c) => c.client) && { label: "Client", style: "lines", cell: (c) =>
+        (c.client ? clientLink(c.client) : quiet("none")) },
       { label: "Unacked", style: "number", cell: (c) => count(c.unacked) },
       { label: "Prefetch", style: "number", cell: (c) => number(c.prefetch) },
       { label: "Priority", style: "number", cell: (c) => number(c.priority) },
