@@ -1,0 +1,17 @@
+package main
+
+import (
+	"time"
+
+	"github.com/boursemq/bourse"
+)
+
+// The web process and the workers share these declarations, so the compiler checks that they agree.
+var (
+	mailQueue = bourse.Queue{Name: "mail", Status: bourse.StatusMemory{Window: time.Hour}}
+	welcome   = bourse.Kind[signup]{Name: "welcome", Queue: mailQueue.Name}
+)
+
+type signup struct {
+	Email string `json:"email"`
+}

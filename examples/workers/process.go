@@ -1,0 +1,55 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"sync/atomic"
+)
+
+// process is this program in another role.
+type process struct {
+	cmd    *exec.Cmd
+	killed atomic.Bool
+	ended  chan struct{} // closed when it has exited and all its output is read
+}
+
+// start runs a process, and calls onLine with the words of each line that it prints. If it exits without being killed, start calls fail.
+func start(fail context.CancelCauseFunc, env string, onLine func(words []string), args ...string) (*process, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+	p := &process{cmd: exec.Command(self, args...), ended: make(chan struct{})} //nolint:gosec // this program itself
+	p.cmd.Env, p.cmd.Stderr = append(os.Environ(), env), os.Stderr
+	if _, err := p.cmd.StdinPipe(); err != nil { // see whileSupervised
+		return nil, err
+	}
+	out, err := p.cmd.StdoutPipe()
+	if err != nil {
+		return nil, err
+	}
+	if err := p.cmd.Start(); err != nil {
+		return nil, err
+	}
+	go func() { // ends with the process; kill waits for it
+		defer close(p.ended)
+		for lines := bufio.NewScanner(out); lines.Scan(); {
+			onLine(strings.Fields(lines.Text()))
+		}
+		if _ = p.cmd.Wait(); !p.killed.Load() {
+			fail(fmt.Errorf("the %s process has ended: %s", args[0], p.cmd.ProcessState))
+		}
+	}()
+	return p, nil
+}
+
+// kill sends SIGKILL, and waits until the process is gone.
+func (p *process) kill() {
+	p.killed.Store(true)
+	_ = p.cmd.Process.Kill() // fails if it has already exited
+	<-p.ended
+}
