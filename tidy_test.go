@@ -156,7 +156,7 @@ var layout = map[string]struct {
 	"examples":            {below: true, imports: []string{".", "admin", "remote", "replicate"}, tests: append(testModules, "boursetest")},
 	"cmd":                 {below: true, imports: []string{".", "storage", "admin", "remote", "replicate"}, tests: testModules},
 	"bench":               {below: true, imports: []string{".", "storage", "remote", "replicate", "bench"}},
-	"otelbourse":          {imports: []string{".", "internal/machine", "*"}},
+	"otelbourse":          {imports: []string{".", "internal/machine", "*"}, tests: []string{"remote"}},
 	"watermillbourse":     {imports: []string{".", "*"}, tests: []string{"replicate"}},
 	"examples/outbox":     {imports: []string{".", "*"}},         // a module of its own: it needs a database
 	"bench/peers":         {below: true, imports: []string{"*"}}, // a module of its own: the peers we compare with
