@@ -165,7 +165,7 @@ func TestErrorsOfConnection(t *testing.T) {
 // pausable is a connection that stops reading while the channel in paused is open.
 type pausable struct {
 	net.Conn
-	paused *atomic.Pointer[chan struct{}]
+	paused *atomic.Pointer[<-chan struct{}]
 }
 
 func (c pausable) Read(p []byte) (int, error) {
@@ -181,7 +181,7 @@ func TestUnreachableServer(t *testing.T) {
 		far := newFixture(t, bourse.Queue{Name: "q"})
 		far.sendMany("q", 3, bourse.Message{})
 		var pipes atomic.Pointer[remotetest.Pipes]
-		var paused atomic.Pointer[chan struct{}]
+		var paused atomic.Pointer[<-chan struct{}]
 		pipes.Store(remotetest.NewPipes())
 		require.NoError(t, pipes.Load().Close())
 		b, err := remote.Dial(t.Context(), "jobs.example:1", remote.Options{
@@ -226,13 +226,14 @@ func TestUnreachableServer(t *testing.T) {
 		srv := serve()
 		near.ok("GET /overview").has(t, `{"messages.ready":3}`)
 
-		resume := make(chan struct{})
-		paused.Store(&resume)
+		pause, resume := context.WithCancel(t.Context())
+		defer resume()
+		paused.Store(new(pause.Done()))
 		for _, path := range []string{"/overview", "/queues", "/queues/q", "/clients", "/schedules"} {
 			assert.Contains(t, near.fails("disconnected", "", "GET "+path).text("error.message"), "does not respond")
 		}
 		assert.Equal(t, http.StatusServiceUnavailable, get(metrics, "/").Code)
-		close(resume)
+		resume()
 
 		require.NoError(t, srv.Shutdown(t.Context()))
 		synctest.Wait()
