@@ -28,6 +28,7 @@ CLUSTER   ?= 500     # faults of clusters of three processes, 56 for each; needs
 PARALLEL  ?= 2       # clusters that run at the same time; each takes 2 GB of memory
 CUT       ?= 2m      # duration of a long network partition among these faults
 CONFIRMED ?= 100000  # confirmed messages that the fault loop goes on for
+CLIENTS   ?= 300     # faults of clients, servers and their connections, a third in each set-up
 RELEASED  ?= 979eacf # the commit from which a cluster is upgraded
 ROUNDS    ?= 500     # the leader of a queue is killed, and the next one shut down, so often; needs root; not in CI
 
@@ -50,7 +51,7 @@ RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|machine|sim|wire|zones))(/|$$
 .PHONY: help soak space test race invariants fuzz kill power full model
 .PHONY: sim planted crash damage faults bench depth growth backlog poison workqueues unused floor backlog-floor idle
 .PHONY: replicate long rates flaky cluster cluster-short upgrade leaders cluster-figures cluster-backlog cluster-damage raftlog
-.PHONY: watch
+.PHONY: watch clients clients-short
 .PHONY: lint zones cover windows rabbitmq otelbourse promtool
 .PHONY: browser browser-cluster outbox outbox-postgres watermill watermill-cluster
 
@@ -74,7 +75,7 @@ long: SOAK      = 10m
 long: IDLE      = 20000
 long: FUZZTIME  = 70000x
 long: EXECS     = 1000000
-long: race invariants kill power full cluster cluster-damage model sim planted crash damage faults
+long: race invariants kill power full cluster cluster-damage clients model sim planted crash damage faults
 long: replicate raftlog fuzz soak idle backlog rates space depth growth poison workqueues unused
 
 test:             ## all tests, with small sizes: the ones to run before a commit
@@ -108,6 +109,12 @@ cluster:          ## CLUSTER crashes, partitions, full disks and operator errors
 
 cluster-short:    ## the same with each kind of fault once and partitions of 20 s; CI runs it
 	cd replicate && ../.ci/suite . '^TestCluster(Faults|Poison)$$' -faults -1 -confirmed $(CONFIRMED) -v
+
+clients:          ## CLIENTS kills, stops, pauses and cut connections around package remote: nothing is lost or stored twice
+	cd replicate && ../.ci/suite ./internal/clientfaults '^TestClientFaults$$' -timeout 0 -faults $(CLIENTS) -v
+
+clients-short:    ## the same with each kind of fault once in each set-up; CI runs it
+	cd replicate && ../.ci/suite ./internal/clientfaults '^TestClientFaults$$' -faults -1 -v
 
 upgrade:          ## three processes of the release RELEASED are upgraded one by one under load; fails if the clone lacks that commit
 	cd replicate && ../.ci/suite . '^TestClusterUpgrade' -upgrade $(RELEASED) -v | \

@@ -161,6 +161,8 @@ var layout = map[string]struct {
 	"examples/outbox":     {imports: []string{".", "*"}},         // a module of its own: it needs a database
 	"bench/peers":         {below: true, imports: []string{"*"}}, // a module of its own: the peers we compare with
 	"replicate/examples":  {below: true, imports: []string{".", "admin", "replicate"}},
+	// The fault loop asks the backend whether its process has opened a shared directory itself.
+	"replicate/internal/clientfaults": {tests: []string{".", "internal/backend", "remote", "replicate"}},
 	"replicate": {below: true, tests: []string{"internal/machine", "admin", "remote"},
 		imports: []string{".", "storage", "internal/wire", "internal/invariant", "internal/logging", "engine", "replicate", "*"}},
 }
