@@ -5,6 +5,7 @@ package admin_test
 
 import (
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -26,9 +27,12 @@ func (f *fixture) polling(line string, polled func()) object {
 
 // during serves a request, and calls change when the action is in its first page of messages.
 func (f *fixture) during(line string, change func()) object {
-	var polls atomic.Int64
+	var mu sync.Mutex // the changes of an action poll too, on other goroutines, and Browse must not go on while one of them calls change
+	polls := 0
 	return f.polling(line, func() {
-		if polls.Add(1) == 10 {
+		mu.Lock()
+		defer mu.Unlock()
+		if polls++; polls == 10 {
 			change()
 		}
 	})
