@@ -22,7 +22,7 @@ SOAK      ?= 30s     # how long the soak works; a long run: 2h
 IDLE      ?= 1000    # times that each thing is done to a queue that is idle otherwise
 FUZZTIME  ?= 5000x   # per fuzz target; also a time, such as 10m
 EXECS     ?= 100000  # executions of all fuzz targets together, at least
-TARGETS   ?= 22      # fuzz targets, at least
+TARGETS   ?= 26      # fuzz targets, at least
 TIMES     ?= 10      # rounds of make flaky
 CLUSTER   ?= 500     # faults of clusters of three processes, 56 for each; needs root
 PARALLEL  ?= 2       # clusters that run at the same time; each takes 2 GB of memory
@@ -39,6 +39,7 @@ MACHINE_TESTS = ^Test(Machine|Salvage)
 CRASH_TESTS   = ^TestCrash
 FAULT_TESTS   = ^Test(EveryCallFails|CompactFails|FaultEveryCall|EveryCallStalls|FaultEveryCallStalls)$$
 SIM_TESTS     = ^TestSim
+REMOTE_TESTS  = ^Test(Semantics|Active|Length|TTL|Delay|Poison|DeadLetterToAQueue|TransientMessage)
 
 # The race detector leaves these out, which would take most of its time. The first work on one goroutine, or on some that share nothing. The
 # others try with many clocks and damaged files what is tried anyway. So it is with whole packages: theirs is one goroutine, or a process.
@@ -51,7 +52,7 @@ RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|machine|sim|wire|zones))(/|$$
 .PHONY: help soak space test race invariants fuzz kill power full model
 .PHONY: sim planted crash damage faults bench depth growth backlog poison workqueues unused floor backlog-floor idle
 .PHONY: replicate long rates flaky cluster cluster-short upgrade leaders cluster-figures cluster-backlog cluster-damage raftlog
-.PHONY: watch clients clients-short
+.PHONY: watch clients clients-short remote remote-figures
 .PHONY: lint zones cover windows rabbitmq otelbourse promtool
 .PHONY: browser browser-cluster outbox outbox-postgres watermill watermill-cluster
 
@@ -76,7 +77,7 @@ long: IDLE      = 20000
 long: FUZZTIME  = 70000x
 long: EXECS     = 1000000
 long: race invariants kill power full cluster cluster-damage clients model sim planted crash damage faults
-long: replicate raftlog fuzz soak idle backlog rates space depth growth poison workqueues unused
+long: replicate raftlog fuzz soak idle backlog rates space depth growth poison workqueues unused remote remote-figures
 
 test:             ## all tests, with small sizes: the ones to run before a commit
 	go test ./...
@@ -115,6 +116,12 @@ clients:          ## CLIENTS kills, stops, pauses and cut connections around pac
 
 clients-short:    ## the same with each kind of fault once in each set-up; CI runs it
 	cd replicate && ../.ci/suite ./internal/clientfaults '^TestClientFaults$$' -faults -1 -v
+
+remote:           ## the semantics tests of the root package, with each broker behind a connection
+	.ci/suite . '$(REMOTE_TESTS)' -remote
+
+remote-figures:   ## fail if a client in another process is too slow, an idle one too costly, or a takeover too long; not in CI
+	go test -run '^$$' -bench '^BenchmarkRemote' -benchtime 9x ./bench -remote.bounds
 
 upgrade:          ## three processes of the release RELEASED are upgraded one by one under load; fails if the clone lacks that commit
 	cd replicate && ../.ci/suite . '^TestClusterUpgrade' -upgrade $(RELEASED) -v | \
