@@ -329,6 +329,35 @@ func TestNodeCutOff(t *testing.T) {
 	}
 }
 
+// A publish that has waited for the quorum must not go to a consumer of the lost session, and count a failure.
+func TestALostSessionGetsNoLaterMessage(t *testing.T) {
+	t.Parallel()
+	b := startBrokers(t)
+	first := b.at(0)
+	c := newCallers(t, first)
+	c.declare(bourse.Queue{Name: c.q})
+	s, err := first.Subscribe(c.ctx, c.q, bourse.SubscribeOptions{})
+	c.ok(err)
+	gone := []func(){b.drop(1), b.drop(2)}
+	b.clocks[0].skip(distrust)
+	<-s.Done()
+	published := make(chan error, 1)
+	go func() { published <- first.Publish(c.ctx, bourse.Message{RoutingKey: c.q}) }()
+	for i, wait := range gone {
+		wait()
+		b.nodes[i+1] = nil
+	}
+	c.ok(b.start())
+	b.openAt(c, 1)
+	b.openAt(c, 2)
+	c.ok(<-published)
+	s, err = first.Subscribe(c.ctx, c.q, bourse.SubscribeOptions{})
+	c.ok(err)
+	d, err := s.Next(c.ctx)
+	c.ok(err)
+	c.equal("1 0", d.Deliveries, d.Failures)
+}
+
 // A node whose renewals do not arrive loses its session, though it reaches the others. It joins again, and its Work goes on.
 func TestSessionLost(t *testing.T) {
 	t.Parallel()

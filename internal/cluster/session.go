@@ -35,8 +35,8 @@ func (m *membership) run() {
 	}
 	m.node.Share()
 	m.confirmRoutes(0) // so that the metadata group starts to count confirmations
-	for first := true; m.env.Over.Err() == nil; first = false {
-		session, asked, ok := m.join()
+	for first, lost := true, uint32(0); m.env.Over.Err() == nil; first = false {
+		session, asked, ok := m.join(lost)
 		if ok && first {
 			for _, r := range m.p.All() {
 				r.Share() // now that this node knows the time of the cluster
@@ -44,6 +44,7 @@ func (m *membership) run() {
 		}
 		if ok {
 			m.keepAlive(session, asked)
+			lost = session
 		}
 	}
 }
@@ -72,8 +73,9 @@ func (m *membership) awaitAnyNode() bool {
 	return true
 }
 
-// join gets a session from the metadata group. asked is when it was requested, on the scale of leaseNow.
-func (m *membership) join() (session uint32, asked machine.Instant, ok bool) {
+// join gets a session from the metadata group. asked is when it was requested, on the scale of leaseNow. lost is the previous
+// session, or 0.
+func (m *membership) join(lost uint32) (session uint32, asked machine.Instant, ok bool) {
 	start, first := replica.RandomID(), m.p.First
 	reported, ticks := false, uint64(0)
 	for m.env.Over.Err() == nil {
@@ -106,6 +108,7 @@ func (m *membership) join() (session uint32, asked machine.Instant, ok bool) {
 			m.joined, m.consumers = session, 0
 			m.life, m.end = context.WithCancel(m.env.Over)
 			m.mu.Unlock()
+			m.dropLost(lost)
 			m.setReady(true)
 			return session, asked, true
 		}
@@ -259,6 +262,18 @@ func (m *membership) removeLost(r *replica.Replica) {
 	})
 	for _, session := range sessions {
 		if m.p.First.IsOver(session) {
+			_ = r.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendDropSession(dst, at, session, true) })
+		}
+	}
+}
+
+// dropLost removes the consumers of this node's previous session before it takes calls again. The leaders would do so a moment later, and
+// a publish that has waited for the quorum would go to such a consumer and count a failure.
+func (m *membership) dropLost(session uint32) {
+	for _, r := range m.p.All() {
+		attached := false
+		r.Look(func(state *machine.Machine) { attached = slices.Contains(state.Sessions(nil), session) })
+		if attached {
 			_ = r.Post(func(dst []byte, at machine.Instant) []byte { return machine.AppendDropSession(dst, at, session, true) })
 		}
 	}
