@@ -286,7 +286,9 @@ func explain(err error) error {
 	}
 	remedy := fmt.Sprintf("run as user %d, or give the data directory to user %d (chown -R) or to one of its groups "+
 		"(chgrp -R, chmod -R g+rwX)", of.user, os.Geteuid())
-	if dir, failed := os.Stat(filepath.Dir(path)); failed == nil && !info.IsDir() {
+	if of.user == os.Geteuid() {
+		remedy = "give the owner access (chmod -R u+rwX)"
+	} else if dir, failed := os.Stat(filepath.Dir(path)); failed == nil && !info.IsDir() {
 		switch a, _ := accessIn(dir); {
 		case a.shared&0o020 != 0 && isMember(a.group):
 			remedy = fmt.Sprintf("to share the files with the directory's group, run as root: chgrp -R %d %[2]q && chmod -R g+rwX %[2]q",

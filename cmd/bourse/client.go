@@ -205,6 +205,9 @@ func (api *client) call(method, path string, query url.Values, body []byte, answ
 	}
 	if err != nil {
 		err = fmt.Errorf("%w from %s: %w", errUnreachable, api.where, first(context.Cause(ctx), err))
+		if errors.Is(err, io.EOF) && strings.HasPrefix(api.where, "http://") {
+			err = fmt.Errorf("%w; if that is the port for clients, leave out http://", err)
+		}
 		if method != http.MethodGet {
 			err = fmt.Errorf("%w; the command may have taken effect, fully or partly", err)
 		}

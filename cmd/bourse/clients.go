@@ -58,6 +58,8 @@ func listClients(c *call) error {
 		switch {
 		case err != nil:
 			return err
+		case len(all) == 0 && c.dials(): // this command is a client itself
+			return errors.New("the token may not list the clients; it needs the permission remote.Administer")
 		case c.json:
 			for _, one := range all {
 				err = first(err, c.printJSON(one))

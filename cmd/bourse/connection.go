@@ -8,9 +8,11 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"time"
+	"unicode"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
@@ -45,12 +47,9 @@ var hostAndPort = regexp.MustCompile(`^(\[[\w:.%-]+\]|[\w.-]*):\d+$`)
 
 // isServed reports whether the value of -at is a list of host:port.
 func isServed(at string) bool {
-	for one := range strings.SplitSeq(at, ",") {
-		if !hostAndPort.MatchString(strings.TrimSpace(one)) {
-			return false
-		}
-	}
-	return !strings.HasPrefix(at, "unix:")
+	all := strings.FieldsFunc(at, func(r rune) bool { return r == ',' || unicode.IsSpace(r) }) // as remote.Dial does
+	other := func(one string) bool { return !hostAndPort.MatchString(one) }
+	return len(all) > 0 && !slices.ContainsFunc(all, other) && !strings.HasPrefix(at, "unix:")
 }
 
 // isShared reports whether the value of -at names a directory or its socket. Any other socket is taken for one that serves HTTP.
@@ -117,7 +116,9 @@ func openOrJoin(ctx context.Context, dir string, offline func() (int, error), jo
 			conn.reached = true
 			return joined(conn)
 		}
-		conn.close()
+		if conn.close(); strings.HasSuffix(trouble.Error(), os.ErrPermission.Error()) {
+			return unknown, fmt.Errorf("%w, and its socket admits only those who may write it: %w", inUse, trouble)
+		}
 		if time.Since(began) >= dirWait || !pause(ctx, connectionPoll) {
 			return unknown, fmt.Errorf("%w; -at reaches a running program that serves admin.Handler, and commands work on a directory "+
 				"in use if the program opens it with remote.Share (its socket: %w)", inUse, trouble)
@@ -131,7 +132,7 @@ func (conn *connection) close() { _ = conn.b.Close() }
 // trouble returns why there is no connection, or nil. A server that is not ready, such as a node without a quorum, still answers.
 func (conn *connection) trouble() error {
 	if why, ok := strings.CutPrefix(conn.b.Health().WhyNotReady, "not connected to a server: "); ok {
-		return errors.New(why)
+		return errors.New(strings.TrimPrefix(why, conn.where+": "))
 	}
 	return nil
 }

@@ -177,7 +177,9 @@ func alone(err error) error {
 // open opens the directory, which must exist, and runs f. Without an error it returns the status of f.
 func open(ctx context.Context, dir string, as bourse.LocalOptions, f func(context.Context, *bourse.Broker) (int, error)) (
 	status int, err error) {
-	if _, err := os.Stat(filepath.Join(dir, "FORMAT")); err != nil {
+	if _, err := os.Stat(filepath.Join(dir, "FORMAT")); errors.Is(err, os.ErrPermission) {
+		return unknown, fmt.Errorf("%w; run this as the user who owns %s", err, dir)
+	} else if err != nil {
 		return unknown, fmt.Errorf("%s is not the directory of a broker: %w", dir, err)
 	}
 	engine, err := bourse.NewLocalEngine(dir, as)

@@ -44,6 +44,7 @@ func serve(c *call) error {
 	log := slog.New(slog.NewTextHandler(c.errs, &slog.HandlerOptions{Level: cfg.logLevel}))
 	log.Info("opening the directory", "dir", cfg.broker.Dir)
 	cfg.broker.Logger = log
+	cfg.broker.ScheduleWait = bourse.NoWait // a restart of this process is no deploy of the program that declares them
 	b, err := remote.Share(c.ctx, cfg.broker)
 	if err != nil && c.ctx.Err() != nil {
 		log.Info("stopped before the directory was open")

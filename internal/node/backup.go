@@ -26,7 +26,7 @@ func (n *Node) Compact(ctx context.Context) error {
 func (n *Node) onFiles(verb string, job func(*local.Engine) error) error {
 	e := n.Mode.Files()
 	if e == nil {
-		return engine.Invalid("Options.Engine", "is not the local engine: %s its data with its own tools", verb)
+		return engine.Invalid("Options.Engine", "is a cluster or another engine than the local one, so this call cannot %s its data", verb)
 	}
 	if err := n.CheckOpen(); err != nil {
 		return err
