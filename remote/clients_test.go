@@ -65,6 +65,26 @@ func TestAnExclusiveQueueBelongsToItsClient(t *testing.T) {
 	})
 }
 
+// The client gives up its session before the server does, and is back while the server still has the queue.
+func TestAnExclusiveQueueCanBeDeclaredAgainAtOnce(t *testing.T) {
+	for range 20 { // without a wait it is a race
+		inBubble(t, func(s *site) {
+			s.start()
+			c, replies := s.client("c"), bourse.Queue{Name: "replies", Transient: true, Exclusive: true}
+			require.NoError(s, c.Declare(ctx, replies))
+			sub := brokertest.Consume(s, c, "replies", 1)
+			heal := s.cut(true)
+			_, err := sub.Next(ctx)
+			require.ErrorIs(s, err, remote.ErrDisconnected)
+			heal()
+			require.NoError(s, c.Declare(ctx, replies))
+			synctest.Wait()
+			brokertest.Send(s, s.b, "replies", "reply")
+			require.Equal(s, []string{"reply"}, brokertest.Drain(s, c, "replies"))
+		})
+	}
+}
+
 func TestBackupAndCompactRunAtTheServer(t *testing.T) {
 	b := brokertest.Open(t, bourse.Options{Dir: t.TempDir(), Compression: bourse.CompressOff}, bourse.Queue{Name: "q"})
 	c := remotetest.Dial(t, remotetest.Serve(t, b, remote.ServerOptions{}))

@@ -184,7 +184,7 @@ func (d *dialer) dialTLS(ctx context.Context, host, address string) (net.Conn, e
 	if _, unverified := errors.AsType[*tls.CertificateVerificationError](err); unverified || errors.Is(err, auth.ErrOtherServer) {
 		return nil, fmt.Errorf("%w: %w", ErrDenied, err)
 	}
-	if _, plain := errors.AsType[tls.RecordHeaderError](err); plain {
+	if _, plain := errors.AsType[tls.RecordHeaderError](err); plain || strings.HasSuffix(err.Error(), "no application protocol") {
 		return nil, errors.New("it is not a bourse server; is this the port of the web UI?")
 	}
 	return nil, err

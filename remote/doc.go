@@ -8,7 +8,7 @@
 // Across hosts, a process that has a broker serves it, and the others dial it with a token from NewToken:
 //
 //	srv, err := remote.NewServer(b, remote.ServerOptions{Secret: secret})
-//	go srv.Serve(listener)
+//	err = srv.Serve(listener) // until srv.Shutdown or b.Close
 //
 //	b, err := remote.Dial(ctx, "jobs.internal:7001", remote.Options{Token: token})
 //

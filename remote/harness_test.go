@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -38,6 +39,7 @@ type site struct {
 	deaf    atomic.Bool // what the server sends is lost
 	budget  func() int  // bytes after which a new connection breaks; nil: never
 	dialled int
+	rate    atomic.Int64 // bytes per second of each connection and direction; 0: no limit
 }
 
 // inBubble runs f with a site that is not started yet.
@@ -119,6 +121,12 @@ func (s *site) Dial(ctx context.Context, network, address string) (net.Conn, err
 	return c, nil
 }
 
+func (s *site) dials() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.dialled
+}
+
 // client returns a client with that name, which is closed at the end.
 func (s *site) client(name string) *bourse.Broker {
 	s.Helper()
@@ -138,9 +146,16 @@ type faultyConn struct {
 // spend returns how many of n bytes still pass.
 func (c *faultyConn) spend(n int) int { return n + int(max(min(c.left.Add(-int64(n)), 0), -int64(n))) }
 
+func (c *faultyConn) pace(n int) {
+	if rate := c.s.rate.Load(); rate > 0 && n > 0 {
+		<-time.After(time.Duration(int64(n) * int64(time.Second) / rate))
+	}
+}
+
 func (c *faultyConn) Read(p []byte) (int, error) {
 	for {
 		n, err := c.Conn.Read(p)
+		c.pace(n)
 		if passed := c.spend(n); passed < n {
 			return passed, errors.Join(net.ErrClosed, c.Close())
 		}
@@ -151,6 +166,7 @@ func (c *faultyConn) Read(p []byte) (int, error) {
 }
 
 func (c *faultyConn) Write(p []byte) (int, error) {
+	c.pace(len(p))
 	passed := c.spend(len(p))
 	n, err := c.Conn.Write(p[:passed])
 	if passed < len(p) {

@@ -164,6 +164,50 @@ func TestASilentConnectionIsReplaced(t *testing.T) {
 	})
 }
 
+// Pings and pongs wait behind a message that takes several leases to cross.
+func TestASlowLinkKeepsItsLease(t *testing.T) {
+	inBubble(t, func(s *site) {
+		s.start(bourse.Queue{Name: "q"}, bourse.Queue{Name: "large", AckDeadline: time.Hour})
+		c := s.client("c")
+		brokertest.Send(s, c, "q", "job")
+		started, _, _ := holdJobs(s.T, c, "q")
+		job := <-started
+		s.rate.Store(100 << 10)
+		bounded, cancel := context.WithTimeout(ctx, 10*time.Minute)
+		defer cancel()
+		require.NoError(s, c.Publish(bounded, bourse.Message{RoutingKey: "large", Body: make([]byte, 4<<20)}))
+		d, err := brokertest.Consume(s, c, "large", 1).Next(bounded)
+		require.NoError(s, err)
+		require.Len(s, d.Body, 4<<20)
+		require.NoError(s, d.AckSync(ctx))
+		require.NoError(s, job.ctx.Err())
+		require.NoError(s, job.AckSync(ctx))
+		s.rate.Store(0)
+		dialled := s.dials()
+		<-time.After(time.Minute)
+		require.Equal(s, dialled, s.dials(), "a link that keeps up is not probed")
+	})
+}
+
+// A restarted server holds a schedule until a program declares it. A client that has done so before need not repeat it.
+func TestSchedulesOfAClientRunAfterARestart(t *testing.T) {
+	inBubble(t, func(s *site) {
+		every := func(name string) bourse.Schedule {
+			return bourse.Schedule{Name: name, Every: time.Minute, Message: bourse.Message{RoutingKey: name}}
+		}
+		s.broker.ScheduleWait = time.Hour
+		s.start(bourse.Queue{Name: "client's"}, bourse.Queue{Name: "server's"}, bourse.Queue{Name: "deleted"}, every("server's"))
+		require.NoError(s, s.client("c").Declare(ctx, every("client's"), every("deleted")))
+		require.NoError(s, s.b.Delete(ctx, every("deleted")))
+		require.NoError(s, s.b.Close())
+		s.start()
+		<-time.After(90 * time.Second)
+		for queue, runs := range map[string]int{"client's": 1, "server's": 0, "deleted": 0} {
+			require.Equal(s, runs, brokertest.Stats(s, s.b, queue).Ready, queue)
+		}
+	})
+}
+
 func TestALostClientsJobsFailOnce(t *testing.T) {
 	inBubble(t, func(s *site) {
 		s.start(bourse.Queue{Name: "q", AckDeadline: time.Hour}, bourse.Queue{Name: "pulled", AckDeadline: time.Hour},
@@ -211,6 +255,15 @@ func TestWorkOutlivesItsSession(t *testing.T) {
 		"a crash":  {func(s *site) { s.crash(); s.start() }, 1},
 		"Close":    {func(s *site) { require.NoError(s, s.b.Close()); s.start() }, 0},
 		"Shutdown": {func(s *site) { require.NoError(s, s.srv.Shutdown(ctx)); s.serve() }, 0},
+		"a wrong secret for a while": {func(s *site) {
+			require.NoError(s, s.srv.Shutdown(ctx))
+			s.opts.Secret += " of another deploy"
+			s.serve()
+			<-time.After(time.Minute)
+			require.NoError(s, s.srv.Shutdown(ctx))
+			s.opts.Secret = remotetest.Secret
+			s.serve()
+		}, 0},
 		"Disconnect": {func(s *site) {
 			require.NoError(s, s.b.Disconnect(ctx, s.b.Stats().Clients[0].ID))
 			require.ErrorIs(s, s.b.Disconnect(ctx, "nobody"), bourse.ErrNotFound)

@@ -9,6 +9,7 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"errors"
+	"fmt"
 	"io"
 	"math/big"
 	"net"
@@ -45,9 +46,11 @@ func TestTokens(t *testing.T) {
 	token := remotetest.Token(t, "worker")
 	const golden = "bourse1_y1c4zoq6VqOKYaPC9GrGT7__FyOd73pWxu5P31cJF_r6pNQmVE2N3_VdjQguXFfM11GYT6qF2ywxl58zMV1j9HdvcmtlcuTdStA"
 	require.Equal(t, golden, token, "tokens that are in use must stay valid")
-	saved, err := remote.NewToken("\xef\xbb\xbf"+remotetest.Secret+"\r\n", "worker")
-	require.NoError(t, err)
-	require.Equal(t, token, saved)
+	for _, saved := range []string{"\xef\xbb\xbf%s\r\n", `"%s"`, "'%s'\n"} {
+		same, err := remote.NewToken(fmt.Sprintf(saved, remotetest.Secret), "worker")
+		require.NoError(t, err)
+		require.Equal(t, token, same)
+	}
 	for says, args := range map[string][2]string{
 		"bourse secret":    {"short", "worker"},
 		"a client's token": {token, "worker"},

@@ -15,6 +15,9 @@ import (
 	"github.com/boursemq/bourse/remote/internal/server"
 )
 
+// DefaultLease is the default of ServerOptions.Lease, and the lease in a shared directory.
+const DefaultLease = 10 * time.Second
+
 // ServerOptions configure a Server. Without Secret and TLS it can serve only Unix sockets. It logs to the broker's Options.Logger.
 type ServerOptions struct {
 	// Secret is what the server's TLS key and the tokens of its clients are derived from. It has at least 32 random bytes, such as the
@@ -31,8 +34,8 @@ type ServerOptions struct {
 	// consumers: call Broker.Disconnect for that.
 	Authorize func(Access) bool
 
-	// Lease is how long a client may be silent before its unacked messages are requeued, with one failure each: 10 seconds by default, and
-	// from 100 ms to one hour. The client cancels its handlers after three quarters of that. On a Unix socket the end of a process is
+	// Lease is how long a client may be silent before its unacked messages are requeued, with one failure each: DefaultLease by default,
+	// and from 100 ms to one hour. The client cancels its handlers after three quarters of that. On a Unix socket the end of a process is
 	// noticed at once.
 	Lease time.Duration
 	// MaxClients limits the sessions. The default is 10,000. Further clients wait, and try again.
@@ -41,7 +44,7 @@ type ServerOptions struct {
 
 // config validates the options.
 func (o *ServerOptions) config() (cfg server.Config, err error) {
-	cfg = server.Config{Lease: cmp.Or(o.Lease, 10*time.Second), MaxClients: cmp.Or(o.MaxClients, 10_000)}
+	cfg = server.Config{Lease: cmp.Or(o.Lease, DefaultLease), MaxClients: cmp.Or(o.MaxClients, 10_000)}
 	switch {
 	case cfg.Lease < 100*time.Millisecond || cfg.Lease > time.Hour:
 		return cfg, engine.Invalid("ServerOptions.Lease", "is %v, want 100ms to 1h, or 0", o.Lease)
@@ -90,7 +93,9 @@ func onlyTLS13(field string, own *tls.Config) (*tls.Config, error) {
 type Server struct{ s *server.Server }
 
 // NewServer returns a server for b, which may be a single process, a node of a cluster, or the result of Share. Closing b shuts the server
-// down. Errors: a *bourse.InvalidError, or bourse.ErrClosed.
+// down. If b comes from Dial, its clients must not also know the address of b's own server, which could not recognize their resends.
+//
+// Errors: a *bourse.InvalidError, or bourse.ErrClosed.
 func NewServer(b *bourse.Broker, opts ServerOptions) (*Server, error) {
 	cfg, err := opts.config()
 	if err == nil && b == nil {

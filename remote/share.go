@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"net"
 	"path/filepath"
 	"sync/atomic"
@@ -30,7 +31,8 @@ const (
 // dies, another process takes over, and the broker of each stays valid as after the restart of a server.
 //
 // The limits and storage settings of the current owner apply to all, so give every process the same opts. A process that joins or takes
-// over goes through the socket, which costs some throughput.
+// over goes through the socket, which costs some throughput. It keeps to the directory that it has joined, even if a symbolic link in the
+// path changes.
 //
 // If the directory is in use by a process that does not answer on the socket, because it has called NewBroker or is still recovering,
 // Share waits for opts.DirWait, by default one minute, and then fails with bourse.ErrDirInUse. Other errors are those of NewBroker.
@@ -47,50 +49,91 @@ func Share(ctx context.Context, opts bourse.Options) (*bourse.Broker, error) {
 	if b, err := own(ctx, opts); !errors.Is(err, bourse.ErrDirInUse) {
 		return b, err
 	}
-	log := logging.Detach(opts.Logger)
-	defer logging.Flush(log)
-	var owned atomic.Pointer[bourse.Broker] // after a takeover
-	socket := []client.Target{{Name: dir, Dial: func(ctx context.Context) (net.Conn, error) { return dialSocket(ctx, dir) }}}
 	waiting, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	b, err := connect(waiting, client.Config{
-		Targets:    func(context.Context) ([]client.Target, error) { return socket, nil },
-		MaxBackoff: takeoverBackoff, Clock: clock.New(opts.Clock, log), Log: log,
-		Unreachable: func(ctx context.Context) (retryNow bool, err error) {
-			if owned.Load() != nil {
-				return false, nil
-			}
-			b, err := own(ctx, opts)
-			if errors.Is(err, bourse.ErrDirInUse) {
-				return false, nil
-			} else if err == nil {
-				owned.Store(b)
-				log.Info("this process has taken over the shared directory", "dir", dir)
-			}
-			return err == nil, err
-		},
-		Own: func() (h backend.Health, ok bool) {
-			if b := owned.Load(); b != nil {
-				return backend.Health(b.Health()), true
-			}
-			return h, false
-		},
-		Closed: func() error {
-			if b := owned.Load(); b != nil {
-				return b.Close()
-			}
-			return nil
-		},
-	}, false)
-	if errors.Is(err, ErrDisconnected) {
-		err = errtext.Errorf("%w by a process that does not share it; open it with remote.Share there too: %s",
-			bourse.ErrDirInUse, errtext.Unnamed(err.Error()))
-		err = errors.Join(err, ctx.Err())
-	}
+	b, err := join(waiting, opts)
 	if err != nil {
-		return nil, errtext.Errorf("share %s: %w", dir, err)
+		return nil, errtext.Errorf("share %s: %w", dir, errors.Join(err, ctx.Err()))
 	}
 	return b, nil
+}
+
+// guest is a process that has joined a directory, and takes it over when it has no owner.
+type guest struct {
+	opts      bourse.Options
+	dir       *sharedDir
+	log       *slog.Logger
+	owned     atomic.Pointer[bourse.Broker] // after a takeover
+	gone      atomic.Bool                   // the last attempt ended with errDirGone
+	listening atomic.Bool                   // the socket accepted the last attempt
+}
+
+func join(ctx context.Context, opts bourse.Options) (*bourse.Broker, error) {
+	dir, err := openSharedDir(opts.Dir)
+	if err != nil {
+		return nil, err
+	}
+	g := &guest{opts: opts, dir: dir, log: logging.Detach(opts.Logger)}
+	defer logging.Flush(g.log)
+	socket := []client.Target{{Name: filepath.Join(opts.Dir, socketName), Dial: g.dial}}
+	b, err := connect(ctx, client.Config{
+		Targets:    func(context.Context) ([]client.Target, error) { return socket, nil },
+		MaxBackoff: takeoverBackoff, Clock: clock.New(opts.Clock, g.log), Log: g.log,
+		SameHost: true, Unreachable: g.takeOver, Own: g.health, Closed: g.close,
+	}, false)
+	switch {
+	case !errors.Is(err, ErrDisconnected):
+		return b, err
+	case g.listening.Load():
+		return nil, errtext.Errorf("%w by a process that does not answer on its socket; is it suspended?", bourse.ErrDirInUse)
+	}
+	return nil, errtext.Errorf("%w by a process that is still opening it, or does not share it; open it with remote.Share there too: %s",
+		bourse.ErrDirInUse, errtext.Unnamed(err.Error()))
+}
+
+func (g *guest) dial(ctx context.Context) (net.Conn, error) {
+	path, err := g.dir.path()
+	if err != nil {
+		return nil, err
+	}
+	conn, err := dialSocket(ctx, path)
+	if ctx.Err() == nil {
+		g.listening.Store(err == nil)
+	}
+	return conn, err
+}
+
+func (g *guest) takeOver(ctx context.Context) (retryNow bool, err error) {
+	opts := g.opts
+	opts.Dir, err = g.dir.path()
+	if g.gone.Store(err != nil); err != nil || g.owned.Load() != nil {
+		return false, err
+	}
+	b, err := own(ctx, opts)
+	if errors.Is(err, bourse.ErrDirInUse) {
+		return false, nil
+	} else if err == nil {
+		g.owned.Store(b)
+		g.log.Info("this process has taken over the shared directory", "dir", opts.Dir)
+	}
+	return err == nil, err
+}
+
+func (g *guest) health() (h backend.Health, ok bool) {
+	if g.gone.Load() {
+		return backend.Health{SafeToStop: true, WhyNotReady: errDirGone.Error()}, true
+	} else if b := g.owned.Load(); b != nil {
+		return backend.Health(b.Health()), true
+	}
+	return h, false
+}
+
+func (g *guest) close() error {
+	defer g.dir.close()
+	if b := g.owned.Load(); b != nil {
+		return b.Close()
+	}
+	return nil
 }
 
 // own opens the directory, and serves it until the broker is closed.
@@ -105,7 +148,7 @@ func own(ctx context.Context, opts bourse.Options) (*bourse.Broker, error) {
 		l, err = listenIn(opts.Dir)
 	}
 	if err != nil {
-		return nil, errors.Join(errtext.Errorf("share %s: %w", opts.Dir, err), b.Close())
+		return nil, errors.Join(errtext.Errorf("open %s: %w", opts.Dir, err), b.Close())
 	}
 	// Serve may not have begun when b closes, and the socket must be gone before the next owner makes its own.
 	backend.PartsOf(b).BeforeClose(func() { _ = l.Close() })

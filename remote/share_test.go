@@ -5,6 +5,8 @@ package remote_test
 
 import (
 	"context"
+	"errors"
+	"net"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -19,6 +21,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/patience"
+	"github.com/boursemq/bourse/internal/remotetest"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -74,6 +77,76 @@ func TestManyComeAndGo(t *testing.T) {
 	require.ElementsMatch(t, numbers(n*each), bodies(t, share(t, dir), "q"))
 }
 
+// Two processes share a directory and serve it, so a publish reaches the owner directly or through the other one.
+func TestAPublishResentToAnotherSharerIsStoredOnce(t *testing.T) {
+	dir := t.TempDir()
+	owner := &site{T: t, opts: remote.ServerOptions{Secret: remotetest.Secret, Lease: time.Hour}, b: share(t, dir)}
+	guest := &site{T: t, opts: owner.opts, b: share(t, dir)}
+	require.NoError(t, owner.b.Declare(ctx, bourse.Queue{Name: "q"}))
+	guest.serve()
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		return map[string]*site{"owner:1": owner, "guest:1": guest}[address].Dial(ctx, network, address)
+	}
+	c, err := remote.Dial(ctx, "owner:1,guest:1", remote.Options{Token: remotetest.Token(t, "c"), Dialer: dial})
+	require.NoError(t, err)
+	guest.deaf.Store(true)
+	confirm := c.PublishAsync(ctx, message("q", 0))
+	patience.Until(t, func() bool { return brokertest.Stats(t, owner.b, "q").Ready == 1 })
+	owner.serve()
+	guest.cut(true)
+	require.NoError(t, confirm.Wait(ctx))
+	require.Equal(t, numbers(1), bodies(t, c, "q"))
+	require.NoError(t, c.Close())
+}
+
+func TestATakeoverKeepsToItsDirectory(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux finds a directory after a rename")
+	}
+	for name, change := range map[string]func(base string) error{
+		"link": func(base string) error {
+			return errors.Join(os.Remove(base+"/current"), os.Symlink("second", base+"/current"))
+		},
+		"rename": func(base string) error { return os.Rename(base+"/first/data", base+"/first/moved") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			base := t.TempDir()
+			require.NoError(t, errors.Join(os.Mkdir(base+"/first", 0o700), os.Mkdir(base+"/second", 0o700)))
+			require.NoError(t, os.Symlink("first", base+"/current"))
+			owner, guest := share(t, base+"/current/data"), share(t, base+"/current/data")
+			require.NoError(t, guest.Declare(ctx, bourse.Queue{Name: "q"}))
+			brokertest.Send(t, guest, "q", "job")
+			require.NoError(t, change(base))
+			require.NoError(t, owner.Close())
+			require.Equal(t, []string{"job"}, bodies(t, guest, "q"))
+			require.NoDirExists(t, base+"/current/data")
+		})
+	}
+}
+
+func TestARemovedDirectoryIsNotMadeAgain(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("an open directory cannot be removed")
+	}
+	dir := filepath.Join(t.TempDir(), "data")
+	owner, err := remote.Share(ctx, bourse.Options{Dir: dir, Preallocate: 1})
+	require.NoError(t, err)
+	guest := share(t, dir)
+	patience.Until(t, func() bool { return os.RemoveAll(dir) == nil }) // the owner may add a file
+	_ = owner.Close()
+	require.ErrorContains(t, guest.Declare(ctx, bourse.Queue{Name: "q"}), "removed or moved")
+	require.False(t, guest.Health().Live)
+	require.NoDirExists(t, dir)
+}
+
+func TestADeletedSocketIsReplaced(t *testing.T) {
+	dir := t.TempDir()
+	owner := share(t, dir)
+	require.NoError(t, os.Remove(filepath.Join(dir, "bourse.sock")))
+	share(t, dir)
+	require.Len(t, owner.Stats().Clients, 1)
+}
+
 func TestShareSaysWhyItCannot(t *testing.T) {
 	dir := t.TempDir()
 	brokertest.Open(t, bourse.Options{Dir: dir})
@@ -84,6 +157,13 @@ func TestShareSaysWhyItCannot(t *testing.T) {
 	defer cancel()
 	_, err = remote.Share(brief, bourse.Options{Dir: dir})
 	require.ErrorIs(t, err, context.DeadlineExceeded)
+
+	silent, err := net.Listen("unix", filepath.Join(dir, "bourse.sock"))
+	require.NoError(t, err)
+	_, err = remote.Share(ctx, bourse.Options{Dir: dir, DirWait: time.Second})
+	require.ErrorIs(t, err, bourse.ErrDirInUse)
+	require.ErrorContains(t, err, "is it suspended?")
+	require.NoError(t, silent.Close())
 
 	for _, opts := range []bourse.Options{{}, {Dir: dir, MaxPending: -1}, {Dir: dir, DirWait: -1}} {
 		_, err = remote.Share(ctx, opts)

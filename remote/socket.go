@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"time"
 )
 
 const (
@@ -63,37 +64,109 @@ func dialSocket(ctx context.Context, path string) (conn net.Conn, err error) {
 	return conn, err
 }
 
-// listenIn creates the socket of a directory whose lock this process holds, so any socket that is there belongs to a dead owner.
-func listenIn(dir string) (_ net.Listener, err error) {
-	root, err := os.OpenRoot(dir)
+// socketCheckInterval is how soon an owner replaces a socket that was deleted, for example by a cleaner of temporary files.
+const socketCheckInterval = 500 * time.Millisecond
+
+// socketListener keeps a socket in a directory whose lock this process holds, and removes it when it is closed.
+type socketListener struct {
+	dir  *sharedDir // fixed, like root
+	root *os.Root
+
+	mu     sync.Mutex // guards below; leaf lock
+	inner  *net.UnixListener
+	closed bool
+}
+
+// listenIn creates the socket of a directory. Any socket that is there belongs to a dead owner.
+func listenIn(path string) (net.Listener, error) {
+	dir, err := openSharedDir(path)
 	if err != nil {
 		return nil, err
 	}
-	l := &socketListener{root: root}
-	if err = root.Remove(socketName); errors.Is(err, fs.ErrNotExist) || err == nil {
-		err = viaShortPath(filepath.Join(dir, socketName), func(short string) (err error) {
-			l.UnixListener, err = net.ListenUnix("unix", &net.UnixAddr{Name: short, Net: "unix"})
-			return err
-		})
+	l := &socketListener{dir: dir}
+	if l.root, err = os.OpenRoot(dir.real); err != nil {
+		dir.close()
+		return nil, err
 	}
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("create its socket: %w", err), root.Close())
-	}
-	l.SetUnlinkOnClose(false) // it would go by the alias
-	if err := grantLikeLock(root); err != nil {
-		return nil, errors.Join(err, l.Close())
+	if err := l.listenLocked(); err != nil {
+		dir.close()
+		return nil, errors.Join(err, l.root.Close())
 	}
 	return l, nil
 }
 
-// socketListener removes its socket when it is closed.
-type socketListener struct {
-	*net.UnixListener
-	root *os.Root
-	once sync.Once
+func (l *socketListener) listenLocked() error {
+	path, err := l.dir.path()
+	if err == nil {
+		if err = l.remove(); errors.Is(err, fs.ErrPermission) {
+			err = fmt.Errorf("%w; if several users share the directory, it must not have the sticky bit", err)
+		}
+	}
+	var inner *net.UnixListener
+	if err == nil {
+		err = viaShortPath(filepath.Join(path, socketName), func(short string) (err error) {
+			inner, err = net.ListenUnix("unix", &net.UnixAddr{Name: short, Net: "unix"})
+			return err
+		})
+	}
+	if err != nil {
+		return fmt.Errorf("create its socket: %w", err)
+	}
+	inner.SetUnlinkOnClose(false) // it would go by the alias
+	if err := grantLikeLock(l.root); err != nil {
+		return errors.Join(err, l.remove(), inner.Close())
+	}
+	if l.inner != nil {
+		_ = l.inner.Close() // nobody can reach it
+	}
+	l.inner = inner
+	return nil
 }
 
-func (l *socketListener) Close() (err error) {
-	l.once.Do(func() { err = errors.Join(l.root.Remove(socketName), l.UnixListener.Close(), l.root.Close()) })
-	return err
+func (l *socketListener) remove() error {
+	if err := l.root.Remove(socketName); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+func (l *socketListener) current() *net.UnixListener {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.inner
+}
+
+func (l *socketListener) Addr() net.Addr { return l.current().Addr() }
+
+func (l *socketListener) Accept() (net.Conn, error) {
+	for {
+		inner := l.current()
+		_ = inner.SetDeadline(time.Now().Add(socketCheckInterval)) // if it is closed, Accept says so
+		if conn, err := inner.Accept(); !errors.Is(err, os.ErrDeadlineExceeded) {
+			return conn, err
+		}
+		if err := l.replaceIfDeleted(); err != nil {
+			return nil, err
+		}
+	}
+}
+
+func (l *socketListener) replaceIfDeleted() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if _, err := l.root.Lstat(socketName); l.closed || !errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return l.listenLocked()
+}
+
+func (l *socketListener) Close() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.closed {
+		return nil
+	}
+	l.closed = true
+	l.dir.close()
+	return errors.Join(l.remove(), l.inner.Close(), l.root.Close())
 }

@@ -24,6 +24,9 @@ type Relayer interface {
 	// RelayAtomic is PublishAtomic. The messages have consecutive ids and stamps, beginning with first.
 	RelayAtomic(ctx context.Context, ms []machine.Message, first machine.MessageID) error
 
+	// ReleaseSchedules ends Options.ScheduleWait for the schedules that a client declared before this backend started.
+	ReleaseSchedules(names []string)
+
 	// Servers returns the servers whose clients appear in Stats.
 	Servers() *Servers
 }

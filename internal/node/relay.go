@@ -52,6 +52,16 @@ func (n *Node) RelayAtomic(ctx context.Context, ms []machine.Message, first mach
 	return (&transaction{node: n, messages: ms, first: first}).run(ctx)
 }
 
+func (n *Node) ReleaseSchedules(names []string) {
+	var ds []machine.Declaration
+	for _, name := range names {
+		if _, exists := n.Routes.Load().Schedule(name); exists {
+			ds = append(ds, machine.Schedule{Name: name})
+		}
+	}
+	n.scheduler.wait.declared(ds)
+}
+
 func (n *Node) Servers() *backend.Servers { return &n.servers }
 
 func (n *Node) Disconnect(_ context.Context, client string) error {

@@ -45,7 +45,8 @@ const (
 )
 
 // ErrOtherServer means that the server's key is not the one in the token.
-var ErrOtherServer = errors.New("the server has another secret than the one that this token was made from")
+var ErrOtherServer = errors.New("the server has another secret than the one that this token was made from, or its own certificate, " +
+	"which needs Options.TLS")
 
 // Secret is what a server derives from its secret.
 type Secret struct {
@@ -53,11 +54,15 @@ type Secret struct {
 	tokens []byte
 }
 
-// stripped drops white space and a byte order mark, which files, shells and editors add.
+// stripped drops white space and a byte order mark, which files, shells and editors add, and the quotes that docker's --env-file keeps.
 func stripped(text string) []byte {
-	return slices.DeleteFunc([]byte(strings.TrimPrefix(text, byteOrderMark)), func(b byte) bool {
+	b := slices.DeleteFunc([]byte(strings.TrimPrefix(text, byteOrderMark)), func(b byte) bool {
 		return strings.IndexByte(" \t\r\n", b) >= 0
 	})
+	if n := len(b); n >= 2 && b[0] == b[n-1] && (b[0] == '"' || b[0] == '\'') {
+		return b[1 : n-1]
+	}
+	return b
 }
 
 // NewSecret returns an error if text cannot be a secret. The error never contains text.

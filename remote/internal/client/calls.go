@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
@@ -23,7 +24,7 @@ func (c *Client) Pause(ctx context.Context, queue string, paused bool) error {
 }
 
 func (c *Client) Declare(ctx context.Context, ds []machine.Declaration) error {
-	return errorOf(change(ctx, c, protocol.Declare, protocol.Declarations{All: ds}))
+	return c.schedules.declared(errorOf(change(ctx, c, protocol.Declare, protocol.Declarations{All: ds})), ds...)
 }
 
 func (c *Client) Check(ds []machine.Declaration) error {
@@ -31,11 +32,12 @@ func (c *Client) Check(ds []machine.Declaration) error {
 }
 
 func (c *Client) Update(ctx context.Context, d machine.Declaration) error {
-	return errorOf(change(ctx, c, protocol.Update, protocol.Declarations{All: []machine.Declaration{d}}))
+	return c.schedules.declared(errorOf(change(ctx, c, protocol.Update, protocol.Declarations{All: []machine.Declaration{d}})), d)
 }
 
 func (c *Client) Reconcile(ctx context.Context, opts backend.ReconcileOptions, ds []machine.Declaration) (machine.Reconciled, error) {
-	return change(ctx, c, protocol.Reconcile, protocol.Reconciling{All: ds, Options: opts})
+	done, err := change(ctx, c, protocol.Reconcile, protocol.Reconciling{All: ds, Options: opts})
+	return done, c.schedules.declared(err, ds...)
 }
 
 func (c *Client) Delete(ctx context.Context, only machine.RemoveOnly, ds []machine.Declaration) error {
@@ -120,6 +122,27 @@ func (c *Client) inSession(ctx context.Context, f func(*session) (again bool, er
 	}
 }
 
+// despiteRefusals makes a call that starts a consumer. It waits while servers turn away a client that they have accepted before: a deploy
+// with a wrong secret is rolled back, and a Work that had ended meanwhile would leave a healthy process that consumes nothing.
+func (c *Client) despiteRefusals(ctx context.Context, call func() error) error {
+	for ctx = c.guard.Shield(ctx); ; {
+		c.mu.Lock()
+		changed := c.changed
+		c.mu.Unlock()
+		err := call()
+		if _, is := errors.AsType[refused](err); !is || !c.accepted.Load() {
+			return err
+		}
+		select {
+		case <-changed:
+		case <-c.closing:
+			return engine.ErrClosed
+		case <-ctx.Done():
+			return disconnected(err, ctx.Err())
+		}
+	}
+}
+
 // ask makes a call that only s can answer, and whose effects end with s.
 func ask[A, R any](ctx context.Context, s *session, call protocol.Call[A, R], args A) (R, error) {
 	r := newCall(call, args)
@@ -132,8 +155,12 @@ func post[A, R any](s *session, call protocol.Call[A, R], args A) {
 	go func() { _, _ = ask(context.Background(), s, call, args) }() // ends with the session at the latest
 }
 
-func (c *Client) Resolve(ctx context.Context, queue string, check bool) ([]string, error) {
-	return query(ctx, c, protocol.Resolve, protocol.Resolving{Queue: queue, Check: check})
+func (c *Client) Resolve(ctx context.Context, queue string, check bool) (names []string, err error) {
+	err = c.despiteRefusals(ctx, func() (err error) {
+		names, err = query(ctx, c, protocol.Resolve, protocol.Resolving{Queue: queue, Check: check})
+		return err
+	})
+	return names, err
 }
 
 func (c *Client) FindInbox(queue string) (machine.QueueID, int, error) {

@@ -34,6 +34,9 @@ type Config struct {
 	Clock      *clock.Keeper
 	Log        *slog.Logger
 
+	// SameHost means that no network lies between the client and its server. That server ends the lease only of a client that does not run,
+	// so the client can wait for a suspended server without cancelling its handlers.
+	SameHost bool
 	// Unreachable, if set, is called when no server has answered. An error fails all calls until a later attempt succeeds.
 	Unreachable func(context.Context) (retryNow bool, err error)
 	// Own, if set, returns the health of the server if this process runs it.
@@ -54,8 +57,10 @@ type Client struct {
 	seed    maphash.Seed
 
 	maxBodyBytes atomic.Int64 // of the last server
+	accepted     atomic.Bool  // it has had a session
 	consumerIDs  atomic.Uint64
 	topology     topologyCache
+	schedules    scheduleNames
 
 	mu        sync.Mutex
 	session   *session // nil: there is none
@@ -140,6 +145,8 @@ func (c *Client) Health() backend.Health {
 	switch s := c.session; {
 	case c.trouble != nil:
 		h.WhyNotReady = "not connected to a server: " + errtext.Unnamed(c.trouble.Error())
+	case s.link.Silence() > s.lease:
+		h.WhyNotReady = "the server does not answer; is its process suspended?"
 	case !s.health.Ready:
 		h.WhyNotReady = "the server is not ready: " + s.health.WhyNotReady
 	default:

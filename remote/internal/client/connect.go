@@ -28,7 +28,7 @@ const (
 // connection is one whose handshake has succeeded.
 type connection struct {
 	net.Conn
-	target  string
+	target  Target
 	others  bool // there are other servers
 	sent    time.Time
 	welcome protocol.Welcome
@@ -145,7 +145,7 @@ func (c *Client) connect() (*connection, error) {
 	several, answered, refusals := len(targets) > 1, []Target(nil), 0
 	var errs []error
 	for _, t := range targets {
-		conn, reached, err := c.attempt(ctx, t, several, true)
+		conn, reached, err := c.attempt(ctx, t, c.hello(several, true))
 		switch {
 		case err == nil:
 			conn.others = several
@@ -158,7 +158,7 @@ func (c *Client) connect() (*connection, error) {
 		errs = append(errs, err)
 	}
 	for _, t := range answered {
-		if conn, _, err := c.attempt(ctx, t, false, true); err == nil {
+		if conn, _, err := c.attempt(ctx, t, c.hello(false, true)); err == nil {
 			conn.others = true
 			return conn, nil
 		}
@@ -194,7 +194,7 @@ func (c *Client) elsewhere(s *session) *connection {
 	targets, _ := c.Targets(ctx)
 	for _, i := range rand.Perm(len(targets)) {
 		if t := targets[i]; t.Name != s.target {
-			if conn, _, err := c.attempt(ctx, t, true, false); err == nil {
+			if conn, _, err := c.attempt(ctx, t, c.hello(true, false)); err == nil {
 				conn.others = true
 				return conn
 			}
@@ -204,16 +204,19 @@ func (c *Client) elsewhere(s *session) *connection {
 }
 
 // attempt does the handshake with one server. reached is true if that has answered.
-func (c *Client) attempt(ctx context.Context, t Target, needsReady, resume bool) (_ *connection, reached bool, err error) {
+func (c *Client) attempt(ctx context.Context, t Target, hello protocol.Hello) (_ *connection, reached bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	raw, err := t.Dial(ctx)
+	if op, ok := err.(*net.OpError); ok && op.Op == "dial" { //nolint:errorlint // a wrapper's text must stay
+		err = op.Err // without the address once more
+	}
 	if err != nil {
 		return nil, false, errtext.Errorf("%s: %w", t.Name, err)
 	}
-	conn := &connection{Conn: raw, target: t.Name, sent: time.Now()}
+	conn := &connection{Conn: raw, target: t, sent: time.Now()}
 	stop := context.AfterFunc(ctx, func() { hangUp(raw) })
-	conn.welcome, err = greet(raw, c.hello(needsReady, resume))
+	conn.welcome, err = greet(raw, hello)
 	if reached = err == nil; !stop() {
 		err = fmt.Errorf("no answer to the hello: %w", ctx.Err())
 	}

@@ -82,7 +82,7 @@ func create[A, R any](ctx context.Context, d *consumer, call protocol.Call[A, R]
 
 func (c *Client) Attach(ctx context.Context, queue string, opts backend.AttachOptions, to backend.Listener) (backend.Consumer, error) {
 	var d *consumer
-	err := c.inSession(ctx, func(s *session) (again bool, err error) {
+	attach := func(s *session) (again bool, err error) {
 		d = s.newConsumer(to)
 		d.credit = opts.Credit != 0
 		if err = s.register(d); err == nil {
@@ -92,8 +92,8 @@ func (c *Client) Attach(ctx context.Context, queue string, opts backend.AttachOp
 			s.unregister(d)
 		}
 		return true, err
-	})
-	if err != nil {
+	}
+	if err := c.despiteRefusals(ctx, func() error { return c.inSession(ctx, attach) }); err != nil {
 		return nil, err
 	}
 	d.settings.CompareAndSwap(nil, &d.info.Queue)

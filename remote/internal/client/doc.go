@@ -12,9 +12,10 @@
 // Files:
 //   - client.go: the Client, its health, and closing it
 //   - connect.go: finding a server, and the handshake
-//   - session.go: the lease, incoming frames, and the end of a session
+//   - session.go, lease.go: incoming frames, and the end of a session; renewing its lease
 //   - requests.go: sending, resending, cancelling and answering requests
 //   - publish.go: publishes and their stamps
 //   - calls.go: declarations, queries and maintenance
+//   - schedules.go: telling a restarted server which schedules this process has declared
 //   - consumer.go, buffer.go, settle.go: the life of a consumer; its prefetched deliveries; acks and nacks
 package client

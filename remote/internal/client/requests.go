@@ -229,9 +229,17 @@ func (s *session) answer(id uint64, result []byte, err error) {
 	s.c.mu.Lock()
 	r := s.takeLocked(id)
 	s.c.mu.Unlock()
-	if r != nil {
+	switch {
+	case r == nil:
+	case r.call == "" && !r.abandoned && s.saidBye.Load() && wasBlocked(err):
+		r.fail(engine.ErrClosed) // as in one process, and not what the server has cancelled it with
+	default:
 		r.finish(result, err)
 	}
+}
+
+func wasBlocked(err error) bool {
+	return (errors.Is(err, context.Canceled) || errors.Is(err, engine.ErrClosed)) && !errors.Is(err, engine.ErrUnknownOutcome)
 }
 
 func (s *session) confirm(ids *wire.Reader) {

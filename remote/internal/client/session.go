@@ -36,6 +36,7 @@ type session struct {
 	validFor atomic.Int64 // from began; until then the server has not given its deliveries to others
 	rest     atomic.Bool  // for link.Link.Rest
 	saidBye  atomic.Bool
+	probing  atomic.Bool
 
 	conn     *connection // guarded by Client.mu, like the next three
 	health   backend.Health
@@ -45,20 +46,6 @@ type session struct {
 	mu        sync.Mutex // guards below; leaf lock
 	consumers map[uint64]*consumer
 	ended     error // of all consumers
-}
-
-// Fractions of the lease. The last quarter is the margin by which handlers are cancelled before the server requeues their jobs.
-func (s *session) pingInterval() time.Duration { return s.lease / 5 }
-func (s *session) maxSilence() time.Duration   { return s.lease * 2 / 5 }
-func (s *session) renew(sent time.Duration) {
-	s.validFor.Store(max(s.validFor.Load(), int64(sent+s.lease*3/4)))
-}
-
-// expired reports whether the lease may be over. A process that was suspended finds that out here before its timer fires.
-func (s *session) expired() bool { return int64(time.Since(s.began)) >= s.validFor.Load() }
-
-func (s *session) expiry() ending {
-	return ending{cause: errtext.Errorf("the lease of %v was not renewed in time", s.lease)}
 }
 
 func (s *session) flush() { chans.Notify(s.wake) }
@@ -100,6 +87,7 @@ func (c *Client) adopt(conn *connection) *session {
 	}
 	c.mu.Lock()
 	s, announced := c.session, c.announced
+	begins := s == nil
 	var failed []*request
 	if s == nil && w.Session == c.replaces {
 		c.mu.Unlock()
@@ -116,8 +104,11 @@ func (c *Client) adopt(conn *connection) *session {
 	for _, r := range failed {
 		r.fail(r.unsendable)
 	}
+	if begins {
+		c.announceSchedules(s)
+	}
 	if announced {
-		c.Log.Info("the client is connected to a server", "server", conn.target)
+		c.Log.Info("the client is connected to a server", "server", conn.target.Name)
 	}
 	if closing {
 		s.endConsumers(engine.ErrClosed)
@@ -129,7 +120,7 @@ func (c *Client) adopt(conn *connection) *session {
 func (c *Client) beginLocked(conn *connection) *session {
 	w := &conn.welcome
 	s := &session{
-		c: c, secret: w.Session, target: conn.target, features: w.Features, maxFrame: protocol.MaxFrameBytes(w.MaxBodyBytes),
+		c: c, secret: w.Session, target: conn.target.Name, features: w.Features, maxFrame: protocol.MaxFrameBytes(w.MaxBodyBytes),
 		lease: w.Lease, resumable: w.Resumable, began: conn.sent, consumers: map[uint64]*consumer{},
 		wake: make(chan struct{}, 1), unready: make(chan struct{}, 1), done: make(chan struct{}),
 	}
@@ -137,6 +128,7 @@ func (c *Client) beginLocked(conn *connection) *session {
 	s.renew(0)
 	s.timer = time.AfterFunc(s.nextPing, s.tick)
 	c.session, c.replaces = s, ""
+	c.accepted.Store(true)
 	c.maxBodyBytes.Store(int64(w.MaxBodyBytes))
 	c.Clock.Adopt(w.Now)
 	c.running.Go(s.write) // ends with the session
@@ -166,38 +158,13 @@ func (s *session) bye() {
 	}
 }
 
-// tick pings the server, gives up a silent connection, and ends the session with its lease.
-func (s *session) tick() {
-	c := s.c
-	if s.expired() {
-		c.drop(s, s.expiry())
-		return
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.session != s {
-		return
-	}
-	now := time.Since(s.began)
-	if now >= s.nextPing {
-		s.nextPing = now + s.pingInterval()
-		s.link.End(wire.AppendVarint(s.link.Begin(protocol.FramePing), int64(now)))
-		s.rest.Store(true)
-		s.flush()
-	}
-	if s.resumable && c.trouble == nil && s.link.Silence() > s.maxSilence() && time.Since(s.conn.sent) > s.maxSilence() {
-		hangUp(s.conn.Conn)
-	}
-	s.timer.Reset(min(s.nextPing, time.Duration(s.validFor.Load())) - now)
-}
-
 // interrupted handles the end of a connection.
 func (c *Client) interrupted(s *session, conn *connection, err error) {
 	if errors.Is(err, errEnded) {
 		return // the writer closes the connection
 	}
 	hangUp(conn.Conn)
-	err = errtext.Errorf("%s: the connection was lost: %w", conn.target, err)
+	err = errtext.Errorf("%s: the connection was lost: %w", conn.target.Name, err)
 	if !s.resumable || errors.Is(err, link.ErrProtocol) {
 		c.drop(s, ending{cause: err})
 	}
@@ -344,20 +311,4 @@ func (s *session) handleRare(kind byte, body []byte) error {
 		return link.Violation("malformed frame of kind %d", kind)
 	}
 	return nil
-}
-
-func (s *session) pong(p *protocol.Pong) {
-	c := s.c
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.session != s || s.expired() { // a lease that has been seen as over stays so
-		return
-	}
-	if s.renew(min(p.Sent, time.Since(s.began))); c.Clock.IsSystem() { // a clock for tests may jump while a pong is on its way
-		c.Clock.Follow(p.Now, true)
-	}
-	if !p.Health.Ready && !s.health.Ready {
-		chans.Notify(s.unready)
-	}
-	s.health = p.Health
 }

@@ -41,12 +41,18 @@ const (
 
 // Link is one side of a stream of frames. Its owner calls Flush from one goroutine, and Run from another.
 type Link struct {
+	// KeepAlive, if set before the first Run, makes the link acknowledge bytes that arrive when it has written nothing for that long.
+	// Otherwise a peer that sends a large frame over a slow connection would hear nothing.
+	KeepAlive time.Duration
+
 	wake  func() // fixed, like began
 	began time.Time
 
 	heard    atomic.Int64  // time from began to the last read
+	wrote    atomic.Int64  // likewise, to the last write
 	received atomic.Uint64 // bytes of the frames that were handled
 	backlog  atomic.Int64  // bytes that are not acknowledged
+	owes     atomic.Bool   // an acknowledgement, because of KeepAlive
 	idle     atomic.Bool   // Rest was called, and the reader has not dropped its buffer yet
 
 	mu      sync.Mutex // guards below; leaf lock
@@ -115,7 +121,7 @@ func (l *Link) Flush() {
 	if done := int(l.acked - l.base); done > 0 && done >= len(l.out)/2 {
 		l.out, l.base = l.out[:copy(l.out, l.out[done:])], l.acked
 	}
-	if got := l.received.Load(); got-l.told >= ackBytes || got > l.told && l.written < l.endLocked() {
+	if got := l.received.Load(); l.owes.Swap(false) || got-l.told >= ackBytes || got > l.told && l.written < l.endLocked() {
 		start := len(l.out)
 		l.out, l.told = Finish(binary.AppendUvarint(AppendHeader(l.out, kindAck), got), start), got
 		l.backlog.Add(int64(len(l.out) - start))
@@ -125,6 +131,9 @@ func (l *Link) Flush() {
 	l.mu.Unlock()
 	if len(b) == 0 {
 		return
+	}
+	if l.KeepAlive > 0 {
+		l.wrote.Store(l.heard.Load()) // near enough, and no call of the clock
 	}
 	if _, err := conn.Write(b); err != nil {
 		l.detach(conn)
@@ -215,8 +224,11 @@ type heardReader struct {
 
 func (r heardReader) Read(p []byte) (int, error) {
 	n, err := r.from.Read(p)
-	if n > 0 {
-		r.l.heard.Store(int64(time.Since(r.l.began)))
+	if l := r.l; n > 0 {
+		now := int64(time.Since(l.began))
+		if l.heard.Store(now); l.KeepAlive > 0 && now-l.wrote.Load() > int64(l.KeepAlive) && !l.owes.Swap(true) {
+			l.wake()
+		}
 	}
 	return n, err
 }

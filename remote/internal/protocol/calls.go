@@ -33,6 +33,8 @@ var (
 	Replay        = newCall[Replaying, []backend.ReplayOutcome]("replay")
 	Compact       = newCall[None, None]("compact")
 	Disconnect    = newCall[Client, None]("disconnect")
+
+	ReleaseSchedules = newCall[Schedules, None]("releaseSchedules")
 )
 
 // The queries.
@@ -74,11 +76,12 @@ var (
 
 // The arguments and results of calls.
 type (
-	None     struct{}
-	Queue    struct{ Queue string }
-	Queues   struct{ Queues []string }
-	Client   struct{ ID string }
-	Consumer struct{ Consumer uint64 }
+	None      struct{}
+	Queue     struct{ Queue string }
+	Queues    struct{ Queues []string }
+	Schedules struct{ Schedules []string }
+	Client    struct{ ID string }
+	Consumer  struct{ Consumer uint64 }
 
 	Transaction struct {
 		Messages []machine.Message

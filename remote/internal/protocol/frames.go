@@ -80,6 +80,7 @@ type Hello struct {
 	Resume   string // the Welcome.Session to continue; if the server does not have it, a new session begins
 	Received uint64 // with Resume, see link.Link.Received
 	Replaces string // a session that the client has given up, so the server need not wait for its lease
+	Probes   string // a session whose Welcome.Silence the client asks for; the connection then ends
 
 	NeedsReady bool // refuse a new session unless the broker is ready, because the client knows other servers
 }
@@ -94,6 +95,7 @@ type Welcome struct {
 	Session  string // secret
 	Received uint64
 	Lease    time.Duration
+	Silence  time.Duration // for Hello.Probes: how much of the lease has passed
 	// Resumable is false on a Unix socket, where a connection only ends with a process. Its session then ends at once.
 	Resumable bool
 

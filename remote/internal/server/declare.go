@@ -32,6 +32,15 @@ func init() {
 		}
 		return c.backend.Check(a.All)
 	})
+	handleAction(protocol.ReleaseSchedules, atOnce, func(c *session, _ context.Context, a protocol.Schedules) error {
+		if err := backend.CheckCount(len(a.Schedules)); err != nil {
+			return err
+		}
+		c.backend.ReleaseSchedules(slices.DeleteFunc(a.Schedules, func(name string) bool {
+			return c.may(Access{Action: Configure, Schedule: name}) != nil
+		}))
+		return nil
+	})
 	handle(protocol.Topology, largeResult, (*session).follow)
 }
 

@@ -100,7 +100,7 @@ func (c *session) finishSession(spare *outbox) {
 	}
 	c.hangUp()
 	<-c.conn.done
-	if how.lost {
+	if how.lost && (how.violation || c.delivered.Load() > 0) {
 		c.log.Warn("a client is lost, and its unacked messages count a failure",
 			"client", c.who.ID, "name", c.who.Name, "program", c.who.Program, "address", c.who.Address, "reason", how.reason)
 	} else {
@@ -108,6 +108,7 @@ func (c *session) finishSession(spare *outbox) {
 	}
 	c.release(how.lost)
 	c.lease.Stop()
+	close(c.gone)
 	c.Server.mu.Lock()
 	defer c.Server.mu.Unlock()
 	delete(c.sessions, c.secret)

@@ -31,6 +31,8 @@ const (
 	slowHandshake = time.Second
 	// relayTimeout is how long a new client waits for a cluster to agree on the feature that it needs. It then tries again.
 	relayTimeout = 2 * time.Second
+	// replaceTimeout bounds the wait for the end of a client's previous session, which only a cluster without a quorum makes long.
+	replaceTimeout = 1500 * time.Millisecond
 )
 
 // handshakes are the connections that have not authenticated yet.
@@ -141,6 +143,10 @@ func (s *Server) greet(conn *connection, local bool) error {
 	if err == nil {
 		hello.Name, err = s.authenticate(&hello, secured)
 	}
+	if err == nil && hello.Probes != "" {
+		sendWelcome(conn, s.probe(&hello))
+		return conn.raw.Close()
+	}
 	var c *session
 	if err == nil {
 		c, err = s.sessionFor(&hello, conn, local)
@@ -152,9 +158,7 @@ func (s *Server) greet(conn *connection, local bool) error {
 			Resumable: !local, MaxBodyBytes: int(s.maxBodyBytes.Load()), Now: s.clock.Now(), Health: s.backend.Health(),
 		}
 	}
-	// If this fails, so does the reader.
-	_, _ = conn.Write(link.Finish(protocol.Append(link.AppendHeader(nil, protocol.FrameWelcome), welcome), 0))
-	if err != nil {
+	if sendWelcome(conn, welcome); err != nil {
 		return err
 	}
 	if _ = conn.raw.SetDeadline(time.Time{}); hello.Resume != c.secret {
@@ -162,6 +166,26 @@ func (s *Server) greet(conn *connection, local bool) error {
 	}
 	s.goroutines.Go(func() { c.read(conn, hello.Received) }) // ends with the connection, which the session closes at its end
 	return nil
+}
+
+// sendWelcome ignores an error, which the reader gets too.
+func sendWelcome(to io.Writer, w protocol.Welcome) {
+	_, _ = to.Write(link.Finish(protocol.Append(link.AppendHeader(nil, protocol.FrameWelcome), w), 0))
+}
+
+// probe does not renew the lease: a session whose own connection is dead must end.
+func (s *Server) probe(hello *protocol.Hello) protocol.Welcome {
+	s.mu.Lock()
+	c := s.sessions[hello.Probes]
+	s.mu.Unlock()
+	if c != nil && c.who.Name == hello.Name {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if c.ending == nil {
+			return protocol.Welcome{Version: protocol.Version, Session: c.secret, Lease: s.Lease, Silence: c.link.Silence()}
+		}
+	}
+	return protocol.Welcome{Version: protocol.Version, Refusal: engine.ErrNotFound}
 }
 
 var features = slices.Sorted(maps.Keys(protocol.Signatures))
@@ -208,6 +232,7 @@ func (s *Server) sessionFor(hello *protocol.Hello, conn *connection, local bool)
 	}
 	if replaced != nil && replaced.who.Name == hello.Name {
 		replaced.end(ending{reason: "the client has given up its session", lost: true})
+		await(replaced.gone, replaceTimeout) // so that the client can declare its exclusive queues again
 	}
 	if err := s.canServe(hello.NeedsReady); err != nil {
 		return nil, err

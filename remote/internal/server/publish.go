@@ -181,7 +181,13 @@ func (c *session) followDetour(to protocol.Destination) {
 
 // senderOf binds a sender to the client's name. Generated message ids reveal senders, and a client that used another's could make the
 // queues drop that one's publishes as duplicates.
+//
+// A client on a Unix socket that may do everything keeps its sender. It may be a server that has bound it already, and whose client
+// resends to this process directly.
 func (c *session) senderOf(claimed uint64) uint64 {
+	if c.local && c.Authorize == nil {
+		return claimed
+	}
 	sum := sha256.Sum256(append(wire.AppendUint64(nil, claimed), c.who.Name...))
 	return binary.LittleEndian.Uint64(sum[:])
 }
@@ -251,6 +257,14 @@ type requestContext struct{ context.Context }
 func newRequestContext(parent context.Context) (*requestContext, func(why error)) {
 	ctx, cancel := context.WithCancelCause(parent)
 	return &requestContext{ctx}, cancel
+}
+
+// Value hides the inner context. Package context would cancel a derived one through it, always with context.Canceled.
+func (*requestContext) Value(any) any { return nil }
+
+// AfterFunc spares a derived context its goroutine.
+func (c *requestContext) AfterFunc(f func()) (stop func() bool) {
+	return context.AfterFunc(c.Context, f)
 }
 
 func (c *requestContext) Err() error {

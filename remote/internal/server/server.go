@@ -95,7 +95,9 @@ func (s *Server) Serve(l net.Listener) error {
 	local := l.Addr().Network() == "unix"
 	if !local && s.TLS == nil {
 		closeListener()
-		return engine.Invalid("ServerOptions.Secret", "is needed to serve %s, unless TLS is set; make one with `bourse secret`", l.Addr())
+		err := engine.Invalid("ServerOptions.Secret", "is needed to serve %s, unless TLS is set; make one with `bourse secret`", l.Addr())
+		s.log.Error("a listener is not served", "err", err) // Serve usually runs on a goroutine whose result nobody reads
+		return err
 	}
 	if !s.enter() {
 		closeListener()

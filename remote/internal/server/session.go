@@ -28,6 +28,7 @@ type session struct {
 	link    *link.Link
 	wake    chan struct{} // capacity 1: the sender has work
 	over    chan struct{} // closed when the session has nothing more to send, see wind
+	gone    chan struct{} // closed when its consumers and exclusive queues have ended
 	queries chan struct{} // semaphore of the calls with large results
 	calling context.Context
 	abort   context.CancelFunc // ends calling
@@ -41,6 +42,7 @@ type session struct {
 	conn      *connection // the latest
 	connected bool
 	lease     *time.Timer
+	suspect   bool // the last check of the lease found it nearly over
 	ending    *ending
 	lastID    uint64 // of a request
 	accepted  uint64 // of the last request that was not ignored
@@ -85,10 +87,11 @@ type request struct {
 func newSession(s *Server, conn *connection, local bool, who backend.ClientStats) *session {
 	c := &session{
 		Server: s, secret: rand.Text(), who: who, local: local, conn: conn, connected: true,
-		wake: make(chan struct{}, 1), over: make(chan struct{}), queries: make(chan struct{}, maxQueries),
+		wake: make(chan struct{}, 1), over: make(chan struct{}), gone: make(chan struct{}), queries: make(chan struct{}, maxQueries),
 		requests: map[uint64]*request{}, consumers: map[uint64]*consumer{}, inboxes: map[machine.QueueID]backend.Consumer{},
 	}
 	c.link = link.New(c.notify)
+	c.link.KeepAlive = s.Lease / 4 // longer than between two pings
 	c.calling, c.abort = context.WithCancel(context.Background())
 	return c
 }
@@ -224,7 +227,7 @@ func (r *request) finish(answer []byte) {
 func (c *session) run() {
 	c.log.Debug("a client has connected", "client", c.who.ID, "name", c.who.Name, "address", c.who.Address)
 	c.mu.Lock()
-	c.lease = time.AfterFunc(c.Lease, c.checkLease)
+	c.lease = time.AfterFunc(c.Lease/2, c.checkLease)
 	c.mu.Unlock()
 	var spare outbox
 	for {
@@ -241,17 +244,23 @@ func (c *session) run() {
 	}
 }
 
-// checkLease ends the session if the client has been silent for a whole lease.
+// checkLease ends the session if the client has been silent for a whole lease. That takes two checks in a row: if this process was
+// suspended, the client's pings are still unread at the first.
 func (c *session) checkLease() {
+	grace := c.Lease / 10
 	left := c.Lease - c.link.Silence()
-	if left <= 0 {
-		c.end(ending{reason: "its lease has expired", lost: true})
-		return
-	}
 	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.ending == nil {
-		c.lease.Reset(left)
+	expired := left <= 0 && c.suspect
+	if c.suspect = left <= grace; c.ending == nil && !expired {
+		wait := left - grace
+		if c.suspect {
+			wait = grace
+		}
+		c.lease.Reset(wait)
+	}
+	c.mu.Unlock()
+	if expired {
+		c.end(ending{reason: "its lease has expired", lost: true})
 	}
 }
 

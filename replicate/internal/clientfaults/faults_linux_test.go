@@ -5,6 +5,8 @@ import (
 	"slices"
 	"syscall"
 	"time"
+
+	"github.com/boursemq/bourse/remote"
 )
 
 // fate is what a fault must do to a long job that was running when it began.
@@ -177,10 +179,14 @@ func (l *loop) pauseServerBriefly(m *member) (its, others fate) { return l.pause
 // pauseServer outlasts the leases. The server then finds requests in its sockets that the clients have meanwhile resent.
 func (l *loop) pauseServer(m *member) (its, others fate) {
 	s, jobs := l.serverOf(m), l.jobsOf(m)
-	if l.setUp != "cluster" {
-		jobs = slices.DeleteFunc(slices.Clone(l.held), func(r *run) bool { return r.process == s.process })
+	if l.setUp == "server" {
+		jobs = l.held
 	}
-	l.signal(s, syscall.SIGSTOP)
+	if l.signal(s, syscall.SIGSTOP); l.setUp == "shared" { // without a network the others know that their jobs are safe
+		<-time.After(remote.DefaultLease + time.Second)
+		l.signal(s, syscall.SIGCONT)
+		return survives, survives
+	}
 	if l.awaitCancellation(jobs); l.setUp == "cluster" {
 		l.awaitProgress()
 	}

@@ -1,0 +1,90 @@
+package client
+
+import (
+	"time"
+
+	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+// Fractions of the lease. The last quarter is the margin by which handlers are cancelled before the server requeues their jobs.
+func (s *session) pingInterval() time.Duration { return s.lease / 5 }
+func (s *session) maxSilence() time.Duration   { return s.lease * 2 / 5 }
+func (s *session) renew(sent time.Duration) {
+	s.validFor.Store(max(s.validFor.Load(), int64(sent+s.lease*3/4)))
+}
+
+// expired reports whether the lease may be over. A process that was suspended finds that out here before its timer fires.
+func (s *session) expired() bool { return int64(time.Since(s.began)) >= s.validFor.Load() }
+
+func (s *session) expiry() ending {
+	return ending{cause: errtext.Errorf("the lease of %v was not renewed in time", s.lease)}
+}
+
+// tick pings the server, gives up a silent connection, and ends the session with its lease.
+func (s *session) tick() {
+	c := s.c
+	if s.expired() {
+		c.drop(s, s.expiry())
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.session != s {
+		return
+	}
+	now := time.Since(s.began)
+	if now >= s.nextPing {
+		s.nextPing = now + s.pingInterval()
+		s.link.End(wire.AppendVarint(s.link.Begin(protocol.FramePing), int64(now)))
+		s.rest.Store(true)
+		s.flush()
+	}
+	switch overdue := time.Duration(s.validFor.Load())-now < s.lease/2; {
+	case c.SameHost:
+		s.renew(now)
+	case !s.resumable || c.trouble != nil:
+	case s.link.Silence() > s.maxSilence() && time.Since(s.conn.sent) > s.maxSilence():
+		hangUp(s.conn.Conn)
+	case overdue && s.link.Silence() < s.lease/3 && !s.probing.Swap(true):
+		go s.probe(s.conn.target) // ends within attemptTimeout or with Close; nothing waits for it
+	}
+	s.timer.Reset(min(s.nextPing, time.Duration(s.validFor.Load())) - now)
+}
+
+func (s *session) pong(p *protocol.Pong) {
+	c := s.c
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.session != s || s.expired() { // a lease that has been seen as over stays so
+		return
+	}
+	if s.renew(min(p.Sent, time.Since(s.began))); c.Clock.IsSystem() { // a clock for tests may jump while a pong is on its way
+		c.Clock.Follow(p.Now, true)
+	}
+	if !p.Health.Ready && !s.health.Ready {
+		chans.Notify(s.unready)
+	}
+	s.health = p.Health
+}
+
+// probe renews the lease over a second connection, while a ping or its pong waits behind a large message on a slow link. That bytes
+// arrive is no proof of a lease, since the server may have written them long ago.
+func (s *session) probe(at Target) {
+	defer s.probing.Store(false)
+	c := s.c
+	hello := c.hello(false, false)
+	hello.Probes, hello.Replaces = s.secret, ""
+	conn, _, err := c.attempt(c.ctx, at, hello)
+	if err != nil {
+		return
+	}
+	hangUp(conn.Conn)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if conn.welcome.Session == s.secret && !s.expired() {
+		s.renew(conn.sent.Sub(s.began) - conn.welcome.Silence)
+	}
+}

@@ -1,0 +1,52 @@
+package remote
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+)
+
+// errDirGone means that no path to a sharedDir is known any more.
+var errDirGone = errors.New("the directory was removed or moved while it was shared; restart this process")
+
+// sharedDir is a directory that is known by its identity. By the time of a takeover its path may lead elsewhere, as a deploy's symbolic
+// link does, and opening that would put an empty broker in the place of the one that has the jobs.
+type sharedDir struct {
+	open *os.File
+	real string // without symbolic links
+}
+
+func openSharedDir(path string) (*sharedDir, error) {
+	real, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return nil, err
+	}
+	open, err := os.Open(real)
+	if err != nil {
+		return nil, err
+	}
+	return &sharedDir{open, real}, nil
+}
+
+// path returns where the directory is now. Only Linux can tell that after a rename.
+func (d *sharedDir) path() (string, error) {
+	if d.isAt(d.real) {
+		return d.real, nil
+	}
+	if moved, err := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", d.open.Fd())); err == nil && d.isAt(moved) {
+		return moved, nil
+	}
+	return "", fmt.Errorf("%s: %w", d.real, errDirGone)
+}
+
+func (d *sharedDir) isAt(path string) bool {
+	held, err := d.open.Stat()
+	if err != nil {
+		return false
+	}
+	named, err := os.Stat(path)
+	return err == nil && os.SameFile(held, named)
+}
+
+func (d *sharedDir) close() { _ = d.open.Close() } // nothing was written through it
