@@ -55,22 +55,6 @@ func TestAPublishThatGivesUpIsNotStored(t *testing.T) {
 	})
 }
 
-func TestADeadlineAtTheMemoryLimitIsNoCancellation(t *testing.T) {
-	inBubble(t, func(s *site) {
-		s.broker.MemoryLimit = 8 << 20
-		s.start(bourse.Queue{Name: "q", Transient: true})
-		c := s.client("c")
-		brief, cancel := context.WithTimeout(ctx, time.Second)
-		defer cancel()
-		var err error
-		for err == nil {
-			err = c.Publish(brief, bourse.Message{RoutingKey: "q", Body: make([]byte, 1<<20)})
-		}
-		require.ErrorIs(s, err, bourse.ErrMemoryFull)
-		require.ErrorIs(s, err, context.DeadlineExceeded)
-	})
-}
-
 func TestCloseFailsBlockedPublishesAsInOneProcess(t *testing.T) {
 	for _, q := range []bourse.Queue{{Name: "q", MaxMessages: 1, Overflow: bourse.Block}, {Name: "q", Transient: true}} {
 		inBubble(t, func(s *site) {

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -67,22 +68,33 @@ func TestAnExclusiveQueueBelongsToItsClient(t *testing.T) {
 
 // The client gives up its session before the server does, and is back while the server still has the queue.
 func TestAnExclusiveQueueCanBeDeclaredAgainAtOnce(t *testing.T) {
-	for range 20 { // without a wait it is a race
-		inBubble(t, func(s *site) {
-			s.start()
-			c, replies := s.client("c"), bourse.Queue{Name: "replies", Transient: true, Exclusive: true}
-			require.NoError(s, c.Declare(ctx, replies))
-			sub := brokertest.Consume(s, c, "replies", 1)
-			heal := s.cut(true)
-			_, err := sub.Next(ctx)
-			require.ErrorIs(s, err, remote.ErrDisconnected)
-			heal()
-			require.NoError(s, c.Declare(ctx, replies))
-			synctest.Wait()
-			brokertest.Send(s, s.b, "replies", "reply")
-			require.Equal(s, []string{"reply"}, brokertest.Drain(s, c, "replies"))
-		})
-	}
+	inBubble(t, func(s *site) {
+		slow, connects := make(chan struct{}), 0
+		s.opts.Authorize = func(a remote.Access) bool { // a publish keeps the old session from ending for a moment
+			if a.Action == remote.Publish {
+				<-slow
+			} else if a.Action == remote.Connect {
+				if connects++; connects == 2 {
+					time.AfterFunc(time.Second, func() { close(slow) })
+				}
+			}
+			return true
+		}
+		s.start()
+		c, replies := s.client("c"), bourse.Queue{Name: "replies", Transient: true, Exclusive: true}
+		require.NoError(s, c.Declare(ctx, replies))
+		sub := brokertest.Consume(s, c, "replies", 1)
+		c.PublishAsync(ctx, message("elsewhere", 0))
+		synctest.Wait()
+		heal := s.cut(true)
+		_, err := sub.Next(ctx)
+		require.ErrorIs(s, err, remote.ErrDisconnected)
+		heal()
+		require.NoError(s, c.Declare(ctx, replies))
+		<-time.After(time.Minute)
+		brokertest.Send(s, s.b, "replies", "reply")
+		require.Equal(s, []string{"reply"}, brokertest.Drain(s, c, "replies"))
+	})
 }
 
 func TestBackupAndCompactRunAtTheServer(t *testing.T) {

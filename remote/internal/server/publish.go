@@ -4,11 +4,13 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
+	"errors"
 	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
+	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/remote/internal/link"
@@ -207,6 +209,12 @@ func (c *session) started() {
 // Published implements backend.Outcome.
 func (r *request) Published(err error) {
 	if err != nil {
+		r.s.mu.Lock()
+		why := r.cancelled
+		r.s.mu.Unlock()
+		if why != nil && errors.Is(err, backend.ErrQueueFull) && !errors.Is(err, why) { // it was abandoned before it began to wait
+			err = errtext.Errorf("%w: %w", err, why)
+		}
 		r.finish(protocol.Append(nil, err))
 		return
 	}

@@ -231,3 +231,13 @@ func FuzzRequests(f *testing.F) {
 		})
 	})
 }
+
+// The backend derives contexts from that of a request, and its errors must still match the client's.
+func TestADeadlineStaysADeadline(t *testing.T) {
+	ctx, cancel := newRequestContext(t.Context())
+	derived, end := context.WithCancel(ctx)
+	defer end()
+	cancel(context.DeadlineExceeded)
+	<-derived.Done()
+	require.ErrorIs(t, derived.Err(), context.DeadlineExceeded)
+}
