@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"hash/maphash"
 	"log/slog"
 	"net"
 	"sync"
@@ -54,7 +53,6 @@ type Client struct {
 	closing chan struct{} // closed under mu when Close begins
 	running sync.WaitGroup
 	servers backend.Servers
-	seed    maphash.Seed
 
 	maxBodyBytes atomic.Int64 // of the last server
 	accepted     atomic.Bool  // it has had a session
@@ -71,9 +69,9 @@ type Client struct {
 	changed   chan struct{} // closed and replaced when one of the fields above changes
 	lastID    uint64
 	requests  map[uint64]*request
-	budgets   [2]protocol.Budget   // by request.class
-	lines     [256]protocol.Budget // the publishes again, by the hash of their destination
-	room      chan struct{}        // closed when a budget falls; nil if nothing waits for that
+	budgets   [2]protocol.Budget                       // by request.class
+	reserved  map[protocol.Destination]protocol.Budget // see admitsLocked
+	room      chan struct{}                            // closed when a budget falls; nil if nothing waits for that
 	sender    *sender
 	announced bool // the log says that there is trouble
 }
@@ -84,7 +82,7 @@ var errNotYet = errors.New("no attempt has ended yet")
 func New(cfg Config) *Client {
 	c := &Client{
 		Config: cfg, guard: guard.Guard{Log: cfg.Log}, closing: make(chan struct{}), changed: make(chan struct{}),
-		trouble: errNotYet, since: time.Now(), requests: map[uint64]*request{}, seed: maphash.MakeSeed(),
+		trouble: errNotYet, since: time.Now(), requests: map[uint64]*request{}, reserved: map[protocol.Destination]protocol.Budget{},
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.maxBodyBytes.Store(machine.MaxBodyBytes)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"hash/maphash"
 	"maps"
 	"slices"
 	"time"
@@ -30,7 +29,8 @@ type request struct {
 	class int
 	bytes int
 	done  outcome
-	line  *protocol.Budget // of a publish: one of Client.lines
+
+	reserved bool // it counts in Client.reserved
 
 	call    string // "" for a publish
 	payload []byte // the arguments of a call, or the headers of a publish
@@ -55,9 +55,6 @@ type outcome interface {
 
 // submit registers r and sends it if there is a session. It blocks while too many requests are unanswered.
 func (c *Client) submit(ctx context.Context, r *request) error {
-	if r.class == publishing {
-		r.line = &c.lines[maphash.Comparable(c.seed, protocol.DestinationOf(&r.message))%uint64(len(c.lines))]
-	}
 	c.mu.Lock()
 	for !c.admitsLocked(r) && !c.isClosing() {
 		if c.room == nil {
@@ -92,8 +89,8 @@ func (c *Client) submit(ctx context.Context, r *request) error {
 	}
 	c.lastID++
 	r.id, c.requests[c.lastID] = c.lastID, r
-	if r.line != nil {
-		r.line.Add(r.bytes)
+	if r.reserved = r.class == publishing && !below(c.budgets[publishing], 2); r.reserved {
+		c.reserveLocked(r, (*protocol.Budget).Add)
 	}
 	if c.budgets[r.class].Add(r.bytes); s != nil {
 		s.sendLocked(r)
@@ -101,17 +98,29 @@ func (c *Client) submit(ctx context.Context, r *request) error {
 	return nil
 }
 
-// admitsLocked keeps half of the budget of publishes for destinations that have few unanswered ones. Otherwise publishes that are blocked
-// at a full queue could take it all, and the handlers that drain that queue could not publish.
+// admitsLocked keeps half of the budget of publishes in reserve, of which each destination gets a little. Otherwise publishes that are
+// blocked at a full queue could take it all, and the handlers that drain that queue could not publish.
 func (c *Client) admitsLocked(r *request) bool {
-	all := &c.budgets[r.class]
+	all := c.budgets[r.class]
 	if r.class == calling {
 		return all.Admits(protocol.MaxCalls)
 	}
-	below := func(b *protocol.Budget, share int) bool {
-		return b.Count < protocol.MaxPublishes/share && b.Bytes < protocol.MaxRequestBytes/share
+	return below(all, 2) || below(all, 1) && below(c.reserved[protocol.DestinationOf(&r.message)], 256)
+}
+
+// below reports whether b is less than that share of the budget of publishes.
+func below(b protocol.Budget, share int) bool {
+	return b.Count < protocol.MaxPublishes/share && b.Bytes < protocol.MaxRequestBytes/share
+}
+
+func (c *Client) reserveLocked(r *request, change func(*protocol.Budget, int)) {
+	to := protocol.DestinationOf(&r.message)
+	b := c.reserved[to]
+	if change(&b, r.bytes); b.Count == 0 {
+		delete(c.reserved, to)
+	} else {
+		c.reserved[to] = b
 	}
-	return below(all, 2) || below(all, 1) && below(r.line, 256)
 }
 
 // explain adds to the error of a context why there is no connection, if there is none.
@@ -166,8 +175,8 @@ func (c *Client) resendLocked() (failed []*request) {
 
 func (c *Client) forgetLocked(r *request) {
 	delete(c.requests, r.id)
-	if r.releaseStamps(); r.line != nil {
-		r.line.Remove(r.bytes)
+	if r.releaseStamps(); r.reserved {
+		c.reserveLocked(r, (*protocol.Budget).Remove)
 	}
 	if c.budgets[r.class].Remove(r.bytes); c.room != nil {
 		close(c.room)
