@@ -213,15 +213,18 @@ func BenchmarkRemoteConfirm(b *testing.B) {
 func BenchmarkRemoteIdleClients(b *testing.B) {
 	far, server := throughTLS(b)
 	throughput(b, far)
-	twoSeconds := func() float64 { return throughput(b, far) + throughput(b, far) } // every idle client pings once
+	warm := func() float64 {
+		throughput(b, far)                             // measuring the memory has emptied the server's heap
+		return throughput(b, far) + throughput(b, far) // every idle client pings once
+	}
 	var bytes, ratios []float64
 	for b.Loop() {
-		before, empty := twoSeconds(), server.memory(b)
+		empty, before := server.memory(b), warm()
 		crowd := startChild(b, "idle", server.ready)
 		bytes = append(bytes, (server.memory(b)-empty)/idleClients/1000)
-		beside := twoSeconds()
+		beside := warm()
 		crowd.stop()
-		ratios = append(ratios, 2*beside/(before+twoSeconds()))
+		ratios = append(ratios, 2*beside/(before+warm()))
 	}
 	report(b, "KB/client", bytes, 0, 100)
 	report(b, "x-alone", ratios, 0.9, 0)

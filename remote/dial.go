@@ -23,6 +23,7 @@ import (
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/remote/internal/auth"
 	"github.com/boursemq/bourse/remote/internal/client"
+	"github.com/boursemq/bourse/remote/internal/link"
 )
 
 // Options configure a client. Over TCP it needs Token, TLS or both.
@@ -175,7 +176,7 @@ func (d *dialer) dialTLS(ctx context.Context, host, address string) (net.Conn, e
 	}
 	cfg := d.tls.Clone()
 	cfg.ServerName, cfg.DynamicRecordSizingDisabled = cmp.Or(cfg.ServerName, host), true
-	conn := tls.Client(raw, cfg)
+	conn := link.Secure(tls.Client, raw, cfg)
 	panicked := d.guard.Call("a callback of Options.TLS", "", "", func() { err = conn.HandshakeContext(ctx) })
 	if err = cmp.Or(panicked, err); err == nil {
 		return conn, nil

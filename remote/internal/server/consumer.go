@@ -253,7 +253,7 @@ func (e *event) send() {
 }
 
 // roundBytes is how much one consumer sends before the others, and the answers, have their turn.
-const roundBytes = 256 << 10
+const roundBytes = 64 << 10
 
 // send sends the deliveries of d that fit, and then its state.
 func (d *consumer) send() {

@@ -128,9 +128,9 @@ func addressOf(conn net.Conn) string {
 // greet does the handshake, and hands the connection to its session.
 func (s *Server) greet(conn *connection, local bool) error {
 	_ = conn.raw.SetDeadline(time.Now().Add(handshakeTimeout))
-	var secured *tls.Conn
+	var secured *link.Secured
 	if !local {
-		secured = tls.Server(conn.raw, s.TLS)
+		secured = link.Secure(tls.Server, conn.raw, s.TLS)
 		var err error
 		if panicked := s.guard.Call("a callback of ServerOptions.TLS", "", "", func() { err = secured.Handshake() }); panicked != nil {
 			return panicked
@@ -207,7 +207,7 @@ func readHello(from io.Reader) (hello protocol.Hello, err error) {
 }
 
 // authenticate returns the name of a client. secured is nil on a Unix socket, which relies on file permissions.
-func (s *Server) authenticate(hello *protocol.Hello, secured *tls.Conn) (name string, _ error) {
+func (s *Server) authenticate(hello *protocol.Hello, secured *link.Secured) (name string, _ error) {
 	switch {
 	case secured == nil:
 	case slices.ContainsFunc(s.Secrets, func(secret *auth.Secret) bool { return secret.Accepts(hello.Name, hello.Key) }):
