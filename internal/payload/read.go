@@ -18,12 +18,16 @@ const (
 
 // Slab is memory for small bodies. With a nil Slab each body has memory of its own.
 type Slab struct {
-	slab []byte
+	slab  []byte // the free end of whole
+	whole []byte
 
 	// Sequential says that the next message follows the previous one in the log. Memory that the log gives away then holds messages of this
 	// consumer only.
 	Sequential bool
 }
+
+// Rewind reuses the memory. Nothing may refer to the messages that were read into it.
+func (s *Slab) Rewind() { s.slab = s.whole }
 
 // room returns an empty slice with a capacity of n bytes that nothing else uses.
 func (s *Slab) room(n int) []byte {
@@ -31,7 +35,8 @@ func (s *Slab) room(n int) []byte {
 		return make([]byte, 0, n)
 	}
 	if len(s.slab) < n {
-		s.slab = wire.Unzeroed(slabBytes)
+		s.whole = wire.Unzeroed(slabBytes)
+		s.slab = s.whole
 	}
 	b := s.slab[:0:n]
 	s.slab = s.slab[n:]

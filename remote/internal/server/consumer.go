@@ -274,6 +274,7 @@ func (d *consumer) send() {
 			break
 		}
 		sent += d.deliver(&got[0], slab)
+		slab.Rewind() // the link has a copy; fewer collections matter, since each scans the stacks of all clients
 	}
 	slabs.Put(slab)
 	if err := d.Err(); err != nil && !d.closed.Load() {

@@ -81,17 +81,22 @@ func (c *session) queueLocked(q queuedPublish) {
 	}
 }
 
+// keptQueue is the capacity up to which the memory of a publisher's queue is reused, and so stays with an idle client.
+const keptQueue = 512
+
 func (c *session) publishAll() {
 	p, with := &c.publisher, new(submitter)
-	for {
+	for batch := []queuedPublish(nil); ; clear(batch) {
 		select {
 		case <-p.wake:
 		case <-c.calling.Done():
 			return
 		}
 		c.mu.Lock()
-		batch := p.queue
-		p.queue = nil
+		if cap(batch) > keptQueue {
+			batch = nil
+		}
+		batch, p.queue = p.queue, batch[:0]
 		c.mu.Unlock()
 		for _, q := range batch {
 			if q.call != nil {
