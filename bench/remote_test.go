@@ -1,6 +1,6 @@
 package bench
 
-// Goal: what package remote costs. Method: this test binary starts itself again as a server, as a crowd of idle clients, or as the owner of
+// Goal: what package remote costs. Method: this test binary starts itself again as a server, a crowd of idle clients or the owner of
 // a shared directory. Each figure is the median of rounds that alternate with their reference.
 
 import (
@@ -45,6 +45,8 @@ func playRole(role, argument string) error {
 		if brokers[0], err = bourse.NewBroker(ctx, bourse.Options{Dir: argument}); err == nil {
 			ready, err = serve(brokers[0])
 		}
+	case "bare":
+		ready, err = serveBare(argument)
 	case "owner":
 		brokers = make([]*bourse.Broker, 1)
 		brokers[0], err = remote.Share(ctx, bourse.Options{Dir: argument})
@@ -83,6 +85,40 @@ func serve(b *bourse.Broker) (address string, _ error) {
 		return "", err
 	}
 	go func() { _ = srv.Serve(l) }() // ends when b closes
+	return l.Addr().String(), nil
+}
+
+// bareFile returns a function that writes and fsyncs a message, which is the least that a confirm takes.
+func bareFile(dir string) (store func([]byte) error, _ error) {
+	f, err := os.CreateTemp(dir, "bare") // closed by its finalizer
+	return func(body []byte) error {
+		_, err := f.WriteAt(body, 0)
+		return errors.Join(err, f.Sync())
+	}, err
+}
+
+// serveBare answers one connection without TLS, a protocol or a broker. It shows what two processes cost on this machine.
+func serveBare(dir string) (address string, _ error) {
+	store, err := bareFile(dir)
+	if err != nil {
+		return "", err
+	}
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return "", err
+	}
+	go func() { // ends with the process
+		conn, err := l.Accept()
+		for body := make([]byte, 1024); err == nil; {
+			if _, err = io.ReadFull(conn, body); err == nil {
+				err = store(body)
+			}
+			if err == nil {
+				_, err = conn.Write(body[:1])
+			}
+		}
+		_ = l.Close()
+	}()
 	return l.Addr().String(), nil
 }
 
@@ -194,19 +230,32 @@ func BenchmarkRemoteThroughput(b *testing.B) {
 }
 
 func BenchmarkRemoteConfirm(b *testing.B) {
-	lone := func(w *Bench) float64 {
-		_, took, err := w.brokerAlone(limit{messages: 500})
+	lone := func(confirm func() error) float64 {
+		_, took, err := oneByOne(limit{messages: 500}, confirm)
 		check(b, err)
 		return quantile(took, 0.5).Seconds() * 1000
 	}
+	publish := func(w *Bench) float64 { return lone(func() error { return w.broker.Publish(w.ctx, w.message) }) }
 	near := inProcess(b)
 	far, _ := throughTLS(b)
-	var times, slower []float64
+	store, err := bareFile(tempDir(b))
+	check(b, err)
+	conn, err := net.Dial("tcp", startChild(b, "bare", tempDir(b)).ready)
+	check(b, err)
+	b.Cleanup(func() { check(b, conn.Close()) })
+	exchange := func() error {
+		_, err := conn.Write(near.message.Body)
+		_, failed := conn.Read(make([]byte, 1))
+		return errors.Join(err, failed)
+	}
+	var times, slower, bare []float64
 	for b.Loop() {
-		local, remote := lone(near), lone(far)
+		local, remote := publish(near), publish(far)
 		times, slower = append(times, remote), append(slower, remote-local)
+		bare = append(bare, lone(exchange)-lone(func() error { return store(near.message.Body) }))
 	}
 	report(b, "ms", times, 0, 0)
+	report(b, "bare-ms-slower", bare, -1, 0)
 	report(b, "ms-slower", slower, -1, 0.15)
 }
 
