@@ -6,6 +6,7 @@ package remote_test
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"os"
 	"path/filepath"
@@ -160,7 +161,17 @@ func TestShareSaysWhyItCannot(t *testing.T) {
 
 	silent, err := net.Listen("unix", filepath.Join(dir, "bourse.sock"))
 	require.NoError(t, err)
-	_, err = remote.Share(ctx, bourse.Options{Dir: dir, DirWait: time.Second})
+	greeted, giveUp := context.WithCancel(ctx)
+	go func() { // ends when Share hangs up
+		defer giveUp()
+		if conn, err := silent.Accept(); assert.NoError(t, err) {
+			_, _ = conn.Read(make([]byte, 1))
+			giveUp()
+			_, _ = io.Copy(io.Discard, conn)
+			_ = conn.Close()
+		}
+	}()
+	_, err = remote.Share(greeted, bourse.Options{Dir: dir})
 	require.ErrorIs(t, err, bourse.ErrDirInUse)
 	require.ErrorContains(t, err, "is it suspended?")
 	require.NoError(t, silent.Close())

@@ -316,7 +316,7 @@ func TestPublishOutlastsAGapBetweenOwners(t *testing.T) {
 func TestServedAddress(t *testing.T) {
 	p, dead := dialled(t, filled(t)), deadEnd(t)
 	token := os.Getenv("BOURSE_TOKEN")
-	place{t: t, at: dead + "," + p.at}.ok("stats")
+	place{t: t, at: dead + "," + p.at + ","}.ok("stats")
 	for _, args := range []string{"stats", "tail jobs", "dump", "publish jobs x", "cluster"} {
 		place{t: t, at: dead}.fails("no answer from "+dead, strings.Fields(args)...)
 	}
@@ -361,6 +361,7 @@ func TestTokenWithoutPermission(t *testing.T) {
 	for _, args := range []string{"publish jobs x", "browse jobs", "compact", "backup " + to} {
 		p.fails("access denied", strings.Fields(args)...)
 	}
+	p.fails("remote.Administer", "clients")
 	require.Empty(t, files(t, to))
 }
 
