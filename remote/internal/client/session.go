@@ -3,6 +3,7 @@ package client
 import (
 	"errors"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -85,6 +86,10 @@ func (c *Client) adopt(conn *connection) *session {
 	} else if old != nil && old.expired() { // acks may have been refused meanwhile
 		c.drop(old, old.expiry())
 	}
+	inProcess := false
+	if c.Own != nil {
+		_, inProcess = c.Own()
+	}
 	c.mu.Lock()
 	s, announced := c.session, c.announced
 	begins := s == nil
@@ -93,7 +98,7 @@ func (c *Client) adopt(conn *connection) *session {
 		c.mu.Unlock()
 		return nil
 	} else if s == nil {
-		s = c.beginLocked(conn)
+		s = c.beginLocked(conn, inProcess)
 		failed = c.resendLocked()
 	}
 	s.conn, s.health, c.trouble, c.refusal, c.announced = conn, w.Health, nil, nil, false
@@ -117,7 +122,7 @@ func (c *Client) adopt(conn *connection) *session {
 	return s
 }
 
-func (c *Client) beginLocked(conn *connection) *session {
+func (c *Client) beginLocked(conn *connection, inProcess bool) *session {
 	w := &conn.welcome
 	s := &session{
 		c: c, secret: w.Session, target: conn.target.Name, features: w.Features, maxFrame: protocol.MaxFrameBytes(w.MaxBodyBytes),
@@ -125,7 +130,9 @@ func (c *Client) beginLocked(conn *connection) *session {
 		wake: make(chan struct{}, 1), unready: make(chan struct{}, 1), done: make(chan struct{}),
 	}
 	s.link, s.nextPing = link.New(s.flush), s.pingInterval()
-	s.renew(0)
+	if s.renew(0); inProcess { // client and server are only ever suspended together
+		s.validFor.Store(math.MaxInt64)
+	}
 	s.timer = time.AfterFunc(s.nextPing, s.tick)
 	c.session, c.replaces = s, ""
 	c.accepted.Store(true)
