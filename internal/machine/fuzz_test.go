@@ -455,6 +455,9 @@ func FuzzCommandDecode(f *testing.F) {
 		// A machine either refuses a command with a panic that says so, or applies it and is well.
 		m := NewMachine(RoleAll, NewTopology(TopologyLimits{}))
 		m.Apply(1, AppendOpen(nil, 1, false), nil)
+		if len(in) > 0 && CommandKind(in[0]) == CmdMember { // nodes join only a log that has been led
+			m.Apply(2, AppendLead(nil, 1, Clock{}, time.Minute), nil)
+		}
 		if len(in) > 0 && decodes(m, in) {
 			m.Check()
 		}
