@@ -58,7 +58,7 @@ func (c *call) serveConfig() (cfg serveConfig, err error) {
 	cert, key := c.flags.String("http-cert", "", ""), c.flags.String("http-key", "", "")
 	noUI, insecure := c.flags.Bool("no-ui", false, ""), c.flags.Bool("insecure-http", false, "")
 	memory, level := c.flags.String("memory-limit", "", ""), c.flags.String("log-level", "info", "")
-	c.flags.DurationVar(&cfg.server.Lease, "lease", 10*time.Second, "")
+	c.flags.DurationVar(&cfg.server.Lease, "lease", remote.DefaultLease, "")
 	c.flags.DurationVar(&cfg.stopDelay, "stop-delay", 0, "")
 	if err := c.parse(); err != nil {
 		return cfg, err
