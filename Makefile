@@ -77,7 +77,7 @@ long: IDLE      = 20000
 long: FUZZTIME  = 70000x
 long: EXECS     = 1000000
 long: race invariants kill power full cluster cluster-damage clients model sim planted crash damage faults
-long: replicate raftlog fuzz soak idle backlog rates space depth growth poison workqueues unused remote
+long: replicate raftlog fuzz soak idle backlog rates space depth growth poison workqueues unused remote remote-figures
 
 test:             ## all tests, with small sizes: the ones to run before a commit
 	go test ./...
