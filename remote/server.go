@@ -114,6 +114,7 @@ func NewServer(b *bourse.Broker, opts ServerOptions) (*Server, error) {
 // Serve accepts clients on l until the server is shut down, and then returns nil. It closes l. It may be called for several listeners.
 //
 // Pass a plain listener: the server adds TLS itself. A Unix socket has neither TLS nor tokens, and admits whoever can open its file.
+// For any other listener, Serve returns a *bourse.InvalidError at once unless ServerOptions has a Secret or TLS.
 func (s *Server) Serve(l net.Listener) error { return s.s.Serve(l) }
 
 // Shutdown closes the listeners and ends all sessions. Requests in flight get a moment to finish, and the clients resend the rest to the
