@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/admit"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
@@ -72,7 +73,11 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 	if err != nil {
 		return nil, errorf("open: %w", errors.Join(err, e.Close()))
 	}
-	return brokerOn(n, keeper, opts.Logger), nil
+	b := brokerOn(n, keeper, opts.Logger)
+	if member, ok := e.(engine.Resizer); ok {
+		member.OnRemoval(b.Shutdown)
+	}
+	return b, nil
 }
 
 // brokerOn puts the API in front of any backend.

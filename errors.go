@@ -72,6 +72,9 @@ var (
 	// down during the upgrade. Retry when all members are upgraded. The error is an *engine.FeatureError that names the members, and also
 	// matches ErrInvalid.
 	ErrOldMember = engine.ErrOldMember
+	// ErrUnsafeChange means that a change of a cluster's members was refused, because too few voters would be running afterwards to form a
+	// majority. The error names the members that are down. Nothing was changed.
+	ErrUnsafeChange = engine.ErrUnsafeChange
 )
 
 // Faults: something outside the broker failed.

@@ -14,6 +14,8 @@ type Monitor interface {
 type Report struct {
 	Members  []MemberStats // all members, sorted by Node
 	Problems []Problem     // sorted by Node and Kind
+	// Voters is the number of voters that the cluster aims at. It is 0 if the members are fixed, and before this node has joined.
+	Voters int
 	// NotReady says why this node should get no traffic: it cannot reach a quorum, or has not caught up. It is empty if the node is
 	// ready.
 	NotReady string
@@ -26,6 +28,10 @@ type MemberStats struct {
 	Node    uint64
 	Address string // where this node dials it
 	State   MemberState
+	Role    MemberRole
+	// Change describes the membership change that the member is going through or waiting for, with its progress, such as "being removed:
+	// 3 of 5 Raft groups done". It is one line of printable characters, and empty if there is none.
+	Change string
 	// LastContact is the time since the member last responded. It is 0 for this node, and negative if the member has not responded since
 	// this node started.
 	LastContact time.Duration
