@@ -68,6 +68,6 @@ type Problem struct {
 func ProblemKinds() []string {
 	return []string{
 		"no_majority", "at_risk", "unreachable", "certificate", "other_cluster", "other_members", "duplicate_node", "stale_data",
-		"disk_full", "rejoining", "old_release",
+		"disk_full", "removed", "joining", "rejoining", "old_release",
 	}
 }

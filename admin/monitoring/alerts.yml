@@ -170,6 +170,20 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} has no disk space for new messages."
           description: "Enlarge its volume, or consume or purge the backlog."
+      - alert: BourseNodeWasRemoved
+        expr: bourse_cluster_problem{kind="removed"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.node }} was removed from its cluster, and serves no calls."
+          description: "Stop its process. To add the machine again, start it with an empty directory."
+      - alert: BourseNodeCannotJoin
+        expr: bourse_cluster_problem{kind="joining"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Node {{ $labels.node }} has not formed or joined a cluster, and serves no calls."
+          description: "Check Config.Join and Config.Expect. bourse cluster says what the node waits for."
       - alert: BourseMemberIsRejoining
         expr: bourse_cluster_problem{kind="rejoining"} == 1
         for: 15m

@@ -230,6 +230,10 @@ tests:
       - {series: 'bourse_cluster_problem{instance="good",kind="stale_data",node="3"}', values: _x120 1}
       - {series: 'bourse_cluster_problem{instance="bad",kind="disk_full",node="3"}', values: 1x120}
       - {series: 'bourse_cluster_problem{instance="good",kind="disk_full",node="3"}', values: _x120 1}
+      - {series: 'bourse_cluster_problem{instance="bad",kind="removed",node="3"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="removed",node="3"}', values: _x120 1}
+      - {series: 'bourse_cluster_problem{instance="bad",kind="joining",node="3"}', values: 1x120}
+      - {series: 'bourse_cluster_problem{instance="good",kind="joining",node="3"}', values: _x120 1}
       - {series: 'bourse_cluster_problem{instance="bad",kind="rejoining",node="3"}', values: 1x120}
       - {series: 'bourse_cluster_problem{instance="good",kind="rejoining",node="3"}', values: _x120 1}
       - {series: 'bourse_cluster_problem{instance="bad",kind="old_release",node="3"}', values: 1x120}
@@ -298,6 +302,20 @@ tests:
             exp_annotations:
               summary: "Node 3 has no disk space for new messages."
               description: "Enlarge its volume, or consume or purge the backlog."
+      - alertname: BourseNodeWasRemoved
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: removed, node: "3", severity: warning}
+            exp_annotations:
+              summary: "Node 3 was removed from its cluster, and serves no calls."
+              description: "Stop its process. To add the machine again, start it with an empty directory."
+      - alertname: BourseNodeCannotJoin
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, kind: joining, node: "3", severity: critical}
+            exp_annotations:
+              summary: "Node 3 has not formed or joined a cluster, and serves no calls."
+              description: "Check Config.Join and Config.Expect. bourse cluster says what the node waits for."
       - alertname: BourseMemberIsRejoining
         eval_time: 2h
         exp_alerts:
