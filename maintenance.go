@@ -67,10 +67,10 @@ func Restore(dir string, from io.Reader) error {
 
 // Compact shrinks the data directory to about the size of its contents, for example before you archive or move it. An idle broker compacts
 // by itself where that is worthwhile. Compact also rewrites segments that are at least one eighth garbage, and makes Close delete the
-// preallocated segments.
+// preallocated segments. In a cluster, Compact shrinks the directory of this node only.
 //
 // Compact blocks until it is done, and needs free space for a few segments. The broker keeps running, more slowly. An error leaves the
-// directory intact, and keeps the progress so far. Errors: an *InvalidError if the Engine is not local, ErrDiskFull, ErrClosed, ErrStorage,
+// directory intact, and keeps the progress so far. Errors: an *InvalidError for a custom Engine, ErrDiskFull, ErrClosed, ErrStorage,
 // a *storage.CorruptError for data that cannot be copied, or ctx.Err().
 func (b *Broker) Compact(ctx context.Context) error {
 	if err := b.backend.Compact(ctx); err != nil {

@@ -13,6 +13,7 @@
 //   - errors.go: the errors of engines and state machines
 //   - features.go: feature negotiation for rolling upgrades
 //   - health.go: the health of a cluster's members
+//   - maintenance.go: what a cluster's engine needs for Backup and Compact
 //   - membership.go: Resizer, for clusters whose members change
 //   - space.go: Limited, for engines that monitor disk space
 //   - doc.go: this overview

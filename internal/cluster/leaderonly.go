@@ -7,7 +7,6 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/replica"
 )
@@ -55,7 +54,6 @@ func (*leaderOnly) Foresee(int64)   {}
 func (*leaderOnly) Report(*backend.Stats, machine.Instant)          {}
 func (*leaderOnly) GroupOf(*replica.Replica) (leader, group uint64) { return 0, 0 }
 func (*leaderOnly) Traits() backend.Traits                          { return backend.Traits{} }
-func (*leaderOnly) Files() *local.Engine                            { return nil }
 
 func (m *leaderOnly) Health() backend.Health {
 	var r engine.Report

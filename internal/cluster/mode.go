@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"io"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
@@ -57,8 +58,9 @@ type Mode interface {
 	Health() backend.Health
 	Traits() backend.Traits
 
-	// Files returns the engine whose files can be backed up and compacted here, or nil.
-	Files() *local.Engine
+	// Backup and Compact implement those of the broker, or return an *InvalidError if the engine cannot.
+	Backup(ctx context.Context, w io.Writer) error
+	Compact(ctx context.Context) error
 }
 
 // modeOf returns the mode for the engine of p, and sets what the replicas need to know of it.

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"io"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
@@ -34,7 +35,14 @@ func (*single) Need(context.Context, engine.Feature, string) error { return nil 
 
 func (m *single) Foresee(bytes int64) { m.engine.Store().Foresee(bytes) }
 
-func (m *single) Files() *local.Engine { return m.engine }
+func (m *single) Backup(ctx context.Context, w io.Writer) error { return m.engine.Backup(ctx, w) }
+
+func (m *single) Compact(ctx context.Context) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	return m.engine.Compact(ctx)
+}
 
 func (m *single) Report(stats *backend.Stats, _ machine.Instant) {
 	if log := m.engine.Logger(); log != m.env.Log {
