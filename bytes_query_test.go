@@ -72,3 +72,11 @@ func (w *bytesBackend) Compact(ctx context.Context) error { return viaBytes(w.fa
 func (w *bytesBackend) Disconnect(ctx context.Context, client string) error {
 	return viaBytes(w.far.Disconnect(ctx, viaBytes(client)))
 }
+
+func (w *bytesBackend) RemoveNode(ctx context.Context, node uint64) error {
+	return viaBytes(w.far.RemoveNode(ctx, node))
+}
+
+func (w *bytesBackend) SetVoters(ctx context.Context, voters int) error {
+	return viaBytes(w.far.SetVoters(ctx, voters))
+}

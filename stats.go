@@ -108,6 +108,9 @@ type ClusterStats struct {
 
 	Members  []engine.MemberStats // all members, including this node and those that are down, sorted by Node
 	Problems []engine.Problem     // found by this node, or reported by the members that it can reach
+	// Voters is the number of voters that the cluster aims at; see Broker.SetVoters. It is 0 if the members are fixed, and before this
+	// node has joined.
+	Voters int
 }
 
 // NodeStats is the state of one node of a cluster.
@@ -129,7 +132,7 @@ type QueueLoad struct {
 
 func clusterStatsOf(c *backend.ClusterStats) ClusterStats {
 	return ClusterStats{
-		Node: c.Node, Leader: c.Leader, Lag: c.Lag, Leaderless: c.Leaderless, Members: c.Members, Problems: c.Problems,
+		Node: c.Node, Leader: c.Leader, Lag: c.Lag, Leaderless: c.Leaderless, Members: c.Members, Problems: c.Problems, Voters: c.Voters,
 		Nodes:   convertEach(c.Nodes, func(n *backend.NodeStats) NodeStats { return NodeStats(*n) }),
 		Busiest: convertEach(c.Busiest, func(q *backend.QueueLoad) QueueLoad { return QueueLoad(*q) }),
 	}

@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"slices"
+	"strconv"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
@@ -16,6 +17,7 @@ type clusterJSON struct {
 	Leaderless int           `json:"leaderless"`
 	Nodes      []nodeJSON    `json:"nodes"`
 	Busiest    []loadJSON    `json:"busiest"`
+	Voters     int           `json:"voters"`
 	Members    []memberJSON  `json:"members"`
 	Problems   []problemJSON `json:"problems"`
 	Health     healthJSON    `json:"health"`
@@ -41,6 +43,8 @@ type memberJSON struct {
 	Node        uint64             `json:"node,string"`
 	Address     string             `json:"address"`
 	State       engine.MemberState `json:"state"`
+	Role        engine.MemberRole  `json:"role,omitempty"`
+	Change      string             `json:"change,omitempty"`
 	LastContact *millis            `json:"last_contact_ms,omitempty"`
 	Lag         *int64             `json:"lag,omitempty"`
 	DiskFree    *int64             `json:"disk_free,omitempty"`
@@ -50,7 +54,7 @@ type memberJSON struct {
 
 func clusterToJSON(c bourse.ClusterStats, h bourse.Health) *clusterJSON {
 	j := &clusterJSON{
-		Clustered: c.Node != 0, Node: c.Node, Leader: c.Leader, Lag: c.Lag, Leaderless: c.Leaderless, Nodes: []nodeJSON{},
+		Clustered: c.Node != 0, Node: c.Node, Leader: c.Leader, Lag: c.Lag, Leaderless: c.Leaderless, Voters: c.Voters, Nodes: []nodeJSON{},
 		Busiest: []loadJSON{}, Members: []memberJSON{}, Problems: clusterProblems(c.Problems), Health: healthJSON(h),
 	}
 	for _, n := range c.Nodes {
@@ -61,7 +65,7 @@ func clusterToJSON(c bourse.ClusterStats, h bourse.Health) *clusterJSON {
 	}
 	for _, m := range c.Members {
 		member := memberJSON{
-			Node: m.Node, Address: m.Address, State: m.State, Features: append([]string{}, m.Features...),
+			Node: m.Node, Address: m.Address, State: m.State, Role: m.Role, Change: m.Change, Features: append([]string{}, m.Features...),
 			Lag: unlessNegative(m.Lag), DiskFree: unlessNegative(m.DiskFree), DiskTotal: unlessNegative(m.DiskTotal),
 		}
 		if m.LastContact >= 0 {
@@ -110,4 +114,28 @@ func (s *server) getCluster(*request) (any, error) {
 		return nil, err
 	}
 	return clusterToJSON(snap.stats.Cluster, s.b.Health()), nil
+}
+
+func (s *server) removeMember(r *request) (any, error) {
+	if err := r.checked(); err != nil {
+		return nil, err
+	}
+	node, err := strconv.ParseUint(r.ref, 10, 64)
+	if err != nil {
+		return nil, invalid("id", "is %.40q, want the id of a member, as in GET /cluster", r.ref)
+	}
+	return nil, s.b.RemoveNode(r.ctx, node)
+}
+
+func (s *server) putVoters(r *request) (any, error) {
+	var body struct {
+		Voters *int `json:"voters"`
+	}
+	if _, err := r.decodeRequired(maxRequestBytes, &body, `{"voters": 3}`); err != nil {
+		return nil, err
+	}
+	if body.Voters == nil {
+		return nil, invalid("voters", "is missing, want 1, 3, 5 or 7")
+	}
+	return nil, s.b.SetVoters(r.ctx, *body.Voters)
 }

@@ -21,7 +21,7 @@ import (
 // troubledCluster has every kind of problem, and one of a later release.
 func troubledCluster() bourse.ClusterStats {
 	c := bourse.ClusterStats{
-		Node: 1, Leader: 2, Lag: 5, Leaderless: 3, Nodes: []bourse.NodeStats{{Node: 2, Leads: 4}},
+		Node: 1, Leader: 2, Lag: 5, Leaderless: 3, Voters: 3, Nodes: []bourse.NodeStats{{Node: 2, Leads: 4}},
 		Members: []engine.MemberStats{
 			{Node: 1, Address: "a:1", State: engine.MemberUp, DiskFree: 5, DiskTotal: 9, Features: []string{"f"}},
 			{Node: 2, Address: "b:1", State: engine.MemberCatchingUp, LastContact: 1500 * time.Millisecond, Lag: 70, DiskTotal: 9},

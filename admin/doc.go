@@ -43,7 +43,7 @@
 //
 // Monitoring:
 //
-//   - overview.go, queues.go, cluster.go: the overview, the queue statistics and the cluster status
+//   - overview.go, queues.go, cluster.go: the overview, the queue statistics and the cluster with its members
 //   - clients.go: the routes and metrics for the clients of package remote
 //   - problems.go: problem detection
 //   - history.go: samples for the charts, and the statistics cache

@@ -56,6 +56,7 @@ var apiErrorTypes = []struct {
 	{"not_dead", http.StatusConflict, nil},
 	{"locked", http.StatusConflict, bourse.ErrLocked},
 	{"too_many", http.StatusConflict, bourse.ErrTooMany},
+	{"unsafe_change", http.StatusConflict, bourse.ErrUnsafeChange},
 	{"queue_full", http.StatusConflict, bourse.ErrQueueFull},
 	{"queue_gone", http.StatusGone, bourse.ErrQueueGone},
 	{"too_large", http.StatusRequestEntityTooLarge, nil},

@@ -221,6 +221,7 @@ func (t *metricText) cluster(c *bourse.ClusterStats) {
 		t.sample("", float64(n.Leads), metricNode(n.Node))
 	}
 	t.members(c.Members)
+	t.roles(c)
 	t.gauge("cluster_problems", "Problems of the cluster that this node knows of.", float64(len(c.Problems)))
 	if len(c.Problems) > 0 {
 		t.family("cluster_problem", "gauge", "1 while a problem lasts. Node 0 is the whole cluster, or a process that is not a member.")
@@ -238,6 +239,8 @@ var metricMemberGauges = []struct {
 	of         func(*engine.MemberStats) float64
 }{
 	{"up", "1 if the member has caught up.", func(m *engine.MemberStats) float64 { return metricFlag(m.State == engine.MemberUp) }},
+	{"voter", "1 for a voter, 0 for a spare.", func(m *engine.MemberStats) float64 { return metricFlag(m.Role != engine.RoleSpare) }},
+	{"changing", "1 while it is being added or removed.", func(m *engine.MemberStats) float64 { return metricFlag(m.Change != "") }},
 	{"last_contact_seconds", "Time since the last response.", func(m *engine.MemberStats) float64 { return m.LastContact.Seconds() }},
 	{"lag_entries", "Log entries that the member has not applied.", func(m *engine.MemberStats) float64 { return float64(m.Lag) }},
 	{"disk_available_bytes", "Free space on the disk of the member.", func(m *engine.MemberStats) float64 { return float64(m.DiskFree) }},
@@ -251,5 +254,17 @@ func (t *metricText) members(all []engine.MemberStats) {
 				t.sample("", v, metricNode(all[i].Node))
 			}
 		}
+	}
+}
+
+func (t *metricText) roles(c *bourse.ClusterStats) {
+	spares := 0.0
+	for _, m := range c.Members {
+		spares += metricFlag(m.Role == engine.RoleSpare)
+	}
+	t.gauge("cluster_voters", "Members that vote, including those that are down.", float64(len(c.Members))-spares)
+	t.gauge("cluster_spares", "Members that do not vote, including those that are down.", spares)
+	if c.Voters > 0 {
+		t.gauge("cluster_voters_wanted", "Number of voters that the cluster aims at.", float64(c.Voters))
 	}
 }

@@ -230,7 +230,9 @@ func TestOpenAPITour(t *testing.T) {
 		_, name := operationOf(parts[0], parts[1])
 		delete(left, name)
 	}
-	delete(left, "DELETE /clients/{id}") // needs an ID; see TestDisconnectClient
+	delete(left, "DELETE /clients/{id}")         // needs an ID; see TestDisconnectClient
+	delete(left, "DELETE /cluster/members/{id}") // these need a cluster; see TestChangingMembers
+	delete(left, "PUT /cluster/voters")
 	assert.Empty(t, left, "not called")
 	assert.Equal(t, openAPI(), f.ok("GET /openapi.json"))
 	for _, param := range []string{"sort", "problem"} {

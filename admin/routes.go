@@ -19,6 +19,8 @@ type route struct {
 var routes = []route{
 	{"GET", "overview", "", (*server).getOverview},
 	{"GET", "cluster", "", (*server).getCluster},
+	{"DELETE", "cluster/members/{id}", "", (*server).removeMember},
+	{"PUT", "cluster/voters", "", (*server).putVoters},
 	{"GET", "health/live", "", probes["live"].serve},
 	{"GET", "health/ready", "", probes["ready"].serve},
 	{"GET", "health/safe-to-stop", "", probes["safe-to-stop"].serve},

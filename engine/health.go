@@ -42,12 +42,12 @@ type MemberStats struct {
 	Features  []string // what its release supports, for rolling upgrades
 }
 
-// MemberState says whether a member counts towards the quorum, and if not, why.
+// MemberState says whether a member does its work, and if not, why. A voter counts towards the quorum while it is up.
 type MemberState string
 
 // The states of a member.
 const (
-	MemberUp         MemberState = "up"          // votes and has caught up; for a release that reports no state: is reachable
+	MemberUp         MemberState = "up"          // has caught up; for a release that reports no state: is reachable
 	MemberCatchingUp MemberState = "catching_up" // responds, but lags in some Raft group or cannot reach a quorum
 	MemberJoining    MemberState = "joining"     // responds, but does not vote: waiting to form the cluster or to rejoin
 	MemberDegraded   MemberState = "degraded"    // responds, but its disk is too full to store entries

@@ -223,6 +223,8 @@ func TestPermissions(t *testing.T) {
 		"backup":     {needs{administer}, func(c *bourse.Broker, _ bourse.Locator) error { return c.Backup(ctx, io.Discard) }},
 		"compact":    {needs{administer}, func(c *bourse.Broker, _ bourse.Locator) error { return c.Compact(ctx) }},
 		"disconnect": {needs{administer}, func(c *bourse.Broker, _ bourse.Locator) error { return c.Disconnect(ctx, "x") }},
+		"remove":     {needs{administer}, func(c *bourse.Broker, _ bourse.Locator) error { return c.RemoveNode(ctx, 1) }},
+		"voters":     {needs{administer}, func(c *bourse.Broker, _ bourse.Locator) error { return c.SetVoters(ctx, 3) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(s *site) {

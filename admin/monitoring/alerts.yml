@@ -205,6 +205,20 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} has not been up for 15 minutes."
           description: "bourse cluster shows its state and its lag."
+      - alert: BourseMemberChangeIsStuck
+        expr: bourse_cluster_member_changing == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.node }} has been joining or leaving for an hour."
+          description: "bourse cluster shows the progress, and what the change waits for."
+      - alert: BourseVotersAreMissing
+        expr: bourse_cluster_voters < bourse_cluster_voters_wanted
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster has fewer voters than it should have."
+          description: "Start more nodes, or lower the number with bourse cluster voters."
       - alert: BourseMemberDiskFillsUp
         expr: predict_linear(bourse_cluster_member_disk_available_bytes[1h], 4 * 3600) < 0
         for: 30m

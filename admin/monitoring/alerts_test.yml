@@ -351,3 +351,26 @@ tests:
             exp_annotations:
               summary: "At the current rate, the disk of node 3 will be full within four hours."
               description: "Look for a queue with a growing backlog."
+  - interval: 1m
+    input_series:
+      - {series: 'bourse_cluster_member_changing{instance="bad",node="3"}', values: 1x120}
+      - {series: 'bourse_cluster_member_changing{instance="good",node="3"}', values: 0x110 1x9}
+      - {series: 'bourse_cluster_voters{instance="bad"}', values: 4x120}
+      - {series: 'bourse_cluster_voters_wanted{instance="bad"}', values: 5x120}
+      - {series: 'bourse_cluster_voters{instance="good"}', values: 5x120}
+      - {series: 'bourse_cluster_voters_wanted{instance="good"}', values: 3x120}
+    alert_rule_test:
+      - alertname: BourseMemberChangeIsStuck
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, node: "3", severity: warning}
+            exp_annotations:
+              summary: "Node 3 has been joining or leaving for an hour."
+              description: "bourse cluster shows the progress, and what the change waits for."
+      - alertname: BourseVotersAreMissing
+        eval_time: 2h
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: warning}
+            exp_annotations:
+              summary: "The cluster has fewer voters than it should have."
+              description: "Start more nodes, or lower the number with bourse cluster voters."

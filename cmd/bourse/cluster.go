@@ -11,13 +11,18 @@ import (
 	"time"
 )
 
-const clusterHelp = `  -probe NAME  run one health probe: live, ready or safe-to-stop. -at may then also be
+const clusterHelp = `  remove NODE  remove the member with this id or address, running or not, and show the progress until it is done
+  voters N     set how many members vote: 1, 3, 5 or 7; a lower number demotes nobody, so remove members afterwards
+  -probe NAME  run one health probe: live, ready or safe-to-stop. -at may then also be
                a server that has admin.Health at ADDRESS/health/, which needs no credentials;
                live and safe-to-stop need an HTTP address
-  -wait TIME   retry until the check succeeds, for at most this long; for a preStop hook or a rolling restart
+  -wait TIME   retry until the check succeeds, for at most this long; for a preStop hook or a rolling restart.
+               For remove it limits the wait, which has no limit by default
+  -no-wait     for remove: return as soon as the request is durable
 
-The exit status is 0 if all members are up and there is no problem, or if the probe passes. It is 1 if not, and also if a
-probe gets no response. It is 2 for any other error.
+The exit status is 0 if all members are up and there is neither a problem nor a running change, or if the probe passes.
+It is 1 if not, if a probe gets no response, and if remove stops waiting before the member is removed. It is 2 for any
+other error, such as a change that is refused.
 `
 
 // clusterView is the answer of GET /cluster.
@@ -29,6 +34,7 @@ type clusterView struct {
 		Node  string
 		Leads int
 	}
+	Voters   *int            // nil from an earlier release
 	Members  []clusterMember // nil from an earlier release
 	Problems []struct{ Kind, Severity, Text string }
 	Health   *struct {
@@ -42,6 +48,7 @@ type clusterView struct {
 // clusterMember has nil for what is not known.
 type clusterMember struct {
 	Node, Address, State string
+	Role, Change         string
 	LastContact          *float64 `json:"last_contact_ms"`
 	Lag                  *int64
 	DiskFree             *int64 `json:"disk_free"`
@@ -49,17 +56,26 @@ type clusterMember struct {
 	Features             []string
 }
 
-// askAgain is the pause of -wait.
-const askAgain = 250 * time.Millisecond
+const (
+	askAgain    = 250 * time.Millisecond // the pause of -wait
+	longestWait = 1000 * time.Hour
+)
 
-// cluster shows the members of a cluster, or runs a probe.
+// cluster shows or changes the members of a cluster, or runs a probe.
 func cluster(c *call) error {
 	probe, wait := c.flags.String("probe", "", ""), c.flags.Duration("wait", 0, "")
-	if err := first(c.parse(), within("wait", *wait, 0, 1000*time.Hour)); err != nil {
+	noWait := c.flags.Bool("no-wait", false, "")
+	if err := first(c.parse(), within("wait", *wait, 0, longestWait)); err != nil {
 		return err
 	}
 	if !c.given("at") {
 		return errors.New("name a running program with -at; see bourse help cluster")
+	}
+	if c.given("no-wait") && (len(c.args) == 0 || c.args[0] != "remove") {
+		return errors.New("-no-wait is for bourse cluster remove")
+	}
+	if len(c.args) > 0 && (c.args[0] == "remove" || c.args[0] == "voters") {
+		return c.changeMembers(*wait, *noWait)
 	}
 	if c.given("probe") && !slices.Contains([]string{"live", "ready", "safe-to-stop"}, *probe) {
 		return fmt.Errorf("-probe is %q, want live, ready or safe-to-stop", *probe)
@@ -160,7 +176,7 @@ func (c *call) printReadinessOnly(text json.RawMessage) error {
 
 func (v clusterView) well() bool {
 	return len(v.Problems) == 0 && v.Leaderless == 0 && (!v.Clustered || v.Leader != "") && (v.Health == nil || v.Health.Ready) &&
-		!slices.ContainsFunc(v.Members, func(m clusterMember) bool { return m.State != "up" })
+		!slices.ContainsFunc(v.Members, func(m clusterMember) bool { return m.State != "up" || m.Change != "" })
 }
 
 func (c *call) printCluster(v clusterView) (err error) {
@@ -181,8 +197,17 @@ func (c *call) printCluster(v clusterView) (err error) {
 	} else if v.Clustered {
 		say("this node runs an earlier release, which lists only the members that have a lease or lead a queue")
 	}
+	resizable := v.Voters != nil && *v.Voters > 0
+	if resizable {
+		say("%s", v.votersLine())
+	}
 	for _, p := range v.Problems {
 		say("%s: %s: %s", p.Severity, p.Kind, p.Text)
+	}
+	for _, m := range v.Members {
+		if m.Change != "" {
+			say("node %s: %s", m.Node, m.Change)
+		}
 	}
 	if !v.Clustered {
 		return err
@@ -194,10 +219,17 @@ func (c *call) printCluster(v clusterView) (err error) {
 			members = append(members, clusterMember{Node: n.Node})
 		}
 	}
-	t := newTable(c.out, "node", "address", "state", "last contact", "leads", "lag", "disk free", "disk size", "features")
+	t := newTable(c.out)
+	row := func(role string, cells ...any) {
+		if resizable { // fixed members all vote, and scripts count their columns
+			cells = slices.Insert(cells, 3, any(role))
+		}
+		t.row(cells...)
+	}
+	row("role", "node", "address", "state", "last contact", "leads", "lag", "disk free", "disk size", "features")
 	for _, m := range members {
 		lag := known(m.Lag, func(n int64) string { return strconv.FormatInt(n, 10) })
-		t.row(m.Node, cmp.Or(m.Address, "-"), cmp.Or(m.State, "-"), known(m.LastContact, age), leads[m.Node], lag,
+		row(cmp.Or(m.Role, "-"), m.Node, cmp.Or(m.Address, "-"), cmp.Or(m.State, "-"), known(m.LastContact, age), leads[m.Node], lag,
 			known(m.DiskFree, amount), known(m.DiskTotal, amount), cmp.Or(strings.Join(m.Features, ","), "-"))
 	}
 	return first(err, t.flush())

@@ -47,7 +47,7 @@ var verbs = []verb{
 	{"definitions", "[options] import FILE DIR | export DIR [FILE]", "imports or exports a RabbitMQ definitions file", definitionsHelp},
 	{"clients", "DIR", "lists the processes that use the broker, with their consumers", clientsHelp},
 	{"disconnect", "DIR ID", "ends the session of a client, and requeues its unacked messages", disconnectHelp},
-	{"cluster", "[options] -at ADDRESS", "shows the members of a cluster with state, leaders, lag and disk, or runs a probe", clusterHelp},
+	{"cluster", "[remove NODE | voters N] [options] -at ADDRESS", "shows or changes the members of a cluster, or runs a probe", clusterHelp},
 	{"serve", "-dir DIR [options]", "runs a broker for other processes, with the web UI, metrics and health probes", serveHelp},
 	{"secret", "", "prints a new secret for a server", secretHelp},
 	{"token", "[-secret-file FILE] NAME", "prints the token of a client", tokenHelp},

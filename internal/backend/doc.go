@@ -20,7 +20,7 @@
 //   - propose.go, confirm.go: publishes and declarations; the outcome of an asynchronous publish
 //   - consume.go: consumers, deliveries, acks and events
 //   - query.go, stats.go: browsing and status; statistics and health
-//   - maintain.go: changing single messages, replaying dead letters, backup and compaction
+//   - maintain.go: changing single messages, replaying dead letters, backup and compaction, changing the members
 //   - relay.go: acting for clients in other processes
 //   - errors.go: the errors that package engine does not define
 package backend

@@ -8,7 +8,8 @@ import (
 	"github.com/boursemq/bourse/internal/machine"
 )
 
-// Maintainer has an operator's calls, on single messages and on the broker's files. A change is durable when its call returns.
+// Maintainer has an operator's calls, on single messages, on the broker's files and on the members of its cluster. A change is durable
+// when its call returns.
 type Maintainer interface {
 	// Change cancels, aborts, promotes or reprioritizes a message.
 	Change(ctx context.Context, l Locator, c Change) error
@@ -19,6 +20,10 @@ type Maintainer interface {
 
 	// Disconnect ends the session of a client.
 	Disconnect(ctx context.Context, client string) error
+
+	// RemoveNode and SetVoters are the methods of engine.Resizer.
+	RemoveNode(ctx context.Context, node uint64) error
+	SetVoters(ctx context.Context, voters int) error
 
 	// Backup streams an archive of the broker to w.
 	Backup(ctx context.Context, w io.Writer) error

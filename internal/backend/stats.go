@@ -54,6 +54,7 @@ type ClusterStats struct {
 	Busiest           []QueueLoad
 	Members           []engine.MemberStats
 	Problems          []engine.Problem
+	Voters            int
 }
 
 // NodeStats is bourse.NodeStats.

@@ -19,7 +19,7 @@ func (m *membership) Report(stats *backend.Stats, now machine.Instant) {
 	c := backend.ClusterStats{Node: node.Node(), Leader: node.Leader(first.Number)}
 	if monitor, ok := node.(engine.Monitor); ok {
 		report := monitor.Report()
-		c.Members, c.Problems = report.Members, report.Problems
+		c.Members, c.Problems, c.Voters = report.Members, report.Problems, report.Voters
 	}
 	c.Nodes = first.NodeStats(now)
 	loads := map[*replica.Replica]backend.QueueLoad{}
@@ -33,6 +33,11 @@ func (m *membership) Report(stats *backend.Stats, now machine.Instant) {
 			q.Name, q.Load = def.Name, q.Load*m.traffic.share(def.ID)
 			addLoad(&c, q)
 		}
+	}
+	if c.Voters > 0 { // the session of a removed member lasts until its lease ends
+		c.Nodes = slices.DeleteFunc(c.Nodes, func(n backend.NodeStats) bool {
+			return !slices.ContainsFunc(c.Members, func(m engine.MemberStats) bool { return m.Node == n.Node })
+		})
 	}
 	slices.SortStableFunc(c.Busiest, func(a, b backend.QueueLoad) int { return cmp.Compare(b.Load, a.Load) })
 	c.Busiest = c.Busiest[:min(len(c.Busiest), maxBusiest)]

@@ -1,9 +1,11 @@
-// The cluster as this node sees it: its members and problems, and who leads.
+// The cluster as this node sees it: its members and problems, and who leads. Members can be removed here.
 
-import { get } from "../api.js";
+import { get, send } from "../api.js";
+import { ask } from "../dialog.js";
 import { h } from "../dom.js";
 import { bytes, duration, number, rate, text } from "../format.js";
-import { badge, count, empty, facts, heading, panel, queueLink, quiet, table, tiles } from "../parts.js";
+import { badge, change, count, empty, facts, heading, panel, queueLink, quiet, table, tiles } from "../parts.js";
+import { session } from "../session.js";
 import { problemRow } from "./problems.js";
 
 export function clusterView(params, signal) {
@@ -22,9 +24,12 @@ const known = (figure, format) => (figure === undefined ? quiet("unknown") : for
 const ago = (ms) => (ms < 1000 ? "now" : `${duration(ms)} ago`);
 const tones = { up: "good", catching_up: "warning", joining: "warning", leaving: "warning" }; // all other states are errors
 
-function sections({ node, leader, lag, leaderless, nodes, busiest, members, problems, health }) {
+function sections({ node, leader, lag, leaderless, nodes, busiest, members, voters, problems, health }) {
   const up = members.filter((m) => m.state === "up").length;
-  const majority = Math.floor(members.length / 2) + 1;
+  const voting = members.filter((m) => m.role !== "spare").length;
+  const majority = `a majority is ${Math.floor(voting / 2) + 1}`;
+  const resizable = voters > 0;
+  const changing = members.filter((m) => m.change);
   const sessions = new Map(nodes.map((n) => [n.node, n]));
   // An engine of another package may list no members.
   const rows = (members.length > 0 ? members : nodes).map((m) => ({ ...sessions.get(m.node), ...m }));
@@ -32,8 +37,9 @@ function sections({ node, leader, lag, leaderless, nodes, busiest, members, prob
     problems.length > 0 && panel("Needs attention", h("ul.problems", null, problems.map((p) => problemRow(p, null, { linked: false })))),
     tiles([
       members.length > 0 && {
-        label: "Members up", value: `${up} of ${members.length}`, note: `a majority is ${majority}`, tone: up < members.length && "error",
+        label: "Members up", value: `${up} of ${members.length}`, note: !resizable && majority, tone: up < members.length && "error",
       },
+      resizable && { label: "Voters", value: `${voting} of ${voters}`, note: majority, tone: voting < voters && "error" },
       { label: "Seen from", value: named(node), note: "its last known state" },
       { label: "Leader", value: named(leader), note: "of the metadata group", tone: !leader && "error" },
       { label: "Lag", value: number(lag), note: "log entries not applied here yet" },
@@ -43,14 +49,18 @@ function sections({ node, leader, lag, leaderless, nodes, busiest, members, prob
       ["Ready", health.ready ? "yes" : ["no: ", text(health.why_not_ready)]],
       ["Safe to stop", health.safe_to_stop ? "yes" : ["no: ", text(health.why_not_safe)]],
     ])),
+    changing.length > 0 && panel("Membership changes", facts(changing.map((m) => [named(m.node), text(m.change)]))),
     members.length > 0 && panel("Members", table(members, (m) => m.node, [
       { label: "Node", style: "main", cell: (m) => h("span.named", null, named(m.node), m.node === node && badge("this node")) },
       { label: "State", cell: (m) => badge(m.state.replace("_", " "), tones[m.state] ?? "error") },
+      resizable && { label: "Role", cell: (m) => m.role },
       { label: "Address", cell: (m) => text(m.address) },
       { label: "Last contact", style: "number", cell: (m) => known(m.last_contact_ms, ago) },
       { label: "Lag", style: "number", cell: (m) => known(m.lag, count) },
       { label: "Free disk", style: "number", cell: (m) => known(m.disk_free, bytes) },
-    ])),
+      resizable && session.writable && { label: "Action", head: h("span.unseen", null, "Action"), style: "action", cell: (m) =>
+        change("Remove", () => askToRemove(m, m.node === node), "danger") },
+    ]), { actions: resizable && change("Set voters", () => askForVoters(voters)) }),
     panel("Leaders and leases", table(rows, (m) => m.node, [
       { label: "Node", style: "main", cell: (m) => h("span.named", null, named(m.node),
         m.node === leader && badge("leader", "good"), !(m.lease_ms > 0) && badge("no lease", "error")) },
@@ -69,6 +79,38 @@ function sections({ node, leader, lag, leaderless, nodes, busiest, members, prob
   ];
 }
 
+function askToRemove(member, isThisNode) {
+  ask({
+    title: `Remove ${named(member.node)}?`,
+    content: [
+      h("p", null, "The member at ", text(member.address), " leaves the cluster for good. If it is running, it shuts its broker down. ",
+        "It can only come back with an empty directory, as a new member."),
+      member.role === "voter" && h("p", null, "A spare takes its place as a voter, unless the cluster has enough voters without it."),
+      isThisNode && h("p", null, "This node serves this page. Open the web UI of another node to follow the removal."),
+    ],
+    confirm: "Remove node",
+    danger: true,
+    async run() {
+      await send("DELETE", `cluster/members/${member.node}`);
+      return `The removal of ${named(member.node)} has started.`;
+    },
+  });
+}
+
+function askForVoters(voters) {
+  ask({
+    title: "Set the number of voters",
+    content: h("p", null, "While voters are missing, spares are promoted as soon as they have caught up. ",
+      "A lower number demotes nobody: voters that you remove are not replaced."),
+    fields: [{ name: "voters", label: "Voters", value: String(voters), choices: ["1", "3", "5", "7"].map((n) => [n, n]) }],
+    confirm: "Set voters",
+    async run(values) {
+      await send("PUT", "cluster/voters", {}, { voters: Number(values.voters) });
+      return `The number of voters is set to ${values.voters}.`;
+    },
+  });
+}
+
 // featuresOf groups the members by their features, which differ only during an upgrade.
 function featuresOf(members) {
   const groups = new Map();
@@ -82,6 +124,6 @@ function featuresOf(members) {
 function alone() {
   return empty("This broker is not in a cluster",
     "With the module github.com/boursemq/bourse/replicate, several instances of the program share their queues:",
-    'node, err := replicate.Start(replicate.Config{NodeID: 1, /* members, directory, certificates */})\n' +
+    'node, err := replicate.Start(replicate.Config{Dir: "data", Listen: ":7000", Join: addresses, Expect: 3, Secret: secret})\n' +
     "b, err := bourse.NewBroker(ctx, bourse.Options{Engine: node})");
 }

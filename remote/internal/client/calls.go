@@ -87,6 +87,14 @@ func (c *Client) Disconnect(ctx context.Context, client string) error {
 	return errorOf(change(ctx, c, protocol.Disconnect, protocol.Client{ID: client}))
 }
 
+func (c *Client) RemoveNode(ctx context.Context, node uint64) error {
+	return errorOf(change(ctx, c, protocol.RemoveNode, protocol.Node{Node: node}))
+}
+
+func (c *Client) SetVoters(ctx context.Context, voters int) error {
+	return errorOf(change(ctx, c, protocol.SetVoters, protocol.Voters{Voters: voters}))
+}
+
 // Backup starts again in a new session only if it has written nothing yet.
 func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 	return c.inSession(ctx, func(s *session) (again bool, err error) {

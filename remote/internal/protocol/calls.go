@@ -33,6 +33,8 @@ var (
 	Replay        = newCall[Replaying, []backend.ReplayOutcome]("replay")
 	Compact       = newCall[None, None]("compact")
 	Disconnect    = newCall[Client, None]("disconnect")
+	RemoveNode    = newCall[Node, None]("removeNode")
+	SetVoters     = newCall[Voters, None]("setVoters")
 
 	ReleaseSchedules = newCall[Schedules, None]("releaseSchedules")
 )
@@ -81,6 +83,8 @@ type (
 	Queues    struct{ Queues []string }
 	Schedules struct{ Schedules []string }
 	Client    struct{ ID string }
+	Node      struct{ Node uint64 }
+	Voters    struct{ Voters int }
 	Consumer  struct{ Consumer uint64 }
 
 	Transaction struct {

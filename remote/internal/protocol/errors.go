@@ -30,7 +30,7 @@ var sentinels = []sentinel{
 	{"dirInUse", engine.ErrDirInUse}, {"foreignDir", engine.ErrForeignDir}, {"invalid", engine.ErrInvalid},
 	{"notFound", engine.ErrNotFound}, {"noExchange", engine.ErrNoExchange}, {"precondition", engine.ErrPrecondition},
 	{"inUse", engine.ErrInUse}, {"locked", engine.ErrLocked}, {"notEmpty", engine.ErrNotEmpty}, {"tooMany", engine.ErrTooMany},
-	{"queueGone", engine.ErrQueueGone}, {"oldMember", engine.ErrOldMember},
+	{"queueGone", engine.ErrQueueGone}, {"oldMember", engine.ErrOldMember}, {"unsafeChange", engine.ErrUnsafeChange},
 
 	{"notWaiting", backend.ErrNotWaiting}, {"unroutable", backend.ErrUnroutable}, {"empty", backend.ErrEmpty},
 	{"heldBack", backend.ErrHeldBack}, {"queueFull", backend.ErrQueueFull}, {"memoryFull", backend.ErrMemoryFull},

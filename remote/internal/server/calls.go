@@ -66,6 +66,16 @@ func handleAction[A any](call protocol.Call[A, protocol.None], order order, f fu
 	})
 }
 
+// handleAdministration is handleAction for a call that needs the permission Administer.
+func handleAdministration[A any](call protocol.Call[A, protocol.None], order order, f func(*session, context.Context, A) error) {
+	handleAction(call, order, func(c *session, ctx context.Context, args A) error {
+		if err := c.may(Access{Action: Administer}); err != nil {
+			return err
+		}
+		return f(c, ctx, args)
+	})
+}
+
 func (c *session) startCall(id uint64, name string, args []byte) error {
 	h, ok := handlers[name]
 	if !ok {
@@ -137,17 +147,17 @@ func init() {
 	handleAction(protocol.Change, afterPublishes, (*session).change)
 	handle(protocol.Replace, afterPublishes, (*session).replace)
 	handle(protocol.Replay, largeResult, (*session).replay)
-	handleAction(protocol.Compact, afterPublishes, func(c *session, ctx context.Context, _ protocol.None) error {
-		if err := c.may(Access{Action: Administer}); err != nil {
-			return err
-		}
+	handleAdministration(protocol.Compact, afterPublishes, func(c *session, ctx context.Context, _ protocol.None) error {
 		return c.backend.Compact(ctx)
 	})
-	handleAction(protocol.Disconnect, atOnce, func(c *session, ctx context.Context, a protocol.Client) error {
-		if err := c.may(Access{Action: Administer}); err != nil {
-			return err
-		}
+	handleAdministration(protocol.Disconnect, atOnce, func(c *session, ctx context.Context, a protocol.Client) error {
 		return c.backend.Disconnect(ctx, a.ID)
+	})
+	handleAdministration(protocol.RemoveNode, atOnce, func(c *session, ctx context.Context, a protocol.Node) error {
+		return c.backend.RemoveNode(ctx, a.Node)
+	})
+	handleAdministration(protocol.SetVoters, atOnce, func(c *session, ctx context.Context, a protocol.Voters) error {
+		return c.backend.SetVoters(ctx, a.Voters)
 	})
 	handle(protocol.Backup, afterPublishes, (*session).backupPiece)
 

@@ -1,0 +1,63 @@
+package admin_test
+
+// Goal: the API changes the members of a cluster, and it and the metrics show the progress, also through a connection. Method: a made-up
+// cluster.
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/remotetest"
+	"github.com/boursemq/bourse/internal/resizetest"
+	"github.com/boursemq/bourse/remote"
+)
+
+func TestChangingMembers(t *testing.T) {
+	for _, way := range []string{"in this process", "through a connection"} {
+		t.Run(way, func(t *testing.T) {
+			cluster := resizetest.New(t)
+			f := newFixtureWith(t, bourse.Options{Engine: cluster})
+			if way == "through a connection" {
+				f.b = remotetest.Dial(t, remotetest.Serve(t, f.b, remote.ServerOptions{}))
+			}
+			f.h = admin.Handler(f.b, admin.Options{ReadOnly: true})
+			f.fails("read_only", "", "DELETE /cluster/members/3")
+			f.fails("read_only", "", `PUT /cluster/voters {"voters":5}`)
+
+			f.h = admin.Handler(f.b, admin.Options{})
+			f.fails("unsafe_change", "", "DELETE /cluster/members/2").
+				has(t, `{"error.message":"remove node 2: the change would cost the majority: node 3 is down"}`)
+			f.fails("not_found", "", "DELETE /cluster/members/9")
+			f.fails("invalid", "id", "DELETE /cluster/members/node3:7000")
+			f.fails("invalid", "request", `DELETE /cluster/members/3 {"dry_run":true}`)
+			f.fails("invalid", "voters", `PUT /cluster/voters {"voters":4}`)
+			f.fails("invalid", "voters", `PUT /cluster/voters {}`)
+			f.fails("invalid", "request", `PUT /cluster/voters`)
+			f.ok("GET /cluster").has(t, `{"voters":3,"members.2.role":"voter","members.2.change":null,"members.3.role":"spare"}`)
+
+			f.ok(`PUT /cluster/voters {"voters":5}`)
+			f.ok("DELETE /cluster/members/3")
+			f.ok("GET /cluster").has(t, `{"voters":5,"members.2.change":"being removed: 0 of 2 Raft groups done"}`)
+			metrics := admin.Metrics(f.b)
+			parseScrape(t, scrape(t, metrics).text).has(t, map[string]float64{
+				"cluster_voters": 3, "cluster_spares": 1, "cluster_voters_wanted": 5,
+				`cluster_member_voter{node="3"}`: 1, `cluster_member_voter{node="4"}`: 0,
+				`cluster_member_changing{node="3"}`: 1, `cluster_member_changing{node="4"}`: 0,
+			})
+
+			cluster.Drop(3)
+			require.Equal(t, "1 2 4", f.ok("GET /cluster").column("members", "node"))
+			require.False(t, strings.Contains(scrape(t, metrics).text, `node="3"`), "a series of a removed member")
+		})
+	}
+}
+
+func TestSingleProcessHasNoMembers(t *testing.T) {
+	f := newFixture(t)
+	f.fails("invalid", "options.engine", "DELETE /cluster/members/1")
+	f.fails("invalid", "options.engine", `PUT /cluster/voters {"voters":3}`)
+}

@@ -1,0 +1,30 @@
+package bourse
+
+import "context"
+
+// RemoveNode starts to remove a member from the cluster, whether it is running or gone for good. node is a MemberStats.Node, and may be
+// this node. RemoveNode returns nil once the request is durable; the removal then survives the crash of any node. The member's Change in
+// Stats().Cluster.Members shows the progress, and the member disappears from that list when it is removed. A running node then shuts its
+// broker down. A spare takes the place of a removed voter.
+//
+// Errors: ErrUnsafeChange if too few voters would be running afterwards, ErrNotFound if there is no such member, ErrNoQuorum, ErrClosed,
+// or an *InvalidError for a single process and for a cluster with fixed members. After ErrUnknownOutcome, repeat the call.
+func (b *Broker) RemoveNode(ctx context.Context, node uint64) error {
+	if err := b.backend.RemoveNode(b.guard.Shield(ctx), node); err != nil {
+		return errorf("remove node %d: %w", node, err)
+	}
+	return nil
+}
+
+// SetVoters sets how many members of the cluster vote: 1, 3, 5 or 7. It returns nil once the number is durable. While voters are missing,
+// spares are promoted as soon as they have caught up. A lower number demotes nobody: voters that leave are not replaced. So to shrink a
+// cluster, call SetVoters first and then RemoveNode.
+//
+// Errors: an *InvalidError for another number, for a single process and for a cluster with fixed members; ErrNoQuorum or ErrClosed. After
+// ErrUnknownOutcome, repeat the call.
+func (b *Broker) SetVoters(ctx context.Context, voters int) error {
+	if err := b.backend.SetVoters(b.guard.Shield(ctx), voters); err != nil {
+		return errorf("set the number of voters to %d: %w", voters, err)
+	}
+	return nil
+}

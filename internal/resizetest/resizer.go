@@ -1,0 +1,96 @@
+// Package resizetest has a made-up cluster whose members change, for the tests that cannot import package replicate.
+package resizetest
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+)
+
+// Resizer is node 1 of a made-up cluster. Its log is in memory. It has the voters 1 to 3, of which 3 is down, and the spare 4.
+// Node N has the address nodeN:7000. A removal lasts until the test ends it.
+type Resizer struct {
+	bourse.Engine
+
+	mu     sync.Mutex
+	report engine.Report
+}
+
+// New returns an engine for Options.Engine.
+func New(t testing.TB) *Resizer {
+	e, err := bourse.NewLocalEngine("", bourse.LocalOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := &Resizer{Engine: e, report: engine.Report{Voters: 3}}
+	for node := uint64(1); node <= 4; node++ {
+		r.report.Members = append(r.report.Members,
+			engine.MemberStats{Node: node, Address: fmt.Sprintf("node%d:7000", node), State: engine.MemberUp, Role: engine.RoleVoter})
+	}
+	r.report.Members[2].State, r.report.Members[3].Role = engine.MemberDown, engine.RoleSpare
+	return r
+}
+
+func (*Resizer) Node() uint64                          { return 1 }
+func (*Resizer) Upgraded() bool                        { return true }
+func (*Resizer) Share()                                {}
+func (*Resizer) Leader(uint64) uint64                  { return 1 }
+func (*Resizer) Lease() time.Duration                  { return time.Hour }
+func (*Resizer) Slept() time.Duration                  { return 0 }
+func (*Resizer) Groups() int                           { return 1 }
+func (*Resizer) OnRemoval(func(context.Context) error) {}
+
+// Report implements engine.Monitor.
+func (r *Resizer) Report() engine.Report {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	report := r.report
+	report.Members = slices.Clone(report.Members)
+	return report
+}
+
+// Remove refuses node 2, which the majority needs.
+func (r *Resizer) Remove(_ context.Context, node uint64) error {
+	if node == 2 {
+		return fmt.Errorf("%w: node 3 is down", engine.ErrUnsafeChange)
+	}
+	if !r.Progress(node, "being removed: 0 of 2 Raft groups done") {
+		return engine.ErrNotFound
+	}
+	return nil
+}
+
+// SetVoters promotes nobody.
+func (r *Resizer) SetVoters(_ context.Context, voters int) error {
+	if voters < 1 || voters > 7 || voters%2 == 0 {
+		return engine.Invalid("voters", "is %d, want 1, 3, 5 or 7", voters)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.report.Voters = voters
+	return nil
+}
+
+// Progress sets the Change of a member, and reports whether there is one.
+func (r *Resizer) Progress(node uint64, change string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	i := slices.IndexFunc(r.report.Members, func(m engine.MemberStats) bool { return m.Node == node })
+	if i >= 0 {
+		r.report.Members[i].Change = change
+	}
+	return i >= 0
+}
+
+// Drop ends the removal of a member.
+func (r *Resizer) Drop(node uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.report.Members = slices.DeleteFunc(r.report.Members, func(m engine.MemberStats) bool { return m.Node == node })
+}
