@@ -15,8 +15,11 @@ import (
 //
 // A restored broker behaves as after a crash: messages that were unacked are requeued, with one more failure.
 //
+// In a cluster any node writes the backup of the whole cluster, in the same format, from its own disk. It needs a majority to begin:
+// without one it fails with ErrNoQuorum when ctx ends. It fails with ErrOldMember until FeatureAnyNode is enabled.
+//
 // Backup verifies all data, and fails with a *storage.CorruptError at a corrupt message. Find that message with Browse and Cancel it to
-// back up the rest. Other errors: an *InvalidError if the Engine is not local, ErrClosed, ErrStorage, ctx.Err() or the error of w. Restore
+// back up the rest. Other errors: an *InvalidError for a custom Engine, ErrClosed, ErrStorage, ctx.Err() or the error of w. Restore
 // refuses the output of a failed backup.
 func (b *Broker) Backup(ctx context.Context, w io.Writer) error {
 	out := &backupWriter{ctx: b.guard.Shield(ctx), b: b, w: w} // a panic in ctx would leave the files of the log pinned

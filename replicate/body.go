@@ -4,6 +4,7 @@ import (
 	"hash/crc32"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -19,6 +20,8 @@ type bodies interface {
 	applying(entries []bourse.Entry) bourse.Bodies
 	// capture adds to m what a snapshot needs.
 	capture(m *moment)
+	// pin keeps the commands that are kept now, without a copy.
+	pin(index uint64) engine.Pinned
 	// restoring begins to replace all commands. stop ends a wait for disk space.
 	restoring(stop <-chan struct{}) restorer
 	close()

@@ -120,12 +120,17 @@ func (p *Pinned) Backup(state io.WriterTo, out io.Writer) error {
 			return fmt.Errorf("%s: %w", name, err)
 		}
 	}
+	return a.finish(p.log, p.Mark, state)
+}
+
+// finish writes all that follows the segments.
+func (a *archive) finish(l *Log, m Mark, state io.WriterTo) error {
 	count := &sequentialFile{w: io.Discard}
-	if err := p.log.writeCheckpoint(count, p.Mark, state); err != nil {
+	if err := l.writeCheckpoint(count, m, state); err != nil {
 		return err
 	}
-	err := a.add(filepath.Base(p.log.checkpointName(p.base.next-1)), count.n, func(w io.Writer) error {
-		return p.log.writeCheckpoint(&sequentialFile{w: w}, p.Mark, state)
+	err := a.add(filepath.Base(l.checkpointName(m.base.next-1)), count.n, func(w io.Writer) error {
+		return l.writeCheckpoint(&sequentialFile{w: w}, m, state)
 	})
 	if err != nil {
 		return err

@@ -148,6 +148,7 @@
 //   - backoff.go, retryattail.go, retrylimit.go: retry backoff and jitter; Backoff.AtTail; MaxRetries
 //   - lasterror.go: the error of a message's latest failed delivery
 //   - dyingstate.go, deathhistory.go: dead letters until they are forwarded; the death history and cycle detection
+//   - deadroute.go: the queues that get a dead letter
 //
 // Long commands, prepared in steps:
 //
@@ -161,5 +162,6 @@
 //   - nodes.go: the sessions and leases of nodes, and their consumers
 //   - raftgroups.go: assignment of queues to Raft groups
 //   - receipts.go: deduplication of messages from other Raft groups
+//   - merge.go: the groups of a cluster as the machine of a single process, for a backup
 //   - reroutes.go: routing changes that all nodes must confirm
 package machine

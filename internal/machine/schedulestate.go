@@ -189,6 +189,14 @@ func decodeSchedule(r *wire.Reader) Schedule {
 	return d
 }
 
+// RunMessage returns the message for the run of a schedule at fire. The wall clock leads the times of the schedule by shown.
+func (d *Schedule) RunMessage(fire, shown Instant) Message {
+	m := d.Message
+	m.Timestamp = time.Unix(0, int64(fire+shown))
+	m.ID = d.Name + "@" + m.Timestamp.UTC().Format(time.RFC3339Nano)
+	return m
+}
+
 // ScheduleID is one incarnation of a schedule: each declaration and each update gives it a new id. Ids are from the same numbers as
 // QueueID.
 type ScheduleID uint64

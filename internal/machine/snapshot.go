@@ -304,8 +304,11 @@ func (q *Queue) view(ruled bool) queueView {
 }
 
 // AppendTo appends the whole snapshot.
-func (m *Machine) AppendTo(dst []byte) []byte {
-	_ = m.View().Write(func(piece []byte) error {
+func (m *Machine) AppendTo(dst []byte) []byte { return m.View().AppendTo(dst) }
+
+// AppendTo appends the whole snapshot.
+func (v *View) AppendTo(dst []byte) []byte {
+	_ = v.Write(func(piece []byte) error {
 		dst = append(dst, piece...)
 		return nil
 	})

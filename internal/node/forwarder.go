@@ -1,14 +1,12 @@
 package node
 
 import (
-	"cmp"
 	"errors"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/cluster"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/machine"
@@ -165,57 +163,8 @@ func (m *move) read() (err error) {
 
 // isUnroutable reports whether the queue has a dead-letter target that matches no queue in t.
 func (m *move) isUnroutable(t *machine.Topology) bool {
-	found, _ := t.Route(m.from.DeadLetter.Exchange, m.key(m.from), m.message.Headers, nil)
+	found, _ := t.Route(m.from.DeadLetter.Exchange, m.from.DeadKey(&m.message), m.message.Headers, nil)
 	return m.from.DeadLetter.Leads() && len(found) == 0
-}
-
-// key returns the routing key for a dead letter from def.
-func (m *move) key(def machine.QueueDef) string {
-	return cmp.Or(def.DeadLetter.RoutingKey, m.message.RoutingKey)
-}
-
-// route finds the queues for the dead letter and adds this death to its history. The message is parked if the dead-letter exchange does not
-// exist, matches no queue, or leads into a cycle.
-func (m *move) route(t *machine.Topology, def machine.QueueDef) {
-	death := machine.Death{
-		Queue: def.WholeName(), Reason: m.task.Reason.String(), Count: 1, Failures: int(m.task.Failures),
-		Exchange: m.message.Exchange, RoutingKey: m.message.RoutingKey, Note: m.task.Note,
-	}
-	death.TTL, m.message.TTL = m.message.TTL, 0
-	m.message.DeliverAt = time.Time{} // that time has passed, or a consumer got the message early
-	death.First = clock.WallTime(m.task.At, machine.Instant(m.source.Offset.Load()))
-	death.Last = death.First
-	m.deaths = machine.Bury(m.deaths, death)
-	if !def.DeadLetter.Leads() {
-		m.targets = []machine.QueueID{machine.ParkingID}
-		return
-	}
-	key := m.key(def)
-	found, err := t.RouteMessage(def.DeadLetter.Exchange, key, &m.message)
-	if err != nil || len(found) == 0 {
-		m.park(death, machine.ReasonUnroutable)
-		return
-	}
-	cycle := false
-	for _, id := range found {
-		if death.Reason != machine.ReasonRejected && machine.Cycles(m.deaths, t.NameOf(id)) {
-			cycle = true
-			continue
-		}
-		m.targets = append(m.targets, id)
-	}
-	if cycle {
-		m.park(death, machine.ReasonCycle)
-	}
-	if !cycle || len(m.targets) > 1 { // a message that is only parked keeps its address
-		m.message.Exchange, m.message.RoutingKey = def.DeadLetter.Exchange, key
-	}
-}
-
-func (m *move) park(death machine.Death, reason string) {
-	death.Reason, m.parkReason = reason, reason
-	m.deaths = machine.Bury(m.deaths, death)
-	m.targets = append(m.targets, machine.ParkingID)
 }
 
 // logMissedDeadline reads the message only to log its id. The machine has already requeued or dead-lettered it.
@@ -291,7 +240,7 @@ func (f *forwarder) forward(task *forwardTask) {
 		}
 		t = f.node.Routes.Load()
 	}
-	m.route(t, def)
+	m.targets, m.deaths, m.parkReason = t.RouteDead(def, &task.Effect, machine.Instant(m.source.Offset.Load()), &m.message, m.deaths)
 	m.warnIfParked(def)
 	for _, id := range m.targets {
 		if f.node.Placement.Of(id) != m.source {

@@ -2,14 +2,12 @@ package node
 
 import (
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/cluster"
 	"github.com/boursemq/bourse/internal/cron"
 	"github.com/boursemq/bourse/internal/errtext"
@@ -158,9 +156,7 @@ func (r *scheduleRun) route(a *machine.ScheduleState) error {
 	if err := n.Placement.Settled(r.scheduler.Ctx); err != nil { // after a start the replicas of its queues may not be open yet
 		return err
 	}
-	r.message = a.Message
-	r.message.ID = runID(a.Name, r.command.Fire+r.shown)
-	r.message.Timestamp = clock.WallTime(r.command.Fire, r.shown)
+	r.message = a.RunMessage(r.command.Fire, r.shown)
 	targets, err := n.Routes.Load().RouteMessage(r.message.Exchange, r.message.RoutingKey, &r.message)
 	if err != nil || len(targets) == 0 {
 		r.command.Outcome = machine.OutcomeUnroutable
@@ -214,11 +210,6 @@ func (r *scheduleRun) route(a *machine.ScheduleState) error {
 		r.command.Outcome = machine.OutcomeElsewhere
 	}
 	return nil
-}
-
-// runID returns the message id of a run.
-func runID(name string, at machine.Instant) string {
-	return fmt.Sprintf("%s@%s", name, time.Unix(0, int64(at)).UTC().Format(time.RFC3339Nano))
 }
 
 // noRoute returns why the message of a schedule is unroutable now, or "".

@@ -28,6 +28,9 @@ func (r *Replica) Apply(bodies engine.Bodies, entries []engine.Entry) {
 			r.followDraftLocked(e.Cmd)
 		}
 	}
+	for _, c := range r.cuts {
+		c.recordLocked(entries)
+	}
 	if cap(r.out) > 1<<16 {
 		r.out = nil
 	}

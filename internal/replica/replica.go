@@ -67,6 +67,7 @@ type Replica struct {
 	steps     stepWatch
 	drafted   *draft // nil: none
 	arrivals  arrivals
+	cuts      []*Cut // those that record
 }
 
 // New returns a replica of m that has no log yet, see Opened.

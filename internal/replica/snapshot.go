@@ -35,6 +35,9 @@ func (r *Replica) Restore(bodies engine.Bodies, from io.Reader) error {
 	m.ForgetActivity()
 	r.dropDraftLocked()
 	r.m, r.index, r.kept = m, 0, 0
+	for _, c := range r.cuts {
+		c.broken = true
+	}
 	r.announceLocked()
 	r.copyClockLocked()
 	r.weighNothingLocked()

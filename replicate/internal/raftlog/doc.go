@@ -34,6 +34,7 @@
 //	logdb.go       the interface of the Raft library
 //	ration.go      how much is read for a follower that catches up
 //	blocks.go      records that state machines refer to
+//	holdagain.go   a second hold on such records, for a backup
 //	space.go       a full disk; entries that only take space
 //	verify.go      finding damage
 package raftlog

@@ -1,0 +1,72 @@
+package export
+
+import (
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// replay is a group that applies its recorded commands.
+type replay struct {
+	Group
+	done int // of Later
+}
+
+// advance applies the commands before end, and reports whether there were any.
+func (r *replay) advance(end int) bool {
+	moved := r.done < end
+	for ; r.done < end; r.done++ {
+		e := &r.Later[r.done]
+		r.Machine.Apply(e.Ref, e.Cmd, nil)
+		r.Index = e.Index
+	}
+	return moved
+}
+
+// align brings the machines to one moment, as the package comment describes.
+func align(groups []Group) {
+	all := make([]*replay, len(groups))
+	byNumber := make(map[uint64]*replay, len(groups))
+	for i, g := range groups {
+		all[i] = &replay{Group: g}
+		byNumber[g.Number] = all[i]
+	}
+	paid := func(e *engine.Entry) bool {
+		c, ok := machine.TransferIn(e.Cmd)
+		if !ok || e.Answer.Code != machine.AnswerOK {
+			return false
+		}
+		from := byNumber[c.Source]
+		return from == nil || from.Index >= c.Seen && !from.Machine.Owes(c.Debt)
+	}
+	for moved := true; moved; {
+		moved = false
+		for _, r := range all {
+			end := r.Reach
+			for end > r.done && !paid(&r.Later[end-1]) {
+				end--
+			}
+			moved = r.advance(end) || moved
+			seen := map[uint64]uint64{}
+			for source, index := range r.Machine.Seen {
+				seen[source] = max(seen[source], index)
+			}
+			for _, from := range all {
+				end := from.done
+				for end < from.Reach && from.Later[end].Index <= seen[from.Number] {
+					end++
+				}
+				moved = from.advance(end) || moved
+			}
+		}
+	}
+	for _, r := range all {
+		for _, e := range r.Later[r.done:] {
+			kind := machine.CommandKind(e.Cmd[0])
+			// A transfer can still be paid here if a repeated one has led beyond the moment of the cut.
+			if r.Number == metadataGroup && kind != machine.CmdFire || kind == machine.CmdPlace || paid(&e) ||
+				e.Answer.Code == machine.AnswerOK && r.Machine.OnlyAdds(e.Cmd) {
+				r.Machine.Apply(e.Ref, e.Cmd, nil)
+			}
+		}
+	}
+}

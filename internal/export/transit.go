@@ -1,0 +1,90 @@
+package export
+
+import (
+	"slices"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/cron"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
+)
+
+// completeTransits ends each debt that some targets have received, and gives the message to the others. If one of those is full the debt
+// stays, and the restored broker sends the message to all targets again.
+func (b *bodies) completeTransits() error {
+	for _, x := range b.Transits {
+		if c, ok := b.Replaying(x.Debt); ok {
+			b.apply(c.AppendTo(nil, b.at()))
+		}
+		if a, fire, ok := b.Running(x.Debt); ok {
+			b.completeRun(a, fire, x.Have)
+		}
+		if e, ok := b.Dying(x.Debt); ok {
+			if err := b.completeDeath(&e, x.Have); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// at returns the time for a command that lets no time pass.
+func (b *bodies) at() machine.Instant { return b.Now - b.Ahead }
+
+func (b *bodies) apply(cmd []byte) {
+	ref := madeRef | engine.Ref(len(b.made))
+	if res, _ := b.Apply(ref, cmd, nil); res.Kept > 0 {
+		b.made[ref] = cmd
+	}
+}
+
+func without(targets, have []machine.QueueID) []machine.QueueID {
+	return slices.DeleteFunc(targets, func(id machine.QueueID) bool { return slices.Contains(have, id) })
+}
+
+func (b *bodies) completeDeath(e *machine.Effect, have []machine.QueueID) error {
+	var m machine.Message
+	reader := payload.Reader{Log: queueLog{b, e.Queue}}
+	body, deaths, err := reader.ReadCompressed(e.Ref, e.Part, e.Size, &m)
+	if err != nil {
+		return err
+	}
+	targets, deaths, _ := b.Topology.RouteDead(b.Queues[e.Queue].Def, e, b.Offset, &m, deaths)
+	if targets = without(targets, have); len(targets) == 0 {
+		b.apply(machine.AppendTargets(machine.AppendForwarded(nil, b.at(), e.Queue, e.Seq), have))
+		return nil
+	}
+	cmd := machine.AppendTargets(machine.AppendMove(nil, b.at(), e.Queue, e.Seq), targets)
+	b.apply(machine.AppendCompressed(cmd, &m, body, machine.MessageID{}, deaths))
+	return nil
+}
+
+// queueLog reads the commands of one queue.
+type queueLog struct {
+	*bodies
+	queue machine.QueueID
+}
+
+func (l queueLog) Read(ref engine.Ref, _ int, dst []byte) ([]byte, error) {
+	return l.read(l.home(l.queue, ref), ref, dst)
+}
+
+func (b *bodies) completeRun(a *machine.ScheduleState, fire machine.Instant, have []machine.QueueID) {
+	times, bad := cron.New(a.Schedule, a.Since)
+	if bad != nil { // this system lacks the time zone
+		return
+	}
+	c := cron.Decide(a, &times, fire)
+	if c.Fire != fire { // an update has changed its times
+		return
+	}
+	wall := a.Wall(b.Offset)
+	m, at := a.RunMessage(fire, b.Offset-wall), max(b.at(), fire-wall-b.Ahead)
+	targets, _ := b.Topology.RouteMessage(m.Exchange, m.RoutingKey, &m) // an exchange that is gone has no targets
+	if targets = without(targets, have); len(targets) == 0 {
+		c.Outcome = machine.OutcomeElsewhere
+		b.apply(c.AppendTo(nil, at))
+		return
+	}
+	b.apply(machine.AppendMessage(machine.AppendTargets(c.AppendTo(nil, at), targets), &m, machine.MessageID{}, nil))
+}

@@ -1,0 +1,51 @@
+package machine
+
+import (
+	"cmp"
+	"time"
+)
+
+// DeadKey returns the routing key for m as a dead letter of this queue.
+func (d *Settings) DeadKey(m *Message) string { return cmp.Or(d.DeadLetter.RoutingKey, m.RoutingKey) }
+
+// RouteDead finds the queues for the dead letter of a forward effect, makes m that dead letter, and adds the death to its history. offset
+// is the Clock.Offset of its machine. The message is parked if the dead-letter exchange does not exist, matches no queue, or leads into a
+// cycle: parkReason is then ReasonUnroutable or ReasonCycle.
+func (t *Topology) RouteDead(def QueueDef, e *Effect, offset Instant, m *Message, had []Death) (
+	targets []QueueID, deaths []Death, parkReason string,
+) {
+	death := Death{
+		Queue: def.WholeName(), Reason: e.Reason.String(), Count: 1, Failures: int(e.Failures),
+		Exchange: m.Exchange, RoutingKey: m.RoutingKey, Note: e.Note,
+	}
+	death.TTL, m.TTL = m.TTL, 0
+	m.DeliverAt = time.Time{} // that time has passed, or a consumer got the message early
+	if e.At != 0 {
+		death.First = time.Unix(0, int64(e.At+offset))
+	}
+	death.Last = death.First
+	deaths = Bury(had, death)
+	if !def.DeadLetter.Leads() {
+		return []QueueID{ParkingID}, deaths, ""
+	}
+	key := def.DeadKey(m)
+	found, err := t.RouteMessage(def.DeadLetter.Exchange, key, m)
+	if err != nil || len(found) == 0 {
+		parkReason, found = ReasonUnroutable, nil
+	}
+	for _, id := range found {
+		if death.Reason != ReasonRejected && Cycles(deaths, t.NameOf(id)) {
+			parkReason = ReasonCycle
+			continue
+		}
+		targets = append(targets, id)
+	}
+	if len(targets) > 0 { // a message that is only parked keeps its address
+		m.Exchange, m.RoutingKey = def.DeadLetter.Exchange, key
+	}
+	if parkReason != "" {
+		death.Reason = parkReason
+		targets, deaths = append(targets, ParkingID), Bury(deaths, death)
+	}
+	return targets, deaths, parkReason
+}

@@ -1,0 +1,299 @@
+package machine
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// A backup of a cluster is the state of a single process. Merge makes that state from copies of the machines of all Raft groups. Queue ids
+// are the same everywhere, so the queues move as they are. Their refs still address the logs of their groups, until Relocate.
+
+// Merged is the state of a cluster as one machine with RoleAll.
+type Merged struct {
+	*Machine
+	Home     map[QueueID]int // for each queue that came from a group, the index of that group
+	Transits []Transit       // what is still owed although some of its targets have it
+	Empty    []QueueID       // declared queues that no group had
+	Orphans  []QueueID       // queues that the metadata group did not know yet
+}
+
+// Transit is a dead letter, a replay or a run of a schedule that was on its way between two groups.
+type Transit struct {
+	Debt Debt
+	Have []QueueID // the targets that have the message
+}
+
+// Merge takes the machines apart, which may be of different moments. The metadata group decides which queues exist, and their settings. All
+// consumers are lost, as in a crash. Transient queues are left out.
+func Merge(metadata *Machine, groups []*Machine) (*Merged, error) {
+	m, received := metadata, []Receipt(nil)
+	x := &Merged{Machine: m, Home: map[QueueID]int{}}
+	t := m.Topology.clone()
+	t.raftGroups, t.Reroutes = nil, 0
+	t.homes.Clear(false)
+	for _, g := range groups {
+		for _, q := range g.Order {
+			if q.Def.ID >= metadata.Topology.nextID && !q.Def.Transient {
+				t, x.Orphans = t.withOrphan(q.Def), append(x.Orphans, q.Def.ID)
+			}
+		}
+		m.Now, m.rules = max(m.Now, g.Now-g.Ahead+m.Ahead), max(m.rules, g.rules)
+		received = append(received, g.Receipts(Receipt{}, math.MaxInt)...)
+	}
+	m.Role, m.Shared, m.members, m.receipts, m.pace = RoleAll, false, members{}, receipts{}, pace{}
+	m.Topology, m.session = t.durable(), max(m.session, 1) // Resume takes a machine without a session for a new one
+	var windows []*window
+	for i, g := range groups {
+		g, err := g.handOver(m.Clock)
+		if err != nil {
+			return nil, err
+		}
+		for _, q := range g.Order {
+			if def, ok := m.Topology.QueueByID(q.Def.ID); ok && m.Queues[def.ID] == nil {
+				m.takeOver(q, def)
+				x.Home[def.ID] = i
+			}
+		}
+		for e := g.senders.byUse.Front(); e != nil; e = e.Next() {
+			if w, _ := e.Value.(*window); g.Queues[w.queue] == m.Queues[w.queue] && m.Queues[w.queue] != nil {
+				windows = append(windows, w)
+			}
+		}
+		m.senders.used = m.senders.used || g.senders.used
+	}
+	slices.SortStableFunc(windows, func(a, b *window) int { return cmp.Compare(a.used, b.used) })
+	for _, w := range windows {
+		m.senders.insert(w)
+	}
+	for def := range m.Topology.Queues {
+		if m.Queues[def.ID] == nil {
+			m.create(newQueue(def))
+			x.Empty = append(x.Empty, def.ID)
+		}
+	}
+	x.Orphans = slices.DeleteFunc(x.Orphans, m.Topology.Deleted)
+	x.findTransits(received)
+	return x, nil
+}
+
+// withOrphan returns t with a queue that was declared after t, and with the other partitions of its whole. An older queue of that name was
+// deleted in between.
+func (t *Topology) withOrphan(def QueueDef) *Topology {
+	name, first := def.WholeName(), def.ID
+	for i := range def.Shards {
+		if def.Name == PartitionName(name, i) {
+			first -= QueueID(i)
+		}
+	}
+	if have, ok := t.Named(name); ok && have.ID >= first {
+		return t
+	}
+	e := t.edit()
+	e.removeQueue(name)
+	next := e.write().nextID
+	e.nextID, def.Name = first, name
+	e.limits.Queues = MaxQueues
+	_ = e.addQueue(def.Settings) // the metadata group has accepted it
+	e.nextID = max(e.nextID, next)
+	return e.done()
+}
+
+// handOver ends the consumers of a group, and returns the group with the given clock.
+func (m *Machine) handOver(c Clock) (*Machine, error) {
+	m.unpace(nil)
+	for _, q := range m.Order {
+		m.at(q.Def.ID).detachAll(func(ConsumerID) bool { return true }, true, nil)
+		m.touch(q, nil)
+	}
+	if by := c.Ahead - m.Ahead; by != 0 { // a clock was corrected while the groups still had leaders with clocks of their own
+		m.shift(by)
+		shifted, err := DecodeMachine(m.AppendTo(nil), func(engine.Ref) {})
+		if err != nil {
+			return nil, errtext.Errorf("move a group to the time of the metadata group: %w", err)
+		}
+		m = shifted
+	}
+	m.setWall(c.Offset, 0, nil)
+	return m, nil
+}
+
+// takeOver adds the queue of a group, which has no consumers.
+func (m *Machine) takeOver(q *Queue, def QueueDef) {
+	redeclared := q.Revision < m.Topology.Revision(def.ID)
+	q.timer, q.scaled, q.Revision, q.lifetime.ending = 0, scaled{}, 0, EndsNot
+	m.add(q)
+	m.dated = m.dated || q.timed > 0
+	m.at(def.ID).begin()
+	if redeclared || !q.Def.Equal(def.Settings) {
+		q.update(def.Settings, false)
+		m.touch(q, nil)
+	}
+	m.arm(q)
+}
+
+func (x *Merged) findTransits(all []Receipt) {
+	for i := range all {
+		all[i].Source = 0 // a debt names its queue or schedule
+	}
+	slices.SortFunc(all, func(a, b Receipt) int { return int(bit(byReceipt(b, a))) - int(bit(byReceipt(a, b))) })
+	for _, c := range all {
+		if x.Queues[c.Queue] == nil || !x.Owes(c.Debt) {
+			continue
+		}
+		if n := len(x.Transits); n == 0 || x.Transits[n-1].Debt != c.Debt {
+			x.Transits = append(x.Transits, Transit{Debt: c.Debt})
+		}
+		last := &x.Transits[len(x.Transits)-1]
+		last.Have = append(last.Have, c.Queue)
+	}
+}
+
+// Dying returns the forward effect for a DeadDebt that m owes.
+func (m *Machine) Dying(d Debt) (Effect, bool) {
+	q := m.Queues[QueueID(d.from)]
+	dead, ok := q.dyingMessage(d.which)
+	if d.kind != owesDead || !ok {
+		return Effect{}, false
+	}
+	return q.forwardEffect(dead), true
+}
+
+// Running returns the schedule and the time of a FireDebt that m owes.
+func (m *Machine) Running(d Debt) (*ScheduleState, Instant, bool) {
+	i := slices.IndexFunc(m.schedules.all, func(a *ScheduleState) bool { return hashName(a.Name) == d.from })
+	if d.kind != owesFire || i < 0 || !m.Owes(d) {
+		return nil, 0, false
+	}
+	return m.schedules.all[i], Instant(d.which), true
+}
+
+// Replaying returns the change that ends a ReplayDebt that m owes.
+func (m *Machine) Replaying(d Debt) (Change, bool) {
+	return Change{Queue: QueueID(d.from), Position: Position{Seq: d.which}, What: ChangeReplayed}, d.kind == owesReplay && m.Owes(d)
+}
+
+// Refs yields the ref of each message in q.
+func (q *Queue) Refs(yield func(engine.Ref)) {
+	q.ready.each(func(e Entry) bool { yield(e.Ref); return true })
+	q.delayed.Ascend(func(d delayed) bool { yield(d.Ref); return true })
+	q.dying.Ascend(func(d dying) bool { yield(d.Ref); return true })
+}
+
+// Relocate replaces the refs in q, which has no consumers.
+func (q *Queue) Relocate(to func(engine.Ref) engine.Ref) {
+	q.rewrite(func(e *Entry) { e.Ref = to(e.Ref) })
+}
+
+// rewrite changes each message of q, which has no consumers. change must leave seq, level and size.
+func (q *Queue) rewrite(change func(*Entry)) {
+	old := q.ready
+	q.ready = newReadySet(len(old.lines))
+	old.each(func(e Entry) bool {
+		grouped := old.grouped.Len() > 0 && old.grouped.Has(e)
+		if change(&e); grouped {
+			q.ready.insertGrouped(e)
+		} else {
+			q.ready.push(&e)
+		}
+		return true
+	})
+	rewriteTree(&q.delayed, newDelayed, func(d *delayed) { change(&d.Entry) })
+	rewriteTree(&q.dying, newDying, func(d *dying) { change(&d.Entry) })
+}
+
+// rewriteTree replaces a tree, which may be nil, by one with changed items.
+func rewriteTree[T any](tree **btree.BTreeG[T], empty func() *btree.BTreeG[T], change func(*T)) {
+	old := *tree
+	if old == nil {
+		return
+	}
+	*tree = empty()
+	old.Ascend(func(item T) bool {
+		change(&item)
+		(*tree).ReplaceOrInsert(item)
+		return true
+	})
+}
+
+// shift adds to each time in the snapshot of m, which has no consumers and no schedules. m is then good only for writing that snapshot.
+func (m *Machine) shift(by Instant) {
+	move := func(times ...*Instant) {
+		for _, at := range times {
+			if *at != 0 {
+				*at += by
+			}
+		}
+	}
+	m.Ahead, m.Offset = m.Ahead+by, m.Offset-by
+	move(&m.Now)
+	for e := m.senders.byUse.Front(); e != nil; e = e.Next() {
+		w, _ := e.Value.(*window)
+		move(&w.used)
+	}
+	for _, q := range m.Order {
+		q.rewrite(func(e *Entry) { move(&e.Arrived) })
+		rewriteTree(&q.delayed, newDelayed, func(d *delayed) { move(&d.at) })
+		rewriteTree(&q.dying, newDying, func(d *dying) { move(&d.at) })
+		rewriteTree(&q.optionals, newOptionals, func(x *optional) { move(&x.start) })
+		rewriteTree(&q.ids.inOrder, newIDs, func(id *remembered) { move(&id.until) })
+		rewriteTree(&q.inbox.inOrder, newIDs, func(id *remembered) { move(&id.until) })
+		if s := q.status; s != nil {
+			rewriteTree(&s.messages, newTracked, func(t *tracked) { move(&t.lent) })
+			rewriteTree(&s.outcomes, newOutcomes, func(o *outcome) { move(&o.at) })
+		}
+		if r := q.retained; r != nil {
+			move(&r.dedup.until, &r.inbox.until, &r.status.until)
+		}
+		move(&q.throttle.bucket.full, &q.lifetime.since, &q.eviction.from)
+	}
+}
+
+// TransferIn returns the receipt of a CmdTransfer. It returns false for any other command.
+func TransferIn(cmd []byte) (Receipt, bool) {
+	if CommandKind(cmd[0]) != CmdTransfer {
+		return Receipt{}, false
+	}
+	r := wire.NewReader(cmd[CommandHeader:])
+	return decodeReceipt(&r), true
+}
+
+// Seen yields for each receipt, and each that was dropped, the group that sent the message and a command that this group had applied.
+func (m *Machine) Seen(yield func(source, index uint64) bool) {
+	if s := &m.receipts; s.kept != nil {
+		more := true
+		each := func(c Receipt) bool { more = more && yield(c.Source, c.Seen); return more }
+		s.kept.Ascend(each)
+		s.floors.Ascend(each)
+	}
+}
+
+// OnlyAdds reports whether a command publishes messages without acking, evicting or replacing another. Such a command does no harm to a
+// machine that has missed some before it.
+func (m *Machine) OnlyAdds(cmd []byte) bool {
+	r := wire.NewReader(cmd[CommandHeader:])
+	harmless := func(targets wire.Reader) bool {
+		return !slices.ContainsFunc(decodeIDList(&targets), func(id QueueID) bool {
+			q := m.Queues[id]
+			return q != nil && (q.Def.evicts() || q.Def.Dedup.OnDuplicate == ReplaceWaiting)
+		})
+	}
+	//exhaustive:ignore
+	switch CommandKind(cmd[0]) {
+	case CmdEnter:
+		r.Uvarint()
+		r.Bool()
+		return harmless(r)
+	case CmdEnqueue:
+		return harmless(r)
+	case CmdTransaction:
+		x := decodeTransaction(&r)
+		return !x.ack && !slices.ContainsFunc(x.parts, func(p transactionPart) bool { return !harmless(p.targets) })
+	}
+	return false
+}

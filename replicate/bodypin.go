@@ -1,0 +1,83 @@
+package replicate
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
+)
+
+var _ engine.Pinner = (*shardLog)(nil)
+
+// Pin implements engine.Pinner.
+func (l *shardLog) Pin(f func()) (engine.Pinned, error) {
+	r := l.replica
+	r.run.Lock()
+	defer r.run.Unlock()
+	if r.detached {
+		return nil, fmt.Errorf("replicate: pin shard %d: %w", l.shard, bourse.ErrClosed)
+	}
+	f()
+	return r.bodies.pin(r.position.commands), nil
+}
+
+// pinnedBlocks holds the blocks of logBodies a second time, so that acks and snapshots do not free them.
+type pinnedBlocks struct {
+	index  uint64
+	store  *raftlog.Store
+	blocks []raftlog.Block // by index
+
+	at     int // the block that record holds; -1: none. A backup reads each block once, so it leaves blockCache to the consumers
+	record []byte
+}
+
+func (l *logBodies) pin(index uint64) engine.Pinned {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	p := &pinnedBlocks{index: index, store: l.store, blocks: l.list(true), at: -1}
+	l.store.HoldAgain(p.blocks)
+	return p
+}
+
+func (p *pinnedBlocks) Index() uint64 { return p.index }
+
+func (p *pinnedBlocks) Read(ref bourse.Ref, dst []byte) (_ []byte, err error) {
+	index, offset := splitRef(ref)
+	if p.at < 0 || p.blocks[p.at].Index != index {
+		i, ok := slices.BinarySearchFunc(p.blocks, index, byIndex)
+		if !ok {
+			return dst, fmt.Errorf("command %d is not kept: %w", ref, bourse.ErrNotFound)
+		}
+		p.at = -1
+		if p.record, err = p.store.Read(p.blocks[i], p.record[:0]); err != nil {
+			return dst, fmt.Errorf("%w: %w", bourse.ErrStorage, err)
+		}
+		p.at = i
+	}
+	return append(dst, contentOf(p.record).command(offset)...), nil
+}
+
+func (p *pinnedBlocks) Release() { p.store.Release(p.blocks...) }
+
+// pinnedMemory shares the commands of memoryBodies, which never change.
+type pinnedMemory struct {
+	index  uint64
+	bodies memoryBodies
+}
+
+func (b *memoryBodies) pin(index uint64) engine.Pinned {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	return &pinnedMemory{index: index, bodies: memoryBodies{held: maps.Clone(b.held)}}
+}
+
+func (p *pinnedMemory) Index() uint64 { return p.index }
+
+func (p *pinnedMemory) Read(ref bourse.Ref, dst []byte) ([]byte, error) {
+	return p.bodies.read(ref, dst)
+}
+
+func (*pinnedMemory) Release() {}

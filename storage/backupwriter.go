@@ -1,0 +1,116 @@
+package storage
+
+import (
+	"archive/tar"
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+	"sort"
+)
+
+// BackupWriter writes the backup of a log that never existed, from records and a state that refers to them. It needs memory for one
+// segment, and 5 bytes for each record.
+type BackupWriter struct {
+	archive archive
+	log     Log // never opened: it names the files and encodes the checkpoint
+	stream  uint64
+	most    int        // bytes of a segment, unless one record is larger
+	segment []byte     // the open one, beginning with room for its header
+	first   uint64     // its first sequence
+	next    uint64     // the next sequence
+	rolls   []rollView // by segment; the last is of the open one
+	ends    []int      // for each finished segment, the number of records up to its end
+	records int
+}
+
+// NewBackupWriter begins a backup whose records belong to stream. A segmentBytes of 0 is DefaultSegmentBytes. After an error of this or any
+// later call the writer must not be used, and Restore rejects the output.
+func NewBackupWriter(out io.Writer, stream uint64, segmentBytes int) (*BackupWriter, error) {
+	if segmentBytes == 0 {
+		segmentBytes = DefaultSegmentBytes
+	}
+	w := &BackupWriter{
+		archive: archive{tar: tar.NewWriter(out)}, stream: stream, most: segmentBytes, segment: make([]byte, headerBytes),
+		first: 1, next: 1, rolls: []rollView{{segment: 1}},
+	}
+	return w, w.archive.add(backupName, int64(len(backupText)), writing([]byte(backupText)))
+}
+
+func (w *BackupWriter) open() *rollView { return &w.rolls[len(w.rolls)-1] }
+
+// Add appends a record. It does not keep data.
+func (w *BackupWriter) Add(data []byte) error {
+	if len(data) > maxPayload {
+		return ErrTooLarge
+	}
+	size := recordSize(len(data))
+	if len(w.segment) > headerBytes && len(w.segment)+size+endBytes > w.most {
+		if err := w.endSegment(); err != nil {
+			return err
+		}
+	}
+	roll := w.open()
+	offset, b := w.grow(size)
+	copy(b[recordBytes:], data)
+	putRecord(b, len(data), w.next, roll.segment, kindData, flagSync, w.stream)
+	sealRecord(b, offset, w.next-1)
+	roll.offsets, roll.sizes = append(roll.offsets, offset), append(roll.sizes, sizeClass(size))
+	w.next++
+	w.records++
+	return nil
+}
+
+// grow adds n bytes to the open segment, and returns them with their offset.
+func (w *BackupWriter) grow(n int) (offset uint32, b []byte) {
+	had := len(w.segment)
+	w.segment = slices.Grow(w.segment, n)[:had+n]
+	return uint32(had), w.segment[had:]
+}
+
+// Position returns where the record is that was added as number i, counted from 0.
+func (w *BackupWriter) Position(i int) Position {
+	n := sort.SearchInts(w.ends, i+1)
+	if n > 0 {
+		i -= w.ends[n-1]
+	}
+	return at(w.rolls[n].segment, w.rolls[n].offsets[i])
+}
+
+// endSegment writes the open segment with an end record, and begins the next.
+func (w *BackupWriter) endSegment() error {
+	roll := w.open()
+	offset, b := w.grow(endBytes)
+	putEnd(b, w.next, roll.segment, roll.segment+1, w.next+1)
+	sealRecord(b, offset, w.next-1)
+	err := w.writeSegment()
+	w.next++
+	w.first, w.segment = w.next, w.segment[:headerBytes]
+	roll.offsets, roll.sizes = slices.Clone(roll.offsets), slices.Clone(roll.sizes) // without the spare capacity of append
+	w.rolls, w.ends = append(w.rolls, rollView{segment: roll.segment + 1}), append(w.ends, w.records)
+	return err
+}
+
+func (w *BackupWriter) writeSegment() error {
+	number, size := w.open().segment, int64(len(w.segment))
+	putSegmentHeader(w.segment, segmentHeader{number, w.first, size})
+	return w.archive.add(filepath.Base(w.log.segmentName(number)), size, writing(w.segment))
+}
+
+// Finish completes the backup with a checkpoint behind all records, so that none of them is replayed. The WriteTo of state is called twice
+// and must produce the same bytes both times.
+func (w *BackupWriter) Finish(state io.WriterTo) error {
+	if len(w.segment) > headerBytes {
+		if err := w.endSegment(); err != nil {
+			return err
+		}
+	}
+	if err := w.writeSegment(); err != nil {
+		return fmt.Errorf("the last segment: %w", err)
+	}
+	m := Mark{base: base{w.open().segment, headerBytes, w.next}, rolls: w.rolls[:len(w.rolls)-1]}
+	for _, roll := range m.rolls {
+		m.live = append(m.live, roll.segment)
+	}
+	return w.archive.finish(&w.log, m, state)
+}
