@@ -1,0 +1,118 @@
+package machine
+
+import (
+	"slices"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/invariant"
+)
+
+// Piece is the first state of one Raft group of a new cluster.
+type Piece struct {
+	Group   uint64
+	Machine *Machine
+}
+
+// Split divides the machine of a single process among the Raft groups of a new cluster: the metadata group, the parking queue, and at most
+// so many groups of queues, by ascending number. It takes m apart, so m must not be used afterwards.
+//
+// First m is opened as a broker would open it at the wall clock time now: unacked messages are requeued with a failure, and transient
+// queues end. Each piece is then as a cluster leaves it when all its nodes have stopped. It follows the latest rules.
+func (m *Machine) Split(now Instant, groups int) []Piece {
+	invariant.Check(m.Role == RoleAll && !m.Shared && groups > 0, "Split of a machine with role %d into %d groups", m.Role, groups)
+	m.SetRules(RulesLatest)
+	m.Apply(0, AppendOpenWithClock(nil, now, true, m.Clock, m.Resume(now, 0, true)), nil) // messages that this frees are not copied
+
+	var defs []QueueDef
+	for _, q := range m.Order {
+		if q.Def.ID != ParkingID {
+			defs = append(defs, q.Def)
+		}
+	}
+	t := m.Topology.clone()
+	t.assign(defs, Grouping{Most: groups})
+
+	metadata := m.piece(RoleMetadata, t)
+	metadata.schedules = m.schedules
+	parking := m.piece(RoleQueue, topologyOf(m.Queues[ParkingID].Def))
+	pieces, homes := []Piece{{1, metadata}, {OwnLog(ParkingID), parking}}, map[QueueID]*Machine{ParkingID: parking}
+	for _, plan := range t.Plans() {
+		group := m.piece(RoleGroup, emptyTopology(TopologyLimits{}))
+		group.placed = plan.last
+		pieces = append(pieces, Piece{plan.Group, group})
+		for _, id := range plan.Queues {
+			homes[id] = group
+		}
+	}
+	for _, q := range m.Order {
+		home := homes[q.Def.ID]
+		q.Revision, q.timer, q.scaled = t.Revision(q.Def.ID), 0, scaled{}
+		home.senders.used = m.senders.used // its messages may have stamps whose windows are forgotten
+		home.add(q)
+		home.arm(q)
+		home.weighLater(q)
+	}
+	for e := m.senders.byUse.Front(); e != nil; e = e.Next() {
+		if w, _ := e.Value.(*window); homes[w.queue] != nil { // else the queue is deleted
+			homes[w.queue].senders.insert(w)
+		}
+	}
+	return pieces
+}
+
+// piece returns a machine without queues that continues the time of m. Its Ahead is 0, like that of the groups that the cluster creates
+// later, so the time of m becomes the time of the cluster.
+func (m *Machine) piece(role Role, t *Topology) *Machine {
+	return &Machine{
+		Role: role, Now: m.Now, Clock: Clock{Offset: m.Offset}, session: m.session, rules: m.rules, Shared: true,
+		Topology: t, Queues: make(map[QueueID]*Queue), timers: newTimers(),
+	}
+}
+
+// Refs returns the commands that hold the messages of the piece, each once, in ascending order.
+func (p Piece) Refs() []engine.Ref {
+	n := 0
+	for _, q := range p.Machine.Order {
+		n += q.Size()
+	}
+	refs := make([]engine.Ref, 0, n)
+	for _, q := range p.Machine.Order { // a piece has no unacked messages
+		for e := range q.ready.each {
+			refs = append(refs, e.Ref)
+		}
+		for d := range q.delayed.Ascend {
+			refs = append(refs, d.Ref)
+		}
+		for d := range q.dying.Ascend {
+			refs = append(refs, d.Ref)
+		}
+	}
+	slices.Sort(refs)
+	return slices.Compact(refs)
+}
+
+// View returns the state of the piece for another log, which has the command of each ref at moved(ref).
+func (p Piece) View(moved func(engine.Ref) engine.Ref) *View {
+	v := p.Machine.View()
+	for i, q := range p.Machine.Order {
+		// A snapshot does not show how a ready set holds its messages, so plain lines do for all of them.
+		to, ready := &v.queues[i], newReadySet(1)
+		for e := range q.ready.each {
+			e.Ref = moved(e.Ref)
+			ready.reach(e.Level)
+			ready.push(&e)
+		}
+		to.ready, to.delayed, to.dying = ready.view(), nil, nil
+		for d := range q.delayed.Ascend {
+			d.Ref = moved(d.Ref)
+			makeTree(&to.delayed, newDelayed)
+			to.delayed.ReplaceOrInsert(d)
+		}
+		for d := range q.dying.Ascend {
+			d.Ref = moved(d.Ref)
+			makeTree(&to.dying, newDying)
+			to.dying.ReplaceOrInsert(d)
+		}
+	}
+	return v
+}

@@ -1,0 +1,77 @@
+package machine
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/engine"
+)
+
+// Goal: the pieces of a machine hold all its messages and stamps, under their new refs. Method: the snapshot of each piece is decoded and
+// checked. Package replicate compares whole brokers.
+
+func TestSplit(t *testing.T) {
+	s := newStampedQueues()
+	ds := []Declaration{
+		Settings{Name: "left", AtomicSet: "pair", Priorities: 3}, Settings{Name: "fatal", MaxRetries: NoRetry},
+		Settings{Name: "right", AtomicSet: "pair"}, Settings{Name: "reply", Transient: true},
+	}
+	require.Equal(t, AnswerOK, s.apply(AppendDeclare(nil, s.now, 0, TopologyLimits{}, ds)).Answer.Code)
+	id := func(name string) QueueID { def, _ := s.m.Topology.Queue(name); return def.ID }
+	want := map[QueueID][]engine.Ref{}
+	publish := func(m Message, targets ...QueueID) {
+		s.apply(AppendMessage(AppendTargets(AppendHeader(nil, CmdEnqueue, s.now), targets), &m, MessageID{}, nil))
+		for _, target := range targets {
+			want[target] = append(want[target], s.ref+1000)
+		}
+	}
+	for i := range 2000 { // enough to be packed
+		publish(Message{Priority: uint8(i % 2)}, id("left"), id("right"))
+	}
+	publish(Message{GroupID: "g", TTL: time.Hour}, id("left"), ParkingID)
+	publish(Message{Delay: time.Hour}, id("right"))
+	publish(Message{}, id("fatal"))
+	s.apply(Attach{Queue: id("fatal"), Consumer: 1, Prefetch: 1}.AppendTo(nil, s.now)) // Split makes its delivery die
+	stamp := Stamp{Sender: 7, Seq: 1}
+	s.publish(stamp, false, id("open"))
+	want[id("open")] = []engine.Ref{s.ref + 1000}
+	ids := map[string]QueueID{"left": id("left"), "right": id("right"), "fatal": id("fatal"), "open": id("open")}
+
+	pieces := s.m.Split(s.now+1, 3)
+	require.Len(t, pieces, 5)
+	got, homes := map[QueueID][]engine.Ref{}, map[QueueID]*Machine{}
+	for _, p := range pieces {
+		var snapshot []byte
+		require.NoError(t, p.View(func(ref engine.Ref) engine.Ref { return ref + 1000 }).Write(func(piece []byte) error {
+			snapshot = append(snapshot, piece...)
+			return nil
+		}))
+		kept := map[engine.Ref]bool{}
+		m, err := DecodeMachine(snapshot, func(ref engine.Ref) { kept[ref-1000] = true })
+		require.NoError(t, err)
+		m.Check()
+		require.Equal(t, engine.Features()[:RulesLatest+1], m.Features())
+		require.Len(t, p.Refs(), len(kept))
+		for _, ref := range p.Refs() {
+			require.True(t, kept[ref])
+		}
+		for _, q := range m.Order {
+			homes[q.Def.ID] = m
+			if refs := (Piece{Machine: &Machine{Order: []*Queue{q}}}).Refs(); len(refs) > 0 {
+				got[q.Def.ID] = refs
+			}
+		}
+	}
+	require.Equal(t, want, got)
+	require.Same(t, homes[ids["left"]], homes[ids["right"]])
+	require.Equal(t, 1, homes[ids["fatal"]].Queues[ids["fatal"]].dying.Len())
+	require.True(t, homes[ids["open"]].senders.has(ids["open"], stamp))
+	metadata := pieces[0].Machine.Topology
+	_, transient := metadata.Queue("reply")
+	require.False(t, transient)
+	for i, plan := range metadata.Plans() {
+		require.Nil(t, pieces[2+i].Machine.Toward(plan))
+	}
+}
