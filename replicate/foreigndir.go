@@ -2,6 +2,7 @@ package replicate
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -17,7 +18,10 @@ func (c Config) checkDir() error {
 	refuse := func(format string, args ...any) error {
 		return fmt.Errorf("%w: %s %s", bourse.ErrForeignDir, c.Dir, fmt.Sprintf(format, args...))
 	}
-	const noImport = "a cluster cannot import its messages; give the node an empty Dir, and drain them in a single process (Options.Dir)"
+	const (
+		useImport  = "give the node an empty Dir elsewhere, and fill that with replicate.Import"
+		useRestore = "give the node an empty Dir elsewhere, and fill that with replicate.Restore"
+	)
 	dir, err := realPath(c.Dir)
 	if err != nil {
 		return nil
@@ -27,9 +31,9 @@ func (c Config) checkDir() error {
 	case !node && isNodeDir(above) && (filepath.Base(dir) == logFolder || len(deployments(dir)) > 0):
 		return refuse("is a folder in the directory of a node; set Dir to %s", above)
 	case isBackup(dir):
-		return refuse("is the backup of a single process: %s after Restore", noImport)
+		return refuse("is the backup of a broker: %s", useRestore)
 	case single != "" && !node:
-		return refuse("holds the data of a single process (the file %s): %s", single, noImport)
+		return refuse("holds the data of a single process (the file %s): %s", single, useImport)
 	case single != "": // an earlier release has let the node start here
 		c.Logger.Warn("the directory also holds the data of a single process, whose messages the cluster does not deliver", "dir", c.Dir)
 	}
@@ -40,13 +44,19 @@ func (c Config) checkDir() error {
 		case isNodeDir(path):
 			return refuse("has the directory of a node in its folder %q; set Dir to that folder, or to an empty directory", e.Name())
 		case brokerFile(path) != "":
-			return refuse("has the data of a single process in its folder %q: %s", e.Name(), noImport)
+			return refuse("has the data of a single process in its folder %q: %s", e.Name(), useImport)
 		case isBackup(path):
-			return refuse("has the backup %q of a single process: %s after Restore", e.Name(), noImport)
+			return refuse("has the backup %q: %s", e.Name(), useRestore)
 		}
+	}
+	if _, err := os.Lstat(filepath.Join(dir, importingFile)); err == nil { // last, since Import and Restore go on after this error
+		return fmt.Errorf("%w: %s %w", bourse.ErrForeignDir, c.Dir, errHalfFilled)
 	}
 	return nil
 }
+
+var errHalfFilled = errors.New("is incomplete, since replicate.Import or replicate.Restore has not finished there; call it again, or " +
+	"empty the directory to start without that data")
 
 func isNodeDir(dir string) bool {
 	there := func(name string) bool {

@@ -1,0 +1,310 @@
+package replicate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/lni/dragonboat/v4"
+	"github.com/lni/dragonboat/v4/config"
+	"github.com/lni/dragonboat/v4/raftio"
+	pb "github.com/lni/dragonboat/v4/raftpb"
+	sm "github.com/lni/dragonboat/v4/statemachine"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/split"
+	"github.com/boursemq/bourse/replicate/internal/identity"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
+	"github.com/boursemq/bourse/storage"
+)
+
+// An imported group is a snapshot with bodies in packs, and an empty Raft log: what a follower has after it got a snapshot from its leader.
+// So a node that joins later gets the state in the usual way, and no new format is needed.
+//
+// A Ref names a Raft entry, so the snapshot's index must be above those of its packs. The group therefore gets an empty entry for each
+// pack. The Raft library applies those and writes the snapshot, whose file format is its own. Then the entries are removed.
+
+// firstPack is the index of the first pack. The entry before it adds the only member.
+const firstPack = 2
+
+// importedGroup is a Raft group that is being written.
+type importedGroup struct {
+	machine.Piece
+	refs   []bourse.Ref // in the source, ascending
+	copied int          // how many of them are in packs or in open
+	starts []int        // the position in refs at which each pack begins
+	open   packer
+	blocks []raftlog.Block // of the packs that are stored; held until the store is closed
+}
+
+// moved returns the Ref in the new log for one in the source. In a pack an offset only identifies a command, so they are numbered.
+func (g *importedGroup) moved(ref bourse.Ref) bourse.Ref {
+	i, _ := slices.BinarySearch(g.refs, ref)
+	after, _ := slices.BinarySearch(g.starts, i+1)
+	return refAt(uint64(firstPack+after-1), uint32(i-g.starts[after-1]))
+}
+
+// fill writes the data of the node, from the directory of a single process.
+func (im *importer) fill(source string) error {
+	from, err := split.Open(im.ctx, source, machine.Instant(time.Now().UnixNano()), im.cfg.Groups)
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+	if err := im.needRoom(from.Bytes()); err != nil {
+		return err
+	}
+	im.cfg.Logger.Info("importing", "dir", im.cfg.Dir, "bytes", from.Bytes(), "groups", len(from.Pieces))
+	store, err := openLog(im.cfg.Dir, raftlog.Options{
+		Root: im.path(im.host), Storage: storage.Options{CacheBytes: -1, SegmentBytes: im.segmentBytes, Logger: im.cfg.Logger},
+	})
+	if err != nil {
+		return importError(err)
+	}
+	defer func() { _ = store.Close() }() // after an error
+	groups := make([]*importedGroup, len(from.Pieces))
+	for i, p := range from.Pieces {
+		groups[i] = &importedGroup{Piece: p, refs: p.Refs()}
+	}
+	if err := im.copyBodies(from, store, groups); err != nil {
+		return err
+	}
+	im.reached("copied")
+	if err := store.SetNode(owner{node: im.node}.encode()); err != nil {
+		return importError(err)
+	}
+	if err := im.saveGroups(store, groups); err != nil {
+		return err
+	}
+	return importError(cmp.Or(store.Close(), im.writeIdentity(from.Pieces[0].Machine)))
+}
+
+// needRoom fails unless so many bytes fit beside Config.MinFreeDisk. The Raft library would end the process on a full disk.
+func (im *importer) needRoom(bytes int64) error {
+	keep := max(cmp.Or(im.cfg.MinFreeDisk, defaultMinFree), storage.DefaultSegmentBytes)
+	if free, err := im.free(im.cfg.Dir); err == nil && free-keep < bytes {
+		return fmt.Errorf("%w: the node needs at least %d MiB more beside Config.MinFreeDisk (%d MiB), and %d MiB are free; make room "+
+			"or set Dir to a larger disk, and call again", bourse.ErrDiskFull, bytes>>20+1, keep>>20, free>>20)
+	}
+	return nil
+}
+
+// copyBodies reads the source once, in the order of its log, and gives each command to the groups that refer to it.
+func (im *importer) copyBodies(from *split.Source, store *raftlog.Store, groups []*importedGroup) (err error) {
+	left := slices.DeleteFunc(slices.Clone(groups), func(g *importedGroup) bool { return len(g.refs) == 0 })
+	var cmd []byte
+	for read := bourse.Ref(0); len(left) > 0; {
+		g := slices.MinFunc(left, func(a, b *importedGroup) int { return cmp.Compare(a.refs[a.copied], b.refs[b.copied]) })
+		if ref := g.refs[g.copied]; ref != read {
+			if cmd, err = from.Read(ref, cmd[:0]); err != nil {
+				return err
+			}
+			read = ref
+		}
+		if len(cmd) > MaxCommandBytes {
+			return &bourse.InvalidError{Field: "Message.Body", Reason: fmt.Sprintf("of a waiting message takes %d bytes, and the limit "+
+				"in a cluster is %d; consume or cancel that message in a single process first", len(cmd), MaxCommandBytes)}
+		}
+		if n := len(g.open.table); n > 0 && (n == batchEntries || len(g.open.commands)+len(cmd) > batchBytes) {
+			if err := im.putPack(store, g); err != nil {
+				return err
+			}
+		}
+		g.open.add(uint32(len(g.open.table)), cmd)
+		if g.copied++; g.copied == len(g.refs) || len(cmd) > batchBytes {
+			if err := im.putPack(store, g); err != nil {
+				return err
+			}
+			g.open = packer{} // or each group could keep the memory of a large message
+		}
+		if g.copied == len(g.refs) {
+			left = slices.DeleteFunc(left, func(other *importedGroup) bool { return other == g })
+		}
+	}
+	return nil
+}
+
+func (im *importer) putPack(store *raftlog.Store, g *importedGroup) error {
+	n := len(g.open.table)
+	pack := g.open.pack()
+	if err := cmp.Or(im.ctx.Err(), im.needRoom(int64(len(pack)))); err != nil {
+		return err
+	}
+	put, err := store.Put(g.Group, pack)
+	if err != nil {
+		return importError(err)
+	}
+	put[0].Index, put[0].Note = uint64(firstPack+len(g.blocks)), uint32(n)
+	g.blocks, g.starts = append(g.blocks, put[0]), append(g.starts, g.copied-n)
+	return nil
+}
+
+// saveGroups runs the Raft library without a network, to write the first snapshot of each group. That closes store.
+func (im *importer) saveGroups(store *raftlog.Store, groups []*importedGroup) (err error) {
+	hc := im.cfg.nodeHost()
+	hc.RaftAddress, hc.ListenAddress, hc.MutualTLS = im.address, "", false
+	hc.CAFile, hc.CertFile, hc.KeyFile = "", "", ""
+	hc.RTTMillisecond = 2 // a replica takes a tick to start
+	hc.Expert.LogDBFactory, hc.Expert.FS, hc.Expert.TransportFactory = store, libraryFiles, noNetwork{}
+	bridge(im.cfg.Logger)
+	defer func() {
+		if p := recover(); p != nil {
+			err = started(fmt.Errorf("raft library: %v", p))
+		}
+	}()
+	host, err := dragonboat.NewNodeHost(hc)
+	if err != nil {
+		return started(err)
+	}
+	defer host.Close()
+	for _, g := range groups {
+		if err := im.saveGroup(host, store, g); err != nil {
+			return err
+		}
+		im.reached("snapshot")
+	}
+	return nil
+}
+
+func (im *importer) saveGroup(host *dragonboat.NodeHost, store *raftlog.Store, g *importedGroup) error {
+	id := raftio.GetNodeInfo(g.Group, im.node)
+	s := &firstState{state: g.View(g.moved), applied: make(chan struct{}), failed: make(chan error, 1)}
+	s.offer = func() { store.Offer(id, g.blocks) }
+	size, _ := s.state.WriteTo(io.Discard) // it cannot fail
+	if err := im.needRoom(size); err != nil {
+		return err
+	}
+	if err := im.saveEntries(store, id, uint64(firstPack+len(g.blocks))); err != nil {
+		return importError(err)
+	}
+	settings := im.cfg.replica(g.Group)
+	settings.ReplicaID, settings.ElectionRTT = im.node, 1<<30 // an election would add an entry
+	create := func(uint64, uint64) sm.IConcurrentStateMachine { return s }
+	if err := host.StartConcurrentReplica(map[uint64]string{im.node: im.address}, false, create, settings); err != nil {
+		return storeError(err)
+	}
+	select {
+	case <-s.applied:
+	case <-im.ctx.Done():
+		return im.ctx.Err()
+	}
+	index, err := firstSnapshot(im.ctx, host, g.Group)
+	if err != nil {
+		select {
+		case err = <-s.failed:
+		default:
+		}
+		return cmp.Or(im.ctx.Err(), importError(err))
+	}
+	invariant.Check(index >= uint64(firstPack+len(g.blocks)), "a snapshot at %d for %d packs", index, len(g.blocks))
+	// No follower may ever get these entries in place of the snapshot.
+	return importError(cmp.Or(host.StopShard(g.Group), store.RemoveEntriesTo(id.ShardID, id.ReplicaID, index)))
+}
+
+// firstSnapshot has the library save a snapshot, and returns its index. The library runs it behind the entries that it is applying.
+func firstSnapshot(ctx context.Context, host *dragonboat.NodeHost, group uint64) (uint64, error) {
+	ctx, cancel := context.WithTimeout(ctx, 24*time.Hour) // the library wants a deadline
+	defer cancel()
+	for {
+		index, err := host.SyncRequestSnapshot(ctx, group, dragonboat.DefaultSnapshotOption)
+		if !errors.Is(err, dragonboat.ErrRejected) { // it has not noted yet that Update has returned
+			return index, err
+		}
+	}
+}
+
+// saveEntries stores a committed log up to last. The library passes only the last entry to the state machine.
+func (im *importer) saveEntries(store *raftlog.Store, id raftio.NodeInfo, last uint64) error {
+	const step = 4096
+	for from := uint64(1); from <= last; from += step {
+		entries := make([]pb.Entry, min(step, last-from+1))
+		for i := range entries {
+			e := &entries[i]
+			switch e.Term, e.Index = 1, from+uint64(i); e.Index {
+			case 1:
+				add := pb.ConfigChange{Type: pb.AddNode, ReplicaID: im.node, Address: im.address, Initialize: true}
+				e.Type, e.Cmd = pb.ConfigChangeEntry, pb.MustMarshal(&add)
+			case last:
+				e.Key, e.ClientID, e.Cmd = 1, 1, []byte{0}
+			}
+		}
+		update := pb.Update{ShardID: id.ShardID, ReplicaID: id.ReplicaID, EntriesToSave: entries}
+		update.State = pb.State{Term: 1, Commit: entries[len(entries)-1].Index}
+		if err := store.SaveRaftState([]pb.Update{update}, 0); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeIdentity makes the directory that of the only member of a new cluster. The groups follow the latest rules from the start, so no
+// leader will ever require their features: that is done here.
+func (im *importer) writeIdentity(metadata *machine.Machine) error {
+	var features strings.Builder
+	for _, f := range metadata.Features() {
+		features.WriteString(string(f) + "\n")
+	}
+	file := recordFile{dir: im.cfg.Dir}
+	defer file.close()
+	return cmp.Or(
+		replaceFile(im.path(featuresFile), withChecksum([]byte(features.String()))),
+		replaceFile(im.path(addressFile), savedAddresses{Library: map[uint64]string{im.node: im.address}}.encode()),
+		file.write(identity.First(im.node, false, true, newStreamID)),
+	)
+}
+
+// firstState is the state machine of a group until it has its first snapshot.
+type firstState struct {
+	state   io.WriterTo
+	offer   func()
+	applied chan struct{} // closed by Update
+	failed  chan error    // capacity 1; why the snapshot was given up
+}
+
+func (s *firstState) Update(entries []sm.Entry) ([]sm.Entry, error) {
+	close(s.applied)
+	return entries, nil
+}
+
+func (s *firstState) SaveSnapshot(_ any, w io.Writer, _ sm.ISnapshotFileCollection, stop <-chan struct{}) error {
+	s.offer()
+	if err := writeSnapshot(w, moment{machine: s.state, refer: func(<-chan struct{}) {}}, stop); err != nil {
+		s.failed <- err
+		return sm.ErrSnapshotAborted // at any other error the library ends the process
+	}
+	return nil
+}
+
+func (*firstState) RecoverFromSnapshot(io.Reader, []sm.SnapshotFile, <-chan struct{}) error {
+	return errors.ErrUnsupported
+}
+func (*firstState) PrepareSnapshot() (any, error) { return nil, nil }
+func (*firstState) Lookup(any) (any, error)       { return nil, nil }
+func (*firstState) Close() error                  { return nil }
+
+// noNetwork is the transport of a node that has no peers.
+type noNetwork struct{}
+
+func (n noNetwork) Create(config.NodeHostConfig, raftio.MessageHandler, raftio.ChunkHandler) raftio.ITransport {
+	return n
+}
+
+func (noNetwork) Validate(string) bool { return true }
+func (noNetwork) Name() string         { return "none" }
+func (noNetwork) Start() error         { return nil }
+func (noNetwork) Close() error         { return nil }
+
+func (noNetwork) GetConnection(context.Context, string) (raftio.IConnection, error) {
+	return nil, errors.ErrUnsupported
+}
+
+func (noNetwork) GetSnapshotConnection(context.Context, string) (raftio.ISnapshotConnection, error) {
+	return nil, errors.ErrUnsupported
+}
