@@ -1,0 +1,239 @@
+package cli
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+
+	"github.com/boursemq/bourse"
+)
+
+// outcome is what the API says of an action on all messages that match.
+type outcome struct {
+	Matched  int  `json:"matched"`
+	Done     int  `json:"done"`
+	Skipped  int  `json:"skipped"`
+	Failed   int  `json:"failed"`
+	Complete bool `json:"complete"`
+	Failures []struct {
+		Seq     string `json:"seq"`
+		ID      string `json:"message_id"`
+		Type    string `json:"type"`
+		Message string `json:"message"`
+	} `json:"failures,omitempty"`
+}
+
+const actionHelp = `  -all      all messages; required if there is no filter
+  -seq N    only the message with this sequence number
+  -limit N  at most N messages
+  -dry-run  count the messages that it would change, print a mark for -until, and change nothing
+
+The command acts on every matching message. The exit status is 2 if it fails for a message or may have missed one, or
+if -id or -seq matches nothing.
+
+` + filterHelp
+
+func replay(c *call) error { return c.act("replayed", c.flags.Int("rate", 0, "")) }
+
+func cancel(c *call) error { return c.act("cancelled", nil) }
+
+// act is replay and cancel. rate is nil for cancel, which has none, and no default queue either.
+func (c *call) act(done string, rate *int) error {
+	filter, all, seq := c.filterFlags(), c.flags.Bool("all", false, ""), c.flags.Uint64("seq", 0, "")
+	limit, dry := c.flags.Int("limit", 0, ""), c.flags.Bool("dry-run", false, "")
+	least := 1
+	if rate != nil {
+		least = 0
+	}
+	if err := c.target(least, 1); err != nil {
+		return err
+	}
+	queue := append(c.args, bourse.ParkingQueue)[0]
+	one, err := c.oneBySeq(*seq, filter)
+	switch selected := one != "" || len(filter) > len(filter["until"]); { // a mark alone selects nothing, so it goes with -all
+	case err != nil:
+		return err
+	case rate != nil && slices.ContainsFunc(filter["state"], func(s string) bool { return s == "unacked" || s == "dying" }):
+		return errors.New("-state: only ready and delayed messages can be replayed")
+	case !selected && !*all:
+		return fmt.Errorf("pass a filter such as -id or -text, or -all; see bourse help %s", c.name)
+	case selected && *all:
+		return errors.New("-all cannot be combined with a filter: without -all, the command acts on all matching messages")
+	}
+	query := ofQueue(queue, filter)
+	if c.given("limit") { // 0 would be all, which nobody who computes a limit means
+		err = within("limit", *limit, 1, 1e9)
+		query.Set("limit", strconv.Itoa(*limit))
+	}
+	if rate != nil && *rate != 0 {
+		err = first(err, within("rate", *rate, 1, 1e9))
+		query.Set("rate", strconv.Itoa(*rate))
+	} else if rate == nil && *all {
+		query.Set("all", "true")
+	}
+	if err != nil {
+		return err
+	}
+	check := func(api *client) (bool, error) {
+		n, mark, err := api.matching(queue, one, filter, rate != nil, *dry)
+		if n == 0 && err == nil && !api.offline { // in a running program, a scan can miss a message that changes its state
+			n, mark, err = api.matching(queue, one, filter, rate != nil, *dry)
+		}
+		switch {
+		case err != nil:
+			return false, err
+		case n == 0 && filter.Has("id"):
+			return false, fmt.Errorf("no message of %s matches", plain(queue))
+		case *dry:
+			if *limit > 0 {
+				n = min(n, *limit)
+			}
+			return false, c.reportDryRun(n, mark, done)
+		case n == 0:
+			return false, c.tell(outcome{Complete: true}, done, nil)
+		}
+		return true, nil
+	}
+	return c.changing(check, func(api *client) (err error) {
+		if !c.given("timeout") {
+			api.timeout = 0
+		}
+		var o outcome
+		switch {
+		case one == "":
+			err = api.call(http.MethodPost, "/queues/-/"+c.name, query, nil, &o)
+		case rate != nil:
+			err = api.call(http.MethodPost, one+"/replay", ofQueue(queue, nil), nil, &o)
+		default:
+			o, err = outcome{Matched: 1, Done: 1, Complete: true}, api.call(http.MethodDelete, one, ofQueue(queue, nil), nil, nil)
+		}
+		if refused, ok := errors.AsType[*refusal](err); err != nil && (!ok || json.Unmarshal(refused.result, &o) != nil) {
+			return err
+		}
+		return c.tell(o, done, err)
+	})
+}
+
+// matching counts the messages that an action would change, and returns the mark of the queue at the start of the count. Unless exact,
+// it stops at the first message.
+func (api *client) matching(queue, one string, filter url.Values, replay, exact bool) (n int, mark string, err error) {
+	if one != "" {
+		var m shown
+		err := api.getKnown(one, ofQueue(queue, url.Values{"preview": {"0"}}), "seq", &m)
+		if exact && replay && (len(m.Deaths) == 0 || m.State != "ready" && m.State != "delayed") {
+			return 0, "", err
+		}
+		return 1, "", err
+	}
+	path, query := "/queues/-/summary", ofQueue(queue, filter)
+	if !exact {
+		path, query["limit"], query["preview"] = "/queues/-/messages", []string{"1"}, []string{"0"}
+	} else if replay && !query.Has("state") {
+		query["state"] = []string{"ready", "delayed"}
+	}
+	for {
+		var page struct {
+			Matched     int
+			Deaths      []struct{ Count int }
+			OtherDeaths int `json:"other_deaths"`
+			Messages    []struct{}
+			Next, Mark  string
+		}
+		if err := api.getKnown(path, query, "scanned", &page); err != nil {
+			return 0, "", err
+		}
+		if replay { // it skips a message that has never died
+			page.Matched = page.OtherDeaths
+			for _, d := range page.Deaths {
+				page.Matched += d.Count
+			}
+		}
+		if n += page.Matched + len(page.Messages); page.Next == "" || n > 0 && !exact {
+			return n, page.Mark, nil
+		}
+		query.Set("after", page.Next)
+		query.Set("until", page.Mark)
+	}
+}
+
+// reportDryRun prints how many messages an action would change, and how to keep later arrivals out of the real run.
+func (c *call) reportDryRun(n int, mark, done string) error {
+	result := map[string]any{"matched": n, "dry_run": true}
+	if mark != "" {
+		result["mark"] = mark
+	}
+	err := c.report(result, "%s would be %s", counted(n, "message"), done)
+	if mark != "" && n > 0 && !c.json && !c.given("until") {
+		c.note("add -until %s to exclude messages that arrive from now on", mark)
+	}
+	return err
+}
+
+// tell prints what an action has done, also if err has ended it.
+func (c *call) tell(o outcome, done string, err error) error {
+	line := counted(o.Done, "message") + " " + done
+	if o.Skipped > 0 {
+		line += fmt.Sprintf(", %d skipped: already gone or, for a replay, unacked or not dead letters", o.Skipped)
+	}
+	if !o.Complete && err == nil {
+		line += "; -limit is reached"
+	}
+	for _, f := range o.Failures {
+		c.note("message %s, id %s: %s", f.Seq, plain(f.ID), f.Message)
+	}
+	if err = first(err, c.report(o, "%s", line)); err == nil && o.Failed > 0 {
+		return fmt.Errorf("%s failed", counted(o.Failed, "message"))
+	}
+	return err
+}
+
+func (api *client) queue(name string) (queueRow, error) {
+	var answer struct{ Queue queueRow }
+	err := api.getKnown("/queues/-", ofQueue(name, nil), "settings", &answer)
+	return answer.Queue, err
+}
+
+func purge(c *call) error {
+	all := c.flags.Bool("all", false, "")
+	if err := c.target(1, 1); err != nil {
+		return err
+	}
+	queue := c.args[0]
+	check := func(api *client) (bool, error) {
+		q, err := api.queue(queue)
+		if err == nil && !*all {
+			err = fmt.Errorf("this would permanently delete %s of %s: pass -all, which also deletes later arrivals",
+				counted(q.Ready+q.Delayed, "message"), plain(queue))
+		}
+		return true, err
+	}
+	return c.changing(check, func(api *client) error {
+		var answer kept[struct{ Purged int }]
+		if err := api.call(http.MethodPost, "/queues/-/purge", ofQueue(queue, nil), nil, &answer); err != nil {
+			return err
+		}
+		return c.report(answer, "%s purged", counted(answer.v.Purged, "message"))
+	})
+}
+
+// pauseQueue is pause and resume.
+func pauseQueue(c *call) error {
+	if err := c.target(1, 1); err != nil {
+		return err
+	}
+	queue := c.args[0]
+	check := func(api *client) (bool, error) {
+		_, err := api.queue(queue)
+		return true, err
+	}
+	return c.changing(check, func(api *client) error {
+		if err := api.call(http.MethodPost, "/queues/-/"+c.name, ofQueue(queue, nil), nil, nil); err != nil {
+			return err
+		}
+		return c.report(map[string]any{"queue": queue, "paused": c.name == "pause"}, "%s is %sd", plain(queue), c.name)
+	})
+}

@@ -1,0 +1,310 @@
+package cli
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse"
+)
+
+const benchHelp = `  -publishers N    goroutines that publish; default 1, at most 10000
+  -consumers N     subscriptions that ack each message; default 1, at most 10000; 0: messages accumulate
+  -size BYTES      body size, such as 200, 4KiB or 1MB; default 1KiB, at most 16MiB; the bytes are random
+  -rate N          messages per second over all publishers; default: unlimited
+  -durability HOW  disk (default): fsync before each confirm; transient: a transient queue; memory: an in-memory broker
+  -inflight N      unconfirmed messages per publisher; default 256; 1: wait for each confirm
+  -duration TIME   how long to publish; default 10s, and no limit with -messages
+  -messages N      how many to publish
+  -dir DIR         where to create the temporary directory, which selects the disk to measure; default: the current directory
+  -json            the result as JSON
+
+The benchmark starts its own broker, and deletes its directory afterwards. Progress goes to stderr. With -rate, latency
+is measured from when a message should have been sent, which avoids coordinated omission. Publishers get backpressure at
+a backlog of 256 MiB; without consumers the run ends there.
+`
+
+const (
+	benchQueue   = "bench"
+	benchBacklog = 256 << 20
+)
+
+// load is what bench is asked to do.
+type load struct {
+	Publishers int    `json:"publishers"`
+	Consumers  int    `json:"consumers"`
+	Size       int    `json:"size"`
+	Rate       int64  `json:"rate"`
+	Durability string `json:"durability"`
+	Inflight   int    `json:"inflight"`
+	duration   time.Duration
+	messages   int64
+	parent     string
+}
+
+// measured is the result of bench.
+type measured struct {
+	load
+	Machine        string      `json:"machine"`
+	Ended          string      `json:"ended"` // duration, messages, backlog or interrupt
+	Confirmed      int64       `json:"confirmed"`
+	Consumed       int64       `json:"consumed"`
+	PublishSeconds float64     `json:"publish_seconds"`
+	ConsumeSeconds float64     `json:"consume_seconds"`
+	Syncs          uint64      `json:"syncs"`
+	ToConfirm      percentiles `json:"publish_to_confirm_ms"`
+	ToDelivery     percentiles `json:"publish_to_delivery_ms,omitzero"`
+}
+
+func bench(c *call) error {
+	var l load
+	c.flags.IntVar(&l.Publishers, "publishers", 1, "")
+	c.flags.IntVar(&l.Consumers, "consumers", 1, "")
+	size := c.flags.String("size", "1KiB", "")
+	c.flags.Int64Var(&l.Rate, "rate", 0, "")
+	c.flags.StringVar(&l.Durability, "durability", "disk", "")
+	c.flags.IntVar(&l.Inflight, "inflight", 256, "")
+	c.flags.DurationVar(&l.duration, "duration", 0, "")
+	c.flags.Int64Var(&l.messages, "messages", 0, "")
+	c.flags.StringVar(&l.parent, "dir", ".", "")
+	err := c.parse()
+	if err != nil {
+		return err
+	}
+	if c.given("at") {
+		return errors.New("bench starts its own broker, and cannot put load on a running program: leave out -at")
+	}
+	if c.given("timeout") {
+		return errors.New("-timeout has no effect here; -duration limits the run")
+	}
+	l.Size, err = bytesOf(*size)
+	if err = first(c.operands(0, 0), err, within("publishers", l.Publishers, 1, 10_000), within("consumers", l.Consumers, 0, 10_000),
+		within("rate", l.Rate, 0, 1e9), within("inflight", l.Inflight, 1, 10_000), within("messages", l.messages, 0, 1e15),
+		within("duration", l.duration, 0, 1000*time.Hour)); err != nil {
+		return err
+	}
+	if l.Durability != "disk" && l.Durability != "transient" && l.Durability != "memory" {
+		return fmt.Errorf("-durability is %q, want disk, transient or memory", l.Durability)
+	}
+	if l.duration == 0 && l.messages == 0 {
+		l.duration = 10 * time.Second
+	}
+	m, err := l.measure(c)
+	if err != nil {
+		return err
+	}
+	if c.json {
+		return c.printJSON(m)
+	}
+	return m.print(c)
+}
+
+// bytesOf reads -size.
+func bytesOf(text string) (int, error) {
+	if n, ok := parseBytes(text); ok && n <= bourse.DefaultBodyBytes {
+		return int(n), nil
+	}
+	return 0, fmt.Errorf("-size is %q, want 0 to 16MiB, such as 200, 4KiB or 1MB", text)
+}
+
+// benchRun is a bench under way.
+type benchRun struct {
+	load
+	b     *bourse.Broker
+	body  []byte
+	start time.Time
+	fail  context.CancelCauseFunc
+
+	begun, confirmed, consumed atomic.Int64
+	full                       atomic.Bool // the backlog has ended the run
+	toConfirm, toDelivery      histogram
+}
+
+func (l load) measure(c *call) (m measured, err error) {
+	var opts bourse.Options
+	if l.Durability != "memory" {
+		if opts.Dir, err = os.MkdirTemp(l.parent, "bourse-bench-"); err != nil {
+			return m, fmt.Errorf("-dir: %w", err)
+		}
+		defer func() { err = first(err, os.RemoveAll(opts.Dir)) }()
+	}
+	ctx, fail := context.WithCancelCause(context.WithoutCancel(c.ctx)) // an interrupt only ends the publishing
+	defer fail(nil)
+	r := &benchRun{load: l, body: make([]byte, l.Size), fail: fail}
+	if r.b, err = bourse.NewBroker(ctx, opts); err != nil {
+		return m, err
+	}
+	defer func() { err = first(err, r.b.Close()) }()
+	if err := r.b.Declare(ctx, bourse.Queue{Name: benchQueue, Transient: l.Durability == "transient"}); err != nil {
+		return m, err
+	}
+	_, _ = rand.Read(r.body) // it cannot fail
+	subscriptions := make([]*bourse.Subscription, l.Consumers)
+	for i := range subscriptions {
+		if subscriptions[i], err = r.b.Subscribe(ctx, benchQueue, bourse.SubscribeOptions{}); err != nil {
+			return m, err
+		}
+	}
+	syncs := r.b.Stats().Storage.Syncs
+	r.start = time.Now()
+	publishing, stop := context.WithCancel(ctx)
+	defer stop()
+	defer context.AfterFunc(c.ctx, stop)()
+	if l.duration > 0 {
+		defer time.AfterFunc(l.duration, stop).Stop()
+	}
+	var publishers, others sync.WaitGroup
+	for _, s := range subscriptions {
+		others.Go(func() { r.consume(ctx, s) }) // ends with ctx
+	}
+	others.Go(func() { r.progress(ctx, c) }) // likewise
+	for range l.Publishers {
+		publishers.Go(func() { r.publish(ctx, publishing) }) // ends with publishing, or with the last message
+	}
+	publishers.Wait()
+	m = measured{load: l, Confirmed: r.confirmed.Load(), PublishSeconds: time.Since(r.start).Seconds(), Ended: "duration"}
+	for l.Consumers > 0 && r.consumed.Load() < m.Confirmed && pause(ctx, time.Millisecond) {
+	}
+	m.ConsumeSeconds, err = time.Since(r.start).Seconds(), context.Cause(ctx)
+	fail(nil)
+	others.Wait()
+	switch {
+	case l.messages > 0 && m.Confirmed == l.messages:
+		m.Ended = "messages"
+	case r.full.Load():
+		m.Ended = "backlog"
+	case c.ctx.Err() != nil:
+		m.Ended = "interrupt"
+	}
+	m.Consumed, m.Syncs = r.consumed.Load(), r.b.Stats().Storage.Syncs-syncs
+	m.ToConfirm, m.ToDelivery = r.toConfirm.percentiles(), r.toDelivery.percentiles()
+	m.Machine = fmt.Sprintf("%s/%s, %d CPUs, %s", runtime.GOOS, runtime.GOARCH, runtime.GOMAXPROCS(0), runtime.Version())
+	return m, err
+}
+
+// turn waits until the next message may go, and returns the time from which its latency counts. woke is when this publisher
+// last had to sleep: a timer that is late is not the broker's fault, and all other lateness is.
+func (r *benchRun) turn(publishing context.Context, woke *time.Duration) (from time.Duration, ok bool) {
+	n := r.begun.Add(1) - 1
+	if r.messages > 0 && n >= r.messages || publishing.Err() != nil {
+		return 0, false
+	}
+	for (n-r.consumed.Load())*int64(r.Size+100) >= benchBacklog {
+		if r.Consumers == 0 {
+			r.full.Store(true)
+			return 0, false
+		}
+		if !pause(publishing, time.Millisecond) {
+			return 0, false
+		}
+	}
+	now := time.Since(r.start)
+	if r.Rate == 0 {
+		return now, true
+	}
+	due := time.Duration(float64(n) / float64(r.Rate) * float64(time.Second))
+	if due > now {
+		if !pause(publishing, due-now) {
+			return 0, false
+		}
+		*woke = time.Since(r.start)
+	}
+	return max(due, *woke), true
+}
+
+func (r *benchRun) publish(ctx, publishing context.Context) {
+	type unconfirmed struct {
+		*bourse.Confirm
+		from time.Duration
+	}
+	done := func(from time.Duration, err error) {
+		if err != nil {
+			r.fail(err)
+			return
+		}
+		r.toConfirm.add(time.Since(r.start) - from)
+		r.confirmed.Add(1)
+	}
+	window := make(chan unconfirmed, max(0, r.Inflight-2)) // each of its ends holds one more
+	var waiter sync.WaitGroup
+	waiter.Go(func() { // ends when window is closed
+		for u := range window {
+			done(u.from, u.Wait(ctx))
+		}
+	})
+	defer waiter.Wait()
+	defer close(window)
+	var woke time.Duration
+	for {
+		from, ok := r.turn(publishing, &woke)
+		if !ok {
+			return
+		}
+		m := bourse.Message{RoutingKey: benchQueue, Body: r.body, Timestamp: time.Unix(1, int64(from))}
+		if r.Inflight == 1 {
+			done(from, r.b.Publish(ctx, m))
+		} else {
+			window <- unconfirmed{r.b.PublishAsync(ctx, m), from}
+		}
+	}
+}
+
+func (r *benchRun) consume(ctx context.Context, s *bourse.Subscription) {
+	for {
+		d, err := s.Next(ctx)
+		if err == nil {
+			r.toDelivery.add(time.Since(r.start) - d.Timestamp.Sub(time.Unix(1, 0)))
+			err = d.Ack()
+		}
+		if err != nil {
+			r.fail(err)
+			return
+		}
+		r.consumed.Add(1)
+	}
+}
+
+// progress prints a line each second.
+func (r *benchRun) progress(ctx context.Context, c *call) {
+	var confirmed, consumed int64
+	for last := r.start; pause(ctx, time.Second); {
+		now, in, out := time.Now(), r.confirmed.Load(), r.consumed.Load()
+		seconds, p := now.Sub(last).Seconds(), r.toConfirm.percentiles()
+		c.note("%4.0f s  %8.0f confirmed/s  %8.0f consumed/s  %7d backlog  confirm so far: p50 %.3f ms, p99 %.3f ms",
+			now.Sub(r.start).Seconds(), float64(in-confirmed)/seconds, float64(out-consumed)/seconds, max(0, in-out), p.P50, p.P99)
+		last, confirmed, consumed = now, in, out
+	}
+}
+
+func (m measured) print(c *call) error {
+	p := printer{out: c.out}
+	rate := "unlimited"
+	if m.Rate > 0 {
+		rate = fmt.Sprintf("%d/s", m.Rate)
+	}
+	p.line("publishers %d, in flight %d each, consumers %d, size %d bytes, rate %s, durability %s\n%s; ended by: %s\n",
+		m.Publishers, m.Inflight, m.Consumers, m.Size, rate, m.Durability, m.Machine, m.Ended)
+	t := newTable(c.out, "", "messages", "per second", "MB/s", "p50 ms", "p90 ms", "p99 ms", "p99.9 ms", "max ms")
+	row := func(name string, n int64, seconds float64, l percentiles) {
+		ms := func(x float64) string { return fmt.Sprintf("%.3f", x) }
+		rate := float64(n) / max(seconds, 1e-9)
+		t.row(name, n, int64(math.Round(rate)), fmt.Sprintf("%.1f", rate*float64(m.Size)/1e6), ms(l.P50), ms(l.P90), ms(l.P99), ms(l.P999),
+			ms(l.Max))
+	}
+	row("publish to confirm", m.Confirmed, m.PublishSeconds, m.ToConfirm)
+	if m.Consumers > 0 {
+		row("publish to delivery", m.Consumed, m.ConsumeSeconds, m.ToDelivery)
+	}
+	p.err = first(p.err, t.flush())
+	if m.Durability == "disk" {
+		p.line("\n%d fsyncs in %.1f s", m.Syncs, m.ConsumeSeconds)
+	}
+	return p.err
+}

@@ -1,0 +1,86 @@
+package cli
+
+// Goal: bench does the load that it is asked for, counts it rightly, and leaves nothing behind. Method: small runs whose
+// counts are known, and a rate under the clock of testing/synctest. No test judges a speed.
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+func benched(t *testing.T, options string) (m measured) {
+	t.Helper()
+	dir := t.TempDir()
+	var out strings.Builder
+	require.Equal(t, well, steer(console{ctx, nil, &out, io.Discard}, "bench", bench,
+		append(strings.Fields(options), "-json", "-dir", dir)))
+	require.NoError(t, json.Unmarshal([]byte(out.String()), &m))
+	require.Empty(t, files(t, dir))
+	return m
+}
+
+func TestBench(t *testing.T) {
+	m := benched(t, "-messages 500 -publishers 3 -consumers 2 -size 1.5KiB")
+	require.Equal(t, []any{int64(500), int64(500), 1536, "messages"}, []any{m.Confirmed, m.Consumed, m.Size, m.Ended})
+	require.GreaterOrEqual(t, benched(t, "-messages 20 -inflight 1 -consumers 0").Syncs, uint64(20), "one for each confirm")
+	require.Less(t, benched(t, "-messages 200 -inflight 1 -durability transient").Syncs, uint64(20))
+	m = benched(t, "-size 16MiB -consumers 0 -durability transient -messages 100")
+	require.Equal(t, []any{int64(16), "backlog"}, []any{m.Confirmed, m.Ended})
+	for _, options := range []string{"-size 17MiB", "-size 1x", "-size 0.5", "-publishers 0", "-rate -1", "-durability fast", "somewhere",
+		"-at unix:none", "-dir none/none"} {
+		status, _, errs := bourseOn(strings.Fields("bench -messages 1 " + options)...)
+		require.Equal(t, unknown, status, options)
+		require.Regexp(t, strings.Fields(options)[0]+"|too many", errs)
+	}
+}
+
+func TestBenchKeepsItsRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := benched(t, "-durability memory -rate 100 -publishers 2 -duration 2995ms")
+		require.Equal(t, []any{int64(300), int64(300), "duration"}, []any{m.Confirmed, m.Consumed, m.Ended})
+	})
+}
+
+// Messages that were due during a stall count from when they were due.
+func TestBenchCountsAStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &benchRun{load: load{Rate: 10}, start: time.Now()}
+		pause(ctx, time.Second)
+		var woke time.Duration
+		for i := range 12 {
+			from, _ := r.turn(context.Background(), &woke)
+			require.InDelta(t, time.Duration(i)*100*time.Millisecond, from, 10)
+		}
+	})
+}
+
+func TestBenchInterrupted(t *testing.T) {
+	dir := t.TempDir()
+	out, shows, interrupt := started(t, "bench", "-rate", "50", "-duration", "1h", "-dir", dir)
+	shows("confirmed/s")
+	interrupt()
+	require.Regexp(t, `(?s)ended by: interrupt.*p99 ms.*publish to confirm.*publish to delivery`, out.String())
+	require.Empty(t, files(t, dir))
+}
+
+func TestPercentiles(t *testing.T) {
+	require.Zero(t, new(histogram).percentiles())
+	for _, unit := range []time.Duration{1, 777, time.Millisecond, 2000 * time.Hour} {
+		var h histogram
+		for i := range time.Duration(1000) {
+			h.add((1000 - i) * unit)
+		}
+		p := h.percentiles()
+		for rank, have := range map[time.Duration]float64{500: p.P50, 900: p.P90, 990: p.P99, 999: p.P999, 1000: p.Max} {
+			want := float64(rank*unit) / 1e6
+			require.True(t, have >= want && have < want*1.01, "%v for %v", have, want)
+		}
+	}
+}

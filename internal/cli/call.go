@@ -1,0 +1,224 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// steering are the commands that work on a running program or on a directory, and bench.
+var steering = map[string]func(*call) error{
+	"stats": overview, "top": top, "browse": browse, "find": find, "tail": tail, "replay": replay, "cancel": cancel, "purge": purge,
+	"pause": pauseQueue, "resume": pauseQueue, "publish": publishOne, "definitions": definitions, "cluster": cluster, "bench": bench,
+	"clients": listClients, "disconnect": disconnect,
+}
+
+// standalone are the commands that reach no other broker, and so have none of sharedFlags.
+var standalone = map[string]func(*call) error{"serve": serve, "secret": printSecret, "token": printToken}
+
+// console is what a command has of its process.
+type console struct {
+	ctx       context.Context // ends with an interrupt
+	in        io.Reader
+	out, errs io.Writer
+}
+
+// call is one run of a command of steering, standalone or servedMaintenance.
+type call struct {
+	console
+	program *Program // nil: bourse
+	name    string
+	flags   *flag.FlagSet
+	args    []string // after parse: those that are no options
+	status  int      // if there is no error
+
+	credentials map[source]string // those that were read, since a file may be a pipe
+
+	at      string
+	login   []string
+	token   string // set by dial
+	timeout time.Duration
+	json    bool
+	dir     string // set by target if there is no -at
+}
+
+// sharedFlags may also stand before the command. The value says whether the option takes one.
+var sharedFlags = map[string]bool{"at": true, "H": true, "token-file": true, "timeout": true, "json": false}
+
+// shared reports whether arg is one of sharedFlags, and whether the next argument is its value.
+func shared(arg string) (is, takes bool) {
+	name, _, has := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(arg, "-"), "-"), "=")
+	takes, is = sharedFlags[name]
+	return is && arg[0] == '-', takes && !has
+}
+
+// commandFirst moves the command before the options that precede it. It returns nil if there is no command.
+func commandFirst(args []string) []string {
+	for i := 0; i < len(args); i++ {
+		is, takes := shared(args[i])
+		if !is {
+			return slices.Concat(args[i:i+1], args[:i], args[i+1:])
+		}
+		if takes {
+			i++
+		}
+	}
+	return nil
+}
+
+// usesAPI reports whether the arguments of a command are meant for a running program, or ask for its JSON.
+func usesAPI(args []string) bool {
+	return slices.ContainsFunc(args, func(arg string) bool {
+		is, _ := shared(arg)
+		return is || isURL(arg)
+	})
+}
+
+func isURL(arg string) bool {
+	return strings.HasPrefix(arg, "http://") || strings.HasPrefix(arg, "https://")
+}
+
+// steer runs a command until it ends or is interrupted, and returns the exit status.
+func steer(con console, name string, command func(*call) error, args []string) int {
+	c := newCall(con, name, args)
+	if standalone[name] == nil {
+		c.flags.StringVar(&c.at, "at", "", "")
+		c.flags.String(tokenSource.option, "", "")
+		c.flags.Func("H", "", func(s string) error { c.login = append(c.login, s); return nil }) // package flag would print a refused value
+		c.flags.DurationVar(&c.timeout, "timeout", time.Minute, "")
+		c.flags.BoolVar(&c.json, "json", false, "")
+	}
+	return c.run(command)
+}
+
+func newCall(con console, name string, args []string) *call {
+	c := &call{console: con, name: name, args: args, flags: flag.NewFlagSet(name, flag.ContinueOnError)}
+	c.flags.SetOutput(io.Discard)
+	return c
+}
+
+func (c *call) run(command func(*call) error) int {
+	ctx, stop := signal.NotifyContext(c.ctx, os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	context.AfterFunc(ctx, stop) // a second interrupt ends the process
+	c.ctx = ctx
+	err := command(c)
+	switch {
+	case errors.Is(err, flag.ErrHelp) && c.program != nil:
+		return c.program.help([]string{c.name}, c.console)
+	case errors.Is(err, flag.ErrHelp):
+		return help([]string{c.name}, c.out, c.errs)
+	case err == nil:
+		return c.status
+	}
+	c.note("%s: %s: %s", c.programName(), c.name, strings.TrimPrefix(withoutLogins(err.Error()), "bourse: "))
+	if refusal, ok := errors.AsType[*refusal](err); c.status == damaged || ok && refusal.Type == "storage" {
+		return damaged
+	}
+	return unknown
+}
+
+// parse reads the options, which may stand between the other arguments. After -- there are none.
+func (c *call) parse() error {
+	var others []string
+	makeStrict(c.flags)
+	for args := c.args; len(args) > 0; {
+		if err := c.flags.Parse(args); err != nil {
+			return fmt.Errorf("%w; see %s help %s", err, c.programName(), c.name)
+		}
+		rest := c.flags.Args()
+		if read := len(args) - len(rest); len(rest) == 0 || read > 0 && args[read-1] == "--" {
+			others = append(others, rest...)
+			break
+		}
+		others, args = append(others, rest[0]), rest[1:]
+	}
+	c.args = others
+	if c.given("H") && !c.given("at") {
+		return errors.New("-H passes credentials for -at, which is not given; for a message header use -header NAME=VALUE")
+	}
+	if c.given("H") && c.dials() {
+		return fmt.Errorf("-H is for the HTTP API; -at HOST:PORT takes a token in %v, and a shared directory needs none", tokenSource)
+	}
+	if c.given(tokenSource.option) && !isServed(c.at) {
+		return errors.New("-token-file is for -at HOST:PORT; the HTTP API takes -H, and a directory needs no token")
+	}
+	return within("timeout", c.timeout, 0, 1000*time.Hour)
+}
+
+func (c *call) given(name string) (is bool) {
+	c.flags.Visit(func(f *flag.Flag) { is = is || f.Name == name })
+	return is
+}
+
+// target parses the command line. It takes the directory from the arguments unless there is -at, and counts the others.
+func (c *call) target(least, most int) error {
+	if err := c.parse(); err != nil {
+		return err
+	}
+	if err := c.takeDir(0); err != nil {
+		return err
+	}
+	return c.operands(least, most)
+}
+
+// takeDir removes argument i and makes it the directory, unless there is -at.
+func (c *call) takeDir(i int) error {
+	switch {
+	case c.given("at"):
+		return nil
+	case len(c.args) <= i || c.args[i] == "":
+		return fmt.Errorf("name a directory, or a running program with -at; see bourse help %s", c.name)
+	case isURL(c.args[i]):
+		return errors.New("pass the address with -at")
+	}
+	c.dir = c.args[i]
+	c.args = slices.Delete(c.args, i, i+1)
+	return nil
+}
+
+func (c *call) operands(least, most int) error {
+	if n := len(c.args); n < least || n > most {
+		return fmt.Errorf("too %s arguments; usage: %s", map[bool]string{true: "few", false: "many"}[n < least], c.usageLine())
+	}
+	return nil
+}
+
+// within checks the value of an option.
+func within[T cmp.Ordered](name string, value, least, most T) error {
+	if value < least || value > most {
+		return fmt.Errorf("-%s is %v, want %v to %v", name, value, least, most)
+	}
+	return nil
+}
+
+// first returns the first error that is one.
+func first(errs ...error) error {
+	for _, err := range errs {
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// pause waits for d, and returns false if ctx ends first.
+func pause(ctx context.Context, d time.Duration) bool {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return ctx.Err() == nil
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -1,0 +1,305 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin"
+)
+
+// client calls admin.Handler: that of a running program, or one in this process that serves a closed directory or a connection.
+type client struct {
+	ctx       context.Context
+	transport http.RoundTripper // not an http.Client, which would follow a redirect and take the login along
+	base      string            // without login and last slash
+	where     string            // for errors
+	login     http.Header
+	timeout   time.Duration // of a request; 0: none
+	offline   bool          // the command has opened the directory itself, so nothing else changes it
+}
+
+// mostAnswerBytes is more than the largest body takes.
+const mostAnswerBytes = 2 * bourse.MaxBodyBytes
+
+// reading runs f on the program, or on a shadow of the directory, so that the directory stays as it is.
+func (c *call) reading(f func(*client) error) error {
+	return c.reach(bourse.LocalOptions{ReadOnly: true}, f)
+}
+
+// changing runs check, and then f unless check returns false or an error. On a directory check gets a shadow, so the directory is
+// opened for writing only if there is something to do.
+func (c *call) changing(check func(*client) (bool, error), f func(*client) error) error {
+	needed := false
+	err := c.reading(func(api *client) (err error) {
+		needed, err = check(api)
+		return err
+	})
+	if err != nil || !needed {
+		return err
+	}
+	return c.reach(bourse.LocalOptions{}, f)
+}
+
+func (c *call) reach(as bourse.LocalOptions, f func(*client) error) error {
+	api := &client{ctx: c.ctx, base: "http://localhost", where: c.dir, timeout: c.timeout}
+	switch {
+	case c.dials():
+		conn, err := c.dial()
+		if err != nil {
+			return err
+		}
+		defer conn.close()
+		api.transport, api.where = conn, c.at
+		return f(api)
+	case c.dir == "":
+		transport, err := api.aim(c.at, c.login)
+		if err != nil {
+			return err
+		}
+		defer transport.CloseIdleConnections()
+		api.transport = transport
+		return f(api)
+	}
+	status, err := openOrJoin(c.ctx, c.dir, func() (int, error) {
+		return open(c.ctx, c.dir, as, func(_ context.Context, b *bourse.Broker) (int, error) {
+			api.transport, api.offline = inProcess{admin.Handler(b, admin.Options{})}, true
+			return well, f(api)
+		})
+	}, func(conn *connection) (int, error) {
+		api.transport = conn
+		return well, f(api)
+	})
+	if status == damaged {
+		c.status = damaged
+	}
+	return err
+}
+
+// inProcess is an http.RoundTripper without a network.
+type inProcess struct{ http.Handler }
+
+func (h inProcess) RoundTrip(r *http.Request) (*http.Response, error) {
+	served := r.Clone(r.Context())
+	if served.RequestURI = r.URL.RequestURI(); served.Body == nil {
+		served.Body = http.NoBody
+	}
+	w := httptest.NewRecorder()
+	h.ServeHTTP(w, served)
+	return w.Result(), nil
+}
+
+var headerLine = regexp.MustCompile(`^([\w!#$%&'*+.^|~-]+):[ \t]*([^\x00-\x1f\x7f]*)$`)
+
+// aim reads -at and the login. Its errors repeat neither, since a password may be anywhere in what is wrong.
+func (api *client) aim(at string, headers []string) (*http.Transport, error) {
+	if len(headers) == 0 {
+		headers = strings.FieldsFunc(os.Getenv("BOURSE_HEADER"), func(r rune) bool { return r == '\n' || r == '\r' })
+	}
+	api.login = http.Header{}
+	for _, line := range headers {
+		m := headerLine.FindStringSubmatch(line)
+		if m == nil {
+			return nil, errors.New(`-H and BOURSE_HEADER want a header such as "Authorization: Bearer TOKEN"`)
+		}
+		api.login.Add(m[1], m[2])
+	}
+	dialer := &net.Dialer{Timeout: 10 * time.Second}
+	transport := &http.Transport{DialContext: dialer.DialContext, TLSHandshakeTimeout: dialer.Timeout}
+	if socket, ok := strings.CutPrefix(at, "unix:"); ok && socket != "" {
+		socket = strings.TrimPrefix(socket, "//")
+		if i := strings.LastIndex(socket, ":/"); i > 1 { // not the colon of a drive
+			socket, api.base = socket[:i], api.base+strings.TrimRight(socket[i+1:], "/")
+		}
+		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return dialer.DialContext(ctx, "unix", socket)
+		}
+		api.where = at
+		return transport, nil
+	}
+	u, err := url.Parse(at)
+	switch {
+	case !isURL(at):
+		return nil, errors.New("-at wants http://HOST/PREFIX, https://HOST/PREFIX, unix:SOCKET, unix:SOCKET:/PREFIX or HOST:PORT")
+	case err != nil || u.Hostname() == "" || strings.Contains(u.EscapedPath()+u.Fragment, "@"):
+		return nil, errors.New("-at is not a valid address; in a password, write / ? # and % as %2F %3F %23 and %25")
+	case u.RawQuery != "":
+		return nil, errors.New("-at has a query; pass a token with -H")
+	}
+	if u.User != nil && api.login.Get("Authorization") == "" {
+		password, _ := u.User.Password()
+		(&http.Request{Header: api.login}).SetBasicAuth(u.User.Username(), password)
+	}
+	api.base = u.Scheme + "://" + u.Host + strings.TrimRight(u.EscapedPath(), "/") // the address of the page may have a fragment
+	api.where, transport.Proxy = api.base, http.ProxyFromEnvironment
+	return transport, nil
+}
+
+// refusal is an error of the API.
+type refusal struct {
+	Type    string `json:"type"`
+	Message string `json:"message"`
+	Field   string `json:"field"`
+	result  json.RawMessage
+}
+
+func (r *refusal) Error() string { return r.Message }
+
+// forbids reports whether the login was accepted, but does not allow the request.
+func (r *refusal) forbids() bool { return r.Type == "read_only" || r.Type == "denied" }
+
+// isAway reports whether err means that the broker does not answer at present, as during a restart.
+func isAway(err error) bool {
+	refused, ok := errors.AsType[*refusal](err)
+	return errors.Is(err, errUnreachable) || ok && (refused.Type == "closed" || refused.Type == "disconnected")
+}
+
+// errUnreachable means that no answer has come.
+var errUnreachable = errors.New("no answer")
+
+// ofQueue returns the query of a request whose path has - for the name of a queue.
+func ofQueue(queue string, more url.Values) url.Values {
+	query := url.Values{"name": {queue}}
+	maps.Copy(query, more)
+	return query
+}
+
+func (api *client) get(path string, query url.Values, answer any) error {
+	return api.call(http.MethodGet, path, query, nil, answer)
+}
+
+// call makes a request. answer is nil if none is expected, a *[]byte for a body as it is, and else gets the JSON.
+func (api *client) call(method, path string, query url.Values, body []byte, answer any) error {
+	ctx, cancel := limited(api.ctx, api.timeout)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, method, api.base+path, bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	request.URL.RawQuery = query.Encode()
+	maps.Copy(request.Header, api.login)
+	if host := api.login.Get("Host"); host != "" {
+		request.Host = host
+	}
+	if body != nil {
+		request.Header.Set("Content-Type", "application/json")
+	}
+	response, err := api.transport.RoundTrip(request)
+	var text []byte
+	if err == nil {
+		text, err = io.ReadAll(io.LimitReader(response.Body, mostAnswerBytes+1))
+		_ = response.Body.Close() // it was only read
+	}
+	if err != nil {
+		err = fmt.Errorf("%w from %s: %w", errUnreachable, api.where, first(context.Cause(ctx), err))
+		if errors.Is(err, io.EOF) && strings.HasPrefix(api.where, "http://") {
+			err = fmt.Errorf("%w; if that is the port for clients, leave out http://", err)
+		}
+		if method != http.MethodGet {
+			err = fmt.Errorf("%w; the command may have taken effect, fully or partly", err)
+		}
+		return err
+	}
+	if len(text) > mostAnswerBytes {
+		return fmt.Errorf("the answer of %s has more than %d bytes", api.where, mostAnswerBytes)
+	}
+	return api.decode(method, response.StatusCode, text, answer)
+}
+
+// decode never repeats what a server other than admin.Handler says, since that may repeat the login.
+func (api *client) decode(method string, status int, text []byte, answer any) error {
+	if raw, ok := answer.(*[]byte); ok && status == http.StatusOK {
+		*raw = text
+		return nil
+	}
+	if answer == nil && status == http.StatusNoContent || answer != nil && status == http.StatusOK && json.Unmarshal(text, answer) == nil {
+		return nil
+	}
+	var problem struct {
+		Error  *refusal        `json:"error"`
+		Result json.RawMessage `json:"result"`
+	}
+	ours := json.Unmarshal(text, &problem) == nil && problem.Error != nil && problem.Error.Type != "" && problem.Error.Message != ""
+	said := fmt.Sprintf("%s answers %d %s", api.where, status, http.StatusText(status))
+	switch {
+	case status == http.StatusUnauthorized, status == http.StatusForbidden && (!ours || !problem.Error.forbids()):
+		return fmt.Errorf("%s: pass valid credentials with -H, with BOURSE_HEADER, or as user and password in the URL", said)
+	case ours && problem.Error.Type != "no_route":
+		problem.Error.result = problem.Result
+		return problem.Error
+	case status/100 == 3:
+		return fmt.Errorf("%s, and redirects are not followed: check the scheme, the prefix and the credentials (-H)", said)
+	case status/100 == 5 && method != http.MethodGet:
+		return fmt.Errorf("%s; the command may have taken effect, fully or partly", said)
+	case status/100 == 5:
+		return fmt.Errorf("%w: %s", errUnreachable, said)
+	}
+	return api.foreign(said)
+}
+
+func (api *client) foreign(said string) error {
+	return fmt.Errorf("%s, which is not a response of admin.Handler: check the prefix in -at", said)
+}
+
+// getKnown is get for an answer that has the field key. So JSON of another server is not taken for an empty broker.
+func (api *client) getKnown(path string, query url.Values, key string, answer any) error {
+	var text json.RawMessage
+	if err := api.get(path, query, &text); err != nil {
+		return err
+	}
+	var fields map[string]json.RawMessage
+	if json.Unmarshal(text, &fields) != nil || fields[key] == nil || json.Unmarshal(text, answer) != nil {
+		return api.foreign(api.where + " answers with JSON")
+	}
+	return nil
+}
+
+// kept is a value together with the JSON that it was read from, which is what -json prints.
+type kept[T any] struct {
+	v    T
+	text json.RawMessage
+}
+
+func (k *kept[T]) UnmarshalJSON(text []byte) error {
+	k.text = bytes.Clone(text)
+	return json.Unmarshal(text, &k.v)
+}
+
+func (k kept[T]) MarshalJSON() ([]byte, error) { return k.text, nil }
+
+// follow calls step until the command is interrupted, with a pause in between. After the first step it outlasts a restart of the program
+// at -at. A directory that has lost its owner may never get another, so there it returns the error.
+func (c *call) follow(every time.Duration, step func() (more bool, err error)) error {
+	for began, lost := false, false; ; began = true {
+		more, err := step()
+		switch {
+		case c.ctx.Err() != nil:
+			return nil
+		case began && c.dir == "" && isAway(err):
+			if !lost {
+				c.note("%v; trying again", err)
+			}
+			lost = true
+		case err != nil || !more:
+			return err
+		default:
+			lost = false
+		}
+		if !pause(c.ctx, every) {
+			return nil
+		}
+	}
+}

@@ -1,0 +1,126 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strconv"
+	"time"
+)
+
+const clientsHelp = `A client is a process that uses the broker through package remote. In a cluster these are the clients of one node. The
+name is from the client's token; program, host and pid are what the client says about itself, and are not verified.
+Unless it uses the HTTP API, this command is in the list too. With -json each client is one line.
+`
+
+const disconnectHelp = `ID is from bourse clients. The client's handlers are cancelled, and its unacked messages are requeued without
+counting a failure. The client then reconnects by itself, with a new ID.
+`
+
+type clientRow struct {
+	ID, Name, Address, Program, Host string
+	PID                              int
+	Since                            time.Time
+	Connected                        bool
+	Published, Delivered             uint64
+	Consumers                        []struct {
+		ID, Queue         string
+		Prefetch, Unacked int
+	}
+}
+
+// clients returns all clients, oldest first, and the time of the broker.
+func (api *client) clients() (all []kept[clientRow], now time.Time, err error) {
+	for {
+		var page struct {
+			Total   int
+			Now     time.Time
+			Clients []kept[clientRow]
+		}
+		query := url.Values{"offset": {strconv.Itoa(len(all))}, "limit": {"10000"}}
+		if err := api.getKnown("/clients", query, "clients", &page); err != nil {
+			return nil, now, err
+		}
+		if all = append(all, page.Clients...); len(page.Clients) == 0 || len(all) >= page.Total {
+			return all, page.Now, nil
+		}
+	}
+}
+
+func listClients(c *call) error {
+	if err := c.target(0, 0); err != nil {
+		return err
+	}
+	return c.reading(func(api *client) error {
+		all, now, err := api.clients()
+		switch {
+		case err != nil:
+			return err
+		case len(all) == 0 && c.dials(): // this command is a client itself
+			return errors.New("the token may not list the clients; it needs the permission remote.Administer")
+		case c.json:
+			for _, one := range all {
+				err = first(err, c.printJSON(one))
+			}
+			return err
+		case len(all) == 0:
+			return c.say("no clients")
+		}
+		return c.printClients(all, now)
+	})
+}
+
+func (c *call) printClients(all []kept[clientRow], now time.Time) error {
+	cell := func(text string) string {
+		if text == "" {
+			return "-"
+		}
+		return plain(text)
+	}
+	t := newTable(c.out, "id", "name", "address", "program", "host", "pid", "state", "age", "published", "delivered", "consumers")
+	consumers := 0
+	for _, row := range all {
+		v, state := row.v, "connected"
+		if consumers += len(v.Consumers); !v.Connected {
+			state = "reconnecting"
+		}
+		t.row(v.ID, cell(v.Name), cell(v.Address), cell(shortened(v.Program, 40)), cell(shortened(v.Host, 64)), v.PID, state,
+			age(float64(now.Sub(v.Since).Milliseconds())), v.Published, v.Delivered, len(v.Consumers))
+	}
+	if err := t.flush(); err != nil || consumers == 0 {
+		return err
+	}
+	err := c.say("")
+	t = newTable(c.out, "client", "consumer", "queue", "prefetch", "unacked")
+	for _, row := range all {
+		for _, consumer := range row.v.Consumers {
+			t.row(row.v.ID, consumer.ID, plain(consumer.Queue), consumer.Prefetch, consumer.Unacked)
+		}
+	}
+	return first(err, t.flush())
+}
+
+// clientID excludes what would change the path of a request.
+var clientID = regexp.MustCompile(`^[\w-]+$`)
+
+func disconnect(c *call) error {
+	if err := c.target(1, 1); err != nil {
+		return err
+	}
+	id := c.args[0]
+	none := fmt.Errorf("there is no client with the ID %q; bourse clients lists them", id)
+	if !clientID.MatchString(id) {
+		return none
+	}
+	return c.reading(func(api *client) error { // a closed directory has no clients, so it need not be writable
+		err := api.call(http.MethodDelete, "/clients/"+id, nil, nil, nil)
+		if refused, ok := errors.AsType[*refusal](err); ok && refused.Type == "not_found" {
+			return none
+		} else if err != nil {
+			return err
+		}
+		return c.report(map[string]any{"id": id, "disconnected": true}, "client %s is disconnected", id)
+	})
+}

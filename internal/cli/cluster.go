@@ -1,0 +1,251 @@
+package cli
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const clusterHelp = `  remove NODE  remove the member with this id or address, running or not, and show the progress until it is done
+  voters N     set how many members vote: 1, 3, 5 or 7; a lower number demotes nobody, so remove members afterwards
+  -probe NAME  run one health probe: live, ready or safe-to-stop. -at may then also be
+               a server that has admin.Health at ADDRESS/health/, which needs no credentials;
+               live and safe-to-stop need an HTTP address
+  -wait TIME   retry until the check succeeds, for at most this long; for a preStop hook or a rolling restart.
+               For remove it limits the wait, which has no limit by default
+  -no-wait     for remove: return as soon as the request is durable
+
+The exit status is 0 if all members are up and there is neither a problem nor a running change, or if the probe passes.
+It is 1 if not, if a probe gets no response, and if remove stops waiting before the member is removed. It is 2 for any
+other error, such as a change that is refused.
+`
+
+// clusterView is the answer of GET /cluster.
+type clusterView struct {
+	Clustered    bool
+	Node, Leader string
+	Leaderless   int
+	Nodes        []struct {
+		Node  string
+		Leads int
+	}
+	Voters   *int            // nil from an earlier release
+	Members  []clusterMember // nil from an earlier release
+	Problems []struct{ Kind, Severity, Text string }
+	Health   *struct {
+		Ready       bool
+		SafeToStop  bool   `json:"safe_to_stop"`
+		WhyNotReady string `json:"why_not_ready"`
+		WhyNotSafe  string `json:"why_not_safe"`
+	}
+}
+
+// clusterMember has nil for what is not known.
+type clusterMember struct {
+	Node, Address, State string
+	Role, Change         string
+	LastContact          *float64 `json:"last_contact_ms"`
+	Lag                  *int64
+	DiskFree             *int64 `json:"disk_free"`
+	DiskTotal            *int64 `json:"disk_total"`
+	Features             []string
+}
+
+const (
+	askAgain    = 250 * time.Millisecond // the pause of -wait
+	longestWait = 1000 * time.Hour
+)
+
+// cluster shows or changes the members of a cluster, or runs a probe.
+func cluster(c *call) error {
+	probe, wait := c.flags.String("probe", "", ""), c.flags.Duration("wait", 0, "")
+	noWait := c.flags.Bool("no-wait", false, "")
+	if err := first(c.parse(), within("wait", *wait, 0, longestWait)); err != nil {
+		return err
+	}
+	if !c.given("at") {
+		return errors.New("name a running program with -at; see bourse help cluster")
+	}
+	if c.given("no-wait") && (len(c.args) == 0 || c.args[0] != "remove") {
+		return errors.New("-no-wait is for bourse cluster remove")
+	}
+	if len(c.args) > 0 && (c.args[0] == "remove" || c.args[0] == "voters") {
+		return c.changeMembers(*wait, *noWait)
+	}
+	if c.given("probe") && !slices.Contains([]string{"live", "ready", "safe-to-stop"}, *probe) {
+		return fmt.Errorf("-probe is %q, want live, ready or safe-to-stop", *probe)
+	}
+	if c.dials() && c.given("probe") && *probe != "ready" { // the answer would be about this process
+		return fmt.Errorf("-probe %s needs the HTTP address of the node, as in -at http://HOST:PORT", *probe)
+	}
+	if err := c.operands(0, 0); err != nil {
+		return err
+	}
+	return c.reading(func(api *client) error {
+		if *wait > 0 && !c.given("timeout") { // or a program that hangs would hold a hook far beyond its time
+			api.timeout = min(api.timeout, max(*wait, 5*time.Second))
+		}
+		if *probe != "" {
+			return c.probe(api, *probe, *wait)
+		}
+		return c.members(api, *wait)
+	})
+}
+
+// until calls ask until it returns true, the time is over or the command is interrupted. Failing to get an answer counts as false.
+func (c *call) until(wait time.Duration, ask func() (bool, error)) (ok bool, err error) {
+	for end := time.Now().Add(wait); ; {
+		ok, err = ask()
+		passing := err == nil || isAway(err)
+		if ok || !passing || !time.Now().Before(end) || !pause(c.ctx, askAgain) {
+			return ok, err
+		}
+	}
+}
+
+func (c *call) probe(api *client, name string, wait time.Duration) error {
+	var result struct {
+		OK     bool   `json:"ok"`
+		Reason string `json:"reason,omitempty"`
+	}
+	_, err := c.until(wait, func() (bool, error) {
+		result.OK, result.Reason = false, ""
+		err := api.getKnown("/health/"+name, nil, "ok", &result)
+		if refused, ok := errors.AsType[*refusal](err); ok && refused.Type == "unhealthy" {
+			result.Reason, err = refused.Message, nil
+		}
+		return result.OK, err
+	})
+	if errors.Is(err, errUnreachable) {
+		result.Reason, err = withoutLogins(err.Error()), nil
+	}
+	if err != nil {
+		return err
+	}
+	if !result.OK {
+		c.status = unwell
+	}
+	return c.report(result, "%s", cmp.Or(result.Reason, strings.ReplaceAll(name, "-", " ")))
+}
+
+func (c *call) members(api *client, wait time.Duration) error {
+	var view kept[clusterView]
+	ok, err := c.until(wait, func() (bool, error) {
+		view = kept[clusterView]{}
+		err := api.getKnown("/cluster", nil, "clustered", &view)
+		return err == nil && view.v.well(), err
+	})
+	if err != nil {
+		return err
+	}
+	if !ok {
+		c.status = unwell
+	}
+	if c.json && c.dials() {
+		return c.printReadinessOnly(view.text)
+	} else if c.json {
+		return c.printJSON(view)
+	}
+	return c.printCluster(view.v)
+}
+
+// printReadinessOnly prints the answer of GET /cluster without the probes that a connection answers for itself, and not for its server.
+func (c *call) printReadinessOnly(text json.RawMessage) error {
+	var view map[string]json.RawMessage
+	var health struct {
+		Ready       bool   `json:"ready"`
+		WhyNotReady string `json:"why_not_ready,omitempty"`
+	}
+	err := json.Unmarshal(text, &view)
+	if err == nil {
+		err = json.Unmarshal(view["health"], &health)
+	}
+	if err == nil {
+		view["health"], err = json.Marshal(health)
+	}
+	if err != nil {
+		return err
+	}
+	return c.printJSON(view)
+}
+
+func (v clusterView) well() bool {
+	return len(v.Problems) == 0 && v.Leaderless == 0 && (!v.Clustered || v.Leader != "") && (v.Health == nil || v.Health.Ready) &&
+		!slices.ContainsFunc(v.Members, func(m clusterMember) bool { return m.State != "up" || m.Change != "" })
+}
+
+func (c *call) printCluster(v clusterView) (err error) {
+	say := func(format string, args ...any) { err = first(err, c.say(format, args...)) }
+	switch {
+	case !v.Clustered:
+		say("this broker is a single process, not a member of a cluster")
+	case v.Leader == "":
+		say("seen from node %s; the metadata group has no leader; %s without a leader", v.Node, counted(v.Leaderless, "queue"))
+	default:
+		say("seen from node %s; node %s leads the metadata group; %s without a leader", v.Node, v.Leader, counted(v.Leaderless, "queue"))
+	}
+	if h := v.Health; h != nil {
+		say("ready: %s", yesOr(h.Ready, h.WhyNotReady))
+		if !c.dials() { // a connection does not carry it
+			say("safe to stop: %s", yesOr(h.SafeToStop, h.WhyNotSafe))
+		}
+	} else if v.Clustered {
+		say("this node runs an earlier release, which lists only the members that have a lease or lead a queue")
+	}
+	resizable := v.Voters != nil && *v.Voters > 0
+	if resizable {
+		say("%s", v.votersLine())
+	}
+	for _, p := range v.Problems {
+		say("%s: %s: %s", p.Severity, p.Kind, p.Text)
+	}
+	for _, m := range v.Members {
+		if m.Change != "" {
+			say("node %s: %s", m.Node, m.Change)
+		}
+	}
+	if !v.Clustered {
+		return err
+	}
+	say("")
+	leads, members := map[string]int{}, v.Members
+	for _, n := range v.Nodes {
+		if leads[n.Node] = n.Leads; len(v.Members) == 0 {
+			members = append(members, clusterMember{Node: n.Node})
+		}
+	}
+	t := newTable(c.out)
+	row := func(role string, cells ...any) {
+		if resizable { // fixed members all vote, and scripts count their columns
+			cells = slices.Insert(cells, 3, any(role))
+		}
+		t.row(cells...)
+	}
+	row("role", "node", "address", "state", "last contact", "leads", "lag", "disk free", "disk size", "features")
+	for _, m := range members {
+		lag := known(m.Lag, func(n int64) string { return strconv.FormatInt(n, 10) })
+		row(cmp.Or(m.Role, "-"), m.Node, cmp.Or(m.Address, "-"), cmp.Or(m.State, "-"), known(m.LastContact, age), leads[m.Node], lag,
+			known(m.DiskFree, amount), known(m.DiskTotal, amount), cmp.Or(strings.Join(m.Features, ","), "-"))
+	}
+	return first(err, t.flush())
+}
+
+func yesOr(yes bool, whyNot string) string {
+	if yes {
+		return "yes"
+	}
+	return "no, " + whyNot
+}
+
+// known writes a figure, or "-" if there is none.
+func known[T any](figure *T, write func(T) string) string {
+	if figure == nil {
+		return "-"
+	}
+	return write(*figure)
+}

@@ -1,0 +1,60 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+
+	"github.com/boursemq/bourse"
+)
+
+// compact makes the directory small, and prints its size before and after.
+func compact(ctx context.Context, dir string, _ options, out io.Writer) (int, error) {
+	before, err := sizeOf(dir)
+	if err != nil {
+		return unknown, err
+	}
+	status, err := use(ctx, dir, bourse.LocalOptions{}, func(ctx context.Context, b *bourse.Broker) (int, error) {
+		err := b.Compact(ctx)
+		if err != nil {
+			return statusOf(err), err // after corruption, everything that could be copied was copied
+		}
+		return well, nil
+	})
+	if err != nil {
+		return status, err
+	}
+	after, err := sizeOf(dir)
+	if err != nil {
+		return unknown, err
+	}
+	return printSizes(out, before, after)
+}
+
+func printSizes(out io.Writer, before, after int64) (int, error) {
+	if _, err := fmt.Fprintf(out, "%d bytes on disk before, %d now\n", before, after); err != nil {
+		return unknown, err
+	}
+	return well, nil
+}
+
+// sizeOf returns the sum of the file sizes in dir.
+func sizeOf(dir string) (sum int64, err error) {
+	files, err := os.ReadDir(dir)
+	if err != nil {
+		return 0, err
+	}
+	for _, f := range files {
+		info, err := f.Info()
+		if errors.Is(err, fs.ErrNotExist) { // the owner of a shared directory has just removed it
+			continue
+		} else if err != nil {
+			return 0, err
+		}
+		sum += info.Size()
+	}
+	return sum, nil
+}

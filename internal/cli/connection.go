@@ -1,0 +1,234 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/remote"
+)
+
+// These are variables for the tests.
+var (
+	// dirWait is how long a command waits for a locked directory to become free or to answer, as it does when its owner changes.
+	dirWait = time.Second
+	// reconnectWait is how long a command goes on without a connection. It is less than the five seconds after which Broker.Stats and
+	// the like give up and return nothing.
+	reconnectWait = 3 * time.Second
+)
+
+const connectionPoll = 25 * time.Millisecond
+
+// connection is a broker in another process, reached through package remote. That package waits for a server for as long as it takes,
+// whereas a command has to end. It is not safe for concurrent use.
+type connection struct {
+	b       *bourse.Broker
+	where   string              // for errors
+	reached bool                // a server has answered at least once
+	handler func() http.Handler // makes it once
+}
+
+func newConnection(b *bourse.Broker, where string) *connection {
+	return &connection{b: b, where: where, handler: sync.OnceValue(func() http.Handler { return admin.Handler(b, admin.Options{}) })}
+}
+
+var hostAndPort = regexp.MustCompile(`^(\[[\w:.%-]+\]|[\w.-]*):\d+$`)
+
+// isServed reports whether the value of -at is a list of host:port.
+func isServed(at string) bool {
+	all := strings.FieldsFunc(at, func(r rune) bool { return r == ',' || unicode.IsSpace(r) }) // as remote.Dial does
+	other := func(one string) bool { return !hostAndPort.MatchString(one) }
+	return len(all) > 0 && !slices.ContainsFunc(all, other) && !strings.HasPrefix(at, "unix:")
+}
+
+// isShared reports whether the value of -at names a directory or its socket. Any other socket is taken for one that serves HTTP.
+func isShared(at string) bool {
+	path, ok := strings.CutPrefix(at, "unix:")
+	if !ok {
+		return false
+	}
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir() || filepath.Base(path) == "bourse.sock"
+}
+
+// dials reports whether -at is an address of package remote, and not of admin.Handler.
+func (c *call) dials() bool { return isServed(c.at) || isShared(c.at) }
+
+// dial connects to -at. Like remote.Dial, it succeeds if no server answers.
+func (c *call) dial() (*connection, error) {
+	if isServed(c.at) && c.token == "" { // it is read once, since the file may be a pipe
+		var err error
+		if c.token, err = c.credential(tokenSource); err != nil {
+			return nil, err
+		} else if c.token == "" {
+			return nil, errors.New("-at HOST:PORT needs a token from bourse token, in " + tokenSource.String() +
+				"; for the HTTP API write -at http://HOST:PORT/PREFIX")
+		}
+	}
+	ctx, cancel := limited(c.ctx, c.timeout)
+	defer cancel()
+	b, err := remote.Dial(ctx, c.at, remote.Options{Token: c.token})
+	if invalid, ok := errors.AsType[*bourse.InvalidError](err); ok && invalid.Field == "Options.Token" {
+		return nil, fmt.Errorf("the token in %s %s", c.origin(tokenSource), invalid.Reason)
+	} else if errors.Is(err, remote.ErrDisconnected) {
+		return nil, fmt.Errorf("%w from %s: %w", errUnreachable, c.at, context.Cause(ctx))
+	} else if err != nil {
+		return nil, err
+	}
+	return newConnection(b, c.at), nil
+}
+
+// limited returns a context that ends after the value of -timeout.
+func limited(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	if timeout == 0 {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeoutCause(ctx, timeout, fmt.Errorf("-timeout of %v has expired", timeout))
+}
+
+// openOrJoin calls offline, and if that finds the directory in use, calls joined with a connection to its owner. The command never
+// becomes the owner that others connect to: it would impose its default limits on them, and leave again at once.
+func openOrJoin(ctx context.Context, dir string, offline func() (int, error), joined func(*connection) (int, error)) (int, error) {
+	for began := time.Now(); ; {
+		status, inUse := offline()
+		if !errors.Is(inUse, bourse.ErrDirInUse) {
+			return status, inUse
+		}
+		b, err := remote.Dial(ctx, "unix:"+dir, remote.Options{})
+		if err != nil {
+			return unknown, err
+		}
+		conn := newConnection(b, dir)
+		trouble := conn.trouble()
+		if trouble == nil {
+			defer conn.close()
+			conn.reached = true
+			return joined(conn)
+		}
+		if conn.close(); strings.HasSuffix(trouble.Error(), os.ErrPermission.Error()) {
+			return unknown, fmt.Errorf("%w, and its socket admits only those who may write it: %w", inUse, trouble)
+		}
+		if time.Since(began) >= dirWait || !pause(ctx, connectionPoll) {
+			return unknown, fmt.Errorf("%w; -at reaches a running program that serves admin.Handler, and commands work on a directory "+
+				"in use if the program opens it with remote.Share (its socket: %w)", inUse, trouble)
+		}
+	}
+}
+
+// close ignores the error, because each call has reported its own outcome.
+func (conn *connection) close() { _ = conn.b.Close() }
+
+// trouble returns why there is no connection, or nil. A server that is not ready, such as a node without a quorum, still answers.
+func (conn *connection) trouble() error {
+	if why, ok := strings.CutPrefix(conn.b.Health().WhyNotReady, "not connected to a server: "); ok {
+		return errors.New(strings.TrimPrefix(why, conn.where+": "))
+	}
+	return nil
+}
+
+// watch returns a context that also ends when the connection has been lost for reconnectWait. It fails if there has never been one.
+func (conn *connection) watch(ctx context.Context) (_ context.Context, stop func(), _ error) {
+	if err := conn.trouble(); err != nil && !conn.reached {
+		return nil, nil, err
+	}
+	conn.reached = true
+	ctx, cancel := context.WithCancelCause(ctx)
+	go func(wait time.Duration) { // ends with ctx; nothing waits for it
+		for last := time.Now(); pause(ctx, connectionPoll); {
+			if err := conn.trouble(); err == nil {
+				last = time.Now()
+			} else if time.Since(last) >= wait {
+				cancel(fmt.Errorf("the broker has stopped or cannot be reached, and no other process has taken over (%w)", err))
+			}
+		}
+	}(reconnectWait)
+	return ctx, func() { cancel(nil) }, nil
+}
+
+var errSilent = errors.New("the broker has stopped answering")
+
+// answers reports whether the server still answers. If it does not, the calls without an error, such as Broker.Stats, have returned
+// nothing, which must not be shown as an empty broker.
+func (conn *connection) answers() bool {
+	_, ok := conn.b.QueueStats(bourse.ParkingQueue)
+	return ok
+}
+
+// run calls f with the broker, and ends it if the connection is lost.
+func (conn *connection) run(ctx context.Context, f func(context.Context, *bourse.Broker) (int, error)) (int, error) {
+	ctx, stop, err := conn.watch(ctx)
+	if err != nil {
+		return unknown, fmt.Errorf("%w from %s: %w", errUnreachable, conn.where, err)
+	}
+	defer stop()
+	defer context.AfterFunc(ctx, conn.close)() // for the calls that take no context
+	status, err := f(ctx, conn.b)
+	if err != nil && ctx.Err() != nil || errors.Is(err, errSilent) {
+		return unknown, fmt.Errorf("%w from %s: %w", errUnreachable, conn.where, first(context.Cause(ctx), err))
+	}
+	return status, err
+}
+
+// statsOf is Broker.Stats with an error. Every broker has ParkingQueue, so no queues means no answer.
+func statsOf(b *bourse.Broker) (bourse.Stats, error) {
+	all := b.Stats()
+	if len(all.Queues) == 0 {
+		return all, errSilent
+	}
+	return all, nil
+}
+
+// RoundTrip serves a request with an admin.Handler in this process. It waits for a connection, and repeats a GET that has lost it.
+func (conn *connection) RoundTrip(r *http.Request) (*http.Response, error) {
+	ctx, stop, err := conn.watch(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	defer stop()
+	done := make(chan *http.Response, 1)
+	// It ends with ctx, or in a call without a context when the connection is closed. Nothing waits for it then.
+	go func() { done <- conn.respond(r.WithContext(ctx)) }()
+	select {
+	case response := <-done:
+		if response != nil {
+			return response, nil
+		}
+	case <-ctx.Done():
+	}
+	return nil, first(context.Cause(ctx), errSilent)
+}
+
+// respond returns nil if there is no response that can be trusted.
+func (conn *connection) respond(r *http.Request) *http.Response {
+	for ctx := r.Context(); ; {
+		if conn.trouble() == nil {
+			response, _ := inProcess{conn.handler()}.RoundTrip(r) // it has no errors
+			failed := response.StatusCode >= http.StatusInternalServerError
+			switch {
+			case failed && ctx.Err() != nil:
+				return nil
+			case r.Method != http.MethodGet:
+				return response
+			case failed && conn.trouble() != nil: // ask the next server
+			case conn.answers():
+				return response
+			default:
+				return nil
+			}
+		}
+		if !pause(ctx, connectionPoll) {
+			return nil
+		}
+	}
+}

@@ -1,0 +1,131 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"syscall"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/storage"
+)
+
+// copies are the commands that make a copy: a backup, or a directory from a backup.
+var copies = map[string]func(args []string, errs io.Writer) int{"backup": backup, "restore": restore}
+
+func twoNames(command string, args []string, errs io.Writer) bool {
+	if len(args) != 2 {
+		_, _ = fmt.Fprintf(errs, "bourse: %s: want two paths, got %d\n%s", command, len(args), usage())
+		return false
+	}
+	return true
+}
+
+// backup writes a backup of a directory.
+func backup(args []string, errs io.Writer) int {
+	if !twoNames("backup", args, errs) {
+		return unknown
+	}
+	status, err := look(context.Background(), args[0], func(ctx context.Context, b *bourse.Broker) (int, error) {
+		return writeBackup(args[1], func(w io.Writer) error { return b.Backup(ctx, w) })
+	})
+	if err != nil {
+		failed(errs, "backup", err)
+	}
+	return status
+}
+
+// writeBackup gives the file its name only when it is complete and durable. An existing file is not replaced.
+func writeBackup(to string, write func(io.Writer) error) (int, error) {
+	if s, err := os.Stat(to); err == nil && s.IsDir() {
+		to = filepath.Join(to, "bourse-backup.tar")
+	}
+	if _, err := os.Lstat(to); err == nil {
+		return unknown, fmt.Errorf("%s already exists", to)
+	}
+	temp := to + ".tmp"
+	f, err := createNew(temp)
+	if err != nil {
+		return unknown, err
+	}
+	err = write(io.NewOffsetWriter(f, 0))
+	if err == nil {
+		err = f.Sync()
+	}
+	err = errors.Join(err, f.Close())
+	if err == nil {
+		err = os.Rename(temp, to)
+	}
+	if err == nil {
+		err = syncDir(filepath.Dir(to))
+	}
+	if err == nil {
+		return well, nil
+	}
+	_ = os.Remove(temp) // it is incomplete, or gone already
+	return statusOf(err), err
+}
+
+// createNew creates a file that must not exist. Its owner and group access follow its directory, as in a data directory, so that the
+// service can restore a backup that root has made.
+func createNew(name string) (storage.File, error) {
+	claim, err := os.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	_ = claim.Close() // nothing was written
+	f, err := storage.OS.Create(name)
+	if err != nil {
+		_ = os.Remove(name)
+	}
+	return f, err
+}
+
+// restore creates a directory from a backup.
+func restore(args []string, errs io.Writer) int {
+	if !twoNames("restore", args, errs) {
+		return unknown
+	}
+	f, err := os.Open(args[0])
+	if err == nil {
+		err = bourse.Restore(args[1], f)
+		_ = f.Close() // it was only read
+	}
+	if err == nil {
+		return well
+	}
+	failed(errs, "restore", alone(err))
+	return statusOf(err)
+}
+
+// statusOf returns the exit status for an error. A lack of permission or of file descriptors, or a directory that is not empty, says
+// nothing about the data.
+func statusOf(err error) int {
+	unrelated := errors.Is(err, fs.ErrPermission) || noDescriptor(err) || errors.Is(err, fs.ErrExist)
+	if errors.Is(err, bourse.ErrStorage) && !unrelated {
+		return damaged
+	}
+	return unknown
+}
+
+// noDescriptor reports whether err means that the process or the system has no file descriptor left.
+func noDescriptor(err error) bool {
+	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
+}
+
+// syncDir makes the names in dir durable.
+func syncDir(dir string) error {
+	if runtime.GOOS == "windows" {
+		return nil // Windows cannot sync a directory
+	}
+	d, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(d.Sync(), d.Close())
+}

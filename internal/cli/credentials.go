@@ -1,0 +1,132 @@
+package cli
+
+import (
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/remote"
+)
+
+const secretHelp = `The secret is 32 random bytes in hexadecimal. Give it to bourse serve or remote.ServerOptions, and never to a client.
+`
+
+const tokenHelp = `  -secret-file FILE  the server's secret; default: the environment variable BOURSE_SECRET
+
+NAME identifies the client in bourse clients and in remote.ServerOptions.Authorize. The same secret and name always give
+the same token. It is valid for as long as the server has that secret.
+`
+
+// source is where a credential comes from: the file that an option names, or else the environment. No option takes the credential
+// itself, since the command line shows in the process list.
+type source struct{ option, variable string }
+
+var (
+	tokenSource    = source{"token-file", "BOURSE_TOKEN"}
+	secretSource   = source{"secret-file", "BOURSE_SECRET"}
+	previousSource = source{"previous-secret-file", "BOURSE_PREVIOUS_SECRET"}
+	loginSource    = source{"login-file", "BOURSE_LOGIN"}
+)
+
+func (s source) String() string { return s.variable + " or -" + s.option }
+
+// origin names the place that credential reads.
+func (c *call) origin(s source) string {
+	if c.given(s.option) {
+		return "-" + s.option
+	}
+	return s.variable
+}
+
+const maxCredentialBytes = 64 << 10
+
+// credential returns "" if there is none. Its errors do not repeat the file name, which may be the credential by mistake.
+func (c *call) credential(s source) (string, error) {
+	if !c.given(s.option) {
+		return decoded(os.Getenv(s.variable)), nil
+	}
+	if text, ok := c.credentials[s]; ok {
+		return text, nil
+	}
+	content, err := c.input(c.flags.Lookup(s.option).Value.String(), maxCredentialBytes)
+	if path, ok := errors.AsType[*fs.PathError](err); ok {
+		err = path.Err
+	}
+	if err != nil {
+		return "", fmt.Errorf("cannot read the file of -%s: %w", s.option, err)
+	}
+	text := decoded(string(content))
+	if text == "" {
+		return "", fmt.Errorf("the file of -%s is empty", s.option)
+	}
+	if c.credentials == nil {
+		c.credentials = map[source]string{}
+	}
+	c.credentials[s] = text
+	return text, nil
+}
+
+// decoded removes what editors and shells add to text: a byte order mark, surrounding white space, and the UTF-16 of Windows
+// PowerShell. A secret of raw random bytes stays as it is.
+func decoded(text string) string {
+	const space = " \t\r\n"
+	if wide, ok := strings.CutPrefix(text, "\xff\xfe"); ok && len(wide)%2 == 0 && strings.Count(wide, "\x00") > len(wide)/4 {
+		units := make([]uint16, len(wide)/2)
+		for i := range units {
+			units[i] = uint16(wide[2*i]) | uint16(wide[2*i+1])<<8
+		}
+		text = string(utf16.Decode(units))
+	}
+	if !utf8.ValidString(text) {
+		return text
+	}
+	return strings.Trim(strings.TrimPrefix(text, "\ufeff"), space)
+}
+
+// secret is credential for a secret, which it validates.
+func (c *call) secret(s source) (string, error) {
+	secret, err := c.credential(s)
+	if err != nil || secret == "" {
+		return "", err
+	}
+	_, err = remote.NewToken(secret, "any")
+	if invalid, ok := errors.AsType[*bourse.InvalidError](err); ok {
+		err = fmt.Errorf("the secret in %s %s", c.origin(s), invalid.Reason)
+	}
+	return secret, err
+}
+
+func printSecret(c *call) error {
+	if err := first(c.parse(), c.operands(0, 0)); err != nil {
+		return err
+	}
+	var secret [32]byte
+	_, _ = rand.Read(secret[:]) // it never fails
+	return c.say("%s", hex.EncodeToString(secret[:]))
+}
+
+func printToken(c *call) error {
+	c.flags.String(secretSource.option, "", "")
+	if err := first(c.parse(), c.operands(1, 1)); err != nil {
+		return err
+	}
+	secret, err := c.secret(secretSource)
+	if err != nil {
+		return err
+	}
+	if secret == "" {
+		return fmt.Errorf("pass the server's secret in %v; bourse secret makes a new one", secretSource)
+	}
+	token, err := remote.NewToken(secret, c.args[0])
+	if err != nil {
+		return err
+	}
+	return c.say("%s", token)
+}

@@ -1,0 +1,158 @@
+package cli
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/patience"
+)
+
+// Goal: a byte that has changed on disk costs no more than it must, and is said. Method: directories of a broker, with such a byte below
+// the newest checkpoint, behind it, and in the last write before a crash.
+
+// small opens a broker in dir, with small files.
+func small(t *testing.T, dir string) *bourse.Broker {
+	t.Helper()
+	e, err := bourse.NewLocalEngine(dir, bourse.LocalOptions{SegmentBytes: 64 << 10})
+	require.NoError(t, err)
+	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: e})
+	require.NoError(t, err)
+	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
+	return b
+}
+
+func publish(t *testing.T, b *bourse.Broker, bodies ...string) {
+	t.Helper()
+	for _, body := range bodies {
+		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Body: []byte(body)}))
+	}
+}
+
+// spoil changes a byte of text wherever it is in the log, and returns the last file that has it.
+func spoil(t *testing.T, dir, text string) (file string) {
+	t.Helper()
+	names, err := filepath.Glob(filepath.Join(dir, "*.log"))
+	require.NoError(t, err)
+	for _, name := range names {
+		b, err := os.ReadFile(name)
+		require.NoError(t, err)
+		if i := bytes.Index(b, []byte(text)); i >= 0 {
+			b[i] ^= 1
+			require.NoError(t, os.WriteFile(name, b, 0o600))
+			file = name
+		}
+	}
+	require.NotEmpty(t, file, "%q is not there", text)
+	return file
+}
+
+// copyLive copies a directory that a broker has open, as a process leaves it that is killed. What goes meanwhile was temporary.
+func copyLive(t *testing.T, from, to string) {
+	t.Helper()
+	entries, err := os.ReadDir(from)
+	require.NoError(t, err)
+	for _, e := range entries {
+		b, err := os.ReadFile(filepath.Join(from, e.Name()))
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		require.NoError(t, err)
+		require.NoError(t, os.WriteFile(filepath.Join(to, e.Name()), b, 0o600))
+	}
+}
+
+func TestDamageBelowCheckpoint(t *testing.T) {
+	dir := t.TempDir()
+	b := small(t, dir)
+	publish(t, b, "first", "second", "third")
+	require.NoError(t, b.Compact(ctx)) // which writes one
+	require.NoError(t, b.Close())
+	file := spoil(t, dir, "second")
+
+	status, out, errs := bourseOn("check", dir)
+	require.Equal(t, damaged, status, errs)
+	require.Contains(t, out, "message 2: ")
+	require.Contains(t, out, file+" is corrupt at offset ")
+	require.Contains(t, out, "2 queues, 2 messages with 10 bytes of bodies, 1 damaged\n")
+
+	status, out, _ = bourseOn("dump", dir)
+	require.Equal(t, damaged, status)
+	var bodies []string
+	for line := range strings.Lines(out) {
+		var m message
+		require.NoError(t, json.Unmarshal([]byte(line), &m))
+		require.Equal(t, m.Seq == 2, m.Error != "")
+		bodies = append(bodies, m.Body)
+	}
+	require.Equal(t, []string{"first", "", "third"}, bodies)
+
+	to := t.TempDir()
+	status, _, errs = bourseOn("backup", dir, to)
+	require.Equal(t, damaged, status)
+	require.Contains(t, errs, file+" is corrupt at offset ")
+	require.Empty(t, files(t, to), "there is no half of a backup")
+}
+
+func TestDamageBehindCheckpoint(t *testing.T) {
+	in, dir := t.TempDir(), t.TempDir()
+	b := small(t, in)
+	publish(t, b, "first", "second", "third")
+	copyLive(t, in, dir) // Close writes a checkpoint
+	require.NoError(t, b.Close())
+	file := spoil(t, dir, "second")
+	for _, command := range []string{"check", "dump", "stats"} {
+		status, _, errs := bourseOn(command, dir)
+		require.Equal(t, damaged, status, command)
+		require.Contains(t, errs, file+" is corrupt at offset ")
+	}
+}
+
+// A byte of the last write before a crash. If the process was killed when it had nothing to do, that is damage. If the power failed, nobody
+// can tell it from a write that was cut off, so check says what is left out.
+func TestDamageInTail(t *testing.T) {
+	dir := t.TempDir()
+	b := small(t, dir)
+	publish(t, b, "first", "last")
+	leave := func() (left, file string) { // as a killed process does
+		left = t.TempDir()
+		copyLive(t, dir, left)
+		return left, spoil(t, left, "last")
+	}
+	left, file := leave()
+	for until := time.Now().Add(patience.Limit); ; left, file = leave() { // until the log has said that all is durable
+		status, _, errs := bourseOn("check", left)
+		if status == damaged {
+			require.Contains(t, errs, file+" is corrupt at offset ")
+			break
+		}
+		require.True(t, time.Now().Before(until), "it takes the message for a write that was cut off")
+	}
+	require.NoError(t, b.Close())
+
+	content, err := os.ReadFile(file)
+	require.NoError(t, err)
+	end := bytes.Index(content, []byte("mast")) + len("mast") // what was the last message
+	clear(content[end:])
+	require.NoError(t, os.WriteFile(file, content, 0o600))
+	status, out, errs := bourseOn("check", left)
+	require.Equal(t, well, status, errs)
+	note, rest, _ := strings.Cut(out, "\n")
+	require.Equal(t, "2 queues, 1 messages with 5 bytes of bodies, 0 damaged\n", rest)
+	_, where, found := strings.Cut(note, "end of the log, file "+file+", ")
+	require.True(t, found, note)
+	var offset, length int
+	_, err = fmt.Sscanf(where, "offset %d, bytes %d, ", &offset, &length)
+	require.NoError(t, err, note)
+	require.Contains(t, string(content[offset:offset+length]), "mast")
+}

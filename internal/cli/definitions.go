@@ -1,0 +1,186 @@
+package cli
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin"
+)
+
+const definitionsHelp = `  import FILE DIR    declares the exchanges, queues and bindings of the file atomically;
+                     FILE - is the standard input; it may have comments and trailing commas
+  export DIR [FILE]  writes a file that RabbitMQ imports; default: to the standard output; an existing FILE is not replaced
+
+  -vhost NAME  import: the virtual host to read, if the file has several; export: the one to write, default /
+  -dry-run     import: only report; without DIR and -at, only validate the file
+  -create      import: create DIR if it does not exist or is empty
+  -strict      fail, and change nothing, if an exchange, a queue or a binding would be left out, or an unknown list of entries
+
+Both print a note for everything that they leave out or change; export does so on the standard error.
+`
+
+func definitions(c *call) error {
+	vhost, strict := c.flags.String("vhost", "", ""), c.flags.Bool("strict", false, "")
+	dry, create := c.flags.Bool("dry-run", false, ""), c.flags.Bool("create", false, "")
+	if err := c.parse(); err != nil {
+		return err
+	}
+	query := url.Values{}
+	if *vhost != "" {
+		query.Set("vhost", *vhost)
+	}
+	switch way := append(c.args, "")[0]; {
+	case way == "import" && len(c.args) > 1:
+		return c.importDefinitions(query, *strict, *dry, *create)
+	case way == "export" && !*dry && !*create:
+		return c.exportDefinitions(query, *strict)
+	}
+	return errors.New("want import FILE, or export without -dry-run and -create; see bourse help definitions")
+}
+
+// complete is the check of -strict.
+func complete(strict bool, omissions []admin.Omission) error {
+	for _, o := range omissions {
+		if strict && o.Setting == "" && (o.Kind == "exchange" || o.Kind == "queue" || o.Kind == "binding" || o.Kind == "entries") {
+			return fmt.Errorf("-strict: %v", o)
+		}
+	}
+	return nil
+}
+
+// importReport is the answer of the API.
+type importReport struct {
+	VHost     string           `json:"vhost"`
+	Exchanges int              `json:"exchanges"`
+	Queues    int              `json:"queues"`
+	Bindings  int              `json:"bindings"`
+	Omissions []admin.Omission `json:"omissions"`
+	DryRun    bool             `json:"dry_run"`
+}
+
+func (c *call) importDefinitions(query url.Values, strict, dry, create bool) error {
+	alone := len(c.args) == 2 && !c.given("at")
+	if !alone {
+		if err := c.takeDir(2); err != nil {
+			return err
+		}
+	}
+	if err := c.operands(2, 2); err != nil {
+		return err
+	}
+	if create && c.dir == "" {
+		return errors.New("-create needs a directory")
+	}
+	file, err := c.input(c.args[1], admin.MaxDefinitionsBytes)
+	if err != nil {
+		return err
+	}
+	var report importReport
+	rehearse := func(api *client) (bool, error) {
+		query.Set("dry_run", "true")
+		defer query.Del("dry_run")
+		if err := api.call(http.MethodPost, "/definitions", query, file, &report); err != nil {
+			return false, err
+		}
+		if !report.DryRun {
+			return false, api.foreign(api.where + " answers with JSON")
+		}
+		return !dry, complete(strict, report.Omissions)
+	}
+	declare := func(api *client) error { return api.call(http.MethodPost, "/definitions", query, file, &report) }
+	if _, missing := os.Stat(filepath.Join(c.dir, "FORMAT")); !alone && (c.dir == "" || missing == nil) {
+		err = c.changing(rehearse, declare)
+	} else if !alone && !create {
+		err = fmt.Errorf("%s is not the directory of a broker: %w; -create makes one", c.dir, missing)
+	} else if err = c.onNew("", func(api *client) error { _, err := rehearse(api); return err }); err == nil && !alone && !dry {
+		err = c.onNew(c.dir, declare)
+	}
+	if err == nil {
+		err = c.printImport(report)
+	}
+	if err == nil && alone && !dry {
+		return errors.New("nothing is imported yet: name a directory after the file, or a running program with -at")
+	}
+	return err
+}
+
+// onNew runs f on a broker that it makes in dir, or in memory.
+func (c *call) onNew(dir string, f func(*client) error) error {
+	b, err := bourse.NewBroker(c.ctx, bourse.Options{Dir: dir})
+	if err != nil {
+		return err
+	}
+	err = f(&client{ctx: c.ctx, base: "http://localhost", where: dir, transport: inProcess{admin.Handler(b, admin.Options{})}})
+	return first(err, b.Close())
+}
+
+func (c *call) printImport(r importReport) (err error) {
+	if c.json {
+		return c.printJSON(r)
+	}
+	for _, o := range r.Omissions {
+		err = first(err, c.say("%v", o))
+	}
+	done := "imported"
+	if r.DryRun {
+		done = "would be imported"
+	}
+	return first(err, c.say("vhost %s: %s, %s and %s %s, with %s", plain(r.VHost), counted(r.Exchanges, "exchange"),
+		counted(r.Queues, "queue"), counted(r.Bindings, "binding"), done, counted(len(r.Omissions), "note")))
+}
+
+func (c *call) exportDefinitions(query url.Values, strict bool) error {
+	if err := c.takeDir(1); err != nil {
+		return err
+	}
+	if err := c.operands(1, 2); err != nil {
+		return err
+	}
+	var answer struct {
+		Definitions json.RawMessage  `json:"definitions,omitempty"`
+		Omissions   []admin.Omission `json:"omissions"`
+	}
+	err := c.reading(func(api *client) error { return api.getKnown("/definitions", query, "definitions", &answer) })
+	var indented, file bytes.Buffer
+	if err = first(err, complete(strict, answer.Omissions), json.Indent(&indented, answer.Definitions, "", "  ")); err != nil {
+		return err
+	}
+	for line := range bytes.Lines(indented.Bytes()) {
+		file.Write(append(escaped(bytes.TrimSuffix(line, []byte("\n"))), '\n'))
+	}
+	if len(c.args) == 2 && c.args[1] != "-" {
+		answer.Definitions, err = nil, writeNew(c.args[1], file.Bytes())
+	} else if !c.json {
+		_, err = c.out.Write(file.Bytes())
+	}
+	switch {
+	case err != nil:
+		return err
+	case c.json:
+		return c.printJSON(answer)
+	}
+	for _, o := range answer.Omissions {
+		c.note("%v", o)
+	}
+	return nil
+}
+
+// writeNew writes a file that does not exist yet, and leaves no half one.
+func writeNew(name string, text []byte) error {
+	f, err := os.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o666)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(text)
+	if err = first(err, f.Sync(), f.Close()); err != nil {
+		_ = os.Remove(name) // err says more
+	}
+	return err
+}

@@ -1,0 +1,183 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"io"
+	"strconv"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/boursemq/bourse"
+)
+
+// dumpHelp explains what is not obvious in the output of dump.
+const dumpHelp = `
+Text that is not UTF-8 is in Base64, in a field of its own: body_base64 for body, note_base64 for note,
+last_error_base64 for last_error, and NoteBase64 for Note in deaths. Control characters are written as \u and four
+digits, so that none reaches a terminal.
+
+Headers are strings, numbers and booleans. Where that does not show the type of a header, header_types has it:
+  bytes   bytes, in Base64
+  string  a string that is not UTF-8, in Base64
+  time    a time; the year may be negative or have more than four digits
+  float   a floating-point number that looks like an integer, or is "NaN", "+Inf" or "-Inf"
+`
+
+// message is one line of dump.
+type message struct {
+	Queue       string            `json:"queue"`
+	Seq         uint64            `json:"seq"`
+	State       string            `json:"state"`
+	ID          string            `json:"id,omitempty"`
+	Exchange    string            `json:"exchange,omitempty"`
+	RoutingKey  string            `json:"routing_key,omitempty"`
+	Priority    uint8             `json:"priority,omitempty"`
+	Level       int               `json:"level"`
+	GroupID     string            `json:"group_id,omitempty"`
+	Timestamp   time.Time         `json:"timestamp,omitzero"`
+	TimeoutMS   float64           `json:"timeout_ms,omitempty"`
+	EnqueuedAt  time.Time         `json:"enqueued_at"`
+	ReadyAt     time.Time         `json:"ready_at,omitzero"`
+	ExpiresAt   time.Time         `json:"expires_at,omitzero"`
+	Deliveries  int               `json:"deliveries"`
+	Failures    int               `json:"failures"`
+	LastError   string            `json:"last_error,omitempty"`
+	LastBase64  []byte            `json:"last_error_base64,omitempty"`
+	Reason      string            `json:"reason,omitempty"`
+	Note        string            `json:"note,omitempty"`
+	NoteBase64  []byte            `json:"note_base64,omitempty"`
+	Headers     map[string]any    `json:"headers,omitempty"`
+	HeaderTypes map[string]string `json:"header_types,omitempty"`
+	Deaths      []death           `json:"deaths,omitempty"`
+	Body        string            `json:"body,omitempty"`
+	Base64      []byte            `json:"body_base64,omitempty"`
+	Error       string            `json:"error,omitempty"`
+}
+
+// death is a bourse.Death whose Note may be in Base64.
+type death struct {
+	bourse.Death
+	NoteBase64 []byte `json:",omitempty"`
+}
+
+func lineOf(m *bourse.Browsed, err error) message {
+	line := message{
+		Queue: m.Queue, Seq: m.Seq, State: m.State.String(), ID: m.ID, Exchange: m.Exchange, RoutingKey: m.RoutingKey, Level: m.Level,
+		GroupID: m.GroupID, EnqueuedAt: m.EnqueuedAt, ReadyAt: m.ReadyAt, ExpiresAt: m.ExpiresAt, Deliveries: m.Deliveries,
+		Failures: m.Failures, Reason: m.Reason, Priority: m.Priority, Timestamp: m.Timestamp,
+		TimeoutMS: float64(m.Timeout) / float64(time.Millisecond),
+	}
+	line.Note, line.NoteBase64 = text([]byte(m.Note))
+	line.LastError, line.LastBase64 = text([]byte(m.LastError))
+	line.Headers, line.HeaderTypes = headers(m.Headers)
+	for _, d := range m.Deaths {
+		shown := death{Death: d}
+		shown.Note, shown.NoteBase64 = text([]byte(d.Note))
+		line.Deaths = append(line.Deaths, shown)
+	}
+	if err != nil {
+		line.Error = err.Error()
+	} else {
+		line.Body, line.Base64 = text(m.Body)
+	}
+	return line
+}
+
+// text returns b as a string or, if it is not UTF-8, as bytes, which JSON has in Base64.
+func text(b []byte) (string, []byte) {
+	if utf8.Valid(b) {
+		return string(b), nil
+	}
+	return "", b
+}
+
+// headers returns headers as JSON can hold them, and the types that do not show there, see dumpHelp.
+func headers(all map[string]any) (values map[string]any, types map[string]string) {
+	values, types = make(map[string]any, len(all)), make(map[string]string)
+	for name, value := range all {
+		values[name] = value
+		switch v := value.(type) {
+		case []byte:
+			types[name] = "bytes"
+		case string:
+			if !utf8.ValidString(v) {
+				values[name], types[name] = base64.StdEncoding.EncodeToString([]byte(v)), "string"
+			}
+		case time.Time:
+			values[name], types[name] = v.Format(time.RFC3339Nano), "time"
+		case float64:
+			if number, err := json.Marshal(v); err != nil {
+				values[name], types[name] = strconv.FormatFloat(v, 'g', -1, 64), "float"
+			} else if !bytes.ContainsAny(number, ".e") {
+				types[name] = "float"
+			}
+		}
+	}
+	return values, types
+}
+
+var states = map[string]bourse.State{
+	"ready": bourse.StateReady, "delayed": bourse.StateDelayed, "unacked": bourse.StateUnacked, "dying": bourse.StateDying,
+}
+
+// dump prints messages as lines of JSON.
+func dump(ctx context.Context, b *bourse.Broker, o options, out io.Writer) (int, error) {
+	browse := bourse.BrowseOptions{Limit: o.limit}
+	if o.state != "" {
+		state, ok := states[o.state]
+		if !ok {
+			return unknown, fmt.Errorf("-state is %q, want ready, delayed, unacked or dying", o.state)
+		}
+		browse.States = []bourse.State{state}
+	}
+	names := []string{o.queue}
+	if o.queue == "" {
+		all, err := statsOf(b)
+		if err != nil {
+			return unknown, err
+		}
+		names = nil
+		for _, q := range all.Queues {
+			names = append(names, q.Name)
+		}
+	}
+	status := well
+	for _, name := range names {
+		for m, err := range b.Browse(ctx, name, browse) {
+			if m == nil {
+				return unknown, err
+			}
+			if err != nil {
+				status = damaged
+			}
+			line, err := json.Marshal(lineOf(m, err))
+			if err != nil {
+				return unknown, err
+			}
+			if _, err := out.Write(append(escaped(line), '\n')); err != nil {
+				return unknown, err
+			}
+		}
+	}
+	return status, nil
+}
+
+// escaped returns JSON without the control characters that package json leaves as they are: delete, and those from
+// U+0080, one of which begins the commands of some terminals.
+func escaped(line []byte) []byte {
+	var out []byte
+	for {
+		i := bytes.IndexFunc(line, unicode.IsControl)
+		if i < 0 {
+			return append(out, line...)
+		}
+		r, n := utf8.DecodeRune(line[i:])
+		out = fmt.Appendf(append(out, line[:i]...), `\u%04x`, r)
+		line = line[i+n:]
+	}
+}

@@ -1,0 +1,73 @@
+package cli
+
+import (
+	"runtime/debug"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// Whoever asks gets an answer where answers go, and no error.
+func TestHelp(t *testing.T) {
+	for _, args := range [][]string{{"help"}, {"-h"}, {"-help"}, {"--help"}} {
+		status, out, errs := bourseOn(args...)
+		require.Equal(t, well, status, args)
+		require.Empty(t, errs, args)
+		for name := range commands {
+			require.Contains(t, out, "bourse "+name+" ", args)
+		}
+		for name := range copies {
+			require.Contains(t, out, "bourse "+name+" ", args)
+		}
+	}
+	for _, v := range verbs {
+		for _, args := range [][]string{{"help", v.name}, {"--help", v.name}} {
+			status, out, errs := bourseOn(args...)
+			require.Equal(t, well, status, args)
+			require.Empty(t, errs, args)
+			require.True(t, strings.HasPrefix(out, v.line()+"\n"), out)
+			require.Contains(t, out, v.does)
+		}
+		if v.name == "help" || v.name == "version" {
+			continue
+		}
+		status, out, errs := bourseOn(v.name, "-h")
+		require.Equal(t, well, status, v.name)
+		require.Empty(t, errs, v.name)
+		require.Contains(t, out, v.does)
+	}
+	_, out, _ := bourseOn("help", "dump")
+	for _, name := range []string{"-queue", "-state", "-limit"} {
+		require.Contains(t, out, name)
+	}
+}
+
+func TestVersion(t *testing.T) {
+	for _, arg := range []string{"version", "-version", "--version"} {
+		status, out, errs := bourseOn(arg)
+		require.Equal(t, well, status, arg)
+		require.Empty(t, errs, arg)
+		require.True(t, strings.HasPrefix(out, "bourse ") && strings.Contains(out, "go1."), out)
+	}
+	info := &debug.BuildInfo{GoVersion: "go1.26.0", Main: debug.Module{Version: "v0.1.0"}}
+	require.Equal(t, "v0.1.0, go1.26.0", versionOf(info))
+	info.Settings = []debug.BuildSetting{{Key: "vcs.revision", Value: "abc"}, {Key: "vcs.modified", Value: "true"}}
+	require.Equal(t, "v0.1.0, commit abc with changes, go1.26.0", versionOf(info))
+}
+
+// What is no command is told which there are.
+func TestNoSuchCommand(t *testing.T) {
+	for _, args := range [][]string{{"mend"}, {"help", "mend"}, {"--check"}, {"mend", "-queue"}} {
+		status, out, errs := bourseOn(args...)
+		require.Equal(t, unknown, status, args)
+		require.Empty(t, out, args)
+		require.Contains(t, errs, "there is no command", args)
+		for _, v := range verbs {
+			require.Contains(t, errs, v.line(), args)
+		}
+	}
+	status, _, errs := bourseOn("help", "check", "stats")
+	require.Equal(t, unknown, status)
+	require.Contains(t, errs, "want one command")
+}

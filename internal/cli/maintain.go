@@ -1,0 +1,70 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"github.com/boursemq/bourse"
+)
+
+// servedMaintenance are the forms with -at of the maintenance commands that need a broker, but not its files.
+var servedMaintenance = map[string]func(*call) error{"dump": dumpServed, "compact": compactServed, "backup": backupServed}
+
+// needsFiles is why the other maintenance commands have no such form.
+const needsFiles = "this command needs the files to itself, so it works only on a closed directory"
+
+// maintain parses the command line, which has n arguments, and runs f on the broker at -at.
+func (c *call) maintain(n int, f func(context.Context, *bourse.Broker) (int, error)) error {
+	if err := c.parse(); err != nil {
+		return err
+	}
+	if !c.dials() || c.given("json") {
+		return errors.New("this command works on a shared or closed directory, or with -at HOST:PORT; " +
+			"it supports neither the HTTP API nor -json")
+	}
+	if err := c.operands(n, n); err != nil {
+		return err
+	}
+	conn, err := c.dial()
+	if err != nil {
+		return err
+	}
+	defer conn.close()
+	if !c.given("timeout") {
+		c.timeout = 0
+	}
+	ctx, cancel := limited(c.ctx, c.timeout)
+	defer cancel()
+	c.status, err = conn.run(ctx, f)
+	return err
+}
+
+func dumpServed(c *call) error {
+	var o options
+	o.register(c.flags)
+	return c.maintain(0, func(ctx context.Context, b *bourse.Broker) (int, error) { return dump(ctx, b, o, c.out) })
+}
+
+func backupServed(c *call) error {
+	return c.maintain(1, func(ctx context.Context, b *bourse.Broker) (int, error) {
+		return writeBackup(c.args[0], func(w io.Writer) error { return b.Backup(ctx, w) })
+	})
+}
+
+func compactServed(c *call) error {
+	return c.maintain(0, func(ctx context.Context, b *bourse.Broker) (int, error) {
+		before, err := statsOf(b)
+		if err == nil {
+			err = b.Compact(ctx)
+		}
+		if err != nil {
+			return statusOf(err), err
+		}
+		after, err := statsOf(b)
+		if err != nil {
+			return unknown, err
+		}
+		return printSizes(c.out, before.Storage.Bytes, after.Storage.Bytes)
+	})
+}

@@ -1,0 +1,142 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+	"time"
+	"unicode/utf8"
+)
+
+// harmless returns text in which all that does not show as itself is written as in a Go string. So it is one line, has no
+// command for a terminal, and does not change the direction of writing.
+func harmless(text string) string {
+	var b strings.Builder
+	for len(text) > 0 {
+		r, n := utf8.DecodeRuneInString(text)
+		if strconv.IsPrint(r) && (r != utf8.RuneError || n > 1) {
+			b.WriteRune(r)
+		} else {
+			quoted := strconv.Quote(text[:n])
+			b.WriteString(quoted[1 : len(quoted)-1])
+		}
+		text = text[n:]
+	}
+	return b.String()
+}
+
+var (
+	userinfo  = regexp.MustCompile(`://\S*@`)
+	tokenText = regexp.MustCompile(`bourse1_[\w-]{40,}`)
+)
+
+// withoutLogins removes tokens from text, and user and password from its addresses.
+func withoutLogins(text string) string {
+	return tokenText.ReplaceAllString(userinfo.ReplaceAllString(text, "://"), "TOKEN")
+}
+
+// shortened returns at most n characters of text.
+func shortened(text string, n int) string {
+	if runes := []rune(text); len(runes) > n {
+		return string(runes[:n-3]) + "..."
+	}
+	return text
+}
+
+// say prints a line of the result.
+func (c *call) say(format string, args ...any) error {
+	_, err := fmt.Fprintln(c.out, harmless(fmt.Sprintf(format, args...)))
+	return err
+}
+
+// note prints a line that is no part of the result.
+func (c *call) note(format string, args ...any) {
+	_, _ = fmt.Fprintln(c.errs, harmless(fmt.Sprintf(format, args...))) // there is no other place to say it
+}
+
+// printJSON prints v as one line.
+func (c *call) printJSON(v any) error {
+	line, err := json.Marshal(v)
+	if err == nil {
+		_, err = c.out.Write(append(escaped([]byte(strings.ToValidUTF8(string(line), "\ufffd"))), '\n'))
+	}
+	return err
+}
+
+// report prints the outcome of a command: v with -json, and else the line.
+func (c *call) report(v any, format string, args ...any) error {
+	if c.json {
+		return c.printJSON(v)
+	}
+	return c.say(format, args...)
+}
+
+// table prints aligned columns.
+type table struct{ w *tabwriter.Writer }
+
+func newTable(out io.Writer, heads ...any) table {
+	t := table{tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)}
+	if len(heads) > 0 {
+		t.row(heads...)
+	}
+	return t
+}
+
+func (t table) row(cells ...any) {
+	texts := make([]string, len(cells))
+	for i, cell := range cells {
+		texts[i] = harmless(fmt.Sprint(cell))
+	}
+	_, _ = io.WriteString(t.w, strings.Join(texts, "\t")+"\n") // flush returns the error
+}
+
+func (t table) flush() error { return t.w.Flush() }
+
+// age writes milliseconds for people.
+func age(ms float64) string {
+	switch d := time.Duration(ms * float64(time.Millisecond)); {
+	case d >= 48*time.Hour:
+		return fmt.Sprintf("%dd", d/(24*time.Hour))
+	case d >= time.Hour:
+		return fmt.Sprintf("%dh%02dm", d/time.Hour, d%time.Hour/time.Minute)
+	case d >= time.Second:
+		return d.Truncate(time.Second).String()
+	}
+	return fmt.Sprintf("%.0fms", max(ms, 0))
+}
+
+// amount writes a number of bytes for people.
+func amount(bytes int64) string {
+	x, unit := float64(bytes), 0
+	for ; x >= 1024 && unit < 4; unit++ {
+		x /= 1024
+	}
+	return strconv.FormatFloat(x, 'f', min(unit, 1), 64) + []string{" B", " KiB", " MiB", " GiB", " TiB"}[unit]
+}
+
+// counted returns "1 message" or "2 messages".
+func counted[T int | int64 | uint64](n T, what string) string {
+	if n == 1 {
+		return "1 " + what
+	}
+	return fmt.Sprintf("%d %ss", n, what)
+}
+
+// isTerminal reports whether a reader or a writer is a terminal.
+func isTerminal(stream any) bool {
+	f, ok := stream.(interface{ Stat() (os.FileInfo, error) })
+	if !ok {
+		return false
+	}
+	info, err := f.Stat()
+	if err != nil || info.Mode()&os.ModeCharDevice == 0 {
+		return false
+	}
+	null, err := os.Stat(os.DevNull)
+	return err != nil || !os.SameFile(info, null)
+}

@@ -1,0 +1,228 @@
+package cli
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/boursemq/bourse"
+)
+
+// Program is another program than bourse with the same conventions: options, credentials, signals, help and exit statuses.
+type Program struct {
+	Name     string
+	Does     string // one line, which follows the name
+	Commands []Command
+}
+
+// Command is a command of a Program.
+type Command struct {
+	Name, Args string
+	Does       string // one line
+	More       string // only for help NAME
+	Run        func(Call) error
+}
+
+// Main runs the command line of this process, and exits.
+func (p *Program) Main() {
+	os.Exit(p.run(console{context.Background(), os.Stdin, os.Stdout, os.Stderr}, os.Args[1:]))
+}
+
+func (p *Program) run(con console, args []string) int {
+	switch {
+	case len(args) == 0:
+		_, _ = io.WriteString(con.errs, p.overview())
+		return unknown
+	case args[0] == "help" || asksForHelp(args):
+		return p.help(args[1:], con)
+	case strings.TrimLeft(args[0], "-") == "version":
+		return version(p.Name, con.out, con.errs)
+	}
+	command := p.command(args[0])
+	if command.Run == nil {
+		return p.help(args[:1], con)
+	}
+	c := newCall(con, command.Name, args[1:])
+	c.program = p
+	return c.run(func(c *call) error {
+		err := command.Run(Call{c})
+		if err != nil && statusOf(err) == damaged {
+			c.status = damaged
+		}
+		return err
+	})
+}
+
+// command returns the zero Command if there is no such command.
+func (p *Program) command(name string) Command {
+	if i := slices.IndexFunc(p.Commands, func(c Command) bool { return c.Name == name }); i >= 0 {
+		return p.Commands[i]
+	}
+	return Command{}
+}
+
+func (p *Program) line(c Command) string { return p.Name + " " + c.Name + " " + c.Args }
+
+func (p *Program) overview() string {
+	var b strings.Builder
+	b.WriteString(p.Name + " " + p.Does + ".\n\n")
+	for _, c := range p.Commands {
+		b.WriteString("  " + p.line(c) + "\n      " + c.Does + "\n")
+	}
+	return b.String() + "  " + p.Name + " help [COMMAND]\n  " + p.Name + " version\n\n" +
+		"The exit status is 0 on success, 1 if corruption was found, and 2 for any other error.\n"
+}
+
+func (p *Program) help(args []string, con console) int {
+	if len(args) == 0 {
+		return printed(p.overview(), con.out, con.errs)
+	}
+	name := strings.Join(args, " ")
+	c := p.command(name)
+	if c.Run == nil {
+		_, _ = fmt.Fprintf(con.errs, "%s: there is no command %q\n%s", p.Name, withoutLogins(name), p.overview())
+		return unknown
+	}
+	return printed(p.line(c)+"\n\n"+c.Name+" "+c.Does+".\n\n"+c.More, con.out, con.errs)
+}
+
+func (c *call) programName() string {
+	if c.program == nil {
+		return "bourse"
+	}
+	return c.program.Name
+}
+
+func (c *call) usageLine() string {
+	if c.program == nil {
+		return verbNamed(c.name).line()
+	}
+	return c.program.line(c.program.command(c.name))
+}
+
+// Call is one run of a Command. It is not safe for concurrent use.
+type Call struct{ c *call }
+
+// Context ends with SIGINT or SIGTERM.
+func (c Call) Context() context.Context { return c.c.ctx }
+
+// Flags is where a command defines its options, before Parse, Serve or Dump.
+func (c Call) Flags() *flag.FlagSet { return c.c.flags }
+
+// Parse reads the options, and returns the other arguments, of which there must be least to most.
+func (c Call) Parse(least, most int) ([]string, error) {
+	err := first(c.c.parse(), c.c.operands(least, most))
+	return c.c.args, err
+}
+
+// Print writes lines of the result, with control characters escaped.
+func (c Call) Print(text string) (err error) {
+	for line := range strings.Lines(text) {
+		err = first(err, c.c.say("%s", strings.TrimSuffix(line, "\n")))
+	}
+	return err
+}
+
+// Note writes a line to stderr.
+func (c Call) Note(format string, args ...any) { c.c.note(format, args...) }
+
+// FoundCorruption makes the exit status 1.
+func (c Call) FoundCorruption() { c.c.status = damaged }
+
+// Open opens a file for reading. "-" is stdin.
+func (c Call) Open(name string) (io.ReadCloser, error) {
+	if name == "-" {
+		return io.NopCloser(c.c.in), nil
+	}
+	return os.Open(name)
+}
+
+// Confirmed asks for word on a terminal, and reports whether it was typed. It is false without a terminal, and after an interrupt.
+func (c Call) Confirmed(word string) bool {
+	if !isTerminal(c.c.in) {
+		return false
+	}
+	c.Note("Type %q to continue:", word)
+	typed := make(chan string, 1)
+	go func() { // a read cannot be interrupted; after an interrupt it ends with the process
+		line, _ := bufio.NewReader(c.c.in).ReadString('\n')
+		typed <- strings.TrimSpace(line)
+	}()
+	select {
+	case line := <-typed:
+		return line == word
+	case <-c.c.ctx.Done():
+		return false
+	}
+}
+
+// DefineSecrets defines the options of Secrets. Serve does that itself.
+func (c Call) DefineSecrets() {
+	c.c.flags.String(secretSource.option, "", "")
+	c.c.flags.String(previousSource.option, "", "")
+}
+
+// Secrets returns the secret and the previous one, from their files or the environment. Either may be empty.
+func (c Call) Secrets() (secret, previous string, err error) {
+	if secret, err = c.c.secret(secretSource); err == nil {
+		previous, err = c.c.secret(previousSource)
+	}
+	return secret, previous, err
+}
+
+// Serve is bourse serve for the broker that open returns. It defines -dir and the options of ServeHelp, and parses the command line.
+func (c Call) Serve(open func(bourse.Options) (Served, error)) error { return c.c.serve(open) }
+
+// WriteBackup is bourse backup for the archive that write produces.
+func (c Call) WriteBackup(to string, write func(io.Writer) error) error {
+	_, err := writeBackup(to, write)
+	return err
+}
+
+// DumpHelp explains the options and the output of Call.Dump.
+const DumpHelp = "  -queue NAME   only messages of this queue\n" +
+	"  -state STATE  only messages in this state: ready, delayed, unacked or dying\n" +
+	"  -limit N      at most N messages of each queue; 0: all\n" + dumpHelp
+
+// Dump is bourse dump for a directory that export can write as a backup. It parses the command line, and restores the backup into a
+// temporary directory.
+func (c Call) Dump(export func(dir string, to io.Writer) error) error {
+	var o options
+	o.register(c.c.flags)
+	args, err := c.Parse(1, 1)
+	if err != nil {
+		return err
+	}
+	temp, err := os.MkdirTemp("", "bourse-dump-")
+	if err != nil {
+		return err
+	}
+	r, w := io.Pipe()
+	restored := make(chan error, 1)
+	go func() { // ends when w is closed at the latest; awaited below
+		err := bourse.Restore(temp, r)
+		if err == nil {
+			_, _ = io.Copy(io.Discard, r) // the padding behind the archive
+		} else {
+			err = fmt.Errorf("the copy in %s, which the variable TMPDIR can move: %w", temp, err)
+		}
+		r.CloseWithError(err)
+		restored <- err
+	}()
+	err = export(args[0], w)
+	w.CloseWithError(err)
+	if err = first(err, <-restored); err == nil {
+		var status int
+		status, err = looking(dump)(c.c.ctx, temp, o, c.c.out)
+		if status == damaged {
+			c.FoundCorruption()
+		}
+	}
+	return errors.Join(err, os.RemoveAll(temp))
+}

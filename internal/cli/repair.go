@@ -1,0 +1,58 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/boursemq/bourse"
+)
+
+// repair repairs a damaged directory and prints what is lost. The status is damaged if anything is.
+func repair(ctx context.Context, dir string, _ options, out io.Writer) (int, error) {
+	if err := refuseNodeDir(dir); err != nil {
+		return unknown, err
+	}
+	r, err := bourse.Repair(ctx, dir)
+	if err != nil {
+		return unknown, alone(err)
+	}
+	p := printer{out: out}
+	for _, loss := range r.Losses {
+		p.line("%v", loss)
+	}
+	if r.Mended > 0 {
+		p.line("%d flipped bits are repaired", r.Mended)
+	}
+	if r.Repeats > 0 {
+		p.line("%d acks and nacks could not be matched to messages, so as many messages are delivered again", r.Repeats)
+	}
+	if r.Parked > 0 {
+		p.line("%d messages are in %s, because the declaration of their queue is lost", r.Parked, bourse.ParkingQueue)
+	}
+	if r.Kept == "" {
+		p.line("it opens as it is, with %d whole messages, and nothing was written", r.Messages)
+	} else {
+		p.line("it opens, with %d whole messages; the old files are in %s", r.Messages, r.Kept)
+	}
+	if p.err != nil {
+		return unknown, p.err
+	}
+	if slices.ContainsFunc(r.Losses, func(loss bourse.RepairLoss) bool { return loss.Records > 0 }) {
+		return damaged, nil
+	}
+	return well, nil
+}
+
+// printer prints lines until an error occurs.
+type printer struct {
+	out io.Writer
+	err error
+}
+
+func (p *printer) line(format string, args ...any) {
+	if p.err == nil {
+		_, p.err = fmt.Fprintf(p.out, format+"\n", args...)
+	}
+}

@@ -1,0 +1,47 @@
+package cli
+
+// Goal: the CLI shows a schedule that reaches no queue, and leaves the runs of schedules to the program. Method: a directory that was
+// closed years ago by a TestClock.
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin"
+)
+
+func TestSchedulesOfAClosedDirectory(t *testing.T) {
+	ctx, dir, clock := t.Context(), t.TempDir(), bourse.NewTestClock(time.Unix(1e9, 0))
+	yearly := func(name, queue string) bourse.Schedule {
+		return bourse.Schedule{Name: name, Cron: "@yearly", CatchUp: bourse.CatchUpOne, Message: bourse.Message{RoutingKey: queue}}
+	}
+	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir, Clock: clock, Preallocate: 1})
+	require.NoError(t, err)
+	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "mail"}, yearly("right", "mail"), yearly("new", "mial"),
+		bourse.Schedule{Name: "old", Every: time.Hour, Message: bourse.Message{RoutingKey: "mial"}}))
+	clock.Advance(2 * time.Hour)
+	require.NoError(t, b.Close())
+
+	for _, args := range [][]string{{"publish", dir, "mail", "body"}, {"compact", dir}} {
+		status, _, errs := bourseOn(args...)
+		require.Equal(t, well, status, errs)
+	}
+	status, out, errs := bourseOn("stats", dir)
+	require.Equal(t, well, status, errs)
+	require.Regexp(t, `schedule new: next .*, fired 0, skipped 0; reaches no queue: queue "mial": not found\n`, out)
+	require.Regexp(t, `schedule old: next .*, fired 0, skipped 0, dropped 2; reaches no queue: queue "mial": not found\n`, out)
+	require.Regexp(t, `schedule right: next 200[12].*, fired 0, skipped 0\n`, out)
+
+	status, out, errs = bourseOn("stats", "-json", dir)
+	require.Equal(t, well, status, errs)
+	require.Contains(t, out, "schedule_unroutable")
+
+	b, err = bourse.NewBroker(ctx, bourse.Options{Dir: dir, Clock: clock})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, b.Close()) }()
+	out = place{t: t, at: served(t, admin.Handler(b, admin.Options{}))}.ok("stats")
+	require.Regexp(t, `schedule old: next .*, dropped 2; reaches no queue: queue "mial": not found\n`, out)
+}

@@ -1,0 +1,195 @@
+package cli
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/subtle"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/remote"
+)
+
+// httpStopTimeout is how long HTTP requests may take to finish once the broker is closed.
+const httpStopTimeout = 5 * time.Second
+
+// Served is the broker that Call.Serve serves. Only Broker is required.
+type Served struct {
+	Broker *bourse.Broker
+	Facts  [][2]string // labels and values, which are printed with the addresses
+	// Ended is closed once the broker has shut itself down, which is no error.
+	Ended <-chan struct{}
+	// BeforeStop runs after a signal and -stop-delay. The broker shuts down even if it fails.
+	BeforeStop func() error
+}
+
+func serve(c *call) error {
+	return c.serve(func(opts bourse.Options) (s Served, err error) {
+		if err := refuseNodeDir(opts.Dir); err != nil {
+			return s, err
+		}
+		s.Broker, err = remote.Share(c.ctx, opts)
+		return s, err
+	})
+}
+
+// serve runs a broker until the command is interrupted.
+func (c *call) serve(open func(bourse.Options) (Served, error)) error {
+	cfg, err := c.serveConfig()
+	if err != nil {
+		return err
+	}
+	// The ports come first: if one is taken, no directory is created, and no running broker is joined.
+	var clients, web net.Listener
+	if cfg.listen != nil {
+		if clients, err = net.ListenTCP("tcp", cfg.listen); err != nil {
+			return fmt.Errorf("%w; choose another address with -listen", err)
+		}
+		defer func() { _ = clients.Close() }() // its server may have closed it
+	}
+	if cfg.http != nil {
+		if web, err = net.ListenTCP("tcp", cfg.http); err != nil {
+			return fmt.Errorf("%w; choose another address with -http", err)
+		}
+		defer func() { _ = web.Close() }() // likewise
+	}
+	log := slog.New(slog.NewTextHandler(c.errs, &slog.HandlerOptions{Level: cfg.logLevel}))
+	log.Info("opening the directory", "dir", cfg.broker.Dir)
+	cfg.broker.Logger = log
+	cfg.broker.ScheduleWait = bourse.NoWait // a restart of this process is no deploy of the program that declares them
+	served, err := open(cfg.broker)
+	if err != nil && c.ctx.Err() != nil {
+		log.Info("stopped before the directory was open")
+		return nil
+	} else if err != nil {
+		c.status = statusOf(err)
+		return err
+	}
+
+	b, failure := served.Broker, make(chan error, 2) // each server sends once
+	if clients != nil {
+		server, err := remote.NewServer(b, cfg.server)
+		if err != nil {
+			return errors.Join(err, b.Close())
+		}
+		go func() { failure <- server.Serve(clients) }() // ends when b closes, which waits for it
+	}
+	site := &http.Server{
+		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: time.Minute, MaxHeaderBytes: 256 << 10,
+		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn),
+	}
+	if web != nil {
+		l := web
+		if site.Handler = routes(c.ctx, b, cfg.login); cfg.tls != nil {
+			l = tls.NewListener(web, cfg.tls)
+		}
+		go func() { failure <- site.Serve(l) }() // ends with site.Shutdown, which waits for it
+	}
+	if err = cfg.announce(c, served.Facts, clients, web); err == nil {
+		err = cfg.await(c.ctx, served, failure)
+	}
+
+	// The broker goes first, so that the probes answer until it is closed, and so that requests that wait for it end.
+	err = errors.Join(err, b.Shutdown(context.Background()))
+	ctx, cancel := context.WithTimeout(context.Background(), httpStopTimeout)
+	defer cancel()
+	if site.Shutdown(ctx) != nil {
+		_ = site.Close() // these requests can change nothing any more
+	}
+	if err == nil {
+		log.Info("stopped")
+	}
+	return err
+}
+
+// await returns when it is time to shut the broker down.
+func (cfg *serveConfig) await(running context.Context, s Served, failure <-chan error) error {
+	select {
+	case err := <-failure:
+		if s.Ended == nil || s.Broker.Health().Live {
+			return err
+		}
+		<-s.Ended // the server has ended only because the broker is closing
+	case <-s.Ended:
+	case <-running.Done():
+		cfg.broker.Logger.Info("stopping; a second signal ends the process at once")
+		if pause(context.Background(), cfg.stopDelay); s.BeforeStop != nil {
+			return s.BeforeStop()
+		}
+	}
+	return nil
+}
+
+// announce prints what is served where, and why the rest is not.
+func (cfg *serveConfig) announce(c *call, facts [][2]string, clients, web net.Listener) error {
+	tcp, ui := "off, because "+cfg.whyNoListen, "off, because "+cfg.whyNoUI
+	metrics, probes := ui, ui
+	if clients != nil {
+		tcp = clients.Addr().String()
+	}
+	if web != nil {
+		base := "http://" + web.Addr().String()
+		if cfg.tls != nil {
+			base = "https://" + web.Addr().String()
+		}
+		if metrics, probes = base+"/metrics", base+"/health/ready"; cfg.login != "" {
+			ui = base + "/admin/"
+		}
+	}
+	t := newTable(c.out)
+	t.row("directory:", cfg.broker.Dir)
+	for _, fact := range facts {
+		t.row(fact[0]+":", fact[1])
+	}
+	t.row("clients:", tcp)
+	t.row("web UI:", ui)
+	t.row("metrics:", metrics)
+	t.row("readiness:", probes)
+	return t.flush()
+}
+
+// routes returns all that serve offers over HTTP. The readiness probe fails once running has ended.
+func routes(running context.Context, b *bourse.Broker, login string) http.Handler {
+	mux, health := http.NewServeMux(), admin.Health(b)
+	ready := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if running.Err() == nil {
+			health.ServeHTTP(w, r)
+			return
+		}
+		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set("Cache-Control", "no-store")
+		w.WriteHeader(http.StatusServiceUnavailable)
+		_, _ = io.WriteString(w, `{"error":{"type":"unhealthy","message":"not ready: the broker is shutting down"}}`+"\n")
+	})
+	mux.Handle("/health/", health)
+	mux.Handle("/health/ready", ready)
+	mux.Handle("GET /metrics", admin.Metrics(b))
+	if login != "" {
+		mux.Handle("/admin/", requireLogin(login, admin.Handler(b, admin.Options{})))
+		mux.Handle("/admin/health/ready", requireLogin(login, ready))
+		mux.Handle("GET /{$}", http.RedirectHandler("/admin/", http.StatusFound))
+	}
+	return mux
+}
+
+// requireLogin is basic authentication. It compares hashes, so that its timing reveals neither the login nor its length.
+func requireLogin(login string, next http.Handler) http.Handler {
+	want := sha256.Sum256([]byte(login))
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		user, password, _ := r.BasicAuth()
+		if got := sha256.Sum256([]byte(user + ":" + password)); subtle.ConstantTimeCompare(got[:], want[:]) != 1 {
+			w.Header().Set("WWW-Authenticate", `Basic realm="bourse", charset="UTF-8"`)
+			http.Error(w, "a login is required", http.StatusUnauthorized)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}

@@ -1,0 +1,175 @@
+package cli
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/remote"
+)
+
+const serveHelp = `  -dir DIR                     the data directory; it is created if necessary, and shared with local processes
+` + ServeHelp
+
+// ServeHelp explains the options of Call.Serve, apart from -dir.
+const ServeHelp = `  -listen HOST:PORT|off        for remote.Dial and bourse -at; always TLS; default 127.0.0.1:7001 if there is a secret
+  -secret-file FILE            from bourse secret; default: the environment variable BOURSE_SECRET
+  -previous-secret-file FILE   keeps old tokens valid during a rotation; default: BOURSE_PREVIOUS_SECRET
+  -http HOST:PORT|off          for the web UI at /admin/, and without a login /metrics and /health/; default 127.0.0.1:8080
+  -login-file FILE             USER:PASSWORD for the web UI and its API; default: BOURSE_LOGIN
+  -no-ui                       serve only metrics and probes on -http
+  -http-cert FILE, -http-key FILE  serve HTTPS with this PEM certificate and key
+  -insecure-http               allow the login over plain HTTP on an address other than loopback, as behind a TLS proxy
+  -memory-limit BYTES          such as 2GiB; default 512MiB, at least 8MiB
+  -lease TIME                  how long a TCP client may be silent before its messages are requeued; default 10s
+  -stop-delay TIME             after a signal, keep serving for this long while the readiness probe fails; default 0
+  -log-level LEVEL             debug, info (default), warn or error
+
+There are no default credentials. Without a secret there is no TCP listener, and without a login no web UI; -listen or
+-http without its credential is an error. Port 0 picks a free port. The addresses go to stdout, and the log to stderr.
+SIGINT or SIGTERM stops the broker cleanly, with exit status 0. A second signal ends the process at once.
+`
+
+// serveConfig is the validated command line and environment of serve.
+type serveConfig struct {
+	broker    bourse.Options
+	server    remote.ServerOptions
+	logLevel  slog.Level
+	stopDelay time.Duration
+
+	listen, http *net.TCPAddr // nil: none
+	login        string       // USER:PASSWORD; empty: no web UI
+	tls          *tls.Config  // of http; nil: plaintext
+
+	whyNoListen, whyNoUI string
+}
+
+// serveConfig reads all options and credentials. It opens neither a port nor the directory.
+func (c *call) serveConfig() (cfg serveConfig, err error) {
+	c.flags.StringVar(&cfg.broker.Dir, "dir", "", "")
+	listen, web := c.flags.String("listen", "127.0.0.1:7001", ""), c.flags.String("http", "127.0.0.1:8080", "")
+	for _, s := range []source{secretSource, previousSource, loginSource} {
+		c.flags.String(s.option, "", "")
+	}
+	cert, key := c.flags.String("http-cert", "", ""), c.flags.String("http-key", "", "")
+	noUI, insecure := c.flags.Bool("no-ui", false, ""), c.flags.Bool("insecure-http", false, "")
+	memory, level := c.flags.String("memory-limit", "", ""), c.flags.String("log-level", "info", "")
+	c.flags.DurationVar(&cfg.server.Lease, "lease", remote.DefaultLease, "")
+	c.flags.DurationVar(&cfg.stopDelay, "stop-delay", 0, "")
+	if err := c.parse(); err != nil {
+		return cfg, err
+	}
+	if cfg.broker.Dir == "" {
+		return cfg, fmt.Errorf("name the data directory with -dir; see %s help serve", c.programName())
+	}
+	if cfg.logLevel.UnmarshalText([]byte(*level)) != nil {
+		return cfg, fmt.Errorf("-log-level is %q, want debug, info, warn or error", *level)
+	}
+	if c.given("memory-limit") {
+		var ok bool
+		if cfg.broker.MemoryLimit, ok = parseBytes(*memory); !ok || cfg.broker.MemoryLimit < 8<<20 {
+			return cfg, fmt.Errorf("-memory-limit is %q, want at least 8MiB, such as 512MiB or 2GiB", *memory)
+		}
+	}
+	err = first(c.operands(0, 0), within("lease", cfg.server.Lease, 100*time.Millisecond, time.Hour),
+		within("stop-delay", cfg.stopDelay, 0, time.Hour))
+	if err == nil {
+		err = cfg.readListen(c, *listen)
+	}
+	if err == nil {
+		err = cfg.readHTTP(c, *web, *noUI)
+	}
+	if err == nil && cfg.http != nil && (c.given("http-cert") || c.given("http-key")) {
+		cfg.tls, err = certified(*cert, *key)
+	}
+	if err == nil && cfg.login != "" && cfg.tls == nil && !cfg.http.IP.IsLoopback() && !*insecure {
+		err = fmt.Errorf("-http %s is not a loopback address, so the login would cross the network in plaintext: "+
+			"pass -http-cert and -http-key, or -insecure-http behind a TLS proxy, or -no-ui", *web)
+	}
+	return cfg, err
+}
+
+func (cfg *serveConfig) readListen(c *call, address string) (err error) {
+	if address == "off" {
+		cfg.whyNoListen = "-listen is off"
+		return nil
+	}
+	if cfg.server.Secret, err = c.secret(secretSource); err != nil {
+		return err
+	}
+	if cfg.server.PreviousSecret, err = c.secret(previousSource); err != nil {
+		return err
+	}
+	switch {
+	case cfg.server.Secret != "":
+		cfg.listen, err = resolved("listen", address)
+	case cfg.server.PreviousSecret != "":
+		err = fmt.Errorf("%s needs the new secret in %v", c.origin(previousSource), secretSource)
+	case c.given("listen"):
+		err = fmt.Errorf("-listen needs a secret in %v; bourse secret makes one", secretSource)
+	default:
+		cfg.whyNoListen = "there is no secret in " + secretSource.String()
+	}
+	return err
+}
+
+func (cfg *serveConfig) readHTTP(c *call, address string, noUI bool) (err error) {
+	if address == "off" {
+		cfg.whyNoUI = "-http is off"
+		return nil
+	}
+	if cfg.http, err = resolved("http", address); err != nil || noUI {
+		cfg.whyNoUI = "-no-ui is set"
+		return err
+	}
+	if cfg.login, err = c.credential(loginSource); err != nil {
+		return err
+	}
+	switch user, password, _ := strings.Cut(cfg.login, ":"); {
+	case cfg.login == "" && c.given("http"):
+		return fmt.Errorf("-http needs USER:PASSWORD in %v, or -no-ui to serve only metrics and probes", loginSource)
+	case cfg.login == "":
+		cfg.whyNoUI = "there is no login in " + loginSource.String()
+	case user == "" || password == "" || strings.ContainsFunc(cfg.login, unicode.IsControl):
+		return fmt.Errorf("%s must hold one line USER:PASSWORD, in which neither is empty", c.origin(loginSource))
+	}
+	return nil
+}
+
+// resolved looks up a name once, so that the address that is checked is the one that is bound.
+func resolved(option, address string) (*net.TCPAddr, error) {
+	if !hostAndPort.MatchString(address) { // an empty one would mean all interfaces
+		return nil, fmt.Errorf("-%s is %q, want HOST:PORT, :PORT for all interfaces, or off", option, address)
+	}
+	a, err := net.ResolveTCPAddr("tcp", address)
+	if err != nil {
+		return nil, fmt.Errorf("-%s: %w", option, err)
+	}
+	return a, nil
+}
+
+func certified(certFile, keyFile string) (*tls.Config, error) {
+	if certFile == "" || keyFile == "" {
+		return nil, errors.New("-http-cert and -http-key need each other")
+	}
+	var pem [2][]byte
+	for i, name := range []string{certFile, keyFile} {
+		content, err := os.ReadFile(name)
+		if err != nil {
+			return nil, err
+		}
+		pem[i] = []byte(decoded(string(content)))
+	}
+	pair, err := tls.X509KeyPair(pem[0], pem[1])
+	if err != nil {
+		return nil, fmt.Errorf("-http-cert and -http-key: %w", err)
+	}
+	return &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}, nil
+}

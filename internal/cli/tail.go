@@ -1,0 +1,65 @@
+package cli
+
+import (
+	"net/url"
+	"strconv"
+	"time"
+)
+
+const tailHelp = `  -n N      start with the last N messages that are still available; default 10, at most 256
+  -count N  exit after N messages; default: run until interrupted
+
+tail never consumes messages or slows down consumers, so it can miss some. Five times per second it polls for the newest
+256, including those that a consumer has finished, unless they are transient or the broker is a cluster node. Missed
+messages are counted on stderr. With -json each message is one line. On a closed directory it prints the latest messages
+and exits.
+`
+
+func tail(c *call) error {
+	n, count := c.flags.Int("n", 10, ""), c.flags.Int("count", 0, "")
+	if err := c.target(1, 1); err != nil {
+		return err
+	}
+	if err := first(within("n", *n, 0, 256), within("count", *count, 0, 1e9)); err != nil {
+		return err
+	}
+	queue, printed := c.args[0], 0
+	query := ofQueue(queue, url.Values{"limit": {strconv.Itoa(*n)}, "preview": {c.previewBytes()}})
+	return c.reading(func(api *client) error {
+		return c.follow(200*time.Millisecond, func() (bool, error) {
+			var page struct {
+				Messages []kept[shown]
+				Missed   uint64
+				Next     string
+			}
+			if err := api.getKnown("/queues/-/arrivals", query, "next", &page); err != nil {
+				return false, err
+			}
+			if query.Del("limit"); page.Missed > 0 {
+				c.note("%s not shown: too many at once, or gone already", counted(page.Missed, "message"))
+			}
+			query.Set("after", page.Next)
+			for _, m := range page.Messages {
+				if err := c.printArrival(api, queue, m); err != nil {
+					return false, err
+				}
+				if printed++; printed == *count {
+					return false, nil
+				}
+			}
+			return !api.offline, nil
+		})
+	})
+}
+
+func (c *call) printArrival(api *client, queue string, m kept[shown]) error {
+	if m.v.Error != "" {
+		c.status = damaged
+	}
+	if c.json {
+		return c.printMessage(api, queue, m)
+	}
+	at, _ := time.Parse(time.RFC3339, m.v.EnqueuedAt) // the API writes no other
+	return c.say("%s  %s  %s  %s  %s  %s", at.Local().Format("2006-01-02 15:04:05.000"), m.v.Seq, plain(m.v.ID), plain(m.v.RoutingKey),
+		amount(m.v.Size), m.v.preview())
+}
