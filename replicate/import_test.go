@@ -90,7 +90,8 @@ func busySource(t *testing.T) (dir string, backup []byte) {
 	large := make([]byte, 300<<10)
 	_, _ = rand.Read(large)
 	ms := []bourse.Message{
-		{RoutingKey: "jobs", Delay: time.Hour}, {RoutingKey: "jobs", DeliverAt: now.Add(2 * time.Hour)}, {RoutingKey: "jobs", TTL: time.Hour},
+		{RoutingKey: "jobs", Delay: time.Hour}, {RoutingKey: "jobs", DeliverAt: now.Add(2 * time.Hour)},
+		{RoutingKey: "jobs", TTL: time.Hour},
 		{Exchange: "all", Body: large}, {Exchange: "all", Body: bytes.Repeat([]byte("compressed"), 9000)},
 	}
 	for i := range 300 {
@@ -338,7 +339,7 @@ func TestImportRefusals(t *testing.T) {
 	says(Restore(l.ctx, cfg, bytes.NewReader(backup[512:])), bourse.ErrForeignDir, "another source")
 }
 
-// TestImportMemory measures the peak resident size of a child process. BOURSE_IMPORT_MESSAGES makes it smaller.
+// TestImportMemory measures the peak resident size of a child process. BOURSE_IMPORT_SIZE="MESSAGES BYTES" changes the backlog.
 func TestImportMemory(t *testing.T) {
 	const childEnv = "BOURSE_IMPORT_CHILD"
 	if !*long || runtime.GOOS != "linux" {
@@ -358,13 +359,13 @@ func TestImportMemory(t *testing.T) {
 		fmt.Println(strings.Fields(peak)[0])
 		return
 	}
-	messages, queues, dir := 5_000_000, 40, filepath.Join(t.TempDir(), "single")
-	_, _ = fmt.Sscan(os.Getenv("BOURSE_IMPORT_MESSAGES"), &messages)
+	messages, size, queues, dir := 5_000_000, 1000, 40, filepath.Join(t.TempDir(), "single")
+	_, _ = fmt.Sscan(os.Getenv("BOURSE_IMPORT_SIZE"), &messages, &size)
 	b, err := bourse.NewBroker(ctx, bourse.Options{Dir: dir})
 	l.ok(err)
 	batch := make([]bourse.Message, 1000)
 	for i := range batch {
-		batch[i] = bourse.Message{RoutingKey: fmt.Sprint("q", i%queues), Body: make([]byte, 1000)}
+		batch[i] = bourse.Message{RoutingKey: fmt.Sprint("q", i%queues), Body: make([]byte, size)}
 		l.ok(b.Declare(ctx, bourse.Queue{Name: batch[i].RoutingKey}))
 	}
 	for range messages / len(batch) {

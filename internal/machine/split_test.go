@@ -31,7 +31,7 @@ func TestSplit(t *testing.T) {
 		publish(Message{Priority: uint8(i % 2)}, id("left"), id("right"))
 	}
 	publish(Message{GroupID: "g", TTL: time.Hour}, id("left"), ParkingID)
-	publish(Message{Delay: time.Hour}, id("right"))
+	publish(Message{DeliverAt: time.Unix(3600, 0)}, id("right"))
 	publish(Message{}, id("fatal"))
 	s.apply(Attach{Queue: id("fatal"), Consumer: 1, Prefetch: 1}.AppendTo(nil, s.now)) // Split makes its delivery die
 	stamp := Stamp{Sender: 7, Seq: 1}
