@@ -373,7 +373,7 @@ func TestImportMemory(t *testing.T) {
 	}
 	measure := func(call, source string, stdin io.Reader) {
 		child, began := exec.CommandContext(ctx, os.Args[0], "-long", "-test.run=^TestImportMemory$"), time.Now()
-		child.Env, child.Stdin = append(os.Environ(), childEnv+"="+cfg.Dir+"\n"+source), stdin
+		child.Env, child.Stdin = append(os.Environ(), "GOGC=100", childEnv+"="+cfg.Dir+"\n"+source), stdin
 		out, err := child.CombinedOutput()
 		var peakKiB int
 		if _, unread := fmt.Sscan(string(out), &peakKiB); err != nil || unread != nil || peakKiB<<10 > 400e6 {
