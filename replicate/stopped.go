@@ -1,0 +1,247 @@
+package replicate
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/lni/dragonboat/v4/raftio"
+	pb "github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/replicate/internal/identity"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
+	"github.com/boursemq/bourse/storage"
+)
+
+// storedLogs is the part of raftio.ILogDB that reads.
+type storedLogs interface {
+	ListNodeInfo() ([]raftio.NodeInfo, error)
+	GetBootstrapInfo(shard, replica uint64) (pb.Bootstrap, error)
+	GetSnapshot(shard, replica uint64) (pb.Snapshot, error)
+	ReadRaftState(shard, replica, snapshot uint64) (raftio.RaftState, error)
+	IterateEntries(dst []pb.Entry, size, shard, replica, low, high, limit uint64) ([]pb.Entry, uint64, error)
+}
+
+// stoppedDir is the directory of a stopped node, open for reading. It may be the last copy of the data, so nothing in it is written, not
+// even a lock file.
+type stoppedDir struct {
+	RecoveryDir
+	real string      // Path without links
+	held []io.Closer // closed in reverse order
+
+	record     *identity.Record  // nil: it has none, or a corrupt one
+	deployment uint64            // stands for Config.Cluster; 0: unknown
+	founders   map[uint64]string // the members that the metadata group began with; nil: unknown
+
+	logs     storedLogs
+	store    *raftlog.Store // logs, unless the directory has the log store of the library
+	cache    blockCache
+	replicas []raftio.NodeInfo
+	unsound  bool // a record of the log is corrupt, so bodies may be
+}
+
+// errNewer is for data that this release cannot read. It is no corruption, so the data is not passed over.
+var errNewer = fmt.Errorf("%w: it was written by a newer release; use that release", bourse.ErrForeignDir)
+
+// isCorruption reports whether err says something about the data. Other errors have a remedy, and passing over a directory because of one
+// would lose messages without need.
+func isCorruption(err error) bool {
+	if _, corrupt := errors.AsType[*storage.CorruptError](err); corrupt {
+		return true
+	}
+	return err != nil && !slices.ContainsFunc([]error{
+		context.Canceled, context.DeadlineExceeded, fs.ErrPermission, bourse.ErrDirInUse, bourse.ErrForeignDir, storage.ErrLocked,
+		storage.ErrForeign, storage.ErrNoDescriptor, storage.ErrDiskFull, storage.ErrFailed, syscall.EMFILE, syscall.ENFILE, syscall.ENOSPC,
+	}, func(other error) bool { return errors.Is(err, other) })
+}
+
+// note records corruption, once for each file and offset, and returns any other error.
+func (d *stoppedDir) note(err error) error {
+	if !isCorruption(err) {
+		return err
+	}
+	at, located := errors.AsType[*storage.CorruptError](err)
+	if located && slices.ContainsFunc(d.Corruption, func(known error) bool {
+		was, ok := errors.AsType[*storage.CorruptError](known)
+		return ok && was.File == at.File && (was.Offset == at.Offset || filepath.Ext(at.File) != ".log")
+	}) {
+		return nil
+	}
+	d.Corruption = append(d.Corruption, err)
+	return nil
+}
+
+func (d *stoppedDir) close() {
+	for _, c := range slices.Backward(d.held) {
+		_ = c.Close() // nothing was written
+	}
+	d.held = nil
+}
+
+// claimedDir keeps the nodes of this process out of a directory.
+type claimedDir string
+
+// Close implements io.Closer.
+func (c claimedDir) Close() error { unclaimDir(string(c)); return nil }
+
+// open locks the directory and verifies its log. If the log is corrupt or has no data, it sets Unusable. The caller closes d in any case.
+func (d *stoppedDir) open(ctx context.Context) error {
+	entries, err := os.ReadDir(d.real)
+	if err != nil {
+		return err
+	}
+	if !isNodeDir(d.real) && !exists(d.real, identityFile) {
+		if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return couldBeHost(e.Name()) && e.Name() != libraryLock }) {
+			return fmt.Errorf("%w: it is not the directory of a node, which has %s or %s; give the path that was its Config.Dir",
+				bourse.ErrForeignDir, logFolder, libraryFile)
+		}
+	}
+	if !claimDir(d.real) {
+		return fmt.Errorf("%w: this process has it open", bourse.ErrDirInUse)
+	}
+	d.held = append(d.held, claimedDir(d.real))
+	if lock, err := shareLibraryLock(filepath.Join(d.real, libraryLock)); err == nil {
+		d.held = append(d.held, lock)
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := cmp.Or(checkLinks(d.real), d.readLabels()); err != nil {
+		return err
+	}
+	if err := d.openLogs(); err != nil {
+		d.Unusable = errors.New("its log is corrupt")
+		return d.note(err)
+	}
+	if len(d.replicas) == 0 {
+		d.Unusable = errors.New("it has no data")
+		if aside, _ := fs.Glob(os.DirFS(d.real), replacedFolder+"*"); len(aside) > 0 {
+			d.Unusable = fmt.Errorf("it has no data, except earlier data in its folder %s, which can be given as a directory", aside[0])
+		}
+		return nil
+	}
+	return d.verify(ctx)
+}
+
+// readLabels reads the small files that say whose data this is.
+func (d *stoppedDir) readLabels() error {
+	text, _ := os.ReadFile(filepath.Join(d.real, featuresFile)) // without it the replay meets the unknown command
+	if text, ok := checked(text); ok {
+		for name := range strings.FieldsSeq(string(text)) {
+			if !slices.Contains(engine.Features(), engine.Feature(name)) {
+				return fmt.Errorf("%w, which has the feature %.100q", errNewer, name)
+			}
+		}
+	}
+	if why, err := os.ReadFile(filepath.Join(d.real, damagedFile)); err == nil {
+		d.Corruption = append(d.Corruption, fmt.Errorf("the node has noted in %s: %s", damagedFile, bytes.TrimSpace(why)))
+	}
+	status, _ := readLibraryFile(d.real) // checkLibraryFiles has the same error
+	d.deployment = status.DeploymentId
+	record, found, err := readIdentity(d.real)
+	if found && err == nil {
+		d.record, d.Node, d.Cluster = &record, record.Node, record.Cluster
+	}
+	return cmp.Or(d.note(err), d.note(checkLibraryFiles(d.real)))
+}
+
+// readIdentity is recordFile.read for a file that must not be opened for writing.
+func readIdentity(dir string) (r identity.Record, found bool, _ error) {
+	path := filepath.Join(dir, identityFile)
+	b, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return r, false, nil
+	}
+	if err != nil {
+		return r, false, err
+	}
+	b = append(b, make([]byte, 2*slotBytes)...) // the checksums tell if it is too short
+	var newest []byte
+	var last uint64
+	for slot := range slices.Chunk(b[:2*slotBytes], slotBytes) {
+		head := slot[len(recordMagic):]
+		length, seq := binary.LittleEndian.Uint32(head[4:]), binary.LittleEndian.Uint64(head[8:])
+		switch {
+		case !bytes.HasPrefix(slot, []byte(recordMagic[:len(recordMagic)-1])), length > uint32(slotBytes-slotHeader):
+		case crc32.Checksum(head[4:16+length], castagnoli) != binary.LittleEndian.Uint32(head):
+		case !bytes.HasPrefix(slot, []byte(recordMagic)):
+			return r, true, errNewer
+		case seq > last:
+			last, newest = seq, head[16:16+length]
+		}
+	}
+	if json.Unmarshal(newest, &r) != nil {
+		err = &storage.CorruptError{File: path, Wanted: "the identity of the node", Found: "no valid record"}
+	}
+	return r, true, err
+}
+
+func (d *stoppedDir) openLogs() error {
+	folder, _, err := hostFolders(d.real, "") // it may be of any host
+	if err != nil {
+		return err
+	}
+	root := filepath.Join(d.real, folder)
+	switch {
+	case hasLibraryStore(d.real) && len(deployments(root)) > 0:
+		logs, err := openPebbleLogs(filepath.Join(root, deployments(root)[0]))
+		if err != nil {
+			return err
+		}
+		d.logs, d.held = logs, append(d.held, logs)
+	case exists(d.real, logFolder):
+		files := newScratchFS()
+		d.held = append(d.held, files)
+		opts := raftlog.Options{Root: root, Storage: storage.Options{FS: files, SegmentBytes: scratchSegment, CacheBytes: -1}}
+		if d.store, err = raftlog.Open(filepath.Join(d.real, logFolder), opts); err != nil {
+			return err
+		}
+		d.logs, d.held = d.store, append(d.held, d.store)
+		r := wire.NewReader(d.store.Node())
+		if r.Len() == 0 && exists(d.real, libraryFile) {
+			return missingLog(d.real)
+		}
+		d.Node = cmp.Or(d.Node, decodeOwner(&r).node)
+	case exists(d.real, libraryFile):
+		return missingLog(d.real)
+	default:
+		return nil
+	}
+	if d.replicas, err = d.logs.ListNodeInfo(); err != nil {
+		return err
+	}
+	for _, id := range d.replicas {
+		if b, err := d.logs.GetBootstrapInfo(id.ShardID, id.ReplicaID); id.ShardID == metadataShard && err == nil && len(b.Addresses) > 0 {
+			d.founders, d.Node = b.Addresses, cmp.Or(d.Node, id.ReplicaID)
+		}
+	}
+	return nil
+}
+
+// verify reads all that the log stores, including what no replay needs: a node would not start with that either.
+func (d *stoppedDir) verify(ctx context.Context) error {
+	if d.store == nil {
+		return nil
+	}
+	for _, err := range d.store.Verify() {
+		d.unsound = d.unsound || err != nil
+		if err := cmp.Or(ctx.Err(), d.note(err)); err != nil {
+			return err
+		}
+	}
+	return d.note(d.store.VerifySnapshots())
+}
