@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/export"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/replicate/internal/identity"
 )
@@ -123,14 +124,16 @@ func (s *survey) compareClusters() error {
 				why = "have conflicting histories, since a majority of restored nodes has continued without one of them"
 			}
 			if why != "" {
-				return fmt.Errorf("%w: %s and %s %s; give only the directories whose data you want", bourse.ErrForeignDir, a.Path, b.Path, why)
+				return fmt.Errorf("%w: %s and %s %s; give only the directories whose data you want",
+					bourse.ErrForeignDir, a.Path, b.Path, why)
 			}
 		}
 	}
 	for a := range s.usable {
 		for b := range s.usable {
 			if a.Cluster == 0 && b.Cluster != 0 && !b.record.Upgraded { // all nodes of b's cluster have stored its id
-				a.Unusable = fmt.Errorf("its %s does not show that it is of the same cluster as %s; it can be used alone", identityFile, b.Path)
+				a.Unusable = fmt.Errorf("its %s does not show that it is of the same cluster as %s; it can be used alone",
+					identityFile, b.Path)
 			}
 		}
 	}
@@ -161,36 +164,25 @@ func (s *survey) markOutdated() {
 
 // chooseAll finds the best copy of each group. The metadata group comes first, since it says how the logs of the others begin.
 func (s *survey) chooseAll(ctx context.Context) error {
-	found, err := s.choose(ctx, metadataShard, func() *machine.Machine {
-		return machine.NewMachine(machine.RoleMetadata, machine.NewTopology(machine.TopologyLimits{}))
-	})
+	found, err := s.choose(ctx, metadataShard, nil)
 	if err != nil {
 		return err
 	}
 	if !found {
 		return s.nothing()
 	}
-	declared := s.groups[0].state.m.Topology
-	first := map[uint64]func() *machine.Machine{}
+	metadata := s.groups[0].state.m
+	shards := export.Groups(metadata)
 	for d := range s.usable {
 		for _, id := range d.replicas { // groups that are newer than the metadata; deleted queues have left their logs too
-			if id.ShardID != metadataShard && !declared.Deleted(machine.QueueID(id.ShardID-1)) { // see machine.OwnLog
-				first[id.ShardID] = machine.NewGroupMachine
+			if id.ShardID != metadataShard && !metadata.Topology.Deleted(machine.QueueID(id.ShardID-1)) { // see machine.OwnLog
+				shards = append(shards, id.ShardID)
 			}
 		}
 	}
-	for _, plan := range declared.Plans() {
-		first[plan.Group] = machine.NewGroupMachine
-	}
-	for def := range declared.Queues {
-		if declared.Group(def.ID) == 0 {
-			first[machine.OwnLog(def.ID)] = func() *machine.Machine {
-				return machine.NewQueueMachine(machine.QueueDef{ID: def.ID, Settings: declared.Declared(def)}, 1)
-			}
-		}
-	}
-	for _, shard := range slices.Sorted(maps.Keys(first)) {
-		if _, err := s.choose(ctx, shard, first[shard]); err != nil {
+	slices.Sort(shards)
+	for _, shard := range slices.Compact(shards) {
+		if _, err := s.choose(ctx, shard, metadata); err != nil {
 			return err
 		}
 	}
@@ -212,7 +204,8 @@ func (s *survey) nothing() error {
 }
 
 // choose replays all copies of a group and keeps the most complete one. It reports whether there is one.
-func (s *survey) choose(ctx context.Context, shard uint64, first func() *machine.Machine) (bool, error) {
+func (s *survey) choose(ctx context.Context, shard uint64, metadata *machine.Machine) (bool, error) {
+	first := func() *machine.Machine { return cmp.Or(export.NewMachine(shard, metadata), machine.NewGroupMachine()) }
 	var best *groupCopy
 	var all []*groupCopy
 	unsound := slices.ContainsFunc(s.dirs, func(d *stoppedDir) bool { return d.unsound })
@@ -284,7 +277,8 @@ func (s *survey) count(ctx context.Context) error {
 	}
 	for def := range declared.Queues {
 		if !held[def.ID] {
-			s.Queues = append(s.Queues, RecoveryQueue{Name: def.Name, Shard: cmp.Or(declared.Group(def.ID), machine.OwnLog(def.ID)), Missing: true})
+			shard := cmp.Or(declared.Group(def.ID), machine.OwnLog(def.ID))
+			s.Queues = append(s.Queues, RecoveryQueue{Name: def.Name, Shard: shard, Missing: true})
 		}
 	}
 	slices.SortStableFunc(s.Queues, func(a, b RecoveryQueue) int { return cmp.Compare(a.Name, b.Name) })

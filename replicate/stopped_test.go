@@ -117,7 +117,8 @@ func TestStoppedDirectories(t *testing.T) {
 	for name, f := range map[string]func(c *callers){
 		"one directory is no majority": func(c *callers) {
 			r, err := Check(c.ctx, dirs[2])
-			c.equal(early+" <nil> false 3 1 3", backlogOf(r), err, r.Majority, r.Directories[0].Node, r.Groups[0].Present, r.Groups[0].Voters)
+			c.equal(early+" <nil> false", backlogOf(r), err, r.Majority)
+			c.equal("3 1 3", r.Directories[0].Node, r.Groups[0].Present, r.Groups[0].Voters)
 			c.equal("true", strings.Contains(r.String(), "Confirmed messages that only the other nodes stored are lost"))
 			c.equal("false", planOf(c, dirs[0], dirs[0], copyDir(c, dirs[0])).Majority)
 		},

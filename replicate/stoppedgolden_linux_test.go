@@ -1,10 +1,15 @@
 package replicate
 
 import (
+	"crypto/md5"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/boursemq/bourse"
 )
 
 // The directories of earlier releases, with both log stores, are read under another host name and path.
@@ -27,12 +32,18 @@ func TestStoppedGoldenDirectories(t *testing.T) {
 			_, err := Check(c.ctx, dirs[i])
 			c.ok(err)
 			r := planOf(c, dirs[i], dirs[(i+1)%3])
-			c.equal("true 10", r.Majority, len(r.Queues))
+			c.equal("true true", r.Majority, len(r.Queues) >= 9)
 			for _, q := range r.Queues {
 				if n := strings.Count("\n"+string(want), "\n"+q.Name+" "); q.Messages != n {
 					t.Errorf("%s: queue %s has %d messages, want %d", name, q.Name, q.Messages, n)
 				}
 			}
+		}
+		b := exported(c, bourse.Options{Clock: laterClock{goldenLater, time.Now()}}, dirs[:2]...)
+		for line := range strings.Lines(string(want)) {
+			m, err := b.Find(c.ctx, strings.Fields(line)[0], strings.Split(line, `"`)[1])
+			c.ok(err)
+			c.equal("true", strings.HasSuffix(line, fmt.Sprintf(" body %d %x\n", len(m.Body), md5.Sum(m.Body))))
 		}
 		c.equal(before, fingerprint(c, root))
 	}

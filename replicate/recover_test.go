@@ -1,0 +1,190 @@
+package replicate
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	pb "github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/raftlog"
+	"github.com/boursemq/bourse/storage"
+)
+
+// Goal: a recovered cluster has every message that the surviving directories have. Method: see stopped_test.go; the result is drained.
+
+// exported opens a single process on the export of some directories.
+func exported(c *callers, opts bourse.Options, dirs ...string) *bourse.Broker {
+	c.Helper()
+	var archive bytes.Buffer
+	_, err := Export(c.ctx, &archive, dirs...)
+	c.ok(err)
+	opts.Dir = dataDir(c.T)
+	c.ok(bourse.Restore(opts.Dir, &archive))
+	b, err := bourse.NewBroker(c.ctx, opts)
+	c.ok(err)
+	c.Cleanup(func() { _ = b.Close() })
+	return b
+}
+
+func drainMarked(c *callers, b *bourse.Broker, queue, ids string) {
+	c.Helper()
+	c.all = []*bourse.Broker{b}
+	for id := range strings.FieldsSeq(ids) {
+		d := c.get(queue)
+		c.equal(id+" "+string(markedBody(id)), d.ID, string(d.Body))
+		c.ok(d.AckSync(c.ctx))
+	}
+	c.refuses(queue, bourse.ErrEmpty)
+}
+
+// editedCopy copies a directory, and changes the log of the copy.
+func editedCopy(c *callers, from string, edit func(*raftlog.Store) error) string {
+	dir := copyDir(c, from)
+	store, err := raftlog.Open(filepath.Join(dir, logFolder), raftlog.Options{Storage: storage.Options{SegmentBytes: 1 << 20}})
+	c.ok(err)
+	c.ok(edit(store))
+	c.ok(store.Close())
+	return dir
+}
+
+func TestRecoverFromSurvivors(t *testing.T) {
+	t.Parallel()
+	dirs, c := stoppedCluster(t), newCallers(t)
+	before := fingerprint(c, dirs...)
+	address := freeAddress(t)
+	cfg := Config{
+		NodeID: 1, RaftAddress: address, Members: map[uint64]string{1: address},
+		Dir: filepath.Join(dataDir(t), "new"), InsecureLoopback: true,
+	}
+	from, yes := []string{dirs[2], dirs[0]}, func(Recovery) bool { return true }
+
+	_, err := Recover(c.ctx, cfg, from, func(r Recovery) bool { c.equal("a:4 b:2 late:1", backlogOf(r)); return false })
+	c.is(err, ErrNotConfirmed)
+	c.equal("false", exists(cfg.Dir))
+	inside := cfg
+	inside.Dir = filepath.Join(dirs[0], "new")
+	_, err = Recover(c.ctx, inside, from, yes)
+	c.equal("true", strings.Contains(fmt.Sprint(err), "is in the surviving directory"))
+
+	ending, cancel := context.WithCancel(c.ctx)
+	_, err = Recover(ending, cfg, from, func(Recovery) bool { cancel(); return true })
+	c.is(err, context.Canceled)
+	c.ok(os.MkdirAll(filepath.Join(cfg.Dir, unpackedFolder), 0o700)) // as after a crash
+	c.ok(os.WriteFile(filepath.Join(cfg.Dir, importingFile), nil, 0o600))
+	var old Recovery
+	for range 2 {
+		old, err = Recover(c.ctx, cfg, from, yes)
+		c.ok(err)
+	}
+	_, err = Recover(c.ctx, cfg, dirs[2:], yes)
+	c.is(err, bourse.ErrForeignDir)
+	c.equal(before, fingerprint(c, dirs...))
+
+	n, err := Start(cfg)
+	c.ok(err)
+	b, err := bourse.NewBroker(c.ctx, bourse.Options{Engine: n})
+	c.ok(err)
+	defer func() { _ = b.Close() }()
+	drainMarked(c, b, "a", "a2 a3 a4 a5")
+	drainMarked(c, b, "late", "l1")
+	putMarked(c, "b", "b3")
+	drainMarked(c, b, "b", "b1 b2 b3")
+	c.equal("true", recordOf(n).Cluster != old.Directories[0].Cluster)
+
+	group := map[string]uint64{}
+	for _, q := range old.Queues {
+		group[q.Name] = q.Shard
+	}
+	t.Run("entries that are not known to be committed", func(t *testing.T) {
+		c := newCallers(t)
+		dir := editedCopy(c, dirs[0], func(s *raftlog.Store) error {
+			stored, err := s.ReadRaftState(group["late"], 1, 0)
+			c.ok(err)
+			stored.State.Commit = 3
+			return s.SaveRaftState([]pb.Update{{ShardID: group["late"], ReplicaID: 1, State: stored.State}}, 0)
+		})
+		c.equal("true", strings.Contains(planOf(c, dir).String(), "not known to be committed"))
+		drainMarked(c, exported(c, bourse.Options{}, dir), "late", "l1")
+	})
+	t.Run("groups that are newer than the declarations", func(t *testing.T) {
+		c := newCallers(t)
+		dir := editedCopy(c, dirs[0], func(s *raftlog.Store) error { return s.RemoveNodeData(metadataShard, 1) })
+		c.equal("true", strings.Contains(planOf(c, dir, dirs[2]).String(), `Queue "late" is newer`))
+		b := exported(c, bourse.Options{}, dir, dirs[2])
+		drainMarked(c, b, "late", "l1")
+		drainMarked(c, b, "a", "a2 a3 a4 a5")
+	})
+	t.Run("declarations that are newer than the groups", func(t *testing.T) {
+		c := newCallers(t)
+		dir := editedCopy(c, dirs[0], func(s *raftlog.Store) error { return s.RemoveNodeData(group["late"], 1) })
+		c.equal("true", strings.Contains(planOf(c, dir, dirs[2]).String(), `Queue "late" is in no surviving copy`))
+		drainMarked(c, exported(c, bourse.Options{}, dir, dirs[2]), "late", "")
+	})
+}
+
+// A deposed leader can have the longest log, but it lacks what its successor has confirmed.
+func TestRecoveryPrefersTheLaterTerm(t *testing.T) {
+	deposed, successor := &groupCopy{term: 2, index: 90}, &groupCopy{term: 3, index: 50}
+	shorter := &groupCopy{term: 2, index: 89}
+	newCallers(t).equal("true false true", successor.ahead(deposed), deposed.ahead(successor), deposed.ahead(shorter))
+}
+
+func TestRecoveryOfCorruptBodies(t *testing.T) {
+	t.Parallel()
+	b := startBrokers(t)
+	c := newCallers(t, b.all[0])
+	c.declare(bourse.Queue{Name: "a"}, bourse.Queue{Name: "filler"})
+	putMarked(c, "a", "a1 a2 a3")
+	for _, broker := range b.all {
+		newCallers(t, broker).comes("a", ready(3))
+	}
+	snapshotAll(t, b)
+	for _, cfg := range b.cfgs { // corruption behind the newest checkpoint would cost the whole log
+		until(t, "a checkpoint", func() bool {
+			m := bourse.Message{RoutingKey: "filler", Body: make([]byte, 256<<10)}
+			_, _ = rand.Read(m.Body)
+			c.ok(c.next().Publish(c.ctx, m))
+			found, _ := filepath.Glob(filepath.Join(cfg.Dir, logFolder, "*.ckpt"))
+			return len(found) > 0 && b.nodes[cfg.NodeID-1].store.Stats().Segments > 2
+		})
+	}
+	b.closeAll(t)
+	one, two := b.cfgs[0].Dir, b.cfgs[1].Dir
+	spoil(c, one, logFolder, markedBody("a1"))
+	spoil(c, two, logFolder, markedBody("a2"))
+	r, err := Check(c.ctx, one)
+	c.is(err, ErrDamaged)
+	c.equal("a 2 1", r.Queues[0].Name, r.Queues[0].Messages, r.Queues[0].Corrupt)
+	drainMarked(c, exported(c, bourse.Options{}, one), "a", "a2 a3")
+	drainMarked(c, exported(c, bourse.Options{}, one, two), "a", "a1 a2 a3")
+}
+
+// The bodies of a received snapshot are put into the log of the stopped node. They end up neither in its directory nor in memory.
+func TestScratchFilesGoToDisk(t *testing.T) {
+	t.Parallel()
+	c, dir, files := newCallers(t), t.TempDir(), newScratchFS()
+	before := fingerprint(c, dir)
+	store, err := raftlog.Open(dir, raftlog.Options{Storage: storage.Options{FS: files, SegmentBytes: 4 << 10, CacheBytes: -1}})
+	c.ok(err)
+	var blocks []raftlog.Block
+	for i := range 20 * scratchInMemory {
+		put, err := store.Put(1, bytes.Repeat([]byte{byte(i)}, 1000))
+		c.ok(err)
+		blocks = append(blocks, put...)
+	}
+	for i, b := range blocks {
+		record, err := store.Read(b, nil)
+		c.equal("true <nil>", bytes.Equal(contentOf(record).b, bytes.Repeat([]byte{byte(i)}, 1000)), err)
+	}
+	c.ok(store.Close())
+	c.equal("true", len(files.onDisk) > 3*scratchInMemory)
+	c.ok(files.Close())
+	c.equal(before+" false", fingerprint(c, dir), exists(files.dir))
+}
