@@ -103,7 +103,7 @@ func (c *call) remove(api *client, v clusterView, wait time.Duration, noWait boo
 	case err != nil:
 		return fmt.Errorf("%w; the removal of node %s continues", err, m.Node)
 	case silent: // it may have crashed instead, which does not stop the removal
-		return result(false, "has accepted its removal and has stopped; bourse cluster at another node shows whether the removal is complete")
+		return result(false, "has accepted its removal and has stopped; bourse cluster at another node shows when it is gone")
 	case done:
 		return result(true, "is removed")
 	}
