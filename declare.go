@@ -77,7 +77,10 @@ func (b *Broker) Delete(ctx context.Context, ds ...Declaration) error {
 }
 
 // DeleteIf is Delete with conditions, which are checked atomically with the deletion. Errors: ErrInUse; ErrNotEmpty; an *InvalidError if
-// one of the queues is Transient, or if the engine has a separate log per queue; ErrTooMany above MaxDeclarations.
+// one of the queues is Transient, or if a custom Engine has a separate log per queue; ErrTooMany above MaxDeclarations.
+//
+// In a cluster, publishes to the queues (IfEmpty) and new consumers (IfUnused) wait while the conditions are checked, for a few seconds if
+// this node dies meanwhile. DeleteIf fails with ErrOldMember until the feature delete_if is enabled.
 func (b *Broker) DeleteIf(ctx context.Context, only DeleteOnly, declarations ...Declaration) error {
 	var conditions machine.RemoveOnly
 	if only.IfUnused {

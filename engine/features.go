@@ -22,10 +22,14 @@ const (
 	FeatureJobRules Feature = "job_rules"
 	// FeatureClients lets nodes serve clients in other processes (package remote): a publish that a client resends is stored once.
 	FeatureClients Feature = "clients"
+	// FeatureDeleteIf adds Broker.DeleteIf with conditions.
+	FeatureDeleteIf Feature = "delete_if"
 )
 
 // Features returns the features that this build of the broker supports, oldest first.
-func Features() []Feature { return []Feature{FeatureAnyNode, FeatureJobRules, FeatureClients} }
+func Features() []Feature {
+	return []Feature{FeatureAnyNode, FeatureJobRules, FeatureClients, FeatureDeleteIf}
+}
 
 // Upgrader is a Member that knows which features the other members support. With any other Member the broker enables only FeatureAnyNode,
 // based on Member.Upgraded. The methods may be called concurrently, and after Close.

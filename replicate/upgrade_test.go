@@ -168,7 +168,7 @@ func TestRequiredFeaturesOutlastARestart(t *testing.T) {
 			t.Errorf("a member with the hello %+v gets %+v", h, r)
 		}
 	}
-	later := &hello{Node: 3, Features: []string{"any_node", "job_rules", "clients", "later"}}
+	later := &hello{Node: 3, Features: []string{"any_node", "job_rules", "clients", "delete_if", "later"}}
 	c.equal("<nil> true", n.transport.judgeFeatures(3, later), n.transport.hasFeatures(3))
 
 	// This release is the earlier one.

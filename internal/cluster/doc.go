@@ -16,6 +16,7 @@
 //   - placement.go: finding the replica of a queue; opening and closing
 //   - follow.go: opening Raft groups and placing queues as the metadata group changes
 //   - current.go: whether this node's topology is current
+//   - seals.go: DeleteIf across Raft groups
 //   - updates.go: bringing changed settings to a queue's replica
 //   - expirer.go, background.go: Expires and AutoDelete across replicas, and the task queue for such work
 //   - overlay.go, transient.go: replicas in memory, for transient messages and for transient queues

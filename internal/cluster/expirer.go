@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -17,17 +18,20 @@ type expirer struct {
 	Background[machine.QueueID]
 	env *replica.Env
 	p   *Placement
+
+	overdue sync.Map // by queue, the revision of a seal whose sealPatience is over
 }
 
 // expire retires a queue, and retries after a failure.
 func (e *expirer) expire(id *machine.QueueID) {
+	overdue, _ := e.overdue.LoadAndDelete(*id)
 	if e.p.First.Elsewhere() {
 		return // the node that leads the metadata group does it
 	}
 	if e.env.Mode.AwaitEntry(e.Ctx) != nil { // the command must carry the cluster time
 		return
 	}
-	err := e.retire(e.Ctx, *id)
+	err := errors.Join(e.retire(e.Ctx, *id), e.watchSeal(*id, overdue))
 	if err == nil || e.Ctx.Err() != nil {
 		return
 	}

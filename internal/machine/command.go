@@ -54,6 +54,10 @@ const (
 	CmdPace        CommandKind = 31 // from now on long work goes in steps
 	CmdReconcile   CommandKind = 32 // declarations that the topology is to match
 	CmdRules       CommandKind = 33 // from now on the machine follows other rules
+
+	CmdSeal         CommandKind = 34 // queues keep meeting the conditions of a deletion
+	CmdRemoveSealed CommandKind = 35 // that deletion, in the metadata group
+	CmdUnseal       CommandKind = 36 // it is given up
 )
 
 // Brings reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.
@@ -526,7 +530,7 @@ const (
 	AnswerTargetGone        // no queue of a message in a transaction exists any more
 	AnswerHeld              // the queue delivers nothing now: it is paused, at its rate limit, or has a single active consumer
 	AnswerFull              // not all queues took the message; Data says which, see DecodeRefused
-	AnswerLater             // steps are left before a message can be delivered: ask again
+	AnswerLater             // steps are left before a message can be delivered, or the queue is sealed: ask again
 	AnswerNumber     uint64 = 1 << 32
 )
 

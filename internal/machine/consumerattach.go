@@ -11,6 +11,8 @@ func (m *Machine) attach(c Attach, out []Effect) (uint64, []Effect) {
 		return AnswerGone, out
 	case c.Consumer.Session() != m.session && !(m.Shared && c.Consumer.OfNode()):
 		return AnswerStale, out
+	case q.sealed&OnlyUnused != 0 && c.Prefetch > 0 && q.roster.find(c.Consumer) == nil:
+		return AnswerLater, out
 	case len(q.roster.all) >= MaxConsumers && q.roster.find(c.Consumer) == nil:
 		return AnswerTooMany, out
 	}

@@ -163,5 +163,6 @@
 //   - raftgroups.go: assignment of queues to Raft groups
 //   - receipts.go: deduplication of messages from other Raft groups
 //   - merge.go: the groups of a cluster as the machine of a single process, for a backup
+//   - seal.go: DeleteIf across Raft groups
 //   - reroutes.go: routing changes that all nodes must confirm
 package machine

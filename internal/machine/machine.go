@@ -213,7 +213,7 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		mustDecode(kind, r.Done())
 		out = m.open(lost, out)
 		res.Answer.Code = AnswerNumber + uint64(m.session)
-	case CmdLead, CmdMember, CmdDropSession, CmdPrepare, CmdPlace, CmdTransfer, CmdForget:
+	case CmdLead, CmdMember, CmdDropSession, CmdPrepare, CmdPlace, CmdTransfer, CmdForget, CmdSeal, CmdRemoveSealed, CmdUnseal:
 		res, out = m.applyShared(ref, cmd, &r, out)
 	case CmdPace:
 		m.pace.step = decodeStep(&r)
@@ -318,6 +318,12 @@ func (m *Machine) applyShared(ref engine.Ref, cmd []byte, r *wire.Reader, out []
 		res, out = m.transfer(ref, len(cmd), r, out)
 	case CmdForget:
 		m.receipts.forget(r)
+	case CmdSeal:
+		res.Answer, out = m.seal(r, out)
+	case CmdRemoveSealed:
+		res.Answer, out = m.removeSealed(r, out)
+	case CmdUnseal:
+		out = m.unseal(r, out)
 	}
 	return res, out
 }
@@ -409,7 +415,7 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival,
 		if q == nil {
 			continue
 		}
-		if q.Def.Limited() {
+		if q.Def.Limited() || q.holdsPublishes() {
 			var no Refusal
 			var kept int
 			if kept, no, out = m.acceptLimited(q, ref, plain, &a, r, how, out); no.Why != 0 {

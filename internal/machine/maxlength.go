@@ -102,10 +102,10 @@ func (q *Queue) fits(size uint32) bool {
 	return !q.Def.exceeds(messages+1, bytes+int64(size))
 }
 
-// HasRoom reports whether so many messages of so many bytes together may come in. A queue that evicts always has room.
+// HasRoom reports whether so many messages of so many bytes together may come in. A queue that evicts has room unless it is sealed.
 func (q *Queue) HasRoom(messages, bytes int64) bool {
 	waiting, waitingBytes := q.Length()
-	return q.Def.evicts() || !q.Def.exceeds(waiting+messages, waitingBytes+bytes)
+	return !q.takesNone() && (q.Def.evicts() || !q.Def.exceeds(waiting+messages, waitingBytes+bytes))
 }
 
 // HoldsUp reports whether a publish with a body of n bytes has to wait for room. It is an estimate, from before the message is encoded.
@@ -149,7 +149,7 @@ const (
 func (m *Machine) acceptLimited(q *Queue, ref engine.Ref, size uint32, a *attributes, r *wire.Reader, how arrival, out []Effect) (
 	kept int, no Refusal, _ []Effect) {
 	out = m.touch(q, out)
-	if q.knows(a, r) || how == arrivesDecided {
+	if q.knows(a, r) && !q.takesNone() || how == arrivesDecided {
 		kept, out = m.admit(q, ref, size, a, r, out)
 		return kept, no, out
 	}
@@ -165,7 +165,7 @@ func (m *Machine) acceptLimited(q *Queue, ref engine.Ref, size uint32, a *attrib
 	case q.Def.Overflow == RejectPublish && !q.fits(size):
 		no.Why = RefusedFull
 		q.Count.Rejected++
-	case q.Def.Overflow == Block && (q.turns.over < q.turns.given || !q.fits(size)):
+	case q.holdsPublishes(), q.Def.Overflow == Block && (q.turns.over < q.turns.given || !q.fits(size)):
 		no.Why, no.Turn = RefusedWaits, q.turns.given
 		q.turns.given++
 	}
@@ -194,6 +194,8 @@ func (q *Queue) takesDead(size uint32, lessMessages, lessBytes int64) bool {
 	messages, bytes := q.Length()
 	messages, bytes = messages-lessMessages, bytes-lessBytes
 	switch {
+	case q.takesNone():
+		return false
 	case messages == 0:
 		return true
 	case q.Def.evicts():
@@ -221,7 +223,7 @@ func (m *Machine) refusing(source *Queue, d dying, length int, ids wire.Reader, 
 	var refused []Refusal
 	for range ids.Count(1) {
 		q := m.at(QueueID(ids.Uvarint()))
-		if q == nil || !q.Def.Limited() {
+		if q == nil || !q.Def.Limited() && !q.takesNone() {
 			continue
 		}
 		out = m.touch(q, out)
@@ -288,6 +290,9 @@ func (m *Machine) transactionRefused(x *transaction, out []Effect) ([]Refusal, [
 	for i := range x.parts {
 		p := &x.parts[i]
 		m.each(p, func(q *Queue) {
+			if q.takesNone() && len(refused) == 0 {
+				refused = append(refused, Refusal{Queue: q.Def.ID, Why: RefusedWaits, Size: p.size, Turn: uint64(i)})
+			}
 			if !q.Def.Limited() || len(refused) > 0 {
 				return
 			}
@@ -343,6 +348,8 @@ func (m *Machine) enter(ref engine.Ref, size int, r *wire.Reader, out []Effect) 
 	no := Refusal{Queue: id, Why: RefusedWaits, Size: a.Plain(size), Turn: turn}
 	q.turns.stalled = q.turns.stalled && !first
 	switch {
+	case q.takesNone():
+		q.turns.stalled = q.turns.given > 0
 	case q.knows(&a, r) || q.Def.evicts() && !q.tooLarge(no.Size): // an update has made it evict
 		no.Why = 0
 	case q.tooLarge(no.Size):

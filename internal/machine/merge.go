@@ -126,7 +126,7 @@ func (m *Machine) handOver(c Clock) (*Machine, error) {
 // takeOver adds the queue of a group, which has no consumers.
 func (m *Machine) takeOver(q *Queue, def QueueDef) {
 	redeclared := q.Revision < m.Topology.Revision(def.ID)
-	q.timer, q.scaled, q.Revision, q.lifetime.ending = 0, scaled{}, 0, EndsNot
+	q.timer, q.scaled, q.Revision, q.lifetime.ending, q.sealed = 0, scaled{}, 0, EndsNot, 0
 	m.add(q)
 	m.dated = m.dated || q.timed > 0
 	m.at(def.ID).begin()

@@ -73,6 +73,7 @@ type Queue struct {
 	turns                    turns
 	singleActive             singleActive
 	lifetime                 lifetime
+	sealed                   RemoveOnly // the conditions that it keeps meeting, see seal.go
 	Count                    Counters
 	spares                   bool // no message dies of time, failures or limits, see Salvager
 	dropped                  bool // its machine does not have it any more

@@ -169,24 +169,26 @@ func (m *Machine) renewed(ds []Declaration, had, next *Topology, out []Effect) (
 	return next, out
 }
 
-// appendTo encodes the lifetime for a snapshot: one byte for begun and Ending; since, if it has begun.
-func (l lifetime) appendTo(dst []byte) []byte {
-	dst = append(dst, byte(l.ending)<<1|byte(bit(l.begun)))
+// appendLifetime encodes the lifetime for a snapshot: one byte for begun, Ending and the seal; since, if it has begun.
+func (q *Queue) appendLifetime(dst []byte) []byte {
+	l := q.lifetime
+	dst = append(dst, byte(q.sealed)<<3|byte(l.ending)<<1|byte(bit(l.begun)))
 	if l.begun {
 		dst = wire.AppendVarint(dst, int64(l.since))
 	}
 	return dst
 }
 
-// decodeLifetime reads what appendTo wrote. own: the queue has a log of its own.
+// decodeLifetime reads what appendLifetime wrote. own: the queue has a log of its own.
 func (q *Queue) decodeLifetime(r *wire.Reader, own bool) {
 	b := r.Byte()
-	q.lifetime.begun, q.lifetime.ending = b&1 != 0, Ending(b>>1)
+	q.lifetime.begun, q.lifetime.ending, q.sealed = b&1 != 0, Ending(b>>1&3), RemoveOnly(b>>3)
 	if q.lifetime.begun {
 		q.lifetime.since = Instant(r.Varint())
 	}
 	l := q.lifetime
-	if l.ending > endsLast || l.ending != EndsNot && !own || l.ending == EndsUnused && !l.begun ||
+	if q.sealed > OnlyUnused|OnlyEmpty || q.Sealed() && !own || l.ending > endsLast ||
+		l.ending != EndsNot && !own || l.ending == EndsUnused && !l.begun ||
 		l.ending == EndsLeft && !q.Def.AutoDelete || l.begun && q.Def.Expires == 0 || !l.begun && !own && q.Def.Expires != 0 {
 		r.Fail()
 	}

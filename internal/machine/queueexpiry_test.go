@@ -242,7 +242,7 @@ func TestLeaseDecodesStrictly(t *testing.T) {
 		{"ending in a way that there is not", lifetime{begun: true, ending: endsLast + 1}, 1, true, false},
 	} {
 		q := Queue{Def: QueueDef{Settings: Settings{Expires: max(c.expires, 0), AutoDelete: c.expires < 0}}}
-		r := wire.NewReader(c.lease.appendTo(nil))
+		r := wire.NewReader((&Queue{lifetime: c.lease}).appendLifetime(nil))
 		q.decodeLifetime(&r, c.own)
 		require.Equal(t, c.ok, r.Done() == nil, c.name)
 		if c.ok {

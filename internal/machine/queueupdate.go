@@ -215,7 +215,9 @@ func (m *Machine) updateQueue(id QueueID, revision uint64, d Settings, inSteps b
 		wrong := engine.Invalid("Queue", "is not %q: %s", q.Def.Name, errtext.Unnamed(fmt.Sprint(err)))
 		return engine.Answer{Code: AnswerError, Data: appendError(nil, wrong)}, out
 	}
-	q.Revision = revision
+	if q.Revision = revision; q.Sealed() {
+		q.sealed, out = 0, append(out, Effect{Kind: EffectPlaced}) // for those who wait
+	}
 	q.update(d.WithDefaults(), inSteps)
 	if m.Role == RoleQueue {
 		m.Topology = topologyOf(q.Def)

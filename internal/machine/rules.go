@@ -29,14 +29,17 @@ const (
 	RulesJobs
 	// RulesClients changes no command. It says that all replicas can read a message with a Stamp (senders.go).
 	RulesClients
+	// RulesSeals says that all replicas know the commands of seal.go. A publish waits behind those that have waited for a seal.
+	RulesSeals
 
 	// RulesLatest is the highest version that this release knows.
-	RulesLatest = RulesClients
+	RulesLatest = RulesSeals
 )
 
 // featureOfRules has the feature that all members of a cluster need for each version. A new version gets a new engine.Feature.
 var featureOfRules = [RulesLatest + 1]engine.Feature{
 	RulesFirst: engine.FeatureAnyNode, RulesJobs: engine.FeatureJobRules, RulesClients: engine.FeatureClients,
+	RulesSeals: engine.FeatureDeleteIf,
 }
 
 // RulesOf returns the highest version that needs no other features than these.

@@ -269,7 +269,7 @@ func (q *Queue) view(ruled bool) queueView {
 	}
 	v.head = wire.AppendUvarint(v.head, q.roster.turn)
 	v.head = q.throttle.appendTo(v.head, q.Def.Rate)
-	v.head = q.lifetime.appendTo(q.turns.appendTo(v.head))
+	v.head = q.appendLifetime(q.turns.appendTo(v.head))
 	if q.optionals != nil {
 		v.optionals = q.optionals.Clone()
 	}

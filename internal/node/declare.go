@@ -82,8 +82,7 @@ func (n *Node) Delete(ctx context.Context, only machine.RemoveOnly, ds []machine
 		return err
 	}
 	if only != 0 && n.Placement.Separate {
-		// The metadata group does not see into the queues, so the check and the delete would be two steps.
-		return engine.Invalid("DeleteOnly", "is set, but the engine gives each queue a log of its own")
+		return n.deleteSealed(ctx, only, ds)
 	}
 	if only&machine.OnlyEmpty != 0 {
 		if err := n.noTransientMessages(ds); err != nil {

@@ -26,6 +26,7 @@
 //   - route.go: routing, its cache, and unroutable messages
 //   - consume.go, get.go: attaching consumers; Get
 //   - declare.go, reconcile.go: Declare, Check, Update and Delete; Reconcile
+//   - deleteif.go: a deletion with conditions in a cluster
 //   - redeclare.go: declarations on a full disk
 //   - purgepause.go: Purge and Pause
 //   - forwarder.go, deathlog.go: moving dead letters; logging them

@@ -167,6 +167,11 @@ func (m *move) isUnroutable(t *machine.Topology) bool {
 	return m.from.DeadLetter.Leads() && len(found) == 0
 }
 
+// route finds the queues for the dead letter and adds this death to its history.
+func (m *move) route(t *machine.Topology, def machine.QueueDef) {
+	m.targets, m.deaths, m.parkReason = t.RouteDead(def, &m.task.Effect, machine.Instant(m.source.Offset.Load()), &m.message, m.deaths)
+}
+
 // logMissedDeadline reads the message only to log its id. The machine has already requeued or dead-lettered it.
 func (m *move) logMissedDeadline(def machine.QueueDef) {
 	id := ""
@@ -240,7 +245,7 @@ func (f *forwarder) forward(task *forwardTask) {
 		}
 		t = f.node.Routes.Load()
 	}
-	m.targets, m.deaths, m.parkReason = t.RouteDead(def, &task.Effect, machine.Instant(m.source.Offset.Load()), &m.message, m.deaths)
+	m.route(t, def)
 	m.warnIfParked(def)
 	for _, id := range m.targets {
 		if f.node.Placement.Of(id) != m.source {

@@ -19,7 +19,9 @@ import (
 
 // The id of a run names its schedule and its time, and is a valid Message.ID even for the longest name.
 func TestRunID(t *testing.T) {
-	runID := func(name string, at machine.Instant) string { return (&machine.Schedule{Name: name}).RunMessage(at, 0).ID }
+	runID := func(name string, at machine.Instant) string {
+		return (&machine.Schedule{Name: name}).RunMessage(at, 0).ID
+	}
 	at := time.Date(2030, 3, 1, 3, 0, 0, 0, time.UTC)
 	require.Equal(t, "nightly@2030-03-01T03:00:00Z", runID("nightly", machine.Instant(at.UnixNano())))
 	require.Equal(t, "r@2030-03-01T03:00:00.000000001Z", runID("r", machine.Instant(at.UnixNano()+1)))

@@ -129,6 +129,9 @@ func (tx *transaction) try(ctx context.Context) (again bool, err error) {
 	case answer.Code == machine.AnswerTargetGone:
 		return true, nil
 	case answer.Code == machine.AnswerFull:
+		if _, no, _ := machine.DecodeRefused(answer.Data); len(no) == 1 && no[0].Why == machine.RefusedWaits { // a DeleteIf is under way
+			return true, tx.replica.AwaitUnsealed(ctx, no[0].Queue)
+		}
 		return false, tx.refused(answer)
 	case answer.Code == machine.AnswerStale:
 		return false, backend.ErrStaleDelivery

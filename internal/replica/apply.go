@@ -187,7 +187,7 @@ func (r *Replica) wakeTouchedLocked() {
 // produced no effect.
 func (r *Replica) reportEndingLocked() {
 	for _, q := range r.m.Order {
-		if q.Ending() != machine.EndsNot {
+		if q.Ending() != machine.EndsNot || q.Sealed() {
 			r.env.On.Ending(q.Def.ID)
 		}
 	}

@@ -118,6 +118,11 @@ func (r *Replica) Attach(ctx context.Context, def machine.QueueDef, opts backend
 	r.register(c)
 	r.pace(r.env.Now())
 	answer, err := r.Call(ctx, attachment(&def), c.attachCommand().AppendTo)
+	for err == nil && answer.Code == machine.AnswerLater { // a DeleteIf is under way
+		if err = r.AwaitUnsealed(ctx, def.ID); err == nil {
+			answer, err = r.Call(ctx, attachment(&def), c.attachCommand().AppendTo)
+		}
+	}
 	if err == nil {
 		switch answer.Code {
 		case machine.AnswerOK:

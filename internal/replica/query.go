@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"context"
+
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
@@ -57,6 +59,28 @@ func (r *Replica) ScheduleStates() (all []machine.ScheduleState, offset machine.
 func (r *Replica) SettingsOr(def machine.QueueDef) machine.QueueDef {
 	r.inQueue(def.ID, func(q *machine.Queue) { def = q.Def })
 	return def
+}
+
+// Sealed returns the revision of a queue's definition in this replica, and whether a DeleteIf has sealed the queue. r may be nil.
+func (r *Replica) Sealed(id machine.QueueID) (revision uint64, sealed bool) {
+	r.inQueue(id, func(q *machine.Queue) { revision, sealed = q.Revision, q.Sealed() })
+	return revision, sealed
+}
+
+// AwaitUnsealed returns when a queue is not sealed, is gone, or the replica closes.
+func (r *Replica) AwaitUnsealed(ctx context.Context, id machine.QueueID) error {
+	for {
+		var sealed bool
+		changed := r.Look(func(m *machine.Machine) { sealed = !r.closing && m.Queues[id] != nil && m.Queues[id].Sealed() })
+		if !sealed {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 }
 
 // Ending returns the revision of a queue's definition in this replica, and why the queue is ending there.
