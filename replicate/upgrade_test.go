@@ -128,7 +128,7 @@ func TestFeatureWaitsForTheLastMember(t *testing.T) {
 	b.close(t, 2)
 	c.ok(versioned())
 	c.declare(deduplicating(c.r))
-	c.equal("1 [any_node job_rules clients]", c.stored(c.r, func() {}), b.nodes[0].Features())
+	c.equal("1 [any_node job_rules clients delete_if]", c.stored(c.r, func() {}), b.nodes[0].Features())
 }
 
 func TestNewClusterHasAllFeatures(t *testing.T) {
