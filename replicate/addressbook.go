@@ -75,8 +75,8 @@ func (t *transport) loadAddresses() {
 		t.cfg.Logger.Warn("the saved addresses cannot be read, so the node begins with Config.Members", "dir", t.cfg.Dir, "err", err)
 	}
 	t.book.saved, t.book.moved = saved, make(chan struct{}, 1)
-	for id := range t.remotes {
-		address := t.cfg.Members[id]
+	for id := range t.remotes() {
+		address := t.members()[id]
 		if m := saved.Moved[id]; m.Configured == address && t.mayDial(m.Address) {
 			address = m.Address
 		}
@@ -95,8 +95,8 @@ func (t *transport) saveAddresses(change func(*savedAddresses)) error {
 	defer t.book.mu.Unlock()
 	s := t.book.saved
 	s.Moved = map[uint64]movedMember{}
-	for id := range t.remotes {
-		if m := (movedMember{t.cfg.Members[id], t.peers.view(id).address}); m.Address != m.Configured {
+	for id := range t.remotes() {
+		if m := (movedMember{t.members()[id], t.peers.view(id).address}); m.Address != m.Configured {
 			s.Moved[id] = m
 		}
 	}
@@ -155,8 +155,8 @@ func (t *transport) noteOffer(h *hello) error {
 // otherAddresses returns where else a member may be that does not answer: where it says that it is, where Config.Members has it, and
 // where the other members reach it. So two members that have both moved find each other through a third.
 func (t *transport) otherAddresses(node uint64) map[string]bool {
-	all := map[string]bool{t.cfg.Members[node]: true}
-	for id := range t.remotes {
+	all := map[string]bool{t.members()[node]: true}
+	for id := range t.remotes() {
 		switch v := t.peers.view(id); {
 		case v.hello == nil || v.refusal != nil && v.refusal.Kind == problemOtherCluster:
 		case id != node:
@@ -164,6 +164,9 @@ func (t *transport) otherAddresses(node uint64) map[string]bool {
 		case v.refusal == nil:
 			all[v.hello.Address] = true
 		}
+	}
+	for _, address := range t.seeking.addresses(func(met uint64) bool { return met == node }) {
+		all[address] = true
 	}
 	present := t.peers.view(node).address
 	maps.DeleteFunc(all, func(address string, _ bool) bool { return address == present || !t.mayDial(address) })

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -26,9 +27,10 @@ var clusterBacklog = flag.Int("backlog", 0, "messages that wait in TestClusterBa
 type deep struct {
 	cycling atomic.Bool
 	cycles  atomic.Int64
+	slowest atomic.Int64 // milliseconds of a confirm while it cycles
 }
 
-// obey carries out "fill N", "cycle 1", "cycle 0", "cycles 0" and "serve 0". The answer is "left".
+// obey carries out "fill N", "cycle 1", "cycle 0", "cycles 0", "slowest 0" and "serve 0". The answer is "left".
 func (d *deep) obey(a *faultApp, order string, n int) {
 	ctx, body := context.Background(), make([]byte, 1024)
 	_, _ = rand.Read(body) // it never fails
@@ -43,6 +45,16 @@ func (d *deep) obey(a *faultApp, order string, n int) {
 				both(func() { inFlight(10_000, s.publish) }, func() { s.consume(10_000, func() { d.cycles.Add(1) }) })
 			}
 		}()
+		go func() { // likewise
+			for tick := time.Tick(10 * time.Millisecond); d.cycling.Load(); <-tick {
+				from := time.Now()
+				s.publish()()
+				d.slowest.Store(max(d.slowest.Load(), time.Since(from).Milliseconds()))
+			}
+		}()
+	case "slowest":
+		a.tell("left", order, int(d.slowest.Swap(0)))
+		return
 	case "serve":
 		poll(func() bool {
 			for m, err := range a.b.Browse(ctx, "0", bourse.BrowseOptions{}) {
@@ -77,22 +89,52 @@ func (l *faultLoop) peak(n *faultNode) (kB int) {
 	return kB * 1024 / 1e6
 }
 
-func TestClusterBacklog(t *testing.T) {
+func startDeep(t *testing.T) *faultLoop {
 	if *clusterBacklog == 0 {
 		t.Skip("make cluster-backlog runs it")
 	}
 	l := startLoopWith(t, faultArgs{Deep: true})
 	l.until("the queue is declared", func() bool { return l.count("quiet") == len(l.nodes) })
-	first, last := l.nodes[0], l.nodes[2]
-	step := func(what string, f func()) {
-		cycles, from := l.ask(first, "cycles", 0), time.Now()
-		f()
-		took, peaks := time.Since(from).Seconds(), []int{l.peak(first), l.peak(l.nodes[1]), l.peak(last)}
-		t.Logf("%s: %.1f s, %.0f cycles a second, at most %v MB", what, took, float64(l.ask(first, "cycles", 0)-cycles)/took, peaks)
-		if max(peaks[0], peaks[1], peaks[2]) > 400 {
-			t.Errorf("%s: more than 400 MB", what)
-		}
+	return l
+}
+
+// measure prints the figures of f, as the first node sees them.
+func (l *faultLoop) measure(what string, f func()) {
+	first := l.nodes[0]
+	l.ask(first, "slowest", 0)
+	cycles, from := l.ask(first, "cycles", 0), time.Now()
+	f()
+	took, peaks := time.Since(from).Seconds(), []int{l.peak(first), l.peak(l.nodes[1]), l.peak(l.nodes[2])}
+	l.t.Logf("%s: %.1f s, %.0f cycles a second, slowest confirm %d ms, at most %v MB", what, took,
+		float64(l.ask(first, "cycles", 0)-cycles)/took, l.ask(first, "slowest", 0), peaks)
+	if slices.Max(peaks) > 400 {
+		l.t.Errorf("%s: more than 400 MB", what)
 	}
+}
+
+// A node misses up to a million messages twice on an idle cluster. Then it starts empty beside the whole backlog, under load.
+func TestClusterBacklogCatchUp(t *testing.T) {
+	l := startDeep(t)
+	first, last, away := l.nodes[0], l.nodes[2], min(*clusterBacklog/2, 1_000_000)
+	back := func() { l.start(last); l.ask(last, "serve", 0) }
+	l.ask(first, "fill", max(*clusterBacklog-2*away, 1))                          // "serve" waits for a message
+	for _, absence := range []time.Duration{needRTT * 50 * time.Millisecond, 0} { // from a snapshot, and from the log
+		l.ask(last, "serve", 0)
+		l.kill(last)
+		<-time.After(absence)
+		l.ask(first, "fill", away)
+		l.measure(fmt.Sprintf("a node has missed %v and %d messages, and catches up on an idle cluster", absence, away), back)
+	}
+	l.kill(last)
+	l.must(os.RemoveAll(last.args.Config.Dir))
+	l.ask(first, "serve", 0)
+	l.ask(first, "cycle", 1)
+	l.measure(fmt.Sprintf("an empty node gets %d messages under load", *clusterBacklog), back)
+}
+
+func TestClusterBacklog(t *testing.T) {
+	l := startDeep(t)
+	first, last, step := l.nodes[0], l.nodes[2], l.measure
 	kill := func() { l.must(last.signal(syscall.SIGKILL)); <-last.ended }
 	back := func() { l.start(last); l.ask(last, "serve", 0) }
 	work := func() { <-time.After(10 * time.Second) }

@@ -30,8 +30,10 @@ const (
 	batchCommands = 2 // of an epoch
 	batchBegins   = 3 // begins the stream of a node, and ends its stream before
 	batchStreamed = 4 // commands of a stream
+	batchTable    = 5 // the next membership.Table as JSON; only in the metadata group
+	batchForgets  = 6 // ends the stream of a removed node, whose NodeID follows
 
-	lastBatchKind = batchStreamed
+	lastBatchKind = batchForgets
 )
 
 const (
@@ -114,6 +116,13 @@ func putHeader(b []byte, h header) {
 func opening(epoch uint64) []byte {
 	b := make([]byte, batchHeader)
 	putHeader(b, header{kind: batchOpens, epoch: epoch})
+	return b
+}
+
+// bareBatch returns the header of a batch that belongs to no epoch or stream.
+func bareBatch(kind byte) []byte {
+	b := make([]byte, batchHeader)
+	putHeader(b, header{kind: kind})
 	return b
 }
 

@@ -93,7 +93,43 @@ func (p *packer) pack() []byte {
 	return b
 }
 
-// A snapshot that refers to blocks comes to another node with a file of them. Behind bodiesMagic, it has for each block:
+// wellFormed reports whether offsets and command stay within the bytes.
+func (c content) wellFormed() bool {
+	at, size := batchHeader, len(c.b)
+	if !c.packed {
+		for at+lengthBytes <= size && uint(c.number(at)) <= uint(size-at-lengthBytes) {
+			at += lengthBytes + c.number(at)
+		}
+		return at == size
+	}
+	if size < 4 || uint(c.number(0)) > uint(size-4)/8 {
+		return false
+	}
+	at = 4 + 8*c.number(0)
+	for i, offset := 0, -1; i < c.number(0); i++ {
+		if c.number(4+8*i) <= offset || c.number(8+8*i) < at {
+			return false
+		}
+		offset, at = c.number(4+8*i), c.number(8+8*i)
+	}
+	return at == size
+}
+
+// packOf returns the commands in a record of another node as a pack, which may share its memory. False: it is no record of a block.
+func packOf(record []byte) ([]byte, bool) {
+	c := contentOf(record)
+	if ok := c.wellFormed(); !ok || c.packed {
+		return c.b, ok
+	}
+	p := packer{commands: make([]byte, 0, len(c.b))}
+	for offset := range c.offsets {
+		p.add(offset, c.command(offset))
+	}
+	return p.pack(), true
+}
+
+// Between nodes that do not both know blocktransfer.go, a snapshot that refers to blocks comes with a file of them.
+// Behind bodiesMagic, it has for each block:
 //
 //	0   8  index of the entry
 //	8   4  length of the record

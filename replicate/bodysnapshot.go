@@ -22,8 +22,9 @@ func (l *logBodies) capture(m *moment) {
 	defer l.mu.Unlock()
 	all := l.list(true)
 	var thin []block
+	thorough := l.node.packsThoroughly(l.id.ShardID)
 	for _, b := range l.blocks {
-		if b.live > 0 && b.live < int(b.Note) && b.Size >= leastPacked {
+		if b.live > 0 && (thorough || b.live < int(b.Note)) && b.Size >= leastPacked {
 			b.refs = slices.DeleteFunc(slices.Clone(b.refs), func(r uint32) bool { return r&mostRefs == 0 })
 			thin = append(thin, b)
 		}
@@ -38,7 +39,7 @@ func (l *logBodies) capture(m *moment) {
 	m.refer = func(stop <-chan struct{}) {
 		for some := range slices.Chunk(thin, putBytes/batchBytes*4) {
 			if !stopped(stop) {
-				l.pack(all, some)
+				l.pack(all, some, thorough)
 			}
 		}
 		l.store.Offer(l.id, all)
@@ -57,8 +58,9 @@ func (l *logBodies) noteCapturedLocked() {
 }
 
 // pack copies the commands out of blocks that are more than half garbage, so that a message which waits for long does not keep all that
-// came with it. It changes all, the blocks of a snapshot. After an error the blocks stay as they are.
-func (l *logBodies) pack(all []raftlog.Block, thin []block) {
+// came with it. It changes all, the blocks of a snapshot. After an error the blocks stay as they are. If thorough, an eighth of garbage
+// is enough.
+func (l *logBodies) pack(all []raftlog.Block, thin []block, thorough bool) {
 	var p packer
 	var record []byte
 	var packs [][]byte
@@ -73,11 +75,11 @@ func (l *logBodies) pack(all []raftlog.Block, thin []block) {
 		for _, r := range b.refs {
 			p.add(r>>8, c.command(r>>8))
 		}
-		if pack := p.pack(); len(pack) < len(record)/2 {
+		if pack := p.pack(); len(pack) < len(record)/2 || thorough && len(pack) < len(record)*7/8 {
 			packs, packed, bytes = append(packs, pack), append(packed, b), bytes+int64(len(pack))
 		}
 	}
-	if len(packs) > 0 && l.node.hasRoom(bytes) {
+	if len(packs) > 0 && (!thorough || l.node.roomToPack(bytes)) && l.node.hasRoom(bytes) {
 		put, _ := l.store.Put(l.id.ShardID, packs...)
 		for i, at := range put {
 			packed[i].Pos, packed[i].Size = at.Pos, at.Size
@@ -118,7 +120,8 @@ type logRestorer struct {
 }
 
 func (r *logRestorer) addOwn() error {
-	blocks, _, refers := r.of.store.HoldSnapshot(r.of.id)
+	blocks, index, refers := r.of.store.HoldSnapshot(r.of.id)
+	r.of.store.Restoring(r.of.id, index)
 	r.blocks = make([]block, len(blocks))
 	for i, b := range blocks {
 		r.blocks[i].Block = b

@@ -139,7 +139,7 @@ func (l *shardLog) needed(space *spaceState, now time.Time) uint64 {
 	if len(space.degraded) > 0 {
 		c.mu.Lock()
 		maps.DeleteFunc(c.needs, func(id raftio.NodeInfo, _ need) bool {
-			_, degraded := space.degraded[l.node.cfg.nodeOf(id.ReplicaID)]
+			_, degraded := space.degraded[l.node.nodeOf(id.ReplicaID)]
 			return degraded
 		})
 		c.mu.Unlock()

@@ -6,6 +6,7 @@ import (
 	"hash/fnv"
 	"log/slog"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/lni/dragonboat/v4/config"
@@ -14,7 +15,7 @@ import (
 	"github.com/boursemq/bourse/internal/logging"
 )
 
-// MaxMembers is the maximum number of members. It is low because every member stores every queue.
+// MaxMembers is the maximum number of Config.Members, and of voters. It is low because every member stores every queue.
 const MaxMembers = 7
 
 // MaxGroups is the maximum of Config.Groups.
@@ -30,12 +31,26 @@ const (
 // Config describes this node and its cluster. Start copies it and fills in the defaults. For a field that cannot work
 // Start returns a *bourse.InvalidError, which names the field.
 type Config struct {
+	// Join names the instances of the application as host:port, and may include this one. A DNS name stands for all its addresses. An
+	// empty node joins the cluster that any of them belongs to. A new cluster forms only when all of them answer and none has data.
+	// Join and Expect are the alternative to NodeID, RaftAddress and Members, and are the same on all instances.
+	Join []string
+	// Expect is the number of empty nodes that must meet to form a cluster, and the number of its voters: 1 to 7, usually 3. Further
+	// nodes join as spares. If all members are restarted with another value, that becomes the number of voters, as with Node.SetVoters.
+	Expect int
+	// Advertise is the host:port at which the other nodes reach this one. Default: Listen; if that is on all interfaces, the address
+	// from which this machine reaches Join, with the port of Listen. Set it behind NAT or a published port. It may change between starts.
+	Advertise string
+	// ReplaceAfter is how long a member may be down before it is removed: a spare at once, a voter as soon as a spare can take its
+	// place. Default 10 minutes; negative: never. The value of the node that leads the metadata group counts. It needs Join.
+	ReplaceAfter time.Duration
+
 	// NodeID is the key of this node in Members. It cannot change for a Dir.
 	NodeID uint64
 	// RaftAddress is the host:port at which the other nodes reach this node. It must equal Members[NodeID]. The host is a DNS name or
 	// an IPv4 or IPv6 address. A node may restart at another address, and then tells the others where it is.
 	RaftAddress string
-	// Listen is the address on which this node accepts connections, if that is not RaftAddress. ":7000" means all interfaces.
+	// Listen is the address on which this node accepts connections, if that is not RaftAddress or Advertise. ":7000" means all interfaces.
 	Listen string
 	// Members are the addresses of all nodes by NodeID, including this one. All nodes must have the same ids, at every start.
 	Members map[uint64]string
@@ -96,6 +111,9 @@ type Config struct {
 	// whose hosts in Members it names. It needs the key usages serverAuth and clientAuth. The files can be renewed while the node runs.
 	// A node with both files and Secret reaches nodes with either, so a cluster can move between the two by rolling restarts.
 	CAFile, CertFile, KeyFile string
+	// CertName is required with Join and PEM files: the DNS name for which the certificates of all nodes are valid. Any certificate of
+	// the CA with that name can join, and act as any member.
+	CertName string
 	// InsecureLoopback turns off TLS, for tests and for trying things out. All Members and Listen must be loopback addresses.
 	InsecureLoopback bool
 
@@ -127,13 +145,13 @@ func (c Config) complete() (Config, error) {
 	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, 64<<20)
 	c.Groups = cmp.Or(c.Groups, defaultGroups)
 	c.Logger = logging.Detach(c.Logger)
-	switch {
-	case c.NodeID == 0:
-		return c, invalid("NodeID", "must not be 0")
-	case len(c.Members) == 0:
-		return c, invalid("Members", "is empty")
-	case len(c.Members) > MaxMembers:
-		return c, invalid("Members", "has %d members, the limit is %d", len(c.Members), MaxMembers)
+	check := c.checkFixed
+	if c.joins() {
+		c.Join, c.ReplaceAfter, check = slices.Clone(c.Join), cmp.Or(c.ReplaceAfter, defaultReplaceAfter), c.checkJoin
+	}
+	switch err := check(); {
+	case err != nil:
+		return c, err
 	case c.Dir == "":
 		return c, invalid("Dir", "is empty")
 	case c.RTT < 10*time.Millisecond || c.RTT > time.Second:
@@ -144,10 +162,6 @@ func (c Config) complete() (Config, error) {
 		return c, invalid("SnapshotBytes", "%d is less than 1 MiB", c.SnapshotBytes)
 	case c.Groups < 1 || c.Groups > MaxGroups:
 		return c, invalid("Groups", "%d is not between 1 and %d", c.Groups, MaxGroups)
-	case c.Members[c.NodeID] == "":
-		return c, invalid("Members", "has no member %d, which is NodeID", c.NodeID)
-	case c.Members[c.NodeID] != c.RaftAddress:
-		return c, invalid("RaftAddress", "%q is not the address of member %d, %q", c.RaftAddress, c.NodeID, c.Members[c.NodeID])
 	}
 	if err := c.checkAddresses(); err != nil {
 		return c, err
@@ -208,4 +222,32 @@ func (c Config) replica(shard uint64) config.Config {
 		MaxInMemLogSize:     maxInMemLog,
 		WaitReady:           true,
 	}
+}
+
+// located returns a completed Config with the real path of its directory, which it claims. With Join it fills in NodeID, RaftAddress and
+// Members. After an error nothing is claimed.
+func (c Config) located() (_ Config, file membersFile, err error) {
+	if c.joins() {
+		if c.RaftAddress, err = c.advertised(); err != nil {
+			return c, file, err
+		}
+	}
+	dir, err := realPath(c.Dir)
+	if err != nil {
+		return c, file, storeError(err)
+	}
+	if c.Dir = dir; !claimDir(dir) {
+		return c, file, bourse.ErrDirInUse
+	}
+	if c, file, err = c.settled(); err != nil {
+		unclaimDir(dir)
+	}
+	return c, file, err
+}
+
+func (c Config) nodeName() string {
+	if c.NodeID == 0 {
+		return "a node"
+	}
+	return fmt.Sprint("node ", c.NodeID)
 }

@@ -102,6 +102,9 @@ func hungUp(err error) bool {
 
 // bareLine opens a connection on which nothing was said yet. It ends with the tie.
 func (t *transport) bareLine(node uint64, address string, tie *tie) (*line, error) {
+	if t.cfg.joins() && !t.mayDial(address) {
+		return nil, fmt.Errorf("%q is not a loopback address, and Config.InsecureLoopback is set", address)
+	}
 	raw, err := t.dialTCP(tie.ctx, address)
 	if err != nil {
 		return nil, err
@@ -203,7 +206,7 @@ func (t *transport) answered(r *remote, l *line, h *hello) (*refusal, error) {
 
 // connect opens a line to the member that has an address in Config.Members, to ask it for admission. The line ends with ctx.
 func (t *transport) connect(ctx context.Context, address string) (*line, error) {
-	r, err := t.remoteAt(t.cfg.Members, address)
+	r, err := t.remoteAt(t.members(), address)
 	if err != nil {
 		return nil, err
 	}
@@ -224,7 +227,7 @@ func (t *transport) connect(ctx context.Context, address string) (*line, error) 
 
 // remoteAt returns the other member that has an address in members.
 func (t *transport) remoteAt(members map[uint64]string, address string) (*remote, error) {
-	for id, r := range t.remotes {
+	for id, r := range t.remotes() {
 		if strings.EqualFold(members[id], address) {
 			return r, nil
 		}

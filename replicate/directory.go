@@ -37,8 +37,11 @@ var ErrDamaged = fmt.Errorf("%w: the data of this node is corrupt, see replicate
 type owner struct {
 	node    uint64
 	replica uint64   // its id in the groups of joined; in all others that is node
-	joined  []uint64 // the groups that existed when the node was last replaced
+	joined  []uint64 // the groups that existed when the node was last replaced, or allGroups
 }
+
+// allGroups in owner.joined marks a node that a member table has admitted. No group has that number.
+const allGroups = 0
 
 func (i owner) encode() []byte {
 	b := wire.AppendUvarint(wire.AppendUvarint(wire.AppendUvarint(nil, i.node), i.replica), uint64(len(i.joined)))
@@ -58,7 +61,7 @@ func decodeOwner(r *wire.Reader) owner {
 
 // replicaID returns the id of this node in a group.
 func (n *Node) replicaID(shard uint64) uint64 {
-	if slices.Contains(n.self.joined, shard) {
+	if slices.Contains(n.self.joined, shard) || slices.Contains(n.self.joined, allGroups) {
 		return n.self.replica
 	}
 	return n.cfg.NodeID
@@ -219,7 +222,9 @@ func (n *Node) scrub() {
 }
 
 // keepsDamage reports whether the node goes on with damaged bodies. Fewer than three cannot replace one of them.
-func (n *Node) keepsDamage() bool { return n.cfg.KeepDamaged || len(n.cfg.Members) < 3 }
+func (n *Node) keepsDamage() bool {
+	return n.cfg.KeepDamaged || 2*len(n.otherVoters()) <= len(n.voters())
+}
 
 // damaged ends the process, and keeps the data from being used again. Its consumers would make messages fail that the others can deliver.
 func (n *Node) damaged(err error) {

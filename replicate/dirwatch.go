@@ -128,7 +128,7 @@ func isLogFile(name string) bool {
 // release writes no FEATURES either. A cluster of one has no use for the file.
 func (n *Node) lostIdentity() error {
 	dir := n.cfg.Dir
-	if !exists(dir, featuresFile) || len(n.cfg.Members) == 1 || n.cfg.KeepDamaged {
+	if !exists(dir, featuresFile) || len(n.members()) == 1 || n.cfg.KeepDamaged {
 		return nil
 	}
 	path := filepath.Join(dir, identityFile)

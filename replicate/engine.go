@@ -50,6 +50,12 @@ type Node struct {
 	health   health
 	features features
 
+	changes   changes
+	departure departure
+
+	transfers  transfers
+	compaction compaction
+
 	sleep   suspends
 	shared  atomic.Bool   // by Share
 	lease   time.Duration // see Lease; tests change it
@@ -123,6 +129,8 @@ func unclaimDir(dir string) {
 // A node whose directory is empty, corrupt or an old copy starts too, but does not vote. It forms a new cluster with other empty nodes, or
 // rejoins the existing one automatically. Until then calls on its broker block, and its log and its problems give the reason.
 //
+// The directory of a node that was removed is refused with ErrRemoved.
+//
 // The error is a *bourse.InvalidError for a bad Config, and a *net.OpError if the node cannot listen. All other errors match ErrDirInUse,
 // ErrForeignDir or ErrStorage. ErrDamaged is such an error, and names the file and the offset. Start returns it only for a corrupt
 // node that may not rejoin: with Config.NoRejoin or Config.KeepDamaged, or with fewer than three members.
@@ -135,11 +143,19 @@ func startWith(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.
 		return nil, fmt.Errorf("replicate: %w", err)
 	}
 	defer logging.Flush(cfg.Logger)
-	if cfg.Dir, err = realPath(cfg.Dir); err != nil {
-		return nil, fmt.Errorf("replicate: %w: %w", bourse.ErrStorage, err)
+	n, err := startNode(cfg, host, log, prepare)
+	if errors.Is(err, errReplaced) { // which the directory says by now
+		n, err = startNode(cfg, host, log, prepare)
 	}
-	if !claimDir(cfg.Dir) {
-		return nil, fmt.Errorf("replicate: start node %d in %s: %w", cfg.NodeID, cfg.Dir, bourse.ErrDirInUse)
+	return n, err
+}
+
+var errReplaced = fmt.Errorf("%w: the cluster has replaced this node, and it cannot note that in its directory", bourse.ErrStorage)
+
+func startNode(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.Options, prepare []func(*Node)) (*Node, error) {
+	cfg, file, err := cfg.located()
+	if err != nil {
+		return nil, fmt.Errorf("replicate: start %s in %s: %w", cfg.nodeName(), cfg.Dir, err)
 	}
 	n := &Node{cfg: cfg, stop: make(chan struct{}), logs: map[uint64]*shardLog{}, lease: max(leastLease, 20*cfg.election())}
 	n.dormant, n.admissions = map[uint64]*shardLog{}, map[uint64]*admission{}
@@ -148,6 +164,9 @@ func startWith(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.
 	n.idleAfter, n.transport = idleAfter, &transport{cfg: cfg, node: n}
 	n.propose, n.leader, n.transfer, n.settings, n.stored = n.proposeAtHost, n.leaderOf, n.transferTo, n.cfg.replica, n.storedAt
 	n.entry.prepare(cfg, host(cfg), log)
+	n.changes.prepare(cfg)
+	n.departure.removed, n.departure.done = make(chan struct{}), make(chan struct{})
+	n.transport.resume(file)
 	for _, change := range prepare {
 		change(n)
 	}
@@ -156,13 +175,16 @@ func startWith(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.
 		unclaimDir(cfg.Dir)
 		return nil, fmt.Errorf("replicate: start node %d in %s: %w", cfg.NodeID, cfg.Dir, err)
 	}
-	for _, watch := range []func(){n.spread, n.watchSpace, n.watchLeaders, n.watchHealth, n.watchFeatures, n.watchRoster} {
+	for _, watch := range []func(){n.spread, n.watchSpace, n.watchLeaders, n.watchHealth, n.watchFeatures, n.watchRoster, n.watchMembers} {
 		n.spreading.Go(watch) // until Close, which waits for it
 	}
 	return n, nil
 }
 
 func (n *Node) start() error {
+	if err := n.checkRemoved(); err != nil {
+		return err
+	}
 	var c contents
 	defer c.close()
 	err := adoptDir(n.cfg.Dir)
@@ -259,7 +281,7 @@ func (l listener) LeaderUpdated(info raftio.LeaderInfo) {
 	}
 	log.changes.Add(1)
 	log.mu.Lock()
-	log.hint = hint{info.Term, l.n.cfg.nodeOf(info.LeaderID)}
+	log.hint = hint{info.Term, l.n.nodeOf(info.LeaderID)}
 	log.reign.end()
 	log.mu.Unlock()
 	log.poke()
@@ -319,6 +341,7 @@ func (n *Node) open(ctx context.Context, shard uint64, m bourse.Machine) (*shard
 	}
 	go l.run() // until Close, which waits for it
 	l.poke()
+	signal(n.changes.wake) // spares wait to be added to a new group
 	return l, nil
 }
 
@@ -361,10 +384,9 @@ func (l *shardLog) wakeUp() {
 // startReplica starts the Raft replica and waits until its snapshot is restored.
 func (n *Node) startReplica(ctx context.Context, l *shardLog) error {
 	factory := func(uint64, uint64) sm.IConcurrentStateMachine { return l.replica }
-	result, members, settings := make(chan error, 1), n.libraryAddresses(), n.settings(l.shard)
-	if settings.ReplicaID = n.replicaID(l.shard); settings.ReplicaID != n.cfg.NodeID {
-		members = nil // it joins
-	}
+	result, settings := make(chan error, 1), n.settings(l.shard)
+	members, nonVoting := n.beginning(l.shard)
+	settings.ReplicaID, settings.IsNonVoting = n.replicaID(l.shard), nonVoting
 	for {
 		go func() { // ends when the replica is ready or stopped; waited for below
 			result <- n.host.StartConcurrentReplica(members, members == nil, factory, settings)
@@ -418,7 +440,7 @@ func (n *Node) stopped(l *shardLog) error {
 	if !mine {
 		return nil // closed before
 	}
-	if l.session == nil { // it never had a replica
+	if l.session == nil || n.departure.draining.Load() { // it never had a replica, or that votes until it is removed
 		n.forget(l)
 		return nil
 	}
@@ -459,6 +481,9 @@ func (n *Node) Close() error {
 }
 
 func (n *Node) close() (err error) {
+	if n.departure.draining.Load() {
+		n.awaitRemoval()
+	}
 	n.mu.Lock()
 	n.closed = true
 	n.mu.Unlock()
@@ -508,13 +533,6 @@ func (n *Node) MoveLeader(shard, member uint64) error {
 		return fmt.Errorf("replicate: move the leader of shard %d to %d: %w", shard, member, err)
 	}
 	return nil
-}
-
-// others returns the other members in the order of their ids, starting after this one.
-func (n *Node) others() []uint64 {
-	ids := slices.Sorted(maps.Keys(n.cfg.Members))
-	i := slices.Index(ids, n.cfg.NodeID)
-	return append(slices.Clone(ids[i+1:]), ids[:i]...)
 }
 
 // timeout is how long an attempt to send a batch waits for a result.

@@ -17,6 +17,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/replicate/internal/identity"
+	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/storage"
 )
@@ -73,15 +74,18 @@ func (n *Node) enter(c *contents, corrupt error) (err error) {
 	if err != nil {
 		return err
 	}
-	t.beginRoster(record)
+	if t.beginRoster(record); record.Blank() && n.cfg.joins() {
+		t.seeking.set(&membership.Seeker{Node: record.Node, Address: n.cfg.RaftAddress, Expect: n.cfg.Expect, Promise: t.seeking.promised})
+	}
 	if err := t.open(); err != nil {
 		return started(err)
 	}
 	if record.Blank() {
 		n.entry.blank = c.take()
 	}
-	if record.Phase != identity.Member || !n.probe() {
-		return nil
+	good := record.Phase == identity.Member && n.probe()
+	if err := n.checkRemoved(); err != nil || !good {
+		return err
 	}
 	if err = n.startHost(c.take()); fresh && errors.Is(err, bourse.ErrForeignDir) {
 		t.roster.file.close()
@@ -121,7 +125,10 @@ func (n *Node) identify(c *contents, corrupt error) (_ identity.Record, err erro
 		corrupt = cmp.Or(corrupt, n.lostIdentity())
 	}
 	if !found {
-		r = identity.First(n.cfg.NodeID, c.used, len(n.cfg.Members) == 1, newStreamID)
+		r = identity.First(n.cfg.NodeID, c.used, len(n.members()) == 1 && !n.cfg.joins(), newStreamID)
+		if table := n.transport.table(); table != nil && c.used {
+			r.Cluster, r.Upgraded = table.Cluster, false
+		}
 	}
 	if corrupt != nil {
 		if !n.mendsDamage() {
@@ -141,7 +148,7 @@ func (n *Node) identify(c *contents, corrupt error) (_ identity.Record, err erro
 		return r, nil
 	}
 	pardon := exists(dir, restoredFile)
-	if pardon && len(n.cfg.Members) > 1 {
+	if pardon && len(n.members()) > 1 {
 		r = r.Pardoned()
 		n.cfg.Logger.Warn("restored copies are accepted; elections need the votes of all members until this node has caught up")
 	}
@@ -164,7 +171,7 @@ func (n *Node) probe() bool {
 	defer limit.Stop()
 	for probed := false; !probed; {
 		changed := t.peers.changed()
-		if t.consult(func(rules *identity.Node) { probed = rules.Probed() }); probed {
+		if t.consult(func(rules *identity.Node) { probed = rules.Probed() }); probed || t.removed() {
 			break
 		}
 		select {
@@ -201,6 +208,9 @@ func (n *Node) watchRoster() {
 	defer cancel()
 	n.spreading.Go(func() { <-n.stop; cancel() }) // Close waits for it
 	w := rosterWatch{n: n, application: application{t: t}, began: time.Now(), since: time.Now()}
+	if seeker, _ := t.seeking.state(); seeker != nil {
+		w.seek(ctx)
+	}
 	ticks := time.NewTicker(rosterTick)
 	defer ticks.Stop()
 	for tick := false; ; {
@@ -221,6 +231,9 @@ func (n *Node) watchRoster() {
 
 func (w *rosterWatch) step(ctx context.Context, tick bool) {
 	n, t := w.n, w.n.transport
+	if seeker, _ := t.seeking.state(); seeker != nil || t.removed() {
+		return
+	}
 	if err := w.files.checkIfDue(n, tick); err != nil {
 		w.leave(err)
 		return
@@ -322,7 +335,7 @@ func (w *rosterWatch) hindrance(r identity.Record) string {
 	if n.cfg.NoRejoin {
 		return "Config.NoRejoin keeps it from rejoining. Stop it, call replicate.Replace, and start it again"
 	}
-	if err := n.cfg.checkReplace(); err != nil {
+	if err := n.transport.checkReplace(); err != nil {
 		return fmt.Sprintf("It cannot rejoin: %v", err)
 	}
 	if r.Blank() {

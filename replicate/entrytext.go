@@ -70,7 +70,7 @@ func (w *rosterWatch) report(r identity.Record, s identity.Status, blocked strin
 		raise(problemDuplicateNode, self, fmt.Sprintf("another process runs as node %d, and the members refuse it. Stop that process: its "+
 			"directory is a clone, or its NodeID is wrong", self))
 	}
-	for id := range t.remotes {
+	for id := range t.remotes() {
 		var verdict identity.Verdict
 		t.consult(func(rules *identity.Node) { verdict = rules.Standing(id) })
 		if kind, text := outsider(id, verdict); kind != "" {
@@ -119,10 +119,13 @@ func (w *rosterWatch) loss(r identity.Record) string {
 
 // obstacle says what a node that has to rejoin is waiting for.
 func (a *application) obstacle(r identity.Record, s identity.Status) string {
-	cfg := &a.t.cfg
-	majority := len(cfg.Members)/2 + 1
+	voters := len(a.t.voters())
+	majority, recoverText := voters/2+1, recoverText
+	if a.t.cfg.joins() {
+		recoverText, s.Unrecoverable = "If the data of a majority is permanently lost, see replicate.Recover", false
+	}
 	var refused string
-	for id := range a.t.remotes {
+	for id := range a.t.remotes() {
 		if v := a.t.peers.view(id); v.contact == contactRefused && v.refusal != nil {
 			refused = "; " + v.refusal.Text
 		}
@@ -133,11 +136,11 @@ func (a *application) obstacle(r identity.Record, s identity.Status) string {
 			s.Witness, r.Node)
 	case s.State == identity.Gathering:
 		return fmt.Sprintf("it needs %d of the %d members to form a new cluster, or the others to admit it. Start them%s",
-			majority, len(cfg.Members), refused)
+			majority, voters, refused)
 	case s.State == identity.Stranded && s.Unrecoverable:
 		return "too few members have data to admit it. Put the original volumes back, or copies from after their last rejoin; without " +
 			"them this state has no remedy yet. " + noRecoveryText
-	case s.State == identity.Stranded && len(cfg.Members) < 3:
+	case s.State == identity.Stranded && voters < 3:
 		return "one member of two cannot admit the other. Put the right volume back. " + recoverText
 	case s.State == identity.Stranded && len(s.Voters) < majority:
 		return fmt.Sprintf("it takes %d other members with good data to admit it, and it reaches %d%s. Start the missing members, or put "+

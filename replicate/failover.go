@@ -107,11 +107,11 @@ func (n *Node) watchLeaders() {
 
 // failOver does what can be done now. It returns when to look again; 0: at the next hello or change of a contact.
 func (n *Node) failOver(now time.Time) (again time.Duration) {
-	if !n.running() || n.failover.off.Load() {
+	if !n.running() || n.failover.off.Load() || !n.isVoter(n.cfg.NodeID) {
 		return 0
 	}
 	f, views := &n.failover, map[uint64]peerView{}
-	for _, node := range n.others() {
+	for _, node := range n.otherVoters() {
 		views[node] = n.transport.peers.view(node)
 	}
 	maps.DeleteFunc(f.orphans, func(shard uint64, o *orphan) bool {
@@ -127,7 +127,7 @@ func (n *Node) failOver(now time.Time) (again time.Duration) {
 	agreed := map[uint64]int{} // just now, by leader
 	for _, shard := range slices.Sorted(maps.Keys(f.orphans))[:min(len(f.orphans), mostReported)] {
 		o := f.orphans[shard]
-		if o.place(&n.cfg, views, now) {
+		if o.place(&n.cfg, n.voters(), views, now) {
 			agreed[o.leader]++
 		}
 		if !o.agreed.IsZero() {
@@ -221,7 +221,7 @@ func (g lostGroup) in(h *hello) (lostGroup, bool) {
 // place sets the rank of this node among those that report the group. With more than three members a majority is not yet all survivors,
 // and two nodes that each miss the other's report would both campaign. So it waits one RTT for the rest. It reports whether the majority
 // has just been reached.
-func (o *orphan) place(cfg *Config, views map[uint64]peerView, now time.Time) (agreed bool) {
+func (o *orphan) place(cfg *Config, voters map[uint64]string, views map[uint64]peerView, now time.Time) (agreed bool) {
 	reports, missing := map[uint64]lostGroup{cfg.NodeID: o.lostGroup}, false
 	for node, v := range views {
 		if h := accepted(v); h != nil && node != o.leader {
@@ -232,12 +232,12 @@ func (o *orphan) place(cfg *Config, views map[uint64]peerView, now time.Time) (a
 		}
 	}
 	rank := -1
-	if len(reports) > len(cfg.Members)/2 {
+	if len(reports) > len(voters)/2 {
 		if agreed = o.agreed.IsZero(); agreed {
 			o.agreed = now
 		}
 		if !missing || now.Sub(o.agreed) >= cfg.RTT {
-			rank = slices.Index(ranking(cfg.Members, o.leader, o.Shard, reports), cfg.NodeID)
+			rank = slices.Index(ranking(voters, o.leader, o.Shard, reports), cfg.NodeID)
 		}
 	}
 	if rank != o.rank {

@@ -334,7 +334,8 @@ func (n *Node) describe() {
 			l.stream, l.begun, l.seq, len(l.flight), len(l.waiting), l.unsent)
 		l.mu.Unlock()
 		l.replica.run.Lock()
-		fmt.Fprintf(os.Stderr, "\tposition %x\n", l.replica.position)
+		at := l.replica.position
+		fmt.Fprintf(os.Stderr, "\tposition %x %x %x %x\n", at.epoch, at.seq, at.commands, at.streams)
 		l.replica.run.Unlock()
 	}
 }

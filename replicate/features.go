@@ -244,7 +244,7 @@ func (n *Node) Found(ctx context.Context) {
 			heard := slices.DeleteFunc(others, func(s announced) bool { return !s.heard })
 			for _, name := range f.own {
 				lacked := slices.ContainsFunc(heard, func(s announced) bool { return !slices.Contains(s.has, name) })
-				if decided && !lacked && 2*(len(heard)+1) > len(n.cfg.Members) {
+				if decided && !lacked && 2*(len(heard)+1) > len(n.members()) {
 					f.requireLocked(name)
 				}
 			}

@@ -51,7 +51,7 @@ const (
 func (n *Node) HandOver() {
 	n.leaveOnce.Do(func() {
 		logs := n.openLogs()
-		next := successors(n.cfg.NodeID, n.others(), n.survey(logs))
+		next := successors(n.cfg.NodeID, n.otherVoters(), n.survey(logs))
 		for _, l := range logs {
 			l.successor.Store(next[l.shard])
 		}
@@ -101,7 +101,7 @@ func (l *shardLog) move(leads bool, now time.Time) (held bool) {
 	}
 	if !h.replied {
 		answer := note{noteWilling, h.call.term, h.call.call, l.node.cfg.NodeID}
-		if leads || leaving || closing {
+		if leads || leaving || closing || !l.node.isVoter(l.node.cfg.NodeID) {
 			answer.verb = noteUnwilling
 		}
 		h.replied = l.say(answer)
@@ -130,7 +130,7 @@ func (l *shardLog) calling(now time.Time) bool {
 func (l *shardLog) offer(closing bool, now time.Time) {
 	h := &l.handover
 	hopeless := h.offers >= closingOffers || h.offers > 0 && h.successor() == 0
-	if now.Before(h.offerAt) || closing && hopeless || len(l.node.cfg.Members) == 1 {
+	if now.Before(h.offerAt) || closing && hopeless || len(l.node.otherVoters()) == 0 {
 		return
 	}
 	l.callFor(noteOffers, l.successor.Swap(0), now)
@@ -168,7 +168,7 @@ func (h *handover) successor() (node uint64) {
 
 // refused reports whether all nodes have answered the last call, and none is to lead.
 func (l *shardLog) refused() bool {
-	return len(l.handover.answers) == len(l.node.cfg.Members) && l.handover.successor() == 0
+	return len(l.handover.answers) >= len(l.node.members()) && l.handover.successor() == 0
 }
 
 // succeed asks the library for the lead, if this node is the successor and the log is at rest.
@@ -181,7 +181,7 @@ func (l *shardLog) succeed(now time.Time) {
 		h.index, h.still = index, now
 	}
 	switch {
-	case len(h.answers) < len(cfg.Members) && now.Sub(h.still) < stillRTT*cfg.RTT, l.lag() > 0:
+	case len(h.answers) < len(l.node.members()) && now.Sub(h.still) < stillRTT*cfg.RTT, l.lag() > 0:
 	case h.call.verb == noteWants && !now.Before(h.ownUntil):
 	default:
 		h.asked = l.node.transfer(l.shard, cfg.NodeID) == nil
@@ -203,7 +203,7 @@ func (l *shardLog) handsOver(leads bool, now time.Time) bool {
 // calls. It repeats the request, since the library may ignore it and a member may be down. Without a handover the others have to wait for
 // an election.
 func (l *shardLog) urge(now time.Time) bool {
-	others := l.node.others()
+	others := l.node.otherVoters()
 	if len(others) == 0 {
 		return false
 	}

@@ -30,13 +30,15 @@ const (
 
 // progressReport is the section of a hello that says how far a node has caught up, and what problems it has found.
 type progressReport struct {
-	Votes    bool          `json:",omitempty"`
-	CaughtUp bool          `json:",omitempty"` // in all groups
-	Leaving  bool          `json:",omitempty"`
-	Stored   uint64        `json:",omitempty"` // the sum of the last indexes of its groups
-	Lag      uint64        `json:",omitempty"` // see engine.MemberStats
-	Reaches  []uint64      `json:",omitempty"` // the members with which it exchanges Raft messages
-	Problems []toldProblem `json:",omitempty"`
+	Votes    bool              `json:",omitempty"`
+	CaughtUp bool              `json:",omitempty"` // in all groups
+	Leaving  bool              `json:",omitempty"`
+	Drained  bool              `json:",omitempty"` // it is being removed, and its broker has shut down
+	Changes  map[uint64]string `json:",omitempty"` // from the leader of the metadata group: engine.MemberStats.Change, by member
+	Stored   uint64            `json:",omitempty"` // the sum of the last indexes of its groups
+	Lag      uint64            `json:",omitempty"` // see engine.MemberStats
+	Reaches  []uint64          `json:",omitempty"` // the members with which it exchanges Raft messages
+	Problems []toldProblem     `json:",omitempty"`
 }
 
 // toldProblem is a problem in a hello.
@@ -69,6 +71,10 @@ func toTell(all []problem) (told []toldProblem) {
 func (n *Node) ownProgress(now time.Time) progressReport {
 	r := progressReport{Votes: n.running() && n.transport.votes(), Leaving: n.leaving.Load() || stopped(n.stop)}
 	r.CaughtUp, _ = n.health.progress.caughtUp(now, n.caughtUpFor())
+	r.Drained = n.departure.drained.Load()
+	if changes := n.changes.progress.Load(); changes != nil {
+		r.Changes = *changes
+	}
 	r.Stored, r.Lag = n.health.progress.figures()
 	for _, id := range n.others() {
 		if n.transport.peers.view(id).exchanges() {
@@ -155,7 +161,7 @@ func (w *healthWatch) judge(c census, views []peerView, now time.Time) {
 	w.set(key, stops, func() string { return c.noMajority() + ". Publishes and acks at this node wait. " + c.majorityRemedy() })
 	key = problemKey{problemAtRisk, 0}
 	// A cluster of one promises no more than a single process does. One of two looks redundant and is not, so it is always at risk.
-	risks := w.lasts(key, len(c.members) > 1 && c.up() <= c.majority() && !stops, now)
+	risks := w.lasts(key, c.seats() > 1 && c.up() <= c.majority() && !stops, now)
 	w.set(key, risks && (!lacks || slices.ContainsFunc(found, isAtRisk)), c.atRisk)
 }
 
@@ -165,7 +171,7 @@ func (c census) majorityRemedy() string {
 	switch {
 	case down == 0:
 		return "All members answer; the other problems say why too few of them vote"
-	case c.voters()+down < len(c.members):
+	case c.voters()+down < c.seats():
 		return "Start the missing members, or repair the network; the other problems say why some that answer do not vote"
 	}
 	return "Start the missing members, or repair the network"
@@ -174,11 +180,11 @@ func (c census) majorityRemedy() string {
 func isAtRisk(p problem) bool { return p.kind == problemAtRisk }
 
 func (c census) atRisk() string {
-	if len(c.members) == 2 {
+	if c.seats() == 2 {
 		return "one more failure stops the cluster: a cluster of two needs both members. Run three to survive a failure"
 	}
 	return fmt.Sprintf("one more failure stops the cluster: %d of %d members are up, and a majority is %d%s. "+
-		"Stop no other node until they are back", c.up(), len(c.members), c.majority(), c.notUp(0))
+		"Stop no other node until they are back", c.up(), c.seats(), c.majority(), c.notUp(0))
 }
 
 func unreachableText(self uint64, v peerView) string {

@@ -6,6 +6,8 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftio"
 	pb "github.com/lni/dragonboat/v4/raftpb"
+
+	"github.com/boursemq/bourse/replicate/internal/membership"
 )
 
 // hello is what a node tells another about itself: as the first frame of each connection, in the answer to that, and then several times
@@ -21,11 +23,15 @@ type hello struct {
 	Moved   map[uint64]string `json:",omitempty"` // where it dials members, if not as Members says
 	Library map[uint64]string `json:",omitempty"` // see libraryAddresses; nil until its Raft host starts
 
+	Expect int               `json:",omitempty"` // Config.Expect; 0: the node has fixed members
+	Table  *membership.Table `json:",omitempty"` // the newest that it has heard of
+
 	Claim    claim
 	Features []string `json:",omitempty"`
 	Space    spaceReport
 	Loss     lossReport
 	Progress progressReport
+	Transfer transferReport `json:",omitzero"`
 
 	Refusal *refusal `json:",omitempty"` // in an answer: why the sender exchanges no Raft messages with the receiver
 }
@@ -47,26 +53,33 @@ const (
 
 // settings returns the section of a hello that anybody who passes TLS may see.
 func (t *transport) settings() hello {
-	return hello{Cluster: t.cfg.Cluster, Node: t.cfg.NodeID, Members: t.cfg.Members, Address: t.cfg.RaftAddress, Start: t.start}
+	return hello{
+		Cluster: t.cfg.Cluster, Node: t.cfg.NodeID, Members: t.members(), Address: t.cfg.RaftAddress, Start: t.start,
+		Expect: t.cfg.Expect, Table: t.table(),
+	}
 }
 
 // greeting returns the hello for a member.
 func (t *transport) greeting(to uint64) hello {
 	h := t.settings()
-	if r := t.remotes[to]; r != nil {
+	if r := t.remotes()[to]; r != nil {
 		r.greeting.Lock()
 		defer r.greeting.Unlock()
 		r.greeted++
 		h.Seq = r.greeted
 	}
 	h.To, h.Claim, h.Library, h.Moved = to, t.claimFor(to), t.library(), map[uint64]string{}
-	for id := range t.remotes {
-		if address := t.peers.view(id).address; address != t.cfg.Members[id] {
+	if h.Table = t.table(); h.Table != nil { // after the claim, so that it is no older
+		h.Library = nil
+	}
+	for id := range t.remotes() {
+		if address := t.peers.view(id).address; address != h.Members[id] && address != "" {
 			h.Moved[id] = address
 		}
 	}
 	if n := t.node; n != nil {
 		h.Features, h.Space, h.Loss, h.Progress = n.ownFeatures(), n.spaceReport(), n.lossReport(), n.progressReport()
+		h.Transfer = n.transferReport()
 	}
 	return h
 }
@@ -74,7 +87,7 @@ func (t *transport) greeting(to uint64) hello {
 // greetNow sends a hello to all members without waiting for the next ping. It does not block.
 func (t *transport) greetNow() {
 	t.prepare()
-	for _, r := range t.remotes {
+	for _, r := range t.remotes() {
 		r.poke()
 	}
 }
@@ -100,7 +113,8 @@ func (h *hello) encode() []byte {
 func decodeHello(b []byte) (*hello, error) {
 	h := new(hello)
 	if len(b) > helloMost || json.Unmarshal(b, h) != nil || h.Node == 0 || h.Start == 0 || checkAddress(h.Address) != nil ||
-		h.Library != nil && !sameIDs(h.Library, h.Members) || h.Refusal != nil && !h.Refusal.Kind.wellFormed() {
+		h.Library != nil && !sameIDs(h.Library, h.Members) || h.Refusal != nil && !h.Refusal.Kind.wellFormed() ||
+		h.Table != nil && !h.Table.Valid() {
 		return nil, errBadFrame
 	}
 	for _, addresses := range []map[uint64]string{h.Members, h.Moved, h.Library} {

@@ -115,7 +115,7 @@ func TestStrangerLeavesMemberAlone(t *testing.T) {
 	one, _ := pinging(t, c.cfgs[0])
 	two, _ := pinging(t, c.cfgs[1])
 	awaitContact(t, one, 2, contactUp)
-	line, err := one.dial(t.Context(), one.remotes[2])
+	line, err := one.dial(t.Context(), one.remotes()[2])
 	l.ok(err)
 	defer line.hangUp()
 	staging := movedTo(c.cfgs[1], freeAddress(t))
@@ -193,7 +193,7 @@ func TestAnswerIsLimited(t *testing.T) {
 		}
 	})
 	one, _ := rawTransport(t, c.cfgs[0])
-	if _, err := one.dial(ctx, one.remotes[2]); err == nil || !strings.Contains(err.Error(), "is no node") {
+	if _, err := one.dial(ctx, one.remotes()[2]); err == nil || !strings.Contains(err.Error(), "is no node") {
 		t.Errorf("after a header with too large a size: %v", err)
 	}
 }
@@ -215,7 +215,7 @@ func FuzzHello(f *testing.F) {
 		if h.Refusal != nil && (strings.ContainsAny(string(h.Refusal.Kind), "\"\n{}") || strings.Contains(h.Refusal.Text, "\x1b")) {
 			t.Fatalf("the refusal %q is taken", h.Refusal.Text)
 		}
-		if tr.mismatch(h) == nil && (tr.remotes[h.Node] == nil || h.Library != nil && h.Library[1] == "") {
+		if tr.mismatch(h) == nil && (tr.remotes()[h.Node] == nil || h.Library != nil && h.Library[1] == "") {
 			t.Fatalf("%s is taken for a member", b)
 		}
 		if again, err := decodeHello(h.encode()); len(b) < helloMost/8 && (err != nil || again.Start != h.Start) {

@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -26,6 +27,9 @@ import (
 func (n *Node) nameMembers(hc *config.NodeHostConfig) error {
 	t := n.transport
 	t.prepare()
+	if r := t.current.roll.Load(); r != nil {
+		return n.nameOwn(hc, r.names)
+	}
 	t.book.mu.Lock()
 	saved := t.book.saved
 	t.book.mu.Unlock()
@@ -33,7 +37,7 @@ func (n *Node) nameMembers(hc *config.NodeHostConfig) error {
 	if names == nil {
 		names = t.agreedAddresses(saved.Offered)
 	}
-	if sameIDs(names, n.cfg.Members) {
+	if sameIDs(names, n.members()) {
 		err := t.saveAddresses(func(s *savedAddresses) {
 			if s.Library = names; begun {
 				s.Offered = nil
@@ -44,7 +48,7 @@ func (n *Node) nameMembers(hc *config.NodeHostConfig) error {
 		}
 	} else { // Open will fail, and until then the hellos tell the other members
 		n.cfg.Logger.Error("Config.Members has other ids than the cluster in this directory was formed with", "formed", names)
-		names = n.cfg.Members
+		names = n.members()
 	}
 	hc.RaftAddress = names[n.cfg.NodeID]
 	// The library compares this address with the one in its file. Only in its own log store does nothing else tell whose data that is.
@@ -68,10 +72,13 @@ func (t *transport) library() map[uint64]string {
 }
 
 func (t *transport) libraryOrMembers() map[uint64]string {
+	if r := t.current.roll.Load(); r != nil {
+		return r.names
+	}
 	if names := t.library(); names != nil {
 		return names
 	}
-	return t.cfg.Members
+	return t.members()
 }
 
 func sameIDs(a, b map[uint64]string) bool {
@@ -81,12 +88,12 @@ func sameIDs(a, b map[uint64]string) bool {
 // agreedAddresses returns the library addresses for a directory that has none: those of the member that has admitted the node, else those
 // of most other members. In a new cluster they are the Members of the lowest node that was heard.
 func (t *transport) agreedAddresses(offered map[uint64]string) map[uint64]string {
-	if sameIDs(offered, t.cfg.Members) {
+	if sameIDs(offered, t.members()) {
 		return offered
 	}
 	var most map[uint64]string
-	votes, lowest, members := map[string]int{}, t.cfg.NodeID, t.cfg.Members
-	for _, id := range slices.Sorted(maps.Keys(t.remotes)) {
+	votes, lowest, members := map[string]int{}, t.cfg.NodeID, t.members()
+	for _, id := range slices.Sorted(maps.Keys(t.remotes())) {
 		v := t.peers.view(id)
 		if v.hello == nil || v.refusal != nil && v.refusal.Kind == problemOtherCluster {
 			continue
@@ -112,7 +119,7 @@ func (t *transport) agreedAddresses(offered map[uint64]string) map[uint64]string
 // otherLibrary returns a refusal if the library of another member would panic at this node's snapshots.
 func (t *transport) otherLibrary(h *hello) *refusal {
 	names := t.library()
-	if h == nil || names == nil || h.Library == nil || maps.Equal(names, h.Library) {
+	if h == nil || names == nil || h.Library == nil || t.table() != nil || maps.Equal(names, h.Library) {
 		return nil
 	}
 	return &refusal{Kind: problemOtherMembers, Text: fmt.Sprintf("node %d began with the Members %v, but node %d with %v. Stop the node "+
@@ -146,7 +153,7 @@ func (c *Config) joinedAddresses(store *raftlog.Store, id raftio.NodeInfo) map[u
 	names := map[uint64]string{}
 	if s, err := store.GetSnapshot(id.ShardID, id.ReplicaID); err == nil {
 		for replica, address := range s.Membership.Addresses {
-			names[c.nodeOf(replica)] = address
+			names[ownerOf(c.Members, replica)] = address
 		}
 	}
 	entries, _, _ := store.IterateEntries(nil, 0, id.ShardID, id.ReplicaID, 1, uint64(len(c.Members))+1, math.MaxUint64)
@@ -181,5 +188,17 @@ func pebbleAddresses(dir string, deployment uint64) map[uint64]string {
 			return b.Addresses
 		}
 	}
+	return nil
+}
+
+// nameOwn is nameMembers for a node whose table has the names.
+func (n *Node) nameOwn(hc *config.NodeHostConfig, names map[uint64]string) error {
+	t := n.transport
+	if err := t.saveAddresses(func(s *savedAddresses) { s.Library, s.Offered = nil, nil }); err != nil {
+		n.cfg.Logger.Warn("the addresses of the members cannot be saved", "err", err)
+	}
+	status, _ := readLibraryFile(n.cfg.Dir) // the library reports what is wrong with it
+	hc.RaftAddress = cmp.Or(status.Address, names[n.cfg.NodeID])
+	t.book.library.Store(&names)
 	return nil
 }

@@ -68,7 +68,7 @@ func (t *transport) raiseNotListening(host string, err error) {
 
 // followName listens on the addresses that the node's name gets later: its first one, or a new one after the machine has moved.
 func (t *transport) followName(host, port string, listens bool) {
-	for !listens || len(t.remotes) > 0 && !loopback(host) {
+	for !listens || (len(t.remotes()) > 0 || t.cfg.joins()) && !loopback(host) {
 		select {
 		case <-time.After(relistenPause):
 		case <-t.over.Done():
@@ -138,8 +138,8 @@ func (t *transport) hiddenByHostsFile(host string, ips []netip.Addr) bool {
 	if t.cfg.Listen != "" || !t.cfg.secure() || loopback(host) || !local(ips) {
 		return false
 	}
-	for id := range t.remotes {
-		if other := hostOf(t.cfg.Members[id]); !loopback(other) {
+	for id := range t.remotes() {
+		if other := hostOf(t.members()[id]); !loopback(other) {
 			if isIP(other) {
 				return true
 			}

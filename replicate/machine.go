@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/replicate/internal/membership"
 )
 
 // The results of replica.Update for a batch. Only verdictApplied changes the state.
@@ -35,6 +36,7 @@ type position struct {
 	seq      uint64
 	commands uint64 // number of commands applied so far, which is the Index of the last one
 	streams  streams
+	members  *logged // nil: the members are fixed or have not changed yet, or this is not the metadata group
 }
 
 // judge decides about a batch, and advances the position if the batch is accepted.
@@ -42,6 +44,9 @@ func (p *position) judge(h header, payload []byte) uint64 {
 	switch h.kind {
 	case batchBegins:
 		return p.streams.begin(h, nodeOf(payload))
+	case batchForgets:
+		p.streams.forget(nodeOf(payload))
+		return verdictApplied
 	case batchStreamed:
 		verdict := p.streams.judge(h)
 		if verdict == verdictApplied {
@@ -96,6 +101,9 @@ type replica struct {
 	closed  chan struct{} // closed by Close
 	bytes   atomic.Int64  // bytes of commands applied since the last snapshot
 	saved   atomic.Int64  // bytes of that snapshot
+
+	table  atomic.Pointer[membership.Table] // of position.members
+	tabled chan struct{}                    // is signalled when that changes; may be nil
 
 	restoring atomic.Bool // a snapshot is being restored
 	received  atomic.Bool // the last snapshot has a file of bodies, which the next one frees
@@ -188,6 +196,11 @@ func (r *replica) Update(entries []sm.Entry) ([]sm.Entry, error) {
 		e := &entries[i]
 		r.log(e.Index, max(len(e.Cmd), entryBytes))
 		h := parseHeader(e.Cmd)
+		if h.kind == batchTable {
+			r.flush()
+			e.Result.Value = r.changeMembers(e.Cmd)
+			continue
+		}
 		first := r.position.commands + 1
 		verdict := r.position.judge(h, e.Cmd)
 		e.Result.Value = verdict
@@ -198,6 +211,7 @@ func (r *replica) Update(entries []sm.Entry) ([]sm.Entry, error) {
 			if n, ok := noteOf(h, e.Cmd); ok {
 				r.seen.noted(n)
 			}
+		case h.kind == batchForgets:
 		case h.kind == batchOpens:
 			r.flush()
 			r.seen.opened(h.epoch)
@@ -324,7 +338,10 @@ func (r *replica) RecoverFromSnapshot(from io.Reader, files []sm.SnapshotFile, s
 	r.bytes.Store(0)
 	r.received.Store(len(files) > 0)
 	r.snapped.Store(r.index.Load())
-	r.position = p
+	if r.position = p; p.members != nil {
+		r.table.Store(p.members.Table)
+		signal(r.tabled)
+	}
 	r.seen.skipped(p)
 	return nil
 }

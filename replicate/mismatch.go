@@ -10,14 +10,23 @@ import (
 // mismatch compares the settings in a hello with this node's. The addresses in Members may differ, since members move.
 func (t *transport) mismatch(h *hello) *refusal {
 	self, other := fmt.Sprintf("node %d at %q", t.cfg.NodeID, t.cfg.RaftAddress), fmt.Sprintf("node %d at %q", h.Node, h.Address)
-	mine, theirs := slices.Sorted(maps.Keys(t.cfg.Members)), slices.Sorted(maps.Keys(h.Members))
-	switch {
+	mine, theirs := slices.Sorted(maps.Keys(t.members())), slices.Sorted(maps.Keys(h.Members))
+	seeker, _ := t.seeking.state()
+	switch tabled := h.Table != nil || t.table() != nil; {
 	case h.Cluster != string([]rune(t.cfg.Cluster)): // as JSON changes bytes that are not UTF-8
 		return &refusal{Kind: problemOtherCluster, Text: fmt.Sprintf("%s has Config.Cluster %.100q, but %s has %.100q. "+
 			"Give all members the same name, or correct the Members that lead into another cluster", other, h.Cluster, self, t.cfg.Cluster)}
+	case seeker != nil && t.table() == nil:
+		t.seeking.note(0, h.Address)
+		return &refusal{Kind: refusalHeld, Text: self + " is in no cluster yet"}
+	case tabled && h.Node != t.cfg.NodeID:
+		return t.otherTable(h)
+	case tabled:
 	case !slices.Equal(mine, theirs) || !slices.Contains(mine, h.Node):
 		return &refusal{Kind: problemOtherMembers, Text: fmt.Sprintf("%s has the ids %v in Config.Members, but %s has %v. "+
 			"Give all nodes the ids that the cluster was formed with", other, theirs[:min(len(theirs), MaxMembers+1)], self, mine)}
+	}
+	switch {
 	case h.Node == t.cfg.NodeID && h.Start == t.start:
 		return misdirected(h.Node, h.To, h.Node, h.Address)
 	case h.Node == t.cfg.NodeID:
@@ -35,7 +44,7 @@ func misdirected(from, meant, reached uint64, address string) *refusal {
 
 // mismatchEarlier is mismatch for a Raft message that has come without a hello.
 func (t *transport) mismatchEarlier(replica, deployment uint64) *refusal {
-	switch node := t.cfg.nodeOf(replica); {
+	switch node := t.nodeOf(replica); {
 	case deployment != t.host.DeploymentID:
 		return &refusal{Kind: problemOtherCluster, Text: fmt.Sprintf("a node of an earlier release, with the id %d, sends Raft messages "+
 			"but its Config.Cluster is not %.100q. Give all members the same name, or correct its Members", uint32(replica), t.cfg.Cluster)}
@@ -53,7 +62,7 @@ func (t *transport) mismatchEarlier(replica, deployment uint64) *refusal {
 func (t *transport) movedEarlier(node uint64, address string) *refusal {
 	names := t.library()
 	if t.node == nil {
-		names = t.cfg.Members
+		names = t.members()
 	}
 	if names[node] == "" || names[node] == address {
 		return nil
@@ -84,7 +93,7 @@ type complaints struct {
 
 // keyOf returns the problem for a refusal between this node and another one, which is 0 if it is no member.
 func (t *transport) keyOf(why *refusal, other uint64) problemKey {
-	if _, member := t.cfg.Members[why.Node]; !member {
+	if _, member := t.members()[why.Node]; !member {
 		return problemKey{why.Kind, other}
 	}
 	return problemKey{why.Kind, why.Node}

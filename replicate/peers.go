@@ -64,6 +64,24 @@ func (p *peers) update(node uint64, change func(*peerView)) {
 		p.views = map[uint64]peerView{}
 	}
 	p.views[node] = v
+	p.announceLocked()
+}
+
+// forget drops the view of a former member.
+func (p *peers) forget(node uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.views, node)
+}
+
+// announce wakes those who wait for a change.
+func (p *peers) announce() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.announceLocked()
+}
+
+func (p *peers) announceLocked() {
 	if p.turning != nil {
 		close(p.turning)
 		p.turning = nil

@@ -22,10 +22,10 @@ const (
 
 func (t *transport) pingEvery() time.Duration { return min(max(pingRTT*t.rtt(), pingLeast), pingMost) }
 
-// keepContact pings a member until Close. The pings have a connection of their own, so they never wait behind entries or snapshots.
+// keepContact pings a member until it is removed, or Close. The pings have a connection of their own, so they never wait behind entries or snapshots.
 func (t *transport) keepContact(r *remote) {
-	for quick, rested := 0, true; t.over.Err() == nil; {
-		tie := newTie(t.over)
+	for quick, rested := 0, true; r.over.Err() == nil; {
+		tie := newTie(r.over)
 		pings, err := t.pingOver(r, t.bind(r, tie), tie)
 		if pings > 1 || pings == 1 && rested {
 			quick = 0
@@ -42,7 +42,7 @@ func (t *transport) keepContact(r *remote) {
 		select {
 		case <-time.After(pause):
 		case <-r.poked:
-		case <-t.over.Done():
+		case <-r.over.Done():
 		}
 	}
 }
@@ -128,7 +128,7 @@ func (t *transport) search(r *remote) {
 	for {
 		select {
 		case <-time.After(2 * t.pingEvery()):
-		case <-t.over.Done():
+		case <-r.over.Done():
 			return
 		}
 		if t.peers.view(r.node).contact == contactUp {
@@ -137,7 +137,7 @@ func (t *transport) search(r *remote) {
 		var attempts sync.WaitGroup
 		for address := range t.otherAddresses(r.node) {
 			attempts.Go(func() {
-				tie := newTie(t.over)
+				tie := newTie(r.over)
 				defer tie.release()
 				if l, err := t.greetedLine(r, address, tie); err == nil { // meet has entered the address if the member is there
 					l.drop()

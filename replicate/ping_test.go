@@ -138,7 +138,7 @@ func (w *wires) start(t *testing.T, id uint64, address string) *wired {
 		t.Fatal(err)
 	}
 	n := &wired{tr, got, map[uint64]*link{}}
-	for id, r := range tr.remotes {
+	for id, r := range tr.remotes() {
 		n.links[id] = &link{t: tr, ctx: tr.over, to: r}
 		t.Cleanup(n.links[id].Close)
 	}

@@ -27,6 +27,8 @@ const (
 	problemStaleData     problemKind = "stale_data"     // a member has old or corrupt data, and cannot rejoin by itself
 	problemDiskFull      problemKind = "disk_full"      // a member has no room for new messages
 	problemOldRelease    problemKind = "old_release"    // a member lacks features that the others have
+	problemJoining       problemKind = "joining"        // this node has waited long to form a cluster or to join one
+	problemRemoved       problemKind = "removed"        // this node was removed from its cluster
 	problemAtRisk        problemKind = "at_risk"        // one more failure stops the cluster
 	problemNoMajority    problemKind = "no_majority"    // this node reaches no majority
 )
@@ -42,9 +44,10 @@ type problem struct {
 type problems struct {
 	log *slog.Logger // fixed; detached, so it never blocks
 
-	mu    sync.Mutex // guards below; leaf
-	open  map[problemKey]problem
-	heard map[problemKey]engine.Problem // what other members report; it is not passed on, or it would never end
+	mu      sync.Mutex // guards below; leaf
+	open    map[problemKey]problem
+	members map[uint64]string             // see concern; nil: they are fixed
+	heard   map[problemKey]engine.Problem // what other members report; it is not passed on, or it would never end
 }
 
 type problemKey struct {
@@ -58,6 +61,9 @@ func (p *problems) raise(kind problemKind, node uint64, text string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	key := problemKey{kind, node}
+	if p.formerLocked(node) {
+		return
+	}
 	if _, known := p.open[key]; !known {
 		p.log.Warn("the cluster has a problem", "kind", kind, "node", node, "problem", text)
 	}
@@ -141,4 +147,16 @@ func printable(text string, limit int) string {
 		}
 	}
 	return string(out)
+}
+
+// concern ends the problems of all nodes but the members, and keeps them from being raised again.
+func (p *problems) concern(members map[uint64]string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.members = members
+	maps.DeleteFunc(p.open, func(key problemKey, _ problem) bool { return p.formerLocked(key.node) })
+}
+
+func (p *problems) formerLocked(node uint64) bool {
+	return p.members != nil && node != 0 && p.members[node] == ""
 }

@@ -128,7 +128,7 @@ func newShardLog(n *Node, shard uint64, m bourse.Machine) *shardLog {
 		return err
 	}
 	l.replica = newReplica(shard, m, l)
-	l.replica.damaged = n.damaged
+	l.replica.damaged, l.replica.tabled = n.damaged, n.changes.wake
 	return l
 }
 

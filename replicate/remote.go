@@ -10,9 +10,12 @@ import (
 
 // remote is the state of the connections with one member. What others may know of it is in peers.
 type remote struct {
-	node    uint64
-	poked   chan struct{} // makes keepContact ping or dial now
-	returns atomic.Uint64 // grows when Raft messages can flow again, which ends the backoff of links
+	node     uint64
+	over     context.Context // ends when the member is removed, or the transport closes
+	end      context.CancelFunc
+	carrying atomic.Bool   // what the rules of identity last said
+	poked    chan struct{} // makes keepContact ping or dial now
+	returns  atomic.Uint64 // grows when Raft messages can flow again, which ends the backoff of links
 
 	greeting sync.Mutex // guards greeted, and is held while a hello is put together, so that a higher Seq means newer contents
 	greeted  uint64
@@ -80,7 +83,10 @@ func (r *remote) cutLocked(except *tie, which func(*tie) bool) {
 // meet judges and enters the hello of a member whose settings match, and returns the verdict. dialed is the address at which the hello
 // was the answer; it is empty if the other node has opened the connection.
 func (t *transport) meet(h *hello, via *tie, dialed string) *refusal {
-	r, theirs := t.remotes[h.Node], h.Refusal
+	r, theirs := t.remotes()[h.Node], h.Refusal
+	if r == nil {
+		return &refusal{Kind: refusalHeld, Text: "the member was removed"}
+	}
 	r.judging.Lock()
 	defer r.judging.Unlock()
 	if last := t.peers.view(r.node).hello; last != nil && last.Start == h.Start && last.Seq > h.Seq {
@@ -150,7 +156,7 @@ func (t *transport) meetEarlier(r *remote, via *tie, dialed string) *refusal {
 		r.bindLocked(via)
 	}
 	address := t.peers.view(r.node).address
-	if via.ctx.Err() == nil && (dialed == address || dialed == t.cfg.Members[r.node] && mine == nil) {
+	if via.ctx.Err() == nil && (dialed == address || dialed == t.members()[r.node] && mine == nil) {
 		if dialed != address {
 			t.noteMove(r.node, address, dialed)
 			r.cutLocked(via, everyTie)

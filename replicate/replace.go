@@ -20,6 +20,7 @@ import (
 	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/replicate/internal/identity"
+	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
 
@@ -52,14 +53,14 @@ func replace(ctx context.Context, cfg Config) error {
 		return err
 	}
 	defer logging.Flush(cfg.Logger)
-	if err := cfg.checkReplace(); err != nil {
+	if cfg.joins() {
+		return invalid("Join", "needs no Replace: stop the node and empty its Dir, so that it joins as a new node")
+	}
+	if err := (&transport{cfg: cfg}).checkReplace(); err != nil {
 		return err
 	}
-	if cfg.Dir, err = realPath(cfg.Dir); err != nil {
-		return storeError(err)
-	}
-	if !claimDir(cfg.Dir) {
-		return bourse.ErrDirInUse
+	if cfg, _, err = cfg.located(); err != nil {
+		return err
 	}
 	defer unclaimDir(cfg.Dir)
 	if err := mkdirNode(cfg.Dir); err != nil {
@@ -103,7 +104,11 @@ func replace(ctx context.Context, cfg Config) error {
 	}
 }
 
-func (c Config) checkReplace() error {
+func (t *transport) checkReplace() error {
+	c := &t.cfg
+	if t.table() != nil {
+		return nil
+	}
 	if len(c.Members) < 3 {
 		return invalid("Members", "has fewer than 3 members, so the others are no majority")
 	}
@@ -113,19 +118,6 @@ func (c Config) checkReplace() error {
 		}
 	}
 	return nil
-}
-
-// nodeOf returns the NodeID of a replica; 0: it is of no member.
-func (c *Config) nodeOf(replica uint64) uint64 {
-	if _, ok := c.Members[replica]; ok || replica == 0 {
-		return replica
-	}
-	for id := range c.Members {
-		if uint32(id) == uint32(replica) {
-			return id
-		}
-	}
-	return 0
 }
 
 const (
@@ -225,7 +217,7 @@ func (a *application) try(ctx context.Context, s identity.Status) (self owner, r
 	a.replica, a.failed = cmp.Or(a.replica, t.cfg.NodeID^newStreamID()>>32<<32), map[uint64]error{}
 	ask := func(id uint64) {
 		var err error
-		self, err = t.ask(ctx, t.cfg.Members[id], owner{node: t.cfg.NodeID, replica: a.replica})
+		self, err = t.ask(ctx, t.members()[id], owner{node: t.cfg.NodeID, replica: a.replica})
 		if admitted = err == nil; !admitted && ctx.Err() == nil {
 			a.failed[id] = err
 		}
@@ -281,7 +273,7 @@ func (t *transport) ask(ctx context.Context, address string, self owner) (owner,
 func (t *transport) answer(p *peer, body []byte) bool {
 	r := wire.NewReader(body)
 	cluster, other := r.Uint64(), decodeOwner(&r)
-	if r.Done() != nil || cluster != t.host.DeploymentID || !p.is(other.node) || t.cfg.nodeOf(other.replica) != other.node ||
+	if r.Done() != nil || cluster != t.host.DeploymentID || !p.is(other.node) || t.nodeOf(other.replica) != other.node ||
 		other.node == t.cfg.NodeID || t.node == nil {
 		return false
 	}
@@ -362,6 +354,9 @@ func (n *Node) admit(ctx context.Context, other *owner) error {
 	if err := n.transport.vacant(other.node); err != nil {
 		return err
 	}
+	if n.transport.table() != nil {
+		return n.renewMember(ctx, other)
+	}
 	if err := n.swap(ctx, 1, other); err != nil {
 		return err
 	}
@@ -382,6 +377,19 @@ func (n *Node) admit(ctx context.Context, other *owner) error {
 	err := cmp.Or(errs...)
 	if err == nil {
 		n.cfg.Logger.Info("a node was replaced", "node", other.node, "replica", other.replica)
+	}
+	return err
+}
+
+// renewMember is admit in a cluster with a member table. The leader of the metadata group then changes the Raft groups.
+func (n *Node) renewMember(ctx context.Context, other *owner) error {
+	table, err := n.changeTable(ctx, func(table *membership.Table) (*membership.Table, error) {
+		n.transport.retire(other.node) // a majority is there, so the change begins
+		return table.Renew(other.node, other.replica)
+	})
+	if err == nil {
+		m, _ := table.Member(other.node)
+		*other = ownerIn(m)
 	}
 	return err
 }
@@ -425,7 +433,7 @@ func (n *Node) swapStep(ctx context.Context, shard uint64, other *owner) (done b
 	for id := range m.Nodes {
 		if id == other.replica {
 			return true, nil
-		} else if n.cfg.nodeOf(id) == other.node {
+		} else if n.nodeOf(id) == other.node {
 			return false, n.host.SyncRequestDeleteReplica(ctx, shard, id, m.ConfigChangeID)
 		}
 	}
@@ -438,7 +446,7 @@ func (n *Node) leaderOf(shard uint64) (leader, term uint64, known bool, err erro
 		return 0, 0, false, nil
 	}
 	leader, term, known, err = n.host.GetLeaderID(shard)
-	return n.cfg.nodeOf(leader), term, known, err
+	return n.nodeOf(leader), term, known, err
 }
 
 // transferTo is NodeHost.RequestLeaderTransfer with a NodeID.
@@ -452,7 +460,7 @@ func (n *Node) transferTo(shard, node uint64) error {
 	if info := n.host.GetNodeHostInfo(dragonboat.NodeHostInfoOption{SkipLogInfo: true}); info != nil {
 		for _, s := range info.ShardInfoList {
 			for id := range s.Replicas {
-				if s.ShardID == shard && n.cfg.nodeOf(id) == node {
+				if s.ShardID == shard && n.nodeOf(id) == node {
 					return n.host.RequestLeaderTransfer(shard, id)
 				}
 			}

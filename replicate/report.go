@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/membership"
 )
 
 var _ engine.Monitor = (*Node)(nil)
@@ -18,6 +19,14 @@ var _ engine.Monitor = (*Node)(nil)
 func (n *Node) Report() engine.Report {
 	c := n.census(time.Now())
 	r := engine.Report{Problems: n.transport.problems.withHeard(c.self), NotReady: c.whyNotReady(), NotSafeToStop: c.whyNotSafe()}
+	if seeker, _ := n.transport.seeking.state(); seeker != nil {
+		r.NotReady = fmt.Sprintf("node %d is in no cluster yet", c.self) // the probe is public, and the problem has the addresses
+	} else if n.transport.removed() {
+		r.NotReady, r.NotSafeToStop = fmt.Sprintf("node %d was removed from the cluster", c.self), ""
+	}
+	if table := n.transport.table(); table != nil {
+		r.Voters = table.Voters
+	}
 	for _, m := range c.members {
 		r.Members = append(r.Members, m.MemberStats)
 	}
@@ -35,8 +44,13 @@ type census struct {
 type standing struct {
 	engine.MemberStats
 	votes   bool     // it counts towards a majority, though perhaps only after it has caught up
+	spare   bool     // it is not one of the voters, or not any more
 	earlier bool     // it does not say whom it reaches
 	reaches []uint64 // the members with which it exchanges Raft messages
+
+	drained   bool // for membership.Status
+	announced string
+	expect    int
 }
 
 // Limits for what a hello contributes to MemberStats.
@@ -49,22 +63,45 @@ const (
 func (n *Node) census(now time.Time) census {
 	c := census{self: n.cfg.NodeID}
 	_, c.behind = n.health.progress.caughtUp(now, n.caughtUpFor())
-	for _, id := range slices.Sorted(maps.Keys(n.cfg.Members)) {
+	table, changes := n.transport.table(), map[uint64]string{}
+	for _, id := range slices.Sorted(maps.Keys(n.members())) {
 		v := peerView{node: id, address: n.cfg.RaftAddress, contact: contactUp, heard: now}
 		if id == c.self {
-			v.hello = &hello{Features: n.ownFeatures(), Space: n.spaceReport(), Progress: n.ownProgress(now)}
+			v.hello = &hello{
+				Address: v.address, Expect: n.cfg.Expect, Features: n.ownFeatures(), Space: n.spaceReport(), Progress: n.ownProgress(now),
+			}
 		} else {
 			v = n.transport.peers.view(id)
-			v.address = cmp.Or(v.address, n.cfg.Members[id])
-			if !n.transport.votes() && v.held() && v.hello != nil && v.hello.Progress.Votes {
+			v.address = cmp.Or(v.address, n.members()[id])
+			if table != nil && v.contact == contactRefused && v.held() {
+				v.contact = contactGone // another node has its address
+			} else if !n.transport.votes() && v.held() && v.hello != nil && v.hello.Progress.Votes {
 				v.refusal = nil // it is this node that is kept out, so the member is as well as it says
 			} else if n.transport.votes() && v.refusal == nil && !n.transport.carries(id) {
 				v.refusal = &refusal{Kind: refusalHeld}
 			}
 		}
-		c.members = append(c.members, standingOf(v, now))
+		if c.members = append(c.members, standingOf(v, now)); v.exchanges() && v.hello != nil {
+			maps.Copy(changes, v.hello.Progress.Changes)
+		}
+	}
+	if table != nil {
+		for i := range c.members {
+			c.members[i].seat(table, changes[c.members[i].Node])
+		}
 	}
 	return c
+}
+
+// seat adds what the table says about a member. progress is from the leader of the metadata group, and may lag behind the table.
+func (s *standing) seat(table *membership.Table, progress string) {
+	m, _ := table.Member(s.Node)
+	if s.spare = m.Role != membership.Voter; s.spare {
+		s.Role = engine.RoleSpare
+	}
+	if s.Change = printable(progress, maxProblemBytes); s.Change == "" && (m.Leaving || m.Role == membership.Promoting) {
+		s.Change = stageOf(m)
+	}
 }
 
 // exchanges reports whether Raft messages flow between this node and the member.
@@ -76,6 +113,7 @@ func (v peerView) held() bool { return v.refusal != nil && v.refusal.Kind == ref
 func standingOf(v peerView, now time.Time) standing {
 	s := standing{earlier: v.earlier, MemberStats: engine.MemberStats{
 		Node: v.node, Address: printable(v.address, maxAddressShown), LastContact: -1, Lag: -1, DiskFree: -1, DiskTotal: -1,
+		Role: engine.RoleVoter,
 	}}
 	if !v.heard.IsZero() {
 		s.LastContact = max(0, now.Sub(v.heard))
@@ -111,10 +149,14 @@ func standingOf(v peerView, now time.Time) standing {
 	default:
 		s.State, s.votes = engine.MemberUp, true
 	}
+	s.drained, s.announced, s.expect = h.Progress.Drained, h.Address, h.Expect
 	return s
 }
 
-func (c census) majority() int { return len(c.members)/2 + 1 }
+// seats counts the voters, whether they are running or not.
+func (c census) seats() int { return c.count(func(m standing) bool { return !m.spare }) }
+
+func (c census) majority() int { return c.seats()/2 + 1 }
 
 func (c census) count(is func(standing) bool) (n int) {
 	for _, m := range c.members {
@@ -125,9 +167,11 @@ func (c census) count(is func(standing) bool) (n int) {
 	return n
 }
 
-func (c census) voters() int { return c.count(func(m standing) bool { return m.votes }) }
+func (c census) voters() int { return c.count(func(m standing) bool { return m.votes && !m.spare }) }
 
-func (c census) up() int { return c.count(func(m standing) bool { return m.State == engine.MemberUp }) }
+func (c census) up() int {
+	return c.count(func(m standing) bool { return m.State == engine.MemberUp && !m.spare })
+}
 
 // notUp names the members that are not up, except one, such as ": node 2 is down, node 3 is catching up".
 func (c census) notUp(except uint64) string {
@@ -149,7 +193,7 @@ func (c census) noMajority() string {
 		who += ", which does not vote itself,"
 	}
 	return fmt.Sprintf("%s reaches %d of %d voting members and needs %d%s",
-		who, c.voters(), len(c.members), c.majority(), c.notUp(c.self))
+		who, c.voters(), c.seats(), c.majority(), c.notUp(c.self))
 }
 
 func (c census) whyNotReady() string {
@@ -171,16 +215,17 @@ func (c census) whyNotReady() string {
 
 // whyNotSafe looks for another member that could lead without this node: one that is up, and reaches enough others that are.
 func (c census) whyNotSafe() string {
-	if len(c.members) == 1 { // there is nothing to wait for, as in a single process
+	spare := c.count(func(m standing) bool { return m.Node == c.self && m.spare }) > 0
+	if c.seats() == 1 || spare { // there is nothing to wait for, as in a single process
 		return ""
 	}
-	if len(c.members) == 2 {
+	if c.seats() == 2 {
 		return "a cluster of two members stops when either of them does"
 	}
-	stays := func(m standing) bool { return m.Node != c.self && m.State == engine.MemberUp }
+	stays := func(m standing) bool { return m.Node != c.self && m.State == engine.MemberUp && !m.spare }
 	if left := c.count(stays); left < c.majority() {
 		return fmt.Sprintf("without node %d only %d of %d members would be up, and a majority is %d%s",
-			c.self, left, len(c.members), c.majority(), c.notUp(c.self))
+			c.self, left, c.seats(), c.majority(), c.notUp(c.self))
 	}
 	reaches := func(a, b standing) bool { return a.earlier || slices.Contains(a.reaches, b.Node) }
 	for _, m := range c.members {

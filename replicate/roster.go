@@ -16,10 +16,9 @@ import (
 
 // roster connects the rules of package identity with the transport. Until begin it accepts everything, which tests of the transport use.
 type roster struct {
-	wake     chan struct{}             // fixed by begin, as is carrying; capacity 1; sent when there may be something to store or to do
-	carrying map[uint64]*atomic.Bool   // by member; what the rules last said
-	silent   atomic.Bool               // the node does not vote
-	voting   atomic.Pointer[unanimity] // nil: the node is not recovering
+	wake   chan struct{}             // fixed by begin; capacity 1; sent when there may be something to store or to do
+	silent atomic.Bool               // the node does not vote
+	voting atomic.Pointer[unanimity] // nil: the node is not recovering
 
 	storing sync.Mutex // guards file, and is held from Next until Stored; before mu
 	file    recordFile
@@ -46,12 +45,9 @@ const refusalHeld problemKind = "held"
 func (t *transport) beginRoster(stored identity.Record) {
 	t.prepare()
 	r := &t.roster
-	r.wake, r.carrying, r.contacts = make(chan struct{}, 1), map[uint64]*atomic.Bool{}, map[uint64]attempt{}
-	for id := range t.remotes {
-		r.carrying[id] = new(atomic.Bool)
-	}
-	r.rules = identity.New(stored, slices.Collect(maps.Keys(t.cfg.Members)), newStreamID)
-	t.consult(func(*identity.Node) {})
+	r.wake, r.contacts = make(chan struct{}, 1), map[uint64]attempt{}
+	r.rules = identity.New(stored, slices.Collect(maps.Keys(t.members())), newStreamID)
+	t.consult(t.tellMembers)
 }
 
 // consult calls f with rules that know the current contacts, and then publishes what follows from them.
@@ -62,7 +58,7 @@ func (t *transport) consult(f func(*identity.Node)) {
 	if r.rules == nil {
 		return
 	}
-	for id := range r.carrying {
+	for id := range t.remotes() {
 		// Only changes count, since the rules hear an answer a moment before the table has it.
 		if v := t.peers.view(id); r.contacts[id] != (attempt{v.contact, v.heard}) {
 			r.contacts[id] = attempt{v.contact, v.heard}
@@ -77,11 +73,11 @@ func (t *transport) consult(f func(*identity.Node)) {
 	if electorate := r.rules.Electorate(); electorate == nil {
 		r.voting.Store(nil)
 	} else if b := r.voting.Load(); b == nil || !slices.Equal(b.electorate, electorate) {
-		r.voting.Store(&unanimity{electorate: electorate, needed: len(t.cfg.Members) / 2, granted: map[uint64]grants{}})
+		r.voting.Store(&unanimity{electorate: electorate, needed: len(t.members()) / 2, granted: map[uint64]grants{}})
 	}
 	r.silent.Store(!r.rules.Votes())
-	for id, carrying := range r.carrying {
-		carrying.Store(r.rules.Carries(id))
+	for id, to := range t.remotes() {
+		to.carrying.Store(r.rules.Carries(id))
 	}
 	if digest := r.rules.Digest(); digest != r.digest {
 		r.digest = digest
@@ -184,8 +180,8 @@ func (t *transport) overhear(node uint64, all []pb.Message) {
 
 // carries reports whether Raft messages may flow to and from a member now. It is asked for each batch and chunk, and must not block.
 func (t *transport) carries(node uint64) bool {
-	carrying := t.roster.carrying[node]
-	return (carrying == nil || carrying.Load()) && t.hasFeatures(node)
+	r := t.remotes()[node]
+	return (t.roster.wake == nil || r != nil && r.carrying.Load()) && t.hasFeatures(node)
 }
 
 // votes reports whether this node takes part in Raft: it is neither waiting to form a cluster, nor rejoining, nor kept out.
@@ -196,7 +192,7 @@ func (n *Node) withoutForgotten(all []pb.Message) []pb.Message {
 	voting := n.transport.roster.voting.Load()
 	return slices.DeleteFunc(all, func(m pb.Message) bool {
 		if m.Type == pb.RequestVoteResp && !m.Reject && voting != nil {
-			return !voting.counts(m.ShardID, m.Term, n.cfg.nodeOf(m.From))
+			return !voting.counts(m.ShardID, m.Term, n.nodeOf(m.From))
 		}
 		return m.Type == pb.Heartbeat && m.Commit > 0 && n.beyondLog(&m)
 	})
@@ -223,7 +219,7 @@ func (n *Node) beyondLog(m *pb.Message) bool {
 	if _, last := reader.GetRange(); m.Commit <= last {
 		return false
 	}
-	n.transport.consult(func(rules *identity.Node) { rules.Forget(n.cfg.nodeOf(m.From)) })
+	n.transport.consult(func(rules *identity.Node) { rules.Forget(n.nodeOf(m.From)) })
 	return true
 }
 

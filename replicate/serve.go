@@ -22,6 +22,7 @@ type inbound struct {
 	from    *remote  // nil until the first frame
 	hello   *hello   // the latest; nil: the node runs an earlier release
 	refusal *refusal // this node's verdict on that
+	receipt *receipt // the snapshot that is arriving block by block; nil: none
 }
 
 // errTurnedAway ends a connection for a cause that was reported as a problem, or that is none.
@@ -34,6 +35,7 @@ var tlsRecord = []byte{0x16, 0x03}
 func (t *transport) serve(raw net.Conn) {
 	c := &inbound{t: t, tie: newTie(t.over)}
 	defer c.tie.release()
+	defer c.endReceipt()
 	defer closeWith(c.tie.ctx, raw)()
 	var err error
 	c.peer, err = t.identify(raw)
@@ -87,6 +89,12 @@ func (c *inbound) next() error {
 			return errBadFrame
 		}
 		return c.deliverChunk(chunk)
+	case frameOffer:
+		return c.offered(body)
+	case frameBlocks:
+		return c.takeBlocks(body)
+	case frameCall:
+		return c.called(body)
 	case frameHello:
 		if c.hello != nil {
 			return c.greeted(body)
@@ -108,7 +116,7 @@ func (c *inbound) greeted(text []byte) error {
 	}
 	h.Refusal = nil
 	if why := c.mismatch(h); why != nil {
-		if t.remotes[h.Node] != nil && t.peers.view(h.Node).address == h.Address {
+		if t.remotes()[h.Node] != nil && t.peers.view(h.Node).address == h.Address {
 			t.complain(why, h.Node)
 		} else {
 			t.complain(why, 0)
@@ -119,7 +127,9 @@ func (c *inbound) greeted(text []byte) error {
 		return errTurnedAway
 	}
 	first := c.hello == nil
-	c.from, c.hello = t.remotes[h.Node], h
+	if c.from, c.hello = t.remotes()[h.Node], h; c.from == nil { // it was removed just now
+		return errTurnedAway
+	}
 	var answer hello
 	c.working(func() {
 		c.refusal = t.meet(h, c.tie, "")
@@ -136,6 +146,9 @@ func (c *inbound) greeted(text []byte) error {
 func (c *inbound) mismatch(h *hello) *refusal {
 	if why := c.t.mismatch(h); why != nil {
 		return why
+	}
+	if h.To != c.t.cfg.NodeID && h.Table != nil { // an address that another node has taken over is no mistake
+		return &refusal{Kind: refusalHeld, Text: fmt.Sprintf("node %d has the address of node %d now", c.t.cfg.NodeID, h.To)}
 	}
 	if h.To != c.t.cfg.NodeID {
 		return misdirected(h.Node, h.To, c.t.cfg.NodeID, c.t.cfg.RaftAddress)
@@ -168,7 +181,7 @@ func (c *inbound) working(f func()) {
 // sentBy checks that a replica is of the node on the other end. On a connection without a hello, the first replica names that node.
 func (c *inbound) sentBy(replica, deployment uint64) error {
 	t := c.t
-	node := t.cfg.nodeOf(replica)
+	node := t.nodeOf(replica)
 	if c.from != nil {
 		if node != c.from.node {
 			return errBadFrame
@@ -184,7 +197,7 @@ func (c *inbound) sentBy(replica, deployment uint64) error {
 		t.complain(why, 0)
 		return errTurnedAway
 	}
-	if c.from = t.remotes[node]; t.meetEarlier(c.from, c.tie, "") != nil {
+	if c.from = t.remotes()[node]; c.from == nil || t.meetEarlier(c.from, c.tie, "") != nil {
 		return errTurnedAway
 	}
 	t.retry(c.from)
@@ -202,7 +215,7 @@ func (c *inbound) deliver(batch pb.MessageBatch) error {
 		return nil
 	}
 	if c.hello == nil && batch.DeploymentId == t.host.DeploymentID {
-		if why := t.movedEarlier(t.cfg.nodeOf(batch.Requests[0].From), batch.SourceAddress); why != nil {
+		if why := t.movedEarlier(t.nodeOf(batch.Requests[0].From), batch.SourceAddress); why != nil {
 			t.complain(why, 0)
 			return errTurnedAway
 		}
@@ -221,7 +234,7 @@ func (c *inbound) deliver(batch pb.MessageBatch) error {
 	batch.SourceAddress = t.libraryOrMembers()[c.from.node]
 	batch.Requests = t.catchUps.received(t.echoes.received(batch.Requests), time.Now())
 	if t.node != nil {
-		batch.Requests = t.node.withoutUnstorable(t.node.withoutForgotten(t.node.withoutEarly(batch.Requests)))
+		batch.Requests = t.node.withoutUnstorable(t.node.withoutForgotten(t.node.withoutEarly(t.node.withoutCommits(batch.Requests))))
 	}
 	t.messages(batch)
 	return nil
@@ -235,7 +248,7 @@ func (c *inbound) deliverChunk(chunk pb.Chunk) error {
 	if n := c.t.node; !c.flows() || n != nil && !n.roomForChunk(&chunk) {
 		return errTurnedAway
 	}
-	if !c.t.chunks(chunk) { // the frame is intact: the transfer was given up, or the replica is not ready for it
+	if !c.passChunk(chunk) { // the frame is intact: the transfer was given up, or the replica is not ready for it
 		c.t.warn("a part of a snapshot was declined; the leader sends the snapshot again", "node", c.from.node, "shard", chunk.ShardID)
 		return errTurnedAway
 	}

@@ -3,6 +3,7 @@ package replicate
 import (
 	"bufio"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -23,20 +24,23 @@ import (
 //	32  8  number of kept commands
 //	40  4  CRC32C of all before it
 //	44     not in version 1: the streams, MaxMembers times NodeID, 8; number, 8; sequence, 8; then 4 CRC32C of them
+//	       in versions 4 and 5 instead: length, 4; CRC32C, 4; a wideState as JSON
 //	       each kept command: ref, 8; length, 4; CRC32C of ref, length and bytes, 4; bytes
 //	       the machine's snapshot in chunks: length, 4; CRC32C of number, 8, and bytes, 4; bytes
 //	       a chunk of length 0
 //
 // Restore gets only bytes with a valid checksum, and io.EOF only if the empty chunk exists. Version 1 is written where no
 // stream has begun, so that earlier releases can read it. Version 3 has no kept commands: they are in the log of the node, or
-// in a file that came with the snapshot, see bodyblock.go.
+// in a file that came with the snapshot, see bodyblock.go. Versions 4 and 5 are 2 and 3 for a cluster whose members change.
 const (
-	snapshotMagic   = "BOURSR\x00\x01"
-	snapshotShared  = "BOURSR\x00\x02" // with streams
-	snapshotRefers  = "BOURSR\x00\x03"
-	snapshotHeader  = 44
-	snapshotStreams = MaxMembers*24 + 4
-	chunkBytes      = 256 << 10
+	snapshotMagic      = "BOURSR\x00\x01"
+	snapshotShared     = "BOURSR\x00\x02" // with streams
+	snapshotRefers     = "BOURSR\x00\x03"
+	snapshotWide       = "BOURSR\x00\x04"
+	snapshotWideRefers = "BOURSR\x00\x05"
+	snapshotHeader     = 44
+	snapshotStreams    = MaxMembers*24 + 4
+	chunkBytes         = 256 << 10
 )
 
 var (
@@ -59,9 +63,15 @@ func lacks(ref bourse.Ref) error {
 func writeSnapshot(to io.Writer, m moment, stop <-chan struct{}) error {
 	w := bufio.NewWriterSize(to, chunkBytes)
 	magic := snapshotMagic
-	if m.refer != nil {
+	wide := m.position.members != nil || m.position.streams[MaxMembers].node != 0
+	switch {
+	case wide && m.refer != nil:
+		magic = snapshotWideRefers
+	case wide:
+		magic = snapshotWide
+	case m.refer != nil:
 		magic = snapshotRefers
-	} else if m.position.streams != (streams{}) {
+	case m.position.streams != (streams{}):
 		magic = snapshotShared
 	}
 	b := append(make([]byte, 0, max(snapshotHeader, snapshotStreams)), magic...)
@@ -72,10 +82,13 @@ func writeSnapshot(to io.Writer, m moment, stop <-chan struct{}) error {
 	if _, err := w.Write(b); err != nil {
 		return err
 	}
-	if magic != snapshotMagic {
-		if _, err := w.Write(m.position.streams.appendTo(b[:0])); err != nil {
-			return err
-		}
+	if b = b[:0]; wide {
+		b = m.position.appendWide(b)
+	} else if magic != snapshotMagic {
+		b = m.position.streams.appendTo(b)
+	}
+	if _, err := w.Write(b); err != nil {
+		return err
 	}
 	for _, k := range m.kept {
 		if stopped(stop) {
@@ -103,7 +116,7 @@ func writeSnapshot(to io.Writer, m moment, stop <-chan struct{}) error {
 
 func (s *streams) appendTo(b []byte) []byte {
 	from := len(b)
-	for _, at := range s {
+	for _, at := range s[:MaxMembers] {
 		b = binary.LittleEndian.AppendUint64(b, at.node)
 		b = binary.LittleEndian.AppendUint64(b, at.id)
 		b = binary.LittleEndian.AppendUint64(b, at.seq)
@@ -114,11 +127,52 @@ func (s *streams) appendTo(b []byte) []byte {
 // decode reads what appendTo wrote. It returns false if the checksum is wrong.
 func (s *streams) decode(b []byte) bool {
 	end := len(b) - 4
-	for i := range s {
+	for i := range MaxMembers {
 		at := b[24*i:]
 		s[i] = nodeStream{binary.LittleEndian.Uint64(at), binary.LittleEndian.Uint64(at[8:]), binary.LittleEndian.Uint64(at[16:])}
 	}
 	return binary.LittleEndian.Uint32(b[end:]) == crc32.Checksum(b[:end], castagnoli)
+}
+
+// wideState is the part of a position that the versions before 4 have no room for.
+type wideState struct {
+	Streams [][3]uint64
+	Members *logged `json:",omitempty"`
+}
+
+const mostWideBytes = 16 << 20
+
+func (p *position) appendWide(b []byte) []byte {
+	w := wideState{Members: p.members}
+	for _, at := range p.streams {
+		if at.node != 0 {
+			w.Streams = append(w.Streams, [3]uint64{at.node, at.id, at.seq})
+		}
+	}
+	text, _ := json.Marshal(w) // it has only strings and numbers
+	b = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(b, uint32(len(text))), crc32.Checksum(text, castagnoli))
+	return append(b, text...)
+}
+
+func (p *position) readWide(r io.Reader) error {
+	var head [8]byte
+	if _, err := io.ReadFull(r, head[:]); err != nil {
+		return err
+	}
+	text, err := io.ReadAll(io.LimitReader(r, int64(min(binary.LittleEndian.Uint32(head[:]), mostWideBytes))))
+	if err != nil {
+		return err
+	}
+	var w wideState
+	if crc32.Checksum(text, castagnoli) != binary.LittleEndian.Uint32(head[4:]) || json.Unmarshal(text, &w) != nil ||
+		len(w.Streams) > mostStreams || w.Members != nil && (w.Members.Table == nil || !w.Members.Table.Valid()) {
+		return errors.New("wrong checksum")
+	}
+	for i, at := range w.Streams {
+		p.streams[i] = nodeStream{at[0], at[1], at[2]}
+	}
+	p.members = w.Members
+	return nil
 }
 
 func stopped(stop <-chan struct{}) bool {
@@ -196,7 +250,8 @@ func readSnapshot(from io.Reader, files []sm.SnapshotFile, m bourse.Machine, int
 		return fail("header: %v", err)
 	}
 	magic := string(b[:8])
-	if magic != snapshotMagic && magic != snapshotShared && magic != snapshotRefers {
+	wide := magic == snapshotWide || magic == snapshotWideRefers
+	if magic != snapshotMagic && magic != snapshotShared && magic != snapshotRefers && !wide {
 		return fail("it starts with %q", b[:8])
 	}
 	if got, want := crc32.Checksum(b[:40], castagnoli), binary.LittleEndian.Uint32(b[40:]); got != want {
@@ -208,7 +263,11 @@ func readSnapshot(from io.Reader, files []sm.SnapshotFile, m bourse.Machine, int
 		commands: binary.LittleEndian.Uint64(b[24:]),
 	}
 	kept := binary.LittleEndian.Uint64(b[32:])
-	if magic != snapshotMagic {
+	if wide {
+		if err := p.readWide(r); err != nil {
+			return fail("members: %v", err)
+		}
+	} else if magic != snapshotMagic {
 		var list [snapshotStreams]byte
 		if _, err := io.ReadFull(r, list[:]); err != nil {
 			return fail("streams: %v", err)
@@ -221,7 +280,7 @@ func readSnapshot(from io.Reader, files []sm.SnapshotFile, m bourse.Machine, int
 	defer rest.end()
 	var err error
 	switch {
-	case magic != snapshotRefers:
+	case magic != snapshotRefers && magic != snapshotWideRefers:
 		err = readKept(r, kept, rest, stop)
 	case len(files) > 0:
 		err = readBodies(files[0].Filepath, rest, stop)

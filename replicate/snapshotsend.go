@@ -8,10 +8,12 @@ import (
 	"github.com/lni/dragonboat/v4/raftio"
 	pb "github.com/lni/dragonboat/v4/raftpb"
 
+	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
 
-// shipment sends a snapshot to another node. If that only refers to its bodies, they follow from the log, as a further file.
+// shipment sends a snapshot to another node. If that only refers to its bodies, they come from the log: ahead of it as far as
+// the node lacks them, see blocktransfer.go, or for an earlier release all of them, as a further file.
 type shipment struct {
 	*line
 	t      *transport
@@ -51,7 +53,11 @@ func (s *shipment) SendChunk(chunk pb.Chunk) error {
 		if s.blocks = blocks; index != chunk.Index {
 			return errors.New("there is a newer snapshot") // the library tries again
 		}
-		if refers {
+		if refers && s.answer != nil && s.answer.Transfer.Blocks && !s.t.node.transfers.off {
+			if err := s.sendBlocks(&chunk); err != nil {
+				return err
+			}
+		} else if refers {
 			s.file = pb.SnapshotFile{FileId: 1, FileSize: bodiesBytes(blocks)}
 			s.file.Filepath = s.file.Filename()
 		}
@@ -70,6 +76,71 @@ func (s *shipment) send(chunk *pb.Chunk) error {
 	}
 	s.t.catchUps.shipping(chunk, time.Now())
 	return writeWithin(s.conn, s.out.encode(frameChunk, chunk, chunk.Size()), chunkPatience)
+}
+
+// sendBlocks offers the snapshot whose first chunk is c, and sends the blocks that the node lacks.
+func (s *shipment) sendBlocks(c *pb.Chunk) error {
+	n := s.t.node
+	s.t.catchUps.shipping(c, time.Now())
+	o := offer{c.ShardID, c.From, c.ReplicaID, c.Index, uint64(len(s.blocks)), c.FileSize}
+	if err := write(s.conn, s.out.encodeBytes(frameOffer, o.encode(), nil)); err != nil {
+		return err
+	}
+	var has uint64
+	select {
+	case h := <-s.answers:
+		has = h.Transfer.Has
+	case <-s.ended: // also if the node falls silent
+		return s.why
+	}
+	if n.transfers.has.Store([2]uint64{c.ShardID, s.to}, has); has >= c.Index {
+		return nil // it has caught up in another way, and will ignore the snapshot
+	}
+	var left uint64
+	for _, b := range s.blocks {
+		if b.Index > has {
+			left += uint64(b.Size)
+		}
+	}
+	begun := n.store.Stats().Written
+	for rest := s.blocks; len(rest) > 0; {
+		s.t.catchUps.shipping(c, time.Now())
+		blocks, bytes, err := s.sendPiece(rest, has, left)
+		if err != nil {
+			return err
+		}
+		rest, left = rest[blocks:], left-uint64(bytes)
+		n.transfers.mu.Lock()
+		n.transfers.pace.store, n.transfers.pace.begun = n.store, begun
+		n.transfers.pace.after(bytes)
+		n.transfers.mu.Unlock()
+	}
+	return nil
+}
+
+// sendPiece sends one frameBlocks with the first of rest. It returns how many these are, and the size of their records.
+func (s *shipment) sendPiece(rest []raftlog.Block, has, left uint64) (blocks, bytes int, err error) {
+	end := s.t.node.transfers.sending.take(s.tie.ctx, s.to)
+	if end == nil {
+		return 0, 0, errNoFlow
+	}
+	defer end()
+	if !s.t.flows(s.to) {
+		return 0, 0, errNoFlow
+	}
+	frame := wire.AppendUvarint(make([]byte, frameHeader, blocksPiece+2*batchBytes), left)
+	for ; blocks < len(rest) && len(frame) < blocksPiece; blocks++ {
+		b := rest[blocks]
+		frame = wire.AppendUvarint(wire.AppendUvarint(wire.AppendUvarint(frame, b.Index), uint64(b.Size)), uint64(b.Note))
+		if b.Index > has {
+			if frame, err = s.t.node.store.Read(b, frame); err != nil {
+				return 0, 0, err
+			}
+			bytes += int(b.Size)
+		}
+	}
+	out := frames{summed: s.out.summed} // s.out would keep the buffer
+	return blocks, bytes, writeWithin(s.conn, out.seal(frameBlocks, frame), chunkPatience)
 }
 
 // sendBodies sends the chunks behind c.

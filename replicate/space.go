@@ -267,12 +267,12 @@ func (n *Node) hearSpace(next, before *spaceState, written int64) {
 				next.episode++
 			}
 			next.degraded[node] = r
-		} else if r.Room >= 2*s.reserve() {
+		} else if r.Room >= 2*s.reserve() && n.isVoter(node) {
 			reserves++
 		}
 	}
 	s.heard[0] = heardReport{written: written}
-	next.spared = reserves > len(n.cfg.Members)/2
+	next.spared = reserves > len(n.voters())/2
 }
 
 // spaceWatch acts on measurements. watchSpace owns it.
@@ -328,11 +328,11 @@ func (w *spaceWatch) moveLeader(l *shardLog, state *spaceState, now time.Time) {
 	}
 	var able []uint64
 	for node, r := range state.peers {
-		if !r.Degraded && (state.dropping || r.Headroom >= n.space.segment) {
+		if !r.Degraded && n.isVoter(node) && (state.dropping || r.Headroom >= n.space.segment) {
 			able = append(able, node)
 		}
 	}
-	if !gives && state.Headroom >= n.space.segment {
+	if !gives && state.Headroom >= n.space.segment && n.isVoter(n.cfg.NodeID) {
 		able = append(able, n.cfg.NodeID)
 	}
 	if len(able) == 0 {
@@ -393,7 +393,7 @@ func (n *Node) Degraded() error {
 	case state.Degraded:
 		return fmt.Errorf("%w: node %d has %d bytes free in %s, too few to keep up with the cluster; use another node",
 			bourse.ErrDiskFull, n.cfg.NodeID, state.Free, n.cfg.Dir)
-	case len(state.degraded) > 0 && 1+len(state.peers)-len(state.degraded) <= len(n.cfg.Members)/2:
+	case len(state.degraded) > 0 && 1+len(state.peers)-len(state.degraded) <= len(n.members())/2:
 		return fmt.Errorf("%w: nodes %v have no space to keep up, and the other members that are up are no majority; enlarge their volumes",
 			bourse.ErrDiskFull, slices.Sorted(maps.Keys(state.degraded)))
 	}

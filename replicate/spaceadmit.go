@@ -28,12 +28,16 @@ func (n *Node) quorumOf(state *spaceState, of func(spaceReport) int64) int64 {
 			all = append(all, of(r))
 		}
 	}
-	add(state.spaceReport)
-	for _, r := range state.peers {
-		add(r)
+	for node, r := range state.peers {
+		if n.isVoter(node) {
+			add(r)
+		}
+	}
+	if n.isVoter(n.cfg.NodeID) || all == nil {
+		add(state.spaceReport)
 	}
 	slices.Sort(all)
-	return all[max(len(all)-len(n.cfg.Members)/2-1, 0)]
+	return all[max(len(all)-len(n.voters())/2-1, 0)]
 }
 
 // limitProposals completes a state and makes it the current one. done is how many bytes of this node's proposals the state accounts for.
@@ -53,7 +57,7 @@ func (n *Node) limitProposals(state *spaceState, done int64, low *storage.LowDis
 			}
 			return 0, fmt.Errorf("%w: nodes %v have no space, and the other members that are up are no majority", bourse.ErrDiskFull, full)
 		}
-		return done + min(own, all)/int64(len(n.cfg.Members)) + 1, nil
+		return done + min(own, all)/int64(len(n.members())) + 1, nil
 	}
 	var publishes, moves int64
 	publishes, state.publishes = limit(headroomOf)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -32,8 +33,12 @@ type intake struct {
 type arrival struct {
 	received int64
 	left     int64 // bytes that are still to come, at least
+	blocks   int64 // bytes that are still to come and go straight to the log
 	at       time.Time
 }
+
+// needs returns the room that the snapshot will still take. A file takes it twice, since it is copied to the log.
+func (a arrival) needs() int64 { return a.received + 2*a.left + a.blocks }
 
 // entryCost is how much room an entry may take: it can leave as much unused at the end of a segment.
 func entryCost(e *pb.Entry) int64 { return 2 * int64(len(e.Cmd)+entryBytes/2) }
@@ -77,7 +82,7 @@ func (s *space) settleLocked(state *spaceState, d storage.Space, logs []*shardLo
 func (s *space) promisedLocked(except uint64) (bytes int64) {
 	for shard, a := range s.arriving {
 		if shard != except {
-			bytes += a.received + 2*a.left // once as a file, and once in the log
+			bytes += a.needs()
 		}
 	}
 	return bytes
@@ -142,47 +147,79 @@ func (n *Node) withoutUnstorable(all []pb.Message) []pb.Message {
 
 // worthSending reports whether the library may get the answer to a heartbeat, which makes it send what that follower lacks.
 func (n *Node) worthSending(m *pb.Message, state *spaceState) bool {
-	node := n.cfg.nodeOf(m.From)
+	node := n.nodeOf(m.From)
 	r, degraded := state.degraded[node]
 	lacks := slices.Contains(r.Lacking, m.ShardID)
 	if !degraded || m.Hint != 0 && !lacks { // a read waits for an answer with a hint
 		return true
 	}
-	if l := n.logOf(m.ShardID); lacks && l != nil {
-		size := l.replica.saved.Load()
-		if b, ok := l.replica.bodies.(*logBodies); ok {
-			size += 2 * (b.size() + b.freed.Load())
-		}
-		if size > r.Room {
-			return false
-		}
-	}
 	s, key, now := &n.space, [2]uint64{m.ShardID, node}, time.Now()
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	if now.Sub(s.resent[key]) < resendRTT*n.cfg.RTT {
-		return false
+	due := now.Sub(s.resent[key]) >= resendRTT*n.cfg.RTT
+	if due {
+		s.resent[key] = now
 	}
-	s.resent[key] = now
-	return true
+	s.mu.Unlock()
+	if l := n.logOf(m.ShardID); due && lacks && l != nil {
+		return l.roomToReceive(node) <= r.Room
+	}
+	return due
+}
+
+// roomToReceive returns the room that another node needs for the snapshot of this replica.
+func (l *shardLog) roomToReceive(node uint64) int64 {
+	n, size := l.node, l.replica.saved.Load()
+	b, ok := l.replica.bodies.(*logBodies)
+	if !ok {
+		return size
+	}
+	if h := n.transport.peers.view(node).hello; h != nil && h.Transfer.Blocks && !n.transfers.off {
+		answer, _ := n.transfers.has.Load([2]uint64{l.shard, node})
+		has, known := answer.(uint64)
+		if !known {
+			has = math.MaxUint64 // an offer finds out
+		}
+		if bytes, refers := b.store.SnapshotBytes(b.id, has); refers {
+			return size + bytes
+		}
+	}
+	return size + 2*(b.size()+b.freed.Load())
 }
 
 // roomForChunk reports whether a chunk of a snapshot may be stored. There must be space for the rest of the snapshot too, and for a copy of
-// it in the log. One that is small, or frees more than it takes, may use the reserve and the ballast: that is how a degraded node learns
-// that its messages are gone.
+// it in the log.
 func (n *Node) roomForChunk(c *pb.Chunk) bool {
+	// All chunks are full but the last of each file, and there are two files at most.
+	coming := min(max(int64(min(c.ChunkCount, plenty/framePiece))-int64(c.ChunkId)-3, 0)*framePiece, plenty)
+	size := int64(len(c.Data))
+	return n.roomForSnapshot(c.ShardID, size+coming, func(before arrival) (a arrival, total int64) {
+		if a = (arrival{received: size, left: coming}); c.ChunkId > 0 {
+			a.received += before.received
+		}
+		return a, a.received + a.left
+	})
+}
+
+// roomForBlocks reports whether the blocks of a snapshot that are left may be stored, and its file behind them.
+func (n *Node) roomForBlocks(shard uint64, received, left, file int64) bool {
+	return n.roomForSnapshot(shard, file, func(arrival) (arrival, int64) {
+		return arrival{left: file, blocks: left}, received + left + file
+	})
+}
+
+// roomForSnapshot reports whether a snapshot may go on that still writes so many bytes to files. next returns its state, and its whole
+// size. One that is small, or frees more than it takes, may use the reserve and the ballast: that is how a degraded node learns that its
+// messages are gone.
+func (n *Node) roomForSnapshot(shard uint64, files int64, next func(before arrival) (a arrival, total int64)) bool {
 	s := &n.space
 	if s.segment == 0 || !n.running() {
 		return true
 	}
-	state, l := n.measureSpace(), n.logOf(c.ShardID)
-	free, size := state.Free, int64(len(c.Data))
+	state, l := n.measureSpace(), n.logOf(shard)
 	if state.Total == 0 {
 		return true
 	}
-	// All chunks are full but the last of each file, and there are two files at most.
-	coming := min(max(int64(min(c.ChunkCount, plenty/framePiece))-int64(c.ChunkId)-3, 0)*framePiece, plenty)
-	ballast, small := ballastSize(n.cfg.Dir), s.segment/8
+	free, ballast, small := state.Free, ballastSize(n.cfg.Dir), s.segment/8
 	if l != nil {
 		if b, ok := l.replica.bodies.(*logBodies); ok {
 			small = max(small, b.size()/4)
@@ -191,22 +228,19 @@ func (n *Node) roomForChunk(c *pb.Chunk) bool {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	a := arrival{received: size, left: coming, at: time.Now()}
-	if c.ChunkId > 0 {
-		a.received += s.arriving[c.ShardID].received
-	}
-	others, floor := s.promisedLocked(c.ShardID), s.reserve()
-	if a.received+a.left <= small {
+	a, total := next(s.arriving[shard])
+	others, floor := s.promisedLocked(shard), s.reserve()
+	if a.at = time.Now(); total <= small {
 		floor, free = s.lastReserve()/2, free+ballast/2
 	}
-	if free < size+a.left || state.Room-floor-others-s.unwritten < a.received+2*a.left {
-		if delete(s.arriving, c.ShardID); l != nil {
-			s.lacking[c.ShardID] = l.replica.index.Load()
+	if free < files || state.Room-floor-others-s.unwritten < a.needs() {
+		if delete(s.arriving, shard); l != nil {
+			s.lacking[shard] = l.replica.index.Load()
 		}
 		return false
 	}
-	s.arriving[c.ShardID] = a
-	delete(s.lacking, c.ShardID)
+	s.arriving[shard] = a
+	delete(s.lacking, shard)
 	return true
 }
 

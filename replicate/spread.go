@@ -300,7 +300,7 @@ func (n *Node) next() (*shardLog, uint64) {
 			sets = catalogue.Apart()
 		}
 	}
-	for seats := n.survey(logs); !n.leaving.Load(); {
+	for seats := n.survey(logs); !n.leaving.Load() && n.isVoter(n.cfg.NodeID); {
 		shard := choose(n.cfg.NodeID, seats, sets...)
 		i := slices.IndexFunc(seats, func(s seat) bool { return s.shard == shard })
 		if i < 0 {

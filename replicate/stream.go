@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/binary"
+	"slices"
 	"time"
 
 	"github.com/lni/dragonboat/v4"
@@ -40,8 +41,16 @@ func newStreamID() uint64 {
 	return binary.LittleEndian.Uint64(b[:]) | streamBit
 }
 
-// streams are the last ones of all nodes, in the order in which those began their first. Members cannot change, so there is room.
-type streams [MaxMembers]nodeStream
+// streams are the last ones of all nodes, in the order in which those began their first. There is room for the members, and for
+// former ones until they are forgotten.
+type streams [mostStreams]nodeStream
+
+const mostStreams = 2 * MaxNodes
+
+// forget frees the place of a node.
+func (s *streams) forget(node uint64) {
+	_ = slices.DeleteFunc(s[:], func(at nodeStream) bool { return at.node == node }) // it zeroes the rest
+}
 
 // of returns the place for the stream of a node, or nil if there are too many nodes.
 func (s *streams) of(node uint64) *nodeStream {

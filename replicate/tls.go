@@ -58,11 +58,14 @@ func (c Config) checkTLS() error {
 		}
 	}
 	credentials, err := c.credentials(time.Now)
-	if err == nil && len(c.Members) > 1 { // a single node shows its certificate to nobody
+	if err == nil && (len(c.Members) > 1 || c.joins()) { // a single node shows its certificate to nobody
 		err = fileError(credentials.Check())
 	}
 	return err
 }
+
+// certHost returns the name that the certificate of the member with an address must have.
+func (c Config) certHost(address string) string { return cmp.Or(c.CertName, hostOf(address)) }
 
 func hostOf(address string) string {
 	host, _, _ := net.SplitHostPort(address)
@@ -71,10 +74,13 @@ func hostOf(address string) string {
 
 func (c Config) credentials(now func() time.Time) (*mtls.Credentials, error) {
 	first, _ := readLibraryFile(c.Dir) // has the address of the first start; Start reports an error later
+	if c.CertName != "" {
+		first.Address = ""
+	}
 	credentials, err := mtls.New(mtls.Options{
 		Secrets: slices.DeleteFunc([]string{c.Secret, c.PreviousSecret}, func(s string) bool { return s == "" }),
 		CAFile:  c.CAFile, CertFile: c.CertFile, KeyFile: c.KeyFile, Now: now,
-		Host: hostOf(c.Members[c.NodeID]), FormerHost: hostOf(first.Address),
+		Host: c.certHost(c.Members[c.NodeID]), FormerHost: hostOf(first.Address),
 	})
 	return credentials, fileError(err)
 }
@@ -129,14 +135,14 @@ func (t *transport) secureDialed(ctx context.Context, raw net.Conn, node uint64,
 	if err != nil {
 		return nil, err
 	}
-	for id, configured := range t.cfg.Members {
+	for id, configured := range t.members() {
 		if node == 0 && configured == address {
 			node = id
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, netPatience)
 	defer cancel()
-	conn, err := credentials.Client(ctx, raw, hostOf(cmp.Or(t.cfg.Members[node], address)))
+	conn, err := credentials.Client(ctx, raw, t.cfg.certHost(cmp.Or(t.members()[node], address)))
 	if refusal, ok := errors.AsType[*mtls.Refusal](err); ok {
 		t.noteHandshake(node, refusal, nil)
 	}
@@ -156,10 +162,11 @@ type peer struct {
 	conn  net.Conn
 	in    frames
 	nodes []uint64 // the members that it may speak for
+	any   bool     // or for all, also for those that join later
 	plain bool     // it has no TLS
 }
 
-func (p *peer) is(node uint64) bool { return slices.Contains(p.nodes, node) }
+func (p *peer) is(node uint64) bool { return p.any && node != 0 || slices.Contains(p.nodes, node) }
 
 // identify finds the members that a connection may speak for: those whose hosts its certificate names. With a secret or without TLS it
 // may be any. The error matches io.EOF if no handshake began, so that probes and port scans are not logged.
@@ -172,8 +179,8 @@ func (t *transport) identify(raw net.Conn) (*peer, error) {
 			return nil, err
 		}
 		var hosts []string
-		for _, address := range t.cfg.Members {
-			hosts = append(hosts, hostOf(address))
+		for _, address := range t.members() {
+			hosts = append(hosts, t.cfg.certHost(address))
 		}
 		ctx, cancel := context.WithTimeout(t.over, netPatience)
 		defer cancel()
@@ -182,7 +189,8 @@ func (t *transport) identify(raw net.Conn) (*peer, error) {
 		}
 		p.conn = conn
 	}
-	for id, address := range t.cfg.Members {
+	p.any = t.cfg.joins()
+	for id, address := range t.members() {
 		if conn == nil || conn.CheckHost(hostOf(address)) == nil {
 			p.nodes = append(p.nodes, id)
 		}

@@ -75,7 +75,7 @@ func (t *transport) noteHandshake(node uint64, refusal *mtls.Refusal, warning er
 func (t *transport) reportTLSLocked() {
 	var raised []uint64
 	defer func() { t.trust.raised = raised }()
-	for node := range t.cfg.Members {
+	for node := range t.members() {
 		var text string
 		const unfit = "the credentials of node %d do not fit those of node %d: %v"
 		switch fault := t.trust.faults[node]; {
@@ -97,7 +97,7 @@ func (t *transport) reportTLSLocked() {
 
 // ownTLSProblemLocked returns the most urgent problem of the node's own credentials, or "".
 func (t *transport) ownTLSProblemLocked() string {
-	r, self, others := &t.trust, t.cfg.NodeID, len(t.cfg.Members)-1
+	r, self, others := &t.trust, t.cfg.NodeID, len(t.members())-1
 	var refuser uint64
 	failing := 0
 	for node, fault := range r.faults {

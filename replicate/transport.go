@@ -2,8 +2,10 @@ package replicate
 
 import (
 	"context"
+	"maps"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -30,11 +32,10 @@ type transport struct {
 	prepared, opened, closed sync.Once
 	openErr                  error
 
-	host    config.NodeHostConfig // set by prepare, like the next four
-	start   uint64                // hello.Start
-	remotes map[uint64]*remote    // the other members
-	over    context.Context       // ends with Close, and all connections with it
-	end     context.CancelFunc
+	host  config.NodeHostConfig // set by prepare, like the next three
+	start uint64                // hello.Start
+	over  context.Context       // ends with Close, and all connections with it
+	end   context.CancelFunc
 
 	messages raftio.MessageHandler // set by Create; others than the library use them only once attached is true
 	chunks   raftio.ChunkHandler
@@ -43,6 +44,8 @@ type transport struct {
 	listeners        []net.Listener            // see sockets
 	serving          sync.WaitGroup            // all goroutines of the transport
 	warned           atomic.Pointer[time.Time] // by warn
+	current          membersState
+	seeking          seeking
 	sockets          sockets
 	book             addressBook
 	strangers, known crowd
@@ -64,14 +67,10 @@ const (
 // prepare sets the fields that follow from cfg. open, Create and Close call it; only the first call has an effect.
 func (t *transport) prepare() {
 	t.prepared.Do(func() {
-		t.host, t.start, t.remotes = t.cfg.nodeHost(), newStreamID()|1, map[uint64]*remote{}
+		t.host, t.start = t.cfg.nodeHost(), newStreamID()|1
 		t.catchUps.rtt, t.problems.log = t.rtt(), t.cfg.Logger
 		t.over, t.end = context.WithCancel(context.Background())
-		for id := range t.cfg.Members {
-			if id != t.cfg.NodeID {
-				t.remotes[id] = &remote{node: id, poked: make(chan struct{}, 1), ties: map[*tie]struct{}{}}
-			}
-		}
+		t.relink()
 		t.loadAddresses()
 	})
 }
@@ -86,10 +85,10 @@ func (t *transport) open() error {
 		}
 		t.serving.Go(t.expireComplaints) // until Close, which waits for it
 		t.serving.Go(t.keepAddresses)    // likewise
-		for _, r := range t.remotes {
-			t.serving.Go(func() { t.keepContact(r) }) // likewise
-			t.serving.Go(func() { t.search(r) })      // likewise
-		}
+		t.current.mu.Lock()
+		defer t.current.mu.Unlock()
+		t.current.linking = true
+		t.link(slices.Collect(maps.Values(t.remotes())))
 	})
 	return t.openErr
 }
@@ -119,8 +118,10 @@ func (t *transport) Start() error {
 func (t *transport) Close() error {
 	t.prepare()
 	t.closed.Do(func() {
-		t.stopListening() // first, so that a member whose connection ends finds the port closed
+		t.stopListening()   // first, so that a member whose connection ends finds the port closed
+		t.current.mu.Lock() // so that no member is linked after the wait has begun
 		t.end()
+		t.current.mu.Unlock()
 		t.serving.Wait()
 	})
 	return nil

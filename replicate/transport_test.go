@@ -65,7 +65,7 @@ func TestFirstMessageAfterRestart(t *testing.T) {
 	c := newCluster(t, 0) // so that no attempt to connect is too early
 	c.secure(t)
 	from, _ := pinging(t, c.cfgs[0])
-	k := &link{t: from, ctx: t.Context(), to: from.remotes[2]}
+	k := &link{t: from, ctx: t.Context(), to: from.remotes()[2]}
 	defer k.Close()
 	if err := k.SendMessageBatch(numbered(9, 1)); err != nil {
 		t.Fatalf("the library is told that the node is down: %v", err)

@@ -60,7 +60,7 @@ func (n *Node) soleCopy() bool {
 
 // Stored notes that a record is durable.
 func (n *Node) Stored(r Record) {
-	before := n.stored
+	before, r := n.stored, n.current(r)
 	n.stored, n.Facts.Frozen = r, false
 	if before.Phase == r.Phase && before.Dir == r.Dir {
 		for id, p := range r.Peers {
@@ -95,7 +95,10 @@ func (n *Node) nextAsMember(tick bool, now uint64) (Record, bool) {
 		due = due || r.Cluster != 0
 	}
 	serves := n.Facts.Serving && (tick || r.Marks.Served == n.served)
-	carried := 0
+	carried, own := 0, 0
+	if n.counts(r.Node) {
+		own = 1
+	}
 	for _, id := range n.others {
 		c, p, stored := n.views[id].claim, r.Peers[id], n.stored.Peers[id]
 		due = due || p.Dir != stored.Dir || p.Retired != stored.Retired || tick && stored.Marks.behind(p.Marks)
@@ -112,11 +115,11 @@ func (n *Node) nextAsMember(tick bool, now uint64) (Record, bool) {
 		if told := r.Marks.Told[id]; (tick || told == n.began[id]) && n.echoed(id) {
 			r.Marks.Told, due, n.established = with(r.Marks.Told, id, told+1), true, true
 		}
-		if n.Carries(id) {
+		if n.Carries(id) && n.counts(id) {
 			carried++
 		}
 	}
-	if serves && carried+1 >= n.majority() && carried > 0 {
+	if serves && carried+own >= n.majority() && carried > 0 {
 		r.Marks.Served, due = max(r.Marks.Served+1, now), true
 	}
 	return r, due
@@ -141,7 +144,7 @@ func (n *Node) exclusion() *Record {
 		}
 	}
 	// The founders gave up the proposal that this node took for settled. Without a counter it has never exchanged a Raft message.
-	if !n.stored.Upgraded && len(n.stored.Marks.Told) == 0 && !n.Facts.Frozen && n.stored.Generation == 0 {
+	if n.members == nil && !n.stored.Upgraded && len(n.stored.Marks.Told) == 0 && !n.Facts.Frozen && n.stored.Generation == 0 {
 		if c, voters := n.majorityCluster(); voters != nil && !n.stored.sameCluster(c) {
 			return &Record{Phase: Lost, Cause: Unused, Witness: voters[0]}
 		}

@@ -43,8 +43,10 @@ type Facts struct {
 type Node struct {
 	Facts Facts
 
-	others []uint64 // fixed, as are random, start and began
-	random func() uint64
+	others            []uint64
+	members, electors []uint64 // see SetMembers; nil: the members are fixed, and all vote
+
+	random func() uint64 // fixed, as is start
 	start  uint64
 	began  map[uint64]uint64
 
@@ -92,8 +94,6 @@ func New(stored Record, members []uint64, random func() uint64) *Node {
 
 // Record returns the stored record.
 func (n *Node) Record() Record { return n.stored }
-
-func (n *Node) majority() int { return (len(n.others)+1)/2 + 1 }
 
 // Claim returns what to tell the others now.
 func (n *Node) Claim() Claim {
@@ -160,8 +160,8 @@ func (n *Node) Hear(c *Claim, answered bool) Verdict {
 		return Undecided
 	}
 	if v.claim == nil || v.claim.Start != c.Start || v.claim.Seq < c.Seq {
-		v.claim = c
-		n.learn(c)
+		v.claim = n.currentClaim(c)
+		n.learn(v.claim)
 	}
 	return n.judge(v.claim)
 }
@@ -299,7 +299,7 @@ func (n *Node) outlived(c *Claim) bool {
 
 // present returns the claim of a member that answers now, or nil.
 func (n *Node) present(node uint64) *Claim {
-	if v := n.views[node]; v.contact == Up && v.claim != nil && v.claim.Start == v.resident {
+	if v := n.views[node]; v != nil && v.contact == Up && v.claim != nil && v.claim.Start == v.resident {
 		return v.claim
 	}
 	return nil
@@ -329,7 +329,8 @@ func (n *Node) displaced() uint64 {
 // Votes reports whether the node takes part in Raft.
 func (n *Node) Votes() bool {
 	witness, _ := n.accuser()
-	return n.stored.Phase == Member && n.verdict == nil && witness == 0 && (n.established || n.Probed() && n.displaced() == 0)
+	return n.stored.Phase == Member && n.verdict == nil && witness == 0 && !n.removed() &&
+		(n.established || n.Probed() && n.displaced() == 0)
 }
 
 // AcceptsEarlier reports whether members may still run a release that sends no claims.
@@ -358,8 +359,8 @@ func (n *Node) Forget(leader uint64) {
 
 // Occupied reports whether a member must not be replaced, since a process with its data may be alive.
 func (n *Node) Occupied(node uint64) bool {
-	c := n.present(node)
-	return n.views[node].contact == Trying || c != nil && (c.Phase == Member || c.Phase == Diverged)
+	c, v := n.present(node), n.views[node]
+	return v == nil || v.contact == Trying || c != nil && (c.Phase == Member || c.Phase == Diverged)
 }
 
 // Retire notes that the replacement of a member's directory begins. If that directory comes back it has to rejoin, since some Raft groups

@@ -99,7 +99,7 @@ func (n *Node) rejoinStatus(s *Status) {
 func (n *Node) noMajorityWithout(out func(node uint64) bool) bool {
 	left := 0
 	for _, id := range append([]uint64{n.stored.Node}, n.others...) {
-		if !out(id) {
+		if !out(id) && n.counts(id) {
 			left++
 		}
 	}
@@ -162,6 +162,9 @@ func (n *Node) majorityCluster() (*Record, []uint64) {
 func (n *Node) voters(cluster *Record) (voters []uint64) {
 	for _, id := range n.others {
 		c := n.present(id)
+		if !n.counts(id) {
+			continue
+		}
 		if c == nil && n.views[id].contact == Earlier && cluster.Cluster == 0 ||
 			c != nil && c.Voting && !c.Recovering && c.sameCluster(cluster) && !n.suspected(c) {
 			voters = append(voters, id)

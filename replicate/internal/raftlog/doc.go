@@ -35,6 +35,8 @@
 //	ration.go      how much is read for a follower that catches up
 //	blocks.go      records that state machines refer to
 //	holdagain.go   a second hold on such records, for a backup
+//	incoming.go    the blocks of a snapshot from another node
+//	shrink.go      freeing space on request
 //	space.go       a full disk; entries that only take space
 //	verify.go      finding damage
 package raftlog

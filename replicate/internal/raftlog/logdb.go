@@ -39,6 +39,14 @@ func (s *Store) group(shard, replica uint64) group {
 // LogBytes returns the size of the entries of a replica.
 func (s *Store) LogBytes(id raftio.NodeInfo) int64 { return s.group(id.ShardID, id.ReplicaID).bytes }
 
+// CutTo returns the index up to which the log of a replica has no entries; the highest index if it has none at all.
+func (s *Store) CutTo(id raftio.NodeInfo) uint64 {
+	if g := s.group(id.ShardID, id.ReplicaID); len(g.entries) > 0 {
+		return g.first - 1
+	}
+	return math.MaxUint64
+}
+
 // ListNodeInfo implements raftio.ILogDB.
 func (s *Store) ListNodeInfo() (all []raftio.NodeInfo, _ error) {
 	s.mu.Lock()
@@ -88,6 +96,7 @@ func (s *Store) SaveRaftState(updates []pb.Update, _ uint64) error {
 			if err != nil {
 				return err
 			}
+			n.blocks, n.refers = s.takeExpected(id, &u.Snapshot)
 			step.rest = n.appendTo(nil)
 		}
 		records = append(records, step)

@@ -84,6 +84,8 @@ func (w *workload) run(steps int) (err error) {
 	for ; steps > 0 && err == nil; steps-- {
 		if g := w.rnd.IntN(4 * groups); g < groups {
 			err = w.snapshot(g)
+		} else if g == groups {
+			err = w.receive(w.rnd.IntN(groups))
 		} else {
 			err = w.save()
 		}
@@ -159,6 +161,52 @@ func (w *workload) snapshot(g int) error {
 		return err
 	}
 	return w.s.RemoveEntriesTo(id.ShardID, id.ReplicaID, p.snapshot-w.rnd.Uint64N(2))
+}
+
+// receive saves a snapshot from another node, which refers to some blocks that the replica has and to a new one. Meanwhile the replica
+// takes a snapshot of its own, after which only a hold keeps some of these.
+func (w *workload) receive(g int) error {
+	id, p := idOf(g), w.span[0][g]
+	own, has := w.s.HoldCommitted(id)
+	defer w.s.Release(own...)
+	if p.state.Term == 0 {
+		return nil
+	}
+	bodies, blocks := map[uint64][]byte{}, []Block(nil)
+	for _, b := range own {
+		body := p.bodies[b.Index]
+		if b.Index > p.snapshot {
+			body = p.entries[b.Index-p.snapshot-1].Cmd
+		}
+		if w.rnd.IntN(3) > 0 {
+			bodies[b.Index], blocks = body, append(blocks, b)
+		}
+	}
+	if has > p.state.Commit {
+		return fmt.Errorf("group %d offers entry %d, and has committed %d", g, has, p.state.Commit)
+	}
+	if err := w.snapshot(g); err != nil {
+		return err
+	}
+	index := p.last() + 1
+	bodies[index] = bytes.Repeat(fmt.Append(nil, w.rnd.Uint64()), 100)
+	put, err := w.s.Put(id.ShardID, bodies[index])
+	if err != nil {
+		return err
+	}
+	defer w.s.Release(put...)
+	put[0].Index = index
+	w.s.Expect(id, index, append(blocks, put...))
+	defer w.s.Unexpect(id)
+	next := w.span[0]
+	next[g].state.Commit, next[g].snapshot, next[g].entries, next[g].bodies = index, index, nil, bodies
+	u := pb.Update{ShardID: id.ShardID, ReplicaID: id.ReplicaID, State: next[g].state, Snapshot: pb.Snapshot{Index: index}}
+	if err := w.change(next, func() error { return w.s.SaveRaftState([]pb.Update{u}, 1) }); err != nil {
+		return err
+	}
+	w.s.Release(w.held[g]...)
+	w.held[g], _, _ = w.s.HoldSnapshot(id)
+	return nil
 }
 
 // load reads a replica as Raft does at its start.

@@ -177,8 +177,8 @@ func (s *Store) stepLocked(g *group, r *wire.Reader) {
 	}
 	if r.Len() > 0 {
 		if n := decodeSnapshot(r); n.index > g.snapshot.index {
+			s.setSnapshotLocked(g, n) // first, since it may name entries
 			s.truncateLocked(g, 0)
-			s.setSnapshotLocked(g, n)
 		}
 	}
 	for _, e := range s.unstageLocked(int(entries)) {

@@ -44,6 +44,8 @@ type Store struct {
 	busy       atomic.Bool    // there is one
 	checkpoint int64          // size of the last one; owned by commit
 
+	asked atomic.Pointer[chan marked] // by Shrink; the channel has room for one
+
 	mu      sync.Mutex // guards below; taken before the locks of log
 	node    []byte
 	groups  map[raftio.NodeInfo]*group
@@ -51,6 +53,7 @@ type Store struct {
 	loose   map[storage.Position]int // references to records of Put that end with the process
 	offered map[raftio.NodeInfo][]Block
 
+	expected   map[raftio.NodeInfo]*expected
 	allowances map[raftio.NodeInfo]*allowance // by follower
 }
 
@@ -65,7 +68,7 @@ func Open(dir string, opts Options) (*Store, error) {
 
 func open(dir string, opts Options) (*Store, error) {
 	s := &Store{groups: map[raftio.NodeInfo]*group{}, loose: map[storage.Position]int{}, offered: map[raftio.NodeInfo][]Block{}}
-	s.allowances = map[raftio.NodeInfo]*allowance{}
+	s.allowances, s.expected = map[raftio.NodeInfo]*allowance{}, map[raftio.NodeInfo]*expected{}
 	opts.Storage.Commit, opts.Storage.Logger = s.commit, cmp.Or(opts.Storage.Logger, slog.New(slog.DiscardHandler))
 	opts.CheckpointBytes = cmp.Or(opts.CheckpointBytes, 64<<20)
 	var err error
@@ -143,6 +146,9 @@ func (s *Store) commit(batch []storage.Committed, err error) {
 			}
 		}
 	}
+	if err == nil && s.asked.Load() != nil {
+		*s.asked.Swap(nil) <- s.mark()
+	}
 	if err == nil && !s.busy.Load() && s.checkpointPays() {
 		s.save()
 	}
@@ -155,18 +161,16 @@ func (s *Store) checkpointPays() bool {
 
 // save begins a checkpoint.
 func (s *Store) save() {
-	s.mu.Lock()
-	mark, state := s.log.Mark(), s.viewLocked()
-	s.mu.Unlock()
-	s.checkpoint = state.size()
+	m := s.mark()
+	s.checkpoint = m.state.size()
 	s.busy.Store(true)
 	s.saving.Go(func() { // ends with the checkpoint; Close waits for it
-		err := s.log.WriteCheckpoint(mark, bytes.NewReader(state.encode()))
+		err := s.log.WriteCheckpoint(m.mark, bytes.NewReader(m.state.encode()))
 		s.busy.Store(false)
 		switch {
 		case err == nil:
 			s.log.Poke() // more may have been freed meanwhile
-		case !errors.Is(err, storage.ErrClosed):
+		case !errors.Is(err, storage.ErrClosed) && !errors.Is(err, storage.ErrSuperseded): // by Shrink
 			s.opts.Storage.Logger.Warn("a checkpoint of the Raft log was not written", "err", err)
 		}
 	})

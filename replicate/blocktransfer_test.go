@@ -1,0 +1,157 @@
+package replicate
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/boursemq/bourse"
+)
+
+// Goal: a node that was away gets the bodies that it lacks and no others, and ends with the same messages, also if transfers break off and
+// beside earlier releases. Method: three brokers whose connections to the third node count their bytes, and may break.
+
+// meter counts what is written to one node. While breaks is positive, a connection that has carried breakAfter bytes ends.
+type meter struct{ bytes, breaks atomic.Int64 }
+
+const breakAfter = blocksPiece * 3 / 2
+
+type meteredConn struct {
+	net.Conn
+	of    *meter
+	bytes atomic.Int64
+}
+
+func (c *meteredConn) Write(b []byte) (int, error) {
+	if c.of.bytes.Add(int64(len(b))); c.bytes.Add(int64(len(b))) > breakAfter && c.of.breaks.Add(-1) >= 0 {
+		_, _ = c.Conn.Write(b[:len(b)/2])
+		_ = c.Close()
+	}
+	return c.Conn.Write(b)
+}
+
+// meteredBacklog starts brokers. The nodes in off take no blocks, as in an earlier release.
+func meteredBacklog(t *testing.T, off ...uint64) (*backlog, *meter) {
+	c, m := newCluster(t, 30*time.Millisecond), new(meter)
+	c.prepare = func(n *Node) {
+		for _, id := range off {
+			n.transfers.off = n.transfers.off || id == n.cfg.NodeID
+		}
+		n.transport.dialPort = func(ctx context.Context, address string) (net.Conn, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+			if err != nil || address != c.cfgs[2].RaftAddress {
+				return conn, err
+			}
+			return &meteredConn{Conn: conn, of: m}, nil
+		}
+	}
+	return newBacklog(t, c), m
+}
+
+// bodyBytes returns the size of the bodies from bodyOf(from) up to bodyOf(to).
+func bodyBytes(from, to int) (bytes int64) {
+	for i := from; i < to; i++ {
+		bytes += int64(len(bodyOf(i)))
+	}
+	return bytes
+}
+
+// has waits until a node has applied what the first one has.
+func (l *backlog) has(node int) {
+	until(l, "the node has caught up", func() bool {
+		q, _ := l.b.at(node).QueueStats(l.q)
+		return int(q.Ready) == l.n
+	})
+	l.whole(node)
+}
+
+func TestCatchUpSendsWhatIsMissing(t *testing.T) {
+	t.Parallel()
+	for name, off := range map[string][]uint64{"alike": nil, "to earlier": {3}, "from earlier": {1, 2}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l, m := meteredBacklog(t, off...)
+			l.add(0, 3000)
+			l.has(2)
+			l.cut()
+			l.add(0, 3000) // the third node has these in its log, and the first ones in its snapshot
+			l.has(2)
+			for round := range 2 { // in the second one it builds on a snapshot that it has received
+				had := l.n
+				l.stop(2)
+				l.add(0, 500)
+				l.cut()
+				for i := range 2 - 2*round { // the others forget what they knew about it
+					l.stop(i)
+					l.ok(l.b.startNode(i))
+					var err error
+					l.b.all[i], err = bourse.NewBroker(ctxOf(t), bourse.Options{Engine: l.b.nodes[i]})
+					l.ok(err)
+				}
+				m.bytes.Store(0)
+				l.ok(l.resume())
+				l.has(2)
+				sent := m.bytes.Load()
+				if all := sent > bodyBytes(0, had); all != (off != nil) || !all && sent > bodyBytes(had, l.n)+bodyBytes(0, had)/4 {
+					t.Fatalf("round %d: %d bytes were sent; it had %d and lacked %d", round, sent, bodyBytes(0, had), bodyBytes(had, l.n))
+				}
+			}
+			l.stop(2)
+			l.ok(l.resume())
+			l.has(2)
+		})
+	}
+}
+
+func TestCatchUpAfterBrokenTransfers(t *testing.T) {
+	t.Parallel()
+	l, m := meteredBacklog(t)
+	l.add(0, 1000)
+	l.has(2)
+	l.stop(2)
+	l.add(0, 4000)
+	l.cut()
+	m.breaks.Store(2)
+	l.ok(l.resume())
+	l.has(2)
+	l.equal("true", m.breaks.Load() <= 0)
+
+	// Nothing of any attempt stays held.
+	_, err := l.b.at(2).Purge(l.ctx, l.q)
+	l.ok(err)
+	for i, n := range l.b.nodes {
+		until(t, fmt.Sprint("node ", i+1, " keeps no bodies"), func() bool {
+			l.ok(n.Compact(l.ctx))
+			return n.store.Stats().LiveBytes < 16<<10
+		})
+	}
+}
+
+// A record that is not what a node sends is refused, and never read beyond its end.
+func TestPackOfBadRecords(t *testing.T) {
+	const entry, bodies = "\x01\x01\x01\x00\x00\x00\x00\x00", "\x07"
+	b, l, rnd := newBatch(0), newCallers(t), rand.New(rand.NewPCG(1, 2))
+	for i := range 3 {
+		b.take(nil, bodyOf(i))
+	}
+	b.seal(1, 1, 0)
+	pack, ok := packOf(append([]byte(entry), b.payload...))
+	l.equal("true body 0;", ok, string(content{pack, true}.command(batchHeader+lengthBytes)))
+	for _, good := range []string{entry + string(b.payload), bodies + string(pack)} {
+		_, ok = packOf([]byte(good[:len(good)-1]))
+		l.equal("false", ok)
+		for range 2000 {
+			bad := []byte(good)
+			bad[rnd.IntN(len(bad))] = byte(rnd.Uint32())
+			if pack, ok := packOf(bad); ok {
+				for offset := range (content{pack, true}).offsets {
+					content{pack, true}.command(offset)
+				}
+			}
+		}
+	}
+}

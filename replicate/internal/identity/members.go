@@ -1,0 +1,70 @@
+package identity
+
+import (
+	"maps"
+	"slices"
+)
+
+// SetMembers replaces the members of a cluster that grows and shrinks. Only voters count towards a majority. A node that is not among the
+// members does not vote.
+//
+// What is remembered of former members is dropped, here and from every claim, so that a record does not look restored because it lacks
+// their counters. For that the caller must know the members at least as well as the sender of each claim.
+func (n *Node) SetMembers(members, voters []uint64) {
+	self := n.stored.Node
+	n.members, n.electors = slices.Clone(members), append([]uint64{}, voters...)
+	n.others = slices.DeleteFunc(slices.Sorted(slices.Values(members)), func(id uint64) bool { return id == self })
+	maps.DeleteFunc(n.views, func(id uint64, _ *view) bool { return !slices.Contains(members, id) })
+	for _, id := range n.others {
+		if v := n.views[id]; v == nil {
+			n.views[id] = &view{}
+		} else if v.claim != nil {
+			v.claim = n.currentClaim(v.claim)
+		}
+	}
+	n.stored, n.memory = n.current(n.stored), n.currentPeers(n.memory)
+}
+
+// counts reports whether a member is one of the voters.
+func (n *Node) counts(node uint64) bool { return n.members == nil || slices.Contains(n.electors, node) }
+
+func (n *Node) majority() int {
+	if n.members != nil {
+		return len(n.electors)/2 + 1
+	}
+	return (len(n.others)+1)/2 + 1
+}
+
+func (n *Node) removed() bool { return n.members != nil && !slices.Contains(n.members, n.stored.Node) }
+
+func (n *Node) currentClaim(c *Claim) *Claim {
+	pruned := *c
+	pruned.Record = n.current(c.Record)
+	return &pruned
+}
+
+// current returns a record without former members.
+func (n *Node) current(r Record) Record {
+	r.Marks.Told, r.Peers = onlyMembers(n, r.Marks.Told), n.currentPeers(r.Peers)
+	return r
+}
+
+func (n *Node) currentPeers(peers map[uint64]Peer) map[uint64]Peer {
+	if n.members == nil {
+		return peers
+	}
+	peers = onlyMembers(n, peers)
+	for id, p := range peers {
+		p.Marks.Told = onlyMembers(n, p.Marks.Told)
+		peers[id] = p
+	}
+	return peers
+}
+
+func onlyMembers[V any](n *Node, m map[uint64]V) map[uint64]V {
+	if n.members != nil {
+		m = maps.Clone(m)
+		maps.DeleteFunc(m, func(id uint64, _ V) bool { return !slices.Contains(n.members, id) })
+	}
+	return m
+}

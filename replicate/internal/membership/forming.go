@@ -1,0 +1,78 @@
+package membership
+
+import (
+	"maps"
+	"slices"
+)
+
+// Proposal is an offer to form a cluster. It is never modified.
+type Proposal struct {
+	Cluster  uint64 // random; it identifies the proposal too
+	Proposer uint64
+	Nodes    map[uint64]string // the addresses of all that have to promise, including the proposer
+	Expect   int
+}
+
+// Seeker is the state of a node that belongs to no cluster yet.
+type Seeker struct {
+	Node    uint64
+	Address string
+	Expect  int
+	Promise *Proposal `json:",omitempty"` // it is durable before it is announced
+}
+
+// Form returns the promise that a seeker is to store next, and the first table of the cluster if that has formed.
+//
+// others are the seekers that have answered in the latest round, in which no node knew a cluster. complete says that all Join addresses
+// were among them. A round begins only after the result of the previous one is durable.
+func (s Seeker) Form(others []Seeker, complete bool, random func() uint64) (promise *Proposal, formed *Table) {
+	met, expect := map[uint64]string{s.Node: s.Address}, s.Expect
+	for _, o := range others {
+		met[o.Node], expect = o.Address, max(expect, o.Expect)
+	}
+	bound := func(o Seeker) bool { return o.Promise != nil && o.Promise.Cluster == s.Promise.Cluster }
+	switch p := s.Promise; {
+	case p != nil && p.Proposer != s.Node:
+		if slices.ContainsFunc(others, func(o Seeker) bool { return o.Node == p.Proposer && !bound(o) }) {
+			return nil, nil
+		}
+		return p, nil
+	case !complete:
+		return nil, nil
+	case p != nil && !maps.Equal(met, p.Nodes):
+		return nil, nil
+	case p != nil && slices.ContainsFunc(others, func(o Seeker) bool { return !bound(o) }):
+		return p, nil
+	case p != nil:
+		return p, p.table()
+	}
+	if proposer := slices.Min(slices.Collect(maps.Keys(met))); proposer != s.Node {
+		for _, o := range others {
+			if p := o.Promise; o.Node == proposer && p != nil && p.Proposer == proposer && covers(p.Nodes, met) {
+				return p, nil
+			}
+		}
+	} else if len(met) >= expect {
+		return &Proposal{Cluster: random(), Proposer: s.Node, Nodes: met, Expect: expect}, nil
+	}
+	return nil, nil
+}
+
+// covers reports whether a proposal needs the promises of all nodes that a seeker has met. If not, those could form a second cluster.
+func covers(proposed, met map[uint64]string) bool {
+	for node := range met {
+		if proposed[node] == "" {
+			return false
+		}
+	}
+	return true
+}
+
+// table makes the lowest nodes the founders. The others join like any later node.
+func (p *Proposal) table() *Table {
+	names := map[uint64]string{}
+	for _, node := range slices.Sorted(maps.Keys(p.Nodes))[:p.Expect] {
+		names[node] = NameOf(node)
+	}
+	return First(p.Cluster, names, p.Nodes, p.Expect)
+}

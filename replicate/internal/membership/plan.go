@@ -1,0 +1,215 @@
+package membership
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+)
+
+// Status is what one node sees of a member.
+type Status struct {
+	Up       bool          // it exchanges Raft messages, and has space to store them
+	CaughtUp bool          // in all Raft groups, lately
+	Drained  bool          // its broker has shut down
+	DownFor  time.Duration // since it stopped answering; 0: it answers
+	Address  string        // that it announces
+	Expect   int           // its setting
+}
+
+// Sight is the status of all members, by node.
+type Sight map[uint64]Status
+
+// Patience says for how long the cluster waits for a member that does not answer.
+type Patience struct {
+	Absent time.Duration // before a spare takes its place; 0: for ever
+	Brief  time.Duration // if it holds up a change, or a new node has its address
+}
+
+// Next returns the table that follows, or t. unsettled has the members for which a step is due in some Raft group.
+func (t *Table) Next(seen Sight, unsettled map[uint64]bool, patience Patience) *Table {
+	for _, m := range t.Members {
+		if s := seen[m.Node]; s.Up && s.Address != "" && s.Address != m.Address {
+			m.Address = s.Address
+			return t.with(m)
+		}
+	}
+	if expect := seen.commonExpect(t); expect != 0 && expect != t.Expect {
+		next := t.next()
+		next.Expect, next.Voters = expect, expect
+		return next
+	}
+	if i := slices.IndexFunc(t.Members, Member.changing); i >= 0 {
+		return t.proceed(t.Members[i], seen, unsettled[t.Members[i].Node], patience)
+	}
+	return t.begin(seen, patience)
+}
+
+// commonExpect returns the setting that all members have, or 0.
+func (s Sight) commonExpect(t *Table) int {
+	expect := s[t.Members[0].Node].Expect
+	if slices.ContainsFunc(t.Members, func(m Member) bool { return !s[m.Node].Up || s[m.Node].Expect != expect }) {
+		return 0
+	}
+	return expect
+}
+
+// proceed ends or interrupts the change of a member.
+func (t *Table) proceed(m Member, seen Sight, unsettled bool, patience Patience) *Table {
+	switch s := seen[m.Node]; {
+	case m.Role == Removing && !unsettled:
+		return t.without(m)
+	case m.Role == Removing && t.unsafe(m, seen) != "":
+		m.Paused = true
+	case m.Role == Removing:
+		return t
+	case !unsettled:
+		m.Role = Voter
+	case m.Leaving && !s.Up:
+		m.Role = Removing
+	case s.DownFor >= patience.Brief: // a voter cannot be made a spare again
+		m.Role, m.Leaving, m.Replaced = Removing, true, true
+	default:
+		return t
+	}
+	return t.with(m)
+}
+
+// unsafe says why a member cannot be removed now; "": it can. Removing one that is down never costs a majority.
+func (t *Table) unsafe(m Member, seen Sight) string {
+	others := t.nodes(func(o Member) bool { return o.Node != m.Node && o.Role == Voter })
+	if m.Role == Spare || !seen[m.Node].Up && len(others) > 0 {
+		return ""
+	}
+	return seen.noMajority(m.Node, others)
+}
+
+// begin starts the most urgent change: dead members go first, then spares are promoted, and then running members go.
+func (t *Table) begin(seen Sight, patience Patience) *Table {
+	remove := func(m Member) *Table {
+		m.Role, m.Paused, m.Replaced, m.Leaving = Removing, false, m.Replaced || !m.Leaving, true
+		return t.with(m)
+	}
+	staying := len(t.nodes(Member.stays))
+	ready := t.nodes(func(m Member) bool { return m.Role == Spare && !m.Leaving && seen[m.Node].Up && seen[m.Node].CaughtUp })
+	for _, m := range t.Members {
+		needed := m.Role == Voter && staying-1+len(ready) < t.Voters
+		if !seen[m.Node].Up && (m.Leaving || !needed && t.abandoned(m, seen, patience)) && t.unsafe(m, seen) == "" {
+			return remove(m)
+		}
+	}
+	if staying < t.Voters && len(ready) > 0 {
+		m, _ := t.Member(ready[0])
+		m.Role = Promoting
+		return t.with(m)
+	}
+	for _, m := range t.Members {
+		if m.Leaving && t.Obstacle(m, seen) == "" {
+			return remove(m)
+		}
+	}
+	return t
+}
+
+// abandoned reports whether the cluster stops waiting for a member. If a later node runs at its address, its directory is probably lost.
+func (t *Table) abandoned(m Member, seen Sight, patience Patience) bool {
+	down := seen[m.Node].DownFor
+	taken := slices.ContainsFunc(t.Members, func(o Member) bool {
+		return o.Generation > m.Generation && o.Role == Spare && o.Address == m.Address && seen[o.Node].Up
+	})
+	return patience.Absent > 0 && (down >= patience.Absent || taken && down >= patience.Brief)
+}
+
+// Obstacle says what a member that is Leaving waits for; "": nothing.
+func (t *Table) Obstacle(m Member, seen Sight) string {
+	for _, o := range t.Members {
+		if o.Node != m.Node && o.changing() {
+			return fmt.Sprintf("the change of node %d comes first", o.Node)
+		}
+	}
+	if m.Role == Voter && len(t.nodes(Member.stays)) < t.Voters {
+		if spares := t.nodes(func(o Member) bool { return o.Role == Spare && !o.Leaving && seen[o.Node].Up }); len(spares) > 0 {
+			return fmt.Sprintf("node %d catches up to take its place", spares[0])
+		}
+	}
+	return t.unsafe(m, seen)
+}
+
+// Group is the actual membership of a Raft group, by replica.
+type Group struct {
+	Voters, Spares map[uint64]string
+	Removed        map[uint64]struct{}
+}
+
+// Action is a change of a Raft group.
+type Action int
+
+// The actions.
+const (
+	None    Action = iota
+	Drop           // remove a replica whose data is lost, or whose node is gone
+	Add            // as a non-voting replica
+	Promote        // the caller first makes sure that the replica has caught up
+	Remove
+)
+
+// Step is one change of a Raft group.
+type Step struct {
+	Action  Action
+	Node    uint64
+	Replica uint64
+	Name    string
+}
+
+// Step returns what can be done in a Raft group now, and all members for which something remains to be done there.
+func (t *Table) Step(g Group, seen Sight) (next Step, unsettled []uint64) {
+	due := func(m Member, action Action, replica uint64, possible bool) {
+		unsettled = append(unsettled, m.Node)
+		if possible && (next.Action == None || action < next.Action) {
+			next = Step{action, m.Node, replica, m.Name}
+		}
+	}
+	replicas := slices.AppendSeq(slices.Sorted(maps.Keys(g.Voters)), maps.Keys(g.Spares))
+	for _, gone := range t.Gone {
+		m := Member{Node: gone.Node}
+		if i := slices.IndexFunc(replicas, m.Owns); i >= 0 {
+			due(m, Drop, replicas[i], true)
+		}
+	}
+	for _, m := range t.Members {
+		present, s := false, seen[m.Node]
+		for _, replica := range replicas {
+			if !m.Owns(replica) {
+				continue
+			}
+			_, votes := g.Voters[replica]
+			generation := m.GenerationOf(replica)
+			switch present = present || generation >= m.Generation; {
+			case generation < m.Generation:
+				due(m, Drop, replica, true)
+			case generation > m.Generation: // this table is out of date
+			case m.Role == Removing:
+				due(m, Remove, replica, !m.Paused && (!s.Up || s.Drained && (!votes || t.survives(g, replica, seen))))
+			case m.Role != Spare && !votes:
+				due(m, Promote, replica, s.Up)
+			}
+		}
+		if _, removed := g.Removed[m.Replica()]; !present && !removed && m.Role != Removing {
+			due(m, Add, m.Replica(), true)
+		}
+	}
+	return next, unsettled
+}
+
+// survives reports whether the other voters of a group are a majority without a replica.
+func (t *Table) survives(g Group, replica uint64, seen Sight) bool {
+	up := 0
+	for _, m := range t.Members {
+		for voter := range g.Voters {
+			if voter != replica && m.Owns(voter) && m.GenerationOf(voter) == m.Generation && seen[m.Node].Up {
+				up++
+			}
+		}
+	}
+	return 2*up > len(g.Voters)-1
+}

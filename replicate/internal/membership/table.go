@@ -1,0 +1,262 @@
+package membership
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+)
+
+const (
+	// MaxVoters limits Table.Voters.
+	MaxVoters = 7
+	// MaxNodes limits the members, so that every voter can have a successor at the same time.
+	MaxNodes = 2 * MaxVoters
+
+	goneKept = 32
+)
+
+// Role is the stage of a member's life. The values are part of the data format and of the protocol.
+type Role int
+
+// The roles.
+const (
+	Spare     Role = iota // it has non-voting replicas
+	Promoting             // it votes in some Raft groups
+	Voter
+	Removing // it drains, and is then removed from one Raft group after the other
+)
+
+// Member is one node in a Table.
+type Member struct {
+	Node    uint64
+	Name    string // by which the Raft library knows it; it never changes
+	Address string // where it was last reached
+	Role    Role   `json:",omitempty"`
+
+	// Generation is the version of the table that admitted its present replicas, and 0 for those of a founder.
+	Generation uint64 `json:",omitempty"`
+	Ticket     uint64 `json:",omitempty"` // of the request that began the generation
+
+	Leaving  bool `json:",omitempty"` // its removal was decided
+	Replaced bool `json:",omitempty"` // by the cluster and not by an operator, so it may come back as a new node
+	Paused   bool `json:",omitempty"` // it is Removing, but a voter has failed since, and other changes may go first
+}
+
+// Replica returns the id of the member's replicas. A founder that has rejoined a cluster with fixed members has others too.
+func (m Member) Replica() uint64 { return m.Node ^ m.Generation<<32 }
+
+// Owns reports whether a replica is of this member, in any generation.
+func (m Member) Owns(replica uint64) bool { return uint32(replica) == uint32(m.Node) }
+
+// GenerationOf returns the generation of one of the member's replicas. A rejoin among fixed members sets the highest bit.
+func (m Member) GenerationOf(replica uint64) uint64 {
+	if generation := (replica ^ m.Node) >> 32; generation < 1<<31 {
+		return generation
+	}
+	return 0
+}
+
+func (m Member) changing() bool { return m.Role == Promoting || m.Role == Removing && !m.Paused }
+func (m Member) stays() bool    { return m.Role == Voter && !m.Leaving }
+
+// Gone is a former member.
+type Gone struct {
+	Node     uint64
+	Replaced bool `json:",omitempty"`
+}
+
+// Table lists the members of a cluster. It is never modified: changes return a new table, or the same one if there is nothing to do.
+type Table struct {
+	Cluster uint64
+	Version uint64
+	Voters  int               // how many members should vote
+	Expect  int               // the setting that all members last had in common; a change of it sets Voters
+	Members []Member          // by ascending Node
+	Origin  map[uint64]string // the founders' names, with which the Raft groups from before the first change began
+	Gone    []Gone            `json:",omitempty"` // the most recent ones
+}
+
+// Errors of requests.
+var (
+	ErrUnknown = errors.New("no such member")
+	ErrUnsafe  = errors.New("unsafe")
+)
+
+// UnsafeError says why a removal would cost the majority. It matches ErrUnsafe.
+type UnsafeError string
+
+func (e UnsafeError) Error() string { return string(e) }
+
+// Is reports whether target is ErrUnsafe.
+func (UnsafeError) Is(target error) bool { return target == ErrUnsafe }
+
+// NameOf returns the Name of a node that has joined.
+func NameOf(node uint64) string { return fmt.Sprintf("node-%d:1", node) }
+
+// First returns the first table of a cluster, in which all members vote.
+func First(cluster uint64, names, addresses map[uint64]string, expect int) *Table {
+	t := &Table{Cluster: cluster, Version: 1, Voters: max(expect, len(names)), Expect: expect, Origin: names}
+	for _, node := range slices.Sorted(maps.Keys(names)) {
+		t.Members = append(t.Members, Member{Node: node, Name: names[node], Address: addresses[node], Role: Voter})
+	}
+	return t
+}
+
+// Valid reports whether a table from another node or from a file has the shape that the methods rely on.
+func (t *Table) Valid() bool {
+	for i, m := range t.Members {
+		if m.Node == 0 || m.Name == "" || m.Role < Spare || m.Role > Removing || i > 0 && t.Members[i-1].Node >= m.Node {
+			return false
+		}
+	}
+	return t.Cluster != 0 && t.Version != 0 && len(t.Members) > 0 && len(t.Members) <= MaxNodes && t.Voters > 0
+}
+
+// Member returns the member with an id.
+func (t *Table) Member(node uint64) (Member, bool) {
+	i, ok := t.index(node)
+	if !ok {
+		return Member{}, false
+	}
+	return t.Members[i], true
+}
+
+func (t *Table) index(node uint64) (int, bool) {
+	return slices.BinarySearchFunc(t.Members, node, func(m Member, node uint64) int { return cmp.Compare(m.Node, node) })
+}
+
+// Former returns what is remembered of a removed member.
+func (t *Table) Former(node uint64) (Gone, bool) {
+	if i := slices.IndexFunc(t.Gone, func(g Gone) bool { return g.Node == node }); i >= 0 {
+		return t.Gone[i], true
+	}
+	return Gone{}, false
+}
+
+// Founders returns the replicas with which a Raft group begins that is created under this table, and their names.
+func (t *Table) Founders() map[uint64]string {
+	all := map[uint64]string{}
+	for _, m := range t.Members {
+		if m.Role == Voter {
+			all[m.Replica()] = m.Name
+		}
+	}
+	return all
+}
+
+func (t *Table) nodes(is func(Member) bool) (all []uint64) {
+	for _, m := range t.Members {
+		if is(m) {
+			all = append(all, m.Node)
+		}
+	}
+	return all
+}
+
+func (t *Table) next() *Table {
+	next := *t
+	next.Version++
+	next.Members, next.Gone = slices.Clone(t.Members), slices.Clone(t.Gone)
+	return &next
+}
+
+// with returns the next table, with a member changed or added.
+func (t *Table) with(m Member) *Table {
+	next := t.next()
+	if i, ok := t.index(m.Node); ok {
+		next.Members[i] = m
+	} else {
+		next.Members = slices.Insert(next.Members, i, m)
+	}
+	return next
+}
+
+func (t *Table) without(m Member) *Table {
+	next := t.next()
+	next.Members = slices.DeleteFunc(next.Members, func(o Member) bool { return o.Node == m.Node })
+	next.Gone = append(next.Gone[max(0, len(next.Gone)+1-goneKept):], Gone{m.Node, m.Replaced})
+	return next
+}
+
+// Admit adds an empty node as a spare.
+func (t *Table) Admit(node uint64, address string) (*Table, error) {
+	if m, ok := t.Member(node); ok && m.Name == NameOf(node) {
+		return t, nil
+	}
+	if slices.ContainsFunc(t.Members, func(m Member) bool { return m.Owns(node) }) {
+		return nil, fmt.Errorf("a member has the id %d already. Empty the directory of the new node, so that it draws another", node)
+	}
+	if len(t.Members) >= MaxNodes {
+		return nil, fmt.Errorf("the cluster has %d nodes, which is the limit. Remove one, or connect further instances as clients", MaxNodes)
+	}
+	next := t.with(Member{Node: node, Name: NameOf(node), Address: address, Generation: t.Version + 1})
+	next.Gone = slices.DeleteFunc(next.Gone, func(g Gone) bool { return g.Node == node })
+	return next, nil
+}
+
+// Renew gives a member that has lost its data new replicas, which begin as those of a spare. ticket identifies the request.
+func (t *Table) Renew(node, ticket uint64) (*Table, error) {
+	m, ok := t.Member(node)
+	switch {
+	case !ok:
+		return nil, ErrUnknown
+	case m.Ticket == ticket:
+		return t, nil
+	case m.Leaving:
+		return nil, errors.New("it is being removed")
+	}
+	m.Role, m.Generation, m.Ticket = Spare, t.Version+1, ticket
+	return t.with(m), nil
+}
+
+// WithVoters sets how many members should vote. Nobody is demoted for it, since the Raft library cannot do that.
+func (t *Table) WithVoters(voters int) *Table {
+	if voters == t.Voters {
+		return t
+	}
+	next := t.next()
+	next.Voters = voters
+	return next
+}
+
+// Remove notes that a member is to leave. It refuses if the voters that stay, with the spares that can succeed it, would be no majority.
+func (t *Table) Remove(node uint64, seen Sight) (*Table, error) {
+	m, ok := t.Member(node)
+	switch {
+	case !ok:
+		return nil, ErrUnknown
+	case m.Leaving && !m.Replaced:
+		return t, nil
+	}
+	if m.Role != Spare && m.Role != Removing {
+		after := t.nodes(func(o Member) bool { return o.Node != node && !o.Leaving && o.Role != Spare })
+		spares := t.nodes(func(o Member) bool { return o.Role == Spare && !o.Leaving && seen[o.Node].Up })
+		after = append(after, spares[:max(0, min(len(spares), t.Voters-len(after)))]...)
+		if why := seen.noMajority(node, after); why != "" {
+			return nil, UnsafeError(why)
+		}
+	}
+	m.Leaving, m.Replaced = true, false
+	return t.with(m), nil
+}
+
+// noMajority says why the voters that are left without a node cannot work; "": they can.
+func (s Sight) noMajority(without uint64, voters []uint64) string {
+	if len(voters) == 0 {
+		return fmt.Sprintf("node %d is the last voter that stays. Start another node first", without)
+	}
+	var down []string
+	for _, node := range voters {
+		if !s[node].Up {
+			down = append(down, fmt.Sprintf("node %d", node))
+		}
+	}
+	if up := len(voters) - len(down); 2*up <= len(voters) {
+		return fmt.Sprintf("without node %d only %d of %d voters would be running; down: %s. Start or remove those first, or add a node",
+			without, up, len(voters), strings.Join(down, ", "))
+	}
+	return ""
+}
