@@ -52,7 +52,7 @@ func (p *Program) run(con console, args []string) int {
 	c.program = p
 	return c.run(func(c *call) error {
 		err := command.Run(Call{c})
-		if err != nil && statusOf(err) == damaged {
+		if err != nil && statusOf(err) == damaged && !errors.Is(err, os.ErrNotExist) { // a mistyped path is no corruption
 			c.status = damaged
 		}
 		return err

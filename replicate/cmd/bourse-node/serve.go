@@ -1,0 +1,69 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/cli"
+	"github.com/boursemq/bourse/replicate"
+)
+
+const serveHelp = `  -dir DIR                     the data directory of this node; it is created if necessary
+` + clusterHelp + `  -leave-on-stop TIME          after a signal, leave the cluster for good, within this time; default: stay
+` + cli.ServeHelp + `
+All nodes can have the same options. The secret authenticates the nodes to each other, and makes the tokens of clients.
+A node that is removed from its cluster says so and exits with status 0, also at each later start.
+`
+
+func serve(c cli.Call) error {
+	config, leave := defineCluster(c), c.Flags().Duration("leave-on-stop", 0, "")
+	var node *replicate.Node
+	var dir string
+	err := c.Serve(func(opts bourse.Options) (s cli.Served, err error) {
+		if *leave < 0 {
+			return s, fmt.Errorf("-leave-on-stop is %v, want a time such as 1m", *leave)
+		}
+		cfg, err := config(opts.Dir)
+		if err != nil {
+			return s, err
+		}
+		dir, cfg.Logger = opts.Dir, opts.Logger
+		if node, err = replicate.Start(cfg); err != nil {
+			return s, withOption(err)
+		}
+		opts.Dir, opts.Engine = "", node
+		s.Facts, s.Ended = [][2]string{{"node", strconv.FormatUint(node.Node(), 10)}}, node.Removed()
+		if *leave > 0 {
+			s.BeforeStop = func() error { return leaveWithin(node, *leave) }
+		}
+		s.Broker, err = bourse.NewBroker(c.Context(), opts)
+		return s, err
+	})
+	// A supervisor should not restart a removed node, so that is no failure.
+	if errors.Is(err, replicate.ErrRemoved) || err == nil && node != nil && isClosed(node.Removed()) {
+		return c.Print("this node was removed from its cluster; to add the machine again, use an empty directory in place of " + dir)
+	}
+	return err
+}
+
+func leaveWithin(node *replicate.Node, limit time.Duration) error {
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	defer cancel()
+	if err := node.Leave(ctx); err != nil {
+		return fmt.Errorf("the node has stopped, and may still be a member; see bourse cluster at another node: %w", err)
+	}
+	return nil
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
