@@ -3,72 +3,109 @@ package main
 import (
 	"bufio"
 	"context"
+	"crypto/rand"
+	"errors"
 	"fmt"
-	"io"
-	"log/slog"
+	"log"
+	"os"
 	"path/filepath"
-	"sync"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate"
 )
 
-// open starts this instance's node and its broker. This is all that differs from a program that is alone.
-func open(ctx context.Context, id uint64, members map[uint64]string, dir string) (*bourse.Broker, error) {
-	node, err := replicate.Start(replicate.Config{
-		NodeID: id, RaftAddress: members[id], Members: members, Dir: filepath.Join(dir, fmt.Sprint(id)),
-		InsecureLoopback: true, // outside of an example: CAFile, CertFile and KeyFile
-	})
+// open is all that differs between the application as one process and as a cluster. Every instance runs these same lines.
+func open(ctx context.Context, volume, listen string, join []string) (*bourse.Broker, error) {
+	single := filepath.Join(volume, "single")
+	if len(join) == 0 {
+		return bourse.NewBroker(ctx, bourse.Options{Dir: single})
+	}
+	cfg := replicate.Config{Dir: filepath.Join(volume, "node"), Listen: listen, Join: join, Expect: 3, Secret: os.Getenv("BOURSE_SECRET")}
+	if err := replicate.Import(ctx, cfg, single); err != nil && !errors.Is(err, replicate.ErrNothingToImport) {
+		return nil, err
+	}
+	node, err := replicate.Start(cfg)
 	if err != nil {
 		return nil, err
 	}
-	return bourse.NewBroker(ctx, bourse.Options{Engine: node, Logger: slog.Default()})
+	return bourse.NewBroker(ctx, bourse.Options{Engine: node})
 }
 
-// instance is the application: it declares its queue, publishes to it and works on it. It tells on out what was stored, what was worked on
-// and who leads. A line on in stops the publishing, and the end of in stops the instance.
-func instance(ctx context.Context, id uint64, members map[uint64]string, dir string, in io.Reader, out io.Writer) error {
-	b, err := open(ctx, id, members, dir)
+// instance is the application: it publishes jobs and works on them, and reports both on stdout. It ends with stdin, or when its node is
+// removed from the cluster.
+func instance(ctx context.Context, volume, listen string, join []string) error {
+	b, err := open(ctx, volume, listen, join)
 	if err != nil {
 		return err
 	}
-	if err := b.Declare(ctx, bourse.Queue{Name: "jobs", Retry: bourse.DefaultBackoff}); err != nil {
+	fmt.Println("node", b.Stats().Cluster.Node)
+	if err := b.Declare(ctx, bourse.Queue{Name: "jobs"}); err != nil {
 		return err
 	}
-	tell := func(what, which any) { fmt.Fprintln(out, what, which) }
-	worker, err := b.StartWork(ctx, "jobs", func(_ context.Context, d *bourse.Delivery) error {
-		tell("worked", d.ID)
+	publishing, stopPublishing := context.WithCancel(ctx)
+	defer stopPublishing()
+	go publish(publishing, b) // these three end with the process
+	go report(b)
+	go obey(ctx, b, stopPublishing)
+	err = b.Work(ctx, "jobs", func(_ context.Context, d *bourse.Delivery) error {
+		fmt.Println("done", d.ID)
 		return nil
-	}, bourse.WorkOptions{Concurrency: 4})
-	if err != nil {
-		return err
+	}, bourse.WorkOptions{Concurrency: 8})
+	if errors.Is(err, bourse.ErrClosed) {
+		err = nil
 	}
-	publishing, stop := context.WithCancel(ctx)
-	var publisher sync.WaitGroup
-	publisher.Go(func() {
-		run := time.Now().UnixNano()
-		for n := 0; publishing.Err() == nil; n++ {
-			job := fmt.Sprintf("%d-%d-%d", id, run, n)
-			if _, err := b.Enqueue(ctx, "jobs", bourse.Message{ID: job, Body: []byte(job)}); err != nil {
-				slog.Warn("not stored", "job", job, "err", err)
-				continue
-			}
-			tell("stored", job)
-			if stats, _ := b.QueueStats("jobs"); n%100 == 0 {
-				tell("leader", stats.Leader)
+	return errors.Join(err, b.Close())
+}
+
+// publish delays each job by a second, so that there are always jobs that the next change could lose.
+func publish(ctx context.Context, b *bourse.Broker) {
+	for pace := time.Tick(5 * time.Millisecond); ctx.Err() == nil; <-pace {
+		id := rand.Text()
+		switch _, err := b.Enqueue(ctx, "jobs", bourse.Message{ID: id, Delay: time.Second}); {
+		case err == nil:
+			fmt.Println("confirmed", id)
+		case ctx.Err() == nil && !errors.Is(err, bourse.ErrClosed):
+			log.Println("not confirmed:", err)
+		}
+	}
+	fmt.Println("quiet now")
+}
+
+// report says how many members there are, and how many of them are voters that are up.
+func report(b *bourse.Broker) {
+	for range time.Tick(100 * time.Millisecond) {
+		members, voters := b.Stats().Cluster.Members, 0
+		for _, m := range members {
+			if m.Role == engine.RoleVoter && m.State == engine.MemberUp && m.Change == "" {
+				voters++
 			}
 		}
-	})
-	for orders := bufio.NewScanner(in); orders.Scan(); {
-		stop()
-		publisher.Wait()
-		tell("quiet", id)
+		fmt.Println("voters", voters, "of", len(members))
 	}
-	stop()
-	publisher.Wait()
+}
+
+// obey takes the place of an operator, who would use bourse cluster or the web UI.
+func obey(ctx context.Context, b *bourse.Broker, stopPublishing func()) {
+	for orders := bufio.NewScanner(os.Stdin); orders.Scan(); {
+		order, argument, _ := strings.Cut(orders.Text(), " ")
+		n, err := strconv.Atoi(argument)
+		switch order {
+		case "voters":
+			err = b.SetVoters(ctx, n)
+		case "remove":
+			err = b.RemoveNode(ctx, uint64(n))
+		case "quiet":
+			stopPublishing()
+		}
+		if err != nil {
+			log.Fatal(err)
+		}
+	}
 	if err := b.Shutdown(ctx); err != nil {
-		return err
+		log.Fatal(err)
 	}
-	return worker.Err()
 }
