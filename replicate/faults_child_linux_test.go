@@ -54,6 +54,8 @@ type faultArgs struct {
 	Anew   bool          // it calls Replace first, and says "replaced"
 	Idle   int           // it only declares so many queues, subscribes to each, and says "quiet"
 
+	Late time.Duration // with Config.Join: how long after Start its broker opens
+
 	Stranger bool // it is misconfigured: it only reports its status, and tries a publish that must not be confirmed
 	Verbose  bool // it logs at the level Info
 }
@@ -152,6 +154,9 @@ func faultChild(text string) (code int) {
 		level = slog.LevelInfo
 	}
 	a.args.Config.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level}))
+	if a.args.Config.joins() {
+		return a.runInstance()
+	}
 	if a.args.Anew {
 		benchMust(Replace(context.Background(), a.args.Config))
 		a.tell("replaced", "all", 0)
@@ -335,7 +340,7 @@ func (n *Node) describe() {
 		l.mu.Unlock()
 		l.replica.run.Lock()
 		at := l.replica.position
-		fmt.Fprintf(os.Stderr, "\tposition %x %x %x %x\n", at.epoch, at.seq, at.commands, at.streams)
+		fmt.Fprintf(os.Stderr, "\tposition %x %x %x %x\n", at.epoch, at.seq, at.commands, at.streams[:MaxMembers])
 		l.replica.run.Unlock()
 	}
 }

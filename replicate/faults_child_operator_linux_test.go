@@ -14,6 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/membership"
 )
 
 // faultStatus is what a process reports ten times a second.
@@ -23,6 +24,11 @@ type faultStatus struct {
 	Replica  uint64 // its replica id in the metadata group, which changes when it rejoins; 0: it has none yet
 	Backlog  int    // messages in backlogQueue
 	Filled   bool   // the order to fill that queue is done
+
+	// These are for TestMemberFaults.
+	Node     uint64
+	Table    *membership.Table
+	Changing bool // Stats shows the progress of some change
 }
 
 var backlogQueue = bourse.Queue{Name: "backlog", MaxRetries: bourse.NoLimit, Dedup: bourse.Dedup{Window: time.Hour}}

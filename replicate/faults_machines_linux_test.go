@@ -106,6 +106,10 @@ func (l *faultLoop) resolve(name string, m faultMachine) {
 			text += m.ip() + " " + name + "\n"
 		}
 	}
+	l.writeHosts(text)
+}
+
+func (l *faultLoop) writeHosts(text string) {
 	// A bind mount does not follow a rename, and a reader must never see an empty file. So the file is overwritten at a fixed length.
 	f, err := os.OpenFile(l.hostsFile, os.O_WRONLY, 0)
 	l.must(err)

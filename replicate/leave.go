@@ -56,7 +56,7 @@ func (n *Node) Removed() <-chan struct{} { return n.departure.removed }
 // Leave removes this node from the cluster for good, and returns when it is out and closed. To restart a node, use Broker.Shutdown instead.
 //
 // If the node votes and a spare is running, the spare first catches up and takes its place; the broker keeps working meanwhile. Then the
-// node shuts its broker down as Broker.Shutdown does with ctx, so do not call Leave from a handler. Afterwards the directory can be deleted.
+// node shuts its broker down as Broker.Shutdown does with ctx, so do not call Leave from a handler. Then delete its directory.
 //
 // Errors are those of Remove. If ctx ends after the request was accepted, the error says what the removal waits for, and the removal
 // continues, even if the process stops.
@@ -86,7 +86,8 @@ func (n *Node) Leave(ctx context.Context) error {
 				return nil
 			}
 		case <-ctx.Done():
-			return fmt.Errorf("replicate: node %d has not left yet, and its removal continues (%s): %w", n.cfg.NodeID, n.ownChange(), ctx.Err())
+			return fmt.Errorf("replicate: node %d has not left yet, and its removal continues (%s): %w",
+				n.cfg.NodeID, n.ownChange(), ctx.Err())
 		}
 		return fmt.Errorf("replicate: node %d has not left yet, and the others continue its removal: %w", n.cfg.NodeID, bourse.ErrClosed)
 	}
@@ -124,7 +125,7 @@ func (n *Node) Remove(ctx context.Context, node uint64) error {
 // demotes nobody: voters that leave are then not replaced. Errors are those of Remove.
 func (n *Node) SetVoters(ctx context.Context, voters int) (err error) {
 	if voters < 1 || voters > MaxMembers || voters%2 == 0 {
-		err = engine.Invalid("voters", "%d is not 1, 3, 5 or 7; an even number tolerates no more failures than the odd one below it", voters)
+		err = engine.Invalid("voters", "%d is not 1, 3, 5 or 7; an even number tolerates no more failures than the one below", voters)
 	} else {
 		err = n.resize(ctx, 0, func(table *membership.Table) (*membership.Table, error) { return table.WithVoters(voters), nil })
 	}

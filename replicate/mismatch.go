@@ -21,6 +21,8 @@ func (t *transport) mismatch(h *hello) *refusal {
 		return &refusal{Kind: refusalHeld, Text: self + " is in no cluster yet"}
 	case tabled && h.Node != t.cfg.NodeID:
 		return t.otherTable(h)
+	case tabled && h.Start == t.start:
+		return &refusal{Kind: refusalHeld, Text: self + " has the address of another member now"}
 	case tabled:
 	case !slices.Equal(mine, theirs) || !slices.Contains(mine, h.Node):
 		return &refusal{Kind: problemOtherMembers, Text: fmt.Sprintf("%s has the ids %v in Config.Members, but %s has %v. "+

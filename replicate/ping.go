@@ -22,7 +22,8 @@ const (
 
 func (t *transport) pingEvery() time.Duration { return min(max(pingRTT*t.rtt(), pingLeast), pingMost) }
 
-// keepContact pings a member until it is removed, or Close. The pings have a connection of their own, so they never wait behind entries or snapshots.
+// keepContact pings a member until it is removed, or Close. The pings have a connection of their own, so they never wait behind entries or
+// snapshots.
 func (t *transport) keepContact(r *remote) {
 	for quick, rested := 0, true; r.over.Err() == nil; {
 		tie := newTie(r.over)

@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -27,7 +28,8 @@ type changes struct {
 
 	// Tests set these before the start.
 	patience  membership.Patience
-	promoting func(shard, node uint64) // is called just before a replica is promoted
+	promoting func(node uint64)       // is called just before a replica is promoted
+	proposing func(*membership.Table) // and before a table is proposed
 
 	mu    sync.Mutex           // guards since; leaf
 	since map[uint64]time.Time // when each member that does not answer was first seen so
@@ -83,7 +85,9 @@ func (n *Node) sight() membership.Sight {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, m := range members {
-		s := membership.Status{Up: m.votes, CaughtUp: m.State == engine.MemberUp, Drained: m.drained, Address: m.announced, Expect: m.expect}
+		s := membership.Status{
+			Up: m.votes, CaughtUp: m.State == engine.MemberUp, Drained: m.drained, Address: m.announced, Expect: m.expect,
+		}
 		// Something else that answers at its address is no sign of life.
 		if m.State != engine.MemberDown && m.State != engine.MemberRefused {
 			delete(c.since, m.Node)
@@ -159,7 +163,9 @@ func (n *Node) firstTable(seen membership.Sight, except uint64) (_ *membership.T
 }
 
 // alignGroups takes the possible steps in some groups. It returns for each member in how many of them something is left to do.
-func (n *Node) alignGroups(ctx context.Context, table *membership.Table, groups []uint64, seen membership.Sight, removes bool) map[uint64]int {
+func (n *Node) alignGroups(
+	ctx context.Context, table *membership.Table, groups []uint64, seen membership.Sight, removes bool,
+) map[uint64]int {
 	c, left := &n.changes, map[uint64]int{}
 	if c.settled == nil {
 		c.settled = map[uint64]uint64{}
@@ -211,10 +217,10 @@ func (n *Node) take(ctx context.Context, shard uint64, step membership.Step, sin
 	case membership.Promote:
 		r, err := n.transport.call(ctx, n.transport.addressOf(step.Node), call{CatchUp: shard})
 		if err != nil || r.Node != step.Node {
-			return fmt.Errorf("node %d has not caught up: %w", step.Node, err)
+			return cmp.Or(err, fmt.Errorf("another node has the address of node %d", step.Node))
 		}
 		if hook := n.changes.promoting; hook != nil {
-			hook(shard, step.Node)
+			hook(step.Node)
 		}
 		return n.host.SyncRequestAddReplica(ctx, shard, step.Replica, step.Name, since)
 	case membership.Remove:
@@ -236,7 +242,8 @@ func (n *Node) forgetStreams(ctx context.Context, table *membership.Table, shard
 	all := l.replica.position.streams
 	l.replica.run.Unlock()
 	for _, s := range all {
-		if _, gone := table.Former(s.node); gone && !n.proposeOnce(ctx, shard, binary.LittleEndian.AppendUint64(bareBatch(batchForgets), s.node)) {
+		_, gone := table.Former(s.node)
+		if gone && !n.proposeOnce(ctx, shard, binary.LittleEndian.AppendUint64(bareBatch(batchForgets), s.node)) {
 			left = append(left, s.node)
 		}
 	}

@@ -165,10 +165,11 @@ func (t *transport) link(all []*remote) {
 
 // adopt takes over a table of this node's cluster, if it is newer.
 func (t *transport) adopt(table *membership.Table) {
-	if mine := t.table(); table == nil || !t.cfg.joins() || mine != nil && (mine.Cluster != table.Cluster || mine.Version >= table.Version) {
+	mine := t.table()
+	if table == nil || !t.cfg.joins() || mine != nil && (mine.Cluster != table.Cluster || mine.Version >= table.Version) {
 		return
 	}
-	if record, _ := t.standing(); t.table() == nil && (record.Blank() || record.Cluster != table.Cluster) {
+	if record, _ := t.standing(); mine == nil && (record.Blank() || record.Cluster != table.Cluster) {
 		return
 	}
 	if err := t.setTable(table, true); err != nil {

@@ -128,7 +128,8 @@ func (s *canvass) add(t *transport, r reply) {
 	same := slices.IndexFunc(s.replies, func(o reply) bool { return o.Node == r.Node })
 	switch self := r.Node == t.cfg.NodeID; {
 	case self && r.Address != t.cfg.RaftAddress, same >= 0 && s.replies[same].Address != r.Address:
-		s.twice = fmt.Sprintf("the process at %q has the id %d, and so has another. Empty the directory of one: it is a copy", r.Address, r.Node)
+		s.twice = fmt.Sprintf("the process at %q has the id %d, and so has another. Empty the directory of one: it is a copy",
+			r.Address, r.Node)
 	case self:
 	case same < 0:
 		s.replies = append(s.replies, r)
@@ -232,7 +233,8 @@ func (w *rosterWatch) seekOnce(ctx context.Context) (waits string, _ error) {
 		case r.Table != nil:
 			members = append(members, r)
 		default:
-			waits = fmt.Sprintf("the cluster at %q has fixed members. It takes new nodes once all its members run with Config.Join", r.Address)
+			waits = fmt.Sprintf("the cluster at %q has fixed members. It takes new nodes once all its members run with Config.Join",
+				r.Address)
 		}
 	}
 	if len(members) > 0 && s.twice == "" {

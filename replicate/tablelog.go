@@ -31,7 +31,8 @@ type founding struct {
 // after returns the state after a batchTable, or nil if another change came first. groups are those that exist now.
 func (s *logged) after(payload []byte, groups []uint64) *logged {
 	next := &logged{Table: new(membership.Table)}
-	if json.Unmarshal(payload[batchHeader:], next.Table) != nil || !next.Table.Valid() || s != nil && next.Table.Version != s.Table.Version+1 {
+	if json.Unmarshal(payload[batchHeader:], next.Table) != nil || !next.Table.Valid() ||
+		s != nil && next.Table.Version != s.Table.Version+1 {
 		return nil
 	}
 	var f founding
@@ -154,6 +155,9 @@ func (n *Node) changeTable(ctx context.Context, change func(*membership.Table) (
 
 // proposeTable reports whether a table is known to have followed its predecessor.
 func (n *Node) proposeTable(ctx context.Context, table *membership.Table) bool {
+	if hook := n.changes.proposing; hook != nil {
+		hook(table)
+	}
 	text, _ := json.Marshal(table) // it has only strings and numbers
 	if !n.proposeOnce(ctx, 1, append(bareBatch(batchTable), text...)) {
 		return false

@@ -94,7 +94,7 @@ func (t *Table) begin(seen Sight, patience Patience) *Table {
 	ready := t.nodes(func(m Member) bool { return m.Role == Spare && !m.Leaving && seen[m.Node].Up && seen[m.Node].CaughtUp })
 	for _, m := range t.Members {
 		needed := m.Role == Voter && staying-1+len(ready) < t.Voters
-		if !seen[m.Node].Up && (m.Leaving || !needed && t.abandoned(m, seen, patience)) && t.unsafe(m, seen) == "" {
+		if !seen[m.Node].Up && (m.Leaving || t.abandoned(m, needed, seen, patience)) && t.unsafe(m, seen) == "" {
 			return remove(m)
 		}
 	}
@@ -111,13 +111,14 @@ func (t *Table) begin(seen Sight, patience Patience) *Table {
 	return t
 }
 
-// abandoned reports whether the cluster stops waiting for a member. If a later node runs at its address, its directory is probably lost.
-func (t *Table) abandoned(m Member, seen Sight, patience Patience) bool {
+// abandoned reports whether the cluster stops waiting for a member. needed says that no spare can take its place. If an empty node has
+// joined at its address and caught up, its directory is probably lost.
+func (t *Table) abandoned(m Member, needed bool, seen Sight, patience Patience) bool {
 	down := seen[m.Node].DownFor
-	taken := slices.ContainsFunc(t.Members, func(o Member) bool {
-		return o.Generation > m.Generation && o.Role == Spare && o.Address == m.Address && seen[o.Node].Up
+	succeeded := slices.ContainsFunc(t.Members, func(o Member) bool {
+		return o.Succeeds && o.Generation > m.Generation && o.Address == m.Address && seen[o.Node].Up && seen[o.Node].CaughtUp
 	})
-	return patience.Absent > 0 && (down >= patience.Absent || taken && down >= patience.Brief)
+	return patience.Absent > 0 && (!needed && down >= patience.Absent || succeeded && down >= patience.Brief)
 }
 
 // Obstacle says what a member that is Leaving waits for; "": nothing.

@@ -39,6 +39,7 @@ type Member struct {
 	// Generation is the version of the table that admitted its present replicas, and 0 for those of a founder.
 	Generation uint64 `json:",omitempty"`
 	Ticket     uint64 `json:",omitempty"` // of the request that began the generation
+	Succeeds   bool   `json:",omitempty"` // another member had its address when it was admitted
 
 	Leaving  bool `json:",omitempty"` // its removal was decided
 	Replaced bool `json:",omitempty"` // by the cluster and not by an operator, so it may come back as a new node
@@ -190,9 +191,11 @@ func (t *Table) Admit(node uint64, address string) (*Table, error) {
 		return nil, fmt.Errorf("a member has the id %d already. Empty the directory of the new node, so that it draws another", node)
 	}
 	if len(t.Members) >= MaxNodes {
-		return nil, fmt.Errorf("the cluster has %d nodes, which is the limit. Remove one, or connect further instances as clients", MaxNodes)
+		return nil, fmt.Errorf("the cluster has %d nodes, which is the limit. Remove one, or make further instances clients", MaxNodes)
 	}
-	next := t.with(Member{Node: node, Name: NameOf(node), Address: address, Generation: t.Version + 1})
+	m := Member{Node: node, Name: NameOf(node), Address: address, Generation: t.Version + 1}
+	m.Succeeds = slices.ContainsFunc(t.Members, func(o Member) bool { return o.Address == address })
+	next := t.with(m)
 	next.Gone = slices.DeleteFunc(next.Gone, func(g Gone) bool { return g.Node == node })
 	return next, nil
 }
