@@ -186,3 +186,23 @@ func TestBackupUnderLoad(t *testing.T) {
 		}
 	}
 }
+
+// A backup becomes a new cluster, whose backup becomes a single process.
+func TestBackupRoundTrip(t *testing.T) {
+	t.Parallel()
+	c := newCallers(t, startBrokers(t).all...)
+	c.declare(bourse.Queue{Name: "a"}, bourse.Queue{Name: "b", Shards: 2})
+	c.put(bourse.Message{RoutingKey: "a"}, "1 2")
+	c.put(bourse.Message{RoutingKey: "b", Delay: time.Hour}, "3")
+	cfg := newCluster(t, 30*time.Millisecond).cfgs[0]
+	cfg.Members = map[uint64]string{cfg.NodeID: cfg.Members[cfg.NodeID]}
+	c.ok(Restore(c.ctx, cfg, c.backup(c.next())))
+	node, err := Start(cfg)
+	c.ok(err)
+	b, err := bourse.NewBroker(c.ctx, bourse.Options{Engine: node})
+	c.ok(err)
+	defer func() { c.ok(b.Close()) }()
+	r := c.restored(c.backup(b))
+	r.equal("[1 2] [3]", r.idsIn("a"), r.idsIn("b"))
+	r.comes("b", func(s bourse.QueueStats) bool { return s.Delayed == 1 })
+}

@@ -64,6 +64,9 @@ func (w *BackupWriter) Add(data []byte) error {
 // grow adds n bytes to the open segment, and returns them with their offset.
 func (w *BackupWriter) grow(n int) (offset uint32, b []byte) {
 	had := len(w.segment)
+	if had > 1<<16 && had < w.most { // growing in steps would leave several times its size as garbage
+		w.segment = slices.Grow(w.segment, w.most-had)
+	}
 	w.segment = slices.Grow(w.segment, n)[:had+n]
 	return uint32(had), w.segment[had:]
 }
@@ -86,8 +89,9 @@ func (w *BackupWriter) endSegment() error {
 	err := w.writeSegment()
 	w.next++
 	w.first, w.segment = w.next, w.segment[:headerBytes]
-	roll.offsets, roll.sizes = slices.Clone(roll.offsets), slices.Clone(roll.sizes) // without the spare capacity of append
-	w.rolls, w.ends = append(w.rolls, rollView{segment: roll.segment + 1}), append(w.ends, w.records)
+	next := rollView{segment: roll.segment + 1, offsets: roll.offsets[:0], sizes: roll.sizes[:0]}
+	roll.offsets, roll.sizes = slices.Clone(roll.offsets), slices.Clone(roll.sizes)
+	w.rolls, w.ends = append(w.rolls, next), append(w.ends, w.records)
 	return err
 }
 

@@ -110,7 +110,8 @@ func (m *membership) backUp(ctx context.Context, w io.Writer) error {
 	}
 	for i, c := range cuts {
 		var err error
-		if groups[i].Machine, err = machine.DecodeMachine(c.View.AppendTo(nil), func(engine.Ref) {}); err != nil {
+		size, _ := c.View.WriteTo(io.Discard) // it cannot fail; a buffer that grows would leave several times its size as garbage
+		if groups[i].Machine, err = machine.DecodeMachine(c.View.AppendTo(make([]byte, 0, size)), func(engine.Ref) {}); err != nil {
 			return errtext.Errorf("copy group %d: %w", all[i].Number, err)
 		}
 		c.View = nil

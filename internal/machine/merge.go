@@ -190,19 +190,32 @@ func (q *Queue) Relocate(to func(engine.Ref) engine.Ref) {
 	q.rewrite(func(e *Entry) { e.Ref = to(e.Ref) })
 }
 
-// rewrite changes each message of q, which has no consumers. change must leave seq, level and size.
+// rewrite changes each message of q in place, so that a long backlog is not in memory twice. q has no consumers, and no view of it is in
+// use. change must leave seq, level and size.
 func (q *Queue) rewrite(change func(*Entry)) {
-	old := q.ready
-	q.ready = newReadySet(len(old.lines))
-	old.each(func(e Entry) bool {
-		grouped := old.grouped.Len() > 0 && old.grouped.Has(e)
-		if change(&e); grouped {
-			q.ready.insertGrouped(e)
-		} else {
-			q.ready.push(&e)
+	all := func(entries []Entry) []Entry {
+		for i := range entries {
+			change(&entries[i])
 		}
-		return true
-	})
+		return entries
+	}
+	var scratch [blockEntries]Entry
+	for i := range q.ready.lines {
+		l := &q.ready.lines[i]
+		if c := l.packed; c != nil {
+			all(c.front.entries[c.front.first:c.front.last])
+			for n := c.head; n < len(c.row); n++ {
+				q.ready.weight -= c.row[n].memory()
+				c.row[n], c.bytes = pack(all(c.row[n].unpack(scratch[:])), c.bytes)
+				q.ready.weight += c.row[n].memory()
+			}
+		}
+		for _, b := range l.row[l.head:] {
+			all(b.entries[b.first:b.last])
+		}
+		rewriteTree(&l.returned, newReturned, change)
+	}
+	rewriteTree(&q.ready.grouped, newGrouped, change)
 	rewriteTree(&q.delayed, newDelayed, func(d *delayed) { change(&d.Entry) })
 	rewriteTree(&q.dying, newDying, func(d *dying) { change(&d.Entry) })
 }

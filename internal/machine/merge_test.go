@@ -109,14 +109,19 @@ func TestMerge(t *testing.T) {
 
 func TestMergeWithLaggingMetadata(t *testing.T) {
 	c := newTestCluster(t, 0, Settings{Name: "a", Shards: 2})
-	c.apply(c.groups[1], publishTo(3, Message{}, nil))
+	const messages = 2000 // so that some are packed
+	for i := range engine.Ref(messages) {
+		c.groups[1].Apply(1+i, publishTo(3, Message{}, nil), nil)
+	}
 	x, err := Merge(newTestCluster(t, 0).metadata, c.groups[1:])
 	require.NoError(t, err)
-	m, err := DecodeMachine(x.AppendTo(nil), func(engine.Ref) {})
+	x.Queues[3].Relocate(func(ref engine.Ref) engine.Ref { return 1000 * ref })
+	want := engine.Ref(0)
+	m, err := DecodeMachine(x.AppendTo(nil), func(ref engine.Ref) { want += 1000; require.Equal(t, want, ref) })
 	require.NoError(t, err)
 	require.Equal(t, []QueueID{3}, x.Orphans)
 	require.Len(t, m.Topology.QueuesOf("a"), 2)
-	require.Equal(t, 1, m.Queues[3].Size())
+	require.Equal(t, messages, m.Queues[3].Size())
 }
 
 func TestSeal(t *testing.T) {
