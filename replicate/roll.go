@@ -142,7 +142,7 @@ func (t *transport) relink() (added, former []*remote) {
 		if now[id] = before[id]; now[id] == nil {
 			r := &remote{node: id, poked: make(chan struct{}, 1), ties: map[*tie]struct{}{}}
 			r.over, r.end = context.WithCancel(t.over)
-			t.peers.update(id, func(v *peerView) { *v = peerView{address: address} })
+			t.peers.update(id, func(v *peerView) { v.address = address })
 			now[id], added = r, append(added, r)
 		}
 	}

@@ -2,6 +2,7 @@ package replicate
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -65,10 +66,13 @@ func TestStreams(t *testing.T) {
 		t.Fatalf("damaged: %v", err)
 	}
 	// There is room for as many nodes as a cluster can have.
-	for node := uint64(3); node <= MaxMembers; node++ {
+	for node := uint64(3); node <= mostStreams; node++ {
 		step("more nodes", []uint64{applied}, beginning(streamBit|100+node, 0, node))
 	}
-	step("one node too many", []uint64{stale}, beginning(streamBit|200, 0, MaxMembers+1))
+	step("one node too many", []uint64{stale}, beginning(streamBit|200, 0, mostStreams+1))
+	step("a removed node makes room", []uint64{applied, applied, stale},
+		binary.LittleEndian.AppendUint64(bareBatch(batchForgets), 3), beginning(streamBit|200, 0, mostStreams+1),
+		beginning(streamBit|201, 0, 3))
 }
 
 // snapshotNow returns a snapshot of the state.
