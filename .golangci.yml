@@ -58,10 +58,10 @@ linters:
           msg: randomness is a seed that a test prints, or a hash of the message id
   exclusions:
     rules:
-      - path: ^(internal/clock|bench|examples|cmd|replicate)/.*$
+      - path: ^(internal/(clock|cli)|bench|examples|cmd|replicate)/.*$
         linters: [forbidigo]
         text: time comes from
-      - path: ^(storage/fs.*\.go|(bench|examples|cmd|replicate|internal/(enginetest|brokertest|jobtest|patience))/.*|(.*/)?[^/]*_test\.go)$
+      - path: ^(storage/fs.*\.go|(bench|examples|cmd|replicate|internal/(cli|enginetest|brokertest|jobtest|patience))/.*|.*_test\.go)$
         linters: [forbidigo]
         text: files are opened
       - path: ^((bench|internal/(sim|sample|enginetest|brokertest))/.*|(.*/)?[^/]*_test\.go)$

@@ -47,11 +47,12 @@ RACE_ALONE  = Tidy|Sim|SimRepeats|MachineModel|MachineScripts|TimetableOverAYear
 RACE_CLOCKS = Clock(Corrected|WrongBefore|FarOff|SetBackOverFires)|SemanticsSchedule(CatchesUpToALimit|AfterADownTime)
 RACE_FILES  = Repair.*|BackupOfDamage
 RACE_SKIP   = ^Test($(RACE_ALONE)|$(RACE_CLOCKS)|$(RACE_FILES)$(if $(RACE_ELSEWHERE),|$(RACE_ELSEWHERE)))$$
-RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|machine|sim|wire|zones))(/|$$)
+RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|cli|machine|sim|wire|zones))(/|$$)
 
 .PHONY: help soak space test race invariants fuzz kill power full model
 .PHONY: sim planted crash damage faults bench depth growth backlog poison workqueues unused floor backlog-floor idle
 .PHONY: replicate long rates flaky cluster cluster-short upgrade leaders cluster-figures cluster-backlog cluster-damage raftlog
+.PHONY: members members-short members-replace backup-memory import-memory
 .PHONY: watch clients clients-short remote remote-figures
 .PHONY: lint zones cover windows rabbitmq otelbourse promtool
 .PHONY: browser browser-cluster outbox outbox-postgres watermill watermill-cluster
@@ -77,6 +78,7 @@ long: IDLE      = 20000
 long: FUZZTIME  = 70000x
 long: EXECS     = 1000000
 long: race invariants kill power full cluster cluster-damage clients model sim planted crash damage faults
+long: members members-replace backup-memory import-memory
 long: replicate raftlog fuzz soak idle backlog rates space depth growth poison workqueues unused remote remote-figures
 
 test:             ## all tests, with small sizes: the ones to run before a commit
@@ -111,6 +113,21 @@ cluster:          ## CLUSTER crashes, partitions, full disks and operator errors
 cluster-short:    ## the same with each kind of fault once and partitions of 20 s; CI runs it
 	cd replicate && ../.ci/suite . '^TestCluster(Faults|Poison)$$' -faults -1 -confirmed $(CONFIRMED) -v
 
+members:          ## 500 joins, leaves and removals among kills and cuts: nothing confirmed is lost, and there is one cluster
+	cd replicate && ../.ci/suite . '^TestMemberFaults$$' -timeout 0 -changes 500 -parallel $(PARALLEL) -v
+
+members-short:    ## the same with each kind once; CI runs it
+	cd replicate && ../.ci/suite . '^TestMemberFaults$$' -timeout 0 -changes -1 -parallel $(PARALLEL) -v
+
+members-replace:  ## all nodes are replaced under load: no call fails, and no confirm takes more than a second
+	cd replicate && ../.ci/suite . '^TestReplacingAllNodes$$' -changes -1 -confirm.limit 1s -v
+
+backup-memory:    ## backups and DeleteIf in a cluster, and the peak memory of a backup with 5 GB waiting; needs 11 GB of disk
+	cd replicate && ../.ci/suite . '^Test(Backup|DeleteIf)' -long -v
+
+import-memory:    ## the peak memory of Import and Restore with 5 GB waiting; needs 16 GB of disk
+	cd replicate && ../.ci/suite . '^TestImportMemory$$' -timeout 1h -long -v
+
 clients:          ## CLIENTS kills, stops, pauses and cut connections around package remote: nothing is lost or stored twice
 	cd replicate && ../.ci/suite ./internal/clientfaults '^TestClientFaults$$' -timeout 0 -faults $(CLIENTS) -v
 
@@ -135,7 +152,7 @@ cluster-figures:  ## three nodes beside the Raft library alone, and what idle no
 	cd replicate && go test -run '^TestClusterIdle$$' -idle 20s -bench ThreeNodes -benchtime 30x -v .
 
 cluster-backlog:  ## 5 GB wait in three processes: memory, a restart, a node that catches up; needs root and 20 GB of disk
-	cd replicate && ../.ci/suite . '^TestClusterBacklog$$' -backlog 5000000 -v
+	cd replicate && ../.ci/suite . '^TestClusterBacklog' -backlog 5000000 -v
 
 cluster-damage:   ## a file of one node is damaged, 300 times: the node says so or is whole, and nothing is lost
 	cd replicate && ../.ci/suite . '^TestDamagedNode$$' -damages 300 -v

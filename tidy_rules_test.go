@@ -230,7 +230,7 @@ func hasMap(t types.Type) bool {
 // the library are free, and so are replicate, whose Raft library reads the clock anyway, and
 // logging and remote: how long a log handler or the network may take is no affair of the broker's time.
 func checkClock(s *source) (found []string) {
-	if s.isTestCode() || s.under("internal/clock", "bench", "examples", "cmd", "replicate", "internal/logging", "remote") {
+	if s.isTestCode() || s.under("internal/clock", "bench", "examples", "cmd", "internal/cli", "replicate", "internal/logging", "remote") {
 		return nil
 	}
 	s.selectors(func(pkg, name string, pos token.Pos) {
@@ -250,7 +250,8 @@ var errno = regexp.MustCompile(`^E[A-Z0-9]+$|^Errno$`)
 // that its Raft library opens by itself, and a socket cannot be simulated.
 func checkFileCalls(s *source) (found []string) {
 	home := s.dir() == "storage" && strings.HasPrefix(path.Base(s.path), "fs")
-	if home || s.isTestCode() || s.under("cmd", "examples", "bench", "replicate") || strings.HasPrefix(s.path, "remote/socket") {
+	program := s.under("cmd", "internal/cli", "examples", "bench")
+	if home || s.isTestCode() || program || s.under("replicate") || strings.HasPrefix(s.path, "remote/socket") {
 		return nil
 	}
 	for _, spec := range s.file.Imports {

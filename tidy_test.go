@@ -90,8 +90,12 @@ var layout = map[string]struct {
 	}},
 	"internal/cluster": {tests: testModules, imports: []string{
 		"engine", "internal/machine", "internal/errtext", "internal/invariant", "internal/logging", "internal/backend", "internal/chans",
-		"internal/local", "internal/replica",
+		"internal/local", "internal/replica", "internal/export",
 	}},
+	"internal/export": {tests: testModules, imports: []string{
+		"engine", "storage", "internal/machine", "internal/errtext", "internal/local", "internal/payload", "internal/cron",
+	}},
+	"internal/split": {imports: []string{"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/local"}},
 	"internal/replica": {tests: append([]string{"internal/route"}, testModules...), imports: []string{
 		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/invariant", "internal/backend",
 		"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/admit", "internal/local", "internal/payload",
@@ -150,28 +154,33 @@ var layout = map[string]struct {
 		"internal/wire", "internal/chans", "internal/clock", "internal/guard", "internal/logging", "internal/payload",
 	}},
 	"internal/remotetest": {imports: append([]string{".", "remote", "internal/backend"}, testModules...)},
+	"internal/resizetest": {imports: []string{".", "engine"}},
+	"internal/cli":        {imports: []string{".", "storage", "admin", "remote"}, tests: testModules},
 	"admin/internal":      {below: true, tests: append([]string{"admin/internal"}, testModules...)},
 	"boursetest":          {imports: []string{"."}, tests: testModules},
 	"admin/browsertest":   {tests: []string{".", "admin", "remote", "*"}}, // a module of its own: it drives a browser
 	"examples":            {below: true, imports: []string{".", "admin", "remote", "replicate"}, tests: append(testModules, "boursetest")},
-	"cmd":                 {below: true, imports: []string{".", "storage", "admin", "remote", "replicate"}, tests: testModules},
+	"cmd":                 {below: true, imports: []string{"internal/cli"}},
 	"bench":               {below: true, imports: []string{".", "storage", "remote", "replicate", "bench"}},
 	"otelbourse":          {imports: []string{".", "internal/machine", "*"}, tests: []string{"remote"}},
 	"watermillbourse":     {imports: []string{".", "*"}, tests: []string{"replicate"}},
 	"examples/outbox":     {imports: []string{".", "*"}},         // a module of its own: it needs a database
 	"bench/peers":         {below: true, imports: []string{"*"}}, // a module of its own: the peers we compare with
-	"replicate/examples":  {below: true, imports: []string{".", "admin", "replicate"}},
+	"replicate/examples":  {below: true, imports: []string{".", "engine", "admin", "replicate"}},
+	"replicate/cmd":       {below: true, imports: []string{".", "internal/cli", "replicate"}, tests: []string{"engine", "remote"}},
 	// The fault loop asks the backend whether its process has opened a shared directory itself.
 	"replicate/internal/clientfaults": {tests: []string{".", "internal/backend", "remote", "replicate"}},
-	"replicate": {below: true, tests: []string{"internal/machine", "admin", "remote"},
-		imports: []string{".", "storage", "internal/wire", "internal/invariant", "internal/logging", "engine", "replicate", "*"}},
+	"replicate": {below: true, tests: []string{"admin", "remote"}, imports: []string{
+		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/machine",
+		"internal/export", "internal/split", "*",
+	}},
 }
 
 // testOnly are packages that nothing but a test may import: no user is to link them. One that
 // imports the root package is imported there by an external test (package bourse_test).
 var testOnly = []string{
 	"internal/sim", "internal/enginetest", "internal/brokertest", "internal/jobtest", "internal/patience", "internal/sample",
-	"internal/remotetest",
+	"internal/remotetest", "internal/resizetest",
 }
 
 // Calls that have one home each, so that tests can put a clock and a disk of

@@ -77,7 +77,9 @@
 //   - machine.go: the Raft state machine that applies batches
 //   - snapshot.go: the snapshot format
 //   - snapshotsend.go: sending a snapshot with its message bodies
+//   - blocktransfer.go, snapshotreceive.go: incremental catch-up: the protocol, and its receiver
 //   - compact.go: when to take a snapshot, and how much log to keep
+//   - shrink.go: Node.Compact
 //   - catchup.go: suppression of repeated sends to a lagging follower
 //   - echo.go: avoids sending a batch back to the follower that proposed it
 //
@@ -86,6 +88,7 @@
 //   - body.go: the interface for retained commands
 //   - bodylog.go, bodyblock.go: commands retained in the Raft log, and the format of their blocks
 //   - bodysnapshot.go: capturing, repacking and restoring them for snapshots
+//   - bodypin.go: keeping bodies readable for a backup
 //   - bodymemory.go: commands retained in memory, for directories with a Pebble store
 //
 // Leadership:
@@ -102,12 +105,23 @@
 //   - dial.go, link.go: outgoing connections, and reconnecting
 //   - remote.go: binds connections to one peer process
 //   - hello.go, mismatch.go: the handshake, and the comparison of configurations
+//   - call.go: requests on a connection of their own, also from a process that is no member
 //   - ping.go, peers.go: pings, and the peer table that they update
 //   - tls.go, tlswatch.go: TLS setup, reloading of credentials, and certificate problems
 //   - address.go: address validation
 //   - addressbook.go, libraryaddress.go: the members' current addresses, and the original ones that Dragonboat knows
 //
-// Membership and health:
+// Changing members, by the rules of internal/membership:
+//
+//   - joinconfig.go: validation of Config.Join and Config.Members, and finding the node's own address
+//   - seek.go: forming or joining a cluster, and finding members that have moved
+//   - membersfile.go: the MEMBERS file, and the node's id
+//   - roll.go: the newest member table, and the connections that follow from it
+//   - tablelog.go: the member table in the log of the metadata group, and the replicas with which a group begins
+//   - reconcile.go: the coordinator, which brings every Raft group in line with the table
+//   - leave.go: Leave, Remove and SetVoters, and the shutdown of a removed node
+//
+// Identity and health:
 //
 //   - roster.go: connects the rules of internal/identity to the transport
 //   - recordfile.go: the IDENTITY file
@@ -129,4 +143,14 @@
 //   - spaceadmit.go, spacereceive.go: admission control for proposals, and for incoming entries and snapshots
 //   - spacestall.go: fails proposals that full disks have blocked for a whole lease
 //   - ballast.go: reserved space for a full disk
+//   - import.go: Import and Restore, and the steps that make them repeatable
+//   - importsource.go, importfill.go: locking and retiring the source; writing the first snapshot of each group
+//
+// The directories of stopped nodes:
+//
+//   - recover.go: Check, Export, PlanRecovery and Recover
+//   - recoverplan.go, recoverreport.go: choosing the most complete copy of each group, and the report of what may be lost
+//   - stopped.go, stopped_unix.go, stopped_windows.go: opening, locking and verifying a directory without writing to it
+//   - stoppedgroup.go, stoppedsnapshot.go: replaying a group, and reading Dragonboat's snapshot files
+//   - stoppedpebble.go, stoppedfs.go: reading a Pebble store; where the writes of an opened log go
 package replicate

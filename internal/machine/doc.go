@@ -163,6 +163,7 @@
 //   - raftgroups.go: assignment of queues to Raft groups
 //   - receipts.go: deduplication of messages from other Raft groups
 //   - merge.go: the groups of a cluster as the machine of a single process, for a backup
+//   - split.go: dividing the state of a single process among the Raft groups of a new cluster
 //   - seal.go: DeleteIf across Raft groups
 //   - reroutes.go: routing changes that all nodes must confirm
 package machine

@@ -36,4 +36,5 @@
 //   - browse.go, arrivals.go, status.go: Browse and Peek; the latest messages of a queue; the status of a message id
 //   - stats.go: statistics, metrics and health
 //   - backup.go: Backup and Compact
+//   - resize.go: RemoveNode and SetVoters
 package node

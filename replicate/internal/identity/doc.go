@@ -22,4 +22,6 @@
 //     other directories are empty.
 //
 // A copy cannot be detected if no reachable member has heard of the directory since the copy was taken.
+//
+// In a cluster whose members change, only voters count towards a majority, and former members are forgotten (members.go).
 package identity
