@@ -1,0 +1,217 @@
+package replicate
+
+import (
+	"bytes"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/boursemq/bourse"
+)
+
+// Goal: Join works together with Import, Restore, Recover and PEM files, and refuses settings that cannot work. Method: see join_test.go.
+
+// grow starts the node of a directory that was filled, and empty nodes at the other Join addresses.
+func (f *fleet) grow(filled Config) []*instance {
+	f.t.Helper()
+	all := []*instance{f.start(filled)}
+	for _, address := range f.base.Join[1:] {
+		all = append(all, f.start(f.config(address)))
+	}
+	f.await(f.base.Expect, all...)
+	return all
+}
+
+func TestImportedNodeIsJoinedAndLeaves(t *testing.T) {
+	t.Parallel()
+	f, ctx, dir := newFleet(t, 3, 3), ctxOf(t), filepath.Join(dataDir(t), "single")
+	single := &instance{broker: openSingle(t, dir, nil)}
+	f.put(single, "first", 10)
+	f.put(single, "second", 10)
+	f.ok(single.broker.Close())
+	cfg := f.config(f.base.Join[0])
+	f.ok(Import(ctx, cfg, dir))
+	all := f.grow(cfg)
+	f.ok(all[0].node.Leave(ctx))
+	f.await(2, all[1:]...)
+	f.take(all[1], "first", 10)
+	f.take(all[2], "second", 10)
+}
+
+func TestBackupThroughASpareRestoresIntoAJoinCluster(t *testing.T) {
+	t.Parallel()
+	old, ctx := newFleet(t, 1, 1), ctxOf(t)
+	voter := old.form()[0]
+	old.put(voter, "before", 10)
+	spare := old.add(voter)
+	old.await(1, voter, spare)
+	old.put(voter, "after", 10)
+	var archive bytes.Buffer
+	old.ok(spare.broker.Backup(ctx, &archive))
+	spare.stop()
+	voter.stop()
+
+	f := newFleet(t, 3, 3)
+	cfg := f.config(f.base.Join[0])
+	f.ok(Restore(ctx, cfg, &archive))
+	all := f.grow(cfg)
+	f.take(all[1], "before", 10)
+	f.take(all[2], "after", 10)
+}
+
+// The survivor is no founder of the cluster, and the founder has left.
+func TestRecoverAfterTheVotersHaveChanged(t *testing.T) {
+	t.Parallel()
+	old, ctx := newFleet(t, 1, 1), ctxOf(t)
+	one := old.form()[0]
+	old.put(one, "before", 10)
+	two, three := old.add(one), old.add(one)
+	old.ok(one.node.SetVoters(ctx, 3))
+	old.await(3, one, two, three)
+	old.ok(one.node.Leave(ctx))
+	old.await(2, two, three)
+	old.put(three, "after", 10) // of two voters each has every confirmed message
+	together(2, func(i int) { []*instance{two, three}[i].stop() })
+
+	f := newFleet(t, 3, 3)
+	cfg := f.config(f.base.Join[0])
+	report, err := Recover(ctx, cfg, []string{three.cfg.Dir}, func(Recovery) bool { return true })
+	if f.ok(err); report.Corrupt() {
+		t.Fatalf("the survivor counts as corrupt: %+v", report)
+	}
+	all := f.grow(cfg)
+	f.take(all[1], "before", 10)
+	f.take(all[2], "after", 10)
+}
+
+// withNames returns cfg with PEM files whose certificate has these DNS names, and no IP address.
+func (c *ca) withNames(f *fleet, cfg Config, names ...string) Config {
+	f.t.Helper()
+	cfg.CAFile, cfg.CertFile, cfg.KeyFile = c.issue(f.t)
+	text, err := os.ReadFile(cfg.CertFile)
+	f.ok(err)
+	block, _ := pem.Decode(text)
+	cert, err := x509.ParseCertificate(block.Bytes)
+	f.ok(err)
+	cert.DNSNames, cert.IPAddresses = names, nil
+	block.Bytes, err = x509.CreateCertificate(rand.Reader, cert, c.cert, cert.PublicKey, c.key)
+	f.ok(err)
+	f.ok(os.WriteFile(cfg.CertFile, pem.EncodeToMemory(block), 0o600))
+	return cfg
+}
+
+func TestJoiningNeedsCertName(t *testing.T) {
+	t.Parallel()
+	const nodes, web = "nodes.test", "web.test"
+	f, authority := newFleet(t, 1, 1), newCA(t)
+	f.base.InsecureLoopback, f.base.CertName = false, nodes
+	f.prepare = func(n *Node) { n.entry.formWait = 0 }
+	first := f.start(authority.withNames(f, f.config(f.base.Join[0]), nodes, web))
+	f.put(first, "jobs", 10)
+
+	cfg := authority.withNames(f, f.config(""), web)
+	_, err := f.try(cfg)
+	if bad, ok := errors.AsType[*bourse.InvalidError](err); !ok || bad.Field != "Config.CertFile" {
+		t.Fatalf("the start with a certificate that lacks CertName: %v", err)
+	}
+	cfg.CertName = web // it accepts the member's certificate, so it is the member that has to refuse
+	stranger := f.start(cfg)
+	awaitProblem(t, stranger.node, problemJoining, "certificate")
+
+	second := f.start(authority.withNames(f, f.config(""), nodes))
+	f.await(1, first, second)
+	f.take(second, "jobs", 10)
+	if table := stranger.node.transport.table(); table != nil {
+		t.Errorf("a node without CertName in its certificate knows the members: %+v", table)
+	}
+}
+
+func TestJoinConfigRefused(t *testing.T) {
+	joining := Config{Dir: t.TempDir(), Listen: "127.0.0.1:7001", Join: []string{"127.0.0.1:7002"}, Expect: 3, InsecureLoopback: true}
+	if _, err := joining.complete(); err != nil {
+		t.Fatalf("a good Config: %v", err)
+	}
+	fixed := good(t)
+	for name, change := range map[string]func(*Config){
+		"Members":                    func(c *Config) { c.Members = fixed.Members },
+		"NodeID":                     func(c *Config) { c.NodeID = 1 },
+		"NodeID, nothing is set":     func(c *Config) { c.Join, c.Expect = nil, 0 },
+		"RaftAddress":                func(c *Config) { c.RaftAddress = c.Listen },
+		"Expect, none":               func(c *Config) { c.Expect = 0 },
+		"Expect, negative":           func(c *Config) { c.Expect = -1 },
+		"Expect, too many":           func(c *Config) { c.Expect = MaxMembers + 1 },
+		"Join, none":                 func(c *Config) { c.Join = nil },
+		"Join, too many":             func(c *Config) { c.Join = slices.Repeat(c.Join, mostJoinAddresses+1) },
+		"Join, no port":              func(c *Config) { c.Join = []string{"127.0.0.1"} },
+		"Join, no host":              func(c *Config) { c.Join = []string{":7002"} },
+		"Join, unspecified":          func(c *Config) { c.Join = []string{"0.0.0.0:7002"} },
+		"Join, not loopback":         func(c *Config) { c.Join = []string{"127.0.0.1:7002", "192.0.2.1:7002"} },
+		"Listen":                     func(c *Config) { c.Listen = "" },
+		"Advertise, no port":         func(c *Config) { c.Advertise = "127.0.0.1" },
+		"Advertise, unspecified":     func(c *Config) { c.Advertise = "[::]:7001" },
+		"Advertise, not loopback":    func(c *Config) { c.Advertise = "192.0.2.1:7001" },
+		"Advertise, with Members":    func(c *Config) { *c = fixed; c.Advertise = c.RaftAddress },
+		"CertName, none":             func(c *Config) { c.InsecureLoopback, c.CAFile = false, "ca.pem" },
+		"CertName, without files":    func(c *Config) { c.CertName = "nodes.test" },
+		"CertName, no host":          func(c *Config) { c.InsecureLoopback, c.CAFile, c.CertName = false, "ca.pem", "two words" },
+		"CertName, with Members":     func(c *Config) { *c = fixed; c.CertName = "nodes.test" },
+		"ReplaceAfter, short":        func(c *Config) { c.ReplaceAfter = time.Second },
+		"ReplaceAfter, with Members": func(c *Config) { *c = fixed; c.ReplaceAfter = time.Hour },
+		"Dir":                        func(c *Config) { c.Dir = "" },
+	} {
+		c := joining
+		change(&c)
+		_, err := c.complete() // and not Start, which would dial these addresses if a check were missing
+		want, _, _ := strings.Cut(name, ",")
+		if bad, ok := errors.AsType[*bourse.InvalidError](err); !ok || bad.Field != "Config."+want {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+func TestOwnAddress(t *testing.T) {
+	parse := func(list string) (all []netip.Addr) {
+		for text := range strings.FieldsSeq(list) {
+			all = append(all, netip.MustParseAddr(text))
+		}
+		return all
+	}
+	routes := map[netip.Addr]netip.Addr{}
+	for to, from := range map[string]string{"192.0.2.9": "192.0.2.1", "2001:db8::9": "2001:db8::1", "127.0.0.2": "127.0.0.1"} {
+		routes[netip.MustParseAddr(to)] = netip.MustParseAddr(from)
+	}
+	const two = "198.51.100.1 192.0.2.1"
+	for name, c := range map[string]struct {
+		targets, own string
+		alone        bool
+		want         string // "": Advertise is needed
+	}{
+		"the route decides":          {targets: "192.0.2.9", own: two, want: "192.0.2.1"},
+		"a mapped target":            {targets: "::ffff:192.0.2.9", own: two, want: "192.0.2.1"},
+		"an IPv6 target":             {targets: "2001:db8::9", own: two, want: "2001:db8::1"},
+		"a target without a route":   {targets: "203.0.113.9 192.0.2.9", own: two, want: "192.0.2.1"},
+		"loopback comes last":        {targets: "127.0.0.2 192.0.2.9", own: two, want: "192.0.2.1"},
+		"only loopback targets":      {targets: "127.0.0.2", own: "192.0.2.1", want: "127.0.0.1"},
+		"the only address":           {own: "192.0.2.1", want: "192.0.2.1"},
+		"the only IPv4 address":      {own: "2001:db8::1 192.0.2.1", want: "192.0.2.1"},
+		"the only IPv6 address":      {own: "2001:db8::1", want: "2001:db8::1"},
+		"several addresses":          {targets: "203.0.113.9", own: two},
+		"no address":                 {},
+		"alone, with two addresses":  {own: two, alone: true, want: "198.51.100.1"},
+		"alone, without any address": {alone: true, want: "127.0.0.1"},
+	} {
+		got, err := ownAddress(parse(c.targets), func(to netip.Addr) netip.Addr { return routes[to] }, parse(c.own), c.alone)
+		bad, refused := errors.AsType[*bourse.InvalidError](err)
+		if c.want == "" && (!refused || bad.Field != "Config.Advertise") || c.want != "" && (err != nil || got.String() != c.want) {
+			t.Errorf("%s: %v, %v; want %q", name, got, err, c.want)
+		}
+	}
+}
