@@ -117,7 +117,7 @@ func checkPure(s *source) (found []string) {
 		if pkg != "time" || slices.Contains(pureTime, name) {
 			return
 		}
-		if (name == "Time" || name == "Unix") && slices.Contains(calendarFiles, s.path) {
+		if (name == "Time" || name == "Unix" || name == "RFC3339Nano") && slices.Contains(calendarFiles, s.path) {
 			return
 		}
 		found = append(found, s.at(pos, "pure file uses time.%s", name))
@@ -272,7 +272,8 @@ func checkFileCalls(s *source) (found []string) {
 
 // checkRandomness keeps math/rand to code that prints its seed.
 func checkRandomness(s *source) (found []string) {
-	if s.isTestCode() || s.under("bench", "internal/sim", "remote/internal/client") { // a client spreads its reconnects
+	// A client spreads its reconnects, and a new node draws its id.
+	if s.isTestCode() || s.under("bench", "internal/sim", "remote/internal/client") || s.path == "replicate/membersfile.go" {
 		return nil
 	}
 	for _, spec := range s.file.Imports {

@@ -51,11 +51,12 @@ var pureImports = []string{
 var pureTime = []string{"Duration", "Nanosecond", "Microsecond", "Millisecond", "Second", "Minute", "Hour"}
 
 // calendarFiles may hold a time.Time, and make one from the numbers in a command: it is a
-// value type of headers, a field of declarations and a part of the history of the dead. None
-// of them asks what time it is: time.Now is as closed to them as to the others.
+// value type of headers, a field of declarations and a part of the history of the dead, and
+// it names the run of a schedule. None of them asks what time it is: time.Now is as closed to them as to the others.
 var calendarFiles = []string{
 	"internal/route/headers.go", "internal/machine/queuesettings.go", "internal/machine/deathhistory.go",
-	"internal/machine/messageencoding.go", "internal/machine/messagecheck.go",
+	"internal/machine/messageencoding.go", "internal/machine/messagecheck.go", "internal/machine/deadroute.go",
+	"internal/machine/schedulestate.go",
 }
 
 // Modules by who may use them. linkedModules is all that a program with a broker links.
