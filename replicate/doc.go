@@ -3,22 +3,25 @@
 // fields and parameters here that hold its number.
 //
 //	node, err := replicate.Start(replicate.Config{
-//		NodeID:      1,
-//		RaftAddress: "a.example:7000",
-//		Members:     map[uint64]string{1: "a.example:7000", 2: "b.example:7000", 3: "c.example:7000"},
-//		Dir:         "data",
-//		Secret:      os.Getenv("BOURSE_SECRET"),
+//		Dir:    "data",
+//		Listen: ":7000",
+//		Join:   []string{"a.example:7000", "b.example:7000", "c.example:7000"},
+//		Expect: 3,
+//		Secret: os.Getenv("BOURSE_SECRET"),
 //	})
 //	if err != nil {
 //		return err
 //	}
 //	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: node})
 //
+// All instances use the same Config. Later ones join as spares, and [Node.Leave] takes a node out. [Import] and [Restore] start a cluster
+// with the data of a single process or of a backup, and [Recover] with what is left after a majority is lost.
+//
 // For deployment and operation see docs/cluster.md, and for the guarantees of a clustered broker see docs/cluster-semantics.md.
 //
 // # Engine guarantees
 //
-//   - When a command's Done is called without an error, the command is fsynced on a majority of the members. It is not lost as long as a
+//   - When a command's Done is called without an error, the command is fsynced on a majority of the voters. It is not lost as long as a
 //     majority of the disks survives. This holds for every proposal, whatever durability it asks for.
 //   - All replicas apply the same commands in the same order, and give them the same Index, Ref and Answer.
 //   - A command is applied exactly once, even if it had to be resent. Commands that one goroutine proposes on one node are applied in the
@@ -39,14 +42,15 @@
 //
 // # Limits
 //
-//   - The set of members is fixed, although their addresses may change. Every member holds a replica of every group.
+//   - A cluster has at most [MaxNodes] members, of which at most [MaxMembers] vote. Every member holds a replica of every group.
+//   - With Config.Members instead of Config.Join the set of members is fixed, although their addresses may change.
 //   - A node accepts frames of up to 128 MiB, up to 128 connections that have not finished their handshake, and up to 512 that have.
 //
 // # Storage
 //
 // All groups on a node share one write-ahead log, and a command stays in that log as long as a message refers to it. A node whose directory
 // is empty, corrupt or stale does not vote. It rejoins automatically and copies all data from the other members, unless Config.NoRejoin is
-// set.
+// set. With Config.Join, an empty directory is a new node.
 //
 // A directory created by release d38068a keeps using Dragonboat's Pebble store until Replace is called. Such a node holds all commands in
 // memory. If its newest file is corrupt, it silently loses the entries after the corruption and continues to vote.
@@ -55,7 +59,7 @@
 //
 // The process exits when a node cannot write or fsync its log, or when Dragonboat finds its own files inconsistent. A node that continued
 // after a failed fsync could confirm data that it has not stored. The process also exits once if a node discovers at run time that its data
-// is corrupt or stale. Run nodes under a supervisor; restarting is always safe.
+// is corrupt or stale, or that the cluster has replaced it. Run nodes under a supervisor; restarting is always safe.
 //
 // # Files
 //
