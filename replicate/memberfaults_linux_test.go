@@ -312,7 +312,9 @@ func (l *memberLoop) judge() (v verdict, failed []string, slowest time.Duration)
 		case "failed":
 			failed = append(failed, e.name)
 		case "slow":
-			slowest = max(slowest, time.Duration(e.count)*time.Millisecond)
+			if slowest = max(slowest, time.Duration(e.count)*time.Millisecond); *confirmLimit > 0 {
+				l.t.Logf("%s: the confirm of %s took %d ms", e.at.Format("15:04:05.000"), e.name, e.count)
+			}
 		}
 	}
 	v = l.history.check(true)

@@ -194,6 +194,12 @@ func (n *Node) alignGroups(
 func (n *Node) align(ctx context.Context, table *membership.Table, shard uint64, seen membership.Sight, removes bool) []uint64 {
 	ctx, cancel := context.WithTimeout(ctx, n.timeout())
 	defer cancel()
+	if l := n.logOf(shard); l != nil { // a request that went to an earlier leader is never answered
+		l.mu.Lock()
+		reign := l.reign.current()
+		l.mu.Unlock()
+		defer context.AfterFunc(reign, cancel)()
+	}
 	for {
 		actual, err := n.host.SyncGetShardMembership(ctx, shard)
 		if err != nil {
