@@ -130,10 +130,11 @@ func (t *transport) bareLine(node uint64, address string, tie *tie) (*line, erro
 
 // tlsError returns an unfitError if TLS has failed for another cause than the network, and else err.
 func (t *transport) tlsError(node uint64, address string, err error) error {
-	why := &refusal{Kind: problemCertificate, Text: fmt.Sprintf("TLS from node %d to node %d at %q fails: %v",
-		t.cfg.NodeID, node, address, err)}
+	why := &refusal{Kind: problemCertificate, Text: fmt.Sprintf("TLS from node %d to %s at %q fails: %v",
+		t.cfg.NodeID, Config{NodeID: node}.nodeName(), address, err)}
 	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
-		why.Text += ". Correct the address in Config.Members, or set InsecureLoopback on all nodes or on none"
+		why.Text += ". Correct the address in " + map[bool]string{false: "Config.Members", true: "Config.Join"}[t.cfg.joins()] +
+			", or set InsecureLoopback on all nodes or on none"
 		return unfitError{why}
 	}
 	if _, ok := errors.AsType[*mtls.Refusal](err); ok || isAlert(err) {

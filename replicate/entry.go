@@ -87,6 +87,9 @@ func (n *Node) enter(c *contents, corrupt error) (err error) {
 	if err := n.checkRemoved(); err != nil || !good {
 		return err
 	}
+	if err := n.checkAlone(); err != nil {
+		return err
+	}
 	if err = n.startHost(c.take()); fresh && errors.Is(err, bourse.ErrForeignDir) {
 		t.roster.file.close()
 		_ = os.Remove(filepath.Join(n.cfg.Dir, identityFile)) // the library knows more about a directory of an earlier release

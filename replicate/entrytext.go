@@ -67,8 +67,8 @@ func (w *rosterWatch) report(r identity.Record, s identity.Status, blocked strin
 		raise(problemRejoining, self, w.loss(r)+". It rejoins by itself: "+obstacle)
 	}
 	if s.Rival && s.State != identity.Displaced { // the other process hears it from the members that refuse it
-		raise(problemDuplicateNode, self, fmt.Sprintf("another process runs as node %d, and the members refuse it. Stop that process: its "+
-			"directory is a clone, or its NodeID is wrong", self))
+		raise(problemDuplicateNode, self, fmt.Sprintf("another process runs as node %d, and the members refuse it. Stop that process: %s",
+			self, t.cfg.duplicateCause()))
 	}
 	for id := range t.remotes() {
 		var verdict identity.Verdict
@@ -83,6 +83,13 @@ func (w *rosterWatch) report(r identity.Record, s identity.Status, blocked strin
 		}
 	}
 	w.raised = raised
+}
+
+func (c Config) duplicateCause() string {
+	if c.joins() {
+		return "its directory is a clone. Empty that directory to add a new node"
+	}
+	return "its directory is a clone, or its NodeID is wrong"
 }
 
 // outsider describes a member whose data must not vote. kind is empty for other verdicts.

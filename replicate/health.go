@@ -169,6 +169,9 @@ func (w *healthWatch) judge(c census, views []peerView, now time.Time) {
 func (c census) majorityRemedy() string {
 	down := c.count(func(m standing) bool { return m.State == engine.MemberDown })
 	switch {
+	case c.joins:
+		return "Start the missing members with their volumes, or repair the network. If the data of a majority is lost for good, " +
+			"use bourse-node recover or replicate.Recover"
 	case down == 0:
 		return "All members answer; the other problems say why too few of them vote"
 	case c.voters()+down < c.seats():
@@ -191,6 +194,8 @@ func unreachableText(self uint64, v peerView) string {
 	cause := "it does not answer. Check its machine, its name in DNS, and the network between the two"
 	if v.contact == contactGone {
 		cause = "its port refuses connections. Start its process, or check the address on which it listens"
+	} else if v.contact == contactRefused && v.held() {
+		cause = "another node answers there. Start the member with its volume, or remove it"
 	} else if v.contact == contactRefused {
 		cause = "something answers there, but the handshake fails. Compare the Config of both nodes, and read the log of the other"
 	}

@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -264,6 +265,47 @@ func TestRemovingADeadNode(t *testing.T) {
 	f.ok(next.node.Remove(ctx, all[0].node.Node())) // a running one shuts down by itself
 	<-all[0].node.Removed()
 	f.await(2, all[1], next)
+}
+
+func TestLeaveGivesUpWithItsContext(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 2, 2)
+	all := f.form()
+	ctx, cancel := context.WithCancel(ctxOf(t))
+	all[0].node.OnRemoval(func(context.Context) error {
+		all[1].stop() // so that the removal cannot end
+		all[0].node.patient.Store(int64(patience))
+		cancel()
+		return nil
+	})
+	if err := all[0].node.Leave(ctx); !errors.Is(err, context.Canceled) {
+		t.Fatalf("Leave without a majority: %v", err)
+	}
+	until(t, "Close has stopped waiting", func() bool { return stopped(all[0].node.stop) })
+}
+
+func TestOneBackupMakesOneCluster(t *testing.T) {
+	t.Parallel()
+	f, ctx := newFleet(t, 2, 2), ctxOf(t)
+	single, err := bourse.NewBroker(ctx, bourse.Options{Dir: t.TempDir()})
+	f.ok(err)
+	var backup bytes.Buffer
+	f.ok(errors.Join(single.Backup(ctx, &backup), single.Close()))
+	cfgs := []Config{f.config(f.base.Join[0]), f.config(f.base.Join[1])}
+	for _, cfg := range cfgs {
+		f.ok(Restore(ctx, cfg, bytes.NewReader(backup.Bytes())))
+	}
+	first := f.start(cfgs[0])
+	if _, err := f.try(cfgs[1]); !errors.Is(err, bourse.ErrForeignDir) || !strings.Contains(err.Error(), "on one instance only") {
+		t.Fatalf("the start of a second copy: %v", err)
+	}
+
+	// Where the two cannot meet at the start, they report it later.
+	until(t, "the first has its table", func() bool { return first.node.transport.table() != nil })
+	first.stop()
+	second := f.start(cfgs[1])
+	until(t, "the second has its table", func() bool { return second.node.transport.table() != nil })
+	awaitProblem(t, f.start(cfgs[0]).node, problemOtherCluster, "different clusters")
 }
 
 func TestASpareSucceedsAnAbsentVoter(t *testing.T) {

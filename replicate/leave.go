@@ -33,6 +33,7 @@ type departure struct {
 
 	draining atomic.Bool
 	drained  atomic.Bool
+	overdue  atomic.Bool // a call of Leave has timed out during the drain, so Close does not wait
 	exited   sync.Once
 
 	mu       sync.Mutex // guards below; leaf
@@ -72,7 +73,7 @@ func (n *Node) Leave(ctx context.Context) error {
 	}()
 	if !d.draining.Load() {
 		if err := n.Remove(ctx, n.cfg.NodeID); err != nil && !d.draining.Load() {
-			return err
+			return fmt.Errorf("replicate: leave as node %d: %w", n.cfg.NodeID, err)
 		}
 	}
 	for stop := n.stop; ; stop = nil {
@@ -86,6 +87,7 @@ func (n *Node) Leave(ctx context.Context) error {
 				return nil
 			}
 		case <-ctx.Done():
+			d.overdue.Store(d.draining.Load())
 			return fmt.Errorf("replicate: node %d has not left yet, and its removal continues (%s): %w",
 				n.cfg.NodeID, n.ownChange(), ctx.Err())
 		}
@@ -112,27 +114,20 @@ func (n *Node) Remove(ctx context.Context, node uint64) error {
 	})
 	switch {
 	case errors.Is(err, membership.ErrUnsafe):
-		return fmt.Errorf("replicate: remove node %d: %w: %w", node, bourse.ErrUnsafeChange, err)
+		return fmt.Errorf("%w: %w", bourse.ErrUnsafeChange, err)
 	case errors.Is(err, membership.ErrUnknown):
-		return fmt.Errorf("replicate: remove node %d: %w: the cluster has %w", node, bourse.ErrNotFound, err)
-	case err != nil:
-		return fmt.Errorf("replicate: remove node %d: %w", node, err)
+		return fmt.Errorf("%w: the cluster has no member %d", bourse.ErrNotFound, node)
 	}
-	return nil
+	return err
 }
 
 // SetVoters sets how many members vote: 1, 3, 5 or 7. Spares are promoted, one at a time, as soon as they have caught up. A lower number
 // demotes nobody: voters that leave are then not replaced. Errors are those of Remove.
-func (n *Node) SetVoters(ctx context.Context, voters int) (err error) {
+func (n *Node) SetVoters(ctx context.Context, voters int) error {
 	if voters < 1 || voters > MaxMembers || voters%2 == 0 {
-		err = engine.Invalid("voters", "%d is not 1, 3, 5 or 7; an even number tolerates no more failures than the one below", voters)
-	} else {
-		err = n.resize(ctx, 0, func(table *membership.Table) (*membership.Table, error) { return table.WithVoters(voters), nil })
+		return engine.Invalid("voters", "%d is not 1, 3, 5 or 7; an even number tolerates no more failures than the one below", voters)
 	}
-	if err != nil {
-		return fmt.Errorf("replicate: set the number of voters: %w", err)
-	}
-	return nil
+	return n.resize(ctx, 0, func(table *membership.Table) (*membership.Table, error) { return table.WithVoters(voters), nil })
 }
 
 // resize is changeTable for an operator. A cluster that is moving to Join need not wait for the member that is to be removed.
@@ -244,8 +239,8 @@ func (n *Node) exitReplaced() {
 	})
 }
 
-// awaitRemoval is the part of Close in which a node that has drained keeps its replicas running. It gives up when nobody waits in Leave
-// and a minute has passed; the others then remove it as a dead node.
+// awaitRemoval is the part of Close in which a node that has drained keeps its replicas running. It gives up when Leave does, or
+// without Leave after a minute; the others then remove it as a dead node.
 func (n *Node) awaitRemoval() {
 	d := &n.departure
 	n.HandOver()
@@ -255,7 +250,7 @@ func (n *Node) awaitRemoval() {
 		d.mu.Lock()
 		waiting := d.waiting != nil
 		d.mu.Unlock()
-		if !waiting && time.Since(began) > 12*n.patience() {
+		if !waiting && (d.overdue.Load() || time.Since(began) > 12*n.patience()) {
 			return
 		}
 		n.giveUpLeads(turn)

@@ -26,6 +26,8 @@ func (n *Node) Report() engine.Report {
 	}
 	if table := n.transport.table(); table != nil {
 		r.Voters = table.Voters
+	} else if record, _ := n.transport.standing(); len(c.members) == 1 && !record.Blank() {
+		r.Voters = n.cfg.Expect // as its first table is about to say
 	}
 	for _, m := range c.members {
 		r.Members = append(r.Members, m.MemberStats)
@@ -36,6 +38,7 @@ func (n *Node) Report() engine.Report {
 // census is the state of all members at one moment, as one node sees it.
 type census struct {
 	self    uint64
+	joins   bool       // the members can change
 	behind  string     // why self has not caught up
 	members []standing // by ascending node
 }
@@ -61,7 +64,7 @@ const (
 )
 
 func (n *Node) census(now time.Time) census {
-	c := census{self: n.cfg.NodeID}
+	c := census{self: n.cfg.NodeID, joins: n.cfg.joins()}
 	_, c.behind = n.health.progress.caughtUp(now, n.caughtUpFor())
 	table, changes := n.transport.table(), map[uint64]string{}
 	for _, id := range slices.Sorted(maps.Keys(n.members())) {
@@ -173,11 +176,11 @@ func (c census) up() int {
 	return c.count(func(m standing) bool { return m.State == engine.MemberUp && !m.spare })
 }
 
-// notUp names the members that are not up, except one, such as ": node 2 is down, node 3 is catching up".
+// notUp names the voters that are not up, except one, such as ": node 2 is down, node 3 is catching up".
 func (c census) notUp(except uint64) string {
 	var all []string
 	for _, m := range c.members {
-		if m.State != engine.MemberUp && m.Node != except {
+		if m.State != engine.MemberUp && m.Node != except && !m.spare {
 			all = append(all, fmt.Sprintf("node %d is %s", m.Node, strings.ReplaceAll(string(m.State), "_", " ")))
 		}
 	}

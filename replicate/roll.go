@@ -287,8 +287,8 @@ func (t *transport) otherTable(h *hello) *refusal {
 
 func twoClusters(one, other string) string {
 	return fmt.Sprintf("the nodes at %q and %q belong to different clusters of the same name, and exchange nothing. If Config.Join leads "+
-		"into a cluster by mistake, correct it. Otherwise drain the queues of one cluster, stop its nodes, and empty their directories",
-		one, other)
+		"into a cluster by mistake, correct it. If one was restored or recovered from the other, stop the nodes of the old one. "+
+		"Otherwise drain the queues of one cluster, stop its nodes, and empty their directories", one, other)
 }
 
 // resume continues from what the directory says. It is called before prepare.

@@ -144,8 +144,8 @@ func (t *transport) judge(h *hello, answered bool) *refusal {
 		return t.judgeFeatures(h.Node, h)
 	case identity.Duplicate:
 		return &refusal{Kind: problemDuplicateNode, Node: h.Node, Text: fmt.Sprintf("two processes run as node %d: node %d reaches the "+
-			"member at %q, and refuses another one that announces %q. Stop that process: its directory is a clone, or its NodeID is wrong",
-			h.Node, self, t.peers.view(h.Node).address, h.Address)}
+			"member at %q, and refuses another one that announces %q. Stop that process: %s",
+			h.Node, self, t.peers.view(h.Node).address, h.Address, t.cfg.duplicateCause())}
 	case identity.OtherCluster:
 		return &refusal{Kind: problemOtherCluster, Text: fmt.Sprintf("nodes %d and %d have the data of different clusters named %q: "+
 			"empty nodes have formed a new one, a volume is misplaced, or a file %s was deleted. Both keep their data, and each may hold "+

@@ -126,7 +126,10 @@ func (t *transport) survey(ctx context.Context, further ...string) (s canvass) {
 
 func (s *canvass) add(t *transport, r reply) {
 	same := slices.IndexFunc(s.replies, func(o reply) bool { return o.Node == r.Node })
+	seeker, _ := t.seeking.state()
 	switch self := r.Node == t.cfg.NodeID; {
+	case r.Seeker == nil && r.Address != t.cfg.RaftAddress && (self && seeker == nil || same >= 0 && s.replies[same].Address != r.Address):
+		s.replies = append(s.replies, r) // the first nodes of all restored clusters have the same id
 	case self && r.Address != t.cfg.RaftAddress, same >= 0 && s.replies[same].Address != r.Address:
 		s.twice = fmt.Sprintf("the process at %q has the id %d, and so has another. Empty the directory of one: it is a copy",
 			r.Address, r.Node)
@@ -169,7 +172,7 @@ func (t *transport) callAll(entry string, try func(address string) func() error)
 	var failure error
 	for _, family := range [][]string{families[false], families[true]} {
 		if i := slices.IndexFunc(family, func(address string) bool { return try(address)() != nil }); i >= 0 {
-			failure = fmt.Errorf("%s does not answer (%w)", family[i], try(family[i])())
+			failure = fmt.Errorf("%s does not answer as a node of this cluster (%w)", family[i], try(family[i])())
 		} else if len(family) > 0 {
 			return nil
 		}
@@ -273,7 +276,7 @@ func formingObstacle(s membership.Seeker, others []membership.Seeker, missing []
 			"the directories of the waiting nodes, which hold no messages", p.Proposer, p.Nodes[p.Proposer])
 	case len(missing) > 0:
 		return fmt.Sprintf("a new one forms only when every address in Config.Join answers, since any of them may have the data of an "+
-			"existing one, and %s. Start the missing instances, or correct Join", strings.Join(missing, ", and "))
+			"existing one, and %s. Start the missing instances, or correct the Config", strings.Join(missing, ", and "))
 	case len(others)+1 < expect:
 		return fmt.Sprintf("%d of the %d nodes that Config.Expect asks for have met. Start more", len(others)+1, expect)
 	}
@@ -337,4 +340,22 @@ func (n *Node) watchJoin(ctx context.Context) {
 			round = -1
 		}
 	}
+}
+
+// checkAlone refuses to start a cluster of one that has never run with Join, while Join leads to a node with other data. Restoring one
+// backup on each instance would give as many clusters, each of which runs all jobs.
+func (n *Node) checkAlone() error {
+	t := n.transport
+	if !n.cfg.joins() || t.table() != nil || len(n.members()) > 1 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(t.over, n.entry.probeLimit)
+	defer cancel()
+	for _, r := range t.survey(ctx).replies {
+		if r.Seeker == nil {
+			return settingError(fmt.Sprintf("this directory holds a new cluster, but Config.Join leads to a node with other data at %q. "+
+				"Import, restore or recover on one instance only, and start the others with empty directories", r.Address))
+		}
+	}
+	return nil
 }

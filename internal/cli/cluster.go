@@ -175,6 +175,9 @@ func (c *call) printReadinessOnly(text json.RawMessage) error {
 }
 
 func (v clusterView) well() bool {
+	if v.Voters != nil && len(v.Members) < *v.Voters {
+		return false
+	}
 	return len(v.Problems) == 0 && v.Leaderless == 0 && (!v.Clustered || v.Leader != "") && (v.Health == nil || v.Health.Ready) &&
 		!slices.ContainsFunc(v.Members, func(m clusterMember) bool { return m.State != "up" || m.Change != "" })
 }

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 
 	"github.com/boursemq/bourse"
@@ -64,6 +65,12 @@ func compactServed(c *call) error {
 		after, err := statsOf(b)
 		if err != nil {
 			return unknown, err
+		}
+		if before.Storage.Bytes == 0 && after.Storage.Bytes == 0 { // a node of a cluster does not report its size
+			if _, err := fmt.Fprintln(c.out, "compacted"); err != nil {
+				return unknown, err
+			}
+			return well, nil
 		}
 		return printSizes(c.out, before.Storage.Bytes, after.Storage.Bytes)
 	})

@@ -70,7 +70,9 @@ func (c *call) serve(open func(bourse.Options) (Served, error)) error {
 		log.Info("stopped before the directory was open")
 		return nil
 	} else if err != nil {
-		c.status = statusOf(err)
+		if statusOf(err) == damaged { // no other status is kept, since the caller may take the error for a regular end
+			c.status = damaged
+		}
 		return err
 	}
 

@@ -132,7 +132,8 @@ func (p *process) shows(line string) {
 	patience.Until(p.t, func() bool {
 		<-pace
 		last = start(p.t, "bourse cluster -at %s", p.api())
-		return last.wait() == 0 && strings.Contains(last.String(), line)
+		missing := strings.Contains(line, ": start ") // too few voters are no healthy cluster
+		return (last.wait() != 0) == missing && strings.Contains(last.String(), line)
 	})
 }
 

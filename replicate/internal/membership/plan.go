@@ -59,7 +59,7 @@ func (t *Table) proceed(m Member, seen Sight, unsettled bool, patience Patience)
 	switch s := seen[m.Node]; {
 	case m.Role == Removing && !unsettled:
 		return t.without(m)
-	case m.Role == Removing && t.unsafe(m, seen) != "":
+	case m.Role == Removing && (t.unsafe(m, seen) != "" || s.Up && t.pausedAndDown(seen)):
 		m.Paused = true
 	case m.Role == Removing:
 		return t
@@ -73,6 +73,11 @@ func (t *Table) proceed(m Member, seen Sight, unsettled bool, patience Patience)
 		return t
 	}
 	return t.with(m)
+}
+
+// pausedAndDown reports whether a member is down whose removal is paused. It may still vote in some Raft groups, so it has to go first.
+func (t *Table) pausedAndDown(seen Sight) bool {
+	return slices.ContainsFunc(t.Members, func(m Member) bool { return m.Paused && !seen[m.Node].Up })
 }
 
 // unsafe says why a member cannot be removed now; "": it can. Removing one that is down never costs a majority.
