@@ -214,6 +214,9 @@ func TestGrowingAndShrinking(t *testing.T) {
 	}
 	two, three := f.add(one), f.add(one)
 	f.await(1, one, two, three)
+	if why := one.node.Report().NotSafeToStop + two.node.Report().NotSafeToStop; !strings.HasSuffix(why, "spares stop without it") {
+		t.Errorf("why the only voter and a spare are not safe to stop: %q", why)
+	}
 	f.ok(three.node.SetVoters(ctx, 3))
 	f.await(3, one, two, three)
 	f.put(two, "second", 30) // its group begins with other members than the first
@@ -306,6 +309,22 @@ func TestOneBackupMakesOneCluster(t *testing.T) {
 	second := f.start(cfgs[1])
 	until(t, "the second has its table", func() bool { return second.node.transport.table() != nil })
 	awaitProblem(t, f.start(cfgs[0]).node, problemOtherCluster, "different clusters")
+}
+
+func TestEmptyNodesAtFormerAddressesFindTheCluster(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 1, 1)
+	first := f.form()[0]
+	second := f.start(f.config(""))
+	f.await(1, first, second)
+	f.ok(first.node.Leave(ctxOf(t)))
+	rebuilt := f.config(f.base.Join[0])
+	rebuilt.RTT = time.Second // it waits 40 s for a call before it forms a cluster of its own
+	third := f.start(rebuilt)
+	until(t, "it is in a cluster", func() bool { return third.node.transport.table() != nil })
+	if third.node.transport.table().Cluster != second.node.transport.table().Cluster {
+		t.Error("it has formed a second cluster")
+	}
 }
 
 func TestASpareSucceedsAnAbsentVoter(t *testing.T) {

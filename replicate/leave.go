@@ -177,7 +177,7 @@ func (n *Node) followOwnFate() {
 			n.cfg.NodeID, n.cfg.Dir)
 		if d.draining.Load() {
 			n.cfg.Logger.Info("this node has left the cluster")
-		} else {
+		} else if !n.replaced() { // which drain explains
 			t.problems.raise(problemRemoved, n.cfg.NodeID, text)
 		}
 		close(d.removed)

@@ -81,10 +81,13 @@ func (n *Node) watchMembers() {
 // sight returns the status of all members.
 func (n *Node) sight() membership.Sight {
 	now, seen, c := time.Now(), membership.Sight{}, &n.changes
-	members := n.census(now).members
+	all := n.census(now)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, m := range members {
+	if all.voters() < all.majority() { // after an outage the slowest machine gets the full time to come back
+		clear(c.since)
+	}
+	for _, m := range all.members {
 		s := membership.Status{
 			Up: m.votes, CaughtUp: m.State == engine.MemberUp, Drained: m.drained, Address: m.announced, Expect: m.expect,
 		}

@@ -219,8 +219,11 @@ func (c census) whyNotReady() string {
 // whyNotSafe looks for another member that could lead without this node: one that is up, and reaches enough others that are.
 func (c census) whyNotSafe() string {
 	spare := c.count(func(m standing) bool { return m.Node == c.self && m.spare }) > 0
-	if c.seats() == 1 || spare { // there is nothing to wait for, as in a single process
+	if len(c.members) == 1 || spare { // there is nothing to wait for, as in a single process
 		return ""
+	}
+	if c.seats() == 1 {
+		return fmt.Sprintf("node %d is the only voter, and the spares stop without it", c.self)
 	}
 	if c.seats() == 2 {
 		return "a cluster of two members stops when either of them does"

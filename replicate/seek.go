@@ -22,7 +22,7 @@ const (
 	// sightingLife is for how long an address is tried at which a node was met.
 	sightingLife = 15 * time.Second
 	mostSighted  = 4 * mostJoinAddresses
-	// idleSurveys is how many times less often a member looks at the Join addresses while all members answer.
+	// idleSurveys is how many times less often a member looks at the Join addresses while all of them and all members answer.
 	idleSurveys = 20
 )
 
@@ -246,8 +246,8 @@ func (w *rosterWatch) seekOnce(ctx context.Context) (waits string, _ error) {
 	if waits = cmp.Or(s.twice, waits); waits != "" || ctx.Err() != nil {
 		return waits, nil
 	}
-	// Members of an earlier cluster get a moment to call, since Join need not name them.
-	settled := len(others) > 0 || time.Since(w.began) >= 2*t.pingEvery()
+	// Members of an earlier cluster get a moment to call, since Join may no longer name any of them.
+	settled := time.Since(w.began) >= 4*t.cfg.election() || len(t.cfg.Join) == 0 && time.Since(w.began) >= 2*t.pingEvery()
 	promise, formed := seeker.Form(others, len(s.missing) == 0 && settled, newStreamID)
 	if formed != nil {
 		w.n.cfg.Logger.Info("a new cluster has formed", "voters", len(formed.Members))
@@ -324,13 +324,20 @@ func (w *rosterWatch) takeSeat() error {
 // watchJoin looks at the Join addresses until Close: for members that have moved, for a newer table, and for a second cluster.
 func (n *Node) watchJoin(ctx context.Context) {
 	t := n.transport
-	for round := 0; n.waits(n.cfg.election()); round++ {
+	for round, version := 0, uint64(0); n.waits(n.cfg.election()); round++ {
+		if table := t.table(); table != nil && table.Version != version { // a member at a Join address may have left
+			round, version = 0, table.Version
+		}
 		lost := slices.ContainsFunc(n.others(), func(node uint64) bool { return t.peers.view(node).contact != contactUp })
 		if seeker, _ := t.seeking.state(); seeker != nil || !lost && round%idleSurveys != 0 {
 			continue
 		}
 		var foreign string
-		for _, r := range t.survey(ctx).replies {
+		s := t.survey(ctx)
+		if len(s.missing) > 0 { // an empty node that starts there must hear of this cluster before it forms one
+			round = -1
+		}
+		for _, r := range s.replies {
 			if t.adopt(r.Table); r.Table != nil && t.table() != nil && r.Table.Cluster != t.table().Cluster {
 				foreign = r.Address
 			}
