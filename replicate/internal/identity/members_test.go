@@ -40,6 +40,7 @@ func TestCountersOfARemovedMemberAccuseNobody(t *testing.T) {
 func TestClaimFromBeforeARemovalAccusesNobody(t *testing.T) {
 	for _, heardFirst := range []bool{true, false} {
 		w, left := running(t, 4), []uint64{1, 2, 3}
+		w.settle(3) // so that node 2 knows when node 1 has last served, and takes it for no fork
 		old := w.running[2].Claim()
 		if heardFirst {
 			w.running[1].Hear(&old, true)
