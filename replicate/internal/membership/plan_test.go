@@ -1,0 +1,306 @@
+package membership
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+)
+
+// Goal: members change one at a time, nobody is promoted too early, no step costs a majority, and every change ends. Method: a Raft group
+// is reduced to its membership, which changes only while a majority runs. Failures and requests come between any two steps.
+
+var testPatience = Patience{Absent: time.Minute, Brief: 10 * time.Second}
+
+// machine is a node in the planning simulation.
+type machine struct {
+	Status
+	replica uint64 // 0: its data is lost
+	dead    bool   // for good
+}
+
+type site struct {
+	t        *testing.T
+	seed     uint64
+	rnd      *rand.Rand
+	table    *Table
+	proposed *Table  // by the leader; a request may come first
+	groups   []Group // the first is the metadata group
+	machines map[uint64]*machine
+	lastNode uint64
+}
+
+func newSite(t *testing.T, size int, seed uint64) *site {
+	s := &site{t: t, seed: seed, rnd: rand.New(rand.NewPCG(seed, uint64(size))), machines: map[uint64]*machine{}, lastNode: uint64(size)}
+	names := map[uint64]string{}
+	for node := uint64(1); node <= s.lastNode; node++ {
+		names[node], s.machines[node] = NameOf(node), &machine{Status: Status{Up: true, CaughtUp: true}, replica: node}
+	}
+	s.table = First(1, names, nil, size)
+	s.addGroup()
+	s.addGroup()
+	return s
+}
+
+func (s *site) fail(format string, args ...any) {
+	s.t.Helper()
+	s.t.Fatalf("seed %d: %s\ntable: %+v\ngroups: %+v\nsight: %+v", s.seed, fmt.Sprintf(format, args...), s.table, s.groups, s.sight())
+}
+
+func (s *site) sight() Sight {
+	seen := make(Sight, len(s.table.Members))
+	for _, m := range s.table.Members {
+		seen[m.Node] = s.machines[m.Node].Status
+	}
+	return seen
+}
+
+// majority reports whether more than half of some voters have their data on a machine that counts.
+func (s *site) majority(voters map[uint64]string, counts func(*machine) bool) bool {
+	n := 0
+	for replica := range voters {
+		if m := s.machines[uint64(uint32(replica))]; m != nil && m.replica == replica && counts(m) {
+			n++
+		}
+	}
+	return 2*n > len(voters)
+}
+
+func (s *site) works(g Group) bool {
+	return s.majority(g.Voters, func(m *machine) bool { return m.Up })
+}
+
+// addGroup leaves out a group whose founders have lost their majority for good, since no change of members can help that group.
+func (s *site) addGroup() {
+	if founders := s.table.Founders(); len(s.groups) < 5 && s.majority(founders, func(*machine) bool { return true }) {
+		s.groups = append(s.groups, Group{Voters: founders, Spares: map[uint64]string{}, Removed: map[uint64]struct{}{}})
+	}
+}
+
+// commit is the compare-and-swap in the metadata group. next is nil for a refused request.
+func (s *site) commit(next *Table) bool {
+	if next == nil || next.Version != s.table.Version+1 || !s.works(s.groups[0]) {
+		return false
+	}
+	s.table = next
+	busy := next.nodes(func(m Member) bool { return m.Role == Promoting || m.Role == Removing && !m.Paused })
+	if len(busy) > 1 || !next.Valid() {
+		s.fail("the table is invalid, or more than one of the nodes %v changes", busy)
+	}
+	maps.DeleteFunc(s.machines, func(node uint64, _ *machine) bool { _, member := next.Member(node); return !member })
+	return true
+}
+
+func (s *site) join() {
+	s.lastNode++
+	if next, _ := s.table.Admit(s.lastNode, addressOf(s.lastNode)); s.commit(next) {
+		m, _ := next.Member(s.lastNode)
+		s.machines[m.Node] = &machine{Status: Status{Up: true}, replica: m.Replica()}
+	}
+}
+
+func (s *site) remove(node uint64) {
+	next, _ := s.table.Remove(node, s.sight())
+	s.commit(next)
+}
+
+// lose destroys the data of a machine, if every group has a majority without it.
+func (s *site) lose(lost *machine, dead bool) {
+	if !slices.ContainsFunc(s.groups, func(g Group) bool { return !s.majority(g.Voters, func(m *machine) bool { return m != lost }) }) {
+		*lost = machine{dead: dead || lost.dead}
+	}
+}
+
+// advance lets a node do what it does next by itself.
+func (s *site) advance(member Member) {
+	switch m := s.machines[member.Node]; {
+	case m.dead:
+	case m.replica == 0:
+		if next, _ := s.table.Renew(member.Node, s.rnd.Uint64()); s.commit(next) {
+			member, _ = next.Member(member.Node)
+			m.replica = member.Replica()
+		}
+	case !m.Up:
+		m.Status = Status{Up: true}
+	default:
+		m.Drained = member.Role == Removing
+		m.CaughtUp = !slices.ContainsFunc(s.groups, func(g Group) bool { return g.Voters[m.replica]+g.Spares[m.replica] == "" })
+	}
+}
+
+func (s *site) wait(d time.Duration) {
+	for _, m := range s.machines {
+		if !m.Up {
+			m.DownFor += d
+		}
+	}
+}
+
+// align takes one step in a group.
+func (s *site) align(g Group) {
+	if !s.works(g) {
+		return
+	}
+	step, _ := s.table.Step(g, s.sight())
+	member, _ := s.table.Member(step.Node)
+	m := s.machines[step.Node]
+	switch step.Action {
+	case None:
+		return
+	case Add:
+		if _, removed := g.Removed[step.Replica]; removed || g.Voters[step.Replica]+g.Spares[step.Replica] != "" {
+			s.fail("%+v uses a replica id again", step)
+		}
+		g.Spares[step.Replica] = step.Name
+	case Promote:
+		if !m.Up || m.replica != step.Replica || member.Role == Spare || g.Spares[step.Replica] == "" {
+			s.fail("%+v promotes a replica that is down or not chosen", step)
+		}
+		g.Voters[step.Replica] = step.Name
+		delete(g.Spares, step.Replica)
+	case Drop, Remove:
+		if m != nil && m.Up && m.replica == step.Replica && !m.Drained {
+			s.fail("%+v removes a replica that is in use", step)
+		}
+		g.Removed[step.Replica] = struct{}{}
+		delete(g.Voters, step.Replica)
+		delete(g.Spares, step.Replica)
+	}
+	if !s.works(g) {
+		s.fail("%+v costs the majority of %+v", step, g)
+	}
+}
+
+// plan has the leader propose the next table.
+func (s *site) plan() {
+	seen, unsettled := s.sight(), map[uint64]bool{}
+	for _, g := range s.groups {
+		_, nodes := s.table.Step(g, seen)
+		if !s.works(g) { // its membership cannot be read
+			nodes = slices.Collect(maps.Keys(seen))
+		}
+		for _, node := range nodes {
+			unsettled[node] = true
+		}
+	}
+	s.proposed = s.table.Next(seen, unsettled, testPatience)
+	for _, m := range s.proposed.Members {
+		if was, _ := s.table.Member(m.Node); was.Role != Spare || m.Role == Spare || m.Role == Removing {
+			continue
+		}
+		if staying := s.table.nodes(Member.stays); !seen[m.Node].Up || !seen[m.Node].CaughtUp || len(staying) >= s.table.Voters {
+			s.fail("node %d is promoted, though it is down, behind or not needed", m.Node)
+		}
+	}
+}
+
+func (s *site) stir() {
+	member := pick(s.rnd, s.table.Members)
+	switch m, n := s.machines[member.Node], s.rnd.IntN(100); {
+	case n < 4:
+		m.Status = Status{DownFor: m.DownFor}
+	case n < 5:
+		s.lose(m, s.rnd.IntN(2) == 0)
+	case n < 7:
+		s.join()
+	case n < 9:
+		s.remove(member.Node)
+	case n < 10:
+		s.commit(s.table.WithVoters(1 + 2*s.rnd.IntN(4)))
+	case n < 11:
+		s.addGroup()
+	case n < 15:
+		s.wait(time.Duration(s.rnd.IntN(40)) * time.Second)
+	case n < 45:
+		s.advance(member)
+	case n < 75:
+		s.align(pick(s.rnd, s.groups))
+	case n < 87:
+		s.plan()
+	default:
+		s.commit(s.proposed)
+	}
+}
+
+// settled reports whether only running members are left, with enough voters, and every group has exactly their replicas.
+func (s *site) settled() bool {
+	spares, voters := map[uint64]string{}, s.table.Founders()
+	for _, m := range s.table.Members {
+		if m.Leaving || !s.machines[m.Node].Up {
+			return false
+		}
+		if m.Role != Voter {
+			spares[m.Replica()] = m.Name
+		}
+	}
+	differs := func(g Group) bool { return !maps.Equal(g.Voters, voters) || !maps.Equal(g.Spares, spares) }
+	return len(voters) >= s.table.Voters && !slices.ContainsFunc(s.groups, differs)
+}
+
+// settle runs without failures. An operator starts nodes while there are too few.
+func (s *site) settle() {
+	for range 300 {
+		for _, m := range s.table.Members {
+			s.advance(m)
+		}
+		if len(s.table.nodes(func(m Member) bool { return !m.Leaving && !s.machines[m.Node].dead })) < s.table.Voters {
+			s.join()
+		}
+		for _, g := range s.groups {
+			s.align(g)
+		}
+		s.wait(testPatience.Brief)
+		if s.plan(); !s.commit(s.proposed) && s.settled() {
+			return
+		}
+	}
+	s.fail("the cluster does not settle")
+}
+
+func (s *site) run() {
+	for range 400 {
+		s.stir()
+	}
+	s.settle()
+	for range len(s.table.Founders()) - s.table.Voters { // nobody is demoted, so an operator removes the surplus
+		s.remove(pick(s.rnd, s.table.nodes(Member.stays)))
+	}
+	if s.settle(); len(s.table.Founders()) != s.table.Voters {
+		s.fail("the number of voters is not the wanted one")
+	}
+}
+
+func TestChangesAreSafeAndEnd(t *testing.T) {
+	for _, size := range []int{1, 2, 3, 5} {
+		t.Run(fmt.Sprint(size, " founders"), func(t *testing.T) {
+			t.Parallel()
+			for seed := range uint64(*seeds) {
+				newSite(t, size, seed).run()
+			}
+		})
+	}
+}
+
+// Few seeds reach this state.
+func TestNodeThatDiesDuringItsPromotionIsRemoved(t *testing.T) {
+	s := newSite(t, 3, 0)
+	s.join()
+	m, _ := s.table.Member(s.lastNode)
+	m.Role = Promoting
+	s.table = s.table.WithVoters(5).with(m)
+	s.lose(s.machines[m.Node], true)
+	s.settle()
+}
+
+// Node 2 still votes in the groups, so node 1 cannot be removed from them until node 2 is.
+func TestPausedRemovalOfADeadNodeGoesFirst(t *testing.T) {
+	s := newSite(t, 3, 0)
+	one, two := s.table.Members[0], s.table.Members[1]
+	one.Role, one.Leaving = Removing, true
+	two.Role, two.Leaving, two.Paused = Removing, true, true
+	s.table = s.table.with(one).with(two)
+	s.lose(s.machines[two.Node], true)
+	s.settle()
+}
