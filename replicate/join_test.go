@@ -327,6 +327,17 @@ func TestEmptyNodesAtFormerAddressesFindTheCluster(t *testing.T) {
 	}
 }
 
+func TestNoClusterFormsWithAWrongAdvertise(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 2, 2)
+	f.base.Advertise, f.prepare = f.base.Join[0], func(n *Node) { n.entry.formWait = 0 }
+	first, second := f.start(f.config(f.base.Join[0])), f.start(f.config(f.base.Join[1]))
+	awaitProblem(t, first.node, problemJoining, "Config.Advertise must be")
+	second.stop()
+	second.cfg.Advertise = ""
+	f.await(2, first, f.start(second.cfg))
+}
+
 func TestASpareSucceedsAnAbsentVoter(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, 3)

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 
@@ -52,7 +51,7 @@ func unusable(dir, why string) error {
 }
 
 // newNodeID returns an id of nine digits. Its upper half stays free for the generation of the node's replicas.
-func newNodeID() uint64 { return 1e8 + rand.Uint64N(9e8) }
+func newNodeID() uint64 { return 1e8 + newStreamID()%9e8 }
 
 // settled fills in NodeID and Members of a Config with Join, from its directory. The caller has claimed that.
 func (c Config) settled() (Config, membersFile, error) {

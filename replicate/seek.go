@@ -80,9 +80,10 @@ func (s *seeking) set(seeker *membership.Seeker) {
 
 // canvass is the result of calling all nodes that can be found.
 type canvass struct {
-	replies []reply  // of other nodes, one of each
-	missing []string // why a Join address has not answered
-	twice   string   // why not, if two processes have answered with one id
+	replies []reply           // of other nodes, one of each
+	missing []string          // why a Join address has not answered
+	reached map[string]uint64 // who has answered at each address
+	twice   string            // why not, if two processes have answered with one id
 }
 
 // survey calls the Join addresses, and those at which nodes were met.
@@ -91,6 +92,7 @@ func (t *transport) survey(ctx context.Context, further ...string) (s canvass) {
 	defer cancel()
 	var mu sync.Mutex
 	results := map[string]func() error{}
+	s.reached = map[string]uint64{}
 	try := func(address string) func() error {
 		mu.Lock()
 		defer mu.Unlock()
@@ -98,6 +100,7 @@ func (t *transport) survey(ctx context.Context, further ...string) (s canvass) {
 			results[address] = sync.OnceValue(func() error {
 				r, err := t.call(ctx, address, call{})
 				if mu.Lock(); err == nil {
+					s.reached[address] = r.Node
 					s.add(t, r)
 				}
 				mu.Unlock()
@@ -245,6 +248,12 @@ func (w *rosterWatch) seekOnce(ctx context.Context) (waits string, _ error) {
 	}
 	if waits = cmp.Or(s.twice, waits); waits != "" || ctx.Err() != nil {
 		return waits, nil
+	}
+	for _, o := range others {
+		if s.reached[o.Address] != o.Node {
+			return fmt.Sprintf("it does not reach node %d at %q, which that node advertises. Config.Advertise must be the address of "+
+				"each node itself", o.Node, o.Address), nil
+		}
 	}
 	// Members of an earlier cluster get a moment to call, since Join may no longer name any of them.
 	settled := time.Since(w.began) >= 4*t.cfg.election() || len(t.cfg.Join) == 0 && time.Since(w.began) >= 2*t.pingEvery()
