@@ -61,7 +61,8 @@ func openLog(ctx context.Context, dir string, opts Options, log storage.Options)
 }
 
 // RefuseNodeDir returns ErrForeignDir for the directory of a cluster's node, and for the Raft log in it. That log has the files of a
-// broker's log, so it would otherwise pass for one of a newer version, or for a corrupt one.
+// broker's log, so it would otherwise pass for one of a newer version, or for a corrupt one. It also refuses a directory that a cluster has
+// imported.
 func RefuseNodeDir(dir string) error {
 	const raftLog, raftLibrary = "raft+log", "dragonboat.ds"
 	names, _ := storage.OS.ReadDir(dir) // the caller's next step reports an error
@@ -70,7 +71,24 @@ func RefuseNodeDir(dir string) error {
 		return errtext.Errorf("%w: %s belongs to a node of a cluster; open the node's directory with replicate.Start",
 			engine.ErrForeignDir, dir)
 	}
+	if has("FORMAT.imported") && retired(dir) {
+		return errtext.Errorf("%w: a cluster has imported %s, and its jobs would run twice; to roll back, stop the cluster and rename "+
+			"FORMAT.imported to FORMAT", engine.ErrForeignDir, dir)
+	}
 	return nil
+}
+
+// retired reports whether replicate.Import has taken its last step in dir. After a crash before that step the directory is still usable.
+func retired(dir string) bool {
+	const format = "bourse log, format 9999\n"
+	f, err := storage.OS.Open(filepath.Join(dir, "FORMAT"))
+	if err != nil {
+		return false // the caller's next step reports it
+	}
+	defer func() { _ = f.Close() }()
+	head := make([]byte, len(format))
+	n, _ := f.ReadAt(head, 0)
+	return string(head[:n]) == format
 }
 
 // Open implements bourse.NewLocalEngine. ctx limits how long it waits for the directory.
