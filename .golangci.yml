@@ -73,10 +73,6 @@ linters:
         text: time comes from
       - path: ^remote/(socket[a-z_]*|internal/client/connect)\.go$
         linters: [forbidigo]
-      # A new node draws its id.
-      - path: ^replicate/membersfile\.go$
-        linters: [forbidigo]
-        text: randomness is
       # What waits for a log handler is no business of the broker's clock.
       - path: ^internal/logging/logging\.go$
         linters: [forbidigo]

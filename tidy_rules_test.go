@@ -272,8 +272,8 @@ func checkFileCalls(s *source) (found []string) {
 
 // checkRandomness keeps math/rand to code that prints its seed.
 func checkRandomness(s *source) (found []string) {
-	// A client spreads its reconnects, and a new node draws its id.
-	if s.isTestCode() || s.under("bench", "internal/sim", "remote/internal/client") || s.path == "replicate/membersfile.go" {
+	// A client spreads its reconnects.
+	if s.isTestCode() || s.under("bench", "internal/sim", "remote/internal/client") {
 		return nil
 	}
 	for _, spec := range s.file.Imports {

@@ -59,8 +59,8 @@ type Config struct {
 
 	// Dir is the directory with the data of this node. It is bound to NodeID and Cluster, but not to the host name, the address or its
 	// own path. If it is lost, corrupt or restored from an old copy, the node rejoins by itself and gets all data from the others,
-	// unless NoRejoin is set. Start refuses the directory of a single process (bourse.Options.Dir) with ErrForeignDir. Neither Dir nor
-	// a directory above it may be renamed while the node runs.
+	// unless NoRejoin is set. Start refuses the directory of a single process (bourse.Options.Dir) with ErrForeignDir; see Import.
+	// Neither Dir nor a directory above it may be renamed while the node runs.
 	Dir string
 
 	// RTT is the time unit of Raft. The leader sends a heartbeat each RTT, and after 10 to 20 RTT without one there is an

@@ -14,7 +14,7 @@ import (
 )
 
 // Goal: new files follow their directory, at no moment has one a name of the log without its owner, and links lead root to no other file.
-// Method: root works in directories of other users. cmd/bourse has the tests with processes of these users.
+// Method: root works in directories of other users. internal/cli has the tests with processes of these users.
 
 // volumeOf makes an empty directory with that owner, and the group aGroup.
 func volumeOf(t *testing.T, user int, mode fs.FileMode) string {

@@ -150,6 +150,7 @@ type numberedRoll struct {
 
 // Keep adds n references to the record at pos. A referenced record stays readable at pos, even after compaction has moved it. Call Keep
 // while Commit or Replay passes the record, while restoring a checkpoint, or at any time if the record already has references.
+// During Replay, Keep also accepts a record that had references at every Mark since it was written, even if it has none now.
 func (l *Log) Keep(pos Position, n int) {
 	l.rollMu.Lock()
 	defer l.rollMu.Unlock()
