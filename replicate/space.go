@@ -393,9 +393,19 @@ func (n *Node) Degraded() error {
 	case state.Degraded:
 		return fmt.Errorf("%w: node %d has %d bytes free in %s, too few to keep up with the cluster; use another node",
 			bourse.ErrDiskFull, n.cfg.NodeID, state.Free, n.cfg.Dir)
-	case len(state.degraded) > 0 && 1+len(state.peers)-len(state.degraded) <= len(n.members())/2:
+	case len(state.degraded) > 0 && 2*n.storingVoters(state) <= len(n.voters()):
 		return fmt.Errorf("%w: nodes %v have no space to keep up, and the other members that are up are no majority; enlarge their volumes",
 			bourse.ErrDiskFull, slices.Sorted(maps.Keys(state.degraded)))
 	}
 	return nil
+}
+
+// storingVoters counts the voters that are up and not degraded, on a node that is not degraded itself.
+func (n *Node) storingVoters(state *spaceState) (count int) {
+	for node := range n.voters() {
+		if r, up := state.peers[node]; node == n.cfg.NodeID || up && !r.Degraded {
+			count++
+		}
+	}
+	return count
 }

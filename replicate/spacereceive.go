@@ -231,7 +231,8 @@ func (n *Node) roomForSnapshot(shard uint64, files int64, next func(before arriv
 	a, total := next(s.arriving[shard])
 	others, floor := s.promisedLocked(shard), s.reserve()
 	if a.at = time.Now(); total <= small {
-		floor, free = s.lastReserve()/2, free+ballast/2
+		// The blocks of a transfer that breaks stay in the log as garbage, so as much must be left for a later, smaller snapshot.
+		floor, free = s.lastReserve()/2+a.blocks, free+ballast/2
 	}
 	if free < files || state.Room-floor-others-s.unwritten < a.needs() {
 		if delete(s.arriving, shard); l != nil {
