@@ -681,6 +681,8 @@ var undrawn = map[string]string{
 	"Options.Logger":          "nothing to compare",
 	"Options.MaxPending":      "backpressure_test.go",
 	"Broker.Disconnect":       "package remote",
+	"Broker.RemoveNode":       "the model is one process: cluster_test.go",
+	"Broker.SetVoters":        "the model is one process: cluster_test.go",
 	"Options.MaxPendingBytes": "backpressure_test.go",
 	"Options.MaxBodyBytes":    "refusal_test.go",
 	"Options.MaxQueues":       "refusal_test.go",
