@@ -374,7 +374,7 @@ func TestReplacingAllNodes(t *testing.T) {
 		l.settled()
 	}
 	v, failed, slowest := l.judge()
-	t.Logf("%d confirmed, %d calls failed, the slowest confirm took %v", v.confirmed, len(failed), slowest)
+	t.Logf("%d confirmed, %d calls failed, no confirm took more than %v", v.confirmed, len(failed), max(slowest, lightPace))
 	if len(failed) > 0 || *confirmLimit > 0 && slowest > *confirmLimit {
 		t.Errorf("failed calls: %q; the slowest confirm took %v", failed, slowest)
 	}
