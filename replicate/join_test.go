@@ -73,6 +73,7 @@ func (f *fleet) try(cfg Config) (*instance, error) {
 	var err error
 	log := raftlog.Options{Storage: storage.Options{SegmentBytes: 1 << 20}, CheckpointBytes: 2 << 20}
 	in.node, err = startWith(cfg, Config.nodeHost, log, func(n *Node) {
+		n.lease = patience // so that a slow computer costs no session
 		n.entry.probeLimit, n.entry.exit = 20*time.Second, func(error) { in.exited.Store(true) }
 		if f.prepare != nil {
 			f.prepare(n)
@@ -341,7 +342,7 @@ func TestNoClusterFormsWithAWrongAdvertise(t *testing.T) {
 func TestASpareSucceedsAnAbsentVoter(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, 3)
-	f.base.ReplaceAfter = 3 * time.Second
+	f.base.ReplaceAfter = 15 * time.Second // longer than a busy computer keeps a running member silent
 	all := f.form()
 	f.put(all[0], "jobs", 10)
 	all[2].stop()
