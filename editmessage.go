@@ -105,6 +105,11 @@ func (b *Broker) Abort(ctx context.Context, queue, id string) error {
 	if err != nil {
 		return errorf("abort %.255q in %.255q: %w", id, queue, err)
 	}
+	return b.AbortMessage(ctx, l)
+}
+
+// AbortMessage is Abort for a message from Browse. It never affects another message with the same ID. Errors are those of Cancel.
+func (b *Broker) AbortMessage(ctx context.Context, l Locator) error {
 	return l.describe("abort", b.backend.Change(ctx, l.plain(), backend.Change{What: machine.ChangeCancel, Abort: true}))
 }
 

@@ -639,6 +639,7 @@ var undrawn = map[string]string{
 	"Queue.Status":            "likewise",
 	"Delivery.SetResult":      "likewise",
 	"Broker.Abort":            "it is Cancel by id, with a word to the handler: status_test.go",
+	"Broker.AbortMessage":     "Abort calls it",
 	"Broker.Activity":         "it only looks: activity_test.go",
 	"Broker.Arrivals":         "it only looks: arrivals_test.go",
 	"Broker.DeadLetterQueues": "it only looks: locator_test.go",
