@@ -96,15 +96,23 @@ func (s *server) actionFilter(r *request, states ...bourse.State) (f *filter, li
 }
 
 func (s *server) cancelMatching(r *request) (any, error) {
+	return s.removeMatching(r, "cancel", s.b.Cancel)
+}
+
+func (s *server) abortMatching(r *request) (any, error) {
+	return s.removeMatching(r, "abort", s.b.AbortMessage)
+}
+
+func (s *server) removeMatching(r *request, verb string, remove messageChange) (any, error) {
 	all := r.flag("all")
 	f, limit, err := s.actionFilter(r)
 	if err != nil {
 		return nil, err
 	}
 	if !f.narrows && !all {
-		return nil, invalid("all", "must be true to cancel without a filter, or with a filter that matches every message")
+		return nil, invalid("all", "must be true to %s without a filter, or with a filter that matches every message", verb)
 	}
-	return s.changeMatching(r, f, limit, s.b.Cancel)
+	return s.changeMatching(r, f, limit, remove)
 }
 
 func (s *server) promoteMatching(r *request) (any, error) {
@@ -115,7 +123,7 @@ func (s *server) promoteMatching(r *request) (any, error) {
 	return s.changeMatching(r, f, limit, s.b.Promote)
 }
 
-// messageChange is Broker.Cancel or Broker.Promote.
+// messageChange is Broker.Cancel, Broker.AbortMessage or Broker.Promote.
 type messageChange func(context.Context, bourse.Locator) error
 
 // actionWindow is how many changes are under way at a time, so that they share syncs of the log.
@@ -237,6 +245,8 @@ func (r *request) changeMessage(change messageChange) (any, error) {
 }
 
 func (s *server) cancelMessage(r *request) (any, error) { return r.changeMessage(s.b.Cancel) }
+
+func (s *server) abortMessage(r *request) (any, error) { return r.changeMessage(s.b.AbortMessage) }
 
 func (s *server) promoteMessage(r *request) (any, error) { return r.changeMessage(s.b.Promote) }
 

@@ -18,8 +18,10 @@ func RouteTable() map[string][]string {
 	table := map[string][]string{}
 	for _, r := range routes {
 		params := strings.Fields(r.params)
-		if strings.Contains(r.path, "{name}") {
-			params = append(params, "name")
+		for _, param := range []string{"name", "job"} {
+			if strings.Contains(r.path, "{"+param+"}") {
+				params = append(params, param)
+			}
 		}
 		table[r.method+" /"+r.path] = params
 	}
@@ -40,6 +42,7 @@ var SchemaTypes = map[string]reflect.Type{
 	"ErrorValue": reflect.TypeFor[apiError](), "Overview": reflect.TypeFor[overviewJSON](), "Exchange": reflect.TypeFor[exchangeJSON](),
 	"Binding": reflect.TypeFor[bindingJSON](), "QueueDetail": reflect.TypeFor[queueDetailJSON](), "Edit": reflect.TypeFor[editJSON](),
 	"Message": reflect.TypeFor[messageJSON](), "Result": reflect.TypeFor[resultJSON](), "Schedule": reflect.TypeFor[scheduleJSON](),
+	"Job": reflect.TypeFor[jobJSON](),
 }
 
 // Limits that tests reach.

@@ -10,9 +10,9 @@ func (s *server) listArrivals(r *request) (any, error) {
 		return nil, r.wrong
 	}
 	a, err := s.b.Arrivals(r.ctx, r.name, r.query.Get("after"), limit)
-	list := []*messageJSON{}
+	list, shards := []*messageJSON{}, s.shardNames(r.name)
 	for _, m := range a.Messages {
-		list = append(list, messageToJSON(m, nil, s.clock.Now(), preview))
+		list = append(list, messageToJSON(m, nil, s.clock.Now(), preview, shards))
 	}
 	return struct {
 		Messages []*messageJSON `json:"messages"`

@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/backend"
 )
 
 // Limits of looking at messages.
@@ -28,6 +29,8 @@ type messageJSON struct {
 	State        string   `json:"state"`
 	Waiting      string   `json:"waiting,omitempty"`
 	MessageID    string   `json:"message_id"`
+	Kind         string   `json:"kind,omitempty"`
+	Shard        string   `json:"shard,omitempty"`
 	Exchange     string   `json:"exchange"`
 	RoutingKey   string   `json:"routing_key"`
 	Priority     uint8    `json:"priority"`
@@ -81,7 +84,7 @@ type deathJSON struct {
 }
 
 // messageToJSON writes m with up to preview bytes of its body. unreadable is the error that came with it.
-func messageToJSON(m *bourse.Browsed, unreadable error, now time.Time, preview int) *messageJSON {
+func messageToJSON(m *bourse.Browsed, unreadable error, now time.Time, preview int, shards shardNames) *messageJSON {
 	j := &messageJSON{
 		Ref: m.Token(), Seq: m.Seq, State: m.State.String(), MessageID: m.ID, Exchange: m.Exchange, RoutingKey: m.RoutingKey,
 		Priority: m.Priority, Level: m.Level, DeliveryMode: deliveryModeToJSON(&m.Message), GroupID: m.GroupID,
@@ -89,6 +92,7 @@ func messageToJSON(m *bourse.Browsed, unreadable error, now time.Time, preview i
 		Age: ageMillis(now.Sub(m.EnqueuedAt)), ReadyAt: timeJSON(m.ReadyAt), ExpiresAt: timeJSON(m.ExpiresAt),
 		Deliveries: m.Deliveries, Failures: m.Failures, Consumer: m.Holder, Tag: m.Tag, Deadline: timeJSON(m.Deadline),
 		DiedAt: timeJSON(m.DiedAt), Reason: m.Reason, Waiting: waitOf(m), BodySize: len(m.Body), BodyTruncated: len(m.Body) > preview,
+		Kind: kindOf(&m.Message), Shard: shards.of(m),
 	}
 	j.Note, j.NoteBase64 = textOrBase64([]byte(m.Note))
 	j.LastError, j.LastErrorBase64 = textOrBase64([]byte(m.LastError))
@@ -104,6 +108,28 @@ func messageToJSON(m *bourse.Browsed, unreadable error, now time.Time, preview i
 		j.Error = apiErrorOf(unreadable).Message
 	}
 	return j
+}
+
+// shardNames has the names of the shards of a queue, by their ids. It is empty if the queue has no shards.
+type shardNames map[uint64]string
+
+func (s *server) shardNames(queue string) shardNames {
+	t, _ := backend.PartsOf(s.b).Backend.Topology()
+	names := shardNames{}
+	for _, def := range t.QueuesOf(queue) {
+		if def.IsPartition() {
+			names[uint64(def.ID)] = def.Name
+		}
+	}
+	return names
+}
+
+func (names shardNames) of(m *bourse.Browsed) string {
+	if len(names) == 0 {
+		return ""
+	}
+	word, _ := placeInSelection(m)
+	return names[word.queue]
 }
 
 // previewOfBody returns up to most bytes. It cuts a text between two characters.
@@ -181,9 +207,9 @@ func (r *request) locator(field, token string) bourse.Locator {
 
 func (s *server) listMessages(r *request) (any, error) {
 	limit, preview := r.number("limit", defaultLimit, 1, maxMessagesLimit), r.number("preview", listPreviewBytes, 0, bourse.MaxBodyBytes)
-	list := []*messageJSON{}
+	list, shards := []*messageJSON{}, s.shardNames(r.name)
 	scanned, err := s.scan(r, func(m *bourse.Browsed, unreadable error, now time.Time) bool {
-		list = append(list, messageToJSON(m, unreadable, now, preview))
+		list = append(list, messageToJSON(m, unreadable, now, preview, shards))
 		return len(list) < limit
 	})
 	return struct {
@@ -247,7 +273,7 @@ func (s *server) getMessage(r *request) (any, error) {
 	if m == nil {
 		return nil, err
 	}
-	return messageToJSON(m, err, s.clock.Now(), preview), nil
+	return messageToJSON(m, err, s.clock.Now(), preview, s.shardNames(r.name)), nil
 }
 
 // getBody sends a body so that a browser saves it, whatever it holds. Nothing of the publisher's gets into a header.

@@ -35,6 +35,7 @@
 //   - schedules.go: the schedule routes
 //   - publish.go: publishing
 //   - browse.go: message lists, summaries and body downloads
+//   - jobs.go: the status of jobs, and aborting one by its id
 //   - arrivals.go: tailing a queue
 //   - filter.go, textsearch.go: message filters and text search
 //   - actions.go: pause, purge, single-message changes and bulk actions
@@ -47,6 +48,7 @@
 //   - clients.go: the routes and metrics for the clients of package remote
 //   - problems.go: problem detection
 //   - history.go: samples for the charts, and the statistics cache
+//   - chartline.go: the ranges of the charts, and how samples are condensed for them
 //   - health.go: Health and the probes
 //   - metrics.go: Metrics, and which queues get their own series
 //   - metricsnames.go: metric names and help texts

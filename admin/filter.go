@@ -13,7 +13,7 @@ import (
 )
 
 // filterParams choose messages, for looking at them and for actions alike.
-const filterParams = "state waiting id header text min_age_ms max_age_ms routing_key group_id died reason died_in note since until"
+const filterParams = "state waiting id kind header text min_age_ms max_age_ms routing_key group_id died reason died_in note since until"
 
 // filter is the choice that filterParams make. A message must pass all of its parts.
 type filter struct {
@@ -124,6 +124,8 @@ func (f *filter) add(param string, values []string) (err error) {
 			ids[id] = true
 		}
 		test(func(m *bourse.Browsed) bool { return ids[m.ID] })
+	case "kind":
+		test(func(m *bourse.Browsed) bool { return slices.Contains(values, kindOf(&m.Message)) })
 	case "header":
 		for _, want := range values {
 			test(func(m *bourse.Browsed) bool { return hasHeaderText(m.Headers, want) })
@@ -195,6 +197,9 @@ func waitOf(m *bourse.Browsed) string {
 	}
 	return ""
 }
+
+// kindOf returns the kind of m as JSON can hold it, so that the kind in a list finds its messages again.
+func kindOf(m *bourse.Message) string { return strings.ToValidUTF8(m.Kind(), "\uFFFD") }
 
 // causeJSON is where and why a message died last.
 type causeJSON struct {

@@ -12,15 +12,14 @@ import (
 )
 
 const (
-	historyStep   = 5 * time.Second
-	historyPoints = 60
+	historyStep = 5 * time.Second
 	// Requests share a snapshot of more than historyFewQueues for historyShared. So the cost of watching a large broker does not grow
 	// with the number of those who watch.
 	historyFewQueues = 100
 	historyShared    = time.Second
 )
 
-// history reads the figures of a broker, and keeps those of the last minutes.
+// history reads the figures of a broker, and keeps those of the last day.
 type history struct {
 	b       *bourse.Broker // fixed, as is clock
 	clock   bourse.Clock
@@ -29,29 +28,19 @@ type history struct {
 	reading sync.Mutex // held while a snapshot is made, so that the others wait for that one; guards latest
 	latest  *snapshot
 
-	mu     sync.Mutex  // guards below; a leaf
-	taken  int         // samples, after the one at the start
-	at     time.Time   // of the last
-	times  []time.Time // of the last historyPoints
+	mu     sync.Mutex // guards below; a leaf
+	taken  int        // samples, after the one at the start
+	at     time.Time  // of the last
+	axes   [len(chartRanges)]chartAxis
 	broker historySeries
 	queues map[string]*historySeries
 }
 
-// historyFlows are totals of messages: published, delivered, acked, failed, dead.
-type historyFlows [5]uint64
-
-// historySeries is the history of one queue, or of all. It has no point for a sample in which nothing moved, so an idle queue takes
-// next to no memory.
+// historySeries is the history of one queue, or of all.
 type historySeries struct {
-	totals historyFlows // at the last sample
-	seen   int          // the last sample that had this queue
-	points []historyPoint
-}
-
-type historyPoint struct {
-	sample         int32
-	rates          [5]float32 // as historyFlows, a second
-	ready, unacked uint32
+	totals chartCounts // at the last sample
+	seen   int         // the last sample that had this queue
+	lines  [len(chartRanges)]chartLine
 }
 
 func startHistory(b *bourse.Broker) *history {
@@ -104,9 +93,11 @@ func (h *history) sample() {
 		elapsed = historyStep
 	}
 	if h.taken, h.at = h.taken+1, s.at; h.taken > 0 {
-		h.times = append(h.times[max(0, len(h.times)+1-historyPoints):], s.at)
+		for k := range h.axes {
+			h.axes[k].advance(chartRanges[k], s.at, elapsed)
+		}
 	}
-	var all historyFlows
+	var all chartCounts
 	ready, unacked := 0, 0
 	for i := range s.stats.Queues {
 		q := &s.stats.Queues[i]
@@ -115,15 +106,15 @@ func (h *history) sample() {
 			series = &historySeries{}
 			h.queues[q.Name] = series
 		}
-		moved := series.advance(historyFlows{q.Enqueued, q.Delivered, q.Acked, q.Failed, q.Dead})
-		series.add(h.taken, moved, elapsed, q.Ready, q.Unacked)
+		moved := series.advance(chartCounts{q.Enqueued, q.Delivered, q.Acked, q.Failed, q.Dead})
+		h.recordLocked(series, moved, q.Ready, q.Unacked)
 		for k := range all {
 			all[k] += moved[k]
 		}
 		ready, unacked = ready+q.Ready, unacked+q.Unacked
 	}
-	all[0] = h.broker.advance(historyFlows{s.stats.Published})[0] // a publish counts once, however many queues get it
-	h.broker.add(h.taken, all, elapsed, ready, unacked)
+	all[0] = h.broker.advance(chartCounts{s.stats.Published})[0] // a publish counts once, however many queues get it
+	h.recordLocked(&h.broker, all, ready, unacked)
 	for name, series := range h.queues {
 		if series.seen != h.taken {
 			delete(h.queues, name)
@@ -132,10 +123,10 @@ func (h *history) sample() {
 }
 
 // advance returns by how much the totals have grown. Lower totals are those of a new queue of the same name.
-func (s *historySeries) advance(totals historyFlows) (moved historyFlows) {
+func (s *historySeries) advance(totals chartCounts) (moved chartCounts) {
 	for k := range totals {
 		if totals[k] < s.totals[k] {
-			s.totals = historyFlows{}
+			s.totals = chartCounts{}
 		}
 	}
 	for k := range totals {
@@ -145,23 +136,13 @@ func (s *historySeries) advance(totals historyFlows) (moved historyFlows) {
 	return moved
 }
 
-func (s *historySeries) add(sample int, moved historyFlows, elapsed time.Duration, ready, unacked int) {
-	p, last := historyPoint{sample: int32(sample), ready: uint32(ready), unacked: uint32(unacked)}, historyPoint{}
-	if s.seen = sample; sample > 0 { // the first sample only tells where the totals stand
-		for k, n := range moved {
-			p.rates[k] = float32(float64(n) / elapsed.Seconds())
-		}
-	}
-	if len(s.points) > 0 {
-		last = s.points[len(s.points)-1]
-	}
-	if p.rates == [5]float32{} && p.ready == last.ready && p.unacked == last.unacked {
+func (h *history) recordLocked(s *historySeries, moved chartCounts, ready, unacked int) {
+	if s.seen = h.taken; h.taken == 0 { // the first sample only tells where the totals stand
 		return
 	}
-	if len(s.points) == historyPoints { // then the oldest is out of sight, and the next one too or first in it
-		s.points = slices.Delete(s.points, 0, 1)
+	for k := range s.lines {
+		s.lines[k].add(chartRanges[k], &h.axes[k], moved, ready, unacked)
 	}
-	s.points = append(s.points, p)
 }
 
 // ratesJSON are messages a second.
@@ -173,27 +154,28 @@ type ratesJSON struct {
 	Dead      float64 `json:"dead"`
 }
 
-func (p historyPoint) ratesJSON() ratesJSON {
-	r := func(k int) float64 { return math.Round(float64(p.rates[k])*100) / 100 }
+func (p chartPoint) ratesJSON() ratesJSON {
+	r := func(k int) float64 { return math.Round(float64(p.rates[k])*1e4) / 1e4 } // one message in 15 minutes is 0.0011
 	return ratesJSON{r(0), r(1), r(2), r(3), r(4)}
 }
 
-// seriesLocked returns the history of a queue, or of the broker for "". It is empty for a queue that was not sampled yet.
-func (h *history) seriesLocked(queue string) []historyPoint {
+// lineLocked returns the history of a queue, or of the broker for "", in one of chartRanges. It is empty for a queue that was not
+// sampled yet.
+func (h *history) lineLocked(queue string, k int) *chartLine {
 	if queue == "" {
-		return h.broker.points
+		return &h.broker.lines[k]
 	}
 	if s := h.queues[queue]; s != nil {
-		return s.points
+		return &s.lines[k]
 	}
-	return nil
+	return &chartLine{}
 }
 
 // rates returns those of the last sample.
 func (h *history) rates(queue string) ratesJSON {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if points := h.seriesLocked(queue); len(points) > 0 && int(points[len(points)-1].sample) == h.taken {
+	if points := h.lineLocked(queue, 0).points; len(points) > 0 && int(points[len(points)-1].step) == h.axes[0].ended {
 		return points[len(points)-1].ratesJSON()
 	}
 	return ratesJSON{}
@@ -201,6 +183,8 @@ func (h *history) rates(queue string) ratesJSON {
 
 // historyJSON has arrays of one length, oldest first.
 type historyJSON struct {
+	Range     string     `json:"range"`
+	Step      millis     `json:"step_ms"`
 	Times     []timeJSON `json:"times"`
 	Published []float64  `json:"published"`
 	Delivered []float64  `json:"delivered"`
@@ -211,22 +195,26 @@ type historyJSON struct {
 	Unacked   []float64  `json:"unacked"`
 }
 
-func (h *history) toJSON(queue string) historyJSON {
+// chartRange reads the parameter range, as an index of chartRanges. An error goes to r.wrong.
+func (r *request) chartRange() int {
+	var names []string
+	for _, c := range chartRanges {
+		names = append(names, c.name)
+	}
+	return slices.Index(names, r.choice("range", names...))
+}
+
+func (h *history) toJSON(queue string, k int) historyJSON {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	column := func() []float64 { return make([]float64, len(h.times)) }
-	j := historyJSON{make([]timeJSON, len(h.times)), column(), column(), column(), column(), column(), column(), column()}
-	var p historyPoint
-	points := h.seriesLocked(queue)
-	for i, at := range h.times {
-		sample := h.taken - len(h.times) + 1 + i
-		for len(points) > 0 && int(points[0].sample) <= sample {
-			p, points = points[0], points[1:]
-		}
-		j.Times[i], j.Ready[i], j.Unacked[i] = timeJSON(at), float64(p.ready), float64(p.unacked)
-		if r := p.ratesJSON(); int(p.sample) == sample {
-			j.Published[i], j.Delivered[i], j.Acked[i], j.Failed[i], j.Dead[i] = r.Published, r.Delivered, r.Acked, r.Failed, r.Dead
-		}
+	none := []float64{}
+	j := historyJSON{chartRanges[k].name, millis(chartRanges[k].step), []timeJSON{}, none, none, none, none, none, none, none}
+	for at, p := range h.lineLocked(queue, k).all(&h.axes[k], h.at) {
+		r := p.ratesJSON()
+		j.Times = append(j.Times, timeJSON(at))
+		j.Ready, j.Unacked = append(j.Ready, float64(p.ready)), append(j.Unacked, float64(p.unacked))
+		j.Published, j.Delivered, j.Acked = append(j.Published, r.Published), append(j.Delivered, r.Delivered), append(j.Acked, r.Acked)
+		j.Failed, j.Dead = append(j.Failed, r.Failed), append(j.Dead, r.Dead)
 	}
 	return j
 }

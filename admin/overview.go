@@ -51,7 +51,11 @@ type diskJSON struct {
 	Segments int   `json:"segments"`
 }
 
-func (s *server) getOverview(*request) (any, error) {
+func (s *server) getOverview(r *request) (any, error) {
+	span := r.chartRange()
+	if r.wrong != nil {
+		return nil, r.wrong
+	}
 	snap, err := s.history.current()
 	if err != nil {
 		return nil, err
@@ -62,7 +66,7 @@ func (s *server) getOverview(*request) (any, error) {
 		Published: st.Published, Unroutable: st.Unroutable, Pending: st.Pending, Clients: len(st.Clients),
 		Memory: memoryJSON{st.Memory.Limit, st.Memory.Used, st.Memory.Full, st.Memory.Waiters},
 		Disk:   diskJSON{st.Storage.Bytes, st.Storage.DiskFree, st.Storage.DiskFull, st.Storage.DiskLow, st.Storage.Segments},
-		Rates:  s.history.rates(""), History: s.history.toJSON(""),
+		Rates:  s.history.rates(""), History: s.history.toJSON("", span),
 	}
 	if st.Storage == (bourse.StorageStats{}) { // the engine keeps the messages
 		j.Disk.Free = -1

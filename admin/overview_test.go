@@ -106,6 +106,28 @@ func TestOverviewOfManyQueues(t *testing.T) {
 	assert.Equal(t, 0.0, ready())
 }
 
+func TestHistoryOfADay(t *testing.T) {
+	f := newFixture(t, bourse.Queue{Name: "q"})
+	f.sendMany("q", 90, bourse.Message{})
+	f.clock.Advance(30 * time.Second)
+	f.ok("GET /queues/q?range=24h").has(t, `{"history.range":"24h","history.published":[3],"history.ready":[90]}`) // the open step
+	f.ok("POST /queues/q/purge")
+	f.clock.Advance(2 * time.Minute)
+	f.ok("GET /queues/q?range=1h").has(t, `{"history.step_ms":60000,"history.published":[1.5,0,0],"history.ready":[90,0,0],
+		"history.times":["2030-01-01T00:01:00Z","2030-01-01T00:02:00Z","2030-01-01T00:02:30Z"]}`)
+	f.clock.Advance(15*time.Minute - 150*time.Second)
+	f.sendMany("q", 1, bourse.Message{})
+	f.clock.Advance(24*time.Hour - 15*time.Minute)
+	for _, path := range []string{"/overview", "/queues/q"} {
+		f.ok("GET "+path+"?range=24h").has(t, `{"history.published.0":0.1,"history.ready.0":90,"history.published.1":0.0011,
+			"history.published.2":0,"history.ready.95":1,"history.ready.96":null}`)
+		f.ok("GET "+path+"?range=1h").has(t, `{"history.published.0":0,"history.ready.0":1,"history.ready.59":1,"history.ready.60":null}`)
+		f.fails("invalid", "range", "GET "+path+"?range=7d")
+	}
+	f.clock.Advance(30 * time.Minute)
+	f.ok("GET /queues/q?range=24h").has(t, `{"history.published.0":0,"history.ready.0":1,"history.times.0":"2030-01-01T00:45:00Z"}`)
+}
+
 func TestHistory(t *testing.T) {
 	const step = 5 * time.Second
 	f := newFixture(t, bourse.Queue{Name: "q"})

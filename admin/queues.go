@@ -165,6 +165,10 @@ type levelJSON struct {
 }
 
 func (s *server) getQueue(r *request) (any, error) {
+	span := r.chartRange()
+	if r.wrong != nil {
+		return nil, r.wrong
+	}
 	stats, ok := s.b.QueueStats(r.name)
 	settings, declared := s.b.Queue(r.name)
 	var holders map[string]*clientNameJSON
@@ -183,7 +187,7 @@ func (s *server) getQueue(r *request) (any, error) {
 	j := queueDetailJSON{
 		Now: timeJSON(s.clock.Now()), Queue: s.queueToJSON(&judged), Settings: settingsToJSON(settings),
 		Consumers: []consumerJSON{}, Levels: []levelJSON{}, DeadLettersFrom: append([]string{}, sources[r.name]...),
-		History: s.history.toJSON(r.name),
+		History: s.history.toJSON(r.name, span),
 	}
 	for _, c := range s.b.Consumers(r.name) {
 		j.Consumers = append(j.Consumers, consumerJSON{c.ID, c.Prefetch, c.Unacked, c.Priority, atPrefetch(c), c.Standby, holders[c.ID]})

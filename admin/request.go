@@ -29,12 +29,13 @@ type request struct {
 	*http.Request
 	ctx       context.Context // ends with the request, or after requestPatience
 	name, ref string          // from the path; ref is {ref} or {id}
+	job       string          // likewise: a Message.ID
 	query     url.Values
 	wrong     error // the first error in a parameter that was read
 }
 
 // repeatableParams may be given more than once.
-var repeatableParams = []string{"state", "id", "header", "waiting"}
+var repeatableParams = []string{"state", "id", "kind", "header", "waiting"}
 
 // newRequest refuses a query that the route would not fully understand. A filter that is dropped makes an action hit every message.
 func newRequest(r *http.Request, to *route, path []string) (*request, error) {
@@ -47,6 +48,8 @@ func newRequest(r *http.Request, to *route, path []string) (*request, error) {
 		switch segment {
 		case "{name}":
 			req.name, known = path[i], append(known, "name")
+		case "{job}":
+			req.job, known = path[i], append(known, "job")
 		case "{ref}", "{id}":
 			req.ref = path[i]
 		}
@@ -61,11 +64,14 @@ func newRequest(r *http.Request, to *route, path []string) (*request, error) {
 			return nil, invalid(param, "is not UTF-8")
 		}
 	}
-	if query.Has("name") {
-		if req.name != "-" {
-			return nil, invalid("name", `is given in the query, so the path must have "-" in its place`)
+	for param, value := range map[string]*string{"name": &req.name, "job": &req.job} {
+		if !query.Has(param) {
+			continue
 		}
-		req.name = query.Get("name")
+		if *value != "-" {
+			return nil, invalid(param, `is given in the query, so the path must have "-" in its place`)
+		}
+		*value = query.Get(param)
 	}
 	return req, nil
 }

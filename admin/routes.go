@@ -10,14 +10,14 @@ import (
 // route is one operation of the API. A test holds openapi.json against the table of routes.
 type route struct {
 	method string // all but GET change something
-	path   string // segments; {name}, {ref} and {id} stand for any one
-	params string // of the query, with spaces between them; {name} adds "name"
+	path   string // segments; one in braces stands for any
+	params string // of the query, with spaces between them; {name} adds "name", and {job} "job"
 	// serve returns what is sent as JSON, an http.HandlerFunc that sends something else, or nil for no content.
 	serve func(*server, *request) (any, error)
 }
 
 var routes = []route{
-	{"GET", "overview", "", (*server).getOverview},
+	{"GET", "overview", "range", (*server).getOverview},
 	{"GET", "cluster", "", (*server).getCluster},
 	{"DELETE", "cluster/members/{id}", "", (*server).removeMember},
 	{"PUT", "cluster/voters", "", (*server).putVoters},
@@ -47,7 +47,7 @@ var routes = []route{
 	{"DELETE", "schedules/{name}", "", (*server).deleteSchedule},
 
 	{"GET", "queues", "search problem sort order offset limit", (*server).listQueues},
-	{"GET", "queues/{name}", "", (*server).getQueue},
+	{"GET", "queues/{name}", "range", (*server).getQueue},
 	{"PUT", "queues/{name}", "", (*server).putQueue},
 	{"PATCH", "queues/{name}", "", (*server).patchQueue},
 	{"DELETE", "queues/{name}", "if_unused if_empty", (*server).deleteQueue},
@@ -61,6 +61,7 @@ var routes = []route{
 	{"GET", "queues/{name}/summary", filterParams + " after select", (*server).getSummary},
 	{"GET", "queues/{name}/arrivals", "after limit preview", (*server).listArrivals},
 	{"POST", "queues/{name}/cancel", filterParams + " limit all", (*server).cancelMatching},
+	{"POST", "queues/{name}/abort", filterParams + " limit all", (*server).abortMatching},
 	{"POST", "queues/{name}/promote", filterParams + " limit", (*server).promoteMatching},
 	{"POST", "queues/{name}/replay", filterParams + " limit rate", (*server).replayMatching},
 
@@ -68,8 +69,12 @@ var routes = []route{
 	{"GET", "queues/{name}/messages/{ref}/body", "", (*server).getBody},
 	{"PATCH", "queues/{name}/messages/{ref}", "", (*server).editMessage},
 	{"DELETE", "queues/{name}/messages/{ref}", "", (*server).cancelMessage},
+	{"POST", "queues/{name}/messages/{ref}/abort", "", (*server).abortMessage},
 	{"POST", "queues/{name}/messages/{ref}/promote", "", (*server).promoteMessage},
 	{"POST", "queues/{name}/messages/{ref}/replay", "", (*server).replayMessage},
+
+	{"GET", "queues/{name}/jobs/{job}", "", (*server).getJob},
+	{"POST", "queues/{name}/jobs/{job}/abort", "", (*server).abortJob},
 }
 
 // findRoute returns the route for a request, or nil, and the methods that its path has.
