@@ -206,6 +206,7 @@ func TestReadOnly(t *testing.T) {
 
 	p := s.open("#/queues")
 	p.see("#controls", "Read-only")
+	const buttons = `test.all("main button:not(.charted *)").map(test.words).join()`
 	for _, view := range []struct{ address, shows, buttons string }{
 		{"#/", "2 dead letters", ""},
 		{"#/queues", "idle", ""},
@@ -220,6 +221,6 @@ func TestReadOnly(t *testing.T) {
 	} {
 		p.visit(view.address)
 		p.see("main", view.shows)
-		equal(t, "buttons of "+view.address, eval[string](p, `test.all("main button").map(test.words).join()`), view.buttons)
+		equal(t, "buttons of "+view.address, eval[string](p, buttons), view.buttons)
 	}
 }

@@ -51,6 +51,56 @@ func busySite(t *testing.T) *site {
 	return s
 }
 
+// inspect checks the present view in both themes. screen is "desk" or "phone".
+func (p *tab) inspect(name, screen string) {
+	p.t.Helper()
+	for _, theme := range []string{"light", "dark"} {
+		p.prefer(theme)
+		p.picture(name + "-" + screen + "-" + theme)
+		if screen == "phone" {
+			continue
+		}
+		if lowest := eval[map[string]any](p, "test.contrast()"); lowest["ratio"].(float64) < 4.5 {
+			p.t.Errorf("%s, %s: the lowest contrast is %v", name, theme, lowest)
+		}
+	}
+	// Nothing scrolls sideways, and each control has a name.
+	p.want(script(`innerWidth === %s`, map[string]int{"desk": 1280, "phone": 360}[screen]))
+	p.want(`test.all("html, .list, #sections, .tabs").every((e) => e.scrollWidth <= e.clientWidth)`)
+	p.want(`test.all("a, button, input, select").every((e) => e.textContent.trim() || e.ariaLabel)`)
+}
+
+func TestJobViews(t *testing.T) {
+	s := newSite(t, bourse.Options{})
+	s.declare(tracked)
+	s.put("q", ofKind("invoice.render", jobs("invoice", 2))...)
+	s.finish("q", `{"pages":3,"url":"/invoices/7000.pdf"}`)
+	s.finish("q", "")
+	s.kill("q", "the customer has no address", ofKind("invoice.send", jobs("send", 1))...)
+	s.put("q", ofKind("import.rows", jobs("import", 3))...)
+	s.put("q", delayed(time.Hour, ofKind("welcome", jobs("welcome", 2)))...)
+	s.take("q")
+	s.clock.Advance(time.Minute)
+	p := s.open("")
+	for _, screen := range []string{"desk", "phone"} {
+		if screen == "phone" {
+			p.phone()
+		}
+		p.visit(queueAddress("q"))
+		p.tick("import-0")
+		p.tick("welcome-1")
+		p.inspect("ticked", screen)
+		for _, view := range [][3]string{
+			{"jobs", queueAddress("q") + "&tab=jobs", "Look up"}, {"job-done", "#/job?name=q&job=invoice-0", "7000.pdf"},
+			{"job-dead", "#/job?name=q&job=send-0", "no address"}, {"job-running", "#/job?name=q&job=import-0", "running"},
+		} {
+			p.visit(view[1])
+			p.see("main", view[2])
+			p.inspect(view[0], screen)
+		}
+	}
+}
+
 func TestViews(t *testing.T) {
 	s := busySite(t)
 	p := s.open("#/cluster")
@@ -77,20 +127,7 @@ func TestViews(t *testing.T) {
 		for _, view := range views {
 			p.visit(view.address)
 			p.see("main", view.shows...)
-			for _, theme := range []string{"light", "dark"} {
-				p.prefer(theme)
-				p.picture(view.name + "-" + screen + "-" + theme)
-				if screen == "phone" {
-					continue
-				}
-				if lowest := eval[map[string]any](p, "test.contrast()"); lowest["ratio"].(float64) < 4.5 {
-					t.Errorf("%s, %s: the lowest contrast is %v", view.name, theme, lowest)
-				}
-			}
-			// Nothing scrolls sideways, and each control has a name.
-			p.want(script(`innerWidth === %s`, map[string]int{"desk": 1280, "phone": 360}[screen]))
-			p.want(`test.all("html, .list, #sections, .tabs").every((e) => e.scrollWidth <= e.clientWidth)`)
-			p.want(`test.all("a, button, input, select").every((e) => e.textContent.trim() || e.ariaLabel)`)
+			p.inspect(view.name, screen)
 		}
 	}
 

@@ -7,6 +7,7 @@
 
 import { current, href } from "./address.js";
 import { get } from "./api.js";
+import { chartRange } from "./chart.js";
 import { closeDialog } from "./dialog.js";
 import { h, render } from "./dom.js";
 import { text, timeOfDay, visible } from "./format.js";
@@ -16,6 +17,7 @@ import { themeButton } from "./theme.js";
 import { clientsView } from "./views/clients.js";
 import { clusterView } from "./views/cluster.js";
 import { exchangesView, exchangeView } from "./views/exchanges.js";
+import { jobView } from "./views/job.js";
 import { messageView } from "./views/message.js";
 import { overviewView } from "./views/overview.js";
 import { queueView } from "./views/queue.js";
@@ -33,6 +35,7 @@ const views = new Map([
   ["queues", { section: "queues", open: queuesView }],
   ["queue", { section: "queues", open: queueView }],
   ["message", { section: "queues", open: messageView }],
+  ["job", { section: "queues", open: jobView }],
   ["exchanges", { section: "exchanges", open: exchangesView }],
   ["exchange", { section: "exchanges", open: exchangeView }],
   ["schedules", { section: "schedules", open: schedulesView }],
@@ -52,7 +55,7 @@ function open({ resetForms }) {
   const { view, params } = current();
   const { section, open } = views.get(view) ?? unknown;
   const left = new AbortController();
-  const subject = JSON.stringify([view, params.name, params.ref]);
+  const subject = JSON.stringify([view, params.name, params.ref, params.job]);
   visit = { section, subject, left, resetForms, view: open(params, left.signal), loadedAt: null, failure: null };
   if (subject !== shownSubject) closeDialog();
   main.ariaBusy = "true";
@@ -68,7 +71,8 @@ async function refresh() {
   }
   v.loading = true;
   try {
-    session.overview = await get("overview", {}, v.left.signal);
+    const { view } = current();
+    session.overview = await get("overview", { range: view === "" ? chartRange() : null }, v.left.signal);
     await v.view.load();
     v.loadedAt = new Date();
     v.failure = null;

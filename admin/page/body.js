@@ -1,4 +1,4 @@
-// The body of a message: as readable JSON, as text or as hex, in parts if it is long.
+// The body of a message, or the result of a job: as readable JSON, as text or as hex, in parts if it is long.
 
 import { getBytes, messagePath } from "./api.js";
 import { h } from "./dom.js";
@@ -95,7 +95,14 @@ export class Body {
     return new Body(data, message.message_id);
   }
 
-  constructor(data, id) {
+  // of returns a field that the API gives as text or as Base64, such as the result of a job. It is null if the field is empty.
+  static of(object, field, id, title) {
+    const data = bytesOf({ body: object[field], body_base64: object[`${field}_base64`] });
+    return data.length > 0 ? new Body(data, `${id}-${field}`, title) : null;
+  }
+
+  constructor(data, id, title = "Body") {
+    this.title = title;
     this.data = data;
     this.id = id;
     this.text = decode(data);
@@ -125,7 +132,8 @@ export class Body {
 
   async #copy() {
     await copy(this.mode === "Hex" ? hex(this.data).join("") : this.text);
-    return this.mode === "Hex" ? "Copied the body as hex." : "Copied the body as it was published.";
+    const what = this.title.toLowerCase();
+    return `Copied the ${what} as ${this.mode === "Hex" ? "hex" : what === "body" ? "it was published" : "it was stored"}.`;
   }
 
   draw() {
@@ -136,7 +144,7 @@ export class Body {
       return h("button", { "aria-disabled": !possible && "true", onclick: () => possible && this.#show(this.mode, part) }, label);
     };
     this.#shown ??= h("pre.body", { key: this.mode + this.#part, class: this.mode === "Hex" && "hex", tabindex: 0 }, this.#content());
-    return panel("Body", [
+    return panel(this.title, [
       this.#shown,
       h("footer", null, quiet([bytes(this.data.length), parts > 1 && `, part ${number(this.#part + 1)} of ${number(parts)}`]),
         parts > 1 && h("div.buttons", null,

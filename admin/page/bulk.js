@@ -1,4 +1,4 @@
-// Replay, promote, cancel and purge of all messages that match a filter. Each counts them first, asks, and then acts on the counted
+// Replay, promote, cancel, abort and purge of all messages that match a filter. Each counts them first, asks, and then acts on the counted
 // messages and on no other.
 
 import { send } from "./api.js";
@@ -13,7 +13,7 @@ import { session } from "./session.js";
 const waiting = ["ready", "delayed"];
 
 // A verb has its words and its route. "only" narrows a filter to the messages that the verb can act on.
-const verbs = {
+export const verbs = {
   replay: {
     label: "Replay", doing: "Replaying", done: "Replayed", route: "replay",
     only: ({ state }) => ({ state: state ?? waiting, died: true }),
@@ -28,6 +28,10 @@ const verbs = {
     label: "Cancel", doing: "Cancelling", done: "Cancelled", route: "cancel", danger: true,
     effect: "They are permanently deleted, and are not dead-lettered.",
   },
+  abort: {
+    label: "Abort", doing: "Aborting", done: "Aborted", route: "abort", danger: true,
+    effect: "They are permanently deleted, and are not dead-lettered. Their running handlers are stopped.",
+  },
   purge: {
     label: "Purge", doing: "Purging", done: "Purged", route: "cancel", danger: true,
     only: () => ({ state: waiting }),
@@ -39,8 +43,9 @@ const verbs = {
 export function conditions(filter) {
   const age = (value) => (Number.isNaN(Number(value)) ? text(value) : duration(Number(value)));
   const words = [
-    ["state", "State", text], ["waiting", "Waiting", text], ["text", "Text", text], ["id", "ID", text], ["header", "Header", text],
-    ["routing_key", "Routing key", text], ["group_id", "Group", text], ["min_age_ms", "Older than", age], ["max_age_ms", "Newer than", age],
+    ["state", "State", text], ["waiting", "Waiting", text], ["text", "Text", text], ["id", "ID", text], ["kind", "Kind", text],
+    ["header", "Header", text], ["routing_key", "Routing key", text], ["group_id", "Group", text],
+    ["min_age_ms", "Older than", age], ["max_age_ms", "Newer than", age],
     ["died_in", "Source queue", text], ["reason", "Reason", reason], ["note", "Error", (note) => (note ? text(note) : "(none given)")],
   ];
   return words.filter(([name]) => filter[name] !== undefined).map(([name, label, show]) => [name, label, show(filter[name])]);
@@ -82,22 +87,24 @@ export function askToPurge(name) {
   });
 }
 
+// inWords says what an action has done.
+export const inWords = (verb, result) => [
+  `${verbs[verb].done} ${plural(result.done, "message")}.`,
+  result.skipped > 0 && ` Skipped ${number(result.skipped)} that had left the queue or changed state.`,
+  result.failed > 0 && [` Failed for ${number(result.failed)}`, result.failures[0] ? [": ", text(result.failures[0].message)] : "."],
+];
+
 // carryOut does not block the web UI, so that the counts can be watched meanwhile.
 async function carryOut(verb, params, { matched, selections }) {
-  const { doing, done, route } = verbs[verb];
+  const { doing, route } = verbs[verb];
   const stopped = new AbortController();
   const dismiss = notify([`${doing} ${plural(matched, "message")} of `, text(params.name), "…"], { stop: () => stopped.abort() });
-  const tell = (result) => [
-    `${done} ${plural(result.done, "message")}.`,
-    result.skipped > 0 && ` Skipped ${number(result.skipped)} that had left the queue or changed state.`,
-    result.failed > 0 && [` Failed for ${number(result.failed)}`, result.failures[0] ? [": ", text(result.failures[0].message)] : "."],
-  ];
   try {
     const result = await send("POST", `queues/-/${route}`, params, { selections }, stopped.signal);
-    notify(tell(result), { tone: result.failed > 0 ? "error" : "good" });
+    notify(inWords(verb, result), { tone: result.failed > 0 ? "error" : "good" });
   } catch (error) {
     if (stopped.signal.aborted) notify("Stopped. Changes made so far are not undone.");
-    else notify([text(error.message), " ", error.result && tell(error.result)], { tone: "error" });
+    else notify([text(error.message), " ", error.result && inWords(verb, error.result)], { tone: "error" });
   }
   dismiss();
   session.changed();

@@ -2,6 +2,7 @@
 // and what was typed into them. Strings only ever become text nodes and attribute values.
 
 const svgTags = new Set(["svg", "path", "rect", "title"]);
+const properties = new Set(["checked", "indeterminate"]); // the user changes these, and no attribute would set them back
 const drawn = new WeakMap(); // element -> the description that it has now
 
 // h describes an element. "td.number.quiet" is a td with two classes. An attribute named onclick or the like is a listener, and key
@@ -71,7 +72,8 @@ function patch(node, description, selected) {
   const before = drawn.get(node)?.attributes ?? {};
   for (const name of Object.keys({ ...before, ...attributes })) {
     const value = attributes[name];
-    if (value === before[name]) continue;
+    if (properties.has(name)) node[name] = Boolean(value);
+    if (value === before[name] || properties.has(name)) continue;
     if (name.startsWith("on")) node[name] = value ?? null;
     else if ((value ?? false) === false) node.removeAttribute(name);
     else node.setAttribute(name, value === true ? "" : value);

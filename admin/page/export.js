@@ -51,6 +51,7 @@ const columns = {
   body_base64: (m) => m.body_base64,
   waiting: (m) => m.waiting,
   last_error: lastError,
+  kind: (m) => m.kind,
 };
 
 // exportMessages downloads the messages that match, and returns what to tell.

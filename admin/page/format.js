@@ -25,7 +25,7 @@ const short = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
 
 export const number = (n) => grouped.format(n);
 export const plural = (n, noun) => `${number(n)} ${noun}${n === 1 ? "" : "s"}`;
-export const rate = (n) => (n >= 100 ? number(Math.round(n)) : number(Math.round(n * 10) / 10));
+export const rate = (n) => (n >= 100 ? number(Math.round(n)) : n > 0 && n < 0.1 ? n.toPrecision(1) : number(Math.round(n * 10) / 10));
 
 export function bytes(n) {
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];
@@ -71,10 +71,14 @@ const reasons = new Map([
   ["unroutable", "no dead-letter queue"],
 ]);
 
-// lastError returns the error of a message's latest failed attempt, if it has one. Bytes that are not UTF-8 become U+FFFD.
-export function lastError({ last_error, last_error_base64 }) {
-  return last_error_base64 ? new TextDecoder().decode(Uint8Array.from(atob(last_error_base64), (c) => c.charCodeAt(0))) : last_error;
+// decoded returns a field that the API gives as Base64 if it is not UTF-8. Such bytes become U+FFFD.
+export function decoded(object, field) {
+  const encoded = object[`${field}_base64`];
+  return encoded ? new TextDecoder().decode(Uint8Array.from(atob(encoded), (c) => c.charCodeAt(0))) : object[field];
 }
+
+// lastError returns the error of the latest failed attempt of a message or job, if it has one.
+export const lastError = (message) => decoded(message, "last_error");
 
 export function reason(code) {
   return h("span.badge.error", { title: visible(code) }, reasons.get(code) ?? text(code));

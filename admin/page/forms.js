@@ -95,6 +95,14 @@ function askToDestroy(title, effect, confirm, run) {
   return ask({ title, content: h("p", null, effect), confirm, danger: true, run });
 }
 
+export function askToAbort(id, abort) {
+  const effect = [text(id), " is permanently deleted, and is not dead-lettered. If it is running, its handler is stopped."];
+  askToDestroy("Abort 1 job?", effect, "Abort 1 job", async () => {
+    await abort();
+    return "Aborted 1 job.";
+  });
+}
+
 export function askToUnbind(binding) {
   const effect = [text(binding.queue ?? binding.destination), " will no longer get messages from ", text(binding.exchange), " this way."];
   askToDestroy("Remove 1 binding?", effect, "Unbind", async () => {

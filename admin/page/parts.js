@@ -2,7 +2,7 @@
 
 import { go, href } from "./address.js";
 import { h } from "./dom.js";
-import { number, text } from "./format.js";
+import { number, text, visible } from "./format.js";
 import { session } from "./session.js";
 
 export function heading(title, { above, badges, actions } = {}) {
@@ -33,6 +33,13 @@ export const quiet = (content) => h("span.quiet", null, content);
 export const badge = (content, tone) => h("span.badge", { class: tone }, content);
 export const count = (n, format = number) => (n ? format(n) : h("span.quiet.zero", null, "0"));
 export const queueLink = (name, params) => h("a", { href: href("queue", { name, ...params }) }, text(name));
+export const shardLink = (name) => h("a", { href: href("queue", { name }), title: visible(name) }, name.split(".").at(-1));
+export const jobLink = (name, job, label = text(job)) => h("a", { href: href("job", { name, job }) }, label);
+
+// kindLink narrows the list that params describe to one kind.
+export const kindLink = (kind, params) =>
+  kind && h("a.clip", { href: href("queue", { ...params, kind }), title: "Show only this kind" }, text(kind));
+
 export const exchangeLink = (name) => (name ? h("a", { href: href("exchange", { name }) }, text(name)) : quiet("(default)"));
 
 // outdated stands beside the result of a search that does not follow its queue, see search.js.

@@ -8,7 +8,7 @@ const mostRepeated = 2000; // a search that has read more messages is repeated o
 const restFactor = 50, longestRest = 10e3; // one that has read fewer rests for fifty times as long as it took, up to ten seconds
 
 const filterNames = [
-  "state", "waiting", "text", "id", "header", "routing_key", "group_id", "min_age_ms", "max_age_ms", "died_in", "reason", "note",
+  "state", "waiting", "text", "id", "kind", "header", "routing_key", "group_id", "min_age_ms", "max_age_ms", "died_in", "reason", "note",
 ];
 
 // filterOf picks the parameters that say which messages match.

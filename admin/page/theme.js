@@ -1,27 +1,19 @@
 // The page is light or dark as the system is. The button chooses the other one, and the browser remembers that.
 
 import { h } from "./dom.js";
+import { remember, remembered } from "./storage.js";
 
-const key = "bourse.theme";
 const systemDark = matchMedia("(prefers-color-scheme: dark)");
 const root = document.documentElement;
 
-function withStorage(use) {
-  try {
-    return use(localStorage);
-  } catch {
-    return null; // the browser keeps nothing for this site
-  }
-}
-
-root.dataset.theme = withStorage((storage) => storage.getItem(key)) ?? "";
+root.dataset.theme = remembered("theme") ?? "";
 
 export function themeButton(redraw) {
   const other = () => ((root.dataset.theme ? root.dataset.theme === "dark" : systemDark.matches) ? "light" : "dark");
   const onclick = () => {
     const chosen = other();
     root.dataset.theme = (chosen === "dark") === systemDark.matches ? "" : chosen;
-    withStorage((storage) => storage.setItem(key, root.dataset.theme));
+    remember("theme", root.dataset.theme);
     redraw();
   };
   const label = `Use the ${other()} theme`;

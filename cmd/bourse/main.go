@@ -16,8 +16,10 @@
 //	bourse browse DIR QUEUE            lists messages
 //	bourse find DIR ID                 searches all queues for messages
 //	bourse tail DIR QUEUE              shows messages as they arrive
+//	bourse status DIR QUEUE ID         shows the state or the result of a job
 //	bourse replay -all DIR             moves dead letters back to their source queues
 //	bourse cancel -id ID DIR QUEUE     deletes the matching messages
+//	bourse abort DIR QUEUE ID          deletes a job, and stops its handler
 //	bourse purge -all DIR QUEUE        deletes all ready and delayed messages
 //	bourse pause DIR QUEUE             pauses deliveries until bourse resume
 //	bourse publish DIR QUEUE BODY      publishes a message

@@ -41,16 +41,51 @@ func replay(c *call) error { return c.act("replayed", c.flags.Int("rate", 0, "")
 
 func cancel(c *call) error { return c.act("cancelled", nil) }
 
-// act is replay and cancel. rate is nil for cancel, which has none, and no default queue either.
+const abortHelp = `Like cancel, but a handler that is running the job is stopped. With ID the command removes one job, and finds it
+without a scan if the queue has Queue.Status.
+
+` + actionHelp
+
+func abort(c *call) error { return c.act("aborted", nil) }
+
+// abortByID is abort with an ID.
+func (c *call) abortByID(queue, id string) error {
+	check := func(api *client) (bool, error) {
+		if !api.offline {
+			return true, nil
+		}
+		n, _, err := api.matching(queue, "", url.Values{"id": {id}}, false, false)
+		if err == nil && n == 0 {
+			err = fmt.Errorf("no message of %s matches", plain(queue))
+		}
+		return true, err
+	}
+	return c.changing(check, func(api *client) error {
+		if err := api.call(http.MethodPost, "/queues/-/jobs/-/abort", ofJob(queue, id), nil, nil); err != nil {
+			return err
+		}
+		return c.tell(outcome{Matched: 1, Done: 1, Complete: true}, "aborted", nil)
+	})
+}
+
+// act is replay, cancel and abort. rate is nil for the last two, which have none, and no default queue either.
 func (c *call) act(done string, rate *int) error {
 	filter, all, seq := c.filterFlags(), c.flags.Bool("all", false, ""), c.flags.Uint64("seq", 0, "")
 	limit, dry := c.flags.Int("limit", 0, ""), c.flags.Bool("dry-run", false, "")
-	least := 1
+	least, most := 1, 1
 	if rate != nil {
 		least = 0
+	} else if c.name == "abort" {
+		most = 2
 	}
-	if err := c.target(least, 1); err != nil {
+	if err := c.target(least, most); err != nil {
 		return err
+	}
+	if len(c.args) == 2 {
+		if len(filter) > 0 || slices.ContainsFunc([]string{"all", "seq", "limit", "dry-run"}, c.given) {
+			return errors.New("ID cannot be combined with a filter or another option of abort; use -id instead")
+		}
+		return c.abortByID(c.args[0], c.args[1])
 	}
 	queue := append(c.args, bourse.ParkingQueue)[0]
 	one, err := c.oneBySeq(*seq, filter)
@@ -108,6 +143,8 @@ func (c *call) act(done string, rate *int) error {
 			err = api.call(http.MethodPost, "/queues/-/"+c.name, query, nil, &o)
 		case rate != nil:
 			err = api.call(http.MethodPost, one+"/replay", ofQueue(queue, nil), nil, &o)
+		case c.name == "abort":
+			o, err = outcome{Matched: 1, Done: 1, Complete: true}, api.call(http.MethodPost, one+"/abort", ofQueue(queue, nil), nil, nil)
 		default:
 			o, err = outcome{Matched: 1, Done: 1, Complete: true}, api.call(http.MethodDelete, one, ofQueue(queue, nil), nil, nil)
 		}

@@ -16,6 +16,7 @@ import (
 // shown is a message as the API has it.
 type shown struct {
 	Ref, Seq, State, Exchange string
+	Kind, Shard               string
 	ID                        string  `json:"message_id"`
 	RoutingKey                string  `json:"routing_key"`
 	Group                     string  `json:"group_id"`
@@ -173,13 +174,16 @@ func (l *listing) add(api *client, queue string, message kept[shown]) error {
 		return l.printMessage(api, queue, message)
 	}
 	skip := 1
-	if l.withQueue {
+	if queue = cmp.Or(m.Shard, queue); l.withQueue || m.Shard != "" { // a seq needs the name of its shard
 		skip = 0
 	}
 	if l.count == 1 {
-		l.table = newTable(l.out, []any{"queue", "seq", "state", "age", "id", "failures", "error", "size", "body"}[skip:]...)
+		l.table = newTable(l.out, []any{"queue", "seq", "state", "age", "id", "kind", "failures", "error", "size", "body"}[skip:]...)
 	}
-	cells := []any{plain(queue), m.Seq, m.State, age(m.Age), plain(m.ID), m.Failures, m.trouble(), amount(m.Size), m.preview()}
+	cells := []any{
+		plain(queue), m.Seq, m.State, age(m.Age), plain(m.ID), cmp.Or(plain(m.Kind), "-"), m.Failures, m.trouble(), amount(m.Size),
+		m.preview(),
+	}
 	l.table.row(cells[skip:]...)
 	if l.count%1000 == 0 {
 		return l.table.flush()
@@ -261,7 +265,7 @@ func (c *call) showOne(api *client, path string, raw bool) error {
 		{"queue", plain(queue)}, {"seq", m.Seq}, {"id", plain(m.ID)}, {"state", m.State}, {"exchange", plain(m.Exchange)},
 		{"routing key", plain(m.RoutingKey)}, {"group", plain(m.Group)}, {"priority", m.Priority}, {"enqueued", m.EnqueuedAt},
 		{"ready", m.ReadyAt}, {"expires", m.ExpiresAt}, {"deliveries", m.Deliveries}, {"failures", m.Failures}, {"size", amount(m.Size)},
-		{"waiting", m.Waiting}, {"last error", m.lastError()},
+		{"kind", plain(m.Kind)}, {"shard", plain(m.Shard)}, {"waiting", m.Waiting}, {"last error", m.lastError()},
 	} {
 		if field[1] != "" {
 			t.row(field[0], field[1])
@@ -274,7 +278,12 @@ func (c *call) showOne(api *client, path string, raw bool) error {
 		t.row("died", fmt.Sprintf("%s in %s, %s, last at %s: %s", d.Reason, plain(d.Queue), counted(d.Count, "time"), d.Last,
 			cmp.Or(d.Note, string(d.NoteBase64), "no note")))
 	}
-	err = first(t.flush(), c.say(""))
+	return first(t.flush(), c.printBody(body))
+}
+
+// printBody prints a body or a result below its table: as lines of text, or as a hex dump.
+func (c *call) printBody(body []byte) error {
+	err := c.say("")
 	s, binary := text(body)
 	if binary != nil {
 		s = hex.Dump(binary)

@@ -19,7 +19,7 @@ import (
 var steering = map[string]func(*call) error{
 	"stats": overview, "top": top, "browse": browse, "find": find, "tail": tail, "replay": replay, "cancel": cancel, "purge": purge,
 	"pause": pauseQueue, "resume": pauseQueue, "publish": publishOne, "definitions": definitions, "cluster": cluster, "bench": bench,
-	"clients": listClients, "disconnect": disconnect,
+	"status": jobStatus, "abort": abort, "clients": listClients, "disconnect": disconnect,
 }
 
 // standalone are the commands that reach no other broker, and so have none of sharedFlags.

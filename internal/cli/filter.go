@@ -14,6 +14,7 @@ const filterHelp = `Filters; a message must match all of them:
   -waiting WHY           retrying (after a failure), scheduled (delayed, never delivered) or released (delayed by a
                          consumer, without a failure); several: any of them
   -id ID                 its id; several: any of them
+  -kind KIND             a job of this kind; several: any of them
   -header NAME[=VALUE]   it has this header; several: all of them
   -text TEXT             in its body, id, routing key, header values, last error or dead-letter notes; case is ignored, and
                          JSON escapes are decoded
@@ -29,7 +30,7 @@ func (c *call) filterFlags() url.Values {
 	query := url.Values{}
 	for option, parameter := range map[string]string{
 		"state": "state", "id": "id", "header": "header", "text": "text", "key": "routing_key", "group": "group_id", "reason": "reason",
-		"died-in": "died_in", "older": "min_age_ms", "newer": "max_age_ms", "waiting": "waiting", "until": "until",
+		"died-in": "died_in", "older": "min_age_ms", "newer": "max_age_ms", "waiting": "waiting", "until": "until", "kind": "kind",
 	} {
 		c.flags.Func(option, "", func(value string) error {
 			if value == "" { // as from a variable of the shell that is not set

@@ -34,9 +34,11 @@ var verbs = []verb{
 	{"browse", "[options] DIR QUEUE", "lists messages without consuming them", browseHelp},
 	{"find", "[options] DIR [ID...]", "searches all queues for messages", findHelp},
 	{"tail", "[options] DIR QUEUE", "shows messages as they arrive, without consuming them", tailHelp},
+	{"status", "[options] DIR QUEUE ID", "shows the state or the result of a job", statusHelp},
 	{"replay", "FILTER|-all [options] DIR [QUEUE]", "moves dead letters from QUEUE, default bourse.parked, back to their source queues",
 		"  -rate N   messages per second; default: unlimited\n" + actionHelp},
 	{"cancel", "FILTER|-all [options] DIR QUEUE", "permanently deletes messages, in any state", actionHelp},
+	{"abort", "[FILTER|-all] [options] DIR QUEUE [ID]", "permanently deletes jobs, and stops their handlers", abortHelp},
 	{"purge", "-all DIR QUEUE", "permanently deletes all ready and delayed messages", ""},
 	{"pause", "DIR QUEUE", "pauses the deliveries of a queue; this survives restarts", ""},
 	{"resume", "DIR QUEUE", "resumes the deliveries of a paused queue", ""},
@@ -60,7 +62,7 @@ const atHelp = `  -at ADDRESS    instead of DIR, a running program that serves a
   -token-file F  for HOST:PORT, a file with a token from bourse token; default: the environment variable BOURSE_TOKEN
   -H HEADER      HTTP credentials, such as "Authorization: Bearer TOKEN"; default: the environment variable BOURSE_HEADER,
                  which does not show in the process list; for basic authentication, use http://USER:PASSWORD@HOST/PREFIX
-  -timeout TIME  per request; default 1m, and none for replay and cancel; 0: none
+  -timeout TIME  per request; default 1m, and none for replay, cancel and abort; 0: none
   -json          print JSON instead of a table
 If bourse serve or remote.Share has DIR open, commands go through that process. Otherwise read-only commands do not
 change DIR, and modifying commands open DIR as a broker does, so overdue messages and unused queues expire. Schedules

@@ -516,7 +516,7 @@ func TestRetryingJobs(t *testing.T) {
 			require.NoError(t, err)
 			patience.Until(t, func() bool { q, _ := b.QueueStats("q"); return q.Delayed == 2 })
 		})
-		require.Regexp(t, `failed +1 +smtp:\\nrefused`, p.ok("browse", "q"))
+		require.Regexp(t, `failed +- +1 +smtp:\\nrefused`, p.ok("browse", "q"))
 		require.Regexp(t, `waiting +retrying\nlast error +smtp:\\nrefused\n`, p.ok("browse", "q", "-seq", "1"))
 		require.Equal(t, []any{"smtp:\nrefused"}, column(t, p.ok("find", "-text", "REFUSED", "-json"), "last_error"))
 		require.Equal(t, "1 message cancelled\n", p.ok("cancel", "q", "-waiting", "scheduled"))

@@ -6,10 +6,12 @@ import { Body } from "../body.js";
 import { ask, parseHeaders, withHeaders } from "../dialog.js";
 import { h } from "../dom.js";
 import { duration, lastError, moment, number, plural, reason, text, visibleLines } from "../format.js";
+import { askToAbort } from "../forms.js";
 import { perform } from "../notices.js";
-import { change, exchangeLink, facts, heading, panel, queueLink, quiet } from "../parts.js";
+import { change, exchangeLink, facts, heading, kindLink, panel, queueLink, quiet, shardLink } from "../parts.js";
 import { session } from "../session.js";
-import { replayable, stateBadges } from "./messages.js";
+import { replayable } from "../ticks.js";
+import { stateBadges } from "./messages.js";
 
 const mostRefreshed = 64 << 10; // a message with a larger body is read once, and again after a change by this page
 const mostEdited = 1 << 20;
@@ -57,6 +59,11 @@ export function messageView({ name = "", ref = "" }, signal) {
     },
   });
 
+  const abort = () => askToAbort(message.message_id, async () => {
+    await send("POST", `${path}/abort`, { name });
+    go("queue", { name });
+  });
+
   function draw() {
     const { now } = session.overview;
     const waiting = message.state === "ready" || message.state === "delayed";
@@ -68,6 +75,7 @@ export function messageView({ name = "", ref = "" }, signal) {
           replayable(name, message) && change("Replay", replay, "primary"),
           message.state === "delayed" && change("Promote", promote),
           waiting && !message.error && change("Edit", () => askToEdit(path, name, message, body)),
+          message.state === "unacked" && change("Abort", abort, "danger"),
           change("Cancel message", cancel, "danger"),
         ],
       }),
@@ -75,7 +83,7 @@ export function messageView({ name = "", ref = "" }, signal) {
       message.error && h("p.banner.error", null, text(message.error)),
       h("div.columns", null,
         h("div.stack", null, errorPanel(message), deathsPanel(name, message, now), !message.error && [body.draw(), headersPanel(message)]),
-        panel("Details", details(message, now))),
+        panel("Details", details(name, message, now))),
     ];
   }
 
@@ -111,9 +119,10 @@ function headersPanel({ headers = {}, header_types = {} }) {
     h("dd", null, h("code", null, text(value)), " ", h("small", null, typeOf(name, value)))))));
 }
 
-function details(m, now) {
+function details(name, m, now) {
   const at = (time) => time && moment(time, now);
   return facts([
+    ["Kind", kindLink(m.kind, { name })],
     ["Attempts", m.deliveries > 0 ? `${number(m.deliveries)}, ${number(m.failures)} failed` : "none"],
     ["Earlier attempts", m.deaths?.[0].failures > 0 && `${number(m.deaths[0].failures)} failed`],
     ["Arrived", at(m.enqueued_at)],
@@ -129,6 +138,7 @@ function details(m, now) {
     ["Timeout", m.timeout_ms !== undefined && duration(m.timeout_ms)],
     ["Timestamp", at(m.timestamp)],
     ["Delivery mode", m.delivery_mode],
+    ["Shard", m.shard && shardLink(m.shard)],
     ["Sequence number", m.seq],
   ]);
 }

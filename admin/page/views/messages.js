@@ -1,4 +1,4 @@
-// The messages of a queue: states, filters, why they died, and actions on all that match.
+// The messages of a queue: states, filters, why they died, and actions on all that match or are ticked.
 
 import { go, href } from "../address.js";
 import { preview } from "../body.js";
@@ -8,8 +8,12 @@ import { exportMessages } from "../export.js";
 import { bytes, lastError, number, plural, reason, relative, text } from "../format.js";
 import { askToPublish } from "../forms.js";
 import { attempt } from "../notices.js";
-import { badge, change, count, empty, goString, options, outdated, pageSize, panel, quiet, submitted, table, tabs } from "../parts.js";
+import {
+  badge, change, count, empty, goString, kindLink, options, outdated, pageSize, panel, quiet, shardLink, submitted, table, tabs,
+} from "../parts.js";
 import { filterOf, findMessages, Search, summarise } from "../search.js";
+import { session } from "../session.js";
+import { identity, nameOf, replayable, Ticks } from "../ticks.js";
 import { deathsTable } from "./problems.js";
 
 const states = {
@@ -31,9 +35,6 @@ function ageChoices(any, words, chosen) {
 export const stateBadges = ({ state, waiting }) =>
   [badge(state, states[state]?.tone), waiting && [" ", badge(waiting, waiting === "retrying" && "warning")]];
 
-// replayable says whether a message waits in another queue than the one where it died.
-export const replayable = (name, m) => (m.state === "ready" || m.state === "delayed") && m.deaths?.length > 0 && m.deaths[0].queue !== name;
-
 export function messageList(params, signal) {
   const { name, after } = params;
   const filter = filterOf(params);
@@ -42,6 +43,7 @@ export function messageList(params, signal) {
   const bounds = { after, limit: pageSize, preview: 200, mostRequests: narrowed ? 10 : 1 };
   const page = new Search(() => findMessages(name, filter, bounds, signal));
   const summary = new Search(() => summarise(name, filter, signal));
+  const ticks = new Ticks(name);
 
   async function load({ queue }) {
     const version = JSON.stringify([queue.totals, queue.ready, queue.delayed, queue.dying, queue.bytes]);
@@ -72,7 +74,8 @@ export function messageList(params, signal) {
       h("select", { name, "aria-label": label }, options(ageChoices(any, label, filter[name]), filter[name]));
     return [
       h("form.toolbar", { role: "search", onsubmit: submitted(apply) },
-        input("text", "Text in body, headers or error", "search"), input("id", "Message ID"), input("header", "Header=value"),
+        input("text", "Text in body, headers or error", "search"), input("id", "Message ID"), input("kind", "Kind"),
+        input("header", "Header=value"),
         select("min_age_ms", "Older than…", "Older than"), select("max_age_ms", "Newer than…", "Newer than"),
         h("select", { name: "waiting", "aria-label": "Wait reason" }, options(waits, filter.waiting)),
         h("button", null, "Filter")),
@@ -88,15 +91,20 @@ export function messageList(params, signal) {
     if (!page.result) return empty("Searching…", `The queue has ${plural(queue.messages, "message")}.`);
     const { messages, next, scanned } = page.result;
     const anyDead = messages.some((m) => replayable(name, m));
+    const forAll = () => [
+      anyDead && change("Replay all", () => askForAll("replay", name, filter), "primary"),
+      state === "delayed" && change("Promote all", () => askForAll("promote", name, filter)),
+      state === "unacked" && change("Abort all", () => askForAll("abort", name, filter), "danger"),
+      change("Cancel all", () => askForAll("cancel", name, filter), "danger"),
+      h("button", { key: "csv", onclick: () => attempt(() => exportMessages(name, filter)) }, "Export CSV"),
+    ];
+    ticks.show(messages);
     return [
-      (messages.length > 0 || next) && h("div.matches", null,
-        h("span", null, h("strong", null, matches(queue)), (page.outdated || (narrowed && summary.outdated)) && outdated()),
-        h("div.buttons", null,
-          anyDead && change("Replay all", () => askForAll("replay", name, filter), "primary"),
-          state === "delayed" && change("Promote all", () => askForAll("promote", name, filter)),
-          change("Cancel all", () => askForAll("cancel", name, filter), "danger"),
-          h("button", { key: "csv", onclick: () => attempt(() => exportMessages(name, filter)) }, "Export CSV"))),
-      messages.length > 0 ? messageTable(name, messages, now)
+      (messages.length > 0 || next) && h("div.matches", { key: "matches", class: ticks.size > 0 && "ticked" },
+        h("div.named", null, session.writable && messages.length > 0 && ticks.boxForAll(), ticks.size > 0 ? ticks.summary()
+          : h("span", null, h("strong", null, matches(queue)), (page.outdated || (narrowed && summary.outdated)) && outdated())),
+        h("div.buttons", null, ticks.size > 0 ? ticks.buttons() : forAll())),
+      messages.length > 0 ? messageTable(name, filter, messages, ticks, now)
         : next ? empty(`No match among ${number(scanned)} messages`, "Click Next to continue the search.")
         : nothing(queue),
       (after || next) && h("footer", null, quiet(`${number(messages.length)} on this page`), h("div.buttons", null,
@@ -132,18 +140,21 @@ export function messageList(params, signal) {
   return { load, draw };
 }
 
-function messageTable(name, messages, now) {
+function messageTable(name, filter, messages, ticks, now) {
   const death = (m) => (m.reason ? m : m.deaths?.[0]);
   const content = (m) => [
-    h("a.clip", { href: href("message", { name, ref: m.ref }) }, text(m.message_id || `number ${m.seq}`)),
+    h("a.clip", { href: href("message", { name, ref: m.ref }) }, text(nameOf(m))),
     h("code.clip.quiet", null, text(m.error ?? preview(m))),
   ];
   const cause = (d) => d && [reason(d.reason), d.note && h("span.clip", null, text(d.note))];
-  return h("div.messages", null, table(messages, (m) => m.ref, [
+  return h("div.messages", null, table(messages, identity, [
+    session.writable && { label: "Tick", style: "box", head: h("span.unseen", null, "Tick"), cell: (m) => ticks.box(m) },
     { label: "Message", style: "main", cell: content },
+    messages.some((m) => m.kind) && { label: "Kind", style: "kind", cell: ({ kind }) => kindLink(kind, { name, ...filter }) },
     messages.some(lastError) && { label: "Last error", style: "wide", cell: (m) => h("span.clip", null, text(lastError(m) ?? "")) },
     messages.some(death) && { label: "Dead-letter reason", style: "wide", cell: (m) => cause(death(m)) },
     { label: "State", cell: (m) => [stateBadges(m), m.ready_at && h("small.clip", null, "ready ", relative(m.ready_at, now))] },
+    messages.some((m) => m.shard) && { label: "Shard", style: "number", cell: (m) => m.shard && shardLink(m.shard) },
     { label: "Deliveries", style: "number", cell: (m) => count(m.deliveries) },
     { label: "Size", style: "number", cell: (m) => bytes(m.body_size ?? 0) },
     { label: "Arrived", style: "number", cell: (m) => relative(m.enqueued_at, now) },

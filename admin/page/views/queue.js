@@ -1,9 +1,9 @@
-// One queue: its figures and actions, and tabs for messages, consumers, bindings and settings.
+// One queue: its figures and actions, and tabs for messages, jobs, consumers, bindings and settings.
 
 import { href } from "../address.js";
 import { get, send } from "../api.js";
 import { askToPurge } from "../bulk.js";
-import { charts } from "../chart.js";
+import { chartRange, charts } from "../chart.js";
 import { h } from "../dom.js";
 import { bytes, duration, number, relative, text } from "../format.js";
 import { askToBind, askToDeleteQueue, askToPublish } from "../forms.js";
@@ -14,20 +14,22 @@ import {
 import { session } from "../session.js";
 import { clientLink } from "./clients.js";
 import { bindingTable } from "./exchanges.js";
+import { jobList } from "./jobs.js";
 import { messageList } from "./messages.js";
 import { problemBadges } from "./problems.js";
 
 export function queueView(params, signal) {
   const { name = "", offset } = params;
-  const tab = ["consumers", "bindings", "settings"].includes(params.tab) ? params.tab : null;
+  const tab = ["jobs", "consumers", "bindings", "settings"].includes(params.tab) ? params.tab : null;
   const messages = messageList(params, signal);
+  const jobs = jobList(params, signal);
   let detail, bindings;
 
   return {
     title: name,
 
     async load() {
-      detail = await get("queues/-", { name }, signal);
+      detail = await get("queues/-", { name, range: chartRange() }, signal);
       if (tab === "bindings") bindings = await get("bindings", { queue: name, offset, limit: pageSize }, signal);
       if (!tab) await messages.load(detail);
     },
@@ -43,10 +45,11 @@ export function queueView(params, signal) {
         }),
         charts(history, queue.rates, queue.ready),
         tabs("Queue sections", [
-          link("Messages", null, queue.messages), link("Consumers", "consumers", queue.consumers),
+          link("Messages", null, queue.messages), link("Jobs", "jobs"), link("Consumers", "consumers", queue.consumers),
           link("Bindings", "bindings"), link("Settings", "settings"),
         ]),
         !tab && messages.draw(detail),
+        tab === "jobs" && jobs.draw(detail),
         tab === "consumers" && consumersPanel(detail),
         tab === "bindings" && bindingsPanel(params, bindings),
         tab === "settings" && h("div.columns", null, panel("Settings", settingsList(detail)), panel("Totals", totalsList(detail))),

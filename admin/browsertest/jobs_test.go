@@ -1,0 +1,131 @@
+package browsertest
+
+// Goal: a job can be found by its id or kind, its outcome is shown as text, and Abort stops its handler. Method: a real broker and
+// handler.
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/patience"
+)
+
+var tracked = bourse.Queue{Name: "q", Status: bourse.StatusMemory{Window: time.Hour}}
+
+const markup = "<img src=x>\u202e"
+
+// shownMarkup is markup as the page must show it.
+const shownMarkup = "<img src=x>‹U+202E›"
+
+func ofKind(kind string, ms []bourse.Message) []bourse.Message {
+	for i := range ms {
+		ms[i].Headers[bourse.KindHeader] = kind
+	}
+	return ms
+}
+
+// finish acks the next message with a result.
+func (s *site) finish(queue, result string) {
+	s.t.Helper()
+	d := s.take(queue)
+	s.check(d.SetResult([]byte(result)))
+	s.check(d.Ack())
+}
+
+func TestJobByID(t *testing.T) {
+	s := newSite(t, bourse.Options{})
+	s.declare(tracked, bourse.Queue{Name: "plain"})
+	s.put("q", bourse.Message{ID: "a/b&c"})
+	s.finish("q", `{"n":12345678901234567890,"html":"`+markup+`"}`)
+	s.kill("q", markup, jobs("dead", 1)...)
+	p := s.open(queueAddress("q"))
+	p.click("", "Jobs")
+	p.fill("job", "a/b&c"+kb.Enter)
+	p.see("main", "a/b&c done", `"n": 12345678901234567890`, shownMarkup)
+	p.visit("#/job?name=q&job=dead-0")
+	p.see("main", "rejected", shownMarkup)
+	p.click("", "Show the dead letter")
+	p.see("main", "1 message matches")
+	p.visit("#/job?name=q&job=other")
+	p.see("main", "no job with this ID")
+	p.visit("#/job?name=plain&job=other")
+	p.see("main", "keeps no status")
+	p.visit("#/job?name=gone&job=other")
+	p.see("main", "Not found", `no queue "gone"`)
+}
+
+func TestAbort(t *testing.T) {
+	s := newSite(t, bourse.Options{})
+	s.declare(tracked)
+	ctx, stop := context.WithCancel(s.ctx)
+	causes, ended := make(chan error, 3), make(chan error)
+	go func() { // ends with ctx; the test waits for it
+		ended <- s.b.Work(ctx, "q", func(ctx context.Context, _ *bourse.Delivery) error {
+			causes <- nil
+			<-ctx.Done()
+			causes <- context.Cause(ctx)
+			return nil
+		}, bourse.WorkOptions{})
+	}()
+	p := s.open("")
+	for _, way := range [][3]string{{"#/job?name=q&job=j-0", "Abort", "Abort 1 job"}, {"#/message?name=q&ref=2", "Abort", "Abort 1 job"},
+		{queueAddress("q") + "&state=unacked", "Abort all", "Abort 1 message"}} {
+		s.put("q", jobs("j", 1)...)
+		patience.Within("the start", func() { <-causes })
+		p.visit(way[0])
+		p.click("", way[1])
+		p.click("dialog", way[2])
+		patience.Within("the abort", func() { equal(t, "cause", <-causes, bourse.ErrAborted) })
+		p.until(`!test.$("dialog[open]")`)
+	}
+	stop()
+	s.check(<-ended)
+}
+
+func TestKindsAndShards(t *testing.T) {
+	s := newSite(t, bourse.Options{})
+	s.declare(bourse.Queue{Name: "q", Shards: 2})
+	s.put(bourse.ShardName("q", 0), ofKind("mail", jobs("mail", 3))...)
+	s.put(bourse.ShardName("q", 1), ofKind(markup, jobs("odd", 2))...)
+	p := s.open(queueAddress("q"))
+	p.rows(".messages", 5)
+	p.click(".messages", shownMarkup)
+	p.rows(".messages", 2)
+	p.see(".chips", "Kind "+shownMarkup)
+	p.click("", "odd-1")
+	p.see("main", "Kind "+shownMarkup, "Shard 1")
+	p.visit(queueAddress("q"))
+	p.fill("kind", "mail"+kb.Enter)
+	p.see(".matches", "3 messages match")
+	p.click("", "Cancel all")
+	p.click("", "Cancel 3 messages")
+	p.see("#notices", "Cancelled 3")
+	equal(t, "left", s.ids("q"), "odd-0 odd-1")
+}
+
+func TestChartRanges(t *testing.T) {
+	s := newSite(t, bourse.Options{})
+	s.declare(bourse.Queue{Name: "q", TTL: 20 * time.Minute})
+	s.serve(admin.Options{})
+	for hour := range 24 {
+		s.put("q", jobs("j", 90*(1+hour%7))...)
+		s.clock.Advance(time.Hour)
+	}
+	p := s.open(queueAddress("q"))
+	p.see(".chart", "5 min peak 0/s")
+	p.click("", "24 hours")
+	p.see(".chart", "24 h peak 0.7/s")
+	p.picture("day")
+	p.do(chromedp.Reload())
+	p.until("test.settled()")
+	p.visit("#/")
+	p.see(".chart", "24 h peak 0.7/s")
+	p.click("", "1 hour")
+	p.see(".chart", "59 min peak 4.5/s")
+}

@@ -1,0 +1,90 @@
+package browsertest
+
+// Goal: an action on ticked rows hits those rows and no other, by mouse or by keyboard. Method: the queue changes between the tick and
+// the action, and afterwards the broker is asked what it holds.
+
+import (
+	"testing"
+	"time"
+
+	"github.com/chromedp/cdproto/input"
+	"github.com/chromedp/chromedp/kb"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin"
+)
+
+func (p *tab) tick(what string) {
+	p.t.Helper()
+	p.clickOn(script(`test.all(".tick input").find((e) => e.ariaLabel === %s)`, "Tick "+what))
+}
+
+func TestTickedRows(t *testing.T) {
+	s := newSite(t, bourse.Options{})
+	s.declare(bourse.Queue{Name: "q"})
+	s.put("q", bourse.Message{ID: "twin", Body: []byte("older")}, bourse.Message{ID: "twin", Body: []byte("newer")})
+	s.put("q", delayed(time.Hour, jobs("later", 3))...)
+	p := s.open(queueAddress("q"))
+	p.tick("twin")
+	p.tick("later-1")
+	p.see(".matches", "2 ticked of 5")
+	p.want(`test.$(".matches .tick input").indeterminate && !test.find("Cancel all") && !test.find("Replay") && !test.find("Abort")`)
+	p.click("", "Promote 1")
+	p.click("", "Promote 1 message")
+	p.see("#notices", "Promoted 1 message.")
+	equal(t, "ready", s.ids("q", bourse.StateReady), "later-1 twin twin")
+
+	// The tick stays on a message that changes its state.
+	s.take("q")
+	s.clock.Advance(time.Second)
+	p.wait("the delivery", func() bool { p.refresh(); return p.is(`test.find("Abort 1")`) })
+	p.click("", "Abort 1")
+	p.click("", "Abort 1 message")
+	p.see("#notices", "Aborted 1 message.")
+	equal(t, "the twin that is left", string(s.find("q", "twin").Body), "newer")
+	p.rows(".messages", 4)
+
+	p.tick("all on this page")
+	p.click("", "Cancel 4")
+	s.put("q", jobs("new", 1)...)
+	s.check(s.take("q").Ack())
+	p.click("", "Cancel 4 messages")
+	p.see("#notices", "Cancelled 3 messages. Skipped 1")
+	equal(t, "left", s.ids("q"), "new-0")
+	p.rows(".messages", 1)
+	p.want(`test.all(".tick :checked").length === 0`)
+}
+
+func TestTickedRowsByKeyboard(t *testing.T) {
+	s := newSite(t, bourse.Options{})
+	s.declare(bourse.Queue{Name: "q", MaxMessages: 4})
+	s.kill("q", "no", jobs("dead", 4)...)
+	s.put("q", jobs("filler", 3)...)
+	p := s.open(queueAddress(parked))
+	p.rows(".messages", 4)
+	eval[bool](p, `test.$(".matches .tick input").focus(), true`)
+	p.keys(kb.ArrowDown + kb.ArrowDown + " " + kb.ArrowDown + kb.ArrowDown + " ")
+	// keys sends the character of a key even if the page has prevented the keydown, which a keyboard does not.
+	call(p, input.DispatchKeyEvent, input.DispatchKeyEventParams{Type: "keyDown", Key: "Enter", Text: "\r"})
+	p.want(`document.activeElement === test.find("Replay 2")`)
+	p.keys(kb.Enter)
+	p.see("dialog", "Replay 2 messages?", "dead-1 dead-3")
+	p.keys(kb.Tab + kb.Enter)
+	p.see("#notices", "Replayed 1 message. Failed for 1")
+	equal(t, "replayed", s.ids("q"), "dead-1 filler-0 filler-1 filler-2")
+	p.rows(".messages", 3)
+	p.want(`test.all("tbody .tick :checked").map((e) => e.ariaLabel).join() === "Tick dead-3"`)
+}
+
+func TestNoTicksIfReadOnly(t *testing.T) {
+	s := newSite(t, bourse.Options{})
+	s.declare(tracked)
+	s.put("q", jobs("j", 1)...)
+	s.serve(admin.Options{ReadOnly: true})
+	p := s.open(queueAddress("q"))
+	p.rows(".messages", 1)
+	p.want(`!test.$(".tick")`)
+	p.visit("#/job?name=q&job=j-0")
+	p.see("main", "waiting")
+	p.want(`!test.find("Abort")`)
+}

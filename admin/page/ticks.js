@@ -1,0 +1,124 @@
+// The rows of a list of messages that the user has ticked, and the actions on them.
+
+import { messagePath, send } from "./api.js";
+import { inWords, verbs } from "./bulk.js";
+import { ask } from "./dialog.js";
+import { h } from "./dom.js";
+import { number, plural, text } from "./format.js";
+import { notify } from "./notices.js";
+import { change, quiet } from "./parts.js";
+import { session } from "./session.js";
+
+const mostNamed = 5; // ids in the dialog
+
+// identity stays the same when a message changes its state. Its ref does not.
+export const identity = (m) => JSON.stringify([m.shard, m.seq, m.message_id]);
+
+export const nameOf = (m) => m.message_id || `number ${m.seq}`;
+
+// replayable says whether a message waits in another queue than the one where it died.
+export const replayable = (name, m) => (m.state === "ready" || m.state === "delayed") && m.deaths?.length > 0 && m.deaths[0].queue !== name;
+
+export class Ticks {
+  #queue;
+  #shown = [];
+  #ticked = new Set();
+
+  constructor(queue) {
+    this.#queue = queue;
+  }
+
+  // show sets the rows. A row that leaves the page loses its tick, so that no action hits a message that the user cannot see.
+  show(messages) {
+    this.#shown = messages;
+    this.#ticked = new Set(messages.map(identity).filter((key) => this.#ticked.has(key)));
+  }
+
+  get size() {
+    return this.#ticked.size;
+  }
+
+  #set(messages, on) {
+    for (const m of messages) this.#ticked[on ? "add" : "delete"](identity(m));
+    session.redraw();
+  }
+
+  #box(label, messages, checked, indeterminate) {
+    const onchange = ({ target }) => this.#set(messages, target.checked);
+    return h("label.tick", null, h("input", { type: "checkbox", "aria-label": label, checked, indeterminate, onchange, onkeydown }));
+  }
+
+  box(m) {
+    return this.#box(`Tick ${nameOf(m)}`, [m], this.#ticked.has(identity(m)));
+  }
+
+  boxForAll() {
+    const all = this.size === this.#shown.length;
+    return this.#box("Tick all on this page", this.#shown, all, this.size > 0 && !all);
+  }
+
+  summary() {
+    return h("span", null, h("strong", null, `${number(this.size)} ticked`), quiet(` of ${number(this.#shown.length)} on this page`));
+  }
+
+  buttons() {
+    const ticked = this.#shown.filter((m) => this.#ticked.has(identity(m)));
+    const button = (verb, messages, style) =>
+      messages.length > 0 && change(`${verbs[verb].label} ${number(messages.length)}`, () => this.#ask(verb, messages), style);
+    return [
+      button("replay", ticked.filter((m) => replayable(this.#queue, m)), "primary"),
+      button("promote", ticked.filter((m) => m.state === "delayed")),
+      ticked.some((m) => m.state === "unacked") && button("abort", ticked, "danger"),
+      button("cancel", ticked, "danger"),
+    ];
+  }
+
+  #ask(verb, messages) {
+    const { label, effect, danger } = verbs[verb];
+    const confirm = `${label} ${plural(messages.length, "message")}`;
+    ask({
+      title: `${confirm}?`,
+      content: [
+        h("ul.chosen", null, messages.slice(0, mostNamed).map((m) => h("li.clip", null, text(nameOf(m)))),
+          messages.length > mostNamed && h("li", null, quiet(`and ${number(messages.length - mostNamed)} more`))),
+        h("p", null, effect, verb === "cancel" && " Running handlers are not stopped."),
+      ],
+      confirm,
+      danger,
+      run: () => this.#carryOut(verb, messages),
+    });
+  }
+
+  // #carryOut takes one message after the other, which keeps their order in a replay. Those for which it fails stay ticked.
+  async #carryOut(verb, messages) {
+    const result = { done: 0, skipped: 0, failed: 0, failures: [] };
+    for (const m of messages) {
+      try {
+        const [method, action] = verb === "cancel" ? ["DELETE", ""] : ["POST", `/${verb}`];
+        await send(method, messagePath(m.ref) + action, { name: this.#queue });
+        result.done++;
+      } catch (error) {
+        if (!error.gone && error.type !== "not_waiting") {
+          result.failures.push(error);
+          if (error.type === "queue_full" || error.type === "unroutable") continue; // the next may go to another queue
+          break;
+        }
+        result.skipped++;
+      }
+      this.#ticked.delete(identity(m));
+    }
+    result.failed = messages.length - result.done - result.skipped;
+    notify(inWords(verb, result), { tone: result.failed > 0 ? "error" : "good" });
+  }
+}
+
+// onkeydown spares the keyboard the way through all links: the arrows lead from box to box, and Enter to the actions.
+function onkeydown(event) {
+  const list = event.target.closest(".panel");
+  const boxes = [...list.querySelectorAll(".tick input")];
+  const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
+  const next = event.key === "Enter" ? list.querySelector(".matches.ticked button") : step && boxes[boxes.indexOf(event.target) + step];
+  if (!next) return;
+  event.preventDefault();
+  next.focus();
+}
