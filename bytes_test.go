@@ -11,6 +11,7 @@ import (
 // another process would, so the API shares no memory with the backend behind it. Only contexts are passed on as they are.
 type bytesBackend struct {
 	backend.Relayer // only a server calls it
+	backend.Flows   // package flow tests it through a real connection
 	far             backend.Backend
 	confirms        pendingConfirms
 
@@ -21,7 +22,7 @@ type bytesBackend struct {
 
 // ThroughBytes returns a broker that reaches the backend of b through a bytesBackend. Close it in place of b.
 func ThroughBytes(b *Broker) *Broker {
-	return brokerOn(&bytesBackend{Relayer: b.backend, far: b.backend}, b.clock, b.log)
+	return brokerOn(&bytesBackend{Relayer: b.backend, Flows: b.backend, far: b.backend}, b.clock, b.log)
 }
 
 func (w *bytesBackend) HandOver() { w.far.HandOver() }

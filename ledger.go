@@ -70,6 +70,7 @@ func (d *Delivery) AckAndPublish(ctx context.Context, ms ...Message) error {
 // Ack, AckSync, AckAndPublish, Inbox.Done or a Handler that returns nil. Any other way of settling, including AckUpTo, drops it.
 //
 // While the disk is full, acks are stored without their results, because acks are what frees space. This is logged at most once a minute.
+// A step of package flow keeps its result even then, and needs no Queue.Status.
 //
 // Errors: an *InvalidError if result exceeds MaxResultBytes or the queue has no Queue.Status; those of Ack if the delivery has ended.
 func (d *Delivery) SetResult(result []byte) error {
@@ -78,7 +79,7 @@ func (d *Delivery) SetResult(result []byte) error {
 	case err != nil:
 	case len(result) > MaxResultBytes:
 		err = engine.Invalid("result", "has %d bytes, the limit is %d", len(result), MaxResultBytes)
-	case d.lease.Consumer.Settings().Status.Window == 0:
+	case d.lease.Consumer.Settings().Status.Window == 0 && !d.isStep():
 		err = errNoStatus
 	}
 	if err != nil {
@@ -87,6 +88,12 @@ func (d *Delivery) SetResult(result []byte) error {
 	text := string(result)
 	d.lease.Result.Store(&text)
 	return nil
+}
+
+// isStep reports whether d is a step of a flow, which keeps the result whatever the queue does.
+func (d *Delivery) isStep() bool {
+	_, _, is := machine.StepOf(d.ID, d.Headers)
+	return is
 }
 
 // Nack reports that the delivery failed. The message is retried after the backoff of Queue.Retry, or dead-lettered if it has exceeded

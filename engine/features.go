@@ -24,11 +24,13 @@ const (
 	FeatureClients Feature = "clients"
 	// FeatureDeleteIf adds Broker.DeleteIf with conditions.
 	FeatureDeleteIf Feature = "delete_if"
+	// FeatureWorkflows adds package flow, retry settings and progress for single jobs, and the queue settings that came with them.
+	FeatureWorkflows Feature = "workflows"
 )
 
 // Features returns the features that this build of the broker supports, oldest first.
 func Features() []Feature {
-	return []Feature{FeatureAnyNode, FeatureJobRules, FeatureClients, FeatureDeleteIf}
+	return []Feature{FeatureAnyNode, FeatureJobRules, FeatureClients, FeatureDeleteIf, FeatureWorkflows}
 }
 
 // Upgrader is a Member that knows which features the other members support. With any other Member the broker enables only FeatureAnyNode,

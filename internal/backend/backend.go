@@ -10,6 +10,7 @@ type Backend interface {
 	Maintainer
 	Follower
 	Relayer
+	Flows
 
 	// HandOver announces Close: a cluster node transfers the leadership of its Raft groups. It may be called more than once.
 	HandOver()

@@ -56,6 +56,17 @@ func (q *Queue) Locate(p Position) (Position, Entry, bool) {
 
 // search finds a message by its seq alone.
 func (q *Queue) search(seq uint64) (Position, Entry, bool) {
+	p, e, ok := q.searchUnlent(seq)
+	for s := 0; s < len(q.ledger.slots) && !ok; s++ {
+		if ln := q.ledger.slots[s]; ln != nil && ln.Seq == seq {
+			return Position{Seq: seq, State: StateUnacked, slot: SlotID(s)}, ln.Entry, true
+		}
+	}
+	return p, e, ok
+}
+
+// searchUnlent is search without the unacked messages, which have no index.
+func (q *Queue) searchUnlent(seq uint64) (Position, Entry, bool) {
 	for l := q.ready.occupiedFrom(len(q.ready.lines) - 1); l >= 0; l = q.ready.occupiedFrom(l - 1) {
 		if e, ok := q.ready.find(uint8(l), seq); ok {
 			return Position{Seq: seq, State: StateReady, level: uint8(l)}, e, true
@@ -67,11 +78,6 @@ func (q *Queue) search(seq uint64) (Position, Entry, bool) {
 	p := Position{Seq: seq, State: StateDelayed, at: q.delayOf(seq)}
 	if e, ok := q.entryAt(p); ok {
 		return p, e, true
-	}
-	for s := range q.ledger.slots {
-		if ln := q.ledger.slots[s]; ln != nil && ln.Seq == seq {
-			return Position{Seq: seq, State: StateUnacked, slot: SlotID(s)}, ln.Entry, true
-		}
 	}
 	return p, Entry{}, false
 }

@@ -58,6 +58,10 @@ const (
 	CmdSeal         CommandKind = 34 // queues keep meeting the conditions of a deletion
 	CmdRemoveSealed CommandKind = 35 // that deletion, in the metadata group
 	CmdUnseal       CommandKind = 36 // it is given up
+
+	CmdFlowAdd CommandKind = 37 // steps of a flow, with their messages
+	CmdFlow    CommandKind = 38 // a flow is cancelled, a queue of steps is gone, or a parcel has arrived
+	CmdParcel  CommandKind = 39 // released steps, or what became of steps, from another Raft group, to be taken once
 )
 
 // Brings reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.
@@ -65,7 +69,7 @@ func (k CommandKind) Brings() bool {
 	// The others hold none.
 	//exhaustive:ignore
 	switch k {
-	case CmdEnqueue, CmdMove, CmdEnter, CmdChange, CmdTransaction, CmdFire, CmdTransfer:
+	case CmdEnqueue, CmdMove, CmdEnter, CmdChange, CmdTransaction, CmdFire, CmdTransfer, CmdFlowAdd, CmdParcel:
 		return true
 	}
 	return false
@@ -538,21 +542,23 @@ const (
 type EffectKind byte
 
 const (
-	EffectDeliver  EffectKind = iota + 1 // hand the message to the consumer
-	EffectWithdraw                       // the delivery was taken back from the consumer; with Ref: since it missed its deadline
-	EffectGone                           // the consumer's queue was deleted
-	EffectForward                        // forward the dying message to its dead-letter queues
-	EffectFree                           // this queue does not refer to the message any more; with Reason: it died and is dropped
-	EffectWake                           // propose a tick no earlier than At; this replaces the last wake; At 0: none
-	EffectTopology                       // the topology has changed
-	EffectFire                           // say what the schedule with the id Seq does at At; At 0: say when it runs first
-	EffectActive                         // the consumer is the active one from now on, with the epoch Seq
-	EffectRetire                         // propose to the metadata group that the queue retires
-	EffectRecall                         // the consumer's deliveries from Tag on were taken back; Seq: by how much its prefetch was lowered
-	EffectMembers                        // a session of a node has begun or ended, or a node has said by what it routes
-	EffectPlaced                         // queues may have come into the Raft group, or left it
-	EffectAbort                          // the handler of the delivery that was just withdrawn is to stop
-	EffectHold                           // the delivery that was just withdrawn holds its message group until the consumer settles it
+	EffectDeliver   EffectKind = iota + 1 // hand the message to the consumer
+	EffectWithdraw                        // the delivery was taken back from the consumer; with Ref: since it missed its deadline
+	EffectGone                            // the consumer's queue was deleted
+	EffectForward                         // forward the dying message to its dead-letter queues
+	EffectFree                            // this queue does not refer to the message any more; with Reason: it died and is dropped
+	EffectWake                            // propose a tick no earlier than At; this replaces the last wake; At 0: none
+	EffectTopology                        // the topology has changed
+	EffectFire                            // say what the schedule with the id Seq does at At; At 0: say when it runs first
+	EffectActive                          // the consumer is the active one from now on, with the epoch Seq
+	EffectRetire                          // propose to the metadata group that the queue retires
+	EffectRecall                          // the consumer's deliveries from Tag on were taken back; Seq: by how much its prefetch was lowered
+	EffectMembers                         // a session of a node has begun or ended, or a node has said by what it routes
+	EffectPlaced                          // queues may have come into the Raft group, or left it
+	EffectAbort                           // the handler of the delivery that was just withdrawn is to stop
+	EffectHold                            // the delivery that was just withdrawn holds its message group until the consumer settles it
+	EffectParcel                          // send the parcel that the queue has for the queue with the id Seq, if there is one
+	EffectFlowEnded                       // the flow with the number Seq has ended
 )
 
 // ForConsumer reports whether an effect is for the broker that has the consumer.
@@ -560,14 +566,15 @@ func (k EffectKind) ForConsumer() bool {
 	switch k {
 	case EffectDeliver, EffectWithdraw, EffectGone, EffectActive, EffectRecall, EffectAbort, EffectHold:
 		return true
-	case EffectForward, EffectFree, EffectWake, EffectTopology, EffectFire, EffectRetire, EffectMembers, EffectPlaced:
+	case EffectForward, EffectFree, EffectWake, EffectTopology, EffectFire, EffectRetire, EffectMembers, EffectPlaced,
+		EffectParcel, EffectFlowEnded:
 	}
 	return false
 }
 
 func (k EffectKind) String() string {
 	names := [...]string{"", "deliver", "withdraw", "gone", "forward", "free", "wake", "topology", "fire", "active", "retire", "recall",
-		"members", "placed", "abort", "hold"}
+		"members", "placed", "abort", "hold", "parcel", "flow ended"}
 	if int(k) < len(names) {
 		return names[k]
 	}

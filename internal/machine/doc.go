@@ -103,6 +103,7 @@
 //   - command.go, messageencoding.go: encoding of commands, answers and effects; of a message in a command
 //   - messagecheck.go: the rules and limits for a published message
 //   - snapshot.go: encoding of the state, for checkpoints and replicas
+//   - snapshotsections.go: the parts of a queue that a snapshot has only if they are used
 //   - rules.go: versions of the machine's behaviour, and the command that switches between them
 //   - timers.go, clockcorrection.go: when a queue needs a tick; elapsed time and wall clock corrections
 //   - pacing.go: bounds on the work of one command, and which queue a tick serves next
@@ -149,6 +150,15 @@
 //   - lasterror.go: the error of a message's latest failed delivery
 //   - dyingstate.go, deathhistory.go: dead letters until they are forwarded; the death history and cycle detection
 //   - deadroute.go: the queues that get a dead letter
+//
+// Flows:
+//
+//   - flowcommand.go: limits, and the commands that add steps and cancel flows
+//   - flowgraph.go: the steps of all flows, what they wait for, and what the end of a step releases
+//   - flowchores.go: the bounded work of flows after each command; retention
+//   - flowlinks.go: which messages of a queue are steps
+//   - flowpost.go: notices between the flows and the queues; parcels between Raft groups
+//   - flowquery.go, flowsnapshot.go, flowrepair.go: status; encoding and invariants; flows in a log with gaps
 //
 // Long commands, prepared in steps:
 //

@@ -44,7 +44,11 @@ func (q *Queue) kill(e Entry, reason DeathReason, note string, out []Effect) []E
 	q.Count.Dead++
 	q.news.deaths[reason]++
 	q.done(&e)
-	if q.Def.DeadLetter.Discard || reason.drops() && !q.Def.DeadLetter.Leads() {
+	dropped := q.Def.DeadLetter.Discard || reason.drops() && !q.Def.DeadLetter.Leads()
+	if q.flows != nil {
+		q.stepDied(&e, reason, note, dropped)
+	}
+	if dropped {
 		q.Count.Discarded++
 		q.concludeDead(dying{Entry: e, reason: reason, note: note}, wire.Reader{})
 		out = q.gone(e, out)

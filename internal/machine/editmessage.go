@@ -90,14 +90,7 @@ func (m *Machine) change(ref engine.Ref, size int, r *wire.Reader, out []Effect)
 	case !ok:
 		res.Answer.Code = AnswerAbsent
 	case c.What == ChangeCancel:
-		var tell []Effect
-		if p.State == StateUnacked {
-			if tell = q.holdGroup(p.slot); c.Abort {
-				ln := q.ledger.slots[p.slot]
-				tell = append(tell, Effect{Kind: EffectAbort, Queue: q.Def.ID, Consumer: ln.holder.id, Tag: ln.tag})
-			}
-		}
-		out = append(q.cancel(p, out), tell...)
+		out = q.cancelAt(p, c.Abort, out)
 	case c.What == ChangeReplayed && p.State != StateDying:
 		e, out = q.withdraw(p, out)
 		out = q.replayed(e, out)
@@ -134,7 +127,9 @@ func (m *Machine) replay(q *Queue, p Position, ref engine.Ref, size int, r *wire
 
 // replayed ends a message that another queue has again.
 func (q *Queue) replayed(e Entry, out []Effect) []Effect {
-	q.Count.Replayed++
+	if q.Count.Replayed++; q.flows != nil {
+		q.endStep(&e, noticeDead, "") // a replayed step that is replayed again from its own queue
+	}
 	return q.gone(e, out)
 }
 
@@ -169,6 +164,18 @@ func (q *Queue) withdraw(p Position, out []Effect) (Entry, []Effect) {
 	e := q.ledger.end(p.slot)
 	q.roster.fix(holder)
 	return e, out
+}
+
+// cancelAt is cancel for a message that may be unacked. With abort its handler is to stop.
+func (q *Queue) cancelAt(p Position, abort bool, out []Effect) []Effect {
+	var tell []Effect
+	if p.State == StateUnacked {
+		if tell = q.holdGroup(p.slot); abort {
+			ln := q.ledger.slots[p.slot]
+			tell = append(tell, Effect{Kind: EffectAbort, Queue: q.Def.ID, Consumer: ln.holder.id, Tag: ln.tag})
+		}
+	}
+	return append(q.cancel(p, out), tell...)
 }
 
 // cancel removes the message at p. One that is dying is discarded.

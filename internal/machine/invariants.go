@@ -12,7 +12,7 @@ import (
 func (m *Machine) inspect() {
 	n := 0
 	for _, q := range m.Order {
-		n += q.Size() + q.ids.len() + q.inbox.len() + q.status.len()
+		n += q.Size() + q.ids.len() + q.inbox.len() + q.status.len() + q.flowElements()
 	}
 	if m.uninspected++; n <= 1000 || m.uninspected*100 >= n {
 		m.uninspected = 0
@@ -54,6 +54,7 @@ func (m *Machine) Check() {
 		q.check(m.updatedHere(q))
 		q.checkStatus(m.updatedHere(q))
 		q.checkRate(m.Now)
+		q.checkFlows()
 		q.checkLifetime(!m.Role.Declares(), m.Now)
 	}
 }

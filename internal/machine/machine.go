@@ -34,6 +34,7 @@ type Machine struct {
 	placed    QueueID   // with RoleGroup: no queue up to this one is added any more
 	receipts  receipts
 	senders   senders
+	agenda    agenda
 	Queues    map[QueueID]*Queue // for look-up only, never walked
 	last      *Queue             // the queue that was found last, or nil: the next command is often for the same
 	Order     []*Queue           // all queues, by ascending id
@@ -51,6 +52,8 @@ type Machine struct {
 	undrafted   int
 	Steps       Steps
 	uninspected int // commands since the last Check, see inspect
+
+	readsSections bool // only while a snapshot with sectionsLayout is read
 
 	Deleted Activity // what was not collected from queues when they were deleted; no part of the state
 }
@@ -110,7 +113,11 @@ func (m *Machine) create(q *Queue) {
 }
 
 func (m *Machine) add(q *Queue) {
-	m.Queues[q.Def.ID], q.rules, q.senders = q, m.rules, &m.senders
+	m.Queues[q.Def.ID], q.rules, q.senders, q.agenda = q, m.rules, &m.senders, &m.agenda
+	if q.flows != nil { // it comes from another machine
+		q.flows.listed = false
+		q.listFlows()
+	}
 	i, _ := slices.BinarySearchFunc(m.Order, q, func(a, b *Queue) int { return cmp.Compare(a.Def.ID, b.Def.ID) })
 	m.Order = slices.Insert(m.Order, i, q)
 }
@@ -279,8 +286,13 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		res.Answer, out = m.retireNamed(&r, out)
 	case CmdFire:
 		res, out = m.fire(ref, len(cmd), &r, out)
+	case CmdFlowAdd, CmdFlow, CmdParcel:
+		res, out = m.applyFlow(kind, ref, &r, out)
 	default:
 		panic(NewerCommand(kind))
+	}
+	if len(m.agenda) > 0 {
+		out = m.runFlows(out)
 	}
 	if len(m.remnants) > 0 {
 		limit := m.atOnce()
@@ -514,6 +526,7 @@ func (m *Machine) LeadInSteps(out []Effect, pause func([]Effect) []Effect) []Eff
 		if q.lifetime.ending != EndsNot {
 			out = append(out, q.retireEffect())
 		}
+		out = q.leadFlows(out)
 	}
 	m.woken = 0
 	out = m.schedules.lead(out)

@@ -425,7 +425,7 @@ func (q *Queue) checkLimits(fresh, freshBytes int64, updated bool) {
 	invariant.Check(q.Count.Evicted <= q.Count.Dead, "queue 12: %d evicted, %d dead", q.Count.Evicted, q.Count.Dead)
 	invariant.Check(q.turns.over <= q.turns.given, "queue 13: turn %d is over, %d were given", q.turns.over, q.turns.given)
 	invariant.Check(q.turns.given > 0 || q.turns == turns{}, "queue 13: turns %+v", q.turns)
-	if updated {
+	if updated || q.flows != nil { // no limit refuses a step
 		return
 	}
 	if q.Def.Dedup.OnDuplicate == ReplaceWaiting {

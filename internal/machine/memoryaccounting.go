@@ -89,7 +89,7 @@ func (q *Queue) Weight() Weight {
 	if !q.Def.Transient {
 		w.Messages += RecordBytes * int64(q.Size())
 	}
-	return w.Plus(q.status.weight())
+	return w.Plus(q.status.weight()).Plus(q.flows.weight())
 }
 
 // scale tells what the queues of a machine weigh. It follows from the state, and is no part of it.

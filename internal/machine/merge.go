@@ -79,6 +79,7 @@ func Merge(metadata *Machine, groups []*Machine) (*Merged, error) {
 	}
 	x.Orphans = slices.DeleteFunc(x.Orphans, m.Topology.Deleted)
 	x.findTransits(received)
+	x.mergeFlows()
 	return x, nil
 }
 
@@ -183,11 +184,17 @@ func (q *Queue) Refs(yield func(engine.Ref)) {
 	q.ready.each(func(e Entry) bool { yield(e.Ref); return true })
 	q.delayed.Ascend(func(d delayed) bool { yield(d.Ref); return true })
 	q.dying.Ascend(func(d dying) bool { yield(d.Ref); return true })
+	q.stepRefs(yield)
 }
 
 // Relocate replaces the refs in q, which has no consumers.
 func (q *Queue) Relocate(to func(engine.Ref) engine.Ref) {
 	q.rewrite(func(e *Entry) { e.Ref = to(e.Ref) })
+	q.eachStepMessage(func(m *stepMessage) {
+		if m.ref != 0 {
+			m.ref = to(m.ref)
+		}
+	})
 }
 
 // rewrite changes each message of q in place, so that a long backlog is not in memory twice. q has no consumers, and no view of it is in
@@ -263,16 +270,19 @@ func (m *Machine) shift(by Instant) {
 		if r := q.retained; r != nil {
 			move(&r.dedup.until, &r.inbox.until, &r.status.until)
 		}
+		q.shiftFlows(move)
 		move(&q.throttle.bucket.full, &q.lifetime.since, &q.eviction.from)
 	}
 }
 
-// TransferIn returns the receipt of a CmdTransfer. It returns false for any other command.
+// TransferIn returns the receipt of a CmdTransfer or a CmdParcel. It returns false for any other command.
 func TransferIn(cmd []byte) (Receipt, bool) {
-	if CommandKind(cmd[0]) != CmdTransfer {
+	r := wire.NewReader(cmd[CommandHeader:])
+	if CommandKind(cmd[0]) == CmdParcel {
+		r = wire.NewReader(r.Bytes())
+	} else if CommandKind(cmd[0]) != CmdTransfer {
 		return Receipt{}, false
 	}
-	r := wire.NewReader(cmd[CommandHeader:])
 	return decodeReceipt(&r), true
 }
 

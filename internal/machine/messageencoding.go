@@ -253,6 +253,10 @@ func (m *Envelope) IDText() string {
 // decode reads a message into m, which is the zero value.
 func (m *Envelope) decode(r *wire.Reader) {
 	m.attributes.decode(r)
+	m.decodeBehindAttributes(r)
+}
+
+func (m *Envelope) decodeBehindAttributes(r *wire.Reader) {
 	if m.flags&flagGivenID != 0 {
 		m.ID = r.Bytes()
 	} else {

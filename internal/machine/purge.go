@@ -43,12 +43,14 @@ func (m *Machine) purge(q *Queue, out []Effect) (uint64, []Effect) {
 	})
 	q.Count.Purged += uint64(n)
 	q.clear()
+	q.startSweep(IDKey{})
 	return uint64(n), out
 }
 
 // drop frees all messages of q, which is deleted, and tells its consumers.
 func (m *Machine) drop(q *Queue, out []Effect) []Effect {
 	q.unprepare()
+	q.flows = nil                                         // its flows learn of the deletion as a whole, see loseDeleted
 	if q.Size() == 0 || q.Size()+len(out) <= m.atOnce() { // one command may delete thousands of queues
 		return q.drop(out)
 	}

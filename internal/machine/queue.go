@@ -43,6 +43,7 @@ type Queue struct {
 	now     Instant
 	rules   Rules    // those of its machine
 	senders *senders // of its machine
+	agenda  *agenda  // likewise
 	NextSeq uint64   // of the next message that arrives; the first is 1
 	// Revision is the number of the last change that has come here from the metadata group.
 	Revision uint64
@@ -69,6 +70,7 @@ type Queue struct {
 	status                   *statuses                // nil without Settings.Status, unless that is retained
 	retained                 *retained                // nil: no setting is
 	lastErrors               *btree.BTreeG[lastError] // nil until a message has one
+	flows                    *flowState               // nil until it has to do with a flow
 	timer                    Instant                  // when the machine looks at this queue; 0: not set
 	turns                    turns
 	singleActive             singleActive
@@ -191,6 +193,9 @@ func (q *Queue) gone(e Entry, out []Effect) []Effect {
 	q.done(&e)
 	if q.status != nil {
 		q.status.remove(q.number(e))
+	}
+	if q.flows != nil {
+		q.endStep(&e, noticeCancelled, "") // unless an ack or a death has ended it
 	}
 	q.forgetError(&e)
 	q.forget(e)

@@ -23,7 +23,7 @@ import (
 type Debt struct {
 	kind  debtKind
 	from  uint64     // a queue, or the hash of the name of a schedule
-	which uint64     // a message, or the time of a schedule's run
+	which uint64     // a message, a parcel, or the time of a schedule's run
 	ref   engine.Ref // of a message that is replayed
 }
 
@@ -34,6 +34,7 @@ const (
 	owesDead debtKind = iota
 	owesReplay
 	owesFire
+	owesParcel
 )
 
 // DeadDebt is a dying message.
@@ -63,6 +64,8 @@ func (m *Machine) Owes(d Debt) bool {
 		return slices.ContainsFunc(m.schedules.all, func(a *ScheduleState) bool {
 			return a.Due != 0 && a.Due <= Instant(d.which) && hashName(a.Name) == d.from
 		})
+	case d.kind == owesParcel:
+		return q.sealedIn(d.which) != nil
 	case d.kind == owesDead || q == nil:
 		return q.IsDying(d.which)
 	}
@@ -120,7 +123,7 @@ const smallestReceipt = 7
 func decodeReceipt(r *wire.Reader) Receipt {
 	c := Receipt{Source: r.Uvarint(), Debt: Debt{debtKind(r.Byte()), r.Uvarint(), r.Uvarint(), engine.Ref(r.Uvarint())}}
 	c.Queue, c.Seen = QueueID(r.Uvarint()), r.Uvarint()
-	if c.Debt.kind > owesFire {
+	if c.Debt.kind > owesParcel {
 		r.Fail()
 	}
 	return c

@@ -203,6 +203,8 @@ func (s *Salvager) bring(kind CommandKind, ref engine.Ref, cmd []byte, r wire.Re
 	// Others bring no message.
 	//exhaustive:ignore
 	switch kind {
+	case CmdFlowAdd:
+		return s.bringSteps(ref, cmd, r, out)
 	case CmdEnter:
 		r.Uvarint()
 		r.Bool()
@@ -345,6 +347,9 @@ func (s *Salvager) take(
 			if q.enqueue(ref, size, &e.attributes); q.status != nil {
 				q.track(KeyOf([]byte(e.IDText())))
 			}
+			if e.flags&flagDeaths != 0 {
+				q.relinkDecoded(&e)
+			}
 			out = s.M.touch(q, out)
 			kept++
 		}
@@ -412,6 +417,7 @@ func (s *Salvager) Stand(ref engine.Ref, cmd []byte) (kept int, ok bool) {
 // refers to any more.
 func (s *Salvager) Discard(read func(*Item) error, lost func(queue string, m *Item), free func(engine.Ref)) {
 	var out []Effect
+	s.discardSteps(read, lost, free)
 	for _, q := range s.M.Order {
 		for m := range q.Messages {
 			if read(&m) == nil {

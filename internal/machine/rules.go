@@ -31,15 +31,17 @@ const (
 	RulesClients
 	// RulesSeals says that all replicas know the commands of seal.go. A publish waits behind those that have waited for a seal.
 	RulesSeals
+	// RulesWorkflows says that all replicas know flows (flowgraph.go), and the options and commands for single jobs that came with them.
+	RulesWorkflows
 
 	// RulesLatest is the highest version that this release knows.
-	RulesLatest = RulesSeals
+	RulesLatest = RulesWorkflows
 )
 
 // featureOfRules has the feature that all members of a cluster need for each version. A new version gets a new engine.Feature.
 var featureOfRules = [RulesLatest + 1]engine.Feature{
 	RulesFirst: engine.FeatureAnyNode, RulesJobs: engine.FeatureJobRules, RulesClients: engine.FeatureClients,
-	RulesSeals: engine.FeatureDeleteIf,
+	RulesSeals: engine.FeatureDeleteIf, RulesWorkflows: engine.FeatureWorkflows,
 }
 
 // RulesOf returns the highest version that needs no other features than these.
@@ -86,7 +88,7 @@ func (m *Machine) SetRules(r Rules) {
 
 // ruled reports whether the snapshot needs the sections that came with RulesJobs.
 func (m *Machine) ruled() bool {
-	if m.rules != RulesFirst || len(m.Topology.versions) > 0 || m.senders.used {
+	if m.rules != RulesFirst || len(m.Topology.versions) > 0 || m.senders.used || m.sectioned() {
 		return true
 	}
 	for _, q := range m.Order {
@@ -99,24 +101,34 @@ func (m *Machine) ruled() bool {
 
 // The layouts of those sections. The first byte of a snapshot has no bit left, so later formats add a layout.
 const (
-	ruledLayout   = 1
-	sendersLayout = 2 // the senders follow the rules
+	ruledLayout    = 1
+	sendersLayout  = 2 // the senders follow the rules
+	sectionsLayout = 3 // a byte says whether they do, and each queue ends with its sections, see snapshotsections.go
 )
 
-func (m *Machine) appendRules(dst []byte) []byte {
-	if m.senders.used {
-		return m.senders.appendTo(append(dst, sendersLayout, byte(m.rules)))
+func (m *Machine) appendRules(dst []byte, sectioned bool) []byte {
+	switch {
+	case sectioned:
+		dst = wire.AppendBool(append(dst, sectionsLayout, byte(m.rules)), m.senders.used)
+	case m.senders.used:
+		dst = append(dst, sendersLayout, byte(m.rules))
+	default:
+		dst = append(dst, ruledLayout, byte(m.rules))
 	}
-	return append(dst, ruledLayout, byte(m.rules))
+	if m.senders.used {
+		dst = m.senders.appendTo(dst)
+	}
+	return dst
 }
 
 func (m *Machine) readRules(r *wire.Reader) error {
 	layout, rules := r.Byte(), Rules(r.Byte())
-	if r.Err() == nil && (layout < ruledLayout || layout > sendersLayout || rules > RulesLatest) {
+	if r.Err() == nil && (layout < ruledLayout || layout > sectionsLayout || rules > RulesLatest) {
 		return errtext.Errorf("%w: snapshot of layout %d with rules %d, this binary reads layouts up to %d and rules up to %d",
-			engine.ErrForeignDir, layout, rules, sendersLayout, RulesLatest)
+			engine.ErrForeignDir, layout, rules, sectionsLayout, RulesLatest)
 	}
-	if m.rules = rules; layout == sendersLayout {
+	m.rules, m.readsSections = rules, layout == sectionsLayout
+	if layout == sendersLayout || layout == sectionsLayout && r.Bool() {
 		m.senders.decode(r)
 	}
 	return nil

@@ -48,6 +48,7 @@ import (
 //	          free      slots, the top of the stack last
 //	          {holds    see holds.appendTo}
 //	          eviction  inSteps, levels, from; only if 8 is added to the version
+//	          sections  see snapshotsections.go; only with sectionsLayout
 //	pace      see appendPace; only if 32 is added to the version
 //
 // Timers, sums and lists by consumer follow from this. Equal states give equal bytes, and bytes that are not in the order in which a
@@ -148,11 +149,13 @@ func decodeUint32(r *wire.Reader) uint32 {
 // machine, which does not change them any more. So taking a view costs time by the number of queues, consumers, unacked messages and
 // blocks of the ready sets, not by the number of messages that wait.
 type View struct {
-	timed  bool
-	ruled  bool
-	head   []byte
-	queues []queueView
-	tail   []byte
+	timed     bool
+	ruled     bool
+	sectioned bool
+	moved     func(engine.Ref) engine.Ref // for the sections; nil: refs stay
+	head      []byte
+	queues    []queueView
+	tail      []byte
 }
 
 // queueView is the section of a view for one queue, in the order in which it is written.
@@ -168,16 +171,17 @@ type queueView struct {
 	delayed   *btree.BTreeG[delayed]
 	dying     *btree.BTreeG[dying]
 	tail      []byte
+	sections  []sectionView
 }
 
 // View returns the state as it is now.
 func (m *Machine) View() *View {
-	v := &View{timed: m.timed(), ruled: m.ruled(), queues: make([]queueView, 0, len(m.Order))}
+	v := &View{timed: m.timed(), ruled: m.ruled(), sectioned: m.sectioned(), queues: make([]queueView, 0, len(m.Order))}
 	v.head = []byte{snapshotVersion, byte(m.Role)}
 	v.head = wire.AppendVarint(v.head, int64(m.Now))
 	v.head = wire.AppendUvarint(v.head, uint64(m.session))
 	if v.ruled {
-		v.head = m.appendRules(v.head)
+		v.head = m.appendRules(v.head, v.sectioned)
 	}
 	if v.timed {
 		v.head[0] = snapshotTimed
@@ -259,7 +263,7 @@ func (m *Machine) decodeDeclared(r *wire.Reader, timed bool) (err error) {
 }
 
 func (q *Queue) view(ruled bool) queueView {
-	v := queueView{ready: q.ready.view(), status: q.status.view()}
+	v := queueView{ready: q.ready.view(), status: q.status.view(), sections: q.viewSections()}
 	if ruled {
 		v.head = q.retained.appendTo(v.head)
 	}
@@ -396,7 +400,9 @@ func (v *View) Write(emit func(piece []byte) error) error {
 				return room()
 			})
 		}
-		buf = append(buf, q.tail...)
+		if buf = append(buf, q.tail...); v.sectioned {
+			(&sectionWriter{&buf, room, v.moved}).writeAll(q.sections)
+		}
 		if !room() {
 			return failed
 		}
@@ -514,6 +520,9 @@ func ReadMachine(r wire.Reader, keep func(engine.Ref)) (*Machine, error) {
 		if evicts {
 			q.decodeEviction(&r, m.Now)
 		}
+		if m.readsSections {
+			m.decodeSections(q, &r, keep)
+		}
 		if r.Err() != nil {
 			return nil, errtext.Errorf("snapshot: queue %q: %w", q.Def.Name, r.Err())
 		}
@@ -524,9 +533,10 @@ func ReadMachine(r wire.Reader, keep func(engine.Ref)) (*Machine, error) {
 		m.decodePace(&r)
 	}
 	if version == snapshotTimed && !m.timed() || evicts != m.evictsInSteps() || first&snapshotExtended != 0 != m.extended() ||
-		ruled != m.ruled() {
+		ruled != m.ruled() || m.readsSections != m.sectioned() {
 		r.Fail() // a machine would have written another version
 	}
+	m.readsSections = false
 	if err := r.Done(); err != nil {
 		return nil, errtext.Errorf("snapshot: %w", err)
 	}

@@ -77,15 +77,7 @@ func (p Piece) Refs() []engine.Ref {
 	}
 	refs := make([]engine.Ref, 0, n)
 	for _, q := range p.Machine.Order { // a piece has no unacked messages
-		for e := range q.ready.each {
-			refs = append(refs, e.Ref)
-		}
-		for d := range q.delayed.Ascend {
-			refs = append(refs, d.Ref)
-		}
-		for d := range q.dying.Ascend {
-			refs = append(refs, d.Ref)
-		}
+		q.Refs(func(ref engine.Ref) { refs = append(refs, ref) })
 	}
 	slices.Sort(refs)
 	return slices.Compact(refs)
@@ -94,6 +86,7 @@ func (p Piece) Refs() []engine.Ref {
 // View returns the state of the piece for another log, which has the command of each ref at moved(ref).
 func (p Piece) View(moved func(engine.Ref) engine.Ref) *View {
 	v := p.Machine.View()
+	v.moved = moved
 	for i, q := range p.Machine.Order {
 		// A snapshot does not show how a ready set holds its messages, so plain lines do for all of them.
 		to, ready := &v.queues[i], newReadySet(1)

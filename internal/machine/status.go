@@ -207,6 +207,9 @@ func (q *Queue) concludeDone(e *Entry, result string) {
 	if q.status != nil {
 		q.conclude(*e, outcome{fate: FateDone, attempts: e.Failures + 1, text: result})
 	}
+	if q.flows != nil {
+		q.endStep(e, noticeDone, result)
+	}
 }
 
 // concludeDead is conclude for a dead message. where is at the queues that have it now, or empty.

@@ -98,6 +98,9 @@ func (q *Queue) expire(out []Effect) []Effect {
 	if q.holds != nil {
 		q.expireHolds()
 	}
+	if q.flows != nil {
+		q.expireFlows()
+	}
 	q.expireIDs()
 	return q.expireReady(out)
 }
@@ -121,6 +124,9 @@ func (q *Queue) due() Instant {
 	if q.holds != nil {
 		h, _ := q.holds.byEnd.Min()
 		at = earlier(at, h.deadline)
+	}
+	if q.flows != nil {
+		at = earlier(at, q.flowsDue())
 	}
 	return earlier(q.idsDue(earlier(at, q.refills())), q.lifetimeEnd())
 }

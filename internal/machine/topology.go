@@ -686,6 +686,7 @@ func (m *Machine) dropAll(removed []QueueDef, out []Effect) []Effect {
 	}
 	if len(m.Order) > len(m.Queues) {
 		m.Order = slices.DeleteFunc(m.Order, func(q *Queue) bool { return q.dropped })
+		m.loseDeleted()
 	}
 	return out
 }

@@ -128,13 +128,22 @@ func decodeTransaction(r *wire.Reader) transaction {
 	return x
 }
 
-// PartOf returns message number n, from 1, of a command that holds a transaction. It is encoded as an enqueue without header.
+// HasParts reports whether a command holds several messages, which PartOf finds.
+func (k CommandKind) HasParts() bool { return k == CmdTransaction || k == CmdFlowAdd || k == CmdParcel }
+
+// PartOf returns message number n, from 1, of a command that has parts. It is encoded as an enqueue without header.
 func PartOf(cmd []byte, n uint8) ([]byte, error) {
 	r := wire.NewReader(cmd)
 	kind := CommandKind(r.Byte())
 	r.Uint64()
-	_, count := decodeTransactionHead(&r)
-	if kind != CmdTransaction || n == 0 || int(n) > count {
+	var count int
+	if kind == CmdTransaction {
+		_, count = decodeTransactionHead(&r)
+	} else {
+		r.Bytes()
+		count = r.Count(1)
+	}
+	if !kind.HasParts() || n == 0 || int(n) > count {
 		r.Fail()
 	}
 	for range n - 1 {
@@ -238,6 +247,9 @@ func (q *Queue) accept(ref engine.Ref, size uint32, a *attributes, r *wire.Reade
 	}
 	if q.enqueue(ref, size, a); q.status != nil {
 		q.track(a.idKey(*r))
+	}
+	if a.flags&flagDeaths != 0 {
+		q.relink(a, *r)
 	}
 	return 1, out
 }

@@ -34,6 +34,7 @@
 //   - editmessage.go: cancelling, promoting and editing a message
 //   - scheduler.go, schedulewait.go: running schedules; holding them back after a start
 //   - browse.go, arrivals.go, status.go: Browse and Peek; the latest messages of a queue; the status of a message id
+//   - flows.go, flowcourier.go: the calls of package flow; carrying its parcels between Raft groups
 //   - stats.go: statistics, metrics and health
 //   - backup.go: Backup and Compact
 //   - resize.go: RemoveNode and SetVoters

@@ -39,6 +39,7 @@ type Node struct {
 	Placement  *cluster.Placement
 	forwarder  *forwarder
 	scheduler  *scheduler
+	courier    *courier
 	deaths     deathLog
 	instance   uint64 // random; the first half of the message ids that this node generates
 	unregister func() // stops following the clock
@@ -80,12 +81,18 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Node, error) {
 		n.deaths.died("a message is dropped, since its queue discards dead letters", def, "", e)
 	}
 	n.On.Due = n.scheduler.Add
-	n.Placement = cluster.NewPlacement(&n.Env, e, n.routeCache.forget)
+	n.courier = newCourier(n)
+	n.On.Parcel = n.courier.order
+	n.Placement = cluster.NewPlacement(&n.Env, e, func() {
+		n.routeCache.forget()
+		n.courier.rerouted()
+	})
 	n.Mode = n.Placement.Mode
 	if err := n.Placement.Start(ctx); err != nil {
 		return nil, err
 	}
 	n.convoys.start(n)
+	n.courier.start()
 	n.scheduler.wait.start(n.scheduler)
 	go n.forwarder.Run(n.forwarder.forward) // Close stops it and waits
 	go n.scheduler.Run(n.scheduler.runDue)  // likewise
@@ -108,6 +115,7 @@ func (n *Node) Close() error {
 	n.Placement.Stop()
 	n.forwarder.Stop()
 	n.scheduler.Stop()
+	n.courier.stop()
 	n.scheduler.wait.stop()
 	defer n.deaths.flush()
 	return errors.Join(n.Placement.Close(), n.engine.Close())

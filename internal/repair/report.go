@@ -30,7 +30,7 @@ func (r *Report) note(t *machine.Topology, d storage.Damage) {
 		}
 	}
 	for _, cmd := range d.Payloads() {
-		if len(cmd) > machine.CommandHeader && machine.CommandKind(cmd[0]) == machine.CmdTransaction {
+		if len(cmd) > machine.CommandHeader && machine.CommandKind(cmd[0]).HasParts() {
 			for part := uint8(1); part <= machine.MaxParts; part++ {
 				b, err := machine.PartOf(cmd, part)
 				if err != nil {

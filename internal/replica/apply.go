@@ -46,6 +46,9 @@ func (r *Replica) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	if len(r.fullQueues) > 0 {
 		r.admitAllLocked()
 	}
+	if len(r.flowWaits) > 0 {
+		r.wakeSubmittersLocked()
+	}
 	if len(r.draining) > 0 {
 		r.notifyIdleLocked()
 	}
@@ -80,11 +83,17 @@ func (r *Replica) runLocked(bodies engine.Bodies, effects []machine.Effect) {
 		case e.Kind == machine.EffectPlaced:
 			r.announceLocked()
 			continue
+		case e.Kind == machine.EffectFlowEnded:
+			r.flowWaits.wake(e.Seq)
+			continue
 		case r.Log == nil || !r.leading && !(e.Kind.ForConsumer() && e.Consumer.OfNode()): // leadLocked makes the machine order it again
 			continue
 		}
 		switch e.Kind {
-		case machine.EffectFree, machine.EffectTopology, machine.EffectRetire, machine.EffectMembers, machine.EffectPlaced: // handled above
+		case machine.EffectFree, machine.EffectTopology, machine.EffectRetire, machine.EffectMembers, machine.EffectPlaced,
+			machine.EffectFlowEnded: // handled above
+		case machine.EffectParcel:
+			r.env.On.Parcel(e.Queue, machine.QueueID(e.Seq))
 		case machine.EffectDeliver, machine.EffectActive, machine.EffectWithdraw, machine.EffectAbort, machine.EffectHold,
 			machine.EffectRecall, machine.EffectGone:
 			if c := r.consumers[e.Consumer]; c != nil {

@@ -22,6 +22,7 @@
 //   - backpressure.go: publishes that wait for room in a full queue
 //   - memory.go: reporting to the memory limit
 //   - transfer.go: moving messages to another replica
+//   - flows.go: waiting for the end of a flow; sending its parcels to another replica
 //   - consumer.go, detach.go: attaching a consumer; stopping, draining and closing it
 //   - buffer.go, get.go, read.go: prefetched deliveries; single ones for Get; reading their messages
 //   - settle.go, acks.go: ack, nack, reject and extend; batching of acks

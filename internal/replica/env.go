@@ -39,6 +39,7 @@ type events struct {
 	Dying    func(*machine.Effect)                   // a message waits to be dead-lettered, or has missed its deadline
 	Dropped  func(machine.QueueDef, *machine.Effect) // a dead letter was discarded
 	Due      func(machine.ScheduleID)                // a schedule is due
+	Parcel   func(from, to machine.QueueID)          // a queue may have a parcel for a queue of another Raft group
 	Members  func()                                  // the sessions of the nodes, or the rules, have changed
 	Led      func()                                  // this broker has opened a session as the leader
 	Deposed  func(*Replica)                          // another node leads now

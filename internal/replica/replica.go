@@ -68,6 +68,7 @@ type Replica struct {
 	drafted   *draft // nil: none
 	arrivals  arrivals
 	cuts      []*Cut // those that record
+	flowWaits flowWaits
 }
 
 // New returns a replica of m that has no log yet, see Opened.

@@ -1,0 +1,91 @@
+package backend
+
+import (
+	"context"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// Flows is what package flow needs. Its functions document the results.
+type Flows interface {
+	// AddSteps stores steps of a flow, each with its message. It may be repeated.
+	AddSteps(ctx context.Context, a FlowAddition) error
+	// CancelFlow starts to cancel a flow. It may be repeated.
+	CancelFlow(ctx context.Context, id string) error
+	// Flow returns a flow, and a page of its steps if the query asks for them.
+	Flow(ctx context.Context, q FlowQuery) (FlowReport, error)
+	// ListFlows returns a page of flows, newest first.
+	ListFlows(ctx context.Context, q FlowsQuery) (FlowsPage, error)
+}
+
+// FlowAddition is stored in one commit if Atomic is set and it is within the limits of a transaction, and else in several.
+type FlowAddition struct {
+	machine.FlowAddition
+	Messages []machine.Message // RoutingKey names the queue; the id and FlowHeader are set by the backend
+	Atomic   bool
+}
+
+// Limits of one FlowAddition.
+const (
+	MaxAddedSteps = 4096
+	MaxAddedBytes = MaxAtomicBytes // of the bodies; a single step may exceed it
+)
+
+// FlowQuery asks for one flow.
+type FlowQuery struct {
+	ID    string
+	Wait  bool               // until the flow has ended
+	Steps *machine.StepQuery // nil: none
+}
+
+// FlowReport answers a FlowQuery.
+type FlowReport struct {
+	Flow   machine.FlowStatus
+	Offset machine.Instant // converts the instants of Flow to wall-clock time
+	Names  []string        // of Flow.Queues; "": deleted
+	Page   machine.StepPage
+}
+
+// FlowsQuery has the arguments of machine.Queue.Flows.
+type FlowsQuery struct {
+	Before uint64
+	States uint8
+}
+
+// FlowsPage answers a FlowsQuery. It may be empty before the end.
+type FlowsPage struct {
+	Flows []FlowReport
+	Next  uint64 // 0: there are no more
+}
+
+// Check validates a and its messages, and returns the total size of their bodies.
+func (a *FlowAddition) Check(maxBodyBytes int, clock machine.WallClock) (bytes int64, err error) {
+	if len(a.Steps) != len(a.Messages) || len(a.Steps) > MaxAddedSteps {
+		return 0, engine.Invalid("Steps", "has %d steps with %d messages, the limit is %d", len(a.Steps), len(a.Messages), MaxAddedSteps)
+	}
+	if err := a.FlowAddition.Check(); err != nil {
+		return 0, err
+	}
+	for i := range a.Messages {
+		if err := CheckStepMessage(&a.Messages[i], maxBodyBytes, clock); err != nil {
+			return 0, errtext.Errorf("step %q: %w", a.Steps[i].Name, err)
+		}
+		bytes += int64(len(a.Messages[i].Body))
+	}
+	return bytes, FitsAtomic(a.Messages, bytes)
+}
+
+// CheckStepMessage returns an *InvalidError if m cannot be the message of a step.
+func CheckStepMessage(m *machine.Message, maxBodyBytes int, clock machine.WallClock) error {
+	switch {
+	case m.Exchange != "":
+		return engine.Invalid("Message.Exchange", "is %.255q, but a step goes to one queue; set Kind.Queue", m.Exchange)
+	case m.ID != "":
+		return engine.Invalid("Message.ID", "is %.255q, but a step's ID is that of its flow and its name; set the flow's ID", m.ID)
+	case m.Delay != 0:
+		return engine.Invalid("Message.Delay", "belongs to the step")
+	}
+	return m.Check(maxBodyBytes, clock)
+}

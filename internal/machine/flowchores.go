@@ -1,0 +1,287 @@
+package machine
+
+import (
+	"cmp"
+	"slices"
+)
+
+// One ack can release a million steps, and one cancel can remove as many. So the work of flows is split into chores, and each command ends
+// with a bounded amount of it. A queue with work left is due at once, so ticks do the rest.
+
+const (
+	flowStep    = 1024 // units of work after a command; logs depend on it
+	flowQuantum = 128  // of one chore, sweep or outbox, before the next has its turn
+)
+
+// flowState is what a queue has to do with flows. A queue keeps it for good once it has one, because the numbers of its parcels must not
+// repeat, and because earlier releases cannot read the records of steps.
+type flowState struct {
+	graph    *graph    // only ParkingQueue has one
+	links    links     // only the others have any
+	outboxes []*outbox // by ascending destination
+	parcels  uint64    // the number of the newest parcel
+	listed   bool      // in the agenda of its machine; no part of the state
+}
+
+// agenda lists at least the queues whose flows have work to do. It is no part of the state.
+type agenda []*Queue
+
+func (q *Queue) flowState() *flowState {
+	if q.flows == nil {
+		q.flows = new(flowState)
+	}
+	return q.flows
+}
+
+func (q *Queue) listFlows() {
+	if !q.flows.listed {
+		q.flows.listed = true
+		*q.agenda = append(*q.agenda, q)
+	}
+}
+
+// flowsBusy reports whether work is left for q at its present time.
+func (q *Queue) flowsBusy() bool {
+	s := q.flows
+	return len(s.links.sweeps) > 0 || s.graph != nil && len(s.graph.chores) > 0 ||
+		slices.ContainsFunc(s.outboxes, func(o *outbox) bool { return len(o.waiting) > 0 && len(o.parcel) == 0 })
+}
+
+// flowsDue returns when a tick has to look at the flows of q; 0: never.
+func (q *Queue) flowsDue() (at Instant) {
+	if q.flowsBusy() {
+		return q.now
+	}
+	if g := q.flows.graph; g != nil {
+		open, _ := g.opens.Min()
+		end, _ := g.ends.Min()
+		if at = earlier(open.at, end.at); g.overfull() {
+			return q.now
+		}
+	}
+	return at
+}
+
+// runFlows ends a command with the work of flows.
+func (m *Machine) runFlows(out []Effect) []Effect {
+	var busy []*Queue
+	for left := flowStep; left > 0; {
+		// Replicas may list different idle queues, so a round is for those that are busy when it begins.
+		busy = busy[:0]
+		for _, q := range m.agenda {
+			if !q.dropped && q.flowsBusy() {
+				busy = append(busy, q)
+			}
+		}
+		if len(busy) == 0 {
+			break
+		}
+		slices.SortFunc(busy, func(a, b *Queue) int { return cmp.Compare(a.Def.ID, b.Def.ID) })
+		for _, q := range busy {
+			if left > 0 {
+				left, out = m.flowRound(m.at(q.Def.ID), left, out)
+			}
+		}
+	}
+	m.agenda = slices.DeleteFunc(m.agenda, func(q *Queue) bool {
+		if q.dropped {
+			return true
+		}
+		s := m.at(q.Def.ID).flows
+		if g := s.graph; g != nil {
+			out, g.effects = append(out, g.effects...), g.effects[:0]
+		}
+		s.outboxes = slices.DeleteFunc(s.outboxes, (*outbox).unused)
+		m.arm(q)
+		s.listed = q.flowsBusy()
+		return !s.listed
+	})
+	return out
+}
+
+// flowRound gives each kind of work of q its turn.
+func (m *Machine) flowRound(q *Queue, left int, out []Effect) (int, []Effect) {
+	s, did := q.flows, 0
+	if len(s.links.sweeps) > 0 {
+		did, out = q.sweepLinks(out)
+		left, out = left-did, m.touch(q, out)
+	}
+	for most := left - flowQuantum; s.graph != nil && len(s.graph.chores) > 0 && left > most; {
+		left -= s.graph.doChore()
+	}
+	for i := 0; i < len(s.outboxes) && (left > 0 || i == 0); i++ {
+		did, out = m.emptyOutbox(q, s.outboxes[i], out)
+		left -= did
+	}
+	return left, out
+}
+
+type choreKind uint8
+
+// The values are part of the format.
+const (
+	chorePass      choreKind = iota + 1 // remove the edges from a complete step, and release what waited only for them
+	chorePassInner                      // likewise for the edges to the steps that an ended step has added
+	choreComplete                       // the last step that an ended step has added is complete
+	choreStop                           // cancel the steps of a flow that are not in a queue, from a key on
+	choreLose                           // cancel the steps of all flows in a deleted queue, from a step on
+	choreForget                         // remove the steps of a flow whose retention is over
+)
+
+type chore struct {
+	kind  choreKind
+	at    stepID
+	queue QueueID // of choreLose
+}
+
+func (g *graph) do(c chore) { g.chores = append(g.chores, c) }
+
+// doChore does a quantum of the first chore, and returns the units of work. What is left of the chore goes behind the others.
+func (g *graph) doChore() (did int) {
+	c := g.chores[0]
+	if g.chores = g.chores[1:]; len(g.chores) == 0 {
+		g.chores = nil
+	}
+	f, exists := g.flows.Get(flow{number: c.at.flow})
+	for more := true; more; did++ {
+		if did == flowQuantum {
+			g.do(c)
+			break
+		}
+		switch c.kind {
+		case chorePass, chorePassInner:
+			more = g.pass(&f, c.at, c.kind == chorePassInner)
+		case choreComplete:
+			if s, ok := g.step(&f, c.at.key); ok && exists {
+				g.complete(&f, &s)
+			}
+			more = false
+		case choreStop:
+			more = f.stopping && g.stopNext(&f, &c.at)
+		case choreLose:
+			more = g.loseNext(&c)
+		case choreForget:
+			more = g.forgetNext(c.at)
+		}
+	}
+	if exists && c.kind != choreLose {
+		g.store(&f)
+	}
+	return did
+}
+
+// pass removes one edge, and reports whether there was one.
+func (g *graph) pass(f *flow, from stepID, inner bool) bool {
+	e, ok := g.firstEdge(from, inner)
+	if !ok {
+		return false
+	}
+	g.edges.Delete(e)
+	h, ok := g.held.Get(heldStep{stepID: stepID{from.flow, e.to}})
+	if !ok {
+		return true // it was cancelled
+	}
+	if h.waits--; h.waits > 0 || f.stopping { // choreStop has yet to reach it
+		g.held.ReplaceOrInsert(h)
+		return true
+	}
+	g.held.Delete(h)
+	s, _ := g.step(f, e.to)
+	g.release(f, s, h.stepMessage)
+	return true
+}
+
+// next returns the first step from at on, and moves at behind it.
+func (g *graph) next(at *stepID) (first step, ok bool) {
+	g.steps.AscendGreaterOrEqual(step{stepID: *at}, func(s step) bool {
+		first, ok = s, true
+		return false
+	})
+	if *at = (stepID{first.flow, first.key + 1}); at.key == 0 {
+		at.flow++
+	}
+	return first, ok
+}
+
+func (g *graph) stopNext(f *flow, at *stepID) bool {
+	s, ok := g.next(at)
+	switch {
+	case !ok || s.flow != f.number:
+		return false
+	case s.state == StepWaiting && !s.key.isCallback():
+		g.unhold(f, s, StepCancelled)
+	case s.state == StepDead:
+		g.end(f, s, StepFailed, "")
+	}
+	return at.flow == f.number
+}
+
+// noteQueueGone is why a step is cancelled whose queue was deleted.
+const noteQueueGone = "its queue was deleted"
+
+// loseNext leaves waiting steps to their outbox, since the steps behind them must wait for the steps before them.
+func (g *graph) loseNext(c *chore) bool {
+	s, ok := g.next(&c.at)
+	if ok && s.queue == c.queue && s.state != StepWaiting && !s.state.final() {
+		f, _ := g.flows.Get(flow{number: s.flow})
+		g.end(&f, s, StepCancelled, noteQueueGone)
+		g.store(&f)
+	}
+	return ok
+}
+
+func (g *graph) forgetNext(at stepID) bool {
+	flow := at.flow
+	s, ok := g.next(&at)
+	if ok = ok && s.flow == flow; ok {
+		g.steps.Delete(s)
+		g.texts.Delete(stepText{stepID: s.stepID})
+	}
+	return ok
+}
+
+// overfull reports whether an ended flow has to be forgotten early. A single one always fits.
+func (g *graph) overfull() bool { return g.ended > MaxEndedFlowBytes && g.ends.Len() > 1 }
+
+// expireFlows cancels the flows whose submitters have gone away, and forgets those whose retention is over.
+func (q *Queue) expireFlows() {
+	g := q.flows.graph
+	if g == nil {
+		return
+	}
+	for range flowQuantum {
+		open, isOpen := g.opens.Min()
+		end, hasEnded := g.ends.Min()
+		switch {
+		case isOpen && open.at <= q.now:
+			f, _ := g.flows.Get(flow{number: open.flow})
+			g.cancel(f.key)
+		case hasEnded && (end.at <= q.now || g.overfull()):
+			f, _ := g.flows.Delete(flow{number: end.flow})
+			g.ends.Delete(end)
+			g.keys.Delete(keyed{key: f.key})
+			g.ended -= f.bytes
+			g.do(chore{kind: choreForget, at: stepID{flow: f.number}})
+		default:
+			return
+		}
+		q.listFlows()
+	}
+}
+
+// weight is what s takes. s may be nil.
+func (s *flowState) weight() (w Weight) {
+	if s == nil {
+		return w
+	}
+	w.Messages = s.links.byNumber.Bytes() + s.links.byFlow.Bytes()
+	for _, o := range s.outboxes {
+		w.Messages += o.bytes
+	}
+	if g := s.graph; g != nil {
+		w.Messages += g.held.Bytes() + g.edges.Bytes()
+		w.IDs = g.flows.Bytes() + g.keys.Bytes() + g.opens.Bytes() + g.ends.Bytes() + g.steps.Bytes() + g.texts.Bytes()
+		w.Outcomes = min(g.ended, w.IDs)
+	}
+	return w
+}

@@ -1,0 +1,549 @@
+package machine
+
+import (
+	"slices"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/errtext"
+)
+
+// graph holds all flows of a broker: their steps, what each step waits for, and the messages of the steps that wait. It belongs to
+// ParkingQueue, because that queue always exists and has a Raft group to itself. It never touches another queue: it releases a step by a
+// notice to the step's queue, and learns of the step's end by a notice from there (flowpost.go).
+//
+// A step has ended when its state is final. It is complete when the steps that it added are complete too. Added steps wait for the end of
+// their parent, and other steps wait for the completion of siblings that were added before them. So no cycle can form.
+//
+// Elements never change in place, so that a snapshot can share the trees. Invariants, tested by check:
+//  1. The counts and the bytes of a flow are those of its steps.
+//  2. Exactly the waiting steps are held, each for as many edges as lead to it.
+//  3. A flow is in opens while it is open, and in ends once it has ended. All steps of an ended flow have ended.
+//  4. The outbox of a queue counts the steps of that queue which have not ended.
+type graph struct {
+	home  *Queue
+	last  uint64 // the number of the newest flow
+	flows *btree.BTreeG[flow]
+	keys  *btree.BTreeG[keyed] // the number of each flow, by its id
+	opens *btree.BTreeG[flowTimer]
+	ends  *btree.BTreeG[flowTimer]
+	ended int64 // the bytes of the flows in ends
+
+	steps  *btree.BTreeG[step]
+	held   *btree.BTreeG[heldStep]
+	texts  *btree.BTreeG[stepText]
+	edges  *btree.BTreeG[edge]
+	chores []chore // in order; see flowchores.go
+
+	effects []Effect // of the present command; no part of the state
+}
+
+// flowPhase only advances.
+type flowPhase uint8
+
+const (
+	flowOpen    flowPhase = iota // the submitter is still adding steps
+	flowRunning                  // steps are left
+	flowCalling                  // only OnSuccess and OnEnd are left
+	flowEnded
+)
+
+type flow struct {
+	number uint64
+	key    IDKey
+	id     string
+	FlowSettings
+	began, at Instant // at is the last addition while it is open, and else its end or 0
+	phase     flowPhase
+	stopping  bool // its steps are being cancelled
+	cancelled bool // on request, or because its submitter went away
+	failed    bool // a step has ended without success
+
+	counts     [stepStates]uint32 // without the callbacks
+	added      uint32             // all steps
+	submitted  uint32             // steps without a parent
+	unfinished uint32             // those of them that are not complete, without the callbacks until flowCalling
+	queues     []QueueID          // of its steps; replaced, never changed
+	bytes      int64
+	results    int64 // the share of bytes that is texts
+}
+
+// What counts against MaxEndedFlowBytes, beside the strings. They decide what is forgotten, so they are part of the format.
+const (
+	flowBytes  = 320
+	stepBytes  = 52
+	aboutBytes = 80
+	textBytes  = 52
+)
+
+type flowTimer struct {
+	at   Instant
+	flow uint64
+}
+
+// StepState is the state of a step in its flow. The values are part of the format.
+type StepState uint8
+
+const (
+	StepWaiting   StepState = iota // for other steps
+	StepReleased                   // on the way to its queue, or in it
+	StepDead                       // dead-lettered, and the flow waits for the replay
+	StepReplayed                   // in its queue again
+	StepDone                       // this state and the following are final
+	StepFailed                     // dead for good
+	StepCancelled                  // removed, or never released
+	StepSkipped                    // OnSuccess of a flow that did not succeed
+	stepStates
+)
+
+func (s StepState) final() bool { return s >= StepDone }
+
+// stepID is the beginning of the key of each tree of steps.
+type stepID struct {
+	flow uint64
+	key  StepKey
+}
+
+func (a stepID) before(b stepID) bool { return a.flow < b.flow || a.flow == b.flow && a.key < b.key }
+
+// step is kept small, since a batch has a million.
+type step struct {
+	stepID
+	queue QueueID
+	about *stepAbout // nil for a numbered step without parent and dependencies
+	open  uint32     // steps that it has added and that are not complete
+	state StepState
+}
+
+func (s *step) complete() bool { return s.state.final() && s.open == 0 }
+
+func (s *step) parent() StepKey {
+	if s.about == nil {
+		return 0
+	}
+	return s.about.parent
+}
+
+type stepAbout struct {
+	name, kind string
+	after      []StepKey
+	parent     StepKey // 0: none
+	order      uint32  // how many steps the flow had before it
+}
+
+func (a *stepAbout) bytes() int {
+	if a == nil {
+		return 0
+	}
+	return aboutBytes + len(a.name) + len(a.kind) + 8*len(a.after)
+}
+
+type heldStep struct {
+	stepID
+	stepMessage
+	waits uint32 // edges that lead to it
+}
+
+// stepText is the result of a step that is done, or why a step is dead or cancelled. An empty text is a result beyond MaxFlowResultBytes.
+type stepText struct {
+	stepID
+	text string
+}
+
+// edge says that the step to waits for another. Edges are ordered so that steps are released in the order in which they were added.
+type edge struct {
+	from  stepID
+	to    StepKey
+	order uint32
+	inner bool // to was added by from
+}
+
+func (a edge) before(b edge) bool {
+	switch {
+	case a.from != b.from:
+		return a.from.before(b.from)
+	case a.inner != b.inner:
+		return b.inner
+	}
+	return a.order < b.order
+}
+
+var (
+	newFlows = btree.Maker(func(a, b flow) bool { return b.number < a.number },
+		func(f flow) int { return len(f.id) + len(f.Name) + 8*len(f.queues) })
+	newFlowTimers = btree.Maker(func(a, b flowTimer) bool { return b.at < a.at || b.at == a.at && b.flow < a.flow }, nil)
+	newSteps      = btree.Maker(func(a, b step) bool { return b.before(a.stepID) }, func(s step) int { return s.about.bytes() })
+	newHeldSteps  = btree.Maker(func(a, b heldStep) bool { return b.before(a.stepID) }, func(h heldStep) int { return len(h.head) })
+	newStepTexts  = btree.Maker(func(a, b stepText) bool { return b.before(a.stepID) }, func(t stepText) int { return len(t.text) })
+	newEdges      = btree.Maker(func(a, b edge) bool { return b.before(a) }, nil)
+)
+
+func newGraph(home *Queue) *graph {
+	return &graph{
+		home: home, flows: newFlows(), keys: newIDKeys(), opens: newFlowTimers(), ends: newFlowTimers(),
+		steps: newSteps(), held: newHeldSteps(), texts: newStepTexts(), edges: newEdges(),
+	}
+}
+
+// graph returns the flows for a command that may change them, or nil if m has never had one.
+func (m *Machine) graph() *graph {
+	q := m.at(ParkingID)
+	if q == nil || q.flows == nil {
+		return nil
+	}
+	q.listFlows()
+	return q.flows.graph
+}
+
+func (g *graph) find(key IDKey) (flow, bool) {
+	k, ok := g.keys.Get(keyed{key: key})
+	if !ok {
+		return flow{}, false
+	}
+	return g.flows.Get(flow{number: k.seq})
+}
+
+func (g *graph) step(f *flow, key StepKey) (step, bool) {
+	return g.steps.Get(step{stepID: stepID{f.number, key}})
+}
+
+// addSteps carries out all of an addition or nothing.
+func (m *Machine) addSteps(a *FlowAddition, messages []stepMessage, out []Effect) (res Applied, _ []Effect) {
+	home := m.at(ParkingID)
+	if home == nil || m.Role == RoleAll && slices.ContainsFunc(messages, func(s stepMessage) bool { return m.Queues[s.queue] == nil }) {
+		res.Answer.Code = AnswerTargetGone
+		return res, out
+	}
+	if home.flowState().graph == nil {
+		home.flows.graph = newGraph(home)
+	}
+	g, key := m.graph(), KeyOf([]byte(a.Flow))
+	f, exists := g.find(key)
+	if !exists {
+		f = flow{number: g.last + 1, key: key, id: a.Flow, FlowSettings: a.FlowSettings, began: m.Now}
+		f.bytes = int64(flowBytes + len(f.id) + len(f.Name))
+	}
+	fresh, err := g.admit(&f, exists, a, messages)
+	if err != nil {
+		return Applied{Answer: engine.Answer{Code: AnswerError, Data: appendError(nil, err)}}, out
+	}
+	if !exists {
+		g.last++
+		g.keys.ReplaceOrInsert(keyed{key, f.number})
+	}
+	var parent step
+	if a.Parent != "" {
+		parent, _ = g.step(&f, stepKeyOf(a.Parent))
+		parent.open += uint32(len(fresh))
+		g.steps.ReplaceOrInsert(parent)
+	}
+	for _, i := range fresh {
+		messages[i].delay = a.Steps[i].Delay
+		g.insert(&f, &a.Steps[i], messages[i], parent.key)
+	}
+	if a.Parent == "" && f.phase == flowOpen {
+		g.opens.Delete(f.timer())
+		if f.at = m.Now; a.Close {
+			f.phase, f.at = flowRunning, 0
+		} else {
+			g.opens.ReplaceOrInsert(f.timer())
+		}
+	}
+	g.store(&f)
+	res.Kept = len(fresh)
+	return res, out
+}
+
+// timer returns when an open flow counts as abandoned, or when an ended flow is forgotten.
+func (f *flow) timer() flowTimer {
+	if f.phase == flowOpen {
+		return flowTimer{f.at + Instant(FlowOpenTimeout), f.number}
+	}
+	return flowTimer{f.at + Instant(f.Retention), f.number}
+}
+
+// admit returns the indexes of the steps that f does not have yet, or why a is refused. It adds their queues to f.
+func (g *graph) admit(f *flow, exists bool, a *FlowAddition, messages []stepMessage) (fresh []int, err error) {
+	var parent StepKey
+	switch {
+	case !exists && (a.Parent != "" || a.Before > 0):
+		return nil, errtext.Errorf("flow %q: %w", a.Flow, engine.ErrNotFound)
+	case a.Parent != "":
+		parent = stepKeyOf(a.Parent)
+		if s, ok := g.step(f, parent); !ok || s.state == StepWaiting || s.state.final() || f.stopping {
+			return nil, errtext.Errorf("%w: step %q has ended, or its flow is being cancelled", engine.ErrPrecondition, a.Parent)
+		} else if parent.isCallback() {
+			return nil, engine.Invalid("Steps", "cannot be added by %s; start another flow", a.Parent)
+		}
+	case f.phase == flowOpen && int(f.submitted) < a.Before:
+		return nil, errtext.Errorf("%w: earlier steps were not stored; start the flow again with the same ID", engine.ErrPrecondition)
+	}
+	added := make(map[StepKey]bool, len(a.Steps)) // for look-up only
+	for i := range a.Steps {
+		s := &a.Steps[i]
+		key := stepKeyOf(s.Name)
+		had, ok := g.step(f, key)
+		switch {
+		case ok && (had.parent() != parent || had.about != nil && had.about.name != s.Name), added[key]:
+			return nil, engine.Invalid("Step.Name", "is %q, which another step of the flow has", s.Name)
+		case ok:
+			continue
+		case parent == 0 && f.phase != flowOpen:
+			return nil, errtext.Errorf("%w: a flow with this ID has no step %q, and was closed or cancelled; use another ID",
+				engine.ErrPrecondition, s.Name)
+		case key.isCallback() && (parent != 0 || len(s.After) > 0):
+			return nil, engine.Invalid("Step.Name", "is %q, which is reserved", s.Name)
+		}
+		for _, name := range s.After {
+			before := stepKeyOf(name)
+			if sibling, ok := g.step(f, before); before.isCallback() || !added[before] && (!ok || sibling.parent() != parent) {
+				return nil, engine.Invalid("Step.After", "of %q names %q, which is not an earlier step from the same source", s.Name, name)
+			}
+		}
+		if !slices.Contains(f.queues, messages[i].queue) {
+			f.queues = append(slices.Clip(f.queues), messages[i].queue)
+		}
+		added[key], fresh = true, append(fresh, i)
+	}
+	if int(f.added)+len(fresh) > MaxFlowSteps || len(f.queues) > MaxFlowQueues {
+		return nil, errtext.Errorf("%w: a flow has at most %d steps in %d queues or shards", engine.ErrTooMany, MaxFlowSteps, MaxFlowQueues)
+	}
+	return fresh, nil
+}
+
+// insert adds a step that admit has accepted, and releases it if it has nothing to wait for.
+func (g *graph) insert(f *flow, n *NewStep, message stepMessage, parent StepKey) {
+	s := step{stepID: stepID{f.number, stepKeyOf(n.Name)}, queue: message.queue}
+	h := heldStep{stepID: s.stepID, stepMessage: message}
+	wait := func(from StepKey, inner bool) {
+		_, twice := g.edges.ReplaceOrInsert(edge{stepID{f.number, from}, s.key, f.added, inner})
+		h.waits += uint32(bit(!twice))
+	}
+	if s.key&namedStep != 0 || parent != 0 || len(n.After) > 0 {
+		s.about = &stepAbout{name: n.Name, kind: n.Kind, parent: parent, order: f.added}
+	}
+	for _, name := range n.After {
+		before, _ := g.step(f, stepKeyOf(name))
+		if s.about.after = append(s.about.after, before.key); !before.complete() {
+			wait(before.key, false)
+		}
+	}
+	if parent != 0 {
+		wait(parent, true)
+	} else {
+		f.submitted++
+	}
+	if !s.key.isCallback() {
+		f.counts[StepWaiting]++
+		f.unfinished += uint32(bit(parent == 0))
+	}
+	f.added++
+	f.bytes += int64(stepBytes + s.about.bytes())
+	g.home.outboxTo(s.queue).users++
+	if h.waits == 0 && !s.key.isCallback() {
+		g.release(f, s, message)
+		return
+	}
+	g.steps.ReplaceOrInsert(s)
+	g.held.ReplaceOrInsert(h)
+}
+
+func (g *graph) setState(f *flow, s *step, state StepState) {
+	if !s.key.isCallback() {
+		f.counts[s.state]--
+		f.counts[state]++
+	}
+	s.state = state
+	g.steps.ReplaceOrInsert(*s)
+}
+
+// release sends the message of a step to its queue. The outbox ends the step if the message cannot go there any more.
+func (g *graph) release(f *flow, s step, message stepMessage) {
+	g.setState(f, &s, StepReleased)
+	g.home.send(s.queue, notice{kind: noticeStep, flow: f.key, step: s.key, message: message})
+}
+
+// unhold ends a waiting step without releasing it.
+func (g *graph) unhold(f *flow, s step, state StepState) {
+	h, _ := g.held.Delete(heldStep{stepID: s.stepID})
+	g.effects = h.free(g.effects)
+	g.end(f, s, state, "")
+}
+
+func (s *stepMessage) free(out []Effect) []Effect {
+	if s.ref == 0 {
+		return out
+	}
+	return append(out, Effect{Kind: EffectFree, Ref: s.ref})
+}
+
+// hear follows a notice from the queue of a step. Notices that do not fit the step's state are from a second copy of its dead letter, or
+// from a replay that the flow no longer waits for.
+func (g *graph) hear(from QueueID, n *notice) {
+	f, ok := g.find(n.flow)
+	if !ok {
+		return
+	}
+	s, ok := g.step(&f, n.step)
+	switch {
+	case !ok || s.queue != from:
+		return
+	case n.kind == noticeAgain && s.state == StepDead:
+		g.setState(&f, &s, StepReplayed)
+	case n.kind == noticeAgain, !n.replayed && s.state != StepReleased,
+		n.replayed && s.state != StepReplayed && (s.state != StepDead || n.kind != noticeDone):
+		return
+	case n.kind == noticeDone:
+		g.end(&f, s, StepDone, n.text)
+	case n.kind == noticeCancelled:
+		g.end(&f, s, StepCancelled, n.text)
+	case n.kind == noticeDead && f.Policy == FlowWaits && !f.stopping:
+		g.setState(&f, &s, StepDead)
+		g.setText(&f, &s, n.text)
+	default:
+		g.end(&f, s, StepFailed, n.text)
+	}
+	g.store(&f)
+}
+
+// setText replaces the text of s, which has its new state.
+func (g *graph) setText(f *flow, s *step, text string) {
+	if had, ok := g.texts.Delete(stepText{stepID: s.stepID}); ok {
+		f.bytes, f.results = f.bytes-int64(textBytes+len(had.text)), f.results-int64(len(had.text))
+	}
+	if text == "" {
+		return
+	}
+	if f.results+int64(len(text)) > MaxFlowResultBytes {
+		text = ""
+	}
+	f.bytes, f.results = f.bytes+int64(textBytes+len(text)), f.results+int64(len(text))
+	g.texts.ReplaceOrInsert(stepText{s.stepID, text})
+}
+
+// end gives a step its final state. A dead step keeps the note of its death unless it gets another text.
+func (g *graph) end(f *flow, s step, state StepState, text string) {
+	keeps := s.state == StepDead && state == StepFailed && text == ""
+	if g.setState(f, &s, state); !keeps {
+		g.setText(f, &s, text)
+	}
+	g.home.outboxTo(s.queue).users--
+	if state == StepFailed || state == StepCancelled {
+		if f.failed = true; f.Policy != FlowContinues {
+			g.stop(f)
+		}
+	}
+	if s.open > 0 {
+		g.do(chore{kind: chorePassInner, at: s.stepID})
+	} else {
+		g.complete(f, &s)
+	}
+}
+
+// complete passes the completion of s on to the steps that wait for it, and to its parent or its flow.
+func (g *graph) complete(f *flow, s *step) {
+	if _, ok := g.firstEdge(s.stepID, false); ok {
+		g.do(chore{kind: chorePass, at: s.stepID})
+	}
+	if s.parent() == 0 {
+		f.unfinished--
+		return
+	}
+	parent, _ := g.step(f, s.parent())
+	parent.open--
+	if g.steps.ReplaceOrInsert(parent); parent.complete() {
+		g.do(chore{kind: choreComplete, at: parent.stepID}) // and not now, since the chain of parents may be long
+	}
+}
+
+func (g *graph) firstEdge(from stepID, inner bool) (first edge, ok bool) {
+	if g.edges.Len() > 0 {
+		g.edges.AscendGreaterOrEqual(edge{from: from, inner: inner}, func(e edge) bool {
+			first, ok = e, e.from == from && e.inner == inner
+			return false
+		})
+	}
+	return first, ok
+}
+
+// stop begins to cancel the steps of f. It leaves the callbacks alone.
+func (g *graph) stop(f *flow) {
+	if f.stopping || f.phase > flowRunning {
+		return
+	}
+	if f.phase == flowOpen {
+		g.opens.Delete(f.timer())
+	}
+	f.stopping, f.phase, f.at = true, flowRunning, 0
+	g.do(chore{kind: choreStop, at: stepID{flow: f.number}})
+	for _, id := range f.queues {
+		g.home.send(id, notice{kind: noticeWithdraw, flow: f.key})
+	}
+}
+
+// cancel reports whether there is such a flow. Once only callbacks are left, it gives up those that wait for a replay.
+func (g *graph) cancel(key IDKey) bool {
+	f, ok := g.find(key)
+	if !ok {
+		return false
+	}
+	if f.phase <= flowRunning {
+		f.cancelled = true
+		g.stop(&f)
+	}
+	for _, callback := range [...]StepKey{keyOnSuccess, keyOnEnd} {
+		if s, ok := g.step(&f, callback); ok && s.state == StepDead {
+			g.end(&f, s, StepFailed, "")
+		}
+	}
+	g.store(&f)
+	return true
+}
+
+// store ends each change of a flow. It releases the callbacks, or ends the flow, if no step is left.
+func (g *graph) store(f *flow) {
+	if f.phase == flowRunning && f.unfinished == 0 {
+		f.phase, f.stopping = flowCalling, false
+		for _, callback := range [...]StepKey{keyOnSuccess, keyOnEnd} {
+			s, ok := g.step(f, callback)
+			if f.unfinished += uint32(bit(ok)); ok && callback == keyOnSuccess && (f.failed || f.cancelled) {
+				g.unhold(f, s, StepSkipped)
+			} else if ok {
+				h, _ := g.held.Delete(heldStep{stepID: s.stepID})
+				g.release(f, s, h.stepMessage)
+			}
+		}
+	}
+	if f.phase == flowCalling && f.unfinished == 0 {
+		f.phase, f.at = flowEnded, g.home.now
+		g.ends.ReplaceOrInsert(f.timer())
+		g.ended += f.bytes
+		g.effects = append(g.effects, Effect{Kind: EffectFlowEnded, Seq: f.number})
+	}
+	g.flows.ReplaceOrInsert(*f)
+}
+
+// lose begins to cancel the steps of a queue that was deleted.
+func (g *graph) lose(queue QueueID) {
+	o := g.home.flows.findOutbox(queue)
+	if o == nil || o.lost {
+		return
+	}
+	o.lost = true
+	o.unseal()
+	g.do(chore{kind: choreLose, queue: queue})
+}
+
+// loseDeleted calls lose for the queues that a single process no longer has.
+func (m *Machine) loseDeleted() {
+	if m.Role != RoleAll {
+		return
+	}
+	if g := m.graph(); g != nil {
+		for _, o := range g.home.flows.outboxes {
+			if m.Queues[o.to] == nil {
+				g.lose(o.to)
+			}
+		}
+	}
+}

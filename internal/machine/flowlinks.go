@@ -1,0 +1,213 @@
+package machine
+
+import (
+	"bytes"
+	"cmp"
+	"math/bits"
+	"slices"
+	"strings"
+
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// links says which messages of a queue are steps of flows. A message loses its link when it is acked, dies or is removed, and its flow
+// gets a notice of that in the same command.
+//
+// Invariants, tested by check:
+//  1. Both trees hold the same links, and each link has a message.
+//  2. A linked message is ready, delayed or unacked, unless a sweep for a purge has yet to reach it.
+type links struct {
+	byNumber *btree.BTreeG[link] // nil, as byFlow is, until there is a link
+	byFlow   *btree.BTreeG[keyed]
+	sweeps   []sweep // in order
+}
+
+// link is for up to 64 messages whose numbers and step keys rise together, as in a batch.
+type link struct {
+	first    uint64 // the number of the message of bit 0
+	live     uint64
+	step     StepKey // of bit 0
+	flow     IDKey
+	replayed bool // it is for one message, which has died before
+}
+
+const linkSpan = 64
+
+// sweep ends the links of the messages with numbers from from to below: it cancels those of a flow, or with the zero key reports those
+// that a long purge has set aside.
+type sweep struct {
+	flow        IDKey
+	from, below uint64
+}
+
+var newLinks = btree.Maker(func(a, b link) bool { return b.first < a.first }, nil)
+
+func (l *links) put(x link) {
+	makeTree(&l.byNumber, newLinks)
+	makeTree(&l.byFlow, newTrackedKeys)
+	if _, had := l.byNumber.ReplaceOrInsert(x); !had {
+		l.byFlow.ReplaceOrInsert(keyed{x.flow, x.first})
+	}
+}
+
+// link makes the message that has just arrived a step.
+func (q *Queue) link(flow IDKey, step StepKey, replayed bool) {
+	l, number := &q.flowState().links, q.NextSeq-1
+	if l.byNumber.Len() > 0 && !replayed {
+		x, _ := l.byNumber.Max()
+		if d := number - x.first; d < linkSpan && x.flow == flow && x.step+StepKey(d) == step && !x.replayed {
+			x.live |= 1 << d
+			l.byNumber.ReplaceOrInsert(x)
+			return
+		}
+	}
+	l.put(link{number, 1, step, flow, replayed})
+}
+
+// HasSteps reports whether a message of q is a step of a flow.
+func (q *Queue) HasSteps() bool { return q.flows != nil && q.flows.links.byNumber.Len() > 0 }
+
+// endStep tells the flow of e, if it has one, that e is leaving the queue. q.flows is not nil.
+func (q *Queue) endStep(e *Entry, kind noticeKind, text string) {
+	if q.flows.links.byNumber.Len() > 0 {
+		q.unlink(q.number(*e), kind, text)
+	}
+}
+
+// stepDied is endStep for a message that dies. Without a dead letter there is nothing to replay.
+func (q *Queue) stepDied(e *Entry, reason DeathReason, note string, dropped bool) {
+	kind := noticeDead
+	if dropped {
+		kind = noticeDropped
+	}
+	q.endStep(e, kind, cmp.Or(ClipNote(note), reason.String()))
+}
+
+func (q *Queue) unlink(number uint64, kind noticeKind, text string) {
+	l := &q.flows.links
+	var x link
+	l.byNumber.DescendLessOrEqual(link{first: number}, func(found link) bool { x = found; return false })
+	d := number - x.first
+	if d >= linkSpan || x.live&(1<<d) == 0 {
+		return
+	}
+	if x.live &^= 1 << d; x.live != 0 {
+		l.byNumber.ReplaceOrInsert(x)
+	} else {
+		l.byNumber.Delete(x)
+		l.byFlow.Delete(keyed{x.flow, x.first})
+	}
+	q.send(ParkingID, notice{kind: kind, flow: x.flow, step: x.step + StepKey(d), replayed: x.replayed, text: text})
+}
+
+// takeStep accepts the message of a released step. Dedup and the length limits do not refuse it, since its flow was confirmed.
+func (m *Machine) takeStep(q *Queue, n *notice, out []Effect) []Effect {
+	r := wire.NewReader([]byte(n.message.head))
+	var a attributes
+	a.decode(&r)
+	if a.part = n.message.part; n.message.delay > 0 {
+		a.readyAt, a.flags = m.Now+Instant(n.message.delay), a.flags&^flagTimeOfDay
+	} else if a.readyAt != 0 {
+		m.onMachineTime(&a)
+	}
+	if q.dedup().on() {
+		q.ids.forget(q.keyOf(&a, r))
+	}
+	before, _ := q.Length()
+	first := q.NextSeq
+	_, out = q.accept(n.message.ref, n.message.size, &a, &r, out)
+	if q.link(n.flow, n.step, false); q.Def.evicts() {
+		out = m.evict(q, before, first, m.touch(q, out))
+	}
+	return out
+}
+
+// relink links the dead letter that has just arrived, if it is a step that has died in this queue. r is behind its attributes.
+func (q *Queue) relink(a *attributes, r wire.Reader) {
+	if q.flows != nil {
+		e := Envelope{attributes: *a}
+		e.decodeBehindAttributes(&r)
+		q.relinkDecoded(&e)
+	}
+}
+
+func (q *Queue) relinkDecoded(e *Envelope) {
+	if q.flows == nil || q.Def.ID == ParkingID || !bytes.Contains(e.headers, []byte(FlowHeader)) {
+		return
+	}
+	headers, _ := route.DecodeHeaders(e.headers) // without them it is no step
+	deaths, _ := DecodeDeaths(e.Deaths)          // likewise
+	flow, name, ok := StepOf(string(e.ID), headers)
+	if ok && slices.ContainsFunc(deaths, func(d Death) bool { return d.Queue == q.Def.WholeName() }) {
+		key, step := KeyOf([]byte(flow)), stepKeyOf(name)
+		q.link(key, step, true)
+		q.send(ParkingID, notice{kind: noticeAgain, flow: key, step: step, replayed: true})
+	}
+}
+
+// StepOf returns the flow and the step of a message, if it has the id and the header of a step.
+func StepOf(id string, headers map[string]any) (flow, step string, ok bool) {
+	flow, _ = headers[FlowHeader].(string)
+	if step, ok = strings.CutPrefix(id, flow+"/"); !ok || flow == "" || step == "" {
+		return "", "", false
+	}
+	return flow, step, true
+}
+
+// startSweep starts a sweep of the messages that q has now.
+func (q *Queue) startSweep(flow IDKey) {
+	if q.HasSteps() {
+		q.flows.links.sweeps = append(q.flows.links.sweeps, sweep{flow: flow, below: q.NextSeq})
+		q.listFlows()
+	}
+}
+
+// sweepLinks sweeps one link, and returns the units of work. What is left of the sweep goes behind the others.
+func (q *Queue) sweepLinks(out []Effect) (did int, _ []Effect) {
+	l := &q.flows.links
+	s := l.sweeps[0]
+	if l.sweeps = l.sweeps[1:]; len(l.sweeps) == 0 {
+		l.sweeps = nil
+	}
+	purged := s.flow == IDKey{}
+	var x link
+	if purged {
+		l.byNumber.AscendGreaterOrEqual(link{first: s.from}, func(found link) bool { x = found; return false })
+	} else {
+		l.byFlow.AscendGreaterOrEqual(keyed{s.flow, s.from}, func(k keyed) bool {
+			if k.key == s.flow {
+				x, _ = l.byNumber.Get(link{first: k.seq})
+			}
+			return false
+		})
+	}
+	if x.live == 0 || x.first >= s.below {
+		return 1, out
+	}
+	s.from = x.first + 1
+	l.sweeps = append(l.sweeps, s)
+	if purged { // one look at all unacked messages, where Locate would take one for each message that is gone
+		for _, ln := range q.ledger.slots {
+			if ln != nil && q.number(ln.Entry)-x.first < linkSpan {
+				x.live &^= 1 << (q.number(ln.Entry) - x.first)
+			}
+		}
+		did += len(q.ledger.slots) / linkSpan
+	}
+	for ; x.live != 0; x.live &= x.live - 1 {
+		number := x.first + uint64(bits.TrailingZeros64(x.live))
+		if did++; number >= s.below {
+			break
+		}
+		if purged {
+			if _, e, ok := q.searchUnlent(q.seqOf(number)); !ok || q.number(e) != number {
+				q.unlink(number, noticeCancelled, "")
+			}
+		} else if p, _, ok := q.Locate(Position{Seq: number}); ok { // else it is left to the sweep of a purge
+			out = q.cancelAt(p, true, out)
+		}
+	}
+	return did + 1, out
+}

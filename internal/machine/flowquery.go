@@ -1,0 +1,190 @@
+package machine
+
+import (
+	"math"
+	"strconv"
+)
+
+// FlowState is the state of a flow as a whole.
+type FlowState uint8
+
+const (
+	FlowRunning FlowState = iota
+	FlowDone
+	FlowFailed
+	FlowCancelled
+)
+
+// FlowStatus describes a flow.
+type FlowStatus struct {
+	Number uint64 // higher for a later flow
+	ID     string
+	FlowSettings
+	State        FlowState
+	Open         bool // its submitter has not added all steps yet
+	Stopping     bool
+	Began, Ended Instant
+	Counts       []int // by StepState, without the callbacks
+	Queues       []QueueID
+}
+
+// StepStatus describes a step.
+type StepStatus struct {
+	Name, Kind string
+	Order      int // rises in the order in which the steps of a flow were added; 0 for a numbered step without dependencies
+	Queue      QueueID
+	State      StepState
+	Parent     string
+	After      []string
+	Text       string // the result, or why it has ended
+	Dropped    bool   // the text did not fit into MaxFlowResultBytes
+}
+
+// StepQuery selects the steps of a flow.
+type StepQuery struct {
+	Names  []string // if there are any, only these, in this order
+	States uint8    // a bit for each StepState; 0: all
+	Parent string   // if not "", only the steps that it has added
+	From   uint64   // StepPage.Next of the page before
+}
+
+// StepPage is some steps of a flow. It may be empty before the end.
+type StepPage struct {
+	Steps []StepStatus
+	Next  uint64 // 0: there are no more
+}
+
+// What one page of steps or flows holds, and how many it looks at for that.
+const (
+	flowPage      = 256
+	flowPageBytes = 256 << 10
+	flowScan      = 8192
+)
+
+func (q *Queue) graph() *graph {
+	if q.flows == nil {
+		return nil
+	}
+	return q.flows.graph
+}
+
+func (f *flow) over(now Instant) bool { return f.phase == flowEnded && f.timer().at <= now }
+
+func (f *flow) status() FlowStatus {
+	s := FlowStatus{
+		Number: f.number, ID: f.id, FlowSettings: f.FlowSettings, Open: f.phase == flowOpen, Stopping: f.stopping, Began: f.began,
+		Counts: make([]int, stepStates), Queues: f.queues,
+	}
+	for state, n := range f.counts {
+		s.Counts[state] = int(n)
+	}
+	if f.phase == flowEnded {
+		s.Ended = f.at
+	}
+	s.State = f.state()
+	return s
+}
+
+func (f *flow) state() FlowState {
+	switch {
+	case f.phase != flowEnded:
+		return FlowRunning
+	case f.cancelled:
+		return FlowCancelled
+	case f.failed:
+		return FlowFailed
+	}
+	return FlowDone
+}
+
+// Flow returns the flow with an id. q is ParkingQueue.
+func (q *Queue) Flow(id string, now Instant) (FlowStatus, bool) {
+	g := q.graph()
+	if g == nil {
+		return FlowStatus{}, false
+	}
+	f, ok := g.find(KeyOf([]byte(id)))
+	if !ok || f.over(now) {
+		return FlowStatus{}, false
+	}
+	return f.status(), true
+}
+
+// Flows returns a page of the flows with a number below before, newest first, and the before of the next page or 0. states has a bit for
+// each FlowState. 0 means all for both.
+func (q *Queue) Flows(before uint64, states uint8, now Instant) (page []FlowStatus, next uint64) {
+	g, seen := q.graph(), 0
+	if g == nil {
+		return nil, 0
+	}
+	g.flows.DescendLessOrEqual(flow{number: before - 1}, func(f flow) bool {
+		if seen++; seen > flowScan || len(page) == flowPage {
+			next = f.number + 1
+			return false
+		}
+		if !f.over(now) && (states == 0 || states&(1<<f.state()) != 0) {
+			page = append(page, f.status())
+		}
+		return true
+	})
+	return page, next
+}
+
+// Steps returns a page of the steps of the flow with a number. Numbered steps come first and in order. q is ParkingQueue.
+func (q *Queue) Steps(number uint64, query *StepQuery) (page StepPage) {
+	g, seen, bytes := q.graph(), 0, 0
+	var parent StepKey
+	if query.Parent != "" {
+		parent = stepKeyOf(query.Parent)
+	}
+	add := func(s step, at uint64) bool {
+		if seen++; seen > flowScan || len(page.Steps) == flowPage || bytes > flowPageBytes {
+			page.Next = at
+			return false
+		}
+		if (query.States == 0 || query.States&(1<<s.state) != 0) && (parent == 0 || s.parent() == parent) {
+			status := g.stepStatus(&s)
+			page.Steps, bytes = append(page.Steps, status), bytes+len(status.Text)+MaxStepNameBytes*len(status.After)
+		}
+		return true
+	}
+	if len(query.Names) == 0 {
+		g.steps.AscendGreaterOrEqual(step{stepID: stepID{number, StepKey(query.From)}}, func(s step) bool {
+			return s.flow == number && add(s, uint64(s.key))
+		})
+	}
+	for i := int(min(query.From, math.MaxInt32)); i < len(query.Names); i++ {
+		if s, ok := g.steps.Get(step{stepID: stepID{number, stepKeyOf(query.Names[i])}}); ok && !add(s, uint64(i)) {
+			break
+		}
+	}
+	return page
+}
+
+func (g *graph) stepStatus(s *step) StepStatus {
+	status := StepStatus{Name: s.name(), Queue: s.queue, State: s.state}
+	if t, ok := g.texts.Get(stepText{stepID: s.stepID}); ok {
+		status.Text, status.Dropped = t.text, t.text == ""
+	}
+	if s.about == nil {
+		return status
+	}
+	nameOf := func(key StepKey) string {
+		other, _ := g.steps.Get(step{stepID: stepID{s.flow, key}})
+		return other.name()
+	}
+	if status.Kind, status.Order = s.about.kind, int(s.about.order)+1; s.about.parent != 0 {
+		status.Parent = nameOf(s.about.parent)
+	}
+	for _, key := range s.about.after {
+		status.After = append(status.After, nameOf(key))
+	}
+	return status
+}
+
+func (s *step) name() string {
+	if s.about != nil {
+		return s.about.name
+	}
+	return strconv.FormatUint(uint64(s.key), 10)
+}

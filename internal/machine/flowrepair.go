@@ -1,0 +1,39 @@
+package machine
+
+import (
+	"slices"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// bringSteps takes in a CmdFlowAdd behind a gap. If its flow cannot have the steps, for example because the steps before them are missing,
+// their messages are parked: they must be neither lost nor run too early.
+func (s *Salvager) bringSteps(ref engine.Ref, cmd []byte, r wire.Reader, out []Effect) (int, []Effect) {
+	_, messages := decodeFlowAddition(ref, &r)
+	mustDecode(CmdFlowAdd, r.Done())
+	if !slices.ContainsFunc(messages, func(m stepMessage) bool { return m.queue >= s.known }) {
+		var res Applied
+		if res, out = s.M.Apply(ref, cmd, out); res.Answer.Code == AnswerOK {
+			return res.Kept, out
+		}
+	}
+	parking := s.M.at(ParkingID)
+	for _, m := range messages {
+		parking.enqueue(ref, m.size, &attributes{part: m.part})
+		s.Homeless++
+	}
+	return len(messages), s.M.touch(parking, out)
+}
+
+// discardSteps is Discard for the steps that are not in their queues. Each fails when it would be released.
+func (s *Salvager) discardSteps(read func(*Item) error, lost func(queue string, m *Item), free func(engine.Ref)) {
+	s.M.Queues[ParkingID].eachStepMessage(func(m *stepMessage) {
+		item := Item{Entry: Entry{Ref: m.ref, Part: m.part, Size: m.size}}
+		if m.ref != 0 && read(&item) != nil {
+			lost(s.M.Topology.NameOf(m.queue), &item)
+			free(m.ref)
+			m.ref = 0
+		}
+	})
+}

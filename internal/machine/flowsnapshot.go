@@ -1,0 +1,402 @@
+package machine
+
+import (
+	"math/bits"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// The section of flows in a snapshot. Each list is its length and its elements in order.
+//
+//	parcels
+//	outboxes  to, lost, number, the notices of the parcel, the waiting notices; a notice of a step is followed by its message
+//	links     first, live, step, flow, replayed
+//	sweeps    flow, from, below
+//	in ParkingQueue only: last, then
+//	flows     number, id, name, policy, retention, began, at, phase, stopping, cancelled, failed, unfinished, queues
+//	steps     flow, key, queue, state, open, whether more follows: name, kind, parent, order, after
+//	held      flow, key, delay, message: ref, part, size, head
+//	texts     flow, key, text
+//	edges     flow, from, inner, order, to
+//	chores    kind, flow, key, queue
+//
+// The other counts follow from the steps and the edges.
+
+func (q *Queue) hasFlows() bool { return q.flows != nil }
+
+// writeList writes the elements of a tree or a slice.
+func writeList[T any](w *sectionWriter, n int, all func(func(T) bool), one func([]byte, T) []byte) {
+	*w.buf = wire.AppendUvarint(*w.buf, uint64(n))
+	all(func(x T) bool {
+		*w.buf = one(*w.buf, x)
+		return w.room()
+	})
+}
+
+func writeTree[T any](w *sectionWriter, t *btree.BTreeG[T], one func([]byte, T) []byte) {
+	writeList(w, t.Len(), t.Ascend, one)
+}
+
+func writeSlice[T any](w *sectionWriter, s []T, one func([]byte, T) []byte) {
+	writeList(w, len(s), slices.Values(s), one)
+}
+
+func appendNumbers(dst []byte, numbers ...uint64) []byte {
+	for _, n := range numbers {
+		dst = wire.AppendUvarint(dst, n)
+	}
+	return dst
+}
+
+func (q *Queue) viewFlows() func(*sectionWriter) {
+	s := q.flows
+	parcels, links, sweeps := s.parcels, s.links.byNumber.Clone(), s.links.sweeps
+	outboxes := make([]outbox, 0, len(s.outboxes))
+	for _, o := range s.outboxes {
+		if !o.unused() {
+			outboxes = append(outboxes, *o)
+		}
+	}
+	var g *graph
+	if now := s.graph; now != nil {
+		g = &graph{
+			last: now.last, flows: now.flows.Clone(), steps: now.steps.Clone(), held: now.held.Clone(), texts: now.texts.Clone(),
+			edges: now.edges.Clone(), chores: now.chores,
+		}
+	}
+	return func(w *sectionWriter) {
+		*w.buf = appendNumbers(*w.buf, parcels, uint64(len(outboxes)))
+		for _, o := range outboxes {
+			*w.buf = appendNumbers(*w.buf, uint64(o.to), bit(o.lost), o.number)
+			writeSlice(w, o.parcel, w.appendNotice)
+			writeSlice(w, o.waiting, w.appendNotice)
+		}
+		writeTree(w, links, func(b []byte, x link) []byte {
+			return wire.AppendBool(x.flow.appendTo(appendNumbers(b, x.first, x.live, uint64(x.step))), x.replayed)
+		})
+		writeSlice(w, sweeps, func(b []byte, s sweep) []byte { return appendNumbers(s.flow.appendTo(b), s.from, s.below) })
+		if g != nil {
+			g.write(w)
+		}
+	}
+}
+
+func (w *sectionWriter) appendNotice(dst []byte, n notice) []byte {
+	if dst = n.appendTo(dst); n.kind == noticeStep {
+		dst = w.appendMessage(dst, &n.message)
+	}
+	return dst
+}
+
+func (w *sectionWriter) appendMessage(dst []byte, m *stepMessage) []byte {
+	return wire.AppendString(wire.AppendUvarint(append(wire.AppendUvarint(dst, w.ref(m.ref)), m.part), uint64(m.size)), m.head)
+}
+
+func (m *stepMessage) decode(r *wire.Reader, keep func(engine.Ref)) {
+	m.ref, m.part, m.size, m.head = engine.Ref(r.Uvarint()), r.Byte(), decodeUint32(r), r.String()
+	head := wire.NewReader([]byte(m.head))
+	if _, ok := decodeStepHead(&head); !ok || head.Done() != nil || m.part == 0 {
+		r.Fail()
+	}
+	if r.Err() == nil && m.ref != 0 {
+		keep(m.ref)
+	}
+}
+
+func (a stepID) appendTo(dst []byte) []byte { return appendNumbers(dst, a.flow, uint64(a.key)) }
+
+func decodeStepID(r *wire.Reader) stepID { return stepID{r.Uvarint(), StepKey(r.Uvarint())} }
+
+func (g *graph) write(w *sectionWriter) {
+	*w.buf = wire.AppendUvarint(*w.buf, g.last)
+	writeTree(w, g.flows, func(b []byte, f flow) []byte {
+		b = append(wire.AppendString(wire.AppendString(wire.AppendUvarint(b, f.number), f.id), f.Name), byte(f.Policy))
+		b = wire.AppendVarint(wire.AppendVarint(wire.AppendVarint(b, int64(f.Retention)), int64(f.began)), int64(f.at))
+		b = appendNumbers(append(b, byte(f.phase)), bit(f.stopping), bit(f.cancelled), bit(f.failed), uint64(f.unfinished))
+		return AppendTargets(b, f.queues)
+	})
+	writeTree(w, g.steps, func(b []byte, s step) []byte {
+		b = appendNumbers(s.appendTo(b), uint64(s.queue), uint64(s.state), uint64(s.open), bit(s.about != nil))
+		if a := s.about; a != nil {
+			b = appendNumbers(wire.AppendString(wire.AppendString(b, a.name), a.kind), uint64(a.parent), uint64(a.order), uint64(len(a.after)))
+			for _, key := range a.after {
+				b = wire.AppendUvarint(b, uint64(key))
+			}
+		}
+		return b
+	})
+	writeTree(w, g.held, func(b []byte, h heldStep) []byte {
+		return w.appendMessage(wire.AppendUvarint(h.appendTo(b), uint64(h.delay)), &h.stepMessage)
+	})
+	writeTree(w, g.texts, func(b []byte, t stepText) []byte { return wire.AppendString(t.appendTo(b), t.text) })
+	writeTree(w, g.edges, func(b []byte, e edge) []byte {
+		return appendNumbers(e.from.appendTo(b), bit(e.inner), uint64(e.order), uint64(e.to))
+	})
+	writeSlice(w, g.chores, func(b []byte, c chore) []byte {
+		return wire.AppendUvarint(c.at.appendTo(append(b, byte(c.kind))), uint64(c.queue))
+	})
+}
+
+// readTree reads the elements of a tree, which must come in order. one says whether its element is valid.
+func readTree[T any](r *wire.Reader, t *btree.BTreeG[T], before func(a, b T) bool, one func() (T, bool)) {
+	for range r.Count(2) {
+		x, ok := one()
+		if last, some := t.Max(); !ok || r.Err() != nil || some && !before(last, x) {
+			r.Fail()
+			return
+		}
+		t.ReplaceOrInsert(x)
+	}
+}
+
+func (m *Machine) decodeFlows(q *Queue, r *wire.Reader, keep func(engine.Ref)) {
+	s := m.at(q.Def.ID).flowState()
+	q.listFlows()
+	s.parcels = r.Uvarint()
+	for range r.Count(5) {
+		o := &outbox{to: QueueID(r.Uvarint()), lost: r.Bool(), number: r.Uvarint()}
+		for _, list := range []*[]notice{&o.parcel, &o.waiting} {
+			for range r.Count(smallestNotice) {
+				n := decodeNotice(r, o.to)
+				if n.kind == noticeStep {
+					n.message.queue = o.to
+					n.message.decode(r, keep)
+				}
+				*list, o.bytes = append(*list, n), o.bytes+n.bytes()
+			}
+		}
+		if n := len(s.outboxes); n > 0 && s.outboxes[n-1].to >= o.to || (o.to == ParkingID) == (q.Def.ID == ParkingID) ||
+			o.number > s.parcels || (o.number == 0) != (len(o.parcel) == 0) {
+			r.Fail()
+			return
+		}
+		s.outboxes = append(s.outboxes, o)
+	}
+	s.links.decode(r, q.NextSeq)
+	if q.Def.ID == ParkingID {
+		s.graph = newGraph(q)
+		s.graph.decode(r, keep)
+	}
+	if r.Err() == nil && (s.graph != nil && !s.graph.derive() || slices.ContainsFunc(s.outboxes, (*outbox).unused)) {
+		r.Fail()
+	}
+}
+
+func (l *links) decode(r *wire.Reader, next uint64) {
+	free := uint64(1) // the lowest number that the next link may have
+	for range r.Count(20) {
+		x := link{first: r.Uvarint(), live: r.Uvarint(), step: StepKey(r.Uvarint()), flow: decodeKey(r), replayed: r.Bool()}
+		if x.first < free || x.first >= next || x.live == 0 || x.flow == (IDKey{}) {
+			r.Fail()
+			return
+		}
+		l.put(x)
+		free = x.first + uint64(bits.Len64(x.live))
+	}
+	for range r.Count(18) {
+		l.sweeps = append(l.sweeps, sweep{decodeKey(r), r.Uvarint(), r.Uvarint()})
+	}
+}
+
+func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
+	g.last = r.Uvarint()
+	readTree(r, g.flows, func(a, b flow) bool { return a.number < b.number }, func() (flow, bool) {
+		f := flow{number: r.Uvarint(), id: r.String()}
+		f.FlowSettings = FlowSettings{r.String(), FlowPolicy(r.Byte()), time.Duration(r.Varint())}
+		f.began, f.at, f.phase = Instant(r.Varint()), Instant(r.Varint()), flowPhase(r.Byte())
+		f.stopping, f.cancelled, f.failed, f.unfinished, f.queues = r.Bool(), r.Bool(), r.Bool(), decodeUint32(r), decodeIDList(r)
+		f.key, f.bytes = KeyOf([]byte(f.id)), int64(flowBytes+len(f.id)+len(f.Name))
+		_, twice := g.keys.ReplaceOrInsert(keyed{f.key, f.number})
+		valid := (&FlowAddition{Flow: f.id, FlowSettings: f.FlowSettings}).Check() == nil
+		return f, valid && !twice && f.number > 0 && f.number <= g.last && f.phase <= flowEnded
+	})
+	readTree(r, g.steps, func(a, b step) bool { return a.before(b.stepID) }, func() (step, bool) {
+		s := step{stepID: decodeStepID(r), queue: QueueID(r.Uvarint()), state: StepState(r.Byte()), open: decodeUint32(r)}
+		if r.Bool() {
+			s.about = &stepAbout{name: r.String(), kind: r.String(), parent: StepKey(r.Uvarint()), order: decodeUint32(r)}
+			for range r.Count(1) {
+				s.about.after = append(s.about.after, StepKey(r.Uvarint()))
+			}
+		}
+		return s, s.state < stepStates && s.queue > ParkingID
+	})
+	readTree(r, g.held, func(a, b heldStep) bool { return a.before(b.stepID) }, func() (heldStep, bool) {
+		h := heldStep{stepID: decodeStepID(r)}
+		s, ok := g.steps.Get(step{stepID: h.stepID})
+		h.queue, h.delay = s.queue, time.Duration(r.Uvarint())
+		h.decode(r, keep)
+		return h, ok && s.state == StepWaiting && h.delay >= 0 && h.delay <= MaxDelay
+	})
+	readTree(r, g.texts, func(a, b stepText) bool { return a.before(b.stepID) }, func() (stepText, bool) {
+		t := stepText{decodeStepID(r), r.String()}
+		return t, len(t.text) <= MaxResultBytes && g.steps.Has(step{stepID: t.stepID})
+	})
+	readTree(r, g.edges, edge.before, func() (edge, bool) {
+		e := edge{from: decodeStepID(r), inner: r.Bool(), order: decodeUint32(r), to: StepKey(r.Uvarint())}
+		if h, ok := g.held.Get(heldStep{stepID: stepID{e.from.flow, e.to}}); ok {
+			h.waits++
+			g.held.ReplaceOrInsert(h)
+		}
+		return e, true
+	})
+	for range r.Count(4) {
+		c := chore{choreKind(r.Byte()), decodeStepID(r), QueueID(r.Uvarint())}
+		if g.do(c); c.kind < chorePass || c.kind > choreForget {
+			r.Fail()
+		}
+	}
+}
+
+// recount returns f with the counts that follow from its steps, and tells unended the queue of each step that has not ended.
+func (g *graph) recount(f flow, unended func(QueueID)) (_ flow, valid bool) {
+	f.counts, f.added, f.submitted, f.results = [stepStates]uint32{}, 0, 0, 0
+	f.bytes, valid = int64(flowBytes+len(f.id)+len(f.Name)), true
+	g.steps.AscendGreaterOrEqual(step{stepID: stepID{flow: f.number}}, func(s step) bool {
+		if s.flow != f.number {
+			return false
+		}
+		f.counts[s.state] += uint32(bit(!s.key.isCallback()))
+		f.added, f.submitted, f.bytes = f.added+1, f.submitted+uint32(bit(s.parent() == 0)), f.bytes+int64(stepBytes+s.about.bytes())
+		if !s.state.final() {
+			unended(s.queue)
+		}
+		valid = (s.state.final() || f.phase != flowEnded) && (s.state != StepWaiting || g.held.Has(heldStep{stepID: s.stepID})) &&
+			(s.parent() == 0 || g.steps.Has(step{stepID: stepID{s.flow, s.parent()}}))
+		return valid
+	})
+	g.texts.AscendGreaterOrEqual(stepText{stepID: stepID{flow: f.number}}, func(t stepText) bool {
+		if t.flow == f.number {
+			f.bytes, f.results = f.bytes+int64(textBytes+len(t.text)), f.results+int64(len(t.text))
+		}
+		return t.flow == f.number
+	})
+	return f, valid
+}
+
+// derive sets what a snapshot leaves out, and reports whether the steps fit their flows.
+func (g *graph) derive() (valid bool) {
+	valid = true
+	for f := range g.flows.Clone().Ascend {
+		f, ok := g.recount(f, func(id QueueID) {
+			if o := g.home.flows.findOutbox(id); o != nil {
+				o.users++
+			} else {
+				valid = false
+			}
+		})
+		if g.flows.ReplaceOrInsert(f); !ok {
+			return false
+		}
+		if f.phase == flowOpen {
+			g.opens.ReplaceOrInsert(f.timer())
+		} else if f.phase == flowEnded {
+			g.ends.ReplaceOrInsert(f.timer())
+			g.ended += f.bytes
+		}
+	}
+	return valid
+}
+
+// eachStepMessage calls change with each message that the flows of q hold, and keeps the result. No view of q is in use.
+func (q *Queue) eachStepMessage(change func(*stepMessage)) {
+	g := q.graph()
+	if g == nil {
+		return
+	}
+	for h := range g.held.Clone().Ascend {
+		was := h.ref
+		if change(&h.stepMessage); h.ref != was {
+			g.held.ReplaceOrInsert(h)
+		}
+	}
+	for _, o := range q.flows.outboxes {
+		for _, list := range [...][]notice{o.parcel, o.waiting} {
+			for i := range list {
+				if list[i].kind == noticeStep {
+					change(&list[i].message)
+				}
+			}
+		}
+	}
+}
+
+// stepRefs yields the refs of those messages.
+func (q *Queue) stepRefs(yield func(engine.Ref)) {
+	q.eachStepMessage(func(m *stepMessage) {
+		if m.ref != 0 {
+			yield(m.ref)
+		}
+	})
+}
+
+// shiftFlows is the part of Machine.shift for flows.
+func (q *Queue) shiftFlows(move func(...*Instant)) {
+	if g := q.graph(); g != nil {
+		rewriteTree(&g.flows, newFlows, func(f *flow) { move(&f.began, &f.at) })
+	}
+}
+
+// flowElements is how much checkFlows looks at.
+func (q *Queue) flowElements() int {
+	if g := q.graph(); g != nil {
+		return g.steps.Len() + g.edges.Len() + g.flows.Len()
+	}
+	return 0
+}
+
+// checkFlows tests the invariants of graph and links.
+func (q *Queue) checkFlows() {
+	s := q.flows
+	if s == nil {
+		return
+	}
+	invariant.Check(s.listed || !q.flowsBusy(), "flows: queue %d has work, and is not listed", q.Def.ID)
+	invariant.Check(s.links.byNumber.Len() == s.links.byFlow.Len(), "links 1: the trees differ in length")
+	purging := slices.ContainsFunc(s.links.sweeps, func(w sweep) bool { return w.flow == IDKey{} })
+	for x := range s.links.byNumber.Ascend {
+		invariant.Check(x.live != 0 && s.links.byFlow.Has(keyed{x.flow, x.first}), "links 1: %+v", x)
+		for ; x.live != 0 && !purging; x.live &= x.live - 1 {
+			p, _, ok := q.Locate(Position{Seq: x.first + uint64(bits.TrailingZeros64(x.live))})
+			invariant.Check(ok && p.State != StateDying, "links 2: a message of %+v is gone or dead", x)
+		}
+	}
+	if s.graph != nil {
+		s.graph.check()
+	}
+}
+
+func (g *graph) check() {
+	users, waits := map[QueueID]uint32{}, map[stepID]uint32{} // for look-up only
+	opens, ends, ended := 0, 0, int64(0)
+	for f := range g.flows.Ascend {
+		want, valid := g.recount(f, func(id QueueID) { users[id]++ })
+		invariant.Check(valid && want.counts == f.counts && want.added == f.added && want.submitted == f.submitted && want.bytes == f.bytes &&
+			want.results == f.results, "graph 1: %+v, counted %+v", f, want)
+		if f.phase == flowOpen {
+			opens += int(bit(g.opens.Has(f.timer())))
+		} else if f.phase == flowEnded {
+			ends, ended = ends+int(bit(g.ends.Has(f.timer()))), ended+f.bytes
+		}
+	}
+	invariant.Check(opens == g.opens.Len() && ends == g.ends.Len() && ended == g.ended && g.keys.Len() == g.flows.Len(), "graph 3")
+	for e := range g.edges.Ascend {
+		waits[stepID{e.from.flow, e.to}]++
+	}
+	for h := range g.held.Ascend {
+		f, _ := g.flows.Get(flow{number: h.flow})
+		s, ok := g.step(&f, h.key)
+		invariant.Check(ok && s.state == StepWaiting && h.waits == waits[h.stepID] && (h.waits > 0 || f.stopping || h.key.isCallback()),
+			"graph 2: %+v is held for %d of %d edges", s, h.waits, waits[h.stepID])
+	}
+	known := 0
+	for _, o := range g.home.flows.outboxes {
+		invariant.Check(o.users == users[o.to], "graph 4: queue %d has %d steps, counted %d", o.to, o.users, users[o.to])
+		known += int(bit(o.users > 0))
+	}
+	invariant.Check(known == len(users), "graph 4: a queue has steps and no outbox")
+}

@@ -1,0 +1,81 @@
+package machine
+
+import (
+	"slices"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// section is an optional part of a queue in a snapshot. If any queue has one, the snapshot has sectionsLayout, and each queue ends with
+// its sections by ascending tag (the tag, then the content) and a 0. Otherwise earlier releases can read the snapshot.
+type section struct {
+	tag    byte // part of the format; never 0
+	has    func(*Queue) bool
+	view   func(*Queue) func(*sectionWriter) // the result runs on another goroutine, while the machine goes on
+	decode func(*Machine, *Queue, *wire.Reader, func(engine.Ref))
+}
+
+// sections is ordered by tag.
+var sections = []section{
+	{1, (*Queue).hasFlows, (*Queue).viewFlows, (*Machine).decodeFlows},
+}
+
+// sectionWriter is where the view of a section is written.
+type sectionWriter struct {
+	buf   *[]byte
+	room  func() bool                 // call it after each element; false: stop
+	moved func(engine.Ref) engine.Ref // nil: refs are written as they are
+}
+
+func (w *sectionWriter) ref(ref engine.Ref) uint64 {
+	if w.moved != nil && ref != 0 {
+		ref = w.moved(ref)
+	}
+	return uint64(ref)
+}
+
+type sectionView struct {
+	tag   byte
+	write func(*sectionWriter)
+}
+
+// sectioned reports whether a queue has a section.
+func (m *Machine) sectioned() bool {
+	return slices.ContainsFunc(m.Order, func(q *Queue) bool {
+		return slices.ContainsFunc(sections, func(s section) bool { return s.has(q) })
+	})
+}
+
+func (q *Queue) viewSections() (views []sectionView) {
+	for _, s := range sections {
+		if s.has(q) {
+			views = append(views, sectionView{s.tag, s.view(q)})
+		}
+	}
+	return views
+}
+
+func (w *sectionWriter) writeAll(views []sectionView) {
+	for _, v := range views {
+		*w.buf = append(*w.buf, v.tag)
+		v.write(w)
+	}
+	*w.buf = append(*w.buf, 0)
+}
+
+func (m *Machine) decodeSections(q *Queue, r *wire.Reader, keep func(engine.Ref)) {
+	tag := r.Byte()
+	for _, s := range sections {
+		if s.tag != tag || r.Err() != nil {
+			continue
+		}
+		if s.decode(m, q, r, keep); !s.has(q) {
+			r.Fail() // a machine would have left it out
+		}
+		tag = r.Byte()
+	}
+	if tag != 0 {
+		r.Fail()
+	}
+}

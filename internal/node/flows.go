@@ -1,0 +1,232 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/payload"
+	"github.com/boursemq/bourse/internal/replica"
+)
+
+// flowCommandBytes limits the commands of an addition that need not be atomic, because each delivery reads the whole command of its step.
+const flowCommandBytes = 4 << 10
+
+// flowHome returns the replica that holds the flows.
+func (n *Node) flowHome(ctx context.Context) (*replica.Replica, error) {
+	_, home, err := n.find(ctx, machine.ParkingQueue, 0)
+	if err == nil {
+		err = n.Mode.Need(ctx, engine.FeatureWorkflows, "Flow")
+	}
+	return home, cmp.Or(err, ctx.Err())
+}
+
+func (n *Node) AddSteps(ctx context.Context, a backend.FlowAddition) error {
+	bytes, err := a.Check(n.opts.MaxBodyBytes, n.Clock)
+	if err != nil {
+		return err
+	}
+	home, err := n.flowHome(ctx)
+	if err == nil && n.Mode.AnyNode() {
+		err = n.Placement.Current(ctx) // no queue refuses a step, so one for a queue that was recreated would be cancelled
+	}
+	if err == nil {
+		err = home.AwaitOutboxes(ctx)
+	}
+	if err == nil { // like AckAndPublish, a step must not wait for the memory that only its own end can free
+		err = n.Gate.Acquire(n.Guard.Shield(ctx), bytes, a.Parent != "")
+	}
+	if err != nil {
+		return err
+	}
+	defer n.Gate.Release(bytes)
+	began := n.Now()
+	parts, err := n.encodeSteps(&a, home)
+	if err == nil {
+		err = n.proposeSteps(ctx, &a, parts, home)
+	}
+	n.countAtomic(len(parts), began, err)
+	return err
+}
+
+// encodeSteps routes and encodes the messages. It refuses them all if a queue is missing or full.
+func (n *Node) encodeSteps(a *backend.FlowAddition, home *replica.Replica) ([][]byte, error) {
+	t, parts, checked := n.Routes.Load(), make([][]byte, len(a.Steps)), map[machine.QueueID]bool{}
+	var all []byte
+	var few [1]machine.QueueID
+	headers := map[string]any{}
+	for i, m := range a.Messages {
+		clear(headers)
+		maps.Copy(headers, m.Headers)
+		m.ID, m.Headers, headers[machine.FlowHeader] = machine.StepID(a.Flow, a.Steps[i].Name), headers, a.Flow
+		if err := m.ValidateHeaders(""); err != nil {
+			return nil, errtext.Errorf("step %q with the header %s: %w", a.Steps[i].Name, machine.FlowHeader, err)
+		}
+		targets, _ := t.Route("", m.RoutingKey, nil, few[:0]) // the default exchange exists
+		if t.Pick(targets, m.GroupID, m.ID); len(targets) == 0 {
+			return nil, errtext.Errorf("step %q: %w", a.Steps[i].Name, backend.NoQueue(m.RoutingKey))
+		}
+		if !checked[targets[0]] {
+			if err := n.takesSteps(t, targets[0], a.Steps[i].Name); err != nil {
+				return nil, err
+			}
+			checked[targets[0]] = true
+		}
+		if m.Timed() {
+			n.Placement.Of(targets[0]).KeepTime()
+		}
+		from, c := len(all), home.Compress(m.Body)
+		all = machine.AppendCompressed(machine.AppendTargets(all, targets), &m, c, machine.MessageID{}, nil)
+		payload.Release(c)
+		parts[i] = all[from:len(all):len(all)]
+	}
+	return parts, nil
+}
+
+// takesSteps returns why a queue cannot take the steps of a flow now.
+func (n *Node) takesSteps(t *machine.Topology, id machine.QueueID, step string) error {
+	def, _ := t.QueueByID(id)
+	r, full := n.Placement.Of(id), false
+	switch {
+	case r == nil:
+		return errtext.Errorf("step %q: %w", step, backend.NoQueue(def.WholeName()))
+	case def.Transient || id == machine.ParkingID:
+		return engine.Invalid("Kind.Queue", "of step %q is %q; steps need a durable queue that the program has declared", step, def.Name)
+	case def.Limited():
+		r.Look(func(m *machine.Machine) { full = m.Queues[id] != nil && !m.Queues[id].HasRoom(1, 0) })
+	}
+	if full {
+		return errtext.Errorf("step %q: queue %q: %w", step, def.WholeName(), backend.ErrQueueFull)
+	}
+	return nil
+}
+
+// proposeSteps proposes all commands before it waits for the first, so that they share an fsync.
+func (n *Node) proposeSteps(ctx context.Context, a *backend.FlowAddition, parts [][]byte, home *replica.Replica) (err error) {
+	var calls []*replica.PendingCall
+	for from, to := 0, 0; err == nil && (to < len(parts) || len(calls) == 0); from = to {
+		to = commandEnd(a, parts, from)
+		piece, messages := a.FlowAddition, parts[from:to]
+		piece.Steps, piece.Close = a.Steps[from:to], a.Close && to == len(parts)
+		if a.Parent == "" {
+			piece.Before += from
+		}
+		var call *replica.PendingCall
+		call, err = home.Begin(ctx, replica.Durably, func(dst []byte, at machine.Instant) []byte { return piece.AppendTo(dst, at, messages) })
+		if err == nil {
+			calls = append(calls, call)
+		}
+	}
+	var first error
+	stored := false
+	for _, call := range calls {
+		answer, failed := call.Wait()
+		switch {
+		case failed != nil:
+		case answer.Code == machine.AnswerError:
+			failed = machine.DecodeError(answer.Data)
+		case answer.Code == machine.AnswerTargetGone:
+			failed = engine.ErrQueueGone
+		}
+		first, stored = cmp.Or(first, failed), stored || failed == nil || errors.Is(failed, engine.ErrUnknownOutcome)
+	}
+	if err = cmp.Or(first, err); err != nil && stored && !errors.Is(err, engine.ErrUnknownOutcome) {
+		return backend.HalfDone(err)
+	}
+	return err
+}
+
+// commandEnd returns the end of the steps that share a command with the one at from.
+func commandEnd(a *backend.FlowAddition, parts [][]byte, from int) (to int) {
+	most := flowCommandBytes
+	if a.Atomic {
+		most = backend.MaxAtomicBytes
+	}
+	bytes, edges := 0, 0
+	for to = from; to < len(parts) && to-from < machine.MaxParts; to++ {
+		bytes, edges = bytes+len(parts[to]), edges+len(a.Steps[to].After)
+		if to > from && (bytes > most || edges > machine.MaxStepAfter) {
+			break
+		}
+	}
+	return to
+}
+
+func (n *Node) CancelFlow(ctx context.Context, id string) error {
+	home, err := n.flowHome(ctx)
+	if err != nil {
+		return err
+	}
+	a, err := home.Call(ctx, replica.Freeing, func(dst []byte, at machine.Instant) []byte { return machine.AppendFlowCancel(dst, at, id) })
+	if err == nil && a.Code == machine.AnswerAbsent {
+		return engine.ErrNotFound
+	}
+	return err
+}
+
+// currentFlows returns the replica of the flows once it has all that was confirmed before. It needs no feature, since without the feature
+// there are no flows.
+func (n *Node) currentFlows(ctx context.Context) (*replica.Replica, error) {
+	_, home, err := n.findMessages(ctx, machine.ParkingQueue, 0)
+	return home, cmp.Or(err, ctx.Err())
+}
+
+func (n *Node) Flow(ctx context.Context, q backend.FlowQuery) (report backend.FlowReport, err error) {
+	home, err := n.currentFlows(ctx)
+	if err != nil {
+		return report, err
+	}
+	var found bool
+	if q.Wait {
+		if report.Flow, found, err = home.AwaitFlow(ctx, q.ID); err != nil {
+			return report, err
+		}
+	}
+	home.InFlows(func(flows *machine.Queue, now, offset machine.Instant) {
+		if report.Offset = offset; q.Wait {
+			return
+		}
+		if report.Flow, found = flows.Flow(q.ID, now); found && q.Steps != nil {
+			report.Page = flows.Steps(report.Flow.Number, q.Steps)
+		}
+	})
+	switch {
+	case !found:
+		return report, engine.ErrNotFound
+	case report.Flow.State != machine.FlowRunning:
+		err = home.AwaitDurable(ctx, report.Flow.Ended)
+	}
+	n.nameQueues(&report)
+	return report, err
+}
+
+func (n *Node) nameQueues(r *backend.FlowReport) {
+	t := n.Routes.Load()
+	for _, id := range r.Flow.Queues {
+		def, _ := t.QueueByID(id)
+		r.Names = append(r.Names, def.WholeName())
+	}
+}
+
+func (n *Node) ListFlows(ctx context.Context, q backend.FlowsQuery) (page backend.FlowsPage, err error) {
+	home, err := n.currentFlows(ctx)
+	if err != nil {
+		return page, err
+	}
+	home.InFlows(func(flows *machine.Queue, now, offset machine.Instant) {
+		var all []machine.FlowStatus
+		all, page.Next = flows.Flows(q.Before, q.States, now)
+		for _, f := range all {
+			page.Flows = append(page.Flows, backend.FlowReport{Flow: f, Offset: offset})
+		}
+	})
+	for i := range page.Flows {
+		n.nameQueues(&page.Flows[i])
+	}
+	return page, nil
+}

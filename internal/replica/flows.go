@@ -1,0 +1,166 @@
+package replica
+
+import (
+	"context"
+	"errors"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// flowWaits has a channel for each flow whose end a caller waits for, by its number. It is guarded by Replica.mu.
+type flowWaits map[uint64]*flowWait
+
+type flowWait struct {
+	woken   chan struct{}
+	callers int
+}
+
+// submitters is the key of those who wait for the outboxes to shrink. No flow has that number.
+const submitters = 0
+
+// mostUnsent is how many notices may wait for other Raft groups before submitters wait. Without that backpressure a large batch would pile
+// up in memory, since storing it is faster than sending it on.
+const mostUnsent = 8192
+
+func (w flowWaits) wake(number uint64) {
+	if wait := w[number]; wait != nil {
+		close(wait.woken)
+		delete(w, number)
+	}
+}
+
+func (r *Replica) wakeSubmittersLocked() {
+	if q := r.m.Queues[machine.ParkingID]; r.flowWaits[submitters] != nil && q != nil && q.Unsent() <= mostUnsent {
+		r.flowWaits.wake(submitters)
+	}
+}
+
+// InFlows calls look under the lock with the queue that holds the flows, the time and the offset of the wall clock.
+func (r *Replica) InFlows(look func(home *machine.Queue, now, offset machine.Instant)) {
+	r.inQueue(machine.ParkingID, func(q *machine.Queue) { look(q, r.nowLocked(), r.m.Offset) })
+}
+
+// awaitFlows returns when pending, which runs under the lock, returns false. Otherwise pending says what to wait for.
+func (r *Replica) awaitFlows(ctx context.Context, pending func(home *machine.Queue) (key uint64, waits bool)) error {
+	for {
+		r.mu.Lock()
+		key, waits := pending(r.m.Queues[machine.ParkingID])
+		closing, failed, changed := r.closing, r.Alone() && !r.elected.Load(), r.changed
+		if !waits || closing || failed {
+			r.mu.Unlock()
+			switch {
+			case !waits:
+				return nil
+			case closing:
+				return engine.ErrClosed
+			}
+			return r.env.LostLog
+		}
+		wait := r.flowWaits[key]
+		if wait == nil {
+			if wait = (&flowWait{woken: make(chan struct{})}); r.flowWaits == nil {
+				r.flowWaits = flowWaits{}
+			}
+			r.flowWaits[key] = wait
+		}
+		wait.callers++
+		r.mu.Unlock()
+		done := r.env.Guard.Shield(ctx).Done()
+		select {
+		case <-wait.woken:
+		case <-changed: // a snapshot may have skipped the end
+		case <-done:
+		}
+		r.mu.Lock()
+		if wait.callers--; wait.callers == 0 && r.flowWaits[key] == wait {
+			delete(r.flowWaits, key)
+		}
+		r.mu.Unlock()
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+	}
+}
+
+// AwaitFlow returns the flow with an id once it has ended, or false if there is none.
+func (r *Replica) AwaitFlow(ctx context.Context, id string) (f machine.FlowStatus, ok bool, err error) {
+	err = r.awaitFlows(ctx, func(home *machine.Queue) (uint64, bool) {
+		f, ok = home.Flow(id, r.nowLocked())
+		return f.Number, ok && f.State == machine.FlowRunning
+	})
+	return f, ok, err
+}
+
+// AwaitOutboxes returns when few released steps are still on their way to their queues.
+func (r *Replica) AwaitOutboxes(ctx context.Context) error {
+	return r.awaitFlows(ctx, func(home *machine.Queue) (uint64, bool) { return submitters, home.Unsent() > mostUnsent })
+}
+
+func (r *Replica) hasSteps(id machine.QueueID) (has bool) {
+	r.inQueue(id, func(q *machine.Queue) { has = q.HasSteps() })
+	return has
+}
+
+// Parcel returns the parcel that a queue of r has for another queue.
+func (r *Replica) Parcel(from, to machine.QueueID) (p machine.Parcel, ok bool) {
+	r.inQueue(from, func(q *machine.Queue) { p, ok = q.Parcel(to) })
+	return p, ok
+}
+
+// Ship stores a parcel of r in the replica of its destination, and then ends it in r. Like Transfer it is idempotent, whichever node
+// repeats it. The error is ErrQueueGone if the destination was deleted.
+func (r *Replica) Ship(ctx context.Context, p *machine.Parcel, to *Replica) error {
+	parts, err := r.readParcel(p)
+	how := moving // otherwise steps that are released could keep the disk full
+	if len(parts) == 0 {
+		how = Freeing
+	}
+	for {
+		owed, seen := r.Owes(p.Debt())
+		if !owed || err != nil { // the messages of a parcel that has arrived may be gone
+			if !owed {
+				return nil
+			}
+			return err
+		}
+		a := engine.Answer{Code: machine.AnswerStale}
+		if seen != 0 {
+			c := machine.Receipt{Source: r.Number, Debt: p.Debt(), Queue: p.To, Seen: seen}
+			if a, err = to.Call(ctx, how, func(dst []byte, at machine.Instant) []byte { return p.AppendTo(dst, at, c, parts) }); err != nil {
+				return err
+			}
+		}
+		switch a.Code {
+		case machine.AnswerOK:
+			_, err = r.Call(ctx, Passing, p.AppendPaid)
+			return err
+		case machine.AnswerGone:
+			return engine.ErrQueueGone
+		case machine.AnswerFull:
+			err = errors.Join(to.Current(ctx), to.AwaitUnsealed(ctx, p.To))
+		default:
+			_, err = r.Call(ctx, Passing, machine.AppendTick) // to catch up
+		}
+	}
+}
+
+// readParcel returns the messages of p as they are stored. Neighbours mostly come from one command.
+func (r *Replica) readParcel(p *machine.Parcel) (parts [][]byte, err error) {
+	var cmd []byte
+	var read engine.Ref
+	for ref, n := range p.Messages {
+		if ref != read {
+			if cmd, err = r.Log.Read(ref, 0, cmd[:0]); err != nil {
+				return nil, err
+			}
+			read = ref
+		}
+		part, err := machine.PartOf(cmd, n)
+		if err != nil {
+			return nil, err
+		}
+		parts = append(parts, append([]byte(nil), part...))
+	}
+	return parts, nil
+}

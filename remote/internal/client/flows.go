@@ -1,0 +1,27 @@
+package client
+
+import (
+	"context"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+func (c *Client) AddSteps(ctx context.Context, a backend.FlowAddition) error {
+	if _, err := a.Check(int(c.maxBodyBytes.Load()), c.Clock); err != nil { // invalid headers have no encoding
+		return err
+	}
+	return errorOf(change(ctx, c, protocol.AddSteps, a))
+}
+
+func (c *Client) CancelFlow(ctx context.Context, id string) error {
+	return errorOf(change(ctx, c, protocol.CancelFlow, backend.FlowQuery{ID: id}))
+}
+
+func (c *Client) Flow(ctx context.Context, q backend.FlowQuery) (backend.FlowReport, error) {
+	return query(ctx, c, protocol.Flow, q)
+}
+
+func (c *Client) ListFlows(ctx context.Context, q backend.FlowsQuery) (backend.FlowsPage, error) {
+	return query(ctx, c, protocol.ListFlows, q)
+}

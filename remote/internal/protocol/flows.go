@@ -1,0 +1,11 @@
+package protocol
+
+import "github.com/boursemq/bourse/internal/backend"
+
+// The calls of package flow.
+var (
+	AddSteps   = newCall[backend.FlowAddition, None]("addSteps")
+	CancelFlow = newCall[backend.FlowQuery, None]("cancelFlow")
+	Flow       = newCall[backend.FlowQuery, backend.FlowReport]("flow")
+	ListFlows  = newCall[backend.FlowsQuery, backend.FlowsPage]("listFlows")
+)
