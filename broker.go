@@ -92,6 +92,10 @@ func brokerOn(on backend.Backend, keeper *clock.Keeper, log *slog.Logger) *Broke
 
 func init() {
 	backend.NewBroker = func(on backend.Backend, keeper *clock.Keeper, log *slog.Logger) any { return brokerOn(on, keeper, log) }
+	backend.MessageOf = func(message any) *machine.Message {
+		m, _ := message.(*Message)
+		return (*machine.Message)(m)
+	}
 	backend.PartsOf = func(broker any) backend.Parts {
 		b, _ := broker.(*Broker)
 		return backend.Parts{Backend: b.backend, Clock: b.clock, Log: b.log, BeforeClose: b.beforeClose}

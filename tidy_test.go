@@ -148,7 +148,9 @@ var layout = map[string]struct {
 	"internal/brokertest": {imports: append([]string{".", "storage", "internal/machine"}, testModules...)},
 	"internal/jobtest":    {imports: append([]string{"."}, testModules...)},
 	"internal/suites":     {tests: append(testModules, ".", "storage", "remote", "internal/machine", "internal/invariant")},
-	"admin": {imports: []string{".", "engine", "internal/route", "internal/backend", "admin/internal"},
+	"flow": {imports: []string{".", "engine", "internal/backend", "internal/machine", "internal/errtext", "internal/clock"},
+		tests: append(testModules, "boursetest", "remote", "storage")},
+	"admin": {imports: []string{".", "flow", "engine", "internal/route", "internal/backend", "admin/internal"},
 		tests: append(testModules, "storage", "remote", "internal/machine")},
 	"remote": {below: true, tests: append([]string{"admin", "remote", "storage"}, testModules...), imports: []string{
 		".", "engine", "storage", "remote/internal", "internal/backend", "internal/machine", "internal/route", "internal/errtext",
@@ -156,19 +158,20 @@ var layout = map[string]struct {
 	}},
 	"internal/remotetest": {imports: append([]string{".", "remote", "internal/backend"}, testModules...)},
 	"internal/resizetest": {imports: []string{".", "engine"}},
-	"internal/cli":        {imports: []string{".", "storage", "admin", "remote"}, tests: testModules},
+	"internal/cli":        {imports: []string{".", "flow", "storage", "admin", "remote"}, tests: testModules},
 	"admin/internal":      {below: true, tests: append([]string{"admin/internal"}, testModules...)},
 	"boursetest":          {imports: []string{"."}, tests: testModules},
-	"admin/browsertest":   {tests: []string{".", "admin", "remote", "*"}}, // a module of its own: it drives a browser
-	"examples":            {below: true, imports: []string{".", "admin", "remote", "replicate"}, tests: append(testModules, "boursetest")},
-	"cmd":                 {below: true, imports: []string{"internal/cli"}},
-	"bench":               {below: true, imports: []string{".", "storage", "remote", "replicate", "bench"}},
-	"otelbourse":          {imports: []string{".", "internal/machine", "*"}, tests: []string{"remote"}},
-	"watermillbourse":     {imports: []string{".", "*"}, tests: []string{"replicate"}},
-	"examples/outbox":     {imports: []string{".", "*"}},         // a module of its own: it needs a database
-	"bench/peers":         {below: true, imports: []string{"*"}}, // a module of its own: the peers we compare with
-	"replicate/examples":  {below: true, imports: []string{".", "engine", "admin", "replicate"}},
-	"replicate/cmd":       {below: true, imports: []string{".", "internal/cli", "replicate"}, tests: []string{"engine", "remote"}},
+	"admin/browsertest":   {tests: []string{".", "flow", "admin", "remote", "*"}}, // a module of its own: it drives a browser
+	"examples": {below: true, imports: []string{".", "flow", "admin", "remote", "replicate"},
+		tests: append(testModules, "boursetest")},
+	"cmd":                {below: true, imports: []string{"internal/cli"}},
+	"bench":              {below: true, imports: []string{".", "flow", "storage", "remote", "replicate", "bench"}},
+	"otelbourse":         {imports: []string{".", "internal/machine", "*"}, tests: []string{"remote"}},
+	"watermillbourse":    {imports: []string{".", "*"}, tests: []string{"replicate"}},
+	"examples/outbox":    {imports: []string{".", "*"}},         // a module of its own: it needs a database
+	"bench/peers":        {below: true, imports: []string{"*"}}, // a module of its own: the peers we compare with
+	"replicate/examples": {below: true, imports: []string{".", "engine", "admin", "replicate"}},
+	"replicate/cmd":      {below: true, imports: []string{".", "internal/cli", "replicate"}, tests: []string{"engine", "remote"}},
 	// The fault loop asks the backend whether its process has opened a shared directory itself.
 	"replicate/internal/clientfaults": {tests: []string{".", "internal/backend", "remote", "replicate"}},
 	"replicate": {below: true, tests: []string{"admin", "remote"}, imports: []string{

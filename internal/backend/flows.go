@@ -89,3 +89,11 @@ func CheckStepMessage(m *machine.Message, maxBodyBytes int, clock machine.WallCl
 	}
 	return m.Check(maxBodyBytes, clock)
 }
+
+// CheckStepQueue returns an *InvalidError if a queue cannot have steps. A transient queue would lose them, and their flow would wait.
+func CheckStepQueue(def *machine.QueueDef, step string) error {
+	if def.Transient || def.ID == machine.ParkingID {
+		return engine.Invalid("Kind.Queue", "of step %q is %q; steps need a durable queue that the program has declared", step, def.Name)
+	}
+	return nil
+}

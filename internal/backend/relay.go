@@ -124,4 +124,6 @@ type Parts struct {
 var (
 	PartsOf   func(broker any) Parts
 	NewBroker func(on Backend, keeper *clock.Keeper, log *slog.Logger) (broker any)
+	// MessageOf returns the same memory as a *bourse.Message, for package flow.
+	MessageOf func(message any) *machine.Message
 )

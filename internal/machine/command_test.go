@@ -257,9 +257,10 @@ func TestAnswerErrorRoundTrip(t *testing.T) {
 }
 
 func TestEffectNames(t *testing.T) {
-	require.Equal(t, "deliver withdraw gone forward free wake topology fire active retire recall members placed abort hold unknown",
-		fmt.Sprintf("%v %v %v %v %v %v %v %v %v %v %v %v %v %v %v %v", EffectDeliver, EffectWithdraw, EffectGone, EffectForward,
-			EffectFree, EffectWake, EffectTopology, EffectFire, EffectActive, EffectRetire, EffectRecall, EffectMembers, EffectPlaced,
-			EffectAbort, EffectHold, EffectHold+1))
-	require.Equal(t, "rejected delivery_limit unknown", fmt.Sprintf("%v %v %v", DeadRejected, DeadLimit, DeathReason(0)))
+	var names []string
+	for kind := EffectDeliver; kind <= EffectFlowEnd+1; kind++ {
+		names = append(names, kind.String())
+	}
+	require.Equal(t, "[deliver withdraw gone forward free wake topology fire active retire recall members placed abort hold parcel "+
+		"flow ended unknown]", fmt.Sprint(names))
 }

@@ -86,8 +86,8 @@ type NewStep struct {
 	Delay      time.Duration // from its release
 }
 
-// CheckFlowID returns an *InvalidError unless id can name a flow.
-func CheckFlowID(id string) *engine.InvalidError {
+// checkFlowID returns an *InvalidError unless id can name a flow.
+func checkFlowID(id string) *engine.InvalidError {
 	switch {
 	case len(id) > MaxFlowIDBytes:
 		return engine.Invalid("ID", "has %d bytes, the limit is %d", len(id), MaxFlowIDBytes)
@@ -97,8 +97,8 @@ func CheckFlowID(id string) *engine.InvalidError {
 	return route.ValidateName("ID", id)
 }
 
-// CheckStepName returns an *InvalidError unless name can name a step.
-func CheckStepName(field, name string) *engine.InvalidError {
+// checkStepName returns an *InvalidError unless name can name a step.
+func checkStepName(field, name string) *engine.InvalidError {
 	if len(name) > MaxStepNameBytes {
 		return engine.Invalid(field, "has %d bytes, the limit is %d", len(name), MaxStepNameBytes)
 	}
@@ -107,7 +107,7 @@ func CheckStepName(field, name string) *engine.InvalidError {
 
 // Check returns an *InvalidError if a breaks a rule that does not depend on the flow's state.
 func (a *FlowAddition) Check() *engine.InvalidError {
-	if err := CheckFlowID(a.Flow); err != nil {
+	if err := checkFlowID(a.Flow); err != nil {
 		return err
 	}
 	if err := route.ValidateKey("Name", a.Name); err != nil {
@@ -122,15 +122,16 @@ func (a *FlowAddition) Check() *engine.InvalidError {
 		return engine.Invalid("Steps", "continue a flow that cannot exist")
 	}
 	for i := range a.Steps {
-		if err := a.Steps[i].check(); err != nil {
+		if err := a.Steps[i].Check(); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *NewStep) check() *engine.InvalidError {
-	if err := CheckStepName("Step.Name", s.Name); err != nil {
+// Check returns an *InvalidError if s breaks a rule by itself.
+func (s *NewStep) Check() *engine.InvalidError {
+	if err := checkStepName("Step.Name", s.Name); err != nil {
 		return err
 	}
 	switch {
@@ -143,7 +144,7 @@ func (s *NewStep) check() *engine.InvalidError {
 			len(s.After), MaxStepAfter)
 	}
 	for _, name := range s.After {
-		if err := CheckStepName("Step.After", name); err != nil {
+		if err := checkStepName("Step.After", name); err != nil {
 			return err
 		}
 	}
@@ -227,7 +228,8 @@ func decodeStepMessages(ref engine.Ref, r *wire.Reader) []stepMessage {
 			r.Fail()
 			return nil
 		}
-		messages[i] = stepMessage{queue: queue, ref: ref, head: string(b[from : len(b)-part.Len()]), size: a.Plain(len(b)), part: uint8(i + 1)}
+		head := string(b[from : len(b)-part.Len()])
+		messages[i] = stepMessage{queue: queue, ref: ref, head: head, size: a.Plain(len(b)), part: uint8(i + 1)}
 	}
 	return messages
 }

@@ -113,6 +113,7 @@ type step struct {
 	about *stepAbout // nil for a numbered step without parent and dependencies
 	open  uint32     // steps that it has added and that are not complete
 	state StepState
+	adds  bool // it has added steps
 }
 
 func (s *step) complete() bool { return s.state.final() && s.open == 0 }
@@ -234,7 +235,7 @@ func (m *Machine) addSteps(a *FlowAddition, messages []stepMessage, out []Effect
 	var parent step
 	if a.Parent != "" {
 		parent, _ = g.step(&f, stepKeyOf(a.Parent))
-		parent.open += uint32(len(fresh))
+		parent.open, parent.adds = parent.open+uint32(len(fresh)), parent.adds || len(fresh) > 0
 		g.steps.ReplaceOrInsert(parent)
 	}
 	for _, i := range fresh {
@@ -518,7 +519,7 @@ func (g *graph) store(f *flow) {
 		f.phase, f.at = flowEnded, g.home.now
 		g.ends.ReplaceOrInsert(f.timer())
 		g.ended += f.bytes
-		g.effects = append(g.effects, Effect{Kind: EffectFlowEnded, Seq: f.number})
+		g.effects = append(g.effects, Effect{Kind: EffectFlowEnd, Seq: f.number})
 	}
 	g.flows.ReplaceOrInsert(*f)
 }

@@ -35,6 +35,7 @@ type StepStatus struct {
 	Queue      QueueID
 	State      StepState
 	Parent     string
+	Adds       bool // it is the parent of other steps
 	After      []string
 	Text       string // the result, or why it has ended
 	Dropped    bool   // the text did not fit into MaxFlowResultBytes
@@ -162,7 +163,7 @@ func (q *Queue) Steps(number uint64, query *StepQuery) (page StepPage) {
 }
 
 func (g *graph) stepStatus(s *step) StepStatus {
-	status := StepStatus{Name: s.name(), Queue: s.queue, State: s.state}
+	status := StepStatus{Name: s.name(), Queue: s.queue, State: s.state, Adds: s.adds}
 	if t, ok := g.texts.Get(stepText{stepID: s.stepID}); ok {
 		status.Text, status.Dropped = t.text, t.text == ""
 	}

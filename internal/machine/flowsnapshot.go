@@ -19,7 +19,7 @@ import (
 //	sweeps    flow, from, below
 //	in ParkingQueue only: last, then
 //	flows     number, id, name, policy, retention, began, at, phase, stopping, cancelled, failed, unfinished, queues
-//	steps     flow, key, queue, state, open, whether more follows: name, kind, parent, order, after
+//	steps     flow, key, queue, state, open, adds, whether more follows: name, kind, parent, order, after
 //	held      flow, key, delay, message: ref, part, size, head
 //	texts     flow, key, text
 //	edges     flow, from, inner, order, to
@@ -121,9 +121,10 @@ func (g *graph) write(w *sectionWriter) {
 		return AppendTargets(b, f.queues)
 	})
 	writeTree(w, g.steps, func(b []byte, s step) []byte {
-		b = appendNumbers(s.appendTo(b), uint64(s.queue), uint64(s.state), uint64(s.open), bit(s.about != nil))
+		b = appendNumbers(s.appendTo(b), uint64(s.queue), uint64(s.state), uint64(s.open), bit(s.adds), bit(s.about != nil))
 		if a := s.about; a != nil {
-			b = appendNumbers(wire.AppendString(wire.AppendString(b, a.name), a.kind), uint64(a.parent), uint64(a.order), uint64(len(a.after)))
+			b = wire.AppendString(wire.AppendString(b, a.name), a.kind)
+			b = appendNumbers(b, uint64(a.parent), uint64(a.order), uint64(len(a.after)))
 			for _, key := range a.after {
 				b = wire.AppendUvarint(b, uint64(key))
 			}
@@ -217,7 +218,7 @@ func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 	})
 	readTree(r, g.steps, func(a, b step) bool { return a.before(b.stepID) }, func() (step, bool) {
 		s := step{stepID: decodeStepID(r), queue: QueueID(r.Uvarint()), state: StepState(r.Byte()), open: decodeUint32(r)}
-		if r.Bool() {
+		if s.adds = r.Bool(); r.Bool() {
 			s.about = &stepAbout{name: r.String(), kind: r.String(), parent: StepKey(r.Uvarint()), order: decodeUint32(r)}
 			for range r.Count(1) {
 				s.about.after = append(s.about.after, StepKey(r.Uvarint()))
@@ -375,8 +376,8 @@ func (g *graph) check() {
 	opens, ends, ended := 0, 0, int64(0)
 	for f := range g.flows.Ascend {
 		want, valid := g.recount(f, func(id QueueID) { users[id]++ })
-		invariant.Check(valid && want.counts == f.counts && want.added == f.added && want.submitted == f.submitted && want.bytes == f.bytes &&
-			want.results == f.results, "graph 1: %+v, counted %+v", f, want)
+		invariant.Check(valid && want.counts == f.counts && want.added == f.added && want.submitted == f.submitted &&
+			want.bytes == f.bytes && want.results == f.results, "graph 1: %+v, counted %+v", f, want)
 		if f.phase == flowOpen {
 			opens += int(bit(g.opens.Has(f.timer())))
 		} else if f.phase == flowEnded {

@@ -92,11 +92,11 @@ func (n *Node) encodeSteps(a *backend.FlowAddition, home *replica.Replica) ([][]
 func (n *Node) takesSteps(t *machine.Topology, id machine.QueueID, step string) error {
 	def, _ := t.QueueByID(id)
 	r, full := n.Placement.Of(id), false
-	switch {
+	switch err := backend.CheckStepQueue(&def, step); {
+	case err != nil:
+		return err
 	case r == nil:
 		return errtext.Errorf("step %q: %w", step, backend.NoQueue(def.WholeName()))
-	case def.Transient || id == machine.ParkingID:
-		return engine.Invalid("Kind.Queue", "of step %q is %q; steps need a durable queue that the program has declared", step, def.Name)
 	case def.Limited():
 		r.Look(func(m *machine.Machine) { full = m.Queues[id] != nil && !m.Queues[id].HasRoom(1, 0) })
 	}
@@ -117,8 +117,8 @@ func (n *Node) proposeSteps(ctx context.Context, a *backend.FlowAddition, parts 
 			piece.Before += from
 		}
 		var call *replica.PendingCall
-		call, err = home.Begin(ctx, replica.Durably, func(dst []byte, at machine.Instant) []byte { return piece.AppendTo(dst, at, messages) })
-		if err == nil {
+		encode := func(dst []byte, at machine.Instant) []byte { return piece.AppendTo(dst, at, messages) }
+		if call, err = home.Begin(ctx, replica.Durably, encode); err == nil {
 			calls = append(calls, call)
 		}
 	}

@@ -83,7 +83,7 @@ func (r *Replica) runLocked(bodies engine.Bodies, effects []machine.Effect) {
 		case e.Kind == machine.EffectPlaced:
 			r.announceLocked()
 			continue
-		case e.Kind == machine.EffectFlowEnded:
+		case e.Kind == machine.EffectFlowEnd:
 			r.flowWaits.wake(e.Seq)
 			continue
 		case r.Log == nil || !r.leading && !(e.Kind.ForConsumer() && e.Consumer.OfNode()): // leadLocked makes the machine order it again
@@ -91,7 +91,7 @@ func (r *Replica) runLocked(bodies engine.Bodies, effects []machine.Effect) {
 		}
 		switch e.Kind {
 		case machine.EffectFree, machine.EffectTopology, machine.EffectRetire, machine.EffectMembers, machine.EffectPlaced,
-			machine.EffectFlowEnded: // handled above
+			machine.EffectFlowEnd: // handled above
 		case machine.EffectParcel:
 			r.env.On.Parcel(e.Queue, machine.QueueID(e.Seq))
 		case machine.EffectDeliver, machine.EffectActive, machine.EffectWithdraw, machine.EffectAbort, machine.EffectHold,

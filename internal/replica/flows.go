@@ -127,7 +127,8 @@ func (r *Replica) Ship(ctx context.Context, p *machine.Parcel, to *Replica) erro
 		a := engine.Answer{Code: machine.AnswerStale}
 		if seen != 0 {
 			c := machine.Receipt{Source: r.Number, Debt: p.Debt(), Queue: p.To, Seen: seen}
-			if a, err = to.Call(ctx, how, func(dst []byte, at machine.Instant) []byte { return p.AppendTo(dst, at, c, parts) }); err != nil {
+			a, err = to.Call(ctx, how, func(dst []byte, at machine.Instant) []byte { return p.AppendTo(dst, at, c, parts) })
+			if err != nil {
 				return err
 			}
 		}

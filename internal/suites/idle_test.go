@@ -254,7 +254,8 @@ func TestIdleCommands(t *testing.T) {
 	for kind := 1; kind <= commandKinds(); kind++ {
 		switch machine.CommandKind(kind) { //nolint:exhaustive // these are for clusters, or come once in a session
 		case machine.CmdLead, machine.CmdMember, machine.CmdDropSession, machine.CmdPrepare, machine.CmdPlace, machine.CmdTransfer,
-			machine.CmdForget, machine.CmdPace, machine.CmdRules, machine.CmdSeal, machine.CmdRemoveSealed, machine.CmdUnseal:
+			machine.CmdForget, machine.CmdPace, machine.CmdRules, machine.CmdSeal, machine.CmdRemoveSealed, machine.CmdUnseal,
+			machine.CmdFlowAdd, machine.CmdFlow, machine.CmdParcel:
 			continue
 		}
 		if all.n[kind] == 0 {

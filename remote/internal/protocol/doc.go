@@ -12,7 +12,8 @@
 // Files:
 //   - frames.go: frame kinds, limits, the handshake and the end of a session
 //   - calls.go: the list of calls
-//   - flows.go: the calls of package flow\n//   - messages.go: publishes and deliveries
+//   - flows.go: the calls of package flow
+//   - messages.go: publishes and deliveries
 //   - consumers.go: the commands of consumers, their events and their state
 //   - codec.go: the encoding by field name
 //   - errors.go: errors, and how they keep their types

@@ -17,7 +17,8 @@
 //   - session.go, ending.go: reading and sending frames; how a session ends
 //   - publish.go: the publisher
 //   - calls.go: running calls, and those on queues and messages
-//   - flows.go: the calls of package flow\n//   - declare.go: calls on the topology, and exclusive queues
+//   - flows.go: the calls of package flow
+//   - declare.go: calls on the topology, and exclusive queues
 //   - consumer.go, commands.go: sending deliveries and events; what a client may do with them
 //   - backup.go: sending a backup in pieces
 //   - access.go: permissions

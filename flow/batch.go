@@ -1,0 +1,78 @@
+package flow
+
+import (
+	"context"
+	"strconv"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/errtext"
+)
+
+// Batch submits a flow of independent jobs as a stream, so that they need not be in memory together. The jobs are steps named "1", "2" and
+// so on, and run as soon as they are stored. The callbacks run after Close, when all jobs have ended.
+//
+// A call that fails has not added its job, and may be repeated. After a crash, add the same jobs in the same order to a new Batch with the
+// same Flow.ID: those that were stored are skipped. A flow that gets no jobs for OpenTimeout before Close is cancelled.
+//
+// A Batch is for one goroutine.
+type Batch struct {
+	s      *submission
+	id     string
+	jobs   int
+	closed bool
+}
+
+// NewBatch returns a Batch with the settings and callbacks of f, which must have no Steps. It stores nothing yet.
+func NewBatch(b *bourse.Broker, f Flow) (*Batch, error) {
+	s, err := newSubmission(b, &f)
+	if err == nil && len(f.Steps) > 0 {
+		err = engine.Invalid("Flow.Steps", "is set, but a batch gets its jobs from Add")
+	}
+	batch := &Batch{s: s, id: f.ID}
+	if err != nil {
+		return nil, batch.describe(err)
+	}
+	return batch, nil
+}
+
+// ID returns the ID of the flow.
+func (b *Batch) ID() string { return b.id }
+
+// Add adds a job to a buffer, which it stores first if it holds 4,096 jobs or 4 MiB. Errors are those of Start, and bourse.ErrTooMany
+// beyond MaxSteps.
+func (b *Batch) Add(ctx context.Context, job Job) error {
+	step := Step{Name: strconv.Itoa(b.jobs + 1), Job: job}
+	err := b.s.check(&step)
+	switch {
+	case err != nil:
+	case b.closed:
+		err = engine.Invalid("Batch", "is closed")
+	case b.s.next.Before+len(b.s.next.Steps) == MaxSteps:
+		err = errtext.Errorf("%w: a flow has at most %d steps with its callbacks", bourse.ErrTooMany, MaxSteps)
+	case b.s.full(&step):
+		err = b.s.send(ctx, false)
+	}
+	if err == nil {
+		b.s.add(&step)
+		b.jobs++
+	}
+	return b.describe(err)
+}
+
+// Flush stores the buffered jobs, and restarts OpenTimeout. Call it if jobs arrive slowly.
+func (b *Batch) Flush(ctx context.Context) error { return b.describe(b.s.send(ctx, b.closed)) }
+
+// Close stores the buffered jobs and says that there are no more. A batch without jobs runs its callbacks at once. Do not call Close if the
+// source of the jobs has failed, or the flow would succeed without the rest: call Cancel, or submit the batch again.
+func (b *Batch) Close(ctx context.Context) error {
+	b.closed = true
+	return b.Flush(ctx)
+}
+
+func (b *Batch) describe(err error) error {
+	if err == nil {
+		return nil
+	}
+	return errtext.Errorf("batch %.255q: %w", b.id, err)
+}

@@ -1,0 +1,21 @@
+// Package flow runs jobs that wait for other jobs: chains, fan-out with fan-in, any acyclic graph, and batches of up to a million jobs with
+// callbacks.
+//
+//	id, err := flow.Start(ctx, b, flow.Flow{Steps: []flow.Step{
+//		flow.NewStep("fetch", Fetch, url),
+//		flow.NewStep("resize", Resize, 800, "fetch"),
+//		flow.NewStep("scan", Scan, rules, "fetch"),
+//		flow.NewStep("publish", Publish, album, "resize", "scan"),
+//	}})
+//
+// A step is an ordinary job of a bourse.Kind, which the handlers of its queue run with the queue's retries, limits and dead-lettering. The
+// broker stores the whole flow, and holds each step back until the steps before it have ended. The commit of the last ack releases it,
+// exactly once and whatever crashes. No process has to stay up to drive a flow.
+//
+// Like any job, a step may run more than once, so its handler must be idempotent. A handler reads the results of earlier steps with Result
+// and Results, and extends its flow with Add.
+//
+// All functions work with a broker in memory, on disk, behind package remote or in a cluster, and may be called concurrently. Beside their
+// own errors they return bourse.ErrClosed, ErrStorage, ErrNoQuorum and ctx.Err(), and ErrOldMember while a member of the cluster runs a
+// release without flows. docs/flows.md is the manual.
+package flow

@@ -1,0 +1,230 @@
+package flow
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// Limits and defaults.
+const (
+	MaxSteps         = 1 << 20 // of a flow, including its callbacks and the steps that are added later
+	MaxAfter         = 4096    // dependencies of one step
+	MaxQueues        = 1024    // that one flow uses; each shard counts
+	MaxIDBytes       = 100
+	MaxStepNameBytes = 154
+	// MaxResultBytes limits the results of one flow together. A step whose result does not fit is done all the same, but Result and Results
+	// return ErrResultDropped for it. Each result is also limited by bourse.MaxResultBytes.
+	MaxResultBytes = 64 << 20
+	// MaxEndedBytes limits the memory of all flows that have ended. Beyond it, the flow whose retention ends first is forgotten early.
+	MaxEndedBytes = 128 << 20
+
+	DefaultRetention = 24 * time.Hour
+	MaxRetention     = 90 * 24 * time.Hour
+	// OpenTimeout is how long a flow waits for further steps from an interrupted Start or an unclosed Batch. It is then cancelled.
+	OpenTimeout = time.Hour
+)
+
+// Header is the message header that holds the ID of a step's flow.
+const Header = "bourse.flow"
+
+// The names that the callbacks have among the steps. Other steps cannot have them.
+const (
+	OnSuccess = "OnSuccess"
+	OnEnd     = "OnEnd"
+)
+
+// Flow describes a flow to start.
+type Flow struct {
+	// ID identifies the flow until its retention is over, and is generated if empty. It has at most MaxIDBytes and no slash. Starting a
+	// flow again with the same ID stores only the steps that are missing, so an ID makes Start idempotent.
+	ID string
+	// Name labels the flow in lists, such as "import". It is optional, and has at most bourse.MaxNameBytes.
+	Name string
+	// Steps may be in any order. Steps that become ready together enter their queue in this order.
+	Steps []Step
+
+	// OnSuccess runs when all steps have succeeded. OnEnd runs when all steps have ended in any way, also after Cancel. Both are optional,
+	// and neither waits for the other. The flow ends when they have.
+	OnSuccess, OnEnd Job
+
+	// OnDead says what happens when a step is dead-lettered.
+	OnDead Policy
+	// Retention is how long the status and the results are kept after the flow has ended: DefaultRetention if 0, at most MaxRetention.
+	Retention time.Duration
+}
+
+// Policy says what a flow does when a step is dead-lettered, after its retries.
+type Policy uint8
+
+const (
+	// WaitForReplay holds back the steps behind the dead step until bourse.Broker.Replay has returned it to its queue and it has succeeded.
+	// Other steps go on. If a step ends without a dead letter, because its queue discards those or because it was aborted or purged, there
+	// is nothing to replay, and the rest is cancelled.
+	WaitForReplay Policy = iota
+	// CancelRest cancels all steps that have not ended, as Cancel does, and the flow fails.
+	CancelRest
+	// Continue releases the steps behind the dead step, which find no result for it. The flow fails in the end.
+	Continue
+)
+
+// String returns "wait", "cancel" or "continue".
+func (p Policy) String() string {
+	if p > Continue {
+		return "invalid"
+	}
+	return [...]string{"wait", "cancel", "continue"}[p]
+}
+
+// MarshalText returns String.
+func (p Policy) MarshalText() ([]byte, error) { return []byte(p.String()), nil }
+
+// UnmarshalText is the inverse of MarshalText.
+func (p *Policy) UnmarshalText(text []byte) error {
+	for known := range Continue + 1 {
+		if known.String() == string(text) {
+			*p = known
+			return nil
+		}
+	}
+	return engine.Invalid("Policy", `is %.64q, want "wait", "cancel" or "continue"`, text)
+}
+
+// Job is a job of some kind with its arguments. The zero value is no job.
+type Job struct {
+	message *bourse.Message
+	err     error
+}
+
+// NewJob encodes a job. If that fails, the call that gets the job returns the error.
+//
+// The kind needs a Queue, which must be durable. Its Defaults apply, and a Delay among them counts from the release of the step. The job's
+// ID is the flow's ID, a slash and the step's name, so the kind cannot set one, and Queue.Dedup never drops a step.
+func NewJob[T any](kind bourse.Kind[T], args T) Job {
+	m, err := kind.Message(args)
+	return Job{&m, err}
+}
+
+// Step is a job that waits for other steps.
+type Step struct {
+	Name  string // unique in the flow; at most MaxStepNameBytes
+	Job   Job
+	After []string // the steps that must end first, together with all steps that they add
+}
+
+// NewStep returns a step with the result of NewJob.
+func NewStep[T any](name string, kind bourse.Kind[T], args T, after ...string) Step {
+	return Step{name, NewJob(kind, args), after}
+}
+
+// Chain returns copies of the steps in which each also waits for the one before it.
+func Chain(steps ...Step) []Step {
+	chain := slices.Clone(steps)
+	for i := 1; i < len(chain); i++ {
+		chain[i].After = append(slices.Clip(chain[i].After), chain[i-1].Name)
+	}
+	return chain
+}
+
+// Start stores a flow durably, releases the steps that wait for nothing, and returns the flow's ID.
+//
+// Nothing is stored after an *bourse.InvalidError, which a cycle or an unknown name in After causes, after bourse.ErrNotFound for a queue
+// that does not exist, or after ErrQueueFull. ErrPrecondition means that another flow has the ID. Like Publish, Start blocks while
+// Options.MemoryLimit is reached.
+//
+// A flow of up to 255 steps and 4 MiB is stored in one commit. A larger one takes several, and its first steps may run meanwhile. If the
+// error matches bourse.ErrUnknownOutcome, some or all steps may be stored, and the ID is returned too: call Start again with that ID.
+// Otherwise an incomplete flow is cancelled after OpenTimeout.
+func Start(ctx context.Context, b *bourse.Broker, f Flow) (id string, err error) {
+	s, err := newSubmission(b, &f)
+	if err == nil && len(f.Steps) == 0 {
+		err = engine.Invalid("Flow.Steps", "is empty")
+	}
+	if err == nil {
+		err = s.sendGraph(ctx, f.Steps)
+	}
+	if err == nil {
+		return f.ID, nil
+	}
+	if errors.Is(err, bourse.ErrUnknownOutcome) {
+		id = f.ID
+	}
+	return id, errtext.Errorf("start flow %.255q: %w", cmp.Or(f.Name, f.ID), err)
+}
+
+// Add extends the flow of a running step, and returns when the new steps are durable. They wait until the running step has been acked, and
+// the steps that wait for the running step then wait for them too. After can name only steps that the same step has added.
+//
+// Steps that an earlier attempt has added stay, and are skipped if they are added again. So give them names that do not depend on the
+// attempt. The callbacks cannot add steps.
+//
+// Errors are those of Start. ErrPrecondition means that the step has ended or that its flow is being cancelled.
+func Add(ctx context.Context, b *bourse.Broker, d *bourse.Delivery, steps ...Step) error {
+	id, name, err := stepOf(d)
+	if err == nil && len(steps) > 0 {
+		s := &submission{Parts: backend.PartsOf(b), next: backend.FlowAddition{FlowAddition: machine.FlowAddition{Flow: id, Parent: name}}}
+		err = s.sendGraph(ctx, steps)
+	}
+	if err != nil {
+		return errtext.Errorf("add steps to flow %q: %w", id, err)
+	}
+	return nil
+}
+
+// Cancel removes the steps of a flow that have not ended, and cancels the contexts of their running handlers as bourse.Broker.Abort does.
+// OnEnd runs afterwards. Cancel returns when the request is durable; use Wait for the end of the flow.
+//
+// Once only the callbacks are left, Cancel gives up those that wait for a replay, and otherwise does nothing. The error is
+// bourse.ErrNotFound if there is no such flow.
+func Cancel(ctx context.Context, b *bourse.Broker, id string) error {
+	if err := backend.PartsOf(b).Backend.CancelFlow(ctx, id); err != nil {
+		return errtext.Errorf("cancel flow %.255q: %w", id, err)
+	}
+	return nil
+}
+
+// Of returns the flow and the step that a delivered or browsed message belongs to.
+func Of(m bourse.Message) (id, step string, ok bool) { return machine.StepOf(m.ID, m.Headers) }
+
+func stepOf(d *bourse.Delivery) (id, step string, err error) {
+	id, step, ok := Of(d.Message)
+	if !ok {
+		return "", "", engine.Invalid("Delivery", "is the job %.255q, which is not a step of a flow", d.ID)
+	}
+	return id, step, nil
+}
+
+// newSubmission gives f an ID if it has none, and begins with its callbacks, so that a flow which is abandoned has them.
+func newSubmission(b *bourse.Broker, f *Flow) (*submission, error) {
+	if f.ID == "" {
+		f.ID = rand.Text()
+	}
+	s := &submission{Parts: backend.PartsOf(b)}
+	s.next.Flow = f.ID
+	s.next.FlowSettings = machine.FlowSettings{
+		Name: f.Name, Policy: machine.FlowPolicy(f.OnDead), Retention: cmp.Or(f.Retention, DefaultRetention),
+	}
+	if err := s.next.FlowAddition.Check(); err != nil {
+		err.Field = "Flow." + err.Field
+		return s, err
+	}
+	for _, callback := range [...]Step{{Name: OnSuccess, Job: f.OnSuccess}, {Name: OnEnd, Job: f.OnEnd}} {
+		if callback.Job.message == nil {
+			continue
+		}
+		if err := s.check(&callback); err != nil {
+			return s, err
+		}
+		s.add(&callback)
+	}
+	return s, nil
+}

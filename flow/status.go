@@ -1,0 +1,281 @@
+package flow
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strconv"
+	"time"
+	"unicode/utf8"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// State is the state of a flow.
+type State string
+
+// The states of a flow. All but Running are final.
+const (
+	Running   State = "running"   // also while it waits for a replay, see Counts.Dead
+	Done      State = "done"      // all steps and callbacks have succeeded
+	Failed    State = "failed"    // a step or a callback is dead or was removed
+	Cancelled State = "cancelled" // by Cancel, or after OpenTimeout
+)
+
+var states = []State{machine.FlowRunning: Running, machine.FlowDone: Done, machine.FlowFailed: Failed, machine.FlowCancelled: Cancelled}
+
+// StepState is the state of a step.
+type StepState string
+
+// The states of a step.
+const (
+	StepWaiting   StepState = "waiting"   // for other steps
+	StepActive    StepState = "active"    // released: it is in its queue, running or waiting for a retry
+	StepDone      StepState = "done"      // acked
+	StepDead      StepState = "dead"      // dead-lettered; with WaitForReplay it becomes active again when it is replayed
+	StepCancelled StepState = "cancelled" // with its flow, or removed from its queue
+	StepSkipped   StepState = "skipped"   // OnSuccess, if not all steps have succeeded
+)
+
+var stepStates = []StepState{
+	machine.StepWaiting: StepWaiting, machine.StepReleased: StepActive, machine.StepDead: StepDead, machine.StepReplayed: StepActive,
+	machine.StepDone: StepDone, machine.StepFailed: StepDead, machine.StepCancelled: StepCancelled, machine.StepSkipped: StepSkipped,
+}
+
+// Status is a snapshot of a flow. It can be marshalled to JSON as it is.
+type Status struct {
+	ID       string    `json:"id"`
+	Name     string    `json:"name,omitzero"`
+	State    State     `json:"state"`
+	OnDead   Policy    `json:"on_dead"`
+	Open     bool      `json:"open,omitzero"`     // more steps are expected, from an unclosed Batch or an interrupted Start
+	Stopping bool      `json:"stopping,omitzero"` // its steps are being cancelled
+	Counts   Counts    `json:"counts"`
+	Queues   []string  `json:"queues,omitzero"` // the existing queues of its steps, sorted
+	Started  time.Time `json:"started"`
+	Ended    time.Time `json:"ended,omitzero"`
+	Expires  time.Time `json:"expires,omitzero"` // when its retention is over
+}
+
+// Counts counts the steps of a flow by StepState, without the callbacks.
+type Counts struct {
+	Total     int `json:"total"`
+	Waiting   int `json:"waiting"`
+	Active    int `json:"active"`
+	Done      int `json:"done"`
+	Dead      int `json:"dead"`
+	Cancelled int `json:"cancelled"`
+}
+
+func statusOf(r *backend.FlowReport) Status {
+	f := &r.Flow
+	s := Status{
+		ID: f.ID, Name: f.Name, State: states[min(int(f.State), len(states)-1)], OnDead: Policy(f.Policy), Open: f.Open,
+		Stopping: f.Stopping, Started: clock.WallTime(f.Began, r.Offset), Ended: clock.WallTime(f.Ended, r.Offset),
+		Queues: slices.Compact(slices.DeleteFunc(slices.Sorted(slices.Values(r.Names)), func(name string) bool { return name == "" })),
+	}
+	if f.Ended != 0 {
+		s.Expires = s.Ended.Add(f.Retention)
+	}
+	c := &s.Counts
+	of := map[StepState]*int{
+		StepWaiting: &c.Waiting, StepActive: &c.Active, StepDone: &c.Done, StepDead: &c.Dead, StepCancelled: &c.Cancelled,
+	}
+	for state, n := range f.Counts[:min(len(f.Counts), int(machine.StepSkipped))] {
+		*of[stepStates[state]] += n
+		c.Total += n
+	}
+	return s
+}
+
+// Get returns the status of a flow. A final state is reported only once it is durable. The error is bourse.ErrNotFound if there is no such
+// flow, or if its retention is over.
+//
+// In a cluster a step's end reaches its flow a few milliseconds after the ack, so the counts may lag by that much.
+func Get(ctx context.Context, b *bourse.Broker, id string) (Status, error) {
+	return get(ctx, b, backend.FlowQuery{ID: id})
+}
+
+// Wait blocks until a flow has ended, and then is Get. It does not poll, and works in any process or node. A flow that has failed or was
+// cancelled is no error: see Status.State.
+func Wait(ctx context.Context, b *bourse.Broker, id string) (Status, error) {
+	return get(ctx, b, backend.FlowQuery{ID: id, Wait: true})
+}
+
+func get(ctx context.Context, b *bourse.Broker, q backend.FlowQuery) (Status, error) {
+	r, err := backend.PartsOf(b).Backend.Flow(ctx, q)
+	if err != nil {
+		return Status{}, errtext.Errorf("flow %.255q: %w", q.ID, err)
+	}
+	return statusOf(&r), nil
+}
+
+// ListOptions selects flows.
+type ListOptions struct {
+	State State  // "": all
+	After string // the Next of the page before; "": the first page
+}
+
+// Page is up to 256 flows, newest first.
+type Page struct {
+	Flows []Status `json:"flows"`
+	Next  string   `json:"next,omitzero"` // "": this is the last page
+}
+
+// List returns a page of the flows that are running or retained.
+func List(ctx context.Context, b *bourse.Broker, opts ListOptions) (Page, error) {
+	page, q := Page{Flows: []Status{}}, backend.FlowsQuery{}
+	var err error
+	if q.States, err = maskOf("ListOptions.State", states, opts.State); err == nil {
+		q.Before, err = cursorOf("ListOptions.After", opts.After)
+	}
+	for err == nil {
+		var found backend.FlowsPage
+		found, err = backend.PartsOf(b).Backend.ListFlows(ctx, q)
+		for i := range found.Flows {
+			page.Flows = append(page.Flows, statusOf(&found.Flows[i]))
+		}
+		if q.Before = found.Next; err == nil && (len(page.Flows) > 0 || found.Next == 0) {
+			page.Next = textOf(found.Next)
+			return page, nil
+		}
+	}
+	return Page{}, errtext.Errorf("list flows: %w", err)
+}
+
+// maskOf returns a bit for each index at which all has state.
+func maskOf[S ~string](field string, all []S, state S) (mask uint8, err error) {
+	for i, s := range all {
+		if s == state {
+			mask |= 1 << i
+		}
+	}
+	if mask == 0 && state != "" {
+		return 0, engine.Invalid(field, "is %.64q, want one of %q", state, slices.Compact(slices.Sorted(slices.Values(all))))
+	}
+	return mask, nil
+}
+
+func cursorOf(field, text string) (uint64, error) {
+	n, err := strconv.ParseUint(text, 36, 64)
+	if text != "" && (err != nil || n == 0) {
+		return 0, engine.Invalid(field, "is %.64q, which is not the Next of a page", text)
+	}
+	return n, nil
+}
+
+func textOf(cursor uint64) string {
+	if cursor == 0 {
+		return ""
+	}
+	return strconv.FormatUint(cursor, 36)
+}
+
+// StepStatus is a snapshot of a step.
+type StepStatus struct {
+	Name    string    `json:"name"`
+	State   StepState `json:"state"`
+	Kind    string    `json:"kind,omitzero"`  // not kept for the jobs of a Batch
+	Queue   string    `json:"queue,omitzero"` // "": it was deleted
+	JobID   string    `json:"job_id"`         // for bourse.Broker.Status and Abort
+	After   []string  `json:"after,omitzero"`
+	AddedBy string    `json:"added_by,omitzero"` // the step that has added it, see Add
+	// Order rises in the order in which the steps were stored, so a step follows those that it waits for. It is 0 in a Batch.
+	Order int `json:"order,omitzero"`
+
+	Note string `json:"note,omitzero"` // StepDead: the handler's error or the reason; StepCancelled: the reason, if there is a special one
+	// Result is what the handler has set, see bourse.Delivery.SetResult. In JSON it is "result" if it is valid JSON, and otherwise
+	// "result_base64".
+	Result        []byte `json:"result_base64,omitzero"`
+	ResultDropped bool   `json:"result_dropped,omitzero"` // see MaxResultBytes
+
+	adds bool
+}
+
+// stepFields is StepStatus without its methods.
+type stepFields StepStatus
+
+type stepJSON struct {
+	stepFields
+	Value json.RawMessage `json:"result,omitzero"`
+}
+
+// MarshalJSON implements json.Marshaler.
+func (s StepStatus) MarshalJSON() ([]byte, error) {
+	j := stepJSON{stepFields: stepFields(s)}
+	if json.Valid(s.Result) && utf8.Valid(s.Result) {
+		j.Value, j.Result = s.Result, nil
+	}
+	return json.Marshal(j)
+}
+
+// UnmarshalJSON is the inverse of MarshalJSON.
+func (s *StepStatus) UnmarshalJSON(text []byte) error {
+	var j stepJSON
+	if err := json.Unmarshal(text, &j); err != nil {
+		return err
+	}
+	if *s = StepStatus(j.stepFields); j.Value != nil {
+		s.Result = j.Value
+	}
+	return nil
+}
+
+// StepOptions selects the steps of a flow.
+type StepOptions struct {
+	State   StepState // "": all
+	Names   []string  // if there are any, only these steps, in this order; at most MaxAfter
+	AddedBy string    // if not "", only the steps that this step has added
+	After   string    // the Next of the page before; "": the first page
+}
+
+// StepPage is up to 256 steps. The jobs of a Batch are listed in order, and named steps in no particular order; see StepStatus.Order.
+type StepPage struct {
+	Steps []StepStatus `json:"steps"`
+	Next  string       `json:"next,omitzero"` // "": this is the last page
+}
+
+// Steps returns a page of the steps of a flow, including its callbacks. The error is bourse.ErrNotFound if there is no such flow.
+func Steps(ctx context.Context, b *bourse.Broker, id string, opts StepOptions) (StepPage, error) {
+	q := machine.StepQuery{Names: opts.Names, Parent: opts.AddedBy}
+	var err error
+	if q.States, err = maskOf("StepOptions.State", stepStates, opts.State); err == nil {
+		q.From, err = cursorOf("StepOptions.After", opts.After)
+	}
+	if len(opts.Names) > MaxAfter {
+		err = engine.Invalid("StepOptions.Names", "has %d names, the limit is %d", len(opts.Names), MaxAfter)
+	}
+	for err == nil {
+		var r backend.FlowReport
+		r, err = backend.PartsOf(b).Backend.Flow(ctx, backend.FlowQuery{ID: id, Steps: &q})
+		if q.From = r.Page.Next; err == nil && (len(r.Page.Steps) > 0 || q.From == 0) {
+			return pageOf(&r), nil
+		}
+	}
+	return StepPage{}, errtext.Errorf("steps of flow %.255q: %w", id, err)
+}
+
+func pageOf(r *backend.FlowReport) StepPage {
+	page := StepPage{Steps: make([]StepStatus, len(r.Page.Steps)), Next: textOf(r.Page.Next)}
+	for i, s := range r.Page.Steps {
+		step := StepStatus{
+			Name: s.Name, State: stepStates[min(int(s.State), len(stepStates)-1)], Kind: s.Kind, JobID: machine.StepID(r.Flow.ID, s.Name),
+			After: s.After, AddedBy: s.Parent, Order: s.Order, adds: s.Adds,
+		}
+		if at := slices.Index(r.Flow.Queues, s.Queue); at >= 0 && at < len(r.Names) {
+			step.Queue = r.Names[at]
+		}
+		if step.State != StepDone {
+			step.Note = s.Text
+		} else if step.ResultDropped = s.Dropped; s.Text != "" {
+			step.Result = []byte(s.Text)
+		}
+		page.Steps[i] = step
+	}
+	return page
+}

@@ -1,0 +1,186 @@
+package flow
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// submission sends steps to the backend, as many in a call as that takes.
+type submission struct {
+	backend.Parts
+	next   backend.FlowAddition // the steps that are not sent yet
+	bytes  int                  // of their bodies, and an estimate of the rest
+	stored bool                 // an earlier call has stored steps
+}
+
+// parts returns a step as the backend takes it. The delay is the step's, since it starts with the release.
+func (step *Step) parts() (machine.NewStep, machine.Message) {
+	m := *backend.MessageOf(step.Job.message)
+	n := machine.NewStep{Name: step.Name, Kind: m.Kind(), After: step.After, Delay: m.Delay}
+	if m.Delay != 0 {
+		m.Delay, m.DeliverAt = 0, time.Time{}
+	}
+	return n, m
+}
+
+// check returns what is wrong with a step by itself.
+func (s *submission) check(step *Step) error {
+	err := step.Job.err
+	if step.Job.message == nil {
+		err = engine.Invalid("Step.Job", "is not set; use NewJob or NewStep")
+	}
+	if err == nil {
+		n, m := step.parts()
+		if wrong := n.Check(); wrong != nil {
+			err = wrong
+		} else {
+			err = backend.CheckStepMessage(&m, machine.MaxBodyBytes, s.Clock)
+		}
+	}
+	if err != nil {
+		return errtext.Errorf("step %.255q: %w", step.Name, err)
+	}
+	return nil
+}
+
+func (step *Step) size() int {
+	return len(step.Job.message.Body) + 64 + MaxStepNameBytes*len(step.After)
+}
+
+// full reports whether the steps so far have to be sent before another is added.
+func (s *submission) full(step *Step) bool {
+	return len(s.next.Steps) == backend.MaxAddedSteps || len(s.next.Steps) > 0 && s.bytes+step.size() > backend.MaxAddedBytes
+}
+
+func (s *submission) add(step *Step) {
+	n, m := step.parts()
+	s.next.Steps, s.next.Messages, s.bytes = append(s.next.Steps, n), append(s.next.Messages, m), s.bytes+step.size()
+}
+
+// send keeps the steps after an error, so that it can be repeated.
+func (s *submission) send(ctx context.Context, last bool) error {
+	s.next.Close = last && s.next.Parent == ""
+	if err := s.Backend.AddSteps(ctx, s.next); err != nil {
+		return err
+	}
+	if s.next.Parent == "" {
+		s.next.Before += len(s.next.Steps)
+	}
+	s.next.Steps, s.next.Messages, s.bytes, s.stored = nil, nil, 0, true
+	return nil
+}
+
+// sendGraph checks all steps, and sends them so that each follows those that it waits for.
+func (s *submission) sendGraph(ctx context.Context, steps []Step) error {
+	if len(steps)+len(s.next.Steps) > MaxSteps {
+		return errtext.Errorf("%w: %d steps, the limit is %d with the callbacks", bourse.ErrTooMany, len(steps), MaxSteps)
+	}
+	for i := range steps {
+		if err := s.check(&steps[i]); err != nil {
+			return err
+		}
+	}
+	order, err := sortSteps(steps, s.next.Parent != "")
+	if err != nil {
+		return err
+	}
+	s.next.Atomic = len(steps)+len(s.next.Steps) <= bourse.MaxAtomicMessages
+	for _, i := range order {
+		if s.full(&steps[i]) {
+			if !s.stored {
+				err = s.checkQueues(ctx, steps)
+			}
+			if err == nil {
+				err = s.send(ctx, false)
+			}
+			if err != nil {
+				break
+			}
+		}
+		s.add(&steps[i])
+	}
+	if err == nil {
+		err = s.send(ctx, true)
+	}
+	if err != nil && s.stored && !errors.Is(err, bourse.ErrUnknownOutcome) {
+		return backend.HalfDone(err)
+	}
+	return err
+}
+
+// checkQueues finds a wrong queue before the first of several calls. The backend checks only the steps of each call.
+func (s *submission) checkQueues(ctx context.Context, steps []Step) error {
+	seen := map[string]bool{}
+	for i := range steps {
+		queue := steps[i].Job.message.RoutingKey
+		if seen[queue] {
+			continue
+		}
+		seen[queue] = true
+		if _, err := s.Backend.Resolve(ctx, queue, true); err != nil {
+			return errtext.Errorf("step %q: queue %q: %w", steps[i].Name, queue, err)
+		}
+		t, _ := s.Backend.Topology()
+		if def, ok := t.Named(queue); ok {
+			if err := backend.CheckStepQueue(&def, steps[i].Name); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// sortSteps returns the indexes of the steps in their own order, except that each comes behind those that it waits for. With more, After
+// may name steps of an earlier call.
+func sortSteps(steps []Step, more bool) (order []int, err error) {
+	index := make(map[string]int, len(steps))
+	for i := range steps {
+		name := steps[i].Name
+		if _, twice := index[name]; twice {
+			return nil, engine.Invalid("Step.Name", "is %q for two steps", name)
+		} else if name == OnSuccess || name == OnEnd {
+			return nil, engine.Invalid("Step.Name", "is %q, which is reserved for Flow.%[1]s", name)
+		}
+		index[name] = i
+	}
+	const unseen, onPath, placed = 0, 1, 2
+	type visit struct{ step, next int }
+	marks := make([]byte, len(steps))
+	var path []visit // and no recursion, since a chain may have a million steps
+	for first := range steps {
+		if marks[first] == unseen {
+			path, marks[first] = append(path, visit{step: first}), onPath
+		}
+		for len(path) > 0 {
+			at := &path[len(path)-1]
+			step := &steps[at.step]
+			if at.next == len(step.After) {
+				order, marks[at.step], path = append(order, at.step), placed, path[:len(path)-1]
+				continue
+			}
+			before, known := index[step.After[at.next]]
+			switch at.next++; {
+			case !known && !more:
+				return nil, engine.Invalid("Step.After", "of %q names %q, which is no step of the flow", step.Name, step.After[at.next-1])
+			case known && marks[before] == unseen:
+				path, marks[before] = append(path, visit{step: before}), onPath
+			case known && marks[before] == onPath:
+				var cycle []string
+				for _, v := range path[slices.IndexFunc(path, func(v visit) bool { return v.step == before }):] {
+					cycle = append(cycle, steps[v.step].Name)
+				}
+				return nil, engine.Invalid("Step.After", "forms a cycle: %.2000s", strings.Join(append(cycle, cycle[0]), " waits for "))
+			}
+		}
+	}
+	return order, nil
+}
