@@ -146,7 +146,7 @@ var layout = map[string]struct {
 	"internal/patience":   {imports: testModules},
 	"internal/enginetest": {imports: append([]string{".", "storage", "internal/wire", "internal/invariant"}, testModules...)},
 	"internal/brokertest": {imports: append([]string{".", "storage", "internal/machine"}, testModules...)},
-	"internal/jobtest":    {imports: append([]string{"."}, testModules...)},
+	"internal/jobtest":    {imports: append([]string{".", "flow"}, testModules...)},
 	"internal/suites":     {tests: append(testModules, ".", "storage", "remote", "internal/machine", "internal/invariant")},
 	"flow": {imports: []string{".", "engine", "internal/backend", "internal/machine", "internal/errtext", "internal/clock"},
 		tests: append(testModules, "boursetest", "remote", "storage")},

@@ -434,9 +434,10 @@ func (g *graph) end(f *flow, s step, state StepState, text string) {
 			g.stop(f)
 		}
 	}
-	if s.open > 0 {
+	if s.adds {
 		g.do(chore{kind: chorePassInner, at: s.stepID})
-	} else {
+	}
+	if s.open == 0 {
 		g.complete(f, &s)
 	}
 }

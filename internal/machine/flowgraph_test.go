@@ -1,0 +1,304 @@
+package machine
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/invariant"
+)
+
+// Goal: what TestFlowSimulation is too small for, or does not judge exactly: limits, refusals, bounded work, time. Method: a flowWorld.
+
+func newStepWorld(t *testing.T, def Settings) (*flowWorld, []QueueID) {
+	def.Name = "q"
+	w := newFlowWorld(t, def)
+	return w, []QueueID{w.names["q"]}
+}
+
+// stepsOf reads steps such as "c:a,b".
+func stepsOf(words ...string) (steps []NewStep) {
+	for _, word := range words {
+		name, after, _ := strings.Cut(word, ":")
+		steps = append(steps, NewStep{Name: name, After: strings.FieldsFunc(after, func(r rune) bool { return r == ',' })})
+	}
+	return steps
+}
+
+// addMany adds the steps 1 to n to a flow, and closes it.
+func (w *flowWorld) addMany(a FlowAddition, queue []QueueID, n int, after ...string) {
+	for i := 1; i <= n; i++ {
+		if a.Steps = append(a.Steps, NewStep{Name: strconv.Itoa(i), After: after}); len(a.Steps) == MaxParts || i == n {
+			a.Close = i == n && a.Parent == ""
+			require.NoError(w.t, w.add(a, queue, Message{}))
+			a.Steps = nil
+		}
+	}
+}
+
+// ackAll acks until nothing is delivered any more, and returns the ids in the order of their deliveries.
+func (w *flowWorld) ackAll(result string) (ids []string) {
+	for w.rest(); len(w.held) > 0; w.rest() {
+		held := w.held
+		w.held = nil
+		for _, e := range held {
+			if m, _ := w.read(e.Ref, e.Part); w.settle(e, VerdictAck, result) {
+				ids = append(ids, m.ID)
+			}
+		}
+	}
+	return ids
+}
+
+func TestTheAckReleasesTheNextStep(t *testing.T) {
+	w, q := newStepWorld(t, Settings{})
+	w.attach(q[0], 9)
+	require.NoError(t, w.add(FlowAddition{Flow: "f", Close: true, Steps: stepsOf("a", "b", "c:a,b,a")}, q, Message{}))
+	require.Len(t, w.held, 2)
+	w.settle(w.held[0], VerdictAck, "")
+	require.Len(t, w.held, 2)
+	w.settle(w.held[1], VerdictAck, "")
+	require.Len(t, w.held, 3, "no further command is needed")
+	require.Equal(t, StepStatus{Name: "c", Order: 3, Queue: q[0], State: StepReleased, After: []string{"a", "b", "a"}},
+		w.steps("f", StepQuery{Names: []string{"c", "unknown"}})["c"])
+}
+
+func TestAdditionsThatAreRefused(t *testing.T) {
+	w, q := newStepWorld(t, Settings{})
+	require.NoError(t, w.add(FlowAddition{Flow: "open", Steps: stepsOf(StepOnEnd, "a", "b:a")}, q, Message{}))
+	require.NoError(t, w.add(FlowAddition{Flow: "open", Parent: "a", Steps: stepsOf("child")}, q, Message{}))
+	require.NoError(t, w.add(FlowAddition{Flow: "closed", Close: true, Steps: stepsOf("a")}, q, Message{}))
+	require.NoError(t, w.add(FlowAddition{Flow: "calling", Close: true, Steps: stepsOf(StepOnEnd)}, q, Message{}))
+	before := w.groups[0].m.AppendTo(nil)
+	for name, c := range map[string]struct {
+		FlowAddition
+		want error
+	}{
+		"no such flow":             {FlowAddition{Flow: "new", Parent: "a", Steps: stepsOf("x")}, engine.ErrNotFound},
+		"the first part is lost":   {FlowAddition{Flow: "new", Before: 1, Steps: stepsOf("x")}, engine.ErrNotFound},
+		"a middle part is lost":    {FlowAddition{Flow: "open", Before: 4, Close: true, Steps: stepsOf("x")}, engine.ErrPrecondition},
+		"the flow is closed":       {FlowAddition{Flow: "closed", Steps: stepsOf("a", "x")}, engine.ErrPrecondition},
+		"the parent waits":         {FlowAddition{Flow: "open", Parent: "b", Steps: stepsOf("x")}, engine.ErrPrecondition},
+		"the parent is a callback": {FlowAddition{Flow: "calling", Parent: StepOnEnd, Steps: stepsOf("x")}, engine.ErrInvalid},
+		"a step adds a callback":   {FlowAddition{Flow: "open", Parent: "a", Steps: stepsOf(StepOnSuccess)}, engine.ErrInvalid},
+		"the name is taken":        {FlowAddition{Flow: "open", Parent: "a", Steps: stepsOf("x", "b")}, engine.ErrInvalid},
+		"a name twice":             {FlowAddition{Flow: "new", Steps: stepsOf("x", "x")}, engine.ErrInvalid},
+		"after a later step":       {FlowAddition{Flow: "new", Steps: stepsOf("x:y", "y:x")}, engine.ErrInvalid},
+		"after a callback":         {FlowAddition{Flow: "open", Steps: stepsOf("x:" + StepOnEnd)}, engine.ErrInvalid},
+		"after what waits for it":  {FlowAddition{Flow: "open", Parent: "a", Steps: stepsOf("x:b")}, engine.ErrInvalid},
+	} {
+		require.ErrorIs(t, w.add(c.FlowAddition, q, Message{}), c.want, name)
+		require.Equal(t, before, w.groups[0].m.AppendTo(nil), "%s: a part was stored", name)
+	}
+	require.ErrorIs(t, w.add(FlowAddition{Flow: "new", Steps: stepsOf("x")}, []QueueID{99}, Message{}), engine.ErrQueueGone)
+	require.Equal(t, AnswerAbsent, w.at(ParkingID, AppendFlowCancel(nil, w.now, "new")).Code)
+}
+
+func TestFlowAdditionCheck(t *testing.T) {
+	for field, spoil := range map[string]func(*FlowAddition){
+		"ID":            func(a *FlowAddition) { a.Flow = "a/b" },
+		"ID ":           func(a *FlowAddition) { a.Flow = strings.Repeat("x", MaxFlowIDBytes+1) },
+		"Name":          func(a *FlowAddition) { a.Name = "\n" },
+		"OnDead":        func(a *FlowAddition) { a.Policy = FlowContinues + 1 },
+		"Retention":     func(a *FlowAddition) { a.Retention = MaxStatusWindow + 1 },
+		"Steps":         func(a *FlowAddition) { a.Before = -1 },
+		"Step.Name":     func(a *FlowAddition) { a.Steps[0].Name = strings.Repeat("x", MaxStepNameBytes+1) },
+		"Kind.Name":     func(a *FlowAddition) { a.Steps[0].Kind = strings.Repeat("x", 256) },
+		"Message.Delay": func(a *FlowAddition) { a.Steps[0].Delay = -1 },
+		"Step.After":    func(a *FlowAddition) { a.Steps[0].After = []string{""} },
+		"Step.After ":   func(a *FlowAddition) { a.Steps[0].After = make([]string, MaxStepAfter+1) },
+	} {
+		a := FlowAddition{Flow: "f", FlowSettings: FlowSettings{Retention: time.Hour}, Steps: stepsOf("a")}
+		require.Nil(t, a.Check())
+		spoil(&a)
+		require.Equal(t, strings.TrimSpace(field), a.Check().Field)
+	}
+}
+
+// One ack releases thousands of steps in order, and a cancel, a purge or a deletion ends as many, each in bounded steps.
+func TestFlowWorkIsBounded(t *testing.T) {
+	const n = 2*flowStep + 500
+	for name, end := range map[string]func(*flowWorld, QueueID){
+		"ack":    func(*flowWorld, QueueID) {},
+		"cancel": func(w *flowWorld, _ QueueID) { w.at(ParkingID, AppendFlowCancel(nil, w.now, "f")) },
+		"purge":  func(w *flowWorld, q QueueID) { w.at(q, AppendPurge(nil, w.now, q)) },
+		"delete": func(w *flowWorld, _ QueueID) { w.remove("q") },
+	} {
+		for _, cluster := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, " ", cluster), func(t *testing.T) {
+				w, q := newStepWorld(t, Settings{})
+				w.groups[0].m.step = 100
+				a := FlowAddition{Flow: "f", FlowSettings: FlowSettings{Policy: FlowContinues}, Steps: stepsOf("first")}
+				w.addMany(a, q, n, "first")
+				if cluster {
+					w.split(1)
+				}
+				w.attach(q[0], 1)
+				w.attach(q[0], 0)
+				w.settle(w.held[0], VerdictAck, "")
+				require.LessOrEqual(t, w.flow("f").Counts[StepReleased], flowStep)
+				w.check()
+				w.rest()
+				require.Equal(t, n, w.queue(q[0]).Size())
+				end(w, q[0])
+				require.LessOrEqual(t, w.flow("f").Counts[StepCancelled], flowStep)
+				w.check()
+				if w.rest(); name == "ack" {
+					w.attach(q[0], 500)
+					for i, id := range w.ackAll("") {
+						require.Equal(t, StepID("f", strconv.Itoa(i+1)), id)
+					}
+					require.Len(t, w.steps("f", StepQuery{States: 1 << StepDone}), n+1)
+				} else {
+					require.Equal(t, n, w.flow("f").Counts[StepCancelled])
+				}
+				require.NotEqual(t, FlowRunning, w.flow("f").State)
+				w.requireForgotten()
+			})
+		}
+	}
+}
+
+func TestAnAbandonedFlowIsCancelled(t *testing.T) {
+	w, q := newStepWorld(t, Settings{})
+	w.attach(q[0], 9)
+	a := FlowAddition{Flow: "f", FlowSettings: FlowSettings{Retention: time.Minute}, Steps: stepsOf(StepOnSuccess, StepOnEnd, "1")}
+	require.NoError(t, w.add(a, q, Message{}))
+	require.Equal(t, []string{"f/1"}, w.ackAll(""))
+	w.now += Instant(FlowOpenTimeout - 1)
+	require.NoError(t, w.add(a, q, Message{}), "each addition restarts the time")
+	w.now += Instant(FlowOpenTimeout - 1)
+	require.Empty(t, w.ackAll(""))
+	require.True(t, w.flow("f").Open)
+	w.now++
+	require.Equal(t, []string{"f/OnEnd"}, w.ackAll(""))
+	require.Equal(t, FlowCancelled, w.flow("f").State)
+
+	w.now += Instant(time.Minute - 1)
+	page, next := w.queue(ParkingID).Flows(0, 1<<FlowCancelled, w.now)
+	require.Equal(t, []FlowStatus{w.flow("f")}, page)
+	require.Zero(t, next)
+	_, ok := w.queue(ParkingID).Flow("f", w.now+1)
+	require.False(t, ok, "its retention is over, although no tick has come")
+	w.requireForgotten()
+}
+
+func TestDelayOfAStepBeginsWithItsRelease(t *testing.T) {
+	w, q := newStepWorld(t, Settings{AckDeadline: 10 * time.Hour})
+	w.attach(q[0], 9)
+	steps := stepsOf("a", "b:a")
+	steps[1].Delay = time.Minute
+	require.NoError(t, w.add(FlowAddition{Flow: "f", Close: true, Steps: steps}, q, Message{}))
+	w.now += Instant(time.Hour)
+	require.Equal(t, []string{"f/a"}, w.ackAll(""))
+	w.now += Instant(time.Minute - 1)
+	require.Empty(t, w.ackAll(""))
+	w.now++
+	require.Equal(t, []string{"f/b"}, w.ackAll(""))
+}
+
+func TestAnEvictedStepEndsItsFlow(t *testing.T) {
+	w, q := newStepWorld(t, Settings{MaxMessages: 1, Overflow: DropHead})
+	require.NoError(t, w.add(FlowAddition{Flow: "f", Close: true, Steps: stepsOf("a", "b", "c:a")}, q, Message{}))
+	w.rest()
+	require.Equal(t, FlowFailed, w.flow("f").State, "there is no dead letter to wait for")
+	require.Equal(t, ReasonMaxLength, w.steps("f", StepQuery{})["a"].Text)
+	w.requireForgotten()
+}
+
+// Results beyond the limit of a flow are dropped, and ended flows beyond the limit of all are forgotten.
+func TestFlowMemoryIsBounded(t *testing.T) {
+	if invariant.Costly {
+		t.Skip("tens of thousands of steps, walked after each of as many commands")
+	}
+	const fit = MaxFlowResultBytes / MaxResultBytes
+	w, q := newStepWorld(t, Settings{})
+	w.attach(q[0], 500)
+	for _, id := range []string{"first", "second"} {
+		w.addMany(FlowAddition{Flow: id}, q, fit+1)
+		w.ackAll(strings.Repeat("x", MaxResultBytes))
+		steps := w.steps(id, StepQuery{Names: []string{strconv.Itoa(fit), strconv.Itoa(fit + 1)}})
+		require.Len(t, steps[strconv.Itoa(fit)].Text, MaxResultBytes)
+		require.Equal(t, StepStatus{Name: strconv.Itoa(fit + 1), Queue: q[0], State: StepDone, Dropped: true}, steps[strconv.Itoa(fit+1)])
+		w.now++
+	}
+	page, _ := w.queue(ParkingID).Flows(0, 0, w.now)
+	require.Equal(t, []FlowStatus{w.flow("second")}, page)
+	require.Less(t, w.queue(ParkingID).Weight().IDs, int64(MaxEndedFlowBytes))
+}
+
+func TestFlowsArePaged(t *testing.T) {
+	w, q := newStepWorld(t, Settings{})
+	for i := range flowPage + 1 {
+		require.NoError(t, w.add(FlowAddition{Flow: strconv.Itoa(i), Close: true}, q, Message{}))
+	}
+	page, next := w.queue(ParkingID).Flows(0, 0, w.now)
+	require.Equal(t, []string{"256", "1"}, []string{page[0].ID, page[flowPage-1].ID})
+	page, next = w.queue(ParkingID).Flows(next, 0, w.now)
+	require.Equal(t, []FlowStatus{w.flow("0")}, page)
+	require.Zero(t, next)
+}
+
+// A snapshot with flows in every state decodes only if it is whole, and what decodes after a change of one byte can be written again.
+func TestCorruptSnapshotOfFlows(t *testing.T) {
+	w, q := newStepWorld(t, Settings{})
+	plain := len(w.groups[0].m.AppendTo(nil))
+	w.attach(q[0], 1)
+	require.NoError(t, w.add(FlowAddition{Flow: "f", Steps: stepsOf(StepOnEnd, "a", "1", "b:a,1")}, q, Message{}))
+	require.NoError(t, w.add(FlowAddition{Flow: "f", Parent: "a", Steps: stepsOf("child")}, q, Message{}))
+	w.settle(w.held[0], VerdictAck, "result")
+	w.split(1)
+	require.NoError(t, w.add(FlowAddition{Flow: "g", Close: true, Steps: stepsOf("a")}, q, Message{}))
+	for _, g := range w.groups[1:] {
+		state := g.m.AppendTo(nil)
+		require.Greater(t, len(state), plain/2)
+		for i := range state {
+			_, err := DecodeMachine(state[:i], func(engine.Ref) {})
+			require.Error(t, err)
+			changed := append([]byte(nil), state...)
+			changed[i] ^= 1
+			if m, err := DecodeMachine(changed, func(engine.Ref) {}); err == nil {
+				_, err = DecodeMachine(m.AppendTo(nil), func(engine.Ref) {})
+				require.NoError(t, err, "byte %d", i)
+			}
+		}
+	}
+}
+
+// Behind a gap in the log, steps whose flow is missing are parked, and a step whose message is corrupt fails.
+func TestRepairOfFlows(t *testing.T) {
+	w, q := newStepWorld(t, Settings{})
+	begin := len(w.log)
+	require.NoError(t, w.add(FlowAddition{Flow: "lost", Steps: stepsOf("a")}, q, Message{}))
+	require.NoError(t, w.add(FlowAddition{Flow: "lost", Before: 1, Close: true, Steps: stepsOf("b:a")}, q, Message{}))
+	require.NoError(t, w.add(FlowAddition{Flow: "f", Close: true, Steps: stepsOf("a", "b:a", "c:b")}, q, Message{}))
+	s := NewSalvager()
+	for ref := 1; ref < len(w.log); ref++ {
+		if ref == begin {
+			s.Begin()
+		} else {
+			s.Apply(uint64(ref), engine.Ref(ref), w.log[ref], nil)
+		}
+	}
+	require.Equal(t, 1, s.Homeless)
+	var lost []string
+	s.Discard(func(item *Item) error {
+		if m, _ := w.read(item.Entry.Ref, item.Entry.Part); m.ID == "f/b" {
+			return engine.ErrStorage
+		}
+		return nil
+	}, func(queue string, _ *Item) { lost = append(lost, queue) }, func(engine.Ref) {})
+	require.Equal(t, []string{"q"}, lost)
+
+	w.adopt([]uint64{1}, [][]byte{s.M.AppendTo(nil)})
+	w.attach(q[0], 9)
+	require.Equal(t, []string{"f/a"}, w.ackAll(""))
+	steps := w.steps("f", StepQuery{})
+	require.Equal(t, []StepState{StepFailed, StepCancelled}, []StepState{steps["b"].State, steps["c"].State})
+	require.Equal(t, 1, w.queue(ParkingID).Size())
+}

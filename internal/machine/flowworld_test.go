@@ -1,0 +1,358 @@
+package machine
+
+import (
+	"maps"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/engine"
+)
+
+// flowWorld is the machines of a broker, with what a broker does for them: one machine, or after split the Raft groups of a cluster. It
+// keeps their log and counts the references to it.
+type flowWorld struct {
+	t        testing.TB
+	now      Instant
+	groups   []*flowGroup // the first has the topology
+	log      [][]byte     // by ref, of which only the bits in refMask count
+	kept     map[engine.Ref]int
+	names    map[string]QueueID
+	held     []Effect // deliveries that nobody has settled
+	dying    []Effect
+	twins    bool // each machine has a twin that is restored from a snapshot now and then
+	received func(e *Effect, m *Message)
+}
+
+type flowGroup struct {
+	number, index uint64
+	m, twin       *Machine
+}
+
+// refMask lets a ref change when the state moves to another log.
+const refMask = 1<<24 - 1
+
+func newFlowWorld(t testing.TB, queues ...Settings) *flowWorld {
+	w := &flowWorld{t: t, now: Instant(time.Hour), log: [][]byte{nil}, kept: map[engine.Ref]int{}, names: map[string]QueueID{}}
+	w.groups = []*flowGroup{{number: 1, m: NewMachine(RoleAll, NewTopology(TopologyLimits{}))}}
+	w.apply(w.groups[0], RulesLatest.AppendTo(nil, 0))
+	w.apply(w.groups[0], AppendOpen(nil, w.now, false))
+	for _, def := range queues {
+		w.declare(def)
+	}
+	return w
+}
+
+func (w *flowWorld) declare(def Settings) {
+	require.Equal(w.t, AnswerOK, w.apply(w.groups[0], AppendDeclare(nil, w.now, 0, TopologyLimits{}, []Declaration{def})).Code)
+	found, _ := w.groups[0].m.Topology.Queue(def.Name)
+	w.names[def.Name] = found.ID
+}
+
+func (w *flowWorld) groupOf(id QueueID) *flowGroup {
+	if i := slices.IndexFunc(w.groups, func(g *flowGroup) bool { return g.m.Queues[id] != nil }); i >= 0 {
+		return w.groups[i]
+	}
+	return nil
+}
+
+func (w *flowWorld) queue(id QueueID) *Queue { return w.groupOf(id).m.Queues[id] }
+
+func (w *flowWorld) at(id QueueID, cmd []byte) engine.Answer { return w.apply(w.groupOf(id), cmd) }
+
+func (w *flowWorld) apply(g *flowGroup, cmd []byte) engine.Answer {
+	ref := engine.Ref(len(w.log))
+	w.log = append(w.log, cmd)
+	g.index++
+	res, out := g.m.Apply(ref, cmd, nil)
+	w.kept[ref] += res.Kept
+	if g.twin != nil {
+		again, _ := g.twin.Apply(ref, cmd, nil)
+		require.Equal(w.t, res, again)
+	}
+	for _, e := range out {
+		switch e.Kind { //nolint:exhaustive // the tests look for the other work themselves
+		case EffectFree:
+			w.kept[e.Ref]--
+			require.GreaterOrEqual(w.t, w.kept[e.Ref], 0, "a record is freed too often")
+		case EffectDeliver:
+			if w.held = append(w.held, e); w.received != nil {
+				m, _ := w.read(e.Ref, e.Part)
+				w.received(&e, &m)
+			}
+		case EffectForward:
+			w.dying = append(w.dying, e)
+		}
+	}
+	return res.Answer
+}
+
+func (w *flowWorld) read(ref engine.Ref, part uint8) (m Message, deaths []Death) {
+	var e Envelope
+	cmd := slices.Clone(w.log[ref&refMask])
+	if part == 0 {
+		require.NoError(w.t, e.Find(cmd))
+	} else {
+		b, err := PartOf(cmd, part)
+		require.NoError(w.t, err)
+		require.NoError(w.t, e.FindIn(b))
+	}
+	require.NoError(w.t, e.Message(nil, &m))
+	if len(e.Deaths) > 0 {
+		deaths, _ = DecodeDeaths(e.Deaths)
+	}
+	return m, deaths
+}
+
+// check compares each machine with its twin, and restores the twin from its snapshot.
+func (w *flowWorld) check() {
+	for _, g := range w.groups {
+		g.m.Check()
+		state := g.m.AppendTo(nil)
+		if g.twin != nil {
+			require.Equal(w.t, state, g.twin.AppendTo(nil), "a replica that was restored has come to another state")
+		}
+		restored, err := DecodeMachine(state, func(engine.Ref) {})
+		require.NoError(w.t, err)
+		if restored.Check(); w.twins {
+			restored.step, g.twin = g.m.step, restored
+		}
+	}
+}
+
+// add proposes steps. queues has the queue of each.
+func (w *flowWorld) add(a FlowAddition, queues []QueueID, template Message) error {
+	if a.Retention == 0 && a.Parent == "" {
+		a.Retention = 24 * time.Hour
+	}
+	var parts [][]byte
+	for i, s := range a.Steps {
+		template.ID, template.Headers = StepID(a.Flow, s.Name), map[string]any{FlowHeader: a.Flow}
+		parts = append(parts, AppendMessage(AppendTargets(nil, queues[i%len(queues):][:1]), &template, MessageID{}, nil))
+	}
+	switch answer := w.at(ParkingID, a.AppendTo(nil, w.now, parts)); answer.Code {
+	case AnswerError:
+		return DecodeError(answer.Data)
+	case AnswerTargetGone:
+		return engine.ErrQueueGone
+	}
+	return nil
+}
+
+func (w *flowWorld) attach(id QueueID, prefetch int32) {
+	w.at(id, Attach{Queue: id, Consumer: ConsumerID(w.groupOf(id).m.session)<<32 | 1, Prefetch: prefetch}.AppendTo(nil, w.now))
+}
+
+// settle reports whether the delivery was still unacked.
+func (w *flowWorld) settle(e Effect, v Verdict, result string) bool {
+	c := Settle{Queue: e.Queue, Consumer: e.Consumer, Tag: e.Tag, Slot: e.Slot, Verdict: v, Result: result, Note: "failed"}
+	return w.groupOf(e.Queue) != nil && w.at(e.Queue, c.AppendTo(nil, w.now)).Code == AnswerOK
+}
+
+func (w *flowWorld) isUnacked(e Effect) bool {
+	return w.groupOf(e.Queue) != nil && w.queue(e.Queue).ledger.find(e.Consumer, e.Tag, e.Slot) != noSlot
+}
+
+// forward moves the dying messages to ParkingQueue.
+func (w *flowWorld) forward() {
+	for len(w.dying) > 0 {
+		e := w.dying[0]
+		if w.dying = w.dying[1:]; w.groupOf(e.Queue) == nil || !w.queue(e.Queue).IsDying(e.Seq) {
+			continue
+		}
+		m, deaths := w.read(e.Ref, e.Part)
+		_, deaths, _ = w.groups[0].m.Topology.RouteDead(w.queue(e.Queue).Def, &e, 0, &m, deaths)
+		w.enqueue(ParkingID, &m, deaths)
+		w.at(e.Queue, AppendForwarded(nil, w.now, e.Queue, e.Seq))
+	}
+}
+
+func (w *flowWorld) enqueue(id QueueID, m *Message, deaths []Death) engine.Answer {
+	return w.at(id, AppendMessage(AppendTargets(AppendHeader(nil, CmdEnqueue, w.now), []QueueID{id}), m, MessageID{}, deaths))
+}
+
+// replay returns the first dead letter to a queue of the name that it died in, and reports whether there was one.
+func (w *flowWorld) replay(replaying func(*Message)) bool {
+	for item := range w.queue(ParkingID).Messages {
+		m, deaths := w.read(item.Entry.Ref, item.Entry.Part)
+		if id := w.names[deaths[0].Queue]; w.groupOf(id) != nil {
+			if replaying(&m); w.enqueue(id, &m, deaths).Code != AnswerOK {
+				return false
+			}
+		}
+		w.at(ParkingID, Change{Queue: ParkingID, Position: item.Position, What: ChangeReplayed}.AppendTo(nil, w.now))
+		return true
+	}
+	return false
+}
+
+// shipment is a parcel that a leader has read.
+type shipment struct {
+	Parcel
+	store []byte
+}
+
+// shipments returns all parcels, and tells the flows of deleted queues.
+func (w *flowWorld) shipments() (all []shipment) {
+	for _, g := range w.groups {
+		for _, e := range g.m.Lead(nil) {
+			if e.Kind != EffectParcel {
+				continue
+			}
+			p, ok := g.m.Queues[e.Queue].Parcel(QueueID(e.Seq))
+			if w.groupOf(QueueID(e.Seq)) == nil && slices.Contains(g.m.Queues[e.Queue].Destinations(), QueueID(e.Seq)) {
+				w.apply(g, AppendFlowLose(nil, w.now, QueueID(e.Seq)))
+			} else if ok {
+				var parts [][]byte
+				for ref, n := range p.Messages {
+					require.Positive(w.t, w.kept[ref], "the record of a parcel is freed")
+					part, err := PartOf(w.log[ref&refMask], n)
+					require.NoError(w.t, err)
+					parts = append(parts, part)
+				}
+				all = append(all, shipment{p, p.AppendTo(nil, w.now, Receipt{g.number, p.Debt(), p.To, g.index}, parts)})
+			}
+		}
+	}
+	return all
+}
+
+// ship stores a parcel in its target. Unless the leader crashes then, it also ends it in its source.
+func (w *flowWorld) ship(s *shipment, crash bool) {
+	if w.groupOf(s.To) != nil && w.at(s.To, s.store).Code == AnswerOK && !crash && w.groupOf(s.From) != nil {
+		w.at(s.From, s.AppendPaid(nil, w.now))
+	}
+}
+
+// forgetReceipts drops the receipts of the parcels that their sources no longer owe.
+func (w *flowWorld) forgetReceipts() {
+	for _, g := range w.groups {
+		for _, c := range g.m.Receipts(Receipt{}, 100) {
+			source := w.groups[slices.IndexFunc(w.groups, func(g *flowGroup) bool { return g.number == c.Source })]
+			if c.Seen = source.index; !source.m.Owes(c.Debt) {
+				w.apply(g, AppendForget(nil, w.now, []Receipt{c}))
+			}
+		}
+	}
+}
+
+// tick gives a tick to the machines whose timers have come, and reports whether there were any.
+func (w *flowWorld) tick() (ticked bool) {
+	for _, g := range w.groups {
+		if first, ok := g.m.timers.Min(); ok && first.at <= w.now || g.m.SetAside() > 0 {
+			w.apply(g, AppendTick(nil, w.now))
+			ticked = true
+		}
+	}
+	return ticked
+}
+
+// rest returns when the brokers have nothing left to do by themselves.
+func (w *flowWorld) rest() {
+	for busy := true; busy; {
+		w.forward()
+		all := w.shipments()
+		for i := range all {
+			w.ship(&all[i], false)
+		}
+		busy = w.tick() || len(all)+len(w.dying)+len(w.shipments()) > 0
+	}
+}
+
+// adopt makes machines from snapshots the world, as a new log does.
+func (w *flowWorld) adopt(numbers []uint64, states [][]byte) {
+	step := w.groups[0].m.step
+	w.groups, w.held, w.dying = nil, nil, nil
+	clear(w.kept)
+	for i, state := range states {
+		m, err := DecodeMachine(state, func(ref engine.Ref) { w.kept[ref]++ })
+		require.NoError(w.t, err)
+		m.step = step
+		w.groups = append(w.groups, &flowGroup{number: numbers[i], index: 1, m: m})
+		w.dying = append(w.dying, slices.DeleteFunc(m.Lead(nil), func(e Effect) bool { return e.Kind != EffectForward })...)
+	}
+}
+
+func movedRef(ref engine.Ref) engine.Ref { return ref + refMask + 1 }
+
+// split imports the single process into a cluster.
+func (w *flowWorld) split(groups int) {
+	var numbers []uint64
+	var states [][]byte
+	var listed []engine.Ref
+	for _, p := range w.groups[0].m.Split(w.now, groups) {
+		numbers, states, listed = append(numbers, p.Group), append(states, p.View(movedRef).AppendTo(nil)), append(listed, p.Refs()...)
+	}
+	w.adopt(numbers, states)
+	w.requireKept(listed)
+}
+
+// merge restores a backup of the cluster into a single process.
+func (w *flowWorld) merge() {
+	var others []*Machine
+	for _, g := range w.groups[1:] {
+		others = append(others, g.m)
+	}
+	x, err := Merge(w.groups[0].m, others)
+	require.NoError(w.t, err)
+	var listed []engine.Ref
+	for _, q := range x.Order {
+		q.Refs(func(ref engine.Ref) { listed = append(listed, ref) })
+		q.Relocate(movedRef)
+	}
+	w.adopt([]uint64{1}, [][]byte{x.AppendTo(nil)})
+	w.requireKept(listed)
+}
+
+// requireKept checks that the records which were copied to the new log are those that the machines refer to.
+func (w *flowWorld) requireKept(copied []engine.Ref) {
+	for i := range copied {
+		copied[i] = movedRef(copied[i])
+	}
+	slices.Sort(copied)
+	require.Equal(w.t, slices.Compact(copied), slices.Sorted(maps.Keys(w.kept)))
+}
+
+// remove deletes a queue.
+func (w *flowWorld) remove(name string) {
+	id, g := w.names[name], w.groupOf(w.names[name])
+	require.Equal(w.t, AnswerOK, w.apply(w.groups[0], AppendRemove(nil, w.now, 0, 0, []Declaration{Settings{Name: name}})).Code)
+	if g != w.groups[0] {
+		w.apply(g, append(AppendTargets(AppendHeader(nil, CmdPlace, w.now), []QueueID{id}), 0, 0)) // it adds no queue
+	}
+}
+
+func (w *flowWorld) flow(id string) FlowStatus {
+	f, ok := w.queue(ParkingID).Flow(id, w.now)
+	require.True(w.t, ok, "flow %s is unknown", id)
+	return f
+}
+
+func (w *flowWorld) steps(id string, query StepQuery) map[string]StepStatus {
+	all := map[string]StepStatus{}
+	for number := w.flow(id).Number; ; {
+		page := w.queue(ParkingID).Steps(number, &query)
+		for _, s := range page.Steps {
+			all[s.Name] = s
+		}
+		if query.From = page.Next; page.Next == 0 {
+			return all
+		}
+	}
+}
+
+// requireForgotten lets the retention of all flows pass, and checks that nothing is left of them.
+func (w *flowWorld) requireForgotten() {
+	w.now += Instant(25 * time.Hour)
+	w.rest()
+	for _, g := range w.groups {
+		for _, q := range g.m.Order {
+			require.Zero(w.t, q.flows.weight(), "queue %s", q.Def.Name)
+			require.Zero(w.t, q.Unsent())
+		}
+	}
+	maps.DeleteFunc(w.kept, func(_ engine.Ref, n int) bool { return n == 0 })
+	require.Empty(w.t, w.kept, "records are never freed")
+}
