@@ -160,7 +160,7 @@ var layout = map[string]struct {
 	"internal/resizetest": {imports: []string{".", "engine"}},
 	"internal/cli":        {imports: []string{".", "flow", "storage", "admin", "remote"}, tests: testModules},
 	"admin/internal":      {below: true, tests: append([]string{"admin/internal"}, testModules...)},
-	"boursetest":          {imports: []string{"."}, tests: testModules},
+	"boursetest":          {imports: []string{".", "flow"}, tests: testModules},
 	"admin/browsertest":   {tests: []string{".", "flow", "admin", "remote", "*"}}, // a module of its own: it drives a browser
 	"examples": {below: true, imports: []string{".", "flow", "admin", "remote", "replicate"},
 		tests: append(testModules, "boursetest")},

@@ -22,6 +22,7 @@ const (
 	MaxQueues        = 1024    // that one flow uses; each shard counts
 	MaxIDBytes       = 100
 	MaxStepNameBytes = 154
+	MaxBodyBytes     = 16 << 20 // of one step, if Options.MaxBodyBytes allows that much
 	// MaxResultBytes limits the results of one flow together. A step whose result does not fit is done all the same, but Result and Results
 	// return ErrResultDropped for it. Each result is also limited by bourse.MaxResultBytes.
 	MaxResultBytes = 64 << 20

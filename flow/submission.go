@@ -18,7 +18,7 @@ import (
 type submission struct {
 	backend.Parts
 	next   backend.FlowAddition // the steps that are not sent yet
-	bytes  int                  // of their bodies, and an estimate of the rest
+	bytes  int                  // their size
 	stored bool                 // an earlier call has stored steps
 }
 
@@ -43,7 +43,7 @@ func (s *submission) check(step *Step) error {
 		if wrong := n.Check(); wrong != nil {
 			err = wrong
 		} else {
-			err = backend.CheckStepMessage(&m, machine.MaxBodyBytes, s.Clock)
+			err = backend.CheckStepMessage(&m, MaxBodyBytes, s.Clock)
 		}
 	}
 	if err != nil {
@@ -52,8 +52,19 @@ func (s *submission) check(step *Step) error {
 	return nil
 }
 
+// size estimates what a step takes in a call.
 func (step *Step) size() int {
-	return len(step.Job.message.Body) + 64 + MaxStepNameBytes*len(step.After)
+	m := step.Job.message
+	n := 64 + len(m.Body) + len(m.GroupID) + len(step.Name)
+	for _, name := range step.After {
+		n += 1 + len(name)
+	}
+	for name, v := range m.Headers {
+		text, _ := v.(string)
+		data, _ := v.([]byte)
+		n += 16 + len(name) + len(text) + len(data)
+	}
+	return n
 }
 
 // full reports whether the steps so far have to be sent before another is added.

@@ -33,6 +33,9 @@ const (
 	MaxAddedBytes = MaxAtomicBytes // of the bodies; a single step may exceed it
 )
 
+// MaxStepBodyBytes is well below the largest command of a cluster. A step that was stored must also fit into the parcel that releases it.
+const MaxStepBodyBytes = 16 << 20
+
 // FlowQuery asks for one flow.
 type FlowQuery struct {
 	ID    string
@@ -87,7 +90,7 @@ func CheckStepMessage(m *machine.Message, maxBodyBytes int, clock machine.WallCl
 	case m.Delay != 0:
 		return engine.Invalid("Message.Delay", "belongs to the step")
 	}
-	return m.Check(maxBodyBytes, clock)
+	return m.Check(min(maxBodyBytes, MaxStepBodyBytes), clock)
 }
 
 // CheckStepQueue returns an *InvalidError if a queue cannot have steps. A transient queue would lose them, and their flow would wait.
