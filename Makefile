@@ -79,7 +79,7 @@ long: FUZZTIME  = 70000x
 long: EXECS     = 1000000
 long: race invariants kill power full cluster cluster-damage clients model sim planted crash damage faults
 long: members members-replace backup-memory import-memory
-long: replicate raftlog fuzz soak idle backlog rates space depth growth poison workqueues unused remote remote-figures
+long: replicate raftlog fuzz soak idle backlog rates space depth growth poison workqueues unused batch remote remote-figures
 
 test:             ## all tests, with small sizes: the ones to run before a commit
 	go test ./...
@@ -218,6 +218,10 @@ growth:           ## fail if an operation gets slower where there are a hundred 
 unused:           ## fail if features that a queue does not use cost its messages anything
 	.ci/suite ./internal/machine '^TestUnused'
 	go test -run '^$$' -bench '^BenchmarkUnused$$' ./internal/machine -unused.most 1.05
+
+batch:            ## fail if the jobs of a flow's batch have less than 0.6 of the throughput of plain jobs, or a million take over 100 MB
+	.ci/suite ./flow '^TestBatchMemory$$' -v
+	go test -run '^$$' -bench '^BenchmarkBatch$$' -benchtime 7x ./flow -batch.least 0.6
 
 floor:            ## fail if the broker is too far from the least that a durable queue must do
 	go run ./bench/cmd/w -check

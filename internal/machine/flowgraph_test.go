@@ -1,7 +1,11 @@
 package machine
 
 import (
+	"encoding/hex"
+	"flag"
 	"fmt"
+	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -301,4 +305,54 @@ func TestRepairOfFlows(t *testing.T) {
 	steps := w.steps("f", StepQuery{})
 	require.Equal(t, []StepState{StepFailed, StepCancelled}, []StepState{steps["b"].State, steps["c"].State})
 	require.Equal(t, 1, w.queue(ParkingID).Size())
+}
+
+var writeFlowGolden = flag.Bool("flow.golden", false, "write the golden file of flows, if there is none")
+
+// testdata/flows1.golden has a line of hex for each command of a log with flows, and then for the snapshots that the commands lead to, in a
+// single process and after an import, and for a parcel. Later releases must replay the log to the same state, and read the rest.
+func TestGoldenFlows(t *testing.T) {
+	const name, states = "testdata/flows1.golden", 3
+	if _, err := os.Stat(name); err != nil && *writeFlowGolden {
+		w, q := newStepWorld(t, Settings{})
+		w.attach(q[0], 1)
+		require.NoError(t, w.add(FlowAddition{Flow: "f", Close: true, Steps: stepsOf(StepOnEnd, "a", "1", "b:a,1")}, q, Message{}))
+		require.NoError(t, w.add(FlowAddition{Flow: "f", Parent: "a", Steps: stepsOf("child")}, q, Message{GroupID: "g"}))
+		require.NoError(t, w.add(FlowAddition{Flow: "g", Steps: stepsOf("a", "b:a")}, q, Message{}))
+		w.at(ParkingID, AppendFlowCancel(nil, w.now, "g"))
+		w.settle(w.held[0], VerdictAck, "result")
+		lines := append(slices.Clone(w.log[1:]), w.groups[0].m.AppendTo(nil))
+		w.split(1)
+		require.NoError(t, w.add(FlowAddition{Flow: "h", Close: true, Steps: stepsOf("a")}, q, Message{}))
+		var text []byte
+		for _, line := range append(lines, w.groupOf(ParkingID).m.AppendTo(nil), w.shipments()[0].store) {
+			text = append(hex.AppendEncode(text, line), '\n')
+		}
+		require.NoError(t, os.WriteFile(name, text, 0o600))
+	}
+	text, err := os.ReadFile(name)
+	require.NoError(t, err)
+	var lines [][]byte
+	for line := range strings.FieldsSeq(string(text)) {
+		b, err := hex.DecodeString(line)
+		require.NoError(t, err)
+		lines = append(lines, b)
+	}
+	commands, rest := lines[:len(lines)-states], lines[len(lines)-states:]
+	w, m := newFlowWorld(t), NewMachine(RoleAll, NewTopology(TopologyLimits{}))
+	for i, cmd := range commands {
+		m.Apply(engine.Ref(i+1), cmd, nil)
+	}
+	w.log = append(w.log[:1], commands...)
+	w.adopt([]uint64{1}, rest[:1])
+	require.Equal(t, m.AppendTo(nil), w.groups[0].m.AppendTo(nil))
+	w.apply(w.groups[0], AppendOpen(nil, w.now, true))
+	require.Equal(t, AnswerOK, w.apply(w.groups[0], rest[2]).Code)
+	w.attach(2, 1)
+	require.Equal(t, []string{"f/1", "f/child", "h/a", "f/b", "f/OnEnd"}, w.ackAll(""))
+	require.Equal(t, []FlowState{FlowDone, FlowCancelled}, []FlowState{w.flow("f").State, w.flow("g").State})
+
+	w.adopt([]uint64{2}, rest[1:2])
+	require.Equal(t, "result", w.steps("f", StepQuery{})["a"].Text)
+	require.Equal(t, 1, w.queue(ParkingID).Unsent())
 }
