@@ -1,11 +1,13 @@
 package bourse
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 
 	"github.com/boursemq/bourse/internal/local"
+	"github.com/boursemq/bourse/internal/node"
 	"github.com/boursemq/bourse/internal/repair"
 	"github.com/boursemq/bourse/storage"
 )
@@ -108,6 +110,17 @@ func readAll(ctx context.Context, files storage.FS, dir string) (good, bad int, 
 			default:
 				bad++
 			}
+		}
+	}
+	own, _ := b.backend.(*node.Node) // NewBroker opens nothing else
+	for err := range own.ReadHeldSteps {
+		switch {
+		case errors.Is(err, storage.ErrNoDescriptor) || ctx.Err() != nil:
+			return good, bad, cmp.Or(ctx.Err(), err)
+		case err == nil:
+			good++
+		default:
+			bad++
 		}
 	}
 	return good, bad, ctx.Err()

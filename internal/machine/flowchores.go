@@ -65,7 +65,7 @@ func (q *Queue) flowsDue() (at Instant) {
 // runFlows ends a command with the work of flows.
 func (m *Machine) runFlows(out []Effect) []Effect {
 	var busy []*Queue
-	for left := flowStep; left > 0; {
+	for left := flowStep; left > 0 && !m.merged; {
 		// Replicas may list different idle queues, so a round is for those that are busy when it begins.
 		busy = busy[:0]
 		for _, q := range m.agenda {

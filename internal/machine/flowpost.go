@@ -341,8 +341,9 @@ func (x *Merged) mergeFlows() {
 			for _, o := range q.flows.outboxes {
 				o.unseal()
 			}
+			q.listFlows()
 		}
 	}
 	x.loseDeleted()
-	x.runFlows(nil)
+	x.runFlows(nil) // it only sets the timers: the restored process hands the notices over
 }

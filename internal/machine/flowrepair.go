@@ -37,3 +37,13 @@ func (s *Salvager) discardSteps(read func(*Item) error, lost func(queue string, 
 		}
 	})
 }
+
+// HeldSteps returns where the log has the messages of the steps that are not in their queues yet.
+func (q *Queue) HeldSteps() (all []Entry) {
+	q.eachStepMessage(func(m *stepMessage) {
+		if m.ref != 0 {
+			all = append(all, Entry{Ref: m.ref, Part: m.part, Size: m.size})
+		}
+	})
+	return all
+}

@@ -53,6 +53,7 @@ type Machine struct {
 	Steps       Steps
 	uninspected int // commands since the last Check, see inspect
 
+	merged        bool // by Merge, so refs address the logs of Raft groups, and no step may move to its queue; no part of the state
 	readsSections bool // only while a snapshot with sectionsLayout is read
 
 	Deleted Activity // what was not collected from queues when they were deleted; no part of the state

@@ -34,6 +34,7 @@ type Transit struct {
 func Merge(metadata *Machine, groups []*Machine) (*Merged, error) {
 	m, received := metadata, []Receipt(nil)
 	x := &Merged{Machine: m, Home: map[QueueID]int{}}
+	m.merged = true
 	t := m.Topology.clone()
 	t.raftGroups, t.Reroutes = nil, 0
 	t.homes.Clear(false)
@@ -297,7 +298,7 @@ func (m *Machine) Seen(yield func(source, index uint64) bool) {
 }
 
 // OnlyAdds reports whether a command publishes messages without acking, evicting or replacing another. Such a command does no harm to a
-// machine that has missed some before it.
+// machine that has missed some before it. Adding steps and cancelling a flow count too, since a handler does those before its ack.
 func (m *Machine) OnlyAdds(cmd []byte) bool {
 	r := wire.NewReader(cmd[CommandHeader:])
 	harmless := func(targets wire.Reader) bool {
@@ -314,6 +315,10 @@ func (m *Machine) OnlyAdds(cmd []byte) bool {
 		return harmless(r)
 	case CmdEnqueue:
 		return harmless(r)
+	case CmdFlowAdd:
+		return true
+	case CmdFlow:
+		return r.Byte() == flowCancel
 	case CmdTransaction:
 		x := decodeTransaction(&r)
 		return !x.ack && !slices.ContainsFunc(x.parts, func(p transactionPart) bool { return !harmless(p.targets) })

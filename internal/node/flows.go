@@ -230,3 +230,8 @@ func (n *Node) ListFlows(ctx context.Context, q backend.FlowsQuery) (page backen
 	}
 	return page, nil
 }
+
+// ReadHeldSteps is Replica.ReadHeldSteps, for Repair: Browse does not reach those messages.
+func (n *Node) ReadHeldSteps(yield func(error) bool) {
+	n.Placement.Of(machine.ParkingID).ReadHeldSteps(yield)
+}

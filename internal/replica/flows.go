@@ -165,3 +165,14 @@ func (r *Replica) readParcel(p *machine.Parcel) (parts [][]byte, err error) {
 	}
 	return parts, nil
 }
+
+// ReadHeldSteps reads the message of each step that is not in its queue yet, and yields the error or nil.
+func (r *Replica) ReadHeldSteps(yield func(error) bool) {
+	var held []machine.Entry
+	r.inQueue(machine.ParkingID, func(q *machine.Queue) { held = q.HeldSteps() })
+	for _, e := range held {
+		if _, err := r.read(nil, e.Ref, e.Part, e.Size, new(machine.Message)); !yield(err) {
+			return
+		}
+	}
+}
