@@ -28,7 +28,11 @@ func (s *Salvager) bringSteps(ref engine.Ref, cmd []byte, r wire.Reader, out []E
 
 // discardSteps is Discard for the steps that are not in their queues. Each fails when it would be released.
 func (s *Salvager) discardSteps(read func(*Item) error, lost func(queue string, m *Item), free func(engine.Ref)) {
-	s.M.Queues[ParkingID].eachStepMessage(func(m *stepMessage) {
+	parking := s.M.Queues[ParkingID]
+	if parking == nil { // in a cluster, only one Raft group has it
+		return
+	}
+	parking.eachStepMessage(func(m *stepMessage) {
 		item := Item{Entry: Entry{Ref: m.ref, Part: m.part, Size: m.size}}
 		if m.ref != 0 && read(&item) != nil {
 			lost(s.M.Topology.NameOf(m.queue), &item)
