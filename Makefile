@@ -29,6 +29,7 @@ PARALLEL  ?= 2       # clusters that run at the same time; each takes 2 GB of me
 CUT       ?= 2m      # duration of a long network partition among these faults
 CONFIRMED ?= 100000  # confirmed messages that the fault loop goes on for
 CLIENTS   ?= 300     # faults of clients, servers and their connections, a third in each set-up
+GRAPHS    ?= 1000    # random flows in one process, and as many on three nodes; CI runs fewer; needs root
 RELEASED  ?= 979eacf # the commit from which a cluster is upgraded
 ROUNDS    ?= 500     # the leader of a queue is killed, and the next one shut down, so often; needs root; not in CI
 
@@ -52,7 +53,7 @@ RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|cli|machine|sim|wire|zones))(
 .PHONY: help soak space test race invariants fuzz kill power full model
 .PHONY: sim planted crash damage faults bench depth growth backlog poison workqueues unused floor backlog-floor idle
 .PHONY: replicate long rates flaky cluster cluster-short upgrade leaders cluster-figures cluster-backlog cluster-damage raftlog
-.PHONY: members members-short members-replace backup-memory import-memory
+.PHONY: flows flows-short members members-short members-replace backup-memory import-memory
 .PHONY: watch clients clients-short remote remote-figures
 .PHONY: lint zones cover windows rabbitmq otelbourse promtool
 .PHONY: browser browser-cluster outbox outbox-postgres watermill watermill-cluster
@@ -78,7 +79,7 @@ long: IDLE      = 20000
 long: FUZZTIME  = 70000x
 long: EXECS     = 1000000
 long: race invariants kill power full cluster cluster-damage clients model sim planted crash damage faults
-long: members members-replace backup-memory import-memory
+long: flows members members-replace backup-memory import-memory
 long: replicate raftlog fuzz soak idle backlog rates space depth growth poison workqueues unused batch remote remote-figures
 
 test:             ## all tests, with small sizes: the ones to run before a commit
@@ -112,6 +113,13 @@ cluster:          ## CLUSTER crashes, partitions, full disks and operator errors
 
 cluster-short:    ## the same with each kind of fault once and partitions of 20 s; CI runs it
 	cd replicate && ../.ci/suite . '^TestCluster(Faults|Poison)$$' -faults -1 -confirmed $(CONFIRMED) -v
+
+flows:            ## GRAPHS random flows under kill -9 and failovers: no step starts early, is released twice or is left waiting
+	.ci/suite ./internal/suites '^TestKillFlows$$' -timeout 0 -flows $(GRAPHS) -v
+	cd replicate && ../.ci/suite . '^TestClusterFlows$$' -timeout 0 -flows $(GRAPHS) -v
+
+flows-short:      ## 60 of them on three nodes; CI runs it, and 120 in one process as a part of make kill
+	cd replicate && ../.ci/suite . '^TestClusterFlows$$' -flows 60 -v
 
 members:          ## 500 joins, leaves and removals among kills and cuts: nothing confirmed is lost, and there is one cluster
 	cd replicate && ../.ci/suite . '^TestMemberFaults$$' -timeout 0 -changes 500 -parallel $(PARALLEL) -v

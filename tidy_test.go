@@ -147,7 +147,8 @@ var layout = map[string]struct {
 	"internal/enginetest": {imports: append([]string{".", "storage", "internal/wire", "internal/invariant"}, testModules...)},
 	"internal/brokertest": {imports: append([]string{".", "storage", "internal/machine"}, testModules...)},
 	"internal/jobtest":    {imports: append([]string{".", "flow"}, testModules...)},
-	"internal/suites":     {tests: append(testModules, ".", "storage", "remote", "internal/machine", "internal/invariant")},
+	"internal/flowtest":   {imports: []string{".", "flow"}},
+	"internal/suites":     {tests: append(testModules, ".", "flow", "storage", "remote", "internal/machine", "internal/invariant")},
 	"flow": {imports: []string{".", "engine", "internal/backend", "internal/machine", "internal/errtext", "internal/clock"},
 		tests: append(testModules, "boursetest", "remote", "storage")},
 	"admin": {imports: []string{".", "flow", "engine", "internal/route", "internal/backend", "admin/internal"},
@@ -174,7 +175,7 @@ var layout = map[string]struct {
 	"replicate/cmd":      {below: true, imports: []string{".", "internal/cli", "replicate"}, tests: []string{"engine", "remote"}},
 	// The fault loop asks the backend whether its process has opened a shared directory itself.
 	"replicate/internal/clientfaults": {tests: []string{".", "internal/backend", "remote", "replicate"}},
-	"replicate": {below: true, tests: []string{"admin", "remote"}, imports: []string{
+	"replicate": {below: true, tests: []string{"admin", "flow", "remote"}, imports: []string{
 		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/machine",
 		"internal/export", "internal/split", "*",
 	}},
@@ -184,7 +185,7 @@ var layout = map[string]struct {
 // imports the root package is imported there by an external test (package bourse_test).
 var testOnly = []string{
 	"internal/sim", "internal/enginetest", "internal/brokertest", "internal/jobtest", "internal/patience", "internal/sample",
-	"internal/remotetest", "internal/resizetest",
+	"internal/remotetest", "internal/resizetest", "internal/flowtest",
 }
 
 // Calls that have one home each, so that tests can put a clock and a disk of
@@ -222,7 +223,8 @@ func (s *source) dir() string { return path.Dir(s.path) }
 // isTestCode reports whether s is part of a test: a test file, the suite for engines, which is a package only because
 // several engines run it, what the tests of brokers share, or how tests of all packages wait.
 func (s *source) isTestCode() bool {
-	return s.isTest() || s.under("internal/enginetest", "internal/brokertest", "internal/jobtest", "internal/patience", "internal/sample")
+	return s.isTest() || s.under("internal/enginetest", "internal/brokertest", "internal/jobtest", "internal/flowtest", "internal/patience",
+		"internal/sample")
 }
 
 // under reports whether s lies in or below one of the folders.

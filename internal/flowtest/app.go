@@ -1,0 +1,255 @@
+package flowtest
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/flow"
+)
+
+// Run is a number of graphs and their journal. Other processes get it as JSON.
+type Run struct {
+	Dir    string // of the journal; it must exist
+	Seed   uint64
+	Graphs int
+
+	graphs sync.Map // by number
+}
+
+const (
+	handlers   = 8
+	submitters = 6 // and so many flows of one process run at once
+	pause      = 20 * time.Millisecond
+)
+
+func (r *Run) graph(number int) *graph {
+	g, ok := r.graphs.Load(number)
+	if !ok {
+		g, _ = r.graphs.LoadOrStore(number, drawGraph(r.Seed, number))
+	}
+	return g.(*graph)
+}
+
+// repeat calls f until it returns true or ctx ends, and reports which.
+func repeat(ctx context.Context, f func() bool) bool {
+	for ctx.Err() == nil {
+		if f() {
+			return true
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+		}
+	}
+	return false
+}
+
+func declarations() (all []bourse.Declaration) {
+	for _, q := range Queues {
+		all = append(all, q)
+	}
+	return all
+}
+
+// Serve starts the application on b, as one of so many processes. It goes on from where the journal ends, and submits the graphs whose
+// number modulo parts is part. stop returns when the application has ended.
+func (r *Run) Serve(ctx context.Context, b *bourse.Broker, part, parts int) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	weights := map[string]int{}
+	for _, q := range Queues {
+		weights[q.Name] = 1
+	}
+	var all sync.WaitGroup
+	all.Go(func() { // it and the following end with ctx; stop waits for them
+		if !repeat(ctx, func() bool { return b.Declare(ctx, declarations()...) == nil }) {
+			return
+		}
+		all.Go(func() { r.submitAll(ctx, b, part, parts) })
+		all.Go(func() { replayAll(ctx, b) })
+		handle := func(ctx context.Context, d *bourse.Delivery) error { return r.handle(ctx, b, d) }
+		repeat(ctx, func() bool { // it fails if it begins without a quorum
+			return b.WorkQueues(ctx, weights, handle, bourse.WorkOptions{Concurrency: handlers}) == nil
+		})
+	})
+	return func() { cancel(); all.Wait() }
+}
+
+// replayAll also replays the dead letters that no flow waits for. They run as plain jobs, and must change nothing in their flows.
+func replayAll(ctx context.Context, b *bourse.Broker) {
+	repeat(ctx, func() bool {
+		if parked, _ := b.QueueStats(bourse.ParkingQueue); parked.Ready > 0 {
+			_, _ = b.Replay(ctx, bourse.ParkingQueue, bourse.ReplayOptions{}) // the next round repeats it
+		}
+		return false
+	})
+}
+
+func (r *Run) submitAll(ctx context.Context, b *bourse.Broker, part, parts int) {
+	last := map[int]eventKind{}
+	for _, e := range r.events(flowsFile) {
+		if e.Kind != wrong {
+			last[e.Graph] = e.Kind
+		}
+	}
+	left := make(chan int, r.Graphs)
+	for number := part; number < r.Graphs; number += parts {
+		if last[number] != ended {
+			left <- number
+		}
+	}
+	close(left)
+	var all sync.WaitGroup
+	for range submitters {
+		all.Go(func() { // ends with the graphs or with ctx
+			for number := range left {
+				if ctx.Err() != nil {
+					return
+				}
+				g := r.graph(number)
+				if last[number] != submitted && last[number] != refused { // a confirmed flow is not repeated, which would hide its loss
+					repeat(ctx, func() bool { return r.submit(ctx, b, g) })
+				}
+				repeat(ctx, func() bool { return r.await(ctx, b, g) })
+			}
+		})
+	}
+	if all.Wait(); ctx.Err() == nil {
+		must(os.WriteFile(r.finishedFile(part), nil, 0o600))
+	}
+}
+
+// impossible reports whether err is one that no crash and no failover explains.
+func impossible(err error) bool {
+	return errors.Is(err, bourse.ErrInvalid) && !errors.Is(err, bourse.ErrOldMember) || errors.Is(err, bourse.ErrNotFound) ||
+		errors.Is(err, bourse.ErrQueueGone) || errors.Is(err, bourse.ErrStorage) || errors.Is(err, bourse.ErrTooMany)
+}
+
+// submit returns false if it has to be repeated.
+func (r *Run) submit(ctx context.Context, b *bourse.Broker, g *graph) bool {
+	r.record(flowsFile, event{Kind: submitting, Graph: g.number})
+	err := g.start(ctx, b)
+	if err == nil && g.number%7 == 0 { // as a caller does who has lost the answer
+		err = g.start(ctx, b)
+	}
+	switch {
+	case err == nil:
+		r.record(flowsFile, event{Kind: submitted, Graph: g.number})
+	case errors.Is(err, bourse.ErrPrecondition):
+		if status, failed := flow.Get(ctx, b, g.id); failed != nil || status.Open || !g.stops {
+			return r.retryOrComplain(g, err)
+		}
+		r.record(flowsFile, event{Kind: refused, Graph: g.number})
+	default:
+		return r.retryOrComplain(g, err)
+	}
+	return true
+}
+
+// retryOrComplain returns false if a failed submission is to be repeated.
+func (r *Run) retryOrComplain(g *graph, err error) bool {
+	final := !errors.Is(err, bourse.ErrUnknownOutcome) && (impossible(err) || errors.Is(err, bourse.ErrPrecondition) && !g.stops)
+	if final {
+		r.complain(g.number, "%v", err)
+	}
+	return final
+}
+
+func (g *graph) start(ctx context.Context, b *bourse.Broker) error {
+	f := g.settings()
+	if !g.batch {
+		f.Steps = g.flowSteps(g.submitted)
+		_, err := flow.Start(ctx, b, f)
+		return err
+	}
+	batch, err := flow.NewBatch(b, f)
+	for i := 0; i < len(g.submitted) && err == nil; i++ {
+		if err = batch.Add(ctx, g.job(g.submitted[i])); err == nil && i%100 == 10 { // so jobs end while the batch is open
+			err = batch.Flush(ctx)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return batch.Close(ctx)
+}
+
+func (r *Run) await(ctx context.Context, b *bourse.Broker, g *graph) bool {
+	status, err := flow.Wait(ctx, b, g.id)
+	if impossible(err) {
+		r.complain(g.number, "%v", err)
+	} else if err != nil {
+		return false
+	}
+	r.record(flowsFile, event{Kind: ended, Graph: g.number, Text: string(status.State)})
+	return true
+}
+
+var errPlanned = errors.New("as planned")
+
+func (r *Run) handle(ctx context.Context, b *bourse.Broker, d *bourse.Delivery) error {
+	id, name, _ := flow.Of(d.Message)
+	number, err := strconv.Atoi(strings.TrimPrefix(id, idPrefix))
+	g := r.graph(number)
+	s := g.byName[name]
+	if err != nil || s == nil {
+		r.complain(number, "the job %q is no step", d.ID)
+		return nil
+	}
+	e := event{Kind: began, Graph: number, Step: name, Attempt: rand.Text()[:12], Delivery: d.Deliveries}
+	for _, death := range d.Deaths {
+		e.Deaths += death.Count
+	}
+	r.record(stepsFile, e)
+	if args, err := kindIn(s.queue).Decode(d.Message); err != nil || args != g.args(s) || d.Queue != s.queue {
+		r.complain(number, "%s came from %s with the body %.50q: %v", name, d.Queue, d.Body, err)
+	}
+	if e.Saw, err = readResults(ctx, b, d, s); err == nil {
+		err = g.act(ctx, b, d, s)
+	}
+	if impossible(err) {
+		r.complain(number, "%s: %v", name, err)
+	} else if err != nil {
+		return err
+	}
+	if e.Deaths < s.deaths {
+		e.Kind = rejecting
+		r.record(stepsFile, e)
+		return bourse.Reject(errPlanned)
+	}
+	e.Kind = acking
+	r.record(stepsFile, e)
+	return d.SetResult(fmt.Appendf(nil, "%q", e.Attempt))
+}
+
+func readResults(ctx context.Context, b *bourse.Broker, d *bourse.Delivery, s *step) (map[string]string, error) {
+	saw, err := flow.Results[string](ctx, b, d)
+	if err != nil || s.parent == nil {
+		return saw, err
+	}
+	if saw[s.parent.name], err = flow.Result[string](ctx, b, d, s.parent.name); errors.Is(err, flow.ErrNoResult) {
+		return saw, nil
+	}
+	return saw, err
+}
+
+func (g *graph) act(ctx context.Context, b *bourse.Broker, d *bourse.Delivery, s *step) error {
+	if s.failsOnce && d.Failures == 0 {
+		return errPlanned
+	}
+	// A step that has ended is refused. If any other is, the oracle misses the added steps.
+	if err := flow.Add(ctx, b, d, g.flowSteps(s.adds)...); err != nil && !errors.Is(err, bourse.ErrPrecondition) {
+		return err
+	}
+	if s.cancels {
+		return flow.Cancel(ctx, b, g.id)
+	}
+	return nil
+}

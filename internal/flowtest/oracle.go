@@ -1,0 +1,344 @@
+package flowtest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/flow"
+)
+
+// A step that runs again after a crash is a redelivery, which is allowed. A second release is another message: its Deliveries begin at 1
+// again, and it counts in QueueStats.Enqueued and Acked. EnqueuedAt cannot tell them apart, since it varies between the nodes of a cluster.
+//
+// Each attempt of a step has another result. So the results tell which attempt was acked, and that attempt must have ended, by the order of
+// the journal, before any attempt of a dependent step began. The dependent step must also have read that very result.
+
+// Report is the verdict on a run.
+type Report struct {
+	Wrong []string // empty if all is well
+
+	Graphs, Done, Failed, Cancelled int
+	Resubmitted                     int // calls of Start, and batches, that were repeated after a crash or an error
+	Steps, Added                    int // that were stored, with the callbacks; those of them that a step has added
+	Redelivered, Replayed           int // attempts
+}
+
+// String returns the figures.
+func (r Report) String() string {
+	return fmt.Sprintf("%d graphs (%d done, %d failed, %d cancelled; %d submissions repeated), %d steps (%d added by steps), "+
+		"%d redeliveries and retries, %d replays", r.Graphs, r.Done, r.Failed, r.Cancelled, r.Resubmitted, r.Steps, r.Added, r.Redelivered,
+		r.Replayed)
+}
+
+const mostWrong = 30
+
+// span is the range that a counter must be in.
+type span struct{ least, most int }
+
+func (s *span) add(least, most int) { s.least, s.most = s.least+least, s.most+most }
+
+type queueBounds struct{ enqueued, acked, dead span }
+
+// placed is an event with its place in the journal.
+type placed struct {
+	event
+	at int
+}
+
+type oracle struct {
+	Report
+	bounds map[string]*queueBounds
+}
+
+func (o *oracle) fail(format string, args ...any) {
+	if len(o.Wrong) < mostWrong {
+		o.Wrong = append(o.Wrong, fmt.Sprintf(format, args...))
+	}
+}
+
+// Check judges a run whose application is still running. It waits until the queues are empty, and for nothing else: call it when the run is
+// Finished, or when it hangs.
+func (r *Run) Check(ctx context.Context, b *bourse.Broker) Report {
+	o := &oracle{bounds: map[string]*queueBounds{}}
+	for _, q := range Queues {
+		o.bounds[q.Name] = &queueBounds{}
+	}
+	counters, err := awaitEmpty(ctx, b)
+	if err != nil {
+		o.fail("%v", err)
+		return o.Report
+	}
+	flows, steps := map[int][]event{}, map[int]map[string][]placed{}
+	for _, e := range r.events(flowsFile) {
+		if flows[e.Graph] = append(flows[e.Graph], e); e.Kind == wrong {
+			o.fail("%s%d: %s", idPrefix, e.Graph, e.Text)
+		}
+	}
+	for at, e := range r.events(stepsFile) {
+		if steps[e.Graph] == nil {
+			steps[e.Graph] = map[string][]placed{}
+		}
+		steps[e.Graph][e.Step] = append(steps[e.Graph][e.Step], placed{e, at})
+	}
+	for number := range r.Graphs {
+		j := &judge{oracle: o, graph: r.graph(number), events: steps[number]}
+		if !repeat(ctx, func() bool { err = j.read(ctx, b); return err == nil || impossible(err) }) || err != nil {
+			o.fail("%s: %v", j.id, errors.Join(err, ctx.Err()))
+			continue
+		}
+		j.checkFlow(flows[number])
+	}
+	o.checkCounters(counters)
+	return o.Report
+}
+
+type counters struct{ held, enqueued, acked, dead, cancelled int }
+
+// awaitEmpty returns the counters once all queues are empty. It looks twice, since a dead letter may move between two looks at queues.
+func awaitEmpty(ctx context.Context, b *bourse.Broker) (last map[string]counters, err error) {
+	names := []string{bourse.ParkingQueue}
+	for _, q := range Queues {
+		names = append(names, q.Name)
+	}
+	empty := repeat(ctx, func() bool {
+		before, held := last, 0
+		last = map[string]counters{}
+		for _, name := range names {
+			for range b.Browse(ctx, name, bourse.BrowseOptions{}) { // unlike QueueStats, it waits until this node is current
+				held++
+				break
+			}
+			s, _ := b.QueueStats(name)
+			last[name] = counters{s.Ready + s.Unacked + s.Delayed + s.Dying, int(s.Enqueued), int(s.Acked), int(s.Dead), int(s.Cancelled)}
+			held += last[name].held
+		}
+		return held == 0 && maps.Equal(before, last)
+	})
+	if !empty {
+		return nil, fmt.Errorf("the queues are not empty: %+v", last)
+	}
+	return last, nil
+}
+
+func (o *oracle) checkCounters(all map[string]counters) {
+	dead := 0
+	for _, q := range Queues {
+		c, want := all[q.Name], o.bounds[q.Name]
+		within := func(what string, n int, s span) {
+			if n < s.least || n > s.most {
+				o.fail("queue %s: %s is %d, want %d to %d", q.Name, what, n, s.least, s.most)
+			}
+		}
+		within("Enqueued", c.enqueued, want.enqueued)
+		within("Acked", c.acked, want.acked)
+		within("Dead", c.dead, want.dead)
+		if dead += c.dead; c.enqueued != c.acked+c.dead+c.cancelled {
+			o.fail("queue %s: its counters do not add up: %+v", q.Name, c)
+		}
+	}
+	if o.Replayed = all[bourse.ParkingQueue].enqueued; o.Replayed != dead {
+		o.fail("%d steps have died, and %d were parked", dead, o.Replayed)
+	}
+}
+
+// judge is the oracle at one flow.
+type judge struct {
+	*oracle
+	*graph
+	events  map[string][]placed // by step
+	status  flow.Status
+	states  map[string]flow.StepState // of the steps that are stored
+	results map[string]string
+}
+
+func (j *judge) fail(format string, args ...any) {
+	j.oracle.fail("%s (%s): %s", j.id, j.policy, fmt.Sprintf(format, args...))
+}
+
+func (j *judge) read(ctx context.Context, b *bourse.Broker) (err error) {
+	j.states, j.results = map[string]flow.StepState{}, map[string]string{}
+	if j.status, err = flow.Get(ctx, b, j.id); err != nil {
+		return err
+	}
+	for opts := (flow.StepOptions{}); ; {
+		page, err := flow.Steps(ctx, b, j.id, opts)
+		for _, s := range page.Steps {
+			var result string
+			_ = s.Decode(&result) // checkStep notices if one is missing
+			j.states[s.Name], j.results[s.Name] = s.State, result
+		}
+		if opts.After = page.Next; err != nil || page.Next == "" {
+			return err
+		}
+	}
+}
+
+// diesForGood reports whether the first death of s ends it.
+func (g *graph) diesForGood(s *step) bool { return s.deaths > 0 && g.policy != flow.WaitForReplay }
+
+// outcome follows from the graph alone.
+func (g *graph) outcome() (state flow.State, succeeds bool) {
+	switch {
+	case slices.ContainsFunc(g.steps, func(s *step) bool { return s.cancels }):
+		return flow.Cancelled, false
+	case slices.ContainsFunc(g.steps, g.diesForGood):
+		return flow.Failed, false
+	case slices.ContainsFunc(g.callbacks, g.diesForGood):
+		return flow.Failed, true
+	}
+	return flow.Done, true
+}
+
+func (j *judge) checkFlow(events []event) {
+	want, succeeds := j.outcome()
+	j.Graphs++
+	*map[flow.State]*int{flow.Done: &j.Done, flow.Failed: &j.Failed, flow.Cancelled: &j.Cancelled}[want]++
+	if j.status.State != want || j.status.Open || j.status.Stopping {
+		j.fail("the status is %+v, want %s", j.status, want)
+	}
+	whole, tries := false, 0
+	for _, e := range events {
+		if whole = whole || e.Kind == submitted; e.Kind == submitting {
+			tries++
+		} else if e.Kind == ended && e.Text != string(want) {
+			j.fail("Wait has returned %q, want %s", e.Text, want)
+		}
+	}
+	j.Resubmitted += max(0, tries-1)
+	var counts flow.Counts
+	of := map[flow.StepState]*int{flow.StepDone: &counts.Done, flow.StepDead: &counts.Dead, flow.StepCancelled: &counts.Cancelled}
+	stored := 0
+	for _, s := range j.all() {
+		state, ok := j.states[s.name]
+		if !ok {
+			ran := slices.ContainsFunc(j.events[s.name], func(e placed) bool { return !e.Maybe })
+			if !j.stops || s.isCallback() || s.parent == nil && whole || ran {
+				j.fail("%s is missing", s.name)
+			}
+			continue
+		}
+		if stored++; s.parent != nil {
+			j.Added++
+		}
+		if n := of[state]; n != nil && !s.isCallback() {
+			*n++
+			counts.Total++
+		}
+		if allowed := j.allowedStates(s, succeeds); !slices.Contains(allowed, state) {
+			j.fail("%s is %s, want one of %s", s.name, state, allowed)
+		}
+		j.checkStep(s, state)
+	}
+	if j.Steps += stored; counts != j.status.Counts || stored != len(j.states) {
+		j.fail("the counts are %+v with %d steps listed, want %+v with %d", j.status.Counts, len(j.states), counts, stored)
+	}
+}
+
+func (j *judge) allowedStates(s *step, succeeds bool) []flow.StepState {
+	allowed := []flow.StepState{flow.StepDone}
+	switch {
+	case s.name == flow.OnSuccess && !succeeds:
+		return []flow.StepState{flow.StepSkipped}
+	case j.diesForGood(s):
+		allowed[0] = flow.StepDead
+	case j.stops && s.deaths > 0:
+		allowed = append(allowed, flow.StepDead)
+	}
+	if j.stops && !s.isCallback() {
+		allowed = append(allowed, flow.StepCancelled)
+	}
+	return allowed
+}
+
+// end returns the place in the journal after which s may have ended in its flow, or false if it has no attempt that fits its state.
+func (j *judge) end(s *step) (at int, ok bool) {
+	for _, e := range j.events[s.name] {
+		state := j.states[s.name]
+		if state == flow.StepDone && e.Kind == acking && e.Attempt == j.results[s.name] || state == flow.StepDead && e.Kind == rejecting {
+			return e.at, true
+		}
+	}
+	return 0, false
+}
+
+func (j *judge) checkStep(s *step, state flow.StepState) {
+	if _, ok := j.end(s); !ok && (state == flow.StepDone || state == flow.StepDead) {
+		j.fail("%s is %s with the result %q, but no attempt ended so", s.name, state, j.results[s.name])
+	}
+	if state != flow.StepDone && j.results[s.name] != "" {
+		j.fail("%s is %s, and has a result", s.name, state)
+	}
+	deliveries, lives := map[[2]int]bool{}, map[int]bool{}
+	for _, e := range j.events[s.name] {
+		if e.Maybe {
+			continue
+		}
+		if j.checkDependencies(s, e); e.Kind != began {
+			continue
+		}
+		if lives[e.Deaths] {
+			j.Redelivered++
+		}
+		delivery := [2]int{e.Deaths, e.Delivery}
+		if deliveries[delivery] {
+			j.fail("%s was released twice: two of its deliveries have the number %d, after %d deaths", s.name, e.Delivery, e.Deaths)
+		}
+		deliveries[delivery], lives[e.Deaths] = true, true
+	}
+	bounds := j.bounds[s.queue]
+	switch {
+	case state == flow.StepSkipped:
+		if len(lives) > 0 {
+			j.fail("%s has run, although it was skipped", s.name)
+		}
+	case !j.stops || state == flow.StepDone:
+		bounds.enqueued.add(s.deaths+1, s.deaths+1)
+		bounds.acked.add(1, 1)
+		bounds.dead.add(s.deaths, s.deaths)
+	default: // it may have been withdrawn in any of its lives; after a replay it may have been acked as a plain job
+		bounds.enqueued.add(len(lives), s.deaths+1)
+		bounds.acked.add(0, min(s.deaths, 1))
+		bounds.dead.add(max(0, len(lives)-1), s.deaths)
+	}
+}
+
+// checkDependencies judges an event of s by the steps that s waits for.
+func (j *judge) checkDependencies(s *step, e placed) {
+	awaited, want := j.awaited(s), map[string]string{}
+	if s.parent != nil {
+		awaited = append(awaited, s.parent)
+	}
+	for _, before := range awaited {
+		if len(before.adds) == 0 || before == s.parent {
+			want[before.name] = j.results[before.name]
+		}
+		if e.Kind != began {
+			continue
+		}
+		at, ok := j.end(before)
+		passes := !before.cancels && (j.states[before.name] == flow.StepDone || j.policy == flow.Continue)
+		if s.name == flow.OnEnd && j.stops { // it need not wait for the handlers of cancelled steps
+			ok, passes = true, true
+		}
+		if !ok || at > e.at || !passes {
+			j.fail("%s began before %s had ended, or although that is %q", s.name, before.name, j.states[before.name])
+		}
+	}
+	if e.Kind == began {
+		return
+	}
+	for name, result := range want {
+		if e.Saw[name] != result {
+			j.fail("%s has read the result %q of %s, but %q was acked", s.name, e.Saw[name], name, result)
+		}
+	}
+	for name := range e.Saw {
+		if _, ok := want[name]; !ok && !(j.stops && s.name == flow.OnEnd) { // a step of a flow that stops may have added nothing
+			j.fail("%s has read a result of %s, which it does not wait for", s.name, name)
+		}
+	}
+}
