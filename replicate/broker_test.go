@@ -114,7 +114,12 @@ func (c *cluster) startBrokers(t *testing.T, prepare func(*Node)) *brokers {
 	if t.Failed() {
 		t.FailNow()
 	}
-	t.Cleanup(func() { b.closeAll(t) })
+	t.Cleanup(func() {
+		if t.Failed() {
+			b.tellState()
+		}
+		b.closeAll(t)
+	})
 	return b
 }
 

@@ -82,7 +82,7 @@ func newCluster(tb testing.TB, rtt time.Duration) *cluster {
 			Members:          members,
 			Cluster:          members[1], // a port that is used again belongs to another cluster
 			Dir:              filepath.Join(dir, fmt.Sprint(id)),
-			RTT:              rtt,
+			RTT:              affordable(rtt),
 			InsecureLoopback: true,
 			KeepLeaders:      true, // where a test puts them
 		})
@@ -169,6 +169,30 @@ func (c *cluster) host(cfg Config) config.NodeHostConfig {
 		benchMust(errors.Join(err, os.MkdirAll(filepath.Join(cfg.Dir, host, fmt.Sprintf("%020d", h.DeploymentID), "logdb-0"), 0o700)))
 	}
 	return h
+}
+
+// tellState logs what the nodes are doing. A hang is seldom easy to repeat, so the first one has to show its cause. High terms mean that
+// the nodes were short of CPU, see affordable.
+func (c *cluster) tellState() {
+	var b strings.Builder
+	for _, n := range c.nodes {
+		if n == nil || !n.running() || stopped(n.stop) {
+			continue
+		}
+		space := n.space.now()
+		fmt.Fprintf(&b, "\nnode %d: disk %+v, dropping %v, problems %+v", n.cfg.NodeID, space.spaceReport, space.dropping,
+			n.transport.problems.all())
+		for _, l := range n.openLogs() {
+			leader, term, _, _ := n.leaderOf(l.shard)
+			before, last := n.storedAt(l.shard)
+			l.mu.Lock()
+			fmt.Fprintf(&b, "\n  shard %d: leader %d in term %d, log (%d, %d], applied %d, snapshot %d, stream begun %v, %d batches waiting, "+
+				"%d in flight, load %.1f", l.shard, leader, term, before, last, l.replica.index.Load(), l.replica.snapped.Load(), l.begun,
+				len(l.waiting), len(l.flight), l.gauge.load)
+			l.mu.Unlock()
+		}
+	}
+	c.tb.Log(b.String())
 }
 
 // until waits for a condition that something else brings about.

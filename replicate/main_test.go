@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+	"time"
 )
 
 var long = flag.Bool("long", false, "run all tests in their full size, with the data of the nodes on disk")
@@ -20,6 +21,22 @@ func sized(usual, full int) int {
 		return full
 	}
 	return usual
+}
+
+// raced says that the race detector is on.
+var raced = func() bool {
+	build, ok := debug.ReadBuildInfo()
+	return ok && slices.Contains(build.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
+}()
+
+// affordable returns the RTT that a cluster gets in the place of a short one. Under the race detector, the heartbeats of one idle cluster
+// with an RTT of 30 ms take half a CPU. If the clusters get less than their heartbeats need, these come late, and each group has one
+// election after the other for as long as the computer is busy. Heartbeats cost 1/RTT, and may be late by 10 × RTT.
+func affordable(rtt time.Duration) time.Duration {
+	if !raced {
+		return rtt
+	}
+	return max(rtt, min(3*rtt, 100*time.Millisecond))
 }
 
 // inMemory is a directory in memory that has room for all nodes; empty: there is none, or it is not to be used. A node that crashes within
@@ -68,7 +85,7 @@ func TestMain(m *testing.M) {
 	if *long || inMemory == "" {
 		inMemory, atOnce = "", 3*runtime.GOMAXPROCS(0)
 	}
-	if build, ok := debug.ReadBuildInfo(); ok && slices.Contains(build.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
+	if raced {
 		atOnce = 2 * runtime.GOMAXPROCS(0) // else heartbeats alone would keep the processors busy
 	}
 	told := false

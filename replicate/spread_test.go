@@ -163,7 +163,7 @@ func TestLeadersSpread(t *testing.T) {
 	b.nodes[2] = nil
 	err := b.start()
 	if err == nil {
-		b.all[2], err = bourse.NewBroker(ctx, bourse.Options{Engine: b.nodes[2]})
+		b.all[2], err = bourse.NewBroker(ctxOf(t), bourse.Options{Engine: b.nodes[2]})
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -172,6 +172,7 @@ func TestLeadersSpread(t *testing.T) {
 	if stats.Node != 1 || stats.Leaderless != 0 || stats.Nodes[0].Lease <= 0 || stats.Nodes[0].Lease > 2*patience {
 		t.Errorf("%+v", stats)
 	}
+	ctx = ctxOf(t) // so that a failure names the step that was slow
 	until(t, "c is the busiest queue, and then a", func() bool {
 		batch := append(slices.Repeat([]bourse.Message{{RoutingKey: "c"}}, 5), bourse.Message{RoutingKey: "a"})
 		if err := b.at(1).PublishBatch(ctx, batch); err != nil {
