@@ -107,7 +107,8 @@ func (l *shardLog) cutForSpace(b *logBodies, space *spaceState, index uint64, no
 	// if the log is cut.
 	if len(space.degraded) > 0 {
 		slack := l.node.space.segment / 16 // twice this must fit into the one segment that such a member has left
-		if l.resting.episode != space.episode {
+		// Transfers that broke may have left it less than that, and no further command may come to a group that is drained.
+		if l.resting.episode != space.episode || freed > 0 && b.size() == 0 && space.lacked(l.shard) {
 			slack = 0
 		}
 		if before, _ := l.node.stored(l.shard); needed > before && logged+freed > 2*b.size()+slack {

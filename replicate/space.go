@@ -66,6 +66,16 @@ type spaceState struct {
 	keepForFollower int64 // and for a follower that lags
 }
 
+// lacked reports whether another member had no space for a snapshot of a group.
+func (s *spaceState) lacked(shard uint64) bool {
+	for _, r := range s.degraded {
+		if slices.Contains(r.Lacking, shard) {
+			return true
+		}
+	}
+	return false
+}
+
 // unmeasured is the state before the first measurement.
 var unmeasured = spaceState{snapshots: true}
 

@@ -269,6 +269,21 @@ func TestSmallDisksCarryMoreThanTheyHold(t *testing.T) {
 	}
 }
 
+// snapshotOnLargeDisks makes the first two nodes take a snapshot of a queue, and cut their logs.
+func (s *smallDisks) snapshotOnLargeDisks(queue string) {
+	stats, _ := s.at(0).QueueStats(queue)
+	for _, n := range s.nodes[:2] {
+		l := n.logOf(uint64(stats.Shard))
+		s.ok(l.CatchUp(s.ctx))
+		index := l.replica.index.Load()
+		until(s.T, "the group has taken a snapshot", func() bool {
+			cut := dragonboat.SnapshotOption{CompactionIndex: index - 1, OverrideCompactionOverhead: true}
+			_, _ = n.host.RequestSnapshot(l.shard, cut, patience)
+			return l.replica.snapped.Load() >= index
+		})
+	}
+}
+
 func TestOneSmallDiskStopsNoOther(t *testing.T) {
 	t.Parallel()
 	s := startOnDisks(t, largeDisk, largeDisk, smallDisk)
@@ -301,17 +316,7 @@ func TestOneSmallDiskStopsNoOther(t *testing.T) {
 	// later, and is too large for the small node.
 	const last = 14
 	s.settle(0, "jobs", count-last, (*bourse.Delivery).Ack)
-	stats, _ := s.at(0).QueueStats("jobs")
-	for _, n := range s.nodes[:2] {
-		l := n.logOf(uint64(stats.Shard))
-		s.ok(l.CatchUp(s.ctx))
-		index := l.replica.index.Load()
-		until(t, "the group has taken a snapshot", func() bool {
-			cut := dragonboat.SnapshotOption{CompactionIndex: index - 1, OverrideCompactionOverhead: true}
-			_, _ = n.host.RequestSnapshot(l.shard, cut, patience)
-			return l.replica.snapped.Load() >= index
-		})
-	}
+	s.snapshotOnLargeDisks("jobs")
 	s.settle(0, "jobs", last, (*bourse.Delivery).Ack)
 	s.resumes(2, "jobs")
 	until(t, "the problem is over", func() bool { return !s.reported(0, 3) })
@@ -324,6 +329,37 @@ func TestOneSmallDiskStopsNoOther(t *testing.T) {
 	s.disks[2].capacity.Store(largeDisk)
 	s.resumes(2, "jobs")
 	s.settle(2, "jobs", count, (*bourse.Delivery).Ack)
+}
+
+// Transfers that break off leave their blocks in the reserve of a degraded node. What is left must do for the snapshot of a drained queue,
+// and the leader must take that snapshot, however little it frees.
+func TestSmallDiskAfterBrokenTransfers(t *testing.T) {
+	t.Parallel()
+	s := startOnDisks(t, largeDisk, largeDisk, smallDisk)
+	s.ok(s.at(0).Declare(s.ctx, bourse.Queue{Name: "jobs"}))
+	small, count := s.nodes[2], 0
+	for ; !small.space.now().dropping; count++ {
+		s.ok(s.publish(0, "jobs"))
+	}
+	const last = 50_000
+	s.ok(s.at(0).Publish(s.ctx, bourse.Message{RoutingKey: "jobs", Body: s.body[:last]}))
+	stats, _ := s.at(0).QueueStats("jobs")
+	shard := uint64(stats.Shard)
+	for small.measureSpace().Room > small.space.lastReserve()/2+last*7/4 {
+		garbage, err := small.store.Put(shard, s.body[:last/8])
+		s.ok(err)
+		small.store.Release(garbage...)
+	}
+	if small.roomForBlocks(shard, 0, last, 0) {
+		t.Fatal("a transfer may begin that leaves less than its size if it breaks")
+	}
+	s.settle(0, "jobs", count, (*bourse.Delivery).Ack)
+	for _, n := range s.nodes[:2] { // the first cut for a degraded member is made whatever it frees
+		until(t, "the log is cut", func() bool { before, _ := n.stored(shard); return before > uint64(count) })
+	}
+	s.snapshotOnLargeDisks("jobs")
+	s.settle(0, "jobs", 1, (*bourse.Delivery).Ack)
+	s.resumes(2, "jobs")
 }
 
 func TestOneSmallDiskBesideADeadNode(t *testing.T) {
