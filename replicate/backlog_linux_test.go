@@ -30,8 +30,8 @@ type deep struct {
 	slowest atomic.Int64 // milliseconds of a confirm while it cycles
 }
 
-// obey carries out "fill N", "cycle 1", "cycle 0", "cycles 0", "slowest 0" and "serve 0". The answer is "left".
-func (d *deep) obey(a *faultApp, order string, n int) {
+// obey carries out "fill N", "cycle 1", "cycle 0", "cycles 0", "slowest 0", "serve 0" and "vote 0". The answer is "left".
+func (d *deep) obey(a *faultApp, node *Node, order string, n int) {
 	ctx, body := context.Background(), make([]byte, 1024)
 	_, _ = rand.Read(body) // it never fails
 	s := brokerSide(ctx, a.b, a.b, 0, body)
@@ -63,6 +63,10 @@ func (d *deep) obey(a *faultApp, order string, n int) {
 			return false
 		})
 		s.publish()()
+	case "vote":
+		if !poll(func() bool { return node.isVoter(node.Node()) && node.Report().NotReady == "" }) {
+			panic("the node has not become a voter")
+		}
 	}
 	a.tell("left", order, int(d.cycles.Load()))
 }
@@ -80,8 +84,11 @@ func (l *faultLoop) ask(n *faultNode, order string, count int) int {
 	return l.left[int(n.args.Config.NodeID)]
 }
 
-// peak returns the most memory that a process has had, in MB.
+// peak returns the most memory that a process has had, in MB; 0: it is down.
 func (l *faultLoop) peak(n *faultNode) (kB int) {
+	if n.down {
+		return 0
+	}
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.process.Process.Pid))
 	_, rest, _ := strings.Cut(string(status), "VmHWM:")
 	_, bad := fmt.Sscan(rest, &kB)
@@ -89,11 +96,11 @@ func (l *faultLoop) peak(n *faultNode) (kB int) {
 	return kB * 1024 / 1e6
 }
 
-func startDeep(t *testing.T) *faultLoop {
+func startDeep(t *testing.T, cfg Config) *faultLoop {
 	if *clusterBacklog == 0 {
 		t.Skip("make cluster-backlog runs it")
 	}
-	l := startLoopWith(t, faultArgs{Deep: true})
+	l := startLoopWith(t, faultArgs{Deep: true, Config: cfg})
 	l.until("the queue is declared", func() bool { return l.count("quiet") == len(l.nodes) })
 	return l
 }
@@ -112,9 +119,9 @@ func (l *faultLoop) measure(what string, f func()) {
 	}
 }
 
-// A node misses up to a million messages twice on an idle cluster. Then it starts empty beside the whole backlog, under load.
+// A node misses up to a million messages twice on an idle cluster. Then a new node joins in its place, under load.
 func TestClusterBacklogCatchUp(t *testing.T) {
-	l := startDeep(t)
+	l := startDeep(t, Config{Expect: 3})
 	first, last, away := l.nodes[0], l.nodes[2], min(*clusterBacklog/2, 1_000_000)
 	back := func() { l.start(last); l.ask(last, "serve", 0) }
 	l.ask(first, "fill", max(*clusterBacklog-2*away, 1))                          // "serve" waits for a message
@@ -129,11 +136,13 @@ func TestClusterBacklogCatchUp(t *testing.T) {
 	l.must(os.RemoveAll(last.args.Config.Dir))
 	l.ask(first, "serve", 0)
 	l.ask(first, "cycle", 1)
-	l.measure(fmt.Sprintf("an empty node gets %d messages under load", *clusterBacklog), back)
+	l.measure("two nodes work", func() { <-time.After(10 * time.Second) })
+	l.measure(fmt.Sprintf("a new node joins, and gets %d messages under load", *clusterBacklog), back)
+	l.measure("it becomes a voter", func() { l.ask(last, "vote", 0) })
 }
 
 func TestClusterBacklog(t *testing.T) {
-	l := startDeep(t)
+	l := startDeep(t, Config{})
 	first, last, step := l.nodes[0], l.nodes[2], l.measure
 	kill := func() { l.must(last.signal(syscall.SIGKILL)); <-last.ended }
 	back := func() { l.start(last); l.ask(last, "serve", 0) }

@@ -154,14 +154,18 @@ func faultChild(text string) (code int) {
 		level = slog.LevelInfo
 	}
 	a.args.Config.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level}))
-	if a.args.Config.joins() {
+	if a.args.Config.joins() && !a.args.Deep {
 		return a.runInstance()
 	}
 	if a.args.Anew {
 		benchMust(Replace(context.Background(), a.args.Config))
 		a.tell("replaced", "all", 0)
 	}
-	node, err := Start(a.args.Config)
+	cfg := a.args.Config
+	if cfg.joins() {
+		cfg.NodeID = 0 // it only numbers the instance
+	}
+	node, err := Start(cfg)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return exitRefused
@@ -230,7 +234,7 @@ func faultChild(text string) (code int) {
 		var seconds, count int
 		var order string
 		if _, err := fmt.Sscanf(in.Text(), "deep %s %d", &order, &count); err == nil {
-			a.deep.obey(a, order, count)
+			a.deep.obey(a, node, order, count)
 		}
 		if _, err := fmt.Sscanf(in.Text(), "clock %d", &seconds); err == nil {
 			clock.by.Add(int64(seconds) * int64(time.Second))

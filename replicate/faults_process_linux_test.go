@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -116,6 +117,10 @@ func startSeeded(t *testing.T, args faultArgs, seed uint64) *faultLoop {
 		}
 		if seed%3 != 1 {
 			c.Secret = secret
+		}
+		if c.Expect > 0 {
+			c.Join, c.Advertise, c.Secret = slices.Sorted(maps.Values(members)), members[id], secret
+			c.RaftAddress, c.Members, c.CAFile, c.CertFile, c.KeyFile = "", nil, "", "", ""
 		}
 		l.resolve(faultNames(id)[0], n.machine)
 		l.nodes = append(l.nodes, n)

@@ -180,7 +180,8 @@ func (s *shipment) Close() {
 	s.hangUp()
 }
 
-// backseat keeps the bodies of a snapshot from taking the disk and the network from a busy log.
+// backseat keeps the bodies of a snapshot from taking the disk and the network from a busy log. It leaves them to the log for half of the
+// time. A fixed rate would be too much for slow hardware, and would make a large backlog take minutes on fast hardware.
 type backseat struct {
 	store   *raftlog.Store
 	since   time.Time
@@ -191,7 +192,7 @@ type backseat struct {
 
 const (
 	backseatStep = 4 << 20
-	backseatTime = 100 * time.Millisecond // of a step, while the log writes a sixteenth as much or more
+	backseatTime = 100 * time.Millisecond // of a step with its pause, at most; it pauses if the log writes a sixteenth as much
 )
 
 func (b *backseat) after(bytes int) {
@@ -199,7 +200,8 @@ func (b *backseat) after(bytes int) {
 		return
 	}
 	if now := b.store.Stats().Written; now-b.written > b.bytes/16 && now-b.begun < mostLog/4 { // beyond that it has to hurry
-		<-time.After(time.Until(b.since.Add(backseatTime)))
+		took := time.Since(b.since)
+		<-time.After(min(took, backseatTime-took))
 	}
 	b.since, b.written, b.bytes = time.Now(), b.store.Stats().Written, 0
 }

@@ -159,6 +159,9 @@ func (s *Store) IterateEntries(dst []pb.Entry, size, shard, replica, low, high, 
 			}
 		}
 	}
+	if limit > 0 && cap(dst) > 2*len(dst) { // the library makes room for 4 MiB of entries, which each message in its queue would keep
+		dst = slices.Clone(dst)
+	}
 	return dst, size, nil
 }
 

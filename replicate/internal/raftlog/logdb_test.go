@@ -43,3 +43,15 @@ func TestCommitOfMembershipChange(t *testing.T) {
 		})
 	}
 }
+
+// The library passes room for all the entries that a follower lacks, and keeps the result until it is sent.
+func TestEntriesForAFollowerKeepNoSpareRoom(t *testing.T) {
+	s, err := openOn(new(storage.MemFS))
+	must(t, err)
+	defer func() { must(t, s.Close()) }()
+	must(t, s.SaveRaftState([]pb.Update{{State: pb.State{Term: 1}, EntriesToSave: []pb.Entry{{Index: 1, Term: 1}}}}, 1))
+	got, _, err := s.IterateEntries(make([]pb.Entry, 0, 50_000), 0, 0, 0, 1, 2, 1<<20)
+	if must(t, err); len(got) != 1 || cap(got) > 2 {
+		t.Errorf("%d entries, with room for %d", len(got), cap(got))
+	}
+}

@@ -10,9 +10,10 @@ import (
 // gets less, so that memory stays bounded and the others go on.
 const (
 	readAtOnce = 2 << 20
-	readWindow = 8 << 20 // what may be on its way to one follower
+	readWindow = 4 << 20 // what may be on its way to one follower
 
-	// A group is busy while it adds busyBytes within busyTime. A follower then gets a quarter more than that, and busyGain a second.
+	// A group is busy while it adds busyBytes within busyTime. A follower then gets twice that, and busyGain a second. So it makes up for
+	// an absence in less time than the absence took.
 	busyBytes = 1 << 20
 	busyTime  = 100 * time.Millisecond
 	busyGain  = 10 << 20
@@ -30,7 +31,7 @@ func (a *allowance) left(added int64, now time.Time) int64 {
 	more, since := added-a.added, now.Sub(a.at)
 	if more >= busyBytes {
 		gain := int64(min(since, busyTime)) * busyGain / int64(time.Second)
-		*a = allowance{min(max(a.bytes, -readAtOnce)+more*5/4+gain, readWindow+more), now, added}
+		*a = allowance{min(max(a.bytes, -readAtOnce)+2*more+gain, readWindow+more), now, added}
 	} else if since > busyTime {
 		a.bytes = readAtOnce
 	}

@@ -224,7 +224,7 @@ func TestAllowance(t *testing.T) {
 		n := min(a.left(added, now), readAtOnce)
 		a.bytes, read = a.bytes-n, read+n
 	}
-	if read < added*5/4 || read > added*3/2 || a.left(added, now.Add(time.Second)) < readAtOnce {
+	if read < 2*added || read > added*9/4 || a.left(added, now.Add(time.Second)) < readAtOnce {
 		t.Errorf("%d bytes read while %d were added; then %d allowed", read, added, a.bytes)
 	}
 }
