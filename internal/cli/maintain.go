@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/boursemq/bourse"
 )
@@ -37,8 +38,39 @@ func (c *call) maintain(n int, f func(context.Context, *bourse.Broker) (int, err
 	}
 	ctx, cancel := limited(c.ctx, c.timeout)
 	defer cancel()
+	lastReason := c.followReadiness(ctx, conn)
 	c.status, err = conn.run(ctx, f)
+	if why := lastReason(); why != "" && errors.Is(err, errUnreachable) {
+		return fmt.Errorf("%s answers, but is not ready (%w): %s", conn.where, first(context.Cause(ctx), errGaveUp), why)
+	}
 	return err
+}
+
+var errGaveUp = errors.New("the command has given up waiting")
+
+// followReadiness says why a command waits for a server that is not ready, such as a node without a majority. The result stops that, and
+// returns the reason at that moment, or at the end of ctx; "": the server was ready, or did not answer.
+func (c *call) followReadiness(ctx context.Context, conn *connection) (stop func() string) {
+	ctx, cancel := context.WithCancel(ctx)
+	last := make(chan string)
+	go func() { // ends with ctx; stop waits for it
+		reason := ""
+		for said := false; pause(ctx, connectionPoll); {
+			why, answers := strings.CutPrefix(conn.b.Health().WhyNotReady, "the server is not ready: ")
+			if ctx.Err() != nil { // the connection is being closed
+				break
+			}
+			if reason = ""; answers {
+				reason = why
+			}
+			if reason != "" && !said {
+				said = true
+				c.note("waiting for %s, which is not ready: %s", conn.where, reason)
+			}
+		}
+		last <- reason
+	}()
+	return func() string { cancel(); return <-last }
 }
 
 func dumpServed(c *call) error {

@@ -1,0 +1,52 @@
+package cli
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/resizetest"
+)
+
+type notReady struct{ *resizetest.Resizer }
+
+func (notReady) Report() engine.Report { return engine.Report{NotReady: "it reaches no majority"} }
+
+func TestMaintenanceAtANodeThatIsNotReady(t *testing.T) {
+	p := place{t: t, b: brokertest.Open(t, bourse.Options{Engine: notReady{resizetest.New(t)}})}.listening(loopback(t), nil)
+	interrupted, cancel := context.WithCancel(ctx)
+	defer cancel()
+	out := &screen{}
+	command := func(c *call) error {
+		return c.maintain(0, func(ctx context.Context, _ *bourse.Broker) (int, error) {
+			out.await(t, "which is not ready: it reaches no majority")
+			cancel()
+			return unknown, ctx.Err() // as Backup does without a majority
+		})
+	}
+	servedMaintenance["wait"] = command
+	defer delete(servedMaintenance, "wait")
+	require.Equal(t, unknown, runOn(console{interrupted, nil, out, out}, []string{"wait", "-at", p.at}))
+	require.Contains(t, out.String(), p.at+" answers, but is not ready")
+	require.NotContains(t, out.String(), "no answer")
+}
+
+func TestImportedDirectoryIsNamed(t *testing.T) {
+	dir := filled(t)
+	require.NoError(t, os.Rename(filepath.Join(dir, "FORMAT"), filepath.Join(dir, "FORMAT.imported")))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "FORMAT"), []byte("bourse log, format 9999\n"), 0o600))
+	for _, args := range [][]string{
+		{"check", dir}, {"stats", dir}, {"dump", dir}, {"compact", dir}, {"repair", dir}, {"backup", dir, t.TempDir()},
+		{"pause", dir, "jobs"}, {"serve", "-dir", dir},
+	} {
+		out, result := begun(t, args...)
+		require.Equal(t, unknown, result(), args)
+		require.Contains(t, out.String(), "a cluster has imported", args)
+	}
+}
