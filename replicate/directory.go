@@ -31,7 +31,19 @@ const (
 // ErrDamaged says that the data of a node is corrupt or missing, so that it must not vote. Usually such a node rejoins by itself. Start
 // returns ErrDamaged if it cannot: with Config.NoRejoin or Config.KeepDamaged, or with fewer than three members. It matches
 // bourse.ErrStorage.
-var ErrDamaged = fmt.Errorf("%w: the data of this node is corrupt, see replicate.Replace", bourse.ErrStorage)
+var ErrDamaged = fmt.Errorf("%w: the data of this node is corrupt", bourse.ErrStorage)
+
+// withRemedy adds to an error about a corrupt directory what helps, which depends on how the node finds its cluster.
+func withRemedy(err error, joins bool) error {
+	switch {
+	case !errors.Is(err, ErrDamaged):
+		return err
+	case joins:
+		return fmt.Errorf("%w. Empty the directory, so that the node joins again; if too few other nodes have their data, see "+
+			"replicate.Recover", err)
+	}
+	return fmt.Errorf("%w; see replicate.Replace", err)
+}
 
 // owner is whose a log is.
 type owner struct {

@@ -147,7 +147,7 @@ func startWith(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.
 	if errors.Is(err, errReplaced) { // which the directory says by now
 		n, err = startNode(cfg, host, log, prepare)
 	}
-	return n, err
+	return n, withRemedy(err, cfg.joins())
 }
 
 var errReplaced = fmt.Errorf("%w: the cluster has replaced this node, and it cannot note that in its directory", bourse.ErrStorage)

@@ -46,8 +46,7 @@ func readMembers(dir string) (f membersFile, _ error) {
 }
 
 func unusable(dir, why string) error {
-	return fmt.Errorf("%w: %s cannot be used, since %s. Empty the directory, so that the node joins again; if too few other nodes have "+
-		"their data, see replicate.Recover", ErrDamaged, dir, why)
+	return fmt.Errorf("%w: %s cannot be used, since %s", ErrDamaged, dir, why)
 }
 
 // newNodeID returns an id of nine digits. Its upper half stays free for the generation of the node's replicas.

@@ -27,7 +27,7 @@ func Check(ctx context.Context, dir string) (Recovery, error) {
 		err = fmt.Errorf("%s: %w: %w", dir, ErrDamaged, s.Directories[0].Corruption[0])
 	}
 	if err != nil {
-		err = fmt.Errorf("replicate: check: %w", err)
+		err = withRemedy(fmt.Errorf("replicate: check: %w", err), exists(dir, membersName))
 	}
 	return s.Recovery, err
 }
