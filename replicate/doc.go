@@ -59,7 +59,8 @@
 //
 // The process exits when a node cannot write or fsync its log, or when Dragonboat finds its own files inconsistent. A node that continued
 // after a failed fsync could confirm data that it has not stored. The process also exits once if a node discovers at run time that its data
-// is corrupt or stale, or that the cluster has replaced it. Run nodes under a supervisor; restarting is always safe.
+// is corrupt or stale. Run nodes under a supervisor; restarting is always safe. A node that was removed or replaced does not end the
+// process: it shuts its broker down, see [Node.Removed].
 //
 // # Files
 //

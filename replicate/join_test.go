@@ -18,6 +18,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/storage"
 )
@@ -41,7 +42,7 @@ type instance struct {
 
 // newFleet reserves so many Join addresses.
 func newFleet(t *testing.T, addresses, expect int) *fleet {
-	f := &fleet{t: t, base: Config{Expect: expect, RTT: 30 * time.Millisecond, InsecureLoopback: true, Groups: 2}}
+	f := &fleet{t: t, base: Config{Expect: expect, RTT: affordable(30 * time.Millisecond), InsecureLoopback: true, Groups: 2}}
 	for range addresses {
 		f.base.Join = append(f.base.Join, freeAddress(t))
 	}
@@ -339,6 +340,68 @@ func TestNoClusterFormsWithAWrongAdvertise(t *testing.T) {
 	f.await(2, first, f.start(second.cfg))
 }
 
+func TestAMemberWarnsOfAWrongAdvertise(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 1, 1)
+	in := f.form()[0]
+	in.stop()
+	var log wireLog
+	f.prepare = func(n *Node) { n.health.grace.Store(1) }
+	in.cfg.Advertise, in.cfg.Logger = freeAddress(t), log.logger()
+	f.start(in.cfg)
+	until(t, "it warns", func() bool { return log.has("does not reach itself at Config.Advertise") })
+}
+
+func TestAbsenceCountsOnlyWithAMajority(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 3, 3)
+	all := f.form()
+	n, absent := all[0].node, all[2].node.Node()
+	all[2].stop()
+	until(t, "its absence counts", func() bool { return n.sight()[absent].DownFor > 0 })
+	all[1].stop()
+	until(t, "the majority is lost", func() bool { return !n.sight()[all[1].node.Node()].Up })
+	if counted := n.sight()[absent].DownFor; counted > 0 {
+		t.Fatalf("%v of absence count without a majority", counted)
+	}
+	back := time.Now()
+	f.start(all[1].cfg)
+	until(t, "its absence counts again", func() bool { return n.sight()[absent].DownFor > 0 })
+	if counted := n.sight()[absent].DownFor; counted > time.Since(back) {
+		t.Errorf("%v of absence count, which is more than the time since the majority is back", counted)
+	}
+}
+
+// A table that arrives in a hello is how a node that was paused learns of its replacement.
+func TestANodeThatWasReplacedWhilePausedShutsDown(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 1, 1)
+	voter := f.form()[0]
+	f.put(voter, "jobs", 1)
+	paused := f.add(voter)
+	f.await(1, voter, paused)
+	id := paused.node.Node()
+	_, err := voter.node.changeTable(ctxOf(t), func(table *membership.Table) (*membership.Table, error) {
+		seen := voter.node.sight()
+		seen[id] = membership.Status{DownFor: time.Hour}
+		if _, member := table.Member(id); !member {
+			return table, nil
+		}
+		next := table.Next(seen, nil, voter.node.changes.patience).Next(seen, nil, voter.node.changes.patience)
+		next.Version = table.Version + 1 // it does not hear that its removal begins
+		return next, nil
+	})
+	f.ok(err)
+	until(t, "it has closed", func() bool { return stopped(paused.node.departure.done) })
+	if !stopped(paused.node.Removed()) || !paused.node.Replaced() || paused.broker.Health().Live || paused.exited.Load() {
+		t.Fatalf("replaced: %v; the process would end: %v; %+v", paused.node.Replaced(), paused.exited.Load(), paused.broker.Health())
+	}
+	awaitProblem(t, paused.node, problemRemoved, "the cluster has replaced it")
+	back := f.start(paused.cfg)
+	f.await(1, voter, back)
+	f.take(back, "jobs", 1)
+}
+
 func TestASpareSucceedsAnAbsentVoter(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3, 3)
@@ -375,6 +438,10 @@ func TestACorruptMemberCatchesUpBeforeItVotes(t *testing.T) {
 	id := all[1].node.Node()
 	all[1].stop()
 	f.ok(markDamaged(all[1].cfg.Dir, "a test"))
+	if _, err := Check(ctxOf(t), all[1].cfg.Dir); !errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "Empty the directory") ||
+		strings.Contains(err.Error(), "replicate.Replace") {
+		t.Errorf("the remedy for a corrupt directory with Join: %v", err)
+	}
 	all[1] = f.start(all[1].cfg)
 	until(t, "it has new replicas", func() bool { m, _ := all[0].node.transport.table().Member(id); return m.Generation > 0 })
 	f.await(3, all...)

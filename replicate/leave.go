@@ -14,7 +14,6 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
-	"github.com/boursemq/bourse/internal/logging"
 	"github.com/boursemq/bourse/replicate/internal/identity"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
@@ -34,7 +33,6 @@ type departure struct {
 	draining atomic.Bool
 	drained  atomic.Bool
 	overdue  atomic.Bool // a call of Leave has timed out during the drain, so Close does not wait
-	exited   sync.Once
 
 	mu       sync.Mutex // guards below; leaf
 	shutdown func(context.Context) error
@@ -50,8 +48,8 @@ func (n *Node) OnRemoval(shutdown func(context.Context) error) {
 	n.departure.shutdown = shutdown
 }
 
-// Removed returns a channel that is closed when this node learns that it was removed from the cluster, by Leave or by an operator. Its
-// broker is closed then, or is about to be.
+// Removed returns a channel that is closed when this node learns that it was removed from the cluster: by Leave, by an operator, or after
+// Config.ReplaceAfter. Its broker is closed then, or is about to be.
 func (n *Node) Removed() <-chan struct{} { return n.departure.removed }
 
 // Leave removes this node from the cluster for good, and returns when it is out and closed. To restart a node, use Broker.Shutdown instead.
@@ -175,9 +173,13 @@ func (n *Node) followOwnFate() {
 	if !member && !stopped(d.removed) {
 		text := fmt.Sprintf("node %d was removed from the cluster, and takes no calls. Stop it; to run it as a new node, empty %s",
 			n.cfg.NodeID, n.cfg.Dir)
-		if d.draining.Load() {
+		if n.Replaced() {
+			text = fmt.Sprintf("node %d was away for so long that the cluster has replaced it, and takes no calls. Start it again: it then "+
+				"joins as a new node", n.cfg.NodeID)
+		}
+		if d.draining.Load() && !n.Replaced() {
 			n.cfg.Logger.Info("this node has left the cluster")
-		} else if !n.replaced() { // which drain explains
+		} else {
 			t.problems.raise(problemRemoved, n.cfg.NodeID, text)
 		}
 		close(d.removed)
@@ -206,9 +208,6 @@ func (n *Node) drain() {
 		ctx, cancel = context.WithTimeout(context.Background(), drainLimit)
 		defer cancel()
 	}
-	if n.replaced() {
-		n.exitReplaced()
-	}
 	if shutdown != nil {
 		n.cfg.Logger.Info("this node is being removed from the cluster, and shuts its broker down")
 		if err := shutdown(ctx); err != nil {
@@ -216,9 +215,6 @@ func (n *Node) drain() {
 		}
 	}
 	_ = n.Close() // the broker has reported the error
-	if n.replaced() {
-		n.exitReplaced()
-	}
 }
 
 func (n *Node) mayDrain() bool {
@@ -227,16 +223,6 @@ func (n *Node) mayDrain() bool {
 	n.departure.mu.Unlock()
 	caughtUp, _ := n.health.progress.caughtUp(time.Now(), n.caughtUpFor())
 	return opened && (caughtUp || n.transport.removed())
-}
-
-func (n *Node) exitReplaced() {
-	n.departure.exited.Do(func() {
-		why := fmt.Errorf("replicate: node %d was away for so long that the cluster has replaced it. The process ends once. Start it "+
-			"again: it then joins as a new node", n.cfg.NodeID)
-		n.cfg.Logger.Error("the process ends", "err", why)
-		logging.Flush(n.cfg.Logger)
-		n.entry.exit(why)
-	})
 }
 
 // awaitRemoval is the part of Close in which a node that has drained keeps its replicas running. It gives up when Leave does, or
@@ -294,12 +280,14 @@ func (n *Node) checkRemoved() error {
 	switch {
 	case !n.transport.removed():
 		return nil
-	case n.replaced():
+	case n.Replaced():
 		return errReplaced
 	}
 	return ErrRemoved
 }
 
-func (n *Node) replaced() bool {
+// Replaced reports whether the cluster has removed this node by itself, because the node was paused or cut off for Config.ReplaceAfter.
+// After Close, Start with the same Config joins the cluster as a new node. After any other removal, Start returns ErrRemoved.
+func (n *Node) Replaced() bool {
 	return membersFile{Node: n.cfg.NodeID, Table: n.transport.table()}.replaced()
 }

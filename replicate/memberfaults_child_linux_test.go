@@ -120,7 +120,10 @@ func (a *faultApp) runInstance() (code int) {
 	}()
 	select {
 	case <-node.Removed():
-		<-node.departure.done
+		if <-node.departure.done; node.Replaced() {
+			fmt.Fprintln(os.Stderr, "the cluster has replaced this node; start it again: it then joins as a new node")
+			return 1
+		}
 		return exitRemoved
 	case <-orders:
 	}

@@ -52,8 +52,9 @@ func (n *Node) watchMembers() {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	n.spreading.Go(func() { <-n.stop; cancel() }) // Close waits for it
-	n.spreading.Go(func() { n.watchJoin(ctx) })   // likewise
+	n.spreading.Go(func() { <-n.stop; cancel() })    // Close waits for it
+	n.spreading.Go(func() { n.watchJoin(ctx) })      // likewise
+	n.spreading.Go(func() { n.checkAdvertise(ctx) }) // likewise
 	t, c := n.transport, &n.changes
 	for ctx.Err() == nil {
 		changed, pause := t.peers.changed(), n.cfg.election()

@@ -358,6 +358,30 @@ func (n *Node) watchJoin(ctx context.Context) {
 	}
 }
 
+// checkAdvertise warns if a member does not find itself at Config.Advertise. The members that know its former address may not notice, but
+// new nodes cannot reach it. That is no problem in Stats, since a network need not route a node's public address back to the node.
+func (n *Node) checkAdvertise(ctx context.Context) {
+	t := n.transport
+	for began := time.Now(); n.cfg.Advertise != "" && n.waits(n.cfg.election()); {
+		if seeker, _ := t.seeking.state(); seeker != nil { // forming and admission check the address
+			return
+		}
+		try, cancel := context.WithTimeout(ctx, silenceTicks*silenceTick)
+		r, err := t.call(try, n.cfg.Advertise, call{})
+		if cancel(); err == nil && r.Node != n.cfg.NodeID {
+			err = fmt.Errorf("node %d answers there", r.Node)
+		}
+		if err == nil || ctx.Err() != nil {
+			return
+		}
+		if time.Since(began) >= cmp.Or(time.Duration(n.health.grace.Load()), startGrace) { // its name may be new in DNS
+			n.cfg.Logger.Warn("this node does not reach itself at Config.Advertise; correct that unless the other nodes reach it there",
+				"address", n.cfg.Advertise, "err", err)
+			return
+		}
+	}
+}
+
 // checkAlone refuses to start a cluster of one that has never run with Join, while Join leads to a node with other data. Restoring one
 // backup on each instance would give as many clusters, each of which runs all jobs.
 func (n *Node) checkAlone() error {

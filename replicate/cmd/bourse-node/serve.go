@@ -17,6 +17,7 @@ const serveHelp = `  -dir DIR                     the data directory of this nod
 ` + cli.ServeHelp + `
 All nodes can have the same options. The secret authenticates the nodes to each other, and makes the tokens of clients.
 A node that is removed from its cluster says so and exits with status 0, also at each later start.
+One that the cluster has replaced after a long absence fails, and joins as a new node at its next start.
 `
 
 func serve(c cli.Call) error {
@@ -43,6 +44,9 @@ func serve(c cli.Call) error {
 		s.Broker, err = bourse.NewBroker(c.Context(), opts)
 		return s, err
 	})
+	if err == nil && node != nil && node.Replaced() {
+		return errors.New("this node was away for so long that the cluster has replaced it; start it again, and it joins as a new node")
+	}
 	// A supervisor should not restart a removed node, so that is no failure.
 	if errors.Is(err, replicate.ErrRemoved) || err == nil && node != nil && isClosed(node.Removed()) {
 		return c.Print("this node was removed from its cluster; to add the machine again, use an empty directory in place of " + dir)
