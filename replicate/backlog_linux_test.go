@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -30,7 +31,7 @@ type deep struct {
 	slowest atomic.Int64 // milliseconds of a confirm while it cycles
 }
 
-// obey carries out "fill N", "cycle 1", "cycle 0", "cycles 0", "slowest 0", "serve 0" and "vote 0". The answer is "left".
+// obey carries out "fill N", "cycle 1", and with 0 "cycle", "cycles", "slowest", "serve", "vote", "yield" and "backup". It answers "left".
 func (d *deep) obey(a *faultApp, node *Node, order string, n int) {
 	ctx, body := context.Background(), make([]byte, 1024)
 	_, _ = rand.Read(body) // it never fails
@@ -63,6 +64,10 @@ func (d *deep) obey(a *faultApp, node *Node, order string, n int) {
 			return false
 		})
 		s.publish()()
+	case "yield":
+		node.HandOver()
+	case "backup":
+		benchMust(a.b.Backup(ctx, io.Discard))
 	case "vote":
 		if !poll(func() bool { return node.isVoter(node.Node()) && node.Report().NotReady == "" }) {
 			panic("the node has not become a voter")
@@ -119,7 +124,7 @@ func (l *faultLoop) measure(what string, f func()) {
 	}
 }
 
-// A node misses up to a million messages twice on an idle cluster. Then a new node joins in its place, under load.
+// A node misses up to a million messages twice on an idle cluster. Then a new node joins in its place, and one writes a backup.
 func TestClusterBacklogCatchUp(t *testing.T) {
 	l := startDeep(t, Config{Expect: 3})
 	first, last, away := l.nodes[0], l.nodes[2], min(*clusterBacklog/2, 1_000_000)
@@ -135,10 +140,12 @@ func TestClusterBacklogCatchUp(t *testing.T) {
 	l.kill(last)
 	l.must(os.RemoveAll(last.args.Config.Dir))
 	l.ask(first, "serve", 0)
+	l.ask(first, "yield", 0) // proposals that a leader gets one by one make it send to a lagging follower most often
 	l.ask(first, "cycle", 1)
 	l.measure("two nodes work", func() { <-time.After(10 * time.Second) })
 	l.measure(fmt.Sprintf("a new node joins, and gets %d messages under load", *clusterBacklog), back)
 	l.measure("it becomes a voter", func() { l.ask(last, "vote", 0) })
+	l.measure("the second node writes a backup under load", func() { l.ask(l.nodes[1], "backup", 0) })
 }
 
 func TestClusterBacklog(t *testing.T) {

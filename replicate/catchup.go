@@ -149,6 +149,14 @@ func (c *catchUps) acked(shard, low uint64) (follower, index uint64) {
 	return follower, index
 }
 
+// applied is raftlog.Options.Applied.
+func (n *Node) applied(shard uint64) uint64 {
+	if l := n.logOf(shard); l != nil {
+		return l.replica.index.Load()
+	}
+	return 0
+}
+
 // withoutEarly drops the entries for replicas that restore a snapshot. The library would keep them in memory, and at 64 MiB make the leader
 // stop all proposals. They are sent again.
 func (n *Node) withoutEarly(all []pb.Message) []pb.Message {

@@ -159,7 +159,7 @@ func (n *Node) openContents() (c contents, _ error) {
 		return c, err
 	}
 	opts.Root, opts.Storage.Logger, opts.Damaged = filepath.Join(dir, host), n.cfg.Logger, n.damaged
-	opts.Acked, opts.Storage.CacheBytes = n.transport.catchUps.acked, n.cfg.CacheBytes
+	opts.Acked, opts.Applied, opts.Storage.CacheBytes = n.transport.catchUps.acked, n.applied, n.cfg.CacheBytes
 	opts.Storage.Soon = func(again func()) { time.AfterFunc(time.Second, again) }
 	dropLoneBallast(dir)
 	if c.store, err = openLog(dir, opts); err != nil {

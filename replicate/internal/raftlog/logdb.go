@@ -139,6 +139,11 @@ func (s *Store) IterateEntries(dst []pb.Entry, size, shard, replica, low, high, 
 	if limit > 0 && limit < math.MaxUint64 {
 		var took func(uint64)
 		most, took = s.ration(&g, shard, low)
+		// The library reads again for each proposal and each commit, so even one entry each time would overrun a follower. Its own
+		// replica always gets one.
+		if most == 0 && s.opts.Applied != nil && low <= s.opts.Applied(shard) {
+			return nil, limit + 1, nil
+		}
 		defer func() { took(read) }()
 	}
 	for i := low; i >= g.first && i < min(high, g.end()) && size <= limit; i++ {

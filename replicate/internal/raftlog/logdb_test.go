@@ -55,3 +55,33 @@ func TestEntriesForAFollowerKeepNoSpareRoom(t *testing.T) {
 		t.Errorf("%d entries, with room for %d", len(got), cap(got))
 	}
 }
+
+// However often the library reads, a follower that confirms nothing gets one window. The replica itself is never held up.
+func TestAFollowerGetsOneWindow(t *testing.T) {
+	const size, count, applied = 64 << 10, 200, 150
+	s, err := Open("log", Options{
+		Storage: storage.Options{FS: new(storage.MemFS), SegmentBytes: 1 << 20},
+		Acked:   func(_, _ uint64) (uint64, uint64) { return 2, 0 }, Applied: func(uint64) uint64 { return applied },
+	})
+	must(t, err)
+	defer func() { must(t, s.Close()) }()
+	for i := range uint64(count) {
+		entry := pb.Entry{Index: i + 1, Term: 1, Cmd: make([]byte, size)}
+		must(t, s.SaveRaftState([]pb.Update{{State: pb.State{Term: 1}, EntriesToSave: []pb.Entry{entry}}}, 1))
+	}
+	read := func(low uint64) uint64 {
+		got, _, err := s.IterateEntries(nil, 0, 0, 0, low, count+1, 64<<20)
+		must(t, err)
+		return uint64(len(got))
+	}
+	next := uint64(1)
+	for range count {
+		next += read(next)
+	}
+	if sent := (next - 1) * size; sent < readWindow-size || sent > readWindow+2*size {
+		t.Errorf("%d bytes are on their way", sent)
+	}
+	if read(applied+1) == 0 {
+		t.Error("the replica gets nothing to apply")
+	}
+}

@@ -26,6 +26,8 @@ type Options struct {
 	Damaged func(error)
 	// Acked returns the follower whose next entry is low, or 0, and the last one that it has confirmed. It may be nil.
 	Acked func(shard, low uint64) (follower, index uint64)
+	// Applied returns the last entry that the replica of a group has applied. A read up to there is for a follower. It may be nil.
+	Applied func(shard uint64) uint64
 	// MakeRoom is called when the disk has no space to open the log, or for a record. It reports whether it has freed some. If it is nil,
 	// such a record fails at once.
 	MakeRoom func() bool
