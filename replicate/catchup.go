@@ -151,7 +151,7 @@ func (c *catchUps) acked(shard, low uint64) (follower, index uint64) {
 
 // applied is raftlog.Options.Applied.
 func (n *Node) applied(shard uint64) uint64 {
-	if l := n.logOf(shard); l != nil {
+	if l := n.logOf(shard); l != nil && n.transport.attached.Load() { // catchUps hears nothing from the library's own transport
 		return l.replica.index.Load()
 	}
 	return 0

@@ -139,10 +139,8 @@ func (s *Store) IterateEntries(dst []pb.Entry, size, shard, replica, low, high, 
 	if limit > 0 && limit < math.MaxUint64 {
 		var took func(uint64)
 		most, took = s.ration(&g, shard, low)
-		// The library reads again for each proposal and each commit, so even one entry each time would overrun a follower. Its own
-		// replica always gets one.
-		if most == 0 && s.opts.Applied != nil && low <= s.opts.Applied(shard) {
-			return nil, limit + 1, nil
+		if most == 0 {
+			return nil, limit + 1, nil // the library then sends a message without entries, which the follower answers
 		}
 		defer func() { took(read) }()
 	}

@@ -56,12 +56,14 @@ func TestEntriesForAFollowerKeepNoSpareRoom(t *testing.T) {
 	}
 }
 
-// However often the library reads, a follower that confirms nothing gets one window. The replica itself is never held up.
+// However often the library reads, a follower that confirms nothing gets one window, and a silent one nothing.
+// The replica itself is never held up.
 func TestAFollowerGetsOneWindow(t *testing.T) {
 	const size, count, applied = 64 << 10, 200, 150
+	follower := uint64(2)
 	s, err := Open("log", Options{
 		Storage: storage.Options{FS: new(storage.MemFS), SegmentBytes: 1 << 20},
-		Acked:   func(_, _ uint64) (uint64, uint64) { return 2, 0 }, Applied: func(uint64) uint64 { return applied },
+		Acked:   func(_, _ uint64) (uint64, uint64) { return follower, 0 }, Applied: func(uint64) uint64 { return applied },
 	})
 	must(t, err)
 	defer func() { must(t, s.Close()) }()
@@ -83,5 +85,8 @@ func TestAFollowerGetsOneWindow(t *testing.T) {
 	}
 	if read(applied+1) == 0 {
 		t.Error("the replica gets nothing to apply")
+	}
+	if follower = 0; read(1) > 0 || read(applied+1) == 0 {
+		t.Error("a silent follower gets entries, or the replica gets none beside it")
 	}
 }

@@ -10,7 +10,7 @@ import (
 // gets less, so that memory stays bounded and the others go on.
 const (
 	readAtOnce = 2 << 20
-	readWindow = 4 << 20 // what may be on its way to one follower
+	readWindow = 8 << 20 // what may be on its way to one follower
 
 	// A group is busy while it adds busyBytes within busyTime. A follower then gets twice that, and busyGain a second. So it makes up for
 	// an absence in less time than the absence took.
@@ -38,14 +38,19 @@ func (a *allowance) left(added int64, now time.Time) int64 {
 	return a.bytes
 }
 
-// ration returns how many bytes to read from low on. The caller tells took how many it has read.
+// ration returns how many bytes to read from low on. The caller tells took how many it has read. That may be none: the library reads again
+// for each proposal and each commit, so even one entry each time would overrun a follower. The replica itself always gets some.
 func (s *Store) ration(g *group, shard, low uint64) (most uint64, took func(uint64)) {
 	var follower, acked uint64
 	if s.opts.Acked != nil {
 		follower, acked = s.opts.Acked(shard, low)
 	}
-	if follower == 0 {
-		return readAtOnce, func(uint64) {}
+	var least int64
+	if s.opts.Applied == nil || low > s.opts.Applied(shard) {
+		least = 1
+	}
+	if follower == 0 { // a follower that has fallen silent gets nothing until it answers
+		return uint64(least * readAtOnce), func(uint64) {}
 	}
 	window := int64(readWindow)
 	for i := max(acked+1, g.first); i < min(low, g.end()) && window > 0; i++ {
@@ -59,7 +64,7 @@ func (s *Store) ration(g *group, shard, low uint64) (most uint64, took func(uint
 		a = &allowance{added: g.added}
 		s.allowances[id] = a
 	}
-	return uint64(max(min(window, a.left(g.added, time.Now()), readAtOnce), 0)), func(n uint64) {
+	return uint64(max(min(window, a.left(g.added, time.Now()), readAtOnce), least)), func(n uint64) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		a.bytes -= int64(n)
