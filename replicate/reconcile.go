@@ -85,7 +85,8 @@ func (n *Node) sight() membership.Sight {
 	all := n.census(now)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if all.voters() < all.majority() { // after an outage the slowest machine gets the full time to come back
+	counts := all.voters() >= all.majority()
+	if !counts { // after an outage the slowest machine gets the full time to come back
 		clear(c.since)
 	}
 	for _, m := range all.members {
@@ -97,7 +98,7 @@ func (n *Node) sight() membership.Sight {
 			delete(c.since, m.Node)
 		} else if since, down := c.since[m.Node]; down {
 			s.DownFor = now.Sub(since)
-		} else {
+		} else if counts {
 			c.since[m.Node] = now
 		}
 		seen[m.Node] = s
