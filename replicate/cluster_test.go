@@ -186,9 +186,9 @@ func (c *cluster) tellState() {
 			leader, term, _, _ := n.leaderOf(l.shard)
 			before, last := n.storedAt(l.shard)
 			l.mu.Lock()
-			fmt.Fprintf(&b, "\n  shard %d: leader %d in term %d, log (%d, %d], applied %d, snapshot %d, stream begun %v, %d batches waiting, "+
-				"%d in flight, load %.1f", l.shard, leader, term, before, last, l.replica.index.Load(), l.replica.snapped.Load(), l.begun,
-				len(l.waiting), len(l.flight), l.gauge.load)
+			fmt.Fprintf(&b, "\n  shard %d: leader %d in term %d, log (%d, %d], applied %d, snapshot %d, stream begun %v, "+
+				"%d batches waiting, %d in flight, load %.1f", l.shard, leader, term, before, last, l.replica.index.Load(),
+				l.replica.snapped.Load(), l.begun, len(l.waiting), len(l.flight), l.gauge.load)
 			l.mu.Unlock()
 		}
 	}

@@ -174,8 +174,8 @@ func (n *Node) followOwnFate() {
 		text := fmt.Sprintf("node %d was removed from the cluster, and takes no calls. Stop it; to run it as a new node, empty %s",
 			n.cfg.NodeID, n.cfg.Dir)
 		if n.Replaced() {
-			text = fmt.Sprintf("node %d was away for so long that the cluster has replaced it, and takes no calls. Start it again: it then "+
-				"joins as a new node", n.cfg.NodeID)
+			text = fmt.Sprintf("node %d was away for so long that the cluster has replaced it, and takes no calls. Start it again: "+
+				"it then joins as a new node", n.cfg.NodeID)
 		}
 		if d.draining.Load() && !n.Replaced() {
 			n.cfg.Logger.Info("this node has left the cluster")

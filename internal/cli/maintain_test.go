@@ -9,17 +9,27 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/resizetest"
 )
 
-type notReady struct{ *resizetest.Resizer }
+// reporting is a node with a fixed report. R is engine.Report, which this package may not name.
+type reporting[R any] struct {
+	*resizetest.Resizer
+	report R
+}
 
-func (notReady) Report() engine.Report { return engine.Report{NotReady: "it reaches no majority"} }
+func (r reporting[R]) Report() R { return r.report }
+
+func withReport[R any](node *resizetest.Resizer, report R) bourse.Engine {
+	return reporting[R]{node, report}
+}
 
 func TestMaintenanceAtANodeThatIsNotReady(t *testing.T) {
-	p := place{t: t, b: brokertest.Open(t, bourse.Options{Engine: notReady{resizetest.New(t)}})}.listening(loopback(t), nil)
+	node := resizetest.New(t)
+	report := node.Report()
+	report.NotReady = "it reaches no majority"
+	p := place{t: t, b: brokertest.Open(t, bourse.Options{Engine: withReport(node, report)})}.listening(loopback(t), nil)
 	interrupted, cancel := context.WithCancel(ctx)
 	defer cancel()
 	out := &screen{}
