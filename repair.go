@@ -20,7 +20,7 @@ type RepairReport struct {
 	Losses []RepairLoss
 	// Mended counts the single-bit errors that were corrected without loss.
 	Mended int
-	// Messages counts the intact messages in all queues.
+	// Messages counts the intact messages in all queues, and the steps that wait in flows.
 	Messages int
 	// Repeats counts the acks and other delivery results that were dropped because their message is uncertain. That many messages are
 	// redelivered, although they had been acked or had failed.
