@@ -18,7 +18,7 @@ func RouteTable() map[string][]string {
 	table := map[string][]string{}
 	for _, r := range routes {
 		params := strings.Fields(r.params)
-		for _, param := range []string{"name", "job"} {
+		for _, param := range []string{"name", "job", "flow"} {
 			if strings.Contains(r.path, "{"+param+"}") {
 				params = append(params, param)
 			}
@@ -42,7 +42,7 @@ var SchemaTypes = map[string]reflect.Type{
 	"ErrorValue": reflect.TypeFor[apiError](), "Overview": reflect.TypeFor[overviewJSON](), "Exchange": reflect.TypeFor[exchangeJSON](),
 	"Binding": reflect.TypeFor[bindingJSON](), "QueueDetail": reflect.TypeFor[queueDetailJSON](), "Edit": reflect.TypeFor[editJSON](),
 	"Message": reflect.TypeFor[messageJSON](), "Result": reflect.TypeFor[resultJSON](), "Schedule": reflect.TypeFor[scheduleJSON](),
-	"Job": reflect.TypeFor[jobJSON](),
+	"Job": reflect.TypeFor[jobJSON](), "Flow": reflect.TypeFor[flowJSON](), "Step": reflect.TypeFor[stepJSON](),
 }
 
 // Limits that tests reach.

@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/flow"
 	"github.com/boursemq/bourse/internal/backend"
 )
 
@@ -31,6 +32,8 @@ type messageJSON struct {
 	MessageID    string   `json:"message_id"`
 	Kind         string   `json:"kind,omitempty"`
 	Shard        string   `json:"shard,omitempty"`
+	Flow         string   `json:"flow,omitempty"`
+	Step         string   `json:"step,omitempty"`
 	Exchange     string   `json:"exchange"`
 	RoutingKey   string   `json:"routing_key"`
 	Priority     uint8    `json:"priority"`
@@ -93,6 +96,9 @@ func messageToJSON(m *bourse.Browsed, unreadable error, now time.Time, preview i
 		Deliveries: m.Deliveries, Failures: m.Failures, Consumer: m.Holder, Tag: m.Tag, Deadline: timeJSON(m.Deadline),
 		DiedAt: timeJSON(m.DiedAt), Reason: m.Reason, Waiting: waitOf(m), BodySize: len(m.Body), BodyTruncated: len(m.Body) > preview,
 		Kind: kindOf(&m.Message), Shard: shards.of(m),
+	}
+	if id, step, ok := flow.Of(m.Message); ok {
+		j.Flow, j.Step = id, step
 	}
 	j.Note, j.NoteBase64 = textOrBase64([]byte(m.Note))
 	j.LastError, j.LastErrorBase64 = textOrBase64([]byte(m.LastError))

@@ -21,6 +21,7 @@
 //   - mount.go: finds the end of the mount prefix in a path
 //   - routes.go: the route table; a new route also needs an entry in openapi.json and in the tour in openapi_test.go
 //   - request.go: query parameters and request size limits
+//   - longpoll.go: requests that wait for the end of a job or a flow
 //   - jsondecoder.go, jsonscanner.go: strict, streaming decoding of request bodies
 //   - jsonvalues.go: the JSON encoding of durations, times, bodies and headers
 //   - duration.go: ParseDuration
@@ -36,6 +37,7 @@
 //   - publish.go: publishing
 //   - browse.go: message lists, summaries and body downloads
 //   - jobs.go: the status of jobs, and aborting one by its id
+//   - flows.go: the flows of package flow, and their steps
 //   - arrivals.go: tailing a queue
 //   - filter.go, textsearch.go: message filters and text search
 //   - actions.go: pause, purge, single-message changes and bulk actions

@@ -38,14 +38,6 @@ func jobToJSON(id string, s *bourse.Status) *jobJSON {
 	return j
 }
 
-// checkedJob is checked for a route with {job}.
-func (r *request) checkedJob() error {
-	if r.job == "" {
-		r.refuse(invalid("job", "is empty, want the id of a message"))
-	}
-	return r.checked()
-}
-
 // withStatusAdvice says what to do about a queue that has no Queue.Status.
 func withStatusAdvice(queue string, err error) error {
 	if wrong, ok := errors.AsType[*bourse.InvalidError](err); ok && wrong.Field == "Queue.Status" {
@@ -55,7 +47,7 @@ func withStatusAdvice(queue string, err error) error {
 }
 
 func (s *server) getJob(r *request) (any, error) {
-	if err := r.checkedJob(); err != nil {
+	if err := r.checked(); err != nil {
 		return nil, err
 	}
 	status, err := s.b.Status(r.ctx, r.name, r.job)
@@ -63,7 +55,7 @@ func (s *server) getJob(r *request) (any, error) {
 }
 
 func (s *server) abortJob(r *request) (any, error) {
-	if err := r.checkedJob(); err != nil {
+	if err := r.checked(); err != nil {
 		return nil, err
 	}
 	return nil, s.b.Abort(r.ctx, r.name, r.job)

@@ -24,6 +24,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/flow"
 )
 
 var openAPI = sync.OnceValue(func() (doc object) {
@@ -196,7 +197,7 @@ func TestOpenAPIHasTheFields(t *testing.T) {
 	}
 }
 
-// tour calls every operation. Queue "dead" has two dead letters, and "later" three delayed messages.
+// tour calls every operation. Queue "dead" has two dead letters, and "later" three delayed messages. The flow "f" has ended.
 var tour = []string{
 	`PUT /exchanges/e {"type":"headers"}`, `PUT /queues/q {"status":{"window_ms":"1h"}}`, `PATCH /queues/q {"max_length":5}`,
 	`PUT /bindings {"exchange":"e","queue":"q","headers":{"a":null}}`, `PUT /schedules/s {"cron":"@daily","message":{"routing_key":"q"}}`,
@@ -210,6 +211,7 @@ var tour = []string{
 	"POST /queues/dead/messages/1/replay", "POST /queues/dead/replay",
 	`POST /queues/q/messages {"message_id":"j"}`, "GET /queues/q/jobs/j", "POST /queues/q/jobs/j/abort",
 	"POST /queues/q/messages/2/abort", "POST /queues/q/abort?kind=k",
+	"GET /flows", "GET /flows/f", "GET /flows/f/steps", "POST /flows/f/cancel",
 	"POST /queues/q/pause", "POST /queues/q/resume", "POST /queues/q/purge",
 	`DELETE /bindings {"exchange":"e","queue":"q","headers":{"a":null}}`, "DELETE /schedules/s", "DELETE /exchanges/e", "DELETE /queues/q",
 }
@@ -220,6 +222,10 @@ func tourFixture(t *testing.T) *fixture {
 	f.sendMany("later", 3, bourse.Message{Delay: time.Hour})
 	f.sendMany("jobs", 2, bourse.Message{})
 	f.kill("jobs", 2, "no")
+	f.startFlow(flow.Flow{ID: "f", Steps: []flow.Step{flow.NewStep("a", bourse.Kind[int]{Name: "k", Queue: "jobs"}, 1)}})
+	f.untilReady("jobs", 1)
+	require.NoError(t, f.take("jobs").Ack())
+	f.awaitFlow("f")
 	f.clock.Advance(time.Minute)
 	return f
 }

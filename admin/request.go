@@ -29,13 +29,13 @@ type request struct {
 	*http.Request
 	ctx       context.Context // ends with the request, or after requestPatience
 	name, ref string          // from the path; ref is {ref} or {id}
-	job       string          // likewise: a Message.ID
+	job, flow string          // likewise: a Message.ID, the id of a flow
 	query     url.Values
 	wrong     error // the first error in a parameter that was read
 }
 
 // repeatableParams may be given more than once.
-var repeatableParams = []string{"state", "id", "kind", "header", "waiting"}
+var repeatableParams = []string{"state", "id", "kind", "header", "waiting", "step"}
 
 // newRequest refuses a query that the route would not fully understand. A filter that is dropped makes an action hit every message.
 func newRequest(r *http.Request, to *route, path []string) (*request, error) {
@@ -50,6 +50,8 @@ func newRequest(r *http.Request, to *route, path []string) (*request, error) {
 			req.name, known = path[i], append(known, "name")
 		case "{job}":
 			req.job, known = path[i], append(known, "job")
+		case "{flow}":
+			req.flow, known = path[i], append(known, "flow")
 		case "{ref}", "{id}":
 			req.ref = path[i]
 		}
@@ -64,14 +66,16 @@ func newRequest(r *http.Request, to *route, path []string) (*request, error) {
 			return nil, invalid(param, "is not UTF-8")
 		}
 	}
-	for param, value := range map[string]*string{"name": &req.name, "job": &req.job} {
+	for param, value := range map[string]*string{"name": &req.name, "job": &req.job, "flow": &req.flow} {
 		if !query.Has(param) {
 			continue
 		}
 		if *value != "-" {
 			return nil, invalid(param, `is given in the query, so the path must have "-" in its place`)
 		}
-		*value = query.Get(param)
+		if *value = query.Get(param); *value == "" && param != "name" { // the default exchange has no name
+			return nil, invalid(param, "is empty, want an id")
+		}
 	}
 	return req, nil
 }
@@ -101,6 +105,16 @@ func (r *request) choice(param string, values ...string) string {
 	i, err := indexOfName(param, r.query.Get(param), values)
 	r.refuse(err)
 	return values[i]
+}
+
+// single refuses several values, or an empty one, for a parameter that other routes let repeat.
+func (r *request) single(param string) string {
+	if values := r.query[param]; len(values) > 1 {
+		r.refuse(invalid(param, "is given %d times, and this route takes one", len(values)))
+	} else if len(values) == 1 && values[0] == "" {
+		r.refuse(invalid(param, "is empty"))
+	}
+	return r.query.Get(param)
 }
 
 // indexOfName returns where value is among names.

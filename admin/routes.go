@@ -11,7 +11,7 @@ import (
 type route struct {
 	method string // all but GET change something
 	path   string // segments; one in braces stands for any
-	params string // of the query, with spaces between them; {name} adds "name", and {job} "job"
+	params string // of the query, with spaces between them; {name}, {job} and {flow} add their own
 	// serve returns what is sent as JSON, an http.HandlerFunc that sends something else, or nil for no content.
 	serve func(*server, *request) (any, error)
 }
@@ -75,6 +75,11 @@ var routes = []route{
 
 	{"GET", "queues/{name}/jobs/{job}", "", (*server).getJob},
 	{"POST", "queues/{name}/jobs/{job}/abort", "", (*server).abortJob},
+
+	{"GET", "flows", "state after", (*server).listFlows},
+	{"GET", "flows/{flow}", "wait_ms", (*server).getFlow},
+	{"GET", "flows/{flow}/steps", "state step added_by after", (*server).listSteps},
+	{"POST", "flows/{flow}/cancel", "", (*server).cancelFlow},
 }
 
 // findRoute returns the route for a request, or nil, and the methods that its path has.

@@ -3,7 +3,7 @@ window.test = {
   requests: 0, // that are under way
   $: (selector) => document.querySelector(selector),
   all: (selector) => [...document.querySelectorAll(selector)],
-  words: (element) => element?.innerText.replace(/\s+/g, " ").trim() ?? "",
+  words: (element) => (element?.innerText ?? element?.textContent)?.replace(/\s+/g, " ").trim() ?? "",
   settled: () => test.requests === 0 && test.$("main")?.ariaBusy === "false",
 
   // find returns the first visible control whose label is label, or begins with it and a space. An open dialog hides the rest.

@@ -17,6 +17,8 @@ import { themeButton } from "./theme.js";
 import { clientsView } from "./views/clients.js";
 import { clusterView } from "./views/cluster.js";
 import { exchangesView, exchangeView } from "./views/exchanges.js";
+import { flowView } from "./views/flow.js";
+import { flowsView } from "./views/flows.js";
 import { jobView } from "./views/job.js";
 import { messageView } from "./views/message.js";
 import { overviewView } from "./views/overview.js";
@@ -27,8 +29,8 @@ import { schedulesView } from "./views/schedules.js";
 const pause = 2000; // between the end of a refresh and the next
 
 const sections = [
-  ["", "Overview"], ["queues", "Queues"], ["exchanges", "Exchanges"], ["schedules", "Schedules"], ["clients", "Clients"],
-  ["cluster", "Cluster"],
+  ["", "Overview"], ["queues", "Queues"], ["flows", "Flows"], ["exchanges", "Exchanges"], ["schedules", "Schedules"],
+  ["clients", "Clients"], ["cluster", "Cluster"],
 ];
 const views = new Map([
   ["", { section: "", open: overviewView }],
@@ -36,6 +38,8 @@ const views = new Map([
   ["queue", { section: "queues", open: queueView }],
   ["message", { section: "queues", open: messageView }],
   ["job", { section: "queues", open: jobView }],
+  ["flows", { section: "flows", open: flowsView }],
+  ["flow", { section: "flows", open: flowView }],
   ["exchanges", { section: "exchanges", open: exchangesView }],
   ["exchange", { section: "exchanges", open: exchangeView }],
   ["schedules", { section: "schedules", open: schedulesView }],
@@ -55,8 +59,9 @@ function open({ resetForms }) {
   const { view, params } = current();
   const { section, open } = views.get(view) ?? unknown;
   const left = new AbortController();
-  const subject = JSON.stringify([view, params.name, params.ref, params.job]);
+  const subject = JSON.stringify([view, params.name, params.ref, params.job, params.flow]);
   visit = { section, subject, left, resetForms, view: open(params, left.signal), loadedAt: null, failure: null };
+  if (params.flow) visit.section = "flows"; // also for the job of a step
   if (subject !== shownSubject) closeDialog();
   main.ariaBusy = "true";
   refresh();
@@ -130,8 +135,9 @@ function redraw() {
 }
 
 function missing(message) {
+  const list = visit.section === "flows" ? "flows" : "queues";
   return [heading("Not found"), empty(text(message), ["It may have been deleted. ",
-    h("a", { href: href("queues") }, "See all queues"), "."])];
+    h("a", { href: href(list) }, `See all ${list}`), "."])];
 }
 
 function drawFrame() {

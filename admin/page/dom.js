@@ -1,7 +1,7 @@
 // Views describe elements with h, and render changes the document to match. Elements that stay keep their focus, scroll position
 // and what was typed into them. Strings only ever become text nodes and attribute values.
 
-const svgTags = new Set(["svg", "path", "rect", "title"]);
+const svg = "http://www.w3.org/2000/svg";
 const properties = new Set(["checked", "indeterminate"]); // the user changes these, and no attribute would set them back
 const drawn = new WeakMap(); // element -> the description that it has now
 
@@ -47,7 +47,7 @@ function patchChildren(parent, children, selected) {
   const nodes = [...parent.childNodes];
   const before = identities(nodes.map((node) => drawn.get(node) ?? (node.tagName && h("static"))));
   const existing = new Map(before.map((identity, i) => [identity, nodes[i]]));
-  const wanted = identities(children).map((identity, i) => patch(existing.get(identity), children[i], selected));
+  const wanted = identities(children).map((identity, i) => patch(parent, existing.get(identity), children[i], selected));
 
   const staying = new Set(wanted);
   for (const node of nodes) if (!staying.has(node) && !selected(node)) node.remove();
@@ -62,13 +62,13 @@ function patchChildren(parent, children, selected) {
   }
 }
 
-function patch(node, description, selected) {
+function patch(parent, node, description, selected) {
   if (!description.tag) {
     if (node && node.data !== description && !selected(node)) node.data = description;
     return node ?? document.createTextNode(description);
   }
   const { tag, attributes, children } = description;
-  node ??= svgTags.has(tag) ? document.createElementNS("http://www.w3.org/2000/svg", tag) : document.createElement(tag);
+  node ??= tag === "svg" || parent.namespaceURI === svg ? document.createElementNS(svg, tag) : document.createElement(tag);
   const before = drawn.get(node)?.attributes ?? {};
   for (const name of Object.keys({ ...before, ...attributes })) {
     const value = attributes[name];

@@ -68,6 +68,21 @@ export function facts(pairs) {
     h("div", { key: label }, h("dt", null, label), h("dd", null, value))));
 }
 
+// progress shows how far a job has come. Without a total there is no bar.
+export function progress({ done, total }) {
+  if (!total) return done !== 0 && h("small.clip", null, `${number(done)} done`);
+  return h("div.progress", null, h("progress", { value: done, max: total, "aria-label": "Progress" }),
+    h("small", null, `${number(done)} of ${number(total)}`));
+}
+
+// cursorPager leads to the first and the next page of a list that has a cursor. params describe its first page.
+export function cursorPager(view, params, { after, next, shown }) {
+  const step = (label, to, possible) =>
+    h("a.button", { key: label, href: href(view, { ...params, after: to }), "aria-disabled": !possible && "true" }, label);
+  return (after || next) && h("footer", null, quiet(`${number(shown)} on this page`),
+    h("div.buttons", null, step("First", null, after), step("Next", next ?? after, next)));
+}
+
 // tiles shows figures, each {label, value, note, link, tone}.
 export function tiles(figures) {
   return h("div.tiles", null, figures.filter(Boolean).map(({ label, value, note, link, tone }) =>

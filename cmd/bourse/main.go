@@ -23,6 +23,9 @@
 //	bourse purge -all DIR QUEUE        deletes all ready and delayed messages
 //	bourse pause DIR QUEUE             pauses deliveries until bourse resume
 //	bourse publish DIR QUEUE BODY      publishes a message
+//	bourse flows DIR                   lists the flows
+//	bourse flow DIR ID                 shows the status of a flow, and bourse steps DIR ID its steps
+//	bourse cancel-flow DIR ID          cancels a flow
 //	bourse clients DIR                 lists the processes that use the broker, with their consumers
 //	bourse disconnect DIR ID           ends the session of one of them
 //	bourse definitions import FILE DIR imports a RabbitMQ definitions file; export writes one

@@ -16,7 +16,7 @@ import (
 // shown is a message as the API has it.
 type shown struct {
 	Ref, Seq, State, Exchange string
-	Kind, Shard               string
+	Kind, Shard, Flow, Step   string
 	ID                        string  `json:"message_id"`
 	RoutingKey                string  `json:"routing_key"`
 	Group                     string  `json:"group_id"`
@@ -266,6 +266,7 @@ func (c *call) showOne(api *client, path string, raw bool) error {
 		{"routing key", plain(m.RoutingKey)}, {"group", plain(m.Group)}, {"priority", m.Priority}, {"enqueued", m.EnqueuedAt},
 		{"ready", m.ReadyAt}, {"expires", m.ExpiresAt}, {"deliveries", m.Deliveries}, {"failures", m.Failures}, {"size", amount(m.Size)},
 		{"kind", plain(m.Kind)}, {"shard", plain(m.Shard)}, {"waiting", m.Waiting}, {"last error", m.lastError()},
+		{"flow", plain(m.Flow)}, {"step", plain(m.Step)},
 	} {
 		if field[1] != "" {
 			t.row(field[0], field[1])

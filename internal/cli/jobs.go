@@ -1,14 +1,17 @@
 package cli
 
 import (
+	"cmp"
 	"net/url"
 	"strings"
+	"time"
 )
 
 // job is the status of a job as the API has it.
 type job struct {
 	ID                              string `json:"message_id"`
 	State, Since, Due, Reason, Note string
+	Kind, Shard                     string
 	Attempt, Place                  int
 	LastError                       string `json:"last_error"`
 	LastErrorBase64                 []byte `json:"last_error_base64"`
@@ -16,6 +19,15 @@ type job struct {
 	Where                           []string
 	Result                          string
 	ResultBase64                    []byte `json:"result_base64"`
+}
+
+// outcome is the result or the error of j, on one line.
+func (j job) outcome() string {
+	text := j.Result + string(j.ResultBase64) + j.Note + string(j.NoteBase64)
+	if j.Reason != "" {
+		text = strings.TrimSuffix(j.Reason+": "+text, ": ")
+	}
+	return cmp.Or(shortened(harmless(text), 60), "-")
 }
 
 // ofJob returns the query of a request whose path has - for both the queue and the id.
@@ -38,18 +50,33 @@ func jobStatus(c *call) error {
 	})
 }
 
+// await repeats a long poll until ask reports the end, or the polls have waited for wait in all. In a closed directory nothing runs, so
+// there it asks once.
+func (api *client) await(wait time.Duration, query url.Values, ask func(url.Values) (ended bool, err error)) error {
+	longest := 20 * time.Second // less than proxies allow
+	if api.timeout > 0 {
+		longest = min(longest, api.timeout/2+1)
+	}
+	for {
+		if wait > 0 && !api.offline {
+			query.Set("wait_ms", milliseconds(min(wait, longest)))
+		}
+		ended, err := ask(query)
+		if wait -= longest; err != nil || ended || wait <= 0 || api.offline {
+			return err
+		}
+	}
+}
+
 func (c *call) printJob(answer kept[job]) error {
 	if c.json {
 		return c.printJSON(answer)
 	}
 	j, t := answer.v, newTable(c.out)
-	for i := range j.Where {
-		j.Where[i] = plain(j.Where[i])
-	}
 	for _, field := range [][2]any{
 		{"id", plain(j.ID)}, {"state", j.State}, {"since", j.Since}, {"attempt", j.Attempt}, {"place", j.Place}, {"due", j.Due},
 		{"last error", j.LastError + string(j.LastErrorBase64)}, {"reason", j.Reason}, {"note", j.Note + string(j.NoteBase64)},
-		{"dead letter in", strings.Join(j.Where, ", ")},
+		{"dead letter in", plainList(j.Where)},
 	} {
 		if field[1] != "" && field[1] != 0 {
 			t.row(field[0], field[1])

@@ -2,82 +2,122 @@
 
 import { href } from "../address.js";
 import { get, send } from "../api.js";
-import { Body } from "../body.js";
+import { Body, preview } from "../body.js";
 import { h } from "../dom.js";
 import { decoded, lastError, moment, number, reason, text, visibleLines } from "../format.js";
 import { askToAbort } from "../forms.js";
-import { badge, change, empty, facts, heading, panel, queueLink, quiet } from "../parts.js";
+import { change, empty, facts, heading, panel, queueLink, quiet, shardLink } from "../parts.js";
 import { session } from "../session.js";
+import { flowLink, stateBadge } from "../states.js";
 
-const tones = { running: "active", done: "good", dead: "error", cancelled: "warning" };
 const since = { waiting: "Arrived", running: "Started" };
 
-export const jobBadge = (state) => badge(state, tones[state]);
-
-export function jobView({ name = "", job: id = "" }, signal) {
-  let job, result, untracked;
+// With flow and step, the job is a step of a flow.
+export function jobView({ name = "", job: id = "", flow, step: stepName }, signal) {
+  let job, step, result, untracked, deadLetters = "bourse.parked";
+  let shownResult;
 
   async function load() {
+    [step, job] = await Promise.all([flow && loadStep(), loadJob()]);
+    const source = job ?? step ?? {};
+    const fresh = source.result ?? source.result_base64;
+    if (fresh !== shownResult) result = Body.of(source, "result", id, "Result");
+    shownResult = fresh;
+  }
+
+  async function loadStep() {
+    return (await get("flows/-/steps", { flow, step: stepName }, signal)).steps.find((found) => found.name === stepName);
+  }
+
+  async function loadJob() {
+    if (flow && !name) return null; // the queue of the step was deleted
     try {
-      const fresh = await get("queues/-/jobs/-", { name, job: id }, signal);
-      if (fresh.result !== job?.result || fresh.result_base64 !== job?.result_base64) result = Body.of(fresh, "result", id, "Result");
-      job = fresh;
+      return await get("queues/-/jobs/-", { name, job: id }, signal);
     } catch (error) {
       untracked = error.field === "status";
       if (!untracked && !error.gone) throw error;
-      if (error.gone) await get("queues/-", { name }, signal); // fails if it is the queue that is gone
-      job = result = null;
     }
+    const { settings } = await get("queues/-", { name }, signal); // fails if it is the queue that is gone
+    if (!settings.dead_letter_exchange) deadLetters = settings.dead_letter_routing_key ?? deadLetters;
+    return null;
   }
 
   const abort = () => askToAbort(id, () => send("POST", "queues/-/jobs/-/abort", { name, job: id }));
-  const messageIn = (queue, label) => h("a.button", { key: queue, href: href("queue", { name: queue, id }) }, label);
+  const messageIn = (queue, label) => h("a.button", { key: label, href: href("queue", { name: queue, id }) }, label);
 
   function unknown() {
     const why = untracked ? "The queue keeps no status of jobs, since it is declared without Queue.Status."
       : "The queue has no job with this ID, or no longer remembers how it ended.";
     return panel(null, empty("No status", why, null,
-      h("div.buttons", null, messageIn(name, "Search the queue"), messageIn("bourse.parked", "Search the dead letters"))));
+      h("div.buttons", null, messageIn(name, "Search the queue"), messageIn(deadLetters, "Search the dead letters"))));
   }
 
   function draw() {
-    const queued = job?.state === "waiting" || job?.state === "running";
+    const known = job ?? step;
+    const queued = job ? job.state === "waiting" || job.state === "running" : step?.state === "active";
+    const where = job ? job.where?.[0] : step?.state === "dead" && deadLetters;
     return [
-      heading(text(id), {
-        above: [h("a", { href: href("queues") }, "Queues"), " / ", queueLink(name), " / ",
-          h("a", { href: href("queue", { name, tab: "jobs" }) }, "Jobs")],
-        badges: job && jobBadge(job.state),
+      heading(text(step?.name ?? id), {
+        above: flow ? [h("a", { href: href("flows") }, "Flows"), " / ", flowLink(flow)] : [
+          h("a", { href: href("queues") }, "Queues"), " / ", queueLink(name), " / ",
+          h("a", { href: href("queue", { name, tab: "jobs" }) }, "Jobs"),
+        ],
+        badges: known && stateBadge(known.state),
         actions: [
           queued && [messageIn(name, "Show the message"), change("Abort", abort, "danger")],
-          job?.where && messageIn(job.where[0], "Show the dead letter"),
+          where && messageIn(where, "Show the dead letter"),
         ],
       }),
-      job ? h("div.columns", null, h("div.stack", null, outcome(job, result)), panel("Details", details(job))) : unknown(),
+      !known ? unknown() : h("div.columns", null, h("div.stack", null, outcome(known, result, !job)),
+        panel("Details", facts([...(step ? stepDetails(step) : []), ...(job ? details(job) : [])]))),
     ];
   }
 
-  return { title: `Job in ${name}`, load, draw };
+  return { title: flow ? `Step of ${flow}` : `Job in ${name}`, load, draw };
 }
 
-function outcome(job, result) {
+// outcome takes a job, or a step whose job the queue does not know.
+function outcome(job, result, isStep) {
   const error = (title, ...content) => panel(title, h("ol.history", null, h("li", null, content)));
-  const note = (words) => panel("Result", h("p.note", null, quiet(words)));
+  const note = (...words) => panel("Result", h("p.note", null, quiet(words)));
   const pre = (words) => words && h("pre", null, visibleLines(words));
+  if (job.result_dropped) return note("The step is done. Its result was dropped, since the results of the flow had reached their limit.");
+  if (isStep && job.state === "waiting") return note("The step waits for other steps, so its job is not in the queue yet.");
   switch (job.state) {
     case "done": return result?.draw() ?? note("The job is done. Its handler stored no result.");
-    case "dead": return error("Dead-lettered", h("p", null, reason(job.reason)), pre(decoded(job, "note")));
-    case "cancelled": return note("The job was cancelled or aborted.");
-    default: return [lastError(job) && error("Last error", pre(lastError(job))), note("The job has not finished yet.")];
+    case "dead": return error("Dead-lettered", job.reason && h("p", null, reason(job.reason)), pre(decoded(job, "note")));
+    case "cancelled": return note("The job was cancelled or aborted", job.note ? [": ", text(job.note)] : ".");
+    case "skipped": return note("The callback did not run, since not all steps have succeeded.");
+    default: return [
+      lastError(job) && error("Last error", pre(lastError(job))), note("The job has not finished yet."),
+    ];
   }
 }
 
 function details(job) {
   const { now } = session.overview;
-  return facts([
+  return [
     [since[job.state] ?? "Finished", moment(job.since, now)],
     ["Attempts", number(job.attempt)],
     ["Place in the queue", job.place > 0 && number(job.place)],
     ["Due", job.due && moment(job.due, now)],
+    ["Shard", job.shard && shardLink(job.shard)],
     ["Dead letter in", job.where?.map((queue, i) => [i > 0 && ", ", queueLink(queue, { id: job.message_id })])],
-  ]);
+  ];
+}
+
+function stepDetails({ kind, queue, message_id, after, added_by }) {
+  return [
+    ["Kind", kind && text(kind)],
+    ["Queue", queue ? queueLink(queue) : "deleted"],
+    ["Job ID", text(message_id)],
+    ["Waits for", after?.map((name, i) => [i > 0 && ", ", text(name)])],
+    ["Added by", added_by && text(added_by)],
+  ];
+}
+
+// outcomeInBrief is the result or the error of a job, for a list.
+export function outcomeInBrief(job) {
+  const words = decoded(job, "note") ?? lastError(job) ?? preview({ body: job.result?.slice(0, 200), body_base64: job.result_base64 });
+  return [job.reason && reason(job.reason), words && h("code.clip", null, text(words))];
 }

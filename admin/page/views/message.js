@@ -10,6 +10,7 @@ import { askToAbort } from "../forms.js";
 import { perform } from "../notices.js";
 import { change, exchangeLink, facts, heading, kindLink, panel, queueLink, quiet, shardLink } from "../parts.js";
 import { session } from "../session.js";
+import { flowLink } from "../states.js";
 import { replayable } from "../ticks.js";
 import { stateBadges } from "./messages.js";
 
@@ -123,6 +124,8 @@ function details(name, m, now) {
   const at = (time) => time && moment(time, now);
   return facts([
     ["Kind", kindLink(m.kind, { name })],
+    ["Flow", m.flow && flowLink(m.flow)],
+    ["Step", m.step && text(m.step)],
     ["Attempts", m.deliveries > 0 ? `${number(m.deliveries)}, ${number(m.failures)} failed` : "none"],
     ["Earlier attempts", m.deaths?.[0].failures > 0 && `${number(m.deaths[0].failures)} failed`],
     ["Arrived", at(m.enqueued_at)],

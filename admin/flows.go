@@ -1,0 +1,146 @@
+package admin
+
+import (
+	"context"
+	"slices"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/flow"
+)
+
+// flowJSON is a flow.Status.
+type flowJSON struct {
+	ID       string      `json:"id"`
+	Name     string      `json:"name,omitempty"`
+	State    string      `json:"state"`
+	OnDead   string      `json:"on_dead"`
+	Open     bool        `json:"open,omitempty"`
+	Stopping bool        `json:"stopping,omitempty"`
+	Counts   flow.Counts `json:"counts"`
+	Queues   []string    `json:"queues"`
+	Started  timeJSON    `json:"started"`
+	Ended    timeJSON    `json:"ended,omitzero"`
+	Expires  timeJSON    `json:"expires,omitzero"`
+
+	DeadLetterQueues []string `json:"dead_letter_queues,omitempty"` // only of one flow, and if it has dead steps
+}
+
+func flowToJSON(s *flow.Status) *flowJSON {
+	return &flowJSON{
+		ID: s.ID, Name: s.Name, State: string(s.State), OnDead: s.OnDead.String(), Open: s.Open, Stopping: s.Stopping, Counts: s.Counts,
+		Queues: append([]string{}, s.Queues...), Started: timeJSON(s.Started), Ended: timeJSON(s.Ended), Expires: timeJSON(s.Expires),
+	}
+}
+
+// stepJSON is a flow.StepStatus. Its result is a string, as that of a job is.
+type stepJSON struct {
+	Name      string   `json:"name"`
+	State     string   `json:"state"`
+	Kind      string   `json:"kind,omitempty"`
+	Queue     string   `json:"queue,omitempty"`
+	MessageID string   `json:"message_id"`
+	After     []string `json:"after,omitempty"`
+	AddedBy   string   `json:"added_by,omitempty"`
+	Order     int      `json:"order,omitempty"`
+	Callback  bool     `json:"callback,omitempty"`
+
+	Note          string `json:"note,omitempty"`
+	NoteBase64    string `json:"note_base64,omitempty"`
+	Result        string `json:"result,omitempty"`
+	ResultBase64  string `json:"result_base64,omitempty"`
+	ResultDropped bool   `json:"result_dropped,omitempty"`
+}
+
+func stepToJSON(s *flow.StepStatus) *stepJSON {
+	j := &stepJSON{
+		Name: s.Name, State: string(s.State), Kind: s.Kind, Queue: s.Queue, MessageID: s.JobID, After: s.After, AddedBy: s.AddedBy,
+		Order: s.Order, Callback: s.Name == flow.OnSuccess || s.Name == flow.OnEnd, ResultDropped: s.ResultDropped,
+	}
+	j.Note, j.NoteBase64 = textOrBase64([]byte(s.Note))
+	j.Result, j.ResultBase64 = textOrBase64(s.Result)
+	return j
+}
+
+func (s *server) listFlows(r *request) (any, error) {
+	opts := flow.ListOptions{State: flow.State(r.single("state")), After: r.single("after")}
+	if r.wrong != nil {
+		return nil, r.wrong
+	}
+	page, err := flow.List(r.ctx, s.b, opts)
+	list := make([]*flowJSON, len(page.Flows))
+	for i := range page.Flows {
+		list[i] = flowToJSON(&page.Flows[i])
+	}
+	return struct {
+		Flows []*flowJSON `json:"flows"`
+		Next  string      `json:"next,omitempty"`
+	}{list, page.Next}, err
+}
+
+func (s *server) getFlow(r *request) (any, error) {
+	patience := r.wait()
+	if r.wrong != nil {
+		return nil, r.wrong
+	}
+	var status flow.Status
+	ended, err := s.waitAtMost(r, patience, func(ctx context.Context) (err error) {
+		status, err = flow.Wait(ctx, s.b, r.flow)
+		return err
+	})
+	if !ended {
+		status, err = flow.Get(r.ctx, s.b, r.flow)
+	}
+	j := flowToJSON(&status)
+	if status.Counts.Dead > 0 {
+		j.DeadLetterQueues = s.deadLetterQueuesOf(status.Queues)
+	}
+	return j, err
+}
+
+// deadLetterQueuesOf returns the queues to which queues send their dead letters.
+func (s *server) deadLetterQueuesOf(queues []string) (found []string) {
+	routed := map[string]bool{}
+	for _, queue := range queues {
+		routed[queue] = false
+	}
+	for target, sources := range s.b.DeadLetterQueues() {
+		for _, source := range sources {
+			if _, ours := routed[source]; ours {
+				routed[source], found = true, append(found, target)
+			}
+		}
+	}
+	if slices.ContainsFunc(queues, func(queue string) bool { return !routed[queue] }) {
+		found = append(found, bourse.ParkingQueue)
+	}
+	slices.Sort(found)
+	return slices.Compact(found)
+}
+
+func (s *server) listSteps(r *request) (any, error) {
+	opts := flow.StepOptions{
+		State: flow.StepState(r.single("state")), Names: r.query["step"], AddedBy: r.single("added_by"), After: r.single("after"),
+	}
+	if slices.Contains(opts.Names, "") {
+		r.refuse(invalid("step", "is empty"))
+	}
+	if r.wrong != nil {
+		return nil, r.wrong
+	}
+	page, err := flow.Steps(r.ctx, s.b, r.flow, opts)
+	list := make([]*stepJSON, len(page.Steps))
+	for i := range page.Steps {
+		list[i] = stepToJSON(&page.Steps[i])
+	}
+	return struct {
+		Steps []*stepJSON `json:"steps"`
+		Next  string      `json:"next,omitempty"`
+	}{list, page.Next}, err
+}
+
+func (s *server) cancelFlow(r *request) (any, error) {
+	if err := r.checked(); err != nil {
+		return nil, err
+	}
+	return nil, flow.Cancel(r.ctx, s.b, r.flow)
+}

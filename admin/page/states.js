@@ -1,0 +1,18 @@
+// How the states of jobs, flows and steps look, and the links between them.
+
+import { href } from "./address.js";
+import { h } from "./dom.js";
+import { text } from "./format.js";
+import { badge } from "./parts.js";
+
+export const tones = { running: "active", active: "active", done: "good", dead: "error", failed: "error", cancelled: "warning" };
+
+export const stateBadge = (state) => badge(state, tones[state]);
+
+export const flowLink = (flow) => h("a", { href: href("flow", { flow }) }, text(flow));
+
+// stepAddress is the view of a step's job. That also asks the flow, which knows the step before and after its time in the queue.
+export const stepAddress = (flow, { name, queue, message_id }) => href("job", { name: queue, job: message_id, flow, step: name });
+
+// deadLettersOf is the list of a flow's dead letters in a queue.
+export const deadLettersOf = (flow, queue) => href("queue", { name: queue, header: `bourse.flow=${flow}` });

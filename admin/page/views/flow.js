@@ -1,0 +1,132 @@
+// One flow: its counts, its graph if it is small enough, and its steps.
+
+import { href } from "../address.js";
+import { get, send } from "../api.js";
+import { ask } from "../dialog.js";
+import { h } from "../dom.js";
+import { moment, number, plural, text } from "../format.js";
+import { Graph } from "../graph.js";
+import { change, cursorPager, empty, facts, heading, panel, queueLink, quiet, table, tabs, tiles } from "../parts.js";
+import { session } from "../session.js";
+import { deadLettersOf, stateBadge, stepAddress } from "../states.js";
+import { flowBadges, isHeld, took } from "./flows.js";
+import { outcomeInBrief } from "./job.js";
+
+const mostDrawn = 500; // steps
+const mostNamed = 3; // of the steps that one waits for
+
+const states = { waiting: "Waiting", active: "Active", done: "Done", dead: "Dead", cancelled: "Cancelled" };
+const policies = { wait: "wait for its replay", cancel: "cancel the rest", continue: "continue" };
+
+export function flowView({ flow: id = "", state, after }, signal) {
+  const graph = new Graph(id);
+  const steps = (params) => get("flows/-/steps", { flow: id, ...params }, signal);
+  let flow, page, callbacks, version;
+
+  // Steps are read again only when the flow has moved: a search by state among a million takes the broker a while.
+  async function load() {
+    const fresh = await get("flows/-", { flow: id }, signal);
+    const called = (await steps({ step: ["OnSuccess", "OnEnd"] })).steps;
+    const now = JSON.stringify([fresh, called]);
+    if (now !== version) {
+      const all = fresh.counts.total <= mostDrawn ? await allSteps() : null;
+      graph.update(all ?? []);
+      page = all && !after ? { steps: all.filter((step) => !state || step.state === state) } : await pageOfSteps(fresh);
+    }
+    [flow, callbacks, version] = [fresh, called, now];
+  }
+
+  const pageOfSteps = ({ counts }) => (counts[state] === 0 ? { steps: [] } : steps({ state, after }));
+
+  // allSteps returns null if the flow has outgrown the graph meanwhile.
+  async function allSteps() {
+    const all = [];
+    for (let part = {}; all.length <= mostDrawn + 2;) {
+      part = await steps({ after: part.next });
+      all.push(...part.steps);
+      if (!part.next) return all.sort((a, b) => (a.callback ?? 0) - (b.callback ?? 0) || (a.order ?? 0) - (b.order ?? 0));
+    }
+    return null;
+  }
+
+  const cancel = () => ask({
+    title: ["Cancel the flow ", text(id), "?"],
+    content: h("p", null, "Its steps that have not ended are permanently removed, and their running handlers are stopped.",
+      callbacks.some((step) => step.name === "OnEnd") && " Then OnEnd runs."),
+    confirm: "Cancel flow",
+    danger: true,
+    async run() {
+      await send("POST", "flows/-/cancel", { flow: id });
+      return ["Cancelled the flow ", text(id), "."];
+    },
+  });
+
+  function draw() {
+    const { counts } = flow;
+    const only = (to) => href("flow", { flow: id, state: to });
+    return [
+      heading(text(id), {
+        above: [h("a", { href: href("flows") }, "Flows"), flow.name && [" / ", text(flow.name)]],
+        badges: flowBadges(flow),
+        actions: flow.state === "running" && change("Cancel flow", cancel, "danger"),
+      }),
+      isHeld(flow) && heldBanner(flow),
+      tiles([
+        { label: "Steps", value: number(counts.total), link: only(), note: flow.open && "more are expected" },
+        ...Object.entries(states).map(([to, label]) =>
+          ({ label, value: number(counts[to]), link: only(to), tone: to === "dead" && counts.dead > 0 && "error" })),
+      ]),
+      graph.drawable && graph.draw(),
+      h("div.columns.flow", null,
+        panel("Steps", [
+          tabs("States", [[undefined, "All"], ...Object.entries(states)].map(([to, label]) =>
+            ({ label, link: only(to), current: state === to })), "pills"),
+          page.steps.length > 0 ? stepTable(id, page.steps) : empty(after ? "No more steps" : ["No step is ", text(state ?? "stored")]),
+          cursorPager("flow", { flow: id, state }, { after, next: page.next, shown: page.steps.length }),
+        ], { actions: !graph.drawable && counts.total > 0 && quiet("Too large for a graph") }),
+        panel("Details", details(flow, callbacks))),
+    ];
+  }
+
+  return { title: `Flow ${id}`, load, draw };
+}
+
+function heldBanner({ id, counts, dead_letter_queues: queues = [] }) {
+  return h("p.banner.error", null,
+    h("span", null, `The flow waits for the replay of ${plural(counts.dead, "dead step")}. Independent steps continue.`),
+    h("span.buttons", null, queues.map((queue) => h("a.button", { key: queue, href: deadLettersOf(id, queue) },
+      queues.length > 1 ? text(queue) : "Show the dead letters"))));
+}
+
+const stepLink = (flow, step, label = text(step.name)) => h("a", { href: stepAddress(flow, step) }, label);
+
+// waitsFor says in brief what comes before a step.
+function waitsFor({ after = [], added_by, callback }) {
+  if (callback) return "callback";
+  const more = after.length > mostNamed && ` and ${number(after.length - mostNamed)} more`;
+  const named = after.slice(0, mostNamed).map((name, i) => [i > 0 ? ", " : "after ", text(name)]);
+  return named.length > 0 ? [named, more] : added_by && ["added by ", text(added_by)];
+}
+
+function stepTable(flow, steps) {
+  const name = (step) => [h("span.clip", null, stepLink(flow, step)), h("small.clip", null, waitsFor(step))];
+  return h("div.messages.outcomes.steps", null, table(steps, (step) => step.name, [
+    { label: "Step", style: "main", cell: name },
+    steps.some((step) => step.kind) && { label: "Kind", style: "kind", cell: ({ kind }) => kind && h("span.clip", null, text(kind)) },
+    { label: "State", cell: (step) => stateBadge(step.state) },
+    { label: "Result or error", style: "wide", cell: (step) => (step.result_dropped ? quiet("result dropped") : outcomeInBrief(step)) },
+  ]));
+}
+
+function details(flow, callbacks) {
+  const at = (time) => time && moment(time, session.overview.now);
+  return facts([
+    ["Started", at(flow.started)],
+    ["Ended", at(flow.ended)],
+    ["Duration", took(flow)],
+    ["Kept until", at(flow.expires)],
+    ["On a dead step", policies[flow.on_dead]],
+    ...callbacks.map((step) => [step.name, stepLink(flow.id, step, stateBadge(step.state))]),
+    ["Queues", flow.queues.length > 0 && flow.queues.map((queue, i) => [i > 0 && ", ", queueLink(queue)])],
+  ]);
+}

@@ -1,0 +1,160 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/boursemq/bourse/flow"
+)
+
+// flowRow is a flow as the API has it.
+type flowRow struct {
+	ID, Name, State         string
+	Started, Ended, Expires string
+	OnDead                  string `json:"on_dead"`
+	Open, Stopping          bool
+	Counts                  flow.Counts
+	Queues                  []string
+	DeadLetterQueues        []string `json:"dead_letter_queues"`
+}
+
+// stepRow is a step as the API has it.
+type stepRow struct {
+	job
+	Name, Queue string
+	After       []string
+	AddedBy     string `json:"added_by"`
+	Dropped     bool   `json:"result_dropped"`
+}
+
+// plainList joins names.
+func plainList(names []string) string {
+	all := make([]string, len(names))
+	for i, name := range names {
+		all[i] = plain(name)
+	}
+	return strings.Join(all, ", ")
+}
+
+const flowsHelp = `  -state STATE  only running, done, failed or cancelled flows
+  -limit N      at most N flows; 0: all; default 50, and all with -json
+`
+
+func listFlows(c *call) error {
+	limit, query := c.limitFlag(), c.queryFlags("state")
+	if err := c.target(0, 0); err != nil {
+		return err
+	}
+	heads := []any{"started", "id", "name", "state", "steps", "waiting", "active", "done", "dead", "cancelled"}
+	return listPages(c, limit, "/flows", query, "flows", heads, func(f flowRow) []any {
+		n := f.Counts
+		return []any{
+			localTime(f.Started), plain(f.ID), cmp.Or(plain(f.Name), "-"), f.State,
+			n.Total, n.Waiting, n.Active, n.Done, n.Dead, n.Cancelled,
+		}
+	})
+}
+
+const flowHelp = `  -wait TIME  wait up to this long for the flow to end; the exit status is then 0 only if the flow is done
+`
+
+func showFlow(c *call) error {
+	wait := c.flags.Duration("wait", 0, "")
+	if err := first(c.target(1, 1), within("wait", *wait, 0, 1000*time.Hour)); err != nil {
+		return err
+	}
+	return c.reading(func(api *client) error {
+		var answer kept[flowRow]
+		err := api.await(*wait, url.Values{"flow": c.args}, func(query url.Values) (bool, error) {
+			answer = kept[flowRow]{}
+			err := api.getKnown("/flows/-", query, "counts", &answer)
+			return answer.v.State != "running", err
+		})
+		if err != nil {
+			return err
+		}
+		if err = c.printFlow(answer); err == nil && c.given("wait") && answer.v.State != "done" {
+			return errors.New("the flow's state is " + answer.v.State)
+		}
+		return err
+	})
+}
+
+func (c *call) printFlow(answer kept[flowRow]) error {
+	if c.json {
+		return c.printJSON(answer)
+	}
+	f, n, t := answer.v, answer.v.Counts, newTable(c.out)
+	if f.Stopping && f.State == "running" {
+		f.State += ", being cancelled"
+	} else if f.Open {
+		f.State += ", expects more steps"
+	}
+	steps := fmt.Sprintf("%d: %d waiting, %d active, %d done, %d dead, %d cancelled",
+		n.Total, n.Waiting, n.Active, n.Done, n.Dead, n.Cancelled)
+	for _, field := range [][2]string{
+		{"id", plain(f.ID)}, {"name", plain(f.Name)}, {"state", f.State}, {"steps", steps}, {"on a dead step", f.OnDead},
+		{"queues", plainList(f.Queues)}, {"dead letters in", plainList(f.DeadLetterQueues)}, {"started", f.Started}, {"ended", f.Ended},
+		{"kept until", f.Expires},
+	} {
+		if field[1] != "" {
+			t.row(field[0], field[1])
+		}
+	}
+	return t.flush()
+}
+
+const stepsHelp = `  -state STATE  only waiting, active, done, dead, cancelled or skipped steps
+  -step NAME    only this step; may be repeated
+  -limit N      at most N steps; 0: all; default 50, and all with -json
+
+The jobs of a batch are listed in order, and named steps in no particular order. With -json each step is one line,
+with its whole result.
+`
+
+func listSteps(c *call) error {
+	limit, query := c.limitFlag(), c.queryFlags("state", "step")
+	if err := c.target(1, 1); err != nil {
+		return err
+	}
+	query["flow"] = c.args
+	heads := []any{"step", "state", "queue", "kind", "after", "result"}
+	return listPages(c, limit, "/flows/-/steps", query, "steps", heads, func(s stepRow) []any {
+		after, outcome := plainList(s.After), s.outcome()
+		if after == "" && s.AddedBy != "" {
+			after = "added by " + plain(s.AddedBy)
+		}
+		if s.Dropped {
+			outcome = "(dropped)"
+		}
+		return []any{
+			plain(s.Name), s.State, cmp.Or(plain(s.Queue), "-"), cmp.Or(plain(s.Kind), "-"), cmp.Or(shortened(after, 40), "-"), outcome,
+		}
+	})
+}
+
+func cancelFlow(c *call) error {
+	if err := c.target(1, 1); err != nil {
+		return err
+	}
+	id, query := c.args[0], url.Values{"flow": c.args}
+	check := func(api *client) (bool, error) {
+		var f flowRow
+		err := api.getKnown("/flows/-", query, "counts", &f)
+		if err == nil && f.State != "running" {
+			return false, c.report(map[string]any{"flow": id, "cancelled": false}, "%s has already ended: %s", plain(id), f.State)
+		}
+		return true, err
+	}
+	return c.changing(check, func(api *client) error {
+		if err := api.call(http.MethodPost, "/flows/-/cancel", query, nil, nil); err != nil {
+			return err
+		}
+		return c.report(map[string]any{"flow": id, "cancelled": true}, "%s is being cancelled", plain(id))
+	})
+}
