@@ -34,7 +34,8 @@ type Broker struct {
 	handlers meter.Handlers
 
 	kinds        kindMeters
-	resultless   logging.Once[string] // queues without Status for which WithResult has warned
+	resultless   logging.Once[string]    // queues without Status for which WithResult has warned
+	unique       logging.Once[[2]string] // queues and unique kinds whose Dedup has been checked
 	unknownKinds unknownKinds
 
 	mu     sync.Mutex       // guards the fields below; leaf lock
@@ -94,7 +95,7 @@ func init() {
 	backend.NewBroker = func(on backend.Backend, keeper *clock.Keeper, log *slog.Logger) any { return brokerOn(on, keeper, log) }
 	backend.MessageOf = func(message any) *machine.Message {
 		m, _ := message.(*Message)
-		return (*machine.Message)(m)
+		return m.plain()
 	}
 	backend.PartsOf = func(broker any) backend.Parts {
 		b, _ := broker.(*Broker)

@@ -40,6 +40,8 @@ type Browsed struct {
 	// LastError is the cause of the latest failure: the first 255 bytes of the handler's error, a missed ack deadline or a lost consumer.
 	// It is empty after Nack, which takes no reason.
 	LastError string
+	Progress  Progress // see Delivery.SaveProgress
+	Shard     string   // the ShardName of its shard; "" without Queue.Shards
 
 	Holder   string    // StateUnacked: the Subscription.ID of the consumer
 	Tag      uint64    // StateUnacked: Delivery.Tag at that consumer
@@ -139,10 +141,11 @@ func (opts BrowseOptions) request(queue string) (backend.BrowseRequest, error) {
 // browsedOf converts a message from the backend. It returns an error as well if the message is unreadable.
 func browsedOf(queue string, s *backend.Browsed) (*Browsed, error) {
 	m := &Browsed{
-		Message: Message(s.Message), Deaths: deathsOf(s.Deaths), Locator: locatorAt(queue, s.QueueID, s.Position),
+		Message: *messageOf(&s.Message), Deaths: deathsOf(s.Deaths), Locator: locatorAt(queue, s.QueueID, s.Position),
 		State: State(s.Position.State), Level: int(s.Entry.Level),
 		EnqueuedAt: clock.WallTime(s.Entry.Arrived, s.Offset), ExpiresAt: clock.WallTime(s.Expires, s.Offset),
 		Deliveries: int(s.Entry.Deliveries), Failures: int(s.Entry.Failures), LastError: s.Error, ref: s.Entry.Ref,
+		Progress: progressOf(s.Progress), Shard: s.Shard,
 	}
 	switch at := clock.WallTime(s.At, s.Offset); m.State {
 	case StateReady:

@@ -120,3 +120,11 @@ func (c bytesConsumer) GiveBack()          { c.far.GiveBack() }
 func (c bytesConsumer) Peers() (int, bool) { return resultViaBytes(c.far.Peers()) }
 func (c bytesConsumer) CatchUp()           { c.far.CatchUp() }
 func (c bytesConsumer) AwaitSteps()        { c.far.AwaitSteps() }
+
+func (c bytesConsumer) SaveProgress(ctx context.Context, t backend.Ticket, p machine.Progress) error {
+	return viaBytes(c.far.SaveProgress(ctx, viaBytes(t), viaBytes(p)))
+}
+
+func (c bytesConsumer) Progress(ctx context.Context, t backend.Ticket) (machine.Progress, error) {
+	return resultViaBytes(c.far.Progress(ctx, viaBytes(t)))
+}

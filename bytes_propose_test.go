@@ -63,6 +63,10 @@ func (w *bytesBackend) PublishBatch(ctx context.Context, ms []machine.Message) [
 	return viaBytes(w.far.PublishBatch(ctx, viaBytes(ms)))
 }
 
+func (w *bytesBackend) Submit(ctx context.Context, ms []machine.Message) []backend.Submitted {
+	return viaBytes(w.far.Submit(ctx, viaBytes(ms)))
+}
+
 func (w *bytesBackend) PublishAtomic(ctx context.Context, ms []machine.Message) error {
 	return viaBytes(w.far.PublishAtomic(ctx, viaBytes(ms)))
 }

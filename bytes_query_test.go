@@ -31,6 +31,14 @@ func (w *bytesBackend) Track(ctx context.Context, queue, id string, durable bool
 	return resultViaBytes(w.far.Track(ctx, viaBytes(queue), viaBytes(id), durable))
 }
 
+func (w *bytesBackend) Watch(ctx context.Context, queue, id string, done func(backend.Tracked, error)) backend.Abandoner {
+	return w.far.Watch(ctx, viaBytes(queue), viaBytes(id), func(t backend.Tracked, err error) { done(resultViaBytes(t, err)) })
+}
+
+func (w *bytesBackend) Finished(ctx context.Context, r backend.FinishedRequest) (backend.FinishedPage, error) {
+	return resultViaBytes(w.far.Finished(ctx, viaBytes(r)))
+}
+
 func (w *bytesBackend) Stats() backend.Stats { return viaBytes(w.far.Stats()) }
 
 func (w *bytesBackend) QueueStats(queue string) (backend.QueueStats, bool) {

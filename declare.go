@@ -218,7 +218,8 @@ func declarationOf(d machine.Declaration) Declaration {
 		d.Headers = backend.CloneHeaders(d.Headers)
 		return Binding(d)
 	case machine.Schedule:
-		m := Message(d.Message)
+		d.Message.Retry = d.Message.Retry.Clone()
+		m := *messageOf(&d.Message)
 		m.Headers, m.Body = backend.CloneHeaders(m.Headers), bytes.Clone(m.Body)
 		return Schedule{Name: d.Name, Cron: d.Cron, Every: d.Every, TimeZone: d.TimeZone, CatchUp: CatchUp(d.CatchUp), Message: m}
 	}

@@ -1,6 +1,7 @@
 package bourse
 
 import (
+	"cmp"
 	"sync"
 	"time"
 
@@ -43,6 +44,16 @@ func (d *Delivery) describe(op string, err error) error {
 // Redelivered reports whether the message was delivered before, to any consumer.
 func (d *Delivery) Redelivered() bool { return d.Deliveries > 1 }
 
+// LastAttempt reports whether a failure of this delivery would dead-letter the message, by Message.MaxRetries or else by the current
+// Queue.MaxRetries. It is never true with NoLimit. A crash or a missed deadline can end the last attempt before the handler sees an error.
+func (d *Delivery) LastAttempt() bool {
+	limit := d.MaxRetries
+	if d.b != nil && (limit == 0 || d.Queue == ParkingQueue) {
+		limit = d.lease.Consumer.Settings().MaxRetries
+	}
+	return machine.OverLimit(uint32(d.Failures)+1, cmp.Or(limit, DefaultRetries))
+}
+
 // Epoch returns a fencing token for the consumer's side effects. It is 0 unless Queue.SingleActiveConsumer is set.
 //
 // All deliveries of a subscription have the same epoch. Each later active consumer has a higher one, even after a crash, a restart, or
@@ -57,7 +68,7 @@ func (d *Delivery) Epoch() uint64 {
 
 // blockDeliveries is the number of deliveries per allocation, since allocating each one would cost more than reading its message. It fills
 // a size class of the allocator that has several objects per span.
-const blockDeliveries = 17
+const blockDeliveries = 15
 
 // space is preallocated memory for deliveries.
 type space struct {
@@ -93,7 +104,7 @@ func (s *space) delivery(size uint32) *Delivery {
 // read reads the message of got into in. It returns ErrStaleDelivery if the delivery has ended meanwhile.
 func (b *Broker) read(in *space, c backend.Consumer, got *backend.Delivery) (*Delivery, error) {
 	d := in.delivery(got.Size)
-	details, err := c.Read(got, &in.Slab, (*machine.Message)(&d.Message))
+	details, err := c.Read(got, &in.Slab, d.plain())
 	if err != nil {
 		return nil, err
 	}

@@ -54,7 +54,8 @@ func (b *Broker) edit(ctx context.Context, l backend.Locator, change func(m *Mes
 		case now.Err != nil:
 			return now.Err
 		}
-		before, m := Message(now.Message), Message(now.Message)
+		before, m := *messageOf(&now.Message), *messageOf(&now.Message)
+		m.plain().Retry = now.Message.Retry.Clone() // or checkEdit would miss a change
 		var refused error
 		if err := b.guard.Call("the change of an Edit", l.Queue, before.ID, func() { refused = change(&m) }); err != nil {
 			return err
@@ -66,7 +67,7 @@ func (b *Broker) edit(ctx context.Context, l backend.Locator, change func(m *Mes
 			return err
 		}
 		l.QueueID, l.Position = now.QueueID, now.Position
-		edited := backend.Revision{Locator: l, Ref: now.Entry.Ref, Message: machine.Message(m), Deaths: now.Deaths}
+		edited := backend.Revision{Locator: l, Ref: now.Entry.Ref, Message: *m.plain(), Deaths: now.Deaths}
 		if replaced, err := b.backend.Replace(ctx, edited); replaced || err != nil {
 			return err
 		}

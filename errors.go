@@ -33,7 +33,7 @@ var (
 	ErrNotEmpty = engine.ErrNotEmpty
 	// ErrEmpty means that Get or WorkOne found no ready message.
 	ErrEmpty = backend.ErrEmpty
-	// ErrHeldBack means that Get was refused because the queue is paused or has reached its rate limit.
+	// ErrHeldBack means that Get was refused because the queue is paused, or has reached its Rate or Concurrency.
 	ErrHeldBack = backend.ErrHeldBack
 	// ErrQueueFull means that a full queue refused the message; see Queue.Overflow. The error is a *RejectedError that names the queue.
 	ErrQueueFull = backend.ErrQueueFull
@@ -52,6 +52,8 @@ var (
 	ErrAborted = backend.ErrAborted
 	// ErrUnknownKind means that a Mux has no handler for the message's kind, and has requeued it without counting a failure.
 	ErrUnknownKind = backend.ErrUnknownKind
+	// ErrNoResult means that ResultKind.Wait found the job done, but without a result: it was acked without one, or on a full disk.
+	ErrNoResult = errtext.Errorf("the job is done, but has no result")
 	// ErrAutoAck means that the delivery came from an AutoAck subscription, and is already settled.
 	ErrAutoAck = backend.ErrAutoAck
 	// ErrTooMany means that a limit is reached: the number of queues, exchanges, bindings, schedules or consumers, or MaxBindingBytes,
@@ -158,8 +160,8 @@ func publishError(err error) error {
 	return err
 }
 
-// BatchError is the result of a PublishBatch in which some message was not confirmed. Errs[i] is the outcome of message i, and is nil if it
-// was stored durably. A BatchError matches every error that one of them matches, such as ErrUnknownOutcome.
+// BatchError is the result of a PublishBatch or SubmitBatch in which some message was not confirmed. Errs[i] is the outcome of message i,
+// and is nil if it was stored durably. A BatchError matches every error that one of them matches, such as ErrUnknownOutcome.
 type BatchError struct{ Errs []error }
 
 func (e *BatchError) Error() string {
@@ -193,6 +195,22 @@ func (e *BatchError) Unwrap() []error {
 		}
 	}
 	return errs
+}
+
+// JobError is the error of ResultKind.Wait and Call for a job that has ended without a result. Status.State is JobDead or JobCancelled.
+type JobError struct {
+	ID     string
+	Status Status
+}
+
+func (e *JobError) Error() string {
+	text := fmt.Sprintf("job %.255q is %s", e.ID, e.Status.State)
+	for _, detail := range []string{e.Status.Reason, e.Status.Note} {
+		if detail != "" {
+			text += ": " + detail
+		}
+	}
+	return errtext.Named(text)
 }
 
 // errorf is fmt.Errorf, except that the text begins with the package name exactly once.

@@ -2,6 +2,8 @@ package bourse
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -28,9 +30,15 @@ type Kind[T any] struct {
 	Name  string   // at most MaxNameBytes; stored in each job's KindHeader, so do not change it while jobs exist
 	Queue string   // the queue for the jobs; may be empty if Defaults has an Exchange
 	Codec Codec[T] // default JSON
-	// Defaults is the template for each message, with fields such as Priority, Timeout and Headers. Its Body and KindHeader are
-	// overwritten. Without an Exchange, its RoutingKey must be empty or equal to Queue.
+	// Defaults is the template for each message, with fields such as Priority, Timeout, MaxRetries, Retry and Headers. Its Body and
+	// KindHeader are overwritten. Without an Exchange, its RoutingKey must be empty or equal to Queue.
 	Defaults Message
+	// Unique derives each job's Message.ID from Name and the encoded arguments, so that jobs with equal arguments are duplicates. The
+	// queue's Dedup determines for how long, and what a duplicate does. Without Dedup no job is a duplicate, and Handle logs a warning.
+	// The Codec must encode equal values alike, as JSON does. An ID in Defaults takes precedence.
+	Unique bool
+	// UniqueKey, if not nil, is Unique by a part of the arguments: jobs are duplicates if it returns the same key for them.
+	UniqueKey func(v T) string
 }
 
 // Enqueuer is the part of a Broker that Kind.Enqueue needs. Wrappers, such as that of otelbourse, implement it too.
@@ -41,14 +49,19 @@ type Enqueuer interface {
 
 // Enqueue adds a job with the arguments v to k.Queue and returns its ID. Errors are those of Kind.Message and Broker.Enqueue.
 func (k Kind[T]) Enqueue(ctx context.Context, b Enqueuer, v T) (id string, err error) {
-	if k.Queue == "" {
-		return "", k.describe(engine.Invalid("Kind.Queue", "is empty; to send a job to an exchange, publish its Message"))
-	}
-	m, err := k.Message(v)
+	m, err := k.queued(v)
 	if err != nil {
 		return "", err
 	}
 	return b.Enqueue(ctx, k.Queue, m)
+}
+
+// queued is Message for a call that needs k.Queue.
+func (k Kind[T]) queued(v T) (Message, error) {
+	if k.Queue == "" {
+		return Message{}, k.describe(engine.Invalid("Kind.Queue", "is empty; to send a job to an exchange, publish its Message"))
+	}
+	return k.Message(v)
 }
 
 // With returns a copy of k in which the non-zero fields of m override Defaults. Headers are merged.
@@ -109,7 +122,22 @@ func (k Kind[T]) Message(v T) (Message, error) {
 	m.Headers = make(map[string]any, len(k.Defaults.Headers)+1)
 	maps.Copy(m.Headers, k.Defaults.Headers)
 	m.Headers[KindHeader] = k.Name
+	switch {
+	case m.ID != "":
+	case k.UniqueKey != nil:
+		m.ID = uniqueID(k.Name, []byte(k.UniqueKey(v)))
+	case k.Unique:
+		m.ID = uniqueID(k.Name, m.Body)
+	}
 	return m, nil
+}
+
+// uniqueID returns the ID of a unique job. Queues remember these IDs and all releases must agree on them, so the formula never changes.
+func uniqueID(kind string, key []byte) string {
+	h := sha256.New()
+	_, _ = fmt.Fprintf(h, "%d:%s", len(kind), kind) // a hash returns no error
+	_, _ = h.Write(key)
+	return "unique-" + hex.EncodeToString(h.Sum(nil)[:16])
 }
 
 // Decode returns the arguments of a job, such as one from Browse. Errors: that of the Codec, or an *InvalidError if m is of another kind.
@@ -132,7 +160,17 @@ func (k Kind[T]) Handle(h func(ctx context.Context, v T, d *Delivery) error) Kin
 	if h == nil {
 		panic(k.describe(engine.Invalid("Handler", "is nil")))
 	}
-	return KindHandler{k.Name, Handle(k.codec(), h)}
+	handle := Handle(k.codec(), h)
+	if !k.Unique && k.UniqueKey == nil {
+		return KindHandler{k.Name, handle}
+	}
+	return KindHandler{k.Name, func(ctx context.Context, d *Delivery) error {
+		if b := d.b; b != nil && b.unique.First([2]string{d.Queue, k.Name}) && d.lease.Consumer.Settings().Dedup == (machine.Dedup{}) {
+			b.log.Warn("jobs of a unique kind are not unique, since their queue has no Dedup", "queue", d.Queue, "kind", k.Name,
+				"cure", "Queue.Dedup")
+		}
+		return handle(ctx, d)
+	}}
 }
 
 func (k Kind[T]) codec() Codec[T] {
@@ -145,7 +183,7 @@ func (k Kind[T]) codec() Codec[T] {
 func (k Kind[T]) describe(err error) error { return errorf("kind %.255q: %w", k.Name, err) }
 
 // Kind returns the KindHeader of m as a string, or "" if there is none.
-func (m Message) Kind() string { return (*machine.Message)(&m).Kind() }
+func (m Message) Kind() string { return m.plain().Kind() }
 
 // WithResult adapts a function that returns a result to Kind.Handle or Handle. If h succeeds, its result is stored as JSON for
 // Broker.Status. For another encoding, call Delivery.SetResult.

@@ -35,8 +35,8 @@ type Message struct {
 	// transient message, and Options.MemoryLimit their total.
 	//
 	// The message is stored durably anyway if a feature needs all messages of the queue in one place: with a GroupID, with PublishAtomic,
-	// and in a queue with MaxMessages, MaxBytes, Dedup, Inbox, Status, Fairness, Rate, Expires, Shards or SingleActiveConsumer. In a
-	// Delivery or Browsed, Transient reports whether the message really is in memory only.
+	// and in a queue with MaxMessages, MaxBytes, Dedup, Inbox, Status, Fairness, Rate, Concurrency, Expires, Shards or
+	// SingleActiveConsumer. In a Delivery or Browsed, Transient reports whether the message really is in memory only.
 	Transient bool
 	// GroupID is an ordering key, such as a customer ID, of at most MaxNameBytes. "" means no message group.
 	//
@@ -56,6 +56,12 @@ type Message struct {
 	// Timeout is how long a Handler may run on this message before its context ends, at most MaxAckDeadline. If not 0, it overrides
 	// WorkOptions.Timeout, and extends a shorter ack deadline. It is stored as the header "bourse.timeout", within the header limits.
 	Timeout time.Duration
+	// MaxRetries, if not 0, overrides Queue.MaxRetries for this message, and has the same values. Like Retry, it holds for every kind of
+	// failure, including a missed ack deadline and a crash, and in every queue that the message reaches. Only ParkingQueue ignores it.
+	MaxRetries int
+	// Retry, if not nil, replaces the backoff of Queue.Retry for this message. Its AtTail must not be set: that of the queue applies.
+	// A message with MaxRetries or Retry takes about 80 more bytes of Options.MemoryLimit.
+	Retry *Backoff
 	// Delay postpones delivery by up to MaxDelay. The message is stored immediately, but counts against no prefetch, ack deadline or TTL
 	// until it is ready. In a Delivery, Delay is 0 and DeliverAt holds the time.
 	Delay time.Duration
@@ -65,13 +71,20 @@ type Message struct {
 	Headers   map[string]any // values: string, bool, integers, floats, time.Time, []byte
 	Timestamp time.Time      // set by the publisher and not interpreted; within the years 1678 to 2261
 	// Body is the payload, of at most Options.MaxBodyBytes. A cluster also refuses a message that exceeds 32 MiB as stored, after
-	// compression. The broker never modifies Body or Headers, and does not retain them after Publish returns or the Confirm is done.
+	// compression. The broker never modifies Body, Headers or Retry, and does not retain them after Publish returns or the Confirm is done.
 	Body []byte
 }
 
-// plainMessages converts ms for the backend without copying. It compiles only while both types have the same fields.
+// plain converts m for the backend without copying. Go has no such conversion, since the two types point to two Backoff types.
+// TestMessageLayout checks that they are alike.
+func (m *Message) plain() *machine.Message { return (*machine.Message)(unsafe.Pointer(m)) }
+
+// messageOf is the inverse of Message.plain.
+func messageOf(m *machine.Message) *Message { return (*Message)(unsafe.Pointer(m)) }
+
+// plainMessages is Message.plain for a slice.
 func plainMessages(ms []Message) []machine.Message {
-	return unsafe.Slice((*machine.Message)(unsafe.SliceData(ms)), len(ms))
+	return unsafe.Slice(unsafe.SliceData(ms).plain(), len(ms))
 }
 
 // NoWait, as a Message.TTL or Queue.TTL, makes a message expire unless a consumer has room for it on arrival. As Options.ScheduleWait, it

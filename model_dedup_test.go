@@ -61,6 +61,9 @@ func (q *refQueue) repeats(m *refMessage, now time.Time) bool {
 		switch q.Dedup.OnDuplicate {
 		case bourse.ReplaceWaiting:
 			e.m = m
+		case bourse.DebounceWaiting:
+			e.m = m
+			q.debounce(e, now)
 		case bourse.BumpWaiting:
 			e.level = max(e.level, min(int(m.Priority), q.Priorities-1))
 		}
@@ -79,6 +82,9 @@ func (q *refQueue) knows(m *refMessage, now time.Time) int {
 func (q *refQueue) remembers(k refID, now time.Time) bool {
 	if q.dedup.last.Window > 0 {
 		return now.Before(k.until)
+	}
+	if q.dedup.last.UntilStarted && k.e.deliveries > 0 {
+		return false
 	}
 	lent := slices.ContainsFunc(q.loans, func(l *refLoan) bool { return l.refEntry == k.e })
 	return lent || slices.Contains(q.ready, k.e) || slices.Contains(q.delayed, k.e)
@@ -102,7 +108,7 @@ func (q *refQueue) rememberAnew(now time.Time) {
 	q.known = slices.DeleteFunc(q.known, func(k refID) bool { return !q.remembers(k, now) })
 	q.dedup.set(q.Dedup, now)
 	to := q.dedup.last
-	if (was.Window > 0) != (to.Window > 0) || was.UntilDone != to.UntilDone {
+	if (was.Window > 0) != (to.Window > 0) || was.UntilDone != to.UntilDone || was.UntilStarted != to.UntilStarted {
 		q.known = nil
 	}
 	for i := range q.known {

@@ -30,6 +30,7 @@ const (
 type refPublication struct {
 	m           *refMessage
 	left, taken int   // queues that have not answered; that took it
+	repeats     int   // of taken, those that knew it
 	refused     error // by one of them at least
 	known       bool
 	err         error // once known
@@ -85,7 +86,9 @@ func (r *reference) goTo(p *refPublication, routed []*refQueue, err error) {
 	p.left = 1
 	for _, q := range routed {
 		switch {
-		case q.knows(p.m, r.clock.Now()) >= 0 || !q.limited():
+		case q.knows(p.m, r.clock.Now()) >= 0:
+			p.repeats++
+		case !q.limited():
 		case q.tooLarge(p.m):
 			p.refused = bourse.ErrInvalid
 			q.count.Rejected++

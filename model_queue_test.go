@@ -25,7 +25,7 @@ func (q *refQueue) atWork(group string) (n int) {
 		count(l.refEntry)
 	}
 	for _, e := range q.delayed {
-		if e.deliveries > 0 { // else its publisher delayed it
+		if e.deliveries > 0 && !e.freed { // without a delivery its publisher delayed it
 			count(e)
 		}
 	}
@@ -99,7 +99,7 @@ func (q *refQueue) heads() (heads []*refEntry) {
 			loose[e.level] = true
 		} else {
 			firsts[e.group], turn = true, q.turns[e.group]
-			if limit := q.GroupConcurrency; limit != bourse.NoLimit && q.atWork(e.group) >= limit {
+			if limit := q.GroupConcurrency; limit != bourse.NoLimit && q.atWork(e.group) >= limit || !q.throttled[e.group].IsZero() {
 				continue
 			}
 		}

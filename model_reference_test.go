@@ -48,18 +48,21 @@ type refQueue struct {
 	line        []refWait // those who wait for room, see model_limits_test.go
 	given, over uint64    // turns in it
 
-	seq, turn uint64
-	listed    uint64 // counts what becomes ready for the first time
-	paused    bool
-	lent      refCredit // see model_queue_test.go
-	count     bourse.QueueStats
+	seq, turn  uint64
+	listed     uint64 // counts what becomes ready for the first time
+	paused     bool
+	lent       refCredit            // see model_queue_test.go
+	groupRates map[string]*refQueue // for each group, a queue that has GroupRate as its Rate
+	throttled  map[string]time.Time // the groups at their rate, and until when
+	count      bourse.QueueStats
 }
 
 // refMessage is what all queues that got a message share.
 type refMessage struct {
 	bourse.Message
-	deaths []bourse.Death
-	made   *string // the id that the broker has generated, once a delivery has shown it; nil: it is given
+	deaths   []bourse.Death
+	made     *string // the id that the broker has generated, once a delivery has shown it; nil: it is given
+	progress int64
 }
 
 func newRefMessage(m bourse.Message) *refMessage {
@@ -87,6 +90,7 @@ type refEntry struct {
 	group                string
 	ttl                  time.Duration
 	start                time.Time // from when ttl counts
+	freed                bool      // while it rests it is not at work in its group
 }
 
 type refLoan struct {
@@ -149,6 +153,9 @@ func withDefaults(q bourse.Queue) bourse.Queue {
 	if q.Rate.Burst == 0 {
 		q.Rate.Burst = q.Rate.Deliveries
 	}
+	if q.GroupRate.Deliveries > 0 {
+		q.GroupRate = withDefaults(bourse.Queue{Rate: q.GroupRate}).Rate
+	}
 	if q.AckDeadline == 0 {
 		q.AckDeadline = 30 * time.Minute
 	}
@@ -195,6 +202,7 @@ func (r *reference) enqueue(m *refMessage, queues []*refQueue) {
 
 // dispatch is what each change of a queue ends with.
 func (r *reference) dispatch(q *refQueue) {
+	maps.DeleteFunc(q.throttled, func(_ string, until time.Time) bool { return !until.After(r.clock.Now()) })
 	q.elect()
 	r.expireReady(q)
 	r.lendAll(q)
@@ -202,7 +210,7 @@ func (r *reference) dispatch(q *refQueue) {
 }
 
 func (r *reference) lendAll(q *refQueue) {
-	for len(q.heads()) > 0 && !q.paused && q.heldUntil(r.clock.Now()).IsZero() {
+	for len(q.heads()) > 0 && !q.paused && !q.saturated() && q.heldUntil(r.clock.Now()).IsZero() {
 		to := q.eligible()
 		if to == nil {
 			return
@@ -229,6 +237,7 @@ func (r *reference) lend(q *refQueue, c *refConsumer) *refLoan {
 	e := q.pop(r.clock.Now())
 	e.deliveries++
 	q.spend(r.clock.Now())
+	q.spendInGroup(e.group, r.clock.Now())
 	q.count.Delivered++
 	q.turn++
 	c.turn = q.turn
@@ -251,14 +260,14 @@ func (r *reference) rest(q *refQueue, e *refEntry, pause time.Duration) {
 		q.ready = append(q.ready, e)
 		return
 	}
-	e.readyAt = r.clock.Now().Add(pause)
+	e.readyAt, e.freed = r.clock.Now().Add(pause), q.BackoffFreesGroup
 	q.delayed = append(q.delayed, e)
 }
 
 func (r *reference) fail(q *refQueue, e *refEntry, pause time.Duration) {
 	e.failures++
 	q.count.Failed++
-	if q.MaxRetries != bourse.NoLimit && e.failures > max(q.MaxRetries, 0) {
+	if q.isFatal(e.m, e.failures) {
 		r.kill(q, e, bourse.ReasonDeliveryLimit)
 		return
 	}
@@ -270,12 +279,16 @@ func (r *reference) fail(q *refQueue, e *refEntry, pause time.Duration) {
 
 // backoff is the pause after one failure more.
 func (q *refQueue) backoff(e *refEntry) time.Duration {
-	if list := q.Retry.Pauses; len(list) > 0 {
+	retry := q.Retry
+	if e.m.Retry != nil {
+		retry = withDefaults(bourse.Queue{Retry: *e.m.Retry}).Retry
+	}
+	if list := retry.Pauses; len(list) > 0 {
 		return list[min(e.failures, len(list)-1)]
 	}
-	d := q.Retry.Min
+	d := retry.Min
 	for range e.failures {
-		d = min(d*time.Duration(q.Retry.Factor), q.Retry.Max) // whole factors only
+		d = min(d*time.Duration(retry.Factor), retry.Max) // whole factors only
 	}
 	return d
 }
@@ -295,7 +308,7 @@ func (r *reference) moveDead() {
 	for len(r.dead) > 0 {
 		d := r.dead[0]
 		r.dead = r.dead[1:]
-		m := &refMessage{d.e.m.Message, bury(d.e.m.deaths, d, d.reason), d.e.m.made}
+		m := &refMessage{d.e.m.Message, bury(d.e.m.deaths, d, d.reason), d.e.m.made, d.e.m.progress}
 		m.TTL, m.Delay, m.DeliverAt = 0, 0, time.Time{}
 		dl := d.q.DeadLetter
 		if dl.Exchange+dl.RoutingKey == "" {
@@ -434,7 +447,7 @@ func (r *reference) get(queue string) (*refLoan, *refConsumer, error) {
 		r.attach(q, 0, 0, true, false)
 		i = len(q.attached) - 1
 	}
-	if q.paused || !q.heldUntil(r.clock.Now()).IsZero() {
+	if q.paused || q.saturated() || !q.heldUntil(r.clock.Now()).IsZero() {
 		return nil, nil, bourse.ErrHeldBack
 	}
 	if len(q.heads()) == 0 {
@@ -537,6 +550,9 @@ func (q *refQueue) due() (at time.Time) {
 	for _, l := range slices.Concat(q.loans, q.holds) {
 		sooner(l.deadline)
 	}
+	for _, until := range q.throttled {
+		sooner(until)
+	}
 	for _, e := range q.delayed {
 		sooner(e.readyAt)
 	}
@@ -545,7 +561,7 @@ func (q *refQueue) due() (at time.Time) {
 			sooner(l.recall)
 		}
 	}
-	if q.Rate.Deliveries > 0 && !q.paused && len(q.heads()) > 0 && q.eligible() != nil {
+	if q.Rate.Deliveries > 0 && !q.paused && !q.saturated() && len(q.heads()) > 0 && q.eligible() != nil {
 		sooner(q.opens())
 	}
 	for _, e := range q.ready {
@@ -683,6 +699,9 @@ func (q *refQueue) stats(now time.Time) bourse.QueueStats {
 	s := q.count
 	s.Ready, s.Unacked, s.Delayed = len(q.ready), len(q.loans), len(q.delayed)
 	s.Paused, s.HeldUntil = q.paused, q.heldUntil(now)
+	if s.HeldUntil.IsZero() && len(q.throttled) > 0 && len(q.ready) > 0 && len(q.heads()) == 0 {
+		s.HeldUntil = slices.MinFunc(slices.Collect(maps.Values(q.throttled)), time.Time.Compare)
+	}
 	if q.Priorities > 1 {
 		s.Levels = make([]bourse.LevelStats, q.Priorities)
 	}
@@ -746,6 +765,8 @@ func (q *refQueue) awake(e *refEntry, now time.Time) {
 		if e.start.After(now) || q.lifetime(e) == bourse.NoWait {
 			e.start = now
 		}
+		q.join(e.group)
+	} else if e.freed {
 		q.join(e.group)
 	}
 	q.listed++

@@ -150,6 +150,8 @@ func (s *sequence) queue(name string) bourse.Queue {
 	q.Dedup = one(s.t, "dedup", []bourse.Dedup{
 		{}, {}, {Window: 20 * time.Second}, {Window: time.Minute, OnDuplicate: bourse.ReplaceWaiting, MaxIDs: 2}, {UntilDone: true},
 		{UntilDone: true, OnDuplicate: bourse.ReplaceWaiting}, {UntilDone: true, OnDuplicate: bourse.BumpWaiting, MaxIDs: 3},
+		{UntilStarted: true}, {UntilStarted: true, OnDuplicate: bourse.DebounceWaiting},
+		{UntilDone: true, OnDuplicate: bourse.DebounceWaiting},
 	})
 	if q.Priorities > 0 {
 		q.Fairness = one(s.t, "fairness", []bourse.Fairness{
@@ -160,6 +162,8 @@ func (s *sequence) queue(name string) bourse.Queue {
 	q.Rate = one(s.t, "rate", []bourse.Rate{
 		{}, {}, {}, {Deliveries: 1}, {Deliveries: 2, Per: 7 * time.Second, Burst: 1}, {Deliveries: 3, Burst: 2},
 	})
+	q.Concurrency, q.BackoffFreesGroup = one(s.t, "concurrency", []int{0, 0, 0, 1, 3}), rapid.Bool().Draw(s.t, "backoff frees")
+	q.GroupRate = one(s.t, "group rate", []bourse.Rate{{}, {}, {Deliveries: 1, Per: 6 * time.Second}, {Deliveries: 3, Burst: 2}})
 	q.Inbox = one(s.t, "inbox", []bourse.InboxMemory{{}, {Window: 20 * time.Second}, {Window: time.Hour, MaxIDs: 2}})
 	switch rapid.IntRange(0, 7).Draw(s.t, "dead letter") {
 	case 0:
@@ -222,6 +226,10 @@ func (s *sequence) message() bourse.Message {
 	case 1:
 		m.DeliverAt = s.clock.Now().Add(one(s.t, "deliver in", []time.Duration{-time.Second, 4 * time.Second}))
 	}
+	if m.Exchange == "" && m.RoutingKey != "memory" { // see queue for why nothing dies there
+		m.MaxRetries = one(s.t, "own retries", []int{0, 0, 0, bourse.NoRetry, bourse.NoLimit, 3})
+		m.Retry = one(s.t, "own backoff", []*bourse.Backoff{nil, nil, {}, {Min: 2 * time.Second, Max: 5 * time.Second}})
+	}
 	m.Timestamp = one(s.t, "timestamp", []time.Time{{}, time.Unix(1, 0)})
 	if m.Exchange != "hash" { // where it must be seen to arrive
 		m.ID = one(s.t, "id", []string{"", "", "x", "y", "z", "u", "v"})
@@ -249,7 +257,7 @@ func (s *sequence) operation() {
 		},
 		func() { s.declare(s.exchange(one(s.t, "exchange", modelExchanges))) }, s.remove, s.update,
 		s.publishAtomic, s.ackAndPublish, s.ackAndPublish,
-		s.pause, s.plan, s.giveUp, s.crowd,
+		s.pause, s.plan, s.giveUp, s.crowd, s.submit, s.submit, s.saveProgress, s.saveProgress,
 	}
 	ops[rapid.IntRange(0, len(ops)-1).Draw(s.t, "operation")]()
 }
@@ -500,6 +508,7 @@ func (s *sequence) delivered(d *bourse.Delivery, want *refLoan) {
 	require.Len(s.t, d.Headers, len(m.Headers))
 	s.seen(d, want.consumer.q)
 	require.Equal(s.t, want.consumer.epoch, d.Epoch())
+	s.compareJob(d, want)
 }
 
 func (s *sequence) settle() {
@@ -638,6 +647,8 @@ var undrawn = map[string]string{
 	"Broker.Status":           "it only looks: status_test.go here and in the machine",
 	"Queue.Status":            "likewise",
 	"Delivery.SetResult":      "likewise",
+	"Broker.Wait":             "it is Status once that is final: internal/jobtest, wait_test.go",
+	"Broker.Finished":         "it only looks: internal/jobtest, listing_test.go in the machine",
 	"Broker.Abort":            "it is Cancel by id, with a word to the handler: status_test.go",
 	"Broker.AbortMessage":     "Abort calls it",
 	"Broker.Activity":         "it only looks: activity_test.go",

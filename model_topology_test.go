@@ -69,7 +69,9 @@ func (r *reference) update(d bourse.Queue) error {
 		return bourse.ErrPrecondition
 	}
 	q.Queue = withDefaults(d)
-	q.rerate(was.Rate, r.clock.Now())
+	if q.rerate(was.Rate, r.clock.Now()); was.GroupRate != q.GroupRate {
+		q.groupRates, q.throttled = nil, nil
+	}
 	q.rememberAnew(r.clock.Now())
 	q.redefinedInbox(r.clock.Now())
 	all := slices.Concat(q.ready, q.delayed)

@@ -6,7 +6,6 @@ import (
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/chans"
-	"github.com/boursemq/bourse/internal/machine"
 )
 
 // Publish routes m and waits for the confirm, which means that every queue it was routed to has stored it durably. As in AMQP, an
@@ -22,7 +21,7 @@ import (
 //   - Any other error: m is not stored. These are ErrUnroutable, ErrNotFound, ErrNoExchange, ErrTooMany (see MaxExchangeHops), an
 //     *InvalidError, ErrDiskFull, ErrMemoryFull, ErrClosed, ErrStorage, ErrNoQuorum, ErrNotLeader, ErrQueueGone and ctx.Err().
 func (b *Broker) Publish(ctx context.Context, m Message) error {
-	_, err := b.backend.Publish(ctx, machine.Message(m))
+	_, err := b.backend.Publish(ctx, *m.plain())
 	return publishError(err)
 }
 
@@ -35,11 +34,11 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 // A publish to a full queue with Block stays pending until it is stored, even if ctx ends. Once Options.MaxPending of those are waiting,
 // further publishes to full queues block, and other publishes do not.
 func (b *Broker) PublishAsync(ctx context.Context, m Message) *Confirm {
-	return (*Confirm)(b.backend.PublishAsync(ctx, machine.Message(m)))
+	return (*Confirm)(b.backend.PublishAsync(ctx, *m.plain()))
 }
 
 // PublishBatch publishes ms in order and waits for all confirms. Unlike PublishAtomic, it has a separate outcome for each message. Unless
-// all are confirmed, it returns a *BatchError with the error that Publish would have returned for each.
+// all are confirmed, it returns a *BatchError with the error that Publish would have returned for each. SubmitBatch also returns the IDs.
 //
 // If ctx ends first, the errors of the messages that are neither confirmed nor refused match ErrUnknownOutcome and ctx.Err(). Retry those
 // with the same Message.ID.
@@ -57,7 +56,8 @@ func (b *Broker) PublishBatch(ctx context.Context, ms []Message) error {
 }
 
 // Enqueue publishes m directly to the named queue, waits for the confirm and returns the Message.ID, which is generated if m has none. It
-// overrides Exchange and RoutingKey with the default exchange and the queue's name, so a delivered message can be forwarded as it is.
+// overrides Exchange and RoutingKey with the default exchange and the queue's name, so a delivered message can be forwarded as it is. To
+// learn whether m was a duplicate, use Submit.
 //
 // Errors are those of Publish, and ErrNotFound if the queue does not exist. With ErrUnknownOutcome the ID is returned too, so that you can
 // retry with it (see Dedup) or look for the message with Find.
@@ -66,18 +66,26 @@ func (b *Broker) PublishBatch(ctx context.Context, ms []Message) error {
 // wrong name then fails with ErrUnroutable. The result of Kind.Message needs neither.
 func (b *Broker) Enqueue(ctx context.Context, queue string, m Message) (id string, err error) {
 	m.Exchange, m.RoutingKey, m.Mandatory = "", queue, true
-	made, err := b.backend.Publish(ctx, machine.Message(m))
-	err = publishError(err)
-	var wrong *InvalidError
-	switch {
-	case errors.Is(err, ErrUnroutable), errors.As(err, &wrong) && wrong.Field == "Message.RoutingKey": // no queue can have such a name
-		return "", errorf("enqueue: %w", backend.NoQueue(queue))
+	made, err := b.backend.Publish(ctx, *m.plain())
+	switch err = enqueueError(queue, err); {
 	case err != nil && !errors.Is(err, ErrUnknownOutcome):
 		return "", err
 	case m.ID != "":
 		return m.ID, err
 	}
 	return made.String(), err
+}
+
+// enqueueError is publishError for a publish to the named queue.
+func enqueueError(queue string, err error) error {
+	if err = publishError(err); err == nil {
+		return nil
+	}
+	var wrong *InvalidError
+	if errors.Is(err, ErrUnroutable) || errors.As(err, &wrong) && wrong.Field == "Message.RoutingKey" { // no queue can have such a name
+		return errorf("enqueue: %w", backend.NoQueue(queue))
+	}
+	return err
 }
 
 // Confirm is the future outcome of a PublishAsync. It is safe for concurrent use.

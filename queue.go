@@ -88,9 +88,23 @@ type Queue struct {
 	// The queue's name works in all calls except Subscribe, and appears in deliveries and deaths. Use Work, which serves the shards as
 	// WorkQueues serves queues, or subscribe to each ShardName. A Locator must come from Browse or name the shard.
 	//
-	// All other settings apply per shard, including limits, Rate, priorities and SingleActiveConsumer. Transient, Expires and AtomicSet are
-	// not allowed, and Name is limited to MaxShardedName bytes.
+	// All other settings apply per shard, including limits, Rate, Concurrency, priorities and SingleActiveConsumer. Transient, Expires and
+	// AtomicSet are not allowed, and Name is limited to MaxShardedName bytes.
 	Shards int
+	// Concurrency limits the number of unacked messages, across all subscriptions, Get calls, processes and nodes: 0 (no limit) to
+	// 2,147,483,647. Prefetched messages count. A message stops counting when it is settled, misses its ack deadline or is cancelled, even
+	// if its handler is still running. While the limit is reached, Get returns ErrHeldBack and messages with a TTL of NoWait expire.
+	Concurrency int
+	// GroupRate gives each Message.GroupID a rate limit of its own, in addition to Rate. A group at its limit holds up no other, and
+	// messages without a GroupID are not limited. The default is no limit.
+	//
+	// A group's bucket takes about 130 bytes plus its name until it is full again, even if the group has no messages. Changing GroupRate
+	// refills all buckets.
+	GroupRate Rate
+	// BackoffFreesGroup stops counting a message against GroupConcurrency while it is in backoff or was released with a delay, so that
+	// failing jobs do not block the healthy ones of their group. Later messages then overtake it, and it is the group's next when its
+	// delay is over. An update does not affect the delays that have begun.
+	BackoffFreesGroup bool
 }
 
 func (q Queue) settings() machine.Settings {
@@ -101,10 +115,11 @@ func (q Queue) settings() machine.Settings {
 		SingleActiveConsumer: q.SingleActiveConsumer, Rate: machine.Rate(q.Rate), DeadLetter: machine.DeadLetter(q.DeadLetter),
 		Dedup: machine.Dedup{
 			Window: q.Dedup.Window, UntilDone: q.Dedup.UntilDone, OnDuplicate: machine.DuplicateAction(q.Dedup.OnDuplicate),
-			MaxIDs: q.Dedup.MaxIDs,
+			MaxIDs: q.Dedup.MaxIDs, UntilStarted: q.Dedup.UntilStarted,
 		},
 		Transient: q.Transient, Inbox: machine.InboxMemory(q.Inbox), Expires: q.Expires, AutoDelete: q.AutoDelete, Exclusive: q.Exclusive,
 		AtomicSet: q.AtomicSet, Status: machine.StatusMemory(q.Status), Shards: q.Shards,
+		Concurrency: q.Concurrency, GroupRate: machine.Rate(q.GroupRate), BackoffFreesGroup: q.BackoffFreesGroup,
 	}
 }
 
@@ -151,9 +166,9 @@ const MaxRate = 1_000_000_000
 // Dedup configures deduplication: a queue treats a publish as a duplicate if it remembers the Message.ID. The zero value disables it.
 // Generated IDs are remembered too, so after ErrUnknownOutcome you can retry Enqueue with the ID that it returned.
 //
-// A duplicate is confirmed without an error, takes no room, and is counted in QueueStats.Duplicates. Each queue deduplicates independently.
-// An ID is recorded atomically with its message, so a refused publish records nothing, and the IDs survive restarts and are replicated. IDs
-// are compared by the first 128 bits of their SHA-256.
+// A duplicate is confirmed without an error, takes no room, and is counted in QueueStats.Duplicates; Submit reports it. Each queue
+// deduplicates independently. An ID is recorded atomically with its message, so a refused publish records nothing, and the IDs survive
+// restarts and are replicated. IDs are compared by the first 128 bits of their SHA-256.
 //
 // Dead letters and replayed messages are neither checked nor recorded, so deduplication never loses one.
 //
@@ -174,6 +189,10 @@ type Dedup struct {
 	// Beyond the limit the oldest ID is evicted, generated IDs first, and counted in QueueStats.Forgotten. Refusing new messages instead
 	// would stall a busy queue for a whole Window.
 	MaxIDs int
+	// UntilStarted remembers an ID until its message is first delivered, or is removed before that. A publish while the job runs is thus
+	// not a duplicate and causes one more run, which may overlap with the first unless both have the same GroupID. A prefetched message
+	// counts as delivered, and a requeued one does not get its ID back. It cannot be combined with Window or UntilDone.
+	UntilStarted bool
 }
 
 // Limits of a Dedup.
@@ -188,10 +207,14 @@ type DuplicateAction uint8
 
 const (
 	IgnoreDuplicate DuplicateAction = iota // the original is unchanged
-	// ReplaceWaiting gives the original the body, headers and keys of the duplicate. Level, arrival, TTL, delay and counters stay.
+	// ReplaceWaiting gives the original the body, headers, keys, MaxRetries and Retry of the duplicate, and clears its Progress. Level,
+	// arrival, TTL, delay and counters stay.
 	ReplaceWaiting
 	// BumpWaiting raises the original to the duplicate's priority level if that is higher, ordered by arrival. It keeps its content.
 	BumpWaiting
+	// DebounceWaiting is ReplaceWaiting, and also makes the original due when the duplicate would be, by its Delay or DeliverAt. A job with
+	// a Delay therefore runs once its duplicates have stopped for that long. A message that was delivered before keeps its backoff.
+	DebounceWaiting
 )
 
 func (a DuplicateAction) String() string { return machine.DuplicateAction(a).String() }
@@ -246,9 +269,10 @@ func queueOf(s machine.Settings) Queue {
 		SingleActiveConsumer: s.SingleActiveConsumer, Rate: Rate(s.Rate), DeadLetter: DeadLetter(s.DeadLetter),
 		Dedup: Dedup{
 			Window: s.Dedup.Window, UntilDone: s.Dedup.UntilDone, OnDuplicate: DuplicateAction(s.Dedup.OnDuplicate),
-			MaxIDs: s.Dedup.MaxIDs,
+			MaxIDs: s.Dedup.MaxIDs, UntilStarted: s.Dedup.UntilStarted,
 		},
 		Transient: s.Transient, Inbox: InboxMemory(s.Inbox), Expires: s.Expires, AutoDelete: s.AutoDelete, Exclusive: s.Exclusive,
 		AtomicSet: s.AtomicSet, Status: StatusMemory(s.Status), Shards: s.Shards,
+		Concurrency: s.Concurrency, GroupRate: Rate(s.GroupRate), BackoffFreesGroup: s.BackoffFreesGroup,
 	}
 }

@@ -318,6 +318,9 @@ func number(t *testing.T, v reflect.Value, next *int) {
 	case reflect.Slice:
 		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
 		number(t, v.Index(0), next)
+	case reflect.Pointer:
+		v.Set(reflect.New(v.Type().Elem()))
+		number(t, v.Elem(), next)
 	case reflect.Map:
 		v.Set(reflect.ValueOf(map[string]any{"x": *next}))
 	case reflect.Struct:
@@ -342,6 +345,9 @@ func TestLimitsAreThoseOfTheMachine(t *testing.T) {
 		"CatchUpSkip":         {CatchUpSkip, machine.CatchUpSkip},
 		"ConsistentHash":      {ConsistentHash, route.ConsistentHash},
 		"DeadLetterHead":      {DeadLetterHead, machine.DeadLetterHead},
+		"DebounceWaiting":     {DebounceWaiting, machine.DebounceWaiting},
+		"MaxCheckpointBytes":  {MaxCheckpointBytes, machine.MaxCheckpointBytes},
+		"MaxFinished":         {MaxFinished, backend.MaxFinished},
 		"DefaultDeadline":     {DefaultDeadline, machine.DefaultDeadline},
 		"DefaultDedupIDs":     {DefaultDedupIDs, machine.DefaultDedupIDs},
 		"DefaultRetries":      {DefaultRetries, machine.DefaultRetries},

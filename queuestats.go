@@ -30,7 +30,7 @@ type QueueStats struct {
 
 	Oldest    time.Duration // age of the next ready message; 0 if there is none
 	Paused    bool          // by Broker.Pause
-	HeldUntil time.Time     // when Queue.Rate allows the next delivery, even if the queue is empty; zero: now
+	HeldUntil time.Time     // when Queue.Rate allows the next delivery, even if the queue is empty, or else GroupRate does; zero: now
 	Epoch     uint64        // Delivery.Epoch of the single active consumer; 0: there is none
 	Levels    []LevelStats  // by priority level, from 0; nil if there is only one
 	// Shards holds the statistics of each shard of a sharded queue. The other numbers, including limits and Consumers, are then sums.

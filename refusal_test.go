@@ -221,7 +221,7 @@ func TestRefusals(t *testing.T) {
 		{"a negative window", "Queue.Dedup.Window", bourse.Dedup{Window: -1}},
 		{"a huge window", "Queue.Dedup.Window", bourse.Dedup{Window: bourse.MaxDedupWindow + 1}},
 		{"a window and until done", "Queue.Dedup.UntilDone", bourse.Dedup{Window: 1, UntilDone: true}},
-		{"an action that is none", "Queue.Dedup.OnDuplicate", bourse.Dedup{Window: 1, OnDuplicate: bourse.BumpWaiting + 1}},
+		{"an action that is none", "Queue.Dedup.OnDuplicate", bourse.Dedup{Window: 1, OnDuplicate: bourse.DebounceWaiting + 1}},
 		{"an action without ids", "Queue.Dedup.OnDuplicate", bourse.Dedup{OnDuplicate: bourse.BumpWaiting}},
 		{"a negative number of ids", "Queue.Dedup.MaxIDs", bourse.Dedup{UntilDone: true, MaxIDs: -1}},
 		{"too many ids", "Queue.Dedup.MaxIDs", bourse.Dedup{UntilDone: true, MaxIDs: bourse.MaxDedupIDs + 1}},

@@ -176,7 +176,7 @@ func (r *replay) all(ctx context.Context, from string) error {
 		}
 		r.tried++
 		r.waiting = append(r.waiting, m)
-		r.moves <- backend.Revision{Locator: m.plain(), Ref: m.ref, Message: machine.Message(m.Message), Deaths: history(m.Deaths)}
+		r.moves <- backend.Revision{Locator: m.Locator.plain(), Ref: m.ref, Message: *m.Message.plain(), Deaths: history(m.Deaths)}
 	}
 	return nil
 }

@@ -50,7 +50,7 @@ type Schedule struct {
 func (d Schedule) settings() machine.Schedule {
 	return machine.Schedule{
 		Name: d.Name, Cron: strings.Join(strings.Fields(d.Cron), " "), Every: d.Every, TimeZone: d.TimeZone,
-		CatchUp: machine.CatchUp(d.CatchUp), Message: machine.Message(d.Message),
+		CatchUp: machine.CatchUp(d.CatchUp), Message: *d.Message.plain(),
 	}
 }
 

@@ -24,6 +24,9 @@ type StatusMemory struct {
 	// The outcomes of all queues count for at most half of Options.MemoryLimit, so that they alone never block publishers. Any excess is
 	// used in addition to the limit, and is logged.
 	MaxBytes int64
+	// List also keeps the ID and the kind of each job that arrives, for Broker.Finished. A queued job then takes about 80 more bytes plus
+	// those two, and its outcome counts 64 more plus those two.
+	List bool
 }
 
 // Limits of a StatusMemory and of a Status.
@@ -61,6 +64,11 @@ type Status struct {
 
 	// LastError is Browsed.LastError, for a job that awaits or runs a retry.
 	LastError string `json:"last_error,omitzero"`
+
+	// Progress is what a handler has saved with Delivery.SaveProgress, while the job is in the queue.
+	Progress Progress `json:"progress,omitzero"`
+	// Shard is the ShardName of the job's shard, in a queue with Queue.Shards.
+	Shard string `json:"shard,omitzero"`
 
 	Reason string `json:"reason,omitzero"` // JobDead: such as ReasonRejected
 	Note   string `json:"note,omitzero"`   // JobDead: the error of the handler, see Death.Note
@@ -115,24 +123,32 @@ var errNoStatus = engine.Invalid("Queue.Status", "is not set")
 // set, ErrClosed, ErrStorage, ErrNoQuorum or ctx.Err().
 func (b *Broker) Status(ctx context.Context, queue, id string) (Status, error) {
 	t, err := b.backend.Track(ctx, queue, id, true)
+	s, err := b.statusOf(&t, err)
+	if err != nil {
+		return s, errorf("status of %.255q in %.255q: %w", id, queue, err)
+	}
+	return s, nil
+}
+
+// statusOf converts the result of Track or Watch.
+func (b *Broker) statusOf(t *backend.Tracked, err error) (Status, error) {
 	switch {
 	case err != nil:
+		return Status{}, err
 	case !t.Tracks:
-		err = errNoStatus
+		return Status{}, errNoStatus
 	case !t.Found:
-		err = ErrNotFound
-	default:
-		var names *machine.Topology
-		if len(t.Where) > 0 { // over a connection this is another round trip
-			names, _ = b.backend.Topology()
-		}
-		return statusOf(&t, names), nil
+		return Status{}, ErrNotFound
 	}
-	return Status{}, errorf("status of %.255q in %.255q: %w", id, queue, err)
+	var names *machine.Topology
+	if len(t.Where) > 0 { // over a connection this is another round trip
+		names, _ = b.backend.Topology()
+	}
+	return statusOf(t, names), nil
 }
 
 func statusOf(t *backend.Tracked, names *machine.Topology) Status {
-	s := Status{Attempt: int(t.Attempts), Since: clock.WallTime(t.At, t.Offset)}
+	s := Status{Attempt: int(t.Attempts), Since: clock.WallTime(t.At, t.Offset), Progress: progressOf(t.Progress), Shard: t.Shard}
 	switch at := t.Position.State; {
 	case at == machine.StateReady || at == machine.StateDelayed:
 		s.State, s.Place, s.Due, s.Since = JobWaiting, t.Place, s.Since, clock.WallTime(t.Arrived, t.Offset)

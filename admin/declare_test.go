@@ -78,6 +78,11 @@ func TestSettingsReadBack(t *testing.T) {
 			Retry: bourse.Backoff{Pauses: []time.Duration{0, time.Second}}, Dedup: bourse.Dedup{UntilDone: true}, TTL: time.Second,
 		},
 		{Shards: 2, Status: bourse.StatusMemory{Window: time.Hour, MaxBytes: 1 << 20}},
+		{
+			Concurrency: 3, GroupRate: bourse.Rate{Deliveries: 2}, BackoffFreesGroup: true,
+			Dedup:  bourse.Dedup{UntilStarted: true, OnDuplicate: bourse.DebounceWaiting},
+			Status: bourse.StatusMemory{Window: time.Hour, List: true},
+		},
 		{},
 	}
 	for i, field := range reflect.VisibleFields(reflect.TypeFor[bourse.Queue]())[1:] {

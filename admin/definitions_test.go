@@ -292,6 +292,7 @@ func everyFeature() []bourse.Declaration {
 			DeadLetter: bourse.DeadLetter{RoutingKey: "same"}},
 		bourse.Queue{Name: "other", Priorities: 4, Fairness: bourse.Fairness{LowerOneIn: 5}, BumpOnRedelivery: true, MaxMessages: 5,
 			Overflow: bourse.Block, Retry: bourse.DefaultBackoff, TTL: time.Microsecond, GroupConcurrency: 2, AtomicSet: "set",
+			Concurrency: 3, GroupRate: bourse.Rate{Deliveries: 2}, BackoffFreesGroup: true,
 			Rate: bourse.Rate{Deliveries: 1}, Dedup: bourse.Dedup{UntilDone: true}, Inbox: bourse.InboxMemory{Window: time.Hour}},
 		bourse.Queue{Name: "passing", Transient: true, AutoDelete: true, MaxRetries: bourse.NoLimit, AckDeadline: time.Minute,
 			DeadLetter: bourse.DeadLetter{Discard: true}},
@@ -342,6 +343,7 @@ func TestDefinitionsExported(t *testing.T) {
 		"queue other Inbox", "queue mine", "queue amq.q", "exchange amq.x", "exchange hash Kind", "binding fan -> mine",
 		"binding match -> other", "binding hash -> other", "schedule nightly", "queues DeadLetter",
 		"queue same MaxMessages, MaxBytes", "binding match -> passing", "queue wide Status", "queue wide Shards",
+		"queue other Concurrency", "queue other GroupRate", "queue other BackoffFreesGroup",
 		"queue passing Transient", "queue passing AckDeadline",
 	}, omitted(t, omissions))
 	b, d := imported(t, asRabbitReads(t, file.Bytes()), "")

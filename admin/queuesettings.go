@@ -22,14 +22,17 @@ type settingsJSON struct {
 	DeadLetterDiscard    bool    `json:"dead_letter_discard,omitempty"`
 	MaxRetries           *int    `json:"max_retries"`
 	AckDeadline          millis  `json:"ack_deadline_ms"`
+	Concurrency          int     `json:"concurrency,omitempty"`
 	GroupConcurrency     int     `json:"group_concurrency"`
+	BackoffFreesGroup    bool    `json:"backoff_frees_group,omitempty"`
 
-	Retry    *retryJSON        `json:"retry,omitempty"`
-	Rate     *rateJSON         `json:"rate,omitempty"`
-	Dedup    *dedupJSON        `json:"dedup,omitempty"`
-	Inbox    *inboxJSON        `json:"inbox,omitempty"`
-	Status   *statusMemoryJSON `json:"status,omitempty"`
-	Fairness *fairnessJSON     `json:"fairness,omitempty"`
+	Retry     *retryJSON        `json:"retry,omitempty"`
+	Rate      *rateJSON         `json:"rate,omitempty"`
+	GroupRate *rateJSON         `json:"group_rate,omitempty"`
+	Dedup     *dedupJSON        `json:"dedup,omitempty"`
+	Inbox     *inboxJSON        `json:"inbox,omitempty"`
+	Status    *statusMemoryJSON `json:"status,omitempty"`
+	Fairness  *fairnessJSON     `json:"fairness,omitempty"`
 
 	BumpOnRedelivery     bool   `json:"bump_on_redelivery,omitempty"`
 	SingleActiveConsumer bool   `json:"single_active_consumer,omitempty"`
@@ -56,15 +59,17 @@ type rateJSON struct {
 }
 
 type dedupJSON struct {
-	Window      millis `json:"window_ms,omitempty"`
-	UntilDone   bool   `json:"until_done,omitempty"`
-	OnDuplicate string `json:"on_duplicate"`
-	MaxIDs      int    `json:"max_ids"`
+	Window       millis `json:"window_ms,omitempty"`
+	UntilDone    bool   `json:"until_done,omitempty"`
+	UntilStarted bool   `json:"until_started,omitempty"`
+	OnDuplicate  string `json:"on_duplicate"`
+	MaxIDs       int    `json:"max_ids"`
 }
 
 type statusMemoryJSON struct {
 	Window   millis `json:"window_ms"`
 	MaxBytes int64  `json:"max_bytes"`
+	List     bool   `json:"list,omitempty"`
 }
 
 type inboxJSON struct {
@@ -80,7 +85,7 @@ type fairnessJSON struct {
 // The names of values, by their numbers. The first is the default.
 var (
 	overflowsInJSON  = []string{"reject-publish", "drop-head", "dead-letter", "block"}
-	duplicatesInJSON = []string{"ignore", "replace", "bump"}
+	duplicatesInJSON = []string{"ignore", "replace", "bump", "debounce"}
 )
 
 func settingsToJSON(q bourse.Queue) settingsJSON {
@@ -88,28 +93,20 @@ func settingsToJSON(q bourse.Queue) settingsJSON {
 		Durable: new(!q.Transient), MaxPriority: uint8(max(q.Priorities, 1) - 1), MaxLength: q.MaxMessages, MaxLengthBytes: q.MaxBytes,
 		Overflow: overflowsInJSON[q.Overflow], MessageTTL: ttlToJSON(q.TTL), Expires: millis(q.Expires),
 		DeadLetterExchange: q.DeadLetter.Exchange, DeadLetterRoutingKey: q.DeadLetter.RoutingKey, DeadLetterDiscard: q.DeadLetter.Discard,
-		MaxRetries: new(cmp.Or(q.MaxRetries, bourse.DefaultRetries)), AckDeadline: millis(cmp.Or(q.AckDeadline, bourse.DefaultDeadline)),
+		MaxRetries: retriesToJSON(cmp.Or(q.MaxRetries, bourse.DefaultRetries)), Rate: rateToJSON(q.Rate),
+		AckDeadline: millis(cmp.Or(q.AckDeadline, bourse.DefaultDeadline)), GroupRate: rateToJSON(q.GroupRate),
 		GroupConcurrency: cmp.Or(q.GroupConcurrency, 1), BumpOnRedelivery: q.BumpOnRedelivery,
 		SingleActiveConsumer: q.SingleActiveConsumer, AutoDelete: q.AutoDelete, Exclusive: q.Exclusive, AtomicSet: q.AtomicSet,
-		Shards: q.Shards,
-	}
-	if q.MaxRetries == bourse.NoRetry {
-		j.MaxRetries = new(0)
+		Shards: q.Shards, Concurrency: q.Concurrency, BackoffFreesGroup: q.BackoffFreesGroup,
 	}
 	if r := q.Retry; r.Min != 0 || r.Max != 0 || len(r.Pauses) > 0 || r.Jitter != 0 || r.AtTail {
-		j.Retry = &retryJSON{Min: millis(r.Min), Max: millis(r.Max), Factor: r.Factor, Jitter: r.Jitter, AtTail: r.AtTail}
-		for _, pause := range r.Pauses {
-			j.Retry.Pauses = append(j.Retry.Pauses, millis(pause))
-		}
-	}
-	if r := q.Rate; r != (bourse.Rate{}) {
-		j.Rate = &rateJSON{r.Deliveries, millis(r.Per), r.Burst}
+		j.Retry = backoffToJSON(&r)
 	}
 	if d := q.Dedup; d != (bourse.Dedup{}) {
-		j.Dedup = &dedupJSON{millis(d.Window), d.UntilDone, duplicatesInJSON[d.OnDuplicate], d.MaxIDs}
+		j.Dedup = &dedupJSON{millis(d.Window), d.UntilDone, d.UntilStarted, duplicatesInJSON[d.OnDuplicate], d.MaxIDs}
 	}
 	if s := q.Status; s != (bourse.StatusMemory{}) {
-		j.Status = &statusMemoryJSON{millis(s.Window), s.MaxBytes}
+		j.Status = &statusMemoryJSON{millis(s.Window), s.MaxBytes, s.List}
 	}
 	if i := q.Inbox; i != (bourse.InboxMemory{}) {
 		j.Inbox = &inboxJSON{millis(i.Window), i.MaxIDs}
@@ -129,28 +126,20 @@ func (j *settingsJSON) queue(name string) (bourse.Queue, error) {
 		DeadLetter:  bourse.DeadLetter{Exchange: j.DeadLetterExchange, RoutingKey: j.DeadLetterRoutingKey, Discard: j.DeadLetterDiscard},
 		AckDeadline: time.Duration(j.AckDeadline), GroupConcurrency: j.GroupConcurrency, BumpOnRedelivery: j.BumpOnRedelivery,
 		SingleActiveConsumer: j.SingleActiveConsumer, AutoDelete: j.AutoDelete, Exclusive: j.Exclusive, AtomicSet: j.AtomicSet,
-		Shards: j.Shards,
+		Shards: j.Shards, Concurrency: j.Concurrency, BackoffFreesGroup: j.BackoffFreesGroup, Rate: j.Rate.rate(),
+		GroupRate: j.GroupRate.rate(),
 	}
 	if err != nil {
 		return q, err
 	}
-	if n := j.MaxRetries; n != nil {
-		if *n < bourse.NoLimit {
-			return q, invalid("max_retries", "is %d, want 0 or more, or -1 for no limit", *n)
-		}
-		q.MaxRetries = cmp.Or(*n, bourse.NoRetry)
+	if q.MaxRetries, err = retriesOfJSON(j.MaxRetries); err != nil {
+		return q, err
 	}
-	if r := j.Retry; r != nil {
-		q.Retry = bourse.Backoff{Min: time.Duration(r.Min), Max: time.Duration(r.Max), Factor: r.Factor, Jitter: r.Jitter, AtTail: r.AtTail}
-		for _, pause := range r.Pauses {
-			q.Retry.Pauses = append(q.Retry.Pauses, time.Duration(pause))
-		}
-	}
-	if r := j.Rate; r != nil {
-		q.Rate = bourse.Rate{Deliveries: r.Deliveries, Per: time.Duration(r.Per), Burst: r.Burst}
+	if j.Retry != nil {
+		q.Retry = *j.Retry.backoff()
 	}
 	if s := j.Status; s != nil {
-		q.Status = bourse.StatusMemory{Window: time.Duration(s.Window), MaxBytes: s.MaxBytes}
+		q.Status = bourse.StatusMemory{Window: time.Duration(s.Window), MaxBytes: s.MaxBytes, List: s.List}
 	}
 	if i := j.Inbox; i != nil {
 		q.Inbox = bourse.InboxMemory{Window: time.Duration(i.Window), MaxIDs: i.MaxIDs}
@@ -163,9 +152,67 @@ func (j *settingsJSON) queue(name string) (bourse.Queue, error) {
 		action, err = indexOfName("dedup.on_duplicate", cmp.Or(d.OnDuplicate, duplicatesInJSON[0]), duplicatesInJSON)
 		q.Dedup = bourse.Dedup{
 			Window: time.Duration(d.Window), UntilDone: d.UntilDone, OnDuplicate: bourse.DuplicateAction(action), MaxIDs: d.MaxIDs,
+			UntilStarted: d.UntilStarted,
 		}
 	}
 	return q, err
+}
+
+// retriesToJSON writes the MaxRetries of a queue or a message: none is the default, and 0 is no retry.
+func retriesToJSON(n int) *int {
+	switch n {
+	case 0:
+		return nil
+	case bourse.NoRetry:
+		return new(0)
+	}
+	return &n
+}
+
+func retriesOfJSON(n *int) (int, error) {
+	switch {
+	case n == nil:
+		return 0, nil
+	case *n < bourse.NoLimit:
+		return 0, invalid("max_retries", "is %d, want 0 or more, or -1 for no limit", *n)
+	}
+	return cmp.Or(*n, bourse.NoRetry), nil
+}
+
+func backoffToJSON(b *bourse.Backoff) *retryJSON {
+	if b == nil {
+		return nil
+	}
+	j := &retryJSON{Min: millis(b.Min), Max: millis(b.Max), Factor: b.Factor, Jitter: b.Jitter, AtTail: b.AtTail}
+	for _, pause := range b.Pauses {
+		j.Pauses = append(j.Pauses, millis(pause))
+	}
+	return j
+}
+
+func (j *retryJSON) backoff() *bourse.Backoff {
+	if j == nil {
+		return nil
+	}
+	b := &bourse.Backoff{Min: time.Duration(j.Min), Max: time.Duration(j.Max), Factor: j.Factor, Jitter: j.Jitter, AtTail: j.AtTail}
+	for _, pause := range j.Pauses {
+		b.Pauses = append(b.Pauses, time.Duration(pause))
+	}
+	return b
+}
+
+func rateToJSON(r bourse.Rate) *rateJSON {
+	if r == (bourse.Rate{}) {
+		return nil
+	}
+	return &rateJSON{r.Deliveries, millis(r.Per), r.Burst}
+}
+
+func (j *rateJSON) rate() bourse.Rate {
+	if j == nil {
+		return bourse.Rate{}
+	}
+	return bourse.Rate{Deliveries: j.Deliveries, Per: time.Duration(j.Per), Burst: j.Burst}
 }
 
 // ttlToJSON writes a TTL as RabbitMQ has it: none is no limit, and 0 is no waiting.

@@ -355,3 +355,236 @@ func TestRecipeTest(t *testing.T) {
 	require.Len(t, runs, 4)
 	require.Equal(t, "`\"ann\"` of the kind \"remind\" in \"mail\" at 2030-01-02 00:00:00, attempt 1: no luck", runs[0].String())
 }
+
+func succeed(context.Context, *bourse.Delivery) error { return nil }
+
+func TestRecipeArgumentsThatChange(t *testing.T) {
+	b, send := recipeBroker{boursetest.New(t, bourse.Queue{Name: "mail"})}, succeed
+	recipe(t, func() (err error) {
+		type Signup struct{ Emails []string }
+		before := bourse.Kind[string]{Name: "signup", Queue: "mail"}
+		signup := bourse.Kind[Signup]{Name: "signup.v2", Queue: "mail"}
+
+		greet := func(ctx context.Context, s Signup, d *bourse.Delivery) error { return send(ctx, d) }
+		jobs := bourse.Mux(
+			signup.Handle(greet),
+			before.Handle(func(ctx context.Context, email string, d *bourse.Delivery) error {
+				return greet(ctx, Signup{Emails: []string{email}}, d)
+			}),
+		)
+		err = b.Work(ctx, "mail", jobs, bourse.WorkOptions{})
+		_, old := before.Enqueue(ctx, b, "ann")
+		_, current := signup.Enqueue(ctx, b, Signup{Emails: []string{"bob"}})
+		return errors.Join(err, old, current)
+	})
+	require.Len(t, b.RunAll(), 2)
+	b.RequireEmpty()
+}
+
+func TestRecipeRetriesForOneJob(t *testing.T) {
+	b, log := recipeBroker{boursetest.New(t, bourse.Queue{Name: "mail"})}, logs(t)
+	send := func(context.Context, *bourse.Delivery) error { return errors.New("down") }
+	recipe(t, func() (err error) {
+		webhook := bourse.Kind[string]{Name: "webhook", Queue: "mail", Defaults: bourse.Message{
+			MaxRetries: 3,
+			Retry:      &bourse.Backoff{Min: time.Minute, Max: time.Hour},
+		}}
+		err = b.Work(ctx, "mail", bourse.Mux(webhook.Handle(func(ctx context.Context, url string, d *bourse.Delivery) error {
+			err := send(ctx, d)
+			if err != nil && d.LastAttempt() {
+				slog.Warn("giving up", "url", url)
+			}
+			return err
+		})), bourse.WorkOptions{})
+		_, failed := webhook.Enqueue(ctx, b, "https://example.com")
+		return errors.Join(err, failed)
+	})
+	runs := b.RunAll()
+	require.Len(t, runs, 4)
+	require.Equal(t, (1+2+4)*time.Minute, runs[3].At.Sub(runs[0].At))
+	require.Equal(t, 1, strings.Count(log.String(), "giving up"))
+}
+
+func TestRecipeSnooze(t *testing.T) {
+	b, send := recipeBroker{boursetest.New(t, bourse.Queue{Name: "mail", MaxRetries: bourse.NoRetry})}, succeed
+	opens := b.Clock.Now().Add(25 * time.Minute)
+	ready := func() bool { return b.Clock.Now().After(opens) }
+	put(t, b.Broker, "mail", "", bourse.Message{})
+	recipe(t, func() (err error) {
+		err = b.Work(ctx, "mail", func(ctx context.Context, d *bourse.Delivery) error {
+			if !ready() {
+				return d.Release(10 * time.Minute)
+			}
+			return send(ctx, d)
+		}, bourse.WorkOptions{})
+		return err
+	})
+	require.Len(t, b.RunAll(), 4)
+	b.RequireEmpty()
+}
+
+func TestRecipeFinishedJobs(t *testing.T) {
+	b, log := boursetest.New(t), logs(t)
+	list := func() error {
+		if err := b.Declare(ctx, bourse.Queue{Name: "imports", Status: bourse.StatusMemory{Window: time.Hour, List: true}}); err != nil {
+			return err
+		}
+		page, err := b.Finished(ctx, "imports", bourse.FinishedOptions{State: bourse.JobDead, Limit: 50})
+		for _, job := range page.Jobs {
+			slog.Info("dead", "id", job.ID, "kind", job.Kind, "error", job.Status.Note)
+		}
+		return err
+	}
+	recipe(t, list)
+	b.Handle("imports", func(context.Context, *bourse.Delivery) error { return bourse.Reject(errors.New("empty")) }, bourse.WorkOptions{})
+	_, err := bourse.Kind[int]{Name: "csv", Queue: "imports", Defaults: bourse.Message{ID: "may"}}.Enqueue(ctx, b, 5)
+	require.NoError(t, err)
+	b.RunAll()
+	recipe(t, list)
+	require.Contains(t, log.String(), "id=may kind=csv error=empty")
+}
+
+func TestRecipeWaitForAResult(t *testing.T) {
+	b, ctx := boursetest.New(t, bourse.Queue{Name: "texts", Status: bourse.StatusMemory{Window: time.Hour}}), t.Context()
+	recipe(t, func() error {
+		count := bourse.ResultKind[string, int]{Kind: bourse.Kind[string]{Name: "count", Queue: "texts"}}
+		jobs := bourse.Mux(count.Handle(func(_ context.Context, text string, _ *bourse.Delivery) (int, error) {
+			return len(strings.Fields(text)), nil
+		}))
+		if _, err := b.StartWork(ctx, "texts", jobs, bourse.WorkOptions{}); err != nil {
+			return err
+		}
+
+		words, err := count.Call(ctx, b, "three short words") // Enqueue, then Wait
+		if failed, ok := errors.AsType[*bourse.JobError](err); ok {
+			slog.Warn("no result", "state", failed.Status.State, "error", failed.Status.Note)
+		}
+		require.Equal(t, 3, words)
+		return err
+	})
+}
+
+func TestRecipeProgress(t *testing.T) {
+	b, imported, failed := recipeBroker{boursetest.New(t, bourse.Queue{Name: "imports"})}, 0, false
+	importPage := func(page int64) error {
+		if page == 60 && !failed {
+			failed = true
+			return errors.New("timeout")
+		}
+		imported++
+		return nil
+	}
+	put(t, b.Broker, "imports", "", bourse.Message{})
+	recipe(t, func() (err error) {
+		err = b.Work(ctx, "imports", func(ctx context.Context, d *bourse.Delivery) error {
+			p, err := d.Progress(ctx) // zero in the first attempt
+			for p.Total = 100; err == nil && p.Done < p.Total; {
+				if err = importPage(p.Done); err == nil {
+					p.Done++
+					err = d.SaveProgress(ctx, p)
+				}
+			}
+			return err
+		}, bourse.WorkOptions{})
+		return err
+	})
+	require.Len(t, b.RunAll(), 2)
+	require.Equal(t, 100, imported, "no page is imported twice")
+}
+
+func TestRecipeUniqueJobs(t *testing.T) {
+	b, log := boursetest.New(t), logs(t)
+	submit := func() error {
+		if err := b.Declare(ctx, bourse.Queue{Name: "search", Dedup: bourse.Dedup{UntilStarted: true}}); err != nil {
+			return err
+		}
+		reindex := bourse.Kind[int]{Name: "reindex", Queue: "search", Unique: true}
+		job, err := reindex.Submit(ctx, b, 17)
+		if job.Duplicate {
+			slog.Info("already queued", "id", job.ID)
+		}
+		return err
+	}
+	recipe(t, submit)
+	recipe(t, submit)
+	changed := false
+	b.Handle("search", func(context.Context, *bourse.Delivery) error {
+		if changed {
+			return nil
+		}
+		changed = true
+		return submit()
+	}, bourse.WorkOptions{})
+	require.Len(t, b.RunAll(), 2, "one more run for the change during the first")
+	require.Equal(t, 1, strings.Count(log.String(), "already queued"))
+}
+
+func TestRecipeDebounce(t *testing.T) {
+	b := boursetest.New(t)
+	began := b.Clock.Now()
+	for _, text := range []string{"a", "ab", "abc"} {
+		b.Clock.Advance(20 * time.Second)
+		recipe(t, func() (err error) {
+			debounced := bourse.Dedup{UntilStarted: true, OnDuplicate: bourse.DebounceWaiting}
+			if err := b.Declare(ctx, bourse.Queue{Name: "previews", Dedup: debounced}); err != nil {
+				return err
+			}
+			type Document struct{ Name, Text string }
+			preview := bourse.Kind[Document]{
+				Name: "preview", Queue: "previews", Defaults: bourse.Message{Delay: 30 * time.Second},
+				UniqueKey: func(d Document) string { return d.Name },
+			}
+			_, err = preview.Enqueue(ctx, b, Document{"notes", text})
+			return err
+		})
+	}
+	b.Handle("previews", succeed, bourse.WorkOptions{})
+	runs := b.RunAll()
+	require.Len(t, runs, 1)
+	require.Equal(t, 90*time.Second, runs[0].At.Sub(began))
+	require.JSONEq(t, `{"Name": "notes", "Text": "abc"}`, string(runs[0].Body))
+}
+
+func TestRecipeBatch(t *testing.T) {
+	b, log := boursetest.New(t, bourse.Queue{Name: "mail", Dedup: bourse.Dedup{UntilDone: true}}), logs(t)
+	recipe(t, func() error {
+		invoice := bourse.Kind[int]{Name: "invoice", Queue: "mail", Unique: true}
+		jobs, err := invoice.SubmitBatch(ctx, b, []int{17, 18, 17})
+		for _, job := range jobs {
+			slog.Info("invoice", "id", job.ID, "duplicate", job.Duplicate)
+		}
+		require.Equal(t, jobs[0].ID, jobs[2].ID)
+		return err
+	})
+	require.Equal(t, 1, strings.Count(log.String(), "duplicate=true"))
+}
+
+func TestRecipeLimits(t *testing.T) {
+	b := boursetest.New(t)
+	recipe(t, func() (err error) {
+		err = b.Declare(ctx, bourse.Queue{
+			Name:              "sync",
+			Concurrency:       50,
+			GroupConcurrency:  2,
+			GroupRate:         bourse.Rate{Deliveries: 10, Per: time.Minute},
+			BackoffFreesGroup: true,
+			Retry:             bourse.DefaultBackoff,
+		})
+		return err
+	})
+	for i := range 15 {
+		put(t, b, "sync", string(rune(i)), bourse.Message{GroupID: "busy"})
+	}
+	put(t, b, "sync", "other", bourse.Message{GroupID: "quiet"})
+	b.Handle("sync", func(_ context.Context, d *bourse.Delivery) error {
+		if d.Body[0] < 2 && d.Failures == 0 {
+			return errors.New("down")
+		}
+		return nil
+	}, bourse.WorkOptions{})
+	require.Len(t, b.RunFor(0), 11, "the burst of one tenant, although two of its jobs are in backoff, and the job of the other")
+	began := b.Clock.Now()
+	require.Len(t, b.RunAll(), 7)
+	require.Equal(t, 7*6*time.Second, b.Clock.Now().Sub(began))
+	b.RequireEmpty()
+}

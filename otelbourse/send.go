@@ -29,6 +29,17 @@ func (b *Broker) Enqueue(ctx context.Context, queue string, m bourse.Message) (i
 	return id, end(span, err)
 }
 
+// Submit is bourse.Broker.Submit, traced like Enqueue.
+func (b *Broker) Submit(ctx context.Context, queue string, m bourse.Message) (bourse.Submitted, error) {
+	m.Exchange, m.RoutingKey = "", queue
+	ctx, span := b.send(ctx, &m)
+	s, err := b.Broker.Submit(ctx, queue, m)
+	if s.ID != "" {
+		span.SetAttributes(semconv.MessagingMessageID(s.ID))
+	}
+	return s, end(span, err)
+}
+
 // PublishAsync is bourse.Broker.PublishAsync, traced like Publish. The span ends just after the Confirm completes. If the span is
 // recording, a goroutine waits for the Confirm.
 func (b *Broker) PublishAsync(ctx context.Context, m bourse.Message) *bourse.Confirm {
@@ -49,6 +60,15 @@ func (b *Broker) PublishAsync(ctx context.Context, m bourse.Message) *bourse.Con
 // context. The "send" span links to the trace context of every message.
 func (b *Broker) PublishBatch(ctx context.Context, ms []bourse.Message) error {
 	return b.sendAll(ctx, ms, b.Broker.PublishBatch)
+}
+
+// SubmitBatch is bourse.Broker.SubmitBatch with the spans of PublishBatch.
+func (b *Broker) SubmitBatch(ctx context.Context, ms []bourse.Message) (all []bourse.Submitted, err error) {
+	err = b.sendAll(ctx, ms, func(ctx context.Context, ms []bourse.Message) (err error) {
+		all, err = b.Broker.SubmitBatch(ctx, ms)
+		return err
+	})
+	return all, err
 }
 
 // PublishAtomic is bourse.Broker.PublishAtomic with the spans of PublishBatch.

@@ -191,6 +191,21 @@ func TestEnqueueAndPublishAsync(t *testing.T) {
 	})
 }
 
+func TestSubmit(t *testing.T) {
+	run(t, otelbourse.Options{}, func(t *traced) {
+		s, err := t.b.Submit(t.ctx, "q", bourse.Message{})
+		require.NoError(t, err)
+		send := t.spans("send q")[0]
+		require.Equal(t, s.ID, attributes(send)["messaging.message.id"])
+		require.Equal(t, parentHeader(send), t.get("q").Headers["traceparent"])
+
+		all, err := t.b.SubmitBatch(t.ctx, []bourse.Message{{RoutingKey: "q"}, {RoutingKey: "q"}})
+		require.NoError(t, err)
+		created, d := t.spans("create q", "create q", "send q")[0], t.get("q")
+		require.Equal(t, []any{all[0].ID, parentHeader(created)}, []any{d.ID, d.Headers["traceparent"]})
+	})
+}
+
 func TestJobWithoutItsQueue(t *testing.T) {
 	run(t, otelbourse.Options{}, func(t *traced) {
 		m, err := bourse.Kind[int]{Name: "n", Queue: "none"}.Message(1)

@@ -7,6 +7,7 @@ type Backend interface {
 	Proposer
 	Source
 	Querier
+	Jobs
 	Maintainer
 	Follower
 	Relayer

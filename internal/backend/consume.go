@@ -112,6 +112,11 @@ type Settler interface {
 	// ExtendWaiting extends the deliveries in the buffer whose deadline is not after limit.
 	ExtendWaiting(by time.Duration, limit machine.Instant)
 
+	// SaveProgress replaces the progress of a delivery's message by p, which is valid, and returns when that is durable.
+	SaveProgress(ctx context.Context, t Ticket, p machine.Progress) error
+	// Progress returns the progress of a delivery's message. The error is ErrStaleDelivery if the delivery is over.
+	Progress(ctx context.Context, t Ticket) (machine.Progress, error)
+
 	// Seen reports whether the inbox of the queue has a message ID.
 	Seen(id string) (bool, error)
 }

@@ -21,6 +21,7 @@
 //   - consume.go: consumers, deliveries, acks and events
 //   - query.go, stats.go: browsing and status; statistics and health
 //   - maintain.go: changing single messages, replaying dead letters, backup and compaction, changing the members
+//   - jobs.go: what became of a publish; waiting for a job; finished jobs
 //   - flows.go: the calls of package flow
 //   - relay.go: acting for clients in other processes
 //   - errors.go: the errors that package engine does not define

@@ -32,11 +32,14 @@ type Relayer interface {
 }
 
 // Outcome receives the outcome of a relayed publish.
-type Outcome interface{ Published(err error) }
+type Outcome interface {
+	// Published is called once. duplicate is Submitted.Duplicate.
+	Published(duplicate bool, err error)
+}
 
-// Abandoner is a publish in flight.
+// Abandoner is a publish in flight, or a watch.
 type Abandoner interface {
-	// Abandon ends the waits at full queues, with ErrQueueFull and why. The outcome still comes.
+	// Abandon ends the waits at full queues, with ErrQueueFull and why; or the watch, with why. The outcome still comes.
 	Abandon(why error)
 }
 

@@ -45,9 +45,6 @@ type Mode interface {
 	confirmRoutes(reroutes uint64)
 	AwaitRoutes(ctx context.Context, reroutes uint64) error
 
-	// Need returns nil if the broker can use a feature for field. It is called after Enter.
-	Need(ctx context.Context, f engine.Feature, field string) error
-
 	// Degraded returns an ErrDiskFull while this node has no disk space to follow its cluster.
 	Degraded() error
 

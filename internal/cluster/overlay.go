@@ -34,7 +34,7 @@ func (o *overlays) load() replicasByQueue {
 func FitsOverlay(d *machine.QueueDef, m *machine.Message) bool {
 	return !d.Transient && m.GroupID == "" && !d.Limited() && !d.SingleActiveConsumer && d.Expires == 0 &&
 		d.Dedup == (machine.Dedup{}) && d.Inbox == (machine.InboxMemory{}) && d.Fairness == (machine.Fairness{}) &&
-		d.Rate == (machine.Rate{}) && d.Status.Window == 0 && d.Shards == 0
+		d.Rate == (machine.Rate{}) && d.Status.Window == 0 && d.Shards == 0 && d.Concurrency == 0
 }
 
 // Overlay returns the overlay of a queue, or nil if it is not open.

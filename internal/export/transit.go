@@ -55,7 +55,7 @@ func (b *bodies) completeDeath(e *machine.Effect, have []machine.QueueID) error 
 		return nil
 	}
 	cmd := machine.AppendTargets(machine.AppendMove(nil, b.at(), e.Queue, e.Seq), targets)
-	b.apply(machine.AppendCompressed(cmd, &m, body, machine.MessageID{}, deaths))
+	b.apply(machine.AppendResumed(cmd, &m, body, machine.MessageID{}, deaths, b.Queues[e.Queue].DyingProgress(e.Seq)))
 	return nil
 }
 

@@ -78,6 +78,7 @@ func (q *Queue) settle(c Settle, out []Effect) (uint64, []Effect) {
 		q.Count.Released++
 		if c.Pause == NotStarted && q.rules >= RulesJobs {
 			q.refund()
+			q.refundGroup(e)
 		}
 		q.rest(e, c.Pause)
 	case VerdictAck, VerdictExtend: // returned above

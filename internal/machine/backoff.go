@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -81,6 +82,16 @@ func (b Backoff) withDefaults() Backoff {
 		b.Pauses = nil
 	}
 	return b
+}
+
+// Clone returns a copy of b that shares no memory with it. b may be nil.
+func (b *Backoff) Clone() *Backoff {
+	if b == nil {
+		return nil
+	}
+	c := *b
+	c.Pauses = slices.Clone(b.Pauses)
+	return &c
 }
 
 // hundredths is a factor or a share in the form in which the machine computes with it and stores it.
@@ -160,6 +171,10 @@ func (b Backoff) vary(d time.Duration, h uint64) time.Duration {
 // retryPause returns how long e pauses after its next failure.
 func (q *Queue) retryPause(e *Entry) time.Duration {
 	retry := &q.Def.Retry
+	if own := q.retryPolicyOf(e).backoff; own != nil {
+		*own = own.withDefaults()
+		retry = own
+	}
 	n := e.Failures + 1
 	d := retry.pause(n)
 	if retry.Jitter == 0 {

@@ -95,6 +95,9 @@ func TestBackoffScatters(t *testing.T) {
 // TestBackoffScatters to judge.
 func (q *plainQueue) pause(m *plainMessage) time.Duration {
 	retry, n := q.def.Retry, m.failures+1
+	if m.backoff != nil {
+		retry = m.backoff.withDefaults()
+	}
 	d := big.NewInt(int64(retry.Min))
 	share := func(d *big.Int, f float64) *big.Int {
 		d = new(big.Int).Mul(d, big.NewInt(int64(f*100+0.5)))

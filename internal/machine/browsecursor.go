@@ -116,6 +116,8 @@ type Item struct {
 	Reason   DeathReason
 	Note     string
 	Error    string // of the latest failed delivery
+	Progress string // see Progress.Encode; "": none
+	Shard    string // see Settings.ShardName
 }
 
 // FirstPosition returns the position before all messages of a state.
@@ -137,6 +139,7 @@ func (q *Queue) Look(after Position, states uint8, limit int, out []Item) ([]Ite
 	out, after = q.lookBehind(after, states, had+limit, out)
 	for i := range out[had:] {
 		s := &out[had+i]
+		s.Progress, s.Shard = q.extraOf(&s.Entry).progress, q.Def.ShardName()
 		if s.Error = q.lastError(&s.Entry); q.number(s.Entry) != s.Entry.Seq {
 			s.Position.first = q.number(s.Entry)
 		}

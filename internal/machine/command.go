@@ -62,6 +62,8 @@ const (
 	CmdFlowAdd CommandKind = 37 // steps of a flow, with their messages
 	CmdFlow    CommandKind = 38 // a flow is cancelled, a queue of steps is gone, or a parcel has arrived
 	CmdParcel  CommandKind = 39 // released steps, or what became of steps, from another Raft group, to be taken once
+
+	CmdProgress CommandKind = 40 // a consumer saves the progress of a delivery
 )
 
 // Brings reports whether a command may hold a message. The log must keep such a command for as long as a queue refers to it.
@@ -532,11 +534,17 @@ const (
 	AnswerAbsent            // the queue does not hold the message
 	AnswerNotWaiting        // the message is unacked or dying
 	AnswerTargetGone        // no queue of a message in a transaction exists any more
-	AnswerHeld              // the queue delivers nothing now: it is paused, at its rate limit, or has a single active consumer
+	AnswerHeld              // the queue delivers nothing now: it is paused, at a limit, or has a single active consumer
 	AnswerFull              // not all queues took the message; Data says which, see DecodeRefused
 	AnswerLater             // steps are left before a message can be delivered, or the queue is sealed: ask again
 	AnswerNumber     uint64 = 1 << 32
 )
+
+// duplicateData is the Data of an AnswerOK to a publish that was a duplicate in all its queues. Nothing writes to it.
+var duplicateData = []byte{1}
+
+// IsDuplicate reports whether the answer to an enqueue or an enter says that no queue has added the message, because all knew its id.
+func IsDuplicate(a engine.Answer) bool { return a.Code == AnswerOK && len(a.Data) > 0 }
 
 // EffectKind says what an Effect orders. Any effect may come again, after a change of leaders or a restart.
 type EffectKind byte

@@ -22,10 +22,11 @@ const (
 
 // Dedup says which publishes a queue takes for duplicates, as bourse.Dedup describes it. The zero value remembers nothing.
 type Dedup struct {
-	Window      time.Duration   // how long an id is remembered, from when the queue took the message
-	UntilDone   bool            // an id is remembered while its message is ready, delayed or unacked
-	OnDuplicate DuplicateAction // what a duplicate does to the message that it repeats, while that waits
-	MaxIDs      int             // how many ids are remembered; then the oldest is forgotten early
+	Window       time.Duration   // how long an id is remembered, from when the queue took the message
+	UntilDone    bool            // an id is remembered while its message is ready, delayed or unacked
+	OnDuplicate  DuplicateAction // what a duplicate does to the message that it repeats, while that waits
+	MaxIDs       int             // how many ids are remembered; then the oldest is forgotten early
+	UntilStarted bool            // an id is remembered until its message is delivered
 }
 
 // DuplicateAction is what a duplicate does to the message that waits.
@@ -37,17 +38,25 @@ const (
 	ReplaceWaiting
 	// BumpWaiting raises it to the level of the duplicate, if that is higher. The content stays.
 	BumpWaiting
+	// DebounceWaiting is ReplaceWaiting, and the message is due when the duplicate would be, see debounce.go.
+	DebounceWaiting
 )
 
+// replaces reports whether the content of a duplicate takes the place of the original.
+func (a DuplicateAction) replaces() bool { return a == ReplaceWaiting || a == DebounceWaiting }
+
 func (a DuplicateAction) String() string {
-	if a <= BumpWaiting {
-		return [...]string{IgnoreDuplicate: "ignore", ReplaceWaiting: "replace", BumpWaiting: "bump"}[a]
+	if a <= DebounceWaiting {
+		return [...]string{IgnoreDuplicate: "ignore", ReplaceWaiting: "replace", BumpWaiting: "bump", DebounceWaiting: "debounce"}[a]
 	}
 	return "action " + strconv.Itoa(int(a))
 }
 
 // on reports whether anything is remembered.
-func (d *Dedup) on() bool { return d.Window != 0 || d.UntilDone }
+func (d *Dedup) on() bool { return d.Window != 0 || d.withMessage() }
+
+// withMessage reports whether an id is remembered no longer than its message lives.
+func (d *Dedup) withMessage() bool { return d.UntilDone || d.UntilStarted }
 
 // Validate checks the fields, as those of Queue.Dedup.
 func (d Dedup) Validate() *engine.InvalidError {
@@ -56,14 +65,16 @@ func (d Dedup) Validate() *engine.InvalidError {
 		return engine.Invalid("Queue.Dedup.Window", "is %v, want 0 to %v", d.Window, MaxDedupWindow)
 	case d.UntilDone && d.Window != 0:
 		return engine.Invalid("Queue.Dedup.UntilDone", "is set together with Window")
-	case d.OnDuplicate > BumpWaiting:
+	case d.UntilStarted && (d.Window != 0 || d.UntilDone):
+		return engine.Invalid("Queue.Dedup.UntilStarted", "is set together with Window or UntilDone")
+	case d.OnDuplicate > DebounceWaiting:
 		return engine.Invalid("Queue.Dedup.OnDuplicate", "is %d, which is not a valid action", d.OnDuplicate)
 	case d.OnDuplicate != IgnoreDuplicate && !d.on():
-		return engine.Invalid("Queue.Dedup.OnDuplicate", "is set without Window or UntilDone")
+		return engine.Invalid("Queue.Dedup.OnDuplicate", "is set without Window, UntilDone or UntilStarted")
 	case d.MaxIDs < 0 || d.MaxIDs > MaxDedupIDs:
 		return engine.Invalid("Queue.Dedup.MaxIDs", "is %d, want 0 to %d", d.MaxIDs, MaxDedupIDs)
 	case d.MaxIDs != 0 && !d.on():
-		return engine.Invalid("Queue.Dedup.MaxIDs", "is set without Window or UntilDone")
+		return engine.Invalid("Queue.Dedup.MaxIDs", "is set without Window, UntilDone or UntilStarted")
 	}
 	return nil
 }
@@ -79,20 +90,24 @@ func (d Dedup) withDefaults() Dedup {
 func (d Dedup) compare(have Dedup, f *route.Differences) {
 	f.Add("Dedup.Window", have.Window.String(), d.Window.String())
 	f.Add("Dedup.UntilDone", strconv.FormatBool(have.UntilDone), strconv.FormatBool(d.UntilDone))
+	f.Add("Dedup.UntilStarted", strconv.FormatBool(have.UntilStarted), strconv.FormatBool(d.UntilStarted))
 	f.Add("Dedup.OnDuplicate", have.OnDuplicate.String(), d.OnDuplicate.String())
 	f.Add("Dedup.MaxIDs", strconv.Itoa(have.MaxIDs), strconv.Itoa(d.MaxIDs))
 }
 
 func (d Dedup) appendTo(dst []byte) []byte {
 	dst = wire.AppendVarint(dst, int64(d.Window))
-	dst = wire.AppendBool(dst, d.UntilDone)
-	dst = append(dst, byte(d.OnDuplicate))
+	dst = append(dst, byte(bit(d.UntilDone)|bit(d.UntilStarted)<<1), byte(d.OnDuplicate))
 	return wire.AppendVarint(dst, int64(d.MaxIDs))
 }
 
 func decodeDedup(r *wire.Reader) Dedup {
+	window, until := time.Duration(r.Varint()), r.Byte()
+	if until > 3 {
+		r.Fail()
+	}
 	return Dedup{
-		Window: time.Duration(r.Varint()), UntilDone: r.Bool(), OnDuplicate: DuplicateAction(r.Byte()), MaxIDs: r.Int(),
+		Window: window, UntilDone: until&1 != 0, UntilStarted: until&2 != 0, OnDuplicate: DuplicateAction(r.Byte()), MaxIDs: r.Int(),
 	}
 }
 
@@ -272,8 +287,12 @@ func (q *Queue) repeated(ref engine.Ref, size uint32, a *attributes, r wire.Read
 	at, e, waits := q.waiting(id)
 	switch {
 	case !waits:
-	case q.Def.Dedup.OnDuplicate == ReplaceWaiting:
-		return true, 1, q.edit(at, ref, a.part, size, out)
+	case q.Def.Dedup.OnDuplicate.replaces():
+		q.takeExtra(&e, a)
+		if out = q.edit(at, ref, a.part, size, out); q.Def.Dedup.OnDuplicate == DebounceWaiting {
+			q.debounce(at, a)
+		}
+		return true, 1, out
 	default:
 		if level := q.level(a.priority); level > e.Level {
 			q.move(at, level)
@@ -372,7 +391,7 @@ func (x *idIndex) noteSeq(of optional) {
 
 // done forgets the id of a message that has left the queue or is dead, if ids last until then.
 func (q *Queue) done(e *Entry) {
-	if q.dedup().UntilDone {
+	if q.dedup().withMessage() {
 		q.ids.remove(q.number(*e))
 	}
 }

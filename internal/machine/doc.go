@@ -103,6 +103,7 @@
 //   - command.go, messageencoding.go: encoding of commands, answers and effects; of a message in a command
 //   - messagecheck.go: the rules and limits for a published message
 //   - snapshot.go: encoding of the state, for checkpoints and replicas
+//   - snapshotjobs.go: extras, listed outcomes and the buckets of groups in a snapshot
 //   - snapshotsections.go: the parts of a queue that a snapshot has only if they are used
 //   - rules.go: versions of the machine's behaviour, and the command that switches between them
 //   - timers.go, clockcorrection.go: when a queue needs a tick; elapsed time and wall clock corrections
@@ -128,11 +129,14 @@
 //   - readyset.go, packedbacklog.go: ready messages by priority and arrival; the compact form of a long backlog
 //   - trees.go, optionalattributes.go: a queue's B-trees; attributes that only some messages have
 //   - delay.go, messagettl.go, messagetimeout.go: delayed messages; expiry; Message.Timeout
+//   - extras.go, progress.go: what only some jobs have; the progress that a handler saves
 //   - priorityaging.go, priorityfairness.go: raising a priority by age or failure; which level is served next
 //   - messagegroup.go, grouphold.go: order and concurrency within a GroupID; a cancelled delivery blocking its group
 //   - maxlength.go, evict.go: length limits and overflow policies; which messages are evicted
 //   - ratelimit.go, pause.go: rate limits; paused queues
+//   - joblimits.go, grouprate.go: Concurrency and BackoffFreesGroup; a rate limit for each message group
 //   - dedupindex.go, inbox.go, status.go: remembered ids; completed ids; job status by id
+//   - debounce.go, listing.go, watch.go: duplicates that move a due time; listing outcomes; noticing that a job has ended
 //   - retained.go: what Dedup, Inbox and Status keep after they are disabled
 //   - senders.go: storing a publish once, however often its client resends it
 //   - transaction.go: several publishes and an ack in one command
@@ -147,6 +151,7 @@
 //   - unacked.go, acknack.go: unacked deliveries and their deadlines; ack, nack, reject and release
 //   - requeue.go: requeueing when a consumer leaves or does not read its deliveries
 //   - backoff.go, retryattail.go, retrylimit.go: retry backoff and jitter; Backoff.AtTail; MaxRetries
+//   - retrypolicy.go: the retry limit and backoff of a single message
 //   - lasterror.go: the error of a message's latest failed delivery
 //   - dyingstate.go, deathhistory.go: dead letters until they are forwarded; the death history and cycle detection
 //   - deadroute.go: the queues that get a dead letter

@@ -44,6 +44,7 @@ func (q *Queue) kill(e Entry, reason DeathReason, note string, out []Effect) []E
 	q.Count.Dead++
 	q.news.deaths[reason]++
 	q.done(&e)
+	q.noteEnd(&e)
 	dropped := q.Def.DeadLetter.Discard || reason.drops() && !q.Def.DeadLetter.Leads()
 	if q.flows != nil {
 		q.stepDied(&e, reason, note, dropped)

@@ -187,10 +187,10 @@ func (q *Queue) checkGroups(updated bool) {
 		}
 	}
 	for d := range q.delayed.Ascend {
-		if d.Deliveries > 0 {
+		if q.pausesInGroup(&d.Entry) {
 			count(d.Entry, 0)
 		} else {
-			invariant.Check(!d.counted, "groups 1: message %d counts before it was ready", d.Seq)
+			invariant.Check(!d.counted, "groups 1: message %d counts before it was ready, or after it freed its group", d.Seq)
 		}
 	}
 	for h := range q.holds.all {
@@ -221,7 +221,7 @@ func (q *Queue) checkGroups(updated bool) {
 			g.name, c.ready, c.counted, g.ready, g.counted)
 		invariant.Check(c.lent <= q.Def.groupLimit() || updated, "groups 4: group %q has %d on loan", g.name, c.lent)
 		level := held
-		if g.ready > 0 && g.counted < q.Def.groupLimit() {
+		if g.ready > 0 && g.counted < q.Def.groupLimit() && !q.throttled(&q.Def.Settings, g) {
 			level = int(s.first(g).level)
 		}
 		invariant.Check(at.level == level && at.turn == g.turn, "groups 3: group %q at level %d, want %d",
@@ -244,12 +244,15 @@ func (q *Queue) check(updated bool) {
 		q.ready.n)
 
 	seen := make(map[uint64]bool, q.Size())
-	optionals, errors := 0, 0
+	optionals, errors, extras := 0, 0, 0
 	alive := make(map[uint64]bool)
 	fresh, freshBytes := int64(0), int64(0)
 	once := func(e Entry, dead bool) {
 		alive[q.number(e)] = !dead
 		errors += int(bit(q.lastError(&e) != ""))
+		extras += int(bit(!q.extraOf(&e).isEmpty()))
+		started := q.dedup().UntilStarted && e.Deliveries > 0
+		invariant.Check(!started || !q.ids.has(q.number(e)), "queue 10: an id of message %d, which has started", e.Seq)
 		if e.hasOptional {
 			optionals++
 		}
@@ -261,7 +264,7 @@ func (q *Queue) check(updated bool) {
 		seen[e.Seq] = true
 		invariant.Check(e.Seq < q.NextSeq, "queue 1: message %d never arrived", e.Seq)
 		invariant.Check(e.Failures <= e.Deliveries, "queue 5: message %d failed %d times in %d deliveries", e.Seq, e.Failures, e.Deliveries)
-		if limit := q.Def.MaxRetries; !dead && limit != NoLimit && !updated {
+		if limit := q.maxRetries(&e); !dead && limit != NoLimit && !updated && !q.Def.Dedup.OnDuplicate.replaces() {
 			invariant.Check(e.Failures <= uint32(max(limit, 0)), "queue 5: message %d lives after %d failures", e.Seq, e.Failures)
 		}
 	}
@@ -286,6 +289,9 @@ func (q *Queue) check(updated bool) {
 	q.checkExpiry(seen, optionals)
 	q.checkIDs(alive)
 	q.checkErrors(errors)
+	q.checkExtras(extras)
+	q.checkBuckets()
+	invariant.Check(updated || q.Def.Concurrency == 0 || q.ledger.n <= q.Def.Concurrency, "queue 2: %d unacked in all", q.ledger.n)
 	q.checkHolds()
 	q.checkGroups(updated)
 	q.checkLimits(fresh, freshBytes, updated)
@@ -421,7 +427,7 @@ func (q *Queue) checkIDs(alive map[uint64]bool) {
 	d, most := q.dedup(), q.inboxMemory().MaxIDs
 	invariant.Check(q.inbox.len() <= most, "queue 9: %d ids in the inbox, the limit is %d", q.inbox.len(), most)
 	invariant.Check(q.ids.len() <= d.MaxIDs, "queue 9: %d ids, the limit is %d", q.ids.len(), d.MaxIDs)
-	if d.UntilDone {
+	if d.withMessage() {
 		for id := range q.ids.inOrder.Ascend {
 			invariant.Check(alive[id.seq], "queue 10: an id of message %d, which is done", id.seq)
 		}

@@ -55,6 +55,7 @@ type Machine struct {
 
 	merged        bool // by Merge, so refs address the logs of Raft groups, and no step may move to its queue; no part of the state
 	readsSections bool // only while a snapshot with sectionsLayout is read
+	readsJobs     bool // likewise, with jobsLayout
 
 	Deleted Activity // what was not collected from queues when they were deleted; no part of the state
 }
@@ -253,6 +254,8 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		}
 	case CmdChange:
 		res, out = m.change(ref, len(cmd), &r, out)
+	case CmdProgress:
+		res.Answer.Code, out = m.saveProgress(&r, out)
 	case CmdPause:
 		res.Answer, out = m.pause(&r, out)
 	case CmdPurge:
@@ -419,6 +422,7 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival,
 	}
 	var res Applied
 	taken := 0 // queues that have the message, or had it before
+	duplicates := uint64(0)
 	var refused []Refusal
 	for range n {
 		if n > 1 {
@@ -428,6 +432,7 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival,
 		if q == nil {
 			continue
 		}
+		before := q.Count.Duplicates
 		if q.Def.Limited() || q.holdsPublishes() {
 			var no Refusal
 			var kept int
@@ -436,20 +441,22 @@ func (m *Machine) enqueue(ref engine.Ref, size int, r *wire.Reader, how arrival,
 				continue
 			}
 			taken++
-			res.Kept += kept
+			res.Kept, duplicates = res.Kept+kept, duplicates+q.Count.Duplicates-before
 			continue
 		}
 		taken++
 		var kept int
 		kept, out = q.accept(ref, plain, &a, r, out)
-		res.Kept += kept
+		res.Kept, duplicates = res.Kept+kept, duplicates+q.Count.Duplicates-before
 		out = m.touch(q, out)
 	}
 	switch {
 	case len(refused) > 0:
 		res.Answer = refusedAnswer(taken, refused)
 	case taken > 0:
-		res.Answer.Code = AnswerOK
+		if res.Answer.Code = AnswerOK; duplicates == uint64(taken) {
+			res.Answer.Data = duplicateData
+		}
 	default:
 		res.Answer.Code = AnswerGone
 	}

@@ -364,7 +364,10 @@ func (m *Machine) enter(ref engine.Ref, size int, r *wire.Reader, out []Effect) 
 	if no.Why == 0 {
 		q.turns.end(turn)
 		var res Applied
-		res.Kept, out = m.admit(q, ref, no.Size, &a, r, out)
+		before := q.Count.Duplicates
+		if res.Kept, out = m.admit(q, ref, no.Size, &a, r, out); q.Count.Duplicates > before {
+			res.Answer.Data = duplicateData
+		}
 		return res, out
 	}
 	return Applied{Answer: refusedAnswer(0, []Refusal{no})}, out
@@ -428,7 +431,7 @@ func (q *Queue) checkLimits(fresh, freshBytes int64, updated bool) {
 	if updated || q.flows != nil { // no limit refuses a step
 		return
 	}
-	if q.Def.Dedup.OnDuplicate == ReplaceWaiting {
+	if q.Def.Dedup.OnDuplicate.replaces() {
 		freshBytes = 0
 	}
 	invariant.Check(fresh <= 1 || !q.Def.exceeds(fresh, freshBytes), "queue 12: %d messages of %d bytes arrived and wait, limits %d and %d",

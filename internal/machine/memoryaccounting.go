@@ -83,8 +83,8 @@ func (q *Queue) Weight() Weight {
 	w := Weight{
 		Messages: q.ready.memory() + q.ledger.memory() + q.delayed.Bytes() + q.dying.Bytes() +
 			q.optionals.Bytes() + q.expiring.Bytes() + q.groups.memory() + q.pausing.Bytes() + q.numbers.Bytes() +
-			q.lastErrors.Bytes() + q.holds.memory(),
-		IDs: q.ids.memory() + q.inbox.memory(), Outcomes: q.ids.generatedMemory(),
+			q.lastErrors.Bytes() + q.holds.memory() + q.extras.Bytes(),
+		IDs: q.ids.memory() + q.inbox.memory() + q.buckets.memory(), Outcomes: q.ids.generatedMemory(),
 	}
 	if !q.Def.Transient {
 		w.Messages += RecordBytes * int64(q.Size())

@@ -268,6 +268,9 @@ func (m *Machine) shift(by Instant) {
 			rewriteTree(&s.messages, newTracked, func(t *tracked) { move(&t.lent) })
 			rewriteTree(&s.outcomes, newOutcomes, func(o *outcome) { move(&o.at) })
 		}
+		if s := q.buckets; s != nil {
+			rewriteTree(&s.byName, newBucketsByName, func(b *groupBucket) { move(&b.bucket.full) })
+		}
 		if r := q.retained; r != nil {
 			move(&r.dedup.until, &r.inbox.until, &r.status.until)
 		}
@@ -304,7 +307,7 @@ func (m *Machine) OnlyAdds(cmd []byte) bool {
 	harmless := func(targets wire.Reader) bool {
 		return !slices.ContainsFunc(decodeIDList(&targets), func(id QueueID) bool {
 			q := m.Queues[id]
-			return q != nil && (q.Def.evicts() || q.Def.Dedup.OnDuplicate == ReplaceWaiting)
+			return q != nil && (q.Def.evicts() || q.Def.Dedup.OnDuplicate.replaces())
 		})
 	}
 	//exhaustive:ignore

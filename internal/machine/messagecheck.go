@@ -34,6 +34,11 @@ func (m *Message) Check(maxBodyBytes int, clock WallClock) error {
 			return err
 		}
 	}
+	if m.OwnRetries() {
+		if err := m.retryPolicy().validate(""); err != nil {
+			return err
+		}
+	}
 	return m.checkTimes(clock)
 }
 

@@ -19,6 +19,7 @@ import (
 //	group        length and bytes                    if flagGroup
 //	saved        uvarint, by how much the body is shorter if flagCompressed
 //	stamp        see Stamp.AppendTo                  if flagStamp
+//	job          see appendJob                       if flagJob
 //	id           length and bytes if flagGivenID, else the 16 bytes that the broker made
 //	exchange     length and bytes
 //	routing key  length and bytes
@@ -37,6 +38,7 @@ const (
 	flagCompressed
 	flagTimeOfDay
 	flagStamp
+	flagJob
 	FlagsKnown = 1<<iota - 1 // all of them
 )
 
@@ -51,6 +53,7 @@ type attributes struct {
 	group    []byte  // a slice of the command
 	Saved    int     // by how much compression has made the body shorter; 0: it is not compressed
 	stamp    Stamp   // if flagStamp
+	job      []byte  // if flagJob, see decodeJob; a slice of the command
 }
 
 // decode reads what AppendMessage wrote into a, which is the zero value. It fills in a value of the caller, as Envelope.decode does: each
@@ -91,6 +94,12 @@ func (a *attributes) decode(r *wire.Reader) {
 	if a.flags&flagStamp != 0 {
 		a.stamp = DecodeStamp(r)
 	}
+	if a.flags&flagJob != 0 {
+		a.job = r.Bytes()
+		if _, _, ok := decodeJob(a.job); !ok {
+			r.Fail()
+		}
+	}
 }
 
 // compressedCost is by how much the attributes are longer because the body is compressed.
@@ -118,6 +127,8 @@ type Message struct {
 	GroupID    string         // messages with one GroupID are processed in order, see groups
 	TTL        time.Duration  // how long it may wait in a queue; 0: for ever; or NoWait
 	Timeout    time.Duration  // how long a handler may run; stored in TimeoutHeader
+	MaxRetries int            // 0: that of the queue, see retryPolicy
+	Retry      *Backoff       // nil: that of the queue
 	Delay      time.Duration  // it is not ready before so much time has passed
 	DeliverAt  time.Time      // likewise, before a time
 	Headers    map[string]any // values: string, bool, integers, floats, time.Time, []byte
@@ -156,7 +167,15 @@ func AppendMessage(dst []byte, m *Message, made MessageID, deaths []Death) []byt
 
 // AppendCompressed is AppendMessage for a message whose body is in c. If c is nil, the body is in m.
 func AppendCompressed(dst []byte, m *Message, c *Compressed, made MessageID, deaths []Death) []byte {
+	return AppendResumed(dst, m, c, made, deaths, "")
+}
+
+// AppendResumed is AppendCompressed for a message that takes its encoded Progress from one queue to another.
+func AppendResumed(dst []byte, m *Message, c *Compressed, made MessageID, deaths []Death, progress string) []byte {
 	flags := uint64(0)
+	if m.OwnRetries() || progress != "" {
+		flags |= flagJob
+	}
 	if c != nil {
 		flags |= flagCompressed
 	}
@@ -206,6 +225,9 @@ func AppendCompressed(dst []byte, m *Message, c *Compressed, made MessageID, dea
 	}
 	if made.Stamp != nil {
 		dst = made.Stamp.AppendTo(dst)
+	}
+	if flags&flagJob != 0 {
+		dst = appendJob(dst, m, progress)
 	}
 	if m.ID != "" {
 		dst = wire.AppendString(dst, m.ID)
@@ -379,6 +401,11 @@ func (m *Envelope) Message(room []byte, out *Message) error {
 	}
 	if m.flags&flagTimestamp != 0 {
 		out.Timestamp = time.Unix(0, m.timestamp)
+	}
+	if m.flags&flagJob != 0 {
+		retry, _, _ := decodeJob(m.job)
+		p, _ := decodeRetryPolicy(retry) // decode has checked it
+		out.MaxRetries, out.Retry = p.limit, p.backoff
 	}
 	if m.flags&flagHeaders != 0 {
 		h, err := route.DecodeHeaders(m.headers)

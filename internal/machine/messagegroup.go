@@ -14,10 +14,10 @@ const MaxGroupConcurrency = MaxPrefetch
 // is next: no message group has more messages at work than the limit, each group goes in the order of arrival, and groups that can go on
 // take turns.
 //
-// Each group has one seat, at a level. It is held if no message of the group is ready, or if the limit is reached. Else it is at the
-// level of the group's first ready message. The next message comes from the highest level, and there from the group that was served
-// longest ago. At each level the messages without a group take turns as one more group would, but without a limit. So groups that are
-// held are never looked at, and each choice costs the logarithm of the number of groups.
+// Each group has one seat, at a level. It is held if no message of the group is ready, or if a limit is reached (see grouprate.go
+// too). Else it is at the level of the group's first ready message. The next message comes from the highest level, and there from the
+// group that was served longest ago. At each level the messages without a group take turns as one more group would, but without a limit.
+// So groups that are held are never looked at, and each choice costs the logarithm of the number of groups.
 //
 // A group exists while it has messages here. A new one is last in the order of turns. When no group is left, the numbers of turns start
 // anew.
@@ -151,7 +151,7 @@ func (q *Queue) sit(g *group) {
 		}
 		return
 	}
-	g.level = s.levelUnder(&q.Def.Settings, g)
+	g.level = q.levelUnder(&q.Def.Settings, g)
 	s.seats.ReplaceOrInsert(seat{g.level, g.turn, g})
 }
 
@@ -159,16 +159,16 @@ func (q *Queue) sit(g *group) {
 func (q *Queue) unseat(g *group) {
 	s := q.groups
 	if _, ok := s.seats.Delete(seat{level: g.level, turn: g.turn}); !ok {
-		s.seats.Delete(seat{level: s.levelUnder(&q.Def.Settings, g), turn: g.turn})
+		s.seats.Delete(seat{level: q.levelUnder(&q.Def.Settings, g), turn: g.turn})
 	}
 }
 
 // levelUnder returns the level of the seat of g in a queue with the settings d.
-func (s *groups) levelUnder(d *Settings, g *group) int {
-	if g.ready == 0 || g.counted >= d.groupLimit() {
+func (q *Queue) levelUnder(d *Settings, g *group) int {
+	if g.ready == 0 || g.counted >= d.groupLimit() || q.throttled(d, g) {
 		return held
 	}
-	return min(int(s.first(g).level), d.Priorities-1)
+	return min(int(q.groups.first(g).level), d.Priorities-1)
 }
 
 // first returns the first ready message of g, which must have one.
@@ -238,7 +238,9 @@ func (q *Queue) popNext(e *Entry) {
 	m := s.first(g)
 	*e, _ = q.ready.removeGrouped(m.level, m.seq)
 	q.unseat(g)
-	g.turn = s.turn
+	if g.turn = s.turn; q.Def.GroupRate.Deliveries != 0 {
+		q.changeBucket(g, q.Def.GroupRate.spent)
+	}
 	q.engage(g, e)
 }
 

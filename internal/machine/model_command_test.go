@@ -153,7 +153,7 @@ func (p *plainMachine) take(c Take, r *report) (uint64, plainLoan) {
 	switch {
 	case have == nil:
 		code = AnswerStale
-	case q.paused || q.def.SingleActiveConsumer || q.heldUntil() != 0:
+	case q.paused || q.def.SingleActiveConsumer || q.saturated() || q.heldUntil() != 0:
 		code = AnswerHeld
 	case m == nil:
 		code = AnswerEmpty
@@ -261,12 +261,7 @@ func (q *plainQueue) amend(p *plainMachine, c Change, ref engine.Ref, size uint3
 	}
 	switch c.What {
 	case ChangePromote:
-		if m.state == plainDelayed {
-			q.ready(m)
-			if life, mortal := q.life(m); m.since > q.now || mortal && life == 0 && m.deliveries == 0 && m.since > m.arrived {
-				m.since = q.now
-			}
-		}
+		q.promote(m)
 	case ChangePriority:
 		m.level = min(int(c.Priority), q.def.Priorities-1)
 	case ChangeEdit:
@@ -280,7 +275,7 @@ func (q *plainQueue) amend(p *plainMachine, c Change, ref engine.Ref, size uint3
 	case ChangeReplay:
 		// It leaves first; nobody can be served meanwhile.
 		state := m.state
-		m.state, m.engaged = plainInHand, state == plainReady || m.deliveries > 0
+		m.state, m.engaged = plainInHand, state == plainReady || m.deliveries > 0 && !m.freed
 		code, kept := p.enqueue(ref, size, msg, true, targets, r)
 		if kept == 0 {
 			m.state = state
@@ -329,7 +324,9 @@ func (p *plainMachine) update(def Settings, r *report) error {
 	q.forget()
 	was := q.def
 	q.def, q.updated, q.used = def, true, p.now
-	q.rerate(was.Rate)
+	if q.rerate(was.Rate); was.GroupRate != def.GroupRate {
+		q.groupCredit = nil
+	}
 	q.redefineIDs(was.Dedup)
 	q.redefineInbox(was.Inbox)
 	for _, m := range q.messages {

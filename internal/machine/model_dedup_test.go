@@ -36,9 +36,13 @@ func (q *plainQueue) repeats(ref engine.Ref, size uint32, msg Message, r *report
 			return true, false
 		}
 		switch q.def.Dedup.OnDuplicate {
-		case ReplaceWaiting:
+		case ReplaceWaiting, DebounceWaiting:
 			r.freed = append(r.freed, m.ref)
 			m.ref, m.part, m.size = ref, q.part, size
+			m.retries, m.backoff, m.progress = msg.MaxRetries, msg.Retry, ""
+			if q.def.Dedup.OnDuplicate == DebounceWaiting && m.deliveries == 0 {
+				q.debounce(m, msg)
+			}
 			return true, true
 		case BumpWaiting:
 			m.level = max(m.level, min(int(msg.Priority), q.def.Priorities-1))
@@ -51,11 +55,11 @@ func (q *plainQueue) repeats(ref engine.Ref, size uint32, msg Message, r *report
 // forget drops the ids whose time is over, or whose messages are done.
 func (q *plainQueue) forget() {
 	q.known = slices.DeleteFunc(q.known, func(k plainID) bool {
-		if !q.def.Dedup.UntilDone {
+		if !q.def.Dedup.UntilDone && !q.def.Dedup.UntilStarted {
 			return k.until <= q.now
 		}
 		m := q.numbered(k.seq)
-		return m == nil || m.state == plainDying
+		return m == nil || m.state == plainDying || q.def.Dedup.UntilStarted && m.deliveries > 0
 	})
 }
 
@@ -98,7 +102,7 @@ func (q *plainQueue) record(key IDKey) {
 // redefineIDs makes what is remembered follow an update. What had expired is gone.
 func (q *plainQueue) redefineIDs(was Dedup) {
 	def := &q.def
-	if (was.Window > 0) != (def.Dedup.Window > 0) || was.UntilDone != def.Dedup.UntilDone {
+	if (was.Window > 0) != (def.Dedup.Window > 0) || was.UntilDone != def.Dedup.UntilDone || was.UntilStarted != def.Dedup.UntilStarted {
 		q.known = nil
 	}
 	for i := range q.known {

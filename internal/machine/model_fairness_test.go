@@ -28,7 +28,7 @@ func (q *plainQueue) next() *plainMessage {
 		seen[who] = true
 		turn := q.loose[m.level]
 		if m.group != "" {
-			if limit := q.def.GroupConcurrency; limit != NoLimit && q.counted(m.group) >= limit {
+			if limit := q.def.GroupConcurrency; limit != NoLimit && q.counted(m.group) >= limit || q.rateOf(m.group).heldUntil() != 0 {
 				continue
 			}
 			turn = q.turns[m.group]

@@ -6,7 +6,7 @@ package machine
 func (q *plainQueue) counted(group string) int {
 	n := 0
 	for _, m := range q.messages {
-		atWork := m.state == plainLent || m.state == plainInHand && m.engaged || m.state == plainDelayed && m.deliveries > 0
+		atWork := m.state == plainLent || m.state == plainInHand && m.engaged || m.state == plainDelayed && m.deliveries > 0 && !m.freed
 		if m.group == group && atWork {
 			n++
 		}

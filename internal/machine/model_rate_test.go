@@ -44,7 +44,7 @@ func (q *plainQueue) heldUntil() Instant {
 
 // refills is when a message that waits for nothing else may go.
 func (q *plainQueue) refills() Instant {
-	if q.paused || q.next() == nil || q.eligible() == nil {
+	if q.paused || q.saturated() || q.next() == nil || q.eligible() == nil {
 		return 0
 	}
 	return q.heldUntil()

@@ -24,21 +24,22 @@ type plainMachine struct {
 }
 
 type plainQueue struct {
-	id        QueueID
-	def       Settings // with defaults
-	updated   bool
-	part      uint8 // of the transaction that is taken now; 0: none
-	now       Instant
-	nextSeq   uint64
-	turn      uint64
-	paused    bool
-	credit    plainCredit     // of Rate
-	used      Instant         // the last time that counts for Expires
-	messages  []*plainMessage // those that are not gone, by seq
-	consumers []*plainConsumer
-	known     []plainID // that deduplication remembers, in order
-	done      []plainID // that the inbox does
-	count     Counters  // bytes aside
+	id          QueueID
+	def         Settings // with defaults
+	updated     bool
+	part        uint8 // of the transaction that is taken now; 0: none
+	now         Instant
+	nextSeq     uint64
+	turn        uint64
+	paused      bool
+	credit      plainCredit            // of Rate
+	used        Instant                // the last time that counts for Expires
+	groupCredit map[string]*plainQueue // of GroupRate: a queue that has it as its Rate
+	messages    []*plainMessage        // those that are not gone, by seq
+	consumers   []*plainConsumer
+	known       []plainID // that deduplication remembers, in order
+	done        []plainID // that the inbox does
+	count       Counters  // bytes aside
 
 	groupTurn uint64            // turns taken since there are groups
 	turns     map[string]uint64 // of each group that has a message ready, lent, or resting after a loan
@@ -78,6 +79,7 @@ type plainMessage struct {
 	group      string
 	engaged    bool // in hand: it counts against its group
 	timed      bool // it waits for a time of day
+	plainJob
 
 	at       Instant // delayed: until when; lent: the deadline; dying: since when
 	holder   *plainConsumer
@@ -258,6 +260,7 @@ func (q *plainQueue) enqueue(ref engine.Ref, size uint32, msg Message) {
 	m := &plainMessage{
 		seq: q.nextSeq, number: q.nextSeq, ref: ref, part: q.part, size: size, arrived: q.now, level: int(msg.Priority),
 		ttl: msg.TTL, since: q.now, group: msg.GroupID,
+		plainJob: plainJob{retries: msg.MaxRetries, backoff: msg.Retry},
 	}
 	if !msg.DeliverAt.IsZero() {
 		if at := Instant(msg.DeliverAt.UnixNano()); at > q.now {
@@ -291,6 +294,7 @@ func (q *plainQueue) lend(m *plainMessage, c *plainConsumer) plainLoan {
 	m.extended = false
 	m.deliveries++
 	q.spend()
+	q.rateOf(m.group).spend()
 	q.count.Delivered++
 	return plainLoan{
 		plainTag: plainTag{q.id, c.id, m.tag}, seq: m.seq, ref: m.ref, part: m.part, size: m.size,
@@ -304,7 +308,7 @@ func (q *plainQueue) settled(r *report) {
 	q.elect(r)
 	for {
 		m, c := q.next(), q.eligible()
-		if m == nil || c == nil || q.paused || q.heldUntil() != 0 {
+		if m == nil || c == nil || q.paused || q.saturated() || q.heldUntil() != 0 {
 			break
 		}
 		r.delivered = append(r.delivered, q.lend(m, c))
@@ -374,12 +378,12 @@ func (q *plainQueue) fail(m *plainMessage, pause time.Duration, note string, r *
 	m.failures++
 	q.count.Failed++
 	dead := false
-	switch q.def.MaxRetries {
+	switch limit := cmp.Or(m.retries, q.def.MaxRetries); limit {
 	case NoLimit:
 	case NoRetry:
-		dead = true
+		dead = q.id != ParkingID
 	default:
-		dead = int(m.failures) > q.def.MaxRetries
+		dead = int(m.failures) > limit && q.id != ParkingID
 	}
 	if dead {
 		q.die(m, ReasonDeliveryLimit, note, r)
@@ -397,7 +401,8 @@ func (q *plainQueue) rest(m *plainMessage, pause time.Duration) {
 		q.ready(m)
 		return
 	}
-	m.state, m.at = plainDelayed, q.now+Instant(pause)
+	m.state, m.at, m.freed = plainDelayed, q.now+Instant(pause), q.def.BackoffFreesGroup
+	q.endGroups()
 }
 
 func (q *plainQueue) die(m *plainMessage, reason, note string, r *report) {
@@ -456,6 +461,9 @@ func (p *plainMachine) due() Instant {
 		for _, m := range q.messages {
 			if (m.state == plainLent || m.state == plainDelayed) && (at == 0 || m.at < at) {
 				at = m.at
+			}
+			if opens := q.rateOf(m.group).heldUntil(); m.state == plainReady {
+				at = earlier(at, opens)
 			}
 			if life, mortal := q.life(m); m.state == plainReady && mortal && (at == 0 || m.since+Instant(life) < at) {
 				at = m.since + Instant(life)

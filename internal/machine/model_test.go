@@ -57,7 +57,7 @@ func TestMachineModel(t *testing.T) {
 			"messages replayed": total.amended[ChangeReplay], "messages replayed elsewhere": total.amended[ChangeReplayed],
 			"duplicates": total.duplicates, "held back": total.throttled, "at the tail": total.tailed,
 			"full": total.refusals[RefusedFull], "too large": total.refusals[RefusedLarge],
-			"waits": total.refusals[RefusedWaits], "entered": total.entered, "evicted": total.evicted,
+			"waits": total.refusals[RefusedWaits], "entered": total.entered, "evicted": total.evicted, "progress saved": total.saved,
 		} {
 			if n < 100 {
 				t.Errorf("the walk is too tame: only %d %s", n, name)
@@ -72,7 +72,7 @@ type walkCount struct {
 	delivered, deaths, moves, deadlines, stale, deletes, takes int
 	sessions, delays, expired, duplicates, updates, held       int
 	bundles, bundleAcks, bundlesRefused, renewed               int
-	evicted, entered                                           int
+	evicted, entered, saved                                    int
 	amended                                                    [ChangeReplay + 1]int
 	fires, throttled, ended, tailed                            int
 	activations, successions                                   int
@@ -112,6 +112,7 @@ func (c *walkCount) add(o walkCount) {
 	c.renewed += o.renewed
 	c.evicted += o.evicted
 	c.entered += o.entered
+	c.saved += o.saved
 	for i, n := range o.refusals {
 		c.refusals[i] += n
 	}
@@ -484,8 +485,9 @@ func (w *walker) entry(p *plainQueue, e Entry, state plainState) *plainMessage {
 	want := Entry{
 		Seq: m.seq, Ref: m.ref, Arrived: m.arrived, Size: m.size, Deliveries: m.deliveries, Failures: m.failures, Level: uint8(m.level),
 		hasOptional: e.hasOptional, Part: m.part,
-		counted: m.group != "" && (state == plainLent || state == plainDelayed && m.deliveries > 0),
+		counted: m.group != "" && (state == plainLent || state == plainDelayed && m.deliveries > 0 && !m.freed),
 	}
+	w.same("progress", w.m.Queues[p.id].extraOf(&e).progress, m.progress)
 	if e != want || m.state != state {
 		w.t.Fatalf("queue %q: message %+v in state %d, want %+v in state %d", p.def.Name, e, state, want, m.state)
 	}

@@ -25,6 +25,9 @@ func (w *walker) step() {
 	case 4, 5, 6, 7, 8, 9, 10, 11:
 		w.bundle()
 		return
+	case 12, 13, 14, 15, 16, 17, 18, 19:
+		w.saveProgress()
+		return
 	}
 	most := 30
 	if w.deep {
@@ -151,7 +154,9 @@ func (w *walker) enqueue() {
 	before := w.p.duplicates()
 	res := w.propose(at, cmd)
 	code, kept := w.p.enqueue(w.ref, size, msg, died, targets, &w.want)
-	w.count.duplicates += int(w.p.duplicates() - before)
+	duplicates := int(w.p.duplicates() - before)
+	w.count.duplicates += duplicates
+	w.same("a duplicate in all queues", IsDuplicate(res.Answer), code == AnswerOK && duplicates == w.want.stored)
 	w.same("kept", res.Kept, kept)
 	w.agree(res.Answer.Code, code)
 }
@@ -183,6 +188,10 @@ func (w *walker) message() Message {
 	if w.one(8) {
 		m.DeliverAt = time.Unix(0, int64(w.clock)).Add(time.Duration(w.rng.IntN(5)-1) * 900 * time.Millisecond)
 		m.Delay = time.Duration(w.rng.IntN(2)) // 0: a time of day
+	}
+	if w.one(6) {
+		m.MaxRetries = []int{0, 1, 4, NoRetry, NoLimit}[w.rng.IntN(5)]
+		m.Retry = []*Backoff{nil, {}, {Min: 200 * time.Millisecond, Max: 2 * time.Second, Jitter: 0.5}}[w.rng.IntN(3)]
 	}
 	return m
 }
@@ -625,15 +634,18 @@ func (w *walker) settings(def *Settings) {
 	if w.one(2) {
 		def.Dedup = Dedup{
 			Window:      []time.Duration{0, 0, 900 * time.Millisecond, 5 * time.Second, time.Hour}[w.rng.IntN(5)],
-			OnDuplicate: DuplicateAction(w.rng.IntN(3)), MaxIDs: []int{0, 0, 1, 3}[w.rng.IntN(4)],
+			OnDuplicate: DuplicateAction(w.rng.IntN(4)), MaxIDs: []int{0, 0, 1, 3}[w.rng.IntN(4)],
 		}
-		def.Dedup.UntilDone = def.Dedup.Window == 0
+		def.Dedup.UntilStarted = def.Dedup.Window == 0 && w.one(2)
+		def.Dedup.UntilDone = def.Dedup.Window == 0 && !def.Dedup.UntilStarted
 	}
 	def.GroupConcurrency = []int{0, 0, 2, 3, NoLimit}[w.rng.IntN(5)]
 	def.Rate = []Rate{
 		{}, {}, {}, {Deliveries: 1}, {Deliveries: 3, Burst: 2}, {Deliveries: 7, Per: 5 * time.Second, Burst: 1},
 		{Deliveries: 1_000_000, Per: 999_999_999_999, Burst: 3},
 	}[w.rng.IntN(7)]
+	def.Concurrency, def.BackoffFreesGroup = []int{0, 0, 0, 1, 4}[w.rng.IntN(5)], w.one(3)
+	def.GroupRate = []Rate{{}, {}, {}, {Deliveries: 1}, {Deliveries: 3, Per: 2 * time.Second, Burst: 2}}[w.rng.IntN(5)]
 	def.Inbox = []InboxMemory{{}, {}, {Window: time.Second}, {Window: time.Hour, MaxIDs: 3}}[w.rng.IntN(4)]
 	def.DeadLetter = []DeadLetter{{}, {}, {Discard: true}, {Exchange: "dead"}, {RoutingKey: "a"}}[w.rng.IntN(5)]
 	def.Expires = w.expires()
@@ -650,6 +662,9 @@ func (w *walker) update() {
 		case 6:
 			w.settings(&other)
 			def.Rate = other.Rate
+		case 7:
+			w.settings(&other)
+			def.Concurrency, def.GroupRate, def.BackoffFreesGroup = other.Concurrency, other.GroupRate, other.BackoffFreesGroup
 		case 3:
 			def.Expires = w.expires()
 		case 4:
@@ -764,6 +779,8 @@ func describeCommand(cmd []byte) string {
 		what = decodeDetach(&r)
 	case CmdSettle:
 		what = decodeSettle(&r)
+	case CmdProgress:
+		what = decodeSaveProgress(&r)
 	case CmdAckUpTo:
 		what = decodeAckUpTo(&r)
 	case CmdAcks:

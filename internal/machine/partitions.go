@@ -270,3 +270,11 @@ func (t *Topology) Apart() (all [][]uint64) {
 	}
 	return all
 }
+
+// ShardName returns the name of a partition, and "" for any other queue.
+func (d *Settings) ShardName() string {
+	if d.Shards == 0 {
+		return ""
+	}
+	return d.Name
+}

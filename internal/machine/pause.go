@@ -11,8 +11,8 @@ type throttle struct {
 	bucket bucket // of Settings.Rate
 }
 
-// heldBack reports whether q delivers nothing now, to any consumer: it is paused, or at its rate limit.
-func (q *Queue) heldBack() bool { return q.throttle.paused || q.HeldUntil(q.now) != 0 }
+// heldBack reports whether q delivers nothing now, to any consumer: it is paused, or at its rate limit or its Concurrency.
+func (q *Queue) heldBack() bool { return q.throttle.paused || q.saturated() || q.HeldUntil(q.now) != 0 }
 
 // appendTo encodes the throttle for a snapshot: whether the queue is paused and, if there is a rate, its bucket.
 func (t throttle) appendTo(dst []byte, r Rate) []byte {

@@ -14,7 +14,7 @@ func (q *Queue) preparePurge() *preparation {
 		k.present = newPresent()
 	}
 	follow(p, q.dying, func(d dying) { k.keep(d.Entry) }, func(d dying) { k.drop(d.Entry) })
-	if q.dedup().UntilDone && q.ids.inOrder != nil {
+	if q.dedup().withMessage() && q.ids.inOrder != nil {
 		k.kept.ids = idIndex{byKey: newIDKeys(), inOrder: newIDs()}
 		p.walks = append(p.walks, q.ids.inOrder.Watch(k.keepID, func(id remembered) { k.kept.ids.remove(id.seq) }))
 	}
@@ -26,7 +26,7 @@ func (q *Queue) preparePurge() *preparation {
 type survivors struct {
 	q       *Queue
 	slot    SlotID  // the walk has passed those below
-	kept    Queue   // optional attributes, last errors, and ids if they last until their messages are done
+	kept    Queue   // optional attributes, last errors, extras, and ids if they last until their messages are done
 	present present // if the queue knows its messages by id
 	groups  *groups
 	numbers map[uint64]bool // of the unacked messages, if ids are kept; for look-up only
@@ -84,6 +84,7 @@ func (k *survivors) keep(e Entry) {
 	if text := k.q.lastError(&e); text != "" {
 		k.kept.putError(lastError{k.q.number(e), text})
 	}
+	k.kept.setExtra(k.q.extraOf(&e))
 	if s := k.q.status; s != nil {
 		if t, ok := s.messages.Get(tracked{number: k.q.number(e)}); ok {
 			k.present.add(t)
@@ -95,6 +96,7 @@ func (k *survivors) drop(e Entry) {
 	if k.q.status != nil {
 		k.present.remove(k.q.number(e))
 	}
+	k.kept.setExtra(extra{number: k.q.number(e)})
 	k.kept.forgetError(&e)
 	k.kept.forget(e)
 }
@@ -132,7 +134,7 @@ func (k *survivors) countIn(now *group, n int) {
 func (k *survivors) swap() {
 	q := k.q
 	q.optionals, q.numbers, q.tailed, q.timed = k.kept.optionals, k.kept.numbers, k.kept.tailed, k.kept.timed
-	q.lastErrors = k.kept.lastErrors
+	q.lastErrors, q.extras = k.kept.lastErrors, k.kept.extras
 	for h := range q.holds.all {
 		k.countIn(q.groups.byName[h.group], 1)
 	}

@@ -175,8 +175,8 @@ func (q *Queue) prepareGroups(p *preparation) {
 		convert(p, &q.ready.grouped, d.clamp)
 		convert(p, &s.members, func(m member) member { m.level = min(m.level, uint8(top)); return m })
 	}
-	if fewer || d.GroupConcurrency != q.Def.GroupConcurrency {
-		convert(p, &s.seats, func(at seat) seat { at.level = s.levelUnder(d, at.group); return at })
+	if fewer || d.GroupConcurrency != q.Def.GroupConcurrency || d.GroupRate != q.Def.GroupRate {
+		convert(p, &s.seats, func(at seat) seat { at.level = q.levelUnder(d, at.group); return at })
 	}
 	p.swaps = append(p.swaps, func() {
 		for l, per := top+1, q.ready.perLevel; l < len(per); l++ {
@@ -192,7 +192,7 @@ func (q *Queue) prepareGroups(p *preparation) {
 
 func (q *Queue) prepareDedup(p *preparation, d *Dedup) {
 	had := q.dedup()
-	if (d.Window != 0) != (had.Window != 0) || d.UntilDone != had.UntilDone {
+	if (d.Window != 0) != (had.Window != 0) || d.UntilDone != had.UntilDone || d.UntilStarted != had.UntilStarted {
 		p.swaps = append(p.swaps, func() { q.ids = idIndex{} })
 		return
 	}

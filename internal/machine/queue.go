@@ -17,7 +17,7 @@ type Instant int64
 //     in bytes.
 //  2. A consumer has at most its prefetch unacked.
 //  3. After a command, no message is ready while a consumer has room and may be served, unless its message group is held, the queue is
-//     paused or at its rate limit, the wait for the rate limit has ended since the command, or steps are left, see pacing.go.
+//     paused or at a limit, the wait for the rate limit has ended since the command, or steps are left, see pacing.go.
 //  4. now never decreases, and is not ahead of the machine.
 //  5. The failures of a message are at most its deliveries, and at most the retry limit unless it is dying or the queue was updated.
 //  6. optionals holds exactly the optional attributes of the messages that say they have some.
@@ -38,6 +38,7 @@ type Instant int64
 //  19. numbers lists these messages, and pausing the delayed ones that were delivered before.
 //  20. Each last error belongs to a message that is in the queue and has failed.
 //  21. Each hold belongs to a consumer that is attached, and counts in its message group.
+//  22. Each extra belongs to a message that is in the queue.
 type Queue struct {
 	Def     QueueDef
 	now     Instant
@@ -71,6 +72,8 @@ type Queue struct {
 	retained                 *retained                // nil: no setting is
 	lastErrors               *btree.BTreeG[lastError] // nil until a message has one
 	flows                    *flowState               // nil until it has to do with a flow
+	extras                   *btree.BTreeG[extra]     // nil until a message has one
+	buckets                  *groupBuckets            // of Settings.GroupRate; nil while there is none
 	timer                    Instant                  // when the machine looks at this queue; 0: not set
 	turns                    turns
 	singleActive             singleActive
@@ -84,6 +87,7 @@ type Queue struct {
 	share, work              int          // of the present command, see pace.share; no part of the state
 	prepared                 preparations // no part of the state
 	news                     news         // likewise
+	watch                    *watch       // likewise; nil: nobody waits for a job
 }
 
 // Counters are totals since the queue was declared. They are part of the state.
@@ -126,6 +130,9 @@ func (q *Queue) enqueue(ref engine.Ref, size uint32, a *attributes) {
 	q.Count.Enqueued++
 	q.Count.bytesIn += uint64(size)
 	q.remember(&e, a)
+	if a.flags&flagJob != 0 {
+		q.takeExtra(&e, a)
+	}
 	x := optional{seq: e.Seq, ttl: a.ttl, group: q.groupName(a.group)}
 	if a.readyAt > q.now {
 		x.start = min(a.readyAt, q.now+Instant(MaxDelay))
@@ -166,6 +173,9 @@ func (q *Queue) lend(c *consumer, out []Effect) []Effect {
 	if q.status != nil {
 		q.trackLoan(&ln.Entry, s)
 	}
+	if q.ids.inOrder != nil && q.dedup().UntilStarted {
+		q.ids.remove(q.number(ln.Entry))
+	}
 	q.ledger.grant(s, c, q.now+Instant(q.Def.AckDeadline))
 	q.Count.Delivered++
 	q.spend()
@@ -192,7 +202,11 @@ func (q *Queue) gone(e Entry, out []Effect) []Effect {
 	q.Count.bytesGone += uint64(e.Size)
 	q.done(&e)
 	if q.status != nil {
+		q.noteEnd(&e)
 		q.status.remove(q.number(e))
+	}
+	if q.extras != nil {
+		q.extras.Delete(extra{number: q.number(e)})
 	}
 	if q.flows != nil {
 		q.endStep(&e, noticeCancelled, "") // unless an ack or a death has ended it

@@ -65,6 +65,9 @@ type Settings struct {
 	AtomicSet            string        // queues with the same one share a log
 	Status               StatusMemory  // how long the queue remembers how its messages have ended
 	Shards               int           // the number of partitions, see partitions.go
+	Concurrency          int           // how many messages may be unacked at a time; 0: any number
+	GroupRate            Rate          // how fast the messages of each message group are delivered, see grouprate.go
+	BackoffFreesGroup    bool          // a message that pauses does not count against GroupConcurrency
 }
 
 // DeadLetter says what happens to a dead message, as bourse.DeadLetter describes it. The zero value sends it to ParkingQueue.
@@ -110,6 +113,7 @@ func (d Settings) validateSettings() *engine.InvalidError {
 		d.validateFairness(),
 		d.Retry.Validate(),
 		d.Rate.Validate(),
+		d.validateJobLimits(),
 		d.Dedup.Validate(),
 		d.Inbox.Validate(),
 		d.Status.Validate(),
@@ -166,7 +170,7 @@ func (d Settings) WithDefaults() Settings {
 	d.Priorities = cmp.Or(d.Priorities, 1)
 	d.MaxRetries = cmp.Or(d.MaxRetries, DefaultRetries)
 	d.Retry = d.Retry.withDefaults()
-	d.Rate = d.Rate.withDefaults()
+	d.Rate, d.GroupRate = d.Rate.withDefaults(), d.GroupRate.withDefaults()
 	d.Dedup = d.Dedup.withDefaults()
 	d.Inbox = d.Inbox.withDefaults()
 	d.Status = d.Status.withDefaults(d.Shards)
@@ -314,6 +318,9 @@ func (d Settings) appendTo(dst []byte) []byte {
 	if fields&withPartitions != 0 {
 		dst = wire.AppendVarint(dst, int64(d.Shards))
 	}
+	if fields&withJobLimits != 0 {
+		dst = d.appendJobLimits(dst)
+	}
 	return dst
 }
 
@@ -322,12 +329,13 @@ const (
 	withAtomicSet byte = 2 << iota
 	withStatus
 	withPartitions
+	withJobLimits
 )
 
 // optionalFields returns which of the optional fields are set.
 func (d *Settings) optionalFields() byte {
 	return withAtomicSet*byte(bit(d.AtomicSet != "")) | withStatus*byte(bit(d.Status != StatusMemory{})) |
-		withPartitions*byte(bit(d.Shards != 0))
+		withPartitions*byte(bit(d.Shards != 0)) | withJobLimits*byte(bit(d.hasJobLimits()))
 }
 
 // extended reports whether d has fields that need snapshotExtended.
@@ -365,6 +373,9 @@ func decodeQueue(r *wire.Reader) Settings {
 	}
 	if last&withPartitions != 0 {
 		d.Shards = r.Int()
+	}
+	if last&withJobLimits != 0 {
+		d.decodeJobLimits(r)
 	}
 	if d.Exclusive = last&1 != 0; last&^1 != d.optionalFields() {
 		r.Fail()

@@ -300,7 +300,7 @@ func TestDeclarationsMalformed(t *testing.T) {
 		"discard is not a truth":  append(append([]byte{}, good[:len(good)-10]...), 2),
 		"auto-delete is no truth": append(append([]byte{}, good[:len(good)-2]...), 2),
 		"exclusive is no truth":   append(append([]byte{}, good[:len(good)-1]...), 2),
-		"until done is no truth":  append(append([]byte{}, good[:len(good)-8]...), 2),
+		"an unknown end of an id": append(append([]byte{}, good[:len(good)-8]...), 4),
 	}
 	for name, b := range rows {
 		r := wire.NewReader(append(b, make([]byte, 16)...))

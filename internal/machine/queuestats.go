@@ -26,15 +26,19 @@ func (q *Queue) Stats() Stats {
 }
 
 // Deliverable returns an upper bound of the messages that a consumer with room would get at a time. It is 0 only if there are none: the
-// queue is empty, paused or at its rate limit, or all ready messages belong to message groups that are held.
+// queue is empty, paused or at a limit, or all ready messages belong to message groups that are held.
 func (q *Queue) Deliverable(now Instant) int {
+	most := q.ready.n
+	if q.Def.Concurrency != 0 {
+		most = min(most, q.Def.Concurrency-q.ledger.n)
+	}
 	switch {
-	case q.throttle.paused || !q.servable() || q.HeldUntil(now) != 0:
+	case most <= 0 || q.throttle.paused || !q.servable() || q.HeldUntil(now) != 0:
 		return 0
 	case q.Def.Rate.Deliveries != 0:
-		return min(q.ready.n, max(q.Def.Rate.holds(q.throttle.bucket, now), 1))
+		return min(most, max(q.Def.Rate.holds(q.throttle.bucket, now), 1))
 	}
-	return q.ready.n
+	return most
 }
 
 // LevelStats is the state of one level of a queue with priorities.

@@ -32,6 +32,8 @@ var mutable = []func(q *Settings, to *Settings){
 	func(q, to *Settings) { q.Inbox = to.Inbox },
 	func(q, to *Settings) { q.Status = to.Status },
 	func(q, to *Settings) { q.Expires = to.Expires },
+	func(q, to *Settings) { q.Concurrency, q.GroupRate = to.Concurrency, to.GroupRate },
+	func(q, to *Settings) { q.BackoffFreesGroup = to.BackoffFreesGroup },
 }
 
 // updated is a queue whose settings were changed since it was declared.
@@ -239,9 +241,10 @@ func (m *Machine) updatedHere(q *Queue) bool {
 //   - Deliveries keep their deadlines, and pauses their end.
 //   - A rate allows as many deliveries at once as the one before it did, in whole deliveries and up to its Burst; without one before, it
 //     allows all of its Burst.
+//   - Another GroupRate allows each message group all of its Burst.
 //   - The retry limit applies when a message fails the next time.
-//   - An id is remembered for the new window, from when its message came. Ids above a lower limit are forgotten, and all are if Window
-//     takes the place of UntilDone or the other way round. The inbox is likewise, from when a message was done.
+//   - An id is remembered for the new window, from when its message came. Ids above a lower limit are forgotten, and all are if one of
+//     Window, UntilDone and UntilStarted takes the place of another. The inbox is likewise, from when a message was done.
 //   - An outcome is remembered for the new window. A queue that gets a StatusMemory knows the messages that come from then on.
 //   - With RulesJobs, what Dedup, Inbox and Status remember outlasts switching them off, see retained.go.
 //   - The lifetime starts anew.
@@ -255,7 +258,9 @@ func (q *Queue) update(d Settings, evictInSteps bool) {
 	q.renew()
 	q.updateStatus()
 	q.updateEviction(&had, evictInSteps)
-	q.rerate(had.Rate)
+	if q.rerate(had.Rate); d.GroupRate != had.GroupRate {
+		q.buckets = nil
+	}
 	if d.Priorities < had.Priorities {
 		for _, ln := range q.ledger.slots {
 			if ln != nil {

@@ -54,11 +54,11 @@ func (r Rate) withDefaults() Rate {
 	return r
 }
 
-// compare adds the fields in which have is not as r; both have their defaults.
-func (r Rate) compare(have Rate, f *route.Differences) {
-	f.Add("Rate.Deliveries", strconv.Itoa(have.Deliveries), strconv.Itoa(r.Deliveries))
-	f.Add("Rate.Per", have.Per.String(), r.Per.String())
-	f.Add("Rate.Burst", strconv.Itoa(have.Burst), strconv.Itoa(r.Burst))
+// compare adds the fields of the setting name in which have is not as r; both have their defaults.
+func (r Rate) compare(name string, have Rate, f *route.Differences) {
+	f.Add(name+".Deliveries", strconv.Itoa(have.Deliveries), strconv.Itoa(r.Deliveries))
+	f.Add(name+".Per", have.Per.String(), r.Per.String())
+	f.Add(name+".Burst", strconv.Itoa(have.Burst), strconv.Itoa(r.Burst))
 }
 
 func (r Rate) appendTo(dst []byte) []byte {
@@ -145,18 +145,22 @@ func (q *Queue) spend() {
 
 // refund puts a delivery back into the bucket, unless that is full.
 func (q *Queue) refund() {
-	r, b := q.Def.Rate, &q.throttle.bucket
-	if r.Deliveries == 0 {
-		return
+	if q.Def.Rate.Deliveries != 0 {
+		q.throttle.bucket = q.Def.Rate.refunded(q.throttle.bucket, q.now)
 	}
+}
+
+// refunded returns b with a delivery put back.
+func (r Rate) refunded(b bucket, now Instant) bucket {
 	whole, fraction := r.span(1)
 	if b.fraction < fraction {
 		b.fraction += uint32(r.Deliveries)
 		whole++
 	}
-	if b.full, b.fraction = b.full-whole, b.fraction-fraction; b.full < q.now {
-		*b = bucket{}
+	if b.full, b.fraction = b.full-whole, b.fraction-fraction; b.full < now {
+		return bucket{}
 	}
+	return b
 }
 
 // rerate adapts the bucket after the rate has changed from had. It allows as many whole deliveries at once as before, up to the new
@@ -174,7 +178,7 @@ func (q *Queue) rerate(had Rate) {
 
 // refills returns when the rate allows the next delivery, if that is all that a message waits for; 0 otherwise.
 func (q *Queue) refills() Instant {
-	if q.Def.Rate.Deliveries == 0 || q.throttle.paused || !q.servable() || q.roster.next() == nil {
+	if q.Def.Rate.Deliveries == 0 || q.throttle.paused || q.saturated() || !q.servable() || q.roster.next() == nil {
 		return 0
 	}
 	return q.Def.Rate.opens(q.throttle.bucket)

@@ -345,7 +345,9 @@ func (s *Salvager) take(
 				continue
 			}
 			if q.enqueue(ref, size, &e.attributes); q.status != nil {
-				q.track(KeyOf([]byte(e.IDText())))
+				if q.track(KeyOf([]byte(e.IDText()))); q.Def.Status.List {
+					q.setLabel(e.label())
+				}
 			}
 			if e.flags&flagDeaths != 0 {
 				q.relinkDecoded(&e)

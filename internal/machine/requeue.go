@@ -151,5 +151,8 @@ func (q *Queue) rest(e Entry, pause time.Duration) {
 		q.insertReady(e)
 		return
 	}
+	if q.Def.BackoffFreesGroup || q.extras != nil {
+		q.freeGroup(&e)
+	}
 	q.delay(e, q.now+Instant(pause))
 }

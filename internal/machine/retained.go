@@ -85,9 +85,9 @@ func (q *Queue) retainedAfter(d *Settings) (r retained) {
 	if q.retained != nil {
 		r = *q.retained
 	}
-	return retained{
-		r.dedup.after(q, q.Def.Dedup, d.Dedup), r.inbox.after(q, q.Def.Inbox, d.Inbox), r.status.after(q, q.Def.Status, d.Status),
-	}
+	status := q.Def.Status
+	status.List = false // it only says whether new messages get a label
+	return retained{r.dedup.after(q, q.Def.Dedup, d.Dedup), r.inbox.after(q, q.Def.Inbox, d.Inbox), r.status.after(q, status, d.Status)}
 }
 
 func (q *Queue) retain(r retained) {

@@ -10,7 +10,7 @@ import "cmp"
 // delivered keeps its place by arrival: it was waiting for its time of delivery. So does a message with a GroupID, since its message group
 // goes in order.
 func (q *Queue) toTail(e Entry) Entry {
-	if !q.Def.Retry.AtTail || e.Deliveries == 0 || e.counted {
+	if !q.Def.Retry.AtTail || e.Deliveries == 0 || q.optionalOf(e).group != "" {
 		return e
 	}
 	x := q.optionalOf(e)

@@ -8,7 +8,7 @@ import (
 func (q *Queue) fail(e Entry, pause time.Duration, note string, out []Effect) []Effect {
 	e.Failures++
 	q.Count.Failed++
-	if limit := q.Def.MaxRetries; !q.spares && limit != NoLimit && (limit == NoRetry || e.Failures > uint32(limit)) {
+	if !q.spares && OverLimit(e.Failures, q.maxRetries(&e)) {
 		return q.kill(e, DeadLimit, note, out)
 	}
 	q.bump(&e)

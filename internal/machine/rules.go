@@ -104,10 +104,13 @@ const (
 	ruledLayout    = 1
 	sendersLayout  = 2 // the senders follow the rules
 	sectionsLayout = 3 // a byte says whether they do, and each queue ends with its sections, see snapshotsections.go
+	jobsLayout     = 4 // likewise, and each queue has a jobsView
 )
 
-func (m *Machine) appendRules(dst []byte, sectioned bool) []byte {
+func (m *Machine) appendRules(dst []byte, sectioned, jobs bool) []byte {
 	switch {
+	case jobs:
+		dst = wire.AppendBool(append(dst, jobsLayout, byte(m.rules)), m.senders.used)
 	case sectioned:
 		dst = wire.AppendBool(append(dst, sectionsLayout, byte(m.rules)), m.senders.used)
 	case m.senders.used:
@@ -123,12 +126,12 @@ func (m *Machine) appendRules(dst []byte, sectioned bool) []byte {
 
 func (m *Machine) readRules(r *wire.Reader) error {
 	layout, rules := r.Byte(), Rules(r.Byte())
-	if r.Err() == nil && (layout < ruledLayout || layout > sectionsLayout || rules > RulesLatest) {
+	if r.Err() == nil && (layout < ruledLayout || layout > jobsLayout || rules > RulesLatest) {
 		return errtext.Errorf("%w: snapshot of layout %d with rules %d, this binary reads layouts up to %d and rules up to %d",
-			engine.ErrForeignDir, layout, rules, sectionsLayout, RulesLatest)
+			engine.ErrForeignDir, layout, rules, jobsLayout, RulesLatest)
 	}
-	m.rules, m.readsSections = rules, layout == sectionsLayout
-	if layout == sendersLayout || layout == sectionsLayout && r.Bool() {
+	m.rules, m.readsSections, m.readsJobs = rules, layout >= sectionsLayout, layout == jobsLayout
+	if layout == sendersLayout || m.readsSections && r.Bool() {
 		m.senders.decode(r)
 	}
 	return nil

@@ -112,5 +112,5 @@ func TestAStampRaisesTheLayoutOfSnapshots(t *testing.T) {
 	require.False(t, s.m.ruled())
 	s.publish(Stamp{}, false, s.ids[0])
 	require.True(t, s.m.ruled())
-	require.EqualValues(t, sendersLayout, s.m.appendRules(nil, false)[0])
+	require.EqualValues(t, sendersLayout, s.m.appendRules(nil, false, false)[0])
 }

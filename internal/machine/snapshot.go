@@ -38,6 +38,7 @@ import (
 //	          inbox     likewise
 //	          status    with Settings.Status: see statuses.write
 //	          {errors   count, then by number: number, text}
+//	          jobs      see jobsView.write; only with jobsLayout
 //	          ready     count of levels, then by level: level, count, then by seq a chain, see appendLink
 //	          delayed   count, then by time: at, entry
 //	          dying     count, then by seq: entry, at, reason, note
@@ -48,7 +49,7 @@ import (
 //	          free      slots, the top of the stack last
 //	          {holds    see holds.appendTo}
 //	          eviction  inSteps, levels, from; only if 8 is added to the version
-//	          sections  see snapshotsections.go; only with sectionsLayout
+//	          sections  see snapshotsections.go; from sectionsLayout on
 //	pace      see appendPace; only if 32 is added to the version
 //
 // Timers, sums and lists by consumer follow from this. Equal states give equal bytes, and bytes that are not in the order in which a
@@ -152,6 +153,7 @@ type View struct {
 	timed     bool
 	ruled     bool
 	sectioned bool
+	jobs      bool
 	moved     func(engine.Ref) engine.Ref // for the sections; nil: refs stay
 	head      []byte
 	queues    []queueView
@@ -165,6 +167,7 @@ type queueView struct {
 	ids       [2]*btree.BTreeG[remembered] // of Dedup, of the inbox
 	status    *statuses
 	errors    *btree.BTreeG[lastError]
+	jobs      jobsView
 	groups    *btree.BTreeG[seat]
 	order     []byte // of the message groups
 	ready     readyView
@@ -176,12 +179,13 @@ type queueView struct {
 
 // View returns the state as it is now.
 func (m *Machine) View() *View {
-	v := &View{timed: m.timed(), ruled: m.ruled(), sectioned: m.sectioned(), queues: make([]queueView, 0, len(m.Order))}
+	v := &View{timed: m.timed(), ruled: m.ruled(), sectioned: m.sectioned(), jobs: m.hasJobState()}
+	v.queues = make([]queueView, 0, len(m.Order))
 	v.head = []byte{snapshotVersion, byte(m.Role)}
 	v.head = wire.AppendVarint(v.head, int64(m.Now))
 	v.head = wire.AppendUvarint(v.head, uint64(m.session))
 	if v.ruled {
-		v.head = m.appendRules(v.head, v.sectioned)
+		v.head = m.appendRules(v.head, v.sectioned, v.jobs)
 	}
 	if v.timed {
 		v.head[0] = snapshotTimed
@@ -263,7 +267,7 @@ func (m *Machine) decodeDeclared(r *wire.Reader, timed bool) (err error) {
 }
 
 func (q *Queue) view(ruled bool) queueView {
-	v := queueView{ready: q.ready.view(), status: q.status.view(), sections: q.viewSections()}
+	v := queueView{ready: q.ready.view(), status: q.status.view(), jobs: q.viewJobs(), sections: q.viewSections()}
 	if ruled {
 		v.head = q.retained.appendTo(v.head)
 	}
@@ -376,6 +380,9 @@ func (v *View) Write(emit func(piece []byte) error) error {
 				buf = x.appendTo(buf)
 				return room()
 			})
+		}
+		if v.jobs {
+			q.jobs.write(&buf, room)
 		}
 		buf = q.ready.write(buf, func(b []byte) ([]byte, bool) {
 			buf = b
@@ -516,7 +523,7 @@ func ReadMachine(r wire.Reader, keep func(engine.Ref)) (*Machine, error) {
 	}
 	version, evicts, ruled := first&^snapshotAdded, first&snapshotEvicts != 0, first&snapshotRuled != 0
 	for _, q := range m.Order {
-		q.decode(&r, m.Now, !m.Role.Declares(), version != snapshotVersion, ruled, keep)
+		q.decode(&r, m.Now, !m.Role.Declares(), version != snapshotVersion, ruled, m.readsJobs, keep)
 		if evicts {
 			q.decodeEviction(&r, m.Now)
 		}
@@ -533,10 +540,10 @@ func ReadMachine(r wire.Reader, keep func(engine.Ref)) (*Machine, error) {
 		m.decodePace(&r)
 	}
 	if version == snapshotTimed && !m.timed() || evicts != m.evictsInSteps() || first&snapshotExtended != 0 != m.extended() ||
-		ruled != m.ruled() || m.readsSections != m.sectioned() {
+		ruled != m.ruled() || m.readsSections != m.sectioned() || m.readsJobs != m.hasJobState() {
 		r.Fail() // a machine would have written another version
 	}
-	m.readsSections = false
+	m.readsSections, m.readsJobs = false, false
 	if err := r.Done(); err != nil {
 		return nil, errtext.Errorf("snapshot: %w", err)
 	}
@@ -546,7 +553,7 @@ func ReadMachine(r wire.Reader, keep func(engine.Ref)) (*Machine, error) {
 // smallestEntry is the least number of bytes of an entry in a snapshot.
 const smallestEntry = 7
 
-func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled bool, keep func(engine.Ref)) {
+func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled, jobs bool, keep func(engine.Ref)) {
 	if ruled {
 		q.decodeRetained(r)
 	}
@@ -562,7 +569,7 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled bool, keep
 	seated := q.decodeGroups(r)
 	q.decodeIDs(r, ruled)
 	q.nameAll()
-	optionals, ids, untaken, errors := 0, 0, 0, 0
+	optionals, ids, untaken, errors, extras := 0, 0, 0, 0, 0
 	if q.status != nil {
 		q.status.decode(r, now)
 		untaken = q.status.messages.Len()
@@ -570,12 +577,16 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled bool, keep
 	if ruled {
 		q.decodeErrors(r)
 	}
+	if jobs {
+		q.decodeJobs(r)
+	}
 	taken := func(e Entry) Entry {
+		extras += int(bit(!q.extraOf(&e).isEmpty()))
 		errors += int(bit(q.lastError(&e) != ""))
 		if q.status != nil && q.status.messages.Has(tracked{number: q.number(e)}) {
 			untaken--
 		}
-		if q.dedup().UntilDone && q.ids.has(q.number(e)) {
+		if q.dedup().withMessage() && q.ids.has(q.number(e)) {
 			ids++
 		}
 		if e.hasOptional {
@@ -598,7 +609,7 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled bool, keep
 		last := delayed{}
 		for i := range n {
 			d := delayed{at: Instant(r.Varint()), Entry: take()}
-			if i > 0 && !byTime(last, d) || d.Deliveries > 0 && !q.charge(&d.Entry) {
+			if i > 0 && !byTime(last, d) || q.pausesInGroup(&d.Entry) && !q.charge(&d.Entry) {
 				r.Fail()
 				return
 			}
@@ -612,7 +623,7 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled bool, keep
 		for i := range n {
 			d := dying{Entry: take(), at: Instant(r.Varint()), reason: DeathReason(r.Byte()), note: r.String()}
 			if i > 0 && !bySeqDying(last, d) || d.reason < DeadRejected || d.reason > deadLast ||
-				q.dedup().UntilDone && q.ids.has(q.number(d.Entry)) {
+				q.dedup().withMessage() && q.ids.has(q.number(d.Entry)) {
 				r.Fail()
 				return
 			}
@@ -642,8 +653,8 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled bool, keep
 	if q.decodeLoans(r, take); ruled {
 		q.decodeHolds(r)
 	}
-	if optionals != treeLen(q.optionals) || q.dedup().UntilDone && ids != q.ids.len() || untaken != 0 ||
-		errors != treeLen(q.lastErrors) || !q.reseat(seated) || !q.onlyActiveHolds() {
+	if optionals != treeLen(q.optionals) || q.dedup().withMessage() && ids != q.ids.len() || untaken != 0 ||
+		errors != treeLen(q.lastErrors) || extras != q.extras.Len() || !q.reseat(seated) || !q.onlyActiveHolds() {
 		r.Fail()
 	}
 	for _, c := range q.roster.all {

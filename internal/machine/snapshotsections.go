@@ -40,9 +40,9 @@ type sectionView struct {
 	write func(*sectionWriter)
 }
 
-// sectioned reports whether a queue has a section.
+// sectioned reports whether the snapshot needs sectionsLayout or a later one.
 func (m *Machine) sectioned() bool {
-	return slices.ContainsFunc(m.Order, func(q *Queue) bool {
+	return m.hasJobState() || slices.ContainsFunc(m.Order, func(q *Queue) bool {
 		return slices.ContainsFunc(sections, func(s section) bool { return s.has(q) })
 	})
 }

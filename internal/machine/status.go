@@ -32,6 +32,7 @@ const (
 type StatusMemory struct {
 	Window   time.Duration // from when a message has left the queue
 	MaxBytes int64         // of all outcomes; then the oldest is forgotten early
+	List     bool          // outcomes are listed, see listing.go; it is encoded with the job limits
 }
 
 // Validate checks the fields, as those of Queue.Status.
@@ -43,6 +44,8 @@ func (d StatusMemory) Validate() *engine.InvalidError {
 		return engine.Invalid("Queue.Status.MaxBytes", "is %d, want 0, or %d to %d", d.MaxBytes, MinStatusBytes, int64(MaxStatusBytes))
 	case d.MaxBytes != 0 && d.Window == 0:
 		return engine.Invalid("Queue.Status.MaxBytes", "is set without Window")
+	case d.List && d.Window == 0:
+		return engine.Invalid("Queue.Status.List", "is set without Window")
 	}
 	return nil
 }
@@ -59,6 +62,7 @@ func (d StatusMemory) withDefaults(partitions int) StatusMemory {
 func (d StatusMemory) compare(have StatusMemory, f *route.Differences) {
 	f.Add("Status.Window", have.Window.String(), d.Window.String())
 	f.Add("Status.MaxBytes", strconv.FormatInt(have.MaxBytes, 10), strconv.FormatInt(d.MaxBytes, 10))
+	f.Add("Status.List", strconv.FormatBool(have.List), strconv.FormatBool(d.List))
 }
 
 func (d StatusMemory) appendTo(dst []byte) []byte {
@@ -75,11 +79,13 @@ func decodeStatusMemory(r *wire.Reader) StatusMemory {
 //  1. Each of present is a message in the queue. Messages that came before an update gave the queue a StatusMemory are not among them.
 //  2. Each pair of trees holds the same elements. There is one outcome at most for a key.
 //  3. Outcomes are in the order of their times.
-//  4. bytes is the sum over all outcomes. While it is above the limit a tick is due.
+//  4. bytes is the sum over all outcomes and the listing. While it is above the limit a tick is due.
+//  5. Each element of the listing has its outcome.
 type statuses struct {
 	present
 	outcomeKeys *btree.BTreeG[keyed]
 	outcomes    *btree.BTreeG[outcome]
+	listing     *btree.BTreeG[listed] // nil until an outcome is listed
 	bytes       int64
 	last        uint64 // the number of the newest outcome; only their order is part of the state
 }
@@ -188,9 +194,13 @@ func (q *Queue) conclude(e Entry, o outcome) {
 	if q.status == nil {
 		return
 	}
+	q.noteEnd(&e)
 	if t, ok := q.status.remove(q.number(e)); ok {
 		o.key, o.at = t.key, q.now
 		q.status.remember(o)
+		if label := q.extraOf(&e).label; label != "" {
+			q.status.list(listed{o.position(), label})
+		}
 		q.forgetOutcomes(2 * MinStatusBytes / OutcomeBytes) // more than it takes to make room for one
 	}
 }
@@ -256,7 +266,9 @@ func (s *statuses) remember(o outcome) {
 func (s *statuses) forget(key IDKey) {
 	if k, ok := s.outcomeKeys.Delete(keyed{key: key}); ok {
 		o, _ := s.outcomes.Delete(outcome{number: k.seq})
-		s.bytes -= o.size()
+		if s.bytes -= o.size(); s.listing != nil {
+			s.unlist(&o)
+		}
 	}
 }
 
@@ -315,6 +327,8 @@ type Status struct {
 	Text     string // the result, or the note of the death
 	Where    []QueueID
 	Error    string // of the latest failed delivery, while the message is in the queue
+	Progress string // likewise, see Progress.Encode
+	Shard    string // see Settings.ShardName
 }
 
 // Status returns the state at a time of the newest message with an id, or the last outcome if there is no such message. It returns false
@@ -327,13 +341,18 @@ func (q *Queue) Status(id string, now Instant) (Status, bool) {
 	if t, ok := q.status.newest(key); ok {
 		return q.statusOf(t), true
 	}
-	k, ok := q.status.outcomeKeys.Get(keyed{key: key})
-	o, _ := q.status.outcomes.Get(outcome{number: k.seq})
+	o, ok := q.status.outcomeOf(key)
 	if !ok || o.at+Instant(q.statusMemory().Window) <= now {
 		return Status{}, false
 	}
+	return q.statusOfOutcome(&o), true
+}
+
+func (q *Queue) statusOfOutcome(o *outcome) Status {
 	where := wire.NewReader([]byte(o.where))
-	return Status{Fate: o.fate, Attempts: o.attempts, At: o.at, Reason: o.reason, Text: o.text, Where: decodeWhere(&where)}, true
+	return Status{
+		Fate: o.fate, Attempts: o.attempts, At: o.at, Reason: o.reason, Text: o.text, Where: decodeWhere(&where), Shard: q.Def.ShardName(),
+	}
 }
 
 func (q *Queue) statusOf(t tracked) Status {
@@ -343,6 +362,7 @@ func (q *Queue) statusOf(t tracked) Status {
 	}
 	p, e, _ := q.Locate(lent)
 	s := Status{Position: p, Attempts: e.Failures, Arrived: e.Arrived, Error: q.lastError(&e)}
+	s.Progress, s.Shard = q.extraOf(&e).progress, q.Def.ShardName()
 	switch p.State {
 	case StateReady:
 		s.Place = 1 + q.ready.before(e.Level, e.Seq)
@@ -402,7 +422,7 @@ func (s *statuses) weight() Weight {
 	if s == nil {
 		return Weight{}
 	}
-	outcomes := s.outcomeKeys.Bytes() + s.outcomes.Bytes()
+	outcomes := s.outcomeKeys.Bytes() + s.outcomes.Bytes() + s.listing.Bytes()
 	return Weight{Messages: s.keys.Bytes() + s.messages.Bytes(), IDs: outcomes, Outcomes: outcomes}
 }
 
@@ -485,7 +505,7 @@ func (q *Queue) checkStatus(updated bool) {
 		invariant.Check(there, "statuses 1: message %d is gone", t.number)
 		invariant.Check(s.keys.Has(keyed{t.key, t.number}), "statuses 2: message %d is not found by its id", t.number)
 	}
-	bytes, before := int64(0), Instant(0)
+	bytes, before := s.checkListing(), Instant(0)
 	for o := range s.outcomes.Ascend {
 		k, _ := s.outcomeKeys.Get(keyed{key: o.key})
 		invariant.Check(k.seq == o.number && o.valid(), "statuses 2: outcome %+v, and %d by its id", o, k.seq)

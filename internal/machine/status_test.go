@@ -40,7 +40,7 @@ func withStatuses(cmd []byte) []byte {
 	ds := decodeDeclarations(&r)
 	for i, d := range ds {
 		if q, ok := d.(Settings); ok {
-			q.Status = StatusMemory{Window: MaxStatusWindow, MaxBytes: MinStatusBytes}
+			q.Status = StatusMemory{Window: MaxStatusWindow, MaxBytes: MinStatusBytes, List: true}
 			ds[i] = q
 		}
 	}

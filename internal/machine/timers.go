@@ -101,6 +101,9 @@ func (q *Queue) expire(out []Effect) []Effect {
 	if q.flows != nil {
 		q.expireFlows()
 	}
+	if q.buckets != nil {
+		q.refillBuckets()
+	}
 	q.expireIDs()
 	return q.expireReady(out)
 }
@@ -127,6 +130,10 @@ func (q *Queue) due() Instant {
 	}
 	if q.flows != nil {
 		at = earlier(at, q.flowsDue())
+	}
+	if q.buckets != nil {
+		b, _ := q.buckets.byNext.Min()
+		at = earlier(at, b.next)
 	}
 	return earlier(q.idsDue(earlier(at, q.refills())), q.lifetimeEnd())
 }

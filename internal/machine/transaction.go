@@ -246,7 +246,9 @@ func (q *Queue) accept(ref engine.Ref, size uint32, a *attributes, r *wire.Reade
 		}
 	}
 	if q.enqueue(ref, size, a); q.status != nil {
-		q.track(a.idKey(*r))
+		if q.track(a.idKey(*r)); q.Def.Status.List {
+			q.setLabel(labelOf(a, *r))
+		}
 	}
 	if a.flags&flagDeaths != 0 {
 		q.relink(a, *r)

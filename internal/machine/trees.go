@@ -24,6 +24,10 @@ var (
 	newTrackedKeys     = btree.Maker(func(a, b keyed) bool { return byKey(b, a) || b.key == a.key && b.seq < a.seq }, nil)
 	newTracked         = btree.Maker(func(a, b tracked) bool { return b.number < a.number }, nil)
 	newOutcomes        = btree.Maker(func(a, b outcome) bool { return b.number < a.number }, outcomeTextBytes)
+	newListing         = btree.Maker(func(a, b listed) bool { return b.Compare(a.ListPosition) < 0 }, labelBytes)
+	newExtras          = btree.Maker(func(a, b extra) bool { return b.number < a.number }, extraBytes)
+	newBucketsByName   = btree.Maker(func(a, b groupBucket) bool { return b.name < a.name }, bucketNameBytes)
+	newBucketsByNext   = btree.Maker(func(a, b groupBucket) bool { return byNext(b, a) }, nil)
 	newExtended        = btree.Maker(func(a, b extension) bool { return byDeadline(b, a) }, nil)
 	newTimers          = btree.Maker(func(a, b timer) bool { return b.at < a.at || b.at == a.at && b.queue < a.queue }, nil)
 )
@@ -46,3 +50,9 @@ func seatBytes(s seat) int {
 func lastErrorBytes(x lastError) int { return len(x.text) }
 
 func outcomeTextBytes(o outcome) int { return len(o.text) + len(o.where) }
+
+func labelBytes(l listed) int { return len(l.label) }
+
+func extraBytes(x extra) int { return len(x.retry) + len(x.progress) + len(x.label) }
+
+func bucketNameBytes(b groupBucket) int { return len(b.name) }

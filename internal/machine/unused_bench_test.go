@@ -25,7 +25,7 @@ var unusedMost = flag.Float64("unused.most", 0,
 var used = Settings{
 	Name: "used", Priorities: 256, TTL: time.Hour, GroupConcurrency: 2, Fairness: Fairness{LowerOneIn: 10, Aging: time.Hour},
 	BumpOnRedelivery: true, Dedup: Dedup{Window: time.Hour}, MaxMessages: 100_000, Retry: Backoff{Min: time.Second, Jitter: 0.5},
-	Status: StatusMemory{Window: time.Hour},
+	Status: StatusMemory{Window: time.Hour, List: true}, Concurrency: 1000, GroupRate: Rate{Deliveries: 1}, BackoffFreesGroup: true,
 }
 
 // unused are the features, idle. Where a queue declares what concerns each of its messages it is not idle: more is what that may
@@ -41,6 +41,8 @@ var unused = []struct {
 	{"256 priorities, one used", Settings{Priorities: 256}, false, 0},
 	{"groups, no GroupID", Settings{GroupConcurrency: 10}, false, 0},
 	{"retries with a pause", Settings{Priorities: 10, Retry: Backoff{Min: time.Second, Jitter: 0.5}, BumpOnRedelivery: true}, false, 0},
+	{"limits for groups, no GroupID", Settings{GroupRate: Rate{Deliveries: 1}, BackoffFreesGroup: true}, false, 0},
+	{"a concurrency, not reached", Settings{Concurrency: 1000}, false, 0},
 	{"a dead-letter exchange", Settings{DeadLetter: DeadLetter{Exchange: "dead"}}, false, 0},
 	{"fairness, one level used", Settings{Priorities: 256, Fairness: Fairness{LowerOneIn: 10}}, false, 0.1},
 	{"an inbox, no Done", Settings{Inbox: InboxMemory{Window: time.Hour}}, false, 0.1},
@@ -74,6 +76,7 @@ func (c *cycle) useAll() {
 		for i := range 10_000 {
 			m := Message{
 				ID: string(rune('a' + i)), Priority: uint8(i), TTL: time.Duration(i+1) * time.Minute, GroupID: string(rune('a' + i%100)),
+				MaxRetries: i % 3,
 			}
 			if i%10 == 0 {
 				m.DeliverAt = time.Unix(0, int64(c.now)).Add(time.Hour)

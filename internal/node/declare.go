@@ -129,7 +129,8 @@ func (n *Node) Update(ctx context.Context, d machine.Declaration) error {
 		keepCronSpelling(n.Routes.Load(), ds)
 		err = n.checkSchedules(ds)
 	}
-	if err == nil && q.Status.Window != 0 { // the other settings that an engine may refuse are immutable
+	// The other settings that an engine may refuse are immutable.
+	if s, _ := d.(machine.Schedule); err == nil && (q.Status.Window != 0 || q.WorkflowField() != "" || s.Message.OwnRetries()) {
 		err = n.checkPlacement(ctx, ds)
 	}
 	if err != nil {

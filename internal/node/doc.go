@@ -35,6 +35,7 @@
 //   - scheduler.go, schedulewait.go: running schedules; holding them back after a start
 //   - browse.go, arrivals.go, status.go: Browse and Peek; the latest messages of a queue; the status of a message id
 //   - flows.go, flowcourier.go: the calls of package flow; carrying its parcels between Raft groups
+//   - finished.go: the outcomes of a queue, across its shards
 //   - stats.go: statistics, metrics and health
 //   - backup.go: Backup and Compact
 //   - resize.go: RemoveNode and SetVoters

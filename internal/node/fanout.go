@@ -24,6 +24,7 @@ type tally struct {
 	mu      sync.Mutex // guards below; leaf lock
 	left    int        // legs and waits without an outcome
 	taken   int        // queues that stored it
+	known   int        // those of taken in which it was a duplicate
 	failed  error
 	refused []backend.Refusal
 	waiters []*replica.Waiter // including finished ones
@@ -35,7 +36,7 @@ func (t *tally) Unpin() { t.p.mu.Unlock() }
 
 func (t *tally) Abandoned() bool { return t.p.abandoned.Load() }
 
-func (t *tally) WaitEnded(queue machine.QueueID, stored bool, no machine.Refusal, err error) {
+func (t *tally) WaitEnded(queue machine.QueueID, stored, duplicate bool, no machine.Refusal, err error) {
 	t.record(func() {
 		switch {
 		case errors.Is(err, engine.ErrQueueGone):
@@ -46,9 +47,15 @@ func (t *tally) WaitEnded(queue machine.QueueID, stored bool, no machine.Refusal
 		case no.Why != 0:
 			t.refused = append(t.refused, t.p.node.refusal(no))
 		case stored:
-			t.taken++
+			t.tookLocked(1, duplicate)
 		}
 	})
+}
+
+func (t *tally) tookLocked(queues int, duplicate bool) {
+	if t.taken += queues; duplicate {
+		t.known += queues
+	}
 }
 
 func (t *tally) failLocked(queue machine.QueueID, err error) {
@@ -117,6 +124,7 @@ func (t *tally) record(note func()) {
 		slices.SortFunc(t.refused, func(a, b backend.Refusal) int { return strings.Compare(a.Queue, b.Queue) })
 		p.finish(&backend.RejectedError{Refusals: t.refused, Stored: t.taken})
 	case t.taken > 0:
+		p.duplicate = t.known == t.taken
 		p.finish(nil)
 	default:
 		go p.again() // all targets are gone; see publication.Done
@@ -195,7 +203,7 @@ func (l *leg) Done(a engine.Answer, err error) {
 	case a.Code == machine.AnswerFull:
 		t.refusedBy(a)
 	case a.Code == machine.AnswerOK:
-		t.record(func() { t.taken += len(l.targets) })
+		t.record(func() { t.tookLocked(len(l.targets), machine.IsDuplicate(a)) })
 	default: // the queue is gone
 		t.record(func() {})
 	}

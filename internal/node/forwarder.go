@@ -53,6 +53,7 @@ type move struct {
 	message    machine.Message
 	body       *machine.Compressed // the body as stored in the log; nil: not compressed
 	deaths     []machine.Death
+	progress   string // encoded
 	made       machine.MessageID
 	targets    []machine.QueueID
 	parkReason string // ReasonUnroutable or ReasonCycle if it is parked despite a DeadLetter; otherwise empty
@@ -61,7 +62,7 @@ type move struct {
 func (m *move) AppendTo(dst []byte) []byte {
 	dst = machine.AppendMove(dst, m.forwarder.node.Now(), m.task.Queue, m.task.Seq)
 	dst = machine.AppendTargets(dst, m.targets)
-	return machine.AppendCompressed(dst, &m.message, m.body, m.made, m.deaths)
+	return machine.AppendResumed(dst, &m.message, m.body, m.made, m.deaths, m.progress)
 }
 
 func (m *move) Durable() bool { return true }
@@ -128,7 +129,7 @@ func (m *move) transfer() error {
 			continue
 		}
 		a, err := m.source.Transfer(m.forwarder.Ctx, machine.DeadDebt(m.task.Queue, m.task.Seq), target, id, func(dst []byte) []byte {
-			return machine.AppendCompressed(dst, &m.message, m.body, m.made, m.deaths)
+			return machine.AppendResumed(dst, &m.message, m.body, m.made, m.deaths, m.progress)
 		})
 		if err == nil && a.Code == machine.AnswerGone {
 			err = engine.ErrQueueGone
@@ -236,7 +237,7 @@ func (f *forwarder) forward(task *forwardTask) {
 			"queue", def.Name, "msg", task.Seq, "err", err)
 		return
 	}
-	m.from = def
+	m.from, m.progress = def, m.source.DyingProgress(task.Queue, task.Seq)
 	behind := f.node.Placement.Behind() // must come before Routes.Load: it says nothing about an earlier topology
 	if t = f.node.Routes.Load(); behind || f.node.Placement.MayLag() && (task.missed || m.isUnroutable(t)) {
 		if err := f.node.Placement.Current(f.Ctx); err != nil {

@@ -40,6 +40,7 @@ type publication struct {
 	tally        atomic.Pointer[tally] // nil if one command decides the outcome
 	index        int32                 // its position in a batch
 	waitsForRoom bool                  // it waits at a full queue, and has left the in-flight limit; guarded by tally.mu
+	duplicate    bool                  // all its queues knew its id; set before finish
 	near         bool                  // it counts as approaching a full queue, until came; owned by the goroutine that has p
 	abandoned    atomic.Bool           // set under mu: body and headers belong to the caller again
 	mu           sync.Mutex            // guards body and headers when they are read again after submit
@@ -73,6 +74,7 @@ func (p *publication) Patience() context.Context { return p.node.Guard.Shield(p.
 func (p *publication) Done(a engine.Answer, err error) {
 	switch {
 	case err != nil || a.Code == machine.AnswerOK:
+		p.duplicate = err == nil && machine.IsDuplicate(a)
 		p.finish(err)
 	case a.Code == machine.AnswerFull:
 		t := &tally{p: p, left: 1}
@@ -102,7 +104,7 @@ func (p *publication) again() {
 	abandoned := p.abandoned.Load()
 	if !abandoned {
 		p.message.Body = bytes.Clone(p.message.Body)
-		p.message.Headers = backend.CloneHeaders(p.message.Headers)
+		p.message.Headers, p.message.Retry = backend.CloneHeaders(p.message.Headers), p.message.Retry.Clone()
 	}
 	p.mu.Unlock()
 	if abandoned {
@@ -153,7 +155,7 @@ func (p *publication) finish(err error) {
 	} else {
 		err = p.describe(err)
 	}
-	p.message.Body, p.message.Headers, p.ctx = nil, nil, nil // they belong to the caller again
+	p.message.Body, p.message.Headers, p.message.Retry, p.ctx = nil, nil, nil, nil // they belong to the caller again
 	if p.tally.Load() != nil {
 		p.tally.Store(nil)
 	}
@@ -264,6 +266,11 @@ func (p *publication) start(ctx context.Context, before *memoryRun) error {
 	}
 	if err := ctx.Err(); err != nil {
 		return p.describe(err)
+	}
+	if p.message.OwnRetries() {
+		if err := p.node.needRetries(ctx, &p.message, ""); err != nil {
+			return p.describe(err)
+		}
 	}
 	if p.message.ID == "" {
 		p.made = p.node.made.Add(1)

@@ -106,7 +106,7 @@ func (n *Node) PublishAsync(ctx context.Context, m machine.Message) *backend.Con
 
 // blockConfirms is how many Confirms are allocated together. One allocation each would cost the publisher more than all its other work. The
 // price is that a retained Confirm keeps its whole block in memory.
-const blockConfirms = 19
+const blockConfirms = 18
 
 var confirmBlocks = sync.Pool{New: func() any { return new(confirmBlock) }}
 

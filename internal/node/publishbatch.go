@@ -28,6 +28,25 @@ type batchItem struct {
 }
 
 func (n *Node) PublishBatch(ctx context.Context, ms []machine.Message) []error {
+	_, errs := n.publishBatch(ctx, ms)
+	return errs
+}
+
+func (n *Node) Submit(ctx context.Context, ms []machine.Message) []backend.Submitted {
+	b, errs := n.publishBatch(ctx, ms)
+	all := make([]backend.Submitted, len(ms))
+	for i := range all {
+		p := &b.items[i].pub
+		if all[i].Made = p.id(); errs != nil && errs[i] != nil {
+			all[i].Err = errs[i]
+		} else {
+			all[i].Duplicate = p.duplicate // only a publication that has its outcome may be read
+		}
+	}
+	return all
+}
+
+func (n *Node) publishBatch(ctx context.Context, ms []machine.Message) (*publishBatch, []error) {
 	b := &publishBatch{items: make([]batchItem, len(ms)), done: make(chan struct{})}
 	b.left.Store(int64(len(ms)))
 	var run memoryRun
@@ -43,14 +62,14 @@ func (n *Node) PublishBatch(ctx context.Context, ms []machine.Message) []error {
 	run.submit()
 	_, known := chans.Await(ctx, b.done)
 	if known && !b.failed.Load() {
-		return nil
+		return b, nil
 	}
 	if !known {
 		for i := range b.items {
 			b.items[i].pub.abandon(ctx.Err())
 		}
 	}
-	return b.outcomes(ctx.Err())
+	return b, b.outcomes(ctx.Err())
 }
 
 // stored is the nil outcome that all stored messages point to.

@@ -29,7 +29,7 @@ type relayedPublish struct {
 	patient bool
 }
 
-func (r *relayedPublish) published(_ *publication, err error) { r.done.Published(err) }
+func (r *relayedPublish) published(p *publication, err error) { r.done.Published(p.duplicate, err) }
 
 func (r *relayedPublish) Abandon(why error) { r.pub.abandon(why) }
 
@@ -41,7 +41,7 @@ func (n *Node) Relay(ctx context.Context, m machine.Message, id machine.MessageI
 	if err := p.start(ctx, nil); errors.Is(err, errWouldBlock) {
 		return nil
 	} else if err != nil {
-		done.Published(err)
+		done.Published(false, err)
 	} else {
 		p.submit()
 	}

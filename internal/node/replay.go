@@ -16,10 +16,11 @@ import (
 // replayMove is the move of one dead letter back to the queue where it died.
 type replayMove struct {
 	backend.Revision
-	node    *Node
-	source  *replica.Replica
-	call    *replica.PendingCall // not nil while the answer is outstanding
-	outcome *backend.ReplayOutcome
+	node     *Node
+	source   *replica.Replica
+	call     *replica.PendingCall // not nil while the answer is outstanding
+	progress string               // encoded
+	outcome  *backend.ReplayOutcome
 }
 
 // Replay proposes all moves before it waits for the first, so that they share an fsync.
@@ -56,6 +57,8 @@ func (m *replayMove) start(ctx context.Context) (err error) {
 	if m.source, err = m.node.holderOf(m.Locator); err != nil {
 		return err
 	}
+	now, _ := m.source.Locate(m.QueueID, m.Position) // the move itself finds out if the message is gone
+	m.progress = now.Progress
 	body := there.Compress(m.Message.Body)
 	defer payload.Release(body)
 	if m.source != there {
@@ -72,7 +75,7 @@ func (m *replayMove) start(ctx context.Context) (err error) {
 func (m *replayMove) appendMessage(dst []byte, body *machine.Compressed) []byte {
 	before := m.Message
 	before.Exchange, before.RoutingKey, before.DeliverAt = m.Deaths[0].Exchange, m.Deaths[0].RoutingKey, time.Time{}
-	return machine.AppendCompressed(dst, &before, body, machine.MessageID{}, m.Deaths)
+	return machine.AppendResumed(dst, &before, body, machine.MessageID{}, m.Deaths, m.progress)
 }
 
 // wait returns when no answer is outstanding.

@@ -53,6 +53,7 @@ func (s *simSystem) Encode(dst []byte, c *sim.Command) []byte {
 	case sim.Publish:
 		dst = machine.AppendTargets(machine.AppendHeader(dst, machine.CmdEnqueue, at), simIDs(c.Targets))
 		m := machine.Message{Priority: c.Message.Priority, TTL: c.Message.TTL, Body: sim.AppendBody(nil, c.Message.Number)}
+		m.MaxRetries = c.Message.Retries
 		if c.Message.Key != 0 {
 			m.ID = strconv.FormatUint(c.Message.Key, 10)
 		}
@@ -68,6 +69,9 @@ func (s *simSystem) Encode(dst []byte, c *sim.Command) []byte {
 		return machine.Settle{
 			Queue: queue, Consumer: consumer, Tag: c.Tag, Slot: c.Slot, Verdict: machine.Verdict(c.Verdict), Pause: c.Pause,
 		}.AppendTo(dst, at)
+	case sim.Save:
+		save := machine.SaveProgress{Queue: queue, Consumer: consumer, Tag: c.Tag, Slot: c.Slot, Progress: simProgress(c)}
+		return save.AppendTo(dst, at)
 	case sim.AckUpTo:
 		return machine.AckUpTo{Queue: queue, Consumer: consumer, Tag: c.Tag}.AppendTo(dst, at)
 	case sim.Take:
@@ -92,13 +96,28 @@ func (s *simSystem) Encode(dst []byte, c *sim.Command) []byte {
 	case sim.Change:
 		dst = simChange(c).AppendTo(dst, at)
 		if c.Change == sim.Edit {
-			m := machine.Message{Body: sim.AppendBody(nil, c.Message.Number)}
+			m := machine.Message{Body: sim.AppendBody(nil, c.Message.Number), MaxRetries: c.Message.Retries}
 			dst = machine.AppendMessage(machine.AppendTargets(dst, nil), &m, machine.MessageID{Number: c.Message.Number}, nil)
 		}
 		return dst
 	case sim.Move: // made by Bury
 	}
 	panic("a kind of command that Encode does not know")
+}
+
+func simProgress(c *sim.Command) string {
+	if c.Message.Progress == 0 {
+		return ""
+	}
+	return machine.Progress{Done: c.Message.Progress}.Encode()
+}
+
+// lent is the effect of a delivery, with the progress that its consumer would read.
+func (s *simSystem) lent(e *machine.Effect) sim.Effect {
+	lent := simEffect(e, sim.Deliver)
+	progress, _ := s.m.Queues[e.Queue].LentProgress(e.Consumer, e.Tag, e.Slot)
+	lent.Progress = machine.DecodeProgress(progress).Done
+	return lent
 }
 
 func simChange(c *sim.Command) machine.Change {
@@ -117,7 +136,7 @@ func (s *simSystem) Resend(dst []byte, c *sim.Command, read []byte) []byte {
 	p.message.TTL, p.message.DeliverAt = 0, time.Time{}
 	p.deaths = machine.Bury(p.deaths, machine.Death{Queue: "elsewhere", Reason: machine.ReasonRejected, Count: 1})
 	dst = machine.AppendTargets(simChange(c).AppendTo(dst, machine.Instant(c.At)), simIDs(c.Targets))
-	return machine.AppendMessage(dst, (*machine.Message)(&p.message), p.made, p.deaths)
+	return machine.AppendResumed(dst, &p.message, nil, p.made, p.deaths, simProgress(c))
 }
 
 // simRead takes the message out of the command that holds it.
@@ -147,7 +166,7 @@ func simIDs(ids []uint64) []machine.QueueID {
 func simDeclarations(s *sim.Spec) []machine.Declaration {
 	q := machine.Settings{
 		Name: s.Name, Priorities: s.Levels, MaxRetries: s.Retries, AckDeadline: s.Deadline, TTL: s.TTL,
-		Dedup: machine.Dedup{Window: s.Window}, SingleActiveConsumer: s.Single,
+		Dedup: machine.Dedup{Window: s.Window}, SingleActiveConsumer: s.Single, Concurrency: s.Most,
 		Retry: machine.Backoff{Min: s.Retry.Min, Max: s.Retry.Max, Factor: float64(s.Retry.Percent) / 100,
 			Jitter: float64(s.Retry.Jitter) / 100},
 	}
@@ -193,7 +212,7 @@ func (s *simSystem) Bury(dst []byte, at int64, from *sim.Effect, dead []byte) ([
 	for i, id := range p.targets {
 		targets[i] = uint64(id)
 	}
-	return machine.AppendMessage(dst, (*machine.Message)(&p.message), p.made, p.deaths), targets
+	return machine.AppendResumed(dst, &p.message, nil, p.made, p.deaths, s.m.Queues[p.task.Queue].DyingProgress(p.task.Seq)), targets
 }
 
 func (s *simSystem) Body(cmd []byte) []byte {
@@ -213,12 +232,12 @@ func (s *simSystem) Apply(ref uint64, cmd []byte, out *sim.Outcome) {
 	case code >= machine.AnswerNumber:
 		out.Code, out.Number = sim.Number, code-machine.AnswerNumber
 	case code == machine.AnswerOK:
-		if len(res.Answer.Data) > 0 {
+		if machine.CommandKind(cmd[0]) == machine.CmdTake {
 			e, err := machine.DecodeLoanEffect(res.Answer.Data)
 			if err != nil {
 				panic(err)
 			}
-			out.Lent = simEffect(&e, sim.Deliver)
+			out.Lent = s.lent(&e)
 		}
 	default:
 		out.Code = map[uint64]sim.Code{
@@ -232,9 +251,11 @@ func (s *simSystem) Apply(ref uint64, cmd []byte, out *sim.Outcome) {
 func (s *simSystem) effects(out *sim.Outcome) {
 	for i := range s.out {
 		e := &s.out[i]
-		kind := sim.Deliver
+		var kind sim.EffectKind
 		switch e.Kind {
 		case machine.EffectDeliver:
+			out.Effects = append(out.Effects, s.lent(e))
+			continue
 		case machine.EffectWithdraw:
 			kind = sim.Withdraw
 		case machine.EffectGone:
@@ -366,7 +387,7 @@ func simTame(t *testing.T, r *sim.Report) {
 		"power cuts": r.PowerCuts, "commands lost with them": r.LostCommands, "unknown outcomes": r.Unknown,
 		"snapshots": r.Snapshots, "restores": r.Restores, "vanished consumers": r.Vanished, "deleted queues": r.Deleted,
 		"purges": r.Purged, "amendments": r.Changed, "repeated publishes": r.Repetitions, "late ticks": r.LateTicks,
-		"activations": r.Activated,
+		"activations": r.Activated, "saves of progress": r.Saved,
 	} {
 		if n < r.Runs/4 {
 			t.Errorf("the simulation is too tame: only %d %s in %d runs", n, name, r.Runs)
@@ -415,8 +436,11 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	{"a message that failed comes back at the lowest level", "internal/machine/requeue.go", "\tif pause <= 0 {\n\t\tq.insertReady(e)", "\tif pause <= 0 {\n\t\te.Level = 0\n\t\tq.insertReady(e)"},
 	{"a returned message goes behind all others", "internal/machine/readyset.go", "Min(); next == nil || first.Seq < next.Seq {", "Min(); next == nil || first.Seq > next.Seq {"},
 	{"the lowest level goes first", "internal/machine/readyset.go", "return w*64 + bits.Len64(r.occupied[w]) - 1", "return w*64 + bits.TrailingZeros64(r.occupied[w])"},
-	{"a failure counts twice", "internal/machine/retrylimit.go", "\te.Failures++\n\tq.Count.Failed++\n\tif limit", "\te.Failures += 2\n\tq.Count.Failed++\n\tif limit"},
-	{"the retry limit is one too low", "internal/machine/retrylimit.go", "e.Failures > uint32(limit)", "e.Failures >= uint32(limit)"},
+	{"a failure counts twice", "internal/machine/retrylimit.go", "\te.Failures++\n\tq.Count.Failed++\n\tif !q.spares", "\te.Failures += 2\n\tq.Count.Failed++\n\tif !q.spares"},
+	{"the retry limit is one too low", "internal/machine/retrypolicy.go", "failures > uint32(", "failures >= uint32("},
+	{"a message's own retry limit is ignored", "internal/machine/retrypolicy.go", "cmp.Or(q.retryPolicyOf(e).limit, ", "cmp.Or(0, "},
+	{"a dead letter loses its progress", "internal/machine/extras.go", "string(retry), string(progress)", "string(retry), string(progress[:0])"},
+	{"the concurrency is one too high", "internal/machine/joblimits.go", "q.ledger.n >= q.Def.Concurrency", "q.ledger.n > q.Def.Concurrency"},
 	{"a cancelled consumer counts as a failure", "internal/machine/requeue.go", "bit(failed)", "bit(true)"},
 	{"a lost consumer does not count", "internal/machine/requeue.go", "bit(failed)", "bit(false)"},
 	{"each delivery is the first", "internal/machine/queue.go", "\tln.Deliveries++\n", "\tln.Deliveries = 1\n"},
@@ -444,7 +468,7 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	{"a body is freed while its message is dead", "internal/machine/dyingstate.go", "\tq.dyingBytes += int64(e.Size)\n\treturn append(out, q.forwardEffect(d))", "\tq.dyingBytes += int64(e.Size)\n\treturn append(out, q.forwardEffect(d), Effect{Kind: EffectFree, Ref: e.Ref})"},
 	{"purged bodies are kept", "internal/machine/purge.go", "\t\tq.undelayed(&d)\n\t\tout = q.gone(d.Entry, out)", "\t\tq.undelayed(&d)\n\t\tq.gone(d.Entry, nil)"},
 	{"a purge takes what is on loan", "internal/machine/purge.go", "\tn := uint64(0)\n\tfor q.ready.n > 0 {", "\tn := uint64(0)\n\tfor q.ledger.n > 0 {\n\t\tout = q.gone(q.ledger.end(q.ledger.oldest), out)\n\t\tn++\n\t}\n\tfor q.ready.n > 0 {"},
-	{"a message for several queues is in the first", "internal/machine/machine.go", "\t\tres.Kept += kept\n\t\tout = m.touch(q, out)\n", "\t\tres.Kept += kept\n\t\tout = m.touch(q, out)\n\t\tbreak\n"},
+	{"a message for several queues is in the first", "internal/machine/machine.go", "Duplicates-before\n\t\tout = m.touch(q, out)\n", "Duplicates-before\n\t\tout = m.touch(q, out)\n\t\tbreak\n"},
 	{"a session does not end for its last consumer", "internal/machine/nodes.go", "if gone(c.id) {\n", "if gone(c.id) && len(q.roster.all) > 1 {\n"},
 	{"a consumer of an old session attaches", "internal/machine/consumerattach.go", "case c.Consumer.Session() != m.session &&", "case c.Consumer.Session() > m.session &&"},
 	{"only ready messages keep a queue from being deleted", "internal/machine/topology.go", "only&OnlyEmpty != 0 && q.Size() > 0", "only&OnlyEmpty != 0 && q.ready.n > 0"},

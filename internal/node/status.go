@@ -5,35 +5,47 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
-	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/replica"
 )
 
-// Track asks every shard of the queue, because a message's shard may depend on its message group, which the caller does not give.
-func (n *Node) Track(ctx context.Context, queue, id string, durable bool) (best backend.Tracked, err error) {
+func (n *Node) Track(ctx context.Context, queue, id string, durable bool) (backend.Tracked, error) {
+	t, holder, err := n.track(ctx, queue, id)
+	if err == nil && durable && t.Tracks && t.Found && t.Final() {
+		err = holder.AwaitDurable(ctx, t.At)
+	}
+	return t, err
+}
+
+func (n *Node) Watch(ctx context.Context, queue, id string, done func(backend.Tracked, error)) backend.Abandoner {
+	t, holder, err := n.track(ctx, queue, id)
+	if err != nil || !t.Tracks || !t.Found {
+		done(t, err)
+		return backend.Over{}
+	}
+	return holder.Watch(t.QueueID, id, done)
+}
+
+// track asks every shard of the queue, because a message's shard may depend on its message group, which the caller does not give.
+func (n *Node) track(ctx context.Context, queue, id string) (best backend.Tracked, holder *replica.Replica, err error) {
 	if err := ctx.Err(); err != nil {
-		return best, err
+		return best, nil, err
 	}
 	all, err := n.findAllMessages(ctx, queue)
 	if err != nil {
-		return best, err
+		return best, nil, err
 	}
-	var holder *replica.Replica
 	knowsAll := true
 	for _, q := range all {
 		t, ok := q.replica.Track(q.def.ID, id)
 		if !ok {
-			return t, engine.ErrNotFound
+			return t, nil, engine.ErrNotFound
 		}
 		if knowsAll = knowsAll && t.KnowsAll; holder == nil || supersedes(&t, &best) {
 			best, holder = t, q.replica
 		}
 	}
 	best.KnowsAll = knowsAll && n.Placement.Overlay(best.QueueID) == nil
-	if durable && best.Tracks && best.Found && (best.Fate != 0 || best.Position.State == machine.StateDying) {
-		err = holder.AwaitDurable(ctx, best.At)
-	}
-	return best, err
+	return best, holder, nil
 }
 
 // supersedes reports whether t takes precedence over other: a message in the queue over a recorded outcome, and otherwise the later one.

@@ -70,6 +70,11 @@ func (tx *transaction) commit(ctx context.Context) error {
 	if err == nil {
 		err = ctx.Err()
 	}
+	for i := 0; i < len(tx.messages) && err == nil; i++ {
+		if tx.messages[i].OwnRetries() {
+			err = n.needRetries(ctx, &tx.messages[i], "")
+		}
+	}
 	if err == nil {
 		err = n.Gate.Acquire(n.Guard.Shield(ctx), bytes, tx.ack.replica != nil) // a panic in ctx would leave the waiter queued
 	}

@@ -10,6 +10,25 @@ import (
 
 func (n *Node) checkMessage(m *machine.Message) error { return m.Check(n.opts.MaxBodyBytes, n.Clock) }
 
+// needRetries returns nil once all replicas can read m, which has its own retry limit or backoff. The field's name begins with prefix.
+func (n *Node) needRetries(ctx context.Context, m *machine.Message, prefix string) error {
+	if m.MaxRetries != 0 {
+		return n.Mode.Need(ctx, engine.FeatureWorkflows, prefix+"Message.MaxRetries")
+	}
+	return n.Mode.Need(ctx, engine.FeatureWorkflows, prefix+"Message.Retry")
+}
+
+// needWorkflows returns nil once all replicas can read d.
+func (n *Node) needWorkflows(ctx context.Context, d machine.Declaration) error {
+	if q, _ := d.(machine.Settings); q.WorkflowField() != "" {
+		return n.Mode.Need(ctx, engine.FeatureWorkflows, q.WorkflowField())
+	}
+	if s, _ := d.(machine.Schedule); s.Message.OwnRetries() {
+		return n.needRetries(ctx, &s.Message, "Schedule.")
+	}
+	return nil
+}
+
 // checkPlacement refuses queues that the engine cannot hold. In a cluster it first waits until the cluster's features are known.
 func (n *Node) checkPlacement(ctx context.Context, ds []machine.Declaration) error {
 	if !n.Placement.Separate {
@@ -24,6 +43,9 @@ func (n *Node) checkPlacement(ctx context.Context, ds []machine.Declaration) err
 			if err := n.Mode.Need(ctx, engine.FeatureAnyNode, field); err != nil {
 				return err
 			}
+		}
+		if err := n.needWorkflows(ctx, d); err != nil {
+			return err
 		}
 		switch {
 		case q.Transient && !n.Mode.AnyNode():

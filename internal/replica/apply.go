@@ -49,6 +49,9 @@ func (r *Replica) Apply(bodies engine.Bodies, entries []engine.Entry) {
 	if len(r.flowWaits) > 0 {
 		r.wakeSubmittersLocked()
 	}
+	if len(r.watches) > 0 {
+		r.checkWatchesLocked(false)
+	}
 	if len(r.draining) > 0 {
 		r.notifyIdleLocked()
 	}

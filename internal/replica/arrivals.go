@@ -84,6 +84,9 @@ func (r *Replica) Arrival(id machine.QueueID, seq uint64) (backend.Browsed, bool
 	if f := r.arrivals.queues[id]; f != nil {
 		m.Entry, m.Offset = f.entries[seq%followedEntries], r.m.Offset
 	}
+	if q := r.m.Queues[id]; q != nil {
+		m.Shard = q.Def.ShardName()
+	}
 	r.mu.Unlock()
 	ok := m.Entry.Seq == seq && r.Fill(&m) && m.Err == nil
 	return m, ok

@@ -37,7 +37,8 @@ type blockedPublish interface {
 	// Abandoned reports whether the caller has reclaimed its message, which must then not be read.
 	Abandoned() bool
 	// WaitEnded is called once for each waiter, without a lock. If stored is false and no and err are zero, the queue is gone.
-	WaitEnded(queue machine.QueueID, stored bool, no machine.Refusal, err error)
+	// duplicate qualifies stored.
+	WaitEnded(queue machine.QueueID, stored, duplicate bool, no machine.Refusal, err error)
 }
 
 // Waiter is a publish that waits for room in one queue. It is proposed when there seems to be room, and keeps its place if there is none.
@@ -104,12 +105,12 @@ func (w *Waiter) Done(a engine.Answer, err error) {
 	r.admitLocked(full)
 	r.mu.Unlock()
 	if !stays {
-		w.publish.WaitEnded(w.queue, err == nil && a.Code == machine.AnswerOK, no, err)
+		w.publish.WaitEnded(w.queue, err == nil && a.Code == machine.AnswerOK, machine.IsDuplicate(a), no, err)
 	}
 }
 
 // end ends the wait without an answer from the queue.
-func (w *Waiter) end(why error) { w.publish.WaitEnded(w.queue, false, machine.Refusal{}, why) }
+func (w *Waiter) end(why error) { w.publish.WaitEnded(w.queue, false, false, machine.Refusal{}, why) }
 
 // Wait appends w to the waiters of its queue.
 func (w *Waiter) Wait() {

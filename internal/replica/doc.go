@@ -31,5 +31,6 @@
 //   - overlay.go: consuming the transient messages of a durable queue
 //   - query.go, stats.go: reading the state of the machine; statistics
 //   - browse.go, arrivals.go: reading messages without consuming them; following new ones
+//   - progress.go, watch.go: the progress of a delivery; waiting for the end of a job
 //   - upgrade.go: only for clusters that are upgraded from leader-only releases
 package replica

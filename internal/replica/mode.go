@@ -24,6 +24,9 @@ type Mode interface {
 	AwaitEntry(ctx context.Context) error
 	Waits() bool
 
+	// Need returns nil if the broker can use a feature for field. It is called after AwaitEntry.
+	Need(ctx context.Context, f engine.Feature, field string) error
+
 	// UnlessDegraded calls wait, which waits for this node to follow the cluster until its context ends. A node with a full disk may not
 	// follow until somebody enlarges a volume, so after a lease the error is ErrNoQuorum and ErrDiskFull. wait may be called again.
 	UnlessDegraded(ctx context.Context, wait func(context.Context) error) error

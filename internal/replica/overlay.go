@@ -324,6 +324,6 @@ func (r *Replica) FollowBase(id machine.QueueID) {
 func OverlaySettings(d machine.QueueDef) machine.QueueDef {
 	d.MaxMessages, d.MaxBytes, d.Overflow, d.Expires = 0, 0, 0, 0
 	d.Dedup, d.Inbox, d.Status = machine.Dedup{}, machine.InboxMemory{}, machine.StatusMemory{}
-	d.Fairness, d.Rate = machine.Fairness{}, machine.Rate{}
+	d.Fairness, d.Rate, d.Concurrency = machine.Fairness{}, machine.Rate{}, 0
 	return machine.QueueDef{ID: d.ID, Settings: d.Settings.WithDefaults()}
 }

@@ -120,11 +120,33 @@ func (r *Replica) nowLocked() machine.Instant { return max(r.m.Now, r.env.Now()+
 
 // Track returns what a queue knows of a message id, or false if the replica does not have the queue.
 func (r *Replica) Track(queue machine.QueueID, id string) (t backend.Tracked, ok bool) {
-	ok = r.inQueue(queue, func(q *machine.Queue) {
-		t = backend.Tracked{QueueID: queue, Offset: r.m.Offset, Tracks: q.Def.Status.Window != 0, KnowsAll: q.KnowsAll()}
-		t.Status, t.Found = q.Status(id, r.nowLocked())
-	})
+	ok = r.inQueue(queue, func(q *machine.Queue) { t = r.trackLocked(q, id) })
 	return t, ok
+}
+
+func (r *Replica) trackLocked(q *machine.Queue, id string) backend.Tracked {
+	t := backend.Tracked{QueueID: q.Def.ID, Offset: r.m.Offset, Tracks: q.Def.Status.Window != 0, KnowsAll: q.KnowsAll()}
+	t.Status, t.Found = q.Status(id, r.nowLocked())
+	return t
+}
+
+// Finished returns a page of the listed outcomes of one queue, once they are durable.
+func (r *Replica) Finished(ctx context.Context, queue machine.QueueID, req *backend.FinishedRequest) (page backend.FinishedPage, _ error) {
+	err := engine.ErrNotFound
+	r.inQueue(queue, func(q *machine.Queue) {
+		if err = backend.ErrNoList; !q.Def.Status.List {
+			return
+		}
+		found, next := q.Finished(req.Before, req.Only, req.Limit, r.nowLocked())
+		for _, f := range found {
+			page.Jobs = append(page.Jobs, backend.Finished{Finished: f, Offset: r.m.Offset})
+		}
+		page.Next, err = next, nil
+	})
+	if len(page.Jobs) > 0 {
+		err = r.AwaitDurable(ctx, page.Jobs[0].Position.At)
+	}
+	return page, err
 }
 
 func (r *Replica) Rules() machine.Rules {

@@ -8,6 +8,7 @@ import (
 	"github.com/google/btree"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
@@ -58,8 +59,9 @@ type Replica struct {
 	alarms    *btree.BTreeG[alarm]
 
 	fullQueues map[machine.QueueID]*fullQueue
-	weight     machine.Weight // of m, as last reported to the memory limit
-	kept       int64          // the share of weight that an engine.Weighed has reported
+	watches    map[machine.QueueID]queueWatches // no inner map is empty
+	weight     machine.Weight                   // of m, as last reported to the memory limit
+	kept       int64                            // the share of weight that an engine.Weighed has reported
 
 	session   session
 	timer     timer
@@ -125,7 +127,11 @@ func (r *Replica) Close(why error) error {
 		r.steps.stop()
 	}
 	r.dropDraftLocked()
+	watches := r.takeWatchesLocked()
 	r.mu.Unlock()
+	for _, w := range watches {
+		w.done(backend.Tracked{}, why)
+	}
 	r.endWaits(why)
 	for _, c := range r.EndAll(why) {
 		c.settlements.wait()

@@ -48,6 +48,7 @@ func (r *Replica) Restore(bodies engine.Bodies, from io.Reader) error {
 	}
 	r.noteChangesLocked(nil)
 	r.resyncLocked()
+	r.checkWatchesLocked(true)
 	return nil
 }
 

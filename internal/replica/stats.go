@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -31,7 +32,7 @@ func (r *Replica) QueueStats(id machine.QueueID, now machine.Instant, stats *bac
 		*stats = backend.QueueStats{
 			Stats: q.Stats(), Name: q.Def.Name, Count: q.Count, Levels: q.Levels(now), Oldest: q.Oldest(now), Epoch: q.Epoch(),
 			MaxMessages: q.Def.MaxMessages, MaxBytes: q.Def.MaxBytes, Waiting: r.waitersLocked(id),
-			HeldUntil: clock.WallTime(q.HeldUntil(now), r.m.Offset), Paused: q.Paused(),
+			HeldUntil: clock.WallTime(cmp.Or(q.HeldUntil(now), q.GroupsOpen()), r.m.Offset), Paused: q.Paused(),
 		}
 		stats.Length, stats.LengthBytes = q.Length()
 	})

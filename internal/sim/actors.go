@@ -200,6 +200,9 @@ func (w *Runner) publishOne() {
 	if w.one(4) {
 		c.Message.Key = 1 + uint64(w.rng.IntN(12))
 	}
+	if w.one(6) {
+		c.Message.Retries = 1 + w.rng.IntN(4)
+	}
 	if w.one(8) {
 		c.Message.ReadyAt = w.clock + int64(w.rng.IntN(5)-1)*int64(900*millisecond)
 	}
@@ -242,6 +245,11 @@ func (w *Runner) settle() {
 			c.Tag = b.held[0].tag
 		}
 		mine = false
+	}
+	if w.one(10) {
+		c.Kind, c.Message.Progress = Save, int64(len(w.steps))
+		w.submit(&c)
+		return
 	}
 	c.Verdict, c.Pause = w.verdict(a)
 	if mine && a.kind == asleep && !w.one(4) {
@@ -449,6 +457,7 @@ func (w *Runner) spec(name string) Spec {
 		Dead:     Dead(w.rng.IntN(5)),
 		Joined:   w.one(3),
 		Single:   w.one(5),
+		Most:     [...]int{0, 0, 0, 1, 4}[w.rng.IntN(5)],
 		Window:   [...]time.Duration{0, 0, second, time.Minute}[w.rng.IntN(4)],
 		Retry: [...]Retry{
 			{}, {}, {Min: second, Max: second, Percent: 200}, {Min: 500 * millisecond, Max: 3 * second, Percent: 150},

@@ -6,7 +6,7 @@ func (w *Runner) change() {
 	c := Command{Kind: Change, At: w.at(), Queue: v.id, Change: ChangeKind(w.rng.IntN(5)), Seq: uint64(w.rng.IntN(30))}
 	if n := len(v.copies); n > 0 && !w.one(10) {
 		if m := &v.copies[w.rng.IntN(n)]; m.state != ended {
-			c.Seq, c.Ref = m.seq, m.ref
+			c.Seq, c.Ref, c.Message.Retries, c.Message.Progress = m.seq, m.ref, m.retries, m.progress
 		}
 	}
 	c.Queue = w.orAnyQueue(c.Queue)
@@ -131,7 +131,7 @@ func (o *observer) replay(ref uint64, v *view, m *message, c *Command, out *Outc
 		o.kept(c, out, 0, 0)
 		return
 	}
-	msg := Message{Number: m.number, Priority: m.priority}
+	msg := Message{Number: m.number, Priority: m.priority, Retries: m.retries, Progress: c.Message.Progress}
 	v.count.Replayed++
 	o.end(v, m)
 	target.touched, target.now = true, o.now

@@ -85,6 +85,8 @@ type message struct {
 	tag        uint64
 	slot       int32
 	deadline   int64
+	retries    int // Message.Retries
+	progress   int64
 	seq        uint64 // of its arrival here, from 1
 	// circle has a bit for each queue where the message died since a consumer last rejected it. The bits come from queue names, since a
 	// deleted queue may be declared again.
@@ -297,7 +299,7 @@ func (o *observer) finish(v *view) {
 			fail("I10", "queue %d: message %d is dead, and nobody is told to move it", v.id, m.number)
 		}
 	}
-	if ready > 0 || v.lapsed {
+	if (ready > 0 || v.lapsed) && !v.saturated() {
 		for i := range v.consumers {
 			if c := &v.consumers[i]; c.outstanding < c.prefetch && v.serves(c.id) {
 				fail("I21", "queue %d: %d messages are ready and consumer %x has room", v.id, ready, c.id)
@@ -310,6 +312,15 @@ func (o *observer) finish(v *view) {
 	if v.ended > 16 && v.ended > len(v.copies)/2 {
 		v.copies, v.ended = slices.DeleteFunc(v.copies, func(m message) bool { return m.state == ended }), 0
 	}
+}
+
+// saturated reports whether v has as many messages on loan as it may.
+func (v *view) saturated() bool {
+	n := 0
+	for i := range v.consumers {
+		n += v.consumers[i].outstanding
+	}
+	return v.spec.Most > 0 && n >= v.spec.Most
 }
 
 // present yields the copies that have not ended, in the order of their arrival.
@@ -395,7 +406,7 @@ func (o *observer) empty() {
 func (o *observer) arrive(v *view, ref uint64, msg *Message, circle uint64) {
 	m := message{
 		ref: ref, number: msg.Number, priority: msg.Priority, level: uint8(min(int(msg.Priority), v.spec.Levels-1)),
-		arrived: o.now, start: o.now, ttl: msg.TTL, circle: circle, lo: o.now, hi: o.now,
+		arrived: o.now, start: o.now, ttl: msg.TTL, circle: circle, lo: o.now, hi: o.now, retries: msg.Retries, progress: msg.Progress,
 	}
 	if msg.ReadyAt > o.now {
 		m.lo, m.hi, m.start = msg.ReadyAt, msg.ReadyAt, msg.ReadyAt
@@ -442,7 +453,7 @@ func (o *observer) die(v *view, m *message, why Reason) {
 func (o *observer) failed(v *view, m *message, lo, hi time.Duration) {
 	m.failures++
 	v.count.Failed++
-	if v.spec.Retries != Unlimited && int(m.failures) > v.spec.Retries {
+	if limit := cmp.Or(m.retries, v.spec.Retries); limit != Unlimited && v.spec.Name != Parking && int(m.failures) > limit {
 		o.die(v, m, Limit)
 		return
 	}
@@ -595,6 +606,10 @@ func (o *observer) deliver(e *Effect, taken bool) {
 		fail("I4", "queue %d: message %d came at %d, the delivery says %d", v.id, m.number, m.arrived, e.Arrived)
 	case e.At != v.now+int64(v.spec.Deadline):
 		fail("I12", "queue %d lends message %d at %d until %d, the deadline is %v", v.id, m.number, v.now, e.At, v.spec.Deadline)
+	case e.Progress != m.progress:
+		fail("I24", "queue %d delivers message %d with the progress %d, want %d", v.id, m.number, e.Progress, m.progress)
+	case v.saturated():
+		fail("I25", "queue %d delivers message %d, and has %d on loan", v.id, m.number, v.spec.Most)
 	case !taken && c.outstanding >= c.prefetch:
 		fail("I11", "queue %d: consumer %x holds %d of %d and is sent message %d", v.id, c.id, c.outstanding, c.prefetch, m.number)
 	}

@@ -27,6 +27,8 @@
 //	I21  while a message is ready, no consumer has room; without faults all queues run empty
 //	I22  a message for several queues is in all of them or in none
 //	I23  a deleted queue has no more effects, and a new one starts empty
+//	I24  a delivery has the progress that was last saved by a delivery that was not over, also after a death and a replay
+//	I25  a queue has no more messages on loan than its concurrency
 //	I26  a queue with a single active consumer delivers only to that one; its epochs rise, even across crashes and deletions
 package sim
 
@@ -80,7 +82,7 @@ type Command struct {
 	Prefetch int
 	Rank     int      // Attach: with a single active consumer, the highest rank becomes active first
 	Targets  []uint64 // Publish, Move; Change: of Replay
-	Message  Message  // Publish; Change: of Edit; its Priority is that of Reprioritize
+	Message  Message  // Publish; Change: of Edit; its Priority is that of Reprioritize; Save, Replay: its Progress
 	Seq      uint64   // Move, Change: of the message in Queue, by its arrival from 1
 	Change   ChangeKind
 	Ref      uint64 // Edit, Replay: where the message was read
@@ -107,18 +109,19 @@ const (
 	Move
 	Purge
 	Change
+	Save
 )
 
 func (k Kind) String() string {
 	return [...]string{
-		"publish", "attach", "detach", "settle", "ack up to", "take", "tick", "open", "declare", "delete", "move", "purge", "amend",
+		"publish", "attach", "detach", "settle", "ack up to", "take", "tick", "open", "declare", "delete", "move", "purge", "amend", "save",
 	}[k]
 }
 
 // durable reports whether the command is on disk by the time the proposer gets its answer.
 func (c *Command) durable() bool {
 	switch c.Kind {
-	case Publish, Declare, Delete, Move, Purge, Change:
+	case Publish, Declare, Delete, Move, Purge, Change, Save:
 		return true
 	case Attach, Detach, Settle, AckUpTo, Take, Tick, Open:
 	}
@@ -163,6 +166,8 @@ type Message struct {
 	Priority uint8
 	TTL      time.Duration
 	ReadyAt  int64 // 0: at once
+	Retries  int   // failures that it survives, from 1; 0: as its queue says
+	Progress int64 // that it brings from another queue
 }
 
 // AppendBody appends the body of message number.
@@ -188,6 +193,7 @@ type Spec struct {
 	Window   time.Duration // how long message ids are remembered; 0: not at all
 	Joined   bool          // the exchange of DeadFan is bound to this queue
 	Single   bool          // one consumer at a time is active
+	Most     int           // messages on loan; 0: any number
 }
 
 // Unlimited is a Spec.Retries without a limit.
@@ -230,7 +236,7 @@ const (
 	Refused      // an error
 	Absent       // no such message
 	Busy         // the message is on loan or dead
-	Held         // the queue does not answer takes, since it has a single active consumer
+	Held         // the queue does not answer takes, since it has a single active consumer or Spec.Most on loan
 )
 
 // Outcome is the result of a command.
@@ -261,6 +267,7 @@ type Effect struct {
 	Failures   uint32
 	At         int64 // Deliver: the deadline; Forward: the death
 	Arrived    int64
+	Progress   int64 // Deliver
 }
 
 // EffectKind is a kind of effect.

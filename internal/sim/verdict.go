@@ -31,6 +31,8 @@ func (o *observer) command(ref uint64, c *Command, out *Outcome) {
 		inQueue(func(v *view, c *Command, _ *Outcome) { o.detach(v, c.Consumer, c.Lost) }, OK)
 	case Settle:
 		inQueue(o.settle, Gone)
+	case Save:
+		inQueue(o.save, Gone)
 	case AckUpTo:
 		inQueue(o.ackUpTo, Gone)
 	case Take:
@@ -103,7 +105,7 @@ func (o *observer) move(ref uint64, c *Command, out *Outcome) {
 		return
 	}
 	kept := 0
-	msg := Message{Number: dead.number, Priority: dead.priority}
+	msg := Message{Number: dead.number, Priority: dead.priority, Retries: dead.retries, Progress: dead.progress}
 	for _, id := range c.Targets {
 		if v := o.queue(id); v != nil {
 			o.arrive(v, ref, &msg, dead.circle)
@@ -196,6 +198,16 @@ func (o *observer) settle(v *view, c *Command, out *Outcome) {
 	}
 }
 
+func (*observer) save(v *view, c *Command, out *Outcome) {
+	m := v.loan(c.Consumer, c.Tag)
+	if m == nil || m.slot != c.Slot {
+		answered(c, out, Stale)
+		return
+	}
+	answered(c, out, OK)
+	m.progress = c.Message.Progress
+}
+
 func (o *observer) ackUpTo(v *view, c *Command, out *Outcome) {
 	n := uint64(0)
 	for m := range v.present {
@@ -214,7 +226,13 @@ func (o *observer) take(v *view, c *Command, out *Outcome) {
 		answered(c, out, Stale)
 		return
 	}
-	if v.spec.Single {
+	loans := 0 // those that are overdue end first
+	for m := range v.present {
+		if m.state == lent && m.deadline > o.now {
+			loans++
+		}
+	}
+	if v.spec.Single || v.spec.Most > 0 && loans >= v.spec.Most {
 		answered(c, out, Held)
 		return
 	}

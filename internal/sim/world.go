@@ -60,7 +60,7 @@ type step struct {
 type Report struct {
 	Runs, Commands, Delivered, Acked, Deaths, Moves, Repeated, Parked, Deadlines, Expired, Delayed, Stale, Taken                      int
 	Kills, PowerCuts, LostCommands, Unknown, Snapshots, Restores, Replays, Vanished, Deleted, Purged, Changed, Repetitions, LateTicks int
-	Activated                                                                                                                         int
+	Activated, Saved                                                                                                                  int
 	Trace                                                                                                                             uint64
 }
 
@@ -230,6 +230,8 @@ func (w *Runner) tally(s *step) {
 		w.report.Repetitions++
 	case c.Kind == Change && s.code == OK:
 		w.report.Changed++
+	case c.Kind == Save && s.code == OK:
+		w.report.Saved++
 	case c.Kind == Take && s.code == OK:
 		w.report.Taken++
 	case c.Kind == Settle && c.Verdict == Ack && s.code == OK:
@@ -503,7 +505,7 @@ func (w *Runner) last(n int) []string {
 			text += fmt.Sprintf(" lost %v", c.Lost)
 		case Change:
 			text += fmt.Sprintf(" %d queue %d seq %d ref %d %+v to %v", c.Change, c.Queue, c.Seq, c.Ref, c.Message, c.Targets)
-		case Attach, Detach, AckUpTo, Take, Purge:
+		case Attach, Detach, AckUpTo, Take, Purge, Save:
 			text += fmt.Sprintf(" queue %d consumer %x tag %d prefetch %d lost %v", c.Queue, c.Consumer, c.Tag, c.Prefetch, c.Lost)
 		}
 		text += fmt.Sprintf(" -> %d", s.code)

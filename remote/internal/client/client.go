@@ -69,7 +69,7 @@ type Client struct {
 	changed   chan struct{} // closed and replaced when one of the fields above changes
 	lastID    uint64
 	requests  map[uint64]*request
-	budgets   [2]protocol.Budget                       // by request.class
+	budgets   [3]protocol.Budget                       // by request.class
 	reserved  map[protocol.Destination]protocol.Budget // see admitsLocked
 	room      chan struct{}                            // closed when a budget falls; nil if nothing waits for that
 	sender    *sender
@@ -166,7 +166,7 @@ func (c *Client) Close() error {
 	c.mu.Lock()
 	close(c.closing)
 	s := c.session
-	failed := c.removeLocked(func(r *request) bool { return r.class == calling && !r.sent })
+	failed := c.removeLocked(func(r *request) bool { return r.class == calling && !r.sent || r.class == watching })
 	c.mu.Unlock()
 	fail(failed, engine.ErrClosed)
 	if s != nil {

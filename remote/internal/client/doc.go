@@ -16,6 +16,7 @@
 //   - requests.go: sending, resending, cancelling and answering requests
 //   - publish.go: publishes and their stamps
 //   - calls.go: declarations, queries and maintenance
+//   - jobs.go: waiting for a job, its progress, and finished jobs
 //   - flows.go: the calls of package flow
 //   - schedules.go: telling a restarted server which schedules this process has declared
 //   - consumer.go, buffer.go, settle.go: the life of a consumer; its prefetched deliveries; acks and nacks

@@ -108,25 +108,45 @@ func (c *Client) PublishAsync(ctx context.Context, m machine.Message) *backend.C
 // batchItem is one message of a PublishBatch.
 type batchItem struct {
 	request
-	outcome atomic.Pointer[error]
-	left    *atomic.Int64
-	all     chan struct{} // closed when left is 0
+	duplicate bool // written before outcome
+	outcome   atomic.Pointer[error]
+	left      *atomic.Int64
+	all       chan struct{} // closed when left is 0
 }
 
-func (p *batchItem) answered(_ *request, _ []byte, err error) {
+func (p *batchItem) answered(_ *request, result []byte, err error) {
+	p.duplicate = err == nil && len(result) > 0
 	if p.outcome.Store(&err); p.left.Add(-1) == 0 {
 		close(p.all)
 	}
 }
 
 func (c *Client) PublishBatch(ctx context.Context, ms []machine.Message) []error {
+	if _, errs := c.publishBatch(ctx, ms, false); cmp.Or(errs...) != nil {
+		return errs
+	}
+	return nil
+}
+
+func (c *Client) Submit(ctx context.Context, ms []machine.Message) []backend.Submitted {
+	items, errs := c.publishBatch(ctx, ms, true)
+	all := make([]backend.Submitted, len(ms))
+	for i := range all {
+		p := &items[i]
+		all[i] = backend.Submitted{Made: machine.MessageID{Instance: p.made.Instance, Number: p.made.Number}, Err: errs[i]}
+		all[i].Duplicate = errs[i] == nil && p.duplicate // only an item that has its outcome may be read
+	}
+	return all
+}
+
+func (c *Client) publishBatch(ctx context.Context, ms []machine.Message, reports bool) ([]batchItem, []error) {
 	ctx = c.guard.Shield(ctx)
 	items, started := make([]batchItem, len(ms)), make([]*request, 0, len(ms))
 	left, all := new(atomic.Int64), make(chan struct{})
 	left.Store(int64(len(ms)))
 	for i := range items {
 		p := &items[i]
-		p.message, p.done, p.left, p.all = ms[i], p, left, all
+		p.message, p.done, p.left, p.all, p.reports = ms[i], p, left, all, reports
 		if err := c.start(ctx, &p.request); err != nil {
 			p.answered(nil, nil, err)
 		} else {
@@ -142,10 +162,7 @@ func (c *Client) PublishBatch(ctx context.Context, ms []machine.Message) []error
 			errs[i] = c.unknownOutcome(ctx, &ms[i])
 		}
 	}
-	if cmp.Or(errs...) == nil {
-		return nil
-	}
-	return errs
+	return items, errs
 }
 
 func (c *Client) PublishAtomic(ctx context.Context, ms []machine.Message) error {
@@ -186,7 +203,9 @@ type relayedPublish struct {
 	to backend.Outcome
 }
 
-func (p *relayedPublish) answered(_ *request, _ []byte, err error) { p.to.Published(err) }
+func (p *relayedPublish) answered(_ *request, result []byte, err error) {
+	p.to.Published(err == nil && len(result) > 0, err)
+}
 
 func (p *relayedPublish) Abandon(why error) { p.c.abandon(&p.request, why) }
 
@@ -195,7 +214,7 @@ func (c *Client) Relay(ctx context.Context, m machine.Message, id machine.Messag
 	p.message, p.done, p.stamp = m, p, *id.Stamp
 	p.made = machine.MessageID{Instance: id.Instance, Number: id.Number, Stamp: &p.stamp}
 	if err := c.start(ctx, &p.request); err != nil {
-		done.Published(err)
+		done.Published(false, err)
 	}
 	return p
 }

@@ -21,6 +21,7 @@ import (
 const (
 	publishing = iota
 	calling
+	watching
 )
 
 // request is a publish or a call that has no answer yet. Client.mu guards it while it is in Client.requests.
@@ -35,6 +36,7 @@ type request struct {
 	call    string // "" for a publish
 	payload []byte // the arguments of a call, or the headers of a publish
 	query   bool   // the call changes nothing
+	reports bool   // its caller wants to know whether the publish was a duplicate
 	bound   *session
 	message machine.Message
 	made    machine.MessageID // of a publish
@@ -102,8 +104,11 @@ func (c *Client) submit(ctx context.Context, r *request) error {
 // blocked at a full queue could take it all, and the handlers that drain that queue could not publish.
 func (c *Client) admitsLocked(r *request) bool {
 	all := c.budgets[r.class]
-	if r.class == calling {
+	switch r.class {
+	case calling:
 		return all.Admits(protocol.MaxCalls)
+	case watching:
+		return all.Admits(protocol.MaxWatches)
 	}
 	return below(all, 2) || below(all, 1) && below(c.reserved[protocol.DestinationOf(&r.message)], 256)
 }
@@ -143,6 +148,9 @@ func (s *session) accepts(r *request) error {
 		return errtext.Errorf("%w bytes in one call: %d, and the server reads at most %d; split it", engine.ErrTooMany, r.bytes, s.maxFrame)
 	case r.call != "" && !slices.Contains(s.features, r.call):
 		return errtext.Errorf("%w: the server does not know the call %q; upgrade it", protocol.ErrUnsupported, r.call)
+	case (r.reports || r.message.OwnRetries()) && !slices.Contains(s.features, protocol.FeatureJobs):
+		return errtext.Errorf("%w: the server does not know Submit, Message.MaxRetries and Message.Retry; upgrade it",
+			protocol.ErrUnsupported)
 	case !r.doubted.IsZero() && r.made.Stamp != nil && time.Since(r.doubted) > machine.SenderMemory/2:
 		return errtext.Errorf("%w for too long to resend it safely", protocol.ErrDisconnected)
 	}
@@ -276,7 +284,7 @@ func (c *Client) abandon(r *request, why error) (soon bool) {
 		c.mu.Unlock()
 		return true
 	}
-	r.abandoned, r.message.Body, r.message.Headers = true, nil, nil
+	r.abandoned, r.message.Body, r.message.Headers, r.message.Retry = true, nil, nil, nil
 	if s := c.session; r.sent {
 		b := wire.AppendUvarint(s.link.Begin(protocol.FrameCancel), r.id)
 		s.link.End(wire.AppendBool(b, errors.Is(why, context.DeadlineExceeded)))

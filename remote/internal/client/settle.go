@@ -158,9 +158,7 @@ func settleAtServer[A, R any](ctx context.Context, d *consumer, t backend.Ticket
 	r := newCall(call, args)
 	r.bound = d.s
 	result, err = exchange[R](ctx, d.s.c, r, nil)
-	if _, lost := errors.AsType[lostError](err); lost && !errors.Is(err, engine.ErrUnknownOutcome) {
-		err = backend.ErrStaleDelivery
-	}
+	err = staleIfLost(err)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if err == nil {
@@ -169,6 +167,14 @@ func settleAtServer[A, R any](ctx context.Context, d *consumer, t backend.Ticket
 		d.markLocked(t, d.over[keyOf(t)])
 	}
 	return result, err
+}
+
+// staleIfLost returns ErrStaleDelivery in place of the error of a call that its session has not lived to carry out.
+func staleIfLost(err error) error {
+	if _, lost := errors.AsType[lostError](err); lost && !errors.Is(err, engine.ErrUnknownOutcome) {
+		return backend.ErrStaleDelivery
+	}
+	return err
 }
 
 func (c *Client) AckAndPublish(ctx context.Context, from backend.Consumer, ack backend.AtomicAck, ms []machine.Message) error {

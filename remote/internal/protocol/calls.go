@@ -50,6 +50,8 @@ var (
 	Mark       = newCall[Queue, backend.Mark]("mark")
 	Arrivals   = newCall[Following, backend.Arrivals]("arrivals")
 	Track      = newCall[Tracking, backend.Tracked]("track")
+	Watch      = newCall[Watching, backend.Tracked]("watch") // counts against MaxWatches
+	Finished   = newCall[backend.FinishedRequest, backend.FinishedPage]("finished")
 	Stats      = newCall[None, backend.Stats]("stats")
 	QueueStats = newCall[Queue, *backend.QueueStats]("queueStats")
 	Activity   = newCall[Queues, backend.Activity]("activity")
@@ -67,6 +69,8 @@ var (
 	AckAndPublish = newCall[AckedTransaction, None]("ackAndPublish")
 	Extend        = newCall[Settling, machine.Instant]("extend") // for a Get; Settlement.Pause is the extension
 	Seen          = newCall[Seeing, bool]("seen")
+	SaveProgress  = newCall[Progressing, None]("saveProgress")
+	Progress      = newCall[Progressing, machine.Progress]("progress")
 	StandAside    = newCall[StandingAside, None]("standAside")
 	Peers         = newCall[Consumer, PeerCount]("peers")
 	CatchUp       = newCall[Consumer, None]("catchUp")
@@ -142,6 +146,7 @@ type (
 		Queue, ID string
 		Durable   bool
 	}
+	Watching    struct{ Queue, ID string }
 	BackupPiece struct {
 		Backup       uint64 // numbered by the client
 		First, Abort bool
@@ -174,6 +179,11 @@ type (
 		Consumer uint64
 		Queue    machine.QueueID // for a Get, whose consumer ends when its delivery is settled
 		ID       string
+	}
+	Progressing struct {
+		Consumer uint64
+		Ticket   backend.Ticket
+		Progress machine.Progress
 	}
 	StandingAside struct {
 		Consumer uint64

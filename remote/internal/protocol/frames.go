@@ -10,6 +10,9 @@ import (
 // Version is the version of the protocol. It rises only if the two sides can no longer be told apart by features.
 const Version = 1
 
+// FeatureJobs is among Welcome.Features if the server reads hasRetries in a publish, and says which publishes were duplicates.
+const FeatureJobs = "jobs"
+
 // The kinds of frames that a client sends. A request is a publish or a call. Requests have ascending ids, and each gets one answer.
 const (
 	FrameHello   = 1 // Hello
@@ -26,7 +29,7 @@ const (
 	FrameWelcome  = 65 // Welcome
 	FramePong     = 66 // Pong
 	FrameConfirms = 67 // the request ids of stored publishes
-	FrameAnswer   = 68 // request id, error, and for a call the result
+	FrameAnswer   = 68 // request id, error, and for a call the result; for a publish that was a duplicate, one byte
 	FrameDelivery = 69 // see AppendDelivery
 	FrameEvent    = 70 // see Event
 	FrameState    = 71 // see State
@@ -44,7 +47,8 @@ const (
 
 	MaxPublishes = 16384 // unanswered
 	MaxCalls     = 256   // unanswered, without transactions, which count as publishes
-	// MaxRequestBytes applies to publishes and to calls separately. A request of any size is admitted while less is unanswered.
+	MaxWatches   = 16384 // unanswered; they are apart from the calls, which they would otherwise keep out for as long as jobs run
+	// MaxRequestBytes applies to publishes, calls and watches separately. A request of any size is admitted while less is unanswered.
 	MaxRequestBytes = 32 << 20
 
 	// ConsumerWindow is how many bytes of deliveries a server sends ahead of what a consumer has taken, whatever its prefetch.
@@ -90,7 +94,7 @@ type Welcome struct {
 	Refusal error // the connection ends; trying again soon is pointless if it matches ErrDenied or ErrUnsupported
 
 	Version  int
-	Features []string // the names of the calls that the server knows
+	Features []string // the names of the calls that the server knows, and FeatureJobs
 
 	Session  string // secret
 	Received uint64

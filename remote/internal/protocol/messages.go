@@ -16,16 +16,27 @@ import (
 //	priority  1 byte
 //	exchange, routing key, id, group, headers   length and bytes each; for headers see route.AppendHeaders
 //	ttl, timeout, delay, deliver at, timestamp  if hasTimes: three varints, and two times as in the codec
+//	retries   if hasRetries: a retries by name. Only in a publish, see FeatureJobs; a delivery has them in its Content
 //	body      the rest
 const (
 	isMandatory = 1 << iota
 	isTransient
 	hasTimes
+	hasRetries
 	messageFlags = 1<<iota - 1
 )
 
 // messageOverhead is more than a publish takes apart from its names, headers and body.
 const messageOverhead = 160
+
+// retries is the retry limit and the backoff of a message.
+type retries struct {
+	MaxRetries int
+	Retry      *machine.Backoff
+}
+
+// retriesOverhead is more than valid retries take.
+const retriesOverhead = 256 + 10*machine.MaxPauses
 
 // EncodeHeaders encodes valid headers for AppendPublish and AppendDelivery.
 func EncodeHeaders(h map[string]any) []byte {
@@ -37,7 +48,11 @@ func EncodeHeaders(h map[string]any) []byte {
 
 // PublishBytes is an upper bound for the size of a publish frame.
 func PublishBytes(m *machine.Message, headers []byte) int {
-	return messageOverhead + len(m.Exchange) + len(m.RoutingKey) + len(m.ID) + len(m.GroupID) + len(headers) + len(m.Body)
+	overhead := messageOverhead
+	if m.OwnRetries() {
+		overhead += retriesOverhead
+	}
+	return overhead + len(m.Exchange) + len(m.RoutingKey) + len(m.ID) + len(m.GroupID) + len(headers) + len(m.Body)
 }
 
 func bitIf(set bool, bit byte) byte {
@@ -47,9 +62,10 @@ func bitIf(set bool, bit byte) byte {
 	return 0
 }
 
-func appendMessage(dst []byte, m *machine.Message, headers []byte) []byte {
+func appendMessage(dst []byte, m *machine.Message, headers []byte, withRetries bool) []byte {
 	timed := m.TTL|m.Timeout|m.Delay != 0 || !m.DeliverAt.IsZero() || !m.Timestamp.IsZero()
-	dst = append(dst, bitIf(m.Mandatory, isMandatory)|bitIf(m.Transient, isTransient)|bitIf(timed, hasTimes), m.Priority)
+	flags := bitIf(m.Mandatory, isMandatory) | bitIf(m.Transient, isTransient) | bitIf(timed, hasTimes) | bitIf(withRetries, hasRetries)
+	dst = append(dst, flags, m.Priority)
 	for _, s := range [...]string{m.Exchange, m.RoutingKey, m.ID, m.GroupID} {
 		dst = wire.AppendString(dst, s)
 	}
@@ -58,6 +74,9 @@ func appendMessage(dst []byte, m *machine.Message, headers []byte) []byte {
 			dst = wire.AppendVarint(dst, int64(d))
 		}
 		dst = appendTime(appendTime(dst, m.DeliverAt), m.Timestamp)
+	}
+	if withRetries {
+		dst = wire.AppendBytes(dst, Append(nil, retries{m.MaxRetries, m.Retry}))
 	}
 	return append(dst, m.Body...)
 }
@@ -73,6 +92,12 @@ func decodeMessage(r *wire.Reader, m *machine.Message) {
 	if m.Headers = decodeHeaders(r); flags&hasTimes != 0 {
 		m.TTL, m.Timeout, m.Delay = time.Duration(r.Varint()), time.Duration(r.Varint()), time.Duration(r.Varint())
 		m.DeliverAt, m.Timestamp = decodeTime(r), decodeTime(r)
+	}
+	if flags&hasRetries != 0 {
+		own, err := DecodeArguments[retries](r.Bytes())
+		if m.MaxRetries, m.Retry = own.MaxRetries, own.Retry; err != nil {
+			r.Fail()
+		}
 	}
 	m.Body = r.Rest()
 }
@@ -99,7 +124,7 @@ func decodeHeaders(r *wire.Reader) map[string]any {
 // AppendPublish appends the body of a publish frame: request id, generated id, stamp, message.
 func AppendPublish(dst []byte, request uint64, id machine.MessageID, m *machine.Message, headers []byte) []byte {
 	dst = wire.AppendUvarint(wire.AppendUint64(wire.AppendUvarint(dst, request), id.Instance), id.Number)
-	return appendMessage(id.Stamp.AppendTo(dst), m, headers)
+	return appendMessage(id.Stamp.AppendTo(dst), m, headers, m.OwnRetries())
 }
 
 // DecodePublish reads what follows the request id of a publish.
@@ -121,10 +146,14 @@ func decodeTicket(r *wire.Reader) backend.Ticket {
 	return backend.Ticket{Tag: tag, Slot: machine.SlotID(slot), Overlay: r.Bool()}
 }
 
-// Content is the result of backend.Receiver.Read. Only a few messages have a history or an error, so these two are encoded by name.
+// Content is the result of backend.Receiver.Read. Only a few messages have a history, an error or their own retries, so these are
+// encoded by name. An older client skips the retries, which only the queue acts on.
 type Content struct {
 	Deaths []machine.Death
 	Err    error
+
+	MaxRetries int // AppendDelivery takes these two from the message, and DecodeContent puts them there
+	Retry      *machine.Backoff
 }
 
 // AppendDelivery appends a delivery: ticket, deadline, recall, arrival, size, deliveries, failures, level and public tag; whether a Content
@@ -137,11 +166,12 @@ func AppendDelivery(dst []byte, d *backend.Delivery, tag uint64, c Content, m *m
 	for _, n := range [...]uint32{d.Size, d.Deliveries, d.Failures} {
 		dst = wire.AppendUvarint(dst, uint64(n))
 	}
-	rare := len(c.Deaths) > 0 || c.Err != nil
+	rare := len(c.Deaths) > 0 || c.Err != nil || m.OwnRetries()
 	if dst = wire.AppendBool(wire.AppendUvarint(append(dst, d.Level), tag), rare); rare {
+		c.MaxRetries, c.Retry = m.MaxRetries, m.Retry
 		dst = Append(dst, c)
 	}
-	return appendMessage(dst, m, headers)
+	return appendMessage(dst, m, headers, false)
 }
 
 // DecodeDelivery reads a delivery up to its public tag. The rest is for DecodeContent.
@@ -157,7 +187,7 @@ func DecodeContent(b []byte, m *machine.Message) (tag uint64, c Content, err err
 	if tag = r.Uvarint(); r.Bool() {
 		rest := r // a copy, so that r does not escape to the heap for every message
 		c, _ = Read[Content](&rest)
-		r = rest
+		r, m.MaxRetries, m.Retry = rest, c.MaxRetries, c.Retry
 	}
 	decodeMessage(&r, m)
 	return tag, c, r.Err()

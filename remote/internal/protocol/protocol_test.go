@@ -34,7 +34,8 @@ func through[T any](t *testing.T, v T) T {
 var fullMessage = machine.Message{
 	Exchange: "x", RoutingKey: "k", Mandatory: true, ID: "id", Priority: 3, Transient: true, GroupID: "\xff", TTL: machine.NoWait,
 	Timeout: time.Second, Delay: time.Minute, DeliverAt: time.Unix(1, 2), Timestamp: time.Unix(-3, 4), Body: []byte("body"),
-	Headers: map[string]any{"text": "t", "number": int64(-1), "bytes": []byte{0}, "float": 0.5},
+	Headers:    map[string]any{"text": "t", "number": int64(-1), "bytes": []byte{0}, "float": 0.5},
+	MaxRetries: machine.NoRetry, Retry: &machine.Backoff{Pauses: []time.Duration{0, time.Second}, Jitter: 0.5},
 }
 
 func TestValuesArrive(t *testing.T) {

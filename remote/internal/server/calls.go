@@ -35,6 +35,8 @@ const (
 	largeResult
 	// asPublish waits for earlier publishes however long they are blocked, and counts as one.
 	asPublish
+	// asWatch is afterPublishes for protocol.Watch, which has a budget of its own and is answered later.
+	asWatch
 )
 
 const (
@@ -82,8 +84,11 @@ func (c *session) startCall(id uint64, name string, args []byte) error {
 		return link.Violation("unknown call %.64q", name)
 	}
 	class := calling
-	if h.order == asPublish {
+	switch h.order { //nolint:exhaustive // the others are calls
+	case asPublish:
 		class = publishing
+	case asWatch:
+		class = watching
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -94,7 +99,7 @@ func (c *session) startCall(id uint64, name string, args []byte) error {
 	ctx, cancel := newRequestContext(c.calling)
 	r.cancel = cancel
 	var mark <-chan struct{} = chans.Closed
-	if h.order == afterPublishes || h.order == largeResult {
+	if h.order != atOnce && h.order != asPublish {
 		mark = c.publisher.markLocked()
 	}
 	start := func() {
@@ -113,6 +118,10 @@ func (c *session) startCall(id uint64, name string, args []byte) error {
 }
 
 func (c *session) runCall(ctx context.Context, r *request, h handler, args []byte) {
+	if h.order == asWatch {
+		c.watch(ctx, r, args)
+		return
+	}
 	if h.order == largeResult {
 		select {
 		case c.queries <- struct{}{}:
@@ -327,12 +336,17 @@ func (c *session) arrivals(ctx context.Context, a protocol.Following) (found bac
 	return c.backend.Arrivals(ctx, a.Queue, a.After, a.Limit)
 }
 
-// track is open to publishers too, who want to know what became of their jobs.
+// mayTrack admits publishers too, who want to know what became of their jobs.
+func (c *session) mayTrack(queue string) error {
+	if c.mayUse(Publish, queue) == nil {
+		return nil
+	}
+	return c.mayUse(Consume, queue)
+}
+
 func (c *session) track(ctx context.Context, a protocol.Tracking) (backend.Tracked, error) {
-	if c.mayUse(Publish, a.Queue) != nil {
-		if err := c.mayUse(Consume, a.Queue); err != nil {
-			return backend.Tracked{}, err
-		}
+	if err := c.mayTrack(a.Queue); err != nil {
+		return backend.Tracked{}, err
 	}
 	return c.backend.Track(ctx, a.Queue, a.ID, a.Durable)
 }

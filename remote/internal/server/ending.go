@@ -45,6 +45,7 @@ func (c *session) end(how ending) bool {
 // wind gives the requests in flight their time, while the sender still runs.
 func (c *session) wind(how *ending) {
 	defer close(c.over)
+	c.dropWatches()
 	switch {
 	case how.bye: // as in Broker.Close, accepted publishes complete and blocked ones fail
 		c.publisher.await(c, byeTimeout/4)

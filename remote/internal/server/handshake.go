@@ -188,7 +188,7 @@ func (s *Server) probe(hello *protocol.Hello) protocol.Welcome {
 	return protocol.Welcome{Version: protocol.Version, Refusal: engine.ErrNotFound}
 }
 
-var features = slices.Sorted(maps.Keys(protocol.Signatures))
+var features = append(slices.Sorted(maps.Keys(protocol.Signatures)), protocol.FeatureJobs)
 
 func readHello(from io.Reader) (hello protocol.Hello, err error) {
 	kind, body, err := link.ReadOne(from, protocol.MaxHelloBytes)

@@ -116,7 +116,7 @@ func (c *session) publish(with *submitter, q queuedPublish) error {
 		return link.Violation("malformed publish")
 	}
 	if err := c.mayPublish(&d.m); err != nil {
-		d.Published(backend.PublishError(&d.m, err))
+		d.Published(false, backend.PublishError(&d.m, err))
 	} else if !c.detour(&d, false) && !c.submit(with, &d, false) {
 		c.detour(&d, true)
 	}
@@ -136,7 +136,7 @@ func (c *session) submit(with *submitter, d *decodedPublish, patient bool) bool 
 	d.cancel = with.cancel
 	c.mu.Unlock()
 	if why != nil {
-		d.Published(backend.PublishError(&d.m, why))
+		d.Published(false, backend.PublishError(&d.m, why))
 		return true
 	}
 	with.stamp = d.stamp
@@ -212,7 +212,7 @@ func (c *session) started() {
 }
 
 // Published implements backend.Outcome.
-func (r *request) Published(err error) {
+func (r *request) Published(duplicate bool, err error) {
 	if err != nil {
 		r.s.mu.Lock()
 		why := r.cancelled
@@ -223,7 +223,10 @@ func (r *request) Published(err error) {
 		r.finish(protocol.Append(nil, err))
 		return
 	}
-	r.s.published.Add(1)
+	if r.s.published.Add(1); duplicate {
+		r.finish(append(protocol.Append[error](nil, nil), 1)) // to an older client this is a confirm like any other
+		return
+	}
 	r.finish(nil)
 }
 

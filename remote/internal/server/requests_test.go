@@ -165,14 +165,15 @@ func TestVersions(t *testing.T) {
 		require.ErrorIs(t, c.greet(protocol.Hello{Version: 3, OldestVersion: 2}).Refusal, protocol.ErrUnsupported)
 		w := c.greet(protocol.Hello{Version: 2, OldestVersion: 1, Features: []string{"later"}})
 		require.NoError(t, w.Refusal)
-		require.Equal(t, slices.Sorted(maps.Keys(handlers)), w.Features)
+		require.Equal(t, append(slices.Sorted(maps.Keys(handlers)), protocol.FeatureJobs), w.Features)
 		require.NoError(t, c.conn.Close())
 	})
 }
 
 func addSeeds(f *testing.F) {
 	m := machine.Message{RoutingKey: "q", ID: "id", Headers: map[string]any{"h": 1}, TTL: time.Hour, Delay: 1, Body: []byte("body")}
-	ms, id := []machine.Message{m, m}, uint64(firstFreeID)
+	own := machine.Message{RoutingKey: "q", MaxRetries: 2, Retry: &machine.Backoff{Pauses: []time.Duration{1}}}
+	ms, id := []machine.Message{m, own}, uint64(firstFreeID)
 	at := backend.Locator{Queue: "q", Position: machine.Position{Seq: 5, State: machine.StateReady}}
 	dead := backend.Locator{Queue: bourse.ParkingQueue, Position: machine.Position{Seq: 1}}
 	queue := machine.Settings{Name: "q", Priorities: 2, MaxRetries: 3, TTL: time.Hour, DeadLetter: machine.DeadLetter{RoutingKey: "r"}}
@@ -196,6 +197,10 @@ func addSeeds(f *testing.F) {
 		callOf(id, protocol.Peek, at),
 		callOf(id, protocol.Arrivals, protocol.Following{Queue: "q", After: "1.1", Limit: 5}),
 		callOf(id, protocol.Track, protocol.Tracking{Queue: "q", ID: "id", Durable: true}),
+		callOf(id, protocol.Watch, protocol.Watching{Queue: "q", ID: "id"}),
+		callOf(id, protocol.Finished, backend.FinishedRequest{Queue: "q", Before: machine.ListEnd, Limit: 5}),
+		callOf(id, protocol.SaveProgress, protocol.Progressing{Consumer: 1, Ticket: held, Progress: machine.Progress{Done: 1}}),
+		callOf(id, protocol.Progress, protocol.Progressing{Consumer: 1, Ticket: held}),
 		callOf(id, protocol.Pause, protocol.Pausing{Queue: "q", Paused: true}),
 		callOf(id, protocol.Backup, protocol.BackupPiece{Backup: 1, First: true}),
 		callOf(id, protocol.Attach, protocol.Attaching{Consumer: 3, Queue: "q", Options: backend.AttachOptions{Prefetch: 5, Priority: 1}}),

@@ -47,7 +47,7 @@ type session struct {
 	lastID    uint64 // of a request
 	accepted  uint64 // of the last request that was not ignored
 	requests  map[uint64]*request
-	budgets   [2]protocol.Budget // by request.class
+	budgets   [3]protocol.Budget // by request.class
 	settled   chan struct{}      // closed when requests becomes empty; nil if nothing waits for that
 	outbox    outbox
 	consumers map[uint64]*consumer
@@ -68,6 +68,7 @@ type outbox struct {
 const (
 	publishing = iota
 	calling
+	watching
 )
 
 // request is a publish or a call whose answer has not been sent.
@@ -82,6 +83,7 @@ type request struct {
 	cancel    func(why error) // guarded by session.mu, like the fields below; nil: not possible now
 	pending   backend.Abandoner
 	cancelled error
+	dropped   bool // it gets no answer, see dropWatches
 }
 
 func newSession(s *Server, conn *connection, local bool, who backend.ClientStats) *session {
@@ -174,7 +176,7 @@ func (c *session) handle(kind byte, body []byte) error {
 
 // admitLocked registers a request. It returns nil without an error if the session is ending: End tells the client to resend it.
 func (c *session) admitLocked(id uint64, class, bytes int) (*request, error) {
-	limit := [...]int{publishing: protocol.MaxPublishes, calling: protocol.MaxCalls}[class]
+	limit := [...]int{publishing: protocol.MaxPublishes, calling: protocol.MaxCalls, watching: protocol.MaxWatches}[class]
 	switch {
 	case id <= c.lastID:
 		return nil, link.Violation("request %d follows request %d", id, c.lastID)
@@ -211,6 +213,10 @@ func (c *session) cancelRequest(id uint64, why error) {
 func (r *request) finish(answer []byte) {
 	c := r.s
 	c.mu.Lock()
+	if r.dropped {
+		c.mu.Unlock()
+		return
+	}
 	r.answer, c.outbox.answers = answer, append(c.outbox.answers, r)
 	if delete(c.requests, r.id); len(c.requests) == 0 && c.settled != nil {
 		close(c.settled)

@@ -1,0 +1,69 @@
+package backend
+
+import (
+	"context"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// Jobs is the calls that follow a job from its publish to its end.
+type Jobs interface {
+	// Submit is PublishBatch, and returns for each message what became of it.
+	Submit(ctx context.Context, ms []machine.Message) []Submitted
+
+	// Watch calls done once, with what Track would return: when that is final and durable, or does not have the id. ctx bounds only the
+	// start, and the Abandoner ends the wait with its error. done may be called before Watch returns, and must not block. A watch has no
+	// goroutine.
+	Watch(ctx context.Context, queue, id string, done func(Tracked, error)) Abandoner
+
+	// Finished returns a page of the listed outcomes of a queue, all of them durable. The request has passed its Check.
+	Finished(ctx context.Context, r FinishedRequest) (FinishedPage, error)
+}
+
+// Submitted is the outcome of one message of Submit.
+type Submitted struct {
+	Made      machine.MessageID // the id that was generated if the message has none
+	Duplicate bool              // all its queues knew its id
+	Err       error
+}
+
+// Over is the Abandoner of a call that already has its outcome.
+type Over struct{}
+
+// Abandon does nothing.
+func (Over) Abandon(error) {}
+
+// MaxFinished is bourse.MaxFinished.
+const MaxFinished = 1000
+
+// FinishedRequest asks for a page of outcomes.
+type FinishedRequest struct {
+	Queue  string
+	Only   machine.ListFilter
+	Before machine.ListPosition
+	Limit  int
+}
+
+// Check returns an *InvalidError if r asks for too much or for nothing.
+func (r FinishedRequest) Check() error {
+	if r.Limit < 1 || r.Limit > MaxFinished {
+		return engine.Invalid("FinishedOptions.Limit", "is %d, want 0 to %d", r.Limit, MaxFinished)
+	}
+	return nil
+}
+
+// FinishedPage is outcomes, newest first.
+type FinishedPage struct {
+	Jobs []Finished
+	Next machine.ListPosition // the zero value at the end
+}
+
+// Finished is a listed outcome.
+type Finished struct {
+	machine.Finished
+	Offset machine.Instant // converts its instants to wall-clock time
+}
+
+// ErrNoList is the error of Finished for a queue that lists nothing.
+var ErrNoList = engine.Invalid("Queue.Status.List", "is not set")

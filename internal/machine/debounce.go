@@ -1,0 +1,20 @@
+package machine
+
+// debounce gives the message at p the due time of its duplicate, which has the attributes a. A message that was delivered before keeps its
+// time: that is a backoff, which a publisher must not cut short.
+func (q *Queue) debounce(p Position, a *attributes) {
+	if e, _ := q.entryAt(p); e.Deliveries > 0 {
+		return
+	}
+	if a.readyAt <= q.now {
+		q.promote(p)
+		return
+	}
+	e := q.takeOut(p)
+	q.uncount(&e) // a message joins the order of its group when its delay is over
+	x := q.optionalOf(e)
+	x.seq, x.start, x.timed = e.Seq, min(a.readyAt, q.now+Instant(MaxDelay)), a.flags&flagTimeOfDay != 0
+	e.hasOptional = true
+	q.setOptional(x)
+	q.delay(e, x.start)
+}

@@ -1,0 +1,91 @@
+package machine
+
+import (
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// extra is what a queue knows of one job beyond its entry and its optional attributes. Extras have a tree of their own, so that messages
+// with a TTL or a group do not pay for them. They live as long as their message is in the queue, and never change in place.
+type extra struct {
+	number   uint64 // of the message
+	retry    string // its own retry limit and backoff, see retryPolicy; "": those of the queue
+	progress string // see Progress.Encode; "": none was saved
+	label    string // its id and kind, see labelOf; "": it will not be listed
+	freed    bool   // its latest pause does not count against its message group, see Settings.BackoffFreesGroup
+}
+
+func (x extra) isEmpty() bool { return x == extra{number: x.number} }
+
+// extraOf returns the extra of e, which is empty if it has none.
+func (q *Queue) extraOf(e *Entry) extra {
+	if q.extras == nil {
+		return extra{number: q.number(*e)}
+	}
+	key := extra{number: q.number(*e)}
+	if x, ok := q.extras.Get(key); ok {
+		return x
+	}
+	return key
+}
+
+// setExtra stores x, or removes the extra with its number if x is empty.
+func (q *Queue) setExtra(x extra) {
+	switch {
+	case !x.isEmpty():
+		makeTree(&q.extras, newExtras)
+		q.extras.ReplaceOrInsert(x)
+	case q.extras != nil:
+		q.extras.Delete(x)
+	}
+}
+
+// appendJob appends the field of a message that flagJob announces: the retry policy and the progress, each with its length.
+func appendJob(dst []byte, m *Message, progress string) []byte {
+	return wire.AppendBytes(dst, wire.AppendString(wire.AppendBytes(nil, m.retryPolicy().appendTo(nil)), progress))
+}
+
+// decodeJob reads the content of that field. It returns false unless the content is valid and not empty.
+func decodeJob(b []byte) (retry, progress []byte, ok bool) {
+	r := wire.NewReader(b)
+	retry, progress = r.Bytes(), r.Bytes()
+	return retry, progress, r.Done() == nil && len(retry)+len(progress) > 0 && validRetry(retry) && validProgress(progress)
+}
+
+// takeExtra gives e the retry policy and the progress of the message with the attributes a, which has just become its content.
+func (q *Queue) takeExtra(e *Entry, a *attributes) {
+	x := q.extraOf(e)
+	retry, progress, _ := decodeJob(a.job)
+	x.retry, x.progress = string(retry), string(progress)
+	q.setExtra(x)
+}
+
+func (x extra) appendTo(dst []byte) []byte {
+	dst = wire.AppendString(wire.AppendString(wire.AppendUvarint(dst, x.number), x.retry), x.progress)
+	return wire.AppendBool(wire.AppendString(dst, x.label), x.freed)
+}
+
+func (q *Queue) decodeExtras(r *wire.Reader) {
+	last := uint64(0)
+	for range r.Count(5) {
+		x := extra{r.Uvarint(), r.String(), r.String(), r.String(), r.Bool()}
+		if x.number <= last || !x.valid() {
+			r.Fail()
+			return
+		}
+		q.setExtra(x)
+		last = x.number
+	}
+}
+
+func (x extra) valid() bool {
+	return !x.isEmpty() && validRetry([]byte(x.retry)) && validProgress([]byte(x.progress)) && (x.label == "" || validLabel(x.label))
+}
+
+// checkExtras tests that each extra belongs to a message. found is how many of the messages of q have one.
+func (q *Queue) checkExtras(found int) {
+	invariant.Check(found == q.extras.Len(), "queue 22: %d extras, %d messages have one", q.extras.Len(), found)
+	for x := range q.extras.Ascend {
+		invariant.Check(x.valid(), "queue 22: extra %+v", x)
+	}
+}

@@ -1,0 +1,172 @@
+package machine
+
+import (
+	"time"
+
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// Settings.GroupRate gives each message group a token bucket. A bucket outlives its group, which ends with its last message: otherwise a
+// tenant that sends one message at a time would have no limit. It is dropped when it is full again, since that is what no bucket means.
+//
+// Whether a group is held for its rate is a flag that commands change, and no comparison with the time. The seats of the groups are
+// sorted by it, and must not move by themselves.
+
+// groupBucket is the bucket of one message group.
+type groupBucket struct {
+	name   string
+	bucket bucket
+	closed bool    // it allows no delivery, so the group is held
+	next   Instant // closed: when it opens; else when it is dropped. It follows from the fields above
+}
+
+func byNext(a, b groupBucket) bool { return a.next < b.next || a.next == b.next && a.name < b.name }
+
+// groupBuckets has the same elements in two orders.
+//
+// Invariants, tested by check:
+//  1. A queue has them only if it has a GroupRate.
+//  2. Both trees hold the same elements, and next is as nextOf says.
+type groupBuckets struct{ byName, byNext *btree.BTreeG[groupBucket] }
+
+// nextOf returns groupBucket.next. Full buckets go at whole seconds, so that many share a tick.
+func (r Rate) nextOf(b groupBucket) Instant {
+	if b.closed {
+		return r.opens(b.bucket)
+	}
+	const second = Instant(time.Second)
+	return ((b.bucket.full+1)/second + 1) * second // a fraction of a nanosecond may follow full
+}
+
+// throttled reports whether a group is held for its rate in a queue with the settings d. An update of the rate drops all buckets.
+func (q *Queue) throttled(d *Settings, g *group) bool {
+	if q.buckets == nil || d.GroupRate != q.Def.GroupRate {
+		return false
+	}
+	b, _ := q.buckets.byName.Get(groupBucket{name: g.name})
+	return b.closed
+}
+
+func (q *Queue) putBucket(b groupBucket) {
+	if q.buckets == nil {
+		q.buckets = &groupBuckets{newBucketsByName(), newBucketsByNext()}
+	}
+	b.next = q.Def.GroupRate.nextOf(b)
+	if had, ok := q.buckets.byName.ReplaceOrInsert(b); ok {
+		q.buckets.byNext.Delete(had)
+	}
+	q.buckets.byNext.ReplaceOrInsert(b)
+}
+
+// changeBucket replaces the bucket of a group that has no seat.
+func (q *Queue) changeBucket(g *group, change func(bucket, Instant) bucket) {
+	var had groupBucket
+	if q.buckets != nil {
+		had, _ = q.buckets.byName.Get(groupBucket{name: g.name})
+	}
+	now := change(had.bucket, q.now)
+	q.putBucket(groupBucket{name: g.name, bucket: now, closed: q.Def.GroupRate.opens(now) > q.now})
+}
+
+// refundGroup puts a delivery of e back into the bucket of its group.
+func (q *Queue) refundGroup(e Entry) {
+	if g := q.groupOf(e); g != nil && q.buckets != nil {
+		q.unseat(g)
+		q.changeBucket(g, q.Def.GroupRate.refunded)
+		q.sit(g)
+	}
+}
+
+// refillBuckets opens the buckets whose time has come, and drops those that are full.
+func (q *Queue) refillBuckets() {
+	for n := q.most(); n > 0 && q.buckets != nil; n-- {
+		b, _ := q.buckets.byNext.Min()
+		if b.next > q.now {
+			return
+		}
+		q.work++
+		if !b.closed {
+			q.buckets.byName.Delete(b)
+			if q.buckets.byNext.Delete(b); q.buckets.byNext.Len() == 0 {
+				q.buckets = nil
+			}
+			continue
+		}
+		var g *group
+		if q.groups != nil {
+			g = q.groups.byName[b.name]
+		}
+		if b.closed = false; g == nil {
+			q.putBucket(b)
+			continue
+		}
+		q.unseat(g)
+		q.putBucket(b)
+		q.sit(g)
+	}
+}
+
+// GroupsOpen returns when GroupRate next lets a message group go on, if messages are ready and none can be delivered; else 0. It looks at a
+// bounded number of buckets, so the time may be too early.
+func (q *Queue) GroupsOpen() (at Instant) {
+	if q.buckets == nil || q.ready.n == 0 || q.servable() {
+		return 0
+	}
+	n := 0
+	q.buckets.byNext.Ascend(func(b groupBucket) bool {
+		if n++; b.closed || n == stepLimit {
+			at = b.next
+		}
+		return at == 0
+	})
+	return at
+}
+
+// view returns the buckets as they are now, by name. s may be nil, as in memory.
+func (s *groupBuckets) view() *btree.BTreeG[groupBucket] {
+	if s == nil {
+		return nil
+	}
+	return s.byName.Clone()
+}
+
+func (s *groupBuckets) memory() int64 {
+	if s == nil {
+		return 0
+	}
+	return s.byName.Bytes() + s.byNext.Bytes()
+}
+
+func (b groupBucket) appendTo(dst []byte) []byte {
+	dst = wire.AppendVarint(wire.AppendString(dst, b.name), int64(b.bucket.full))
+	return wire.AppendBool(wire.AppendUvarint(dst, uint64(b.bucket.fraction)), b.closed)
+}
+
+func (q *Queue) decodeBuckets(r *wire.Reader) {
+	last := ""
+	for range r.Count(5) {
+		b := groupBucket{name: r.String(), bucket: bucket{Instant(r.Varint()), decodeUint32(r)}, closed: r.Bool()}
+		if b.name <= last || len(b.name) > route.MaxNameBytes || int(b.bucket.fraction) >= q.Def.GroupRate.Deliveries {
+			r.Fail()
+			return
+		}
+		q.putBucket(b)
+		last = b.name
+	}
+}
+
+func (q *Queue) checkBuckets() {
+	s := q.buckets
+	if s == nil {
+		return
+	}
+	invariant.Check(q.Def.GroupRate.Deliveries != 0 && s.byName.Len() > 0, "buckets 1: %d with %+v", s.byName.Len(), q.Def.GroupRate)
+	invariant.Check(s.byName.Len() == s.byNext.Len(), "buckets 2: %d by name, %d by time", s.byName.Len(), s.byNext.Len())
+	for b := range s.byName.Ascend {
+		same, _ := s.byNext.Get(b)
+		invariant.Check(same == b && b.next == q.Def.GroupRate.nextOf(b), "buckets 2: %+v, by time %+v", b, same)
+	}
+}

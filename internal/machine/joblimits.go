@@ -1,0 +1,87 @@
+package machine
+
+import (
+	"math"
+	"strconv"
+	"strings"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// This file has Settings.Concurrency and Settings.BackoffFreesGroup, and the encoding of the settings that came with them.
+
+// MaxConcurrency is the limit of Settings.Concurrency.
+const MaxConcurrency = math.MaxInt32
+
+func (d *Settings) validateJobLimits() *engine.InvalidError {
+	if d.Concurrency < 0 || d.Concurrency > MaxConcurrency {
+		return engine.Invalid("Queue.Concurrency", "is %d, want 0 (no limit) to %d", d.Concurrency, MaxConcurrency)
+	}
+	err := d.GroupRate.Validate()
+	if err != nil {
+		err.Field = "Queue.GroupRate" + strings.TrimPrefix(err.Field, "Queue.Rate")
+	}
+	return err
+}
+
+func (d *Settings) compareJobLimits(have *Settings, f *route.Differences) {
+	f.Add("Concurrency", strconv.Itoa(have.Concurrency), strconv.Itoa(d.Concurrency))
+	d.GroupRate.compare("GroupRate", have.GroupRate, f)
+	f.Add("BackoffFreesGroup", strconv.FormatBool(have.BackoffFreesGroup), strconv.FormatBool(d.BackoffFreesGroup))
+}
+
+// WorkflowField returns the name of a setting that needs RulesWorkflows, or "" if d has none.
+func (d *Settings) WorkflowField() string {
+	switch {
+	case d.Concurrency != 0:
+		return "Queue.Concurrency"
+	case d.GroupRate != Rate{}:
+		return "Queue.GroupRate"
+	case d.BackoffFreesGroup:
+		return "Queue.BackoffFreesGroup"
+	case d.Status.List:
+		return "Queue.Status.List"
+	}
+	return d.Dedup.workflowField()
+}
+
+func (d *Dedup) workflowField() string {
+	switch {
+	case d.UntilStarted:
+		return "Queue.Dedup.UntilStarted"
+	case d.OnDuplicate == DebounceWaiting:
+		return "Queue.Dedup.OnDuplicate"
+	}
+	return ""
+}
+
+func (d *Settings) hasJobLimits() bool {
+	return d.Concurrency != 0 || d.GroupRate != Rate{} || d.BackoffFreesGroup || d.Status.List
+}
+
+func (d *Settings) appendJobLimits(dst []byte) []byte {
+	dst = d.GroupRate.appendTo(wire.AppendVarint(dst, int64(d.Concurrency)))
+	return wire.AppendBool(wire.AppendBool(dst, d.BackoffFreesGroup), d.Status.List)
+}
+
+func (d *Settings) decodeJobLimits(r *wire.Reader) {
+	d.Concurrency, d.GroupRate, d.BackoffFreesGroup, d.Status.List = r.Int(), decodeRate(r), r.Bool(), r.Bool()
+}
+
+// saturated reports whether q has as many unacked messages as Settings.Concurrency allows.
+func (q *Queue) saturated() bool { return q.Def.Concurrency != 0 && q.ledger.n >= q.Def.Concurrency }
+
+// freeGroup takes e, which begins a pause, off the count of its message group if the queue asks for that. The extra remembers it, so that
+// an update of the setting need not visit the messages that pause.
+func (q *Queue) freeGroup(e *Entry) {
+	x := q.extraOf(e)
+	if x.freed = q.Def.BackoffFreesGroup && e.counted; x.freed {
+		q.uncount(e)
+	}
+	q.setExtra(x)
+}
+
+// pausesInGroup reports whether e, which is delayed, counts against its message group if it has one.
+func (q *Queue) pausesInGroup(e *Entry) bool { return e.Deliveries > 0 && !q.extraOf(e).freed }

@@ -1,0 +1,63 @@
+package machine
+
+import (
+	"slices"
+
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// jobsView is the extras, the listing and the buckets of a queue. They precede its messages in a snapshot, and so are no section: whether
+// a message counts against its group, and whether that is held, depends on them.
+type jobsView struct {
+	extras  *btree.BTreeG[extra]
+	listing *btree.BTreeG[listed]
+	buckets *btree.BTreeG[groupBucket]
+}
+
+func (q *Queue) viewJobs() jobsView {
+	v := jobsView{buckets: q.buckets.view()}
+	if q.extras != nil {
+		v.extras = q.extras.Clone()
+	}
+	if q.status != nil && q.status.listing != nil {
+		v.listing = q.status.listing.Clone()
+	}
+	return v
+}
+
+// write appends each of the three trees as a count and its elements in order.
+func (v *jobsView) write(buf *[]byte, room func() bool) {
+	writeElements(v.extras, buf, room)
+	writeElements(v.listing, buf, room)
+	writeElements(v.buckets, buf, room)
+}
+
+func writeElements[T interface{ appendTo([]byte) []byte }](t *btree.BTreeG[T], buf *[]byte, room func() bool) {
+	*buf = wire.AppendUvarint(*buf, uint64(t.Len()))
+	t.Ascend(func(x T) bool {
+		*buf = x.appendTo(*buf)
+		return room()
+	})
+}
+
+func (q *Queue) decodeJobs(r *wire.Reader) {
+	q.decodeExtras(r)
+	q.decodeListing(r)
+	q.decodeBuckets(r)
+}
+
+// hasJobState reports whether m has state or declarations for single jobs that need RulesWorkflows. Earlier releases must refuse such a
+// snapshot for its layout, and not take it for a damaged one.
+func (m *Machine) hasJobState() bool {
+	for def := range m.Topology.Queues {
+		if declared := m.Topology.Declared(def); def.WorkflowField() != "" || declared.WorkflowField() != "" {
+			return true
+		}
+	}
+	return slices.ContainsFunc(m.schedules.all, func(s *ScheduleState) bool { return s.Message.OwnRetries() }) ||
+		slices.ContainsFunc(m.Order, func(q *Queue) bool {
+			return q.extras.Len() > 0 || q.status != nil && q.status.listing.Len() > 0 || q.Def.WorkflowField() != "" ||
+				q.dedup().workflowField() != ""
+		})
+}

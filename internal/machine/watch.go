@@ -1,0 +1,38 @@
+package machine
+
+// watch collects the ids of the messages that end in a queue, for a broker in which somebody waits for one. It is no part of the state.
+type watch struct {
+	ended  []IDKey
+	purged uint64 // Count.Purged when ended was last taken
+}
+
+// Watch makes q collect the ids for Ended, or stops that.
+func (q *Queue) Watch(on bool) {
+	if !on {
+		q.watch = nil
+	} else if q.watch == nil {
+		q.watch = &watch{purged: q.Count.Purged}
+	}
+}
+
+// Ended returns the ids of the messages that have died or left q since the last call, some of them twice. With all, any other may have
+// left too: a long purge does not visit its messages. q must be watched, and the result is valid until the next command.
+func (q *Queue) Ended() (keys []IDKey, all bool) {
+	w := q.watch
+	keys, all = w.ended, w.purged != q.Count.Purged
+	w.ended, w.purged = w.ended[:0], q.Count.Purged
+	return keys, all
+}
+
+// noteEnd tells the watch that e dies or leaves. It must come before the status of e is removed.
+func (q *Queue) noteEnd(e *Entry) {
+	if q.watch == nil || q.status == nil {
+		return
+	}
+	if t, ok := q.status.messages.Get(tracked{number: q.number(*e)}); ok {
+		q.watch.ended = append(q.watch.ended, t.key)
+	}
+}
+
+// Final reports whether the message has come to its end: it has left the queue, or is dying.
+func (s *Status) Final() bool { return s.Fate != 0 || s.Position.State == StateDying }

@@ -1,0 +1,59 @@
+package client
+
+import (
+	"context"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/wire"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+// watch is the request of a Watch. It is a query, so the next session gets it again.
+type watch struct {
+	*request
+	c  *Client
+	to func(backend.Tracked, error)
+}
+
+func (w *watch) answered(_ *request, result []byte, err error) {
+	var t backend.Tracked
+	if in := wire.NewReader(result); err == nil {
+		if t, err = protocol.Read[backend.Tracked](&in); err != nil {
+			err = errtext.Errorf("the server's answer to %s: %w", w.call, err)
+		}
+	}
+	w.to(t, err)
+}
+
+func (w *watch) Abandon(why error) { w.c.abandon(w.request, why) }
+
+func (c *Client) Watch(ctx context.Context, queue, id string, done func(backend.Tracked, error)) backend.Abandoner {
+	w := &watch{request: newCall(protocol.Watch, protocol.Watching{Queue: queue, ID: id}), c: c, to: done}
+	w.class, w.query, w.done = watching, true, w
+	err := ctx.Err()
+	if err == nil {
+		err = c.submit(c.guard.Shield(ctx), w.request)
+	}
+	if err != nil {
+		done(backend.Tracked{}, err)
+		return backend.Over{}
+	}
+	return w
+}
+
+func (c *Client) Finished(ctx context.Context, r backend.FinishedRequest) (backend.FinishedPage, error) {
+	return query(ctx, c, protocol.Finished, r)
+}
+
+func (d *consumer) SaveProgress(ctx context.Context, t backend.Ticket, p machine.Progress) error {
+	r := newCall(protocol.SaveProgress, protocol.Progressing{Consumer: d.id, Ticket: t, Progress: p})
+	r.bound = d.s
+	return staleIfLost(errorOf(exchange[protocol.None](ctx, d.s.c, r, nil)))
+}
+
+func (d *consumer) Progress(ctx context.Context, t backend.Ticket) (machine.Progress, error) {
+	p, err := ask(ctx, d.s, protocol.Progress, protocol.Progressing{Consumer: d.id, Ticket: t})
+	return p, staleIfLost(err)
+}

@@ -1,0 +1,88 @@
+package server
+
+import (
+	"context"
+	"errors"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/remote/internal/link"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+func init() {
+	handlers[protocol.Watch.Name] = handler{order: asWatch}
+	handle(protocol.Finished, largeResult, (*session).finished)
+	progressing := func(a protocol.Progressing) uint64 { return a.Consumer }
+	handleConsumer(protocol.SaveProgress, true, progressing, (*consumer).saveProgress)
+	handleConsumer(protocol.Progress, true, progressing, (*consumer).progress)
+}
+
+// watch starts a Watch, and leaves its answer to the backend. So a client that waits for thousands of jobs has no goroutine here.
+func (c *session) watch(ctx context.Context, r *request, encoded []byte) {
+	answer := func(t backend.Tracked, err error) { r.finish(protocol.Append(protocol.Append(nil, err), t)) }
+	a, err := protocol.DecodeArguments[protocol.Watching](encoded)
+	if err != nil && !errors.Is(err, protocol.ErrUnsupported) {
+		c.violated(link.Violation("malformed arguments of %s", protocol.Watch.Name))
+		return
+	}
+	if err == nil {
+		err = c.mayTrack(a.Queue)
+	}
+	if err != nil {
+		answer(backend.Tracked{}, err)
+		return
+	}
+	pending := c.backend.Watch(ctx, a.Queue, a.ID, answer)
+	c.mu.Lock()
+	why := r.cancelled
+	r.cancel, r.pending = nil, pending
+	c.mu.Unlock()
+	if why != nil {
+		pending.Abandon(why)
+	}
+}
+
+// dropWatches ends the watches of a session that is ending. They would never settle by themselves, and an answer would keep the client from
+// resending them to the next server.
+func (c *session) dropWatches() {
+	var ids []uint64
+	c.mu.Lock()
+	for id, r := range c.requests {
+		if r.dropped = r.class == watching; r.dropped {
+			ids = append(ids, id)
+		}
+	}
+	c.mu.Unlock()
+	for _, id := range ids {
+		c.cancelRequest(id, engine.ErrClosed)
+		c.mu.Lock()
+		delete(c.requests, id)
+		c.mu.Unlock()
+	}
+}
+
+func (c *session) finished(ctx context.Context, r backend.FinishedRequest) (page backend.FinishedPage, err error) {
+	if err = r.Check(); err == nil {
+		err = c.mayUse(Consume, r.Queue)
+	}
+	if err != nil {
+		return page, err
+	}
+	return c.backend.Finished(ctx, r)
+}
+
+func (d *consumer) saveProgress(ctx context.Context, a protocol.Progressing) (none protocol.None, err error) {
+	if !d.holds(a.Ticket) || a.Progress.Validate() != nil {
+		return none, errOutOfRange
+	}
+	return none, d.SaveProgress(ctx, a.Ticket, a.Progress)
+}
+
+func (d *consumer) progress(ctx context.Context, a protocol.Progressing) (machine.Progress, error) {
+	if !d.holds(a.Ticket) {
+		return machine.Progress{}, errOutOfRange
+	}
+	return d.Progress(ctx, a.Ticket)
+}

@@ -1,0 +1,100 @@
+package remote_test
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+// Goal: waits for jobs keep no other call out, cost the server no goroutine, and outlast their connection and their server. Method: a site
+// in a bubble.
+
+var withStatus = bourse.Queue{Name: "q", Status: bourse.StatusMemory{Window: time.Hour}}
+
+// waitFor starts n calls of Wait, and returns when they block.
+func waitFor(ctx context.Context, b *bourse.Broker, id string, n int) <-chan string {
+	results := make(chan string, n)
+	for range n {
+		go func() { // ends with the job, ctx or b
+			s, err := b.Wait(ctx, "q", id)
+			results <- fmt.Sprint(s.State, " ", err)
+		}()
+	}
+	synctest.Wait()
+	return results
+}
+
+func finishJob(t require.TestingT, b *bourse.Broker) {
+	d, err := b.Get(ctx, "q")
+	require.NoError(t, err)
+	require.NoError(t, d.SaveProgress(ctx, bourse.Progress{Done: 1}))
+	require.NoError(t, d.AckSync(ctx))
+}
+
+func TestWaitsKeepNoCallOut(t *testing.T) {
+	inBubble(t, func(s *site) {
+		s.start(withStatus)
+		b := s.client("a")
+		id, err := b.Enqueue(ctx, "q", bourse.Message{})
+		require.NoError(s, err)
+
+		// Those that are given up leave nothing behind at the server, or the next ones would be over its limit.
+		brief, cancel := context.WithCancel(ctx)
+		waitFor(brief, b, id, protocol.MaxCalls)
+		cancel()
+		synctest.Wait()
+
+		const n = protocol.MaxWatches + 10
+		before := runtime.NumGoroutine()
+		results := waitFor(ctx, b, id, n)
+		require.Less(s, runtime.NumGoroutine()-before, n+n/10)
+		require.Empty(s, results)
+		finishJob(s, b)
+		for range n {
+			require.Equal(s, "done <nil>", <-results)
+		}
+		require.Equal(s, 1, s.dials())
+	})
+}
+
+func TestWaitOutlastsItsServer(t *testing.T) {
+	for name, interrupt := range map[string]func(s *site){
+		"cut":   func(s *site) { s.cut(false) },
+		"crash": func(s *site) { s.crash(); s.start() },
+		"server closes": func(s *site) {
+			require.NoError(s, s.srv.Shutdown(ctx))
+			s.serve()
+		},
+		"broker closes": func(s *site) {
+			require.NoError(s, s.b.Close())
+			s.start()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(s *site) {
+				s.start(withStatus)
+				b := s.client("a")
+				id, err := b.Enqueue(ctx, "q", bourse.Message{})
+				require.NoError(s, err)
+				results := waitFor(ctx, b, id, 1)
+				interrupt(s)
+				finishJob(s, s.b)
+				require.Equal(s, "done <nil>", <-results)
+
+				id, err = b.Enqueue(ctx, "q", bourse.Message{})
+				require.NoError(s, err)
+				results = waitFor(ctx, b, id, 1)
+				require.NoError(s, b.Close())
+				require.Contains(s, <-results, ": closed")
+			})
+		})
+	}
+}

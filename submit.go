@@ -1,0 +1,86 @@
+package bourse
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// Submitted describes a message that Submit or SubmitBatch has published.
+type Submitted struct {
+	ID string `json:"id"` // Message.ID, which is generated if the message had none
+	// Duplicate reports that the message was not added, because its queue remembers the ID (see Dedup). A message for several queues is a
+	// duplicate if it is one in all of them. Dedup.OnDuplicate has been applied to the original.
+	//
+	// A client of package remote that resends a publish to another server cannot learn what the first one did, and may report false.
+	Duplicate bool `json:"duplicate,omitzero"`
+}
+
+// Submitter is the part of a Broker that Kind.Submit and Kind.SubmitBatch need. Wrappers, such as that of otelbourse, implement it too.
+type Submitter interface {
+	// Submit is Broker.Submit.
+	Submit(ctx context.Context, queue string, m Message) (Submitted, error)
+	// SubmitBatch is Broker.SubmitBatch.
+	SubmitBatch(ctx context.Context, ms []Message) ([]Submitted, error)
+}
+
+// Submit is Enqueue, and also reports whether m was a duplicate. Errors are those of Enqueue, and the ID is returned with
+// ErrUnknownOutcome too. Concurrent calls of Enqueue are somewhat cheaper, because the broker batches them.
+func (b *Broker) Submit(ctx context.Context, queue string, m Message) (Submitted, error) {
+	m.Exchange, m.RoutingKey, m.Mandatory = "", queue, true
+	got := b.backend.Submit(ctx, []machine.Message{*m.plain()})[0]
+	return submittedOf(&m, &got), enqueueError(queue, got.Err)
+}
+
+// SubmitBatch is PublishBatch, and also returns the ID of each message and whether it was a duplicate, in the order of ms. A message can
+// be the duplicate of an earlier one in the same batch.
+//
+// The result has an element for each message even with a *BatchError. That of a message which was not stored is the zero value, except
+// that it has the ID after ErrUnknownOutcome.
+func (b *Broker) SubmitBatch(ctx context.Context, ms []Message) ([]Submitted, error) {
+	if len(ms) == 0 {
+		return nil, nil
+	}
+	all, errs := make([]Submitted, len(ms)), make([]error, len(ms))
+	for i, got := range b.backend.Submit(ctx, plainMessages(ms)) {
+		all[i], errs[i] = submittedOf(&ms[i], &got), publishError(got.Err)
+	}
+	if cmp.Or(errs...) != nil {
+		return all, errorf("publish a batch: %w", &BatchError{Errs: errs})
+	}
+	return all, nil
+}
+
+func submittedOf(m *Message, got *backend.Submitted) Submitted {
+	rejected, _ := errors.AsType[*backend.RejectedError](got.Err)
+	switch {
+	case got.Err != nil && !errors.Is(got.Err, ErrUnknownOutcome) && (rejected == nil || rejected.Stored == 0):
+		return Submitted{}
+	case m.ID != "":
+		return Submitted{ID: m.ID, Duplicate: got.Duplicate}
+	}
+	return Submitted{ID: got.Made.String(), Duplicate: got.Duplicate}
+}
+
+// Submit is Enqueue, and also reports whether the job was a duplicate. Errors are those of Kind.Message and Broker.Submit.
+func (k Kind[T]) Submit(ctx context.Context, b Submitter, v T) (Submitted, error) {
+	m, err := k.queued(v)
+	if err != nil {
+		return Submitted{}, err
+	}
+	return b.Submit(ctx, k.Queue, m)
+}
+
+// SubmitBatch publishes a job for each of vs, as Broker.SubmitBatch does. After an error of Kind.Message it publishes none.
+func (k Kind[T]) SubmitBatch(ctx context.Context, b Submitter, vs []T) (_ []Submitted, err error) {
+	ms := make([]Message, len(vs))
+	for i, v := range vs {
+		if ms[i], err = k.Message(v); err != nil {
+			return nil, errorf("job %d: %w", i, err)
+		}
+	}
+	return b.SubmitBatch(ctx, ms)
+}
