@@ -53,7 +53,7 @@ RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|cli|machine|sim|wire|zones))(
 .PHONY: help soak space test race invariants fuzz kill power full model
 .PHONY: sim planted crash damage faults bench depth growth backlog poison workqueues unused floor backlog-floor idle
 .PHONY: replicate long rates flaky cluster cluster-short upgrade leaders cluster-figures cluster-backlog cluster-damage raftlog
-.PHONY: flows flows-short members members-short members-replace backup-memory import-memory
+.PHONY: batch flows flows-short members members-short members-replace backup-memory import-memory
 .PHONY: watch clients clients-short remote remote-figures
 .PHONY: lint zones cover windows rabbitmq otelbourse promtool
 .PHONY: browser browser-cluster outbox outbox-postgres watermill watermill-cluster
@@ -159,8 +159,8 @@ leaders:          ## the leader is killed and shut down ROUNDS times: judges los
 cluster-figures:  ## three nodes beside the Raft library alone, and what idle nodes take; needs root
 	cd replicate && go test -run '^TestClusterIdle$$' -idle 20s -bench ThreeNodes -benchtime 30x -v .
 
-cluster-backlog:  ## 5 GB wait in three processes: memory, a restart, a node that catches up; needs root and 20 GB of disk
-	cd replicate && ../.ci/suite . '^TestClusterBacklog' -backlog 5000000 -v
+cluster-backlog:  ## 5 GB wait in three processes: memory, a restart, a node that catches up or joins; needs root and 25 GB
+	cd replicate && ../.ci/suite . '^TestClusterBacklog' -timeout 0 -faults.patience 15m -backlog 5000000 -v
 
 cluster-damage:   ## a file of one node is damaged, 300 times: the node says so or is whole, and nothing is lost
 	cd replicate && ../.ci/suite . '^TestDamagedNode$$' -damages 300 -v

@@ -94,7 +94,7 @@ var layout = map[string]struct {
 		"internal/local", "internal/replica", "internal/export",
 	}},
 	"internal/export": {tests: testModules, imports: []string{
-		"engine", "storage", "internal/machine", "internal/errtext", "internal/local", "internal/payload", "internal/cron",
+		"engine", "storage", "internal/machine", "internal/errtext", "internal/local", "internal/payload", "internal/cron", "internal/wire",
 	}},
 	"internal/split": {imports: []string{"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/local"}},
 	"internal/replica": {tests: append([]string{"internal/route"}, testModules...), imports: []string{

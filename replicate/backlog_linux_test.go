@@ -31,7 +31,8 @@ type deep struct {
 	slowest atomic.Int64 // milliseconds of a confirm while it cycles
 }
 
-// obey carries out "fill N", "cycle 1", and with 0 "cycle", "cycles", "slowest", "serve", "vote", "yield" and "backup". It answers "left".
+// obey carries out "fill N", "cycle 1" for full load, "cycle N" for N messages a second, and with 0 "cycle", "cycles", "slowest", "serve",
+// "vote", "yield" and "backup". It answers "left".
 func (d *deep) obey(a *faultApp, node *Node, order string, n int) {
 	ctx, body := context.Background(), make([]byte, 1024)
 	_, _ = rand.Read(body) // it never fails
@@ -42,8 +43,14 @@ func (d *deep) obey(a *faultApp, node *Node, order string, n int) {
 	case "cycle":
 		d.cycling.Store(n > 0)
 		go func() { // ends with the next such order
+			round, pause := 10_000, time.Tick(time.Second)
+			if n > 1 {
+				round = n
+			}
 			for d.cycling.Load() {
-				both(func() { inFlight(10_000, s.publish) }, func() { s.consume(10_000, func() { d.cycles.Add(1) }) })
+				if both(func() { inFlight(round, s.publish) }, func() { s.consume(round, func() { d.cycles.Add(1) }) }); n > 1 {
+					<-pause
+				}
 			}
 		}()
 		go func() { // likewise
@@ -146,6 +153,20 @@ func TestClusterBacklogCatchUp(t *testing.T) {
 	l.measure(fmt.Sprintf("a new node joins, and gets %d messages under load", *clusterBacklog), back)
 	l.measure("it becomes a voter", func() { l.ask(last, "vote", 0) })
 	l.measure("the second node writes a backup under load", func() { l.ask(l.nodes[1], "backup", 0) })
+}
+
+// A new node joins beside the whole backlog under a steady load that leaves the CPUs room, and another node writes a backup.
+func TestClusterBacklogJoin(t *testing.T) {
+	const rate = 2000
+	l := startDeep(t, Config{Expect: 3})
+	first, last := l.nodes[0], l.nodes[2]
+	l.kill(last)
+	l.must(os.RemoveAll(last.args.Config.Dir))
+	l.measure(fmt.Sprintf("two nodes store %d messages", *clusterBacklog), func() { l.ask(first, "fill", *clusterBacklog) })
+	l.ask(first, "cycle", rate)
+	l.measure("a new node joins, and gets them", func() { l.start(last); l.ask(last, "serve", 0) })
+	l.measure("it becomes a voter", func() { l.ask(last, "vote", 0) })
+	l.measure("the second node writes a backup", func() { l.ask(l.nodes[1], "backup", 0) })
 }
 
 func TestClusterBacklog(t *testing.T) {

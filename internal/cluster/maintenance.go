@@ -13,7 +13,6 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/export"
-	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/replica"
 )
 
@@ -110,8 +109,7 @@ func (m *membership) backUp(ctx context.Context, w io.Writer) error {
 	}
 	for i, c := range cuts {
 		var err error
-		size, _ := c.View.WriteTo(io.Discard) // it cannot fail; a buffer that grows would leave several times its size as garbage
-		if groups[i].Machine, err = machine.DecodeMachine(c.View.AppendTo(make([]byte, 0, size)), func(engine.Ref) {}); err != nil {
+		if groups[i].Machine, err = export.Copy(c.View); err != nil {
 			return errtext.Errorf("copy group %d: %w", all[i].Number, err)
 		}
 		c.View = nil

@@ -21,6 +21,7 @@
 // # Files
 //
 //   - export.go: Write; the groups and their bodies
+//   - reflist.go: the sorted refs of those bodies, in little memory
 //   - align.go: bringing the groups to one moment
 //   - transit.go: completing dead letters, replays and runs of schedules
 //   - doc.go: this overview

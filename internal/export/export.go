@@ -4,11 +4,13 @@ import (
 	"context"
 	"io"
 	"slices"
+	"sync"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -73,8 +75,23 @@ func Groups(metadata *machine.Machine) (numbers []uint64) {
 	return numbers
 }
 
+// Copy returns a machine with the state of a view. It streams the snapshot, which is as large as the machine.
+func Copy(v *machine.View) (*machine.Machine, error) {
+	size, _ := v.WriteTo(io.Discard) // it cannot fail
+	r, w := io.Pipe()
+	var writing sync.WaitGroup
+	writing.Go(func() { // ends when r is closed
+		_, err := v.WriteTo(w)
+		w.CloseWithError(err)
+	})
+	m, err := machine.ReadMachine(wire.NewStreamReader(r, int(size)), func(engine.Ref) {})
+	_ = r.Close() // it cannot fail
+	writing.Wait()
+	return m, err
+}
+
 // Write writes the archive that storage.Restore reads. groups must include the metadata group. Beside the machines it needs memory for one
-// segment and about 13 bytes for each message, and no temporary file.
+// segment and about 7 bytes for each message, and no temporary file.
 func Write(ctx context.Context, w io.Writer, groups []Group) (Report, error) {
 	var metadata *machine.Machine
 	var others []*machine.Machine
@@ -158,38 +175,31 @@ func (b *bodies) report() (r Report) {
 
 // refs returns for each home the commands that are needed from it, ascending. In that order a log is read once from front to back, however
 // many queues share it.
-func (b *bodies) refs() [][]engine.Ref {
-	counts, all := make([]int, len(b.sources)+1), make([][]engine.Ref, len(b.sources)+1)
+func (b *bodies) refs() []refList {
+	sorters, all := make([]refSorter, len(b.sources)+1), make([]refList, len(b.sources)+1)
 	for _, q := range b.Order {
-		counts[b.Home[q.Def.ID]] += q.Size()
-	}
-	for i, n := range counts {
-		all[i] = make([]engine.Ref, 0, n)
-	}
-	for _, q := range b.Order {
-		q.Refs(func(ref engine.Ref) {
-			home := b.home(q.Def.ID, ref)
-			all[home] = append(all[home], ref)
-		})
+		q.Refs(func(ref engine.Ref) { sorters[b.home(q.Def.ID, ref)].add(ref) })
 	}
 	for i := range all {
-		slices.Sort(all[i])
-		all[i] = slices.Compact(all[i])
+		all[i] = sorters[i].sorted()
 	}
 	return all
 }
 
+// segmentBytes is less than a broker's own, since a segment is put together in memory.
+const segmentBytes = 4 << 20
+
 func (b *bodies) write(ctx context.Context, w io.Writer) error {
-	out, err := storage.NewBackupWriter(w, metadataGroup, 0)
+	out, err := storage.NewBackupWriter(w, metadataGroup, segmentBytes)
 	if err != nil {
 		return err
 	}
 	refs, before, records := b.refs(), make([]int, len(b.sources)+1), 0
 	var cmd []byte
 	for home := range refs {
-		before[home], records = records, records+len(refs[home])
-		for i, ref := range refs[home] {
-			if i%1024 == 0 && ctx.Err() != nil {
+		before[home] = records
+		for ref := range refs[home].all {
+			if records++; records%1024 == 1 && ctx.Err() != nil {
 				return ctx.Err()
 			}
 			if cmd, err = b.read(home, ref, cmd[:0]); err != nil {
@@ -203,8 +213,7 @@ func (b *bodies) write(ctx context.Context, w io.Writer) error {
 	for _, q := range b.Order {
 		q.Relocate(func(ref engine.Ref) engine.Ref {
 			home := b.home(q.Def.ID, ref)
-			i, _ := slices.BinarySearch(refs[home], ref)
-			return engine.Ref(out.Position(before[home] + i))
+			return engine.Ref(out.Position(before[home] + refs[home].index(ref)))
 		})
 	}
 	return out.Finish(local.CheckpointOf(metadataGroup, b.View()))

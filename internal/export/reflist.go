@@ -1,0 +1,140 @@
+package export
+
+import (
+	"cmp"
+	"container/heap"
+	"encoding/binary"
+	"slices"
+
+	"github.com/boursemq/bourse/engine"
+)
+
+// refList is ascending refs in one or two bytes each. A slice would take as much memory as the backlog itself.
+type refList struct {
+	blocks []refBlock
+	n      int
+	last   engine.Ref
+	step   uint64 // from the ref before last
+}
+
+// refBlock has up to blockRefs refs. Neighbours are mostly about equally far apart, so it holds by how much each distance differs from the
+// one before.
+type refBlock struct {
+	first   engine.Ref
+	changes []byte
+}
+
+const (
+	blockRefs = 128
+	runRefs   = 1 << 16 // that are sorted at a time
+)
+
+// add appends a ref that is not below the last one. It skips a repeat.
+func (l *refList) add(ref engine.Ref) {
+	switch {
+	case l.n > 0 && ref == l.last:
+		return
+	case l.n%blockRefs == 0:
+		l.blocks, l.step = append(l.blocks, refBlock{ref, make([]byte, 0, blockRefs)}), 0
+	default:
+		b, step := &l.blocks[len(l.blocks)-1], uint64(ref-l.last)
+		b.changes, l.step = binary.AppendVarint(b.changes, int64(step-l.step)), step
+	}
+	l.last = ref
+	l.n++
+}
+
+// refCursor reads blocks.
+type refCursor struct {
+	ref     engine.Ref
+	step    uint64
+	changes []byte
+	blocks  []refBlock
+}
+
+func (c *refCursor) next() bool {
+	switch {
+	case len(c.changes) > 0:
+		change, n := binary.Varint(c.changes)
+		c.step, c.changes = c.step+uint64(change), c.changes[n:]
+		c.ref += engine.Ref(c.step)
+	case len(c.blocks) > 0:
+		*c = refCursor{ref: c.blocks[0].first, changes: c.blocks[0].changes, blocks: c.blocks[1:]}
+	default:
+		return false
+	}
+	return true
+}
+
+func (l *refList) all(yield func(engine.Ref) bool) {
+	for c := (refCursor{blocks: l.blocks}); c.next(); {
+		if !yield(c.ref) {
+			return
+		}
+	}
+}
+
+// index returns how many refs come before one that l has.
+func (l *refList) index(ref engine.Ref) int {
+	block, first := slices.BinarySearchFunc(l.blocks, ref, func(b refBlock, ref engine.Ref) int { return cmp.Compare(b.first, ref) })
+	if !first {
+		block--
+	}
+	i := block * blockRefs
+	for c := (refCursor{blocks: l.blocks[block:]}); c.next() && c.ref != ref; {
+		i++
+	}
+	return i
+}
+
+// refSorter makes a refList of refs in any order, by merging sorted runs.
+type refSorter struct {
+	unsorted []engine.Ref
+	runs     refRuns
+}
+
+func (s *refSorter) add(ref engine.Ref) {
+	if s.unsorted = append(s.unsorted, ref); len(s.unsorted) == runRefs {
+		s.endRun()
+	}
+}
+
+func (s *refSorter) endRun() {
+	var run refList
+	slices.Sort(s.unsorted)
+	for _, ref := range s.unsorted {
+		run.add(ref)
+	}
+	if c := (&refCursor{blocks: run.blocks}); c.next() {
+		heap.Push(&s.runs, c)
+	}
+	s.unsorted = s.unsorted[:0]
+}
+
+func (s *refSorter) sorted() (l refList) {
+	for s.endRun(); len(s.runs) > 0; {
+		if l.add(s.runs[0].ref); s.runs[0].next() {
+			heap.Fix(&s.runs, 0)
+		} else {
+			heap.Pop(&s.runs)
+		}
+	}
+	return l
+}
+
+// refRuns implements heap.Interface.
+type refRuns []*refCursor
+
+func (r *refRuns) Len() int           { return len(*r) }
+func (r *refRuns) Less(i, j int) bool { return (*r)[i].ref < (*r)[j].ref }
+func (r *refRuns) Swap(i, j int)      { (*r)[i], (*r)[j] = (*r)[j], (*r)[i] }
+
+func (r *refRuns) Push(x any) {
+	c, _ := x.(*refCursor) // nothing else is pushed
+	*r = append(*r, c)
+}
+
+func (r *refRuns) Pop() any {
+	*r = slices.Delete(*r, len(*r)-1, len(*r))
+	return nil
+}
