@@ -10,9 +10,9 @@ func (s *server) listArrivals(r *request) (any, error) {
 		return nil, r.wrong
 	}
 	a, err := s.b.Arrivals(r.ctx, r.name, r.query.Get("after"), limit)
-	list, shards := []*messageJSON{}, s.shardNames(r.name)
+	list := []*messageJSON{}
 	for _, m := range a.Messages {
-		list = append(list, messageToJSON(m, nil, s.clock.Now(), preview, shards))
+		list = append(list, messageToJSON(m, nil, s.clock.Now(), preview))
 	}
 	return struct {
 		Messages []*messageJSON `json:"messages"`

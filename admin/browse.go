@@ -11,7 +11,6 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
-	"github.com/boursemq/bourse/internal/backend"
 )
 
 // Limits of looking at messages.
@@ -50,6 +49,10 @@ type messageJSON struct {
 	Deliveries   int      `json:"deliveries"`
 	Failures     int      `json:"failures"`
 
+	MaxRetries *int          `json:"max_retries,omitempty"`
+	Retry      *retryJSON    `json:"retry,omitempty"`
+	Progress   *progressJSON `json:"progress,omitempty"`
+
 	LastError       string `json:"last_error,omitempty"`
 	LastErrorBase64 string `json:"last_error_base64,omitempty"`
 
@@ -87,7 +90,7 @@ type deathJSON struct {
 }
 
 // messageToJSON writes m with up to preview bytes of its body. unreadable is the error that came with it.
-func messageToJSON(m *bourse.Browsed, unreadable error, now time.Time, preview int, shards shardNames) *messageJSON {
+func messageToJSON(m *bourse.Browsed, unreadable error, now time.Time, preview int) *messageJSON {
 	j := &messageJSON{
 		Ref: m.Token(), Seq: m.Seq, State: m.State.String(), MessageID: m.ID, Exchange: m.Exchange, RoutingKey: m.RoutingKey,
 		Priority: m.Priority, Level: m.Level, DeliveryMode: deliveryModeToJSON(&m.Message), GroupID: m.GroupID,
@@ -95,8 +98,9 @@ func messageToJSON(m *bourse.Browsed, unreadable error, now time.Time, preview i
 		Age: ageMillis(now.Sub(m.EnqueuedAt)), ReadyAt: timeJSON(m.ReadyAt), ExpiresAt: timeJSON(m.ExpiresAt),
 		Deliveries: m.Deliveries, Failures: m.Failures, Consumer: m.Holder, Tag: m.Tag, Deadline: timeJSON(m.Deadline),
 		DiedAt: timeJSON(m.DiedAt), Reason: m.Reason, Waiting: waitOf(m), BodySize: len(m.Body), BodyTruncated: len(m.Body) > preview,
-		Kind: kindOf(&m.Message), Shard: shards.of(m),
+		Kind: kindOf(&m.Message), Shard: m.Shard, Progress: progressToJSON(m.Progress),
 	}
+	j.MaxRetries, j.Retry = retriesToJSON(m.MaxRetries), backoffToJSON(m.Retry)
 	if id, step, ok := flow.Of(m.Message); ok {
 		j.Flow, j.Step = id, step
 	}
@@ -114,28 +118,6 @@ func messageToJSON(m *bourse.Browsed, unreadable error, now time.Time, preview i
 		j.Error = apiErrorOf(unreadable).Message
 	}
 	return j
-}
-
-// shardNames has the names of the shards of a queue, by their ids. It is empty if the queue has no shards.
-type shardNames map[uint64]string
-
-func (s *server) shardNames(queue string) shardNames {
-	t, _ := backend.PartsOf(s.b).Backend.Topology()
-	names := shardNames{}
-	for _, def := range t.QueuesOf(queue) {
-		if def.IsPartition() {
-			names[uint64(def.ID)] = def.Name
-		}
-	}
-	return names
-}
-
-func (names shardNames) of(m *bourse.Browsed) string {
-	if len(names) == 0 {
-		return ""
-	}
-	word, _ := placeInSelection(m)
-	return names[word.queue]
 }
 
 // previewOfBody returns up to most bytes. It cuts a text between two characters.
@@ -213,9 +195,9 @@ func (r *request) locator(field, token string) bourse.Locator {
 
 func (s *server) listMessages(r *request) (any, error) {
 	limit, preview := r.number("limit", defaultLimit, 1, maxMessagesLimit), r.number("preview", listPreviewBytes, 0, bourse.MaxBodyBytes)
-	list, shards := []*messageJSON{}, s.shardNames(r.name)
+	list := []*messageJSON{}
 	scanned, err := s.scan(r, func(m *bourse.Browsed, unreadable error, now time.Time) bool {
-		list = append(list, messageToJSON(m, unreadable, now, preview, shards))
+		list = append(list, messageToJSON(m, unreadable, now, preview))
 		return len(list) < limit
 	})
 	return struct {
@@ -279,7 +261,7 @@ func (s *server) getMessage(r *request) (any, error) {
 	if m == nil {
 		return nil, err
 	}
-	return messageToJSON(m, err, s.clock.Now(), preview, s.shardNames(r.name)), nil
+	return messageToJSON(m, err, s.clock.Now(), preview), nil
 }
 
 // getBody sends a body so that a browser saves it, whatever it holds. Nothing of the publisher's gets into a header.

@@ -36,7 +36,7 @@
 //   - schedules.go: the schedule routes
 //   - publish.go: publishing
 //   - browse.go: message lists, summaries and body downloads
-//   - jobs.go: the status of jobs, and aborting one by its id
+//   - jobs.go: jobs by their id: status, progress, waiting and abort; the list of finished jobs
 //   - flows.go: the flows of package flow, and their steps
 //   - arrivals.go: tailing a queue
 //   - filter.go, textsearch.go: message filters and text search

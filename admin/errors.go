@@ -132,12 +132,14 @@ var fieldsInJSON = map[string]string{
 	"Retry.Min":          "retry.min_ms", "Retry.Max": "retry.max_ms", "Retry.Pauses": "retry.pauses_ms", "Rate.Per": "rate.per_ms",
 	"Dedup.Window": "dedup.window_ms", "Dedup.MaxIDs": "dedup.max_ids", "Inbox.Window": "inbox.window_ms", "Inbox.MaxIDs": "inbox.max_ids",
 	"Status.Window": "status.window_ms", "Status.MaxBytes": "status.max_bytes",
-	"Fairness.Aging": "fairness.aging_ms", "Every": "every_ms",
-	"Message.ID": "message.message_id", "Message.GroupID": "message.group_id", "Message.TTL": "message.expiration_ms",
-	"Message.Delay": "message.delay_ms", "Message.Transient": "message.delivery_mode", "Message.Timeout": "message.timeout_ms",
-	"BrowseOptions.After": "after", "DeleteOnly": "if_unused, if_empty",
+	"Fairness.Aging": "fairness.aging_ms", "Every": "every_ms", "GroupRate.Per": "group_rate.per_ms",
+	"Message.Retry.Min": "message.retry.min_ms", "Message.Retry.Max": "message.retry.max_ms",
+	"Message.Retry.Pauses": "message.retry.pauses_ms", "FinishedOptions.After": "after", "FinishedOptions.Kind": "kind",
 	"ListOptions.State": "state", "ListOptions.After": "after", "StepOptions.State": "state", "StepOptions.After": "after",
 	"StepOptions.Names": "step",
+	"Message.ID":        "message.message_id", "Message.GroupID": "message.group_id", "Message.TTL": "message.expiration_ms",
+	"Message.Delay": "message.delay_ms", "Message.Transient": "message.delivery_mode", "Message.Timeout": "message.timeout_ms",
+	"BrowseOptions.After": "after", "DeleteOnly": "if_unused, if_empty",
 }
 
 // fieldInJSON translates the name of a field of package bourse, such as Queue.MaxMessages.

@@ -108,7 +108,7 @@ func TestJobsAndFlowsNeedPermission(t *testing.T) {
 	far.untilReady("q", 1)
 	near := far.dialled(remote.ServerOptions{Authorize: func(a remote.Access) bool { return a.Action == remote.Connect }})
 	for _, line := range []string{
-		"GET /queues/q/jobs/f%2Fa", "POST /queues/q/jobs/f%2Fa/abort",
+		"GET /queues/q/jobs", "GET /queues/q/jobs/f%2Fa", "GET /queues/q/jobs/f%2Fa?wait_ms=1s", "POST /queues/q/jobs/f%2Fa/abort",
 		"POST /queues/q/messages/1/abort", "POST /queues/q/abort?all=true", "GET /flows/f/steps", "POST /flows/f/cancel",
 	} {
 		near.fails("denied", "", line)

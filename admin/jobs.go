@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"context"
 	"errors"
 
 	"github.com/boursemq/bourse"
@@ -9,11 +10,15 @@ import (
 // jobJSON is a bourse.Status. A result is a string like a body, since a client that parses JSON would round its numbers.
 type jobJSON struct {
 	MessageID string   `json:"message_id"`
+	Kind      string   `json:"kind,omitempty"` // only in a list
+	Shard     string   `json:"shard,omitempty"`
 	State     string   `json:"state"`
 	Attempt   int      `json:"attempt"`
 	Since     timeJSON `json:"since"`
 	Place     int      `json:"place,omitempty"`
 	Due       timeJSON `json:"due,omitzero"`
+
+	Progress *progressJSON `json:"progress,omitempty"`
 
 	LastError       string `json:"last_error,omitempty"`
 	LastErrorBase64 string `json:"last_error_base64,omitempty"`
@@ -30,7 +35,7 @@ type jobJSON struct {
 func jobToJSON(id string, s *bourse.Status) *jobJSON {
 	j := &jobJSON{
 		MessageID: id, State: string(s.State), Attempt: s.Attempt, Since: timeJSON(s.Since), Place: s.Place, Due: timeJSON(s.Due),
-		Reason: s.Reason, Where: s.Where,
+		Reason: s.Reason, Where: s.Where, Shard: s.Shard, Progress: progressToJSON(s.Progress),
 	}
 	j.LastError, j.LastErrorBase64 = textOrBase64([]byte(s.LastError))
 	j.Note, j.NoteBase64 = textOrBase64([]byte(s.Note))
@@ -38,20 +43,71 @@ func jobToJSON(id string, s *bourse.Status) *jobJSON {
 	return j
 }
 
-// withStatusAdvice says what to do about a queue that has no Queue.Status.
+type progressJSON struct {
+	Done             int64  `json:"done"`
+	Total            int64  `json:"total,omitempty"`
+	Checkpoint       string `json:"checkpoint,omitempty"`
+	CheckpointBase64 string `json:"checkpoint_base64,omitempty"`
+}
+
+func progressToJSON(p bourse.Progress) *progressJSON {
+	if p.IsZero() {
+		return nil
+	}
+	j := &progressJSON{Done: p.Done, Total: p.Total}
+	j.Checkpoint, j.CheckpointBase64 = textOrBase64(p.Checkpoint)
+	return j
+}
+
+// withStatusAdvice says what to do about a queue that lacks the setting for a call.
 func withStatusAdvice(queue string, err error) error {
-	if wrong, ok := errors.AsType[*bourse.InvalidError](err); ok && wrong.Field == "Queue.Status" {
+	switch wrong, _ := errors.AsType[*bourse.InvalidError](err); {
+	case wrong == nil:
+	case wrong.Field == "Queue.Status":
 		return invalid("status", "is not set for the queue %.255q, so it keeps no status of jobs; declare it with status.window_ms", queue)
+	case wrong.Field == "Queue.Status.List":
+		return invalid("status.list", "is not set for the queue %.255q, so it keeps no list of finished jobs", queue)
 	}
 	return err
 }
 
 func (s *server) getJob(r *request) (any, error) {
+	patience := r.wait()
 	if err := r.checked(); err != nil {
 		return nil, err
 	}
-	status, err := s.b.Status(r.ctx, r.name, r.job)
+	var status bourse.Status
+	ended, err := s.waitAtMost(r, patience, func(ctx context.Context) (err error) {
+		status, err = s.b.Wait(ctx, r.name, r.job)
+		return err
+	})
+	if !ended {
+		status, err = s.b.Status(r.ctx, r.name, r.job)
+	}
 	return jobToJSON(r.job, &status), withStatusAdvice(r.name, err)
+}
+
+func (s *server) listFinished(r *request) (any, error) {
+	r.single("state")
+	opts := bourse.FinishedOptions{
+		State: bourse.JobState(r.choice("state", "", "done", "dead", "cancelled")), Kind: r.single("kind"), After: r.single("after"),
+		Limit: r.number("limit", defaultLimit, 1, bourse.MaxFinished),
+	}
+	if r.wrong != nil {
+		return nil, r.wrong
+	}
+	page, err := s.b.Finished(r.ctx, r.name, opts)
+	list := make([]*jobJSON, len(page.Jobs))
+	for i := range page.Jobs {
+		job := &page.Jobs[i]
+		list[i] = jobToJSON(job.ID, &job.Status)
+		list[i].Kind = job.Kind
+	}
+	return struct {
+		Now  timeJSON   `json:"now"`
+		Jobs []*jobJSON `json:"jobs"`
+		Next string     `json:"next,omitempty"`
+	}{timeJSON(s.clock.Now()), list, page.Next}, withStatusAdvice(r.name, err)
 }
 
 func (s *server) abortJob(r *request) (any, error) {

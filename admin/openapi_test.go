@@ -199,7 +199,7 @@ func TestOpenAPIHasTheFields(t *testing.T) {
 
 // tour calls every operation. Queue "dead" has two dead letters, and "later" three delayed messages. The flow "f" has ended.
 var tour = []string{
-	`PUT /exchanges/e {"type":"headers"}`, `PUT /queues/q {"status":{"window_ms":"1h"}}`, `PATCH /queues/q {"max_length":5}`,
+	`PUT /exchanges/e {"type":"headers"}`, `PUT /queues/q {"status":{"window_ms":"1h","list":true}}`, `PATCH /queues/q {"max_length":5}`,
 	`PUT /bindings {"exchange":"e","queue":"q","headers":{"a":null}}`, `PUT /schedules/s {"cron":"@daily","message":{"routing_key":"q"}}`,
 	`POST /publish {"exchange":"e","headers":{"a":1}}`, `POST /queues/q/messages {"body":"x"}`,
 	"GET /overview", "GET /cluster", "GET /openapi.json", "GET /exchanges", "GET /exchanges/e", "GET /bindings", "GET /schedules",
@@ -210,7 +210,7 @@ var tour = []string{
 	"POST /queues/later/messages/1/promote", "POST /queues/later/promote", "POST /queues/later/cancel?all=true",
 	"POST /queues/dead/messages/1/replay", "POST /queues/dead/replay",
 	`POST /queues/q/messages {"message_id":"j"}`, "GET /queues/q/jobs/j", "POST /queues/q/jobs/j/abort",
-	"POST /queues/q/messages/2/abort", "POST /queues/q/abort?kind=k",
+	"GET /queues/q/jobs", "POST /queues/q/messages/2/abort", "POST /queues/q/abort?kind=k",
 	"GET /flows", "GET /flows/f", "GET /flows/f/steps", "POST /flows/f/cancel",
 	"POST /queues/q/pause", "POST /queues/q/resume", "POST /queues/q/purge",
 	`DELETE /bindings {"exchange":"e","queue":"q","headers":{"a":null}}`, "DELETE /schedules/s", "DELETE /exchanges/e", "DELETE /queues/q",

@@ -2,7 +2,7 @@ package admin
 
 import (
 	"cmp"
-	"crypto/rand"
+	"errors"
 	"slices"
 	"time"
 
@@ -20,6 +20,8 @@ type publishJSON struct {
 	GroupID      string            `json:"group_id,omitempty"`
 	Expiration   *millis           `json:"expiration_ms,omitempty"`
 	Timeout      millis            `json:"timeout_ms,omitempty"`
+	MaxRetries   *int              `json:"max_retries,omitempty"`
+	Retry        *retryJSON        `json:"retry,omitempty"`
 	Delay        millis            `json:"delay_ms,omitempty"`
 	DeliverAt    timeJSON          `json:"deliver_at,omitzero"`
 	Timestamp    timeJSON          `json:"timestamp,omitzero"`
@@ -42,7 +44,7 @@ func deliveryModeToJSON(m *bourse.Message) string {
 func publishToJSON(m *bourse.Message) publishJSON {
 	j := publishJSON{
 		Exchange: m.Exchange, RoutingKey: m.RoutingKey, Priority: m.Priority, DeliveryMode: deliveryModeToJSON(m), GroupID: m.GroupID,
-		Expiration: ttlToJSON(m.TTL), Timeout: millis(m.Timeout),
+		Expiration: ttlToJSON(m.TTL), Timeout: millis(m.Timeout), MaxRetries: retriesToJSON(m.MaxRetries), Retry: backoffToJSON(m.Retry),
 	}
 	j.Headers, j.HeaderTypes = headersToJSON(m.Headers)
 	if text, encoded := textOrBase64(m.Body); encoded != "" {
@@ -57,12 +59,13 @@ func (j *publishJSON) message() (bourse.Message, error) {
 	mode, wrongMode := indexOfName("delivery_mode", cmp.Or(j.DeliveryMode, deliveryModesInJSON[0]), deliveryModesInJSON)
 	headers, wrongHeaders := headersOfJSON(j.Headers, j.HeaderTypes)
 	body, wrongBody := bodyOfJSON(j.Body, j.BodyBase64)
+	retries, wrongRetries := retriesOfJSON(j.MaxRetries)
 	return bourse.Message{
 		Exchange: j.Exchange, RoutingKey: j.RoutingKey, Mandatory: j.Mandatory, ID: j.MessageID, Priority: j.Priority,
 		Transient: mode == 1, GroupID: j.GroupID, TTL: ttlOfJSON(j.Expiration), Delay: time.Duration(j.Delay),
 		DeliverAt: time.Time(j.DeliverAt), Timestamp: time.Time(j.Timestamp), Timeout: time.Duration(j.Timeout), Headers: headers,
-		Body: body,
-	}, cmp.Or(wrongMode, wrongHeaders, wrongBody)
+		Body: body, MaxRetries: retries, Retry: j.Retry.backoff(),
+	}, cmp.Or(wrongMode, wrongHeaders, wrongBody, wrongRetries)
 }
 
 // refuseNullBody keeps a value that the client failed to set from becoming an empty body. prefix is the path of j in the request.
@@ -95,10 +98,11 @@ func (s *server) publishMessage(r *request) (any, error) {
 	if m.Exchange == "" && m.RoutingKey == "" {
 		return nil, invalid("routing_key", "is empty, and so is exchange: the message cannot be routed")
 	}
-	if m.ID == "" {
-		m.ID = rand.Text() // Publish does not tell the id that it makes
+	all, err := s.b.SubmitBatch(r.ctx, []bourse.Message{m})
+	if batch, ok := errors.AsType[*bourse.BatchError](err); ok {
+		err = batch.Errs[0]
 	}
-	return confirmToJSON(m.ID, s.b.Publish(r.ctx, m))
+	return confirmToJSON(all[0], err)
 }
 
 func (s *server) enqueueMessage(r *request) (any, error) {
@@ -111,19 +115,20 @@ func (s *server) enqueueMessage(r *request) (any, error) {
 	case m.RoutingKey != "" && m.RoutingKey != r.name:
 		return nil, invalid("routing_key", "is not the name of the queue; POST /publish goes through an exchange")
 	}
-	return confirmToJSON(s.b.Enqueue(r.ctx, r.name, m))
+	return confirmToJSON(s.b.Submit(r.ctx, r.name, m))
 }
 
-func confirmToJSON(id string, err error) (any, error) {
+func confirmToJSON(sent bourse.Submitted, err error) (any, error) {
 	if err != nil {
 		e := apiErrorOf(err)
 		if e.Type == "unknown_outcome" || e.Stored > 0 {
-			e.MessageID = id
+			e.MessageID = sent.ID
 		}
 		return nil, e
 	}
 	return struct {
 		Acked     bool   `json:"acked"`
 		MessageID string `json:"message_id"`
-	}{true, id}, nil
+		Duplicate bool   `json:"duplicate"`
+	}{true, sent.ID, sent.Duplicate}, nil
 }

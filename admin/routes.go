@@ -73,7 +73,8 @@ var routes = []route{
 	{"POST", "queues/{name}/messages/{ref}/promote", "", (*server).promoteMessage},
 	{"POST", "queues/{name}/messages/{ref}/replay", "", (*server).replayMessage},
 
-	{"GET", "queues/{name}/jobs/{job}", "", (*server).getJob},
+	{"GET", "queues/{name}/jobs", "state kind after limit", (*server).listFinished},
+	{"GET", "queues/{name}/jobs/{job}", "wait_ms", (*server).getJob},
 	{"POST", "queues/{name}/jobs/{job}/abort", "", (*server).abortJob},
 
 	{"GET", "flows", "state after", (*server).listFlows},

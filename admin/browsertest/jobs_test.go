@@ -16,7 +16,7 @@ import (
 	"github.com/boursemq/bourse/internal/patience"
 )
 
-var tracked = bourse.Queue{Name: "q", Status: bourse.StatusMemory{Window: time.Hour}}
+var tracked = bourse.Queue{Name: "q", Status: bourse.StatusMemory{Window: time.Hour, List: true}}
 
 const markup = "<img src=x>\u202e"
 
@@ -35,7 +35,7 @@ func (s *site) finish(queue, result string) {
 	s.t.Helper()
 	d := s.take(queue)
 	s.check(d.SetResult([]byte(result)))
-	s.check(d.Ack())
+	s.check(d.AckSync(s.ctx))
 }
 
 func TestJobByID(t *testing.T) {
@@ -58,6 +58,71 @@ func TestJobByID(t *testing.T) {
 	p.see("main", "keeps no status")
 	p.visit("#/job?name=gone&job=other")
 	p.see("main", "Not found", `no queue "gone"`)
+}
+
+func TestFinishedJobs(t *testing.T) {
+	s := newSite(t, bourse.Options{})
+	s.declare(tracked)
+	s.put("q", ofKind(markup, jobs("odd", 1))...)
+	s.finish("q", markup)
+	s.clock.Advance(time.Second)
+	s.kill("q", "no address", ofKind("mail", jobs("dead", 1))...)
+	s.clock.Advance(time.Second)
+	s.put("q", ofKind("mail", jobs("mail", 50))...)
+	for range 50 {
+		s.finish("q", "")
+	}
+	p := s.open(queueAddress("q") + "&tab=jobs")
+	p.rows(".outcomes", 50)
+	p.click("", "Next")
+	p.rows(".outcomes", 2)
+	p.see(".outcomes", "dead-0 mail dead rejected no address", "odd-0 "+shownMarkup+" done "+shownMarkup)
+	p.click("", shownMarkup)
+	p.rows(".outcomes", 1)
+	p.click("", "Dead")
+	p.see("main", "No job matches")
+	p.fill("kind", "mail"+kb.Enter)
+	p.click("", "dead-0")
+	p.see("main", "Show the dead letter")
+}
+
+func TestProgress(t *testing.T) {
+	s := newSite(t, bourse.Options{})
+	s.declare(tracked)
+	s.put("q", jobs("j", 1)...)
+	d := s.take("q")
+	p := s.open(queueAddress("q"))
+	p.rows(".messages", 1)
+	s.check(d.SaveProgress(s.ctx, bourse.Progress{Done: 1200, Total: 5000, Checkpoint: []byte(markup)}))
+	p.see(".messages", "1,200 of 5,000") // although no figure of the queue has changed
+	for _, address := range []string{s.messageAddress("q", "j-0"), "#/job?name=q&job=j-0"} {
+		p.visit(address)
+		p.see("main", "1,200 of 5,000 Checkpoint "+shownMarkup)
+	}
+}
+
+func TestFormsForJobs(t *testing.T) {
+	s := newSite(t, bourse.Options{})
+	s.declare(bourse.Queue{
+		Name: "unique", Dedup: bourse.Dedup{UntilStarted: true, OnDuplicate: bourse.DebounceWaiting}, BackoffFreesGroup: true,
+		GroupRate: bourse.Rate{Deliveries: 5, Per: time.Minute},
+	})
+	p := s.open(queueAddress("unique") + "&tab=settings")
+	p.see("main", "until started (debounce)", "Rate limit per group 5 in 1 min", "Backoff frees the group yes")
+	for _, told := range []string{"Published j.", "j is a duplicate"} {
+		p.click("", "Publish")
+		p.fill("message_id", "j")
+		p.fill("max_retries", "0"+kb.Enter)
+		p.see("#notices", told)
+	}
+	equal(t, "retries", s.find("unique", "j").MaxRetries, bourse.NoRetry)
+	p.visit("#/queues")
+	p.click("", "New queue")
+	p.fill("name", "q")
+	p.fill("status", "2h")
+	p.fill("concurrency", "3"+kb.Enter)
+	p.click("", "Settings")
+	p.see("main", "Concurrency limit 3", "2 h, with a list of finished jobs")
 }
 
 func TestAbort(t *testing.T) {

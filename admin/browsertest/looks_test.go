@@ -79,7 +79,7 @@ func TestJobViews(t *testing.T) {
 	s.kill("q", "the customer has no address", ofKind("invoice.send", jobs("send", 1))...)
 	s.put("q", ofKind("import.rows", jobs("import", 3))...)
 	s.put("q", delayed(time.Hour, ofKind("welcome", jobs("welcome", 2)))...)
-	s.take("q")
+	s.check(s.take("q").SaveProgress(s.ctx, bourse.Progress{Done: 1200, Total: 5000, Checkpoint: []byte(`{"offset":88213}`)}))
 	s.clock.Advance(time.Minute)
 	p := s.open("")
 	for _, screen := range []string{"desk", "phone"} {

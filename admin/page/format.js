@@ -62,6 +62,19 @@ export function moment(time, now) {
   return [relative(time, now), " ", h("small", null, calendar.format(new Date(time)))];
 }
 
+export const limit = (n) => (n < 0 ? "no limit" : number(n));
+
+export function retryPause(retry) {
+  if (!retry) return "none";
+  const { pauses_ms, min_ms, max_ms, factor, jitter, at_tail } = retry;
+  const growing = () => (max_ms > min_ms ? `${duration(min_ms)} to ${duration(max_ms)}, times ${factor ?? 2}` : duration(min_ms ?? 0));
+  return [
+    pauses_ms?.length ? pauses_ms.map(duration).join(", ") : growing(),
+    jitter > 0 && `, ± ${Math.round(100 * jitter)} %`,
+    at_tail && ", then to the end of the queue",
+  ];
+}
+
 const reasons = new Map([
   ["rejected", "rejected"],
   ["delivery_limit", "out of retries"],

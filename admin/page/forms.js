@@ -22,15 +22,21 @@ export function askToPublish({ queue, exchange }) {
       ...(queue ? [] : [{ name: "routing_key", label: "Routing key" }]),
       { name: "body", label: "Body", lines: 6, hint: "Sent as UTF-8, with LF as the line break." },
       headersField,
+      { name: "message_id", label: "Message ID", placeholder: "Generated", half: true },
+      numberField("max_retries", "Retries", "As in the queue"),
       durationField("delay_ms", "Delay", "None"),
       numberField("priority", "Priority", "0"),
     ],
-    async run({ routing_key, body, headers, delay_ms, priority }) {
-      const message = { body, delay_ms: durationOf(delay_ms), priority: wholeNumber("priority", priority) };
+    async run({ routing_key, body, headers, message_id, max_retries, delay_ms, priority }) {
+      const message = {
+        body, message_id, max_retries: wholeNumber("max_retries", max_retries), delay_ms: durationOf(delay_ms),
+        priority: wholeNumber("priority", priority),
+      };
       const answer = queue
         ? await send("POST", "queues/-/messages", { name: queue }, withHeaders(message, headers))
         : await send("POST", "publish", {}, withHeaders({ ...message, exchange, routing_key, mandatory: true }, headers));
-      return ["Published ", text(answer.message_id), "."];
+      const id = text(answer.message_id);
+      return answer.duplicate ? [id, " is a duplicate, so no message was added."] : ["Published ", id, "."];
     },
   });
 }
@@ -45,13 +51,17 @@ export function askForQueue() {
       numberField("max_length", "Max messages", "No limit"),
       durationField("message_ttl_ms", "Message TTL", "No limit"),
       { name: "dead_letter_routing_key", label: "Dead-letter queue", placeholder: "bourse.parked", half: true },
+      durationField("status", "Keep finished jobs for", "Not kept"),
+      numberField("concurrency", "Concurrency limit", "No limit"),
     ],
-    async run({ name, max_retries, max_length, message_ttl_ms, dead_letter_routing_key }) {
+    async run({ name, max_retries, max_length, message_ttl_ms, dead_letter_routing_key, status, concurrency }) {
       await send("PUT", "queues/-", { name }, {
         max_retries: wholeNumber("max_retries", max_retries),
         max_length: wholeNumber("max_length", max_length),
         message_ttl_ms: durationOf(message_ttl_ms),
         dead_letter_routing_key: dead_letter_routing_key || undefined,
+        status: durationOf(status) && { window_ms: durationOf(status), list: true },
+        concurrency: wholeNumber("concurrency", concurrency),
       });
       go("queue", { name });
       return ["Declared ", text(name), "."];

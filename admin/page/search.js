@@ -44,6 +44,11 @@ export class Search {
     if (due && !this.running) await Promise.race([this.run(), new Promise((resolve) => setTimeout(resolve, 300))]);
   }
 
+  // expire makes the next update repeat a small search, even if the version is the same.
+  expire() {
+    if (this.result?.scanned <= mostRepeated) this.#last.version = null;
+  }
+
   async run() {
     const start = performance.now();
     this.#last = { version: this.#version, changes: session.changes };

@@ -17,6 +17,7 @@
 //	bourse find DIR ID                 searches all queues for messages
 //	bourse tail DIR QUEUE              shows messages as they arrive
 //	bourse status DIR QUEUE ID         shows the state or the result of a job
+//	bourse finished DIR QUEUE          lists the jobs that have finished
 //	bourse replay -all DIR             moves dead letters back to their source queues
 //	bourse cancel -id ID DIR QUEUE     deletes the matching messages
 //	bourse abort DIR QUEUE ID          deletes a job, and stops its handler

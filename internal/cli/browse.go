@@ -27,6 +27,9 @@ type shown struct {
 	Waiting                   string
 	LastError                 string `json:"last_error"`
 	LastErrorBase64           []byte `json:"last_error_base64"`
+	Progress                  *progress
+	MaxRetries                json.RawMessage `json:"max_retries"`
+	Retry                     json.RawMessage
 	Priority                  int
 	Deliveries, Failures      int
 	Headers                   map[string]json.RawMessage
@@ -115,7 +118,7 @@ func (c *call) printMessage(api *client, queue string, m kept[shown]) error {
 	return c.printJSON(line)
 }
 
-// listing prints messages, as a table or as lines of JSON.
+// listing prints messages or other items, as a table or as lines of JSON.
 type listing struct {
 	*call
 	withQueue bool
@@ -181,8 +184,8 @@ func (l *listing) add(api *client, queue string, message kept[shown]) error {
 		l.table = newTable(l.out, []any{"queue", "seq", "state", "age", "id", "kind", "failures", "error", "size", "body"}[skip:]...)
 	}
 	cells := []any{
-		plain(queue), m.Seq, m.State, age(m.Age), plain(m.ID), cmp.Or(plain(m.Kind), "-"), m.Failures, m.trouble(), amount(m.Size),
-		m.preview(),
+		plain(queue), m.Seq, strings.TrimSpace(m.State + " " + m.Progress.counts()), age(m.Age), plain(m.ID), cmp.Or(plain(m.Kind), "-"),
+		m.Failures, m.trouble(), amount(m.Size), m.preview(),
 	}
 	l.table.row(cells[skip:]...)
 	if l.count%1000 == 0 {
@@ -266,7 +269,8 @@ func (c *call) showOne(api *client, path string, raw bool) error {
 		{"routing key", plain(m.RoutingKey)}, {"group", plain(m.Group)}, {"priority", m.Priority}, {"enqueued", m.EnqueuedAt},
 		{"ready", m.ReadyAt}, {"expires", m.ExpiresAt}, {"deliveries", m.Deliveries}, {"failures", m.Failures}, {"size", amount(m.Size)},
 		{"kind", plain(m.Kind)}, {"shard", plain(m.Shard)}, {"waiting", m.Waiting}, {"last error", m.lastError()},
-		{"flow", plain(m.Flow)}, {"step", plain(m.Step)},
+		{"max retries", string(m.MaxRetries)}, {"backoff", string(m.Retry)}, {"progress", m.Progress.counts()},
+		{"checkpoint", m.Progress.checkpoint()}, {"flow", plain(m.Flow)}, {"step", plain(m.Step)},
 	} {
 		if field[1] != "" {
 			t.row(field[0], field[1])

@@ -19,7 +19,7 @@ import (
 var steering = map[string]func(*call) error{
 	"stats": overview, "top": top, "browse": browse, "find": find, "tail": tail, "replay": replay, "cancel": cancel, "purge": purge,
 	"pause": pauseQueue, "resume": pauseQueue, "publish": publishOne, "definitions": definitions, "cluster": cluster, "bench": bench,
-	"status": jobStatus, "abort": abort, "clients": listClients, "disconnect": disconnect,
+	"status": jobStatus, "finished": finished, "abort": abort, "clients": listClients, "disconnect": disconnect,
 	"flows": listFlows, "flow": showFlow, "steps": listSteps, "cancel-flow": cancelFlow,
 }
 

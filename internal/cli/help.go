@@ -35,6 +35,7 @@ var verbs = []verb{
 	{"find", "[options] DIR [ID...]", "searches all queues for messages", findHelp},
 	{"tail", "[options] DIR QUEUE", "shows messages as they arrive, without consuming them", tailHelp},
 	{"status", "[options] DIR QUEUE ID", "shows the state or the result of a job", statusHelp},
+	{"finished", "[options] DIR QUEUE", "lists the jobs that have finished, with their results", finishedHelp},
 	{"replay", "FILTER|-all [options] DIR [QUEUE]", "moves dead letters from QUEUE, default bourse.parked, back to their source queues",
 		"  -rate N   messages per second; default: unlimited\n" + actionHelp},
 	{"cancel", "FILTER|-all [options] DIR QUEUE", "permanently deletes messages, in any state", actionHelp},

@@ -2,7 +2,10 @@ package cli
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
 	"net/url"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -12,6 +15,7 @@ type job struct {
 	ID                              string `json:"message_id"`
 	State, Since, Due, Reason, Note string
 	Kind, Shard                     string
+	Progress                        *progress
 	Attempt, Place                  int
 	LastError                       string `json:"last_error"`
 	LastErrorBase64                 []byte `json:"last_error_base64"`
@@ -19,6 +23,30 @@ type job struct {
 	Where                           []string
 	Result                          string
 	ResultBase64                    []byte `json:"result_base64"`
+}
+
+// progress is what a handler has saved, or nil.
+type progress struct {
+	Done, Total      int64
+	Checkpoint       string
+	CheckpointBase64 []byte `json:"checkpoint_base64"`
+}
+
+func (p *progress) counts() string {
+	switch {
+	case p == nil:
+		return ""
+	case p.Total == 0:
+		return strconv.FormatInt(p.Done, 10)
+	}
+	return fmt.Sprintf("%d/%d", p.Done, p.Total)
+}
+
+func (p *progress) checkpoint() string {
+	if p == nil {
+		return ""
+	}
+	return p.Checkpoint + string(p.CheckpointBase64)
 }
 
 // outcome is the result or the error of j, on one line.
@@ -33,20 +61,31 @@ func (j job) outcome() string {
 // ofJob returns the query of a request whose path has - for both the queue and the id.
 func ofJob(queue, id string) url.Values { return ofQueue(queue, url.Values{"job": {id}}) }
 
-const statusHelp = `The state is waiting, running, done, dead or cancelled. The result of a job that is done follows the table.
+const statusHelp = `  -wait TIME  wait up to this long for the job to end; the exit status is then 0 only if the job is done
+
+The state is waiting, running, done, dead or cancelled. The result of a job that is done follows the table.
 The queue must have Queue.Status. The exit status is 2 if the id is unknown.
 `
 
 func jobStatus(c *call) error {
-	if err := c.target(2, 2); err != nil {
+	wait := c.flags.Duration("wait", 0, "")
+	if err := first(c.target(2, 2), within("wait", *wait, 0, 1000*time.Hour)); err != nil {
 		return err
 	}
 	return c.reading(func(api *client) error {
 		var answer kept[job]
-		if err := api.getKnown("/queues/-/jobs/-", ofJob(c.args[0], c.args[1]), "state", &answer); err != nil {
+		err := api.await(*wait, ofJob(c.args[0], c.args[1]), func(query url.Values) (bool, error) {
+			answer = kept[job]{}
+			err := api.getKnown("/queues/-/jobs/-", query, "state", &answer)
+			return answer.v.State != "waiting" && answer.v.State != "running", err
+		})
+		if err != nil {
 			return err
 		}
-		return c.printJob(answer)
+		if err = c.printJob(answer); err == nil && c.given("wait") && answer.v.State != "done" {
+			return errors.New("the job is " + answer.v.State)
+		}
+		return err
 	})
 }
 
@@ -76,7 +115,8 @@ func (c *call) printJob(answer kept[job]) error {
 	for _, field := range [][2]any{
 		{"id", plain(j.ID)}, {"state", j.State}, {"since", j.Since}, {"attempt", j.Attempt}, {"place", j.Place}, {"due", j.Due},
 		{"last error", j.LastError + string(j.LastErrorBase64)}, {"reason", j.Reason}, {"note", j.Note + string(j.NoteBase64)},
-		{"dead letter in", plainList(j.Where)},
+		{"dead letter in", plainList(j.Where)}, {"shard", plain(j.Shard)}, {"progress", j.Progress.counts()},
+		{"checkpoint", j.Progress.checkpoint()},
 	} {
 		if field[1] != "" && field[1] != 0 {
 			t.row(field[0], field[1])
@@ -86,4 +126,24 @@ func (c *call) printJob(answer kept[job]) error {
 		return first(t.flush(), c.printBody(result))
 	}
 	return t.flush()
+}
+
+const finishedHelp = `  -state STATE  only done, dead or cancelled jobs
+  -kind KIND    only jobs of this kind
+  -limit N      at most N jobs; 0: all; default 50, and all with -json
+
+The newest job comes first. With -json each job is one line, with its whole result. The queue must have Queue.Status
+with List.
+`
+
+func finished(c *call) error {
+	limit, query := c.limitFlag(), c.queryFlags("state", "kind")
+	if err := c.target(1, 1); err != nil {
+		return err
+	}
+	query.Set("name", c.args[0])
+	heads := []any{"finished", "id", "kind", "state", "attempts", "result"}
+	return listPages(c, limit, "/queues/-/jobs", query, "jobs", heads, func(j job) []any {
+		return []any{localTime(j.Since), plain(j.ID), cmp.Or(plain(j.Kind), "-"), j.State, j.Attempt, j.outcome()}
+	})
 }

@@ -4,30 +4,39 @@ package cli
 
 import (
 	"context"
+	"net/http"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/internal/patience"
 )
 
 // withJobs declares the queue "work", with one job that is done, one that is dead and two that wait.
 func (p place) withJobs() {
 	p.with(func(b *bourse.Broker) {
-		require.NoError(p.t, b.Declare(ctx, bourse.Queue{Name: "work", Status: bourse.StatusMemory{Window: time.Hour}}))
+		require.NoError(p.t, b.Declare(ctx, bourse.Queue{
+			Name: "work", Status: bourse.StatusMemory{Window: time.Hour, List: true}, Dedup: bourse.Dedup{UntilDone: true},
+		}))
 		for _, m := range [][2]string{{"good", "mail"}, {"bad", "mail"}, {"next", "sms\x1b[2J"}, {"last", "mail"}} {
 			_, err := b.Enqueue(ctx, "work", bourse.Message{ID: m[0], Headers: map[string]any{bourse.KindHeader: m[1]}})
 			require.NoError(p.t, err)
 		}
 		d, err := b.Get(ctx, "work")
 		require.NoError(p.t, err)
-		require.NoError(p.t, first(d.SetResult([]byte("sent\x1b[2J\n2")), d.Ack()))
+		require.NoError(p.t, first(d.SetResult([]byte("sent\x1b[2J\n2")), d.AckSync(ctx)))
 		d, err = b.Get(ctx, "work")
 		require.NoError(p.t, err)
 		require.NoError(p.t, d.Reject("no\x1b[2J"))
 		patience.Until(p.t, func() bool { s, err := b.Status(ctx, "work", "bad"); return err == nil && len(s.Where) > 0 })
+		d, err = b.Get(ctx, "work")
+		require.NoError(p.t, err)
+		require.NoError(p.t, first(d.SaveProgress(ctx, bourse.Progress{Done: 3, Total: 9, Checkpoint: []byte("row\x1b")}), d.Release(0)))
 	})
 }
 
@@ -47,6 +56,29 @@ func TestJobs(t *testing.T) {
 		listed := p.ok("browse", "work", "-json", "-kind", "mail", "-kind", "push")
 		require.Equal(t, []any{"last", "pushed"}, column(t, listed, "message_id"))
 
+		require.Regexp(t, `progress +3/9\ncheckpoint +row\\x1b\n`, p.ok("status", "work", "next"))
+		require.Contains(t, p.ok("browse", "work"), "ready 3/9")
+		p.ok("status", "work", "good", "-wait", "1h")
+		p.fails("the job is dead", "status", "work", "bad", "-wait", "1h")
+		p.fails("the job is waiting", "status", "work", "last", "-wait", "1ms")
+
+		require.Regexp(t, `bad +mail +dead +1 +rejected: no\\x1b\[2J\n.* good +mail +done +1 +sent\\x1b\[2J\\n2\n$`,
+			p.ok("finished", "work"))
+		require.Equal(t, []any{"sent\x1b[2J\n2"}, column(t, p.ok("finished", "work", "-state", "done", "-kind", "mail", "-json"), "result"))
+		_, out, errs := p.run("", "finished", "work", "-limit", "1")
+		require.NotContains(t, out, "good")
+		require.Contains(t, errs, "there are more")
+		p.fails("want one of", "finished", "work", "-state", "ready")
+		p.fails("no list of finished jobs", "finished", "jobs")
+
+		_, out, errs = p.run("", "publish", "work", "x", "-id", "last")
+		require.Equal(t, "last\n", out)
+		require.Contains(t, errs, "duplicate")
+		p.ok("publish", "mail", "x", "-retries", "0", "-backoff", "1s,1m")
+		m := p.messages("mail")[0]
+		require.Equal(t, []any{bourse.NoRetry, []time.Duration{time.Second, time.Minute}}, []any{m.MaxRetries, m.Retry.Pauses})
+		p.fails("pauses_ms", "publish", "mail", "x", "-backoff", "soon")
+
 		p.fails("pass a filter", "abort", "work")
 		p.fails("cannot be combined", "abort", "work", "next", "-dry-run")
 		status, _, _ := p.run("", "abort", "work", "good")
@@ -56,6 +88,33 @@ func TestJobs(t *testing.T) {
 		require.Equal(t, []string{"last"}, p.ids("work"))
 		require.Contains(t, p.ok("status", "work", "next"), "cancelled")
 	})
+}
+
+// The wait outlasts one request, and the list one page.
+func TestWaitAndPages(t *testing.T) {
+	b, polls := opened(t, t.TempDir()), 0
+	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", Status: bourse.StatusMemory{Window: time.Hour, List: true}}))
+	h := admin.Handler(b, admin.Options{})
+	p := place{t: t, b: b, at: served(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		query := r.URL.Query()
+		if query.Has("wait_ms") {
+			if polls++; polls < 3 {
+				query.Del("wait_ms") // the poll ends at once, as if its time were up
+			} else {
+				d, err := b.Get(ctx, "q")
+				assert.NoError(t, first(err, d.SetResult([]byte("42")), d.Ack()))
+			}
+		} else if strings.HasSuffix(r.URL.Path, "/jobs") {
+			query.Set("limit", "1")
+		}
+		r.URL.RawQuery = query.Encode()
+		h.ServeHTTP(w, r)
+	}))}
+	p.ok("publish", "q", "x", "-id", "a")
+	require.Equal(t, []any{"42"}, column(t, p.ok("status", "q", "a", "-wait", "1m", "-json"), "result"))
+	p.ok("publish", "q", "x", "-id", "b")
+	p.ok("abort", "q", "b")
+	require.ElementsMatch(t, []any{"a", "b"}, column(t, p.ok("finished", "q", "-json"), "message_id"))
 }
 
 func TestAbortStopsHandlers(t *testing.T) {

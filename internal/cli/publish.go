@@ -22,9 +22,11 @@ const publishHelp = `  -file FILE          the body; without it and BODY, the st
   -header NAME=VALUE  a header that is a string; NAME:=VALUE for a number or a boolean; may be repeated
   -priority N, -group GROUP
   -delay TIME, -ttl TIME  such as 90s or 7d; 0: none
+  -retries N          instead of the queue's; 0: none; -1: no limit
+  -backoff TIME,...   the delays before the retries, instead of the queue's; the last one repeats
 
 A body has at most 24 MiB, and the broker allows 16 MiB by default.
-It returns when the message is durable, and prints its id.
+It returns when the message is durable, and prints its id. A duplicate is no error, and is reported on standard error.
 `
 
 // maxPublishBytes is the largest body that fits into a request to the API: 32 MiB in Base64.
@@ -36,7 +38,7 @@ func publishOne(c *call) error {
 	delay, ttl := c.flags.Duration("delay", 0, ""), c.flags.Duration("ttl", 0, "")
 	var lines []string
 	c.flags.Func("header", "", func(s string) error { lines = append(lines, s); return nil })
-	kind := c.flags.String("kind", "", "")
+	kind, retries, backoff := c.flags.String("kind", "", ""), c.flags.Int("retries", 0, ""), c.flags.String("backoff", "", "")
 	if err := c.target(1, 2); err != nil {
 		return err
 	}
@@ -68,6 +70,12 @@ func publishOne(c *call) error {
 	if *ttl > 0 {
 		m["expiration_ms"] = json.Number(milliseconds(*ttl))
 	}
+	if c.given("retries") {
+		m["max_retries"] = *retries
+	}
+	if c.given("backoff") {
+		m["retry"] = map[string]any{"pauses_ms": strings.Split(*backoff, ",")} // the API checks them
+	}
 	path, query := "/queues/-/messages", ofQueue(c.args[0], nil)
 	if *exchange != "" {
 		path, query = "/publish", nil
@@ -90,10 +98,14 @@ func publishOne(c *call) error {
 	}
 	return c.changing(check, func(api *client) error {
 		var answer kept[struct {
-			ID string `json:"message_id"`
+			ID        string `json:"message_id"`
+			Duplicate bool
 		}]
 		if err := api.call(http.MethodPost, path, query, request, &answer); err != nil {
 			return err
+		}
+		if answer.v.Duplicate && !c.json {
+			c.note("this id is a duplicate, so no message was added")
 		}
 		return c.report(answer, "%s", answer.v.ID)
 	})

@@ -6,7 +6,7 @@ import { Body, preview } from "../body.js";
 import { h } from "../dom.js";
 import { decoded, lastError, moment, number, reason, text, visibleLines } from "../format.js";
 import { askToAbort } from "../forms.js";
-import { change, empty, facts, heading, panel, queueLink, quiet, shardLink } from "../parts.js";
+import { change, empty, facts, heading, panel, progress, queueLink, quiet, shardLink } from "../parts.js";
 import { session } from "../session.js";
 import { flowLink, stateBadge } from "../states.js";
 
@@ -89,9 +89,16 @@ function outcome(job, result, isStep) {
     case "cancelled": return note("The job was cancelled or aborted", job.note ? [": ", text(job.note)] : ".");
     case "skipped": return note("The callback did not run, since not all steps have succeeded.");
     default: return [
-      lastError(job) && error("Last error", pre(lastError(job))), note("The job has not finished yet."),
+      progressPanel(job), lastError(job) && error("Last error", pre(lastError(job))), note("The job has not finished yet."),
     ];
   }
+}
+
+// progressPanel takes a job or a message.
+export function progressPanel({ progress: saved }) {
+  const checkpoint = saved?.checkpoint_base64 ? `Not UTF-8. As Base64: ${saved.checkpoint_base64}` : saved?.checkpoint;
+  return saved && panel("Progress", h("ol.history.active", null, h("li", null,
+    progress(saved), checkpoint && [h("span.label", null, "Checkpoint"), h("pre", null, visibleLines(checkpoint))])));
 }
 
 function details(job) {

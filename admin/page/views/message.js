@@ -5,13 +5,14 @@ import { get, messagePath, send } from "../api.js";
 import { Body } from "../body.js";
 import { ask, parseHeaders, withHeaders } from "../dialog.js";
 import { h } from "../dom.js";
-import { duration, lastError, moment, number, plural, reason, text, visibleLines } from "../format.js";
+import { duration, lastError, limit, moment, number, plural, reason, retryPause, text, visibleLines } from "../format.js";
 import { askToAbort } from "../forms.js";
 import { perform } from "../notices.js";
 import { change, exchangeLink, facts, heading, kindLink, panel, queueLink, quiet, shardLink } from "../parts.js";
 import { session } from "../session.js";
 import { flowLink } from "../states.js";
 import { replayable } from "../ticks.js";
+import { progressPanel } from "./job.js";
 import { stateBadges } from "./messages.js";
 
 const mostRefreshed = 64 << 10; // a message with a larger body is read once, and again after a change by this page
@@ -83,7 +84,8 @@ export function messageView({ name = "", ref = "" }, signal) {
       gone && h("p.banner", { role: "status" }, "This message has left the queue. This is its last known state."),
       message.error && h("p.banner.error", null, text(message.error)),
       h("div.columns", null,
-        h("div.stack", null, errorPanel(message), deathsPanel(name, message, now), !message.error && [body.draw(), headersPanel(message)]),
+        h("div.stack", null, progressPanel(message), errorPanel(message), deathsPanel(name, message, now),
+          !message.error && [body.draw(), headersPanel(message)]),
         panel("Details", details(name, message, now))),
     ];
   }
@@ -127,6 +129,8 @@ function details(name, m, now) {
     ["Flow", m.flow && flowLink(m.flow)],
     ["Step", m.step && text(m.step)],
     ["Attempts", m.deliveries > 0 ? `${number(m.deliveries)}, ${number(m.failures)} failed` : "none"],
+    ["Retries", m.max_retries !== undefined && limit(m.max_retries)],
+    ["Retry backoff", m.retry && retryPause(m.retry)],
     ["Earlier attempts", m.deaths?.[0].failures > 0 && `${number(m.deaths[0].failures)} failed`],
     ["Arrived", at(m.enqueued_at)],
     ["Ready", at(m.ready_at)],

@@ -9,7 +9,8 @@ import { bytes, lastError, number, plural, reason, relative, text } from "../for
 import { askToPublish } from "../forms.js";
 import { attempt } from "../notices.js";
 import {
-  badge, change, count, empty, goString, kindLink, options, outdated, pageSize, panel, quiet, shardLink, submitted, table, tabs,
+  badge, change, count, cursorPager, empty, goString, kindLink, options, outdated, pageSize, panel, progress, quiet, shardLink, submitted,
+  table, tabs,
 } from "../parts.js";
 import { filterOf, findMessages, Search, summarise } from "../search.js";
 import { session } from "../session.js";
@@ -46,6 +47,7 @@ export function messageList(params, signal) {
   const ticks = new Ticks(name);
 
   async function load({ queue }) {
+    if (page.result?.messages.some((m) => m.state === "unacked")) page.expire(); // progress changes no figure of the queue
     const version = JSON.stringify([queue.totals, queue.ready, queue.delayed, queue.dying, queue.bytes]);
     await Promise.all([page.update(version), (narrowed || queue.dead_letters > 0) && summary.update(version)]);
   }
@@ -107,10 +109,7 @@ export function messageList(params, signal) {
       messages.length > 0 ? messageTable(name, filter, messages, ticks, now)
         : next ? empty(`No match among ${number(scanned)} messages`, "Click Next to continue the search.")
         : nothing(queue),
-      (after || next) && h("footer", null, quiet(`${number(messages.length)} on this page`), h("div.buttons", null,
-        h("a.button", { key: "first", href: href("queue", { name, ...filter }), "aria-disabled": !after && "true" }, "First"),
-        h("a.button", { key: "next", href: href("queue", { name, ...filter, after: next ?? after }), "aria-disabled": !next && "true" },
-          "Next"))),
+      cursorPager("queue", { name, ...filter }, { after, next, shown: messages.length }),
     ];
   }
 
@@ -154,6 +153,7 @@ function messageTable(name, filter, messages, ticks, now) {
     messages.some(lastError) && { label: "Last error", style: "wide", cell: (m) => h("span.clip", null, text(lastError(m) ?? "")) },
     messages.some(death) && { label: "Dead-letter reason", style: "wide", cell: (m) => cause(death(m)) },
     { label: "State", cell: (m) => [stateBadges(m), m.ready_at && h("small.clip", null, "ready ", relative(m.ready_at, now))] },
+    messages.some((m) => m.progress) && { label: "Progress", cell: (m) => m.progress && progress(m.progress) },
     messages.some((m) => m.shard) && { label: "Shard", style: "number", cell: (m) => m.shard && shardLink(m.shard) },
     { label: "Deliveries", style: "number", cell: (m) => count(m.deliveries) },
     { label: "Size", style: "number", cell: (m) => bytes(m.body_size ?? 0) },

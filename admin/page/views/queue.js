@@ -5,7 +5,7 @@ import { get, send } from "../api.js";
 import { askToPurge } from "../bulk.js";
 import { chartRange, charts } from "../chart.js";
 import { h } from "../dom.js";
-import { bytes, duration, number, relative, text } from "../format.js";
+import { bytes, duration, limit, number, relative, retryPause, text } from "../format.js";
 import { askToBind, askToDeleteQueue, askToPublish } from "../forms.js";
 import { perform } from "../notices.js";
 import {
@@ -31,6 +31,7 @@ export function queueView(params, signal) {
     async load() {
       detail = await get("queues/-", { name, range: chartRange() }, signal);
       if (tab === "bindings") bindings = await get("bindings", { queue: name, offset, limit: pageSize }, signal);
+      if (tab === "jobs") await jobs.load(detail);
       if (!tab) await messages.load(detail);
     },
 
@@ -104,20 +105,13 @@ function deadLetterTarget({ dead_letter_discard, dead_letter_exchange: exchange,
   return ["go to ", queueLink(key || "bourse.parked")];
 }
 
-function retryPause(retry) {
-  if (!retry) return "none";
-  const { pauses_ms, min_ms, max_ms, factor, jitter, at_tail } = retry;
-  const growing = () => (max_ms > min_ms ? `${duration(min_ms)} to ${duration(max_ms)}, times ${factor ?? 2}` : duration(min_ms ?? 0));
-  return [
-    pauses_ms?.length ? pauses_ms.map(duration).join(", ") : growing(),
-    jitter > 0 && `, ± ${Math.round(100 * jitter)} %`,
-    at_tail && ", then to the end of the queue",
-  ];
-}
-
 function settingsList({ settings: s, queue, dead_letters_from }) {
   const optional = (value, format) => value !== undefined && format(value);
-  const limit = (n) => (n < 0 ? "no limit" : number(n));
+  const rate = (r) => `${number(r.deliveries)} in ${duration(r.per_ms)}`;
+  const dedup = (d) => [
+    d.window_ms > 0 && `for ${duration(d.window_ms)}`, d.until_done && "until done", d.until_started && "until started",
+    d.on_duplicate !== "ignore" && `(${d.on_duplicate})`,
+  ].filter(Boolean).join(" ");
   return facts([
     ["Durable", s.durable ? "yes" : "no, in memory only"],
     ["Retries", limit(s.max_retries)],
@@ -131,13 +125,16 @@ function settingsList({ settings: s, queue, dead_letters_from }) {
     ["When full", (s.max_length || s.max_length_bytes) > 0 && s.overflow],
     ["Message TTL", optional(s.message_ttl_ms, duration)],
     ["Deleted when unused for", optional(s.expires_ms, duration)],
-    ["Rate limit", optional(s.rate, (r) => `${number(r.deliveries)} in ${duration(r.per_ms)}`)],
-    ["Deduplication", optional(s.dedup, (d) => [d.window_ms > 0 && `for ${duration(d.window_ms)} `, d.until_done && "until done"])],
-    ["Status by id", optional(s.status, (status) => duration(status.window_ms))],
+    ["Rate limit", optional(s.rate, rate)],
+    ["Rate limit per group", optional(s.group_rate, rate)],
+    ["Concurrency limit", optional(s.concurrency, number)],
+    ["Deduplication", optional(s.dedup, dedup)],
+    ["Status by id", optional(s.status, (status) => [duration(status.window_ms), status.list && ", with a list of finished jobs"])],
     ["Inbox", optional(s.inbox, (inbox) => duration(inbox.window_ms))],
     ["Share of lower priorities", s.fairness?.lower_one_in > 0 && `one in ${number(s.fairness.lower_one_in)}`],
     ["Aging", s.fairness?.aging_ms > 0 && duration(s.fairness.aging_ms)],
     ["Unacked per group", limit(s.group_concurrency)],
+    ["Backoff frees the group", s.backoff_frees_group && "yes"],
     ["Bump on redelivery", s.bump_on_redelivery && "yes"],
     ["Single active consumer", s.single_active_consumer && "yes"],
     ["Auto-delete", s.auto_delete && "yes"],
