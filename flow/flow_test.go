@@ -10,6 +10,7 @@ import (
 	"math"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -177,6 +178,31 @@ func TestWaitEnds(t *testing.T) {
 		require.NoError(t, b.Close())
 		require.ErrorIs(t, <-ended, bourse.ErrClosed)
 	})
+}
+
+// More calls of a client wait for a flow than its session may have other calls, and the step that ends it is still served.
+func TestWaitsLeaveRoomForCalls(t *testing.T) {
+	const waits = 300
+	ctx, b := t.Context(), brokertest.Open(t, bourse.Options{}, bourse.Queue{Name: "q"})
+	var asked atomic.Int64
+	counting := remote.ServerOptions{Authorize: func(remote.Access) bool { return asked.Add(1) > 0 }}
+	client := remotetest.Dial(t, remotetest.Serve(t, b, counting))
+	_, err := flow.Start(ctx, b, one(step("a")))
+	require.NoError(t, err)
+	ended, before := make(chan error, waits), asked.Load()
+	for range waits {
+		go func() { // ends with the flow
+			_, err := flow.Wait(ctx, client, "f")
+			ended <- err
+		}()
+	}
+	patience.Until(t, func() bool { return asked.Load() >= before+waits })
+	d, err := client.Get(ctx, "q")
+	require.NoError(t, err)
+	require.NoError(t, d.AckSync(ctx))
+	for range waits {
+		require.NoError(t, <-ended)
+	}
 }
 
 func TestStatusAsJSON(t *testing.T) {

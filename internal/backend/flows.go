@@ -86,7 +86,8 @@ func CheckStepMessage(m *machine.Message, maxBodyBytes int, clock machine.WallCl
 	case m.Exchange != "":
 		return engine.Invalid("Message.Exchange", "is %.255q, but a step goes to one queue; set Kind.Queue", m.Exchange)
 	case m.ID != "":
-		return engine.Invalid("Message.ID", "is %.255q, but a step's ID is that of its flow and its name; set the flow's ID", m.ID)
+		return engine.Invalid("Message.ID", "is %.255q, but a step's ID is made of its flow and its name; "+
+			"use a kind without an ID or Unique, and set Flow.ID", m.ID)
 	case m.Delay != 0:
 		return engine.Invalid("Message.Delay", "belongs to the step")
 	}

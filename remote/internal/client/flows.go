@@ -19,7 +19,12 @@ func (c *Client) CancelFlow(ctx context.Context, id string) error {
 }
 
 func (c *Client) Flow(ctx context.Context, q backend.FlowQuery) (backend.FlowReport, error) {
-	return query(ctx, c, protocol.Flow, q)
+	if !q.Wait {
+		return query(ctx, c, protocol.Flow, q)
+	}
+	r := newCall(protocol.WaitFlow, q)
+	r.class, r.query = watching, true
+	return exchange[backend.FlowReport](ctx, c, r, nil)
 }
 
 func (c *Client) ListFlows(ctx context.Context, q backend.FlowsQuery) (backend.FlowsPage, error) {

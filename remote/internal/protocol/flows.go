@@ -7,5 +7,6 @@ var (
 	AddSteps   = newCall[backend.FlowAddition, None]("addSteps")
 	CancelFlow = newCall[backend.FlowQuery, None]("cancelFlow")
 	Flow       = newCall[backend.FlowQuery, backend.FlowReport]("flow")
+	WaitFlow   = newCall[backend.FlowQuery, backend.FlowReport]("waitFlow") // Flow with Wait; counts against MaxWatches
 	ListFlows  = newCall[backend.FlowsQuery, backend.FlowsPage]("listFlows")
 )

@@ -35,7 +35,7 @@ const (
 	largeResult
 	// asPublish waits for earlier publishes however long they are blocked, and counts as one.
 	asPublish
-	// asWatch is afterPublishes for protocol.Watch, which has a budget of its own and is answered later.
+	// asWatch is afterPublishes for the calls that wait for the end of a job or a flow, which have a budget of their own.
 	asWatch
 )
 
@@ -118,7 +118,7 @@ func (c *session) startCall(id uint64, name string, args []byte) error {
 }
 
 func (c *session) runCall(ctx context.Context, r *request, h handler, args []byte) {
-	if h.order == asWatch {
+	if h.order == asWatch && h.run == nil {
 		c.watch(ctx, r, args)
 		return
 	}

@@ -16,13 +16,14 @@ func init() {
 		}
 		return c.backend.CancelFlow(ctx, q.ID)
 	})
-	handle(protocol.Flow, afterPublishes, func(c *session, ctx context.Context, q backend.FlowQuery) (backend.FlowReport, error) {
-		if q.Wait { // a refusal must not take until the end of the flow
-			if _, err := c.mayUseFlow(ctx, backend.FlowQuery{ID: q.ID}, false); err != nil {
-				return backend.FlowReport{}, err
-			}
+	handle(protocol.Flow, largeResult, func(c *session, ctx context.Context, q backend.FlowQuery) (backend.FlowReport, error) {
+		return c.mayUseFlow(ctx, backend.FlowQuery{ID: q.ID, Steps: q.Steps}, false)
+	})
+	handle(protocol.WaitFlow, asWatch, func(c *session, ctx context.Context, q backend.FlowQuery) (backend.FlowReport, error) {
+		if report, err := c.mayUseFlow(ctx, backend.FlowQuery{ID: q.ID}, false); err != nil { // a refusal must not wait for the flow
+			return report, err
 		}
-		return c.mayUseFlow(ctx, q, false)
+		return c.mayUseFlow(ctx, backend.FlowQuery{ID: q.ID, Wait: true}, false)
 	})
 	handle(protocol.ListFlows, largeResult, func(c *session, ctx context.Context, q backend.FlowsQuery) (backend.FlowsPage, error) {
 		page, err := c.backend.ListFlows(ctx, q)
