@@ -35,7 +35,8 @@ func (r *Run) graph(number int) *graph {
 	if !ok {
 		g, _ = r.graphs.LoadOrStore(number, drawGraph(r.Seed, number))
 	}
-	return g.(*graph)
+	drawn, _ := g.(*graph) // the map holds nothing else
+	return drawn
 }
 
 // repeat calls f until it returns true or ctx ends, and reports which.

@@ -108,10 +108,11 @@ func awaitEmpty(ctx context.Context, b *bourse.Broker) (last map[string]counters
 		before, held := last, 0
 		last = map[string]counters{}
 		for _, name := range names {
-			for range b.Browse(ctx, name, bourse.BrowseOptions{}) { // unlike QueueStats, it waits until this node is current
+			// Unlike QueueStats, Browse waits until this node is current. An error counts as a message, so that the look is repeated.
+			b.Browse(ctx, name, bourse.BrowseOptions{})(func(*bourse.Browsed, error) bool {
 				held++
-				break
-			}
+				return false
+			})
 			s, _ := b.QueueStats(name)
 			last[name] = counters{s.Ready + s.Unacked + s.Delayed + s.Dying, int(s.Enqueued), int(s.Acked), int(s.Dead), int(s.Cancelled)}
 			held += last[name].held

@@ -127,7 +127,7 @@ func init() {
 
 			_, err = parse.Call(c.ctx, c.next(), "")
 			require.ErrorIs(c, err, bourse.ErrNoResult)
-			_, err = bourse.ResultKind[string, string]{Kind: parse.Kind}.Call(c.ctx, c.next(), "1")
+			_, err = bourse.ResultKind[string, string](parse).Call(c.ctx, c.next(), "1")
 			require.ErrorContains(c, err, "decode the result")
 		},
 	}
