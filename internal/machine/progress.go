@@ -51,7 +51,8 @@ func DecodeProgress(encoded string) (p Progress) {
 // validProgress reports whether b is empty or an encoded valid Progress.
 func validProgress(b []byte) bool {
 	r := wire.NewReader(b)
-	return len(b) == 0 || r.Uvarint() <= math.MaxInt64 && r.Uvarint() <= math.MaxInt64 && r.Err() == nil && r.Len() <= MaxCheckpointBytes
+	done, total := r.Uvarint(), r.Uvarint()
+	return len(b) == 0 || max(done, total) <= math.MaxInt64 && r.Err() == nil && r.Len() <= MaxCheckpointBytes
 }
 
 // SaveProgress replaces the progress of the message that a consumer holds.
