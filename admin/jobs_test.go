@@ -208,6 +208,7 @@ func TestRetriesOfOneJob(t *testing.T) {
 	f.ok("GET /queues/q/messages").has(t, `{"messages.0.max_retries":0,"messages.0.retry":null,"messages.1.retry.min_ms":600000}`)
 	require.NoError(t, f.take("q").Nack())
 	require.NoError(t, f.take("q").Nack())
+	f.clock.Advance(0) // until the nacks are applied
 	f.ok("GET /queues/q/jobs/once").has(t, `{"state":"dead","reason":"delivery_limit"}`)
 	f.ok("GET /queues/q/jobs/slow").has(t, `{"state":"waiting","due":"2030-01-01T00:10:00Z"}`)
 	f.fails("invalid", "max_retries", `POST /queues/q/messages {"max_retries":-2}`)
