@@ -37,7 +37,10 @@ func (p place) withJobs() {
 		d, err = b.Get(ctx, "work")
 		require.NoError(p.t, err)
 		require.NoError(p.t, first(d.SaveProgress(ctx, bourse.Progress{Done: 3, Total: 9, Checkpoint: []byte("row\x1b")}), d.Release(0)))
-		patience.Until(p.t, func() bool { s, err := b.Status(ctx, "work", "next"); return err == nil && s.State == bourse.JobWaiting })
+		patience.Until(p.t, func() bool {
+			s, err := b.Status(ctx, "work", "next")
+			return err == nil && s.State == bourse.JobWaiting
+		})
 	})
 }
 
