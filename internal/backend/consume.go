@@ -78,7 +78,7 @@ type Consumer interface {
 // Receiver is the buffer of a consumer, which the queue fills up to the prefetch. No method waits for a delivery: see Listener.Wake.
 type Receiver interface {
 	// Take appends up to limit deliveries to dst. The error is the reason why the consumer has ended, or ErrClosed after Stop. With
-	// AttachOptions.Credit there is none.
+	// AttachOptions.Credit there is none. A limit of 0 only asks for the error.
 	Take(dst []Delivery, limit int) ([]Delivery, error)
 	// Peek returns the first delivery in the buffer, or else the first one of the overlay, without taking it.
 	Peek() (d Delivery, ok bool)

@@ -92,8 +92,8 @@ func (l *lane) stop() <-chan struct{} {
 	return l.Consumer.Stop()
 }
 
-func (l *lane) poll(j *Job) (bool, error) {
-	got, err := l.Consumer.Take(j.taken[:0], 1)
+func (l *lane) poll(j *Job, limit int) (bool, error) {
+	got, err := l.Consumer.Take(j.taken[:0], limit)
 	return len(got) > 0, l.Describe("next", err)
 }
 
@@ -114,7 +114,7 @@ func (l *lane) next(ctx context.Context, j *Job) error {
 		if err := l.Interrupted(ctx); err != nil {
 			return err
 		}
-		ok, err := l.poll(j)
+		ok, err := l.poll(j, 1)
 		if ok {
 			err = l.read(j)
 		} else if err == nil {
@@ -130,7 +130,7 @@ func (l *lane) next(ctx context.Context, j *Job) error {
 // only reads the job of a WorkOne, if there is one. The queue delivers nothing after it.
 func (l *lane) only(j *Job) error {
 	l.Consumer.AwaitSteps()
-	if ok, err := l.poll(j); !ok {
+	if ok, err := l.poll(j, 1); !ok {
 		return err
 	}
 	<-l.stop()

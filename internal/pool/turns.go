@@ -94,20 +94,22 @@ func (t *turns) wait(ctx context.Context, last *lane, j *Job) (l *lane, err erro
 // takeLocked takes the delivery whose turn it is. The lane is nil if the handlers have to wait.
 func (t *turns) takeLocked(j *Job) (*lane, error) {
 	if l := t.suspectLocked(); l != nil {
-		if ok, err := t.pollLocked(l, j); ok || err != nil {
+		if ok, err := t.pollLocked(l, j, 1); ok || err != nil {
 			return l, err
 		}
 	}
 	for i, s := range t.shares {
 		for range s.lanes {
-			l := s.lanes[s.next]
+			l, limit := s.lanes[s.next], 1
 			if i > 0 {
-				if _, has := l.Consumer.Peek(); has && t.awaitsLocked(t.shares[:i]) {
+				if _, has := l.Consumer.Peek(); !has {
+					limit = 0 // only ask for an error: a delivery that has arrived since must not pass the shares before it
+				} else if t.awaitsLocked(t.shares[:i]) {
 					return nil, nil
 				}
 			}
 			s.next = (s.next + 1) % len(s.lanes)
-			if ok, err := t.pollLocked(l, j); ok || err != nil {
+			if ok, err := t.pollLocked(l, j, limit); ok || err != nil {
 				t.shares.served(i)
 				return l, err
 			}
@@ -116,8 +118,8 @@ func (t *turns) takeLocked(j *Job) (*lane, error) {
 	return nil, nil
 }
 
-func (t *turns) pollLocked(l *lane, j *Job) (bool, error) {
-	ok, err := l.poll(j)
+func (t *turns) pollLocked(l *lane, j *Job, limit int) (bool, error) {
+	ok, err := l.poll(j, limit)
 	if ok && l.taken < l.Info.Prefetch {
 		if l.taken++; l.taken == l.Info.Prefetch {
 			t.starting = slices.DeleteFunc(t.starting, func(other *lane) bool { return other == l })

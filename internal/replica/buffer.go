@@ -92,6 +92,8 @@ func (c *Consumer) pop(dst []backend.Delivery, limit int) ([]backend.Delivery, e
 	case c.stopped != nil:
 		c.wake()
 		return dst, engine.ErrClosed
+	case limit == 0:
+		return dst, nil
 	}
 	if j := c.merged.Load(); j != nil {
 		return c.popMerged(j, dst, limit), nil
