@@ -34,7 +34,8 @@ func (b *Broker) SetPriority(ctx context.Context, l Locator, priority uint8) err
 }
 
 // Edit calls change to modify the Body, Headers or Timestamp of a ready or delayed message, and returns when the result is durable. The
-// message keeps its ID, position, level, times and counters. After a concurrent edit, change is called again with the new content.
+// message keeps its ID, position, level, times and counters, and the step of a flow keeps the headers that name its flow. After a
+// concurrent edit, change is called again with the new content.
 //
 // Errors: ErrNotWaiting; an *InvalidError if the result exceeds a limit or another field was modified; ErrQueueFull if the message grows
 // beyond Queue.MaxBytes; ErrDiskFull; the error or panic of change; and those of Cancel. After any error but ErrUnknownOutcome the message
@@ -56,6 +57,7 @@ func (b *Broker) edit(ctx context.Context, l backend.Locator, change func(m *Mes
 		}
 		before, m := *messageOf(&now.Message), *messageOf(&now.Message)
 		m.plain().Retry = now.Message.Retry.Clone() // or checkEdit would miss a change
+		ofFlow := machine.WithFlowHeaders(nil, m.Headers)
 		var refused error
 		if err := b.guard.Call("the change of an Edit", l.Queue, before.ID, func() { refused = change(&m) }); err != nil {
 			return err
@@ -66,6 +68,7 @@ func (b *Broker) edit(ctx context.Context, l backend.Locator, change func(m *Mes
 		if err := checkEdit(&before, &m); err != nil {
 			return err
 		}
+		m.Headers = machine.WithFlowHeaders(m.Headers, ofFlow)
 		l.QueueID, l.Position = now.QueueID, now.Position
 		edited := backend.Revision{Locator: l, Ref: now.Entry.Ref, Message: *m.plain(), Deaths: now.Deaths}
 		if replaced, err := b.backend.Replace(ctx, edited); replaced || err != nil {

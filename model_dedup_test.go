@@ -76,18 +76,21 @@ func (q *refQueue) knows(m *refMessage, now time.Time) int {
 	if len(m.deaths) > 0 || q.Dedup == (bourse.Dedup{}) {
 		return -1
 	}
-	return slices.IndexFunc(q.known, func(k refID) bool { return k.is(m.ID) && q.remembers(k, now) })
+	return slices.IndexFunc(q.known, func(k refID) bool {
+		started := q.Dedup.UntilStarted && (q.isLent(k.e) || k.e.failures > 0 || k.e.m.progress != 0)
+		return k.is(m.ID) && q.remembers(k, now) && !started
+	})
 }
 
 func (q *refQueue) remembers(k refID, now time.Time) bool {
 	if q.dedup.last.Window > 0 {
 		return now.Before(k.until)
 	}
-	if q.dedup.last.UntilStarted && k.e.deliveries > 0 {
-		return false
-	}
-	lent := slices.ContainsFunc(q.loans, func(l *refLoan) bool { return l.refEntry == k.e })
-	return lent || slices.Contains(q.ready, k.e) || slices.Contains(q.delayed, k.e)
+	return q.isLent(k.e) || slices.Contains(q.ready, k.e) || slices.Contains(q.delayed, k.e)
+}
+
+func (q *refQueue) isLent(e *refEntry) bool {
+	return slices.ContainsFunc(q.loans, func(l *refLoan) bool { return l.refEntry == e })
 }
 
 // remember keeps the id of the message of e, which has just come.

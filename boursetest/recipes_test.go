@@ -18,6 +18,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/boursetest"
+	"github.com/boursemq/bourse/flow"
 )
 
 // untested returns the pieces of Go in a page that are in none of the tests that use boursetest.New. Whole programs are left out,
@@ -587,4 +588,30 @@ func TestRecipeLimits(t *testing.T) {
 	require.Len(t, b.RunAll(), 7)
 	require.Equal(t, 7*6*time.Second, b.Clock.Now().Sub(began))
 	b.RequireEmpty()
+}
+
+func TestRecipeWorkflow(t *testing.T) {
+	broker := boursetest.New(t, bourse.Queue{Name: "images"})
+	ctx, b, ran := t.Context(), broker.Broker, make(chan string, 2)
+	_, err := b.StartWork(ctx, "images", func(_ context.Context, d *bourse.Delivery) error {
+		ran <- string(d.Body)
+		return nil
+	}, bourse.WorkOptions{})
+	require.NoError(t, err)
+	require.NoError(t, func() error {
+		fetch := bourse.Kind[string]{Name: "fetch", Queue: "images"}
+		resize := bourse.Kind[int]{Name: "resize", Queue: "images"}
+		id, err := flow.Start(ctx, b, flow.Flow{Steps: flow.Chain(
+			flow.NewStep("fetch", fetch, "https://example.com/17.jpg"),
+			flow.NewStep("small", resize, 200),
+		)})
+		if err != nil {
+			return err
+		}
+		status, err := flow.Wait(ctx, b, id)
+		slog.Info("image", "state", status.State) // done
+		require.Equal(t, flow.Done, status.State)
+		return err
+	}())
+	require.Equal(t, []string{`"https://example.com/17.jpg"`, "200"}, []string{<-ran, <-ran})
 }

@@ -35,7 +35,8 @@ const (
 	OpenTimeout = time.Hour
 )
 
-// Header is the message header that holds the ID of a step's flow.
+// Header is the message header that holds the ID of a step's flow. A second header, "bourse.flow.run", tells that flow from a later one
+// with the same ID.
 const Header = "bourse.flow"
 
 // The names that the callbacks have among the steps. Other steps cannot have them.
@@ -47,7 +48,8 @@ const (
 // Flow describes a flow to start.
 type Flow struct {
 	// ID identifies the flow until its retention is over, and is generated if empty. It has at most MaxIDBytes and no slash. Starting a
-	// flow again with the same ID stores only the steps that are missing, so an ID makes Start idempotent.
+	// flow again with the same ID stores only the steps that are missing, so an ID makes Start idempotent. That also holds for a flow that
+	// has ended or was cancelled: it does not run again.
 	ID string
 	// Name labels the flow in lists, such as "import". It is optional, and has at most bourse.MaxNameBytes.
 	Name string
@@ -139,8 +141,8 @@ func Chain(steps ...Step) []Step {
 // Start stores a flow durably, releases the steps that wait for nothing, and returns the flow's ID.
 //
 // Nothing is stored after an *bourse.InvalidError, which a cycle or an unknown name in After causes, after bourse.ErrNotFound for a queue
-// that does not exist, or after ErrQueueFull. ErrPrecondition means that another flow has the ID. Like Publish, Start blocks while
-// Options.MemoryLimit is reached.
+// that does not exist, or after ErrQueueFull. ErrPrecondition means that a flow with other steps, arguments or settings has the ID. Like
+// Publish, Start blocks while Options.MemoryLimit is reached.
 //
 // A flow of up to 255 steps and 4 MiB is stored in one commit. A larger one takes several, and its first steps may run meanwhile. If the
 // error matches bourse.ErrUnknownOutcome, some or all steps may be stored, and the ID is returned too: call Start again with that ID.
@@ -151,6 +153,7 @@ func Start(ctx context.Context, b *bourse.Broker, f Flow) (id string, err error)
 		err = engine.Invalid("Flow.Steps", "is empty")
 	}
 	if err == nil {
+		s.next.Digest = digest(&f)
 		err = s.sendGraph(ctx, f.Steps)
 	}
 	if err == nil {
@@ -168,12 +171,16 @@ func Start(ctx context.Context, b *bourse.Broker, f Flow) (id string, err error)
 // Steps that an earlier attempt has added stay, and are skipped if they are added again. So give them names that do not depend on the
 // attempt. The callbacks cannot add steps.
 //
-// Errors are those of Start. ErrPrecondition means that the step has ended or that its flow is being cancelled.
+// Errors are those of Start, and those of Delivery.Ack if d has ended. ErrPrecondition means that the step has ended, that its flow is
+// being cancelled, or that d is a dead letter or a copy of the step.
 func Add(ctx context.Context, b *bourse.Broker, d *bourse.Delivery, steps ...Step) error {
 	id, name, err := stepOf(d)
 	if err == nil && len(steps) > 0 {
-		s := &submission{Parts: backend.PartsOf(b), next: backend.FlowAddition{FlowAddition: machine.FlowAddition{Flow: id, Parent: name}}}
-		err = s.sendGraph(ctx, steps)
+		s := &submission{Parts: backend.PartsOf(b)}
+		s.next.Flow, s.next.Run, s.next.Parent = id, machine.RunOf(d.Headers), name
+		if err = s.checkParent(ctx, d, steps); err == nil {
+			err = s.sendGraph(ctx, steps)
+		}
 	}
 	if err != nil {
 		return errtext.Errorf("add steps to flow %q: %w", id, err)

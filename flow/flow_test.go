@@ -111,7 +111,7 @@ func TestWrongCalls(t *testing.T) {
 	require.ErrorContains(t, flow.Add(ctx, b, d, step("c", "b")), `names "b"`, "that would never end")
 	require.NoError(t, d.SetResult([]byte(`"text"`)))
 	require.NoError(t, d.AckSync(ctx))
-	require.ErrorIs(t, flow.Add(ctx, b, d, step("c")), bourse.ErrPrecondition)
+	require.ErrorIs(t, flow.Add(ctx, b, d, step("c")), bourse.ErrUnknownDelivery)
 	d, err = b.Get(ctx, "q")
 	require.NoError(t, err)
 	_, err = flow.Results[int](ctx, b, d)

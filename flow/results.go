@@ -33,8 +33,8 @@ func Result[R any](ctx context.Context, b *bourse.Broker, d *bourse.Delivery, st
 }
 
 // Results returns, by name, the results of the steps that the step of d has waited for: those in its After, or for a callback all steps.
-// A step that has added steps is replaced by them, so after a dynamic fan-out the fan-in gets the results of the added steps. Steps without
-// a result are left out. Errors are those of Result.
+// That includes the steps which those have added, so after a dynamic fan-out the fan-in gets the results of the added steps. Steps without
+// a result are left out. All other results must decode as R. Errors are those of Result.
 func Results[R any](ctx context.Context, b *bourse.Broker, d *bourse.Delivery) (map[string]R, error) {
 	id, name, err := stepOf(d)
 	if err != nil {
@@ -43,7 +43,7 @@ func Results[R any](ctx context.Context, b *bourse.Broker, d *bourse.Delivery) (
 	results := map[string]R{}
 	take := func(s *StepStatus) error {
 		var r R
-		if s.adds || s.Name == OnSuccess || s.Name == OnEnd || s.Result == nil && !s.ResultDropped {
+		if s.Name == OnSuccess || s.Name == OnEnd || s.Result == nil && !s.ResultDropped {
 			return nil
 		} else if err := s.Decode(&r); err != nil {
 			return err

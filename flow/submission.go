@@ -1,8 +1,12 @@
 package flow
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -86,7 +90,12 @@ func (s *submission) send(ctx context.Context, last bool) error {
 	if s.next.Parent == "" {
 		s.next.Before += len(s.next.Steps)
 	}
-	s.next.Steps, s.next.Messages, s.bytes, s.stored = nil, nil, 0, true
+	room := len(s.next.Steps) // the next call is likely to be as large
+	if last {
+		room = 0
+	}
+	s.next.Steps, s.next.Messages = make([]machine.NewStep, 0, room), make([]machine.Message, 0, room)
+	s.bytes, s.stored = 0, true
 	return nil
 }
 
@@ -126,6 +135,55 @@ func (s *submission) sendGraph(ctx context.Context, steps []Step) error {
 		return backend.HalfDone(err)
 	}
 	return err
+}
+
+// checkParent returns why d cannot add steps. The flow itself knows only whether its step has ended, and not which delivery runs it.
+func (s *submission) checkParent(ctx context.Context, d *bourse.Delivery, steps []Step) error {
+	if _, err := d.Progress(ctx); err != nil { // it asks the queue whether d is still unacked
+		return cmp.Or(errors.Unwrap(err), err) // without "read the progress of"
+	}
+	r, err := s.Backend.Flow(ctx, backend.FlowQuery{ID: s.next.Flow, Steps: &machine.StepQuery{Names: []string{s.next.Parent}}})
+	if err != nil {
+		return err
+	}
+	if own := pageOf(&r).Steps; len(own) == 0 || own[0].Queue != d.Queue && own[0].Queue != s.wholeName(d.Queue) {
+		return errtext.Errorf("%w: the job in queue %q is a dead letter or a copy of step %q, and only the step itself can add steps",
+			bourse.ErrPrecondition, d.Queue, s.next.Parent)
+	}
+	for i := range steps {
+		if name := steps[i].Name; r.Flow.Digest == 0 && name != "" && strings.Trim(name, "0123456789") == "" {
+			return engine.Invalid("Step.Name", "is %q, but in a batch numbers are the names of its jobs; add a prefix", name)
+		}
+	}
+	return nil
+}
+
+// wholeName returns the name of a queue, also for the name of one of its shards.
+func (s *submission) wholeName(queue string) string {
+	t, _ := s.Backend.Topology()
+	if def, ok := t.Named(queue); ok {
+		return def.WholeName()
+	}
+	return queue
+}
+
+// digest identifies the steps of f, and is never 0. It leaves out headers and times, which differ between two attempts to start a flow if
+// they carry a trace or follow from the clock.
+func digest(f *Flow) uint64 {
+	var sum uint64
+	var b []byte
+	for _, steps := range [...][]Step{f.Steps, {{Name: OnSuccess, Job: f.OnSuccess}, {Name: OnEnd, Job: f.OnEnd}}} {
+		for i := range steps {
+			if step := &steps[i]; step.Job.message != nil {
+				m := backend.MessageOf(step.Job.message)
+				b = fmt.Appendf(b[:0], "%q %q %q %q ", step.Name, m.RoutingKey, m.Kind(), slices.Sorted(slices.Values(step.After)))
+				b = append(b, m.Body...)
+				h := sha256.Sum256(b)
+				sum += binary.BigEndian.Uint64(h[:]) // a sum, since steps that come from a map have another order each time
+			}
+		}
+	}
+	return sum | 1
 }
 
 // checkQueues finds a wrong queue before the first of several calls. The backend checks only the steps of each call.

@@ -23,7 +23,7 @@ type Flows interface {
 // FlowAddition is stored in one commit if Atomic is set and it is within the limits of a transaction, and else in several.
 type FlowAddition struct {
 	machine.FlowAddition
-	Messages []machine.Message // RoutingKey names the queue; the id and FlowHeader are set by the backend
+	Messages []machine.Message // RoutingKey names the queue; the backend sets the id and the flow's headers, and Run for a submitter
 	Atomic   bool
 }
 

@@ -84,7 +84,7 @@ func Copy(v *machine.View) (*machine.Machine, error) {
 		_, err := v.WriteTo(w)
 		w.CloseWithError(err)
 	})
-	m, err := machine.ReadMachine(wire.NewStreamReader(r, int(size)), func(engine.Ref) {})
+	m, err := v.ReadCopy(wire.NewStreamReader(r, int(size)))
 	_ = r.Close() // it cannot fail
 	writing.Wait()
 	return m, err
@@ -210,11 +210,9 @@ func (b *bodies) write(ctx context.Context, w io.Writer) error {
 			}
 		}
 	}
-	for _, q := range b.Order {
-		q.Relocate(func(ref engine.Ref) engine.Ref {
-			home := b.home(q.Def.ID, ref)
-			return engine.Ref(out.Position(before[home] + refs[home].index(ref)))
-		})
-	}
-	return out.Finish(local.CheckpointOf(metadataGroup, b.View()))
+	state := b.RelocatedView(func(queue machine.QueueID, ref engine.Ref) engine.Ref {
+		home := b.home(queue, ref)
+		return engine.Ref(out.Position(before[home] + refs[home].index(ref)))
+	})
+	return out.Finish(local.CheckpointOf(metadataGroup, state))
 }

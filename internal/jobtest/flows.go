@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -133,6 +134,61 @@ func init() {
 			_, err := flow.Start(c.ctx, c.next(), f.flow(flow.Continue, flow.NewStep("other", f.inQ, 1)))
 			require.ErrorIs(c, err, bourse.ErrPrecondition)
 		},
+		"an ID is for one flow": func(c *callers) {
+			f := c.flows(bourse.Queue{}, nil)
+			a, b := flow.NewStep("a", f.inQ, 1), flow.NewStep("b", f.inQ, 2)
+			errs := make(chan error)
+			for _, steps := range [][]flow.Step{{a, b}, {b, a}, {a, b}} {
+				broker := c.next()
+				go func() { // the test receives its result
+					_, err := flow.Start(c.ctx, broker, f.flow(0, steps...))
+					errs <- err
+				}()
+			}
+			require.NoError(c, errors.Join(receive(c, errs), receive(c, errs), receive(c, errs)))
+			for _, other := range []flow.Flow{f.flow(0, a), f.flow(0, a, flow.NewStep("b", f.inQ, 3)), f.flow(flow.Continue, a, b)} {
+				_, err := flow.Start(c.ctx, c.next(), other)
+				require.ErrorIs(c, err, bourse.ErrPrecondition)
+			}
+			f.countsCome(flow.Counts{Total: 2, Active: 2})
+
+			f.id += "-batch"
+			batch, err := flow.NewBatch(c.next(), f.flow(0))
+			require.NoError(c, err)
+			require.NoError(c, errors.Join(batch.Add(c.ctx, flow.NewJob(f.inR, 1)), batch.Flush(c.ctx)))
+			_, err = flow.Start(c.ctx, c.next(), f.flow(0, a))
+			require.ErrorIs(c, err, bourse.ErrPrecondition)
+			f.countsCome(flow.Counts{Total: 1, Active: 1})
+			c.ready(c.r, 1)
+			require.ErrorIs(c, flow.Add(c.ctx, c.next(), c.get(c.r), flow.NewStep("2", f.inQ, 1)), bourse.ErrInvalid)
+		},
+		"only the running step adds steps": func(c *callers) {
+			f := c.flows(bourse.Queue{}, nil)
+			f.start(flow.WaitForReplay, flow.NewStep("a", f.inQ, 1))
+			c.ready(c.q, 1)
+			more, d := flow.NewStep("more", f.inQ, 1), c.get(c.q)
+			require.NoError(c, d.Reject("bad row"))
+			require.ErrorIs(c, flow.Add(c.ctx, c.next(), d, more), bourse.ErrUnknownDelivery)
+			c.ready(c.x, 1)
+			require.ErrorIs(c, flow.Add(c.ctx, c.next(), c.get(c.x), more), bourse.ErrPrecondition)
+			f.countsCome(flow.Counts{Total: 1, Dead: 1})
+		},
+		"a step and a job with its ID": func(c *callers) {
+			f := c.flows(bourse.Queue{
+				Dedup:  bourse.Dedup{UntilDone: true, OnDuplicate: bourse.ReplaceWaiting},
+				Status: bourse.StatusMemory{Window: time.Hour, List: true},
+			}, nil)
+			f.start(flow.WaitForReplay, flow.NewStep("a", f.inQ, 1))
+			c.ready(c.q, 1)
+			require.False(c, c.submit(c.q, bourse.Message{ID: f.id + "/a"}), "it would replace the step")
+			require.True(c, c.submit(c.q, bourse.Message{ID: f.id + "/a", Headers: map[string]any{bourse.KindHeader: "later"}}))
+			for _, kind := range []string{"sum", "later"} {
+				require.NoError(c, c.get(c.q).AckSync(c.ctx))
+				page, err := c.next().Finished(c.ctx, c.q, bourse.FinishedOptions{})
+				require.NoError(c, err)
+				require.Equal(c, kind, page.Jobs[0].Kind)
+			}
+		},
 		"a step adds steps": func(c *callers) {
 			var f *flows
 			fanOut := func(prefix string) stepHandler {
@@ -147,7 +203,7 @@ func init() {
 			f = c.flows(bourse.Queue{}, map[string]stepHandler{"split": fanOut("p"), "p2": fanOut("q")})
 			f.start(flow.WaitForReplay, flow.Chain(flow.NewStep("split", f.inQ, 0), flow.NewStep("merge", f.inR, 100))...)
 			f.serve(c.q, c.r)
-			require.Contains(c, f.ends(flow.Done, flow.Counts{Total: 6, Done: 6}), "merge:done=104")
+			require.Contains(c, f.ends(flow.Done, flow.Counts{Total: 6, Done: 6}), "merge:done=10104")
 			require.Equal(c, []string{"split", "split"}, f.ran[:2])
 			require.Equal(c, "merge", f.ran[len(f.ran)-3])
 			require.Len(c, f.ran, 10)
@@ -158,9 +214,14 @@ func init() {
 			f.serve(c.q, c.r)
 			f.countsCome(flow.Counts{Total: 4, Waiting: 1, Done: 2, Dead: 1})
 			c.comes(c.x, func(s bourse.QueueStats) bool { return s.Ready == 1 })
+			require.NoError(c, c.next().Edit(c.ctx, c.find(c.x, f.id+"/b").Locator, func(m *bourse.Message) error {
+				clear(m.Headers)
+				m.Headers[bourse.KindHeader], m.Body = "sum", []byte("20")
+				return nil
+			}))
 			_, err := c.next().Replay(c.ctx, c.x, bourse.ReplayOptions{})
 			require.NoError(c, err)
-			require.Subset(c, f.ends(flow.Done, flow.Counts{Total: 4, Done: 4}), []string{"b:done=10", "d:done=1111"})
+			require.Subset(c, f.ends(flow.Done, flow.Counts{Total: 4, Done: 4}), []string{"b:done=20", "d:done=1121"})
 		},
 		"a dead step cancels the rest": func(c *callers) {
 			f := c.flows(bourse.Queue{}, map[string]stepHandler{"b": rejectsOnce})

@@ -108,6 +108,17 @@ func init() {
 			require.True(c, c.submit(c.q, m), "the end of the first run does not free the id of the second")
 			c.ready(c.q, 1)
 		},
+		"a requeued job has not started": func(c *callers) {
+			c.declare(bourse.Queue{Name: c.q, Dedup: bourse.Dedup{UntilStarted: true}})
+			m := bourse.Message{ID: "job"}
+			require.False(c, c.submit(c.q, m))
+			require.NoError(c, c.get(c.q).Release(0))
+			c.ready(c.q, 1)
+			require.True(c, c.submit(c.q, m))
+			require.NoError(c, c.get(c.q).NackAfter(time.Hour))
+			c.comes(c.q, func(s bourse.QueueStats) bool { return s.Delayed == 1 })
+			require.False(c, c.submit(c.q, m), "a job that has failed has started")
+		},
 		"debounce": func(c *callers) {
 			c.declare(bourse.Queue{Name: c.q, Dedup: bourse.Dedup{UntilDone: true, OnDuplicate: bourse.DebounceWaiting}})
 			at := time.Now().AddDate(1, 0, 0).UTC()

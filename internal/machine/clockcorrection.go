@@ -164,7 +164,7 @@ func (q *Queue) prepareWall(by, since Instant) *preparation {
 			q.setOptional(x) // it may have been moved before it died
 		}
 	}, func(dying) {})
-	if q.dedup().OnDuplicate != IgnoreDuplicate {
+	if q.dedup().findsMessages() {
 		convert(p, &q.ids.inOrder, func(id remembered) remembered {
 			x, _ := q.optionals.Get(optional{seq: id.seq})
 			id.rests = moved(id.rests, x.timed)

@@ -26,7 +26,7 @@ type Dedup struct {
 	UntilDone    bool            // an id is remembered while its message is ready, delayed or unacked
 	OnDuplicate  DuplicateAction // what a duplicate does to the message that it repeats, while that waits
 	MaxIDs       int             // how many ids are remembered; then the oldest is forgotten early
-	UntilStarted bool            // an id is remembered until its message is delivered
+	UntilStarted bool            // as UntilDone, but an id does not count once its message has started
 }
 
 // DuplicateAction is what a duplicate does to the message that waits.
@@ -57,6 +57,9 @@ func (d *Dedup) on() bool { return d.Window != 0 || d.withMessage() }
 
 // withMessage reports whether an id is remembered no longer than its message lives.
 func (d *Dedup) withMessage() bool { return d.UntilDone || d.UntilStarted }
+
+// findsMessages reports whether a duplicate has to find the message of its id.
+func (d *Dedup) findsMessages() bool { return d.OnDuplicate != IgnoreDuplicate || d.UntilStarted }
 
 // Validate checks the fields, as those of Queue.Dedup.
 func (d Dedup) Validate() *engine.InvalidError {
@@ -280,14 +283,23 @@ func (q *Queue) repeated(ref engine.Ref, size uint32, a *attributes, r wire.Read
 	if !ok || id.until != 0 && id.until <= q.now {
 		return false, 0, out
 	}
-	q.Count.Duplicates++
-	if q.Def.Dedup.OnDuplicate == IgnoreDuplicate {
+	if !q.Def.Dedup.findsMessages() {
+		q.Count.Duplicates++
 		return true, 0, out
 	}
 	at, e, waits := q.waiting(id)
+	// A message that was requeued without a failure or a checkpoint will run from the beginning, so it has not started.
+	if q.Def.Dedup.UntilStarted && (!waits || e.Failures > 0 || q.extraOf(&e).progress != "") {
+		return false, 0, out
+	}
+	q.Count.Duplicates++
 	switch {
-	case !waits:
+	case !waits, q.Def.Dedup.OnDuplicate == IgnoreDuplicate:
 	case q.Def.Dedup.OnDuplicate.replaces():
+		if x := q.extraOf(&e); x.label != "" {
+			x.label = labelOf(a, r)
+			q.setExtra(x)
+		}
 		q.takeExtra(&e, a)
 		if out = q.edit(at, ref, a.part, size, out); q.Def.Dedup.OnDuplicate == DebounceWaiting {
 			q.debounce(at, a)
@@ -325,7 +337,7 @@ func (q *Queue) remember(e *Entry, a *attributes) {
 	if a.key == (IDKey{}) || !d.on() || q.retained != nil && !q.retained.dedup.records(q.now) {
 		return
 	}
-	q.ids.forget(a.key) // it has expired, or Dedup is switched off
+	q.ids.forget(a.key) // it has expired, its message has started, or Dedup is switched off
 	id := remembered{key: a.key, seq: e.Seq, generated: a.flags&flagGivenID == 0}
 	if d.Window != 0 {
 		id.until = q.now + Instant(d.Window)
@@ -365,7 +377,7 @@ func (q *Queue) idsDue(at Instant) Instant {
 
 // rests notes, with the id of a delayed message, when the message is ready. A duplicate finds the message by that.
 func (q *Queue) rests(e *Entry, at Instant) {
-	if q.dedup().OnDuplicate != IgnoreDuplicate {
+	if q.dedup().findsMessages() {
 		q.ids.noteDelay(q.number(*e), at)
 	}
 }

@@ -177,6 +177,7 @@
 //   - nodes.go: the sessions and leases of nodes, and their consumers
 //   - raftgroups.go: assignment of queues to Raft groups
 //   - receipts.go: deduplication of messages from other Raft groups
+//   - snapshotcopy.go: copies of a machine, and its snapshot for another log, without a second backlog in memory
 //   - merge.go: the groups of a cluster as the machine of a single process, for a backup
 //   - split.go: dividing the state of a single process among the Raft groups of a new cluster
 //   - seal.go: DeleteIf across Raft groups

@@ -260,7 +260,8 @@ func (q *Queue) expireFlows() {
 			f, _ := g.flows.Delete(flow{number: end.flow})
 			g.ends.Delete(end)
 			g.keys.Delete(keyed{key: f.key})
-			g.ended -= f.bytes
+			g.keys.Delete(keyed{key: KeyOf([]byte(f.id))})
+			g.ended, g.recent = g.ended-f.bytes, flow{}
 			g.do(chore{kind: choreForget, at: stepID{flow: f.number}})
 		default:
 			return

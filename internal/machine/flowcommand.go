@@ -25,6 +25,14 @@ const (
 // FlowHeader holds the id of the flow that a message is a step of. The id of the message is StepID.
 const FlowHeader = "bourse.flow"
 
+// FlowRunHeader holds FlowAddition.Run. A dead letter can outlive its flow, and must not count for a later flow with the same id.
+const FlowRunHeader = "bourse.flow.run"
+
+// runKey identifies a flow in notices and links. No flow has it as the key of its id, since that has no slash.
+func runKey(flow string, run int64) IDKey {
+	return KeyOf(wire.AppendVarint(append([]byte(flow), '/'), run))
+}
+
 // The names of the two steps that run when all others have ended.
 const (
 	StepOnSuccess = "OnSuccess"
@@ -67,6 +75,7 @@ type FlowSettings struct {
 	Name      string
 	Policy    FlowPolicy
 	Retention time.Duration
+	Digest    uint64 // of its steps, by which a repeated start is told from another flow; 0: they come as a stream
 }
 
 // FlowAddition adds steps to a flow. It is idempotent: steps that the flow has already are skipped.
@@ -77,6 +86,9 @@ type FlowAddition struct {
 	Before int    // steps that the submitter has sent earlier; if the flow has fewer, an addition was lost
 	Close  bool   // the submitter has no more steps
 	Steps  []NewStep
+
+	Run     int64 // tells the flow from others that have had its id; drawn at random for a new flow
+	Resumes bool  // Run is that of a flow which existed, so it must not begin another
 }
 
 // NewStep is a step without its message.
@@ -152,14 +164,15 @@ func (s *NewStep) Check() *engine.InvalidError {
 }
 
 // AppendTo appends a CmdFlowAdd, for the replica of ParkingQueue. parts has a message for each step, encoded as an enqueue to one queue
-// without header. The answer is AnswerOK, AnswerTargetGone or AnswerError.
+// without header. The answer is AnswerOK, AnswerTargetGone, AnswerError, or AnswerStale if Run does not fit the flow that has the id now.
 //
-//	head      length and bytes: flow, name, policy, retention, parent, before, close, count; then for each step name, kind, delay,
-//	          count, and the names that it comes after
+//	head      length and bytes: flow, name, policy, retention, parent, digest, run, resumes, before, close, count; then for each step
+//	          name, kind, delay, count, and the names that it comes after
 //	messages  as in a transaction
 func (a *FlowAddition) AppendTo(dst []byte, at Instant, parts [][]byte) []byte {
 	head := append(wire.AppendString(wire.AppendString(make([]byte, 0, 512), a.Flow), a.Name), byte(a.Policy))
 	head = wire.AppendString(wire.AppendUvarint(head, uint64(a.Retention)), a.Parent)
+	head = wire.AppendBool(wire.AppendVarint(wire.AppendUvarint(head, a.Digest), a.Run), a.Resumes)
 	head = wire.AppendUvarint(wire.AppendBool(wire.AppendUvarint(head, uint64(a.Before)), a.Close), uint64(len(a.Steps)))
 	for i := range a.Steps {
 		s := &a.Steps[i]
@@ -183,12 +196,17 @@ func appendParts(dst []byte, parts [][]byte) []byte {
 func decodeFlowAddition(ref engine.Ref, r *wire.Reader) (a FlowAddition, messages []stepMessage) {
 	head := wire.NewReader(r.Bytes())
 	a.Flow, a.Name, a.Policy = head.String(), head.String(), FlowPolicy(head.Byte())
-	a.Retention, a.Parent, a.Before, a.Close = time.Duration(head.Uvarint()), head.String(), int(decodeUint32(&head)), head.Bool()
+	a.Retention, a.Parent, a.Digest = time.Duration(head.Uvarint()), head.String(), head.Uvarint()
+	a.Run, a.Resumes, a.Before, a.Close = head.Varint(), head.Bool(), int(decodeUint32(&head)), head.Bool()
 	a.Steps = make([]NewStep, min(head.Count(4), MaxParts))
-	edges := 0
+	edges, kind := 0, ""
 	for i := range a.Steps {
 		s := &a.Steps[i]
-		s.Name, s.Kind, s.Delay = head.String(), head.String(), time.Duration(head.Uvarint())
+		s.Name = head.String()
+		if b := head.Bytes(); string(b) != kind { // neighbours mostly share one string
+			kind = string(b)
+		}
+		s.Kind, s.Delay = kind, time.Duration(head.Uvarint())
 		for range head.Count(1) {
 			s.After = append(s.After, head.String())
 		}
@@ -197,6 +215,10 @@ func decodeFlowAddition(ref engine.Ref, r *wire.Reader) (a FlowAddition, message
 	messages = decodeStepMessages(ref, r)
 	if head.Done() != nil || len(messages) != len(a.Steps) || edges > MaxStepAfter || a.Check() != nil {
 		r.Fail()
+		return a, nil
+	}
+	for i := range messages {
+		messages[i].delay, messages[i].kind = a.Steps[i].Delay, a.Steps[i].Kind
 	}
 	return a, messages
 }
@@ -206,6 +228,7 @@ type stepMessage struct {
 	queue QueueID
 	ref   engine.Ref // 0: Repair has found it corrupt
 	head  string     // its attributes and its id as they are encoded, because the machine cannot read the log later
+	kind  string     // for the listing of its outcome
 	delay time.Duration
 	size  uint32
 	part  uint8

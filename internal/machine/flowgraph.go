@@ -24,7 +24,7 @@ type graph struct {
 	home  *Queue
 	last  uint64 // the number of the newest flow
 	flows *btree.BTreeG[flow]
-	keys  *btree.BTreeG[keyed] // the number of each flow, by its id
+	keys  *btree.BTreeG[keyed] // the number of each flow, by the key of its id and by its runKey
 	opens *btree.BTreeG[flowTimer]
 	ends  *btree.BTreeG[flowTimer]
 	ended int64 // the bytes of the flows in ends
@@ -35,7 +35,9 @@ type graph struct {
 	edges  *btree.BTreeG[edge]
 	chores []chore // in order; see flowchores.go
 
-	effects []Effect // of the present command; no part of the state
+	// No part of the state.
+	effects []Effect // of the present command
+	recent  flow     // what store has stored last, since notices come in runs; the zero value if flows was changed otherwise
 }
 
 // flowPhase only advances.
@@ -50,8 +52,9 @@ const (
 
 type flow struct {
 	number uint64
-	key    IDKey
+	key    IDKey // its runKey
 	id     string
+	run    int64
 	FlowSettings
 	began, at Instant // at is the last addition while it is open, and else its end or 0
 	phase     flowPhase
@@ -70,7 +73,7 @@ type flow struct {
 
 // What counts against MaxEndedFlowBytes, beside the strings. They decide what is forgotten, so they are part of the format.
 const (
-	flowBytes  = 320
+	flowBytes  = 384
 	stepBytes  = 52
 	aboutBytes = 80
 	textBytes  = 52
@@ -196,7 +199,18 @@ func (m *Machine) graph() *graph {
 	return q.flows.graph
 }
 
+// index adds f to keys, and reports whether no other flow has its id.
+func (g *graph) index(f *flow) bool {
+	g.keys.ReplaceOrInsert(keyed{f.key, f.number})
+	_, twice := g.keys.ReplaceOrInsert(keyed{KeyOf([]byte(f.id)), f.number})
+	return !twice
+}
+
+// find returns a flow by the key of its id, or by its runKey.
 func (g *graph) find(key IDKey) (flow, bool) {
+	if g.recent.key == key && g.recent.number != 0 {
+		return g.recent, true
+	}
 	k, ok := g.keys.Get(keyed{key: key})
 	if !ok {
 		return flow{}, false
@@ -218,10 +232,14 @@ func (m *Machine) addSteps(a *FlowAddition, messages []stepMessage, out []Effect
 	if home.flowState().graph == nil {
 		home.flows.graph = newGraph(home)
 	}
-	g, key := m.graph(), KeyOf([]byte(a.Flow))
-	f, exists := g.find(key)
+	g := m.graph()
+	f, exists := g.find(KeyOf([]byte(a.Flow)))
+	if exists && f.run != a.Run || !exists && a.Resumes {
+		res.Answer.Code = AnswerStale
+		return res, out
+	}
 	if !exists {
-		f = flow{number: g.last + 1, key: key, id: a.Flow, FlowSettings: a.FlowSettings, began: m.Now}
+		f = flow{number: g.last + 1, key: runKey(a.Flow, a.Run), id: a.Flow, run: a.Run, FlowSettings: a.FlowSettings, began: m.Now}
 		f.bytes = int64(flowBytes + len(f.id) + len(f.Name))
 	}
 	fresh, err := g.admit(&f, exists, a, messages)
@@ -230,7 +248,7 @@ func (m *Machine) addSteps(a *FlowAddition, messages []stepMessage, out []Effect
 	}
 	if !exists {
 		g.last++
-		g.keys.ReplaceOrInsert(keyed{key, f.number})
+		g.index(&f)
 	}
 	var parent step
 	if a.Parent != "" {
@@ -239,7 +257,6 @@ func (m *Machine) addSteps(a *FlowAddition, messages []stepMessage, out []Effect
 		g.steps.ReplaceOrInsert(parent)
 	}
 	for _, i := range fresh {
-		messages[i].delay = a.Steps[i].Delay
 		g.insert(&f, &a.Steps[i], messages[i], parent.key)
 	}
 	if a.Parent == "" && f.phase == flowOpen {
@@ -276,14 +293,20 @@ func (g *graph) admit(f *flow, exists bool, a *FlowAddition, messages []stepMess
 		} else if parent.isCallback() {
 			return nil, engine.Invalid("Steps", "cannot be added by %s; start another flow", a.Parent)
 		}
+	case f.FlowSettings != a.FlowSettings:
+		return nil, errtext.Errorf("%w: a flow with other steps, arguments or settings has this ID; use another ID", engine.ErrPrecondition)
 	case f.phase == flowOpen && int(f.submitted) < a.Before:
 		return nil, errtext.Errorf("%w: earlier steps were not stored; start the flow again with the same ID", engine.ErrPrecondition)
 	}
 	added := make(map[StepKey]bool, len(a.Steps)) // for look-up only
+	highest, fresh := g.highestNumber(f), make([]int, 0, len(a.Steps))
 	for i := range a.Steps {
 		s := &a.Steps[i]
 		key := stepKeyOf(s.Name)
-		had, ok := g.step(f, key)
+		had, ok := step{}, false
+		if key&namedStep != 0 || key <= highest {
+			had, ok = g.step(f, key)
+		}
 		switch {
 		case ok && (had.parent() != parent || had.about != nil && had.about.name != s.Name), added[key]:
 			return nil, engine.Invalid("Step.Name", "is %q, which another step of the flow has", s.Name)
@@ -310,6 +333,17 @@ func (g *graph) admit(f *flow, exists bool, a *FlowAddition, messages []stepMess
 		return nil, errtext.Errorf("%w: a flow has at most %d steps in %d queues or shards", engine.ErrTooMany, MaxFlowSteps, MaxFlowQueues)
 	}
 	return fresh, nil
+}
+
+// highestNumber returns the highest key of a numbered step of f, or 0. It saves the look-up of each new job of a batch.
+func (g *graph) highestNumber(f *flow) (key StepKey) {
+	g.steps.DescendLessOrEqual(step{stepID: stepID{f.number, namedStep - 1}}, func(s step) bool {
+		if s.flow == f.number {
+			key = s.key
+		}
+		return false
+	})
+	return key
 }
 
 // insert adds a step that admit has accepted, and releases it if it has nothing to wait for.
@@ -522,6 +556,7 @@ func (g *graph) store(f *flow) {
 		g.ended += f.bytes
 		g.effects = append(g.effects, Effect{Kind: EffectFlowEnd, Seq: f.number})
 	}
+	g.recent = *f
 	g.flows.ReplaceOrInsert(*f)
 }
 

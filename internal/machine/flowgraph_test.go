@@ -83,6 +83,9 @@ func TestAdditionsThatAreRefused(t *testing.T) {
 		FlowAddition
 		want error
 	}{
+		"another run":              {FlowAddition{Flow: "open", Run: 1, Steps: stepsOf("x")}, errOtherRun},
+		"a forgotten run":          {FlowAddition{Flow: "new", Resumes: true, Steps: stepsOf("x")}, errOtherRun},
+		"other settings":           {FlowAddition{Flow: "open", FlowSettings: FlowSettings{Digest: 1}}, engine.ErrPrecondition},
 		"no such flow":             {FlowAddition{Flow: "new", Parent: "a", Steps: stepsOf("x")}, engine.ErrNotFound},
 		"the first part is lost":   {FlowAddition{Flow: "new", Before: 1, Steps: stepsOf("x")}, engine.ErrNotFound},
 		"a middle part is lost":    {FlowAddition{Flow: "open", Before: 4, Close: true, Steps: stepsOf("x")}, engine.ErrPrecondition},
@@ -204,6 +207,30 @@ func TestDelayOfAStepBeginsWithItsRelease(t *testing.T) {
 	require.Empty(t, w.ackAll(""))
 	w.now++
 	require.Equal(t, []string{"f/b"}, w.ackAll(""))
+}
+
+// The dead letter of a forgotten flow is replayed while a new flow with the same id waits for the replay of its own.
+func TestADeadLetterCountsOnlyForItsRun(t *testing.T) {
+	w, q := newStepWorld(t, Settings{})
+	w.attach(q[0], 1)
+	var letters []func()
+	for run, policy := range []FlowPolicy{FlowCancels, FlowWaits} {
+		a := FlowAddition{Flow: "f", Run: int64(run), Close: true, Steps: stepsOf("a"), FlowSettings: FlowSettings{Policy: policy}}
+		w.now += Instant(48 * time.Hour)
+		w.at(ParkingID, AppendTick(nil, w.now))
+		require.NoError(t, w.add(a, q, Message{}))
+		e := w.held[0]
+		m, _ := w.read(e.Ref, e.Part)
+		w.held = nil
+		w.settle(e, VerdictReject, "")
+		w.forward()
+		letters = append(letters, func() { w.enqueue(q[0], &m, []Death{{Queue: "q", Reason: ReasonRejected, Count: 1}}) })
+	}
+	for i, want := range []FlowState{FlowRunning, FlowDone} {
+		letters[i]()
+		require.Equal(t, []string{"f/a"}, w.ackAll(""))
+		require.Equal(t, want, w.flow("f").State)
+	}
 }
 
 func TestAnEvictedStepEndsItsFlow(t *testing.T) {

@@ -3,6 +3,7 @@ package machine
 import (
 	"bytes"
 	"cmp"
+	"maps"
 	"math/bits"
 	"slices"
 	"strings"
@@ -102,7 +103,8 @@ func (q *Queue) unlink(number uint64, kind noticeKind, text string) {
 	q.send(ParkingID, notice{kind: kind, flow: x.flow, step: x.step + StepKey(d), replayed: x.replayed, text: text})
 }
 
-// takeStep accepts the message of a released step. Dedup and the length limits do not refuse it, since its flow was confirmed.
+// takeStep accepts the message of a released step. The length limits do not refuse it, since its flow was confirmed. Dedup ignores it, so
+// that it is no duplicate, and no duplicate replaces it.
 func (m *Machine) takeStep(q *Queue, n *notice, out []Effect) []Effect {
 	r := wire.NewReader([]byte(n.message.head))
 	var a attributes
@@ -112,12 +114,13 @@ func (m *Machine) takeStep(q *Queue, n *notice, out []Effect) []Effect {
 	} else if a.readyAt != 0 {
 		m.onMachineTime(&a)
 	}
-	if q.dedup().on() {
-		q.ids.forget(q.keyOf(&a, r))
-	}
 	before, _ := q.Length()
 	first := q.NextSeq
-	_, out = q.accept(n.message.ref, n.message.size, &a, &r, out)
+	if q.enqueue(n.message.ref, n.message.size, &a); q.status != nil {
+		if q.track(a.idKey(r)); q.Def.Status.List {
+			q.setLabel(newLabel(r.String(), n.message.kind))
+		}
+	}
 	if q.link(n.flow, n.step, false); q.Def.evicts() {
 		out = m.evict(q, before, first, m.touch(q, out))
 	}
@@ -141,7 +144,7 @@ func (q *Queue) relinkDecoded(e *Envelope) {
 	deaths, _ := DecodeDeaths(e.Deaths)          // likewise
 	flow, name, ok := StepOf(string(e.ID), headers)
 	if ok && slices.ContainsFunc(deaths, func(d Death) bool { return d.Queue == q.Def.WholeName() }) {
-		key, step := KeyOf([]byte(flow)), stepKeyOf(name)
+		key, step := runKey(flow, RunOf(headers)), stepKeyOf(name)
 		q.link(key, step, true)
 		q.send(ParkingID, notice{kind: noticeAgain, flow: key, step: step, replayed: true})
 	}
@@ -154,6 +157,24 @@ func StepOf(id string, headers map[string]any) (flow, step string, ok bool) {
 		return "", "", false
 	}
 	return flow, step, true
+}
+
+// RunOf returns the FlowRunHeader of a step.
+func RunOf(headers map[string]any) int64 {
+	run, _ := headers[FlowRunHeader].(int64)
+	return run
+}
+
+// WithFlowHeaders returns headers, or a copy with the headers of a step if from has them. A dead letter without them would leave its flow
+// waiting.
+func WithFlowHeaders(headers, from map[string]any) map[string]any {
+	if from[FlowHeader] == nil || from[FlowRunHeader] == nil {
+		return headers
+	}
+	all := make(map[string]any, len(headers)+2)
+	maps.Copy(all, headers)
+	all[FlowHeader], all[FlowRunHeader] = from[FlowHeader], from[FlowRunHeader]
+	return all
 }
 
 // startSweep starts a sweep of the messages that q has now.

@@ -29,7 +29,7 @@ const (
 )
 
 type notice struct {
-	flow     IDKey
+	flow     IDKey // its runKey
 	step     StepKey
 	text     string      // the result, or why the step has ended
 	message  stepMessage // of noticeStep
@@ -260,7 +260,7 @@ func (q *Queue) paid(number uint64, out []Effect) []Effect {
 // AppendTo appends a CmdParcel, for the replica of p.To. parts has the result of PartOf for each of Messages. The answer is AnswerOK,
 // AnswerGone, AnswerStale as for a transfer, or AnswerFull while the queue is sealed.
 //
-//	head      length and bytes: the receipt, count, then for each notice kind, flow, step, replayed, text, delay
+//	head      length and bytes: the receipt, count, then for each notice kind, flow, step, replayed, text, delay, the job's kind
 //	messages  as in a transaction
 func (p *Parcel) AppendTo(dst []byte, at Instant, c Receipt, parts [][]byte) []byte {
 	head := wire.AppendUvarint(c.appendTo(nil), uint64(len(p.notices)))
@@ -272,11 +272,11 @@ func (p *Parcel) AppendTo(dst []byte, at Instant, c Receipt, parts [][]byte) []b
 
 func (n *notice) appendTo(dst []byte) []byte {
 	dst = wire.AppendBool(wire.AppendUvarint(n.flow.appendTo(append(dst, byte(n.kind))), uint64(n.step)), n.replayed)
-	return wire.AppendUvarint(wire.AppendString(dst, n.text), uint64(n.message.delay))
+	return wire.AppendString(wire.AppendUvarint(wire.AppendString(dst, n.text), uint64(n.message.delay)), n.message.kind)
 }
 
 // smallestNotice is the least number of bytes of an encoded notice.
-const smallestNotice = 21
+const smallestNotice = 22
 
 // decodeNotice reads a notice to a queue, without its message.
 func decodeNotice(r *wire.Reader, to QueueID) notice {
@@ -286,7 +286,7 @@ func decodeNotice(r *wire.Reader, to QueueID) notice {
 		len(n.text) > MaxResultBytes || delay > uint64(MaxDelay) {
 		r.Fail()
 	}
-	n.message.delay = time.Duration(delay)
+	n.message.delay, n.message.kind = time.Duration(delay), r.String()
 	return n
 }
 
@@ -299,7 +299,7 @@ func (m *Machine) takeParcel(ref engine.Ref, r *wire.Reader, out []Effect) (res 
 		n := &notices[i]
 		if *n = decodeNotice(&head, c.Queue); n.kind == noticeStep {
 			if steps++; steps <= len(messages) {
-				messages[steps-1].delay = n.message.delay
+				messages[steps-1].delay, messages[steps-1].kind = n.message.delay, n.message.kind
 				n.message = messages[steps-1]
 			}
 		}

@@ -19,6 +19,7 @@ const (
 type FlowStatus struct {
 	Number uint64 // higher for a later flow
 	ID     string
+	Run    int64
 	FlowSettings
 	State        FlowState
 	Open         bool // its submitter has not added all steps yet
@@ -74,7 +75,7 @@ func (f *flow) over(now Instant) bool { return f.phase == flowEnded && f.timer()
 func (f *flow) status() FlowStatus {
 	s := FlowStatus{
 		Number: f.number, ID: f.id, FlowSettings: f.FlowSettings, Open: f.phase == flowOpen, Stopping: f.stopping, Began: f.began,
-		Counts: make([]int, stepStates), Queues: f.queues,
+		Counts: make([]int, stepStates), Queues: f.queues, Run: f.run,
 	}
 	for state, n := range f.counts {
 		s.Counts[state] = int(n)
@@ -109,6 +110,15 @@ func (q *Queue) Flow(id string, now Instant) (FlowStatus, bool) {
 		return FlowStatus{}, false
 	}
 	return f.status(), true
+}
+
+// FlowRun returns the FlowAddition.Run of the flow that has an id, even if its retention is over. q is ParkingQueue.
+func (q *Queue) FlowRun(id string) (run int64, ok bool) {
+	if g := q.graph(); g != nil {
+		f, ok := g.find(KeyOf([]byte(id)))
+		return f.run, ok
+	}
+	return 0, false
 }
 
 // Flows returns a page of the flows with a number below before, newest first, and the before of the next page or 0. states has a bit for

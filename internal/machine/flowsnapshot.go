@@ -18,9 +18,9 @@ import (
 //	links     first, live, step, flow, replayed
 //	sweeps    flow, from, below
 //	in ParkingQueue only: last, then
-//	flows     number, id, name, policy, retention, began, at, phase, stopping, cancelled, failed, unfinished, queues
+//	flows     number, id, name, policy, retention, digest, run, began, at, phase, stopping, cancelled, failed, unfinished, queues
 //	steps     flow, key, queue, state, open, adds, whether more follows: name, kind, parent, order, after
-//	held      flow, key, delay, message: ref, part, size, head
+//	held      flow, key, delay, kind, message: ref, part, size, head
 //	texts     flow, key, text
 //	edges     flow, from, inner, order, to
 //	chores    kind, flow, key, queue
@@ -116,7 +116,8 @@ func (g *graph) write(w *sectionWriter) {
 	*w.buf = wire.AppendUvarint(*w.buf, g.last)
 	writeTree(w, g.flows, func(b []byte, f flow) []byte {
 		b = append(wire.AppendString(wire.AppendString(wire.AppendUvarint(b, f.number), f.id), f.Name), byte(f.Policy))
-		b = wire.AppendVarint(wire.AppendVarint(wire.AppendVarint(b, int64(f.Retention)), int64(f.began)), int64(f.at))
+		b = wire.AppendVarint(wire.AppendUvarint(wire.AppendVarint(b, int64(f.Retention)), f.Digest), f.run)
+		b = wire.AppendVarint(wire.AppendVarint(b, int64(f.began)), int64(f.at))
 		b = appendNumbers(append(b, byte(f.phase)), bit(f.stopping), bit(f.cancelled), bit(f.failed), uint64(f.unfinished))
 		return AppendTargets(b, f.queues)
 	})
@@ -132,7 +133,7 @@ func (g *graph) write(w *sectionWriter) {
 		return b
 	})
 	writeTree(w, g.held, func(b []byte, h heldStep) []byte {
-		return w.appendMessage(wire.AppendUvarint(h.appendTo(b), uint64(h.delay)), &h.stepMessage)
+		return w.appendMessage(wire.AppendString(wire.AppendUvarint(h.appendTo(b), uint64(h.delay)), h.kind), &h.stepMessage)
 	})
 	writeTree(w, g.texts, func(b []byte, t stepText) []byte { return wire.AppendString(t.appendTo(b), t.text) })
 	writeTree(w, g.edges, func(b []byte, e edge) []byte {
@@ -208,13 +209,12 @@ func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 	g.last = r.Uvarint()
 	readTree(r, g.flows, func(a, b flow) bool { return a.number < b.number }, func() (flow, bool) {
 		f := flow{number: r.Uvarint(), id: r.String()}
-		f.FlowSettings = FlowSettings{r.String(), FlowPolicy(r.Byte()), time.Duration(r.Varint())}
-		f.began, f.at, f.phase = Instant(r.Varint()), Instant(r.Varint()), flowPhase(r.Byte())
+		f.FlowSettings = FlowSettings{r.String(), FlowPolicy(r.Byte()), time.Duration(r.Varint()), r.Uvarint()}
+		f.run, f.began, f.at, f.phase = r.Varint(), Instant(r.Varint()), Instant(r.Varint()), flowPhase(r.Byte())
 		f.stopping, f.cancelled, f.failed, f.unfinished, f.queues = r.Bool(), r.Bool(), r.Bool(), decodeUint32(r), decodeIDList(r)
-		f.key, f.bytes = KeyOf([]byte(f.id)), int64(flowBytes+len(f.id)+len(f.Name))
-		_, twice := g.keys.ReplaceOrInsert(keyed{f.key, f.number})
+		f.key, f.bytes = runKey(f.id, f.run), int64(flowBytes+len(f.id)+len(f.Name))
 		valid := (&FlowAddition{Flow: f.id, FlowSettings: f.FlowSettings}).Check() == nil
-		return f, valid && !twice && f.number > 0 && f.number <= g.last && f.phase <= flowEnded
+		return f, valid && g.index(&f) && f.number > 0 && f.number <= g.last && f.phase <= flowEnded
 	})
 	readTree(r, g.steps, func(a, b step) bool { return a.before(b.stepID) }, func() (step, bool) {
 		s := step{stepID: decodeStepID(r), queue: QueueID(r.Uvarint()), state: StepState(r.Byte()), open: decodeUint32(r)}
@@ -229,7 +229,7 @@ func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 	readTree(r, g.held, func(a, b heldStep) bool { return a.before(b.stepID) }, func() (heldStep, bool) {
 		h := heldStep{stepID: decodeStepID(r)}
 		s, ok := g.steps.Get(step{stepID: h.stepID})
-		h.queue, h.delay = s.queue, time.Duration(r.Uvarint())
+		h.queue, h.delay, h.kind = s.queue, time.Duration(r.Uvarint()), r.String()
 		h.decode(r, keep)
 		return h, ok && s.state == StepWaiting && h.delay >= 0 && h.delay <= MaxDelay
 	})
@@ -338,6 +338,7 @@ func (q *Queue) stepRefs(yield func(engine.Ref)) {
 // shiftFlows is the part of Machine.shift for flows.
 func (q *Queue) shiftFlows(move func(...*Instant)) {
 	if g := q.graph(); g != nil {
+		g.recent = flow{}
 		rewriteTree(&g.flows, newFlows, func(f *flow) { move(&f.began, &f.at) })
 	}
 }
@@ -384,7 +385,7 @@ func (g *graph) check() {
 			ends, ended = ends+int(bit(g.ends.Has(f.timer()))), ended+f.bytes
 		}
 	}
-	invariant.Check(opens == g.opens.Len() && ends == g.ends.Len() && ended == g.ended && g.keys.Len() == g.flows.Len(), "graph 3")
+	invariant.Check(opens == g.opens.Len() && ends == g.ends.Len() && ended == g.ended && g.keys.Len() == 2*g.flows.Len(), "graph 3")
 	for e := range g.edges.Ascend {
 		waits[stepID{e.from.flow, e.to}]++
 	}

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"errors"
 	"maps"
 	"slices"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/wire"
 )
 
 // flowWorld is the machines of a broker, with what a broker does for them: one machine, or after split the Raft groups of a cluster. It
@@ -114,13 +116,15 @@ func (w *flowWorld) check() {
 		if g.twin != nil {
 			require.Equal(w.t, state, g.twin.AppendTo(nil), "a replica that was restored has come to another state")
 		}
-		restored, err := DecodeMachine(state, func(engine.Ref) {})
+		restored, err := g.m.View().ReadCopy(wire.NewReader(state))
 		require.NoError(w.t, err)
 		if restored.Check(); w.twins {
 			restored.step, g.twin = g.m.step, restored
 		}
 	}
 }
+
+var errOtherRun = errors.New("another run")
 
 // add proposes steps. queues has the queue of each.
 func (w *flowWorld) add(a FlowAddition, queues []QueueID, template Message) error {
@@ -129,7 +133,7 @@ func (w *flowWorld) add(a FlowAddition, queues []QueueID, template Message) erro
 	}
 	var parts [][]byte
 	for i, s := range a.Steps {
-		template.ID, template.Headers = StepID(a.Flow, s.Name), map[string]any{FlowHeader: a.Flow}
+		template.ID, template.Headers = StepID(a.Flow, s.Name), map[string]any{FlowHeader: a.Flow, FlowRunHeader: a.Run}
 		parts = append(parts, AppendMessage(AppendTargets(nil, queues[i%len(queues):][:1]), &template, MessageID{}, nil))
 	}
 	switch answer := w.at(ParkingID, a.AppendTo(nil, w.now, parts)); answer.Code {
@@ -137,6 +141,8 @@ func (w *flowWorld) add(a FlowAddition, queues []QueueID, template Message) erro
 		return DecodeError(answer.Data)
 	case AnswerTargetGone:
 		return engine.ErrQueueGone
+	case AnswerStale:
+		return errOtherRun
 	}
 	return nil
 }
@@ -300,9 +306,9 @@ func (w *flowWorld) merge() {
 	var listed []engine.Ref
 	for _, q := range x.Order {
 		q.Refs(func(ref engine.Ref) { listed = append(listed, ref) })
-		q.Relocate(movedRef)
 	}
-	w.adopt([]uint64{1}, [][]byte{x.AppendTo(nil)})
+	moved := x.RelocatedView(func(_ QueueID, ref engine.Ref) engine.Ref { return movedRef(ref) })
+	w.adopt([]uint64{1}, [][]byte{moved.AppendTo(nil)})
 	w.requireKept(listed)
 }
 

@@ -131,7 +131,7 @@ func (q *Queue) checkExpiry(once map[uint64]bool, optionals int) {
 			invariant.Check(q.seqOf(x.first) == x.seq, "queue 19: message %d is not found by its number", x.seq)
 			once[x.first] = true
 			id, ok := q.ids.at(x.first)
-			invariant.Check(!ok || q.dedup().OnDuplicate == IgnoreDuplicate || id.now == x.seq,
+			invariant.Check(!ok || !q.dedup().findsMessages() || id.now == x.seq,
 				"queue 18: message %d is at %d for its id", x.seq, id.now)
 		}
 	}
@@ -251,8 +251,6 @@ func (q *Queue) check(updated bool) {
 		alive[q.number(e)] = !dead
 		errors += int(bit(q.lastError(&e) != ""))
 		extras += int(bit(!q.extraOf(&e).isEmpty()))
-		started := q.dedup().UntilStarted && e.Deliveries > 0
-		invariant.Check(!started || !q.ids.has(q.number(e)), "queue 10: an id of message %d, which has started", e.Seq)
 		if e.hasOptional {
 			optionals++
 		}
@@ -432,7 +430,7 @@ func (q *Queue) checkIDs(alive map[uint64]bool) {
 			invariant.Check(alive[id.seq], "queue 10: an id of message %d, which is done", id.seq)
 		}
 	}
-	if d.OnDuplicate != IgnoreDuplicate {
+	if d.findsMessages() {
 		for m := range q.delayed.Ascend {
 			id, ok := q.ids.at(q.number(m.Entry))
 			invariant.Check(!ok || id.rests == m.at, "queue 11: message %d is ready at %d, its id says %d", m.Seq, m.at, id.rests)

@@ -45,7 +45,11 @@ func (m *Envelope) label() string {
 	if len(m.headers) > 0 {
 		named.Headers, _ = route.DecodeHeaders(m.headers) // a consumer reports headers that do not decode
 	}
-	return string(append(wire.AppendString(nil, ClipNote(m.IDText())), ClipNote(named.Kind())...))
+	return newLabel(m.IDText(), named.Kind())
+}
+
+func newLabel(id, kind string) string {
+	return string(append(wire.AppendString(nil, ClipNote(id)), ClipNote(kind)...))
 }
 
 // labelOf returns the label of a message. r is at the id, behind the attributes a.

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"bytes"
 	"cmp"
 	"math"
 	"slices"
@@ -188,16 +189,6 @@ func (q *Queue) Refs(yield func(engine.Ref)) {
 	q.stepRefs(yield)
 }
 
-// Relocate replaces the refs in q, which has no consumers.
-func (q *Queue) Relocate(to func(engine.Ref) engine.Ref) {
-	q.rewrite(func(e *Entry) { e.Ref = to(e.Ref) })
-	q.eachStepMessage(func(m *stepMessage) {
-		if m.ref != 0 {
-			m.ref = to(m.ref)
-		}
-	})
-}
-
 // rewrite changes each message of q in place, so that a long backlog is not in memory twice. q has no consumers, and no view of it is in
 // use. change must leave seq, level and size.
 func (q *Queue) rewrite(change func(*Entry)) {
@@ -213,9 +204,12 @@ func (q *Queue) rewrite(change func(*Entry)) {
 		if c := l.packed; c != nil {
 			all(c.front.entries[c.front.first:c.front.last])
 			for n := c.head; n < len(c.row); n++ {
-				q.ready.weight -= c.row[n].memory()
-				c.row[n], c.bytes = pack(all(c.row[n].unpack(scratch[:])), c.bytes)
-				q.ready.weight += c.row[n].memory()
+				was := c.row[n]
+				c.row[n], c.bytes = pack(all(was.unpack(scratch[:])), c.bytes)
+				if bytes.Equal(c.row[n].links, was.links) { // as after a shift in time; the source of a copy has them too
+					c.row[n].links = was.links
+				}
+				q.ready.weight += c.row[n].memory() - was.memory()
 			}
 		}
 		for _, b := range l.row[l.head:] {

@@ -91,10 +91,10 @@ func TestMerge(t *testing.T) {
 		}
 		var refs, kept []engine.Ref
 		for _, q := range x.Order {
-			q.Relocate(func(ref engine.Ref) engine.Ref { return ref + 100 })
-			q.Refs(func(ref engine.Ref) { refs = append(refs, ref) })
+			q.Refs(func(ref engine.Ref) { refs = append(refs, ref+100) })
 		}
-		m, err := DecodeMachine(x.AppendTo(nil), func(ref engine.Ref) { kept = append(kept, ref) })
+		moved := x.RelocatedView(func(_ QueueID, ref engine.Ref) engine.Ref { return ref + 100 })
+		m, err := DecodeMachine(moved.AppendTo(nil), func(ref engine.Ref) { kept = append(kept, ref) })
 		require.NoError(t, err)
 		m.Check()
 		require.Equal(t, refs, kept)
@@ -115,9 +115,9 @@ func TestMergeWithLaggingMetadata(t *testing.T) {
 	}
 	x, err := Merge(newTestCluster(t, 0).metadata, c.groups[1:])
 	require.NoError(t, err)
-	x.Queues[3].Relocate(func(ref engine.Ref) engine.Ref { return 1000 * ref })
+	moved := x.RelocatedView(func(_ QueueID, ref engine.Ref) engine.Ref { return 1000 * ref })
 	want := engine.Ref(0)
-	m, err := DecodeMachine(x.AppendTo(nil), func(ref engine.Ref) { want += 1000; require.Equal(t, want, ref) })
+	m, err := DecodeMachine(moved.AppendTo(nil), func(ref engine.Ref) { want += 1000; require.Equal(t, want, ref) })
 	require.NoError(t, err)
 	require.Equal(t, []QueueID{3}, x.Orphans)
 	require.Len(t, m.Topology.QueuesOf("a"), 2)

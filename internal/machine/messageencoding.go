@@ -172,6 +172,23 @@ func AppendCompressed(dst []byte, m *Message, c *Compressed, made MessageID, dea
 
 // AppendResumed is AppendCompressed for a message that takes its encoded Progress from one queue to another.
 func AppendResumed(dst []byte, m *Message, c *Compressed, made MessageID, deaths []Death, progress string) []byte {
+	return appendEncoded(dst, m, c, made, deaths, progress, m.EncodedHeaders())
+}
+
+// EncodedHeaders returns the valid headers and the timeout of m as they are stored; nil if it has none.
+func (m *Message) EncodedHeaders() []byte {
+	if len(m.Headers) == 0 && m.Timeout == 0 {
+		return nil
+	}
+	return route.AppendHeaders(nil, m.storedHeaders())
+}
+
+// AppendStep is AppendCompressed for a message with an ID. It stores headers, a result of EncodedHeaders, in place of those of m.
+func AppendStep(dst []byte, m *Message, c *Compressed, headers []byte) []byte {
+	return appendEncoded(dst, m, c, MessageID{}, nil, "", headers)
+}
+
+func appendEncoded(dst []byte, m *Message, c *Compressed, made MessageID, deaths []Death, progress string, headers []byte) []byte {
 	flags := uint64(0)
 	if m.OwnRetries() || progress != "" {
 		flags |= flagJob
@@ -188,7 +205,7 @@ func AppendResumed(dst []byte, m *Message, c *Compressed, made MessageID, deaths
 	if !m.Timestamp.IsZero() {
 		flags |= flagTimestamp
 	}
-	if len(m.Headers) > 0 || m.Timeout != 0 {
+	if headers != nil {
 		flags |= flagHeaders
 	}
 	if len(deaths) > 0 {
@@ -241,7 +258,7 @@ func AppendResumed(dst []byte, m *Message, c *Compressed, made MessageID, deaths
 		dst = wire.AppendVarint(dst, m.Timestamp.UnixNano())
 	}
 	if flags&flagHeaders != 0 {
-		dst = wire.AppendBytes(dst, route.AppendHeaders(nil, m.storedHeaders()))
+		dst = wire.AppendBytes(dst, headers)
 	}
 	if flags&flagDeaths != 0 {
 		dst = wire.AppendBytes(dst, appendDeaths(nil, deaths))

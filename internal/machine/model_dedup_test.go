@@ -30,9 +30,12 @@ func (q *plainQueue) repeats(ref engine.Ref, size uint32, msg Message, r *report
 		if k.id != msg.ID {
 			continue
 		}
-		q.count.Duplicates++
 		m := q.numbered(k.seq)
-		if m == nil || m.state != plainReady && m.state != plainDelayed {
+		waits := m != nil && (m.state == plainReady || m.state == plainDelayed)
+		if q.def.Dedup.UntilStarted && (!waits || m.failures > 0 || m.progress != "") {
+			return false, false
+		}
+		if q.count.Duplicates++; !waits {
 			return true, false
 		}
 		switch q.def.Dedup.OnDuplicate {
@@ -59,13 +62,14 @@ func (q *plainQueue) forget() {
 			return k.until <= q.now
 		}
 		m := q.numbered(k.seq)
-		return m == nil || m.state == plainDying || q.def.Dedup.UntilStarted && m.deliveries > 0
+		return m == nil || m.state == plainDying
 	})
 }
 
 // remember keeps the id of the message that came last.
 func (q *plainQueue) remember(id string) {
 	q.forget()
+	q.known = slices.DeleteFunc(q.known, func(k plainID) bool { return k.id == id })
 	if len(q.known) == q.def.Dedup.MaxIDs {
 		q.known = q.known[1:]
 		q.count.Forgotten++

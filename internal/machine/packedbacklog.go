@@ -416,7 +416,7 @@ func (w *packedCursor) before(seq uint64, yield func(Entry) bool, whole func(*pa
 
 // write appends the messages to buf for a snapshot. After each message, or packed block, it calls room, which returns the buffer to go on
 // with, and whether to go on.
-func (v readyView) write(buf []byte, room func([]byte) ([]byte, bool)) []byte {
+func (v readyView) write(buf []byte, moved relocation, room func([]byte) ([]byte, bool)) []byte {
 	levels := 0
 	for i := range v.lines {
 		if v.lines[i].n > 0 {
@@ -432,8 +432,9 @@ func (v readyView) write(buf []byte, room func([]byte) ([]byte, bool)) []byte {
 		}
 		buf = wire.AppendUvarint(append(buf, l.level), uint64(l.n))
 		before := Entry{Level: l.level}
-		more = l.walk(lineCursor{
+		c := lineCursor{
 			yield: func(e Entry) bool {
+				e.Ref = moved.of(e.Ref)
 				buf = appendLink(buf, &before, &e)
 				before = e
 				buf, more = room(buf)
@@ -445,13 +446,18 @@ func (v readyView) write(buf []byte, room func([]byte) ([]byte, bool)) []byte {
 				buf, more = room(buf)
 				return more
 			},
-		})
+		}
+		if moved != nil {
+			c.whole = nil
+		}
+		more = l.walk(c)
 	}
 	return buf
 }
 
-// decodeReady reads what readyView.write wrote, and makes these messages ready. It passes each through taken.
-func (q *Queue) decodeReady(r *wire.Reader, taken func(Entry) Entry) {
+// decodeReady reads what readyView.write wrote, and makes these messages ready. It passes each through taken. source is the lines
+// that were written, if they are still in memory.
+func (q *Queue) decodeReady(r *wire.Reader, taken func(Entry) Entry, source []lineView) {
 	last := -1
 	for range r.Count(2 + smallestLink) {
 		level := int(r.Byte())
@@ -461,13 +467,13 @@ func (q *Queue) decodeReady(r *wire.Reader, taken func(Entry) Entry) {
 			return
 		}
 		last = level
-		before := Entry{Level: uint8(level)}
+		before, sharing := Entry{Level: uint8(level)}, sharingWith(source, uint8(level))
 		for range n {
 			e := taken(decodeLink(r, &before))
 			if r.Err() != nil {
 				return
 			}
-			q.pushReady(&e)
+			sharing.push(q, &e)
 			before = e
 		}
 	}

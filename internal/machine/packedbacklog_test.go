@@ -57,7 +57,7 @@ func drawnEntry(seq uint64) Entry {
 
 // readyChain is what a snapshot holds of v.
 func readyChain(v readyView) []byte {
-	return v.write(nil, func(b []byte) ([]byte, bool) { return b, true })
+	return v.write(nil, nil, func(b []byte) ([]byte, bool) { return b, true })
 }
 
 // plainChain is the same of sorted entries.
@@ -154,7 +154,7 @@ func TestColdChainRefuses(t *testing.T) {
 	} {
 		q := newQueue(QueueDef{ID: 1, Settings: Settings{Name: "q", Priorities: 3}.WithDefaults()})
 		r := wire.NewReader(b)
-		q.decodeReady(&r, func(e Entry) Entry { return e })
+		q.decodeReady(&r, func(e Entry) Entry { return e }, nil)
 		require.Error(t, r.Err(), name)
 	}
 }
@@ -170,7 +170,7 @@ func FuzzColdChain(f *testing.F) {
 			e.hasOptional = false // would need a table
 			all = append(all, e)
 			return e
-		})
+		}, nil)
 		if r.Err() != nil {
 			return
 		}

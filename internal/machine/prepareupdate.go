@@ -196,7 +196,7 @@ func (q *Queue) prepareDedup(p *preparation, d *Dedup) {
 		p.swaps = append(p.swaps, func() { q.ids = idIndex{} })
 		return
 	}
-	if had.OnDuplicate == IgnoreDuplicate && d.OnDuplicate != IgnoreDuplicate {
+	if !had.findsMessages() && d.findsMessages() {
 		// These notes go to the ids in use, where nothing reads them yet.
 		follow(p, q.delayed, func(m delayed) { q.ids.noteDelay(q.number(m.Entry), m.at) }, func(delayed) {})
 		follow(p, q.optionals, q.ids.noteSeq, func(optional) {})

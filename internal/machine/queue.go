@@ -173,9 +173,6 @@ func (q *Queue) lend(c *consumer, out []Effect) []Effect {
 	if q.status != nil {
 		q.trackLoan(&ln.Entry, s)
 	}
-	if q.ids.inOrder != nil && q.dedup().UntilStarted {
-		q.ids.remove(q.number(ln.Entry))
-	}
 	q.ledger.grant(s, c, q.now+Instant(q.Def.AckDeadline))
 	q.Count.Delivered++
 	q.spend()

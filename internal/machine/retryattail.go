@@ -55,7 +55,7 @@ func (q *Queue) nameAll() {
 
 // names notes, with the id of a message, the seq that the message has now. A duplicate finds the message by that.
 func (q *Queue) names(x optional) {
-	if q.dedup().OnDuplicate != IgnoreDuplicate {
+	if q.dedup().findsMessages() {
 		q.ids.noteSeq(x)
 	}
 }

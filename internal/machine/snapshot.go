@@ -154,7 +154,6 @@ type View struct {
 	ruled     bool
 	sectioned bool
 	jobs      bool
-	moved     func(engine.Ref) engine.Ref // for the sections; nil: refs stay
 	head      []byte
 	queues    []queueView
 	tail      []byte
@@ -175,6 +174,7 @@ type queueView struct {
 	dying     *btree.BTreeG[dying]
 	tail      []byte
 	sections  []sectionView
+	moved     relocation
 }
 
 // View returns the state as it is now.
@@ -384,7 +384,7 @@ func (v *View) Write(emit func(piece []byte) error) error {
 		if v.jobs {
 			q.jobs.write(&buf, room)
 		}
-		buf = q.ready.write(buf, func(b []byte) ([]byte, bool) {
+		buf = q.ready.write(buf, q.moved, func(b []byte) ([]byte, bool) {
 			buf = b
 			more := room()
 			return buf, more
@@ -392,7 +392,7 @@ func (v *View) Write(emit func(piece []byte) error) error {
 		buf = wire.AppendUvarint(buf, uint64(treeLen(q.delayed)))
 		if q.delayed != nil {
 			q.delayed.Ascend(func(d delayed) bool {
-				buf = wire.AppendVarint(buf, int64(d.at))
+				buf, d.Ref = wire.AppendVarint(buf, int64(d.at)), q.moved.of(d.Ref)
 				buf = appendEntry(buf, &d.Entry)
 				return room()
 			})
@@ -400,6 +400,7 @@ func (v *View) Write(emit func(piece []byte) error) error {
 		buf = wire.AppendUvarint(buf, uint64(treeLen(q.dying)))
 		if q.dying != nil {
 			q.dying.Ascend(func(d dying) bool {
+				d.Ref = q.moved.of(d.Ref)
 				buf = appendEntry(buf, &d.Entry)
 				buf = wire.AppendVarint(buf, int64(d.at))
 				buf = append(buf, byte(d.reason))
@@ -408,7 +409,7 @@ func (v *View) Write(emit func(piece []byte) error) error {
 			})
 		}
 		if buf = append(buf, q.tail...); v.sectioned {
-			(&sectionWriter{&buf, room, v.moved}).writeAll(q.sections)
+			(&sectionWriter{&buf, room, q.moved}).writeAll(q.sections)
 		}
 		if !room() {
 			return failed
@@ -517,13 +518,18 @@ func readHead(r *wire.Reader) (m *Machine, first byte, err error) {
 
 // ReadMachine is DecodeMachine for the rest of r.
 func ReadMachine(r wire.Reader, keep func(engine.Ref)) (*Machine, error) {
+	return readMachine(r, keep, nil)
+}
+
+// readMachine is ReadMachine. source is the view that has written r, or nil.
+func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, error) {
 	m, first, err := readHead(&r)
 	if err != nil {
 		return nil, err
 	}
 	version, evicts, ruled := first&^snapshotAdded, first&snapshotEvicts != 0, first&snapshotRuled != 0
-	for _, q := range m.Order {
-		q.decode(&r, m.Now, !m.Role.Declares(), version != snapshotVersion, ruled, m.readsJobs, keep)
+	for i, q := range m.Order {
+		q.decode(&r, m.Now, !m.Role.Declares(), version != snapshotVersion, ruled, m.readsJobs, keep, source.linesOf(i))
 		if evicts {
 			q.decodeEviction(&r, m.Now)
 		}
@@ -553,7 +559,7 @@ func ReadMachine(r wire.Reader, keep func(engine.Ref)) (*Machine, error) {
 // smallestEntry is the least number of bytes of an entry in a snapshot.
 const smallestEntry = 7
 
-func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled, jobs bool, keep func(engine.Ref)) {
+func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled, jobs bool, keep func(engine.Ref), source []lineView) {
 	if ruled {
 		q.decodeRetained(r)
 	}
@@ -601,7 +607,7 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled, jobs bool
 		return e
 	}
 	take := func() Entry { return taken(decodeEntry(r, q.Def.Priorities)) }
-	q.decodeReady(r, taken)
+	q.decodeReady(r, taken, source)
 	if r.Err() != nil {
 		return
 	}

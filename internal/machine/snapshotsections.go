@@ -24,13 +24,14 @@ var sections = []section{
 // sectionWriter is where the view of a section is written.
 type sectionWriter struct {
 	buf   *[]byte
-	room  func() bool                 // call it after each element; false: stop
-	moved func(engine.Ref) engine.Ref // nil: refs are written as they are
+	room  func() bool // call it after each element; false: stop
+	moved relocation
 }
 
+// ref leaves 0 alone, which stands for a corrupt message.
 func (w *sectionWriter) ref(ref engine.Ref) uint64 {
-	if w.moved != nil && ref != 0 {
-		ref = w.moved(ref)
+	if ref != 0 {
+		ref = w.moved.of(ref)
 	}
 	return uint64(ref)
 }

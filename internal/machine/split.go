@@ -85,27 +85,5 @@ func (p Piece) Refs() []engine.Ref {
 
 // View returns the state of the piece for another log, which has the command of each ref at moved(ref).
 func (p Piece) View(moved func(engine.Ref) engine.Ref) *View {
-	v := p.Machine.View()
-	v.moved = moved
-	for i, q := range p.Machine.Order {
-		// A snapshot does not show how a ready set holds its messages, so plain lines do for all of them.
-		to, ready := &v.queues[i], newReadySet(1)
-		for e := range q.ready.each {
-			e.Ref = moved(e.Ref)
-			ready.reach(e.Level)
-			ready.push(&e)
-		}
-		to.ready, to.delayed, to.dying = ready.view(), nil, nil
-		for d := range q.delayed.Ascend {
-			d.Ref = moved(d.Ref)
-			makeTree(&to.delayed, newDelayed)
-			to.delayed.ReplaceOrInsert(d)
-		}
-		for d := range q.dying.Ascend {
-			d.Ref = moved(d.Ref)
-			makeTree(&to.dying, newDying)
-			to.dying.ReplaceOrInsert(d)
-		}
-	}
-	return v
+	return p.Machine.RelocatedView(func(_ QueueID, ref engine.Ref) engine.Ref { return moved(ref) })
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
@@ -46,26 +45,42 @@ func (n *Node) AddSteps(ctx context.Context, a backend.FlowAddition) error {
 	}
 	defer n.Gate.Release(bytes)
 	began := n.Now()
-	parts, err := n.encodeSteps(&a, home)
-	if err == nil {
-		err = n.proposeSteps(ctx, &a, parts, home)
+	for err = errOtherRun; errors.Is(err, errOtherRun); {
+		if a.Resumes = a.Parent != ""; !a.Resumes {
+			home.InFlows(func(flows *machine.Queue, _, _ machine.Instant) { a.Run, a.Resumes = flows.FlowRun(a.Flow) })
+		}
+		if !a.Resumes {
+			a.Run = int64(replica.RandomID() >> 1)
+		}
+		var parts [][]byte
+		if parts, err = n.encodeSteps(&a, home); err == nil {
+			err = n.proposeSteps(ctx, &a, parts, home)
+		}
+		if errors.Is(err, errOtherRun) && a.Parent != "" {
+			err = errtext.Errorf("%w: the flow of step %q has ended", engine.ErrPrecondition, a.Parent)
+		}
 	}
-	n.countAtomic(len(parts), began, err)
+	n.countAtomic(len(a.Steps), began, err)
 	return err
 }
+
+// errOtherRun means that a flow with the ID was started or forgotten after the steps were encoded. This node has applied that by now.
+var errOtherRun = errors.New("the steps are for another run of the flow")
 
 // encodeSteps routes and encodes the messages. It refuses them all if a queue is missing or full.
 func (n *Node) encodeSteps(a *backend.FlowAddition, home *replica.Replica) ([][]byte, error) {
 	t, parts, checked := n.Routes.Load(), make([][]byte, len(a.Steps)), map[machine.QueueID]bool{}
 	var all []byte
 	var few [1]machine.QueueID
-	headers := map[string]any{}
+	var headers []byte
 	for i, m := range a.Messages {
-		clear(headers)
-		maps.Copy(headers, m.Headers)
-		m.ID, m.Headers, headers[machine.FlowHeader] = machine.StepID(a.Flow, a.Steps[i].Name), headers, a.Flow
-		if err := m.ValidateHeaders(""); err != nil {
-			return nil, errtext.Errorf("step %q with the header %s: %w", a.Steps[i].Name, machine.FlowHeader, err)
+		if m.ID = machine.StepID(a.Flow, a.Steps[i].Name); i == 0 || !sameKindOnly(&m, &a.Messages[i-1]) {
+			step := m
+			step.Headers = machine.WithFlowHeaders(m.Headers, map[string]any{machine.FlowHeader: a.Flow, machine.FlowRunHeader: a.Run})
+			if err := step.ValidateHeaders(""); err != nil {
+				return nil, errtext.Errorf("step %q with the two headers of its flow: %w", a.Steps[i].Name, err)
+			}
+			headers = step.EncodedHeaders()
 		}
 		targets, _ := t.Route("", m.RoutingKey, nil, few[:0]) // the default exchange exists
 		if t.Pick(targets, m.GroupID, m.ID); len(targets) == 0 {
@@ -81,11 +96,17 @@ func (n *Node) encodeSteps(a *backend.FlowAddition, home *replica.Replica) ([][]
 			n.Placement.Of(targets[0]).KeepTime()
 		}
 		from, c := len(all), home.Compress(m.Body)
-		all = machine.AppendCompressed(machine.AppendTargets(all, targets), &m, c, machine.MessageID{}, nil)
+		all = machine.AppendStep(machine.AppendTargets(all, targets), &m, c, headers)
 		payload.Release(c)
 		parts[i] = all[from:len(all):len(all)]
 	}
 	return parts, nil
+}
+
+// sameKindOnly reports whether two messages have one kind and timeout, and no other headers, as most jobs of a batch do.
+func sameKindOnly(a, b *machine.Message) bool {
+	kind, ok := a.Headers[machine.KindHeader].(string)
+	return ok && len(a.Headers) == 1 && len(b.Headers) == 1 && b.Headers[machine.KindHeader] == kind && a.Timeout == b.Timeout
 }
 
 // takesSteps returns why a queue cannot take the steps of a flow now.
@@ -132,6 +153,8 @@ func (n *Node) proposeSteps(ctx context.Context, a *backend.FlowAddition, parts 
 			failed = machine.DecodeError(answer.Data)
 		case answer.Code == machine.AnswerTargetGone:
 			failed = engine.ErrQueueGone
+		case answer.Code == machine.AnswerStale:
+			failed = errOtherRun
 		}
 		first, stored = cmp.Or(first, failed), stored || failed == nil || errors.Is(failed, engine.ErrUnknownOutcome)
 	}
