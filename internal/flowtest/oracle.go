@@ -314,9 +314,7 @@ func (j *judge) checkDependencies(s *step, e placed) {
 		awaited = append(awaited, s.parent)
 	}
 	for _, before := range awaited {
-		if len(before.adds) == 0 || before == s.parent {
-			want[before.name] = j.results[before.name]
-		}
+		want[before.name] = j.results[before.name]
 		if e.Kind != began {
 			continue
 		}
