@@ -104,6 +104,7 @@ func TestShardPerQueueReplay(t *testing.T) {
 		require.NoError(t, d.Reject("no"))
 		_, err = parked.Next(ctx)
 		require.NoError(t, err)
+		patience.Until(t, func() bool { s, _ := b.QueueStats(q); return s.Dying == 0 }, "the original is removed after its copy is parked")
 	}
 	require.NoError(t, parked.Close())
 	require.NoError(t, b.Delete(ctx, Queue{Name: "gone"}))
