@@ -119,6 +119,14 @@ func init() {
 			c.comes(c.q, func(s bourse.QueueStats) bool { return s.Delayed == 1 })
 			require.False(c, c.submit(c.q, m), "a job that has failed has started")
 		},
+		"the repeat of a started job needs room": func(c *callers) {
+			c.declare(bourse.Queue{Name: c.q, MaxMessages: 1, Overflow: bourse.RejectPublish, Dedup: bourse.Dedup{UntilStarted: true}})
+			m := bourse.Message{ID: "job", RoutingKey: c.q}
+			require.False(c, c.submit(c.q, m))
+			c.get(c.q)
+			require.False(c, c.submit(c.q, bourse.Message{ID: "other"}))
+			require.ErrorIs(c, c.next().Publish(c.ctx, m), bourse.ErrQueueFull)
+		},
 		"debounce": func(c *callers) {
 			c.declare(bourse.Queue{Name: c.q, Dedup: bourse.Dedup{UntilDone: true, OnDuplicate: bourse.DebounceWaiting}})
 			at := time.Now().AddDate(1, 0, 0).UTC()

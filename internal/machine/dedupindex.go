@@ -271,6 +271,16 @@ func (x *idIndex) due(window time.Duration) Instant {
 	return id.until + Instant(max(window/16, time.Second))
 }
 
+// stillCounts reports whether a message with a remembered id is a duplicate now. For UntilStarted, a message that was requeued without a
+// failure or a checkpoint has not started, since it will run from the beginning.
+func (q *Queue) stillCounts(id remembered) bool {
+	if !q.Def.Dedup.UntilStarted {
+		return id.until == 0 || id.until > q.now
+	}
+	_, e, waits := q.waiting(id)
+	return (id.until == 0 || id.until > q.now) && waits && e.Failures == 0 && q.extraOf(&e).progress == ""
+}
+
 // repeated reports whether the message at ref is a duplicate, and if so does what OnDuplicate says. r is behind the attributes a. kept is
 // how many references to ref the queue took. What is due happens first, so that a message that is dead by now does not keep its id.
 func (q *Queue) repeated(ref engine.Ref, size uint32, a *attributes, r wire.Reader, out []Effect) (again bool, kept int, _ []Effect) {
@@ -280,21 +290,16 @@ func (q *Queue) repeated(ref engine.Ref, size uint32, a *attributes, r wire.Read
 		return false, 0, out
 	}
 	id, ok := q.ids.find(a.key)
-	if !ok || id.until != 0 && id.until <= q.now {
-		return false, 0, out
-	}
-	if !q.Def.Dedup.findsMessages() {
-		q.Count.Duplicates++
-		return true, 0, out
-	}
-	at, e, waits := q.waiting(id)
-	// A message that was requeued without a failure or a checkpoint will run from the beginning, so it has not started.
-	if q.Def.Dedup.UntilStarted && (!waits || e.Failures > 0 || q.extraOf(&e).progress != "") {
+	if !ok || !q.stillCounts(id) {
 		return false, 0, out
 	}
 	q.Count.Duplicates++
+	if q.Def.Dedup.OnDuplicate == IgnoreDuplicate {
+		return true, 0, out
+	}
+	at, e, waits := q.waiting(id)
 	switch {
-	case !waits, q.Def.Dedup.OnDuplicate == IgnoreDuplicate:
+	case !waits:
 	case q.Def.Dedup.OnDuplicate.replaces():
 		if x := q.extraOf(&e); x.label != "" {
 			x.label = labelOf(a, r)

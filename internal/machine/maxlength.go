@@ -185,7 +185,7 @@ func (q *Queue) knows(a *attributes, r *wire.Reader) bool {
 	}
 	key := q.keyOf(a, *r)
 	id, ok := q.ids.find(key)
-	return ok && key != (IDKey{}) && (id.until == 0 || id.until > q.now)
+	return ok && key != (IDKey{}) && q.stillCounts(id)
 }
 
 // takesDead reports whether a dead letter of that size may come in, when so many messages and bytes leave the queue in the same step.

@@ -20,7 +20,13 @@ type plainID struct {
 // remembers reports whether an id is known.
 func (q *plainQueue) remembers(id string) bool {
 	q.forget()
-	return slices.ContainsFunc(q.known, func(k plainID) bool { return k.id == id })
+	return slices.ContainsFunc(q.known, func(k plainID) bool { return k.id == id && !q.started(k) })
+}
+
+// started reports whether UntilStarted has freed an id.
+func (q *plainQueue) started(k plainID) bool {
+	m := q.numbered(k.seq)
+	return q.def.Dedup.UntilStarted && (m == nil || m.state != plainReady && m.state != plainDelayed || m.failures > 0 || m.progress != "")
 }
 
 // repeats reports whether msg is a duplicate, and takes its body where the duplicate replaces what waits.
@@ -32,7 +38,7 @@ func (q *plainQueue) repeats(ref engine.Ref, size uint32, msg Message, r *report
 		}
 		m := q.numbered(k.seq)
 		waits := m != nil && (m.state == plainReady || m.state == plainDelayed)
-		if q.def.Dedup.UntilStarted && (!waits || m.failures > 0 || m.progress != "") {
+		if q.started(k) {
 			return false, false
 		}
 		if q.count.Duplicates++; !waits {
