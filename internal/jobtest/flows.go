@@ -168,8 +168,8 @@ func init() {
 			c.ready(c.q, 1)
 			more, d := flow.NewStep("more", f.inQ, 1), c.get(c.q)
 			require.NoError(c, d.Reject("bad row"))
-			require.ErrorIs(c, flow.Add(c.ctx, c.next(), d, more), bourse.ErrUnknownDelivery)
 			c.ready(c.x, 1)
+			require.ErrorIs(c, flow.Add(c.ctx, c.next(), d, more), bourse.ErrUnknownDelivery)
 			require.ErrorIs(c, flow.Add(c.ctx, c.next(), c.get(c.x), more), bourse.ErrPrecondition)
 			f.countsCome(flow.Counts{Total: 1, Dead: 1})
 		},

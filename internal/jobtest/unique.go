@@ -113,7 +113,7 @@ func init() {
 			m := bourse.Message{ID: "job"}
 			require.False(c, c.submit(c.q, m))
 			require.NoError(c, c.get(c.q).Release(0))
-			c.ready(c.q, 1)
+			c.comes(c.q, func(s bourse.QueueStats) bool { return s.Released == 1 })
 			require.True(c, c.submit(c.q, m))
 			require.NoError(c, c.get(c.q).NackAfter(time.Hour))
 			c.comes(c.q, func(s bourse.QueueStats) bool { return s.Delayed == 1 })
