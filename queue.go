@@ -189,10 +189,10 @@ type Dedup struct {
 	// Beyond the limit the oldest ID is evicted, generated IDs first, and counted in QueueStats.Forgotten. Refusing new messages instead
 	// would stall a busy queue for a whole Window.
 	MaxIDs int
-	// UntilStarted treats a publish as a duplicate until the original has started: that is while it is unacked, and for good once it has
-	// failed or saved progress. A publish while the job runs thus causes one more run, which may overlap with the first unless both have
-	// the same GroupID. A job that is requeued without a failure, as by Release, has not started. UntilStarted cannot be combined with
-	// Window or UntilDone.
+	// UntilStarted treats a publish as a duplicate until the original job starts. A publish while the job runs thus causes one more run,
+	// which may overlap with the first unless both have the same GroupID. A job counts as started while it is unacked, and permanently
+	// once it has failed or saved progress. A job that is requeued without either, as by Release, has not started. UntilStarted cannot
+	// be combined with Window or UntilDone.
 	UntilStarted bool
 }
 
