@@ -274,11 +274,14 @@ func (x *idIndex) due(window time.Duration) Instant {
 // stillCounts reports whether a message with a remembered id is a duplicate now. For UntilStarted, a message that was requeued without a
 // failure or a checkpoint has not started, since it will run from the beginning.
 func (q *Queue) stillCounts(id remembered) bool {
+	if id.until != 0 && id.until <= q.now {
+		return false
+	}
 	if !q.Def.Dedup.UntilStarted {
-		return id.until == 0 || id.until > q.now
+		return true
 	}
 	_, e, waits := q.waiting(id)
-	return (id.until == 0 || id.until > q.now) && waits && e.Failures == 0 && q.extraOf(&e).progress == ""
+	return waits && e.Failures == 0 && q.extraOf(&e).progress == ""
 }
 
 // repeated reports whether the message at ref is a duplicate, and if so does what OnDuplicate says. r is behind the attributes a. kept is

@@ -102,7 +102,7 @@
 //   - machine.go: Apply, dispatch by command kind, sessions
 //   - command.go, messageencoding.go: encoding of commands, answers and effects; of a message in a command
 //   - messagecheck.go: the rules and limits for a published message
-//   - snapshot.go: encoding of the state, for checkpoints and replicas
+//   - snapshot.go, snapshotdecode.go: encoding and decoding of the state, for checkpoints and replicas
 //   - snapshotjobs.go: extras, listed outcomes and the buckets of groups in a snapshot
 //   - snapshotsections.go: the parts of a queue that a snapshot has only if they are used
 //   - rules.go: versions of the machine's behaviour, and the command that switches between them

@@ -1,0 +1,368 @@
+package machine
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/route"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// Decoding of a snapshot. snapshot.go describes the format.
+
+func decodeEntry(r *wire.Reader, levels int) Entry {
+	e := Entry{Seq: r.Uvarint(), Ref: engine.Ref(r.Uvarint()), Arrived: Instant(r.Varint()), Size: decodeUint32(r)}
+	deliveries := r.Uvarint()
+	if deliveries>>2 > math.MaxUint32 {
+		r.Fail()
+	}
+	e.Deliveries, e.hasOptional = uint32(deliveries>>2), deliveries&1 != 0
+	if deliveries&2 != 0 {
+		part := r.Uvarint()
+		if part == 0 || part > MaxParts {
+			r.Fail()
+		}
+		e.Part = uint8(part)
+	}
+	e.Failures, e.Level = decodeUint32(r), r.Byte()
+	if int(e.Level) >= levels {
+		r.Fail()
+		e.Level = 0
+	}
+	return e
+}
+
+func decodeUint32(r *wire.Reader) uint32 {
+	v := r.Uvarint()
+	if v > math.MaxUint32 {
+		r.Fail()
+		return 0
+	}
+	return uint32(v)
+}
+
+// decodeDeclared reads what appendDeclared wrote, and makes the queues, which are empty.
+func (m *Machine) decodeDeclared(r *wire.Reader, timed bool) (err error) {
+	tr := wire.NewReader(r.Bytes())
+	var queues []*Queue
+	switch m.Role {
+	case RoleAll, RoleMetadata:
+		if m.Topology, err = decodeTopology(&tr, TopologyLimits{}); err != nil {
+			return errtext.Errorf("snapshot: topology: %w", err)
+		}
+		m.schedules = decodeScheduleStates(r, m.Topology, m.Offset, timed)
+		m.populate()
+		return nil
+	case RoleQueue:
+		queues = append(queues, decodePlaced(&tr, 0))
+		m.Topology = topologyOf(queues[0].Def)
+	case RoleGroup:
+		m.placed, queues = decodeAllPlaced(&tr)
+		m.Topology = emptyTopology(TopologyLimits{})
+	}
+	if tr.Done() != nil {
+		return errtext.Errorf("snapshot: queue: %w", wire.ErrMalformed)
+	}
+	for _, q := range queues {
+		m.add(q)
+	}
+	return nil
+}
+
+// DecodeMachine reads what Machine.AppendTo wrote. It calls keep for each reference to the log. The error matches ErrForeignDir if a
+// newer version wrote the snapshot.
+func DecodeMachine(b []byte, keep func(engine.Ref)) (*Machine, error) {
+	return ReadMachine(wire.NewReader(b), keep)
+}
+
+// readHead reads what comes before the queues. It returns the first byte too.
+func readHead(r *wire.Reader) (m *Machine, first byte, err error) {
+	first = r.Byte()
+	version := first &^ snapshotAdded
+	switch {
+	case r.Err() != nil:
+		return nil, 0, errtext.Errorf("snapshot: %w", r.Err())
+	case version != snapshotVersion && version != snapshotTimed && version != snapshotShared:
+		return nil, 0, errtext.Errorf("%w: snapshot of version %d, this binary reads %d, %d and %d",
+			engine.ErrForeignDir, first, snapshotVersion, snapshotTimed, snapshotShared)
+	}
+	m = &Machine{Role: Role(r.Byte()), Queues: make(map[QueueID]*Queue), timers: newTimers()}
+	if m.Role > RoleGroup {
+		return nil, 0, errtext.Errorf("snapshot: %w", wire.ErrMalformed)
+	}
+	m.Now = Instant(r.Varint())
+	m.session = decodeUint32(r)
+	if first&snapshotRuled != 0 {
+		if err := m.readRules(r); err != nil {
+			return nil, 0, err
+		}
+	}
+	if version != snapshotVersion {
+		m.Clock = decodeClock(r)
+	}
+	if m.Shared = version == snapshotShared; m.Shared {
+		m.members = decodeMembers(r)
+	}
+	if err := m.decodeDeclared(r, version != snapshotVersion); err != nil {
+		return nil, 0, err
+	}
+	if first&snapshotRuled != 0 {
+		m.Topology.decodeVersions(r)
+	}
+	if first&snapshotCluster != 0 {
+		m.decodeReroutes(r)
+		m.Topology.decodeGroups(r)
+		if m.receipts.decode(r); !m.clustered() {
+			r.Fail() // a machine would have written another version
+		}
+	}
+	return m, first, nil
+}
+
+// ReadMachine is DecodeMachine for the rest of r.
+func ReadMachine(r wire.Reader, keep func(engine.Ref)) (*Machine, error) {
+	return readMachine(r, keep, nil)
+}
+
+// readMachine is ReadMachine. source is the view that has written r, or nil.
+func readMachine(r wire.Reader, keep func(engine.Ref), source *View) (*Machine, error) {
+	m, first, err := readHead(&r)
+	if err != nil {
+		return nil, err
+	}
+	version, evicts, ruled := first&^snapshotAdded, first&snapshotEvicts != 0, first&snapshotRuled != 0
+	for i, q := range m.Order {
+		q.decode(&r, m.Now, !m.Role.Declares(), version != snapshotVersion, ruled, m.readsJobs, keep, source.linesOf(i))
+		if evicts {
+			q.decodeEviction(&r, m.Now)
+		}
+		if m.readsSections {
+			m.decodeSections(q, &r, keep)
+		}
+		if r.Err() != nil {
+			return nil, errtext.Errorf("snapshot: queue %q: %w", q.Def.Name, r.Err())
+		}
+		m.arm(q)
+		m.weighLater(q)
+	}
+	if first&snapshotPaced != 0 {
+		m.decodePace(&r)
+	}
+	if version == snapshotTimed && !m.timed() || evicts != m.evictsInSteps() || first&snapshotExtended != 0 != m.extended() ||
+		ruled != m.ruled() || m.readsSections != m.sectioned() || m.readsJobs != m.hasJobState() {
+		r.Fail() // a machine would have written another version
+	}
+	m.readsSections, m.readsJobs = false, false
+	if err := r.Done(); err != nil {
+		return nil, errtext.Errorf("snapshot: %w", err)
+	}
+	return m, nil
+}
+
+// smallestEntry is the least number of bytes of an entry in a snapshot.
+const smallestEntry = 7
+
+func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled, jobs bool, keep func(engine.Ref), source []lineView) {
+	if ruled {
+		q.decodeRetained(r)
+	}
+	q.NextSeq = r.Uvarint()
+	for _, n := range q.Count.list() {
+		*n = r.Uvarint()
+	}
+	q.roster.turn = r.Uvarint()
+	q.decodeThrottle(r)
+	q.turns = decodeTurns(r)
+	q.decodeLifetime(r, own)
+	q.decodeOptionals(r, timed)
+	seated := q.decodeGroups(r)
+	q.decodeIDs(r, ruled)
+	q.nameAll()
+	optionals, ids, untaken, errors, extras := 0, 0, 0, 0, 0
+	if q.status != nil {
+		q.status.decode(r, now)
+		untaken = q.status.messages.Len()
+	}
+	if ruled {
+		q.decodeErrors(r)
+	}
+	if jobs {
+		q.decodeJobs(r)
+	}
+	taken := func(e Entry) Entry {
+		extras += int(bit(!q.extraOf(&e).isEmpty()))
+		errors += int(bit(q.lastError(&e) != ""))
+		if q.status != nil && q.status.messages.Has(tracked{number: q.number(e)}) {
+			untaken--
+		}
+		if q.dedup().withMessage() && q.ids.has(q.number(e)) {
+			ids++
+		}
+		if e.hasOptional {
+			if optionals++; q.optionals == nil || !q.optionals.Has(optional{seq: e.Seq}) {
+				r.Fail()
+				e.hasOptional = false
+			}
+		}
+		if r.Err() == nil {
+			keep(e.Ref)
+		}
+		return e
+	}
+	take := func() Entry { return taken(decodeEntry(r, q.Def.Priorities)) }
+	q.decodeReady(r, taken, source)
+	if r.Err() != nil {
+		return
+	}
+	if n := r.Count(smallestEntry); n > 0 {
+		last := delayed{}
+		for i := range n {
+			d := delayed{at: Instant(r.Varint()), Entry: take()}
+			if i > 0 && !byTime(last, d) || q.pausesInGroup(&d.Entry) && !q.charge(&d.Entry) {
+				r.Fail()
+				return
+			}
+			q.delay(d.Entry, d.at)
+			last = d
+		}
+	}
+	if n := r.Count(smallestEntry); n > 0 {
+		q.dying = newDying()
+		last := dying{}
+		for i := range n {
+			d := dying{Entry: take(), at: Instant(r.Varint()), reason: DeathReason(r.Byte()), note: r.String()}
+			if i > 0 && !bySeqDying(last, d) || d.reason < DeadRejected || d.reason > deadLast ||
+				q.dedup().withMessage() && q.ids.has(q.number(d.Entry)) {
+				r.Fail()
+				return
+			}
+			q.dying.ReplaceOrInsert(d)
+			q.dyingBytes += int64(d.Size)
+			last = d
+		}
+	}
+	consumers := r.Count(6)
+	if consumers > MaxConsumers {
+		r.Fail()
+		return
+	}
+	for range consumers {
+		c := &consumer{id: ConsumerID(r.Uvarint())}
+		prefetch := decodeUint32(r)
+		c.priority = decodeConsumerPriority(r)
+		c.pull, c.lastTag, c.turn = r.Bool(), r.Uvarint(), r.Uvarint()
+		if prefetch > MaxPrefetch || q.roster.find(c.id) != nil {
+			r.Fail()
+			return
+		}
+		c.prefetch = int32(prefetch)
+		q.roster.list(c)
+	}
+	q.decodeSingleActive(r)
+	if q.decodeLoans(r, take); ruled {
+		q.decodeHolds(r)
+	}
+	if optionals != treeLen(q.optionals) || q.dedup().withMessage() && ids != q.ids.len() || untaken != 0 ||
+		errors != treeLen(q.lastErrors) || extras != q.extras.Len() || !q.reseat(seated) || !q.onlyActiveHolds() {
+		r.Fail()
+	}
+	for _, c := range q.roster.all {
+		q.roster.fix(c)
+	}
+}
+
+func (q *Queue) decodeOptionals(r *wire.Reader, timed bool) {
+	last := uint64(0)
+	names := map[string]string{} // so that the messages with one GroupID share the string
+	for range r.Count(5) {
+		x := optional{seq: r.Uvarint(), ttl: time.Duration(r.Varint()), start: Instant(r.Varint())}
+		if name := r.Bytes(); len(name) > 0 {
+			if _, ok := names[string(name)]; !ok {
+				names[string(name)] = string(name)
+			}
+			x.group = names[string(name)]
+		}
+		x.first = r.Uvarint()
+		x.timed = timed && r.Bool()
+		if len(x.group) > route.MaxNameBytes || x.seq <= last || x.first >= x.seq || x.ttl < NoWait || x.ttl > MaxDelay ||
+			x == (optional{seq: x.seq}) || x.timed && x.start == 0 {
+			r.Fail()
+			return
+		}
+		q.setOptional(x)
+		last = x.seq
+	}
+}
+
+func (q *Queue) decodeLoans(r *wire.Reader, take func() Entry) {
+	l := &q.ledger
+	slots := r.Uvarint()
+	loans := r.Count(smallestEntry)
+	// Each slot without a delivery is listed as free, which takes at least a byte.
+	if slots > uint64(loans+r.Len()) {
+		r.Fail()
+		return
+	}
+	l.slots = make([]*loan, slots)
+	type held struct {
+		extension
+		extended bool
+	}
+	var inOrder []held
+	for range loans {
+		s, index := r.Uvarint(), r.Uvarint()
+		tag, deadline, extended := r.Uvarint(), Instant(r.Varint()), r.Bool()
+		e := take()
+		if s >= slots || !q.charge(&e) || index >= uint64(len(q.roster.all)) || r.Err() != nil || l.slots[s] != nil {
+			r.Fail()
+			return
+		}
+		next := held{extension{deadline, SlotID(s)}, extended}
+		if n := len(inOrder); n > 0 {
+			before := inOrder[n-1]
+			if before.extended && (!extended || !byDeadline(before.extension, next.extension)) ||
+				!before.extended && !extended && deadline < before.deadline {
+				r.Fail()
+				return
+			}
+		}
+		l.slots[s] = &loan{Entry: e, holder: q.roster.all[index], tag: tag, deadline: deadline, extended: extended}
+		inOrder = append(inOrder, next)
+	}
+	taken := make([]bool, slots)
+	for range int(slots) - loans {
+		s := r.Uvarint()
+		if s >= slots || taken[s] || l.slots[s] != nil {
+			r.Fail()
+			return
+		}
+		taken[s] = true
+		l.free = append(l.free, SlotID(s))
+	}
+	// First the list by deadline, in the order in which it was written, then each holder's list by tag.
+	for _, h := range inOrder {
+		if h.extended {
+			if l.extended == nil {
+				l.extended = newExtended()
+			}
+			l.slots[h.slot].older, l.slots[h.slot].newer = noSlot, noSlot
+			l.extended.ReplaceOrInsert(h.extension)
+			continue
+		}
+		l.append(h.slot)
+	}
+	slices.SortFunc(inOrder, func(a, b held) int { return cmp.Compare(l.slots[a.slot].tag, l.slots[b.slot].tag) })
+	for _, h := range inOrder {
+		ln := l.slots[h.slot]
+		newest := ln.holder.newest
+		if ln.tag == 0 || ln.tag > ln.holder.lastTag || newest != noSlot && l.slots[newest].tag == ln.tag {
+			r.Fail()
+			return
+		}
+		l.linkToHolder(h.slot)
+	}
+}
