@@ -57,7 +57,11 @@ func firstJobs(t *testing.T, b *boursetest.Broker, n int, queues ...string) (con
 		stop()
 	}()
 	return ctx, func(_ context.Context, d *bourse.Delivery) error {
-		begun <- d.Queue
+		select {
+		case begun <- d.Queue:
+		case <-ctx.Done():
+			t.Error("a job began after the Work's context had ended")
+		}
 		<-ctx.Done()
 		return nil
 	}, counts

@@ -171,8 +171,12 @@ func (w *Work) end(h *handlerContext) (canceled bool) {
 func (w *Work) loop() {
 	var l *lane
 	j := new(Job) // filled in place, because it is too large to be passed in registers
+	ended := w.ctx.Done()
 	for {
 		*j = Job{} // an idle handler must not keep its last message in memory
+		if isClosed(ended) {
+			w.stopIntake() // cancellation reaches a derived context later, and no job may start in between
+		}
 		var err error
 		switch {
 		case w.pool != nil:
