@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 )
@@ -54,32 +55,38 @@ func segmentsIn(t *testing.T, fs FS, dir string) (sum int64) {
 
 func TestShrink(t *testing.T) {
 	for _, every := range []int{2, 3, 10, 200} {
-		fs := &MemFS{}
-		a := newApp()
-		require.NoError(t, a.open("d", crashOptions(fs), nil))
-		live := scattered(t, a, 3000, every)
-		before, most := fs.Used(), int64(0)
-		require.NoError(t, a.log.Shrink(func() error {
-			most = max(most, fs.Used())
-			return a.writeCheckpoint(1)
-		}))
-		require.LessOrEqual(t, most, before+10*testSegment, "one of %d stays: what can be freed is, before more is copied", every)
-		require.NoError(t, errors.Join(a.wait(), a.check()))
-		require.NoError(t, a.log.Shrink(func() error { return a.writeCheckpoint(1) }), "a second time")
-		require.NoError(t, a.log.Close())
-		after := segmentsIn(t, fs, "d")
-		// What stays, with the home of each copy, the garbage that is not worth it, and the segments at the end of the log.
-		require.LessOrEqual(t, after, live*5/4+live/10+2*testSegment, "one of %d stays", every)
-		names, err := fs.ReadDir("d")
-		require.NoError(t, err)
-		require.NotContains(t, names, reserveName)
-
-		b := newApp()
-		require.NoError(t, b.open("d", crashOptions(fs), a.ops))
-		require.Len(t, a.ops, int(b.last))
-		require.NoError(t, b.work(rand.New(rand.NewSource(1)), 50), "it goes on")
-		require.NoError(t, b.log.Close())
+		synctest.Test(t, func(t *testing.T) { shrinkScattered(t, every) })
 	}
+}
+
+func shrinkScattered(t *testing.T, every int) {
+	fs := &MemFS{}
+	a := newApp()
+	require.NoError(t, a.open("d", crashOptions(fs), nil))
+	live := scattered(t, a, 3000, every)
+	before, most := fs.Used(), int64(0)
+	require.NoError(t, a.log.Shrink(func() error {
+		most = max(most, fs.Used())
+		return a.writeCheckpoint(1)
+	}))
+	require.LessOrEqual(t, most, before+10*testSegment, "one of %d stays: what can be freed is, before more is copied", every)
+	require.NoError(t, errors.Join(a.wait(), a.check()))
+	// The compactor appends up to restPauses records to find out whether the log is idle, which fills one of these tiny segments.
+	synctest.Wait()
+	require.NoError(t, a.log.Shrink(func() error { return a.writeCheckpoint(1) }), "a second time")
+	require.NoError(t, a.log.Close())
+	after := segmentsIn(t, fs, "d")
+	// What stays, with the home of each copy, the garbage that is not worth it, and the segments at the end of the log.
+	require.LessOrEqual(t, after, live*5/4+live/10+2*testSegment, "one of %d stays", every)
+	names, err := fs.ReadDir("d")
+	require.NoError(t, err)
+	require.NotContains(t, names, reserveName)
+
+	b := newApp()
+	require.NoError(t, b.open("d", crashOptions(fs), a.ops))
+	require.Len(t, a.ops, int(b.last))
+	require.NoError(t, b.work(rand.New(rand.NewSource(1)), 50), "it goes on")
+	require.NoError(t, b.log.Close())
 }
 
 // What cannot be read stays where it is, and is said; the rest is copied.
