@@ -69,8 +69,8 @@ type Config struct {
 	// SnapshotBytes is the log size that triggers a snapshot of a Raft group. Default 64 MiB. For a group with a long backlog the
 	// threshold is 8 × the size of its last snapshot, if that is more.
 	SnapshotBytes int64
-	// CacheBytes is the size of the cache of recent log entries. Default 32 MiB; negative: as little as possible. Read-ahead takes up
-	// to 20 MiB more.
+	// CacheBytes is the size of the cache of recent log entries. Default 32 MiB; negative: as little as possible. The cache shrinks
+	// while no recent entry is read. Read-ahead takes up to 20 MiB more.
 	CacheBytes int
 	// MinFreeDisk is the disk space in bytes to keep free, in addition to the space for the next snapshots. Below it, publishes and
 	// declarations on this node fail with ErrDiskFull. They fail on all nodes if fewer than a majority of the members are up and have

@@ -30,17 +30,20 @@ type ring struct {
 	starts []Position // where each chunk begins, so that a search does not touch the chunk that is being filled
 	chunks []*chunk
 	bytes  int
-	unread int         // bytes of the chunks that were begun since the last look-up; at most Options.CacheBytes
-	asked  atomic.Bool // there was a look-up since the last chunk was begun; set under the read lock
+	reach  Position    // where a cache of full size would begin; a look-up before that has no use for the cache
+	unread int         // bytes of the chunks that were begun since the last look-up within reach; at most Options.CacheBytes
+	asked  atomic.Bool // there was such a look-up since the last chunk was begun; set under the read lock
 }
 
 // unreadCache is the size of the cache while nothing is read.
 const unreadCache = 2 * chunkBytes
 
 // cacheBytesLocked is called for each new chunk, and returns how large the cache may be. It is small once it has been filled without a
-// read, as when a program only publishes. Then records go into memory that the processor still has in its own cache.
+// read of a recent record, as when a program only publishes or its consumers are far behind. That saves memory, and records go into
+// memory that the processor still has in its own cache.
 func (l *Log) cacheBytesLocked() int {
 	r := &l.cache
+	r.reach = l.behindLocked(l.opts.CacheBytes)
 	if r.asked.Swap(false) {
 		r.unread = 0
 	}
@@ -51,14 +54,21 @@ func (l *Log) cacheBytesLocked() int {
 	return l.opts.CacheBytes
 }
 
+// behindLocked estimates the position that lies so many bytes before the end of the log.
+func (l *Log) behindLocked(bytes int) Position {
+	size := int64(l.opts.SegmentBytes)
+	from := max(int64(l.current.number)*size+min(int64(l.offset), size)-int64(max(bytes, 0)), 0)
+	return at(uint32(from/size), uint32(from%size))
+}
+
 // find returns the chunk that contains pos, or nil.
 func (r *ring) find(pos Position) *chunk {
-	if !r.asked.Load() {
-		r.asked.Store(true)
-	}
 	i, found := slices.BinarySearch(r.starts, pos)
 	if !found {
 		i--
+	}
+	if (i >= 0 || pos >= r.reach) && !r.asked.Load() {
+		r.asked.Store(true)
 	}
 	if i < 0 {
 		return nil

@@ -6,31 +6,32 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Goal: the cache has its full size while records are read, also if none of them is found in it, and is small while none is.
+// Goal: the cache has its full size while recent records are read, also if none of them is found in it. It is small while no record is
+// read, or only old ones.
 func TestCacheFollowsReads(t *testing.T) {
-	const cacheBytes, each = 8 * chunkBytes, chunkBytes / 8
+	const cacheBytes, each, noReads = 8 * chunkBytes, chunkBytes / 8, -1
 	c := newCollector()
-	l, _ := open(t, "d", Options{FS: &MemFS{}, SegmentBytes: 4 * cacheBytes, CacheBytes: cacheBytes, Commit: c.commit})
+	l, _ := open(t, "d", Options{FS: &MemFS{}, SegmentBytes: cacheBytes * 3 / 2, CacheBytes: cacheBytes, Commit: c.commit})
 	defer l.Close()
 	n := 0
-	fill := func(bytes int, reads bool) int64 {
+	fill := func(bytes, readsBehind int) int64 {
 		for range bytes / each {
 			require.NoError(t, l.Append(1, true, raw(make([]byte, each))))
 			n++
-			first := c.wait(n)[0].Pos
-			if n == 1 {
-				l.Keep(first, 1)
-			}
-			if reads {
-				_, err := l.Read(first, each, nil)
+			written := c.wait(n)
+			l.Keep(written[n-1].Pos, 1)
+			if readsBehind != noReads {
+				_, err := l.Read(written[n-1-readsBehind/each].Pos, each, nil)
 				require.NoError(t, err)
 			}
 		}
 		return l.Stats().Cached
 	}
-	require.Greater(t, fill(cacheBytes*3/4, false), int64(cacheBytes*3/4))
-	require.Less(t, fill(cacheBytes, false), int64(1<<20))
-	require.GreaterOrEqual(t, fill(cacheBytes, true), int64(cacheBytes))
+	require.Greater(t, fill(cacheBytes*3/4, noReads), int64(cacheBytes*3/4))
+	require.Less(t, fill(cacheBytes, noReads), int64(1<<20))
+	require.GreaterOrEqual(t, fill(cacheBytes, cacheBytes*3/4), int64(cacheBytes))
+	require.Less(t, fill(2*cacheBytes, cacheBytes*3/2), int64(1<<20))
+	require.GreaterOrEqual(t, fill(cacheBytes, cacheBytes*3/4), int64(cacheBytes))
 
 	// The chunks that it had put aside are in use again, and only the cache keeps them alive.
 	l.mu.Lock()
