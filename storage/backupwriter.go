@@ -10,7 +10,7 @@ import (
 )
 
 // BackupWriter writes the backup of a log that never existed, from records and a state that refers to them. It needs memory for one
-// segment, and 5 bytes for each record.
+// segment, and about 2 bytes for each record.
 type BackupWriter struct {
 	archive archive
 	log     Log // never opened: it names the files and encodes the checkpoint
@@ -32,7 +32,7 @@ func NewBackupWriter(out io.Writer, stream uint64, segmentBytes int) (*BackupWri
 	}
 	w := &BackupWriter{
 		archive: archive{tar: tar.NewWriter(out)}, stream: stream, most: segmentBytes, segment: make([]byte, headerBytes),
-		first: 1, next: 1, rolls: []rollView{{segment: 1}},
+		first: 1, next: 1, rolls: []rollView{{segment: 1, packed: new(recordSizes)}},
 	}
 	return w, w.archive.add(backupName, int64(len(backupText)), writing([]byte(backupText)))
 }
@@ -55,7 +55,7 @@ func (w *BackupWriter) Add(data []byte) error {
 	copy(b[recordBytes:], data)
 	putRecord(b, len(data), w.next, roll.segment, kindData, flagSync, w.stream)
 	sealRecord(b, offset, w.next-1)
-	roll.offsets, roll.sizes = append(roll.offsets, offset), append(roll.sizes, sizeClass(size))
+	roll.packed.add(offset, size)
 	w.next++
 	w.records++
 	return nil
@@ -77,7 +77,7 @@ func (w *BackupWriter) Position(i int) Position {
 	if n > 0 {
 		i -= w.ends[n-1]
 	}
-	return at(w.rolls[n].segment, w.rolls[n].offsets[i])
+	return at(w.rolls[n].segment, w.rolls[n].packed.offset(i))
 }
 
 // endSegment writes the open segment with an end record, and begins the next.
@@ -89,8 +89,9 @@ func (w *BackupWriter) endSegment() error {
 	err := w.writeSegment()
 	w.next++
 	w.first, w.segment = w.next, w.segment[:headerBytes]
-	next := rollView{segment: roll.segment + 1, offsets: roll.offsets[:0], sizes: roll.sizes[:0]}
-	roll.offsets, roll.sizes = slices.Clone(roll.offsets), slices.Clone(roll.sizes)
+	full := roll.packed
+	next := rollView{segment: roll.segment + 1, packed: &recordSizes{sizes: full.sizes[:0], marks: full.marks[:0]}}
+	full.sizes, full.marks = slices.Clone(full.sizes), slices.Clone(full.marks)
 	w.rolls, w.ends = append(w.rolls, next), append(w.ends, w.records)
 	return err
 }

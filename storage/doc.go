@@ -117,7 +117,8 @@
 //   - minfreedisk.go, space.go: the free space watermark; Space and Reclaim
 //   - compact.go, shrink.go: compaction, in the background and on request
 //   - checkpoint.go, movedrecords.go: checkpoints, and their table of moved records
-//   - backup.go, backupwriter.go: backup and restore; writing a backup from records that are in no log
+//   - backup.go: backup and restore
+//   - backupwriter.go, recordsizes.go: writing a backup from records that are in no log; its compact list of those records
 //   - salvage.go, bitflip.go: opening a corrupt log; correcting a single flipped bit
 //   - emptydir.go: files that an "empty" directory may contain, such as lost+found
 //   - errors.go: errors

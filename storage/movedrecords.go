@@ -29,8 +29,13 @@ import (
 func writeTable(w io.Writer, views []rollView) error {
 	buf := binary.AppendUvarint(make([]byte, 0, maxBlock+64), uint64(len(views)))
 	last := uint32(0)
+	var unpacked rollView
 	for i := range views {
 		v := &views[i]
+		if v.packed != nil {
+			v.packed.fill(&unpacked)
+			unpacked.segment, v = v.segment, &unpacked
+		}
 		buf = binary.AppendUvarint(buf, uint64(v.segment-last))
 		last = v.segment
 		buf = binary.AppendUvarint(buf, uint64(len(v.offsets)))

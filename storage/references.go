@@ -355,6 +355,8 @@ type rollView struct {
 	offsets []uint32
 	sizes   []uint8
 	where   []Position // nil: all at home
+
+	packed *recordSizes // in the place of offsets and sizes, for a BackupWriter
 }
 
 // viewRollsLocked returns the present rolls in the order of their segments. They contain all records with references,

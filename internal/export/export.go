@@ -91,7 +91,7 @@ func Copy(v *machine.View) (*machine.Machine, error) {
 }
 
 // Write writes the archive that storage.Restore reads. groups must include the metadata group. Beside the machines it needs memory for one
-// segment and about 7 bytes for each message, and no temporary file.
+// segment and about 4 bytes for each message, and no temporary file.
 func Write(ctx context.Context, w io.Writer, groups []Group) (Report, error) {
 	var metadata *machine.Machine
 	var others []*machine.Machine
