@@ -35,7 +35,7 @@ type ring struct {
 	asked  atomic.Bool // there was such a look-up since the last chunk was begun; set under the read lock
 }
 
-// unreadCache is the size of the cache while nothing is read.
+// unreadCache is the size of the cache while no recent record is read.
 const unreadCache = 2 * chunkBytes
 
 // cacheBytesLocked is called for each new chunk, and returns how large the cache may be. It is small once it has been filled without a

@@ -54,8 +54,8 @@ type Options struct {
 	FS FS
 	// SegmentBytes is the size of a segment file, at least 512. Default 16 MiB. It may change from one Open to the next.
 	SegmentBytes int
-	// CacheBytes is the size of the cache of recently written records. Default: 32 MiB; negative: as small as possible. If the cache
-	// fills up without a read of a record that recent, it shrinks to about 3 MiB until the next such read.
+	// CacheBytes is the size of the cache of recently written records. Default: 32 MiB; negative: as small as possible. The cache
+	// shrinks to about 3 MiB while nothing reads the last CacheBytes of the log, and grows again with the next such read.
 	CacheBytes int
 	// AheadBytes limits the memory for read-ahead, which starts when records are read in log order. Default: 4 MiB; negative: no
 	// read-ahead.
