@@ -103,7 +103,8 @@
 //
 // # Files
 //
-//   - wal.go: Log, Options, Append and Close; group commit
+//   - wal.go: Log, Options and Append; group commit
+//   - close.go: Close, and the marks that show a clean shutdown
 //   - writesync.go: the writer and syncer goroutines; BeforeWrite
 //   - batch.go, cache.go: batches waiting to be written; the cache of recent records
 //   - waitforroom.go: backpressure on Append
