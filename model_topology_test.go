@@ -227,8 +227,12 @@ func headersMatch(criteria, headers map[string]any) bool {
 	return hits == all
 }
 
+// number makes numbers compare by value. A delivery that is published again carries its integers as int64.
 func number(v any) any {
-	if n, ok := v.(int); ok {
+	switch n := v.(type) {
+	case int:
+		return float64(n)
+	case int64:
 		return float64(n)
 	}
 	return v
