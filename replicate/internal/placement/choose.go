@@ -1,0 +1,89 @@
+package placement
+
+import "slices"
+
+// rank orders candidates: the lowest first element wins, then the second, and so on.
+type rank [8]float64
+
+// best keeps the candidate with the lowest rank, and among equals the first.
+type best[T any] struct {
+	choice T
+	rank   rank
+	found  bool
+}
+
+func (b *best[T]) offer(candidate T, r rank) {
+	if !b.found || slices.Compare(r[:], b.rank[:]) < 0 {
+		*b = best[T]{candidate, r, true}
+	}
+}
+
+// last ranks the candidates for which a condition holds behind the others.
+func last(condition bool) float64 {
+	if condition {
+		return 1
+	}
+	return 0
+}
+
+// cost returns how much a replica of some size on a node adds to the sum of the squares of what all nodes have, in units of the mean. So a
+// busy group looks for a node with little load, and a large group for one with few bytes.
+func (l *layout) cost(n *node, size amounts) (cost float64) {
+	for r, mean := range l.mean {
+		cost += size[r] * (2*n.has[r] + size[r]) / (mean * mean)
+	}
+	return cost
+}
+
+// accepts reports whether a replica can be built on a node that stays.
+func (n *node) accepts(g *group) bool { return n.up && !g.has(n) && n.hasRoom(g) }
+
+// destination returns the best node for a replica that replaces the one on from, which may be nil. It returns nil if no node accepts it.
+//
+// A node that is short of its share comes first, even if the throttle then makes the move wait: anywhere else the replica would cause a
+// second move.
+func (l *layout) destination(g *group, from *node) *node {
+	var to best[*node]
+	for _, n := range l.nodes {
+		if n.accepts(g) {
+			to.offer(n, rank{
+				last(n.suspect), float64(g.inZone(n.zone, from)), float64(l.fit(n, g)), last(!n.short()), l.cost(n, g.size), -n.free,
+			})
+		}
+	}
+	return to.choice
+}
+
+// dispensable returns the replica that a group misses least. One that is down goes first, since that never costs a majority.
+func (l *layout) dispensable(g *group) *node {
+	var from best[*node]
+	for _, n := range g.on {
+		from.offer(n, rank{
+			last(n.up), last(!n.departs), -float64(g.inZone(n.zone, nil)), last(n.has[count] <= n.share), -l.cost(n, g.size),
+		})
+	}
+	return from.choice
+}
+
+// founders returns the nodes for the replicas of a new group, or nil if no majority of them would be up. Among the nodes that zones allow,
+// it prefers those with the fewest shards. Nodes that are away or full are the last resort: a cluster of three must accept queues with
+// three replicas however long one node is away.
+func (l *layout) founders(size amounts, replicas int, shards map[*node]float64) []*node {
+	trial := &group{}
+	for range min(replicas, len(l.members)) {
+		var next best[*node]
+		for _, n := range l.members {
+			if !trial.has(n) {
+				next.offer(n, rank{
+					last(!n.up) + last(n.departs), last(!n.hasRoom(trial)), last(n.suspect), float64(trial.inZone(n.zone, nil)),
+					shards[n], last(n.has[bytes] > diskFill*n.disk), l.cost(n, size), -n.free,
+				})
+			}
+		}
+		trial.on = append(trial.on, next.choice)
+	}
+	if trial.margin() < 0 {
+		return nil
+	}
+	return trial.on
+}

@@ -1,0 +1,175 @@
+package placement
+
+import (
+	"cmp"
+	"slices"
+)
+
+// resource is something of which replicas put an amount on their node.
+type resource int
+
+const (
+	load resource = iota
+	bytes
+	count // of replicas
+)
+
+// measured lists the resources that groups use in different and changing amounts.
+var measured = [...]resource{load, bytes}
+
+type amounts [count + 1]float64
+
+// suspectAfter is the number of failed moves in a row after which a node is avoided. One failure is as likely the fault of the sender.
+const suspectAfter = 3
+
+// layout is the working copy of a view. It shows the cluster as it will be after the moves in flight and those planned so far, so that
+// two moves never answer the same imbalance.
+type layout struct {
+	Policy
+	members []*node  // the nodes that are not leaving, by ascending id
+	nodes   []*node  // those of them that stay: they are not lost either
+	groups  []*group // by ascending id
+	mean    amounts  // of the nodes that stay, but at least negligible
+
+	byID map[uint64]*node // also nodes that depart; lookup only
+}
+
+type node struct {
+	Node
+	zone    int  // equal for the nodes of one zone
+	up      bool // it counts towards a majority
+	departs bool // it is leaving or lost, so its replicas need another node
+	suspect bool // moves to it keep failing
+
+	groups []*group
+	has    amounts
+	large  amounts // the part of has that comes from large groups
+	disk   float64 // bytes of its replicas plus free bytes
+	free   float64 // less incoming replicas; outgoing ones free nothing until they are gone
+	moves  int     // in flight
+	limits
+}
+
+type group struct {
+	*Group
+	size     amounts // of one replica
+	on       []*node
+	majority bool // of its present voters is up
+	busy     bool // it takes no further move in this plan
+	rests    bool
+}
+
+func (v View) layout() (*layout, error) {
+	if err := v.validate(); err != nil {
+		return nil, err
+	}
+	l := &layout{Policy: v.Policy.withDefaults(len(v.Nodes)), byID: make(map[uint64]*node, len(v.Nodes))}
+	nodes := slices.SortedFunc(slices.Values(v.Nodes), func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
+	for i, in := range nodes {
+		n := &node{Node: in, zone: i, up: in.AwaySince.IsZero(), free: float64(max(in.FreeBytes, 0))}
+		if in.Zone != "" {
+			n.zone = slices.IndexFunc(nodes, func(o Node) bool { return o.Zone == in.Zone })
+		}
+		n.departs = in.Leaving || !n.up && l.RebuildAfter > 0 && v.Now.Sub(in.AwaySince) >= l.RebuildAfter
+		n.suspect = in.Failures >= suspectAfter && v.Now.Sub(in.FailedAt) < l.Rest
+		n.disk = n.free
+		if l.byID[n.ID] = n; !n.Leaving {
+			l.members = append(l.members, n)
+		}
+		if !n.departs {
+			l.nodes = append(l.nodes, n)
+		}
+	}
+	groups := make([]group, len(v.Groups))
+	for i := range v.Groups {
+		in, g := &v.Groups[i], &groups[i]
+		*g = group{Group: in, size: amounts{in.Load, float64(in.Bytes), 1}, on: make([]*node, 0, len(in.Replicas)+1)}
+		g.rests = !in.MovedAt.IsZero() && v.Now.Sub(in.MovedAt) < l.Rest
+		for _, id := range in.Replicas {
+			g.on = append(g.on, l.node(id))
+		}
+		slices.SortFunc(g.on, func(a, b *node) int { return cmp.Compare(a.ID, b.ID) })
+		g.majority = g.margin() >= 0
+		l.groups = append(l.groups, g)
+	}
+	slices.SortFunc(l.groups, func(a, b *group) int { return cmp.Compare(a.ID, b.ID) })
+	fair := l.fairShares()
+	for _, g := range l.groups {
+		for _, n := range g.on {
+			l.account(n, g, 1)
+			n.groups, n.disk = append(n.groups, g), n.disk+g.size[bytes]
+		}
+	}
+	for _, n := range l.nodes {
+		n.limits = l.limitsOf(n, fair[n.zone])
+	}
+	return l, nil
+}
+
+// node returns the node with an id, and nil for 0. A node that the view lacks is lost.
+func (l *layout) node(id uint64) *node {
+	n := l.byID[id]
+	if n == nil && id != 0 {
+		n = &node{Node: Node{ID: id}, zone: -1, departs: true}
+		l.byID[id] = n
+	}
+	return n
+}
+
+func (l *layout) account(n *node, g *group, sign float64) {
+	for r, size := range g.size {
+		if n.has[r] += sign * size; size > largeGroup*l.mean[r] {
+			n.large[r] += sign * size
+		}
+	}
+}
+
+// apply changes the layout as a move will. Either node may be nil, and either step may have been taken already.
+func (l *layout) apply(g *group, from, to *node) {
+	if to != nil && !g.has(to) {
+		g.on, to.groups, to.free = append(g.on, to), append(to.groups, g), to.free-g.size[bytes]
+		l.account(to, g, 1)
+	}
+	if g.has(from) {
+		g.on = slices.DeleteFunc(g.on, func(n *node) bool { return n == from })
+		from.groups = slices.DeleteFunc(from.groups, func(o *group) bool { return o == g })
+		l.account(from, g, -1)
+	}
+}
+
+func (g *group) has(n *node) bool { return slices.Contains(g.on, n) }
+
+func (g *group) count(is func(*node) bool) (replicas int) {
+	for _, n := range g.on {
+		if is(n) {
+			replicas++
+		}
+	}
+	return replicas
+}
+
+func (g *group) up() int { return g.count(func(n *node) bool { return n.up }) }
+
+// margin returns how many more replicas may fail before the majority is lost. It is negative without a majority.
+func (g *group) margin() int { return g.up() - (len(g.on)/2 + 1) }
+
+// inZone returns how many replicas stay in a zone, apart from that on one node.
+func (g *group) inZone(zone int, except *node) int {
+	return g.count(func(n *node) bool { return n.zone == zone && !n.departs && n != except })
+}
+
+func (n *node) id() uint64 {
+	if n == nil {
+		return 0
+	}
+	return n.ID
+}
+
+func ids(nodes []*node) []uint64 {
+	all := make([]uint64, len(nodes))
+	for i, n := range nodes {
+		all[i] = n.ID
+	}
+	slices.Sort(all)
+	return all
+}

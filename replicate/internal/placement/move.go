@@ -1,0 +1,64 @@
+package placement
+
+import "fmt"
+
+// Move is one change of a group. The caller adds a non-voting replica on To, promotes it when it has caught up, and only then removes the
+// replica on From.
+type Move struct {
+	Group  uint64
+	From   uint64 // 0: the group gains a replica
+	To     uint64 // 0: it loses one
+	Reason Reason
+}
+
+// Reason says why a move is made. Its values are short and stable, so that they can be stored and serve as labels of metrics.
+type Reason string
+
+// The reasons.
+const (
+	Rebuild Reason = "rebuild" // From has been away for Policy.RebuildAfter, or is no member
+	Drain   Reason = "drain"   // From is leaving
+	Raise   Reason = "raise"   // the group has fewer replicas than it wants
+	Reduce  Reason = "reduce"  // it has more
+	Zones   Reason = "zones"   // the zone of To has fewer of its replicas
+	Disk    Reason = "disk"    // the disk of From is nearly full
+	Load    Reason = "load"    // From has too much load
+	Bytes   Reason = "bytes"   // From stores too much
+	Share   Reason = "share"   // To has too few replicas, as a new node does
+)
+
+// String describes the move and its reason for an operator.
+func (m Move) String() string {
+	what := fmt.Sprintf("move a replica from node %d to node %d", m.From, m.To)
+	switch {
+	case m.From == 0:
+		what = fmt.Sprintf("add a replica on node %d", m.To)
+	case m.To == 0:
+		what = fmt.Sprintf("remove the replica on node %d", m.From)
+	}
+	return fmt.Sprintf("group %d: %s, because %s", m.Group, what, m.why())
+}
+
+func (m Move) why() string {
+	switch m.Reason {
+	case Rebuild:
+		return fmt.Sprintf("node %d has been away for too long", m.From)
+	case Drain:
+		return fmt.Sprintf("node %d is leaving", m.From)
+	case Raise:
+		return "its queues ask for more replicas"
+	case Reduce:
+		return "it has more replicas than its queues ask for"
+	case Zones:
+		return "its replicas share a zone"
+	case Disk:
+		return fmt.Sprintf("the disk of node %d is nearly full", m.From)
+	case Load:
+		return fmt.Sprintf("node %d has far more load than the mean", m.From)
+	case Bytes:
+		return fmt.Sprintf("node %d stores far more than the mean", m.From)
+	case Share:
+		return fmt.Sprintf("node %d has less than its share of replicas", m.To)
+	}
+	return fmt.Sprintf("of %q", string(m.Reason)) // stored by a later release
+}
