@@ -9,6 +9,9 @@ import (
 // Balancing ends under a steady load. No move brings replicas of a group closer in zones. A move that displaces lowers the excess of the
 // large groups on one node, and creates none on another. Any other move that sheds lowers the excess of one node, and creates none. A move
 // for a share creates no excess either, and lowers the number of replicas that nodes are short of.
+//
+// Tried and dropped: moving a node's largest group to the node that would have to shed least for it. In the simulation that saved about a
+// fifth of the moves after a change of load, but it disturbs the busiest queues, and depends on the noisiest readings.
 
 // balance relieves the nodes that have too much, and then fills those that have too little.
 func (p *planner) balance() {

@@ -41,15 +41,18 @@ func (n *node) accepts(g *group) bool { return n.up && !g.has(n) && n.hasRoom(g)
 // destination returns the best node for a replica that replaces the one on from, which may be nil. It returns nil if no node accepts it.
 //
 // A node that is short of its share comes first, even if the throttle then makes the move wait: anywhere else the replica would cause a
-// second move.
+// second move. For the same reason a replica that fits nowhere goes where it displaces the fewest others.
 func (l *layout) destination(g *group, from *node) *node {
 	var to best[*node]
 	for _, n := range l.nodes {
-		if n.accepts(g) {
-			to.offer(n, rank{
-				last(n.suspect), float64(g.inZone(n.zone, from)), float64(l.fit(n, g)), last(!n.short()), l.cost(n, g.size), -n.free,
-			})
+		if !n.accepts(g) {
+			continue
 		}
+		r := rank{last(n.suspect), float64(g.inZone(n.zone, from)), 0, 0, 0, last(!n.short()), l.cost(n, g.size), -n.free}
+		if f := l.fit(n, g); f != fits {
+			r[2], r[3], r[4] = 1+last(n.crowdsDisk(g)), l.displaced(n, g), float64(f)
+		}
+		to.offer(n, r)
 	}
 	return to.choice
 }

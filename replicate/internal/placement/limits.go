@@ -142,6 +142,8 @@ func (n *node) short() bool {
 // hasRoom reports whether a replica can be stored on a node, whatever that does to the balance.
 func (n *node) hasRoom(g *group) bool { return n.free-g.size[bytes] > (1-diskHigh)*n.disk }
 
+func (n *node) crowdsDisk(g *group) bool { return n.has[bytes]+g.size[bytes] > diskFill*n.disk }
+
 // fit says what a further replica does to a node.
 type fit int
 
@@ -152,7 +154,7 @@ const (
 )
 
 func (l *layout) fit(n *node, g *group) fit {
-	if n.has[bytes]+g.size[bytes] > diskFill*n.disk {
+	if n.crowdsDisk(g) {
 		return overloads
 	}
 	worst := fits
@@ -166,4 +168,24 @@ func (l *layout) fit(n *node, g *group) fit {
 		}
 	}
 	return worst
+}
+
+// displaced returns how many groups a node has to shed at least, to be within its limits with a further replica. A large group counts
+// twice, since it may displace others in turn.
+func (l *layout) displaced(n *node, g *group) (most float64) {
+	sizes := make([]float64, len(n.groups))
+	for _, r := range measured {
+		for i, other := range n.groups {
+			sizes[i] = other.size[r]
+		}
+		slices.Sort(sizes)
+		room, shed := max(n.high[r]-g.size[r], besideHot*l.mean[r]), 0.0
+		for _, size := range sizes {
+			if room -= size; room < 0 {
+				shed += 1 + last(size > largeGroup*l.mean[r])
+			}
+		}
+		most = max(most, shed)
+	}
+	return most
 }
