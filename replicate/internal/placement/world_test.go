@@ -36,7 +36,7 @@ type simQueue struct {
 
 type simGroup struct {
 	Group       // with the true load
-	copying int // rounds until the new replica has caught up
+	copying int // rounds until the new replica has caught up, or a removal takes effect
 }
 
 type world struct {
@@ -238,8 +238,20 @@ func (w *world) begin(m Move) {
 		w.fail("impossible for the replicas %v: %v", g.Replicas, m)
 	case m.Reason == Rebuild && from != nil && (w.up(m.From) || w.now.Sub(from.AwaySince) < rebuildAfter):
 		w.fail("rebuilt too early: %v", m)
+	case slices.Contains([]Reason{Load, Bytes, Disk, Share}, m.Reason) && w.beside(g, m.To, m.From) > w.beside(g, m.From, m.From):
+		w.fail("zones not apart after %v", m)
 	}
 	g.Move, g.copying = m, w.rnd.IntN(3)+int(g.Bytes/2e9)
+}
+
+// beside counts the replicas of a group in the zone of a node, except one.
+func (w *world) beside(g *simGroup, node, except uint64) (replicas int) {
+	for _, id := range g.Replicas {
+		if id != except && w.stays(id) && w.node(id).Zone == w.node(node).Zone {
+			replicas++
+		}
+	}
+	return replicas
 }
 
 func (w *world) checkThrottle() {
@@ -265,6 +277,8 @@ func (w *world) checkThrottle() {
 func (w *world) advance(g *simGroup) {
 	m := g.Move
 	switch to := w.node(m.To); {
+	case m.To == 0 && g.copying > 0: // a removal takes time too, in which it can become unsafe
+		g.copying--
 	case m.To == 0 || slices.Contains(g.Replicas, m.To):
 		g.Replicas = slices.DeleteFunc(slices.Clone(g.Replicas), func(id uint64) bool { return id == m.From })
 		if m.To == 0 && len(g.Replicas) < g.Want {
