@@ -8,14 +8,15 @@ import (
 
 // Balancing ends under a steady load. No move brings replicas of a group closer in zones. A move that displaces lowers the excess of the
 // large groups on one node, and creates none on another. Any other move that sheds lowers the excess of one node, and creates none. A move
-// for a share creates no excess either, and lowers the number of replicas that nodes are short of.
+// for a share creates no excess either, and lowers the number of replicas that nodes are short of. A move for shards undoes none of
+// this, and lowers the surplus of shards on one node without creating one on another.
 //
 // Tried and dropped: moving a node's largest group to the node that would have to shed least for it. In the simulation that saved about a
 // fifth of the moves after a change of load, but it disturbs the busiest queues, and depends on the noisiest readings.
 
-// balance relieves the nodes that have too much, and then fills those that have too little.
+// balance relieves the nodes that have too much, then fills those that have too little, and last spreads shards.
 func (p *planner) balance() {
-	for p.slots > 0 && (p.relieve() || p.fillShort()) {
+	for p.slots > 0 && (p.relieve() || p.fillShort() || p.spreadShards()) {
 	}
 }
 
@@ -25,6 +26,12 @@ func (g *group) movable() bool { return !g.busy && !g.Kept && !g.rests && g.up()
 // mayTake reports whether a replica may move between two nodes for balance alone.
 func (n *node) mayTake(g *group, from *node) bool {
 	return !n.suspect && n.accepts(g) && g.inZone(n.zone, from) <= g.inZone(from.zone, from)
+}
+
+// option is a group that could move, and where to.
+type option struct {
+	group *group
+	to    *node
 }
 
 // excess is too much of a resource on a node.
@@ -60,10 +67,6 @@ func (p *planner) relieve() bool {
 // shed starts the move that does most against an excess, so that the fewest are needed, and reports whether it did. Of the moves that
 // bring the node down to its fill mark, it takes the one that copies least.
 func (p *planner) shed(e excess) bool {
-	type option struct {
-		group *group
-		to    *node
-	}
 	var move best[option]
 	from, r := e.node, e.resource
 	// Shedding small groups cannot help a node whose large groups are too much by themselves. One of those must go even if it fits nowhere.
@@ -82,7 +85,7 @@ func (p *planner) shed(e excess) bool {
 		}
 		for _, to := range p.nodes {
 			if f := p.fit(to, g); f <= allowed && to.mayTake(g, from) {
-				move.offer(option{g, to}, rank{-relief, float64(f), g.size[bytes], last(!to.short()), p.cost(to, g.size)})
+				move.offer(option{g, to}, rank{-relief, float64(f), g.size[bytes], last(!to.short()), p.crowding(to, g), p.cost(to, g.size)})
 			}
 		}
 	}
@@ -116,8 +119,8 @@ func (p *planner) fillShort() bool {
 	return false
 }
 
-// gift returns the group that a donor should give to a node that is short, or nil. Its size is closest to what that node lacks for each
-// missing replica, so that the node reaches its share of load, bytes and replicas together.
+// gift returns the group that a donor should give to a node that is short, or nil. Shards that the node lacks come first. Among equals, the
+// size is closest to what the node lacks for each missing replica, so that it reaches its share of load, bytes and replicas together.
 func (p *planner) gift(from, to *node) *group {
 	var gift best[*group]
 	for _, g := range from.groups {
@@ -129,7 +132,7 @@ func (p *planner) gift(from, to *node) *group {
 			aim := (shareMark*to.fair[r] - to.has[r]) / (to.share - to.has[count])
 			distance += math.Abs(g.size[r]-aim) / p.mean[r]
 		}
-		gift.offer(g, rank{distance})
+		gift.offer(g, rank{p.crowding(to, g), distance})
 	}
 	return gift.choice
 }

@@ -3,7 +3,7 @@ package placement
 import "slices"
 
 // rank orders candidates: the lowest first element wins, then the second, and so on.
-type rank [8]float64
+type rank [9]float64
 
 // best keeps the candidate with the lowest rank, and among equals the first.
 type best[T any] struct {
@@ -48,7 +48,7 @@ func (l *layout) destination(g *group, from *node) *node {
 		if !n.accepts(g) {
 			continue
 		}
-		r := rank{last(n.suspect), float64(g.inZone(n.zone, from)), 0, 0, 0, last(!n.short()), l.cost(n, g.size), -n.free}
+		r := rank{last(n.suspect), float64(g.inZone(n.zone, from)), 0, 0, 0, last(!n.short()), l.crowding(n, g), l.cost(n, g.size), -n.free}
 		if f := l.fit(n, g); f != fits {
 			r[2], r[3], r[4] = 1+last(n.crowdsDisk(g)), l.displaced(n, g), float64(f)
 		}

@@ -19,6 +19,8 @@
 //  6. Balancing fills a node only to 1.2 × the mean and to 80% of its disk, and skips groups that have moved lately. So noise in the load
 //     moves no replica back and forth. The exception separates two large groups that fit nowhere: their new node then sheds small ones.
 //  7. Moves in flight are limited for each node and for the cluster. Balancing leaves half of the cluster's limit to required moves.
+//  8. A node has at most 1.5 × its fair part of a queue's shards, rounded up, as far as the other rules allow. Load cannot stand in for
+//     this, since a queue that is idle now may be busy later.
 //
 // # Files
 //
@@ -31,6 +33,7 @@
 //   - plan.go: the order of moves, and the throttle
 //   - required.go: the moves that a group needs
 //   - balance.go: the moves that even out the nodes
+//   - shards.go: the moves that spread the shards of a queue
 //   - assign.go: the groups of new queues
 //   - voters.go: the voters of the metadata group
 package placement

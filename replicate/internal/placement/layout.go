@@ -31,7 +31,8 @@ type layout struct {
 	groups  []*group // by ascending id
 	mean    amounts  // of the nodes that stay, but at least negligible
 
-	byID map[uint64]*node // also nodes that depart; lookup only
+	byID   map[uint64]*node // also nodes that depart; lookup only
+	shards map[uint64]int   // of each sharded queue; lookup only
 }
 
 type node struct {
@@ -42,6 +43,7 @@ type node struct {
 	suspect bool // moves to it keep failing
 
 	groups []*group
+	shards map[uint64]int // of each sharded queue; lookup only
 	has    amounts
 	large  amounts // the part of has that comes from large groups
 	disk   float64 // bytes of its replicas plus free bytes
@@ -63,7 +65,7 @@ func (v View) layout() (*layout, error) {
 	if err := v.validate(); err != nil {
 		return nil, err
 	}
-	l := &layout{Policy: v.Policy.withDefaults(len(v.Nodes)), byID: make(map[uint64]*node, len(v.Nodes))}
+	l := &layout{Policy: v.Policy.withDefaults(len(v.Nodes)), byID: make(map[uint64]*node, len(v.Nodes)), shards: map[uint64]int{}}
 	nodes := slices.SortedFunc(slices.Values(v.Nodes), func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
 	for i, in := range nodes {
 		n := &node{Node: in, zone: i, up: in.AwaySince.IsZero(), free: float64(max(in.FreeBytes, 0))}
@@ -90,6 +92,9 @@ func (v View) layout() (*layout, error) {
 		}
 		slices.SortFunc(g.on, func(a, b *node) int { return cmp.Compare(a.ID, b.ID) })
 		g.majority = g.margin() >= 0
+		for _, queue := range in.ShardsOf {
+			l.shards[queue]++
+		}
 		l.groups = append(l.groups, g)
 	}
 	slices.SortFunc(l.groups, func(a, b *group) int { return cmp.Compare(a.ID, b.ID) })
@@ -121,6 +126,12 @@ func (l *layout) account(n *node, g *group, sign float64) {
 		if n.has[r] += sign * size; size > largeGroup*l.mean[r] {
 			n.large[r] += sign * size
 		}
+	}
+	for _, queue := range g.ShardsOf {
+		if n.shards == nil {
+			n.shards = map[uint64]int{}
+		}
+		n.shards[queue] += int(sign)
 	}
 }
 

@@ -25,6 +25,7 @@ const (
 	Load    Reason = "load"    // From has too much load
 	Bytes   Reason = "bytes"   // From stores too much
 	Share   Reason = "share"   // To has too few replicas, as a new node does
+	Shards  Reason = "shards"  // From has too many shards of one queue
 )
 
 // String describes the move and its reason for an operator.
@@ -59,6 +60,8 @@ func (m Move) why() string {
 		return fmt.Sprintf("node %d stores far more than the mean", m.From)
 	case Share:
 		return fmt.Sprintf("node %d has less than its share of replicas", m.To)
+	case Shards:
+		return fmt.Sprintf("node %d has too many shards of one queue", m.From)
 	}
 	return fmt.Sprintf("of %q", string(m.Reason)) // stored by a later release
 }

@@ -54,6 +54,8 @@ type Group struct {
 	Move    Move      // in flight, from its start until its last step is done; the zero value: none
 	MovedAt time.Time // when its last move ended
 
+	ShardsOf []uint64 // the ids of the sharded queues that have a shard here, once for each shard
+
 	Queues int     // for Assign
 	Bytes  int64   // of one replica; not negative
 	Load   float64 // commands a second, averaged over a minute or more; finite and not negative

@@ -180,6 +180,9 @@ func (w *world) declare(loads []float64, replicas func() int) {
 					w.groups = append(w.groups, &simGroup{Group: Group{ID: h.Group, Replicas: h.Founders}})
 				}
 				g := w.group(h.Group)
+				if q.Shards > 1 {
+					g.ShardsOf = append(g.ShardsOf, q.NewGroup)
+				}
 				if g.Want = h.Want; len(g.Replicas) < q.Replicas || g.Want < q.Replicas {
 					w.fail("too few replicas: a queue that asks for %d is put into %+v", q.Replicas, g.Group)
 				}
@@ -238,7 +241,7 @@ func (w *world) begin(m Move) {
 		w.fail("impossible for the replicas %v: %v", g.Replicas, m)
 	case m.Reason == Rebuild && from != nil && (w.up(m.From) || w.now.Sub(from.AwaySince) < rebuildAfter):
 		w.fail("rebuilt too early: %v", m)
-	case slices.Contains([]Reason{Load, Bytes, Disk, Share}, m.Reason) && w.beside(g, m.To, m.From) > w.beside(g, m.From, m.From):
+	case slices.Contains([]Reason{Load, Bytes, Disk, Share, Shards}, m.Reason) && w.beside(g, m.To, m.From) > w.beside(g, m.From, m.From):
 		w.fail("zones not apart after %v", m)
 	}
 	g.Move, g.copying = m, w.rnd.IntN(3)+int(g.Bytes/2e9)
