@@ -53,7 +53,7 @@ RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|cli|machine|sim|wire|zones))(
 .PHONY: help soak space test race invariants fuzz kill power full model
 .PHONY: sim planted crash damage faults bench depth growth backlog poison workqueues unused floor backlog-floor idle
 .PHONY: replicate long rates flaky cluster cluster-short upgrade leaders cluster-figures cluster-backlog cluster-damage raftlog
-.PHONY: batch flows flows-short members members-short members-replace backup-memory import-memory
+.PHONY: batch flows flows-short members members-short members-replace placement backup-memory import-memory
 .PHONY: watch clients clients-short remote remote-figures
 .PHONY: lint zones cover windows rabbitmq otelbourse promtool
 .PHONY: browser browser-cluster outbox outbox-postgres watermill watermill-cluster
@@ -79,7 +79,7 @@ long: IDLE      = 20000
 long: FUZZTIME  = 70000x
 long: EXECS     = 1000000
 long: race invariants kill power full cluster cluster-damage clients model sim planted crash damage faults
-long: flows members members-replace backup-memory import-memory
+long: flows members members-replace placement backup-memory import-memory
 long: replicate raftlog fuzz soak idle backlog rates space depth growth poison workqueues unused batch remote remote-figures
 
 test:             ## all tests, with small sizes: the ones to run before a commit
@@ -126,6 +126,9 @@ members:          ## 500 joins, leaves and removals among kills and cuts: nothin
 
 members-short:    ## the same with each kind once; CI runs it
 	cd replicate && ../.ci/suite . '^TestMemberFaults$$' -timeout 0 -changes -1 -parallel $(PARALLEL) -v
+
+placement:        ## the replica planner in simulated clusters of up to 64 nodes; CI runs fewer seeds
+	cd replicate && ../.ci/suite ./internal/placement '^Test(LargeCluster|OverlappingEvents)$$' -v
 
 members-replace:  ## all nodes are replaced under load: no call fails, and no confirm takes more than a second
 	cd replicate && ../.ci/suite . '^TestReplacingAllNodes$$' -changes -1 -confirm.limit 1s -v

@@ -11,8 +11,8 @@ import (
 // for a share creates no excess either, and lowers the number of replicas that nodes are short of. A move for shards undoes none of
 // this, and lowers the surplus of shards on one node without creating one on another.
 //
-// Tried and dropped: moving a node's largest group to the node that would have to shed least for it. In the simulation that saved about a
-// fifth of the moves after a change of load, but it disturbs the busiest queues, and depends on the noisiest readings.
+// A node's largest group displaces no others. That would save some moves after a change of load, but it disturbs the busiest queues, and
+// depends on the noisiest readings.
 
 // balance relieves the nodes that have too much, then fills those that have too little, and last spreads shards.
 func (p *planner) balance() {
@@ -119,8 +119,8 @@ func (p *planner) fillShort() bool {
 	return false
 }
 
-// gift returns the group that a donor should give to a node that is short, or nil. Shards that the node lacks come first. Among equals, the
-// size is closest to what the node lacks for each missing replica, so that it reaches its share of load, bytes and replicas together.
+// gift returns the group that a donor should give to a node that is short, or nil. Shards that the node lacks come first. Among equals,
+// the size is closest to what the node lacks for each missing replica, so that it reaches its share of load, bytes and replicas together.
 func (p *planner) gift(from, to *node) *group {
 	var gift best[*group]
 	for _, g := range from.groups {

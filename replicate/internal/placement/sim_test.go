@@ -97,7 +97,7 @@ func (h *history) checkCopies(made, least int) {
 }
 
 func TestLargeCluster(t *testing.T) {
-	for seed := range uint64(patience.Size(2, 9)) {
+	for seed := range uint64(patience.Size(1, 9)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			// With skew 1 the busiest queue alone is twice the mean load of a node, with 0.9 it is just within the limit.
 			zones, skew := []int{3, 4, 0}[seed%3], []float64{1, 0.8, 0.9}[(seed+seed/3)%3]
