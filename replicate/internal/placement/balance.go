@@ -85,7 +85,9 @@ func (p *planner) shed(e excess) bool {
 		}
 		for _, to := range p.nodes {
 			if f := p.fit(to, g); f <= allowed && to.mayTake(g, from) {
-				move.offer(option{g, to}, rank{-relief, float64(f), g.size[bytes], last(!to.short()), p.crowding(to, g), p.cost(to, g.size)})
+				move.offer(option{g, to}, rank{
+					-relief, float64(f), g.size[bytes], last(!to.short()), p.crowding(to, g), p.cost(to, g.size),
+				})
 			}
 		}
 	}
