@@ -51,7 +51,8 @@ func (l *shardLog) endStall(now time.Time) {
 	for _, b := range slices.Concat(l.flight, l.waiting) {
 		for i, p := range b.props {
 			if addsData(p) || !errors.Is(full, errStopped) {
-				ended.props, b.props[i] = append(ended.props, p), answered{}
+				ended.props = append(ended.props, p)
+				b.props[i] = answered{}
 			}
 		}
 	}
@@ -73,8 +74,14 @@ func (l *shardLog) oldestLocked() *batch {
 	return nil
 }
 
-// answered takes the place of a proposal that has ended before its batch.
-type answered struct{ bourse.Proposal }
+// answered takes the place of a proposal that has ended before its batch. The batch may stall for many leases, so endStall meets it again.
+type answered struct{}
+
+// AppendTo implements bourse.Proposal. The command is in the batch already.
+func (answered) AppendTo(dst []byte) []byte { return dst }
+
+// Durable implements bourse.Proposal. No caller waits for the command any more.
+func (answered) Durable() bool { return false }
 
 // Done implements bourse.Proposal.
 func (answered) Done(bourse.Answer, error) {}

@@ -45,6 +45,8 @@ func TestStalledProposalsEnd(t *testing.T) {
 			p.look()
 			var outcome, refusal error = nil, context.Canceled
 			if c.ends {
+				p.now = p.now.Add(leastLease) // the next pass finds the proposals that have ended
+				p.look()
 				outcome, refusal = bourse.ErrUnknownOutcome, bourse.ErrDiskFull
 				sent.ended(t, bourse.ErrDiskFull)
 				unsent.ended(t, bourse.ErrDiskFull)
