@@ -77,13 +77,13 @@ func newFakeMachine(t *testing.T, listen string, dns map[string]string) *fakeMac
 	m, w := &fakeMachine{dns: dns}, &wires{ports: map[string]*wirePort{}}
 	m.transport, _ = rawTransport(t, cfg)
 	m.node = new(Node)
-	m.bindPort = func(network, address string) (net.Listener, error) {
+	m.cfg.seams.Listen = func(network, address string) (net.Listener, error) {
 		if strings.HasPrefix(address, "10.9.") {
 			return nil, &net.OpError{Op: "listen", Err: syscall.EADDRNOTAVAIL}
 		}
 		return w.listen(network, address)
 	}
-	m.lookup = func(host string) (ips []netip.Addr, _ error) {
+	m.cfg.seams.Lookup = func(host string) (ips []netip.Addr, _ error) {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		for ip := range strings.FieldsSeq(m.dns[host]) {

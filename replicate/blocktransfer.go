@@ -5,6 +5,8 @@ import (
 	"sync"
 
 	"github.com/boursemq/bourse/internal/wire"
+
+	"github.com/boursemq/bourse/replicate/internal/chansync"
 )
 
 // # Incremental catch-up
@@ -63,7 +65,7 @@ type transfers struct {
 	has   sync.Map // [2]uint64{group, node} to uint64: the last answer of that node to an offer
 	whole sync.Map // the groups whose next snapshot must bring all records, since a block was missing here
 
-	mu   sync.Mutex // guards pace, and is held while that waits
+	mu   chansync.Mutex // guards pace, and is held while that waits
 	pace backseat
 }
 

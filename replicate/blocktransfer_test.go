@@ -41,7 +41,7 @@ func meteredBacklog(t *testing.T, off ...uint64) (*backlog, *meter) {
 		for _, id := range off {
 			n.transfers.off = n.transfers.off || id == n.cfg.NodeID
 		}
-		n.transport.dialPort = func(ctx context.Context, address string) (net.Conn, error) {
+		n.transport.cfg.seams.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 			conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 			if err != nil || address != c.cfgs[2].RaftAddress {
 				return conn, err

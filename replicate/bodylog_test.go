@@ -169,10 +169,9 @@ func TestDamageWhileRunning(t *testing.T) {
 	c.cfgs[0].CacheBytes, c.cfgs[1].CacheBytes = -1, -1
 	c.cfgs[1].KeepDamaged = true
 	l.ok(c.start())
-	defer func(before func(error)) { end = before }(end)
 	for i, want := range []error{ErrDamaged, nil} {
 		n, ended := c.nodes[i], error(nil)
-		end = func(err error) { ended = err }
+		n.entry.exit = func(err error) { ended = err }
 		var blocks []raftlog.Block
 		for range 4 {
 			put, err := n.store.Put(1, bytes.Repeat([]byte("x"), 300<<10))

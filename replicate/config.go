@@ -13,6 +13,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/logging"
+	"github.com/boursemq/bourse/replicate/internal/seam"
 )
 
 // MaxMembers is the maximum number of Config.Members, and of voters.
@@ -134,6 +135,12 @@ type Config struct {
 	// whole process, so its records go to the Logger of the node that was started last. The handler is called like that
 	// of bourse.Options.Logger.
 	Logger *slog.Logger
+
+	seams seam.Seams // zero, except in tests
+}
+
+func init() {
+	seam.Install = func(config any, seams seam.Seams) { config.(*Config).seams = seams }
 }
 
 // Settings of the Raft library, which a test checks. Its own defaults are unlimited queues, no quorum check by the

@@ -78,8 +78,8 @@ func (t *transport) dialTCP(ctx context.Context, address string) (net.Conn, erro
 }
 
 func (t *transport) dialOnce(ctx context.Context, address string) (net.Conn, error) {
-	if t.dialPort != nil {
-		return t.dialPort(ctx, address)
+	if t.cfg.seams.Dial != nil {
+		return t.cfg.seams.Dial(ctx, address)
 	}
 	// A Resolver of its own, because one Resolver merges concurrent lookups of a name.
 	resolver := &net.Resolver{PreferGo: net.DefaultResolver.PreferGo, Dial: net.DefaultResolver.Dial}

@@ -255,7 +255,7 @@ func (n *Node) keepsDamage() bool {
 func (n *Node) damaged(err error) {
 	n.cfg.Logger.Error("the data of this node is corrupt", "err", err)
 	if !n.keepsDamage() {
-		end(errors.Join(fmt.Errorf("replicate: %w: %w", ErrDamaged, err), markDamaged(n.cfg.Dir, err.Error())))
+		n.entry.exit(errors.Join(fmt.Errorf("replicate: %w: %w", ErrDamaged, err), markDamaged(n.cfg.Dir, err.Error())))
 	}
 }
 

@@ -21,6 +21,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/logging"
+	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
 
@@ -68,7 +69,7 @@ type Node struct {
 	pause     atomic.Int64   // rounds until spread takes groups again
 	spreading sync.WaitGroup // spread and scrub
 
-	closeOnce sync.Once
+	closeOnce chansync.Once
 	closeErr  error
 
 	mu         sync.Mutex // guards below; leaf
@@ -137,7 +138,7 @@ func unclaimDir(dir string) {
 // The error is a *bourse.InvalidError for a bad Config, and a *net.OpError if the node cannot listen. All other errors match ErrDirInUse,
 // ErrForeignDir or ErrStorage. ErrDamaged is such an error, and names the file and the offset. Start returns it only for a corrupt
 // node that may not rejoin: with Config.NoRejoin or Config.KeepDamaged, or with fewer than three members.
-func Start(cfg Config) (*Node, error) { return startWith(cfg, Config.nodeHost, raftlog.Options{}) }
+func Start(cfg Config) (*Node, error) { return startWith(cfg, Config.nodeHost, cfg.seams.Log) }
 
 // startWith is Start with the settings of the Raft host that host returns, and with those of the log. Tests change the node in prepare.
 func startWith(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.Options, prepare ...func(*Node)) (*Node, error) {

@@ -47,6 +47,9 @@ const rosterTick = 500 * time.Millisecond
 func (e *entry) prepare(cfg Config, host config.NodeHostConfig, log raftlog.Options) {
 	e.host, e.log, e.hosted = host, log, make(chan struct{})
 	e.probeLimit, e.formWait, e.exit = time.Second, 10*cfg.election(), func(err error) { end(err) }
+	if cfg.seams.Exit != nil {
+		e.exit = cfg.seams.Exit
+	}
 	disk, _ := storage.OS.(interface{ Free(string) (int64, error) }) // it is one
 	e.free = disk.Free
 }

@@ -91,8 +91,8 @@ func (t *transport) followName(host, port string, listens bool) {
 func (t *transport) resolve(host string) ([]netip.Addr, error) {
 	ctx, cancel := context.WithTimeout(t.over, dialLimit)
 	defer cancel()
-	if t.lookup != nil {
-		return t.lookup(host)
+	if t.cfg.seams.Lookup != nil {
+		return t.cfg.seams.Lookup(host)
 	}
 	return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 }
@@ -174,8 +174,8 @@ func (t *transport) listenOn(ip, port string) error {
 		return nil
 	}
 	listen := net.Listen
-	if t.bindPort != nil {
-		listen = t.bindPort
+	if t.cfg.seams.Listen != nil {
+		listen = t.cfg.seams.Listen
 	}
 	l, err := listen("tcp", net.JoinHostPort(ip, port))
 	if err != nil {

@@ -133,7 +133,7 @@ func (w *wires) start(t *testing.T, id uint64, address string) *wired {
 		cfg = movedTo(cfg, address)
 	}
 	tr, got := rawTransport(t, cfg)
-	tr.bindPort, tr.dialPort = w.listen, w.dial
+	tr.cfg.seams.Listen, tr.cfg.seams.Dial = w.listen, w.dial
 	if err := tr.Start(); err != nil {
 		t.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/replicate/internal/chansync"
 )
 
 const (
@@ -84,7 +85,7 @@ type shardLog struct {
 	guest   guest
 	hosting hosting
 	mover   mover
-	tending sync.Mutex // held while the log gets or loses a replica, and during the steps of a move; taken before all other locks
+	tending chansync.Mutex // held while the log gets or loses a replica, and during the steps of a move; taken before all other locks
 
 	reader dragonboat.ReadonlyLogReader // nil until the replica has started; guarded by node.mu
 	led    bool                         // the machine was told Lead(true); guarded by replica.run

@@ -93,7 +93,7 @@ func replace(ctx context.Context, cfg Config) error {
 		stored, status := t.standing()
 		if self, record, ok := a.try(ctx, status); ok {
 			aside := replacedFolder + fmt.Sprint(self.replica>>32)
-			return storeError(renew(cfg.Dir, aside, self, raftlog.Options{}, func() error { return t.roster.file.write(record) }))
+			return storeError(renew(cfg.Dir, aside, self, cfg.seams.Log, func() error { return t.roster.file.write(record) }))
 		}
 		select {
 		case <-changed:

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/identity"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
@@ -93,19 +94,27 @@ func (t *transport) survey(ctx context.Context, further ...string) (s canvass) {
 	var mu sync.Mutex
 	results := map[string]func() error{}
 	s.reached = map[string]uint64{}
+	ask := func(address string) error {
+		r, err := t.call(ctx, address, call{})
+		if err != nil {
+			return err
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		s.reached[address] = r.Node
+		s.add(t, r)
+		return nil
+	}
 	try := func(address string) func() error {
 		mu.Lock()
 		defer mu.Unlock()
 		if results[address] == nil {
-			results[address] = sync.OnceValue(func() error {
-				r, err := t.call(ctx, address, call{})
-				if mu.Lock(); err == nil {
-					s.reached[address] = r.Node
-					s.add(t, r)
-				}
-				mu.Unlock()
+			var once chansync.Once
+			var err error
+			results[address] = func() error {
+				once.Do(func() { err = ask(address) })
 				return err
-			})
+			}
 		}
 		return results[address]
 	}

@@ -127,6 +127,9 @@ func (n *Node) prepareSpace(minFree int64, log raftlog.Options) raftlog.Options 
 	s.segment = int64(cmp.Or(log.Storage.SegmentBytes, storage.DefaultSegmentBytes))
 	s.minFree = min(max(cmp.Or(minFree, defaultMinFree), s.segment), plenty)
 	s.kick, s.probe, s.heard = make(chan struct{}, 1), storage.DiskSpace, map[uint64]heardReport{}
+	if n.cfg.seams.DiskSpace != nil {
+		s.probe = n.cfg.seams.DiskSpace
+	}
 	s.intake = intake{arriving: map[uint64]arrival{}, lacking: map[uint64]uint64{}, resent: map[[2]uint64]time.Time{}}
 	log.Storage.MinFree = s.minFree
 	log.MakeRoom = func() bool { return releaseBallast(n.cfg.Dir, 0) }

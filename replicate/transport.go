@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"net"
-	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -12,6 +11,8 @@ import (
 
 	"github.com/lni/dragonboat/v4/config"
 	"github.com/lni/dragonboat/v4/raftio"
+
+	"github.com/boursemq/bourse/replicate/internal/chansync"
 )
 
 // transport carries hellos and Raft messages between the nodes. It uses the frames of the library's own transport, see frame.go, so nodes
@@ -24,13 +25,9 @@ type transport struct {
 	cfg  Config // fixed, as are node and the fields that prepare sets
 	node *Node  // nil during Replace
 
-	// Tests set these to stand in for the network; nil: the real one.
-	lookup   func(host string) ([]netip.Addr, error) // for the names that decide where the node listens
-	bindPort func(network, address string) (net.Listener, error)
-	dialPort func(ctx context.Context, address string) (net.Conn, error)
-
-	prepared, opened, closed sync.Once
-	openErr                  error
+	prepared, opened sync.Once
+	closed           chansync.Once
+	openErr          error
 
 	host  config.NodeHostConfig // set by prepare, like the next three
 	start uint64                // hello.Start

@@ -1,0 +1,62 @@
+// Package bubble runs tests of clusters in the virtual time of testing/synctest.
+package bubble
+
+import (
+	"fmt"
+	"os"
+	"runtime/pprof"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// standstill is how long, in real time, the clock of a bubble may stand still. It only ends a hang.
+const standstill = 3 * time.Minute
+
+// Run calls f in a bubble. The cleanups that f registers run in the bubble too, and all goroutines must have ended after them.
+//
+// A goroutine that waits for a sync.Mutex or for real I/O stops virtual time. If that lasts, Run prints all stacks and ends the process.
+func Run(t *testing.T, f func(t *testing.T)) {
+	t.Helper()
+	var ticks atomic.Int64
+	done := make(chan struct{})
+	defer close(done)
+	go watch(t.Name(), &ticks, done) // until Run returns
+	synctest.Test(t, func(t *testing.T) {
+		ended := make(chan struct{})
+		t.Cleanup(func() { close(ended) })
+		go count(&ticks, ended) // until the last cleanup; synctest.Test waits for it
+		f(t)
+	})
+}
+
+// count counts the ticks of the bubble's clock.
+func count(ticks *atomic.Int64, ended <-chan struct{}) {
+	ticker := time.NewTicker(100 * time.Millisecond)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ticker.C:
+			ticks.Add(1)
+		case <-ended:
+			return
+		}
+	}
+}
+
+// watch runs outside the bubble.
+func watch(name string, ticks *atomic.Int64, done <-chan struct{}) {
+	for {
+		before := ticks.Load()
+		select {
+		case <-done:
+			return
+		case <-time.After(standstill):
+		}
+		if ticks.Load() == before {
+			_ = pprof.Lookup("goroutine").WriteTo(os.Stderr, 2)
+			panic(fmt.Sprintf("%s: virtual time has stood still for %v; look for a goroutine that waits for a mutex", name, standstill))
+		}
+	}
+}
