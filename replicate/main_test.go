@@ -69,17 +69,8 @@ func dataDir(tb testing.TB) string {
 	return mkdir(root)
 }
 
-// faultEnv has the arguments of a child, a faultArgs as JSON.
-const faultEnv = "BOURSE_CLUSTER_CHILD"
-
-// childMain is the program of a child process of TestClusterFaults, where there is that test.
-var childMain func(args string) (code int)
-
 // TestMain runs more tests at once than there are processors, unless it is told how many: most of them wait for an election.
 func TestMain(m *testing.M) {
-	if args := os.Getenv(faultEnv); args != "" {
-		os.Exit(childMain(args))
-	}
 	flag.Parse()
 	atOnce := min(5*runtime.GOMAXPROCS(0), 32)
 	if *long || inMemory == "" {
