@@ -65,7 +65,7 @@ var planted = []struct{ rule, path, text, want string }{
 	{"pure files", "internal/machine/queue.go", `import clock "time"; var t = clock.Unix(0, 0)`, "uses time.Unix"},
 	{"pure files", "internal/route/headers.go", `import "time"; var t = time.Now()`, "uses time.Now"},
 	{"pure files", "internal/route/headers.go", `import "time"; var t time.Time = time.Unix(0, 1)`, clean},
-	{"pure files", "internal/machine/queue.go", `import ("time"; "slices"; "github.com/google/btree"); const d time.Duration = 3 * time.Hour`, clean},
+	{"pure files", "internal/machine/queue.go", `import ("time"; "slices"); const d time.Duration = 3 * time.Hour`, clean},
 	{"pure files", "broker.go", `import "sync"; func f() { go f() }`, clean},
 	{"pure files", "internal/machine/queue_test.go", `import "os"`, clean},
 

@@ -41,7 +41,7 @@ var pureImports = []string{
 	"errors", "fmt", "hash/crc32", "hash/fnv", "io", "iter", "maps", "math",
 	"math/bits",
 	"slices", "sort", "strconv", "strings", "time", "unicode", "unicode/utf8", "unsafe",
-	"github.com/google/btree", modulePath + "/engine", modulePath + "/internal/route", modulePath + "/internal/errtext",
+	modulePath + "/engine", modulePath + "/internal/route", modulePath + "/internal/errtext",
 	modulePath + "/internal/btree",
 	modulePath + "/internal/wire",
 	modulePath + "/internal/invariant",
@@ -100,7 +100,7 @@ var layout = map[string]struct {
 	"internal/replica": {tests: append([]string{"internal/route"}, testModules...), imports: []string{
 		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/invariant", "internal/backend",
 		"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/admit", "internal/local", "internal/payload",
-		"internal/codec", "github.com/google/btree",
+		"internal/codec", "internal/btree",
 	}},
 	"internal/codec": {imports: []string{
 		"engine", "storage", "internal/machine", "internal/route", "internal/errtext", "internal/wire", "internal/backend",
@@ -132,10 +132,9 @@ var layout = map[string]struct {
 	"engine": {imports: []string{"internal/errtext"}},
 	"internal/machine": {tests: testModules, imports: []string{
 		"engine", "internal/route", "internal/errtext", "internal/wire", "internal/invariant", "internal/btree",
-		"github.com/google/btree",
 	}},
 	"internal/route": {tests: testModules, imports: []string{
-		"engine", "internal/errtext", "internal/wire", "internal/invariant", "github.com/google/btree",
+		"engine", "internal/errtext", "internal/wire", "internal/invariant", "internal/btree",
 	}},
 	"internal/btree":      {tests: testModules, imports: []string{"github.com/google/btree"}},
 	"internal/errtext":    {tests: testModules},

@@ -24,23 +24,23 @@ func afterKey(a, b pair) bool { return a.key > b.key }
 func (p pair) compare(key int) int { return cmp.Compare(p.key, key) }
 
 // requireEqual compares all that can be asked of a tree without a change.
-func requireEqual(t require.TestingT, want []pair, tree *BTreeG[pair], key int) {
-	require.Equal(t, len(want), tree.Len())
+func requireEqual(t require.TestingT, want []pair, tree *Tree[pair], key int) {
+	require.Equal(t, len(want), Len(tree))
 	got, outside := []pair{}, int64(0)
 	take := func(p pair) bool { got = append(got, p); return true }
-	tree.Ascend(take)
+	Ascend(tree, take)
 	require.Equal(t, want, got)
 	for _, p := range want {
 		outside += int64(len(p.value))
 	}
-	require.Equal(t, outside+int64(len(want))*ElementBytes[pair](), tree.Bytes())
+	require.Equal(t, outside+int64(len(want))*ElementBytes[pair](), Bytes(tree))
 
 	i, found := slices.BinarySearchFunc(want, key, pair.compare)
 	got = []pair{}
-	tree.AscendGreaterOrEqual(pair{key: key}, take)
+	AscendGreaterOrEqual(tree, pair{key: key}, take)
 	require.Equal(t, append([]pair{}, want[i:]...), got)
 	got = []pair{}
-	tree.DescendLessOrEqual(pair{key: key}, take)
+	DescendLessOrEqual(tree, pair{key: key}, take)
 	slices.Reverse(got)
 	end := i
 	if found {
@@ -48,11 +48,11 @@ func requireEqual(t require.TestingT, want []pair, tree *BTreeG[pair], key int) 
 	}
 	require.Equal(t, append([]pair{}, want[:end]...), got)
 
-	at, has := tree.Get(pair{key: key})
+	at, has := Get(tree, pair{key: key})
 	require.Equal(t, found, has)
-	require.Equal(t, found, tree.Has(pair{key: key}))
-	first, ok := tree.Min()
-	last, _ := tree.Max()
+	require.Equal(t, found, Has(tree, pair{key: key}))
+	first, ok := Min(tree)
+	last, _ := Max(tree)
 	require.Equal(t, len(want) > 0, ok)
 	if found {
 		require.Equal(t, want[i], at)
@@ -60,7 +60,7 @@ func requireEqual(t require.TestingT, want []pair, tree *BTreeG[pair], key int) 
 	if ok {
 		require.Equal(t, []pair{want[0], want[len(want)-1]}, []pair{first, last})
 		n := 0
-		tree.Ascend(func(pair) bool { n++; return false })
+		Ascend(tree, func(pair) bool { n++; return false })
 		require.Equal(t, 1, n, "it goes on")
 	}
 }
@@ -68,7 +68,7 @@ func requireEqual(t require.TestingT, want []pair, tree *BTreeG[pair], key int) 
 func TestTreeModel(t *testing.T) {
 	type copied struct {
 		want []pair
-		tree *BTreeG[pair]
+		tree *Tree[pair]
 	}
 	rapid.Check(t, func(t *rapid.T) {
 		tree := NewSized(afterKey, func(p pair) int { return len(p.value) })
@@ -84,7 +84,7 @@ func TestTreeModel(t *testing.T) {
 			"insert": func(t *rapid.T) {
 				p := pair{key.Draw(t, "key"), rapid.SampledFrom([]string{"", "a", "bc"}).Draw(t, "value")}
 				i, found := slices.BinarySearchFunc(want, p.key, pair.compare)
-				had, replaced := tree.ReplaceOrInsert(p)
+				had, replaced := ReplaceOrInsert(tree, p)
 				require.Equal(t, found, replaced)
 				if found {
 					require.Equal(t, want[i], had)
@@ -95,7 +95,7 @@ func TestTreeModel(t *testing.T) {
 			},
 			"delete": func(t *rapid.T) {
 				k := key.Draw(t, "key")
-				got, ok := tree.Delete(pair{key: k})
+				got, ok := Delete(tree, pair{key: k})
 				if i, found := slices.BinarySearchFunc(want, k, pair.compare); found {
 					removed(i, got, ok)
 				} else {
@@ -103,23 +103,23 @@ func TestTreeModel(t *testing.T) {
 				}
 			},
 			"delete first": func(t *rapid.T) {
-				if got, ok := tree.DeleteMin(); len(want) > 0 {
+				if got, ok := DeleteMin(tree); len(want) > 0 {
 					removed(0, got, ok)
 				} else {
 					require.False(t, ok)
 				}
 			},
 			"delete last": func(t *rapid.T) {
-				if got, ok := tree.DeleteMax(); len(want) > 0 {
+				if got, ok := DeleteMax(tree); len(want) > 0 {
 					removed(len(want)-1, got, ok)
 				} else {
 					require.False(t, ok)
 				}
 			},
-			"clone": func(*rapid.T) { copies = append(copies, copied{slices.Clone(want), tree.Clone()}) },
+			"clone": func(*rapid.T) { copies = append(copies, copied{slices.Clone(want), Clone(tree)}) },
 			"clear": func(t *rapid.T) {
 				if rapid.IntRange(0, 9).Draw(t, "clear") == 0 {
-					tree.Clear()
+					Clear(tree)
 					want = want[:0]
 				}
 			},
@@ -132,7 +132,7 @@ func TestTreeModel(t *testing.T) {
 			},
 		})
 	})
-	require.Zero(t, (*BTreeG[pair])(nil).Bytes())
+	require.Zero(t, Bytes((*Tree[pair])(nil)))
 }
 
 // heap is the bytes in use once all is collected that can be.
@@ -180,16 +180,16 @@ func testBytes[T any](t *testing.T, name string, of func(uint64) T, after func(a
 			tree := New(after)
 			for round := range c.pass + 1 {
 				for _, k := range c.keys {
-					tree.ReplaceOrInsert(of(k + round*n))
+					ReplaceOrInsert(tree, of(k+round*n))
 					if round > 0 {
-						tree.Delete(of(k + (round-1)*n))
+						Delete(tree, of(k+(round-1)*n))
 					}
 				}
 			}
 			took := heap() - before
-			t.Logf("%.1f bytes each, counted %.1f", float64(took)/n, float64(tree.Bytes())/n)
-			require.Equal(t, n, tree.Len())
-			require.InEpsilon(t, took, tree.Bytes(), 1.0/6)
+			t.Logf("%.1f bytes each, counted %.1f", float64(took)/n, float64(Bytes(tree))/n)
+			require.Equal(t, n, Len(tree))
+			require.InEpsilon(t, took, Bytes(tree), 1.0/6)
 		})
 	}
 }

@@ -11,7 +11,7 @@ type Walk interface {
 }
 
 type walk[T any] struct {
-	t            *BTreeG[T]
+	t            *Tree[T]
 	pass         func(x T)
 	changed      func(x T, added, passed bool)
 	last         T // the last element that was passed, if begun is set
@@ -20,8 +20,8 @@ type walk[T any] struct {
 
 // Follow returns a walk that calls add for each element that it passes. For changes in the part that it has passed, it calls add and
 // remove at once. So at its end these have been told what t holds. They must not change t.
-func (t *BTreeG[T]) Follow(add, remove func(T)) Walk {
-	return t.walk(add, func(x T, added, passed bool) {
+func Follow[T any](t *Tree[T], add, remove func(T)) Walk {
+	return startWalk(t, add, func(x T, added, passed bool) {
 		switch {
 		case passed && added:
 			add(x)
@@ -32,45 +32,46 @@ func (t *BTreeG[T]) Follow(add, remove func(T)) Walk {
 }
 
 // Watch is Follow for the changes alone: its walk has nothing to pass.
-func (t *BTreeG[T]) Watch(add, remove func(T)) Walk {
-	w := t.Follow(add, remove)
-	t.walks[len(t.walks)-1].ended = true
+func Watch[T any](t *Tree[T], add, remove func(T)) Walk {
+	w := Follow(t, add, remove)
+	w.(*walk[T]).ended = true
 	return w
 }
 
 // Map returns a copy of t, and a walk at whose end the copy holds f(x) for each x in t. The copy takes memory only where it differs.
 // f(x) must keep its place in the order while x is in t, and must not be equal to any other element or to what that becomes.
-func Map[T comparable](t *BTreeG[T], f func(T) T) (*BTreeG[T], Walk) {
-	c := t.Clone()
+func Map[T comparable](t *Tree[T], f func(T) T) (*Tree[T], Walk) {
+	c := Clone(t)
 	pass := func(x T) {
 		if y := f(x); y != x {
-			if _, inPlace := c.ReplaceOrInsert(y); !inPlace {
-				c.Delete(x)
+			if _, inPlace := ReplaceOrInsert(c, y); !inPlace {
+				Delete(c, x)
 			}
 		}
 	}
-	return c, t.walk(pass, func(x T, added, passed bool) {
+	return c, startWalk(t, pass, func(x T, added, passed bool) {
 		if passed {
 			x = f(x)
 		}
 		if added {
-			c.ReplaceOrInsert(x)
+			ReplaceOrInsert(c, x)
 		} else {
-			c.Delete(x)
+			Delete(c, x)
 		}
 	})
 }
 
-func (t *BTreeG[T]) walk(pass func(T), changed func(x T, added, passed bool)) Walk {
+func startWalk[T any](t *Tree[T], pass func(T), changed func(x T, added, passed bool)) Walk {
 	w := &walk[T]{t: t, pass: pass, changed: changed}
-	t.walks = append(t.walks, w)
+	b := bodyOf(t)
+	b.walks = append(b.walks, w)
 	return w
 }
 
 // tell reports a change to the walks.
-func (t *BTreeG[T]) tell(x T, added bool) {
-	for _, w := range t.walks {
-		w.changed(x, added, w.ended || w.begun && !t.after(x, w.last))
+func (b *body[T]) tell(x T, added bool) {
+	for _, w := range b.walks {
+		w.changed(x, added, w.ended || w.begun && !b.tree.after(x, w.last))
 	}
 }
 
@@ -83,19 +84,21 @@ func (w *walk[T]) Step(n int) (passed int) {
 			return true
 		}
 		w.pass(x)
-		w.last, w.begun = x, true
+		w.last = x
+		w.begun = true
 		passed++
 		return passed < n
 	}
 	if w.begun {
-		w.t.AscendGreaterOrEqual(w.last, next)
+		AscendGreaterOrEqual(w.t, w.last, next)
 	} else {
-		w.t.Ascend(next)
+		Ascend(w.t, next)
 	}
 	w.ended = passed < n
 	return passed
 }
 
 func (w *walk[T]) Stop() {
-	w.t.walks = slices.DeleteFunc(w.t.walks, func(o *walk[T]) bool { return o == w })
+	b := bodyOf(w.t)
+	b.walks = slices.DeleteFunc(b.walks, func(o *walk[T]) bool { return o == w })
 }

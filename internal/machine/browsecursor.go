@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -90,7 +91,7 @@ func (q *Queue) entryAt(p Position) (e Entry, ok bool) {
 			return q.ready.find(p.level, p.Seq)
 		}
 	case StateDelayed:
-		d, ok := q.delayed.Get(delayed{p.at, Entry{Seq: p.Seq}})
+		d, ok := btree.Get(q.delayed, delayed{p.at, Entry{Seq: p.Seq}})
 		return d.Entry, ok
 	case StateUnacked:
 		if p.slot >= 0 && int(p.slot) < len(q.ledger.slots) {
@@ -202,7 +203,7 @@ func (q *Queue) lookReady(after Position, enough int, out []Item) []Item {
 }
 
 func (q *Queue) lookDelayed(after Position, enough int, out []Item) []Item {
-	q.delayed.AscendGreaterOrEqual(delayed{after.at, Entry{Seq: after.Seq + 1}}, func(d delayed) bool {
+	btree.AscendGreaterOrEqual(q.delayed, delayed{after.at, Entry{Seq: after.Seq + 1}}, func(d delayed) bool {
 		p := Position{Seq: d.Seq, State: StateDelayed, at: d.at}
 		out = append(out, Item{Position: p, Entry: d.Entry, At: d.at, Expires: q.expiry(d.Entry)})
 		return len(out) < enough
@@ -232,7 +233,7 @@ func (l *ledger) look(after SlotID, enough int, out []Item) ([]Item, SlotID, boo
 }
 
 func (q *Queue) lookDying(after Position, enough int, out []Item) []Item {
-	q.dying.AscendGreaterOrEqual(dying{Entry: Entry{Seq: after.Seq + 1}}, func(d dying) bool {
+	btree.AscendGreaterOrEqual(q.dying, dying{Entry: Entry{Seq: after.Seq + 1}}, func(d dying) bool {
 		out = append(out, Item{
 			Position: Position{Seq: d.Seq, State: StateDying}, Entry: d.Entry, At: d.at, Reason: d.reason, Note: d.note,
 		})

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -166,7 +167,7 @@ func (q *Queue) prepareWall(by, since Instant) *preparation {
 	}, func(dying) {})
 	if q.dedup().findsMessages() {
 		convert(p, &q.ids.inOrder, func(id remembered) remembered {
-			x, _ := q.optionals.Get(optional{seq: id.seq})
+			x, _ := btree.Get(q.optionals, optional{seq: id.seq})
 			id.rests = moved(id.rests, x.timed)
 			return id
 		})

@@ -149,9 +149,9 @@ func (q *Queue) keyOf(a *attributes, r wire.Reader) IDKey {
 //  2. In the order of their numbers, no id expires before the one before it.
 //  3. generated lists the numbers of the generated ids.
 type idIndex struct {
-	byKey     *btree.BTreeG[keyed] // nil, as inOrder is, until there is an id
-	inOrder   *btree.BTreeG[remembered]
-	generated *btree.BTreeG[uint64] // nil until there is a generated id
+	byKey     *btree.Tree[keyed] // nil, as inOrder is, until there is an id
+	inOrder   *btree.Tree[remembered]
+	generated *btree.Tree[uint64] // nil until there is a generated id
 }
 
 type keyed struct {
@@ -174,11 +174,11 @@ func byKey(a, b keyed) bool {
 	return a.key.high < b.key.high || a.key.high == b.key.high && a.key.low < b.key.low
 }
 
-func (x *idIndex) len() int { return x.inOrder.Len() }
+func (x *idIndex) len() int { return btree.Len(x.inOrder) }
 
 // find returns the id with a key, even if it has expired.
 func (x *idIndex) find(key IDKey) (remembered, bool) {
-	k, ok := x.byKey.Get(keyed{key: key})
+	k, ok := btree.Get(x.byKey, keyed{key: key})
 	if !ok {
 		return remembered{}, false
 	}
@@ -186,7 +186,9 @@ func (x *idIndex) find(key IDKey) (remembered, bool) {
 }
 
 // at returns the id with a number.
-func (x *idIndex) at(seq uint64) (remembered, bool) { return x.inOrder.Get(remembered{seq: seq}) }
+func (x *idIndex) at(seq uint64) (remembered, bool) {
+	return btree.Get(x.inOrder, remembered{seq: seq})
+}
 
 // add inserts an id that is not there, with a number higher than all others. It then forgets ids until at most limit are left, and
 // returns how many these were. limit is not 0.
@@ -202,11 +204,11 @@ func (x *idIndex) add(id remembered, limit int) (forgotten uint64) {
 
 // put inserts an id into both trees, which must be there.
 func (x *idIndex) put(id remembered) {
-	x.byKey.ReplaceOrInsert(keyed{id.key, id.seq})
-	x.inOrder.ReplaceOrInsert(id)
+	btree.ReplaceOrInsert(x.byKey, keyed{id.key, id.seq})
+	btree.ReplaceOrInsert(x.inOrder, id)
 	if id.generated {
 		makeTree(&x.generated, newGenerated)
-		x.generated.ReplaceOrInsert(id.seq)
+		btree.ReplaceOrInsert(x.generated, id.seq)
 	}
 }
 
@@ -214,8 +216,8 @@ func (x *idIndex) put(id remembered) {
 // retry of one publish, while the program relies on its own ids for the whole window. x is not empty.
 func (x *idIndex) expendable() remembered {
 	id, _ := x.oldest()
-	if !id.generated && x.generated.Len() > 0 {
-		seq, _ := x.generated.Min()
+	if !id.generated && btree.Len(x.generated) > 0 {
+		seq, _ := btree.Min(x.generated)
 		id, _ = x.at(seq)
 	}
 	return id
@@ -224,10 +226,10 @@ func (x *idIndex) expendable() remembered {
 // remove takes out the id with a number, if it is there.
 func (x *idIndex) remove(seq uint64) {
 	if id, ok := x.at(seq); ok {
-		x.inOrder.Delete(id)
-		x.byKey.Delete(keyed{key: id.key})
+		btree.Delete(x.inOrder, id)
+		btree.Delete(x.byKey, keyed{key: id.key})
 		if id.generated {
-			x.generated.Delete(seq)
+			btree.Delete(x.generated, seq)
 		}
 	}
 }
@@ -239,14 +241,14 @@ func (x *idIndex) forget(key IDKey) {
 	}
 }
 
-func (x *idIndex) has(seq uint64) bool { return x.inOrder.Has(remembered{seq: seq}) }
+func (x *idIndex) has(seq uint64) bool { return btree.Has(x.inOrder, remembered{seq: seq}) }
 
 // oldest is the id that came first.
 func (x *idIndex) oldest() (remembered, bool) {
 	if x.inOrder == nil {
 		return remembered{}, false
 	}
-	return x.inOrder.Min()
+	return btree.Min(x.inOrder)
 }
 
 // expire removes ids that have expired, and returns how many. Until then they have no effect, since each look-up compares their time.
@@ -394,7 +396,7 @@ func (q *Queue) rests(e *Entry, at Instant) {
 func (x *idIndex) noteDelay(number uint64, at Instant) {
 	if id, ok := x.at(number); ok {
 		id.rests = at
-		x.inOrder.ReplaceOrInsert(id)
+		btree.ReplaceOrInsert(x.inOrder, id)
 	}
 }
 
@@ -405,7 +407,7 @@ func (x *idIndex) noteSeq(of optional) {
 	}
 	if id, ok := x.at(of.first); ok {
 		id.now = of.seq
-		x.inOrder.ReplaceOrInsert(id)
+		btree.ReplaceOrInsert(x.inOrder, id)
 	}
 }
 
@@ -417,7 +419,7 @@ func (q *Queue) done(e *Entry) {
 }
 
 // view returns the ids as they are now, unaffected by later changes; nil if there never were any.
-func (x *idIndex) view() *btree.BTreeG[remembered] { return x.inOrder.Clone() }
+func (x *idIndex) view() *btree.Tree[remembered] { return btree.Clone(x.inOrder) }
 
 // appendTo encodes an id for a snapshot. When its message is ready, and which seq it has, follows from the messages there.
 func (id remembered) appendTo(dst []byte, ruled bool) []byte {

@@ -1,5 +1,7 @@
 package machine
 
+import "github.com/boursemq/bourse/internal/btree"
+
 // delayed is a message that is not ready before a time.
 type delayed struct {
 	at Instant
@@ -17,12 +19,12 @@ type pausing struct {
 // delay makes e ready at a time.
 func (q *Queue) delay(e Entry, at Instant) {
 	makeTree(&q.delayed, newDelayed)
-	q.delayed.ReplaceOrInsert(delayed{at, e})
+	btree.ReplaceOrInsert(q.delayed, delayed{at, e})
 	q.delayedBytes += int64(e.Size)
 	q.rests(&e, at)
 	if e.Deliveries > 0 {
 		makeTree(&q.pausing, newPausing)
-		q.pausing.ReplaceOrInsert(pausing{e.Seq, at})
+		btree.ReplaceOrInsert(q.pausing, pausing{e.Seq, at})
 	}
 }
 
@@ -30,13 +32,13 @@ func (q *Queue) delay(e Entry, at Instant) {
 func (q *Queue) undelayed(d *delayed) {
 	q.delayedBytes -= int64(d.Size)
 	if d.Deliveries > 0 {
-		q.pausing.Delete(pausing{seq: d.Seq})
+		btree.Delete(q.pausing, pausing{seq: d.Seq})
 	}
 }
 
 // delayOf returns until when the message with a seq is delayed, if it is.
 func (q *Queue) delayOf(seq uint64) Instant {
-	if p, ok := q.pausing.Get(pausing{seq: seq}); ok {
+	if p, ok := btree.Get(q.pausing, pausing{seq: seq}); ok {
 		return p.at
 	}
 	return q.optionalOf(Entry{Seq: seq, hasOptional: q.optionals != nil}).start
@@ -58,12 +60,12 @@ func (q *Queue) rested(e Entry) {
 
 // endDelays makes the delayed messages ready whose time has come. Its steps are long, since priorities count only within one.
 func (q *Queue) endDelays() {
-	for n := 0; n < min(4*q.most(), stepLimit) && q.delayed.Len() > 0; n++ {
-		d, _ := q.delayed.Min()
+	for n := 0; n < min(4*q.most(), stepLimit) && btree.Len(q.delayed) > 0; n++ {
+		d, _ := btree.Min(q.delayed)
 		if d.at > q.now {
 			break
 		}
-		q.delayed.DeleteMin()
+		btree.DeleteMin(q.delayed)
 		q.work++
 		q.undelayed(&d)
 		q.rested(q.toTail(d.Entry))

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -61,7 +62,7 @@ func (q *Queue) kill(e Entry, reason DeathReason, note string, out []Effect) []E
 	}
 	makeTree(&q.dying, newDying)
 	d := dying{Entry: e, at: q.now, reason: reason, note: note}
-	q.dying.ReplaceOrInsert(d)
+	btree.ReplaceOrInsert(q.dying, d)
 	q.dyingBytes += int64(e.Size)
 	return append(out, q.forwardEffect(d))
 }
@@ -79,7 +80,7 @@ func (q *Queue) moved(seq uint64, where wire.Reader, out []Effect) (bool, []Effe
 	if q.dying == nil {
 		return false, out
 	}
-	d, ok := q.dying.Delete(dying{Entry: Entry{Seq: seq}})
+	d, ok := btree.Delete(q.dying, dying{Entry: Entry{Seq: seq}})
 	if !ok {
 		return false, out
 	}
@@ -99,7 +100,7 @@ func (q *Queue) dyingMessage(seq uint64) (dying, bool) {
 	if q == nil {
 		return dying{}, false
 	}
-	return q.dying.Get(dying{Entry: Entry{Seq: seq}})
+	return btree.Get(q.dying, dying{Entry: Entry{Seq: seq}})
 }
 
 // move is an enqueue that also takes the message out of the queue where it died, in one step. If the message is not dying there any more,

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -137,7 +138,7 @@ func (q *Queue) replayed(e Entry, out []Effect) []Effect {
 // takeOut removes the message at p, which waits there.
 func (q *Queue) takeOut(p Position) Entry {
 	if p.State == StateDelayed {
-		d, _ := q.delayed.Delete(delayed{p.at, Entry{Seq: p.Seq}})
+		d, _ := btree.Delete(q.delayed, delayed{p.at, Entry{Seq: p.Seq}})
 		q.undelayed(&d)
 		return d.Entry
 	}
@@ -182,7 +183,7 @@ func (q *Queue) cancelAt(p Position, abort bool, out []Effect) []Effect {
 // cancel removes the message at p. One that is dying is discarded.
 func (q *Queue) cancel(p Position, out []Effect) []Effect {
 	if p.State == StateDying {
-		d, _ := q.dying.Delete(dying{Entry: Entry{Seq: p.Seq}})
+		d, _ := btree.Delete(q.dying, dying{Entry: Entry{Seq: p.Seq}})
 		q.dyingBytes -= int64(d.Size)
 		q.Count.Discarded++
 		q.concludeDead(d, wire.Reader{})

@@ -1,6 +1,9 @@
 package machine
 
-import "github.com/boursemq/bourse/internal/wire"
+import (
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/wire"
+)
 
 // eviction says how a queue gets down to its limits. An update can leave it far above them. Then the next publish would have to evict
 // all that is too much, so the update can ask for steps: the publish evicts a few messages, and ticks the rest.
@@ -20,7 +23,7 @@ func (m *Machine) EvictsMany(id QueueID, d Settings) bool {
 	if q == nil || !d.evicts() {
 		return false
 	}
-	n := int64(q.ready.n + q.delayed.Len())
+	n := int64(q.ready.n + btree.Len(q.delayed))
 	return n > stepLimit && d.exceeds(n-stepLimit, q.ready.bytes+q.delayedBytes)
 }
 
@@ -102,7 +105,7 @@ func (q *Queue) evictMore(out []Effect) []Effect {
 		if more && q.ready.n > 0 {
 			more = int(q.ready.lowest().Level) < v.levels
 		} else if more {
-			last, _ := q.delayed.Max()
+			last, _ := btree.Max(q.delayed)
 			more = v.from != 0 && last.at >= v.from
 		}
 		if more {
@@ -139,7 +142,7 @@ func (q *Queue) victim() Entry {
 		e := q.ready.lowest()
 		return q.takeOut(Position{State: StateReady, level: e.Level, Seq: e.Seq})
 	}
-	d, _ := q.delayed.DeleteMax()
+	d, _ := btree.DeleteMax(q.delayed)
 	q.undelayed(&d)
 	return d.Entry
 }

@@ -3,9 +3,8 @@ package machine
 import (
 	"slices"
 
-	"github.com/google/btree"
-
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
@@ -21,11 +20,9 @@ type owned struct {
 	owner SessionID
 }
 
-func byOwned(a, b owned) bool { return a.id < b.id }
-
 // Owner returns the session that a queue belongs to; 0 if it is not exclusive.
 func (t *Topology) Owner(id QueueID) SessionID {
-	o, _ := t.owners.Get(owned{id: id})
+	o, _ := btree.Get(t.owners, owned{id: id})
 	return o.owner
 }
 
@@ -39,7 +36,7 @@ func (t *Topology) LockedFor(session SessionID, def QueueDef) error {
 
 // AnyLockedFor is LockedFor for all queues that ds names, and those that its bindings lead to.
 func (t *Topology) AnyLockedFor(session SessionID, ds []Declaration) error {
-	if t.owners.Len() == 0 {
+	if btree.Len(t.owners) == 0 {
 		return nil
 	}
 	for _, d := range ds {
@@ -63,12 +60,12 @@ func (t *Topology) AnyLockedFor(session SessionID, ds []Declaration) error {
 // belong to its server as far as the log knows.
 func (t *Topology) OwnedBy(session SessionID, queues []QueueID) *Topology {
 	view := *t
-	view.owners = btree.NewG(treeDegree, byOwned) // a Clone would write to t, which other goroutines read
-	t.owners.Ascend(func(o owned) bool {
+	view.owners = newOwners() // a Clone would write to t, which other goroutines read
+	btree.Ascend(t.owners, func(o owned) bool {
 		if slices.Contains(queues, o.id) {
 			o.owner = session
 		}
-		view.owners.ReplaceOrInsert(o)
+		btree.ReplaceOrInsert(view.owners, o)
 		return true
 	})
 	return &view
@@ -78,7 +75,7 @@ func (t *Topology) OwnedBy(session SessionID, queues []QueueID) *Topology {
 func (t *Topology) own(session SessionID, created []QueueDef) {
 	for _, def := range created {
 		if def.Exclusive {
-			t.owners.ReplaceOrInsert(owned{def.ID, session})
+			btree.ReplaceOrInsert(t.owners, owned{def.ID, session})
 		}
 	}
 }
@@ -99,7 +96,7 @@ func (m *Machine) mayOwn(session SessionID, created []QueueDef) error {
 // sessionsChanged deletes the exclusive queues of sessions that have ended, and tells the broker.
 func (m *Machine) sessionsChanged(out []Effect) []Effect {
 	had := m.Topology
-	for o := range had.owners.Ascend {
+	for o := range btree.All(had.owners) {
 		if def, _ := had.QueueByID(o.id); m.abandoned(o.owner) {
 			out = m.dismiss(def, out)
 		}
@@ -120,6 +117,6 @@ func (t *Topology) decodeOwner(r *wire.Reader, def *QueueDef) {
 		return
 	}
 	if owner := SessionID(r.Uint64()); owner != 0 {
-		t.owners.ReplaceOrInsert(owned{def.ID, owner})
+		btree.ReplaceOrInsert(t.owners, owned{def.ID, owner})
 	}
 }

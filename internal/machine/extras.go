@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -23,7 +24,7 @@ func (q *Queue) extraOf(e *Entry) extra {
 		return extra{number: q.number(*e)}
 	}
 	key := extra{number: q.number(*e)}
-	if x, ok := q.extras.Get(key); ok {
+	if x, ok := btree.Get(q.extras, key); ok {
 		return x
 	}
 	return key
@@ -34,9 +35,9 @@ func (q *Queue) setExtra(x extra) {
 	switch {
 	case !x.isEmpty():
 		makeTree(&q.extras, newExtras)
-		q.extras.ReplaceOrInsert(x)
+		btree.ReplaceOrInsert(q.extras, x)
 	case q.extras != nil:
-		q.extras.Delete(x)
+		btree.Delete(q.extras, x)
 	}
 }
 
@@ -84,8 +85,8 @@ func (x extra) valid() bool {
 
 // checkExtras tests that each extra belongs to a message. found is how many of the messages of q have one.
 func (q *Queue) checkExtras(found int) {
-	invariant.Check(found == q.extras.Len(), "queue 22: %d extras, %d messages have one", q.extras.Len(), found)
-	for x := range q.extras.Ascend {
+	invariant.Check(found == btree.Len(q.extras), "queue 22: %d extras, %d messages have one", btree.Len(q.extras), found)
+	for x := range btree.All(q.extras) {
 		invariant.Check(x.valid(), "queue 22: extra %+v", x)
 	}
 }

@@ -3,6 +3,8 @@ package machine
 import (
 	"cmp"
 	"slices"
+
+	"github.com/boursemq/bourse/internal/btree"
 )
 
 // One ack can release a million steps, and one cancel can remove as many. So the work of flows is split into chores, and each command ends
@@ -53,8 +55,8 @@ func (q *Queue) flowsDue() (at Instant) {
 		return q.now
 	}
 	if g := q.flows.graph; g != nil {
-		open, _ := g.opens.Min()
-		end, _ := g.ends.Min()
+		open, _ := btree.Min(g.opens)
+		end, _ := btree.Min(g.ends)
 		if at = earlier(open.at, end.at); g.overfull() {
 			return q.now
 		}
@@ -142,7 +144,7 @@ func (g *graph) doChore() (did int) {
 	if g.chores = g.chores[1:]; len(g.chores) == 0 {
 		g.chores = nil
 	}
-	f, exists := g.flows.Get(flow{number: c.at.flow})
+	f, exists := btree.Get(g.flows, flow{number: c.at.flow})
 	for more := true; more; did++ {
 		if did == flowQuantum {
 			g.do(c)
@@ -176,16 +178,16 @@ func (g *graph) pass(f *flow, from stepID, inner bool) bool {
 	if !ok {
 		return false
 	}
-	g.edges.Delete(e)
-	h, ok := g.held.Get(heldStep{stepID: stepID{from.flow, e.to}})
+	btree.Delete(g.edges, e)
+	h, ok := btree.Get(g.held, heldStep{stepID: stepID{from.flow, e.to}})
 	if !ok {
 		return true // it was cancelled
 	}
 	if h.waits--; h.waits > 0 || f.stopping { // choreStop has yet to reach it
-		g.held.ReplaceOrInsert(h)
+		btree.ReplaceOrInsert(g.held, h)
 		return true
 	}
-	g.held.Delete(h)
+	btree.Delete(g.held, h)
 	s, _ := g.step(f, e.to)
 	g.release(f, s, h.stepMessage)
 	return true
@@ -193,7 +195,7 @@ func (g *graph) pass(f *flow, from stepID, inner bool) bool {
 
 // next returns the first step from at on, and moves at behind it.
 func (g *graph) next(at *stepID) (first step, ok bool) {
-	g.steps.AscendGreaterOrEqual(step{stepID: *at}, func(s step) bool {
+	btree.AscendGreaterOrEqual(g.steps, step{stepID: *at}, func(s step) bool {
 		first, ok = s, true
 		return false
 	})
@@ -223,7 +225,7 @@ const noteQueueGone = "its queue was deleted"
 func (g *graph) loseNext(c *chore) bool {
 	s, ok := g.next(&c.at)
 	if ok && s.queue == c.queue && s.state != StepWaiting && !s.state.final() {
-		f, _ := g.flows.Get(flow{number: s.flow})
+		f, _ := btree.Get(g.flows, flow{number: s.flow})
 		g.end(&f, s, StepCancelled, noteQueueGone)
 		g.store(&f)
 	}
@@ -234,14 +236,14 @@ func (g *graph) forgetNext(at stepID) bool {
 	flow := at.flow
 	s, ok := g.next(&at)
 	if ok = ok && s.flow == flow; ok {
-		g.steps.Delete(s)
-		g.texts.Delete(stepText{stepID: s.stepID})
+		btree.Delete(g.steps, s)
+		btree.Delete(g.texts, stepText{stepID: s.stepID})
 	}
 	return ok
 }
 
 // overfull reports whether an ended flow has to be forgotten early. A single one always fits.
-func (g *graph) overfull() bool { return g.ended > MaxEndedFlowBytes && g.ends.Len() > 1 }
+func (g *graph) overfull() bool { return g.ended > MaxEndedFlowBytes && btree.Len(g.ends) > 1 }
 
 // expireFlows cancels the flows whose submitters have gone away, and forgets those whose retention is over.
 func (q *Queue) expireFlows() {
@@ -250,17 +252,17 @@ func (q *Queue) expireFlows() {
 		return
 	}
 	for range flowQuantum {
-		open, isOpen := g.opens.Min()
-		end, hasEnded := g.ends.Min()
+		open, isOpen := btree.Min(g.opens)
+		end, hasEnded := btree.Min(g.ends)
 		switch {
 		case isOpen && open.at <= q.now:
-			f, _ := g.flows.Get(flow{number: open.flow})
+			f, _ := btree.Get(g.flows, flow{number: open.flow})
 			g.cancel(f.key)
 		case hasEnded && (end.at <= q.now || g.overfull()):
-			f, _ := g.flows.Delete(flow{number: end.flow})
-			g.ends.Delete(end)
-			g.keys.Delete(keyed{key: f.key})
-			g.keys.Delete(keyed{key: KeyOf([]byte(f.id))})
+			f, _ := btree.Delete(g.flows, flow{number: end.flow})
+			btree.Delete(g.ends, end)
+			btree.Delete(g.keys, keyed{key: f.key})
+			btree.Delete(g.keys, keyed{key: KeyOf([]byte(f.id))})
 			g.ended, g.recent = g.ended-f.bytes, flow{}
 			g.do(chore{kind: choreForget, at: stepID{flow: f.number}})
 		default:
@@ -275,13 +277,14 @@ func (s *flowState) weight() (w Weight) {
 	if s == nil {
 		return w
 	}
-	w.Messages = s.links.byNumber.Bytes() + s.links.byFlow.Bytes()
+	w.Messages = btree.Bytes(s.links.byNumber) + btree.Bytes(s.links.byFlow)
 	for _, o := range s.outboxes {
 		w.Messages += o.bytes
 	}
 	if g := s.graph; g != nil {
-		w.Messages += g.held.Bytes() + g.edges.Bytes()
-		w.IDs = g.flows.Bytes() + g.keys.Bytes() + g.opens.Bytes() + g.ends.Bytes() + g.steps.Bytes() + g.texts.Bytes()
+		w.Messages += btree.Bytes(g.held) + btree.Bytes(g.edges)
+		w.IDs = btree.Bytes(g.flows) + btree.Bytes(g.keys) + btree.Bytes(g.opens) + btree.Bytes(g.ends) +
+			btree.Bytes(g.steps) + btree.Bytes(g.texts)
 		w.Outcomes = min(g.ended, w.IDs)
 	}
 	return w

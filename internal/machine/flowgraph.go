@@ -23,16 +23,16 @@ import (
 type graph struct {
 	home  *Queue
 	last  uint64 // the number of the newest flow
-	flows *btree.BTreeG[flow]
-	keys  *btree.BTreeG[keyed] // the number of each flow, by the key of its id and by its runKey
-	opens *btree.BTreeG[flowTimer]
-	ends  *btree.BTreeG[flowTimer]
+	flows *btree.Tree[flow]
+	keys  *btree.Tree[keyed] // the number of each flow, by the key of its id and by its runKey
+	opens *btree.Tree[flowTimer]
+	ends  *btree.Tree[flowTimer]
 	ended int64 // the bytes of the flows in ends
 
-	steps  *btree.BTreeG[step]
-	held   *btree.BTreeG[heldStep]
-	texts  *btree.BTreeG[stepText]
-	edges  *btree.BTreeG[edge]
+	steps  *btree.Tree[step]
+	held   *btree.Tree[heldStep]
+	texts  *btree.Tree[stepText]
+	edges  *btree.Tree[edge]
 	chores []chore // in order; see flowchores.go
 
 	// No part of the state.
@@ -201,8 +201,8 @@ func (m *Machine) graph() *graph {
 
 // index adds f to keys, and reports whether no other flow has its id.
 func (g *graph) index(f *flow) bool {
-	g.keys.ReplaceOrInsert(keyed{f.key, f.number})
-	_, twice := g.keys.ReplaceOrInsert(keyed{KeyOf([]byte(f.id)), f.number})
+	btree.ReplaceOrInsert(g.keys, keyed{f.key, f.number})
+	_, twice := btree.ReplaceOrInsert(g.keys, keyed{KeyOf([]byte(f.id)), f.number})
 	return !twice
 }
 
@@ -211,15 +211,15 @@ func (g *graph) find(key IDKey) (flow, bool) {
 	if g.recent.key == key && g.recent.number != 0 {
 		return g.recent, true
 	}
-	k, ok := g.keys.Get(keyed{key: key})
+	k, ok := btree.Get(g.keys, keyed{key: key})
 	if !ok {
 		return flow{}, false
 	}
-	return g.flows.Get(flow{number: k.seq})
+	return btree.Get(g.flows, flow{number: k.seq})
 }
 
 func (g *graph) step(f *flow, key StepKey) (step, bool) {
-	return g.steps.Get(step{stepID: stepID{f.number, key}})
+	return btree.Get(g.steps, step{stepID: stepID{f.number, key}})
 }
 
 // addSteps carries out all of an addition or nothing.
@@ -254,17 +254,17 @@ func (m *Machine) addSteps(a *FlowAddition, messages []stepMessage, out []Effect
 	if a.Parent != "" {
 		parent, _ = g.step(&f, stepKeyOf(a.Parent))
 		parent.open, parent.adds = parent.open+uint32(len(fresh)), parent.adds || len(fresh) > 0
-		g.steps.ReplaceOrInsert(parent)
+		btree.ReplaceOrInsert(g.steps, parent)
 	}
 	for _, i := range fresh {
 		g.insert(&f, &a.Steps[i], messages[i], parent.key)
 	}
 	if a.Parent == "" && f.phase == flowOpen {
-		g.opens.Delete(f.timer())
+		btree.Delete(g.opens, f.timer())
 		if f.at = m.Now; a.Close {
 			f.phase, f.at = flowRunning, 0
 		} else {
-			g.opens.ReplaceOrInsert(f.timer())
+			btree.ReplaceOrInsert(g.opens, f.timer())
 		}
 	}
 	g.store(&f)
@@ -337,7 +337,7 @@ func (g *graph) admit(f *flow, exists bool, a *FlowAddition, messages []stepMess
 
 // highestNumber returns the highest key of a numbered step of f, or 0. It saves the look-up of each new job of a batch.
 func (g *graph) highestNumber(f *flow) (key StepKey) {
-	g.steps.DescendLessOrEqual(step{stepID: stepID{f.number, namedStep - 1}}, func(s step) bool {
+	btree.DescendLessOrEqual(g.steps, step{stepID: stepID{f.number, namedStep - 1}}, func(s step) bool {
 		if s.flow == f.number {
 			key = s.key
 		}
@@ -351,7 +351,7 @@ func (g *graph) insert(f *flow, n *NewStep, message stepMessage, parent StepKey)
 	s := step{stepID: stepID{f.number, stepKeyOf(n.Name)}, queue: message.queue}
 	h := heldStep{stepID: s.stepID, stepMessage: message}
 	wait := func(from StepKey, inner bool) {
-		_, twice := g.edges.ReplaceOrInsert(edge{stepID{f.number, from}, s.key, f.added, inner})
+		_, twice := btree.ReplaceOrInsert(g.edges, edge{stepID{f.number, from}, s.key, f.added, inner})
 		h.waits += uint32(bit(!twice))
 	}
 	if s.key&namedStep != 0 || parent != 0 || len(n.After) > 0 {
@@ -379,8 +379,8 @@ func (g *graph) insert(f *flow, n *NewStep, message stepMessage, parent StepKey)
 		g.release(f, s, message)
 		return
 	}
-	g.steps.ReplaceOrInsert(s)
-	g.held.ReplaceOrInsert(h)
+	btree.ReplaceOrInsert(g.steps, s)
+	btree.ReplaceOrInsert(g.held, h)
 }
 
 func (g *graph) setState(f *flow, s *step, state StepState) {
@@ -389,7 +389,7 @@ func (g *graph) setState(f *flow, s *step, state StepState) {
 		f.counts[state]++
 	}
 	s.state = state
-	g.steps.ReplaceOrInsert(*s)
+	btree.ReplaceOrInsert(g.steps, *s)
 }
 
 // release sends the message of a step to its queue. The outbox ends the step if the message cannot go there any more.
@@ -400,7 +400,7 @@ func (g *graph) release(f *flow, s step, message stepMessage) {
 
 // unhold ends a waiting step without releasing it.
 func (g *graph) unhold(f *flow, s step, state StepState) {
-	h, _ := g.held.Delete(heldStep{stepID: s.stepID})
+	h, _ := btree.Delete(g.held, heldStep{stepID: s.stepID})
 	g.effects = h.free(g.effects)
 	g.end(f, s, state, "")
 }
@@ -443,7 +443,7 @@ func (g *graph) hear(from QueueID, n *notice) {
 
 // setText replaces the text of s, which has its new state.
 func (g *graph) setText(f *flow, s *step, text string) {
-	if had, ok := g.texts.Delete(stepText{stepID: s.stepID}); ok {
+	if had, ok := btree.Delete(g.texts, stepText{stepID: s.stepID}); ok {
 		f.bytes, f.results = f.bytes-int64(textBytes+len(had.text)), f.results-int64(len(had.text))
 	}
 	if text == "" {
@@ -453,7 +453,7 @@ func (g *graph) setText(f *flow, s *step, text string) {
 		text = ""
 	}
 	f.bytes, f.results = f.bytes+int64(textBytes+len(text)), f.results+int64(len(text))
-	g.texts.ReplaceOrInsert(stepText{s.stepID, text})
+	btree.ReplaceOrInsert(g.texts, stepText{s.stepID, text})
 }
 
 // end gives a step its final state. A dead step keeps the note of its death unless it gets another text.
@@ -487,14 +487,14 @@ func (g *graph) complete(f *flow, s *step) {
 	}
 	parent, _ := g.step(f, s.parent())
 	parent.open--
-	if g.steps.ReplaceOrInsert(parent); parent.complete() {
+	if btree.ReplaceOrInsert(g.steps, parent); parent.complete() {
 		g.do(chore{kind: choreComplete, at: parent.stepID}) // and not now, since the chain of parents may be long
 	}
 }
 
 func (g *graph) firstEdge(from stepID, inner bool) (first edge, ok bool) {
-	if g.edges.Len() > 0 {
-		g.edges.AscendGreaterOrEqual(edge{from: from, inner: inner}, func(e edge) bool {
+	if btree.Len(g.edges) > 0 {
+		btree.AscendGreaterOrEqual(g.edges, edge{from: from, inner: inner}, func(e edge) bool {
 			first, ok = e, e.from == from && e.inner == inner
 			return false
 		})
@@ -508,7 +508,7 @@ func (g *graph) stop(f *flow) {
 		return
 	}
 	if f.phase == flowOpen {
-		g.opens.Delete(f.timer())
+		btree.Delete(g.opens, f.timer())
 	}
 	f.stopping, f.phase, f.at = true, flowRunning, 0
 	g.do(chore{kind: choreStop, at: stepID{flow: f.number}})
@@ -545,19 +545,19 @@ func (g *graph) store(f *flow) {
 			if f.unfinished += uint32(bit(ok)); ok && callback == keyOnSuccess && (f.failed || f.cancelled) {
 				g.unhold(f, s, StepSkipped)
 			} else if ok {
-				h, _ := g.held.Delete(heldStep{stepID: s.stepID})
+				h, _ := btree.Delete(g.held, heldStep{stepID: s.stepID})
 				g.release(f, s, h.stepMessage)
 			}
 		}
 	}
 	if f.phase == flowCalling && f.unfinished == 0 {
 		f.phase, f.at = flowEnded, g.home.now
-		g.ends.ReplaceOrInsert(f.timer())
+		btree.ReplaceOrInsert(g.ends, f.timer())
 		g.ended += f.bytes
 		g.effects = append(g.effects, Effect{Kind: EffectFlowEnd, Seq: f.number})
 	}
 	g.recent = *f
-	g.flows.ReplaceOrInsert(*f)
+	btree.ReplaceOrInsert(g.flows, *f)
 }
 
 // lose begins to cancel the steps of a queue that was deleted.

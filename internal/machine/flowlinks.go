@@ -20,8 +20,8 @@ import (
 //  1. Both trees hold the same links, and each link has a message.
 //  2. A linked message is ready, delayed or unacked, unless a sweep for a purge has yet to reach it.
 type links struct {
-	byNumber *btree.BTreeG[link] // nil, as byFlow is, until there is a link
-	byFlow   *btree.BTreeG[keyed]
+	byNumber *btree.Tree[link] // nil, as byFlow is, until there is a link
+	byFlow   *btree.Tree[keyed]
 	sweeps   []sweep // in order
 }
 
@@ -48,19 +48,19 @@ var newLinks = btree.Maker(func(a, b link) bool { return b.first < a.first }, ni
 func (l *links) put(x link) {
 	makeTree(&l.byNumber, newLinks)
 	makeTree(&l.byFlow, newTrackedKeys)
-	if _, had := l.byNumber.ReplaceOrInsert(x); !had {
-		l.byFlow.ReplaceOrInsert(keyed{x.flow, x.first})
+	if _, had := btree.ReplaceOrInsert(l.byNumber, x); !had {
+		btree.ReplaceOrInsert(l.byFlow, keyed{x.flow, x.first})
 	}
 }
 
 // link makes the message that has just arrived a step.
 func (q *Queue) link(flow IDKey, step StepKey, replayed bool) {
 	l, number := &q.flowState().links, q.NextSeq-1
-	if l.byNumber.Len() > 0 && !replayed {
-		x, _ := l.byNumber.Max()
+	if btree.Len(l.byNumber) > 0 && !replayed {
+		x, _ := btree.Max(l.byNumber)
 		if d := number - x.first; d < linkSpan && x.flow == flow && x.step+StepKey(d) == step && !x.replayed {
 			x.live |= 1 << d
-			l.byNumber.ReplaceOrInsert(x)
+			btree.ReplaceOrInsert(l.byNumber, x)
 			return
 		}
 	}
@@ -68,11 +68,11 @@ func (q *Queue) link(flow IDKey, step StepKey, replayed bool) {
 }
 
 // HasSteps reports whether a message of q is a step of a flow.
-func (q *Queue) HasSteps() bool { return q.flows != nil && q.flows.links.byNumber.Len() > 0 }
+func (q *Queue) HasSteps() bool { return q.flows != nil && btree.Len(q.flows.links.byNumber) > 0 }
 
 // endStep tells the flow of e, if it has one, that e is leaving the queue. q.flows is not nil.
 func (q *Queue) endStep(e *Entry, kind noticeKind, text string) {
-	if q.flows.links.byNumber.Len() > 0 {
+	if btree.Len(q.flows.links.byNumber) > 0 {
 		q.unlink(q.number(*e), kind, text)
 	}
 }
@@ -89,16 +89,16 @@ func (q *Queue) stepDied(e *Entry, reason DeathReason, note string, dropped bool
 func (q *Queue) unlink(number uint64, kind noticeKind, text string) {
 	l := &q.flows.links
 	var x link
-	l.byNumber.DescendLessOrEqual(link{first: number}, func(found link) bool { x = found; return false })
+	btree.DescendLessOrEqual(l.byNumber, link{first: number}, func(found link) bool { x = found; return false })
 	d := number - x.first
 	if d >= linkSpan || x.live&(1<<d) == 0 {
 		return
 	}
 	if x.live &^= 1 << d; x.live != 0 {
-		l.byNumber.ReplaceOrInsert(x)
+		btree.ReplaceOrInsert(l.byNumber, x)
 	} else {
-		l.byNumber.Delete(x)
-		l.byFlow.Delete(keyed{x.flow, x.first})
+		btree.Delete(l.byNumber, x)
+		btree.Delete(l.byFlow, keyed{x.flow, x.first})
 	}
 	q.send(ParkingID, notice{kind: kind, flow: x.flow, step: x.step + StepKey(d), replayed: x.replayed, text: text})
 }
@@ -195,11 +195,11 @@ func (q *Queue) sweepLinks(out []Effect) (did int, _ []Effect) {
 	purged := s.flow == IDKey{}
 	var x link
 	if purged {
-		l.byNumber.AscendGreaterOrEqual(link{first: s.from}, func(found link) bool { x = found; return false })
+		btree.AscendGreaterOrEqual(l.byNumber, link{first: s.from}, func(found link) bool { x = found; return false })
 	} else {
-		l.byFlow.AscendGreaterOrEqual(keyed{s.flow, s.from}, func(k keyed) bool {
+		btree.AscendGreaterOrEqual(l.byFlow, keyed{s.flow, s.from}, func(k keyed) bool {
 			if k.key == s.flow {
-				x, _ = l.byNumber.Get(link{first: k.seq})
+				x, _ = btree.Get(l.byNumber, link{first: k.seq})
 			}
 			return false
 		})

@@ -7,6 +7,7 @@ import (
 	"unsafe"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -310,8 +311,8 @@ func (m *Machine) takeParcel(ref engine.Ref, r *wire.Reader, out []Effect) (res 
 	mustDecode(CmdParcel, r.Done())
 	q, s := m.at(c.Queue), &m.receipts
 	s.open()
-	switch floor, _ := s.floors.Get(Receipt{Source: c.Source}); {
-	case s.kept.Has(c):
+	switch floor, _ := btree.Get(s.floors, Receipt{Source: c.Source}); {
+	case btree.Has(s.kept, c):
 	case c.Seen < floor.Seen:
 		res.Answer.Code = AnswerStale
 	case q == nil:
@@ -319,7 +320,7 @@ func (m *Machine) takeParcel(ref engine.Ref, r *wire.Reader, out []Effect) (res 
 	case steps > 0 && q.takesNone():
 		res.Answer.Code = AnswerFull
 	default:
-		s.kept.ReplaceOrInsert(c)
+		btree.ReplaceOrInsert(s.kept, c)
 		for i := range notices {
 			out = m.takeNotice(QueueID(c.Debt.from), q, &notices[i], out)
 		}

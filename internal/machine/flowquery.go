@@ -3,6 +3,8 @@ package machine
 import (
 	"math"
 	"strconv"
+
+	"github.com/boursemq/bourse/internal/btree"
 )
 
 // FlowState is the state of a flow as a whole.
@@ -128,7 +130,7 @@ func (q *Queue) Flows(before uint64, states uint8, now Instant) (page []FlowStat
 	if g == nil {
 		return nil, 0
 	}
-	g.flows.DescendLessOrEqual(flow{number: before - 1}, func(f flow) bool {
+	btree.DescendLessOrEqual(g.flows, flow{number: before - 1}, func(f flow) bool {
 		if seen++; seen > flowScan || len(page) == flowPage {
 			next = f.number + 1
 			return false
@@ -160,12 +162,12 @@ func (q *Queue) Steps(number uint64, query *StepQuery) (page StepPage) {
 		return true
 	}
 	if len(query.Names) == 0 {
-		g.steps.AscendGreaterOrEqual(step{stepID: stepID{number, StepKey(query.From)}}, func(s step) bool {
+		btree.AscendGreaterOrEqual(g.steps, step{stepID: stepID{number, StepKey(query.From)}}, func(s step) bool {
 			return s.flow == number && add(s, uint64(s.key))
 		})
 	}
 	for i := int(min(query.From, math.MaxInt32)); i < len(query.Names); i++ {
-		if s, ok := g.steps.Get(step{stepID: stepID{number, stepKeyOf(query.Names[i])}}); ok && !add(s, uint64(i)) {
+		if s, ok := btree.Get(g.steps, step{stepID: stepID{number, stepKeyOf(query.Names[i])}}); ok && !add(s, uint64(i)) {
 			break
 		}
 	}
@@ -174,14 +176,14 @@ func (q *Queue) Steps(number uint64, query *StepQuery) (page StepPage) {
 
 func (g *graph) stepStatus(s *step) StepStatus {
 	status := StepStatus{Name: s.name(), Queue: s.queue, State: s.state, Adds: s.adds}
-	if t, ok := g.texts.Get(stepText{stepID: s.stepID}); ok {
+	if t, ok := btree.Get(g.texts, stepText{stepID: s.stepID}); ok {
 		status.Text, status.Dropped = t.text, t.text == ""
 	}
 	if s.about == nil {
 		return status
 	}
 	nameOf := func(key StepKey) string {
-		other, _ := g.steps.Get(step{stepID: stepID{s.flow, key}})
+		other, _ := btree.Get(g.steps, step{stepID: stepID{s.flow, key}})
 		return other.name()
 	}
 	if status.Kind, status.Order = s.about.kind, int(s.about.order)+1; s.about.parent != 0 {

@@ -38,8 +38,8 @@ func writeList[T any](w *sectionWriter, n int, all func(func(T) bool), one func(
 	})
 }
 
-func writeTree[T any](w *sectionWriter, t *btree.BTreeG[T], one func([]byte, T) []byte) {
-	writeList(w, t.Len(), t.Ascend, one)
+func writeTree[T any](w *sectionWriter, t *btree.Tree[T], one func([]byte, T) []byte) {
+	writeList(w, btree.Len(t), btree.All(t), one)
 }
 
 func writeSlice[T any](w *sectionWriter, s []T, one func([]byte, T) []byte) {
@@ -55,7 +55,7 @@ func appendNumbers(dst []byte, numbers ...uint64) []byte {
 
 func (q *Queue) viewFlows() func(*sectionWriter) {
 	s := q.flows
-	parcels, links, sweeps := s.parcels, s.links.byNumber.Clone(), s.links.sweeps
+	parcels, links, sweeps := s.parcels, btree.Clone(s.links.byNumber), s.links.sweeps
 	outboxes := make([]outbox, 0, len(s.outboxes))
 	for _, o := range s.outboxes {
 		if !o.unused() {
@@ -65,8 +65,8 @@ func (q *Queue) viewFlows() func(*sectionWriter) {
 	var g *graph
 	if now := s.graph; now != nil {
 		g = &graph{
-			last: now.last, flows: now.flows.Clone(), steps: now.steps.Clone(), held: now.held.Clone(), texts: now.texts.Clone(),
-			edges: now.edges.Clone(), chores: now.chores,
+			last: now.last, flows: btree.Clone(now.flows), steps: btree.Clone(now.steps), held: btree.Clone(now.held),
+			texts: btree.Clone(now.texts), edges: btree.Clone(now.edges), chores: now.chores,
 		}
 	}
 	return func(w *sectionWriter) {
@@ -145,14 +145,14 @@ func (g *graph) write(w *sectionWriter) {
 }
 
 // readTree reads the elements of a tree, which must come in order. one says whether its element is valid.
-func readTree[T any](r *wire.Reader, t *btree.BTreeG[T], before func(a, b T) bool, one func() (T, bool)) {
+func readTree[T any](r *wire.Reader, t *btree.Tree[T], before func(a, b T) bool, one func() (T, bool)) {
 	for range r.Count(2) {
 		x, ok := one()
-		if last, some := t.Max(); !ok || r.Err() != nil || some && !before(last, x) {
+		if last, some := btree.Max(t); !ok || r.Err() != nil || some && !before(last, x) {
 			r.Fail()
 			return
 		}
-		t.ReplaceOrInsert(x)
+		btree.ReplaceOrInsert(t, x)
 	}
 }
 
@@ -228,20 +228,20 @@ func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 	})
 	readTree(r, g.held, func(a, b heldStep) bool { return a.before(b.stepID) }, func() (heldStep, bool) {
 		h := heldStep{stepID: decodeStepID(r)}
-		s, ok := g.steps.Get(step{stepID: h.stepID})
+		s, ok := btree.Get(g.steps, step{stepID: h.stepID})
 		h.queue, h.delay, h.kind = s.queue, time.Duration(r.Uvarint()), r.String()
 		h.decode(r, keep)
 		return h, ok && s.state == StepWaiting && h.delay >= 0 && h.delay <= MaxDelay
 	})
 	readTree(r, g.texts, func(a, b stepText) bool { return a.before(b.stepID) }, func() (stepText, bool) {
 		t := stepText{decodeStepID(r), r.String()}
-		return t, len(t.text) <= MaxResultBytes && g.steps.Has(step{stepID: t.stepID})
+		return t, len(t.text) <= MaxResultBytes && btree.Has(g.steps, step{stepID: t.stepID})
 	})
 	readTree(r, g.edges, edge.before, func() (edge, bool) {
 		e := edge{from: decodeStepID(r), inner: r.Bool(), order: decodeUint32(r), to: StepKey(r.Uvarint())}
-		if h, ok := g.held.Get(heldStep{stepID: stepID{e.from.flow, e.to}}); ok {
+		if h, ok := btree.Get(g.held, heldStep{stepID: stepID{e.from.flow, e.to}}); ok {
 			h.waits++
-			g.held.ReplaceOrInsert(h)
+			btree.ReplaceOrInsert(g.held, h)
 		}
 		return e, true
 	})
@@ -257,7 +257,7 @@ func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 func (g *graph) recount(f flow, unended func(QueueID)) (_ flow, valid bool) {
 	f.counts, f.added, f.submitted, f.results = [stepStates]uint32{}, 0, 0, 0
 	f.bytes, valid = int64(flowBytes+len(f.id)+len(f.Name)), true
-	g.steps.AscendGreaterOrEqual(step{stepID: stepID{flow: f.number}}, func(s step) bool {
+	btree.AscendGreaterOrEqual(g.steps, step{stepID: stepID{flow: f.number}}, func(s step) bool {
 		if s.flow != f.number {
 			return false
 		}
@@ -266,11 +266,11 @@ func (g *graph) recount(f flow, unended func(QueueID)) (_ flow, valid bool) {
 		if !s.state.final() {
 			unended(s.queue)
 		}
-		valid = (s.state.final() || f.phase != flowEnded) && (s.state != StepWaiting || g.held.Has(heldStep{stepID: s.stepID})) &&
-			(s.parent() == 0 || g.steps.Has(step{stepID: stepID{s.flow, s.parent()}}))
+		valid = (s.state.final() || f.phase != flowEnded) && (s.state != StepWaiting || btree.Has(g.held, heldStep{stepID: s.stepID})) &&
+			(s.parent() == 0 || btree.Has(g.steps, step{stepID: stepID{s.flow, s.parent()}}))
 		return valid
 	})
-	g.texts.AscendGreaterOrEqual(stepText{stepID: stepID{flow: f.number}}, func(t stepText) bool {
+	btree.AscendGreaterOrEqual(g.texts, stepText{stepID: stepID{flow: f.number}}, func(t stepText) bool {
 		if t.flow == f.number {
 			f.bytes, f.results = f.bytes+int64(textBytes+len(t.text)), f.results+int64(len(t.text))
 		}
@@ -282,7 +282,7 @@ func (g *graph) recount(f flow, unended func(QueueID)) (_ flow, valid bool) {
 // derive sets what a snapshot leaves out, and reports whether the steps fit their flows.
 func (g *graph) derive() (valid bool) {
 	valid = true
-	for f := range g.flows.Clone().Ascend {
+	for f := range btree.All(btree.Clone(g.flows)) {
 		f, ok := g.recount(f, func(id QueueID) {
 			if o := g.home.flows.findOutbox(id); o != nil {
 				o.users++
@@ -290,13 +290,13 @@ func (g *graph) derive() (valid bool) {
 				valid = false
 			}
 		})
-		if g.flows.ReplaceOrInsert(f); !ok {
+		if btree.ReplaceOrInsert(g.flows, f); !ok {
 			return false
 		}
 		if f.phase == flowOpen {
-			g.opens.ReplaceOrInsert(f.timer())
+			btree.ReplaceOrInsert(g.opens, f.timer())
 		} else if f.phase == flowEnded {
-			g.ends.ReplaceOrInsert(f.timer())
+			btree.ReplaceOrInsert(g.ends, f.timer())
 			g.ended += f.bytes
 		}
 	}
@@ -309,10 +309,10 @@ func (q *Queue) eachStepMessage(change func(*stepMessage)) {
 	if g == nil {
 		return
 	}
-	for h := range g.held.Clone().Ascend {
+	for h := range btree.All(btree.Clone(g.held)) {
 		was := h.ref
 		if change(&h.stepMessage); h.ref != was {
-			g.held.ReplaceOrInsert(h)
+			btree.ReplaceOrInsert(g.held, h)
 		}
 	}
 	for _, o := range q.flows.outboxes {
@@ -346,7 +346,7 @@ func (q *Queue) shiftFlows(move func(...*Instant)) {
 // flowElements is how much checkFlows looks at.
 func (q *Queue) flowElements() int {
 	if g := q.graph(); g != nil {
-		return g.steps.Len() + g.edges.Len() + g.flows.Len()
+		return btree.Len(g.steps) + btree.Len(g.edges) + btree.Len(g.flows)
 	}
 	return 0
 }
@@ -358,10 +358,10 @@ func (q *Queue) checkFlows() {
 		return
 	}
 	invariant.Check(s.listed || !q.flowsBusy(), "flows: queue %d has work, and is not listed", q.Def.ID)
-	invariant.Check(s.links.byNumber.Len() == s.links.byFlow.Len(), "links 1: the trees differ in length")
+	invariant.Check(btree.Len(s.links.byNumber) == btree.Len(s.links.byFlow), "links 1: the trees differ in length")
 	purging := slices.ContainsFunc(s.links.sweeps, func(w sweep) bool { return w.flow == IDKey{} })
-	for x := range s.links.byNumber.Ascend {
-		invariant.Check(x.live != 0 && s.links.byFlow.Has(keyed{x.flow, x.first}), "links 1: %+v", x)
+	for x := range btree.All(s.links.byNumber) {
+		invariant.Check(x.live != 0 && btree.Has(s.links.byFlow, keyed{x.flow, x.first}), "links 1: %+v", x)
 		for ; x.live != 0 && !purging; x.live &= x.live - 1 {
 			p, _, ok := q.Locate(Position{Seq: x.first + uint64(bits.TrailingZeros64(x.live))})
 			invariant.Check(ok && p.State != StateDying, "links 2: a message of %+v is gone or dead", x)
@@ -375,22 +375,23 @@ func (q *Queue) checkFlows() {
 func (g *graph) check() {
 	users, waits := map[QueueID]uint32{}, map[stepID]uint32{} // for look-up only
 	opens, ends, ended := 0, 0, int64(0)
-	for f := range g.flows.Ascend {
+	for f := range btree.All(g.flows) {
 		want, valid := g.recount(f, func(id QueueID) { users[id]++ })
 		invariant.Check(valid && want.counts == f.counts && want.added == f.added && want.submitted == f.submitted &&
 			want.bytes == f.bytes && want.results == f.results, "graph 1: %+v, counted %+v", f, want)
 		if f.phase == flowOpen {
-			opens += int(bit(g.opens.Has(f.timer())))
+			opens += int(bit(btree.Has(g.opens, f.timer())))
 		} else if f.phase == flowEnded {
-			ends, ended = ends+int(bit(g.ends.Has(f.timer()))), ended+f.bytes
+			ends, ended = ends+int(bit(btree.Has(g.ends, f.timer()))), ended+f.bytes
 		}
 	}
-	invariant.Check(opens == g.opens.Len() && ends == g.ends.Len() && ended == g.ended && g.keys.Len() == 2*g.flows.Len(), "graph 3")
-	for e := range g.edges.Ascend {
+	invariant.Check(opens == btree.Len(g.opens) && ends == btree.Len(g.ends) && ended == g.ended &&
+		btree.Len(g.keys) == 2*btree.Len(g.flows), "graph 3")
+	for e := range btree.All(g.edges) {
 		waits[stepID{e.from.flow, e.to}]++
 	}
-	for h := range g.held.Ascend {
-		f, _ := g.flows.Get(flow{number: h.flow})
+	for h := range btree.All(g.held) {
+		f, _ := btree.Get(g.flows, flow{number: h.flow})
 		s, ok := g.step(&f, h.key)
 		invariant.Check(ok && s.state == StepWaiting && h.waits == waits[h.stepID] && (h.waits > 0 || f.stopping || h.key.isCallback()),
 			"graph 2: %+v is held for %d of %d edges", s, h.waits, waits[h.stepID])

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -247,7 +248,7 @@ func (w *flowWorld) forgetReceipts() {
 // tick gives a tick to the machines whose timers have come, and reports whether there were any.
 func (w *flowWorld) tick() (ticked bool) {
 	for _, g := range w.groups {
-		if first, ok := g.m.timers.Min(); ok && first.at <= w.now || g.m.SetAside() > 0 {
+		if first, ok := btree.Min(g.m.timers); ok && first.at <= w.now || g.m.SetAside() > 0 {
 			w.apply(g, AppendTick(nil, w.now))
 			ticked = true
 		}

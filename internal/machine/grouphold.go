@@ -30,7 +30,7 @@ func byEnd(a, b hold) bool {
 }
 
 // holds has the same elements in two orders. It is never empty.
-type holds struct{ byDelivery, byEnd *btree.BTreeG[hold] }
+type holds struct{ byDelivery, byEnd *btree.Tree[hold] }
 
 // holdGroup makes a hold for the delivery in a slot, which is about to be cancelled, if it needs one. It returns the effect that tells
 // the consumer.
@@ -48,14 +48,14 @@ func (q *Queue) addHold(h hold) {
 	if q.holds == nil {
 		q.holds = &holds{newHoldsByDelivery(), newHoldsByEnd()}
 	}
-	q.holds.byDelivery.ReplaceOrInsert(h)
-	q.holds.byEnd.ReplaceOrInsert(h)
+	btree.ReplaceOrInsert(q.holds.byDelivery, h)
+	btree.ReplaceOrInsert(q.holds.byEnd, h)
 	q.recount(q.groups.byName[h.group], 1)
 }
 
 func (q *Queue) endHold(h hold) {
-	q.holds.byDelivery.Delete(h)
-	if q.holds.byEnd.Delete(h); q.holds.byEnd.Len() == 0 {
+	btree.Delete(q.holds.byDelivery, h)
+	if btree.Delete(q.holds.byEnd, h); btree.Len(q.holds.byEnd) == 0 {
 		q.holds = nil
 	}
 	q.recount(q.groups.byName[h.group], -1)
@@ -66,11 +66,11 @@ func (q *Queue) extendHold(id ConsumerID, tag uint64, deadline Instant) {
 	if q.holds == nil {
 		return
 	}
-	if h, ok := q.holds.byDelivery.Get(hold{consumer: id, tag: tag}); ok {
-		q.holds.byEnd.Delete(h)
+	if h, ok := btree.Get(q.holds.byDelivery, hold{consumer: id, tag: tag}); ok {
+		btree.Delete(q.holds.byEnd, h)
 		h.deadline = deadline
-		q.holds.byDelivery.ReplaceOrInsert(h)
-		q.holds.byEnd.ReplaceOrInsert(h)
+		btree.ReplaceOrInsert(q.holds.byDelivery, h)
+		btree.ReplaceOrInsert(q.holds.byEnd, h)
 	}
 }
 
@@ -89,7 +89,7 @@ func (q *Queue) endHolds(id ConsumerID, first, last uint64) bool {
 // Holds reports whether a delivery that was cancelled still holds its group.
 func (m *Machine) Holds(queue QueueID, id ConsumerID, tag uint64) bool {
 	q := m.Queues[queue]
-	return q != nil && q.holds != nil && q.holds.byDelivery.Has(hold{consumer: id, tag: tag})
+	return q != nil && q.holds != nil && btree.Has(q.holds.byDelivery, hold{consumer: id, tag: tag})
 }
 
 // HoldsOf returns the tags of the cancelled deliveries of a consumer that still hold their groups.
@@ -106,7 +106,7 @@ const lastTag = math.MaxUint64
 // expireHolds ends the holds whose deadline has passed.
 func (q *Queue) expireHolds() {
 	for n := q.most(); n > 0 && q.holds != nil; n-- {
-		h, _ := q.holds.byEnd.Min()
+		h, _ := btree.Min(q.holds.byEnd)
 		if h.deadline > q.now {
 			break
 		}
@@ -118,14 +118,14 @@ func (q *Queue) expireHolds() {
 // all yields the holds by consumer and tag. s may be nil, as in the methods below.
 func (s *holds) all(yield func(hold) bool) {
 	if s != nil {
-		s.byDelivery.Ascend(yield)
+		btree.Ascend(s.byDelivery, yield)
 	}
 }
 
 // between returns the holds of a consumer with tags from first to last.
 func (s *holds) between(id ConsumerID, first, last uint64) (found []hold) {
 	if s != nil {
-		s.byDelivery.AscendGreaterOrEqual(hold{consumer: id, tag: first}, func(h hold) bool {
+		btree.AscendGreaterOrEqual(s.byDelivery, hold{consumer: id, tag: first}, func(h hold) bool {
 			if h.consumer != id || h.tag > last {
 				return false
 			}
@@ -140,14 +140,14 @@ func (s *holds) len() int {
 	if s == nil {
 		return 0
 	}
-	return s.byDelivery.Len()
+	return btree.Len(s.byDelivery)
 }
 
 func (s *holds) memory() int64 {
 	if s == nil {
 		return 0
 	}
-	return s.byDelivery.Bytes() + s.byEnd.Bytes()
+	return btree.Bytes(s.byDelivery) + btree.Bytes(s.byEnd)
 }
 
 // appendTo appends the holds for a snapshot: count, then for each consumer, tag, deadline and group.
@@ -181,8 +181,8 @@ func (q *Queue) mayHold(h hold) bool {
 
 // checkHolds tests invariant 21 of a queue.
 func (q *Queue) checkHolds() {
-	invariant.Check(q.holds == nil || q.holds.len() > 0 && q.holds.len() == q.holds.byEnd.Len(), "queue 21: %d holds", q.holds.len())
+	invariant.Check(q.holds == nil || q.holds.len() > 0 && q.holds.len() == btree.Len(q.holds.byEnd), "queue 21: %d holds", q.holds.len())
 	for h := range q.holds.all {
-		invariant.Check(q.mayHold(h) && q.holds.byEnd.Has(h), "queue 21: hold %+v", h)
+		invariant.Check(q.mayHold(h) && btree.Has(q.holds.byEnd, h), "queue 21: hold %+v", h)
 	}
 }

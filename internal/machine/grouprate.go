@@ -30,7 +30,7 @@ func byNext(a, b groupBucket) bool { return a.next < b.next || a.next == b.next 
 // Invariants, tested by check:
 //  1. A queue has them only if it has a GroupRate.
 //  2. Both trees hold the same elements, and next is as nextOf says.
-type groupBuckets struct{ byName, byNext *btree.BTreeG[groupBucket] }
+type groupBuckets struct{ byName, byNext *btree.Tree[groupBucket] }
 
 // nextOf returns groupBucket.next. Full buckets go at whole seconds, so that many share a tick.
 func (r Rate) nextOf(b groupBucket) Instant {
@@ -46,7 +46,7 @@ func (q *Queue) throttled(d *Settings, g *group) bool {
 	if q.buckets == nil || d.GroupRate != q.Def.GroupRate {
 		return false
 	}
-	b, _ := q.buckets.byName.Get(groupBucket{name: g.name})
+	b, _ := btree.Get(q.buckets.byName, groupBucket{name: g.name})
 	return b.closed
 }
 
@@ -55,17 +55,17 @@ func (q *Queue) putBucket(b groupBucket) {
 		q.buckets = &groupBuckets{newBucketsByName(), newBucketsByNext()}
 	}
 	b.next = q.Def.GroupRate.nextOf(b)
-	if had, ok := q.buckets.byName.ReplaceOrInsert(b); ok {
-		q.buckets.byNext.Delete(had)
+	if had, ok := btree.ReplaceOrInsert(q.buckets.byName, b); ok {
+		btree.Delete(q.buckets.byNext, had)
 	}
-	q.buckets.byNext.ReplaceOrInsert(b)
+	btree.ReplaceOrInsert(q.buckets.byNext, b)
 }
 
 // changeBucket replaces the bucket of a group that has no seat.
 func (q *Queue) changeBucket(g *group, change func(bucket, Instant) bucket) {
 	var had groupBucket
 	if q.buckets != nil {
-		had, _ = q.buckets.byName.Get(groupBucket{name: g.name})
+		had, _ = btree.Get(q.buckets.byName, groupBucket{name: g.name})
 	}
 	now := change(had.bucket, q.now)
 	q.putBucket(groupBucket{name: g.name, bucket: now, closed: q.Def.GroupRate.opens(now) > q.now})
@@ -83,14 +83,14 @@ func (q *Queue) refundGroup(e Entry) {
 // refillBuckets opens the buckets whose time has come, and drops those that are full.
 func (q *Queue) refillBuckets() {
 	for n := q.most(); n > 0 && q.buckets != nil; n-- {
-		b, _ := q.buckets.byNext.Min()
+		b, _ := btree.Min(q.buckets.byNext)
 		if b.next > q.now {
 			return
 		}
 		q.work++
 		if !b.closed {
-			q.buckets.byName.Delete(b)
-			if q.buckets.byNext.Delete(b); q.buckets.byNext.Len() == 0 {
+			btree.Delete(q.buckets.byName, b)
+			if btree.Delete(q.buckets.byNext, b); btree.Len(q.buckets.byNext) == 0 {
 				q.buckets = nil
 			}
 			continue
@@ -116,7 +116,7 @@ func (q *Queue) GroupsOpen() (at Instant) {
 		return 0
 	}
 	n := 0
-	q.buckets.byNext.Ascend(func(b groupBucket) bool {
+	btree.Ascend(q.buckets.byNext, func(b groupBucket) bool {
 		if n++; b.closed || n == stepLimit {
 			at = b.next
 		}
@@ -126,18 +126,18 @@ func (q *Queue) GroupsOpen() (at Instant) {
 }
 
 // view returns the buckets as they are now, by name. s may be nil, as in memory.
-func (s *groupBuckets) view() *btree.BTreeG[groupBucket] {
+func (s *groupBuckets) view() *btree.Tree[groupBucket] {
 	if s == nil {
 		return nil
 	}
-	return s.byName.Clone()
+	return btree.Clone(s.byName)
 }
 
 func (s *groupBuckets) memory() int64 {
 	if s == nil {
 		return 0
 	}
-	return s.byName.Bytes() + s.byNext.Bytes()
+	return btree.Bytes(s.byName) + btree.Bytes(s.byNext)
 }
 
 func (b groupBucket) appendTo(dst []byte) []byte {
@@ -163,10 +163,12 @@ func (q *Queue) checkBuckets() {
 	if s == nil {
 		return
 	}
-	invariant.Check(q.Def.GroupRate.Deliveries != 0 && s.byName.Len() > 0, "buckets 1: %d with %+v", s.byName.Len(), q.Def.GroupRate)
-	invariant.Check(s.byName.Len() == s.byNext.Len(), "buckets 2: %d by name, %d by time", s.byName.Len(), s.byNext.Len())
-	for b := range s.byName.Ascend {
-		same, _ := s.byNext.Get(b)
+	invariant.Check(q.Def.GroupRate.Deliveries != 0 && btree.Len(s.byName) > 0,
+		"buckets 1: %d with %+v", btree.Len(s.byName), q.Def.GroupRate)
+	invariant.Check(btree.Len(s.byName) == btree.Len(s.byNext),
+		"buckets 2: %d by name, %d by time", btree.Len(s.byName), btree.Len(s.byNext))
+	for b := range btree.All(s.byName) {
+		same, _ := btree.Get(s.byNext, b)
 		invariant.Check(same == b && b.next == q.Def.GroupRate.nextOf(b), "buckets 2: %+v, by time %+v", b, same)
 	}
 }

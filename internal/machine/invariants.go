@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 )
 
@@ -22,10 +23,10 @@ func (m *Machine) inspect() {
 
 // Check panics if an invariant of the machine, or of anything in it, does not hold. It walks over all messages.
 func (m *Machine) Check() {
-	want := m.Topology.queueNames.Len()
+	want := btree.Len(m.Topology.queueNames)
 	switch m.Role {
 	case RoleAll:
-		want -= m.Topology.transients.Len()
+		want -= btree.Len(m.Topology.transients)
 	case RoleMetadata:
 		want = 0
 	case RoleGroup:
@@ -44,7 +45,7 @@ func (m *Machine) Check() {
 		invariant.Check(known || q.Def.ID <= m.placed, "machine 1: queue %d is not in the topology", q.Def.ID)
 		due := q.due()
 		invariant.Check(due == 0 || q.timer != 0 && q.timer <= due, "machine 2: queue %d due at %d, timer %d", q.Def.ID, due, q.timer)
-		invariant.Check(q.timer == 0 || m.timers.Has(timer{q.timer, q.Def.ID}), "machine 2: timer of queue %d is not set", q.Def.ID)
+		invariant.Check(q.timer == 0 || btree.Has(m.timers, timer{q.timer, q.Def.ID}), "machine 2: timer of queue %d is not set", q.Def.ID)
 		for _, c := range q.roster.all {
 			known := c.id.Session() == m.session || m.Shared && (c.id.OfNode() || c.back.leaves())
 			invariant.Check(known, "machine 3: consumer %x in session %d", c.id, m.session)
@@ -67,7 +68,7 @@ func (q *Queue) walkFrom(first uint64) (n int64) {
 		}
 	}
 	q.ready.each(func(e Entry) bool { count(e); return true })
-	q.delayed.Ascend(func(d delayed) bool { count(d.Entry); return true })
+	btree.Ascend(q.delayed, func(d delayed) bool { count(d.Entry); return true })
 	return n
 }
 
@@ -85,7 +86,8 @@ func (m *Machine) checkWeight(q *Queue) {
 }
 
 func (g *schedules) check(t *Topology) {
-	invariant.Check(len(g.all) == t.scheduleNames.Len(), "schedules 1: %d schedules, %d in the topology", len(g.all), t.scheduleNames.Len())
+	invariant.Check(len(g.all) == btree.Len(t.scheduleNames),
+		"schedules 1: %d schedules, %d in the topology", len(g.all), btree.Len(t.scheduleNames))
 	next := Instant(0)
 	for i, a := range g.all {
 		s, ok := t.Schedule(a.Name)
@@ -119,10 +121,10 @@ func (q *Queue) checkRate(now Instant) {
 // optional attributes.
 func (q *Queue) checkExpiry(once map[uint64]bool, optionals int) {
 	invariant.Check(len(q.lapsing) == 0, "queue 8: %d messages that must not wait do", len(q.lapsing))
-	invariant.Check(q.optionals.Len() == optionals, "queue 6: %d optional attributes, %d messages have some", q.optionals.Len(),
+	invariant.Check(btree.Len(q.optionals) == optionals, "queue 6: %d optional attributes, %d messages have some", btree.Len(q.optionals),
 		optionals)
 	tailed, timed := 0, 0
-	for x := range q.optionals.Ascend {
+	for x := range btree.All(q.optionals) {
 		invariant.Check(once[x.seq], "queue 6: optional attributes of message %d, which is gone", x.seq)
 		timed += int(bit(x.timed))
 		if x.first != 0 {
@@ -137,22 +139,22 @@ func (q *Queue) checkExpiry(once map[uint64]bool, optionals int) {
 	}
 	invariant.Check(timed == q.timed, "queue 6: %d messages wait for a time of day, counted %d", timed, q.timed)
 	invariant.Check(tailed == q.tailed, "queue 18: %d messages have another number, counted %d", tailed, q.tailed)
-	invariant.Check(tailed == q.numbers.Len(), "queue 19: %d numbers, want %d", q.numbers.Len(), tailed)
+	invariant.Check(tailed == btree.Len(q.numbers), "queue 19: %d numbers, want %d", btree.Len(q.numbers), tailed)
 	listed := 0
 	list := func(e Entry) bool {
 		if x := (expiring{q.expiry(e), e.Seq, e.Level}); x.at != 0 {
 			listed++
 			invariant.Check(q.expiring != nil, "queue 7: message %d is not listed", e.Seq)
-			is, _ := q.expiring.Get(x)
+			is, _ := btree.Get(q.expiring, x)
 			invariant.Check(is == x, "queue 7: message %d is listed as %+v, not %+v", e.Seq, is, x)
 		}
 		return true
 	}
 	for i := range q.ready.lines {
-		q.ready.lines[i].returned.Ascend(list)
+		btree.Ascend(q.ready.lines[i].returned, list)
 	}
-	q.ready.grouped.Ascend(list)
-	invariant.Check(listed == q.expiring.Len(), "queue 7: %d listed, %d expire", q.expiring.Len(), listed)
+	btree.Ascend(q.ready.grouped, list)
+	invariant.Check(listed == btree.Len(q.expiring), "queue 7: %d listed, %d expire", btree.Len(q.expiring), listed)
 	if next, _, ok := q.nextExpiry(); ok && next.at <= q.now {
 		invariant.Check(q.timer != 0 && q.timer <= q.now, "queue 8: message %d expired at %d, now is %d", next.seq, next.at, q.now)
 	}
@@ -163,7 +165,7 @@ func (q *Queue) checkGroups(updated bool) {
 	type tally struct{ ready, counted, lent int }
 	want := make(map[string]tally)
 	members := 0
-	for e := range q.ready.grouped.Ascend {
+	for e := range btree.All(q.ready.grouped) {
 		name := q.optionalOf(e).group
 		c := want[name]
 		c.ready++
@@ -171,7 +173,7 @@ func (q *Queue) checkGroups(updated bool) {
 		members++
 		g := q.groupOf(e)
 		invariant.Check(name != "" && g != nil && !e.counted, "groups 1: message %d is ready in %q", e.Seq, name)
-		is, _ := q.groups.members.Get(member{group: g.number, seq: e.Seq})
+		is, _ := btree.Get(q.groups.members, member{group: g.number, seq: e.Seq})
 		invariant.Check(is == member{g.number, e.Seq, e.Level}, "groups 2: message %d is no member", e.Seq)
 	}
 	count := func(e Entry, lent int) {
@@ -186,7 +188,7 @@ func (q *Queue) checkGroups(updated bool) {
 			count(q.ledger.slots[i].Entry, 1)
 		}
 	}
-	for d := range q.delayed.Ascend {
+	for d := range btree.All(q.delayed) {
 		if q.pausesInGroup(&d.Entry) {
 			count(d.Entry, 0)
 		} else {
@@ -200,20 +202,21 @@ func (q *Queue) checkGroups(updated bool) {
 	if q.groups.isEmpty() {
 		s := q.groups
 		invariant.Check(len(want) == 0, "groups 1: %d groups, none known", len(want))
-		invariant.Check(s == nil || len(s.byName) == 0 && s.members.Len() == 0 && s.turn == 0, "groups 3: something is left of no groups")
+		invariant.Check(s == nil || len(s.byName) == 0 && btree.Len(s.members) == 0 && s.turn == 0,
+			"groups 3: something is left of no groups")
 		return
 	}
 	s := q.groups
 	invariant.Check(len(s.loose) == q.Def.Priorities, "groups 3: %d levels of turns", len(s.loose))
-	invariant.Check(s.members.Len() == members, "groups 2: %d members, %d ready", s.members.Len(), members)
-	invariant.Check(len(s.byName) == len(want) && s.seats.Len() == len(want), "groups 1: %d, %d seats, %d known",
-		len(want), s.seats.Len(), len(s.byName))
+	invariant.Check(btree.Len(s.members) == members, "groups 2: %d members, %d ready", btree.Len(s.members), members)
+	invariant.Check(len(s.byName) == len(want) && btree.Len(s.seats) == len(want), "groups 1: %d, %d seats, %d known",
+		len(want), btree.Len(s.seats), len(s.byName))
 	turns := make(map[uint64]bool)
 	for _, turn := range s.loose {
 		invariant.Check(turn == 0 || !turns[turn] && turn <= s.turn, "groups 3: turn %d of no group", turn)
 		turns[turn] = true
 	}
-	for at := range s.seats.Ascend {
+	for at := range btree.All(s.seats) {
 		g := at.group
 		c := want[g.name]
 		invariant.Check(s.byName[g.name] == g, "groups 1: group %q is another", g.name)
@@ -238,7 +241,7 @@ func (q *Queue) check(updated bool) {
 	bytes := q.ready.bytes + q.ledger.bytes + q.delayedBytes + q.dyingBytes
 	invariant.Check(q.Count.bytesIn == uint64(bytes)+q.Count.bytesGone, "queue 1: %d bytes arrived, %d held, %d gone",
 		q.Count.bytesIn, bytes, q.Count.bytesGone)
-	invariant.Check(q.Count.Dead == q.Count.Discarded+q.Count.Moved+uint64(q.dying.Len()), "queue 1: the dead do not add up")
+	invariant.Check(q.Count.Dead == q.Count.Discarded+q.Count.Moved+uint64(btree.Len(q.dying)), "queue 1: the dead do not add up")
 	waits := (q.Def.Rate.Deliveries != 0 || q.share > 0) && q.timer != 0 && q.timer <= q.now // for a tick that is due
 	invariant.Check(!q.servable() || q.heldBack() || q.roster.next() == nil || waits, "queue 3: %d ready while a consumer has room",
 		q.ready.n)
@@ -270,16 +273,16 @@ func (q *Queue) check(updated bool) {
 	q.ledger.check(&q.roster, once)
 	q.roster.check()
 	bytes, pausing := int64(0), 0
-	for d := range q.delayed.Ascend {
+	for d := range btree.All(q.delayed) {
 		once(d.Entry, false)
 		bytes += int64(d.Size)
 		pausing += int(bit(d.Deliveries > 0))
 		invariant.Check(d.Deliveries == 0 || q.delayOf(d.Seq) == d.at, "queue 19: message %d is not found in its pause", d.Seq)
 	}
-	invariant.Check(pausing == q.pausing.Len(), "queue 19: %d messages pause, %d are listed", pausing, q.pausing.Len())
+	invariant.Check(pausing == btree.Len(q.pausing), "queue 19: %d messages pause, %d are listed", pausing, btree.Len(q.pausing))
 	invariant.Check(bytes == q.delayedBytes, "queue 1: delayed bytes")
 	bytes = 0
-	for d := range q.dying.Ascend {
+	for d := range btree.All(q.dying) {
 		once(d.Entry, true)
 		bytes += int64(d.Size)
 	}
@@ -312,7 +315,7 @@ func (r *readySet) check(once func(Entry, bool)) {
 	})
 	if r.grouped != nil {
 		var grouped [MaxPriorities]int
-		r.grouped.Ascend(func(e Entry) bool { per[e.Level]--; grouped[e.Level]++; return true })
+		btree.Ascend(r.grouped, func(e Entry) bool { per[e.Level]--; grouped[e.Level]++; return true })
 		for l, k := range grouped {
 			invariant.Check(r.perLevel[l] == k, "ready 5: %d grouped at level %d, counted %d", k, l, r.perLevel[l])
 		}
@@ -371,7 +374,7 @@ func (l *ledger) check(r *roster, once func(Entry, bool)) {
 		last = l.slots[s].deadline
 		listed++
 	}
-	for x := range l.extended.Ascend {
+	for x := range btree.All(l.extended) {
 		invariant.Check(l.slots[x.slot].extended && l.slots[x.slot].deadline == x.deadline, "ledger 1: slot %d in the tree", x.slot)
 		listed++
 	}
@@ -426,12 +429,12 @@ func (q *Queue) checkIDs(alive map[uint64]bool) {
 	invariant.Check(q.inbox.len() <= most, "queue 9: %d ids in the inbox, the limit is %d", q.inbox.len(), most)
 	invariant.Check(q.ids.len() <= d.MaxIDs, "queue 9: %d ids, the limit is %d", q.ids.len(), d.MaxIDs)
 	if d.withMessage() {
-		for id := range q.ids.inOrder.Ascend {
+		for id := range btree.All(q.ids.inOrder) {
 			invariant.Check(alive[id.seq], "queue 10: an id of message %d, which is done", id.seq)
 		}
 	}
 	if d.findsMessages() {
-		for m := range q.delayed.Ascend {
+		for m := range btree.All(q.delayed) {
 			id, ok := q.ids.at(q.number(m.Entry))
 			invariant.Check(!ok || id.rests == m.at, "queue 11: message %d is ready at %d, its id says %d", m.Seq, m.at, id.rests)
 		}
@@ -439,16 +442,16 @@ func (q *Queue) checkIDs(alive map[uint64]bool) {
 }
 
 func (x *idIndex) check() {
-	invariant.Check(x.byKey.Len() == x.inOrder.Len(), "ids 1: %d by key, %d in order", x.byKey.Len(), x.inOrder.Len())
+	invariant.Check(btree.Len(x.byKey) == btree.Len(x.inOrder), "ids 1: %d by key, %d in order", btree.Len(x.byKey), btree.Len(x.inOrder))
 	last, generated := Instant(0), 0
-	for id := range x.inOrder.Ascend {
-		k, ok := x.byKey.Get(keyed{key: id.key})
+	for id := range btree.All(x.inOrder) {
+		k, ok := btree.Get(x.byKey, keyed{key: id.key})
 		invariant.Check(ok && k.seq == id.seq, "ids 1: id %d is not found by its key", id.seq)
 		invariant.Check(id.until >= last, "ids 2: id %d expires before the one before it", id.seq)
 		if last = id.until; id.generated {
 			generated++
-			invariant.Check(x.generated.Has(id.seq), "ids 3: generated id %d is not listed", id.seq)
+			invariant.Check(btree.Has(x.generated, id.seq), "ids 3: generated id %d is not listed", id.seq)
 		}
 	}
-	invariant.Check(generated == x.generated.Len(), "ids 3: %d generated ids, %d listed", generated, x.generated.Len())
+	invariant.Check(generated == btree.Len(x.generated), "ids 3: %d generated ids, %d listed", generated, btree.Len(x.generated))
 }

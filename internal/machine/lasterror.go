@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -30,13 +31,13 @@ func (q *Queue) noteError(e *Entry, text string) {
 
 func (q *Queue) putError(x lastError) {
 	makeTree(&q.lastErrors, newLastErrors)
-	q.lastErrors.ReplaceOrInsert(x)
+	btree.ReplaceOrInsert(q.lastErrors, x)
 }
 
 // forgetError must come before forget, after which the number of e is unknown.
 func (q *Queue) forgetError(e *Entry) {
 	if e.Failures > 0 && q.lastErrors != nil {
-		q.lastErrors.Delete(lastError{number: q.number(*e)})
+		btree.Delete(q.lastErrors, lastError{number: q.number(*e)})
 	}
 }
 
@@ -45,7 +46,7 @@ func (q *Queue) lastError(e *Entry) string {
 	if e.Failures == 0 {
 		return ""
 	}
-	x, _ := q.lastErrors.Get(lastError{number: q.number(*e)})
+	x, _ := btree.Get(q.lastErrors, lastError{number: q.number(*e)})
 	return x.text
 }
 
@@ -68,5 +69,5 @@ func (q *Queue) decodeErrors(r *wire.Reader) {
 
 // checkErrors tests invariant 20 of a queue. found is how many of its messages have a last error.
 func (q *Queue) checkErrors(found int) {
-	invariant.Check(found == q.lastErrors.Len(), "queue 20: %d last errors, %d messages have one", q.lastErrors.Len(), found)
+	invariant.Check(found == btree.Len(q.lastErrors), "queue 20: %d last errors, %d messages have one", btree.Len(q.lastErrors), found)
 }

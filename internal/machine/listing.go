@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
@@ -79,23 +80,23 @@ func (q *Queue) setLabel(label string) {
 
 func (s *statuses) list(l listed) {
 	makeTree(&s.listing, newListing)
-	s.listing.ReplaceOrInsert(l)
+	btree.ReplaceOrInsert(s.listing, l)
 	s.bytes += l.size()
 }
 
 func (s *statuses) unlist(o *outcome) {
-	if l, ok := s.listing.Delete(listed{ListPosition: o.position()}); ok {
+	if l, ok := btree.Delete(s.listing, listed{ListPosition: o.position()}); ok {
 		s.bytes -= l.size()
 	}
 }
 
 // outcomeOf returns the outcome with a key.
 func (s *statuses) outcomeOf(key IDKey) (outcome, bool) {
-	k, ok := s.outcomeKeys.Get(keyed{key: key})
+	k, ok := btree.Get(s.outcomeKeys, keyed{key: key})
 	if !ok {
 		return outcome{}, false
 	}
-	return s.outcomes.Get(outcome{number: k.seq})
+	return btree.Get(s.outcomes, outcome{number: k.seq})
 }
 
 // Finished is a listed outcome.
@@ -121,7 +122,7 @@ func (q *Queue) Finished(before ListPosition, only ListFilter, limit int, now In
 		return nil, next
 	}
 	steps, last := 0, before
-	q.status.listing.DescendLessOrEqual(listed{ListPosition: before}, func(l listed) bool {
+	btree.DescendLessOrEqual(q.status.listing, listed{ListPosition: before}, func(l listed) bool {
 		switch {
 		case l.ListPosition == before:
 			return true
@@ -167,7 +168,7 @@ func (q *Queue) decodeListing(r *wire.Reader) {
 
 // checkListing tests that each listed outcome exists, and returns what the listing counts.
 func (s *statuses) checkListing() (bytes int64) {
-	for l := range s.listing.Ascend {
+	for l := range btree.All(s.listing) {
 		o, ok := s.outcomeOf(IDKey{l.High, l.Low})
 		invariant.Check(ok && o.at == l.At && validLabel(l.label), "statuses 5: %+v is listed without its outcome", l)
 		bytes += l.size()

@@ -39,7 +39,7 @@ type Machine struct {
 	Queues    map[QueueID]*Queue // for look-up only, never walked
 	last      *Queue             // the queue that was found last, or nil: the next command is often for the same
 	Order     []*Queue           // all queues, by ascending id
-	timers    *btree.BTreeG[timer]
+	timers    *btree.Tree[timer]
 	woken     Instant // the time in the last EffectWake
 	dated     bool    // a message may wait for a time of day, see WaitsForDay
 	schedules schedules
@@ -526,7 +526,7 @@ func (m *Machine) LeadInSteps(out []Effect, pause func([]Effect) []Effect) []Eff
 	for _, q := range slices.Clone(m.Order) {
 		for from, more := uint64(0), q.dying != nil; more && !q.dropped; {
 			more = false
-			q.dying.AscendGreaterOrEqual(dying{Entry: Entry{Seq: from}}, func(d dying) bool {
+			btree.AscendGreaterOrEqual(q.dying, dying{Entry: Entry{Seq: from}}, func(d dying) bool {
 				out, from, n = append(out, q.forwardEffect(d)), d.Seq+1, n+1
 				more = n%paceStep == 0
 				return !more

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/route"
 )
@@ -90,7 +91,7 @@ func TestMachineStepLimit(t *testing.T) {
 			}
 			require.Equal(t, n, s.q.ledger.n)
 			c.setup(s)
-			waiting := func() int { return s.q.ledger.n + s.q.delayed.Len() }
+			waiting := func() int { return s.q.ledger.n + btree.Len(s.q.delayed) }
 			s.now += Instant(time.Minute)
 			s.apply(AppendTick(nil, s.now))
 			require.Equal(t, n-stepLimit, waiting())

@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/route"
@@ -83,9 +84,9 @@ func (d *Settings) evicts() bool { return d.Overflow == DropHead || d.Overflow =
 // Length returns what counts against the limits: messages that are ready or delayed, and dead ones that are not in their dead-letter
 // queues yet. Where messages are evicted the dead do not count, since evicting would make no room then.
 func (q *Queue) Length() (messages, bytes int64) {
-	messages, bytes = int64(q.ready.n+q.delayed.Len()), q.ready.bytes+q.delayedBytes
+	messages, bytes = int64(q.ready.n+btree.Len(q.delayed)), q.ready.bytes+q.delayedBytes
 	if !q.Def.evicts() {
-		messages += int64(q.dying.Len())
+		messages += int64(btree.Len(q.dying))
 		bytes += q.dyingBytes
 	}
 	return messages, bytes
@@ -266,9 +267,9 @@ func (q *Queue) waitingFrom(first uint64) int64 {
 			q.ready.from(level, first, count)
 		}
 	}
-	if q.delayed.Len() > 0 && q.optionals.Len() > 0 { // each of them that was never delivered says when it is due
-		q.optionals.AscendGreaterOrEqual(optional{seq: first}, func(x optional) bool {
-			if d, ok := q.delayed.Get(delayed{x.start, Entry{Seq: x.seq}}); ok {
+	if btree.Len(q.delayed) > 0 && btree.Len(q.optionals) > 0 { // each of them that was never delivered says when it is due
+		btree.AscendGreaterOrEqual(q.optionals, optional{seq: first}, func(x optional) bool {
+			if d, ok := btree.Get(q.delayed, delayed{x.start, Entry{Seq: x.seq}}); ok {
 				count(d.Entry)
 			}
 			return true

@@ -40,13 +40,13 @@ const (
 var ReturnedBytes = btree.ElementBytes[Entry]()
 
 // memory is what the messages in r take. What views hold does not count.
-func (r *readySet) memory() int64 { return r.weight + r.grouped.Bytes() }
+func (r *readySet) memory() int64 { return r.weight + btree.Bytes(r.grouped) }
 
 // weightOf is what these lines take: their blocks, and what was returned to them.
 func weightOf(lines []line) (weight int64) {
 	for i := range lines {
 		l := &lines[i]
-		weight += blockBytes*int64(len(l.row)-l.head) + ReturnedBytes*int64(l.returned.Len())
+		weight += blockBytes*int64(len(l.row)-l.head) + ReturnedBytes*int64(btree.Len(l.returned))
 		if c := l.packed; c != nil {
 			weight += blockBytes
 			for _, p := range c.row[c.head:] {
@@ -60,30 +60,32 @@ func weightOf(lines []line) (weight int64) {
 func (p *packedBlock) memory() int64 { return packedBytes + int64(len(p.links)) }
 
 // memory is what the unacked messages take. Free slots do not count.
-func (l *ledger) memory() int64 { return LoanBytes*int64(l.n) + l.extended.Bytes() }
+func (l *ledger) memory() int64 { return LoanBytes*int64(l.n) + btree.Bytes(l.extended) }
 
 // memory is what the message groups take, without the messages in them.
 func (s *groups) memory() int64 {
 	if s == nil {
 		return 0
 	}
-	return s.seats.Bytes() + s.members.Bytes()
+	return btree.Bytes(s.seats) + btree.Bytes(s.members)
 }
 
 // memory is what the remembered ids take.
-func (x *idIndex) memory() int64 { return x.byKey.Bytes() + x.inOrder.Bytes() + x.generated.Bytes() }
+func (x *idIndex) memory() int64 {
+	return btree.Bytes(x.byKey) + btree.Bytes(x.inOrder) + btree.Bytes(x.generated)
+}
 
 // generatedMemory is the share of memory that is for generated ids.
-func (x *idIndex) generatedMemory() int64 { return generatedBytes * int64(x.generated.Len()) }
+func (x *idIndex) generatedMemory() int64 { return generatedBytes * int64(btree.Len(x.generated)) }
 
 var generatedBytes = btree.ElementBytes[keyed]() + btree.ElementBytes[remembered]() + btree.ElementBytes[uint64]()
 
 // Weight is what q takes now.
 func (q *Queue) Weight() Weight {
 	w := Weight{
-		Messages: q.ready.memory() + q.ledger.memory() + q.delayed.Bytes() + q.dying.Bytes() +
-			q.optionals.Bytes() + q.expiring.Bytes() + q.groups.memory() + q.pausing.Bytes() + q.numbers.Bytes() +
-			q.lastErrors.Bytes() + q.holds.memory() + q.extras.Bytes(),
+		Messages: q.ready.memory() + q.ledger.memory() + btree.Bytes(q.delayed) + btree.Bytes(q.dying) +
+			btree.Bytes(q.optionals) + btree.Bytes(q.expiring) + q.groups.memory() + btree.Bytes(q.pausing) + btree.Bytes(q.numbers) +
+			btree.Bytes(q.lastErrors) + q.holds.memory() + btree.Bytes(q.extras),
 		IDs: q.ids.memory() + q.inbox.memory() + q.buckets.memory(), Outcomes: q.ids.generatedMemory(),
 	}
 	if !q.Def.Transient {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/patience"
 )
@@ -154,7 +155,7 @@ var memoryFeatures = []struct {
 	}},
 	{"dead", Settings{DeadLetter: DeadLetter{Exchange: "dead"}}, withSlots, func(s *single) {
 		s.settleEach(s.lendSeveral(), Settle{Verdict: VerdictReject, Note: longText})
-		require.Equal(s.t, filled, s.q.dying.Len())
+		require.Equal(s.t, filled, btree.Len(s.q.dying))
 	}},
 }
 

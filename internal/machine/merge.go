@@ -38,7 +38,7 @@ func Merge(metadata *Machine, groups []*Machine) (*Merged, error) {
 	m.merged = true
 	t := m.Topology.clone()
 	t.raftGroups, t.Reroutes = nil, 0
-	t.homes.Clear(false)
+	btree.Clear(t.homes)
 	for _, g := range groups {
 		for _, q := range g.Order {
 			if q.Def.ID >= metadata.Topology.nextID && !q.Def.Transient {
@@ -184,8 +184,8 @@ func (m *Machine) Replaying(d Debt) (Change, bool) {
 // Refs yields the ref of each message in q.
 func (q *Queue) Refs(yield func(engine.Ref)) {
 	q.ready.each(func(e Entry) bool { yield(e.Ref); return true })
-	q.delayed.Ascend(func(d delayed) bool { yield(d.Ref); return true })
-	q.dying.Ascend(func(d dying) bool { yield(d.Ref); return true })
+	btree.Ascend(q.delayed, func(d delayed) bool { yield(d.Ref); return true })
+	btree.Ascend(q.dying, func(d dying) bool { yield(d.Ref); return true })
 	q.stepRefs(yield)
 }
 
@@ -223,15 +223,15 @@ func (q *Queue) rewrite(change func(*Entry)) {
 }
 
 // rewriteTree replaces a tree, which may be nil, by one with changed items.
-func rewriteTree[T any](tree **btree.BTreeG[T], empty func() *btree.BTreeG[T], change func(*T)) {
+func rewriteTree[T any](tree **btree.Tree[T], empty func() *btree.Tree[T], change func(*T)) {
 	old := *tree
 	if old == nil {
 		return
 	}
 	*tree = empty()
-	old.Ascend(func(item T) bool {
+	btree.Ascend(old, func(item T) bool {
 		change(&item)
-		(*tree).ReplaceOrInsert(item)
+		btree.ReplaceOrInsert((*tree), item)
 		return true
 	})
 }
@@ -289,8 +289,8 @@ func (m *Machine) Seen(yield func(source, index uint64) bool) {
 	if s := &m.receipts; s.kept != nil {
 		more := true
 		each := func(c Receipt) bool { more = more && yield(c.Source, c.Seen); return more }
-		s.kept.Ascend(each)
-		s.floors.Ascend(each)
+		btree.Ascend(s.kept, each)
+		btree.Ascend(s.floors, each)
 	}
 }
 

@@ -30,8 +30,8 @@ const MaxGroupConcurrency = MaxPrefetch
 //  4. A group has no more unacked messages than the limit, unless that was lowered.
 type groups struct {
 	byName  map[string]*group // for look-up only, never walked
-	seats   *btree.BTreeG[seat]
-	members *btree.BTreeG[member]
+	seats   *btree.Tree[seat]
+	members *btree.Tree[member]
 	turn    uint64   // the last one taken
 	loose   []uint64 // for each level, the turn in which a message without a group was served last
 	most    int      // how many groups byName has had room for
@@ -74,7 +74,7 @@ func newGroups(levels int) *groups {
 }
 
 // isEmpty reports whether there is no group, so that the lines alone decide what is next.
-func (s *groups) isEmpty() bool { return s == nil || s.seats.Len() == 0 }
+func (s *groups) isEmpty() bool { return s == nil || btree.Len(s.seats) == 0 }
 
 // groupName returns b as a string. If there is a group of that name it is the string of the group, so that its messages share the memory.
 func (q *Queue) groupName(b []byte) string {
@@ -123,7 +123,7 @@ func (q *Queue) insertGrouped(e Entry, name string) {
 		g.counted--
 	}
 	g.ready++
-	s.members.ReplaceOrInsert(member{g.number, e.Seq, e.Level})
+	btree.ReplaceOrInsert(s.members, member{g.number, e.Seq, e.Level})
 	q.ready.insertGrouped(e)
 	q.sit(g)
 }
@@ -142,7 +142,7 @@ func (q *Queue) sit(g *group) {
 	s := q.groups
 	if g.ready+g.counted == 0 {
 		delete(s.byName, g.name)
-		if s.seats.Len() == 0 {
+		if btree.Len(s.seats) == 0 {
 			s.turn = 0
 			clear(s.loose)
 			if s.most > 1000 { // a map never gives memory back
@@ -152,14 +152,14 @@ func (q *Queue) sit(g *group) {
 		return
 	}
 	g.level = q.levelUnder(&q.Def.Settings, g)
-	s.seats.ReplaceOrInsert(seat{g.level, g.turn, g})
+	btree.ReplaceOrInsert(s.seats, seat{g.level, g.turn, g})
 }
 
 // unseat takes the seat of g away. That comes before any change of g or of its members.
 func (q *Queue) unseat(g *group) {
 	s := q.groups
-	if _, ok := s.seats.Delete(seat{level: g.level, turn: g.turn}); !ok {
-		s.seats.Delete(seat{level: q.levelUnder(&q.Def.Settings, g), turn: g.turn})
+	if _, ok := btree.Delete(s.seats, seat{level: g.level, turn: g.turn}); !ok {
+		btree.Delete(s.seats, seat{level: q.levelUnder(&q.Def.Settings, g), turn: g.turn})
 	}
 }
 
@@ -173,7 +173,7 @@ func (q *Queue) levelUnder(d *Settings, g *group) int {
 
 // first returns the first ready message of g, which must have one.
 func (s *groups) first(g *group) (m member) {
-	s.members.AscendGreaterOrEqual(member{group: g.number}, func(least member) bool {
+	btree.AscendGreaterOrEqual(s.members, member{group: g.number}, func(least member) bool {
 		m = least
 		return false
 	})
@@ -197,7 +197,7 @@ func (q *Queue) nextFrom(from int) (level int, g *group) {
 	}
 	s := q.groups
 	top := seat{level: held}
-	s.seats.DescendLessOrEqual(seat{level: from, turn: math.MaxUint64}, func(last seat) bool {
+	btree.DescendLessOrEqual(s.seats, seat{level: from, turn: math.MaxUint64}, func(last seat) bool {
 		top = last
 		return false
 	})
@@ -206,7 +206,7 @@ func (q *Queue) nextFrom(from int) (level int, g *group) {
 	}
 	loose := top.level == level
 	level = top.level
-	s.seats.AscendGreaterOrEqual(seat{level: level}, func(first seat) bool {
+	btree.AscendGreaterOrEqual(s.seats, seat{level: level}, func(first seat) bool {
 		if !loose || first.turn < s.loose[level] {
 			g = first.group
 		}
@@ -220,7 +220,7 @@ func (q *Queue) servable() bool {
 	if q.ready.n == 0 || q.groups.isEmpty() {
 		return q.ready.n > 0
 	}
-	top, _ := q.groups.seats.Max()
+	top, _ := btree.Max(q.groups.seats)
 	return top.level != held || q.ready.loose() > 0
 }
 
@@ -246,7 +246,7 @@ func (q *Queue) popNext(e *Entry) {
 
 // engage counts a message of g, which is not ready any more, against the limit of g, and gives g a seat, which it must not have.
 func (q *Queue) engage(g *group, e *Entry) {
-	q.groups.members.Delete(member{group: g.number, seq: e.Seq})
+	btree.Delete(q.groups.members, member{group: g.number, seq: e.Seq})
 	g.ready--
 	g.counted++
 	e.counted = true
@@ -264,8 +264,8 @@ func (q *Queue) Foremost(at Instant) (Entry, bool) {
 		m := q.groups.first(g)
 		return q.ready.find(m.level, m.seq)
 	case level == held:
-		e, _ := q.ready.grouped.Max()
-		q.ready.grouped.AscendGreaterOrEqual(Entry{Level: e.Level}, func(first Entry) bool { e = first; return false })
+		e, _ := btree.Max(q.ready.grouped)
+		btree.AscendGreaterOrEqual(q.ready.grouped, Entry{Level: e.Level}, func(first Entry) bool { e = first; return false })
 		return e, true
 	}
 	return q.ready.firstOf(level), true
@@ -293,7 +293,7 @@ func (s *groups) head(dst []byte) []byte {
 	if s.isEmpty() {
 		return wire.AppendUvarint(dst, 0)
 	}
-	dst = wire.AppendUvarint(dst, uint64(s.seats.Len()))
+	dst = wire.AppendUvarint(dst, uint64(btree.Len(s.seats)))
 	dst = wire.AppendUvarint(dst, s.turn)
 	for _, turn := range s.loose {
 		dst = wire.AppendUvarint(dst, turn)
@@ -330,7 +330,7 @@ func (q *Queue) decodeGroups(r *wire.Reader) (seated []*group) {
 			return nil
 		}
 		g := s.add(name, turn)
-		s.seats.ReplaceOrInsert(seat{held, turn, g})
+		btree.ReplaceOrInsert(s.seats, seat{held, turn, g})
 		seated = append(seated, g)
 	}
 	return seated
@@ -360,16 +360,16 @@ func (q *Queue) reseat(seated []*group) bool {
 	if len(s.byName) != len(seated) {
 		return false // a message has another group
 	}
-	s.seats.Clear()
+	btree.Clear(s.seats)
 	for _, g := range seated {
 		if g.ready+g.counted == 0 {
 			return false
 		}
-		last, ok := s.seats.Max()
+		last, ok := btree.Max(s.seats)
 		q.sit(g)
 		if at := (seat{g.level, g.turn, g}); ok && !bySeat(last, at) {
 			return false
 		}
 	}
-	return s.seats.Len() == len(seated)
+	return btree.Len(s.seats) == len(seated)
 }

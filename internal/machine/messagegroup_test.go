@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/route"
 )
@@ -178,10 +179,10 @@ func TestSnapshotOfGroupsSpoilt(t *testing.T) {
 		return s
 	}
 	rename := func(q *Queue, seq uint64, group string) {
-		x, ok := q.optionals.Get(optional{seq: seq})
+		x, ok := btree.Get(q.optionals, optional{seq: seq})
 		require.True(t, ok)
 		x.group = group
-		q.optionals.ReplaceOrInsert(x)
+		btree.ReplaceOrInsert(q.optionals, x)
 	}
 	good := made(t)
 	m, err := DecodeMachine(good.m.AppendTo(nil), func(engine.Ref) {})
@@ -200,10 +201,10 @@ func TestSnapshotOfGroupsSpoilt(t *testing.T) {
 		"a name twice":                    func(q *Queue) { q.groups.byName["a"].name = "b" },
 		"no name":                         func(q *Queue) { q.groups.byName["a"].name = "" },
 		"a group that is not there":       func(q *Queue) { q.groups.byName["a"].name = "z" },
-		"no groups":                       func(q *Queue) { q.groups.seats.Clear() },
+		"no groups":                       func(q *Queue) { btree.Clear(q.groups.seats) },
 		"a group too many": func(q *Queue) {
 			q.groups.turn++
-			q.groups.seats.ReplaceOrInsert(seat{1, q.groups.turn, &group{name: "z"}})
+			btree.ReplaceOrInsert(q.groups.seats, seat{1, q.groups.turn, &group{name: "z"}})
 		},
 		"seats out of order":              func(q *Queue) { spoilSeat(q, func(at *seat) { at.level = 7 }) },
 		"a loan of a group not listed":    func(q *Queue) { rename(q, 2, "z") },
@@ -222,9 +223,9 @@ func TestSnapshotOfGroupsSpoilt(t *testing.T) {
 
 // spoilSeat changes the first seat.
 func spoilSeat(q *Queue, change func(*seat)) {
-	at, _ := q.groups.seats.DeleteMin()
+	at, _ := btree.DeleteMin(q.groups.seats)
 	change(&at)
-	q.groups.seats.ReplaceOrInsert(at)
+	btree.ReplaceOrInsert(q.groups.seats, at)
 }
 
 // lentEffects are the deliveries that made the loans of q, by slot.

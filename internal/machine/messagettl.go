@@ -3,6 +3,8 @@ package machine
 import (
 	"math/bits"
 	"time"
+
+	"github.com/boursemq/bourse/internal/btree"
 )
 
 // NoWait is the TTL of messages that must not wait: they go to a consumer that has room when they arrive, or die.
@@ -76,7 +78,7 @@ func (q *Queue) list(e Entry) {
 	if at := q.expiry(e); at != 0 {
 		makeTree(&q.expiring, newExpiring)
 		x := expiring{at, e.Seq, e.Level}
-		q.expiring.ReplaceOrInsert(x)
+		btree.ReplaceOrInsert(q.expiring, x)
 		q.mayLapse(x, e)
 	}
 }
@@ -122,15 +124,15 @@ func (q *Queue) unlist(e *Entry) {
 	if p := q.prepared.update; p != nil && p.left != nil {
 		p.left(*e)
 	}
-	if q.expiring.Len() > 0 {
-		q.expiring.Delete(expiring{q.expiry(*e), e.Seq, e.Level})
+	if btree.Len(q.expiring) > 0 {
+		btree.Delete(q.expiring, expiring{q.expiry(*e), e.Seq, e.Level})
 	}
 }
 
 // nextExpiry returns the message that expires first, and when. listed: it is in expiring. ok is false if no message expires.
 func (q *Queue) nextExpiry() (next expiring, listed, ok bool) {
 	if q.expiring != nil {
-		next, listed = q.expiring.Min()
+		next, listed = btree.Min(q.expiring)
 	}
 	ok = listed
 	if q.Def.TTL == 0 {
@@ -152,7 +154,7 @@ func (q *Queue) nextExpiry() (next expiring, listed, ok bool) {
 
 // expireReady ends messages that have waited too long, in the order in which they expire.
 func (q *Queue) expireReady(out []Effect) []Effect {
-	if q.spares || q.Def.TTL == 0 && q.expiring.Len() == 0 {
+	if q.spares || q.Def.TTL == 0 && btree.Len(q.expiring) == 0 {
 		return out
 	}
 	for range q.most() {
@@ -171,7 +173,7 @@ func (q *Queue) expireReady(out []Effect) []Effect {
 // lapse ends the messages that came with this command, must not wait, and were not delivered.
 func (q *Queue) lapse(out []Effect) []Effect {
 	for _, x := range q.lapsing {
-		if q.spares || !q.expiring.Has(x) {
+		if q.spares || !btree.Has(q.expiring, x) {
 			continue
 		}
 		e, ok := q.takeReady(x.level, x.seq)

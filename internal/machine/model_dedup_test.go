@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 )
 
 // Goal: deduplication by the rules of SEMANTICS 4, for model_reference_test.go. Method: a list of ids, searched from end to end; whether a
@@ -155,7 +156,7 @@ func (w *walker) known(q *Queue, p *plainQueue) {
 	}{{"duplicates", &q.ids, p.known}, {"its inbox", &q.inbox, p.done}} {
 		var got, want []plainID
 		if of.ids.inOrder != nil {
-			of.ids.inOrder.Ascend(func(id remembered) bool {
+			btree.Ascend(of.ids.inOrder, func(id remembered) bool {
 				if id.until == 0 || id.until > w.m.Now {
 					got = append(got, plainID{key: id.key, seq: id.seq, until: id.until})
 				}

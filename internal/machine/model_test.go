@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/patience"
 )
 
@@ -431,9 +432,9 @@ func (w *walker) stateOf(q *Queue, p *plainQueue) {
 		w.t.Fatalf("queue %q counted %+v, want %+v", p.def.Name, count, p.count)
 	}
 	if q.ready.n != p.in(plainReady) || q.ledger.n != p.in(plainLent) ||
-		q.delayed.Len() != p.in(plainDelayed) || q.dying.Len() != p.in(plainDying) {
+		btree.Len(q.delayed) != p.in(plainDelayed) || btree.Len(q.dying) != p.in(plainDying) {
 		w.t.Fatalf("queue %q: %d ready, %d lent, %d delayed, %d dying; want %d, %d, %d, %d", p.def.Name,
-			q.ready.n, q.ledger.n, q.delayed.Len(), q.dying.Len(),
+			q.ready.n, q.ledger.n, btree.Len(q.delayed), btree.Len(q.dying),
 			p.in(plainReady), p.in(plainLent), p.in(plainDelayed), p.in(plainDying))
 	}
 	q.ready.each(func(e Entry) bool {
@@ -441,13 +442,13 @@ func (w *walker) stateOf(q *Queue, p *plainQueue) {
 		return true
 	})
 	if q.delayed != nil {
-		q.delayed.Ascend(func(d delayed) bool {
+		btree.Ascend(q.delayed, func(d delayed) bool {
 			w.same("delayed until", d.at, w.entry(p, d.Entry, plainDelayed).at)
 			return true
 		})
 	}
 	if q.dying != nil {
-		q.dying.Ascend(func(d dying) bool {
+		btree.Ascend(q.dying, func(d dying) bool {
 			m := w.entry(p, d.Entry, plainDying)
 			if d.at != m.at || d.reason.String() != m.reason || d.note != m.note {
 				w.t.Fatalf("dying: %+v, want %+v", d, m)

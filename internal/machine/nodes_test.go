@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 )
 
 // Goal: consumers belong to the session of their node: they outlast leaders, and go when that session ends, each message counted as what
@@ -154,7 +155,7 @@ func TestConsumersOfNodes(t *testing.T) {
 	// It was lost twice with two of them: these are dead.
 	attach(id(one, 3))
 	s.apply(AppendDropSession(nil, s.now, one, true))
-	require.Equal(t, []int{2, 2}, []int{q.ready.n, q.dying.Len()})
+	require.Equal(t, []int{2, 2}, []int{q.ready.n, btree.Len(q.dying)})
 	s.apply(AppendDropSession(nil, s.now, 1, true))
 	require.Equal(t, 2, q.ready.n, "no session of a node")
 }

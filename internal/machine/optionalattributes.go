@@ -1,6 +1,10 @@
 package machine
 
-import "time"
+import (
+	"time"
+
+	"github.com/boursemq/bourse/internal/btree"
+)
 
 // optional holds the attributes that only some messages have. They are apart from the entries, so that other messages need no memory for
 // them. They are found by seq, and live as long as the message is in the queue. The values are in a tree and never change in place, so
@@ -19,29 +23,29 @@ func (q *Queue) optionalOf(e Entry) optional {
 	if !e.hasOptional {
 		return optional{}
 	}
-	x, _ := q.optionals.Get(optional{seq: e.Seq})
+	x, _ := btree.Get(q.optionals, optional{seq: e.Seq})
 	return x
 }
 
 func (q *Queue) setOptional(x optional) {
 	makeTree(&q.optionals, newOptionals)
-	had, _ := q.optionals.ReplaceOrInsert(x)
+	had, _ := btree.ReplaceOrInsert(q.optionals, x)
 	q.news.starts = q.news.starts || x.start != 0
 	q.timed += int(bit(x.timed)) - int(bit(had.timed))
 	if x.first != 0 && had.first == 0 {
 		q.tailed++
 		makeTree(&q.numbers, newNumbers)
-		q.numbers.ReplaceOrInsert(renumbered{x.first, x.seq})
+		btree.ReplaceOrInsert(q.numbers, renumbered{x.first, x.seq})
 	}
 }
 
 // forget drops the optional attributes of a message that leaves the queue.
 func (q *Queue) forget(e Entry) {
 	if e.hasOptional {
-		x, _ := q.optionals.Delete(optional{seq: e.Seq})
+		x, _ := btree.Delete(q.optionals, optional{seq: e.Seq})
 		if x.first != 0 {
 			q.tailed--
-			q.numbers.Delete(renumbered{number: x.first})
+			btree.Delete(q.numbers, renumbered{number: x.first})
 		}
 		if x.timed {
 			q.timed--

@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -48,7 +49,7 @@ func (m *Machine) NeedsPace(at Instant, prefetch int) bool {
 		return false
 	}
 	now, work := max(m.Now, at+m.Ahead), m.SetAside()
-	m.timers.Ascend(func(t timer) bool {
+	btree.Ascend(m.timers, func(t timer) bool {
 		if q := m.Queues[t.queue]; t.at <= now && q.isDue(now) {
 			work += dismissWork + q.elements()
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -27,7 +28,7 @@ func restored(t testing.TB, m *Machine) *Machine {
 func moves(m *Machine) int {
 	n := -len(m.Order)
 	for _, q := range m.Order {
-		n += int(q.Count.Delivered+q.Count.Failed+q.Count.Released+q.Count.Dead) - q.delayed.Len()
+		n += int(q.Count.Delivered+q.Count.Failed+q.Count.Released+q.Count.Dead) - btree.Len(q.delayed)
 	}
 	return n
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -179,7 +180,7 @@ func (t *Topology) RouteMessage(m *Message) ([]QueueID, error) {
 
 // addPartitions adds a whole that does not exist.
 func (e *editor) addPartitions(d Settings) error {
-	if e.queueNames.Len()-1+d.Shards > e.limits.Queues {
+	if btree.Len(e.queueNames)-1+d.Shards > e.limits.Queues {
 		return route.TooMany(fmt.Sprintf("queue %q with %d shards", d.Name, d.Shards), e.limits.Queues, "queues")
 	}
 	first := e.nextID

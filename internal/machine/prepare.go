@@ -43,7 +43,7 @@ func (m *Machine) UpdateIsLong(id QueueID) bool {
 // PurgeIsLong is UpdateIsLong for a purge.
 func (m *Machine) PurgeIsLong(id QueueID) bool {
 	q := m.Queues[id]
-	return q != nil && q.dying.Len()+q.ledger.n > m.prepareAtOnce()
+	return q != nil && btree.Len(q.dying)+q.ledger.n > m.prepareAtOnce()
 }
 
 // WallIsLong is UpdateIsLong for a correction of the clock.
@@ -148,7 +148,7 @@ func (q *Queue) makeTrees() {
 	}
 }
 
-func makeTree[T any](tree **btree.BTreeG[T], empty func() *btree.BTreeG[T]) {
+func makeTree[T any](tree **btree.Tree[T], empty func() *btree.Tree[T]) {
 	if *tree == nil {
 		*tree = empty()
 	}
@@ -188,15 +188,15 @@ func abandon(all ...**preparation) {
 	}
 }
 
-// follow tells add and remove what a tree holds, see btree.BTreeG.Follow.
-func follow[T any](p *preparation, tree *btree.BTreeG[T], add, remove func(T)) {
+// follow tells add and remove what a tree holds, see btree.Follow.
+func follow[T any](p *preparation, tree *btree.Tree[T], add, remove func(T)) {
 	if tree != nil {
-		p.walks = append(p.walks, tree.Follow(add, remove))
+		p.walks = append(p.walks, btree.Follow(tree, add, remove))
 	}
 }
 
 // convert prepares to replace each element of a tree by what f makes of it, see btree.Map.
-func convert[T comparable](p *preparation, tree **btree.BTreeG[T], f func(T) T) {
+func convert[T comparable](p *preparation, tree **btree.Tree[T], f func(T) T) {
 	if *tree != nil {
 		next, w := btree.Map(*tree, f)
 		p.walks = append(p.walks, w)

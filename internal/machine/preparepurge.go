@@ -1,5 +1,7 @@
 package machine
 
+import "github.com/boursemq/bourse/internal/btree"
+
 // A purge keeps the messages that are unacked or dying. This file builds the trees that hold only those. prepare.go says when.
 
 // preparePurge returns the preparation of a purge. It begins one if there is none.
@@ -16,7 +18,7 @@ func (q *Queue) preparePurge() *preparation {
 	follow(p, q.dying, func(d dying) { k.keep(d.Entry) }, func(d dying) { k.drop(d.Entry) })
 	if q.dedup().withMessage() && q.ids.inOrder != nil {
 		k.kept.ids = idIndex{byKey: newIDKeys(), inOrder: newIDs()}
-		p.walks = append(p.walks, q.ids.inOrder.Watch(k.keepID, func(id remembered) { k.kept.ids.remove(id.seq) }))
+		p.walks = append(p.walks, btree.Watch(q.ids.inOrder, k.keepID, func(id remembered) { k.kept.ids.remove(id.seq) }))
 	}
 	p.walks = append(p.walks, k)
 	return p
@@ -86,7 +88,7 @@ func (k *survivors) keep(e Entry) {
 	}
 	k.kept.setExtra(k.q.extraOf(&e))
 	if s := k.q.status; s != nil {
-		if t, ok := s.messages.Get(tracked{number: k.q.number(e)}); ok {
+		if t, ok := btree.Get(s.messages, tracked{number: k.q.number(e)}); ok {
 			k.present.add(t)
 		}
 	}
@@ -122,13 +124,13 @@ func (k *survivors) countIn(now *group, n int) {
 		g = &group{name: now.name, number: now.number, level: held}
 		s.byName[g.name] = g
 	} else {
-		s.seats.Delete(seat{level: held, turn: g.turn})
+		btree.Delete(s.seats, seat{level: held, turn: g.turn})
 	}
 	if g.turn, g.counted = now.turn, g.counted+n; g.counted == 0 {
 		delete(s.byName, g.name)
 		return
 	}
-	s.seats.ReplaceOrInsert(seat{held, g.turn, g})
+	btree.ReplaceOrInsert(s.seats, seat{held, g.turn, g})
 }
 
 func (k *survivors) swap() {

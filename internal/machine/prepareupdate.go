@@ -56,7 +56,7 @@ type nextReady struct {
 	p        *preparation
 	from     int      // the lowest level whose line changes
 	ready    readySet // those lines
-	expiring *btree.BTreeG[expiring]
+	expiring *btree.Tree[expiring]
 	seq      uint64  // the walk has passed what is below
 	window   []Entry // memory of Step
 }
@@ -87,11 +87,11 @@ func (n *nextReady) expiry(e Entry) expiring {
 
 func (n *nextReady) list(e Entry) {
 	if x := n.expiry(e); x.at != 0 {
-		n.expiring.ReplaceOrInsert(x)
+		btree.ReplaceOrInsert(n.expiring, x)
 	}
 }
 
-func (n *nextReady) unlist(e Entry) { n.expiring.Delete(n.expiry(e)) }
+func (n *nextReady) unlist(e Entry) { btree.Delete(n.expiring, n.expiry(e)) }
 
 func (n *nextReady) insert(e Entry) {
 	n.ready.insert(n.p.settings.clamp(e))
@@ -211,7 +211,7 @@ type nextIDs struct {
 	limit int
 	kept  idIndex
 	// over has the ids beyond the limit, the given ones and the generated ones. They move up if others go before the command comes.
-	over [2]*btree.BTreeG[remembered]
+	over [2]*btree.Tree[remembered]
 }
 
 func (q *Queue) prepareIDs(p *preparation, x *idIndex, by Instant, limit int) {
@@ -221,7 +221,7 @@ func (q *Queue) prepareIDs(p *preparation, x *idIndex, by Instant, limit int) {
 	p.walks = append(p.walks, n)
 	p.swaps = append(p.swaps, func() {
 		*x = n.kept
-		q.Count.Forgotten += uint64(n.over[0].Len() + n.over[1].Len())
+		q.Count.Forgotten += uint64(btree.Len(n.over[0]) + btree.Len(n.over[1]))
 	})
 }
 
@@ -237,16 +237,16 @@ func (n *nextIDs) add(id remembered) {
 	if n.kept.put(id); n.kept.len() > n.limit {
 		out := n.kept.expendable()
 		n.kept.remove(out.seq)
-		n.over[bit(out.generated)].ReplaceOrInsert(out)
+		btree.ReplaceOrInsert(n.over[bit(out.generated)], out)
 	}
 }
 
 func (n *nextIDs) remove(id remembered) {
-	n.over[bit(id.generated)].Delete(id)
+	btree.Delete(n.over[bit(id.generated)], id)
 	n.kept.remove(id.seq)
 	for _, over := range n.over {
-		if n.kept.len() < n.limit && over.Len() > 0 {
-			newest, _ := over.DeleteMax()
+		if n.kept.len() < n.limit && btree.Len(over) > 0 {
+			newest, _ := btree.DeleteMax(over)
 			n.kept.put(newest)
 		}
 	}
@@ -257,7 +257,7 @@ func (n *nextIDs) Step(most int) (did int) {
 	for ; did < most; did++ {
 		id, ok := n.kept.oldest()
 		for _, over := range n.over {
-			if older, has := over.Min(); has && older.seq < id.seq {
+			if older, has := btree.Min(over); has && older.seq < id.seq {
 				id = older
 			}
 		}

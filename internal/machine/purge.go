@@ -17,8 +17,8 @@ import (
 // remnant is what is left of a queue that was purged or deleted.
 type remnant struct {
 	ready   readySet
-	delayed *btree.BTreeG[delayed]
-	dying   *btree.BTreeG[dying]
+	delayed *btree.Tree[delayed]
+	dying   *btree.Tree[dying]
 	ledger  ledger
 	durable bool
 	since   Instant // when it was set aside
@@ -34,7 +34,7 @@ func (m *Machine) atOnce() int {
 
 // purge removes what is ready or delayed in q, and returns how many messages that was.
 func (m *Machine) purge(q *Queue, out []Effect) (uint64, []Effect) {
-	n := q.ready.n + q.delayed.Len()
+	n := q.ready.n + btree.Len(q.delayed)
 	if n <= m.atOnce() {
 		return q.purge(out)
 	}
@@ -94,14 +94,14 @@ func (r *remnant) take() Entry {
 	case r.ready.loose() > 0:
 		return r.ready.pop()
 	case r.ready.n > 0:
-		first, _ := r.ready.grouped.Min()
+		first, _ := btree.Min(r.ready.grouped)
 		e, _ := r.ready.removeGrouped(first.Level, first.Seq)
 		return e
-	case r.delayed.Len() > 0:
-		d, _ := r.delayed.DeleteMin()
+	case btree.Len(r.delayed) > 0:
+		d, _ := btree.DeleteMin(r.delayed)
 		return d.Entry
-	case r.dying.Len() > 0:
-		d, _ := r.dying.DeleteMin()
+	case btree.Len(r.dying) > 0:
+		d, _ := btree.DeleteMin(r.dying)
 		return d.Entry
 	}
 	s := r.ledger.nextDeadline()
@@ -117,11 +117,13 @@ func (m *Machine) SetAside() (n int) {
 	return n
 }
 
-func (r *remnant) size() int { return r.ready.n + r.ledger.n + r.delayed.Len() + r.dying.Len() }
+func (r *remnant) size() int {
+	return r.ready.n + r.ledger.n + btree.Len(r.delayed) + btree.Len(r.dying)
+}
 
 // weight is what the messages that were set aside take.
 func (r *remnant) weight() int64 {
-	w := r.ready.memory() + r.ledger.memory() + r.delayed.Bytes() + r.dying.Bytes()
+	w := r.ready.memory() + r.ledger.memory() + btree.Bytes(r.delayed) + btree.Bytes(r.dying)
 	if r.durable {
 		w += RecordBytes * int64(r.size())
 	}
@@ -137,8 +139,8 @@ func (q *Queue) purge(out []Effect) (uint64, []Effect) {
 		out = q.gone(e, out)
 		n++
 	}
-	for q.delayed.Len() > 0 {
-		d, _ := q.delayed.DeleteMin()
+	for btree.Len(q.delayed) > 0 {
+		d, _ := btree.DeleteMin(q.delayed)
 		q.undelayed(&d)
 		out = q.gone(d.Entry, out)
 		n++
@@ -156,8 +158,8 @@ func (q *Queue) drop(out []Effect) []Effect {
 		out = append(out, Effect{Kind: EffectGone, Queue: q.Def.ID, Consumer: c.id})
 	}
 	_, out = q.purge(out)
-	for q.dying.Len() > 0 {
-		d, _ := q.dying.DeleteMin()
+	for btree.Len(q.dying) > 0 {
+		d, _ := btree.DeleteMin(q.dying)
 		out = append(out, Effect{Kind: EffectFree, Ref: d.Ref})
 	}
 	return out

@@ -54,28 +54,28 @@ type Queue struct {
 	ledger    ledger
 	roster    roster
 	throttle  throttle
-	delayed   *btree.BTreeG[delayed]    // nil until a message waits for a time
-	dying     *btree.BTreeG[dying]      // nil until a message dies
-	optionals *btree.BTreeG[optional]   // nil until a message has one
-	tailed    int                       // of optionals, how many have first set
-	pausing   *btree.BTreeG[pausing]    // of delayed, those that were delivered before; nil until there is one
-	numbers   *btree.BTreeG[renumbered] // of optionals, those that have first set; nil until there is one
-	timed     int                       // of optionals, how many have timed set
-	expiring  *btree.BTreeG[expiring]   // of the ready messages; nil until one must be listed
-	groups    *groups                   // nil until a message has a GroupID
-	holds     *holds                    // nil while there is none
-	lapsing   []expiring                // messages that came with this command and must not wait; empty between commands
+	delayed   *btree.Tree[delayed]    // nil until a message waits for a time
+	dying     *btree.Tree[dying]      // nil until a message dies
+	optionals *btree.Tree[optional]   // nil until a message has one
+	tailed    int                     // of optionals, how many have first set
+	pausing   *btree.Tree[pausing]    // of delayed, those that were delivered before; nil until there is one
+	numbers   *btree.Tree[renumbered] // of optionals, those that have first set; nil until there is one
+	timed     int                     // of optionals, how many have timed set
+	expiring  *btree.Tree[expiring]   // of the ready messages; nil until one must be listed
+	groups    *groups                 // nil until a message has a GroupID
+	holds     *holds                  // nil while there is none
+	lapsing   []expiring              // messages that came with this command and must not wait; empty between commands
 
 	delayedBytes, dyingBytes int64
-	ids                      idIndex                  // remembered for Settings.Dedup
-	inbox                    idIndex                  // of messages that consumers have ended with Inbox.Done
-	status                   *statuses                // nil without Settings.Status, unless that is retained
-	retained                 *retained                // nil: no setting is
-	lastErrors               *btree.BTreeG[lastError] // nil until a message has one
-	flows                    *flowState               // nil until it has to do with a flow
-	extras                   *btree.BTreeG[extra]     // nil until a message has one
-	buckets                  *groupBuckets            // of Settings.GroupRate; nil while there is none
-	timer                    Instant                  // when the machine looks at this queue; 0: not set
+	ids                      idIndex                // remembered for Settings.Dedup
+	inbox                    idIndex                // of messages that consumers have ended with Inbox.Done
+	status                   *statuses              // nil without Settings.Status, unless that is retained
+	retained                 *retained              // nil: no setting is
+	lastErrors               *btree.Tree[lastError] // nil until a message has one
+	flows                    *flowState             // nil until it has to do with a flow
+	extras                   *btree.Tree[extra]     // nil until a message has one
+	buckets                  *groupBuckets          // of Settings.GroupRate; nil while there is none
+	timer                    Instant                // when the machine looks at this queue; 0: not set
 	turns                    turns
 	singleActive             singleActive
 	lifetime                 lifetime
@@ -204,7 +204,7 @@ func (q *Queue) gone(e Entry, out []Effect) []Effect {
 		q.status.remove(q.number(e))
 	}
 	if q.extras != nil {
-		q.extras.Delete(extra{number: q.number(e)})
+		btree.Delete(q.extras, extra{number: q.number(e)})
 	}
 	if q.flows != nil {
 		q.endStep(&e, noticeCancelled, "") // unless an ack or a death has ended it
@@ -218,4 +218,4 @@ func (q *Queue) gone(e Entry, out []Effect) []Effect {
 }
 
 // Size returns the number of messages in the queue, whatever their state.
-func (q *Queue) Size() int { return q.ready.n + q.ledger.n + q.delayed.Len() + q.dying.Len() }
+func (q *Queue) Size() int { return q.ready.n + q.ledger.n + btree.Len(q.delayed) + btree.Len(q.dying) }

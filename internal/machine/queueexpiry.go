@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -88,7 +89,7 @@ func (q *Queue) lifetimeEnd() Instant {
 // sweep deletes the queues whose lifetime is over. Each command to which that matters begins with it, so the result does not depend on
 // whether the tick was in time. A paced machine deletes only some of very many, and a use keeps the others.
 func (m *Machine) sweep(out []Effect) []Effect {
-	if first, ok := m.timers.Min(); !ok || first.at > m.Now {
+	if first, ok := btree.Min(m.timers); !ok || first.at > m.Now {
 		return out
 	}
 	var over []*Queue
@@ -167,7 +168,7 @@ func (m *Machine) renewed(ds []Declaration, had, next *Topology, out []Effect) (
 		if next == had {
 			next = had.clone()
 		}
-		next.updated.ReplaceOrInsert(updated{def.ID, next.Revision(def.ID) + 1, next.Declared(def)})
+		btree.ReplaceOrInsert(next.updated, updated{def.ID, next.Revision(def.ID) + 1, next.Declared(def)})
 	}
 	return next, out
 }

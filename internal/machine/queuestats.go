@@ -1,6 +1,10 @@
 package machine
 
-import "time"
+import (
+	"time"
+
+	"github.com/boursemq/bourse/internal/btree"
+)
 
 // This file is what the broker asks of a queue between two commands. Nothing here changes the queue.
 
@@ -19,7 +23,7 @@ type Stats struct {
 // Stats returns what q holds now. The totals are in Count.
 func (q *Queue) Stats() Stats {
 	return Stats{
-		Ready: q.ready.n, Unacked: q.ledger.n, Delayed: q.delayed.Len(), Dying: q.dying.Len(),
+		Ready: q.ready.n, Unacked: q.ledger.n, Delayed: btree.Len(q.delayed), Dying: btree.Len(q.dying),
 		Bytes:     q.ready.bytes + q.ledger.bytes + q.delayedBytes + q.dyingBytes,
 		Consumers: q.consumers(), IDs: q.ids.len(), InboxIDs: q.inbox.len(),
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -45,8 +46,6 @@ type updated struct {
 	declared Settings
 }
 
-func byUpdated(a, b updated) bool { return a.id < b.id }
-
 // update changes the queue of d's name to d, or all its partitions. Fields that are not mutable must be the same already. It returns t
 // itself if nothing changes. Errors: an *InvalidError; ErrNotFound; a *PreconditionError with every field that cannot be changed.
 func (t *Topology) update(d Settings) (*Topology, QueueDef, error) {
@@ -81,18 +80,18 @@ func (t *Topology) update(d Settings) (*Topology, QueueDef, error) {
 // putUpdated stores a queue that was changed.
 func (t *Topology) putUpdated(def *QueueDef, change updated) {
 	t.put(def)
-	t.updated.ReplaceOrInsert(change)
+	btree.ReplaceOrInsert(t.updated, change)
 }
 
 // Revision returns how often the settings of a queue were changed.
 func (t *Topology) Revision(id QueueID) uint64 {
-	change, _ := t.updated.Get(updated{id: id})
+	change, _ := btree.Get(t.updated, updated{id: id})
 	return change.revision
 }
 
 // Changes yields the queues that were changed since they were declared, with the number of their changes, in the order of their ids.
 func (t *Topology) Changes(yield func(def QueueDef, revision uint64) bool) {
-	t.updated.Ascend(func(change updated) bool {
+	btree.Ascend(t.updated, func(change updated) bool {
 		def, _ := t.QueueByID(change.id)
 		return yield(def, change.revision)
 	})
@@ -100,7 +99,7 @@ func (t *Topology) Changes(yield func(def QueueDef, revision uint64) bool) {
 
 // Declared returns the settings with which def was first declared.
 func (t *Topology) Declared(def QueueDef) Settings {
-	if change, ok := t.updated.Get(updated{id: def.ID}); ok {
+	if change, ok := btree.Get(t.updated, updated{id: def.ID}); ok {
 		return change.declared
 	}
 	return def.Settings
@@ -108,7 +107,7 @@ func (t *Topology) Declared(def QueueDef) Settings {
 
 // appendRevision appends how often a queue was changed and, if it was, its first settings.
 func (t *Topology) appendRevision(dst []byte, id QueueID) []byte {
-	change, ok := t.updated.Get(updated{id: id})
+	change, ok := btree.Get(t.updated, updated{id: id})
 	dst = wire.AppendUvarint(dst, change.revision)
 	if ok {
 		dst = change.declared.appendTo(dst)
@@ -128,7 +127,7 @@ func (t *Topology) decodeRevision(r *wire.Reader, def *QueueDef) bool {
 		r.Fail()
 		return false
 	}
-	t.updated.ReplaceOrInsert(change)
+	btree.ReplaceOrInsert(t.updated, change)
 	return true
 }
 
@@ -271,7 +270,7 @@ func (q *Queue) update(d Settings, evictInSteps bool) {
 		}
 	}
 	if d.TTL != had.TTL || d.Priorities < had.Priorities {
-		q.expiring.AscendGreaterOrEqual(expiring{at: q.now + 1}, func(x expiring) bool {
+		btree.AscendGreaterOrEqual(q.expiring, expiring{at: q.now + 1}, func(x expiring) bool {
 			e, _ := q.ready.find(x.level, x.seq)
 			q.mayLapse(x, e)
 			return x.at == q.now+1

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 )
 
 // Goal: a change of a queue is a command like others. Method: each field of Queue is tried; snapshots with changes in them.
@@ -100,7 +101,7 @@ func TestUpdateInSnapshots(t *testing.T) {
 	checkTopology(t, top)
 	top, _, err = top.remove([]Declaration{q})
 	require.NoError(t, err)
-	require.Zero(t, top.updated.Len())
+	require.Zero(t, btree.Len(top.updated))
 	_, _, err = top.update(q)
 	require.ErrorIs(t, err, engine.ErrNotFound)
 	_, _, err = top.update(Settings{Name: "r", MaxRetries: math.MinInt32})

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -31,20 +32,18 @@ type home struct {
 	group uint64
 }
 
-func byHome(a, b home) bool { return a.id < b.id }
-
 // OwnLog returns the number of the log for a queue that is in no group.
 func OwnLog(id QueueID) uint64 { return uint64(id) + 1 }
 
 // Group returns the number of the group of a queue; 0: it is in none.
 func (t *Topology) Group(id QueueID) uint64 {
-	h, _ := t.homes.Get(home{id: id})
+	h, _ := btree.Get(t.homes, home{id: id})
 	return h.group
 }
 
 // Deleted reports whether a queue with that id does not exist, and never will.
 func (t *Topology) Deleted(id QueueID) bool {
-	return id < t.nextID && !t.queueIDs.Has(numbered{id: id})
+	return id < t.nextID && !btree.Has(t.queueIDs, numbered{id: id})
 }
 
 func (t *Topology) findGroup(number uint64) (int, bool) {
@@ -114,7 +113,7 @@ func (t *Topology) assign(created []QueueDef, g Grouping) {
 			sets[def.AtomicSet] = i
 		}
 	}
-	for q := range t.queueIDs.Ascend {
+	for q := range btree.All(t.queueIDs) {
 		if i, ok := t.findGroup(t.Group(q.id)); ok {
 			count(q.def, i)
 		}
@@ -151,7 +150,7 @@ func (t *Topology) assign(created []QueueDef, g Grouping) {
 		siblings[i]++
 		count(&def, i)
 		t.raftGroups[i].last = def.ID
-		t.homes.ReplaceOrInsert(home{def.ID, t.raftGroups[i].number})
+		btree.ReplaceOrInsert(t.homes, home{def.ID, t.raftGroups[i].number})
 	}
 }
 
@@ -169,7 +168,7 @@ func (t *Topology) Plans() []Plan {
 	for i, g := range t.raftGroups {
 		plans[i] = Plan{Group: g.number, last: g.last, of: t}
 	}
-	for h := range t.homes.Ascend {
+	for h := range btree.All(t.homes) {
 		i, _ := t.findGroup(h.group)
 		plans[i].Queues = append(plans[i].Queues, h.id)
 	}
@@ -205,7 +204,7 @@ func (t *Topology) Needs() []engine.Need {
 	for i, g := range t.raftGroups {
 		needs[i].Group = g.number
 	}
-	for q := range t.queueIDs.Ascend {
+	for q := range btree.All(t.queueIDs) {
 		i, grouped := t.findGroup(t.Group(q.id))
 		if !grouped {
 			i, needs = len(needs), append(needs, engine.Need{Group: OwnLog(q.id)})
@@ -331,7 +330,7 @@ func (t *Topology) decodeGroups(r *wire.Reader) {
 		t.raftGroups, before = append(t.raftGroups, g), g.number
 		for range r.Count(1) {
 			id := QueueID(r.Uvarint())
-			if _, twice := t.homes.ReplaceOrInsert(home{id, g.number}); twice || id <= last || id > g.last || t.Deleted(id) {
+			if _, twice := btree.ReplaceOrInsert(t.homes, home{id, g.number}); twice || id <= last || id > g.last || t.Deleted(id) {
 				r.Fail()
 			}
 			last = id
@@ -340,7 +339,7 @@ func (t *Topology) decodeGroups(r *wire.Reader) {
 }
 
 func (t *Topology) checkGroups() {
-	for h := range t.homes.Ascend {
+	for h := range btree.All(t.homes) {
 		i, ok := t.findGroup(h.group)
 		invariant.Check(ok && h.id <= t.raftGroups[i].last && !t.Deleted(h.id), "machine 6: queue %d is in group %d", h.id, h.group)
 	}

@@ -41,8 +41,8 @@ type Entry struct {
 type readySet struct {
 	lines    []line // by level; they end at the highest level that has had a message, see reach
 	occupied [MaxPriorities / 64]uint64
-	grouped  *btree.BTreeG[Entry] // messages with a GroupID, by level and seq; nil until there is one
-	perLevel []int                // how many of grouped are at each level; nil as long as grouped is
+	grouped  *btree.Tree[Entry] // messages with a GroupID, by level and seq; nil until there is one
+	perLevel []int              // how many of grouped are at each level; nil as long as grouped is
 	n        int
 	bytes    int64
 	weight   int64  // bytes of memory that the lines take
@@ -58,7 +58,7 @@ type line struct {
 	row      []*block // the blocks are row[head:], in order
 	head     int
 	n        int // messages, those of returned included
-	returned *btree.BTreeG[Entry]
+	returned *btree.Tree[Entry]
 }
 
 // block is a piece of a line. It holds entries[first:last], at least one.
@@ -158,7 +158,7 @@ func (l *line) next() *Entry {
 func (r *readySet) insert(e Entry) {
 	l := &r.lines[e.Level]
 	makeTree(&l.returned, newReturned)
-	l.returned.ReplaceOrInsert(e)
+	btree.ReplaceOrInsert(l.returned, e)
 	r.weight += ReturnedBytes
 	r.added(&e)
 }
@@ -168,7 +168,7 @@ func (r *readySet) insertGrouped(e Entry) {
 	if r.grouped == nil {
 		r.grouped, r.perLevel = newGrouped(), make([]int, MaxPriorities)
 	}
-	r.grouped.ReplaceOrInsert(e)
+	btree.ReplaceOrInsert(r.grouped, e)
 	r.perLevel[e.Level]++
 	r.n++
 	r.bytes += int64(e.Size)
@@ -179,7 +179,7 @@ func (r *readySet) removeGrouped(level uint8, seq uint64) (Entry, bool) {
 	if r.grouped == nil {
 		return Entry{}, false
 	}
-	e, ok := r.grouped.Delete(Entry{Level: level, Seq: seq})
+	e, ok := btree.Delete(r.grouped, Entry{Level: level, Seq: seq})
 	if ok {
 		r.perLevel[level]--
 		r.n--
@@ -197,7 +197,7 @@ func (r *readySet) at(level int) int {
 }
 
 // loose returns the number of messages without a GroupID.
-func (r *readySet) loose() int { return r.n - r.grouped.Len() }
+func (r *readySet) loose() int { return r.n - btree.Len(r.grouped) }
 
 func (r *readySet) added(e *Entry) {
 	r.occupied[e.Level/64] |= 1 << (e.Level % 64)
@@ -220,7 +220,7 @@ func (r *readySet) top() int {
 func (r *readySet) occupiedFrom(level int) int {
 	found := r.lineFrom(level)
 	if level >= 0 && r.grouped != nil {
-		r.grouped.DescendLessOrEqual(Entry{Level: uint8(level), Seq: math.MaxUint64}, func(e Entry) bool {
+		btree.DescendLessOrEqual(r.grouped, Entry{Level: uint8(level), Seq: math.MaxUint64}, func(e Entry) bool {
 			found = max(found, int(e.Level))
 			return false
 		})
@@ -250,9 +250,9 @@ func (r *readySet) pop() (e Entry) {
 func (r *readySet) popOf(level int, e *Entry) {
 	l := &r.lines[level]
 	next := l.next()
-	if l.returned.Len() > 0 {
-		if first, _ := l.returned.Min(); next == nil || first.Seq < next.Seq {
-			*e, _ = l.returned.DeleteMin()
+	if btree.Len(l.returned) > 0 {
+		if first, _ := btree.Min(l.returned); next == nil || first.Seq < next.Seq {
+			*e, _ = btree.DeleteMin(l.returned)
 			r.weight -= ReturnedBytes
 			r.removed(e)
 			return
@@ -289,7 +289,7 @@ func (r *readySet) removed(e *Entry) {
 // lowest returns the oldest message of the lowest level, with or without a GroupID: the first to be evicted. The set must not be empty.
 func (r *readySet) lowest() Entry {
 	if r.loose() == 0 {
-		e, _ := r.grouped.Min()
+		e, _ := btree.Min(r.grouped)
 		return e
 	}
 	w := 0
@@ -297,8 +297,8 @@ func (r *readySet) lowest() Entry {
 		w++
 	}
 	e := r.firstOf(w*64 + bits.TrailingZeros64(r.occupied[w]))
-	if r.grouped.Len() > 0 {
-		if g, _ := r.grouped.Min(); byLevel(g, e) {
+	if btree.Len(r.grouped) > 0 {
+		if g, _ := btree.Min(r.grouped); byLevel(g, e) {
 			return g
 		}
 	}
@@ -309,8 +309,8 @@ func (r *readySet) lowest() Entry {
 func (r *readySet) firstOf(level int) Entry {
 	l := &r.lines[level]
 	next := l.next()
-	if l.returned.Len() > 0 {
-		if oldest, _ := l.returned.Min(); next == nil || oldest.Seq < next.Seq {
+	if btree.Len(l.returned) > 0 {
+		if oldest, _ := btree.Min(l.returned); next == nil || oldest.Seq < next.Seq {
 			return oldest
 		}
 	}
@@ -322,7 +322,7 @@ func (r *readySet) any() Entry {
 	if r.loose() > 0 {
 		return r.firstOf(r.top())
 	}
-	e, _ := r.grouped.Min()
+	e, _ := btree.Min(r.grouped)
 	return e
 }
 
@@ -337,10 +337,10 @@ func (r *readySet) find(level uint8, seq uint64) (Entry, bool) {
 			return e, true
 		}
 	}
-	if e, ok := l.returned.Get(Entry{Seq: seq}); ok {
+	if e, ok := btree.Get(l.returned, Entry{Seq: seq}); ok {
 		return e, true
 	}
-	return r.grouped.Get(Entry{Level: level, Seq: seq})
+	return btree.Get(r.grouped, Entry{Level: level, Seq: seq})
 }
 
 // search returns where seq is in the row, as block n and entry i, and whether it is there. If it is not, that is the first entry with a
@@ -366,14 +366,14 @@ func (b *block) search(seq uint64) (int, bool) {
 // from yields the messages of a level in order, beginning at seq.
 func (r *readySet) from(level int, seq uint64, yield func(Entry) bool) {
 	l := &r.lines[level]
-	if r.grouped.Len() == 0 {
+	if btree.Len(r.grouped) == 0 {
 		l.from(seq, yield)
 		return
 	}
 	for {
 		next, ok := Entry{}, false
 		l.from(seq, func(e Entry) bool { next, ok = e, true; return false })
-		r.grouped.AscendGreaterOrEqual(Entry{Level: uint8(level), Seq: seq}, func(e Entry) bool {
+		btree.AscendGreaterOrEqual(r.grouped, Entry{Level: uint8(level), Seq: seq}, func(e Entry) bool {
 			if int(e.Level) == level && (!ok || e.Seq < next.Seq) {
 				next, ok = e, true
 			}
@@ -405,7 +405,7 @@ func (l *line) from(seq uint64, yield func(Entry) bool) {
 			}
 		}
 	}
-	l.returned.AscendGreaterOrEqual(Entry{Seq: seq}, func(e Entry) bool {
+	btree.AscendGreaterOrEqual(l.returned, Entry{Seq: seq}, func(e Entry) bool {
 		upTo(e.Seq)
 		more = more && yield(e)
 		return more
@@ -426,7 +426,7 @@ func (r *readySet) remove(level uint8, seq uint64) (Entry, bool) {
 			}
 		}
 		if l.returned != nil {
-			if e, ok := l.returned.Delete(Entry{Seq: seq}); ok {
+			if e, ok := btree.Delete(l.returned, Entry{Seq: seq}); ok {
 				r.weight -= ReturnedBytes
 				r.removed(&e)
 				return e, true
@@ -502,8 +502,8 @@ type lineView struct {
 	front    blockView      // the open block of the packed section; without a block if there is none
 	packed   []*packedBlock // the other blocks of that section
 	blocks   []blockView
-	returned *btree.BTreeG[Entry]
-	grouped  *btree.BTreeG[Entry] // of all levels; nil: none
+	returned *btree.Tree[Entry]
+	grouped  *btree.Tree[Entry] // of all levels; nil: none
 }
 
 // blockView is entries[first:last] of a block.
@@ -519,10 +519,10 @@ func (r *readySet) view() readyView { return r.look(true) }
 func (r *readySet) look(share bool) readyView {
 	v := readyView{n: r.n}
 	grouped := r.grouped
-	if grouped.Len() == 0 {
+	if btree.Len(grouped) == 0 {
 		grouped = nil
 	} else if share {
-		grouped = grouped.Clone()
+		grouped = btree.Clone(grouped)
 	}
 	for i := range r.lines {
 		l := &r.lines[i]
@@ -535,7 +535,7 @@ func (r *readySet) look(share bool) readyView {
 			lv.n += r.perLevel[i]
 		}
 		if share {
-			lv.returned = l.returned.Clone()
+			lv.returned = btree.Clone(l.returned)
 		}
 		v.lines = append(v.lines, lv)
 	}
@@ -579,12 +579,12 @@ func (l *lineView) walk(c lineCursor) bool {
 	if l.front.block != nil {
 		c.packed.front = l.front.entries()
 	}
-	if l.returned.Len() > 0 {
-		c.back = make([]Entry, 0, l.returned.Len())
-		l.returned.Ascend(func(e Entry) bool { c.back = append(c.back, e); return true })
+	if btree.Len(l.returned) > 0 {
+		c.back = make([]Entry, 0, btree.Len(l.returned))
+		btree.Ascend(l.returned, func(e Entry) bool { c.back = append(c.back, e); return true })
 	}
 	on := true
-	l.grouped.AscendGreaterOrEqual(Entry{Level: l.level}, func(e Entry) bool {
+	btree.AscendGreaterOrEqual(l.grouped, Entry{Level: l.level}, func(e Entry) bool {
 		if e.Level != l.level {
 			return false
 		}

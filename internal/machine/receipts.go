@@ -6,9 +6,8 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"github.com/google/btree"
-
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -105,22 +104,23 @@ func byReceipt(a, b Receipt) bool {
 
 // receipts are those of all queues of a machine. Both trees are nil until there is one.
 type receipts struct {
-	kept   *btree.BTreeG[Receipt]
-	floors *btree.BTreeG[Receipt] // only Source and Seen: transfers that were decided earlier are refused
+	kept   *btree.Tree[Receipt]
+	floors *btree.Tree[Receipt] // only Source and Seen: transfers that were decided earlier are refused
 }
 
 func (s *receipts) open() {
 	if s.kept == nil {
-		s.kept, s.floors = btree.NewG(treeDegree, byReceipt), btree.NewG(treeDegree, byReceipt)
+		s.kept = newReceipts()
+		s.floors = newReceipts()
 	}
 }
 
-func (s *receipts) isEmpty() bool { return s.kept == nil || s.kept.Len()+s.floors.Len() == 0 }
+func (s *receipts) isEmpty() bool { return s.kept == nil || btree.Len(s.kept)+btree.Len(s.floors) == 0 }
 
 // Receipts returns up to n receipts, from the one behind after on.
 func (m *Machine) Receipts(after Receipt, n int) (some []Receipt) {
 	if after.Queue++; m.receipts.kept != nil {
-		m.receipts.kept.AscendGreaterOrEqual(after, func(c Receipt) bool {
+		btree.AscendGreaterOrEqual(m.receipts.kept, after, func(c Receipt) bool {
 			some = append(some, c)
 			return len(some) < n
 		})
@@ -155,15 +155,15 @@ func AppendTransfer(dst []byte, at Instant, c Receipt) []byte {
 func (m *Machine) transfer(ref engine.Ref, size int, r *wire.Reader, out []Effect) (res Applied, _ []Effect) {
 	c, s := decodeReceipt(r), &m.receipts
 	mustDecode(CmdTransfer, r.Err())
-	if s.open(); s.kept.Has(c) {
+	if s.open(); btree.Has(s.kept, c) {
 		return res, out
 	}
-	if floor, _ := s.floors.Get(Receipt{Source: c.Source}); c.Seen < floor.Seen {
+	if floor, _ := btree.Get(s.floors, Receipt{Source: c.Source}); c.Seen < floor.Seen {
 		res.Answer.Code = AnswerStale
 		return res, out
 	}
 	if res, out = m.enqueue(ref, size, r, arrivesAgain, out); res.Answer.Code == AnswerOK {
-		s.kept.ReplaceOrInsert(c)
+		btree.ReplaceOrInsert(s.kept, c)
 	}
 	return res, out
 }
@@ -185,18 +185,18 @@ func (s *receipts) forget(r *wire.Reader) {
 	mustDecode(CmdForget, r.Done())
 	s.open()
 	for _, c := range paid {
-		s.kept.Delete(c)
-		floor, _ := s.floors.Get(Receipt{Source: c.Source})
-		s.floors.ReplaceOrInsert(Receipt{Source: c.Source, Seen: max(floor.Seen, c.Seen)})
+		btree.Delete(s.kept, c)
+		floor, _ := btree.Get(s.floors, Receipt{Source: c.Source})
+		btree.ReplaceOrInsert(s.floors, Receipt{Source: c.Source, Seen: max(floor.Seen, c.Seen)})
 	}
 }
 
 // appendTo encodes the receipts for a snapshot: count and each in order, for kept and then for floors.
 func (s *receipts) appendTo(dst []byte) []byte {
 	s.open()
-	for _, tree := range []*btree.BTreeG[Receipt]{s.kept, s.floors} {
-		dst = wire.AppendUvarint(dst, uint64(tree.Len()))
-		for c := range tree.Ascend {
+	for _, tree := range []*btree.Tree[Receipt]{s.kept, s.floors} {
+		dst = wire.AppendUvarint(dst, uint64(btree.Len(tree)))
+		for c := range btree.All(tree) {
 			dst = c.appendTo(dst)
 		}
 	}
@@ -205,13 +205,13 @@ func (s *receipts) appendTo(dst []byte) []byte {
 
 func (s *receipts) decode(r *wire.Reader) {
 	s.open()
-	for _, tree := range []*btree.BTreeG[Receipt]{s.kept, s.floors} {
+	for _, tree := range []*btree.Tree[Receipt]{s.kept, s.floors} {
 		for range r.Count(smallestReceipt) {
 			c := decodeReceipt(r)
-			if last, ok := tree.Max(); ok && !byReceipt(last, c) {
+			if last, ok := btree.Max(tree); ok && !byReceipt(last, c) {
 				r.Fail()
 			}
-			tree.ReplaceOrInsert(c)
+			btree.ReplaceOrInsert(tree, c)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -390,7 +391,7 @@ func (s *Salvager) Stand(ref engine.Ref, cmd []byte) (kept int, ok bool) {
 		return 0, false
 	}
 	at := Instant(r.Uint64()) + s.M.Ahead
-	first, timed := s.M.timers.Min()
+	first, timed := btree.Min(s.M.timers)
 	if at < s.M.Now-Instant(time.Hour) || at > s.M.Now+Instant(time.Hour) || timed && first.at <= max(at, s.M.Now) {
 		return 0, false // the time is damaged, or something is due that may come first
 	}

@@ -3,6 +3,7 @@ package machine
 import (
 	"time"
 
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -102,7 +103,7 @@ func (q *Queue) endRetained() {
 	r := *q.retained
 	r.dedup.end(q.now, q.ids.len())
 	r.inbox.end(q.now, q.inbox.len())
-	if q.status != nil && r.status.end(q.now, q.status.len()+q.status.messages.Len()) {
+	if q.status != nil && r.status.end(q.now, q.status.len()+btree.Len(q.status.messages)) {
 		q.status = nil
 	}
 	if r != *q.retained {

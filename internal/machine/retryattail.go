@@ -1,6 +1,10 @@
 package machine
 
-import "cmp"
+import (
+	"cmp"
+
+	"github.com/boursemq/bourse/internal/btree"
+)
 
 // A message has a number and a seq. The number, by arrival, names it to the outside and in the ids that the queue remembers. The seq
 // orders it. Both are the same until Backoff.AtTail gives the message a new seq, as if it had just arrived; optional.first then keeps the
@@ -37,7 +41,7 @@ type renumbered struct{ number, seq uint64 }
 
 // seqOf returns the seq that a message with a number would have.
 func (q *Queue) seqOf(number uint64) uint64 {
-	if r, ok := q.numbers.Get(renumbered{number: number}); ok {
+	if r, ok := btree.Get(q.numbers, renumbered{number: number}); ok {
 		return r.seq
 	}
 	return number
@@ -48,7 +52,7 @@ func (q *Queue) nameAll() {
 	if q.tailed == 0 {
 		return
 	}
-	for x := range q.optionals.Ascend {
+	for x := range btree.All(q.optionals) {
 		q.names(x)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -78,7 +79,7 @@ func backoffText(b *Backoff) string {
 
 // retryPolicyOf returns the policy of e. It is the zero value for most messages.
 func (q *Queue) retryPolicyOf(e *Entry) (p retryPolicy) {
-	if q.extras.Len() > 0 {
+	if btree.Len(q.extras) > 0 {
 		p, _ = decodeRetryPolicy([]byte(q.extraOf(e).retry)) // it was checked when it came
 	}
 	return p

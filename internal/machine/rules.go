@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -97,7 +98,7 @@ func (m *Machine) ruled() bool {
 		return true
 	}
 	for _, q := range m.Order {
-		if q.retained != nil || treeLen(q.ids.generated) > 0 || treeLen(q.lastErrors) > 0 || q.holds != nil {
+		if q.retained != nil || btree.Len(q.ids.generated) > 0 || btree.Len(q.lastErrors) > 0 || q.holds != nil {
 			return true
 		}
 	}

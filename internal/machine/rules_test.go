@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 )
 
 // Goal: the state that RulesJobs adds is the same on every replica, whether that has run through, was restored from a snapshot, or has
@@ -118,8 +119,8 @@ func TestMachineRulesOnAllReplicas(t *testing.T) {
 
 			q := w.m.Queues[walkedQueue]
 			seen["holds"] += q.holds.len()
-			seen["last errors"] += treeLen(q.lastErrors)
-			seen["generated ids"] += treeLen(q.ids.generated)
+			seen["last errors"] += btree.Len(q.lastErrors)
+			seen["generated ids"] += btree.Len(q.ids.generated)
 			seen["retained settings"] += int(bit(q.retained != nil))
 		}
 		early := fresh()

@@ -9,9 +9,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/google/btree"
-
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
@@ -220,7 +219,7 @@ func (e *editor) addSchedule(d Schedule) error {
 	if have, ok := e.Schedule(d.Name); ok {
 		return d.compare(have.Schedule)
 	}
-	if e.scheduleNames.Len() >= e.limits.Schedules {
+	if btree.Len(e.scheduleNames) >= e.limits.Schedules {
 		return route.TooMany(fmt.Sprintf("schedule %q", d.Name), e.limits.Schedules, "schedules")
 	}
 	e.putSchedule(d)
@@ -232,7 +231,7 @@ func (e *editor) putSchedule(d Schedule) {
 	t := e.write()
 	s := &ScheduleDef{ScheduleID(t.nextID), d}
 	t.nextID++
-	e.writeSchedules().ReplaceOrInsert(named[*ScheduleDef]{d.Name, s})
+	btree.ReplaceOrInsert(e.writeSchedules(), named[*ScheduleDef]{d.Name, s})
 }
 
 // updateSchedule changes the schedule of d's name to d. It returns t itself if nothing changes. Errors: an *InvalidError; ErrNotFound.
@@ -254,22 +253,22 @@ func (t *Topology) updateSchedule(d Schedule) (*Topology, error) {
 
 func (e *editor) removeSchedule(name string) {
 	if _, ok := e.Schedule(name); ok {
-		e.writeSchedules().Delete(named[*ScheduleDef]{name: name})
+		btree.Delete(e.writeSchedules(), named[*ScheduleDef]{name: name})
 	}
 }
 
 // writeSchedules returns the tree to change. The tree is copied only by that, so if two topologies share it, no schedule has changed.
-func (e *editor) writeSchedules() *btree.BTreeG[named[*ScheduleDef]] {
+func (e *editor) writeSchedules() *btree.Tree[named[*ScheduleDef]] {
 	t := e.write()
 	if !e.ownSchedules {
-		t.scheduleNames, e.ownSchedules = t.scheduleNames.Clone(), true
+		t.scheduleNames, e.ownSchedules = btree.Clone(t.scheduleNames), true
 	}
 	return t.scheduleNames
 }
 
 // Schedule returns the schedule of that name, and whether it exists.
 func (t *Topology) Schedule(name string) (ScheduleDef, bool) {
-	s, ok := t.scheduleNames.Get(named[*ScheduleDef]{name: name})
+	s, ok := btree.Get(t.scheduleNames, named[*ScheduleDef]{name: name})
 	if !ok {
 		return ScheduleDef{}, false
 	}
@@ -278,11 +277,11 @@ func (t *Topology) Schedule(name string) (ScheduleDef, bool) {
 
 // Schedules yields all schedules in the order of their names.
 func (t *Topology) Schedules(yield func(*ScheduleDef) bool) {
-	t.scheduleNames.Ascend(func(s named[*ScheduleDef]) bool { return yield(s.value) })
+	btree.Ascend(t.scheduleNames, func(s named[*ScheduleDef]) bool { return yield(s.value) })
 }
 
 func (t *Topology) appendSchedules(dst []byte) []byte {
-	dst = wire.AppendUvarint(dst, uint64(t.scheduleNames.Len()))
+	dst = wire.AppendUvarint(dst, uint64(btree.Len(t.scheduleNames)))
 	for s := range t.Schedules {
 		dst = s.appendTo(wire.AppendUvarint(dst, uint64(s.ID)))
 	}
@@ -298,14 +297,14 @@ func (e *editor) decodeSchedules(r *wire.Reader) error {
 		if r.Err() != nil || s.Name <= last || s.ID == 0 || QueueID(s.ID) >= e.nextID || taken[s.ID] {
 			return wire.ErrMalformed
 		}
-		if s.Validate() != nil || s.compare(s.Schedule.WithDefaults()) != nil || e.scheduleNames.Len() >= MaxSchedules {
+		if s.Validate() != nil || s.compare(s.Schedule.WithDefaults()) != nil || btree.Len(e.scheduleNames) >= MaxSchedules {
 			return wire.ErrMalformed
 		}
 		if _, queue := e.QueueByID(QueueID(s.ID)); queue {
 			return wire.ErrMalformed
 		}
 		last, taken[s.ID] = s.Name, true
-		e.writeSchedules().ReplaceOrInsert(named[*ScheduleDef]{s.Name, s})
+		btree.ReplaceOrInsert(e.writeSchedules(), named[*ScheduleDef]{s.Name, s})
 	}
 	return r.Err()
 }

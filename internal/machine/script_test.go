@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/route"
 )
 
@@ -644,14 +645,14 @@ func (s *script) show(q *Queue) {
 		}
 		s.say("%s", text)
 	}
-	if q.delayed.Len() > 0 {
-		q.delayed.Ascend(func(d delayed) bool {
+	if btree.Len(q.delayed) > 0 {
+		btree.Ascend(q.delayed, func(d delayed) bool {
 			s.say("delayed: %s%s until %s", s.messages[d.Ref], counts(d.Deliveries, 0, d.Failures), s.when(d.at))
 			return true
 		})
 	}
-	if q.dying.Len() > 0 {
-		q.dying.Ascend(func(d dying) bool {
+	if btree.Len(q.dying) > 0 {
+		btree.Ascend(q.dying, func(d dying) bool {
 			s.say("dying: %s", s.death(s.messages[d.Ref], d.reason, d.note, d.at, q.Def.Name))
 			return true
 		})

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -121,7 +122,7 @@ func (m *Machine) unseal(r *wire.Reader, out []Effect) []Effect {
 	next := m.Topology.clone()
 	for _, s := range seals {
 		if def, ok := next.QueueByID(s.Queue); ok && def.ID != ParkingID && !m.holds(def) && next.Revision(def.ID) == s.Revision {
-			next.updated.ReplaceOrInsert(updated{def.ID, s.Revision + 1, next.Declared(def)})
+			btree.ReplaceOrInsert(next.updated, updated{def.ID, s.Revision + 1, next.Declared(def)})
 		}
 	}
 	m.Topology = next

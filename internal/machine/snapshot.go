@@ -125,16 +125,16 @@ type View struct {
 // queueView is the section of a view for one queue, in the order in which it is written.
 type queueView struct {
 	head      []byte
-	optionals *btree.BTreeG[optional]
-	ids       [2]*btree.BTreeG[remembered] // of Dedup, of the inbox
+	optionals *btree.Tree[optional]
+	ids       [2]*btree.Tree[remembered] // of Dedup, of the inbox
 	status    *statuses
-	errors    *btree.BTreeG[lastError]
+	errors    *btree.Tree[lastError]
 	jobs      jobsView
-	groups    *btree.BTreeG[seat]
+	groups    *btree.Tree[seat]
 	order     []byte // of the message groups
 	ready     readyView
-	delayed   *btree.BTreeG[delayed]
-	dying     *btree.BTreeG[dying]
+	delayed   *btree.Tree[delayed]
+	dying     *btree.Tree[dying]
 	tail      []byte
 	sections  []sectionView
 	moved     relocation
@@ -214,21 +214,21 @@ func (q *Queue) view(ruled bool) queueView {
 	v.head = q.throttle.appendTo(v.head, q.Def.Rate)
 	v.head = q.appendLifetime(q.turns.appendTo(v.head))
 	if q.optionals != nil {
-		v.optionals = q.optionals.Clone()
+		v.optionals = btree.Clone(q.optionals)
 	}
-	v.ids = [...]*btree.BTreeG[remembered]{q.ids.view(), q.inbox.view()}
+	v.ids = [...]*btree.Tree[remembered]{q.ids.view(), q.inbox.view()}
 	if q.lastErrors != nil {
-		v.errors = q.lastErrors.Clone()
+		v.errors = btree.Clone(q.lastErrors)
 	}
 	v.order = q.groups.head(nil)
 	if !q.groups.isEmpty() {
-		v.groups = q.groups.seats.Clone()
+		v.groups = btree.Clone(q.groups.seats)
 	}
 	if q.delayed != nil {
-		v.delayed = q.delayed.Clone()
+		v.delayed = btree.Clone(q.delayed)
 	}
 	if q.dying != nil {
-		v.dying = q.dying.Clone()
+		v.dying = btree.Clone(q.dying)
 	}
 	v.tail = wire.AppendUvarint(v.tail, uint64(len(q.roster.all)))
 	for _, c := range q.roster.all {
@@ -275,9 +275,9 @@ func (v *View) Write(emit func(piece []byte) error) error {
 	for i := range v.queues {
 		q := &v.queues[i]
 		buf = append(buf, q.head...)
-		buf = wire.AppendUvarint(buf, uint64(treeLen(q.optionals)))
+		buf = wire.AppendUvarint(buf, uint64(btree.Len(q.optionals)))
 		if q.optionals != nil {
-			q.optionals.Ascend(func(x optional) bool {
+			btree.Ascend(q.optionals, func(x optional) bool {
 				buf = wire.AppendUvarint(buf, x.seq)
 				buf = wire.AppendVarint(buf, int64(x.ttl))
 				buf = wire.AppendVarint(buf, int64(x.start))
@@ -290,15 +290,15 @@ func (v *View) Write(emit func(piece []byte) error) error {
 		}
 		buf = append(buf, q.order...)
 		if q.groups != nil {
-			q.groups.Ascend(func(s seat) bool {
+			btree.Ascend(q.groups, func(s seat) bool {
 				buf = wire.AppendString(wire.AppendUvarint(buf, s.turn), s.group.name)
 				return room()
 			})
 		}
 		for _, ids := range q.ids {
-			buf = wire.AppendUvarint(buf, uint64(treeLen(ids)))
+			buf = wire.AppendUvarint(buf, uint64(btree.Len(ids)))
 			if ids != nil {
-				ids.Ascend(func(id remembered) bool {
+				btree.Ascend(ids, func(id remembered) bool {
 					buf = id.appendTo(buf, v.ruled)
 					return room()
 				})
@@ -308,10 +308,10 @@ func (v *View) Write(emit func(piece []byte) error) error {
 			q.status.write(&buf, room)
 		}
 		if v.ruled {
-			buf = wire.AppendUvarint(buf, uint64(treeLen(q.errors)))
+			buf = wire.AppendUvarint(buf, uint64(btree.Len(q.errors)))
 		}
 		if q.errors != nil {
-			q.errors.Ascend(func(x lastError) bool {
+			btree.Ascend(q.errors, func(x lastError) bool {
 				buf = x.appendTo(buf)
 				return room()
 			})
@@ -324,17 +324,17 @@ func (v *View) Write(emit func(piece []byte) error) error {
 			more := room()
 			return buf, more
 		})
-		buf = wire.AppendUvarint(buf, uint64(treeLen(q.delayed)))
+		buf = wire.AppendUvarint(buf, uint64(btree.Len(q.delayed)))
 		if q.delayed != nil {
-			q.delayed.Ascend(func(d delayed) bool {
+			btree.Ascend(q.delayed, func(d delayed) bool {
 				buf, d.Ref = wire.AppendVarint(buf, int64(d.at)), q.moved.of(d.Ref)
 				buf = appendEntry(buf, &d.Entry)
 				return room()
 			})
 		}
-		buf = wire.AppendUvarint(buf, uint64(treeLen(q.dying)))
+		buf = wire.AppendUvarint(buf, uint64(btree.Len(q.dying)))
 		if q.dying != nil {
-			q.dying.Ascend(func(d dying) bool {
+			btree.Ascend(q.dying, func(d dying) bool {
 				d.Ref = q.moved.of(d.Ref)
 				buf = appendEntry(buf, &d.Entry)
 				buf = wire.AppendVarint(buf, int64(d.at))
@@ -354,13 +354,6 @@ func (v *View) Write(emit func(piece []byte) error) error {
 		failed = emit(buf)
 	}
 	return failed
-}
-
-func treeLen[T any](t *btree.BTreeG[T]) int {
-	if t == nil {
-		return 0
-	}
-	return t.Len()
 }
 
 func (q *Queue) appendLoans(dst []byte) []byte {
@@ -384,7 +377,7 @@ func (q *Queue) appendLoans(dst []byte) []byte {
 		one(s)
 	}
 	if l.extended != nil {
-		l.extended.Ascend(func(x extension) bool { one(x.slot); return true })
+		btree.Ascend(l.extended, func(x extension) bool { one(x.slot); return true })
 	}
 	for _, s := range l.free {
 		dst = wire.AppendUvarint(dst, uint64(s))

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -40,8 +41,8 @@ func everyAccount(t testing.TB) *single {
 	}
 	q := s.q
 	require.Positive(t, q.ready.n)
-	require.Equal(t, []int{3, 2}, []int{q.delayed.Len(), q.dying.Len()})
-	require.Equal(t, 1, q.ledger.extended.Len())
+	require.Equal(t, []int{3, 2}, []int{btree.Len(q.delayed), btree.Len(q.dying)})
+	require.Equal(t, 1, btree.Len(q.ledger.extended))
 	require.GreaterOrEqual(t, len(q.ledger.free), 2)
 	s.m.Check()
 	return s
@@ -152,9 +153,9 @@ func TestSnapshotSpoilt(t *testing.T) {
 		"a level too high":        func(q *Queue) { held(q, 0).Level = 3 },
 		"ready out of order":      func(q *Queue) { e := block(q); e[0], e[1] = e[1], e[0] },
 		"a death without reason": func(q *Queue) {
-			d, _ := q.dying.Min()
+			d, _ := btree.Min(q.dying)
 			d.reason = 0
-			q.dying.ReplaceOrInsert(d)
+			btree.ReplaceOrInsert(q.dying, d)
 		},
 	}
 	for name, spoil := range cases {

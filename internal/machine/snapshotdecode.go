@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
@@ -185,7 +186,7 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled, jobs bool
 	optionals, ids, untaken, errors, extras := 0, 0, 0, 0, 0
 	if q.status != nil {
 		q.status.decode(r, now)
-		untaken = q.status.messages.Len()
+		untaken = btree.Len(q.status.messages)
 	}
 	if ruled {
 		q.decodeErrors(r)
@@ -196,14 +197,14 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled, jobs bool
 	taken := func(e Entry) Entry {
 		extras += int(bit(!q.extraOf(&e).isEmpty()))
 		errors += int(bit(q.lastError(&e) != ""))
-		if q.status != nil && q.status.messages.Has(tracked{number: q.number(e)}) {
+		if q.status != nil && btree.Has(q.status.messages, tracked{number: q.number(e)}) {
 			untaken--
 		}
 		if q.dedup().withMessage() && q.ids.has(q.number(e)) {
 			ids++
 		}
 		if e.hasOptional {
-			if optionals++; q.optionals == nil || !q.optionals.Has(optional{seq: e.Seq}) {
+			if optionals++; q.optionals == nil || !btree.Has(q.optionals, optional{seq: e.Seq}) {
 				r.Fail()
 				e.hasOptional = false
 			}
@@ -240,7 +241,7 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled, jobs bool
 				r.Fail()
 				return
 			}
-			q.dying.ReplaceOrInsert(d)
+			btree.ReplaceOrInsert(q.dying, d)
 			q.dyingBytes += int64(d.Size)
 			last = d
 		}
@@ -266,8 +267,8 @@ func (q *Queue) decode(r *wire.Reader, now Instant, own, timed, ruled, jobs bool
 	if q.decodeLoans(r, take); ruled {
 		q.decodeHolds(r)
 	}
-	if optionals != treeLen(q.optionals) || q.dedup().withMessage() && ids != q.ids.len() || untaken != 0 ||
-		errors != treeLen(q.lastErrors) || extras != q.extras.Len() || !q.reseat(seated) || !q.onlyActiveHolds() {
+	if optionals != btree.Len(q.optionals) || q.dedup().withMessage() && ids != q.ids.len() || untaken != 0 ||
+		errors != btree.Len(q.lastErrors) || extras != btree.Len(q.extras) || !q.reseat(seated) || !q.onlyActiveHolds() {
 		r.Fail()
 	}
 	for _, c := range q.roster.all {
@@ -350,7 +351,7 @@ func (q *Queue) decodeLoans(r *wire.Reader, take func() Entry) {
 				l.extended = newExtended()
 			}
 			l.slots[h.slot].older, l.slots[h.slot].newer = noSlot, noSlot
-			l.extended.ReplaceOrInsert(h.extension)
+			btree.ReplaceOrInsert(l.extended, h.extension)
 			continue
 		}
 		l.append(h.slot)

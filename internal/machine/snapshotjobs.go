@@ -10,18 +10,18 @@ import (
 // jobsView is the extras, the listing and the buckets of a queue. They precede its messages in a snapshot, and so are no section: whether
 // a message counts against its group, and whether that is held, depends on them.
 type jobsView struct {
-	extras  *btree.BTreeG[extra]
-	listing *btree.BTreeG[listed]
-	buckets *btree.BTreeG[groupBucket]
+	extras  *btree.Tree[extra]
+	listing *btree.Tree[listed]
+	buckets *btree.Tree[groupBucket]
 }
 
 func (q *Queue) viewJobs() jobsView {
 	v := jobsView{buckets: q.buckets.view()}
 	if q.extras != nil {
-		v.extras = q.extras.Clone()
+		v.extras = btree.Clone(q.extras)
 	}
 	if q.status != nil && q.status.listing != nil {
-		v.listing = q.status.listing.Clone()
+		v.listing = btree.Clone(q.status.listing)
 	}
 	return v
 }
@@ -33,9 +33,9 @@ func (v *jobsView) write(buf *[]byte, room func() bool) {
 	writeElements(v.buckets, buf, room)
 }
 
-func writeElements[T interface{ appendTo([]byte) []byte }](t *btree.BTreeG[T], buf *[]byte, room func() bool) {
-	*buf = wire.AppendUvarint(*buf, uint64(t.Len()))
-	t.Ascend(func(x T) bool {
+func writeElements[T interface{ appendTo([]byte) []byte }](t *btree.Tree[T], buf *[]byte, room func() bool) {
+	*buf = wire.AppendUvarint(*buf, uint64(btree.Len(t)))
+	btree.Ascend(t, func(x T) bool {
 		*buf = x.appendTo(*buf)
 		return room()
 	})
@@ -60,7 +60,7 @@ func (m *Machine) hasJobState() bool {
 	}
 	return slices.ContainsFunc(m.schedules.all, func(s *ScheduleState) bool { return s.Message.OwnRetries() }) ||
 		slices.ContainsFunc(m.Order, func(q *Queue) bool {
-			return q.extras.Len() > 0 || q.status != nil && q.status.listing.Len() > 0 || q.Def.WorkflowField() != "" ||
+			return btree.Len(q.extras) > 0 || q.status != nil && btree.Len(q.status.listing) > 0 || q.Def.WorkflowField() != "" ||
 				q.dedup().workflowField() != ""
 		})
 }

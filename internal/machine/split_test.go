@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 )
 
 // Goal: the pieces of a machine hold all its messages and stamps, under their new refs. Method: the snapshot of each piece is decoded and
@@ -66,7 +67,7 @@ func TestSplit(t *testing.T) {
 	}
 	require.Equal(t, want, got)
 	require.Same(t, homes[ids["left"]], homes[ids["right"]])
-	require.Equal(t, 1, homes[ids["fatal"]].Queues[ids["fatal"]].dying.Len())
+	require.Equal(t, 1, btree.Len(homes[ids["fatal"]].Queues[ids["fatal"]].dying))
 	require.True(t, homes[ids["open"]].senders.has(ids["open"], stamp))
 	metadata := pieces[0].Machine.Topology
 	_, transient := metadata.Queue("reply")

@@ -83,17 +83,17 @@ func decodeStatusMemory(r *wire.Reader) StatusMemory {
 //  5. Each element of the listing has its outcome.
 type statuses struct {
 	present
-	outcomeKeys *btree.BTreeG[keyed]
-	outcomes    *btree.BTreeG[outcome]
-	listing     *btree.BTreeG[listed] // nil until an outcome is listed
+	outcomeKeys *btree.Tree[keyed]
+	outcomes    *btree.Tree[outcome]
+	listing     *btree.Tree[listed] // nil until an outcome is listed
 	bytes       int64
 	last        uint64 // the number of the newest outcome; only their order is part of the state
 }
 
 // present is the messages that are in a queue, by id and by number. Several may have one id.
 type present struct {
-	keys     *btree.BTreeG[keyed]
-	messages *btree.BTreeG[tracked]
+	keys     *btree.Tree[keyed]
+	messages *btree.Tree[tracked]
 }
 
 // tracked is a message that is in its queue.
@@ -138,23 +138,23 @@ func newStatuses(d StatusMemory) *statuses {
 }
 
 func (p present) add(t tracked) {
-	p.keys.ReplaceOrInsert(keyed{t.key, t.number})
-	p.messages.ReplaceOrInsert(t)
+	btree.ReplaceOrInsert(p.keys, keyed{t.key, t.number})
+	btree.ReplaceOrInsert(p.messages, t)
 }
 
 func (p present) remove(number uint64) (tracked, bool) {
-	t, ok := p.messages.Delete(tracked{number: number})
+	t, ok := btree.Delete(p.messages, tracked{number: number})
 	if ok {
-		p.keys.Delete(keyed{t.key, number})
+		btree.Delete(p.keys, keyed{t.key, number})
 	}
 	return t, ok
 }
 
 // newest returns the message with a key that came last.
 func (p present) newest(key IDKey) (t tracked, ok bool) {
-	p.keys.DescendLessOrEqual(keyed{key, math.MaxUint64}, func(k keyed) bool {
+	btree.DescendLessOrEqual(p.keys, keyed{key, math.MaxUint64}, func(k keyed) bool {
 		if k.key == key {
-			t, ok = p.messages.Get(tracked{number: k.seq})
+			t, ok = btree.Get(p.messages, tracked{number: k.seq})
 		}
 		return false
 	})
@@ -183,9 +183,9 @@ func (q *Queue) track(key IDKey) {
 
 // trackLoan notes that e is unacked, in a slot.
 func (q *Queue) trackLoan(e *Entry, slot SlotID) {
-	if t, ok := q.status.messages.Get(tracked{number: q.number(*e)}); ok {
+	if t, ok := btree.Get(q.status.messages, tracked{number: q.number(*e)}); ok {
 		t.lent, t.slot = q.now, slot
-		q.status.messages.ReplaceOrInsert(t)
+		btree.ReplaceOrInsert(q.status.messages, t)
 	}
 }
 
@@ -257,15 +257,15 @@ func (s *statuses) remember(o outcome) {
 	s.forget(o.key)
 	s.last++
 	o.number = s.last
-	s.outcomeKeys.ReplaceOrInsert(keyed{o.key, o.number})
-	s.outcomes.ReplaceOrInsert(o)
+	btree.ReplaceOrInsert(s.outcomeKeys, keyed{o.key, o.number})
+	btree.ReplaceOrInsert(s.outcomes, o)
 	s.bytes += o.size()
 }
 
 // forget removes the outcome with a key, if there is one.
 func (s *statuses) forget(key IDKey) {
-	if k, ok := s.outcomeKeys.Delete(keyed{key: key}); ok {
-		o, _ := s.outcomes.Delete(outcome{number: k.seq})
+	if k, ok := btree.Delete(s.outcomeKeys, keyed{key: key}); ok {
+		o, _ := btree.Delete(s.outcomes, outcome{number: k.seq})
 		if s.bytes -= o.size(); s.listing != nil {
 			s.unlist(&o)
 		}
@@ -276,7 +276,7 @@ func (s *statuses) forget(key IDKey) {
 func (q *Queue) forgetOutcomes(most int) (n int) {
 	s, limits := q.status, q.statusMemory()
 	for ; n < most; n++ {
-		o, ok := s.outcomes.Min()
+		o, ok := btree.Min(s.outcomes)
 		early := o.at+Instant(limits.Window) > q.now
 		if !ok || early && s.bytes <= limits.MaxBytes {
 			break
@@ -289,12 +289,12 @@ func (q *Queue) forgetOutcomes(most int) (n int) {
 
 // outcomesDue returns when forgetOutcomes should be called; 0: never. It is late on purpose, as idIndex.due is.
 func (q *Queue) outcomesDue() Instant {
-	o, ok := q.status.outcomes.Min()
+	o, ok := btree.Min(q.status.outcomes)
 	if !ok {
 		return 0
 	}
 	if q.status.bytes > q.statusMemory().MaxBytes {
-		newest, _ := q.status.outcomes.Max()
+		newest, _ := btree.Max(q.status.outcomes)
 		return newest.at // a time that has passed, and is the same after a restart
 	}
 	window := q.statusMemory().Window
@@ -379,7 +379,7 @@ func (q *Queue) statusOf(t tracked) Status {
 }
 
 // KnowsAll reports whether Status knows each message that is in q.
-func (q *Queue) KnowsAll() bool { return q.status != nil && q.status.messages.Len() == q.Size() }
+func (q *Queue) KnowsAll() bool { return q.status != nil && btree.Len(q.status.messages) == q.Size() }
 
 // ExactPlaces is up to where Status.Place is sure to be exact. Trees cannot say how many elements come before one, so they are walked.
 const ExactPlaces = 10_000
@@ -395,8 +395,8 @@ func (r *readySet) before(level uint8, seq uint64) int {
 		return walked < ExactPlaces
 	}
 	l := &r.lines[level]
-	l.returned.Ascend(count)
-	r.grouped.AscendGreaterOrEqual(Entry{Level: level}, count)
+	btree.Ascend(l.returned, count)
+	btree.AscendGreaterOrEqual(r.grouped, Entry{Level: level}, count)
 	n := walked + l.before(seq)
 	for above := int(level) + 1; above < len(r.lines); above++ {
 		n += r.at(above)
@@ -422,8 +422,8 @@ func (s *statuses) weight() Weight {
 	if s == nil {
 		return Weight{}
 	}
-	outcomes := s.outcomeKeys.Bytes() + s.outcomes.Bytes() + s.listing.Bytes()
-	return Weight{Messages: s.keys.Bytes() + s.messages.Bytes(), IDs: outcomes, Outcomes: outcomes}
+	outcomes := btree.Bytes(s.outcomeKeys) + btree.Bytes(s.outcomes) + btree.Bytes(s.listing)
+	return Weight{Messages: btree.Bytes(s.keys) + btree.Bytes(s.messages), IDs: outcomes, Outcomes: outcomes}
 }
 
 // len returns the number of outcomes. s may be nil.
@@ -431,7 +431,7 @@ func (s *statuses) len() int {
 	if s == nil {
 		return 0
 	}
-	return s.outcomes.Len()
+	return btree.Len(s.outcomes)
 }
 
 // view returns s as it is now, for write. s may be nil.
@@ -439,7 +439,7 @@ func (s *statuses) view() *statuses {
 	if s == nil {
 		return nil
 	}
-	return &statuses{present: present{messages: s.messages.Clone()}, outcomes: s.outcomes.Clone()}
+	return &statuses{present: present{messages: btree.Clone(s.messages)}, outcomes: btree.Clone(s.outcomes)}
 }
 
 // write appends a view for a snapshot. flush is called after each element, and says whether to go on.
@@ -447,14 +447,14 @@ func (s *statuses) view() *statuses {
 //	present   count, then by number: number, key, lent, slot
 //	outcomes  count, then from the oldest: key, at, attempts, fate, reason, text, where
 func (s *statuses) write(buf *[]byte, flush func() bool) {
-	*buf = wire.AppendUvarint(*buf, uint64(s.messages.Len()))
-	s.messages.Ascend(func(t tracked) bool {
+	*buf = wire.AppendUvarint(*buf, uint64(btree.Len(s.messages)))
+	btree.Ascend(s.messages, func(t tracked) bool {
 		b := t.key.appendTo(wire.AppendUvarint(*buf, t.number))
 		*buf = wire.AppendUvarint(wire.AppendVarint(b, int64(t.lent)), uint64(t.slot))
 		return flush()
 	})
-	*buf = wire.AppendUvarint(*buf, uint64(s.outcomes.Len()))
-	s.outcomes.Ascend(func(o outcome) bool {
+	*buf = wire.AppendUvarint(*buf, uint64(btree.Len(s.outcomes)))
+	btree.Ascend(s.outcomes, func(o outcome) bool {
 		b := wire.AppendUvarint(wire.AppendVarint(o.key.appendTo(*buf), int64(o.at)), uint64(o.attempts))
 		*buf = wire.AppendString(wire.AppendString(append(b, byte(o.fate), byte(o.reason)), o.text), o.where)
 		return flush()
@@ -477,7 +477,7 @@ func (s *statuses) decode(r *wire.Reader, now Instant) {
 	for range r.Count(smallestID) {
 		o := outcome{key: decodeKey(r), at: Instant(r.Varint()), attempts: decodeUint32(r)}
 		o.fate, o.reason, o.text, o.where = Fate(r.Byte()), DeathReason(r.Byte()), r.String(), r.String()
-		if r.Err() != nil || !o.valid() || o.at < before || o.at > now || s.outcomeKeys.Has(keyed{key: o.key}) {
+		if r.Err() != nil || !o.valid() || o.at < before || o.at > now || btree.Has(s.outcomeKeys, keyed{key: o.key}) {
 			r.Fail()
 			return
 		}
@@ -498,16 +498,17 @@ func (q *Queue) checkStatus(updated bool) {
 	if invariant.Check((s != nil) == (q.statusMemory().Window != 0), "statuses: %v with %+v", s != nil, q.statusMemory()); s == nil {
 		return
 	}
-	invariant.Check(updated || q.KnowsAll(), "statuses 1: %d of %d messages", s.messages.Len(), q.Size())
-	invariant.Check(s.keys.Len() == s.messages.Len() && s.outcomeKeys.Len() == s.outcomes.Len(), "statuses 2: the trees differ in length")
-	for t := range s.messages.Ascend {
+	invariant.Check(updated || q.KnowsAll(), "statuses 1: %d of %d messages", btree.Len(s.messages), q.Size())
+	invariant.Check(btree.Len(s.keys) == btree.Len(s.messages) && btree.Len(s.outcomeKeys) == btree.Len(s.outcomes),
+		"statuses 2: the trees differ in length")
+	for t := range btree.All(s.messages) {
 		_, _, there := q.Locate(Position{Seq: t.number})
 		invariant.Check(there, "statuses 1: message %d is gone", t.number)
-		invariant.Check(s.keys.Has(keyed{t.key, t.number}), "statuses 2: message %d is not found by its id", t.number)
+		invariant.Check(btree.Has(s.keys, keyed{t.key, t.number}), "statuses 2: message %d is not found by its id", t.number)
 	}
 	bytes, before := s.checkListing(), Instant(0)
-	for o := range s.outcomes.Ascend {
-		k, _ := s.outcomeKeys.Get(keyed{key: o.key})
+	for o := range btree.All(s.outcomes) {
+		k, _ := btree.Get(s.outcomeKeys, keyed{key: o.key})
 		invariant.Check(k.seq == o.number && o.valid(), "statuses 2: outcome %+v, and %d by its id", o, k.seq)
 		invariant.Check(o.at >= before, "statuses 3: an outcome at %d behind one at %d", o.at, before)
 		bytes, before = bytes+o.size(), o.at

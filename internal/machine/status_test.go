@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/internal/wire"
@@ -117,7 +118,7 @@ func TestMachineStatusOnRandomWalks(t *testing.T) {
 						[3]any{s.Position.Number(), s.Position.State, s.Place}, at)
 					states[s.Position.State]++
 				}
-				first.Queues[q.Def.ID].status.outcomes.Ascend(func(o outcome) bool { fates[o.fate]++; return true })
+				btree.Ascend(first.Queues[q.Def.ID].status.outcomes, func(o outcome) bool { fates[o.fate]++; return true })
 			}
 		}
 	}

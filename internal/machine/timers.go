@@ -1,5 +1,7 @@
 package machine
 
+import "github.com/boursemq/bourse/internal/btree"
+
 // timer says when a queue must be looked at. That may be earlier than needed.
 type timer struct {
 	at    Instant
@@ -23,15 +25,15 @@ func (m *Machine) arm(q *Queue) {
 		return
 	}
 	if q.timer != 0 {
-		m.timers.Delete(timer{q.timer, q.Def.ID})
+		btree.Delete(m.timers, timer{q.timer, q.Def.ID})
 	}
 	q.timer = due
-	m.timers.ReplaceOrInsert(timer{due, q.Def.ID})
+	btree.ReplaceOrInsert(m.timers, timer{due, q.Def.ID})
 }
 
 // wake orders the next tick, if its time has changed.
 func (m *Machine) wake(out []Effect) []Effect {
-	first, _ := m.timers.Min()
+	first, _ := btree.Min(m.timers)
 	at := earlier(first.at, m.schedules.next)
 	if len(m.remnants) > 0 && (at == 0 || m.remnants[0].since < at) {
 		at = m.remnants[0].since
@@ -45,7 +47,7 @@ func (m *Machine) wake(out []Effect) []Effect {
 
 // dueTimers yields the timers that have come, from the earliest.
 func (m *Machine) dueTimers(yield func(timer) bool) {
-	m.timers.Ascend(func(t timer) bool { return t.at <= m.Now && yield(t) })
+	btree.Ascend(m.timers, func(t timer) bool { return t.at <= m.Now && yield(t) })
 }
 
 // tick looks at every queue whose timer has come.
@@ -66,7 +68,7 @@ func (m *Machine) tick(out []Effect) []Effect {
 		if m.pace.spent() {
 			break
 		}
-		m.timers.Delete(t)
+		btree.Delete(m.timers, t)
 		q := m.at(t.queue)
 		q.timer = 0
 		if !q.isDue(m.Now) {
@@ -117,22 +119,22 @@ func (q *Queue) due() Instant {
 	if s := q.ledger.nextDeadline(); s != noSlot {
 		at = q.ledger.slots[s].deadline
 	}
-	if q.delayed.Len() > 0 {
-		d, _ := q.delayed.Min()
+	if btree.Len(q.delayed) > 0 {
+		d, _ := btree.Min(q.delayed)
 		at = earlier(at, d.at)
 	}
 	if x, _, ok := q.nextExpiry(); ok {
 		at = earlier(at, x.at)
 	}
 	if q.holds != nil {
-		h, _ := q.holds.byEnd.Min()
+		h, _ := btree.Min(q.holds.byEnd)
 		at = earlier(at, h.deadline)
 	}
 	if q.flows != nil {
 		at = earlier(at, q.flowsDue())
 	}
 	if q.buckets != nil {
-		b, _ := q.buckets.byNext.Min()
+		b, _ := btree.Min(q.buckets.byNext)
 		at = earlier(at, b.next)
 	}
 	return earlier(q.idsDue(earlier(at, q.refills())), q.lifetimeEnd())

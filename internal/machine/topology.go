@@ -6,9 +6,8 @@ import (
 	"math"
 	"slices"
 
-	"github.com/google/btree"
-
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
@@ -64,18 +63,18 @@ type Topology struct {
 	*route.Table  // exchanges, bindings, and the names of the queues
 	limits        TopologyLimits
 	nextID        QueueID
-	queueNames    *btree.BTreeG[named[*QueueDef]]
-	queueIDs      *btree.BTreeG[numbered]
-	transients    *btree.BTreeG[numbered] // those of queueIDs that are transient
-	updated       *btree.BTreeG[updated]  // the queues that were changed since they were declared
-	scheduleNames *btree.BTreeG[named[*ScheduleDef]]
-	owners        *btree.BTreeG[owned] // the sessions of exclusive queues
-	homes         *btree.BTreeG[home]  // of the queues that are in Raft groups
-	raftGroups    []raftGroup          // by ascending number
-	wholes        map[QueueID]*Whole   // by their first partition; replaced, never changed
-	versions      []Version            // by key; replaced, never changed
-	Reroutes      uint64               // see reroutes.go
-	ended         []QueueID            // see EndedTransients; no part of the state
+	queueNames    *btree.Tree[named[*QueueDef]]
+	queueIDs      *btree.Tree[numbered]
+	transients    *btree.Tree[numbered] // those of queueIDs that are transient
+	updated       *btree.Tree[updated]  // the queues that were changed since they were declared
+	scheduleNames *btree.Tree[named[*ScheduleDef]]
+	owners        *btree.Tree[owned] // the sessions of exclusive queues
+	homes         *btree.Tree[home]  // of the queues that are in Raft groups
+	raftGroups    []raftGroup        // by ascending number
+	wholes        map[QueueID]*Whole // by their first partition; replaced, never changed
+	versions      []Version          // by key; replaced, never changed
+	Reroutes      uint64             // see reroutes.go
+	ended         []QueueID          // see EndedTransients; no part of the state
 }
 
 // named is an item of a tree that is ordered by name. It is passed by value, so that a look-up allocates nothing.
@@ -84,17 +83,11 @@ type named[V any] struct {
 	value V
 }
 
-func lessNamed[V any](a, b named[V]) bool { return a.name < b.name }
-
 // numbered is an item of a tree of queues that is ordered by id.
 type numbered struct {
 	id  QueueID
 	def *QueueDef
 }
-
-func lessNumbered(a, b numbered) bool { return a.id < b.id }
-
-const treeDegree = 16
 
 // NewTopology returns a topology with the default exchange and ParkingQueue.
 func NewTopology(limits TopologyLimits) *Topology {
@@ -109,13 +102,13 @@ func emptyTopology(limits TopologyLimits) *Topology {
 	return &Topology{
 		Table:         route.NewTable(),
 		limits:        limits.withDefaults(),
-		queueNames:    btree.NewG(treeDegree, lessNamed[*QueueDef]),
-		queueIDs:      btree.NewG(treeDegree, lessNumbered),
-		transients:    btree.NewG(treeDegree, lessNumbered),
-		updated:       btree.NewG(treeDegree, byUpdated),
-		scheduleNames: btree.NewG(treeDegree, lessNamed[*ScheduleDef]),
-		owners:        btree.NewG(treeDegree, byOwned),
-		homes:         btree.NewG(treeDegree, byHome),
+		queueNames:    newQueueNames(),
+		queueIDs:      newQueueIDs(),
+		transients:    newQueueIDs(),
+		updated:       newUpdated(),
+		scheduleNames: newScheduleNames(),
+		owners:        newOwners(),
+		homes:         newHomes(),
 	}
 }
 
@@ -129,12 +122,12 @@ func (t *Topology) addOwn(q *QueueDef) {
 func (t *Topology) clone() *Topology {
 	next := *t
 	next.ended = nil
-	next.queueNames = t.queueNames.Clone()
-	next.queueIDs = t.queueIDs.Clone()
-	next.transients = t.transients.Clone()
-	next.updated = t.updated.Clone()
-	next.owners = t.owners.Clone()
-	next.homes = t.homes.Clone()
+	next.queueNames = btree.Clone(t.queueNames)
+	next.queueIDs = btree.Clone(t.queueIDs)
+	next.transients = btree.Clone(t.transients)
+	next.updated = btree.Clone(t.updated)
+	next.owners = btree.Clone(t.owners)
+	next.homes = btree.Clone(t.homes)
 	return &next
 }
 
@@ -196,8 +189,8 @@ func (t *Topology) Distinct(ds []Declaration) ([]Declaration, error) {
 func (t *Topology) admit(limits TopologyLimits, mostBytes int64, ds []Declaration) ([]Declaration, error) {
 	haveExchanges, _, _ := t.Size()
 	exchanges := tally{haveExchanges, limits.Exchanges, "exchanges"}
-	queues := tally{t.queueNames.Len() - 1, limits.Queues, "queues"}
-	schedules := tally{t.scheduleNames.Len(), limits.Schedules, "schedules"}
+	queues := tally{btree.Len(t.queueNames) - 1, limits.Queues, "queues"}
+	schedules := tally{btree.Len(t.scheduleNames), limits.Schedules, "schedules"}
 	once, byTitle := make([]Declaration, 0, len(ds)), make(map[string]Declaration)
 	for _, d := range ds {
 		var title string
@@ -368,7 +361,7 @@ func (e *editor) addQueue(d Settings) error {
 }
 
 func (e *editor) createQueue(d Settings) error {
-	if e.queueNames.Len()-1 >= e.limits.Queues {
+	if btree.Len(e.queueNames)-1 >= e.limits.Queues {
 		return route.TooMany(fmt.Sprintf("queue %q", d.Name), e.limits.Queues, "queues")
 	}
 	if d.SingleActiveConsumer && e.nextID > lastEpochs {
@@ -393,34 +386,34 @@ func (e *editor) removeQueue(name string) {
 		e.removeWhole(w)
 		return
 	}
-	q, ok := e.queueNames.Get(named[*QueueDef]{name: name})
+	q, ok := btree.Get(e.queueNames, named[*QueueDef]{name: name})
 	if !ok {
 		return
 	}
 	t := e.write()
 	e.routes.RemoveQueue(name)
-	t.queueNames.Delete(q)
-	t.queueIDs.Delete(numbered{id: q.value.ID})
-	t.updated.Delete(updated{id: q.value.ID})
-	t.owners.Delete(owned{id: q.value.ID})
-	t.homes.Delete(home{id: q.value.ID})
-	if _, was := t.transients.Delete(numbered{id: q.value.ID}); was {
+	btree.Delete(t.queueNames, q)
+	btree.Delete(t.queueIDs, numbered{id: q.value.ID})
+	btree.Delete(t.updated, updated{id: q.value.ID})
+	btree.Delete(t.owners, owned{id: q.value.ID})
+	btree.Delete(t.homes, home{id: q.value.ID})
+	if _, was := btree.Delete(t.transients, numbered{id: q.value.ID}); was {
 		t.ended = append(t.ended, q.value.ID)
 	}
 	e.removed = append(e.removed, *q.value)
 }
 
 func (t *Topology) put(q *QueueDef) {
-	t.queueNames.ReplaceOrInsert(named[*QueueDef]{q.Name, q})
-	t.queueIDs.ReplaceOrInsert(numbered{q.ID, q})
+	btree.ReplaceOrInsert(t.queueNames, named[*QueueDef]{q.Name, q})
+	btree.ReplaceOrInsert(t.queueIDs, numbered{q.ID, q})
 	if q.Transient {
-		t.transients.ReplaceOrInsert(numbered{q.ID, q})
+		btree.ReplaceOrInsert(t.transients, numbered{q.ID, q})
 	}
 }
 
 // Queue returns the queue of that name, and whether it exists.
 func (t *Topology) Queue(name string) (QueueDef, bool) {
-	q, ok := t.queueNames.Get(named[*QueueDef]{name: name})
+	q, ok := btree.Get(t.queueNames, named[*QueueDef]{name: name})
 	if !ok {
 		return QueueDef{}, false
 	}
@@ -429,7 +422,7 @@ func (t *Topology) Queue(name string) (QueueDef, bool) {
 
 // QueueByID returns the queue with that id. False: it was deleted, even if there is another of its name.
 func (t *Topology) QueueByID(id QueueID) (QueueDef, bool) {
-	q, ok := t.queueIDs.Get(numbered{id: id})
+	q, ok := btree.Get(t.queueIDs, numbered{id: id})
 	if !ok {
 		return QueueDef{}, false
 	}
@@ -438,19 +431,19 @@ func (t *Topology) QueueByID(id QueueID) (QueueDef, bool) {
 
 // Queues yields all queues, with ParkingQueue, in the order of their names.
 func (t *Topology) Queues(yield func(QueueDef) bool) {
-	t.queueNames.Ascend(func(q named[*QueueDef]) bool { return yield(*q.value) })
+	btree.Ascend(t.queueNames, func(q named[*QueueDef]) bool { return yield(*q.value) })
 }
 
 // QueueCount returns how many queues Queues yields.
-func (t *Topology) QueueCount() int { return t.queueNames.Len() }
+func (t *Topology) QueueCount() int { return btree.Len(t.queueNames) }
 
 // TransientsAfter returns the transient queues with an id above after, by ascending id, and the number of all transient queues.
 func (t *Topology) TransientsAfter(after QueueID) (newer []QueueDef, all int) {
-	t.transients.AscendGreaterOrEqual(numbered{id: after + 1}, func(n numbered) bool {
+	btree.AscendGreaterOrEqual(t.transients, numbered{id: after + 1}, func(n numbered) bool {
 		newer = append(newer, *n.def)
 		return true
 	})
-	return newer, t.transients.Len()
+	return newer, btree.Len(t.transients)
 }
 
 // EndedTransients returns the transient queues that the last change has removed. One command may make several changes.
@@ -478,7 +471,7 @@ func (t *Topology) AppendTo(dst []byte) []byte {
 	dst = append(dst, topologyVersion+byte(bit(t.needsAMQP())))
 	dst = wire.AppendUvarint(dst, uint64(t.nextID))
 	dst = t.AppendExchanges(dst)
-	dst = wire.AppendUvarint(dst, uint64(t.queueNames.Len()))
+	dst = wire.AppendUvarint(dst, uint64(btree.Len(t.queueNames)))
 	for q := range t.Queues {
 		dst = wire.AppendUvarint(dst, uint64(q.ID))
 		dst = t.appendOwner(t.appendRevision(q.Settings.appendTo(dst), q.ID), q)
@@ -554,7 +547,7 @@ func (e *editor) decodeQueues(r *wire.Reader) error {
 		if _, taken := e.QueueByID(q.ID); taken || q.ID >= wholeBit || q.validateStored() != nil {
 			return wire.ErrMalformed
 		}
-		if e.queueNames.Len() > MaxQueues {
+		if btree.Len(e.queueNames) > MaxQueues {
 			return errtext.Errorf("%w: %w", wire.ErrMalformed, engine.ErrTooMany)
 		}
 		e.addDef(q)
@@ -597,7 +590,7 @@ func (t *Topology) durable() *Topology {
 			change.routes.RemoveExchange(d.Name)
 		}
 	}
-	for n := range t.transients.Ascend {
+	for n := range btree.All(t.transients) {
 		change.removeQueue(n.def.Name)
 	}
 	return change.done()
@@ -684,7 +677,7 @@ func (m *Machine) dropAll(removed []QueueDef, out []Effect) []Effect {
 		}
 		out = m.drop(q, out)
 		if q.timer != 0 {
-			m.timers.Delete(timer{q.timer, def.ID})
+			btree.Delete(m.timers, timer{q.timer, def.ID})
 		}
 		m.weighNoMore(q)
 		q.Collect(&m.Deleted)

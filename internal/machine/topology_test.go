@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/route"
 	"github.com/boursemq/bourse/internal/wire"
 )
@@ -27,13 +28,13 @@ func checkTopology(t require.TestingT, top *Topology) {
 		require.False(t, queue, "schedule %q has the id of a queue", s.Name)
 		return true
 	})
-	require.Equal(t, top.queueNames.Len(), top.queueIDs.Len())
-	top.queueIDs.Ascend(func(n numbered) bool {
+	require.Equal(t, btree.Len(top.queueNames), btree.Len(top.queueIDs))
+	btree.Ascend(top.queueIDs, func(n numbered) bool {
 		q, ok := top.Queue(n.def.Name)
 		require.True(t, ok && q.ID == n.id && n.id < top.nextID && n.id > 0, "queue %q", n.def.Name)
 		return true
 	})
-	top.updated.Ascend(func(change updated) bool {
+	btree.Ascend(top.updated, func(change updated) bool {
 		q, ok := top.QueueByID(change.id)
 		require.True(t, ok && change.revision > 0 && change.declared.Name == q.Name, "a change of queue %d", change.id)
 		return true

@@ -43,7 +43,7 @@ type ledger struct {
 	bytes    int64
 	oldest   SlotID // ends of the list by deadline
 	newest   SlotID
-	extended *btree.BTreeG[extension] // nil until a delivery is extended
+	extended *btree.Tree[extension] // nil until a delivery is extended
 
 	spare  *loan // memory of deliveries that have ended, for the next ones
 	spares int
@@ -148,13 +148,13 @@ func (l *ledger) file(s SlotID, deadline Instant) {
 	ln := l.slots[s]
 	ln.deadline, ln.extended = deadline, true
 	ln.older, ln.newer = noSlot, noSlot
-	l.extended.ReplaceOrInsert(extension{deadline, s})
+	btree.ReplaceOrInsert(l.extended, extension{deadline, s})
 }
 
 func (l *ledger) clearDeadline(s SlotID) {
 	ln := l.slots[s]
 	if ln.extended {
-		l.extended.Delete(extension{ln.deadline, s})
+		btree.Delete(l.extended, extension{ln.deadline, s})
 		return
 	}
 	if ln.older == noSlot {
@@ -220,8 +220,8 @@ func (l *ledger) end(s SlotID) Entry {
 // nextDeadline returns the slot of the delivery with the earliest deadline, or noSlot.
 func (l *ledger) nextDeadline() SlotID {
 	first := l.oldest
-	if l.extended.Len() > 0 {
-		if x, _ := l.extended.Min(); first == noSlot || x.deadline < l.slots[first].deadline {
+	if btree.Len(l.extended) > 0 {
+		if x, _ := btree.Min(l.extended); first == noSlot || x.deadline < l.slots[first].deadline {
 			return x.slot
 		}
 	}

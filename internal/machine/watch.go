@@ -1,5 +1,7 @@
 package machine
 
+import "github.com/boursemq/bourse/internal/btree"
+
 // watch collects the ids of the messages that end in a queue, for a broker in which somebody waits for one. It is no part of the state.
 type watch struct {
 	ended  []IDKey
@@ -29,7 +31,7 @@ func (q *Queue) noteEnd(e *Entry) {
 	if q.watch == nil || q.status == nil {
 		return
 	}
-	if t, ok := q.status.messages.Get(tracked{number: q.number(*e)}); ok {
+	if t, ok := btree.Get(q.status.messages, tracked{number: q.number(*e)}); ok {
 		q.watch.ended = append(q.watch.ended, t.key)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"math"
 
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -21,7 +22,7 @@ type alarm struct {
 	consumer *Consumer
 }
 
-func byAlarm(a, b alarm) bool { return a.at < b.at || a.at == b.at && a.consumer.id < b.consumer.id }
+func afterAlarm(a, b alarm) bool { return a.at > b.at || a.at == b.at && a.consumer.id > b.consumer.id }
 
 // recallAt returns when a buffered delivery is recalled. length is the whole time from its delivery to its deadline.
 func recallAt(deadline, length machine.Instant) machine.Instant { return deadline - length/3 }
@@ -32,10 +33,10 @@ func (r *Replica) setAlarmLocked(c *Consumer, at machine.Instant) {
 		return
 	}
 	if c.alarm != machine.Never {
-		r.alarms.Delete(alarm{c.alarm, c})
+		btree.Delete(r.alarms, alarm{c.alarm, c})
 	}
 	if c.alarm = at; at != machine.Never {
-		r.alarms.ReplaceOrInsert(alarm{at, c})
+		btree.ReplaceOrInsert(r.alarms, alarm{at, c})
 	}
 	r.setTimerLocked()
 }
@@ -43,8 +44,8 @@ func (r *Replica) setAlarmLocked(c *Consumer, at machine.Instant) {
 // overdueLocked returns the recalls that are due at now.
 func (r *Replica) overdueLocked(now machine.Instant) (back []machine.Recall) {
 	var due []*Consumer
-	for a, ok := r.alarms.Min(); ok && a.at <= now; a, ok = r.alarms.Min() {
-		r.alarms.DeleteMin()
+	for a, ok := btree.Min(r.alarms); ok && a.at <= now; a, ok = btree.Min(r.alarms) {
+		btree.DeleteMin(r.alarms)
 		a.consumer.alarm = machine.Never
 		due = append(due, a.consumer)
 	}

@@ -5,10 +5,9 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/google/btree"
-
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/local"
 	"github.com/boursemq/bourse/internal/machine"
@@ -60,7 +59,7 @@ type Replica struct {
 	consumed  bool                        // a consumer has been registered at some time
 	touched   []*Consumer                 // those that got a delivery in this Apply
 	draining  map[*Consumer]chan struct{} // see idle
-	alarms    *btree.BTreeG[alarm]
+	alarms    *btree.Tree[alarm]
 
 	fullQueues map[machine.QueueID]*fullQueue
 	watches    map[machine.QueueID]queueWatches // no inner map is empty
@@ -92,7 +91,7 @@ func New(env *Env, number uint64, m *machine.Machine) *Replica {
 	r := &Replica{
 		env: env, Number: number, IsGroup: m.Role == machine.RoleGroup, m: m, consumers: make(map[machine.ConsumerID]*Consumer),
 		fullQueues: make(map[machine.QueueID]*fullQueue), draining: make(map[*Consumer]chan struct{}),
-		session: session{err: errNoSession}, changed: make(chan struct{}), alarms: btree.NewG(16, byAlarm),
+		session: session{err: errNoSession}, changed: make(chan struct{}), alarms: btree.New(afterAlarm),
 		preparing: make(chan struct{}, 1),
 	}
 	if m.Role.Declares() {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/machine"
 )
 
@@ -23,7 +24,7 @@ func (r *Replica) setTimerLocked() {
 	if r.timer.checks = r.m.WaitsForDay(); r.timer.checks && at != 0 && r.env.Clock.Silent() {
 		at = min(at, r.timer.checked+machine.Instant(clockCheckInterval))
 	}
-	if first, ok := r.alarms.Min(); ok && (at == 0 || first.at < at) {
+	if first, ok := btree.Min(r.alarms); ok && (at == 0 || first.at < at) {
 		at = first.at
 	}
 	if r.env.Closing.Load() {

@@ -4,9 +4,8 @@ import (
 	"cmp"
 	"strings"
 
-	"github.com/google/btree"
-
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/wire"
@@ -26,10 +25,10 @@ type QueueID uint64
 //  3. The index that an exchange has for matching holds exactly its bindings.
 //  4. bytes is the size of all bindings.
 type Table struct {
-	exchanges *btree.BTreeG[named[*exchange]]
-	queues    *btree.BTreeG[named[QueueID]]
-	inbound   *btree.BTreeG[*binding] // all bindings, by target first
-	bytes     int64                   // see Size
+	exchanges *btree.Tree[named[*exchange]]
+	queues    *btree.Tree[named[QueueID]]
+	inbound   *btree.Tree[*binding] // all bindings, by target first
+	bytes     int64                 // see Size
 }
 
 // named is an item of a tree that is ordered by name. It is passed by value, so that a
@@ -39,29 +38,27 @@ type named[V any] struct {
 	value V
 }
 
-func lessNamed[V any](a, b named[V]) bool { return a.name < b.name }
-
-const treeDegree = 16
+func afterNamed[V any](a, b named[V]) bool { return a.name > b.name }
 
 // NewTable returns a table with the default exchange and without queues.
 func NewTable() *Table {
 	t := &Table{
-		exchanges: btree.NewG(treeDegree, lessNamed[*exchange]),
-		queues:    btree.NewG(treeDegree, lessNamed[QueueID]),
-		inbound:   btree.NewG(treeDegree, func(a, b *binding) bool { return compareInbound(a, b) < 0 }),
+		exchanges: btree.New(afterNamed[*exchange]),
+		queues:    btree.New(afterNamed[QueueID]),
+		inbound:   btree.New(func(a, b *binding) bool { return compareInbound(a, b) > 0 }),
 	}
 	t.put(newExchange(Exchange{}))
 	return t
 }
 
 func (t *Table) clone() *Table {
-	return &Table{exchanges: t.exchanges.Clone(), queues: t.queues.Clone(), inbound: t.inbound.Clone(), bytes: t.bytes}
+	return &Table{exchanges: btree.Clone(t.exchanges), queues: btree.Clone(t.queues), inbound: btree.Clone(t.inbound), bytes: t.bytes}
 }
 
-func (t *Table) put(ex *exchange) { t.exchanges.ReplaceOrInsert(named[*exchange]{ex.Name, ex}) }
+func (t *Table) put(ex *exchange) { btree.ReplaceOrInsert(t.exchanges, named[*exchange]{ex.Name, ex}) }
 
 func (t *Table) exchange(name string) (*exchange, bool) {
-	e, ok := t.exchanges.Get(named[*exchange]{name: name})
+	e, ok := btree.Get(t.exchanges, named[*exchange]{name: name})
 	return e.value, ok
 }
 
@@ -73,18 +70,18 @@ func (t *Table) HasExchange(name string) bool {
 
 // Target returns the id that AddQueue has given a name; 0: none.
 func (t *Table) Target(name string) QueueID {
-	q, _ := t.queues.Get(named[QueueID]{name: name})
+	q, _ := btree.Get(t.queues, named[QueueID]{name: name})
 	return q.value
 }
 
 // Targets yields the names of AddQueue in their order, each with its id.
 func (t *Table) Targets(yield func(string, QueueID) bool) {
-	t.queues.Ascend(func(q named[QueueID]) bool { return yield(q.name, q.value) })
+	btree.Ascend(t.queues, func(q named[QueueID]) bool { return yield(q.name, q.value) })
 }
 
 // Exchanges yields the declared exchanges, so without the default exchange, in the order of their names.
 func (t *Table) Exchanges(yield func(Exchange) bool) {
-	t.exchanges.Ascend(func(ex named[*exchange]) bool { return ex.name == "" || yield(ex.value.Exchange) })
+	btree.Ascend(t.exchanges, func(ex named[*exchange]) bool { return ex.name == "" || yield(ex.value.Exchange) })
 }
 
 // Bindings yields all bindings with their defaults, by exchange, target and key.
@@ -97,8 +94,8 @@ func (t *Table) Bindings(yield func(Binding) bool) {
 }
 
 func (t *Table) eachBinding(yield func(*binding) bool) {
-	for ex := range t.exchanges.Ascend {
-		for b := range ex.value.bindings.Ascend {
+	for ex := range btree.All(t.exchanges) {
+		for b := range btree.All(ex.value.bindings) {
 			if !yield(b) {
 				return
 			}
@@ -109,7 +106,7 @@ func (t *Table) eachBinding(yield func(*binding) bool) {
 // Size returns how many exchanges were declared, how many bindings there are, and how many bytes these take, encoded as by
 // Binding.AppendTo.
 func (t *Table) Size() (exchanges, bindings int, bytes int64) {
-	return t.exchanges.Len() - 1, t.inbound.Len(), t.bytes
+	return btree.Len(t.exchanges) - 1, btree.Len(t.inbound), t.bytes
 }
 
 // Kind returns the kind of an exchange, and whether it exists.
@@ -137,7 +134,7 @@ func (t *Table) NeedsAMQP() bool {
 			return true
 		}
 	}
-	for b := range t.inbound.Ascend {
+	for b := range btree.All(t.inbound) {
 		if b.Note != "" {
 			return true
 		}
@@ -148,7 +145,7 @@ func (t *Table) NeedsAMQP() bool {
 // HasBinding reports whether d exists.
 func (t *Table) HasBinding(d Binding) bool {
 	ex, ok := t.exchange(d.Exchange)
-	return ok && ex.bindings.Has(newBinding(d, ex.Kind, 0))
+	return ok && btree.Has(ex.bindings, newBinding(d, ex.Kind, 0))
 }
 
 // BindingsOf returns the number of bindings that lead away from an exchange; 0 if it does not exist.
@@ -157,13 +154,13 @@ func (t *Table) BindingsOf(exchange string) int {
 	if !ok {
 		return 0
 	}
-	return ex.bindings.Len()
+	return btree.Len(ex.bindings)
 }
 
 // BindingsTo counts the bindings that lead to the Queue or Destination of d, up to most.
 func (t *Table) BindingsTo(d Binding, most int) (n int) {
 	first := &binding{Binding: Binding{Queue: d.Queue, Destination: d.Destination, Weight: -1}}
-	t.inbound.AscendGreaterOrEqual(first, func(b *binding) bool {
+	btree.AscendGreaterOrEqual(t.inbound, first, func(b *binding) bool {
 		if !b.sameTarget(first) {
 			return false
 		}
@@ -242,7 +239,7 @@ func (e *Editor) AddExchange(d Exchange, most int) error {
 	if have, ok := e.exchange(d.Name); ok {
 		return d.Compare(have.Exchange)
 	}
-	if e.exchanges.Len()-1 >= most {
+	if btree.Len(e.exchanges)-1 >= most {
 		return TooMany(d.Title(), most, "exchanges")
 	}
 	e.write().put(newExchange(d))
@@ -269,7 +266,7 @@ func (e *Editor) UpdateExchange(d Exchange) (before Exchange, err error) {
 // AddQueue adds a queue, or gives the name of one to another incarnation.
 func (e *Editor) AddQueue(name string, id QueueID) {
 	if e.Target(name) != id {
-		e.write().queues.ReplaceOrInsert(named[QueueID]{name, id})
+		btree.ReplaceOrInsert(e.write().queues, named[QueueID]{name, id})
 	}
 }
 
@@ -292,16 +289,16 @@ func (e *Editor) AddBinding(d Binding, most int) error {
 		return noExchange(d.Destination)
 	}
 	b := newBinding(d, ex.Kind, id)
-	if ex.bindings.Has(b) {
+	if btree.Has(ex.bindings, b) {
 		return nil
 	}
-	if e.inbound.Len() >= most {
+	if btree.Len(e.inbound) >= most {
 		return TooMany(d.Title(), most, "bindings")
 	}
 	if ex.Kind == HeadersMatch {
 		b.criteria = newCriteria(b.headers())
 	}
-	e.write().inbound.ReplaceOrInsert(b)
+	btree.ReplaceOrInsert(e.write().inbound, b)
 	e.bytes += b.size()
 	e.writeExchange(ex).add(b)
 	return nil
@@ -309,7 +306,7 @@ func (e *Editor) AddBinding(d Binding, most int) error {
 
 // dropInbound removes b from inbound, if it is there.
 func (t *Table) dropInbound(b *binding) {
-	if _, ok := t.inbound.Delete(b); ok {
+	if _, ok := btree.Delete(t.inbound, b); ok {
 		t.bytes -= b.size()
 	}
 }
@@ -333,7 +330,7 @@ func (e *Editor) removeUnbound() {
 func (e *Editor) unbind(ex *exchange, b *binding) {
 	e.write().dropInbound(b)
 	ex = e.writeExchange(ex)
-	if ex.remove(b); ex.AutoDelete && ex.bindings.Len() == 0 {
+	if ex.remove(b); ex.AutoDelete && btree.Len(ex.bindings) == 0 {
 		e.unbound = append(e.unbound, ex.Name)
 	}
 }
@@ -346,20 +343,20 @@ func (e *Editor) removeExchange(name string) {
 	t := e.write()
 	e.removeInbound(&binding{Binding: Binding{Destination: name, Weight: -1}})
 	// Its bindings to itself are gone, from inbound and perhaps from a copy of ex.
-	for b := range ex.bindings.Ascend {
+	for b := range btree.All(ex.bindings) {
 		e.Each()
 		t.dropInbound(b)
 	}
-	t.exchanges.Delete(named[*exchange]{name: name})
+	btree.Delete(t.exchanges, named[*exchange]{name: name})
 }
 
 // RemoveQueue removes a queue, if it exists, with the bindings to it.
 func (e *Editor) RemoveQueue(name string) {
-	if !e.queues.Has(named[QueueID]{name: name}) {
+	if !btree.Has(e.queues, named[QueueID]{name: name}) {
 		return
 	}
 	e.removeInbound(&binding{Binding: Binding{Queue: name, Weight: -1}})
-	e.write().queues.Delete(named[QueueID]{name: name})
+	btree.Delete(e.write().queues, named[QueueID]{name: name})
 	e.removeUnbound()
 }
 
@@ -369,7 +366,7 @@ func (e *Editor) RemoveBinding(d Binding) {
 	if !ok {
 		return
 	}
-	b, ok := ex.bindings.Get(newBinding(d, ex.Kind, 0))
+	b, ok := btree.Get(ex.bindings, newBinding(d, ex.Kind, 0))
 	if !ok {
 		return
 	}
@@ -380,7 +377,7 @@ func (e *Editor) RemoveBinding(d Binding) {
 // removeInbound removes all bindings to the target of first, which sorts before them.
 func (e *Editor) removeInbound(first *binding) {
 	var gone []*binding
-	e.write().inbound.AscendGreaterOrEqual(first, func(b *binding) bool {
+	btree.AscendGreaterOrEqual(e.write().inbound, first, func(b *binding) bool {
 		if !b.sameTarget(first) {
 			return false
 		}
@@ -397,7 +394,7 @@ func (e *Editor) removeInbound(first *binding) {
 
 // AppendExchanges appends the number of exchanges, and each as Exchange.AppendTo does, in the order of their names.
 func (t *Table) AppendExchanges(dst []byte) []byte {
-	dst = wire.AppendUvarint(dst, uint64(t.exchanges.Len()-1))
+	dst = wire.AppendUvarint(dst, uint64(btree.Len(t.exchanges)-1))
 	for d := range t.Exchanges {
 		dst = d.AppendTo(dst)
 	}
@@ -406,7 +403,7 @@ func (t *Table) AppendExchanges(dst []byte) []byte {
 
 // AppendBindings appends the number of bindings, and each as Binding.AppendTo does, in the order of Bindings.
 func (t *Table) AppendBindings(dst []byte) []byte {
-	dst = wire.AppendUvarint(dst, uint64(t.inbound.Len()))
+	dst = wire.AppendUvarint(dst, uint64(btree.Len(t.inbound)))
 	for b := range t.eachBinding {
 		dst = appendBinding(dst, &b.Binding, b.identity)
 	}

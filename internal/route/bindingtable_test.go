@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/patience"
 )
 
@@ -367,7 +368,7 @@ func TestTableAgreesWithModel(t *testing.T) {
 			},
 			"": func(t *rapid.T) {
 				top.Check()
-				require.Equal(t, len(m.bindings), top.inbound.Len())
+				require.Equal(t, len(m.bindings), btree.Len(top.inbound))
 				for b := range top.Bindings {
 					require.True(t, slices.ContainsFunc(m.bindings, func(o Binding) bool { return sameBinding(o, b) }), "%+v", b)
 				}

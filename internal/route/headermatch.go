@@ -3,8 +3,7 @@ package route
 import (
 	"strings"
 
-	"github.com/google/btree"
-
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 )
 
@@ -92,7 +91,7 @@ const noPair = 0
 
 // headerIndex lists the bindings of a HeadersMatch exchange by pair. A binding that can match nothing is not in it.
 type headerIndex struct {
-	*btree.BTreeG[listed]
+	tree *btree.Tree[listed]
 }
 
 // listed are the bindings under one pair, by compareBinding. There is at least one.
@@ -102,16 +101,16 @@ type listed struct {
 }
 
 func newHeaderIndex() headerIndex {
-	return headerIndex{btree.NewG(treeDegree, func(a, b listed) bool { return a.pair < b.pair })}
+	return headerIndex{btree.New(func(a, b listed) bool { return a.pair > b.pair })}
 }
 
 func (x headerIndex) under(pair uint64) sortedList[*binding] {
-	l, _ := x.Get(listed{pair: pair})
+	l, _ := btree.Get(x.tree, listed{pair: pair})
 	return l.bindings
 }
 
 func (x headerIndex) list(pair uint64, b *binding) {
-	x.ReplaceOrInsert(listed{pair, x.under(pair).with(b, compareBinding)})
+	btree.ReplaceOrInsert(x.tree, listed{pair, x.under(pair).with(b, compareBinding)})
 }
 
 // add lists b.
@@ -156,9 +155,9 @@ func (x headerIndex) unlist(pair uint64, b *binding) {
 	switch left, was := x.under(pair).without(b, compareBinding); {
 	case !was:
 	case len(left) == 0:
-		x.Delete(listed{pair: pair})
+		btree.Delete(x.tree, listed{pair: pair})
 	default:
-		x.ReplaceOrInsert(listed{pair, left})
+		btree.ReplaceOrInsert(x.tree, listed{pair, left})
 	}
 }
 

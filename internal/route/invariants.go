@@ -5,22 +5,24 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/invariant"
 )
 
 // Check panics if an invariant of the table does not hold. It walks over all bindings.
 func (t *Table) Check() {
 	count, bytes := 0, int64(0)
-	for e := range t.exchanges.Ascend {
+	for e := range btree.All(t.exchanges) {
 		ex := e.value
 		invariant.Check(e.name == ex.Name, "exchange %q is known as %q", ex.Name, e.name)
 		rebuilt := newExchange(ex.Exchange)
-		for b := range ex.bindings.Ascend {
+		for b := range btree.All(ex.bindings) {
 			count++
 			bytes += b.size()
-			invariant.Check(b.Exchange == ex.Name && t.inbound.Has(b), "binding %+v of exchange %q is not inbound", b.Binding, ex.Name)
+			invariant.Check(b.Exchange == ex.Name && btree.Has(t.inbound, b),
+				"binding %+v of exchange %q is not inbound", b.Binding, ex.Name)
 			if b.Queue != "" {
-				q, _ := t.queues.Get(named[QueueID]{name: b.Queue})
+				q, _ := btree.Get(t.queues, named[QueueID]{name: b.Queue})
 				invariant.Check(q.value != 0 && q.value == b.queue, "binding %+v leads to no queue, or to an old one", b.Binding)
 			} else {
 				invariant.Check(b.queue == 0 && t.HasExchange(b.Destination), "binding %+v leads to no exchange", b.Binding)
@@ -32,7 +34,7 @@ func (t *Table) Check() {
 			ex.checkHeaders()
 		}
 	}
-	invariant.Check(count == t.inbound.Len(), "%d bindings, and %d inbound", count, t.inbound.Len())
+	invariant.Check(count == btree.Len(t.inbound), "%d bindings, and %d inbound", count, btree.Len(t.inbound))
 	invariant.Check(bytes == t.bytes, "bindings of %d bytes, and %d counted", bytes, t.bytes)
 }
 
@@ -43,7 +45,7 @@ func (ex *exchange) checkHeaders() {
 		_, _, found := ex.headers.under(pair).find(b, compareBinding)
 		return found
 	}
-	for b := range ex.bindings.Ascend {
+	for b := range btree.All(ex.bindings) {
 		c, places := &b.criteria, 0
 		for i := range c.list {
 			if has(c.list[i].pair, b) {
@@ -57,11 +59,11 @@ func (ex *exchange) checkHeaders() {
 		invariant.Check(places == want, "%s is listed under %d of its pairs, want %d", b.Title(), places, want)
 		invariant.Check(has(noPair, b) == (len(c.list) == 0 && !c.any), "%s is listed for every message, or not", b.Title())
 	}
-	for l := range ex.headers.Ascend {
+	for l := range btree.All(ex.headers.tree) {
 		invariant.Check(len(l.bindings) > 0, "a pair without bindings")
 		for _, chunk := range l.bindings {
 			for _, b := range chunk {
-				have, _ := ex.bindings.Get(b)
+				have, _ := btree.Get(ex.bindings, b)
 				known := l.pair == noPair || slices.ContainsFunc(b.criteria.list, func(c criterion) bool { return c.pair == l.pair })
 				invariant.Check(have == b && known, "%s is listed, and gone or without that pair", b.Title())
 			}
@@ -79,7 +81,7 @@ func (ex *exchange) matchers() string {
 		return fmt.Sprint(ts.queues, ts.exchanges)
 	}
 	if ex.direct != nil {
-		for e := range ex.direct.Ascend {
+		for e := range btree.All(ex.direct) {
 			fmt.Fprintln(&s, "direct", e.name, set(e.value))
 		}
 	}
@@ -94,7 +96,7 @@ func (ex *exchange) matchers() string {
 		walk(n.hash, path+"/#")
 		edges := n.words.few
 		if n.words.many != nil {
-			for e := range n.words.many.Ascend {
+			for e := range btree.All(n.words.many) {
 				edges = append(edges, e)
 			}
 		}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+
+	"github.com/boursemq/bourse/internal/btree"
 )
 
 // Goal: exchanges with very many bindings stay fast. Method: each figure stands beside that of the plain way, in one run: every binding
@@ -41,7 +43,7 @@ func BenchmarkManyBindings(b *testing.B) {
 				continue
 			}
 			var all []*binding
-			ex.bindings.Ascend(func(o *binding) bool { all = append(all, o); return true })
+			btree.Ascend(ex.bindings, func(o *binding) bool { all = append(all, o); return true })
 			run("route, all tried", func() {
 				found := 0
 				for _, o := range all {

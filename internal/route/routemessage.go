@@ -4,9 +4,8 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/google/btree"
-
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/btree"
 	"github.com/boursemq/bourse/internal/errtext"
 )
 
@@ -16,10 +15,10 @@ import (
 // what stayed the same.
 type exchange struct {
 	Exchange
-	bindings *btree.BTreeG[*binding] // the bindings that lead away from it, by compareBinding
+	bindings *btree.Tree[*binding] // the bindings that lead away from it, by compareBinding
 
 	// Depending on Kind, one of these holds the bindings again, in a form made for matching.
-	direct  *btree.BTreeG[named[*targets]] // by binding key
+	direct  *btree.Tree[named[*targets]] // by binding key
 	topic   *topicNode
 	fanout  *targets
 	headers headerIndex
@@ -29,10 +28,10 @@ type exchange struct {
 func newExchange(d Exchange) *exchange {
 	ex := &exchange{
 		Exchange: d,
-		bindings: btree.NewG(treeDegree, func(a, b *binding) bool { return compareBinding(a, b) < 0 }),
+		bindings: btree.New(func(a, b *binding) bool { return compareBinding(a, b) > 0 }),
 	}
 	if d.Kind == Direct {
-		ex.direct = btree.NewG(treeDegree, lessNamed[*targets])
+		ex.direct = btree.New(afterNamed[*targets])
 	}
 	if d.Kind == HeadersMatch {
 		ex.headers = newHeaderIndex()
@@ -96,23 +95,23 @@ func withoutElement[E cmp.Ordered](sorted []E, e E) []E {
 // clone returns a copy that add and remove may change.
 func (ex *exchange) clone() *exchange {
 	next := *ex
-	next.bindings = ex.bindings.Clone()
+	next.bindings = btree.Clone(ex.bindings)
 	if ex.direct != nil {
-		next.direct = ex.direct.Clone()
+		next.direct = btree.Clone(ex.direct)
 	}
 	if ex.Kind == HeadersMatch {
-		next.headers = headerIndex{ex.headers.Clone()}
+		next.headers = headerIndex{btree.Clone(ex.headers.tree)}
 	}
 	return &next
 }
 
 // add adds b, which ex does not have. No table may refer to ex yet.
 func (ex *exchange) add(b *binding) {
-	ex.bindings.ReplaceOrInsert(b)
+	btree.ReplaceOrInsert(ex.bindings, b)
 	switch ex.Kind {
 	case Direct:
-		entry, _ := ex.direct.Get(named[*targets]{name: b.Key})
-		ex.direct.ReplaceOrInsert(named[*targets]{b.Key, entry.value.with(b)})
+		entry, _ := btree.Get(ex.direct, named[*targets]{name: b.Key})
+		btree.ReplaceOrInsert(ex.direct, named[*targets]{b.Key, entry.value.with(b)})
 	case Topic:
 		ex.topic = ex.topic.with(b.Key, b)
 	case Fanout:
@@ -126,14 +125,14 @@ func (ex *exchange) add(b *binding) {
 
 // remove removes b, which ex has. No table may refer to ex yet.
 func (ex *exchange) remove(b *binding) {
-	ex.bindings.Delete(b)
+	btree.Delete(ex.bindings, b)
 	switch ex.Kind {
 	case Direct:
-		entry, _ := ex.direct.Get(named[*targets]{name: b.Key})
+		entry, _ := btree.Get(ex.direct, named[*targets]{name: b.Key})
 		if left := entry.value.without(b); left != nil {
-			ex.direct.ReplaceOrInsert(named[*targets]{b.Key, left})
+			btree.ReplaceOrInsert(ex.direct, named[*targets]{b.Key, left})
 		} else {
-			ex.direct.Delete(named[*targets]{name: b.Key})
+			btree.Delete(ex.direct, named[*targets]{name: b.Key})
 		}
 	case Topic:
 		ex.topic = ex.topic.without(b.Key, b)
@@ -152,7 +151,7 @@ func (ex *exchange) remove(b *binding) {
 func (ex *exchange) leadsTo(b *binding) bool {
 	found := false
 	first := &binding{Binding: Binding{Exchange: b.Exchange, Queue: b.Queue, Destination: b.Destination, Weight: -1}}
-	ex.bindings.AscendGreaterOrEqual(first, func(o *binding) bool {
+	btree.AscendGreaterOrEqual(ex.bindings, first, func(o *binding) bool {
 		found = o.sameTarget(b)
 		return false
 	})
@@ -178,7 +177,7 @@ func (t *Table) Route(exchange, key string, headers map[string]any, dst []QueueI
 func (t *Table) RouteKeys(exchange, key string, more []string, headers map[string]any, dst []QueueID, published bool) ([]QueueID, error) {
 	if exchange == "" && len(key) <= MaxNameBytes && len(more) == 0 {
 		// The default exchange has no bindings and no alternate: most messages need no walk.
-		if q, ok := t.queues.Get(named[QueueID]{name: key}); ok {
+		if q, ok := btree.Get(t.queues, named[QueueID]{name: key}); ok {
 			dst = append(dst, q.value)
 		}
 		return dst, nil
@@ -279,12 +278,12 @@ func (w *walk) match(at int, ex *exchange, key string) {
 	switch ex.Kind {
 	case Direct:
 		if ex.Name == "" {
-			if q, ok := w.table.queues.Get(named[QueueID]{name: key}); ok {
+			if q, ok := btree.Get(w.table.queues, named[QueueID]{name: key}); ok {
 				w.emitQueue(at, q.value)
 			}
 			return
 		}
-		entry, _ := ex.direct.Get(named[*targets]{name: key})
+		entry, _ := btree.Get(ex.direct, named[*targets]{name: key})
 		w.emit(at, entry.value)
 	case Fanout:
 		w.emit(at, ex.fanout)

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/google/btree"
+	"github.com/boursemq/bourse/internal/btree"
 )
 
 // This file matches routing keys against the patterns of a topic exchange.
@@ -73,7 +73,7 @@ func (n *topicNode) change(pattern string, more bool, change func(*targets) *tar
 // and a tree, which is copied by paths, the second.
 type wordEdges struct {
 	few  []wordEdge // in byte order
-	many *btree.BTreeG[wordEdge]
+	many *btree.Tree[wordEdge]
 }
 
 type wordEdge struct {
@@ -81,16 +81,13 @@ type wordEdge struct {
 	node *topicNode
 }
 
-const (
-	maxFewEdges    = 32
-	wordTreeDegree = 16
-)
+const maxFewEdges = 32
 
-func lessWordEdge(a, b wordEdge) bool { return a.word < b.word }
+func afterWordEdge(a, b wordEdge) bool { return a.word > b.word }
 
 func (e *wordEdges) len() int {
 	if e.many != nil {
-		return e.many.Len()
+		return btree.Len(e.many)
 	}
 	return len(e.few)
 }
@@ -98,7 +95,7 @@ func (e *wordEdges) len() int {
 // get returns the node behind the word, nil if there is none.
 func (e *wordEdges) get(word string) *topicNode {
 	if e.many != nil {
-		edge, _ := e.many.Get(wordEdge{word: word})
+		edge, _ := btree.Get(e.many, wordEdge{word: word})
 		return edge.node
 	}
 	if i, ok := e.find(word); ok {
@@ -124,11 +121,11 @@ func (e *wordEdges) find(word string) (int, bool) {
 // set returns edges in which the word leads to node, or nowhere if node is nil.
 func (e wordEdges) set(word string, node *topicNode) wordEdges {
 	if e.many != nil {
-		tree := e.many.Clone()
+		tree := btree.Clone(e.many)
 		if node == nil {
-			tree.Delete(wordEdge{word: word})
+			btree.Delete(tree, wordEdge{word: word})
 		} else {
-			tree.ReplaceOrInsert(wordEdge{word: word, node: node})
+			btree.ReplaceOrInsert(tree, wordEdge{word: word, node: node})
 		}
 		return wordEdges{many: tree}
 	}
@@ -145,11 +142,11 @@ func (e wordEdges) set(word string, node *topicNode) wordEdges {
 	case len(e.few) < maxFewEdges:
 		return wordEdges{few: inserted(e.few, i, wordEdge{word, node})}
 	}
-	tree := btree.NewG(wordTreeDegree, lessWordEdge)
+	tree := btree.New(afterWordEdge)
 	for _, edge := range e.few {
-		tree.ReplaceOrInsert(edge)
+		btree.ReplaceOrInsert(tree, edge)
 	}
-	tree.ReplaceOrInsert(wordEdge{word: word, node: node})
+	btree.ReplaceOrInsert(tree, wordEdge{word: word, node: node})
 	return wordEdges{many: tree}
 }
 

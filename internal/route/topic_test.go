@@ -6,9 +6,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/google/btree"
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/boursemq/bourse/internal/btree"
 )
 
 // Goal: the trie matches exactly as the definition of * and # says, at a bounded cost.
@@ -169,17 +170,17 @@ func counting(n *topicNode, steps *int) *topicNode {
 	if n == nil {
 		return nil
 	}
-	tree := btree.NewG(wordTreeDegree, func(a, b wordEdge) bool { *steps++; return a.word < b.word })
-	tree.ReplaceOrInsert(wordEdge{word: "\xff"})
+	tree := btree.New(func(a, b wordEdge) bool { *steps++; return afterWordEdge(a, b) })
+	btree.ReplaceOrInsert(tree, wordEdge{word: "\xff"})
 	add := func(e wordEdge) bool {
-		tree.ReplaceOrInsert(wordEdge{e.word, counting(e.node, steps)})
+		btree.ReplaceOrInsert(tree, wordEdge{e.word, counting(e.node, steps)})
 		return true
 	}
 	for _, e := range n.words.few {
 		add(e)
 	}
 	if n.words.many != nil {
-		n.words.many.Ascend(add)
+		btree.Ascend(n.words.many, add)
 	}
 	return &topicNode{words: wordEdges{many: tree}, star: counting(n.star, steps), hash: counting(n.hash, steps), targets: n.targets}
 }
