@@ -1,7 +1,7 @@
 // Package clienttest tests package amqp with real clients and real processes. It is a module of its own, so that no user of bourse depends
 // on a client library. The tests need Linux.
 //
-//	make amqp-clients-short   kill -9, a cluster, jobs between Go and Python, and the example; needs Debian's python3-pika
+//	make amqp-clients-short   a cluster, jobs between Go and Python, and the example; needs Debian's python3-pika
 //	make amqp-clients         also the scenarios of eight client libraries, on one process, on a cluster and on RabbitMQ
 //
 // A scenario is a script in testdata that prints what it observes. Every broker must produce the transcript that lies beside the script.

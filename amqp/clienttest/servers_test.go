@@ -11,7 +11,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -122,24 +121,6 @@ func (all nodes) awaitHealth(t *testing.T) {
 			return err == nil && conn.Close() == nil
 		})
 	}
-}
-
-// lostLeases is how often the running process has lost its lease. On an overloaded machine that can happen without a fault.
-func (n *node) lostLeases() int { return strings.Count(n.log(), "this node lost its session") }
-
-// leaderOf returns the node which says that it leads the queue.
-func (all nodes) leaderOf(t *testing.T, queue string) *node {
-	t.Helper()
-	leader := 0
-	poll(t, "a leader of "+queue, func() bool {
-		leader = slices.IndexFunc(all, func(n *node) bool {
-			var self struct{ Node string }
-			var detail struct{ Queue struct{ Leader string } }
-			return n.ask(t, "/cluster", &self) && n.ask(t, "/queues/"+queue, &detail) && detail.Queue.Leader == self.Node
-		})
-		return leader >= 0
-	})
-	return all[leader]
 }
 
 // dial opens a connection and a channel. It asks for long heartbeats, so that a busy machine does not end the connection.
