@@ -1,10 +1,10 @@
 # The linters that may stop a change. The list is short, and each entry says what it has to
 # do with losing no message; taste is left to review. Rules that need to know this
-# repository (imports, purity, lengths, comments) are in tidy_test.go.
+# repository (imports, determinism) are in tidy_test.go.
 version: "2"
 
 run:
-  build-tags: [long, ci, promtool] # so that the files behind them are checked too
+  build-tags: [ci, promtool] # so that the files behind them are checked too; .ci/lint adds long and invariants where they matter
 
 linters:
   default: none
@@ -77,7 +77,7 @@ linters:
       - path: ^internal/logging/logging\.go$
         linters: [forbidigo]
         text: time comes from
-      # Tests may read the real clock (a deadline, a seed); sleeping is left to tidy_test.go.
+      # Tests may read the real clock (a deadline, a seed); that they do not sleep is left to review.
       - path: (_test\.go|^internal/(enginetest|brokertest|jobtest|flowtest|patience)/.*)$
         linters: [forbidigo]
         text: time comes from

@@ -1,6 +1,6 @@
 //go:build ci
 
-// Package citest tests .ci/run. It needs bash and git, so it is behind a build tag: go test -tags ci ./internal/citest
+// Package citest tests the scripts in .ci. It needs bash and git, so it is behind a build tag: go test -tags ci ./internal/citest
 package citest
 
 // Goal: a refused download skips the steps of one module only if the last release used that version, and every other failure fails the
@@ -164,24 +164,34 @@ func TestRun(t *testing.T) {
 	}
 }
 
-func TestScheduler(t *testing.T) {
-	const prelude = `set -euo pipefail; scratch=$(mktemp -d -p .); closing_step=none; JOBS=2; . .ci/scheduler; `
-	r := newRepository(t)
-	for _, c := range []struct {
-		name, script string
-		fails        bool
-		want         string
-	}{
-		{"the steps of a lane run at once", `mkfifo pipe; step a cpu - "" cat pipe; step b cpu - "" cp go.mod pipe; run_steps`, false, "2 steps passed"},
-		{"a step waits for the one that it follows", `step a cpu - "" true; step b wait - a true; run_steps`, false, `a: passed.*\n=== b: started`},
-		{"a step ends at its first failing command", `f() { false; true; }; step a cpu - "" f; step b cpu - a true; run_steps`, true, "not started: b\n=== FAILED: a"},
-		{"only a download can be refused", `step a cpu - "" exit 75; run_steps`, true, "FAILED: a"},
-		{"a step needs each of its modules", `step get wait m "" exit 75; download_of[m]=get; step a cpu "l m" "" false; run_steps a`, false, "NOT RUN.*: get a\n$"},
-		{"an unknown step is an error", `step a cpu - "" true; run_steps a b`, true, "there is no step b"},
-	} {
-		out, err := r.run(nil, prelude+c.script)
+// prelude begins a script that declares its own steps.
+const prelude = `set -euo pipefail; scratch=$(mktemp -d -p .); JOBS=2; . .ci/scheduler; `
+
+// scriptCase is a shell script, whether it must fail, and a regular expression that its output must match.
+type scriptCase struct {
+	name, script string
+	fails        bool
+	want         string
+}
+
+// check runs each script after the text before.
+func (r repository) check(before string, cases []scriptCase) {
+	r.Helper()
+	for _, c := range cases {
+		out, err := r.run(nil, before+c.script)
 		if (err != nil) != c.fails || !regexp.MustCompile(c.want).MatchString(out) {
-			t.Errorf("%s: error %v; want output that matches %s\n%s", c.name, err, c.want, out)
+			r.Errorf("%s: error %v; want output that matches %s\n%s", c.name, err, c.want, out)
 		}
 	}
+}
+
+func TestScheduler(t *testing.T) {
+	newRepository(t).check(prelude, []scriptCase{
+		{"the steps of a lane run at once", `mkfifo pipe; step a cpu - - "" cat pipe; step b cpu - - "" cp go.mod pipe; run_steps`, false, "2 steps passed"},
+		{"a step waits for the one that it follows", `step a cpu - - "" true; step b wait - - a true; run_steps`, false, `a: passed.*\n=== b: started`},
+		{"a step ends at its first failing command", `f() { false; true; }; step a cpu - - "" f; step b cpu - - a true; run_steps`, true, "not started: b\n=== FAILED: a"},
+		{"only a download can be refused", `step a cpu - - "" exit 75; run_steps`, true, "FAILED: a"},
+		{"a step needs each of its modules", `step get wait - m "" exit 75; download_of[m]=get; step a cpu - "l m" "" false; run_steps a`, false, "NOT RUN.*: get a\n$"},
+		{"an unknown step is an error", `step a cpu - - "" true; run_steps a b`, true, "there is no step b"},
+	})
 }

@@ -1,0 +1,37 @@
+# All checks are in .ci/run, so that they are the same on any machine. This file only provides what that script needs.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  ci:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    # The image is Debian with Go, and runs as root. On the runner itself, apt has Chromium only as a snap.
+    container:
+      image: golang:1.26-bookworm
+      # Tests mount loop devices, which appear in the host's /dev, and create network namespaces. --init reaps the processes that they kill.
+      options: --privileged --init
+      volumes:
+        - /dev:/dev
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # The upgrade test builds the last release, and the install test needs the history.
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 22
+      - name: Let git read a checkout that another user owns
+        run: git config --global --add safe.directory '*'
+      - run: .ci/run
