@@ -48,6 +48,7 @@ type consumer struct {
 	settings machine.Settings
 	polling  atomic.Bool
 	told     bool // of its end
+	stopped  bool // it gets no more deliveries; a further Take would only wake it again
 }
 
 // side is 1 for the overlay of a queue, and otherwise 0.
@@ -265,12 +266,13 @@ func (d *consumer) send() {
 	c, answered := d.s, d.answered.Swap(false)
 	d.sendEpoch()
 	slab, _ := slabs.Get().(*payload.Slab) // the pool holds nothing else
-	for sent := 0; d.untaken.Load() < protocol.ConsumerWindow; {
+	for sent := 0; !d.stopped && d.untaken.Load() < protocol.ConsumerWindow; {
 		if sent >= roundBytes || sent > 0 && c.link.Backlog() >= maxBacklog {
 			d.Wake()
 			break
 		}
-		got, _ := d.Take(d.taken[:0], 1) // Err has the error
+		got, err := d.Take(d.taken[:0], 1)
+		d.stopped = errors.Is(err, engine.ErrClosed) // Err has any other error
 		if len(got) == 0 {
 			break
 		}
