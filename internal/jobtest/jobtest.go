@@ -6,6 +6,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 
@@ -24,20 +25,44 @@ func Run(t *testing.T, brokers ...*bourse.Broker) {
 	for _, feature := range slices.Sorted(maps.Keys(features)) {
 		for name, run := range features[feature] {
 			running.Go(func() {
-				t.Run(feature+"/"+name, func(t *testing.T) {
-					ctx, cancel := patience.Context(t.Context())
-					defer cancel()
-					run(&callers{T: t, ctx: ctx, all: brokers, q: t.Name() + ".q", r: t.Name() + ".r", x: t.Name() + ".x"})
-				})
+				t.Run(feature+"/"+name, func(t *testing.T) { runCase(t, t.Name(), run, brokers) })
 			})
 		}
 	}
 	running.Wait()
 }
 
+// RunInBubble is Run without subtests, which a testing/synctest bubble does not allow.
+func RunInBubble(t *testing.T, brokers ...*bourse.Broker) {
+	var running sync.WaitGroup
+	for feature, cases := range features {
+		for name, run := range cases {
+			running.Go(func() {
+				name := strings.ReplaceAll(feature+"/"+name, " ", "_")
+				returned := false
+				defer func() {
+					if !returned {
+						t.Errorf("the case %s has failed", name)
+					}
+				}()
+				runCase(t, name, run, brokers)
+				returned = true
+			})
+		}
+	}
+	running.Wait()
+}
+
+func runCase(t *testing.T, name string, run func(*callers), brokers []*bourse.Broker) {
+	ctx, cancel := patience.Context(t.Context())
+	defer cancel()
+	run(&callers{T: t, name: name, ctx: ctx, all: brokers, q: name + ".q", r: name + ".r", x: name + ".x"})
+}
+
 // callers are the brokers of a case. Other cases use them meanwhile.
 type callers struct {
 	*testing.T
+	name string // of the case
 	ctx  context.Context
 	all  []*bourse.Broker
 	turn int

@@ -13,7 +13,7 @@ import (
 
 // pruning removes only what is of this case.
 func (c *callers) pruning() bourse.ReconcileOptions {
-	return bourse.ReconcileOptions{Prune: true, PrunePrefix: c.Name() + "."}
+	return bourse.ReconcileOptions{Prune: true, PrunePrefix: c.name + "."}
 }
 
 // reconcile returns the changes as lines.
@@ -27,7 +27,7 @@ func (c *callers) reconcile(opts bourse.ReconcileOptions, ds ...bourse.Declarati
 // linesOf leaves the name of the case out.
 func (c *callers) linesOf(changes []bourse.Change) (lines []string) {
 	for _, change := range changes {
-		lines = append(lines, strings.ReplaceAll(change.String(), c.Name()+".", ""))
+		lines = append(lines, strings.ReplaceAll(change.String(), c.name+".", ""))
 	}
 	return lines
 }
@@ -44,7 +44,7 @@ func (c *callers) matches(ds []bourse.Declaration) {
 		require.NoError(c, b.Check(ds...))
 		n := 0
 		for _, d := range b.Declarations() {
-			if strings.Contains(fmt.Sprint(d), c.Name()+".") {
+			if strings.Contains(fmt.Sprint(d), c.name+".") {
 				n++
 			}
 		}
