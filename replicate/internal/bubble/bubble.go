@@ -19,11 +19,20 @@ const standstill = 3 * time.Minute
 // A goroutine that waits for a sync.Mutex or for real I/O stops virtual time. If that lasts, Run prints all stacks and ends the process.
 func Run(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
+	RunAt(t, time.Time{}, f)
+}
+
+// RunAt is Run with a clock that shows start when f is called. Otherwise a bubble begins in the year 2000.
+func RunAt(t *testing.T, start time.Time, f func(t *testing.T)) {
+	t.Helper()
 	var ticks atomic.Int64
 	done := make(chan struct{})
 	defer close(done)
 	go watch(t.Name(), &ticks, done) // until Run returns
 	synctest.Test(t, func(t *testing.T) {
+		if start.After(time.Now()) {
+			<-time.After(time.Until(start))
+		}
 		ended := make(chan struct{})
 		t.Cleanup(func() { close(ended) })
 		go count(&ticks, ended) // until the last cleanup; synctest.Test waits for it
