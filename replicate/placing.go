@@ -132,10 +132,10 @@ func (n *Node) otherVotersIn(shard uint64) []uint64 {
 	return slices.DeleteFunc(n.others(), func(node uint64) bool { return !n.votesIn(shard, node) })
 }
 
-// replicasIn counts the nodes that apply the log of a group.
+// replicasIn counts the nodes that apply the log of a group. The target of a move is one, since a handover must wait for its answer.
 func (n *Node) replicasIn(shard uint64) int {
 	if g := n.groupLayout(shard); g != nil {
-		return len(g.Seats)
+		return len(g.Occupied())
 	}
 	return len(n.members())
 }
