@@ -7,7 +7,9 @@ import (
 )
 
 // Every node counts what happens in a queue, and none counts the log that it replays after a start.
-func TestActivityOfNodes(t *testing.T) {
+func TestActivityOfNodes(t *testing.T) { simulate(t, testActivityOfNodes) }
+
+func testActivityOfNodes(t *testing.T) {
 	b := startBrokers(t)
 	c := newCallers(t, b.all...)
 	c.declare(bourse.Queue{Name: c.q})

@@ -49,7 +49,7 @@ func TestAddressForms(t *testing.T) {
 
 func TestIPv6(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 10*time.Millisecond)
+	c := newCluster(t)
 	for i := range c.cfgs {
 		c.cfgs[i].RaftAddress = strings.Replace(c.cfgs[i].RaftAddress, "127.0.0.1", "[::1]", 1)
 		c.cfgs[i].Members[c.cfgs[i].NodeID] = c.cfgs[i].RaftAddress

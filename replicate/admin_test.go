@@ -6,12 +6,13 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/boursemq/bourse/admin"
 )
 
-func TestAdminAtAnyNode(t *testing.T) {
+func TestAdminAtAnyNode(t *testing.T) { simulate(t, testAdminAtAnyNode) }
+
+func testAdminAtAnyNode(t *testing.T) {
 	b, turn := startBrokers(t), 0
 	call := func(method, target, body string) string {
 		turn++
@@ -64,10 +65,7 @@ func TestAdminAtAnyNode(t *testing.T) {
 	turn = 2
 	want(`"clustered":true`, "GET", "/overview", "")
 	turn = 2
-	answer := make(chan string, 1)
-	go func() { answer <- call("GET", "/queues/orders/messages", "") }() // ends when the clock has passed its time; until waits for it
-	until(t, "the request ends", func() bool { b.clocks[0].skip(time.Minute); return len(answer) > 0 })
-	if got := <-answer; !strings.Contains(got, `"type":"no_quorum"`) {
+	if got := call("GET", "/queues/orders/messages", ""); !strings.Contains(got, `"type":"no_quorum"`) {
 		t.Errorf("without a majority: %s", got)
 	}
 }

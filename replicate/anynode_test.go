@@ -18,7 +18,7 @@ import (
 // Goal: a program need not know who leads what. Method: three brokers; each call is made at every node; consumers work on while leaders
 // move and nodes go.
 
-func ctxOf(t *testing.T) context.Context {
+func ctxOf(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	t.Cleanup(cancel)
 	return ctx
@@ -37,37 +37,15 @@ func (b *brokers) drop(i int) (gone func()) {
 	broker := b.all[i]
 	b.all[i] = nil
 	b.mu.Unlock()
-	hasten(b.nodes[i])
 	b.nodes[i].host.Close()
 	var closing sync.WaitGroup
 	closing.Go(func() { _ = broker.Close() })
 	return closing.Wait
 }
 
-// hurry moves all clocks on until ok. After each step every broker gets a command through the catalogue. So the time never runs away from
-// the renewals of their leases, which go the same way.
-func (b *brokers) hurry(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	ctx := ctxOf(t)
-	for step := 0; !ok(); step++ {
-		for _, clock := range b.clocks {
-			clock.skip(patience / 100)
-		}
-		for i := range b.all {
-			if broker := b.at(i); broker != nil {
-				if err := broker.Declare(ctx, bourse.Exchange{Name: fmt.Sprint("step", step, "at", i), Kind: bourse.Fanout}); err != nil {
-					t.Fatalf("until %s: %v", what, err)
-				}
-			}
-		}
-	}
-}
+func TestEveryNodeTakesEveryCall(t *testing.T) { simulate(t, testEveryNodeTakesEveryCall) }
 
-// distrust is a little more than a broker trusts a lease that it cannot renew.
-const distrust = patience*2/3 + time.Second
-
-func TestEveryNodeTakesEveryCall(t *testing.T) {
-	t.Parallel()
+func testEveryNodeTakesEveryCall(t *testing.T) {
 	b := startBrokers(t)
 	ctx := ctxOf(t)
 	must := func(err error) {
@@ -141,8 +119,9 @@ func TestEveryNodeTakesEveryCall(t *testing.T) {
 }
 
 // Leaders move from node to node while all nodes publish and work. No consumer ends and no message comes twice.
-func TestConsumersOutlastLeaders(t *testing.T) {
-	t.Parallel()
+func TestConsumersOutlastLeaders(t *testing.T) { simulate(t, testConsumersOutlastLeaders) }
+
+func testConsumersOutlastLeaders(t *testing.T) {
 	b := startBrokers(t)
 	ctx := ctxOf(t)
 	if err := b.at(0).Declare(ctx, bourse.Queue{Name: "q"}); err != nil {
@@ -193,8 +172,9 @@ func TestConsumersOutlastLeaders(t *testing.T) {
 }
 
 // What a consumer of a dead node held comes back, counted as a failure, and the others go on.
-func TestDeadNodeLosesItsMessages(t *testing.T) {
-	t.Parallel()
+func TestDeadNodeLosesItsMessages(t *testing.T) { simulate(t, testDeadNodeLosesItsMessages) }
+
+func testDeadNodeLosesItsMessages(t *testing.T) {
 	b := startBrokers(t)
 	ctx := ctxOf(t)
 	if err := b.at(0).Declare(ctx, bourse.Queue{Name: "q", MaxRetries: 1, AckDeadline: bourse.MaxAckDeadline}); err != nil {
@@ -219,7 +199,7 @@ func TestDeadNodeLosesItsMessages(t *testing.T) {
 		t.Fatal(err)
 	}
 	var stats bourse.QueueStats
-	b.hurry(t, "the lease is over", func() bool { stats, _ = b.at(0).QueueStats("q"); return stats.Failed > 0 })
+	until(t, "the lease is over", func() bool { stats, _ = b.at(0).QueueStats("q"); return stats.Failed > 0 })
 	if stats.TimedOut > 0 {
 		t.Errorf("%d messages came back by their deadline only", stats.TimedOut)
 	}
@@ -240,8 +220,9 @@ func TestDeadNodeLosesItsMessages(t *testing.T) {
 }
 
 // A node without the others ends its consumers in time, says so, and comes back when they do.
-func TestNodeCutOff(t *testing.T) {
-	t.Parallel()
+func TestNodeCutOff(t *testing.T) { simulate(t, testNodeCutOff) }
+
+func testNodeCutOff(t *testing.T) {
 	b := startBrokers(t)
 	ctx := ctxOf(t)
 	if err := b.at(0).Declare(ctx, bourse.Queue{Name: "q"}); err != nil {
@@ -276,7 +257,6 @@ func TestNodeCutOff(t *testing.T) {
 		t.Fatal(err)
 	}
 	gone := []func(){b.drop(1), b.drop(2)}
-	b.clocks[0].skip(distrust)
 	<-s.Done()
 	if err := s.Err(); !errors.Is(err, bourse.ErrNoQuorum) {
 		t.Errorf("the subscription ended with %v", err)
@@ -331,7 +311,10 @@ func TestNodeCutOff(t *testing.T) {
 
 // A publish that has waited for the quorum must not go to a consumer of the lost session, and count a failure.
 func TestALostSessionGetsNoLaterMessage(t *testing.T) {
-	t.Parallel()
+	simulate(t, testALostSessionGetsNoLaterMessage)
+}
+
+func testALostSessionGetsNoLaterMessage(t *testing.T) {
 	b := startBrokers(t)
 	first := b.at(0)
 	c := newCallers(t, first)
@@ -339,7 +322,6 @@ func TestALostSessionGetsNoLaterMessage(t *testing.T) {
 	s, err := first.Subscribe(c.ctx, c.q, bourse.SubscribeOptions{})
 	c.ok(err)
 	gone := []func(){b.drop(1), b.drop(2)}
-	b.clocks[0].skip(distrust)
 	<-s.Done()
 	published := make(chan error, 1)
 	go func() { published <- first.Publish(c.ctx, bourse.Message{RoutingKey: c.q}) }()
@@ -359,8 +341,9 @@ func TestALostSessionGetsNoLaterMessage(t *testing.T) {
 }
 
 // A node whose renewals do not arrive loses its session, though it reaches the others. It joins again, and its Work goes on.
-func TestSessionLost(t *testing.T) {
-	t.Parallel()
+func TestSessionLost(t *testing.T) { simulate(t, testSessionLost) }
+
+func testSessionLost(t *testing.T) {
 	var deaf atomic.Bool
 	b := startBrokersWith(t, func(n *Node) {
 		propose := n.host.Propose
@@ -388,7 +371,6 @@ func TestSessionLost(t *testing.T) {
 		t.Fatal(err)
 	}
 	deaf.Store(true)
-	b.clocks[0].skip(distrust)
 	<-s.Done()
 	deaf.Store(false)
 	for i := range 10 {
@@ -413,9 +395,10 @@ func TestSessionLost(t *testing.T) {
 }
 
 // The clocks of two nodes are wrong by an hour. No message expires by that, and none is early, whoever publishes and whoever leads.
-func TestWrongClocks(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+func TestWrongClocks(t *testing.T) { simulate(t, testWrongClocks) }
+
+func testWrongClocks(t *testing.T) {
+	c := newCluster(t)
 	if err := c.start(); err != nil {
 		t.Fatal(err)
 	}
@@ -484,8 +467,9 @@ func TestWrongClocks(t *testing.T) {
 }
 
 // Close brings back what consumers hold, without a failure, also if they end at the same moment.
-func TestCloseBesideConsumers(t *testing.T) {
-	t.Parallel()
+func TestCloseBesideConsumers(t *testing.T) { simulate(t, testCloseBesideConsumers) }
+
+func testCloseBesideConsumers(t *testing.T) {
 	b := startBrokers(t)
 	ctx := ctxOf(t)
 	if err := b.at(0).Declare(ctx, bourse.Queue{Name: "q", MaxRetries: bourse.NoRetry}); err != nil {
@@ -515,8 +499,9 @@ func TestCloseBesideConsumers(t *testing.T) {
 }
 
 // Shutdown does not wait for a Work that waits for the others.
-func TestShutdownAlone(t *testing.T) {
-	t.Parallel()
+func TestShutdownAlone(t *testing.T) { simulate(t, testShutdownAlone) }
+
+func testShutdownAlone(t *testing.T) {
 	b := startBrokers(t)
 	ctx := ctxOf(t)
 	if err := b.at(0).Declare(ctx, bourse.Queue{Name: "q"}); err != nil {
@@ -531,9 +516,7 @@ func TestShutdownAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	gone := []func(){b.drop(1), b.drop(2)}
-	b.clocks[0].skip(distrust)
-	<-s.Done()                  // so the Work begins again
-	b.nodes[0].patient.Store(0) // as in a program
+	<-s.Done() // so the Work begins again
 	if err := b.at(0).Shutdown(ctx); err != nil {
 		t.Error(err)
 	}

@@ -33,7 +33,7 @@ func TestBackupMemory(t *testing.T) {
 		t.Skip("it writes 10 GB; run it with -long")
 	}
 	const messages, size, batch, limit = 5_000_000, 1000, 1000, 400 << 20
-	cfg, ctx := newCluster(t, 0).cfgs[0], t.Context()
+	cfg, ctx := newCluster(t).cfgs[0], t.Context()
 	cfg.Members = map[uint64]string{cfg.NodeID: cfg.Members[cfg.NodeID]}
 	c := newCallers(t)
 	node, err := Start(cfg)

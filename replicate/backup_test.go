@@ -46,9 +46,8 @@ func (c *callers) idsIn(queue string) (ids []string) {
 func TestBackupHasEverything(t *testing.T) {
 	t.Parallel()
 	for name, pebble := range map[string][]uint64{"bodies in the log": nil, "bodies in memory": {1, 2, 3}} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			nodes := newCluster(t, 30*time.Millisecond)
+		runCase(t, name, pebble != nil, func(t *testing.T) {
+			nodes := newCluster(t)
 			nodes.pebble = pebble
 			c := newCallers(t, nodes.startBrokers(t, func(*Node) {}).all...)
 			jobs := bourse.Queue{Name: "jobs", Dedup: bourse.Dedup{Window: time.Hour}, Status: bourse.StatusMemory{Window: time.Hour}}
@@ -90,8 +89,9 @@ func TestBackupHasEverything(t *testing.T) {
 }
 
 // A dead letter, a replay and a run of a schedule are in their source and in one of their targets.
-func TestBackupCompletesTransfers(t *testing.T) {
-	t.Parallel()
+func TestBackupCompletesTransfers(t *testing.T) { simulate(t, testBackupCompletesTransfers) }
+
+func testBackupCompletesTransfers(t *testing.T) {
 	b, c := startMeddled(t)
 	c.declare(bourse.Exchange{Name: "both", Kind: bourse.Fanout}, bourse.Queue{Name: "a"}, bourse.Queue{Name: "b"},
 		bourse.Binding{Exchange: "both", Queue: "a"}, bourse.Binding{Exchange: "both", Queue: "b"},
@@ -109,7 +109,7 @@ func TestBackupCompletesTransfers(t *testing.T) {
 	c.put(bourse.Message{RoutingKey: "jobs"}, "dead")
 	c.ok(c.get("jobs").Reject("no"))
 	c.declare(bourse.Schedule{Name: "s", Every: time.Second, CatchUp: bourse.CatchUpAll, Message: bourse.Message{Exchange: "both"}})
-	b.hurry(t, "a has the dead letter and the run", func() bool { return len(c.idsIn("a")) == 2 })
+	until(t, "a has the dead letter and the run", func() bool { return len(c.idsIn("a")) == 2 })
 
 	r := c.restored(c.backup(c.next()))
 	r.comes("jobs", func(s bourse.QueueStats) bool { return s.Dead == 1 && s.Dying == 0 })
@@ -188,13 +188,14 @@ func backUpUnderLoad(t *testing.T, c *callers) {
 }
 
 // A backup becomes a new cluster, whose backup becomes a single process.
-func TestBackupRoundTrip(t *testing.T) {
-	t.Parallel()
+func TestBackupRoundTrip(t *testing.T) { simulate(t, testBackupRoundTrip) }
+
+func testBackupRoundTrip(t *testing.T) {
 	c := newCallers(t, startBrokers(t).all...)
 	c.declare(bourse.Queue{Name: "a"}, bourse.Queue{Name: "b", Shards: 2})
 	c.put(bourse.Message{RoutingKey: "a"}, "1 2")
 	c.put(bourse.Message{RoutingKey: "b", Delay: time.Hour}, "3")
-	cfg := newCluster(t, 30*time.Millisecond).cfgs[0]
+	cfg := newCluster(t).cfgs[0]
 	cfg.Members = map[uint64]string{cfg.NodeID: cfg.Members[cfg.NodeID]}
 	c.ok(Restore(c.ctx, cfg, c.backup(c.next())))
 	node, err := Start(cfg)

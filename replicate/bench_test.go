@@ -136,7 +136,7 @@ func (s side) alone(n int) (took []float64) {
 
 func startOnDisk(b *testing.B) *cluster {
 	dir := b.TempDir() // first, so that it is removed after the nodes are closed
-	c := newCluster(b, 50*time.Millisecond)
+	c := newCluster(b)
 	for i := range c.cfgs {
 		c.cfgs[i].Dir = filepath.Join(dir, fmt.Sprint(i))
 	}
@@ -176,7 +176,7 @@ func startBrokersOnDisk(b *testing.B, w scenario, body []byte) []way {
 		all[i], err = bourse.NewBroker(ctx, bourse.Options{Engine: n})
 		benchMust(err)
 	}
-	b.Cleanup(func() { hasten(c.nodes...); together(3, func(i int) { benchMust(all[i].Close()) }) })
+	b.Cleanup(func() { together(3, func(i int) { benchMust(all[i].Close()) }) })
 	together(3*w.queues, func(i int) { benchMust(all[i%3].Declare(ctx, bourse.Queue{Name: fmt.Sprint(i / 3)})) })
 	empty := func() { together(3, func(i int) { _, err := all[i].Purge(ctx, "0"); benchMust(err) }) }
 	return []way{

@@ -7,7 +7,6 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/boursemq/bourse"
 )
@@ -36,13 +35,13 @@ func (c *meteredConn) Write(b []byte) (int, error) {
 
 // meteredBacklog starts brokers. The nodes in off take no blocks, as in an earlier release.
 func meteredBacklog(t *testing.T, off ...uint64) (*backlog, *meter) {
-	c, m := newCluster(t, 30*time.Millisecond), new(meter)
+	c, m := newCluster(t), new(meter)
 	c.prepare = func(n *Node) {
 		for _, id := range off {
 			n.transfers.off = n.transfers.off || id == n.cfg.NodeID
 		}
 		n.transport.cfg.seams.Dial = func(ctx context.Context, address string) (net.Conn, error) {
-			conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+			conn, err := n.cfg.seams.Dial(ctx, address)
 			if err != nil || address != c.cfgs[2].RaftAddress {
 				return conn, err
 			}
@@ -72,8 +71,7 @@ func (l *backlog) has(node int) {
 func TestCatchUpSendsWhatIsMissing(t *testing.T) {
 	t.Parallel()
 	for name, off := range map[string][]uint64{"alike": nil, "to earlier": {3}, "from earlier": {1, 2}} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		simulateCase(t, name, func(t *testing.T) {
 			l, m := meteredBacklog(t, off...)
 			l.add(0, 3000)
 			l.has(2)
@@ -107,8 +105,9 @@ func TestCatchUpSendsWhatIsMissing(t *testing.T) {
 	}
 }
 
-func TestCatchUpAfterBrokenTransfers(t *testing.T) {
-	t.Parallel()
+func TestCatchUpAfterBrokenTransfers(t *testing.T) { simulate(t, testCatchUpAfterBrokenTransfers) }
+
+func testCatchUpAfterBrokenTransfers(t *testing.T) {
 	l, m := meteredBacklog(t)
 	l.add(0, 1000)
 	l.has(2)

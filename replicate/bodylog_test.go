@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/lni/dragonboat/v4/raftio"
 	pb "github.com/lni/dragonboat/v4/raftpb"
@@ -139,9 +138,10 @@ func TestBodiesInTheLog(t *testing.T) {
 }
 
 // Bodies stay in the log, and are in no snapshot. A queue that is empty and idle keeps next to nothing.
-func TestBodiesStayInTheLogUntilFreed(t *testing.T) {
-	t.Parallel()
-	b := startBrokersWith(t, func(n *Node) { n.idleAfter = n.cfg.election() })
+func TestBodiesStayInTheLogUntilFreed(t *testing.T) { simulate(t, testBodiesStayInTheLogUntilFreed) }
+
+func testBodiesStayInTheLogUntilFreed(t *testing.T) {
+	b := startBrokers(t)
 	l, size := &backlog{callers: newCallers(t, b.all...), b: b}, int64(0)
 	l.declare(bourse.Queue{Name: l.q})
 	l.add(0, 8000)
@@ -164,8 +164,10 @@ func TestBodiesStayInTheLogUntilFreed(t *testing.T) {
 }
 
 // Damage that is found while the node runs ends it for good, unless it is told to go on.
-func TestDamageWhileRunning(t *testing.T) {
-	c, l := newCluster(t, time.Second), newCallers(t)
+func TestDamageWhileRunning(t *testing.T) { simulate(t, testDamageWhileRunning) }
+
+func testDamageWhileRunning(t *testing.T) {
+	c, l := newCluster(t), newCallers(t)
 	c.cfgs[0].CacheBytes, c.cfgs[1].CacheBytes = -1, -1
 	c.cfgs[1].KeepDamaged = true
 	l.ok(c.start())

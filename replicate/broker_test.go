@@ -34,6 +34,7 @@ type steppedClock struct {
 
 	mu     sync.Mutex
 	timers map[*time.Timer]time.Duration // when each is due, by Elapsed
+	set    time.Duration                 // how many timers were set, as nanoseconds
 }
 
 func (c *steppedClock) Now() time.Time {
@@ -47,6 +48,10 @@ func (c *steppedClock) Elapsed() time.Duration {
 func (c *steppedClock) AfterFunc(d time.Duration, f func()) func() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	// No time passes between two calls in a bubble, and timers that are due together fire in a random order. On a real computer they keep
+	// their order, and a full disk depends on that: only dead letters that are retried in order free whole segments.
+	c.set++
+	d += c.set
 	var timer *time.Timer
 	stop := func() bool {
 		c.mu.Lock()
@@ -86,7 +91,7 @@ func startBrokers(t *testing.T) *brokers { return startBrokersWith(t, func(*Node
 
 // startBrokersWith calls prepare with each node before its broker is opened.
 func startBrokersWith(t *testing.T, prepare func(*Node)) *brokers {
-	return newCluster(t, 30*time.Millisecond).startBrokers(t, prepare)
+	return newCluster(t).startBrokers(t, prepare)
 }
 
 func (c *cluster) startBrokers(t *testing.T, prepare func(*Node)) *brokers {
@@ -124,7 +129,6 @@ func (c *cluster) startBrokers(t *testing.T, prepare func(*Node)) *brokers {
 }
 
 func (b *brokers) closeAll(t *testing.T) {
-	hasten(b.nodes...)
 	together(len(b.all), func(i int) { b.close(t, i) })
 }
 
@@ -165,8 +169,9 @@ func (b *brokers) leads(f func(i int, broker *bourse.Broker) error) error {
 	return err
 }
 
-func TestBrokerLeaderClosed(t *testing.T) {
-	t.Parallel()
+func TestBrokerLeaderClosed(t *testing.T) { simulate(t, testBrokerLeaderClosed) }
+
+func testBrokerLeaderClosed(t *testing.T) {
 	b := startBrokers(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
 	defer cancel()
@@ -286,8 +291,9 @@ func TestBrokerLeaderClosed(t *testing.T) {
 
 // A node that has just started, and reaches no other, does not know the queues yet. It must not take them for missing: a message to such a
 // queue would be dropped, and its publisher told that all is well.
-func TestBrokerBehindDropsNothing(t *testing.T) {
-	t.Parallel()
+func TestBrokerBehindDropsNothing(t *testing.T) { simulate(t, testBrokerBehindDropsNothing) }
+
+func testBrokerBehindDropsNothing(t *testing.T) {
 	b := startBrokers(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
 	defer cancel()
@@ -354,8 +360,9 @@ func TestBrokerBehindDropsNothing(t *testing.T) {
 }
 
 // TestBrokerDeadLetterAcrossGroups sends a message to two queues, each in its own group, and moves one copy on to a third.
-func TestBrokerDeadLetterAcrossGroups(t *testing.T) {
-	t.Parallel()
+func TestBrokerDeadLetterAcrossGroups(t *testing.T) { simulate(t, testBrokerDeadLetterAcrossGroups) }
+
+func testBrokerDeadLetterAcrossGroups(t *testing.T) {
 	b := startBrokers(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
 	defer cancel()
@@ -393,12 +400,13 @@ func TestBrokerDeadLetterAcrossGroups(t *testing.T) {
 
 // TestBrokerQueueExpires has the catalogue and a queue led by different nodes: the queue stays while it is used, over a change of its
 // leader, and goes from all nodes when it is not.
-func TestBrokerQueueExpires(t *testing.T) {
-	t.Parallel()
+func TestBrokerQueueExpires(t *testing.T) { simulate(t, testBrokerQueueExpires) }
+
+func testBrokerQueueExpires(t *testing.T) {
 	b := startBrokers(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
 	defer cancel()
-	def := bourse.Queue{Name: "q", Expires: time.Minute}
+	def := bourse.Queue{Name: "q", Expires: 2 * leastLease}
 	const queue = 3 // the shard: the catalogue and the parking queue come before
 	if err := b.at(0).Declare(ctx, def); err != nil {
 		t.Fatal(err)
@@ -424,13 +432,12 @@ func TestBrokerQueueExpires(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	end := b.clocks[0].Elapsed() + 2*def.Expires
-	b.hurry(t, "the time passes", func() bool { return b.clocks[0].Elapsed() > end })
+	passes(2 * def.Expires)
 	if !known(true)() {
 		t.Fatal("a queue with a consumer is gone")
 	}
 	moves(1, 1)
 	moves(queue, 2)
 	_ = s.Close() // its session may have moved away under it
-	b.hurry(t, "the queue is gone from all nodes", known(false))
+	until(t, "the queue is gone from all nodes", known(false))
 }

@@ -2,9 +2,10 @@ package replicate
 
 import (
 	"context"
+	"errors"
+	"net"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -16,41 +17,65 @@ import (
 )
 
 // Goal: a client of a cluster behaves like one of its nodes. Method: each node has a server, and the cases of TestJobs and TestSemantics
-// alternate between three clients. Package internal/clientfaults adds processes and faults.
+// alternate between three clients.
 
-// clientsOf serves each node, and returns three clients that know all servers. Each chooses a server at random.
+// serveAt serves a broker on the network of the test, and returns the address.
+func serveAt(t *testing.T, b *bourse.Broker) string {
+	t.Helper()
+	c, address := newCallers(t), freeAddress(t)
+	server, err := serving.NewServer(b, serving.ServerOptions{Secret: remotetest.Secret})
+	c.ok(err)
+	port, err := networkOf(t).listen("tcp", address)
+	c.ok(err)
+	served := make(chan error, 1)
+	go func() { served <- server.Serve(port) }() // ends with Shutdown; the cleanup waits for it
+	t.Cleanup(func() { c.ok(errors.Join(server.Shutdown(context.Background()), <-served)) })
+	return address
+}
+
+// clientOf returns a client that chooses one of the servers at random.
+func clientOf(t *testing.T, addresses ...string) *bourse.Broker {
+	t.Helper()
+	c, network := newCallers(t), networkOf(t)
+	client, err := serving.Dial(t.Context(), strings.Join(addresses, ","), serving.Options{
+		Token:  remotetest.Token(t, "test"),
+		Dialer: func(ctx context.Context, _, address string) (net.Conn, error) { return network.dial(ctx, address) },
+	})
+	c.ok(err)
+	t.Cleanup(func() { c.ok(client.Close()) })
+	return client
+}
+
+// clientsOf serves each node, and returns three clients that know all servers.
 func clientsOf(t *testing.T, nodes *brokers) (clients []*bourse.Broker) {
 	t.Helper()
 	var addresses []string
 	for _, b := range slices.Clone(nodes.all) {
-		// The lease must not end a session on an overloaded machine.
-		addresses = append(addresses, remotetest.Serve(t, b, serving.ServerOptions{Lease: time.Hour}))
+		addresses = append(addresses, serveAt(t, b))
 	}
 	for range addresses {
-		clients = append(clients, remotetest.Dial(t, strings.Join(addresses, ",")))
+		clients = append(clients, clientOf(t, addresses...))
 	}
 	return clients
 }
 
-func TestJobsThroughClients(t *testing.T) {
-	t.Parallel()
-	jobtest.Run(t, clientsOf(t, startGroups(t, 4))...)
+func TestJobsThroughClients(t *testing.T) { simulate(t, testJobsThroughClients) }
+
+func testJobsThroughClients(t *testing.T) {
+	jobtest.RunInBubble(t, clientsOf(t, startGroups(t, 4))...)
 }
 
-func TestSemanticsThroughClients(t *testing.T) {
-	t.Parallel()
-	all := clientsOf(t, startGroups(t, 4))
-	var cases sync.WaitGroup
-	for name, run := range semantics {
-		cases.Go(func() { t.Run(name, func(t *testing.T) { run(newCallers(t, all...)) }) })
-	}
-	cases.Wait()
+func TestSemanticsThroughClients(t *testing.T) { simulate(t, testSemanticsThroughClients) }
+
+func testSemanticsThroughClients(t *testing.T) {
+	runSemantics(t, clientsOf(t, startGroups(t, 4))...)
 }
 
 // A member without the feature could not read a stamped publish. So clients wait, and are told which member to upgrade.
-func TestClientsWaitForTheLastMember(t *testing.T) {
-	t.Parallel()
-	b := &brokers{cluster: newCluster(t, 30*time.Millisecond), all: make([]*bourse.Broker, 3)}
+func TestClientsWaitForTheLastMember(t *testing.T) { simulate(t, testClientsWaitForTheLastMember) }
+
+func testClientsWaitForTheLastMember(t *testing.T) {
+	b := &brokers{cluster: newCluster(t), all: make([]*bourse.Broker, 3)}
 	c := newCallers(t)
 	c.ok(b.start())
 	t.Cleanup(func() { b.closeAll(t) })
@@ -64,7 +89,7 @@ func TestClientsWaitForTheLastMember(t *testing.T) {
 	c.all = []*bourse.Broker{b.at(0)}
 	c.declare(bourse.Queue{Name: c.q})
 
-	client := remotetest.Dial(t, remotetest.Serve(t, b.at(0), serving.ServerOptions{Lease: time.Hour}))
+	client := clientOf(t, serveAt(t, b.at(0)))
 	explains := func(text string) bool {
 		return strings.Contains(text, "feature clients") && strings.Contains(text, "node 3")
 	}

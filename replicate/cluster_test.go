@@ -1,10 +1,11 @@
 package replicate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"net"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,7 +18,7 @@ import (
 	"github.com/lni/dragonboat/v4/config"
 
 	"github.com/boursemq/bourse"
-	"github.com/boursemq/bourse/internal/enginetest"
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 	"github.com/boursemq/bourse/storage"
 )
@@ -25,99 +26,101 @@ import (
 // patience is how long these tests wait for what must happen.
 const patience = 5 * time.Minute
 
-// cluster is three nodes in this process, on loopback ports that were free.
+// smallLog has sizes that make a test reach segment boundaries and checkpoints.
+var smallLog = raftlog.Options{Storage: storage.Options{SegmentBytes: 1 << 20}, CheckpointBytes: 2 << 20}
+
+// cluster is the nodes of a test, in this process and with the shipped timers. Under simulate they run in virtual time on a network in
+// memory, and otherwise in real time on loopback. All that it has started is closed at the end of the test.
+//
+// Fixed members are numbered, so they are in cfgs and nodes. Nodes with Config.Join come and go, so a test holds each as an instance.
 type cluster struct {
-	tb      testing.TB
-	cfgs    []Config
-	nodes   []*Node  // nil: down
-	earlier []uint64 // the nodes with the transport of the library, as in earlier releases
-	pebble  []uint64 // and those with its log store
+	tb    testing.TB
+	base  Config // what all nodes have in common
+	cfgs  []Config
+	nodes []*Node // nil: down
+
+	earlier []uint64 // the nodes with Dragonboat's transport, as in earlier releases; they need real time
+	pebble  []uint64 // the nodes with Dragonboat's log store; they need real time too
 	log     func(i int, small *raftlog.Options)
 	prepare func(*Node) // is called before a node starts
 	hasty   bool        // start does not wait for the cluster to form
+
+	mu        sync.Mutex
+	instances []*instance
 }
 
-// ports are those of this process. They are below the ones that systems give to connections, so none is taken while its node is down.
-var ports struct {
-	sync.Mutex
-	claim        net.Listener // on the first one, which keeps other processes with these tests away
-	first, given int
+// instance is one run of an application: a node and its broker.
+type instance struct {
+	cfg    Config
+	node   *Node
+	broker *bourse.Broker
 }
 
-func freeAddress(tb testing.TB) string {
-	tb.Helper()
-	const lowest, highest, block = 10000, 26000, 500
-	ports.Lock()
-	defer ports.Unlock()
-	for port := lowest; ports.claim == nil; port += block {
-		l, err := net.Listen("tcp4", fmt.Sprint("127.0.0.1:", port))
-		if err != nil && port >= highest {
-			tb.Fatal(err)
-		}
-		ports.claim, ports.first = l, port
-	}
-	for range block {
-		ports.given++
-		if l, err := net.Listen("tcp4", fmt.Sprint("127.0.0.1:", ports.first+1+ports.given%(block-1))); err == nil {
-			_ = l.Close()
-			return l.Addr().String()
-		}
-	}
-	tb.Fatalf("no port is free from %d on", ports.first)
-	return ""
-}
-
-func newCluster(tb testing.TB, rtt time.Duration) *cluster {
-	tb.Helper()
-	members := map[uint64]string{}
-	for id := uint64(1); id <= 3; id++ {
-		members[id] = freeAddress(tb)
-	}
-	dir := dataDir(tb)
-	c := &cluster{tb: tb, nodes: make([]*Node, 3)}
-	for id := uint64(1); id <= 3; id++ {
-		c.cfgs = append(c.cfgs, Config{
-			NodeID:           id,
-			RaftAddress:      members[id],
-			Members:          members,
-			Cluster:          members[1], // a port that is used again belongs to another cluster
-			Dir:              filepath.Join(dir, fmt.Sprint(id)),
-			RTT:              affordable(rtt),
-			InsecureLoopback: true,
-			KeepLeaders:      true, // where a test puts them
-		})
-	}
+func emptyCluster(tb testing.TB) *cluster {
+	c := &cluster{tb: tb, base: Config{RTT: defaultRTT, InsecureLoopback: true, seams: seamsOf(tb)}}
+	dataDir(tb) // so that the directories are removed after the nodes have closed
 	tb.Cleanup(func() {
-		hasten(c.nodes...)
-		together(len(c.nodes), func(i int) {
-			if n := c.nodes[i]; n != nil {
-				_ = n.Close()
-			}
-		})
+		together(len(c.instances), func(i int) { c.instances[i].stop() })
+		c.closeNodes()
 	})
 	return c
 }
 
-// hasten makes nodes give up soon, since they are about to be without a majority.
-func hasten(nodes ...*Node) {
-	for _, n := range nodes {
-		if n != nil {
-			n.patient.Store(int64(n.cfg.election()))
+// newCluster returns a cluster of three fixed members that have not started.
+func newCluster(tb testing.TB) *cluster {
+	tb.Helper()
+	return newClusterOf(tb, 3)
+}
+
+func newClusterOf(tb testing.TB, size uint64) *cluster {
+	tb.Helper()
+	c := emptyCluster(tb)
+	c.base.Members = map[uint64]string{}
+	for id := uint64(1); id <= size; id++ {
+		c.base.Members[id] = freeAddress(tb)
+	}
+	c.base.Cluster = c.base.Members[1] // a port that is used again belongs to another cluster
+	c.base.KeepLeaders = true          // where a test puts them
+	dir := dataDir(tb)
+	for id := uint64(1); id <= size; id++ {
+		cfg := c.base
+		cfg.NodeID = id
+		cfg.RaftAddress = cfg.Members[id]
+		cfg.Dir = filepath.Join(dir, fmt.Sprint(id))
+		c.cfgs = append(c.cfgs, cfg)
+	}
+	c.nodes = make([]*Node, size)
+	return c
+}
+
+// newJoinCluster returns a cluster with so many Join addresses, and without instances.
+func newJoinCluster(tb testing.TB, addresses, expect int) *cluster {
+	tb.Helper()
+	c := emptyCluster(tb)
+	for range addresses {
+		c.base.Join = append(c.base.Join, freeAddress(tb))
+	}
+	c.base.Cluster = c.base.Join[0]
+	c.base.Expect = expect
+	c.base.Groups = 2
+	c.base.Replicas = EveryNode
+	return c
+}
+
+// boot starts a node of either kind.
+func (c *cluster) boot(cfg Config, log raftlog.Options) (*Node, error) {
+	if cfg.Logger == nil && os.Getenv("BOURSE_TEST_LOG") != "" {
+		cfg.Logger = slog.Default().With("at", cmp.Or(cfg.Listen, cfg.RaftAddress))
+	}
+	cfg.seams.Exit = func(err error) { c.tb.Errorf("the process would end: %v", err) }
+	return startWith(cfg, c.host, log, func(n *Node) {
+		if c.prepare != nil {
+			c.prepare(n)
 		}
-	}
+	})
 }
 
-// together calls f with 0 to n-1 at the same time. Nodes that close without a majority wait for one, and need not do so in turn.
-func together(n int, f func(i int)) {
-	var all sync.WaitGroup
-	for i := range n {
-		all.Go(func() { f(i) })
-	}
-	all.Wait()
-}
-
-// start starts the nodes that are down. They keep their sessions, however slow the computer is: a test ends a lease by moving a clock.
-// Nor do they give up on the others before hasten.
+// start starts the fixed members that are down.
 func (c *cluster) start() error {
 	forms := !c.hasty && !slices.ContainsFunc(c.nodes, func(n *Node) bool { return n != nil })
 	for i, n := range c.nodes {
@@ -141,22 +144,154 @@ func (c *cluster) start() error {
 }
 
 func (c *cluster) startNode(i int) (err error) {
-	log := raftlog.Options{Storage: storage.Options{SegmentBytes: 1 << 20}, CheckpointBytes: 2 << 20}
+	log := smallLog
 	if c.log != nil {
 		c.log(i, &log)
 	}
 	if cfg := c.cfgs[i]; len(c.earlier)+len(c.pebble) > 0 && !slices.Contains(c.pebble, cfg.NodeID) && !exists(cfg.Dir) {
 		benchMust(beginLog(cfg.Dir, owner{node: cfg.NodeID}, log)) // an earlier release has founded the cluster
 	}
-	c.nodes[i], err = startWith(c.cfgs[i], c.host, log, func(n *Node) {
-		n.lease, n.entry.probeLimit = patience, 20*time.Second
-		n.patient.Store(int64(patience))
-		n.entry.exit = func(err error) { c.tb.Errorf("the process would end: %v", err) }
-		if c.prepare != nil {
-			c.prepare(n)
+	c.nodes[i], err = c.boot(c.cfgs[i], log)
+	return err
+}
+
+func (c *cluster) closeNodes() {
+	together(len(c.nodes), func(i int) {
+		if c.nodes[i] != nil {
+			_ = c.nodes[i].Close()
 		}
 	})
-	return err
+	clear(c.nodes)
+}
+
+// config returns that of a new instance; "" is a new address.
+func (c *cluster) config(address string) Config {
+	cfg := c.base
+	cfg.Dir = dataDir(c.tb)
+	cfg.Listen = address
+	if address == "" {
+		cfg.Listen = freeAddress(c.tb)
+	}
+	return cfg
+}
+
+// try starts an instance.
+func (c *cluster) try(cfg Config) (*instance, error) {
+	node, err := c.boot(cfg, smallLog)
+	if err != nil {
+		return nil, err
+	}
+	broker, err := bourse.NewBroker(context.Background(), bourse.Options{Engine: node})
+	if err != nil {
+		return nil, errors.Join(err, node.Close())
+	}
+	in := &instance{cfg: cfg, node: node, broker: broker}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.instances = append(c.instances, in)
+	return in, nil
+}
+
+// run is try for an instance that must start.
+func (c *cluster) run(cfg Config) *instance {
+	c.tb.Helper()
+	in, err := c.try(cfg)
+	if err != nil {
+		c.tb.Fatal(err)
+	}
+	return in
+}
+
+// form starts an instance at each Join address, all at once.
+func (c *cluster) form() []*instance {
+	c.tb.Helper()
+	all, errs := make([]*instance, len(c.base.Join)), make([]error, len(c.base.Join))
+	together(len(all), func(i int) { all[i], errs[i] = c.try(c.config(c.base.Join[i])) })
+	c.ok(errors.Join(errs...))
+	c.await(c.base.Expect, all...)
+	return all
+}
+
+// add starts a new instance that knows some running ones.
+func (c *cluster) add(known ...*instance) *instance {
+	c.tb.Helper()
+	cfg := c.config("")
+	cfg.Join = nil
+	for _, in := range known {
+		cfg.Join = append(cfg.Join, in.cfg.Listen)
+	}
+	return c.run(cfg)
+}
+
+func (c *cluster) ok(err error) {
+	c.tb.Helper()
+	if err != nil {
+		c.tb.Fatal(err)
+	}
+}
+
+// await waits until each instance sees exactly these as members, all up and at rest, with so many voters in every Raft group.
+func (c *cluster) await(voters int, members ...*instance) {
+	c.tb.Helper()
+	var last engine.Report
+	if !poll(func() bool {
+		return !slices.ContainsFunc(members, func(in *instance) bool {
+			last = in.node.Report()
+			return last.Voters == 0 || len(last.Members) != len(members) || len(in.node.voters()) != voters ||
+				slices.ContainsFunc(last.Members, func(m engine.MemberStats) bool { return m.State != engine.MemberUp || m.Change != "" })
+		})
+	}) {
+		c.tb.Fatalf("not %d members with %d voters: %+v", len(members), voters, last)
+	}
+	n := members[0].node
+	for _, l := range n.openLogs() {
+		until(c.tb, fmt.Sprint("group ", l.shard, " has these members"), func() bool {
+			ctx, cancel := context.WithTimeout(c.tb.Context(), n.timeout())
+			defer cancel()
+			m, err := n.host.SyncGetShardMembership(ctx, l.shard)
+			return err == nil && len(m.Nodes) == voters && len(m.NonVotings) == len(members)-voters
+		})
+	}
+}
+
+func (in *instance) stop() {
+	_ = in.broker.Close()
+}
+
+// put declares a queue and publishes the numbers below n.
+func (c *cluster) put(in *instance, queue string, n int) {
+	c.tb.Helper()
+	ctx := ctxOf(c.tb)
+	c.ok(in.broker.Declare(ctx, bourse.Queue{Name: queue}))
+	for i := range n {
+		_, err := in.broker.Enqueue(ctx, queue, bourse.Message{Body: fmt.Append(nil, i)})
+		c.ok(err)
+	}
+}
+
+// take consumes what put has published.
+func (c *cluster) take(in *instance, queue string, n int) {
+	c.tb.Helper()
+	ctx := ctxOf(c.tb)
+	s, err := in.broker.Subscribe(ctx, queue, bourse.SubscribeOptions{})
+	c.ok(err)
+	defer func() { _ = s.Close() }()
+	for i := range n {
+		d, err := s.Next(ctx)
+		if c.ok(err); string(d.Body) != fmt.Sprint(i) {
+			c.tb.Fatalf("message %d of %s is %q", i, queue, d.Body)
+		}
+		c.ok(d.AckSync(ctx))
+	}
+}
+
+// together calls f with 0 to n-1 at the same time. Nodes that close without a majority wait for one, and need not do so in turn.
+func together(n int, f func(i int)) {
+	var all sync.WaitGroup
+	for i := range n {
+		all.Go(func() { f(i) })
+	}
+	all.Wait()
 }
 
 func (c *cluster) host(cfg Config) config.NodeHostConfig {
@@ -171,8 +306,8 @@ func (c *cluster) host(cfg Config) config.NodeHostConfig {
 	return h
 }
 
-// tellState logs what the nodes are doing. A hang is seldom easy to repeat, so the first one has to show its cause. High terms mean that
-// the nodes were short of CPU, see affordable.
+// tellState logs what the nodes are doing. A hang is seldom easy to repeat, so the first one has to show its cause. In real time, high terms
+// mean that the nodes were short of CPU.
 func (c *cluster) tellState() {
 	var b strings.Builder
 	for _, n := range c.nodes {
@@ -204,7 +339,7 @@ func until(tb testing.TB, what string, ok func() bool) {
 }
 
 func poll(ok func() bool) bool {
-	tick := time.NewTicker(5 * time.Millisecond)
+	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for end := time.Now().Add(patience); time.Now().Before(end); <-tick.C {
 		if ok() {
@@ -220,22 +355,6 @@ func accepting(l bourse.Log) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.refusalLocked() == nil
-}
-
-// lead makes node i lead the shard; the logs are those of the nodes.
-func (c *cluster) lead(shard uint64, i int, logs []bourse.Log) bool {
-	var asked time.Time
-	return poll(func() bool {
-		if accepting(logs[i]) {
-			return true
-		}
-		leader := c.nodes[i].Leader(shard)
-		if leader != 0 && leader != c.cfgs[i].NodeID && time.Since(asked) > 6*c.cfgs[i].RTT {
-			asked = time.Now()
-			_ = c.nodes[leader-1].MoveLeader(shard, c.cfgs[i].NodeID)
-		}
-		return false
-	})
 }
 
 // gather makes a node lead the shards from 1 to last.
@@ -256,147 +375,21 @@ func (c *cluster) gather(node, last uint64) {
 	})
 }
 
-// asEngine makes the cluster look like one engine to the suite: the suite's machine is on
-// the first node, which is made to lead, and the others follow with machines of their own.
-type asEngine struct {
-	*cluster
-	mu   sync.Mutex
-	logs map[uint64][]bourse.Log
-}
-
-func (e *asEngine) Placement() bourse.Placement { return e.nodes[0].Placement() }
-
-func (e *asEngine) Open(ctx context.Context, shard uint64, m bourse.Machine) (bourse.Log, error) {
-	var logs []bourse.Log
-	for i, n := range e.nodes {
-		use := m
-		if i > 0 {
-			use = enginetest.NewMachine()
-		}
-		l, err := n.Open(ctx, shard, use)
-		if err != nil {
-			for _, l := range logs {
-				_ = l.Close()
-			}
-			return nil, err
-		}
-		logs = append(logs, l)
+// snapshotGroup makes a node take a snapshot of a group, unless it has one of that state.
+func snapshotGroup(n *Node, shard uint64) error {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	_, err := n.host.SyncRequestSnapshot(ctx, shard, dragonboat.SnapshotOption{})
+	if errors.Is(err, dragonboat.ErrRejected) {
+		return nil
 	}
-	if !e.lead(shard, 0, logs) {
-		return nil, fmt.Errorf("node 1 does not lead shard %d", shard)
-	}
-	e.mu.Lock()
-	e.logs[shard] = logs
-	e.mu.Unlock()
-	return &asLog{logs[0], logs[1:]}, nil
-}
-
-func (e *asEngine) Close() error {
-	var errs []error
-	for _, n := range e.nodes {
-		errs = append(errs, n.Close())
-	}
-	return errors.Join(errs...)
-}
-
-// asLog is the leader's log; its Close closes the followers' behind it.
-type asLog struct {
-	bourse.Log
-	followers []bourse.Log
-}
-
-func (l *asLog) Close() error {
-	errs := make([]error, 1+len(l.followers))
-	errs[0] = l.Log.Close()
-	var wg sync.WaitGroup
-	for i, f := range l.followers {
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
-			errs[1+i] = f.Close()
-		}()
-	}
-	wg.Wait()
-	return errors.Join(errs...)
-}
-
-// favourFirst makes the first node win the elections and stay the leader, however slow the computer is. The suite proposes at that node and
-// takes no for a failure.
-func (c *cluster) favourFirst() {
-	for i, n := range c.nodes {
-		n.transfer = func(uint64, uint64) error { return dragonboat.ErrClosed }
-		n.failover.off.Store(true)
-		n.settings = func(shard uint64) config.Config {
-			s := n.cfg.replica(shard)
-			s.CheckQuorum, s.ElectionRTT = false, uint64(patience/4/n.cfg.RTT)
-			if i == 0 {
-				s.ElectionRTT = 4
-			}
-			return s
-		}
-	}
-}
-
-// TestEngine runs the conformance suite on three nodes.
-func TestEngine(t *testing.T) {
-	t.Parallel()
-	enginetest.Run(t, func(t *testing.T) enginetest.Harness {
-		t.Parallel()
-		rtt := 50 * time.Millisecond
-		if strings.HasSuffix(t.Name(), "/Large") {
-			rtt = 200 * time.Millisecond // so that commands of 4 MiB are not sent again and again
-		}
-		c := newCluster(t, rtt)
-		var e *asEngine
-		log := func(shard uint64, i int) *shardLog {
-			e.mu.Lock()
-			defer e.mu.Unlock()
-			return e.logs[shard][i].(*shardLog)
-		}
-		return enginetest.Harness{
-			Open: func() (bourse.Engine, error) {
-				if e != nil {
-					clear(c.nodes)
-				}
-				e = &asEngine{cluster: c, logs: map[uint64][]bourse.Log{}}
-				err := c.start()
-				if err == nil {
-					c.favourFirst()
-				}
-				return e, err
-			},
-			Snapshot: func(shard uint64) error {
-				for _, n := range c.nodes {
-					ctx, cancel := context.WithTimeout(context.Background(), patience)
-					_, err := n.host.SyncRequestSnapshot(ctx, shard, dragonboat.SnapshotOption{})
-					cancel()
-					if err != nil && !errors.Is(err, dragonboat.ErrRejected) {
-						return err
-					}
-				}
-				return nil
-			},
-			Follower: func(shard uint64) (bourse.Log, error) { return log(shard, 1), nil },
-			Held:     func(shard uint64) int { return log(shard, 0).replica.bodies().len() },
-			LateLead: true,
-			Patience: patience,
-		}
-	})
+	return err
 }
 
 func snapshotAll(t *testing.T, b *brokers) {
 	for _, n := range b.nodes {
-		n.mu.Lock()
-		var shards []uint64
-		for shard := range n.logs {
-			shards = append(shards, shard)
-		}
-		n.mu.Unlock()
-		for _, shard := range shards {
-			ctx, cancel := context.WithTimeout(context.Background(), patience)
-			_, err := n.host.SyncRequestSnapshot(ctx, shard, dragonboat.SnapshotOption{})
-			cancel()
-			if err != nil && !errors.Is(err, dragonboat.ErrRejected) {
+		for _, l := range n.openLogs() {
+			if err := snapshotGroup(n, l.shard); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -1,7 +1,6 @@
 package replicate
 
 import (
-	"cmp"
 	"maps"
 	"time"
 
@@ -58,7 +57,7 @@ func (l *shardLog) compact(now time.Time) (again time.Duration) {
 		}
 	}
 	if !due {
-		return cmp.Or(l.node.idleAfter, time.Hour)
+		return idleAfter
 	}
 	if !space.snapshots {
 		return time.Second
@@ -154,5 +153,5 @@ func (l *shardLog) restsWithGarbage(now time.Time) bool {
 		l.resting.commands, l.resting.since = n, now
 	}
 	b, ok := l.replica.bodies().(*logBodies)
-	return ok && now.Sub(l.resting.since) >= l.node.idleAfter && b.store.LogBytes(b.id)+b.freed.Load() > idleLog+2*b.size()
+	return ok && now.Sub(l.resting.since) >= idleAfter && b.store.LogBytes(b.id)+b.freed.Load() > idleLog+2*b.size()
 }

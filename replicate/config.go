@@ -26,6 +26,7 @@ const EveryNode = -1
 const MaxGroups = 1024
 
 const (
+	defaultRTT    = 50 * time.Millisecond
 	defaultGroups = 32
 	// applyWorkers is the number of goroutines that apply entries. The library assigns a group to a worker by its number modulo this
 	// one. So the metadata group, whose commands take longest, has a worker to itself while no group has a higher number.
@@ -163,7 +164,7 @@ func invalid(field, format string, args ...any) error {
 func (c Config) complete() (Config, error) {
 	c.Members = maps.Clone(c.Members)
 	c.Cluster = cmp.Or(c.Cluster, "bourse")
-	c.RTT = cmp.Or(c.RTT, 50*time.Millisecond)
+	c.RTT = cmp.Or(c.RTT, defaultRTT)
 	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, 64<<20)
 	c.Groups = cmp.Or(c.Groups, defaultGroups)
 	c.Logger = logging.Detach(c.Logger)

@@ -137,7 +137,7 @@ func TestLimitsAreSet(t *testing.T) {
 }
 
 func TestDirectory(t *testing.T) {
-	c := newCluster(t, 30*time.Millisecond)
+	c := newCluster(t)
 	cfg := c.cfgs[0]
 	if err := c.start(); err != nil {
 		t.Fatal(err)
@@ -204,7 +204,7 @@ func TestDirectoryChild(t *testing.T) {
 }
 
 func TestDirectoryOfAnotherProcess(t *testing.T) {
-	c := newCluster(t, 30*time.Millisecond)
+	c := newCluster(t)
 	cfg := c.cfgs[0]
 	child := exec.Command(os.Args[0], "-test.run", "^TestDirectoryChild$")
 	child.Env = append(os.Environ(), childDir+"="+cfg.Dir, childDir+"_ADDRESS="+cfg.RaftAddress)
@@ -233,13 +233,15 @@ func TestDirectoryOfAnotherProcess(t *testing.T) {
 }
 
 // A node stays in the directory that it was started in, also if its path leads elsewhere later, and has it for itself.
-func TestDirectoryBehindALink(t *testing.T) {
+func TestDirectoryBehindALink(t *testing.T) { simulate(t, testDirectoryBehindALink) }
+
+func testDirectoryBehindALink(t *testing.T) {
 	base := t.TempDir()
 	at := func(name string) string { return filepath.Join(base, name) }
 	if err := errors.Join(os.Mkdir(at("v1"), 0o700), os.Mkdir(at("v2"), 0o700), os.Symlink("v1", at("current"))); err != nil {
 		t.Skip(err)
 	}
-	c := newCluster(t, 30*time.Millisecond)
+	c := newCluster(t)
 	c.cfgs[0].Dir = at("current/data")
 	if err := c.start(); err != nil {
 		t.Fatal(err)

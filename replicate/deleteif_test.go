@@ -54,8 +54,9 @@ func deleteIf(t *testing.T, c *callers) {
 }
 
 // The caller gets no further than the seals, as if it had died. What has waited for them then happens.
-func TestDeleteIfAbandoned(t *testing.T) {
-	t.Parallel()
+func TestDeleteIfAbandoned(t *testing.T) { simulate(t, testDeleteIfAbandoned) }
+
+func testDeleteIfAbandoned(t *testing.T) {
 	b, c := startMeddled(t)
 	c.declare(bourse.Queue{Name: "q"})
 	drops := func(_ uint64, cmd []byte) bool {
@@ -75,7 +76,7 @@ func TestDeleteIfAbandoned(t *testing.T) {
 	})
 	c.equal("[]", c.restored(c.backup(c.next())).idsIn("q"))
 	b.drops.Store(nil)
-	b.hurry(t, "the seal ends", func() bool { return len(c.idsIn("q")) == 2 })
+	until(t, "the seal ends", func() bool { return len(c.idsIn("q")) == 2 })
 	waiting.Wait()
 	c.ok(errors.Join(errs[:]...))
 }

@@ -26,11 +26,14 @@ func (l *backlog) awaitFeatures(i int) {
 }
 
 func TestDirectoryChangesUnderRunningNode(t *testing.T) {
+	simulate(t, testDirectoryChangesUnderRunningNode)
+}
+
+func testDirectoryChangesUnderRunningNode(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("open files cannot be deleted")
 	}
-	t.Parallel()
-	c, exits := newCluster(t, 30*time.Millisecond), make(chan error, 1)
+	c, exits := newCluster(t), make(chan error, 1)
 	l, dir := newBacklog(t, c), c.cfgs[2].Dir
 	log := filepath.Join(dir, logFolder)
 	c.prepare = func(n *Node) { n.entry.exit = func(err error) { exits <- err } }
@@ -71,8 +74,9 @@ func TestDirWatch(t *testing.T) {
 	l.equal("true false", d.replaced(path), d.hasSegment(dir))
 }
 
-func TestRemainsOfDeletion(t *testing.T) {
-	t.Parallel()
+func TestRemainsOfDeletion(t *testing.T) { simulate(t, testRemainsOfDeletion) }
+
+func testRemainsOfDeletion(t *testing.T) {
 	for files, want := range map[string]error{
 		"ballast":                           nil,
 		"ballast LOCK reserve":              ErrDamaged,
@@ -80,7 +84,7 @@ func TestRemainsOfDeletion(t *testing.T) {
 		"0000000000000007.ckpt.tmp":         ErrDamaged,
 		"0000000000000007.log somebody.txt": bourse.ErrForeignDir,
 	} {
-		l, cfg := newCallers(t), newCluster(t, 30*time.Millisecond).cfgs[0]
+		l, cfg := newCallers(t), newCluster(t).cfgs[0]
 		log := filepath.Join(cfg.Dir, logFolder)
 		l.ok(os.MkdirAll(log, 0o700))
 		for name := range strings.FieldsSeq(files) {
@@ -103,8 +107,11 @@ func TestRemainsOfDeletion(t *testing.T) {
 }
 
 func TestWrongSettingsAndCorruptFeatures(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+	simulate(t, testWrongSettingsAndCorruptFeatures)
+}
+
+func testWrongSettingsAndCorruptFeatures(t *testing.T) {
+	c := newCluster(t)
 	l, good := newBacklog(t, c), c.cfgs[2]
 	l.add(2, 5)
 	l.awaitFeatures(2)
@@ -140,9 +147,10 @@ func TestWrongSettingsAndCorruptFeatures(t *testing.T) {
 }
 
 // Nodes 1 and 2 are copies that have gone on without node 3, which alone has the last messages.
-func TestKeepingTheConflictingNode(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+func TestKeepingTheConflictingNode(t *testing.T) { simulate(t, testKeepingTheConflictingNode) }
+
+func testKeepingTheConflictingNode(t *testing.T) {
+	c := newCluster(t)
 	l := newBacklog(t, c)
 	l.kill(0, 1, 2)
 	first, second := l.copyOf(0), l.copyOf(1)

@@ -1,7 +1,6 @@
 package replicate
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,8 +32,7 @@ type Node struct {
 	store      *raftlog.Store // nil: the directory has the log store of the library
 	self       owner
 	cache      blockCache
-	unverified bool          // Start has not read all of the log
-	idleAfter  time.Duration // see restsWithGarbage; tests change it
+	unverified bool // Start has not read all of the log
 
 	stop chan struct{} // closed by Close, to end spread, scrub and running calls of Open
 	// These are host.Propose, leaderOf, transferTo, cfg.replica and storedAt. Tests replace them.
@@ -59,10 +57,8 @@ type Node struct {
 	transfers  transfers
 	compaction compaction
 
-	sleep   suspends
-	shared  atomic.Bool   // by Share
-	lease   time.Duration // see Lease; tests change it
-	patient atomic.Int64  // what tests have set in the place of patience; 0: nothing
+	sleep  suspends
+	shared atomic.Bool // by Share
 
 	leaveOnce sync.Once
 	leaving   atomic.Bool    // by HandOver
@@ -164,12 +160,12 @@ func startNode(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.
 	if err != nil {
 		return nil, fmt.Errorf("replicate: start %s in %s: %w", cfg.nodeName(), cfg.Dir, err)
 	}
-	n := &Node{cfg: cfg, stop: make(chan struct{}), logs: map[uint64]*shardLog{}, lease: max(leastLease, 20*cfg.election())}
+	n := &Node{cfg: cfg, stop: make(chan struct{}), logs: map[uint64]*shardLog{}}
 	n.dormant, n.admissions = map[uint64]*shardLog{}, map[uint64]*admission{}
 	n.guests, n.placing.wake = map[uint64]*shardLog{}, make(chan struct{}, 1)
 	n.sleep.open()
 	log = n.prepareSpace(cfg.MinFreeDisk, log)
-	n.idleAfter, n.transport = idleAfter, &transport{cfg: cfg, node: n}
+	n.transport = &transport{cfg: cfg, node: n}
 	n.propose, n.leader, n.transfer, n.settings, n.stored = n.proposeAtHost, n.leaderOf, n.transferTo, n.cfg.replica, n.storedAt
 	n.entry.prepare(cfg, host(cfg), log)
 	n.changes.prepare(cfg)
@@ -576,6 +572,4 @@ func (n *Node) MoveLeader(shard, member uint64) error {
 func (n *Node) timeout() time.Duration { return max(2*time.Second, 4*n.cfg.election()) }
 
 // patience is how long batches whose epoch is over wait for the next epoch.
-func (n *Node) patience() time.Duration {
-	return cmp.Or(time.Duration(n.patient.Load()), max(2*time.Second, 10*n.cfg.election()))
-}
+func (n *Node) patience() time.Duration { return max(2*time.Second, 10*n.cfg.election()) }

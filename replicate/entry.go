@@ -30,10 +30,8 @@ type entry struct {
 	hosted chan struct{} // closed when the Raft host runs
 
 	// Tests change these.
-	probeLimit time.Duration // how long Start waits for members that neither answer nor refuse
-	formWait   time.Duration // how long a majority of empty nodes waits for the other members
-	exit       func(error)
-	free       func(dir string) (int64, error)
+	exit func(error)
+	free func(dir string) (int64, error)
 
 	lock    io.Closer // on the directory, until the library takes it
 	blank   contents  // the open log, while the directory has no data
@@ -44,9 +42,15 @@ type entry struct {
 // rosterTick is how often the counters of a directory advance. A copy of a running node is known to be old after two ticks.
 const rosterTick = 500 * time.Millisecond
 
+// probeLimit is how long Start waits for members that neither answer nor refuse.
+const probeLimit = time.Second
+
+// formWait returns how long a majority of empty nodes waits for the other members.
+func (c Config) formWait() time.Duration { return 10 * c.election() }
+
 func (e *entry) prepare(cfg Config, host config.NodeHostConfig, log raftlog.Options) {
 	e.host, e.log, e.hosted = host, log, make(chan struct{})
-	e.probeLimit, e.formWait, e.exit = time.Second, 10*cfg.election(), func(err error) { end(err) }
+	e.exit = func(err error) { end(err) }
 	if cfg.seams.Exit != nil {
 		e.exit = cfg.seams.Exit
 	}
@@ -176,7 +180,7 @@ func (n *Node) identify(c *contents, corrupt error) (_ identity.Record, err erro
 // probe asks the other members about this node's data. It reports whether the data may be opened: a node that learns only later that it is
 // an old copy has to restart.
 func (n *Node) probe() bool {
-	t, limit := n.transport, time.NewTimer(n.entry.probeLimit)
+	t, limit := n.transport, time.NewTimer(probeLimit)
 	defer limit.Stop()
 	for probed := false; !probed; {
 		changed := t.peers.changed()
@@ -289,8 +293,8 @@ func (w *rosterWatch) store(tick bool) {
 		var err error
 		more, err = n.transport.storeRecord(func(rules *identity.Node) (identity.Record, bool) {
 			r, f := rules.Record(), &rules.Facts
-			f.Serving, f.Admits, f.Probed = serving, n.admits(), f.Probed || now.Sub(w.began) >= n.entry.probeLimit
-			f.Waited = w.state == identity.Forming && w.phase == r.Phase && now.Sub(w.since) >= n.entry.formWait
+			f.Serving, f.Admits, f.Probed = serving, n.admits(), f.Probed || now.Sub(w.began) >= probeLimit
+			f.Waited = w.state == identity.Forming && w.phase == r.Phase && now.Sub(w.since) >= n.cfg.formWait()
 			if blank = r.Blank(); recovered {
 				rules.Recovered()
 			}

@@ -30,7 +30,7 @@ func (w *rosterWatch) announce(r identity.Record, s identity.Status) {
 		log.Info("this node has no data, and waits for a majority of the members to form a cluster")
 	case s.State == identity.Forming && r.Phase == identity.Empty:
 		log.Info("a majority of the members has no data, and forms a new cluster unless another member has some",
-			"wait", w.n.entry.formWait)
+			"wait", w.n.cfg.formWait())
 	case s.State == identity.Voting && !w.n.running():
 		log.Info("this node is a member of the cluster", "cluster", fmt.Sprintf("%016x", r.Cluster))
 	}
@@ -45,7 +45,7 @@ func (w *rosterWatch) report(r identity.Record, s identity.Status, blocked strin
 	}
 	lasts := !r.Blank() || time.Since(w.since) >= 2*rosterTick // a founding member that starts late passes through these states
 	switch obstacle := w.application.obstacle(r, s); {
-	case s.State == identity.Gathering && time.Since(w.since) >= w.n.entry.formWait:
+	case s.State == identity.Gathering && time.Since(w.since) >= w.n.cfg.formWait():
 		raise(problemRejoining, self, fmt.Sprintf("node %d has no data and does not vote: %s", self, obstacle))
 	case s.State == identity.Excluded && s.Unrecoverable:
 		raise(problemStaleData, self, fmt.Sprintf("node %d does not vote: while it was away, other members went on with a restored "+

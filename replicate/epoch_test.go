@@ -9,8 +9,9 @@ import (
 
 // A queue with a single active consumer, whose leader is lost: the one who comes to the next leader has what the old one held, under a
 // higher epoch, since the replicas count alike.
-func TestEpochsRiseOverLeaders(t *testing.T) {
-	t.Parallel()
+func TestEpochsRiseOverLeaders(t *testing.T) { simulate(t, testEpochsRiseOverLeaders) }
+
+func testEpochsRiseOverLeaders(t *testing.T) {
 	b := startBrokers(t)
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()

@@ -208,7 +208,6 @@ func indexOf(logs []bourse.Log, l bourse.Log) int {
 
 // crash stops a node without any order, as far as that can be done to a part of a process.
 func (c *cluster) crash(i int) {
-	hasten(c.nodes[i])
 	c.nodes[i].host.Close()
 	_ = c.nodes[i].Close() // ends our side; the library complains of a second Close
 }
@@ -216,9 +215,8 @@ func (c *cluster) crash(i int) {
 func TestLeaderClosedMidStream(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"closed", "crashed"} {
-		t.Run(how, func(t *testing.T) {
-			t.Parallel()
-			c := newCluster(t, 30*time.Millisecond)
+		simulateCase(t, how, func(t *testing.T) {
+			c := newCluster(t)
 			if err := c.start(); err != nil {
 				t.Fatal(err)
 			}
@@ -272,15 +270,15 @@ func TestLeaderClosedMidStream(t *testing.T) {
 }
 
 // Two of three nodes go, and the one that is left says so until one of them is back.
-func TestMajorityLost(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+func TestMajorityLost(t *testing.T) { simulate(t, testMajorityLost) }
+
+func testMajorityLost(t *testing.T) {
+	c := newCluster(t)
 	if err := c.start(); err != nil {
 		t.Fatal(err)
 	}
 	logs, _ := c.openAll()
 	left := awaitLeader(t, logs)
-	c.nodes[left].patient.Store(0) // as in a program
 	for i := range c.nodes {
 		if i != left {
 			c.crash(i)
@@ -305,9 +303,10 @@ func TestMajorityLost(t *testing.T) {
 }
 
 // The leadership moves from node to node under load, and nobody is restarted.
-func TestLeaderMoves(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+func TestLeaderMoves(t *testing.T) { simulate(t, testLeaderMoves) }
+
+func testLeaderMoves(t *testing.T) {
+	c := newCluster(t)
 	if err := c.start(); err != nil {
 		t.Fatal(err)
 	}
@@ -329,9 +328,10 @@ func TestLeaderMoves(t *testing.T) {
 
 // Batches are lost, doubled, delayed and refused on their way into the library. Nothing of
 // that is seen from outside.
-func TestUnreliableProposals(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+func TestUnreliableProposals(t *testing.T) { simulate(t, testUnreliableProposals) }
+
+func testUnreliableProposals(t *testing.T) {
+	c := newCluster(t)
 	if err := c.start(); err != nil {
 		t.Fatal(err)
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -268,16 +267,9 @@ func TestSurvivorThatRefusesItsVoteCampaigns(t *testing.T) {
 func TestElectionWithoutTimers(t *testing.T) {
 	t.Parallel()
 	for _, size := range []uint64{3, 5} {
-		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			t.Parallel()
+		simulateCase(t, fmt.Sprint(size), func(t *testing.T) {
 			const shards = 4
-			c := newCluster(t, time.Second) // so that a slow machine is in time for the last report of five
-			for id := uint64(4); id <= size; id++ {
-				cfg := c.cfgs[0]
-				cfg.NodeID, cfg.RaftAddress, cfg.Dir = id, freeAddress(t), filepath.Join(dataDir(t), "node")
-				cfg.Members[id] = cfg.RaftAddress // all share the map
-				c.cfgs, c.nodes = append(c.cfgs, cfg), append(c.nodes, nil)
-			}
+			c := newClusterOf(t, size)
 			benchMust(c.start())
 			for _, n := range c.nodes {
 				n.settings = func(shard uint64) config.Config {

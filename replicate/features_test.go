@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/enginetest"
@@ -106,9 +105,10 @@ func (f *featured) restart(ctx context.Context, i int) {
 	f.open(ctx)
 }
 
-func TestBrokerFeatures(t *testing.T) {
-	t.Parallel()
-	f := &featured{cluster: newCluster(t, 30*time.Millisecond), t: t, engines: make([]*tapped, 3), brokers: make([]*bourse.Broker, 3)}
+func TestBrokerFeatures(t *testing.T) { simulate(t, testBrokerFeatures) }
+
+func testBrokerFeatures(t *testing.T) {
+	f := &featured{cluster: newCluster(t), t: t, engines: make([]*tapped, 3), brokers: make([]*bourse.Broker, 3)}
 	if err := f.start(); err != nil {
 		t.Fatal(err)
 	}
@@ -120,7 +120,6 @@ func TestBrokerFeatures(t *testing.T) {
 			t.Errorf("close broker %d: %v", i+1, err)
 		}
 	})
-	defer hasten(f.nodes...)
 	f.shards = 1
 	f.leads(1)
 	f.shards = 2 // of the catalogue, and of the parking queue

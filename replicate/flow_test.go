@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/lni/dragonboat/v4"
 
@@ -58,8 +57,9 @@ func flowsInBackup(t *testing.T, c *callers) {
 	}
 }
 
-func TestFlowsImported(t *testing.T) {
-	t.Parallel()
+func TestFlowsImported(t *testing.T) { simulate(t, testFlowsImported) }
+
+func testFlowsImported(t *testing.T) {
 	c, run, dir, cfg := newCallers(t), newFlowRun(t), filepath.Join(dataDir(t), "single"), loneConfig(t)
 	single := openSingle(t, dir, nil)
 	c.ok(flowtest.Block(c.ctx, single))
@@ -69,8 +69,9 @@ func TestFlowsImported(t *testing.T) {
 	c.ok(run.Finish(c.ctx, openImported(t, cfg)))
 }
 
-func TestFlowsFromSnapshot(t *testing.T) {
-	t.Parallel()
+func TestFlowsFromSnapshot(t *testing.T) { simulate(t, testFlowsFromSnapshot) }
+
+func testFlowsFromSnapshot(t *testing.T) {
 	b, run := startGroups(t, 1), newFlowRun(t)
 	c := newCallers(t, b.at(0))
 	const parking, shards = 2, 3
@@ -126,9 +127,10 @@ func flowsLoseQueue(t *testing.T, c *callers) {
 	c.refuses(c.r, bourse.ErrEmpty)
 }
 
-func TestFlowsWaitForOldMember(t *testing.T) {
-	t.Parallel()
-	b := &brokers{cluster: newCluster(t, 30*time.Millisecond), all: make([]*bourse.Broker, 3)}
+func TestFlowsWaitForOldMember(t *testing.T) { simulate(t, testFlowsWaitForOldMember) }
+
+func testFlowsWaitForOldMember(t *testing.T) {
+	b := &brokers{cluster: newCluster(t), all: make([]*bourse.Broker, 3)}
 	c := newCallers(t)
 	c.ok(b.start())
 	t.Cleanup(func() { b.closeAll(t) })

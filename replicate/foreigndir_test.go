@@ -44,8 +44,9 @@ func singleProcess(t *testing.T, dir string) []byte {
 	return backup.Bytes()
 }
 
-func TestForeignDirectories(t *testing.T) {
-	t.Parallel()
+func TestForeignDirectories(t *testing.T) { simulate(t, testForeignDirectories) }
+
+func testForeignDirectories(t *testing.T) {
 	l, base, node := newCallers(t), dataDir(t), usedNode(t, false).Dir
 	backup := singleProcess(t, filepath.Join(base, "app", "data"))
 	l.ok(os.Mkdir(filepath.Join(base, "volume"), 0o700))
@@ -54,7 +55,7 @@ func TestForeignDirectories(t *testing.T) {
 	l.ok(os.Remove(filepath.Join(base, "half", "FORMAT")))
 	before := tree(t, base) + tree(t, filepath.Dir(node))
 
-	cfg := newCluster(t, 0).cfgs[0]
+	cfg := newCluster(t).cfgs[0]
 	ended, cancel := context.WithCancel(l.ctx)
 	cancel()
 	for dir, want := range map[string]string{
@@ -98,8 +99,9 @@ func TestForeignDirectories(t *testing.T) {
 }
 
 // Earlier releases have started nodes in the directory of a single process. Such a node has data of its own by now.
-func TestNodeBesideSingleProcess(t *testing.T) {
-	t.Parallel()
+func TestNodeBesideSingleProcess(t *testing.T) { simulate(t, testNodeBesideSingleProcess) }
+
+func testNodeBesideSingleProcess(t *testing.T) {
 	cfg, single := usedNode(t, false), filepath.Join(dataDir(t), "data")
 	singleProcess(t, single)
 	l := newCallers(t)

@@ -122,7 +122,7 @@ type volumeNode struct {
 
 func startVolumes(t *testing.T, bytes ...int) []*volumeNode {
 	var nodes []*volumeNode
-	for i, cfg := range newCluster(t, 50*time.Millisecond).cfgs {
+	for i, cfg := range newCluster(t).cfgs {
 		n := &volumeNode{t: t, cfg: cfg, volume: t.TempDir(), log: filepath.Join(t.TempDir(), "log")}
 		if err := syscall.Mount("tmpfs", n.volume, "tmpfs", 0, fmt.Sprint("size=", bytes[i])); err != nil {
 			t.Skip("no volume can be mounted:", err)

@@ -50,13 +50,17 @@ func goldenCluster(t *testing.T, dir string, clock laterClock) *brokers {
 }
 
 func goldenClusterAt(t *testing.T, dir string, clock laterClock, members map[uint64]string) *brokers {
-	b := &brokers{cluster: &cluster{tb: t, nodes: make([]*Node, 3)}, all: make([]*bourse.Broker, 3)}
-	for id := uint64(1); id <= 3; id++ {
-		b.cfgs = append(b.cfgs, Config{
-			NodeID: id, RaftAddress: members[id], Members: members, Cluster: "golden", Dir: filepath.Join(dir, fmt.Sprint(id)),
-			Groups: 3,
-			RTT:    100 * time.Millisecond, InsecureLoopback: true, // by the old rules an election would fail the calls under way
-		})
+	b := &brokers{cluster: newCluster(t), all: make([]*bourse.Broker, 3)}
+	b.readdress(members[1], members[2], members[3])
+	for i := range b.cfgs {
+		cfg := &b.cfgs[i]
+		cfg.Cluster = "golden"
+		cfg.Dir = filepath.Join(dir, fmt.Sprint(cfg.NodeID))
+		cfg.Groups = 3
+		cfg.KeepLeaders = false
+		if networkOf(t) == nil {
+			cfg.RTT = 100 * time.Millisecond // by the old rules an election would fail the calls under way
+		}
 	}
 	if err := b.start(); err != nil {
 		t.Fatal(err)
@@ -305,33 +309,39 @@ func TestGoldenCluster(t *testing.T) {
 		makeGolden(t, *goldenMake)
 	}
 	// The directories are of d38068a, and of the first releases with Config.Groups and Replace. The first is upgraded in both ways.
-	for i, name := range []string{"killed", "killed", "groups", "log"} {
-		dir := dataDir(t)
-		unpackGolden(t, name, dir)
-		clock := laterClock{goldenLater, time.Now()}
-		b := goldenCluster(t, dir, clock)
-		if name != "killed" { // what the killed process held goes back when its node has joined again
-			newCallers(t, b.all...).comes("loans", func(s bourse.QueueStats) bool { return s.Failed == 3 })
-		}
-		got, file := goldenState(t, b), filepath.Join("testdata/golden", name+".txt")
-		if *goldenMake == name {
-			if err := os.WriteFile(file, []byte(got), 0o600); err != nil {
-				t.Fatal(err)
-			}
-		}
-		want, err := os.ReadFile(file)
-		if err != nil {
+	// Only the last has no Pebble. The others run one after the other, since they listen on the same real ports.
+	t.Run("killed", func(t *testing.T) { opensGolden(t, "killed", false) })
+	t.Run("killed, with Upgraded", func(t *testing.T) { opensGolden(t, "killed", true) })
+	t.Run("groups", func(t *testing.T) { opensGolden(t, "groups", false) })
+	simulateCase(t, "log", func(t *testing.T) { opensGolden(t, "log", false) })
+}
+
+func opensGolden(t *testing.T, name string, bySwitch bool) {
+	dir := dataDir(t)
+	unpackGolden(t, name, dir)
+	clock := laterClock{goldenLater, time.Now()}
+	b := goldenCluster(t, dir, clock)
+	defer b.closeAll(t)
+	if name != "killed" { // what the killed process held goes back when its node has joined again
+		newCallers(t, b.all...).comes("loans", func(s bourse.QueueStats) bool { return s.Failed == 3 })
+	}
+	got, file := goldenState(t, b), filepath.Join("testdata/golden", name+".txt")
+	if *goldenMake == name {
+		if err := os.WriteFile(file, []byte(got), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got != string(want) {
-			t.Errorf("the cluster holds\n%s\nwant\n%s", got, want)
-		}
-		if name == "killed" {
-			upgradeGolden(t, b, got, clock, i == 1)
-		}
-		drainGolden(t, b, strings.Count(got, " ready \""))
-		b.closeAll(t)
 	}
+	want, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got != string(want) {
+		t.Errorf("the cluster holds\n%s\nwant\n%s", got, want)
+	}
+	if name == "killed" {
+		upgradeGolden(t, b, got, clock, bySwitch)
+	}
+	drainGolden(t, b, strings.Count(got, " ready \""))
 }
 
 // drainGolden acks n messages of all queues: the cluster goes on.
@@ -380,7 +390,6 @@ func upgradeGolden(t *testing.T, b *brokers, want string, clock laterClock, bySw
 	_, err := c.next().Reconcile(c.ctx, bourse.ReconcileOptions{})
 	c.heldBackBy(err)
 	for i := range b.all {
-		hasten(b.nodes[i])
 		b.close(t, i)
 		b.nodes[i], b.cfgs[i].Upgraded = nil, bySwitch
 		if c.ok(b.start()); bySwitch {

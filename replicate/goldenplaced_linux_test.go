@@ -20,61 +20,62 @@ import (
 
 var goldenPlaced = flag.String("golden.placed", "", "write the golden directories of a placed cluster under this `name`")
 
-// startGoldenFleet starts the four nodes in dir. Their addresses are part of the data.
-func startGoldenFleet(t *testing.T, dir string) (*fleet, []*instance) {
-	f := newFleet(t, 4, 3)
-	f.base.Cluster, f.base.Replicas, f.base.Groups = "golden", 3, 4
-	for i := range f.base.Join {
-		f.base.Join[i] = fmt.Sprintf("127.83.72.%d:2684%d", i+1, i+1)
+// startGoldenPlaced starts the four nodes in dir. Their addresses are part of the data.
+func startGoldenPlaced(t *testing.T, dir string) (*cluster, []*instance) {
+	c := newJoinCluster(t, 4, 3)
+	c.base.Cluster, c.base.Replicas, c.base.Groups = "golden", 3, 4
+	for i := range c.base.Join {
+		c.base.Join[i] = fmt.Sprintf("127.83.72.%d:2684%d", i+1, i+1)
 	}
-	all, errs := make([]*instance, len(f.base.Join)), make([]error, len(f.base.Join))
+	all, errs := make([]*instance, len(c.base.Join)), make([]error, len(c.base.Join))
 	together(len(all), func(i int) {
-		cfg := f.base
+		cfg := c.base
 		cfg.Dir, cfg.Listen, cfg.Zone = filepath.Join(dir, fmt.Sprint(i+1)), cfg.Join[i], fmt.Sprint("zone-", i%3)
-		all[i], errs[i] = f.try(cfg)
+		all[i], errs[i] = c.try(cfg)
 	})
 	for _, err := range errs {
-		f.ok(err)
+		c.ok(err)
 	}
-	f.settle(all...)
-	return f, all
+	c.settle(all...)
+	return c, all
 }
 
 var goldenReplicas = []int{3, 3, 1, 1, 0, 0} // of the queues q0, q1 and so on
 
 func makeGoldenPlaced(t *testing.T, name string) {
 	dir := dataDir(t)
-	f, all := startGoldenFleet(t, dir)
+	c, all := startGoldenPlaced(t, dir)
 	for i, queue := range queueNames(len(goldenReplicas)) {
-		f.declareAll(all[i%len(all)], goldenReplicas[i], queue)
+		c.declareAll(all[i%len(all)], goldenReplicas[i], queue)
 		for _, in := range all {
 			_, err := in.broker.Enqueue(ctxOf(t), queue, bourse.Message{Body: []byte(in.cfg.Listen)})
-			f.ok(err)
+			c.ok(err)
 		}
 		if i == len(goldenReplicas)/2-1 {
 			for _, in := range all {
-				f.ok(in.broker.Compact(ctxOf(t)))
+				c.ok(in.broker.Compact(ctxOf(t)))
 			}
 		}
 	}
-	f.ok(all[0].broker.PauseMoves(ctxOf(t), true)) // so that no later planner changes the nodes while they are compared
-	f.settle(all...)
-	f.ok(os.WriteFile(filepath.Join("testdata/golden", name+".txt"), []byte(placedState(f, all[0])), 0o600))
+	c.ok(all[0].broker.PauseMoves(ctxOf(t), true)) // so that no later planner changes the nodes while they are compared
+	c.settle(all...)
+	c.ok(os.WriteFile(filepath.Join("testdata/golden", name+".txt"), []byte(placedState(c, all[0])), 0o600))
 	together(len(all), func(i int) { all[i].stop() })
 	packGolden(t, name, dir)
 }
 
 // placedState lists the nodes of each queue.
-func placedState(f *fleet, in *instance) string {
+func placedState(c *cluster, in *instance) string {
 	var out strings.Builder
 	for _, queue := range queueNames(len(goldenReplicas)) {
-		_, _ = fmt.Fprintln(&out, queue, f.nodesOf(in, queue))
+		_, _ = fmt.Fprintln(&out, queue, c.nodesOf(in, queue))
 	}
 	return out.String()
 }
 
-func TestPlacedGolden(t *testing.T) {
-	large(t)
+func TestPlacedGolden(t *testing.T) { simulate(t, testPlacedGolden) }
+
+func testPlacedGolden(t *testing.T) {
 	if *goldenPlaced != "" {
 		makeGoldenPlaced(t, *goldenPlaced)
 		return
@@ -83,9 +84,9 @@ func TestPlacedGolden(t *testing.T) {
 	unpackGolden(t, "placed", dir)
 	want, err := os.ReadFile("testdata/golden/placed.txt")
 	require.NoError(t, err)
-	f, all := startGoldenFleet(t, dir)
+	c, all := startGoldenPlaced(t, dir)
 	for _, in := range all {
-		require.Equal(t, string(want), placedState(f, in))
+		require.Equal(t, string(want), placedState(c, in))
 	}
 	for _, queue := range queueNames(len(goldenReplicas)) {
 		for _, in := range all { // hosts and guests

@@ -60,15 +60,17 @@ func (l meddledLog) Propose(p bourse.Proposal) error {
 }
 
 func startMeddled(t *testing.T) (*meddled, *callers) {
-	b := &meddled{brokers: &brokers{cluster: newCluster(t, 30*time.Millisecond)}}
+	b := &meddled{brokers: &brokers{cluster: newCluster(t)}}
 	c := newCallers(t)
 	c.ok(b.start())
 	t.Cleanup(func() { b.closeAll(t) })
 	for _, n := range b.nodes {
-		e, clock := &tapped{member: n, machines: map[uint64]bourse.Machine{}}, &steppedClock{start: time.Now()}
-		broker, err := bourse.NewBroker(c.ctx, bourse.Options{Engine: meddledNode{e, b}, Clock: clock})
+		e := &tapped{member: n, machines: map[uint64]bourse.Machine{}}
+		broker, err := bourse.NewBroker(c.ctx, bourse.Options{Engine: meddledNode{e, b}})
 		c.ok(err)
-		b.engines, b.clocks, b.all, c.all = append(b.engines, e), append(b.clocks, clock), append(b.all, broker), append(c.all, broker)
+		b.engines = append(b.engines, e)
+		b.all = append(b.all, broker)
+		c.all = append(c.all, broker)
 	}
 	return b, c
 }
@@ -105,8 +107,9 @@ func (b *meddled) forgets(c *callers, queue string) {
 	}
 }
 
-func TestDeadLetterAndReplayArriveOnce(t *testing.T) {
-	t.Parallel()
+func TestDeadLetterAndReplayArriveOnce(t *testing.T) { simulate(t, testDeadLetterAndReplayArriveOnce) }
+
+func testDeadLetterAndReplayArriveOnce(t *testing.T) {
 	b, c := startMeddled(t)
 	c.mortal(bourse.Queue{})
 	c.put(to(c.q), "a")
@@ -128,8 +131,9 @@ func TestDeadLetterAndReplayArriveOnce(t *testing.T) {
 	b.forgets(c, c.q)
 }
 
-func TestFireArrivesOnce(t *testing.T) {
-	t.Parallel()
+func TestFireArrivesOnce(t *testing.T) { simulate(t, testFireArrivesOnce) }
+
+func testFireArrivesOnce(t *testing.T) {
 	b, c := startMeddled(t)
 	s := bourse.Schedule{Name: "s", Every: time.Second, CatchUp: bourse.CatchUpAll, Message: to(c.q)}
 	c.declare(bourse.Queue{Name: c.q}, s)
@@ -145,12 +149,11 @@ func TestFireArrivesOnce(t *testing.T) {
 	}
 }
 
-// holdUp keeps the replica of a shard at a node from applying. The node has heard of the leader by then, and has caught up with it.
-// Else its next publish would wait for the catalogue, as after any election.
+// holdUp keeps the replica of a shard at a node from applying, while node 1 leads all groups. The node has heard of the leader by then,
+// and has caught up with it. Else its next publish would wait for the catalogue, as after any election.
 func (b *brokers) holdUp(i int, shard uint64) (goOn func()) {
-	b.nodes[i].mu.Lock()
-	l := b.nodes[i].logs[shard]
-	b.nodes[i].mu.Unlock()
+	b.gather(1, uint64(len(b.nodes[0].openLogs())))
+	l := b.nodes[i].logOf(shard)
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	until(b.tb, "the node has caught up with the leader", func() bool {
@@ -164,18 +167,19 @@ func (b *brokers) holdUp(i int, shard uint64) (goOn func()) {
 	return sync.OnceFunc(l.replica.run.Unlock)
 }
 
-// briefly is for a call that must not succeed. On a slow computer the test proves less, and does not fail.
+// briefly is for a call that must not succeed.
 func (c *callers) briefly() context.Context {
 	ctx, cancel := context.WithTimeout(c.ctx, 300*time.Millisecond)
 	c.Cleanup(cancel)
 	return ctx
 }
 
-func TestNodeThatLagsSaysNothingStale(t *testing.T) {
-	t.Parallel()
+func TestNodeThatLagsSaysNothingStale(t *testing.T) { simulate(t, testNodeThatLagsSaysNothingStale) }
+
+func testNodeThatLagsSaysNothingStale(t *testing.T) {
 	var slept atomic.Int64
 	b := startBrokersWith(t, func(n *Node) {
-		if firstLeads(n); n.cfg.NodeID == 3 {
+		if n.cfg.NodeID == 3 {
 			n.sleep.ask = func() time.Duration { return suspended() + time.Duration(slept.Load()) }
 		}
 	})
@@ -197,8 +201,8 @@ func TestNodeThatLagsSaysNothingStale(t *testing.T) {
 	binding := bourse.Binding{Exchange: c.x, Queue: c.q}
 	c.is(b.at(0).Declare(c.briefly(), binding), context.DeadlineExceeded)
 	// The node's computer was suspended for a lease, so the others may not have waited for it.
-	slept.Store(int64(patience))
-	b.nodes[2].sleep.at(patience)
+	slept.Store(int64(leastLease))
+	b.nodes[2].sleep.at(leastLease)
 	c.is(b.at(2).Publish(c.briefly(), bourse.Message{Exchange: c.x}), context.DeadlineExceeded)
 	goOn()
 	c.declare(binding)
@@ -208,9 +212,10 @@ func TestNodeThatLagsSaysNothingStale(t *testing.T) {
 }
 
 // A large Declare keeps a catalogue busy for a second if that has missed its draft.
-func TestBusyCatalogueHoldsUpNoQueue(t *testing.T) {
-	t.Parallel()
-	b := startBrokersWith(t, firstLeads)
+func TestBusyCatalogueHoldsUpNoQueue(t *testing.T) { simulate(t, testBusyCatalogueHoldsUpNoQueue) }
+
+func testBusyCatalogueHoldsUpNoQueue(t *testing.T) {
+	b := startBrokers(t)
 	c := newCallers(t, b.at(2))
 	var queues []string
 	for i := range 6 {
@@ -228,8 +233,11 @@ func TestBusyCatalogueHoldsUpNoQueue(t *testing.T) {
 }
 
 func TestReplicaThatLagsHoldsUpOnlyItsNode(t *testing.T) {
-	t.Parallel()
-	b := startBrokersWith(t, firstLeads)
+	simulate(t, testReplicaThatLagsHoldsUpOnlyItsNode)
+}
+
+func testReplicaThatLagsHoldsUpOnlyItsNode(t *testing.T) {
+	b := startBrokers(t)
 	c := newCallers(t, b.at(0), b.at(1), b.at(2))
 	c.declare(bourse.Exchange{Name: c.x}, bourse.Queue{Name: c.q}, bourse.Queue{Name: c.r, AtomicSet: "set"},
 		bourse.Binding{Exchange: c.x, Queue: c.q})
@@ -240,13 +248,14 @@ func TestReplicaThatLagsHoldsUpOnlyItsNode(t *testing.T) {
 	go func() {
 		bound <- b.at(0).Declare(c.ctx, bourse.Queue{Name: c.x, AtomicSet: "set"}, bourse.Binding{Exchange: c.x, Queue: c.x})
 	}()
-	until(t, "Declare returns", func() bool { b.clocks[2].skip(time.Second); return len(bound) > 0 })
+	until(t, "Declare returns", func() bool { return len(bound) > 0 })
 	c.ok(<-bound)
 	c.is(b.at(2).Publish(c.briefly(), bourse.Message{Exchange: c.x}), context.DeadlineExceeded)
 }
 
-func TestQueuesFollowTheirSession(t *testing.T) {
-	t.Parallel()
+func TestQueuesFollowTheirSession(t *testing.T) { simulate(t, testQueuesFollowTheirSession) }
+
+func testQueuesFollowTheirSession(t *testing.T) {
 	b := startGroups(t, 1)
 	owner, c := newCallers(t, b.at(2)), newCallers(t, b.at(0), b.at(1))
 	own, shared := bourse.Queue{Name: c.q, Transient: true, Exclusive: true}, bourse.Queue{Name: c.r, Transient: true, AutoDelete: true}
@@ -267,7 +276,7 @@ func TestQueuesFollowTheirSession(t *testing.T) {
 	defer func() { b.closeAll(t); gone() }()
 	bound := make(chan error, 1)
 	go func() { bound <- b.at(0).Declare(c.ctx, bourse.Binding{Exchange: c.x, Queue: c.x}) }()
-	b.hurry(t, "both queues are gone", func() bool {
+	until(t, "both queues are gone", func() bool {
 		return errors.Is(b.at(0).Check(own), bourse.ErrNotFound) && errors.Is(b.at(0).Check(shared), bourse.ErrNotFound)
 	})
 	c.ok(<-bound)
@@ -278,8 +287,9 @@ func TestQueuesFollowTheirSession(t *testing.T) {
 	c.drain(c.q, "")
 }
 
-func TestManyQueuesShareGroups(t *testing.T) {
-	t.Parallel()
+func TestManyQueuesShareGroups(t *testing.T) { simulate(t, testManyQueuesShareGroups) }
+
+func testManyQueuesShareGroups(t *testing.T) {
 	b := startGroups(t, 2)
 	c := newCallers(t, b.at(0), b.at(1), b.at(2))
 	ds := []bourse.Declaration{bourse.Exchange{Name: c.x, Kind: bourse.Fanout}}

@@ -190,8 +190,9 @@ func TestNotesChangeNothing(t *testing.T) {
 }
 
 // Shutdown gives the leaders away while a handler still runs, whose ack then counts.
-func TestShutdownHandsOverFirst(t *testing.T) {
-	t.Parallel()
+func TestShutdownHandsOverFirst(t *testing.T) { simulate(t, testShutdownHandsOverFirst) }
+
+func testShutdownHandsOverFirst(t *testing.T) {
 	b := startBrokers(t)
 	ctx := ctxOf(t)
 	if err := b.at(0).Declare(ctx, bourse.Queue{Name: "q"}); err != nil {

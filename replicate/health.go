@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -16,7 +15,6 @@ import (
 // health is the state of watchHealth.
 type health struct {
 	progress progress
-	grace    atomic.Int64 // what tests have set in the place of problemGrace and startGrace; 0: nothing
 }
 
 const (
@@ -90,10 +88,9 @@ func (n *Node) watchHealth() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	n.spreading.Go(func() { n.watchProgress(ctx) }) // until Close, which waits for it
-	w := healthWatch{problems: &n.transport.problems}
+	w := healthWatch{problems: &n.transport.problems, grace: max(problemGrace, 3*n.cfg.election())}
 	for n.waits(4 * n.cfg.RTT) {
-		now, test := time.Now(), time.Duration(n.health.grace.Load())
-		w.grace, w.startGrace = cmp.Or(test, max(problemGrace, 3*n.cfg.election())), cmp.Or(test, startGrace)
+		now := time.Now()
 		var views []peerView
 		for _, id := range n.others() {
 			views = append(views, n.transport.peers.view(id))
@@ -112,8 +109,8 @@ func (n *Node) watchHealth() {
 
 // healthWatch turns states that last into problems.
 type healthWatch struct {
-	problems          *problems
-	grace, startGrace time.Duration
+	problems *problems
+	grace    time.Duration
 
 	own   map[problemKey]spell
 	heard map[problemKey]time.Time // since when another member reports it
@@ -137,7 +134,7 @@ func (w *healthWatch) lasts(key problemKey, holds bool, now time.Time) bool {
 		s.since = now
 	}
 	w.own[key] = s
-	return holds && (s.ended && now.Sub(s.since) >= w.grace || now.Sub(s.since) >= w.startGrace)
+	return holds && (s.ended && now.Sub(s.since) >= w.grace || now.Sub(s.since) >= startGrace)
 }
 
 func (w *healthWatch) set(key problemKey, raised bool, text func() string) {

@@ -1,7 +1,7 @@
 package replicate
 
 // Goal: a node says truly whether it is ready and safe to stop, and names the states that endanger the cluster, without noise at a start.
-// Method: the rules get made-up views of members and made-up times; then three real nodes are stopped and started.
+// Method: the rules get made-up views of members and made-up times; then three nodes are stopped and started.
 
 import (
 	"bytes"
@@ -64,7 +64,8 @@ type testWatch struct {
 
 func newTestWatch() *testWatch {
 	w := &testWatch{now: time.Unix(1, 0)}
-	w.problems, w.grace, w.startGrace = &problems{log: slog.New(slog.NewTextHandler(&w.log, nil))}, problemGrace, startGrace
+	w.problems = &problems{log: slog.New(slog.NewTextHandler(&w.log, nil))}
+	w.grace = problemGrace
 	return w
 }
 
@@ -220,10 +221,10 @@ func TestProblemKindsAreListed(t *testing.T) {
 	}
 }
 
-func TestHealthOfNodes(t *testing.T) {
-	t.Parallel()
+func TestHealthOfNodes(t *testing.T) { simulate(t, testHealthOfNodes) }
+
+func testHealthOfNodes(t *testing.T) {
 	b := startBrokers(t)
-	quick := func(n *Node) { n.health.grace.Store(1) }
 	sees := func(i int, problems string) {
 		t.Helper()
 		until(t, problems, func() bool { return problemWords(b.at(i).Stats().Cluster.Problems) == problems })
@@ -236,16 +237,13 @@ func TestHealthOfNodes(t *testing.T) {
 		}
 	}
 	well()
-	for _, n := range b.nodes {
-		quick(n)
-	}
 	b.nodes[1].transport.problems.raise(problemCertificate, 2, "only node 2 knows")
 	sees(0, "certificate:2")
 	b.nodes[1].transport.problems.clear(problemCertificate, 2)
 
 	b.close(t, 2)
 	sees(0, "at_risk:0 unreachable:3")
-	b.hurry(t, "its lease is over", func() bool { return len(b.at(0).Stats().Cluster.Nodes) == 2 })
+	until(t, "its lease is over", func() bool { return len(b.at(0).Stats().Cluster.Nodes) == 2 })
 	if m := b.at(0).Stats().Cluster.Members; len(m) != 3 || m[2].State != engine.MemberDown || m[2].LastContact <= 0 ||
 		m[2].Address != b.cfgs[2].RaftAddress || len(m[0].Features) == 0 || strings.Contains(fmt.Sprint(m[0].Features), requiredMark) {
 		t.Errorf("the members are %+v", m)
@@ -262,7 +260,6 @@ func TestHealthOfNodes(t *testing.T) {
 	}
 	missed, _ := b.at(0).QueueStats("missed")
 	held := &heldOpens{realNode: b.nodes[2], shard: missed.Shard, release: make(chan struct{})}
-	quick(held.realNode)
 	b.clocks[2] = &steppedClock{start: time.Now()}
 	var opening sync.WaitGroup
 	opening.Go(func() { // NewBroker waits for the group if it hears of it early enough
@@ -280,7 +277,6 @@ func TestHealthOfNodes(t *testing.T) {
 	release()
 	well()
 
-	hasten(b.nodes...)
 	together(2, func(i int) { b.close(t, i+1) })
 	sees(0, "no_majority:1 unreachable:2 unreachable:3")
 	if h := b.at(0).Health(); !h.Live || h.Ready || h.SafeToStop || !strings.Contains(h.WhyNotReady, "reaches 1 of 3") {
@@ -306,8 +302,9 @@ func (h *heldOpens) Open(ctx context.Context, shard uint64, m bourse.Machine) (b
 }
 
 // A replica that applies nothing any more has not caught up, although it answers and votes.
-func TestStuckReplicaIsNotReady(t *testing.T) {
-	t.Parallel()
+func TestStuckReplicaIsNotReady(t *testing.T) { simulate(t, testStuckReplicaIsNotReady) }
+
+func testStuckReplicaIsNotReady(t *testing.T) {
 	b, ctx := startBrokers(t), ctxOf(t)
 	if err := b.at(0).Declare(ctx, bourse.Queue{Name: "q"}); err != nil {
 		t.Fatal(err)
@@ -338,12 +335,10 @@ func TestStuckReplicaIsNotReady(t *testing.T) {
 	until(t, "it has caught up", func() bool { return b.at(2).Health().Ready && b.at(0).Health().SafeToStop })
 }
 
-func TestHealthOfOneMember(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 10*time.Millisecond)
-	c.cfgs, c.nodes = c.cfgs[:1], c.nodes[:1]
-	c.cfgs[0].Members = map[uint64]string{1: c.cfgs[0].RaftAddress}
-	b := c.startBrokers(t, func(*Node) {}).at(0)
+func TestHealthOfOneMember(t *testing.T) { simulate(t, testHealthOfOneMember) }
+
+func testHealthOfOneMember(t *testing.T) {
+	b := newClusterOf(t, 1).startBrokers(t, func(*Node) {}).at(0)
 	until(t, "all is well", func() bool { return b.Health() == bourse.Health{Live: true, Ready: true, SafeToStop: true} })
 	if s := b.Stats().Cluster; len(s.Members) != 1 || s.Members[0].State != engine.MemberUp || len(s.Problems) > 0 {
 		t.Errorf("the cluster is %+v", s)

@@ -11,14 +11,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/lni/dragonboat/v4"
 	pb "github.com/lni/dragonboat/v4/raftpb"
 )
 
-// Goal: nodes learn from their hellos who is on the other end, and name what does not match. Method: transports without Raft on loopback
-// ports.
+// Goal: nodes learn from their hellos who is on the other end, and name what does not match. Method: transports without Raft.
 
 // wireLog keeps the records of a logger.
 type wireLog struct {
@@ -54,10 +52,9 @@ func complainsOf(tr *transport, kind problemKind, parts ...string) bool {
 	})
 }
 
-// awaitNoProblems lets the time of complaints pass quickly.
 func awaitNoProblems(t *testing.T, tr *transport) {
 	t.Helper()
-	until(t, "the problems are over", func() bool { tr.ageComplaints(); return len(tr.problems.all()) == 0 })
+	until(t, "the problems are over", func() bool { return len(tr.problems.all()) == 0 })
 }
 
 // movedTo returns the Config of a node at another address. The other entries of Members stay.
@@ -89,9 +86,8 @@ func TestSettingsMismatchIsNamed(t *testing.T) {
 			c.cfgs[1].InsecureLoopback, c.cfgs[1].Secret = false, "Zk3mQ0v8r1TgX7bYpLw2sDnE5uHcJ9aVxR4oKi6NfBM="
 		}, problemCertificate, "InsecureLoopback"},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			c, log := newCluster(t, 10*time.Millisecond), new(wireLog)
+		simulateCase(t, name, func(t *testing.T) {
+			c, log := newCluster(t), new(wireLog)
 			c.cfgs[0].Logger, c.cfgs[1].Logger = log.logger(), log.logger()
 			right := c.cfgs[1]
 			c.cfgs[1].Members = maps.Clone(right.Members)
@@ -109,9 +105,10 @@ func TestSettingsMismatchIsNamed(t *testing.T) {
 	}
 }
 
-func TestStrangerLeavesMemberAlone(t *testing.T) {
-	t.Parallel()
-	c, l := newCluster(t, 10*time.Millisecond), newCallers(t)
+func TestStrangerLeavesMemberAlone(t *testing.T) { simulate(t, testStrangerLeavesMemberAlone) }
+
+func testStrangerLeavesMemberAlone(t *testing.T) {
+	c, l := newCluster(t), newCallers(t)
 	one, _ := pinging(t, c.cfgs[0])
 	two, _ := pinging(t, c.cfgs[1])
 	awaitContact(t, one, 2, contactUp)
@@ -133,7 +130,7 @@ func TestStrangerLeavesMemberAlone(t *testing.T) {
 // A node with the library's transport stands for the earlier releases: like them, it returns a farewell and knows no hello.
 func TestEarlierReleaseIsRecognised(t *testing.T) {
 	t.Parallel()
-	c, l := newCluster(t, 10*time.Millisecond), newCallers(t)
+	c, l := newCluster(t), newCallers(t)
 	one, _ := pinging(t, c.cfgs[0])
 	for range 20 { // a new node that stops, at any point of the exchange, is never taken for one
 		two, _ := pinging(t, c.cfgs[1])
@@ -156,7 +153,7 @@ func TestEarlierReleaseIsRecognised(t *testing.T) {
 }
 
 func TestEarlierReleaseOfOtherClusterIsNamed(t *testing.T) {
-	c, l := newCluster(t, 0), newCallers(t)
+	c, l := newCluster(t), newCallers(t)
 	to, got := listening(t, c.cfgs[0])
 	for text, change := range map[string]func(*pb.MessageBatch){
 		"Config.Cluster is not": func(b *pb.MessageBatch) { b.DeploymentId++ },
@@ -177,7 +174,7 @@ func TestEarlierReleaseOfOtherClusterIsNamed(t *testing.T) {
 }
 
 func TestAnswerIsLimited(t *testing.T) {
-	c, l := newCluster(t, 0), newCallers(t)
+	c, l := newCluster(t), newCallers(t)
 	port, err := net.Listen("tcp", c.cfgs[1].RaftAddress)
 	l.ok(err)
 	defer port.Close()

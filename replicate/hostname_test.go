@@ -6,14 +6,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/enginetest"
 )
 
 // Goal: a directory opens under any host name and at any path, with all its data, and only for its own node. Method: the tests change a
-// directory to what the library leaves on another host. TestClusterFaults has real host names.
+// directory to what the library leaves on another host.
 
 func thisHost(t *testing.T) string {
 	host, err := os.Hostname()
@@ -31,20 +30,10 @@ func writtenOn(t *testing.T, dir, host string) {
 	l.ok(os.Rename(filepath.Join(dir, thisHost(t)), filepath.Join(dir, host)))
 }
 
-func (c *cluster) closeNodes() {
-	hasten(c.nodes...)
-	together(len(c.nodes), func(i int) {
-		if c.nodes[i] != nil {
-			_ = c.nodes[i].Close()
-		}
-	})
-	clear(c.nodes)
-}
-
 // Node 1 has the log store of the library, with absolute paths, and node 2 that of this package.
 func TestNewHostNameAndPath(t *testing.T) {
 	t.Parallel()
-	c, l := newCluster(t, 30*time.Millisecond), newCallers(t)
+	c, l := newCluster(t), newCallers(t)
 	c.pebble = []uint64{1}
 	l.ok(c.start())
 	logs, ms := c.openAll()
@@ -81,9 +70,7 @@ func TestNewHostNameAndPath(t *testing.T) {
 
 // usedNode returns the Config of a cluster of one whose directory has a snapshot.
 func usedNode(t *testing.T, pebble bool) Config {
-	c, l := newCluster(t, 10*time.Millisecond), newCallers(t)
-	c.cfgs, c.nodes = c.cfgs[:1], c.nodes[:1]
-	c.cfgs[0].Members = map[uint64]string{1: c.cfgs[0].RaftAddress}
+	c, l := newClusterOf(t, 1), newCallers(t)
 	if pebble {
 		c.pebble = []uint64{1}
 	}
@@ -136,8 +123,9 @@ func TestAdoptionInterrupted(t *testing.T) {
 }
 
 // A folder in the place of the temporary file has the effect of a full disk: the file cannot be written.
-func TestAdoptionWithoutSpace(t *testing.T) {
-	t.Parallel()
+func TestAdoptionWithoutSpace(t *testing.T) { simulate(t, testAdoptionWithoutSpace) }
+
+func testAdoptionWithoutSpace(t *testing.T) {
 	cfg, l := usedNode(t, false), newCallers(t)
 	writtenOn(t, cfg.Dir, thisHost(t)+"-with-a-longer-name")
 	l.ok(os.MkdirAll(filepath.Join(cfg.Dir, libraryFile+".tmp", "folder"), 0o700))
@@ -176,8 +164,9 @@ func TestAdoptionKeepsChecks(t *testing.T) {
 	}
 }
 
-func TestCorruptLibraryFileRejoins(t *testing.T) {
-	t.Parallel()
+func TestCorruptLibraryFileRejoins(t *testing.T) { simulate(t, testCorruptLibraryFileRejoins) }
+
+func testCorruptLibraryFileRejoins(t *testing.T) {
 	b, l := startBrokers(t), newCallers(t)
 	l.ok(b.at(0).Declare(l.ctx, bourse.Queue{Name: l.q}))
 	l.ok(b.at(0).Publish(l.ctx, bourse.Message{RoutingKey: l.q}))

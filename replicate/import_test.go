@@ -23,7 +23,7 @@ import (
 // Method: a single process on a copy of the source is the oracle. A crash is a copy of both directories, taken between two steps.
 
 func loneConfig(t *testing.T) Config {
-	cfg := newCluster(t, 10*time.Millisecond).cfgs[1]
+	cfg := newCluster(t).cfgs[1]
 	cfg.Members, cfg.Groups = map[uint64]string{cfg.NodeID: cfg.RaftAddress}, 3
 	return cfg
 }
@@ -54,9 +54,20 @@ func openImported(t *testing.T, cfg Config) *bourse.Broker {
 	return b
 }
 
-// busySource returns the directory of a single process that was killed, and a backup of the same state. Its wall clock was corrected, so
-// the time of its machine is not that of the day.
-func busySource(t *testing.T) (dir string, backup []byte) {
+// busySource returns the directory of a single process that was killed, a backup of the same state, and its holdings after a restart.
+func busySource(t *testing.T) (dir string, backup []byte, want string) {
+	dir = filepath.Join(dataDir(t), "killed")
+	inBubble(t, func(t *testing.T) {
+		var killed string
+		killed, backup = runBusySource(t)
+		newCallers(t).ok(os.CopyFS(dir, os.DirFS(killed)))
+		want = holdings(t, openSingle(t, killed, nil), true)
+	})
+	return dir, backup, want
+}
+
+// runBusySource runs that process. Its wall clock is corrected, so the time of its machine is not that of the day.
+func runBusySource(t *testing.T) (dir string, backup []byte) {
 	l, live, now := newCallers(t), filepath.Join(dataDir(t), "live"), time.Now()
 	clock := bourse.NewTestClock(now.Add(-5 * time.Hour))
 	b := openSingle(t, live, clock)
@@ -161,14 +172,12 @@ func sameHoldings(t *testing.T, want, got string) {
 
 func TestImportBringsEverything(t *testing.T) {
 	t.Parallel()
-	dir, backup := busySource(t)
-	want := holdings(t, openSingle(t, copyOfDir(t, dir), nil), true)
+	dir, backup, want := busySource(t)
 	for name, fill := range map[string]func(context.Context, Config) error{
 		"Import":  func(ctx context.Context, cfg Config) error { return Import(ctx, cfg, dir) },
 		"Restore": func(ctx context.Context, cfg Config) error { return Restore(ctx, cfg, bytes.NewReader(backup)) },
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		simulateCase(t, name, func(t *testing.T) {
 			l, cfg := newCallers(t), loneConfig(t)
 			l.ok(fill(l.ctx, cfg))
 			l.equal("true", exists(cfg.Dir, featuresFile))
@@ -208,16 +217,16 @@ func TestImportOfEarlierReleases(t *testing.T) {
 	for _, name := range []string{
 		"golden/closed", "golden/killed", "goldenjobs/killed", "goldenrules/first", "goldenrules/jobs", "goldenamqp/killed",
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		simulateCase(t, name, func(t *testing.T) {
 			l, cfg, golden := newCallers(t), loneConfig(t), filepath.Join("..", "testdata", name)
 			single := openSingle(t, copyOfDir(t, golden), nil)
 			l.ok(Import(l.ctx, cfg, copyOfDir(t, golden)))
 			b := openImported(t, cfg)
-			want, got := holdings(t, single, false), holdings(t, b, false)
-			for want != got && l.ctx.Err() == nil { // both may still move dead letters
+			var want, got string
+			poll(func() bool { // both may still move dead letters
 				want, got = holdings(t, single, false), holdings(t, b, false)
-			}
+				return want == got
+			})
 			sameHoldings(t, want, got)
 		})
 	}
@@ -235,28 +244,31 @@ func opensAlone(t *testing.T, dir string) bool {
 
 func TestImportSurvivesACrash(t *testing.T) {
 	t.Parallel()
-	dir, backup := busySource(t)
-	want := holdings(t, openSingle(t, copyOfDir(t, dir), nil), true)
+	dir, backup, want := busySource(t)
 	for name, call := range map[string]func(im *importer, dir string) error{
 		"Import":  (*importer).importDir,
 		"Restore": func(im *importer, _ string) error { return im.restore(bytes.NewReader(backup)) },
 	} {
-		source, first, crashes := copyOfDir(t, dir), loneConfig(t), map[string][2]string{}
+		source, kept, crashes := copyOfDir(t, dir), t, map[string][2]string{}
+		var first Config
 		run := func(t *testing.T, cfg Config, source string, reached func(string)) {
 			prepare := func(im *importer) { im.reached, im.segmentBytes = reached, 1<<20 }
 			newCallers(t).ok(runImporter(ctxOf(t), cfg, prepare, func(im *importer) error { return call(im, source) }))
 		}
-		run(t, first, source, func(step string) {
-			for _, taken := crashes[step]; !taken; _, taken = crashes[step] {
-				to := filepath.Join(dataDir(t), "node")
-				if os.CopyFS(to, os.DirFS(first.Dir)) == nil { // else the log has renamed a spare segment meanwhile
-					crashes[step] = [2]string{to, copyOfDir(t, source)}
+		inBubble(t, func(t *testing.T) {
+			first = loneConfig(t)
+			run(t, first, source, func(step string) {
+				for _, taken := crashes[step]; !taken; _, taken = crashes[step] {
+					node, single := dataDir(kept), dataDir(kept)     // they outlive the bubble
+					if os.CopyFS(node, os.DirFS(first.Dir)) == nil { // else the log has renamed a spare segment meanwhile
+						newCallers(t).ok(os.CopyFS(single, os.DirFS(source)))
+						crashes[step] = [2]string{node, single}
+					}
 				}
-			}
+			})
 		})
 		for step, dirs := range crashes {
-			t.Run(name+"/"+step, func(t *testing.T) {
-				t.Parallel()
+			simulateCase(t, name+"/"+step, func(t *testing.T) {
 				l, cfg := newCallers(t), loneConfig(t)
 				cfg.Dir, cfg.Cluster = dirs[0], first.Cluster
 				_, err := Start(cfg)
@@ -271,8 +283,9 @@ func TestImportSurvivesACrash(t *testing.T) {
 	}
 }
 
-func TestImportRollback(t *testing.T) {
-	t.Parallel()
+func TestImportRollback(t *testing.T) { simulate(t, testImportRollback) }
+
+func testImportRollback(t *testing.T) {
 	l, cfg, dir := newCallers(t), loneConfig(t), filepath.Join(dataDir(t), "data")
 	backup := singleProcess(t, dir)
 	before := tree(t, dir)
@@ -291,8 +304,9 @@ func TestImportRollback(t *testing.T) {
 	l.ok(Import(l.ctx, cfg, dir))
 }
 
-func TestImportRefusals(t *testing.T) {
-	t.Parallel()
+func TestImportRefusals(t *testing.T) { simulate(t, testImportRefusals) }
+
+func testImportRefusals(t *testing.T) {
 	l, cfg, dir := newCallers(t), loneConfig(t), filepath.Join(dataDir(t), "data")
 	backup, used := singleProcess(t, dir), usedNode(t, false)
 	says := func(err, kind error, remedy string) {
@@ -303,7 +317,7 @@ func TestImportRefusals(t *testing.T) {
 	}
 	inPlace, before := cfg, tree(t, used.Dir)
 	inPlace.Dir = dir
-	says(Import(l.ctx, newCluster(t, 0).cfgs[0], dir), bourse.ErrInvalid, "Config.Join")
+	says(Import(l.ctx, newCluster(t).cfgs[0], dir), bourse.ErrInvalid, "Config.Join")
 	says(Import(l.ctx, inPlace, dir), bourse.ErrForeignDir, "an empty Dir elsewhere")
 	says(Import(l.ctx, cfg, dir+".missing"), ErrNothingToImport, "does not exist")
 	says(Import(l.ctx, cfg, dataDir(t)), ErrNothingToImport, "has no data")

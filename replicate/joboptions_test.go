@@ -16,8 +16,11 @@ import (
 // announces fewer features; leaders that move; a node that skips the end of a job by a snapshot. Package jobtest has the behaviour itself.
 
 func TestJobOptionsWaitForTheLastMember(t *testing.T) {
-	t.Parallel()
-	b := &brokers{cluster: newCluster(t, 30*time.Millisecond), all: make([]*bourse.Broker, 3)}
+	simulate(t, testJobOptionsWaitForTheLastMember)
+}
+
+func testJobOptionsWaitForTheLastMember(t *testing.T) {
+	b := &brokers{cluster: newCluster(t), all: make([]*bourse.Broker, 3)}
 	c := newCallers(t)
 	c.ok(b.start())
 	t.Cleanup(func() { b.closeAll(t) })
@@ -70,7 +73,10 @@ func TestJobOptionsWaitForTheLastMember(t *testing.T) {
 }
 
 func TestJobWaitOutlastsLeadersAndSnapshots(t *testing.T) {
-	t.Parallel()
+	simulate(t, testJobWaitOutlastsLeadersAndSnapshots)
+}
+
+func testJobWaitOutlastsLeadersAndSnapshots(t *testing.T) {
 	b := startBrokers(t)
 	c := newCallers(t, b.at(0))
 	c.declare(bourse.Queue{Name: c.q, AckDeadline: bourse.MaxAckDeadline, Status: bourse.StatusMemory{Window: time.Hour}})

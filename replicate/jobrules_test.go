@@ -119,20 +119,19 @@ var jobRules = map[string]func(c *callers, move func()){
 
 func TestJobRules(t *testing.T) {
 	t.Parallel()
-	b := startGroups(t, 1)
-	leader := uint64(0)
 	for name, run := range jobRules {
-		t.Run(name, func(t *testing.T) {
+		simulateCase(t, name, func(t *testing.T) {
+			b := startGroups(t, 1)
 			run(newCallers(t, b.at(0), b.at(1), b.at(2)), func() {
-				leader = leader%3 + 1
-				b.gather(leader, 3) // the metadata group, the parking queue and the one group
+				b.gather(b.nodes[0].Leader(3)%3+1, 3) // the metadata group, the parking queue and the one group
 			})
 		})
 	}
 }
 
-func TestDeadNodeFreesItsGroupHold(t *testing.T) {
-	t.Parallel()
+func TestDeadNodeFreesItsGroupHold(t *testing.T) { simulate(t, testDeadNodeFreesItsGroupHold) }
+
+func testDeadNodeFreesItsGroupHold(t *testing.T) {
 	b := startBrokers(t)
 	c := newCallers(t, b.at(2))
 	c.declare(bourse.Queue{Name: c.q, AckDeadline: bourse.MaxAckDeadline})
@@ -144,16 +143,17 @@ func TestDeadNodeFreesItsGroupHold(t *testing.T) {
 	defer func() { b.closeAll(t); gone() }()
 	c.refuses(c.q, bourse.ErrEmpty)
 	s := c.subscribe(c.q, 1)
-	began := b.clocks[0].Elapsed()
-	b.hurry(t, "the lease is over", func() bool { stats, _ := b.at(0).QueueStats(c.q); return stats.Unacked == 1 })
-	if passed := b.clocks[0].Elapsed() - began; passed >= bourse.MaxAckDeadline/2 {
+	began := time.Now()
+	until(t, "the lease is over", func() bool { stats, _ := b.at(0).QueueStats(c.q); return stats.Unacked == 1 })
+	if passed := time.Since(began); passed >= bourse.MaxAckDeadline/2 {
 		t.Errorf("the hold ended after %v, by its deadline", passed)
 	}
 	c.equal("0", c.take(s, "b").Failures)
 }
 
-func TestSnapshotEndsUnseenGroupHolds(t *testing.T) {
-	t.Parallel()
+func TestSnapshotEndsUnseenGroupHolds(t *testing.T) { simulate(t, testSnapshotEndsUnseenGroupHolds) }
+
+func testSnapshotEndsUnseenGroupHolds(t *testing.T) {
 	b := startBrokers(t)
 	c := newCallers(t, b.at(2))
 	c.declare(bourse.Queue{Name: c.q, AckDeadline: bourse.MaxAckDeadline})

@@ -9,7 +9,8 @@ import (
 
 // Goal: the features for jobs work on three nodes as in one process. Method: the cases of package jobtest, which the root package runs in
 // memory and on disk.
-func TestJobs(t *testing.T) {
-	t.Parallel()
-	jobtest.Run(t, slices.Clone(startGroups(t, 4).all)...)
+func TestJobs(t *testing.T) { simulate(t, testJobs) }
+
+func testJobs(t *testing.T) {
+	jobtest.RunInBubble(t, slices.Clone(startGroups(t, 4).all)...)
 }

@@ -20,35 +20,39 @@ import (
 // Goal: Join works together with Import, Restore, Recover and PEM files, and refuses settings that cannot work. Method: see join_test.go.
 
 // grow starts the node of a directory that was filled, and empty nodes at the other Join addresses.
-func (f *fleet) grow(filled Config) []*instance {
-	f.t.Helper()
-	all := []*instance{f.start(filled)}
-	for _, address := range f.base.Join[1:] {
-		all = append(all, f.start(f.config(address)))
+func (c *cluster) grow(filled Config) []*instance {
+	c.tb.Helper()
+	all := []*instance{c.run(filled)}
+	for _, address := range c.base.Join[1:] {
+		all = append(all, c.run(c.config(address)))
 	}
-	f.await(f.base.Expect, all...)
+	c.await(c.base.Expect, all...)
 	return all
 }
 
-func TestImportedNodeIsJoinedAndLeaves(t *testing.T) {
-	t.Parallel()
-	f, ctx, dir := newFleet(t, 3, 3), ctxOf(t), filepath.Join(dataDir(t), "single")
+func TestImportedNodeIsJoinedAndLeaves(t *testing.T) { simulate(t, testImportedNodeIsJoinedAndLeaves) }
+
+func testImportedNodeIsJoinedAndLeaves(t *testing.T) {
+	c, ctx, dir := newJoinCluster(t, 3, 3), ctxOf(t), filepath.Join(dataDir(t), "single")
 	single := &instance{broker: openSingle(t, dir, nil)}
-	f.put(single, "first", 10)
-	f.put(single, "second", 10)
-	f.ok(single.broker.Close())
-	cfg := f.config(f.base.Join[0])
-	f.ok(Import(ctx, cfg, dir))
-	all := f.grow(cfg)
-	f.ok(all[0].node.Leave(ctx))
-	f.await(2, all[1:]...)
-	f.take(all[1], "first", 10)
-	f.take(all[2], "second", 10)
+	c.put(single, "first", 10)
+	c.put(single, "second", 10)
+	c.ok(single.broker.Close())
+	cfg := c.config(c.base.Join[0])
+	c.ok(Import(ctx, cfg, dir))
+	all := c.grow(cfg)
+	c.ok(all[0].node.Leave(ctx))
+	c.await(2, all[1:]...)
+	c.take(all[1], "first", 10)
+	c.take(all[2], "second", 10)
 }
 
 func TestBackupThroughASpareRestoresIntoAJoinCluster(t *testing.T) {
-	t.Parallel()
-	old, ctx := newFleet(t, 1, 1), ctxOf(t)
+	simulate(t, testBackupThroughASpareRestoresIntoAJoinCluster)
+}
+
+func testBackupThroughASpareRestoresIntoAJoinCluster(t *testing.T) {
+	old, ctx := newJoinCluster(t, 1, 1), ctxOf(t)
 	voter := old.form()[0]
 	old.put(voter, "before", 10)
 	spare := old.add(voter)
@@ -59,18 +63,21 @@ func TestBackupThroughASpareRestoresIntoAJoinCluster(t *testing.T) {
 	spare.stop()
 	voter.stop()
 
-	f := newFleet(t, 3, 3)
-	cfg := f.config(f.base.Join[0])
-	f.ok(Restore(ctx, cfg, &archive))
-	all := f.grow(cfg)
-	f.take(all[1], "before", 10)
-	f.take(all[2], "after", 10)
+	c := newJoinCluster(t, 3, 3)
+	cfg := c.config(c.base.Join[0])
+	c.ok(Restore(ctx, cfg, &archive))
+	all := c.grow(cfg)
+	c.take(all[1], "before", 10)
+	c.take(all[2], "after", 10)
 }
 
 // The survivor is no founder of the cluster, and the founder has left.
 func TestRecoverAfterTheVotersHaveChanged(t *testing.T) {
-	t.Parallel()
-	old, ctx := newFleet(t, 1, 1), ctxOf(t)
+	simulate(t, testRecoverAfterTheVotersHaveChanged)
+}
+
+func testRecoverAfterTheVotersHaveChanged(t *testing.T) {
+	old, ctx := newJoinCluster(t, 1, 1), ctxOf(t)
 	one := old.form()[0]
 	old.put(one, "before", 10)
 	two, three := old.add(one), old.add(one)
@@ -81,54 +88,54 @@ func TestRecoverAfterTheVotersHaveChanged(t *testing.T) {
 	old.put(three, "after", 10) // of two voters each has every confirmed message
 	together(2, func(i int) { []*instance{two, three}[i].stop() })
 
-	f := newFleet(t, 3, 3)
-	cfg := f.config(f.base.Join[0])
+	c := newJoinCluster(t, 3, 3)
+	cfg := c.config(c.base.Join[0])
 	report, err := Recover(ctx, cfg, []string{three.cfg.Dir}, func(Recovery) bool { return true })
-	if f.ok(err); report.Corrupt() {
+	if c.ok(err); report.Corrupt() {
 		t.Fatalf("the survivor counts as corrupt: %+v", report)
 	}
-	all := f.grow(cfg)
-	f.take(all[1], "before", 10)
-	f.take(all[2], "after", 10)
+	all := c.grow(cfg)
+	c.take(all[1], "before", 10)
+	c.take(all[2], "after", 10)
 }
 
 // withNames returns cfg with PEM files whose certificate has these DNS names, and no IP address.
-func (c *ca) withNames(f *fleet, cfg Config, names ...string) Config {
-	f.t.Helper()
-	cfg.CAFile, cfg.CertFile, cfg.KeyFile = c.issue(f.t)
+func withNames(c *cluster, authority *ca, cfg Config, names ...string) Config {
+	c.tb.Helper()
+	cfg.CAFile, cfg.CertFile, cfg.KeyFile = authority.issue(c.tb)
 	text, err := os.ReadFile(cfg.CertFile)
-	f.ok(err)
+	c.ok(err)
 	block, _ := pem.Decode(text)
 	cert, err := x509.ParseCertificate(block.Bytes)
-	f.ok(err)
+	c.ok(err)
 	cert.DNSNames, cert.IPAddresses = names, nil
-	block.Bytes, err = x509.CreateCertificate(rand.Reader, cert, c.cert, cert.PublicKey, c.key)
-	f.ok(err)
-	f.ok(os.WriteFile(cfg.CertFile, pem.EncodeToMemory(block), 0o600))
+	block.Bytes, err = x509.CreateCertificate(rand.Reader, cert, authority.cert, cert.PublicKey, authority.key)
+	c.ok(err)
+	c.ok(os.WriteFile(cfg.CertFile, pem.EncodeToMemory(block), 0o600))
 	return cfg
 }
 
-func TestJoiningNeedsCertName(t *testing.T) {
-	t.Parallel()
-	const nodes, web = "nodes.test", "web.test"
-	f, authority := newFleet(t, 1, 1), newCA(t)
-	f.base.InsecureLoopback, f.base.CertName = false, nodes
-	f.prepare = func(n *Node) { n.entry.formWait = 0 }
-	first := f.start(authority.withNames(f, f.config(f.base.Join[0]), nodes, web))
-	f.put(first, "jobs", 10)
+func TestJoiningNeedsCertName(t *testing.T) { simulate(t, testJoiningNeedsCertName) }
 
-	cfg := authority.withNames(f, f.config(""), web)
-	_, err := f.try(cfg)
+func testJoiningNeedsCertName(t *testing.T) {
+	const nodes, web = "nodes.test", "web.test"
+	c, authority := newJoinCluster(t, 1, 1), newCA(t)
+	c.base.InsecureLoopback, c.base.CertName = false, nodes
+	first := c.run(withNames(c, authority, c.config(c.base.Join[0]), nodes, web))
+	c.put(first, "jobs", 10)
+
+	cfg := withNames(c, authority, c.config(""), web)
+	_, err := c.try(cfg)
 	if bad, ok := errors.AsType[*bourse.InvalidError](err); !ok || bad.Field != "Config.CertFile" {
 		t.Fatalf("the start with a certificate that lacks CertName: %v", err)
 	}
 	cfg.CertName = web // it accepts the member's certificate, so it is the member that has to refuse
-	stranger := f.start(cfg)
+	stranger := c.run(cfg)
 	awaitProblem(t, stranger.node, problemJoining, "certificate")
 
-	second := f.start(authority.withNames(f, f.config(""), nodes))
-	f.await(1, first, second)
-	f.take(second, "jobs", 10)
+	second := c.run(withNames(c, authority, c.config(""), nodes))
+	c.await(1, first, second)
+	c.take(second, "jobs", 10)
 	if table := stranger.node.transport.table(); table != nil {
 		t.Errorf("a node without CertName in its certificate knows the members: %+v", table)
 	}

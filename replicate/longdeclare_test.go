@@ -15,36 +15,35 @@ import (
 )
 
 // Goal: no command goes over thousands of declarations on any replica of the catalogue, and a replica that makes no drafts, as in an
-// earlier release, comes to the same state. Method: the replicas count the work that commands have done themselves. The clocks stand
-// still, so no draft is dropped on a slow computer.
+// earlier release, comes to the same state. Method: the replicas count the work that commands have done themselves.
 
 // drafted is three brokers, and a machine of the test that gets the log of the catalogue and nothing else.
 type drafted struct {
 	*meddled
-	clocks []*bourse.TestClock
-	plain  *mirror
+	plain *mirror
 }
 
 func startDrafted(t *testing.T) (*drafted, *callers) {
-	b, c := &drafted{meddled: &meddled{brokers: &brokers{cluster: newCluster(t, 30*time.Millisecond)}}}, newCallers(t)
+	b, c := &drafted{meddled: &meddled{brokers: &brokers{cluster: newCluster(t)}}}, newCallers(t)
 	c.ok(b.start())
 	t.Cleanup(func() { b.closeAll(t) })
 	b.plain = &mirror{m: machine.NewMachine(machine.RoleMetadata, machine.NewTopology(machine.TopologyLimits{}))}
-	start := time.Now()
 	for i, n := range b.nodes {
-		firstLeads(n)
-		e, clock := &tapped{member: n, machines: map[uint64]bourse.Machine{}}, bourse.NewTestClock(start)
+		e := &tapped{member: n, machines: map[uint64]bourse.Machine{}}
 		var use bourse.Engine = meddledNode{e, b.meddled}
 		if i == 0 {
 			use = mirroredCatalogue{meddledNode{e, b.meddled}, b.plain}
 		}
-		broker, err := bourse.NewBroker(c.ctx, bourse.Options{Engine: use, Clock: clock})
+		broker, err := bourse.NewBroker(c.ctx, bourse.Options{Engine: use})
 		c.ok(err)
-		b.engines, b.clocks, b.all, c.all = append(b.engines, e), append(b.clocks, clock), append(b.all, broker), append(c.all, broker)
+		b.engines = append(b.engines, e)
+		b.all = append(b.all, broker)
+		c.all = append(c.all, broker)
 	}
 	for range c.all {
 		c.declare(bourse.Queue{Name: c.q}) // all have joined
 	}
+	b.gather(1, 1)
 	return b, c
 }
 
@@ -119,7 +118,10 @@ func (b *drafted) atStep(f func() (drop bool)) {
 }
 
 func TestLongDeclareIsDraftedEverywhere(t *testing.T) {
-	t.Parallel()
+	simulate(t, testLongDeclareIsDraftedEverywhere)
+}
+
+func testLongDeclareIsDraftedEverywhere(t *testing.T) {
 	b, c := startDrafted(t)
 	ds, before := bindings(c.x, c.q), b.undrafted(c)
 	c.is(c.next().Declare(c.ctx, ds[1:]...), bourse.ErrNoExchange)
@@ -141,8 +143,9 @@ func TestLongDeclareIsDraftedEverywhere(t *testing.T) {
 	c.equal("0", b.undrafted(c)-before)
 }
 
-func TestDraftBeginsAgainAfterAnUpdate(t *testing.T) {
-	t.Parallel()
+func TestDraftBeginsAgainAfterAnUpdate(t *testing.T) { simulate(t, testDraftBeginsAgainAfterAnUpdate) }
+
+func testDraftBeginsAgainAfterAnUpdate(t *testing.T) {
 	b, c := startDrafted(t)
 	before := b.undrafted(c)
 	b.atStep(func() bool {
@@ -156,8 +159,9 @@ func TestDraftBeginsAgainAfterAnUpdate(t *testing.T) {
 }
 
 // A draft that is left unfinished must not keep others from declaring.
-func TestUnfinishedDraftEnds(t *testing.T) {
-	t.Parallel()
+func TestUnfinishedDraftEnds(t *testing.T) { simulate(t, testUnfinishedDraftEnds) }
+
+func testUnfinishedDraftEnds(t *testing.T) {
 	b, c := startDrafted(t)
 	ds := bindings(c.x, c.q)
 
@@ -186,7 +190,7 @@ func TestUnfinishedDraftEnds(t *testing.T) {
 	b.catalogue(c, 1, func(reflect.Value) {})
 	c.is(b.at(1).Declare(c.briefly(), bourse.Exchange{Name: "early"}), context.DeadlineExceeded)
 	c.is(b.at(1).Check(bourse.Exchange{Name: "early"}), bourse.ErrNoExchange)
-	b.clocks[1].Advance(5 * time.Second)
+	passes(5 * time.Second)
 	c.ok(b.at(1).Declare(c.ctx, bourse.Exchange{Name: "late"}))
 
 	// Its step is lost, and the command does the work itself.
@@ -211,8 +215,9 @@ func TestUnfinishedDraftEnds(t *testing.T) {
 }
 
 // A log can have a draft without an end. The node that replays it must not wait for that again.
-func TestReplayBringsNoDraftBack(t *testing.T) {
-	t.Parallel()
+func TestReplayBringsNoDraftBack(t *testing.T) { simulate(t, testReplayBringsNoDraftBack) }
+
+func testReplayBringsNoDraftBack(t *testing.T) {
 	b, c := startDrafted(t)
 	hook := func(_ uint64, cmd []byte) bool {
 		n, ok := machine.NoticeOf(cmd)
@@ -220,18 +225,15 @@ func TestReplayBringsNoDraftBack(t *testing.T) {
 	}
 	b.drops.Store(&hook)
 	c.ok(b.at(0).Declare(c.ctx, bindings(c.x, c.q)...))
-	for i, clock := range b.clocks {
-		b.catalogue(c, i, func(reflect.Value) {})
-		clock.Advance(time.Minute)
-	}
+	passes(5 * time.Second)
 	c.ok(b.at(0).Declare(c.ctx, bourse.Exchange{Name: "later"}))
 
 	b.close(t, 2)
 	b.nodes[2] = nil
 	c.ok(b.start())
-	firstLeads(b.nodes[2])
 	var err error
-	b.all[2], err = bourse.NewBroker(c.ctx, bourse.Options{Engine: b.nodes[2], Clock: b.clocks[2]})
+	b.all[2], err = bourse.NewBroker(c.ctx, bourse.Options{Engine: b.nodes[2]})
 	c.ok(err)
-	c.ok(b.at(2).Declare(c.ctx, bourse.Exchange{Name: "again"}))
+	c.ok(b.at(2).Check(bourse.Exchange{Name: "later"}))
+	c.ok(b.at(2).Declare(c.briefly(), bourse.Exchange{Name: "again"}))
 }

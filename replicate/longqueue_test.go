@@ -42,15 +42,16 @@ func (m mirrored) Apply(bodies bourse.Bodies, entries []bourse.Entry) {
 	}
 }
 
-func TestLongQueueIsPreparedEverywhere(t *testing.T) {
-	t.Parallel()
+func TestLongQueueIsPreparedEverywhere(t *testing.T) { simulate(t, testLongQueueIsPreparedEverywhere) }
+
+func testLongQueueIsPreparedEverywhere(t *testing.T) {
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	b, ctx := &brokers{cluster: newCluster(t, 100*time.Millisecond), all: make([]*bourse.Broker, 3)}, ctxOf(t)
+	b, ctx := &brokers{cluster: newCluster(t), all: make([]*bourse.Broker, 3)}, ctxOf(t)
 	must(b.start())
 	defer b.closeAll(t)
 	seen := &mirror{member: b.nodes[2], m: machine.NewGroupMachine()}

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/boursemq/bourse"
 )
@@ -74,9 +73,10 @@ func (l *backlog) allWhole() {
 	}
 }
 
-func TestLostVolume(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+func TestLostVolume(t *testing.T) { simulate(t, testLostVolume) }
+
+func testLostVolume(t *testing.T) {
+	c := newCluster(t)
 	l := newBacklog(t, c)
 	l.add(0, 1)
 	l.whole(2)
@@ -97,9 +97,10 @@ func TestLostVolume(t *testing.T) {
 	l.whole(2)
 }
 
-func TestRestoredVolume(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+func TestRestoredVolume(t *testing.T) { simulate(t, testRestoredVolume) }
+
+func testRestoredVolume(t *testing.T) {
+	c := newCluster(t)
 	l := newBacklog(t, c)
 	c.gather(1, 3)
 	for range 2 {
@@ -131,9 +132,10 @@ func elsewhereAs(t *testing.T, cfg Config) Config {
 	return cfg
 }
 
-func TestReplaceAtAnotherAddress(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 15*time.Millisecond)
+func TestReplaceAtAnotherAddress(t *testing.T) { simulate(t, testReplaceAtAnotherAddress) }
+
+func testReplaceAtAnotherAddress(t *testing.T) {
+	c := newCluster(t)
 	l := newBacklog(t, c)
 	l.add(2, 5)
 	staging := elsewhereAs(t, c.cfgs[2])

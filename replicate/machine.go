@@ -4,13 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"sync"
 	"sync/atomic"
 
 	sm "github.com/lni/dragonboat/v4/statemachine"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/replicate/internal/chansync"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 )
@@ -118,7 +118,7 @@ type replica struct {
 
 	// run is held during every call of the machine and of Proposal.Done, so that there is one at a time. It is taken
 	// before shardLog.mu.
-	run      sync.Mutex
+	run      chansync.Mutex
 	machine  bourse.Machine
 	detached bool // the machine is not called any more
 	retired  bool // the log has no replica, so the library's calls are those of one that is being stopped

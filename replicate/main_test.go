@@ -5,12 +5,11 @@ import (
 	"fmt"
 	"os"
 	"runtime"
-	"runtime/debug"
-	"slices"
 	"strconv"
 	"sync"
 	"testing"
-	"time"
+
+	"github.com/lni/dragonboat/v4/logger"
 )
 
 var long = flag.Bool("long", false, "run all tests in their full size, with the data of the nodes on disk")
@@ -21,22 +20,6 @@ func sized(usual, full int) int {
 		return full
 	}
 	return usual
-}
-
-// raced says that the race detector is on.
-var raced = func() bool {
-	build, ok := debug.ReadBuildInfo()
-	return ok && slices.Contains(build.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
-}()
-
-// affordable returns the RTT that a cluster gets in the place of a short one. Under the race detector, the heartbeats of one idle cluster
-// with an RTT of 30 ms take half a CPU. If the clusters get less than their heartbeats need, these come late, and each group has one
-// election after the other for as long as the computer is busy. Heartbeats cost 1/RTT, and may be late by 10 × RTT.
-func affordable(rtt time.Duration) time.Duration {
-	if !raced {
-		return rtt
-	}
-	return max(rtt, min(3*rtt, 100*time.Millisecond))
 }
 
 // inMemory is a directory in memory that has room for all nodes; empty: there is none, or it is not to be used. A node that crashes within
@@ -69,20 +52,27 @@ func dataDir(tb testing.TB) string {
 	return mkdir(root)
 }
 
-// TestMain runs more tests at once than there are processors, unless it is told how many: most of them wait for an election.
+// silent is a logger for Dragonboat. Its records would go to the Logger of the node that was started last, which may be in another bubble.
+type silent struct{}
+
+func (silent) SetLevel(logger.LogLevel)          {}
+func (silent) Debugf(string, ...any)             {}
+func (silent) Infof(string, ...any)              {}
+func (silent) Warningf(string, ...any)           {}
+func (silent) Errorf(string, ...any)             {}
+func (silent) Panicf(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }
+
+// TestMain runs more tests at once than there are CPUs, unless it is told how many: those in real time mostly wait.
 func TestMain(m *testing.M) {
 	flag.Parse()
-	atOnce := min(5*runtime.GOMAXPROCS(0), 32)
-	if *long || inMemory == "" {
-		inMemory, atOnce = "", 3*runtime.GOMAXPROCS(0)
-	}
-	if raced {
-		atOnce = 2 * runtime.GOMAXPROCS(0) // else heartbeats alone would keep the processors busy
+	logger.SetLoggerFactory(func(string) logger.ILogger { return silent{} })
+	if *long {
+		inMemory = ""
 	}
 	told := false
 	flag.Visit(func(f *flag.Flag) { told = told || f.Name == "test.parallel" })
 	if !told {
-		if err := flag.Set("test.parallel", strconv.Itoa(atOnce)); err != nil {
+		if err := flag.Set("test.parallel", strconv.Itoa(min(2*runtime.GOMAXPROCS(0), 16))); err != nil {
 			panic(err)
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
@@ -17,9 +16,8 @@ import (
 func TestMajorityAfterReplaceAndPowerCut(t *testing.T) {
 	t.Parallel()
 	for back, name := range []string{"the leader returns", "the follower returns"} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			c := newCluster(t, 30*time.Millisecond)
+		simulateCase(t, name, func(t *testing.T) {
+			c := newCluster(t)
 			var power sync.RWMutex
 			disks := []*storage.MemFS{{}, {}}
 			c.log = func(i int, o *raftlog.Options) {

@@ -22,9 +22,10 @@ func (c *cluster) readdress(addresses ...string) {
 	}
 }
 
-func TestMembersMove(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+func TestMembersMove(t *testing.T) { simulate(t, testMembersMove) }
+
+func testMembersMove(t *testing.T) {
+	c := newCluster(t)
 	c.secure(t)
 	l := newBacklog(t, c)
 	l.add(0, 100)
@@ -67,9 +68,8 @@ func TestMembersMove(t *testing.T) {
 
 func TestGoldenClusterMoves(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"killed", "log"}[:sized(1, 2)] { // with the library's log store, and with this package's
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+	for _, name := range []string{"killed", "log"} { // with Pebble, and with this package's log store
+		runCase(t, name, name == "killed", func(t *testing.T) {
 			dir, l := dataDir(t), newCallers(t)
 			unpackGolden(t, name, dir)
 			b := goldenClusterAt(t, dir, laterClock{goldenLater, time.Now()},
@@ -87,8 +87,11 @@ func TestGoldenClusterMoves(t *testing.T) {
 }
 
 func TestOtherLibraryAddressesAreRefused(t *testing.T) {
-	t.Parallel()
-	c, l := newCluster(t, 10*time.Millisecond), newCallers(t)
+	simulate(t, testOtherLibraryAddressesAreRefused)
+}
+
+func testOtherLibraryAddressesAreRefused(t *testing.T) {
+	c, l := newCluster(t), newCallers(t)
 	one, _ := pinging(t, c.cfgs[0])
 	two, _ := pinging(t, movedTo(c.cfgs[1], freeAddress(t)))
 	awaitContact(t, one, 2, contactUp)

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 )
 
 const serviceUser, sharedGroup = 54321, 54322
@@ -26,9 +25,10 @@ func giveAway(t *testing.T, dir string, mode fs.FileMode) {
 	}
 }
 
-func TestNodeFilesFollowTheDirectory(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+func TestNodeFilesFollowTheDirectory(t *testing.T) { simulate(t, testNodeFilesFollowTheDirectory) }
+
+func testNodeFilesFollowTheDirectory(t *testing.T) {
+	c := newCluster(t)
 	modes := []struct{ dir, folder, file fs.FileMode }{{0o700, 0o700, 0o600}, {0o775, 0o770, 0o660}, {0o755, 0o700, 0o600}}
 	for i, m := range modes {
 		giveAway(t, c.cfgs[i].Dir, m.dir)

@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/boursemq/bourse"
 )
@@ -60,9 +59,10 @@ func TestSpreadingOfSetsEnds(t *testing.T) {
 	}
 }
 
-func TestLeadersOfShardsSpread(t *testing.T) {
-	t.Parallel()
-	cluster := newCluster(t, 30*time.Millisecond)
+func TestLeadersOfShardsSpread(t *testing.T) { simulate(t, testLeadersOfShardsSpread) }
+
+func testLeadersOfShardsSpread(t *testing.T) {
+	cluster := newCluster(t)
 	for i := range cluster.cfgs {
 		cluster.cfgs[i].KeepLeaders = false
 	}
@@ -77,9 +77,6 @@ func TestLeadersOfShardsSpread(t *testing.T) {
 		n.pause.Store(0)
 	}
 	until(t, "each node leads one of the shards", func() bool {
-		for _, n := range b.nodes {
-			n.measure(time.Second) // so that rests pass sooner
-		}
 		s, _ := b.at(0).QueueStats(c.q)
 		groups := map[uint64]uint64{}
 		for _, shard := range s.Shards {
@@ -90,8 +87,9 @@ func TestLeadersOfShardsSpread(t *testing.T) {
 }
 
 // Shards come back from the snapshots of the catalogue and of their groups, and keys go where they went.
-func TestShardsAfterARestart(t *testing.T) {
-	t.Parallel()
+func TestShardsAfterARestart(t *testing.T) { simulate(t, testShardsAfterARestart) }
+
+func testShardsAfterARestart(t *testing.T) {
 	b := startGroups(t, 2)
 	c := newCallers(t, b.at(0), b.at(1), b.at(2))
 	q := bourse.Queue{Name: c.q, Shards: 3}

@@ -23,39 +23,29 @@ import (
 )
 
 // Goal: a cluster that stores each queue on some of its nodes serves every call on every node, and heals and balances by itself. Method:
-// real nodes in this process. Where replicas move, all nodes publish and consume meanwhile, and each message must arrive once and in order.
+// nodes in this process. Where replicas move, all nodes publish and consume meanwhile, and each message must arrive once and in order.
 
-// large makes a test parallel that has many nodes or groups. Under the race detector it would starve the other clusters of the run.
-func large(t *testing.T) {
+// placedCluster forms a cluster of so many nodes, of which three vote. The nodes are in the zones in turn.
+func placedCluster(t *testing.T, nodes, replicas, groups int, zones ...string) (*cluster, []*instance) {
 	t.Helper()
-	if raced && !*long {
-		t.Skip("make placed-short runs it without the race detector")
-	}
-	t.Parallel()
-}
-
-// placedFleet forms a cluster of so many nodes, of which three vote. The nodes are in the zones in turn.
-func placedFleet(t *testing.T, nodes, replicas, groups int, zones ...string) (*fleet, []*instance) {
-	t.Helper()
-	f := newFleet(t, nodes, min(nodes, 3))
-	f.base.Replicas, f.base.Groups = replicas, groups
-	f.prepare = func(n *Node) { n.placing.policy.Rest = time.Nanosecond }
-	return f, f.launch(zones...)
+	c := newJoinCluster(t, nodes, min(nodes, 3))
+	c.base.Replicas, c.base.Groups = replicas, groups
+	return c, c.launch(zones...)
 }
 
 // launch is form for a placed cluster.
-func (f *fleet) launch(zones ...string) []*instance {
-	f.t.Helper()
-	all, errs := make([]*instance, len(f.base.Join)), make([]error, len(f.base.Join))
+func (c *cluster) launch(zones ...string) []*instance {
+	c.tb.Helper()
+	all, errs := make([]*instance, len(c.base.Join)), make([]error, len(c.base.Join))
 	together(len(all), func(i int) {
-		cfg := f.config(f.base.Join[i])
+		cfg := c.config(c.base.Join[i])
 		if zones != nil {
 			cfg.Zone = zones[i%len(zones)]
 		}
-		all[i], errs[i] = f.try(cfg)
+		all[i], errs[i] = c.try(cfg)
 	})
-	f.ok(errors.Join(errs...))
-	f.settle(all...)
+	c.ok(errors.Join(errs...))
+	c.settle(all...)
 	return all
 }
 
@@ -87,19 +77,19 @@ func (in *instance) unsettled(ctx context.Context, members int) string {
 }
 
 // settle waits until the instances are the only members, and no replica moves.
-func (f *fleet) settle(members ...*instance) {
-	f.t.Helper()
-	f.settleUntil(func(*layout.Group) bool { return true }, members...)
+func (c *cluster) settle(members ...*instance) {
+	c.tb.Helper()
+	c.settleUntil(func(*layout.Group) bool { return true }, members...)
 }
 
 // settleUntil is settle for a layout in which ok holds for each group.
-func (f *fleet) settleUntil(ok func(*layout.Group) bool, members ...*instance) {
-	f.t.Helper()
+func (c *cluster) settleUntil(ok func(*layout.Group) bool, members ...*instance) {
+	c.tb.Helper()
 	why, pace := "", time.Tick(members[0].node.cfg.RTT) // a look asks every replica
 	if !poll(func() bool {
 		<-pace
 		return !slices.ContainsFunc(members, func(in *instance) bool {
-			why = in.unsettled(f.t.Context(), len(members))
+			why = in.unsettled(c.tb.Context(), len(members))
 			for _, g := range in.node.placing.layout.Load().All() {
 				if why == "" && !ok(&g) {
 					why = fmt.Sprintf("group %+v is not as it should be", g)
@@ -108,16 +98,16 @@ func (f *fleet) settleUntil(ok func(*layout.Group) bool, members ...*instance) {
 			return why != ""
 		})
 	}) {
-		f.t.Fatalf("the replicas do not come to rest: %s", why)
+		c.tb.Fatalf("the replicas do not come to rest: %s", why)
 	}
 }
 
 // restart stops all instances, and replaces each by a new one.
-func (f *fleet) restart(all []*instance) {
-	f.t.Helper()
+func (c *cluster) restart(all []*instance) {
+	c.tb.Helper()
 	together(len(all), func(i int) { all[i].stop() })
 	for i := range all {
-		all[i] = f.start(all[i].cfg)
+		all[i] = c.run(all[i].cfg)
 	}
 }
 
@@ -134,15 +124,15 @@ func brokersOf(all []*instance) (brokers []*bourse.Broker) {
 }
 
 // nodesOf returns the nodes of a queue, as an instance reports them.
-func (f *fleet) nodesOf(in *instance, queue string) []uint64 {
-	f.t.Helper()
-	return f.statsOf(in, queue, func(bourse.QueueStats) bool { return true }).Nodes
+func (c *cluster) nodesOf(in *instance, queue string) []uint64 {
+	c.tb.Helper()
+	return c.statsOf(in, queue, func(bourse.QueueStats) bool { return true }).Nodes
 }
 
 // statsOf waits until an instance knows a queue, and its figures are as ok wants them.
-func (f *fleet) statsOf(in *instance, queue string, ok func(bourse.QueueStats) bool) (s bourse.QueueStats) {
-	f.t.Helper()
-	until(f.t, "the figures of "+queue, func() (known bool) {
+func (c *cluster) statsOf(in *instance, queue string, ok func(bourse.QueueStats) bool) (s bourse.QueueStats) {
+	c.tb.Helper()
+	until(c.tb, "the figures of "+queue, func() (known bool) {
 		s, known = in.broker.QueueStats(queue)
 		return known && ok(s)
 	})
@@ -168,27 +158,28 @@ func queueNames(n int) (names []string) {
 	return names
 }
 
-func (f *fleet) declareAll(in *instance, replicas int, queues ...string) {
-	f.t.Helper()
+func (c *cluster) declareAll(in *instance, replicas int, queues ...string) {
+	c.tb.Helper()
 	var all []bourse.Declaration
 	for _, name := range queues {
 		all = append(all, bourse.Queue{Name: name, Replicas: replicas})
 	}
-	f.ok(in.broker.Declare(ctxOf(f.t), all...))
+	c.ok(in.broker.Declare(ctxOf(c.tb), all...))
 }
 
 // relay makes each instance publish numbers to one queue after the other, which the next instance consumes. The result stops that, and
 // fails the test unless every number has come once, in order and in its first delivery.
-func (f *fleet) relay(all []*instance, queues ...string) (stop func()) {
-	f.t.Helper()
+func (c *cluster) relay(all []*instance, queues ...string) (stop func()) {
+	c.tb.Helper()
+	networkOf(c.tb).slowDown()
 	var running sync.WaitGroup
 	var stopping atomic.Bool
-	ctx := ctxOf(f.t)
+	ctx := ctxOf(c.tb)
 	for i, queue := range queues {
 		from, to := all[i%len(all)].broker, all[(i+1)%len(all)].broker
 		s, err := to.Subscribe(ctx, queue, bourse.SubscribeOptions{Prefetch: 4})
-		f.ok(err)
-		window := make(chan struct{}, 8) // so that the test leaves the machine some CPU
+		c.ok(err)
+		window := make(chan struct{}, 8) // so that no backlog grows
 		running.Go(func() {
 			for n, last := 0, false; !last; n++ {
 				select {
@@ -197,7 +188,7 @@ func (f *fleet) relay(all []*instance, queues ...string) (stop func()) {
 				}
 				last = stopping.Load()
 				if _, err := from.Enqueue(ctx, queue, bourse.Message{Body: fmt.Append(nil, n, last)}); err != nil {
-					f.t.Errorf("publish %d to %s: %v", n, queue, err)
+					c.tb.Errorf("publish %d to %s: %v", n, queue, err)
 					return
 				}
 			}
@@ -209,12 +200,12 @@ func (f *fleet) relay(all []*instance, queues ...string) (stop func()) {
 				if err == nil {
 					last = strings.HasSuffix(string(d.Body), "true")
 					if string(d.Body) != fmt.Sprint(n, last) || d.Deliveries != 1 {
-						f.t.Errorf("message %d of %s is %q, in its delivery %d", n, queue, d.Body, d.Deliveries)
+						c.tb.Errorf("message %d of %s is %q, in its delivery %d", n, queue, d.Body, d.Deliveries)
 					}
 					err = d.AckSync(ctx)
 				}
 				if err != nil {
-					f.t.Errorf("consume %d from %s: %v", n, queue, err)
+					c.tb.Errorf("consume %d from %s: %v", n, queue, err)
 					return
 				}
 				select {
@@ -225,7 +216,7 @@ func (f *fleet) relay(all []*instance, queues ...string) (stop func()) {
 		})
 	}
 	stop = sync.OnceFunc(func() { stopping.Store(true); running.Wait() })
-	f.t.Cleanup(stop)
+	c.tb.Cleanup(stop)
 	return stop
 }
 
@@ -233,33 +224,31 @@ func (f *fleet) relay(all []*instance, queues ...string) (stop func()) {
 // groups share no node.
 func startGuests(t *testing.T) []*bourse.Broker {
 	t.Helper()
-	_, all := placedFleet(t, 3, 1, 4)
+	_, all := placedCluster(t, 3, 1, 4)
 	return brokersOf(all)
 }
 
 // eachPlacement runs a test on three nodes that store every queue, and on those of startGuests.
 func eachPlacement(t *testing.T, test func(*testing.T, *callers)) {
 	t.Parallel()
-	t.Run("hosts", func(t *testing.T) {
-		t.Parallel()
-		test(t, newCallers(t, slices.Clone(startGroups(t, 3).all)...))
-	})
-	t.Run("guests", func(t *testing.T) {
-		t.Parallel()
-		test(t, newCallers(t, startGuests(t)...))
-	})
+	simulateCase(t, "hosts", func(t *testing.T) { test(t, newCallers(t, slices.Clone(startGroups(t, 3).all)...)) })
+	simulateCase(t, "guests", func(t *testing.T) { test(t, newCallers(t, startGuests(t)...)) })
 }
 
-func TestJobsAtGuests(t *testing.T) {
-	t.Parallel()
-	jobtest.Run(t, startGuests(t)...)
+func TestJobsAtGuests(t *testing.T) { simulate(t, testJobsAtGuests) }
+
+func testJobsAtGuests(t *testing.T) {
+	jobtest.RunInBubble(t, startGuests(t)...)
 }
 
 func TestPlacedReplicasAreInDifferentZones(t *testing.T) {
-	large(t)
-	f, all := placedFleet(t, 6, 3, 6, "a", "b", "c")
+	simulate(t, testPlacedReplicasAreInDifferentZones)
+}
+
+func testPlacedReplicasAreInDifferentZones(t *testing.T) {
+	c, all := placedCluster(t, 6, 3, 6, "a", "b", "c")
 	queues := queueNames(6)
-	f.declareAll(all[0], 0, queues...)
+	c.declareAll(all[0], 0, queues...)
 	zoneOf := map[uint64]string{}
 	for _, m := range all[0].broker.Stats().Cluster.Members {
 		zoneOf[m.Node] = m.Zone
@@ -270,14 +259,14 @@ func TestPlacedReplicasAreInDifferentZones(t *testing.T) {
 		}
 		return slices.Sorted(slices.Values(zones))
 	}
-	f.settle(all...)
+	c.settle(all...)
 	for i, queue := range queues {
-		nodes := f.nodesOf(all[i], queue)
+		nodes := c.nodesOf(all[i], queue)
 		require.Equal(t, []string{"a", "b", "c"}, zonesOf(nodes...), queue)
 		_, guests := hostsAndGuests(all, nodes)
-		f.put(guests[0], queue, 5)
-		f.statsOf(guests[1], queue, func(s bourse.QueueStats) bool { return s.Ready == 5 && !s.Stale })
-		f.take(guests[2], queue, 5)
+		c.put(guests[0], queue, 5)
+		c.statsOf(guests[1], queue, func(s bourse.QueueStats) bool { return s.Ready == 5 && !s.Stale })
+		c.take(guests[2], queue, 5)
 	}
 	var voters []uint64
 	for _, m := range all[0].node.Report().Members {
@@ -292,146 +281,148 @@ func TestPlacedReplicasAreInDifferentZones(t *testing.T) {
 func TestPlacedReplicasMoveToNewNodesAndOffLeavingOnes(t *testing.T) {
 	t.Parallel()
 	for _, replicas := range []int{1, 3} {
-		t.Run(fmt.Sprint(replicas), func(t *testing.T) {
-			if replicas == 1 {
-				t.Parallel()
-			} else {
-				large(t)
-			}
-			f, all := placedFleet(t, 3, replicas, 8)
+		simulateCase(t, fmt.Sprint(replicas), func(t *testing.T) {
+			c, all := placedCluster(t, 3, replicas, 8)
 			queues := queueNames(8)
-			f.declareAll(all[0], 0, queues...)
-			f.put(all[0], "backlog", 40)
-			stop := f.relay(all[:2], queues...)
-			all = append(all, f.add(all...))
+			c.declareAll(all[0], 0, queues...)
+			c.put(all[0], "backlog", 40)
+			stop := c.relay(all[:2], queues...)
+			all = append(all, c.add(all...))
 			until(t, "the new node has a share", func() bool {
 				return slices.ContainsFunc(all[0].node.Report().Members, func(m engine.MemberStats) bool {
 					return m.Node == all[3].node.Node() && m.Replicas >= replicas+1
 				})
 			})
-			f.ok(all[2].node.Leave(ctxOf(t)))
+			c.ok(all[2].node.Leave(ctxOf(t)))
 			all = slices.Delete(all, 2, 3)
-			f.settleUntil(seated(replicas), all...)
+			c.settleUntil(seated(replicas), all...)
 			stop()
-			f.take(all[2], "backlog", 40)
+			c.take(all[2], "backlog", 40)
 		})
 	}
 }
 
 func TestPlacedUpdateChangesTheReplicas(t *testing.T) {
-	large(t)
-	f, all := placedFleet(t, 5, 3, 1)
+	simulate(t, testPlacedUpdateChangesTheReplicas)
+}
+
+func testPlacedUpdateChangesTheReplicas(t *testing.T) {
+	c, all := placedCluster(t, 5, 3, 1)
 	ctx := ctxOf(t)
-	f.declareAll(all[0], 1, "q")
-	require.Len(t, f.nodesOf(all[0], "q"), 1)
-	_, guests := hostsAndGuests(all, f.nodesOf(all[0], "q"))
-	stop := f.relay(guests, "q")
+	c.declareAll(all[0], 1, "q")
+	require.Len(t, c.nodesOf(all[0], "q"), 1)
+	_, guests := hostsAndGuests(all, c.nodesOf(all[0], "q"))
+	stop := c.relay(guests, "q")
 	for _, replicas := range []int{5, 1, 3} {
-		f.ok(all[1].broker.Update(ctx, bourse.Queue{Name: "q", Replicas: replicas}))
-		require.GreaterOrEqual(t, len(f.nodesOf(all[1], "q")), replicas, "when Update returns")
-		until(t, "the queue has no more replicas than it asks for", func() bool { return len(f.nodesOf(all[1], "q")) == replicas })
+		c.ok(all[1].broker.Update(ctx, bourse.Queue{Name: "q", Replicas: replicas}))
+		require.GreaterOrEqual(t, len(c.nodesOf(all[1], "q")), replicas, "when Update returns")
+		until(t, "the queue has no more replicas than it asks for", func() bool { return len(c.nodesOf(all[1], "q")) == replicas })
 	}
 	stop()
-	f.ok(all[4].node.Leave(ctx))
-	f.settle(all[:4]...)
+	c.ok(all[4].node.Leave(ctx))
+	c.settle(all[:4]...)
 	_, invalid := errors.AsType[*bourse.InvalidError](all[0].broker.Update(ctx, bourse.Queue{Name: "q", Replicas: 5}))
 	require.True(t, invalid, "five replicas on four nodes")
-	f.ok(all[3].node.Leave(ctx))
+	c.ok(all[3].node.Leave(ctx))
 	require.ErrorIs(t, all[2].node.Leave(ctx), bourse.ErrUnsafeChange, "three replicas on two nodes")
 }
 
-func TestPlacedOnlyAfterRebalance(t *testing.T) {
-	large(t)
-	f, ctx := newFleet(t, 5, 4), ctxOf(t)
-	f.base.Groups = 4
-	all := f.form()
+func TestPlacedOnlyAfterRebalance(t *testing.T) { simulate(t, testPlacedOnlyAfterRebalance) }
+
+func testPlacedOnlyAfterRebalance(t *testing.T) {
+	c, ctx := newJoinCluster(t, 5, 4), ctxOf(t)
+	c.base.Groups = 4
+	all := c.form()
 	queues := queueNames(3)
-	f.declareAll(all[0], 3, queues...)
-	f.put(all[0], "backlog", 30)
-	f.await(4, all...)
-	require.Nil(t, f.nodesOf(all[0], "backlog"))
+	c.declareAll(all[0], 3, queues...)
+	c.put(all[0], "backlog", 30)
+	c.await(4, all...)
+	require.Nil(t, c.nodesOf(all[0], "backlog"))
 	_, invalid := errors.AsType[*bourse.InvalidError](all[0].broker.PauseMoves(ctx, true))
 	require.True(t, invalid)
 
-	stop := f.relay(all, queues...)
-	f.ok(all[1].broker.Rebalance(ctx, 3))
-	f.settleUntil(seated(3), all...)
+	stop := c.relay(all, queues...)
+	c.ok(all[1].broker.Rebalance(ctx, 3))
+	c.settleUntil(seated(3), all...)
 	stop()
 
-	f.restart(all)
-	f.settleUntil(seated(3), all...)
-	_, guests := hostsAndGuests(all, f.nodesOf(all[0], "backlog"))
-	f.take(guests[0], "backlog", 30)
+	c.restart(all)
+	c.settleUntil(seated(3), all...)
+	_, guests := hostsAndGuests(all, c.nodesOf(all[0], "backlog"))
+	c.take(guests[0], "backlog", 30)
 }
 
 func TestPlacedReplicasOfAnAbsentNodeAreRebuilt(t *testing.T) {
-	large(t)
-	f := newFleet(t, 4, 3)
-	f.base.Replicas, f.base.Groups = 3, 4
-	all, ctx := f.launch(), ctxOf(t)
-	f.declareAll(all[0], 0, queueNames(3)...)
-	f.put(all[0], "q", 20)
-	f.ok(all[0].broker.PauseMoves(ctx, true))
-	f.settle(all...)
-	// Only now that all have replicas, since a node that is slow to join would be removed.
-	f.prepare = func(n *Node) { n.changes.patience.Absent = 3 * n.cfg.election() }
-	f.restart(all)
-	f.settle(all...)
-	hosts, _ := hostsAndGuests(all, f.nodesOf(all[0], "q"))
+	simulate(t, testPlacedReplicasOfAnAbsentNodeAreRebuilt)
+}
+
+func testPlacedReplicasOfAnAbsentNodeAreRebuilt(t *testing.T) {
+	c := newJoinCluster(t, 4, 3)
+	c.base.Replicas, c.base.Groups = 3, 4
+	c.base.ReplaceAfter = 5 * time.Second
+	all, ctx := c.launch(), ctxOf(t)
+	c.declareAll(all[0], 0, queueNames(3)...)
+	c.put(all[0], "q", 20)
+	c.ok(all[0].broker.PauseMoves(ctx, true))
+	c.settle(all...)
+	hosts, _ := hostsAndGuests(all, c.nodesOf(all[0], "q"))
 	away := hosts[0]
 	away.stop()
 	all = slices.DeleteFunc(all, func(in *instance) bool { return in == away })
 	until(t, "the node is away for too long", func() bool {
 		return !slices.ContainsFunc(all, func(in *instance) bool {
-			return in.node.sight()[away.node.Node()].DownFor < 2*in.node.changes.patience.Absent
+			return in.node.sight()[away.node.Node()].DownFor < 2*c.base.ReplaceAfter
 		})
 	})
-	c := all[0].broker.Stats().Cluster
-	require.True(t, c.MovesPaused)
-	require.Len(t, c.Members, 4, "a node that stores queues is not removed")
-	require.Contains(t, f.nodesOf(all[0], "q"), away.node.Node(), "nothing moves during the pause")
+	stats := all[0].broker.Stats().Cluster
+	require.True(t, stats.MovesPaused)
+	require.Len(t, stats.Members, 4, "a node that stores queues is not removed")
+	require.Contains(t, c.nodesOf(all[0], "q"), away.node.Node(), "nothing moves during the pause")
 
-	f.ok(all[1].broker.PauseMoves(ctx, false))
-	f.settleUntil(seated(3), all...)
+	c.ok(all[1].broker.PauseMoves(ctx, false))
+	c.settleUntil(seated(3), all...)
 	all[0].stop()
-	f.take(all[1], "q", 20)
+	c.take(all[1], "q", 20)
 }
 
 func TestPlacedLostMajorityStopsOnlyItsQueues(t *testing.T) {
-	large(t)
-	f, all := placedFleet(t, 4, 3, 8)
+	simulate(t, testPlacedLostMajorityStopsOnlyItsQueues)
+}
+
+func testPlacedLostMajorityStopsOnlyItsQueues(t *testing.T) {
+	c, all := placedCluster(t, 4, 3, 8)
 	ctx, queues := ctxOf(t), queueNames(4)
-	f.ok(all[0].broker.PauseMoves(ctx, true))
-	f.declareAll(all[0], 1, queues...)
-	hosts, rest := hostsAndGuests(all, f.nodesOf(all[0], "q0"))
+	c.ok(all[0].broker.PauseMoves(ctx, true))
+	c.declareAll(all[0], 1, queues...)
+	hosts, rest := hostsAndGuests(all, c.nodesOf(all[0], "q0"))
 	_, err := rest[0].broker.Enqueue(ctx, "q0", bourse.Message{Body: []byte("0")})
-	f.ok(err)
-	stopped := slices.DeleteFunc(slices.Clone(queues), func(q string) bool { return f.nodesOf(rest[0], q)[0] != hosts[0].node.Node() })
+	c.ok(err)
+	stopped := slices.DeleteFunc(slices.Clone(queues), func(q string) bool { return c.nodesOf(rest[0], q)[0] != hosts[0].node.Node() })
 	hosts[0].stop()
 	for _, in := range rest {
 		until(t, "the queues are named", func() bool { return slices.Equal(in.broker.Stats().Cluster.Stopped, stopped) })
 	}
 	require.Contains(t, rest[0].broker.Stats().Cluster.Problems[0].Text, `"q0"`)
-	f.statsOf(rest[1], "q0", func(s bourse.QueueStats) bool { return s.Stale })
-	f.relay(rest, slices.DeleteFunc(queues, func(q string) bool { return slices.Contains(stopped, q) })...)()
-	f.put(rest[0], "new", 3)
-	f.take(rest[1], "new", 3)
+	c.statsOf(rest[1], "q0", func(s bourse.QueueStats) bool { return s.Stale })
+	c.relay(rest, slices.DeleteFunc(queues, func(q string) bool { return slices.Contains(stopped, q) })...)()
+	c.put(rest[0], "new", 3)
+	c.take(rest[1], "new", 3)
 
 	// Neither a Work nor the scheduler waits for the stopped queue.
 	every := func(queue string) bourse.Schedule {
 		return bourse.Schedule{Name: queue, Every: time.Second, Message: bourse.Message{RoutingKey: queue}}
 	}
-	f.ok(rest[0].broker.Declare(ctx, every("q0"), every("new")))
+	c.ok(rest[0].broker.Declare(ctx, every("q0"), every("new")))
 	working, stopWork := context.WithCancel(ctx)
 	var runs atomic.Int64
-	f.ok(rest[1].broker.WorkQueues(working, map[string]int{"q0": 1, "new": 1}, func(context.Context, *bourse.Delivery) error {
+	c.ok(rest[1].broker.WorkQueues(working, map[string]int{"q0": 1, "new": 1}, func(context.Context, *bourse.Delivery) error {
 		if runs.Add(1) == 3 {
 			stopWork()
 		}
 		return nil
 	}, bourse.WorkOptions{}))
 	stopWork()
-	f.ok(rest[0].broker.Delete(ctx, every("q0"), every("new")))
+	c.ok(rest[0].broker.Delete(ctx, every("q0"), every("new")))
 	until(t, "the other nodes are ready", func() bool { return rest[0].node.Report().NotReady == "" })
 
 	waited := make(chan error, 1)
@@ -439,42 +430,45 @@ func TestPlacedLostMajorityStopsOnlyItsQueues(t *testing.T) {
 		_, err := rest[0].broker.Enqueue(ctx, "q0", bourse.Message{Body: []byte("1")})
 		waited <- err
 	}()
-	f.start(hosts[0].cfg)
-	f.ok(<-waited)
+	c.run(hosts[0].cfg)
+	c.ok(<-waited)
 	var bodies []string
 	for m, err := range rest[1].broker.Browse(ctx, "q0", bourse.BrowseOptions{}) {
-		f.ok(err)
+		c.ok(err)
 		bodies = append(bodies, string(m.Body))
 	}
 	require.Equal(t, []string{"0", "1"}, bodies)
 }
 
-func TestPlacedGuestOutlivesItsHost(t *testing.T) {
-	large(t)
-	f, all := placedFleet(t, 5, 3, 2)
-	f.declareAll(all[0], 0, "q")
-	f.ok(all[0].broker.PauseMoves(ctxOf(t), true))
-	f.settle(all...)
-	hosts, guests := hostsAndGuests(all, f.nodesOf(all[0], "q"))
-	stop := f.relay(guests, "q")
+func TestPlacedGuestOutlivesItsHost(t *testing.T) { simulate(t, testPlacedGuestOutlivesItsHost) }
+
+func testPlacedGuestOutlivesItsHost(t *testing.T) {
+	c, all := placedCluster(t, 5, 3, 2)
+	c.declareAll(all[0], 0, "q")
+	c.ok(all[0].broker.PauseMoves(ctxOf(t), true))
+	c.settle(all...)
+	hosts, guests := hostsAndGuests(all, c.nodesOf(all[0], "q"))
+	stop := c.relay(guests, "q")
 	for range 2 {
-		s := f.statsOf(guests[0], "q", func(s bourse.QueueStats) bool { return s.Leader != 0 })
+		s := c.statsOf(guests[0], "q", func(s bourse.QueueStats) bool { return s.Leader != 0 })
 		i := slices.IndexFunc(hosts, func(in *instance) bool { return in.node.Node() == s.Leader })
 		hosts[i].stop()
-		f.statsOf(guests[0], "q", func(now bourse.QueueStats) bool { return now.Acked > s.Acked+20 && now.Leader != s.Leader })
-		hosts[i] = f.start(hosts[i].cfg)
-		f.settle(slices.Concat(hosts, guests)...)
+		c.statsOf(guests[0], "q", func(now bourse.QueueStats) bool { return now.Acked > s.Acked+20 && now.Leader != s.Leader })
+		hosts[i] = c.run(hosts[i].cfg)
+		c.settle(slices.Concat(hosts, guests)...)
 	}
 	stop()
 }
 
 func TestPlacedMoveToANodeThatStopsIsAborted(t *testing.T) {
-	large(t)
-	f := newFleet(t, 3, 3)
-	f.base.Replicas, f.base.Groups = 3, 6
+	simulate(t, testPlacedMoveToANodeThatStopsIsAborted)
+}
+
+func testPlacedMoveToANodeThatStopsIsAborted(t *testing.T) {
+	c := newJoinCluster(t, 3, 3)
+	c.base.Replicas, c.base.Groups = 3, 6
 	promoting, resume := make(chan struct{}, 1), make(chan struct{})
-	f.prepare = func(n *Node) {
-		n.placing.policy.Rest = time.Nanosecond
+	c.prepare = func(n *Node) {
 		n.placing.stepping = func(step membership.Step) {
 			if step.Action == membership.Promote {
 				signal(promoting)
@@ -482,10 +476,10 @@ func TestPlacedMoveToANodeThatStopsIsAborted(t *testing.T) {
 			}
 		}
 	}
-	all := f.launch()
-	f.declareAll(all[0], 0, queueNames(6)...)
-	f.put(all[0], "q0", 10)
-	fourth := f.add(all...)
+	all := c.launch()
+	c.declareAll(all[0], 0, queueNames(6)...)
+	c.put(all[0], "q0", 10)
+	fourth := c.add(all...)
 	<-promoting
 	until(t, "the move is shown", func() bool { return len(all[0].broker.Stats().Cluster.Moves) > 0 })
 	move := all[0].broker.Stats().Cluster.Moves[0]
@@ -495,10 +489,10 @@ func TestPlacedMoveToANodeThatStopsIsAborted(t *testing.T) {
 	until(t, "the moves are aborted", func() bool { return len(all[0].node.Report().Moves) == 0 })
 	require.NotContains(t, all[0].node.votersIn(move.Group), fourth.node.Node())
 
-	all = append(all, f.start(fourth.cfg))
+	all = append(all, c.run(fourth.cfg))
 	until(t, "the node gets replicas after all", func() bool { return len(all[3].node.openLogs()) > 3 })
-	f.settleUntil(seated(3), all...)
-	f.take(all[3], "q0", 10)
+	c.settleUntil(seated(3), all...)
+	c.take(all[3], "q0", 10)
 }
 
 func TestNewClustersHaveThreeReplicas(t *testing.T) {
@@ -507,28 +501,29 @@ func TestNewClustersHaveThreeReplicas(t *testing.T) {
 	}
 }
 
-func TestPlacedNodesAreRecovered(t *testing.T) {
-	large(t)
-	f, all := placedFleet(t, 4, 3, 4)
+func TestPlacedNodesAreRecovered(t *testing.T) { simulate(t, testPlacedNodesAreRecovered) }
+
+func testPlacedNodesAreRecovered(t *testing.T) {
+	c, all := placedCluster(t, 4, 3, 4)
 	ctx, queues := ctxOf(t), queueNames(4)
 	for _, queue := range queues {
-		f.put(all[0], queue, 5)
+		c.put(all[0], queue, 5)
 	}
-	f.ok(all[0].broker.PauseMoves(ctx, true))
-	f.settle(all...)
+	c.ok(all[0].broker.PauseMoves(ctx, true))
+	c.settle(all...)
 	var dirs []string
 	for _, in := range all {
 		dirs = append(dirs, in.cfg.Dir)
 	}
 	together(len(all), func(i int) { all[i].stop() })
 	_, err := Check(ctx, dirs[0])
-	f.ok(err)
+	c.ok(err)
 	plan, err := PlanRecovery(ctx, dirs[1:]...)
-	f.ok(err)
+	c.ok(err)
 	require.True(t, plan.Majority, plan)
 	single := &instance{broker: exported(newCallers(t), bourse.Options{}, dirs[1:]...)}
 	for _, queue := range queues {
-		f.take(single, queue, 5)
+		c.take(single, queue, 5)
 	}
 }
 
@@ -571,10 +566,13 @@ func TestTheLargestClusterFitsRecordAndHello(t *testing.T) {
 }
 
 func TestPlacedLeasesAreRenewedByOneCommand(t *testing.T) {
-	large(t)
-	f := newFleet(t, 5, 3)
-	f.base.Replicas, f.prepare = 3, func(n *Node) { n.lease = leastLease }
-	all := f.launch()
+	simulate(t, testPlacedLeasesAreRenewedByOneCommand)
+}
+
+func testPlacedLeasesAreRenewedByOneCommand(t *testing.T) {
+	c := newJoinCluster(t, 5, 3)
+	c.base.Replicas = 3
+	all := c.launch()
 	leases := func() (ends []time.Duration) {
 		for _, s := range all[0].broker.Stats().Cluster.Nodes {
 			ends = append(ends, s.Lease)
@@ -603,19 +601,22 @@ func TestPlacedLeasesAreRenewedByOneCommand(t *testing.T) {
 		return proposed() == before && len(leases()) == len(all)
 	})
 
-	hasten(all[4].node)
-	f.ok(all[4].node.Close()) // its broker cannot end its session
+	c.ok(all[4].node.Close()) // its broker cannot end its session
 	until(t, "the lease of a node that does not ask ends", func() bool { return len(leases()) == len(all)-1 })
 }
 
 func TestPlacedStoppedQueueRefusesPublishes(t *testing.T) {
-	large(t)
-	f := newFleet(t, 3, 3)
-	f.base.Replicas, f.base.Groups, f.prepare = 3, 8, func(n *Node) { n.lease = leastLease }
-	all, ctx := f.launch(), ctxOf(t)
-	f.ok(all[0].broker.PauseMoves(ctx, true))
-	f.declareAll(all[0], 1, "q")
-	hosts, guests := hostsAndGuests(all, f.nodesOf(all[0], "q"))
+	simulate(t, testPlacedStoppedQueueRefusesPublishes)
+}
+
+func testPlacedStoppedQueueRefusesPublishes(t *testing.T) {
+	c := newJoinCluster(t, 3, 3)
+	c.base.Replicas = 3
+	c.base.Groups = 8
+	all, ctx := c.launch(), ctxOf(t)
+	c.ok(all[0].broker.PauseMoves(ctx, true))
+	c.declareAll(all[0], 1, "q")
+	hosts, guests := hostsAndGuests(all, c.nodesOf(all[0], "q"))
 	hosts[0].stop()
 	b := guests[0].broker
 	until(t, "publishes are refused, after those that waited have ended", func() bool {
@@ -632,7 +633,7 @@ func TestPlacedStoppedQueueRefusesPublishes(t *testing.T) {
 	}
 	require.Error(t, brief.Err(), "a read waits for as long as its caller does")
 
-	f.start(hosts[0].cfg)
+	c.run(hosts[0].cfg)
 	until(t, "publishes are confirmed again", func() bool {
 		_, err := b.Enqueue(ctx, "q", bourse.Message{})
 		return err == nil

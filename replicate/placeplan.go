@@ -32,7 +32,7 @@ func (n *Node) plan(ctx context.Context, table *membership.Table, seen membershi
 	if !n.placing.due.Swap(false) && now.Sub(p.at) < n.cfg.election() {
 		return
 	}
-	s := layout.Sight{Now: now, Table: table, Needs: n.needs(), Sizes: map[uint64]layout.Size{}, Policy: n.placing.policy}
+	s := layout.Sight{Now: now, Table: table, Needs: n.needs(), Sizes: map[uint64]layout.Size{}}
 	s.Policy.RebuildAfter = cmp.Or(n.changes.patience.Absent, -1)
 	weight := 1 - math.Exp(-float64(now.Sub(p.at))/float64(loadMemory))
 	for _, need := range s.Needs {

@@ -14,7 +14,6 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/layout"
 	"github.com/boursemq/bourse/replicate/internal/membership"
-	"github.com/boursemq/bourse/replicate/internal/placement"
 )
 
 // # Placement
@@ -30,7 +29,6 @@ type placing struct {
 	wake chan struct{} // fixed; capacity 1; makes watchSeats look
 
 	// These are set before the start.
-	policy     placement.Policy
 	moreGroups bool                       // Config.Groups was not set, so it grows with the cluster
 	distort    func(*layout.Sight)        // by tests; changes what the planner sees
 	stepping   func(step membership.Step) // by tests; is called before each step of a move

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
@@ -16,9 +15,10 @@ import (
 
 // Goal: all nodes lose power at the same moment, elect again, and have all that was confirmed. Method: their logs are on file systems in
 // memory, which lose or tear what was not synced.
-func TestPowerCutOfAllNodes(t *testing.T) {
-	t.Parallel()
-	c, rnd := newCluster(t, 30*time.Millisecond), rand.New(rand.NewPCG(1, 2))
+func TestPowerCutOfAllNodes(t *testing.T) { simulate(t, testPowerCutOfAllNodes) }
+
+func testPowerCutOfAllNodes(t *testing.T) {
+	c, rnd := newCluster(t), rand.New(rand.NewPCG(1, 2))
 	var power sync.RWMutex
 	disks := []*storage.MemFS{{}, {}, {}}
 	c.log = func(i int, o *raftlog.Options) {

@@ -12,8 +12,9 @@ import (
 
 // Goal: what a node knows of the declarations does not decide what Reconcile does. Method: a node whose catalogue is held up, and a change
 // that comes between the look of a call and its command.
-func TestReconcileAtANodeThatLags(t *testing.T) {
-	t.Parallel()
+func TestReconcileAtANodeThatLags(t *testing.T) { simulate(t, testReconcileAtANodeThatLags) }
+
+func testReconcileAtANodeThatLags(t *testing.T) {
 	b, c := startMeddled(t)
 	q, prune := bourse.Queue{Name: c.q}, bourse.ReconcileOptions{Prune: true}
 	for range c.all {

@@ -56,12 +56,49 @@ func editedCopy(c *callers, from string, edit func(*raftlog.Store) error) string
 
 func TestRecoverFromSurvivors(t *testing.T) {
 	t.Parallel()
-	dirs, c := stoppedCluster(t), newCallers(t)
+	dirs := stoppedCluster(t)
+	inBubble(t, func(t *testing.T) { recoverCluster(t, dirs) })
+
+	group := map[string]uint64{}
+	for _, q := range planOf(newCallers(t), dirs...).Queues {
+		group[q.Name] = q.Shard
+	}
+	simulateCase(t, "entries that are not known to be committed", func(t *testing.T) {
+		c := newCallers(t)
+		dir := editedCopy(c, dirs[0], func(s *raftlog.Store) error {
+			stored, err := s.ReadRaftState(group["late"], 1, 0)
+			c.ok(err)
+			stored.State.Commit = 3
+			return s.SaveRaftState([]pb.Update{{ShardID: group["late"], ReplicaID: 1, State: stored.State}}, 0)
+		})
+		c.equal("true", strings.Contains(planOf(c, dir).String(), "not known to be committed"))
+		drainMarked(c, exported(c, bourse.Options{}, dir), "late", "l1")
+	})
+	simulateCase(t, "groups that are newer than the declarations", func(t *testing.T) {
+		c := newCallers(t)
+		third := copyDir(c, dirs[2]) // the other cases run meanwhile
+		dir := editedCopy(c, dirs[0], func(s *raftlog.Store) error { return s.RemoveNodeData(metadataShard, 1) })
+		c.equal("true", strings.Contains(planOf(c, dir, third).String(), `Queue "late" is newer`))
+		b := exported(c, bourse.Options{}, dir, third)
+		drainMarked(c, b, "late", "l1")
+		drainMarked(c, b, "a", "a2 a3 a4 a5")
+	})
+	simulateCase(t, "declarations that are newer than the groups", func(t *testing.T) {
+		c := newCallers(t)
+		third := copyDir(c, dirs[2]) // the other cases run meanwhile
+		dir := editedCopy(c, dirs[0], func(s *raftlog.Store) error { return s.RemoveNodeData(group["late"], 1) })
+		c.equal("true", strings.Contains(planOf(c, dir, third).String(), `Queue "late" is in no surviving copy`))
+		drainMarked(c, exported(c, bourse.Options{}, dir, third), "late", "")
+	})
+}
+
+func recoverCluster(t *testing.T, dirs []string) {
+	c := newCallers(t)
 	before := fingerprint(c, dirs...)
 	address := freeAddress(t)
 	cfg := Config{
 		NodeID: 1, RaftAddress: address, Members: map[uint64]string{1: address},
-		Dir: filepath.Join(dataDir(t), "new"), InsecureLoopback: true,
+		Dir: filepath.Join(dataDir(t), "new"), InsecureLoopback: true, seams: seamsOf(t),
 	}
 	from, yes := []string{dirs[2], dirs[0]}, func(Recovery) bool { return true }
 
@@ -97,36 +134,6 @@ func TestRecoverFromSurvivors(t *testing.T) {
 	putMarked(c, "b", "b3")
 	drainMarked(c, b, "b", "b1 b2 b3")
 	c.equal("true", recordOf(n).Cluster != old.Directories[0].Cluster)
-
-	group := map[string]uint64{}
-	for _, q := range old.Queues {
-		group[q.Name] = q.Shard
-	}
-	t.Run("entries that are not known to be committed", func(t *testing.T) {
-		c := newCallers(t)
-		dir := editedCopy(c, dirs[0], func(s *raftlog.Store) error {
-			stored, err := s.ReadRaftState(group["late"], 1, 0)
-			c.ok(err)
-			stored.State.Commit = 3
-			return s.SaveRaftState([]pb.Update{{ShardID: group["late"], ReplicaID: 1, State: stored.State}}, 0)
-		})
-		c.equal("true", strings.Contains(planOf(c, dir).String(), "not known to be committed"))
-		drainMarked(c, exported(c, bourse.Options{}, dir), "late", "l1")
-	})
-	t.Run("groups that are newer than the declarations", func(t *testing.T) {
-		c := newCallers(t)
-		dir := editedCopy(c, dirs[0], func(s *raftlog.Store) error { return s.RemoveNodeData(metadataShard, 1) })
-		c.equal("true", strings.Contains(planOf(c, dir, dirs[2]).String(), `Queue "late" is newer`))
-		b := exported(c, bourse.Options{}, dir, dirs[2])
-		drainMarked(c, b, "late", "l1")
-		drainMarked(c, b, "a", "a2 a3 a4 a5")
-	})
-	t.Run("declarations that are newer than the groups", func(t *testing.T) {
-		c := newCallers(t)
-		dir := editedCopy(c, dirs[0], func(s *raftlog.Store) error { return s.RemoveNodeData(group["late"], 1) })
-		c.equal("true", strings.Contains(planOf(c, dir, dirs[2]).String(), `Queue "late" is in no surviving copy`))
-		drainMarked(c, exported(c, bourse.Options{}, dir, dirs[2]), "late", "")
-	})
 }
 
 // A deposed leader can have the longest log, but it lacks what its successor has confirmed.
@@ -136,8 +143,9 @@ func TestRecoveryPrefersTheLaterTerm(t *testing.T) {
 	newCallers(t).equal("true false true", successor.ahead(deposed), deposed.ahead(successor), deposed.ahead(shorter))
 }
 
-func TestRecoveryOfCorruptBodies(t *testing.T) {
-	t.Parallel()
+func TestRecoveryOfCorruptBodies(t *testing.T) { simulate(t, testRecoveryOfCorruptBodies) }
+
+func testRecoveryOfCorruptBodies(t *testing.T) {
 	b := startBrokers(t)
 	c := newCallers(t, b.all[0])
 	c.declare(bourse.Queue{Name: "a"}, bourse.Queue{Name: "filler"})

@@ -35,9 +35,8 @@ func TestLaggingReplica(t *testing.T) {
 	t.Parallel()
 	for name, earlier := range map[string][]uint64{"alike": nil, "to earlier": {3}, "from earlier": {1, 2}} {
 		for _, how := range []string{"plain", "TLS"} {
-			t.Run(name+" "+how, func(t *testing.T) {
-				t.Parallel()
-				c := newCluster(t, 30*time.Millisecond)
+			runCase(t, name+" "+how, earlier != nil, func(t *testing.T) {
+				c := newCluster(t)
 				if c.earlier, c.pebble = earlier, earlier; how == "TLS" {
 					c.secure(t)
 				}
@@ -112,9 +111,10 @@ func laggingReplica(t *testing.T, c *cluster) {
 }
 
 // Goal: every replica takes snapshots by itself, by the bytes it has applied.
-func TestSnapshotsByBytes(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+func TestSnapshotsByBytes(t *testing.T) { simulate(t, testSnapshotsByBytes) }
+
+func testSnapshotsByBytes(t *testing.T) {
+	c := newCluster(t)
 	for i := range c.cfgs {
 		c.cfgs[i].SnapshotBytes = 1 << 20
 	}
@@ -136,9 +136,10 @@ func TestSnapshotsByBytes(t *testing.T) {
 
 // Goal: nodes with certificates of one CA form a cluster; one with those of another is
 // not heard.
-func TestMutualTLS(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+func TestMutualTLS(t *testing.T) { simulate(t, testMutualTLS) }
+
+func testMutualTLS(t *testing.T) {
+	c := newCluster(t)
 	ours, strange := newCA(t), newCA(t)
 	for i := range c.cfgs {
 		ca := ours
@@ -169,7 +170,7 @@ type ca struct {
 	pem  []byte
 }
 
-func certificate(t *testing.T, of *ca, isCA bool) (*x509.Certificate, *ecdsa.PrivateKey, []byte) {
+func certificate(t testing.TB, of *ca, isCA bool) (*x509.Certificate, *ecdsa.PrivateKey, []byte) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -206,7 +207,7 @@ func newCA(t *testing.T) *ca {
 	return &ca{cert, key, text}
 }
 
-func (c *ca) issue(t *testing.T) (caFile, certFile, keyFile string) {
+func (c *ca) issue(t testing.TB) (caFile, certFile, keyFile string) {
 	t.Helper()
 	_, key, cert := certificate(t, c, false)
 	der, err := x509.MarshalECPrivateKey(key)

@@ -3,7 +3,6 @@ package replicate
 import (
 	"os"
 	"testing"
-	"time"
 )
 
 // A volume is lost in the middle of an upgrade, so the only members that can admit the node send no hello.
@@ -12,7 +11,7 @@ func TestClusterUpgradeWithLostVolume(t *testing.T) {
 		t.Skip("needs -upgrade COMMIT, as in make upgrade")
 	}
 	before, now := buildReleases(t)
-	u := &upgrading{T: t, cfgs: newCluster(t, 50*time.Millisecond).cfgs, confirmed: map[string]bool{}, done: map[string]bool{}}
+	u := &upgrading{T: t, cfgs: newCluster(t).cfgs, confirmed: map[string]bool{}, done: map[string]bool{}}
 	for node := 1; node <= 3; node++ {
 		u.start(node, before)
 	}

@@ -36,10 +36,10 @@ func recordOf(n *Node) identity.Record {
 	return r
 }
 
-func TestLateFounder(t *testing.T) {
-	t.Parallel()
-	c, l := newCluster(t, 20*time.Millisecond), newCallers(t)
-	c.prepare = func(n *Node) { n.entry.formWait = 0 }
+func TestLateFounder(t *testing.T) { simulate(t, testLateFounder) }
+
+func testLateFounder(t *testing.T) {
+	c, l := newCluster(t), newCallers(t)
 	logs, ms := make([]bourse.Log, 3), make([]*enginetest.Machine, 3)
 	open := func(i int) {
 		l.ok(c.startNode(i))
@@ -58,15 +58,17 @@ func TestLateFounder(t *testing.T) {
 	open(0)
 	open(1)
 	publish(t, newStream(t), 10, logs[:2])
-	hasten(c.nodes[1])
 	l.ok(c.nodes[1].Close())
 	open(2) // beside a bare majority, and without a broker that could admit it
 	until(t, "the late founder has caught up", func() bool { return ms[2].Count() > 0 && ms[2].Hash() == ms[0].Hash() })
 }
 
 func TestEmptyDirectoryTakesCorrectedNodeID(t *testing.T) {
-	t.Parallel()
-	c, l := newCluster(t, 20*time.Millisecond), newCallers(t)
+	simulate(t, testEmptyDirectoryTakesCorrectedNodeID)
+}
+
+func testEmptyDirectoryTakesCorrectedNodeID(t *testing.T) {
+	c, l := newCluster(t), newCallers(t)
 	l.ok(c.startNode(0))
 	l.ok(c.nodes[0].Close())
 	c.cfgs[1].Dir = c.cfgs[0].Dir
@@ -74,16 +76,16 @@ func TestEmptyDirectoryTakesCorrectedNodeID(t *testing.T) {
 	l.equal("2", recordOf(c.nodes[1]).Node)
 }
 
-func TestEmptyMajorityAndSurvivor(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+func TestEmptyMajorityAndSurvivor(t *testing.T) { simulate(t, testEmptyMajorityAndSurvivor) }
+
+func testEmptyMajorityAndSurvivor(t *testing.T) {
+	c := newCluster(t)
 	l := newBacklog(t, c)
 	l.add(0, 5)
 	l.whole(2)
 	l.kill(0, 1, 2)
 	first, second := c.cfgs[0].Dir, c.cfgs[1].Dir
 	c.cfgs[0].Dir, c.cfgs[1].Dir = dataDir(t), dataDir(t)
-	c.prepare = func(n *Node) { n.entry.formWait = 0 }
 	l.only(0, 1)
 	l.ok(l.b.at(0).Declare(ctxOf(t), bourse.Queue{Name: "new"}))
 	l.only(2)
@@ -98,9 +100,10 @@ func TestEmptyMajorityAndSurvivor(t *testing.T) {
 }
 
 // The copy starts while the others are down, so it has opened its replicas when it is found out.
-func TestCopyThatIsFoundLate(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+func TestCopyThatIsFoundLate(t *testing.T) { simulate(t, testCopyThatIsFoundLate) }
+
+func testCopyThatIsFoundLate(t *testing.T) {
+	c := newCluster(t)
 	l := newBacklog(t, c)
 	l.stop(2)
 	old := l.copyOf(2)
@@ -122,9 +125,10 @@ func TestCopyThatIsFoundLate(t *testing.T) {
 }
 
 // The file of the identity is current, as in a copy that was taken a moment before the node died.
-func TestCommitBeyondTheLog(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+func TestCommitBeyondTheLog(t *testing.T) { simulate(t, testCommitBeyondTheLog) }
+
+func testCommitBeyondTheLog(t *testing.T) {
+	c := newCluster(t)
 	l := newBacklog(t, c)
 	l.add(2, 1)
 	var exits atomic.Int32
@@ -146,9 +150,10 @@ func TestCommitBeyondTheLog(t *testing.T) {
 	l.equal("1", recordOf(c.nodes[2]).Generation)
 }
 
-func TestCorruptNodeRejoins(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+func TestCorruptNodeRejoins(t *testing.T) { simulate(t, testCorruptNodeRejoins) }
+
+func testCorruptNodeRejoins(t *testing.T) {
+	c := newCluster(t)
 	l, dir := newBacklog(t, c), c.cfgs[2].Dir
 	l.add(2, 20)
 	l.stop(2)
@@ -183,9 +188,10 @@ func TestCorruptNodeRejoins(t *testing.T) {
 }
 
 // Nodes 1 and 2 are copies, and could elect without node 3, which alone has the last messages.
-func TestSeveralRestoredVolumes(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+func TestSeveralRestoredVolumes(t *testing.T) { simulate(t, testSeveralRestoredVolumes) }
+
+func testSeveralRestoredVolumes(t *testing.T) {
+	c := newCluster(t)
 	l := newBacklog(t, c)
 	l.kill(0, 1, 2)
 	first, second := l.copyOf(0), l.copyOf(1)
@@ -241,8 +247,11 @@ func TestGraceAtAnotherAddress(t *testing.T) {
 
 // Node 1 is a copy, and node 2, which remembers a later state of it, is corrupt.
 func TestRestoredVolumeBesideCorruptOne(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+	simulate(t, testRestoredVolumeBesideCorruptOne)
+}
+
+func testRestoredVolumeBesideCorruptOne(t *testing.T) {
+	c := newCluster(t)
 	l := newBacklog(t, c)
 	l.kill(0, 1, 2)
 	old := l.copyOf(0)
@@ -268,11 +277,10 @@ func TestUnanimity(t *testing.T) {
 	l.equal("false", u.counts(1, 8, 5))
 }
 
-func TestLostVolumeInClusterOfTwo(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
-	delete(c.cfgs[0].Members, 3)
-	c.cfgs, c.nodes = c.cfgs[:2], c.nodes[:2]
+func TestLostVolumeInClusterOfTwo(t *testing.T) { simulate(t, testLostVolumeInClusterOfTwo) }
+
+func testLostVolumeInClusterOfTwo(t *testing.T) {
+	c := newClusterOf(t, 2)
 	l := newBacklog(t, c)
 	l.add(0, 5)
 	l.kill(1)
@@ -288,9 +296,10 @@ func TestLostVolumeInClusterOfTwo(t *testing.T) {
 	l.allWhole()
 }
 
-func TestCloneEvictsNoMember(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+func TestCloneEvictsNoMember(t *testing.T) { simulate(t, testCloneEvictsNoMember) }
+
+func testCloneEvictsNoMember(t *testing.T) {
+	c := newCluster(t)
 	l := newBacklog(t, c)
 	l.stop(2)
 	clone := elsewhereAs(t, c.cfgs[2])
@@ -337,7 +346,7 @@ func TestRecordFileSurvivesTornWrites(t *testing.T) {
 // Node 3 has the transport of an earlier release, and has never had a leader.
 func TestFoundingBesideEarlierRelease(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+	c := newCluster(t)
 	for _, cfg := range c.cfgs {
 		benchMust(os.MkdirAll(cfg.Dir, 0o700))
 	}

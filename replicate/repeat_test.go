@@ -80,7 +80,6 @@ func TestOnlyLostBatchesAreSentAgain(t *testing.T) {
 func TestLeaderKeepsItsLastReserve(t *testing.T) {
 	p := newPuppet(t)
 	p.elect(1)
-	p.node.lease = patience
 	p.node.prepareSpace(0, raftlog.Options{})
 	p.node.space.publishLimit.Store(plenty)
 	p.put(newStream(t), 1)

@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/lni/dragonboat/v4"
 
@@ -99,7 +98,7 @@ func (l *backlog) cut() {
 // All members are replaced in turn, so in the end no first copy is left. That also moves a cluster from the log store of the library.
 func TestReplaceAllNodes(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+	c := newCluster(t)
 	c.pebble = []uint64{1, 2, 3}
 	c.secure(t)
 	l := newBacklog(t, c)
@@ -130,9 +129,10 @@ func TestReplaceAllNodes(t *testing.T) {
 	}
 }
 
-func TestReplaceWithoutMajority(t *testing.T) {
-	t.Parallel()
-	c, l := newCluster(t, 30*time.Millisecond), newCallers(t)
+func TestReplaceWithoutMajority(t *testing.T) { simulate(t, testReplaceWithoutMajority) }
+
+func testReplaceWithoutMajority(t *testing.T) {
+	c, l := newCluster(t), newCallers(t)
 	l.ok(c.start())
 	together(3, func(i int) { _ = c.nodes[i].Close() })
 	cfg := c.cfgs[0]
@@ -179,9 +179,10 @@ func (l *backlog) damage(dir string, rnd *rand.Rand) string {
 	return fmt.Sprintf("%s changed at %d of %d", path, at, len(b))
 }
 
-func TestDamagedNode(t *testing.T) {
-	t.Parallel()
-	c, rnd := newCluster(t, 30*time.Millisecond), rand.New(rand.NewPCG(1, 15))
+func TestDamagedNode(t *testing.T) { simulate(t, testDamagedNode) }
+
+func testDamagedNode(t *testing.T) {
+	c, rnd := newCluster(t), rand.New(rand.NewPCG(1, 15))
 	for i := range c.cfgs {
 		c.cfgs[i].NoRejoin = true
 	}

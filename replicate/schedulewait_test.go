@@ -11,7 +11,10 @@ import (
 // Goal: after a restart of all nodes no schedule runs by a stale definition, however long the nodes take to find a majority, and a schedule
 // waits no longer than it must. Method: a ScheduleWait that never ends during the test, and a leader that is not the node that declares.
 func TestSchedulesWaitAfterARestartOfAllNodes(t *testing.T) {
-	t.Parallel()
+	simulate(t, testSchedulesWaitAfterARestartOfAllNodes)
+}
+
+func testSchedulesWaitAfterARestartOfAllNodes(t *testing.T) {
 	const wait = 24 * time.Hour
 	b := startBrokers(t)
 	c := newCallers(t, slices.Clone(b.all)...)

@@ -218,7 +218,7 @@ func (w *rosterWatch) seek(ctx context.Context) {
 			continue
 		}
 		text := fmt.Sprintf("node %d at %s is in no cluster yet: %s", n.cfg.NodeID, n.cfg.RaftAddress, waits)
-		if time.Since(w.began) >= n.entry.formWait {
+		if time.Since(w.began) >= n.cfg.formWait() {
 			t.problems.raise(problemJoining, n.cfg.NodeID, text)
 		} else if said == "" {
 			said = waits
@@ -391,7 +391,7 @@ func (n *Node) checkAdvertise(ctx context.Context) {
 		if err == nil || ctx.Err() != nil {
 			return
 		}
-		if time.Since(began) >= cmp.Or(time.Duration(n.health.grace.Load()), startGrace) { // its name may be new in DNS
+		if time.Since(began) >= startGrace { // its name may be new in DNS
 			n.cfg.Logger.Warn("this node does not reach itself at Config.Advertise; correct that unless the other nodes reach it there",
 				"address", n.cfg.Advertise, "err", err)
 			return
@@ -406,7 +406,7 @@ func (n *Node) checkAlone() error {
 	if !n.cfg.joins() || t.table() != nil || len(n.members()) > 1 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(t.over, n.entry.probeLimit)
+	ctx, cancel := context.WithTimeout(t.over, probeLimit)
 	defer cancel()
 	for _, r := range t.survey(ctx).replies {
 		if r.Seeker == nil {

@@ -312,36 +312,40 @@ var semantics = map[string]func(c *callers){
 }
 
 func startGroups(t *testing.T, groups int) *brokers {
-	c := newCluster(t, 50*time.Millisecond)
+	c := newCluster(t)
 	for i := range c.cfgs {
 		c.cfgs[i].Groups = groups
 	}
 	return c.startBrokers(t, func(*Node) {})
 }
 
-func TestSemantics(t *testing.T) {
-	t.Parallel()
-	for name, groups := range map[string]int{"one process": 0, "one group": 1, "four groups": 4, "guests": -1} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			var all []*bourse.Broker
-			if groups < 0 {
-				all = startGuests(t)
-			} else if groups > 0 {
-				all = slices.Clone(startGroups(t, groups).all)
-			} else {
-				b, err := bourse.NewBroker(ctxOf(t), bourse.Options{})
-				if err != nil {
-					t.Fatal(err)
+// runSemantics runs all cases at the same time on the same brokers. A bubble allows no subtests, so a case that fails names itself.
+func runSemantics(t *testing.T, all ...*bourse.Broker) {
+	var cases sync.WaitGroup
+	for name, run := range semantics {
+		cases.Go(func() {
+			returned := false
+			defer func() {
+				if !returned {
+					t.Errorf("the case %q has failed", name)
 				}
-				defer b.Close()
-				all = append(all, b)
-			}
-			var cases sync.WaitGroup
-			for name, run := range semantics {
-				cases.Go(func() { t.Run(name, func(t *testing.T) { run(newCallers(t, all...)) }) })
-			}
-			cases.Wait()
+			}()
+			run(&callers{T: t, ctx: ctxOf(t), all: all, q: name + ".q", r: name + ".r", x: name + ".x"})
+			returned = true
 		})
 	}
+	cases.Wait()
+}
+
+func TestSemantics(t *testing.T) {
+	t.Parallel()
+	simulateCase(t, "one process", func(t *testing.T) {
+		b, err := bourse.NewBroker(ctxOf(t), bourse.Options{})
+		newCallers(t).ok(err)
+		defer b.Close()
+		runSemantics(t, b)
+	})
+	simulateCase(t, "one group", func(t *testing.T) { runSemantics(t, slices.Clone(startGroups(t, 1).all)...) })
+	simulateCase(t, "four groups", func(t *testing.T) { runSemantics(t, slices.Clone(startGroups(t, 4).all)...) })
+	simulateCase(t, "guests", func(t *testing.T) { runSemantics(t, startGuests(t)...) })
 }

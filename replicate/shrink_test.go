@@ -4,16 +4,16 @@ import (
 	"bytes"
 	"context"
 	"testing"
-	"time"
 
 	"github.com/boursemq/bourse"
 )
 
 // Goal: Compact leaves about the bodies that wait, and these survive a restart. Method: two queues of one group share their log entries,
 // and one is purged. That leaves less garbage than a snapshot would pack by itself.
-func TestCompactShrinksTheDirectory(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+func TestCompactShrinksTheDirectory(t *testing.T) { simulate(t, testCompactShrinksTheDirectory) }
+
+func testCompactShrinksTheDirectory(t *testing.T) {
+	c := newCluster(t)
 	for i := range c.cfgs {
 		c.cfgs[i].Groups = 1
 	}

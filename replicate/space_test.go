@@ -106,7 +106,7 @@ type smallDisks struct {
 }
 
 func startOnDisks(t *testing.T, capacities ...int64) *smallDisks {
-	c := newCluster(t, 30*time.Millisecond)
+	c := newCluster(t)
 	s := &smallDisks{body: make([]byte, 64_000)}
 	_, _ = rand.Read(s.body)
 	for i, capacity := range capacities {
@@ -182,8 +182,9 @@ func (s *smallDisks) shrink(left int64) {
 	}
 }
 
-func TestFullDisksAreDrained(t *testing.T) {
-	t.Parallel()
+func TestFullDisksAreDrained(t *testing.T) { simulate(t, testFullDisksAreDrained) }
+
+func testFullDisksAreDrained(t *testing.T) {
 	s := startOnDisks(t, smallDisk, smallDisk, smallDisk)
 	s.ok(s.at(0).Declare(s.ctx, bourse.Queue{Name: "dead"}, bourse.Queue{Name: "runs"}, bourse.Queue{Name: "spare"},
 		bourse.Queue{Name: "tracked", Status: bourse.StatusMemory{Window: time.Hour}},
@@ -213,9 +214,7 @@ func TestFullDisksAreDrained(t *testing.T) {
 		}
 		until(t, "the problems are raised", func() bool { return s.reported(i, 0) && s.reported(i, 1) && s.reported(i, 2) })
 	}
-	for _, clock := range s.clocks {
-		clock.skip(time.Minute) // the schedule is due, and refused
-	}
+	passes(time.Minute) // the schedule is due, and refused
 	s.ok(s.at(2).Delete(s.ctx, bourse.Queue{Name: "spare"}))
 
 	s.settle(1, "tracked", 1, func(d *bourse.Delivery) error {
@@ -230,9 +229,6 @@ func TestFullDisksAreDrained(t *testing.T) {
 	// Each dead letter is a copy in another group, and all of them together are more than the disks have left.
 	s.settle(2, "jobs", confirmed, func(d *bourse.Delivery) error { return d.Reject("bad") })
 	until(t, "all messages are dead letters", func() bool {
-		for _, clock := range s.clocks {
-			clock.skip(100 * time.Millisecond) // a refused move is repeated after a backoff of up to 32 s
-		}
 		q, _ := s.at(0).QueueStats("dead")
 		return int(q.Ready) == confirmed
 	})
@@ -244,8 +240,9 @@ func TestFullDisksAreDrained(t *testing.T) {
 	s.settle(0, "runs", 1, (*bourse.Delivery).Ack)
 }
 
-func TestProgramStartsOnFullDisks(t *testing.T) {
-	t.Parallel()
+func TestProgramStartsOnFullDisks(t *testing.T) { simulate(t, testProgramStartsOnFullDisks) }
+
+func testProgramStartsOnFullDisks(t *testing.T) {
 	s := startOnDisks(t, smallDisk, smallDisk, smallDisk)
 	brokertest.Install(s.ctx, t, s.at(0))
 	s.ok(s.publish(0, "q"))
@@ -255,7 +252,10 @@ func TestProgramStartsOnFullDisks(t *testing.T) {
 
 // Each group would keep 64 MiB of log, which is many times the disk.
 func TestSmallDisksCarryMoreThanTheyHold(t *testing.T) {
-	t.Parallel()
+	simulate(t, testSmallDisksCarryMoreThanTheyHold)
+}
+
+func testSmallDisksCarryMoreThanTheyHold(t *testing.T) {
 	s := startOnDisks(t, smallDisk, smallDisk, smallDisk)
 	queues := sized(4, defaultGroups)
 	for q := range queues {
@@ -285,8 +285,9 @@ func (s *smallDisks) snapshotOnLargeDisks(queue string) {
 	}
 }
 
-func TestOneSmallDiskStopsNoOther(t *testing.T) {
-	t.Parallel()
+func TestOneSmallDiskStopsNoOther(t *testing.T) { simulate(t, testOneSmallDiskStopsNoOther) }
+
+func testOneSmallDiskStopsNoOther(t *testing.T) {
 	s := startOnDisks(t, largeDisk, largeDisk, smallDisk)
 	s.ok(s.at(0).Declare(s.ctx, bourse.Queue{Name: "jobs"}))
 	shards := s.nodes[2].openLogs()
@@ -334,8 +335,9 @@ func TestOneSmallDiskStopsNoOther(t *testing.T) {
 
 // Transfers that break off leave their blocks in the reserve of a degraded node. What is left must do for the snapshot of a drained queue,
 // and the leader must take that snapshot, however little it frees.
-func TestSmallDiskAfterBrokenTransfers(t *testing.T) {
-	t.Parallel()
+func TestSmallDiskAfterBrokenTransfers(t *testing.T) { simulate(t, testSmallDiskAfterBrokenTransfers) }
+
+func testSmallDiskAfterBrokenTransfers(t *testing.T) {
 	s := startOnDisks(t, largeDisk, largeDisk, smallDisk)
 	s.ok(s.at(0).Declare(s.ctx, bourse.Queue{Name: "jobs"}))
 	small, count := s.nodes[2], 0
@@ -363,8 +365,9 @@ func TestSmallDiskAfterBrokenTransfers(t *testing.T) {
 	s.resumes(2, "jobs")
 }
 
-func TestOneSmallDiskBesideADeadNode(t *testing.T) {
-	t.Parallel()
+func TestOneSmallDiskBesideADeadNode(t *testing.T) { simulate(t, testOneSmallDiskBesideADeadNode) }
+
+func testOneSmallDiskBesideADeadNode(t *testing.T) {
 	s := startOnDisks(t, largeDisk, largeDisk, smallDisk)
 	s.ok(s.at(0).Declare(s.ctx, bourse.Queue{Name: "jobs"}))
 	s.close(t, 1)
@@ -378,8 +381,9 @@ func TestOneSmallDiskBesideADeadNode(t *testing.T) {
 }
 
 // The prepared segments take the acks when another program has taken all the rest.
-func TestDisksFilledByOthers(t *testing.T) {
-	t.Parallel()
+func TestDisksFilledByOthers(t *testing.T) { simulate(t, testDisksFilledByOthers) }
+
+func testDisksFilledByOthers(t *testing.T) {
 	s := startOnDisks(t, largeDisk, largeDisk, largeDisk)
 	s.ok(s.at(0).Declare(s.ctx, bourse.Queue{Name: "jobs"}))
 	const count = 150
@@ -394,7 +398,7 @@ func TestDisksFilledByOthers(t *testing.T) {
 
 func TestLibraryStoreRefusesPublishes(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+	c := newCluster(t)
 	c.pebble = []uint64{1, 2, 3}
 	var free atomic.Int64
 	free.Store(largeDisk)

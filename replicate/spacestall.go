@@ -39,7 +39,7 @@ func (l *shardLog) endStall(now time.Time) {
 		l.stalled = nil
 	}
 	l.mu.Unlock()
-	if full == nil || oldest == nil || now.Sub(l.stall.since) < l.node.lease {
+	if full == nil || oldest == nil || now.Sub(l.stall.since) < l.node.Lease() {
 		return
 	}
 	l.stall.since = now

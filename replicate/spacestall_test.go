@@ -26,7 +26,7 @@ func TestStalledProposalsEnd(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			p, s := shared(t), newStream(t)
-			p.node.cfg.Members, p.node.lease = map[uint64]string{1: "a:1", 2: "b:1", 3: "c:1"}, leastLease
+			p.node.cfg.Members = map[uint64]string{1: "a:1", 2: "b:1", 3: "c:1"}
 			sent, inSent := p.put(s, 1)
 			p.node.leader = func(uint64) (uint64, uint64, bool, error) { return 0, 0, false, nil }
 			unsent := &try{of: s, id: 2, number: 2, extra: waitingBytes}
@@ -69,8 +69,9 @@ func TestStalledProposalsEnd(t *testing.T) {
 	}
 }
 
-func TestCallsAtADegradedNodeEnd(t *testing.T) {
-	t.Parallel()
+func TestCallsAtADegradedNodeEnd(t *testing.T) { simulate(t, testCallsAtADegradedNodeEnd) }
+
+func testCallsAtADegradedNodeEnd(t *testing.T) {
 	s := startOnDisks(t, largeDisk, largeDisk, smallDisk)
 	b := s.at(2)
 	s.ok(b.Declare(s.ctx, bourse.Queue{Name: "jobs"}, bourse.Queue{Name: "work"}, bourse.Queue{Name: "idle"}))
@@ -88,7 +89,7 @@ func TestCallsAtADegradedNodeEnd(t *testing.T) {
 	for range smallDisk / len(s.body) / 4 { // so that it stays degraded
 		s.ok(s.publish(0, "jobs"))
 	}
-	until(t, "the session is lost", func() bool { s.clocks[2].skip(patience); return stopped(idle.Done()) })
+	until(t, "the session is lost", func() bool { return stopped(idle.Done()) })
 	var calls sync.WaitGroup
 	var left atomic.Int64
 	for name, call := range map[string]func() error{
@@ -105,7 +106,7 @@ func TestCallsAtADegradedNodeEnd(t *testing.T) {
 			}
 		})
 	}
-	until(t, "the calls have ended", func() bool { s.clocks[2].skip(patience); return left.Load() == 0 })
+	until(t, "the calls have ended", func() bool { return left.Load() == 0 })
 	calls.Wait()
 
 	s.disks[2].capacity.Store(largeDisk)

@@ -131,9 +131,10 @@ func TestSurvey(t *testing.T) {
 }
 
 // Leaders spread, and again after a restart. Stats show it.
-func TestLeadersSpread(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+func TestLeadersSpread(t *testing.T) { simulate(t, testLeadersSpread) }
+
+func testLeadersSpread(t *testing.T) {
+	c := newCluster(t)
 	for i := range c.cfgs {
 		c.cfgs[i].KeepLeaders = false
 	}
@@ -146,9 +147,6 @@ func TestLeadersSpread(t *testing.T) {
 	}
 	var stats bourse.ClusterStats
 	even := func() bool {
-		for _, n := range b.nodes {
-			n.measure(time.Second) // so that rests pass sooner
-		}
 		stats = b.at(0).Stats().Cluster
 		return len(stats.Nodes) == 3 && stats.Leader != 0 && !slices.ContainsFunc(stats.Nodes, func(n bourse.NodeStats) bool {
 			if n.Node == stats.Leader {
@@ -169,10 +167,9 @@ func TestLeadersSpread(t *testing.T) {
 		t.Fatal(err)
 	}
 	until(t, "they do again, one in a new session", func() bool { return even() && stats.Nodes[2].Session > before })
-	if stats.Node != 1 || stats.Leaderless != 0 || stats.Nodes[0].Lease <= 0 || stats.Nodes[0].Lease > 2*patience {
+	if stats.Node != 1 || stats.Leaderless != 0 || stats.Nodes[0].Lease <= 0 || stats.Nodes[0].Lease > 2*leastLease {
 		t.Errorf("%+v", stats)
 	}
-	ctx = ctxOf(t) // so that a failure names the step that was slow
 	until(t, "c is the busiest queue, and then a", func() bool {
 		batch := append(slices.Repeat([]bourse.Message{{RoutingKey: "c"}}, 5), bourse.Message{RoutingKey: "a"})
 		if err := b.at(1).PublishBatch(ctx, batch); err != nil {
@@ -184,9 +181,10 @@ func TestLeadersSpread(t *testing.T) {
 }
 
 // A look at the progress of a shard does not keep its old snapshots on the disk.
-func TestProgressKeepsNoSnapshot(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+func TestProgressKeepsNoSnapshot(t *testing.T) { simulate(t, testProgressKeepsNoSnapshot) }
+
+func testProgressKeepsNoSnapshot(t *testing.T) {
+	c := newCluster(t)
 	if err := c.start(); err != nil {
 		t.Fatal(err)
 	}

@@ -56,8 +56,21 @@ func putMarked(c *callers, queue, ids string) {
 
 // stoppedCluster returns the directories of three nodes. The third has stopped when the queues were a:3 and b:2, the others at a:4, b:2 and
 // late:1. All have snapshots, and entries behind them.
-func stoppedCluster(t *testing.T) (dirs []string) {
-	b := startBrokers(t)
+func stoppedCluster(t *testing.T) []string {
+	dirs := []string{dataDir(t), dataDir(t), dataDir(t)}
+	inBubble(t, func(t *testing.T) { runAndStop(t, dirs) })
+	if t.Failed() {
+		t.FailNow()
+	}
+	return dirs
+}
+
+func runAndStop(t *testing.T, dirs []string) {
+	nodes := newCluster(t)
+	for i, dir := range dirs {
+		nodes.cfgs[i].Dir = dir
+	}
+	b := nodes.startBrokers(t, func(*Node) {})
 	c := newCallers(t, b.all[2])
 	c.declare(bourse.Queue{Name: "a"}, bourse.Queue{Name: "b"})
 	putMarked(c, "a", "a1 a2")
@@ -76,10 +89,6 @@ func stoppedCluster(t *testing.T) (dirs []string) {
 	first, second := b.drop(0), b.drop(1)
 	first()
 	second()
-	for _, cfg := range b.cfgs {
-		dirs = append(dirs, cfg.Dir)
-	}
-	return dirs
 }
 
 func copyDir(c *callers, from string) string {

@@ -101,7 +101,7 @@ func (n *Node) Node() uint64 { return n.cfg.NodeID }
 func (n *Node) Upgraded() bool { return n.cfg.Upgraded }
 
 // Lease returns how long a node may be unreachable before the other nodes requeue its unacked deliveries.
-func (n *Node) Lease() time.Duration { return n.lease }
+func (n *Node) Lease() time.Duration { return max(leastLease, 20*n.cfg.election()) }
 
 // Groups returns Config.Groups, or its default for the present cluster.
 func (n *Node) Groups() int {

@@ -301,7 +301,7 @@ func checkAll(t *testing.T, streams []*stream, ms ...*enginetest.Machine) {
 }
 
 func sharedCluster(t *testing.T) (*cluster, []bourse.Log, []*enginetest.Machine) {
-	c := newCluster(t, 30*time.Millisecond)
+	c := newCluster(t)
 	if err := c.start(); err != nil {
 		t.Fatal(err)
 	}
@@ -319,8 +319,9 @@ func (c *cluster) moves() {
 	}
 }
 
-func TestAllPropose(t *testing.T) {
-	t.Parallel()
+func TestAllPropose(t *testing.T) { simulate(t, testAllPropose) }
+
+func testAllPropose(t *testing.T) {
 	c, logs, ms := sharedCluster(t)
 	streams := streamsOfAll(c, logs, 3000, func(i int) {
 		if i%300 == 299 {
@@ -332,9 +333,10 @@ func TestAllPropose(t *testing.T) {
 }
 
 // Batches of all nodes are lost, doubled, delayed and refused on their way into the library.
-func TestAllProposeUnreliably(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+func TestAllProposeUnreliably(t *testing.T) { simulate(t, testAllProposeUnreliably) }
+
+func testAllProposeUnreliably(t *testing.T) {
+	c := newCluster(t)
 	if err := c.start(); err != nil {
 		t.Fatal(err)
 	}
@@ -373,8 +375,9 @@ func TestAllProposeUnreliably(t *testing.T) {
 }
 
 // The leader goes while the other nodes propose. They notice nothing but a pause.
-func TestAllProposeLeaderCrashes(t *testing.T) {
-	t.Parallel()
+func TestAllProposeLeaderCrashes(t *testing.T) { simulate(t, testAllProposeLeaderCrashes) }
+
+func testAllProposeLeaderCrashes(t *testing.T) {
 	c, logs, ms := sharedCluster(t)
 	var down int
 	until(t, "a leader", func() bool { down = int(c.nodes[0].Leader(1)) - 1; return down >= 0 })

@@ -3,6 +3,7 @@ package replicate
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/lni/dragonboat/v4/config"
@@ -16,18 +17,16 @@ func TestTimeAfterARestart(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		name       string
-		down, back int           // nodes
-		clock      int           // which then moves on,
-		by         time.Duration // by so much
+		down, back int // nodes
+		outage     time.Duration
 		expired    bool
 	}{
-		{"another node renews", 1, 1, 2, patience / 4, false},
-		{"another node joins again", 2, 2, 2, distrust, false},
-		{"all were down", 3, 3, 0, 0, true},
-		{"one stays away", 3, 2, 0, distrust, true},
+		{"another node renews", 1, 1, 0, false},
+		{"another node joins again", 2, 2, leastLease, false},
+		{"all were down", 3, 3, 0, true},
+		{"one stays away", 3, 2, 0, true},
 	} {
-		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
+		simulateCase(t, c.name, func(t *testing.T) {
 			b, ctx := startBrokersWith(t, firstLeads), ctxOf(t)
 			for i := range 3 {
 				if err := b.at(i).Declare(ctx, bourse.Queue{Name: "q", TTL: 30 * time.Minute}); err != nil {
@@ -37,7 +36,13 @@ func TestTimeAfterARestart(t *testing.T) {
 			if _, err := b.at(0).Enqueue(ctx, "q", bourse.Message{}); err != nil {
 				t.Fatal(err)
 			}
-			together(c.down, func(i int) { b.drop(i)() })
+			before := sessionOf(b.at(2), 3)
+			for i := range c.down { // its broker takes half a lease to close, so the next start gets a copy of the directory
+				t.Cleanup(b.drop(i))
+				synctest.Wait()
+				b.cfgs[i].Dir = copyOfDir(t, b.cfgs[i].Dir)
+			}
+			passes(c.outage)
 			clear(b.nodes[:c.back])
 			if err := b.start(); err != nil {
 				t.Fatal(err)
@@ -51,11 +56,15 @@ func TestTimeAfterARestart(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			until(t, "node 1 waits for the others", func() bool { return c.by == 0 || b.clocks[0].waitsFor(patience/2) })
-			b.clocks[c.clock].skip(c.by)
 			_, err := b.at(c.back-1).Get(ctx, "q")
 			if expired := errors.Is(err, bourse.ErrEmpty); expired != c.expired || !expired && err != nil {
 				t.Errorf("Get: %v; the message should have expired: %v", err, c.expired)
+			}
+			if c.down < 3 {
+				newCallers(t, b.at(2)).declare(bourse.Exchange{Name: "joined"})
+				if renewed := sessionOf(b.at(2), 3) == before; renewed != (c.outage == 0) {
+					t.Errorf("node 3 has kept its session: %v", renewed)
+				}
 			}
 		})
 	}
@@ -67,8 +76,7 @@ func TestTimeAfterAnOutage(t *testing.T) {
 	t.Parallel()
 	const outage = 30 * time.Minute
 	for name, wrong := range map[string]time.Duration{"right clocks": 0, "clocks ahead": time.Hour} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		simulateCase(t, name, func(t *testing.T) {
 			b, ctx := startBrokersWith(t, firstLeads), ctxOf(t)
 			ttls := map[string]time.Duration{"short": outage - time.Minute, "long": outage + 10*time.Minute}
 			for queue, ttl := range ttls {
@@ -113,7 +121,16 @@ func TestTimeAfterAnOutage(t *testing.T) {
 	}
 }
 
-// firstLeads keeps all nodes but the first from standing for election.
+func sessionOf(b *bourse.Broker, node uint64) uint64 {
+	for _, n := range b.Stats().Cluster.Nodes {
+		if n.Node == node {
+			return uint64(n.Session)
+		}
+	}
+	return 0
+}
+
+// firstLeads keeps all nodes but the first from standing for election. It is for tests in which a handover would come too late.
 func firstLeads(n *Node) {
 	n.failover.off.Store(true)
 	n.settings = func(shard uint64) config.Config {
@@ -123,16 +140,4 @@ func firstLeads(n *Node) {
 		}
 		return c
 	}
-}
-
-// waitsFor reports whether a timer is due in more than d.
-func (c *steppedClock) waitsFor(d time.Duration) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, due := range c.timers {
-		if due-c.Elapsed() > d {
-			return true
-		}
-	}
-	return false
 }

@@ -45,7 +45,7 @@ func clientConfig(cfg Config) (*tls.Config, error) {
 }
 
 func TestCertificates(t *testing.T) {
-	c, l := newCluster(t, 0), newCallers(t)
+	c, l := newCluster(t), newCallers(t)
 	c.secure(t)
 	to, got := listening(t, c.cfgs[0])
 	member, err := clientConfig(c.cfgs[1])
@@ -90,7 +90,7 @@ func (s *starved) Accept() (net.Conn, error) {
 }
 
 func TestNoFreeDescriptor(t *testing.T) {
-	c, l := newCluster(t, 0), newCallers(t)
+	c, l := newCluster(t), newCallers(t)
 	to, got := listening(t, c.cfgs[0])
 	port, err := net.Listen("tcp", c.cfgs[1].RaftAddress)
 	l.ok(err)

@@ -57,7 +57,7 @@ func reports(t *testing.T, n *transport, about uint64, want string) {
 
 // dialOnce makes from dial to, as its pings do.
 func dialOnce(t *testing.T, from *transport, to Config) error {
-	raw, err := net.Dial("tcp", to.RaftAddress)
+	raw, err := from.dialOnce(t.Context(), to.RaftAddress)
 	newCallers(t).ok(err)
 	defer raw.Close()
 	_, err = from.secureDialed(t.Context(), raw, to.NodeID, to.RaftAddress)
@@ -65,9 +65,10 @@ func dialOnce(t *testing.T, from *transport, to Config) error {
 }
 
 // Each step is a rolling restart, and after each restart all three nodes apply new commands.
-func TestRollingCredentials(t *testing.T) {
-	t.Parallel()
-	c, l := newCluster(t, 20*time.Millisecond), newCallers(t)
+func TestRollingCredentials(t *testing.T) { simulate(t, testRollingCredentials) }
+
+func testRollingCredentials(t *testing.T) {
+	c, l := newCluster(t), newCallers(t)
 	c.secure(t)
 	files := slices.Clone(c.cfgs)
 	l.ok(c.start())
@@ -103,7 +104,7 @@ func TestRollingCredentials(t *testing.T) {
 
 func TestWrongSecret(t *testing.T) {
 	t.Parallel()
-	c, l := newCluster(t, 30*time.Millisecond), newCallers(t)
+	c, l := newCluster(t), newCallers(t)
 	c.shareSecret()
 	c.cfgs[2].Secret = otherSecret
 	l.ok(c.start())
@@ -124,7 +125,6 @@ func TestWrongSecret(t *testing.T) {
 	}
 	l.equal("0", ms[2].Count())
 
-	hasten(c.nodes[2])
 	l.ok(c.nodes[2].Close())
 	c.nodes[2], c.cfgs[2].Secret, ms[2] = nil, testSecret, enginetest.NewMachine()
 	l.ok(c.start())
@@ -137,9 +137,10 @@ func TestWrongSecret(t *testing.T) {
 }
 
 // In the middle of a move the PEM files hide a wrong secret, which would split the cluster in the next step.
-func TestWrongSecretBehindFiles(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 30*time.Millisecond)
+func TestWrongSecretBehindFiles(t *testing.T) { simulate(t, testWrongSecretBehindFiles) }
+
+func testWrongSecretBehindFiles(t *testing.T) {
+	c := newCluster(t)
 	c.secure(t)
 	c.shareSecret()
 	c.cfgs[2].Secret = otherSecret
@@ -151,7 +152,7 @@ func TestWrongSecretBehindFiles(t *testing.T) {
 // Nodes 1 and 2 have the transport of an earlier release, which knows only PEM files.
 func TestSecretBesideEarlierRelease(t *testing.T) {
 	t.Parallel()
-	c, l := newCluster(t, 30*time.Millisecond), newCallers(t)
+	c, l := newCluster(t), newCallers(t)
 	c.secure(t)
 	c.earlier, c.cfgs[2].Secret = []uint64{1, 2}, testSecret
 	l.ok(c.start())
@@ -165,9 +166,10 @@ func TestSecretBesideEarlierRelease(t *testing.T) {
 }
 
 // The CA is replaced while the nodes run, but node 3 keeps its old certificate for too long.
-func TestNewCA(t *testing.T) {
-	t.Parallel()
-	c, l := newCluster(t, 30*time.Millisecond), newCallers(t)
+func TestNewCA(t *testing.T) { simulate(t, testNewCA) }
+
+func testNewCA(t *testing.T) {
+	c, l := newCluster(t), newCallers(t)
 	c.secure(t)
 	l.ok(c.start())
 	logs, ms := c.openAll()
@@ -207,7 +209,7 @@ func TestNewCA(t *testing.T) {
 }
 
 func TestCertificateExpires(t *testing.T) {
-	c, l := newCluster(t, 0), newCallers(t)
+	c, l := newCluster(t), newCallers(t)
 	c.secure(t)
 	cfg, err := c.cfgs[0].complete()
 	l.ok(err)
@@ -225,7 +227,7 @@ func TestCertificateExpires(t *testing.T) {
 }
 
 func TestStartChecksCertificate(t *testing.T) {
-	c, l := newCluster(t, 30*time.Millisecond), newCallers(t)
+	c, l := newCluster(t), newCallers(t)
 	c.secure(t)
 	cfg := c.cfgs[0]
 	cfg.RaftAddress = strings.Replace(cfg.RaftAddress, "127.0.0.1", "localhost", 1)
@@ -248,7 +250,7 @@ func TestStartChecksCertificate(t *testing.T) {
 
 // A member's certificate may move it anywhere, and no other certificate of the CA may.
 func TestSpeaksFor(t *testing.T) {
-	c, l := newCluster(t, 0), newCallers(t)
+	c, l := newCluster(t), newCallers(t)
 	accepted := func() *peer {
 		from, to := &transport{cfg: c.cfgs[0]}, &transport{cfg: c.cfgs[1], over: t.Context()}
 		from.problems.log = slog.New(slog.DiscardHandler)
@@ -307,7 +309,7 @@ func recipe(t *testing.T, word string, edit *strings.Replacer) string {
 
 func TestRecipes(t *testing.T) {
 	t.Parallel()
-	c, l := newCluster(t, 30*time.Millisecond), newCallers(t)
+	c, l := newCluster(t), newCallers(t)
 	dir := recipe(t, "ca.pem", strings.NewReplacer("a.example b.example", "localhost 127.0.0.1 ::1"))
 	members := c.cfgs[0].Members
 	members[1] = strings.Replace(members[1], "127.0.0.1", "localhost", 1)

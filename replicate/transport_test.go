@@ -62,7 +62,10 @@ func (c *cluster) secure(t *testing.T) {
 }
 
 func TestFirstMessageAfterRestart(t *testing.T) {
-	c := newCluster(t, 0) // so that no attempt to connect is too early
+	c := newCluster(t)
+	for i := range c.cfgs {
+		c.cfgs[i].RTT = 0 // so that no attempt to connect is too early
+	}
 	c.secure(t)
 	from, _ := pinging(t, c.cfgs[0])
 	k := &link{t: from, ctx: t.Context(), to: from.remotes()[2]}
@@ -89,7 +92,7 @@ func TestFirstMessageAfterRestart(t *testing.T) {
 }
 
 func TestStrangersAreNotHeard(t *testing.T) {
-	c := newCluster(t, 0)
+	c := newCluster(t)
 	c.secure(t)
 	to, got := listening(t, c.cfgs[0])
 	_, certFile, keyFile := newCA(t).issue(t)

@@ -14,7 +14,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 )
 
 // Goal: a cluster of an earlier release upgrades node by node under load, can go back until the last node is upgraded, and loses nothing.
@@ -223,7 +222,7 @@ func TestClusterUpgrade(t *testing.T) {
 		t.Skip("needs -upgrade COMMIT, as in make upgrade")
 	}
 	before, now := buildReleases(t)
-	u := &upgrading{T: t, cfgs: newCluster(t, 50*time.Millisecond).cfgs, confirmed: map[string]bool{}, done: map[string]bool{}}
+	u := &upgrading{T: t, cfgs: newCluster(t).cfgs, confirmed: map[string]bool{}, done: map[string]bool{}}
 	authority := newCA(t)
 	for i := range u.cfgs {
 		cfg := &u.cfgs[i]

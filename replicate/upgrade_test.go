@@ -72,9 +72,10 @@ func deduplicating(name string) bourse.Queue {
 	return bourse.Queue{Name: name, Dedup: bourse.Dedup{Window: time.Hour}}
 }
 
-func TestFeatureWaitsForTheLastMember(t *testing.T) {
-	t.Parallel()
-	b := &meddled{brokers: &brokers{cluster: newCluster(t, 30*time.Millisecond), all: make([]*bourse.Broker, 3)}}
+func TestFeatureWaitsForTheLastMember(t *testing.T) { simulate(t, testFeatureWaitsForTheLastMember) }
+
+func testFeatureWaitsForTheLastMember(t *testing.T) {
+	b := &meddled{brokers: &brokers{cluster: newCluster(t), all: make([]*bourse.Broker, 3)}}
 	c := newCallers(t)
 	c.ok(b.start())
 	t.Cleanup(func() { b.closeAll(t) })
@@ -109,7 +110,6 @@ func TestFeatureWaitsForTheLastMember(t *testing.T) {
 	}
 
 	// A member that is down holds the feature back too.
-	hasten(b.nodes[2])
 	b.close(t, 2)
 	c.equal("[3] [any_node]", c.heldBackBy(versioned()), b.nodes[0].Features())
 
@@ -124,7 +124,6 @@ func TestFeatureWaitsForTheLastMember(t *testing.T) {
 	until(t, "the group that existed follows", func() bool { return c.stored(c.q, func() {}) == 1 })
 
 	// The feature stays while a member is down, and a new group has it from its first message on.
-	hasten(b.nodes[2])
 	b.close(t, 2)
 	c.ok(versioned())
 	c.declare(deduplicating(c.r))
@@ -133,8 +132,11 @@ func TestFeatureWaitsForTheLastMember(t *testing.T) {
 
 // An earlier release could not apply any of these commands.
 func TestAMQPFeatureWaitsForTheLastMember(t *testing.T) {
-	t.Parallel()
-	b := &brokers{cluster: newCluster(t, 30*time.Millisecond), all: make([]*bourse.Broker, 3)}
+	simulate(t, testAMQPFeatureWaitsForTheLastMember)
+}
+
+func testAMQPFeatureWaitsForTheLastMember(t *testing.T) {
+	b := &brokers{cluster: newCluster(t), all: make([]*bourse.Broker, 3)}
 	c := newCallers(t)
 	c.ok(b.start())
 	t.Cleanup(func() { b.closeAll(t) })
@@ -167,9 +169,10 @@ func TestAMQPFeatureWaitsForTheLastMember(t *testing.T) {
 	c.ok(s.Cancel(c.ctx))
 }
 
-func TestNewClusterHasAllFeatures(t *testing.T) {
-	t.Parallel()
-	b := &brokers{cluster: newCluster(t, 30*time.Millisecond), all: make([]*bourse.Broker, 3)}
+func TestNewClusterHasAllFeatures(t *testing.T) { simulate(t, testNewClusterHasAllFeatures) }
+
+func testNewClusterHasAllFeatures(t *testing.T) {
+	b := &brokers{cluster: newCluster(t), all: make([]*bourse.Broker, 3)}
 	c := newCallers(t)
 	b.nodes = b.nodes[:2] // the third has not started yet
 	c.ok(b.start())
@@ -190,8 +193,11 @@ func TestNewClusterHasAllFeatures(t *testing.T) {
 
 // A node that has heard of a requirement keeps it, although no broker is open and no other node runs.
 func TestRequiredFeaturesOutlastARestart(t *testing.T) {
-	t.Parallel()
-	cl, c := newCluster(t, 30*time.Millisecond), newCallers(t)
+	simulate(t, testRequiredFeaturesOutlastARestart)
+}
+
+func testRequiredFeaturesOutlastARestart(t *testing.T) {
+	cl, c := newCluster(t), newCallers(t)
 	c.ok(cl.start())
 	until(t, "the members agree", func() bool { return slices.Equal(cl.nodes[0].Agree(), engine.Features()) })
 	together(3, func(i int) { _ = cl.nodes[i].Close() })

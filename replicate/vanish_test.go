@@ -5,7 +5,6 @@ import (
 	"net"
 	"sync"
 	"testing"
-	"time"
 )
 
 // vanishingPort accepts connections whose end never reaches the other side, as with a machine that loses power.
@@ -34,9 +33,10 @@ func (p vanishingPort) Accept() (net.Conn, error) {
 
 // Goal: a node that has vanished without closing its connections counts for the majority when it is back. Method: a proxy keeps the
 // connections to node 3 open and discards their bytes; node 3 starts again, and node 2 stops. TestVanishedMachineReturns has the time.
-func TestMajorityAfterVanishedMachine(t *testing.T) {
-	t.Parallel()
-	c, check := newCluster(t, 30*time.Millisecond), newCallers(t)
+func TestMajorityAfterVanishedMachine(t *testing.T) { simulate(t, testMajorityAfterVanishedMachine) }
+
+func testMajorityAfterVanishedMachine(t *testing.T) {
+	c, check := newCluster(t), newCallers(t)
 	copying := new(sync.WaitGroup)
 	t.Cleanup(copying.Wait)
 	c.nodes[0], c.nodes[1] = new(Node), new(Node) // so that node 3 starts alone
@@ -45,7 +45,7 @@ func TestMajorityAfterVanishedMachine(t *testing.T) {
 	check.ok(err)
 	tr := c.nodes[2].transport
 	check.ok(tr.listeners[0].Close())
-	port, err := net.Listen("tcp", c.cfgs[2].RaftAddress)
+	port, err := networkOf(t).listen("tcp", c.cfgs[2].RaftAddress)
 	check.ok(err)
 	tr.listeners[0] = port
 	tr.serving.Go(func() { tr.accept(vanishingPort{port, t, copying}) })
