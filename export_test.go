@@ -30,11 +30,7 @@ func (b *Broker) inner() *node.Node {
 	if far, ok := Behind.Load(b); ok {
 		b, _ = far.(*Broker)
 	}
-	on := b.backend
-	if bytes, ok := on.(*bytesBackend); ok {
-		on = bytes.far
-	}
-	n, _ := on.(*node.Node)
+	n, _ := b.backend.(*node.Node)
 	return n
 }
 

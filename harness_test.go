@@ -45,10 +45,6 @@ var (
 
 func init() {
 	brokertest.Resting = (*bourse.Broker).Resting
-	flag.BoolFunc("bytes", "pass all calls of the brokers that brokertest.Open makes through bytes", func(string) error {
-		brokertest.Wrap = func(b *bourse.Broker, _ bourse.Options) (*bourse.Broker, error) { return bourse.ThroughBytes(b), nil }
-		return nil
-	})
 	flag.BoolFunc("remote", "reach the brokers that brokertest.Open makes through package remote", func(string) error {
 		throughRemote = true
 		brokertest.Wrap = func(far *bourse.Broker, opts bourse.Options) (*bourse.Broker, error) {

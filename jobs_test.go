@@ -3,12 +3,9 @@ package bourse_test
 import (
 	"testing"
 
-	"github.com/stretchr/testify/require"
-
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/jobtest"
-	"github.com/boursemq/bourse/internal/patience"
 )
 
 // Goal: the features for jobs are the same wherever the queues are. Method: the cases of package jobtest, which package replicate runs on
@@ -16,12 +13,4 @@ import (
 func TestJobs(t *testing.T) {
 	t.Run("in memory", func(t *testing.T) { jobtest.Run(t, brokertest.Open(t, bourse.Options{})) })
 	t.Run("on disk", func(t *testing.T) { jobtest.Run(t, brokertest.Open(t, bourse.Options{Dir: t.TempDir()})) })
-	t.Run("through bytes", func(t *testing.T) {
-		patience.NoLeaks(t)
-		far, err := bourse.NewBroker(ctx, bourse.Options{})
-		require.NoError(t, err)
-		b := bourse.ThroughBytes(far)
-		t.Cleanup(func() { require.NoError(t, b.Close()) })
-		jobtest.Run(t, b)
-	})
 }

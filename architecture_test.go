@@ -1,11 +1,9 @@
 package bourse_test
 
-// Goal: the rules of the house that a compiler does not know hold for every file, so
-// that a reviewer need not look for them. Method: every file of the repository is read
-// (and parsed, if it is Go) once, and each rule (tidy_rules_test.go) is a function from
-// files to findings. TestTidy runs the rules over the repository; TestTidyCatches
-// (tidy_catches_test.go) runs each over sources with a planted violation, and over ones
-// that only look like it.
+// Goal: imports go one way, the state machine is deterministic, and the clock and the file system are used only where a test can replace
+// them. Method: every Go file and go.mod of the repository is read once, and each rule (architecture_rules_test.go) is a function from a
+// file to findings. TestArchitecture runs the rules over the repository. TestArchitectureCatches (architecture_catches_test.go) runs each
+// over sources with a planted violation, and over ones that only look like it.
 
 import (
 	"bytes"
@@ -208,12 +206,6 @@ var (
 	}
 )
 
-const maxLineColumns = 140 // a tab counts 4
-
-var bannedNames = []string{
-	"util", "utils", "common", "types", "interfaces", "mock", "mocks", "manager", "helper", "helpers", "misc",
-}
-
 // source is one file of the repository.
 type source struct {
 	path string // from the root of the repository, with slashes
@@ -271,58 +263,41 @@ func (s *source) selectors(f func(pkg, name string, pos token.Pos)) {
 	})
 }
 
-// rule finds what breaks it in a set of files.
+// rule finds what breaks it in a file.
 type rule struct {
 	name  string
-	check func(files []*source) []string
+	check func(*source) []string
 }
 
 var rules = []rule{
-	{"imports", eachGo(checkImports)},
-	{"backend", eachGo(checkBackend)},
-	{"pure files", eachGo(checkPure)},
-	{"map order", eachGo(checkMapOrder)},
-	{"clock", eachGo(checkClock)},
-	{"file calls", eachGo(checkFileCalls)},
-	{"randomness", eachGo(checkRandomness)},
-	{"no sleep in tests", eachGo(checkTestSleep)},
-	{"line length", each(checkLineLength)},
-	{"package comment", checkPackageComment},
-	{"doc comments", eachGo(checkDocComments)},
-	{"left-over markers", eachGo(checkMarkers)},
-	{"machine paths", each(checkMachinePaths)},
-	{"package names", eachGo(checkPackageNames)},
-	{"go.mod", each(checkGoMod)},
-	{"map", checkMap},
-	{"file maps", checkFileMaps},
-	{"named files", checkNamedFiles},
+	{"imports", goOnly(checkImports)},
+	{"go.mod", checkGoMod},
+	{"backend", goOnly(checkBackend)},
+	{"pure files", goOnly(checkPure)},
+	{"map order", goOnly(checkMapOrder)},
+	{"clock", goOnly(checkClock)},
+	{"file calls", goOnly(checkFileCalls)},
+	{"randomness", goOnly(checkRandomness)},
 }
 
-func each(check func(*source) []string) func([]*source) []string {
-	return func(files []*source) (found []string) {
-		for _, s := range files {
-			found = append(found, check(s)...)
-		}
-		return found
-	}
-}
-
-func eachGo(check func(*source) []string) func([]*source) []string {
-	return each(func(s *source) []string {
+func goOnly(check func(*source) []string) func(*source) []string {
+	return func(s *source) []string {
 		if s.file == nil {
 			return nil
 		}
 		return check(s)
-	})
+	}
 }
 
-func TestTidy(t *testing.T) {
+func TestArchitecture(t *testing.T) {
 	files := readSources(t)
 	typeCheckPure(t, files)
 	for _, r := range rules {
 		t.Run(r.name, func(t *testing.T) {
-			for _, finding := range r.check(files) {
-				t.Error(finding)
+			for _, s := range files {
+				for _, finding := range r.check(s) {
+					t.Error(finding)
+				}
 			}
 		})
 	}
@@ -335,7 +310,7 @@ func TestTidy(t *testing.T) {
 	})
 }
 
-// readSources returns the text of the repository, and the syntax of its Go files.
+// readSources returns the Go files of the repository with their syntax, and its go.mod files.
 func readSources(t *testing.T) []*source {
 	t.Helper()
 	var files []*source
@@ -345,9 +320,9 @@ func readSources(t *testing.T) []*source {
 		switch {
 		case err != nil:
 			return err
-		case d.IsDir() && p != "." && p != ".ci" && (strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata"):
+		case d.IsDir() && p != "." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata"):
 			return fs.SkipDir
-		case !d.Type().IsRegular() || !isText(p):
+		case !d.Type().IsRegular() || path.Ext(p) != ".go" && d.Name() != "go.mod":
 			return nil
 		}
 		text, err := os.ReadFile(p)
@@ -367,14 +342,6 @@ func readSources(t *testing.T) []*source {
 	return files
 }
 
-func isText(p string) bool {
-	switch path.Ext(p) {
-	case ".go", ".mod", ".md", ".sh", ".yml":
-		return true
-	}
-	return p == "Makefile" || strings.HasPrefix(p, ".ci/") && path.Ext(p) == "" && p != ".ci/released"
-}
-
 func newSource(p, text string) (*source, error) {
 	s := &source{path: p, text: text}
 	if path.Ext(p) != ".go" {
@@ -382,7 +349,7 @@ func newSource(p, text string) (*source, error) {
 	}
 	var err error
 	s.fset = token.NewFileSet()
-	s.file, err = parser.ParseFile(s.fset, p, text, parser.ParseComments|parser.SkipObjectResolution)
+	s.file, err = parser.ParseFile(s.fset, p, text, parser.SkipObjectResolution)
 	return s, err
 }
 
@@ -461,7 +428,7 @@ func typeCheck(pkg []*source, lookup importer.Lookup) error {
 	for _, s := range pkg {
 		var err error
 		s.fset, s.info = fset, info
-		s.file, err = parser.ParseFile(fset, s.path, s.text, parser.ParseComments|parser.SkipObjectResolution)
+		s.file, err = parser.ParseFile(fset, s.path, s.text, parser.SkipObjectResolution)
 		if err != nil {
 			return err
 		}

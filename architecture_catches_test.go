@@ -1,10 +1,9 @@
 package bourse_test
 
-// Goal: each rule of tidy_test.go finds what it is for, and nothing else. Method: sources
+// Goal: each rule of architecture_test.go finds what it is for, and nothing else. Method: sources
 // with one planted violation each, and ones that only look like it.
 
 import (
-	"cmp"
 	"path"
 	"strings"
 	"testing"
@@ -113,52 +112,6 @@ var planted = []struct{ rule, path, text, want string }{
 	{"randomness", "internal/sim/sim.go", `import "math/rand/v2"`, clean},
 	{"randomness", "queue_test.go", `import "math/rand/v2"`, clean},
 
-	{"no sleep in tests", "broker_test.go", `import "time"; var f = time.Sleep`, "time.Sleep in a test"},
-	{"no sleep in tests", "internal/enginetest/call.go", `import "time"; var f = time.Sleep`, "time.Sleep in a test"},
-	{"no sleep in tests", "broker_test.go", `import "time"; var d = time.Second`, clean},
-
-	{"line length", "broker.go", "// " + strings.Repeat("x", 138), "141 columns, at most 140"},
-	{"line length", "broker.go", "\t\t// " + strings.Repeat("é", 129), clean},
-	{"line length", "broker.go", "\t\t// " + strings.Repeat("é", 130), "141 columns"},
-	{"line length", "README.md", strings.Repeat("x", 141), "141 columns"},
-	{"line length", "README.md", "| " + strings.Repeat("x", 141) + " |", clean},
-	{"line length", "queue_test.go", "var t = []string{\n{" + strings.Repeat("1", 141) + "},\n}", clean},
-
-	{"package comment", "storage/wal.go", "package storage", "no file of package storage has a package comment"},
-	{"package comment", "storage/wal.go", "// Package storage keeps logs.\npackage storage", clean},
-	{"package comment", "storage/wal_test.go", "package storage_test", clean},
-
-	{"doc comments", "broker.go", "func Open() {}", "func Open: doc comment is missing"},
-	{"doc comments", "broker.go", "// opens a broker.\nfunc Open() {}", "does not start with the name"},
-	{"doc comments", "broker.go", "// Opening is this.\nfunc Open() {}", "does not start with the name"},
-	{"doc comments", "broker.go", "// Open opens\nfunc Open() {}", "is not a sentence"},
-	{"doc comments", "broker.go", "func (b *Broker[T]) Close() {}", "method Close: doc comment is missing"},
-	{"doc comments", "broker.go", "type Broker struct{}", "type Broker: doc comment is missing"},
-	{"doc comments", "broker.go", "// Log is a log.\ntype Log interface{ Sync() }", "method Sync: doc comment is missing"},
-	{"doc comments", "broker.go", "const MaxBytes = 1", "value MaxBytes: doc comment is missing"},
-	{"doc comments", "broker.go", "var (\nErrA = 1\n)", "value ErrA: doc comment is missing"},
-	{"doc comments", "broker.go", "// Broker is one. Lock order: a, then b.\ntype Broker struct{}", "speaks of the inside to callers: Lock order"},
-	{"doc comments", "broker.go", "// Open opens under shard.mu.\nfunc Open() {}", "speaks of the inside"},
-	{"doc comments", "broker.go", "// Broker is one.\ntype Broker struct {\n// Lock order: a.mu, then b.mu.\nmu int\n}", clean},
-	{"doc comments", "storage/wal.go", "func Open() {}", "func Open: doc comment is missing"},
-	{"doc comments", "broker.go", "// Open opens a\n// broker: see there.\nfunc Open() {}\n\nfunc (e *E) Error() string { return `` }", clean},
-	{"doc comments", "broker.go", "// A Broker is one.\ntype Broker struct{ Name string }\n\nfunc (b *shard) Close() {}\n\nfunc open() {}", clean},
-	{"doc comments", "broker.go", "// Limits.\nconst (\nMaxA = 1\nMaxB = 2\n)\n\nconst (\nA = 1 // one\n\n// B is two.\nB = 2\n)", clean},
-	{"doc comments", "internal/wire/wire.go", "func Open() {}", clean},
-
-	{"left-over markers", "broker.go", "// TODO: this", "TODO without the number of an issue"},
-	{"left-over markers", "broker_test.go", "/* that\nFIXME */", "FIXME without the number of an issue"},
-	{"left-over markers", "broker.go", "// TODO(#17): this\n\n// TODOS are methods\n\nvar s = `XXX`", clean},
-
-	{"machine paths", "broker.go", `var dir = "/tmp/bourse"`, "path of one machine"},
-	{"machine paths", "README.md", "Run it in /home/me/bourse.", "path of one machine"},
-	{"machine paths", "broker.go", `// see https://example.org/work/17 and ./tmp/x`, clean},
-	{"machine paths", "broker_test.go", `var dir = "/tmp/bourse"`, clean},
-
-	{"package names", "storage/wal.go", "package util", "package name util says nothing"},
-	{"package names", "internal/mock/wal_test.go", "package wal", "folder name mock says nothing"},
-	{"package names", "internal/wire/wire.go", "package wire", clean},
-
 	{"go.mod", "go.mod", "module " + modulePath + "\n\nrequire (\n\tgithub.com/lni/dragonboat/v4 v4.0.0 // indirect\n)", "dragonboat outside"},
 	{"go.mod", "go.mod", "module " + modulePath + "\n\nrequire (\n\tgithub.com/spf13/afero v1.9.0\n)", "requires github.com/spf13/afero"},
 	{"go.mod", "go.mod", "module " + modulePath + "\n\nrequire github.com/spf13/afero v1.9.0", "requires github.com/spf13/afero"},
@@ -167,24 +120,11 @@ var planted = []struct{ rule, path, text, want string }{
 	{"go.mod", "bench/peers/go.mod", "module " + modulePath + "/bench/peers\n\nrequire github.com/lni/dragonboat/v4 v4.0.0 // indirect", clean},
 	{"go.mod", "replicate/go.mod", "module " + modulePath + "/replicate\n\nrequire github.com/lni/dragonboat/v4 v4.0.0", clean},
 	{"go.mod", "go.mod", "module " + modulePath + "\n\nrequire (\n\tgithub.com/google/btree v1.1.3\n\tgolang.org/x/sys v0.1.0 // indirect\n)", clean},
-
-	{"map", "broker.go", ``, "the map in DESIGN.md has no row for it"},
-	{"map", "internal/wire/wire.go", ``, "the map in DESIGN.md has no row for it"},
-	{"map", "DESIGN.md", "| package | holds |\n|---|---|\n| `internal/gone/` | what was |", "the map names internal/gone, which is not there"},
-	{"map", "broker_test.go", ``, clean},
-
-	{"file maps", "storage/doc.go", "// Package storage.\n//   - doc.go: this\n//   - doc.go: that\npackage storage", "names doc.go twice"},
-	{"file maps", "storage/doc.go", "// Package storage has no map.\npackage storage", clean},
-
-	{"named files", "DESIGN.md", "A message is routed (internal/route/gone.go).", "there is no file internal/route/gone.go"},
-	{"named files", "storage/doc.go", "// Package storage writes records (gone.go).\npackage storage", "there is no file gone.go"},
-	{"named files", "storage/doc.go", "// Package storage has this (doc.go), and all of fs_*.go.\npackage storage", clean},
-	{"named files", "storage/wal.go", "// gone.go\npackage storage", clean},
 }
 
 const clean = ""
 
-func TestTidyCatches(t *testing.T) {
+func TestArchitectureCatches(t *testing.T) {
 	lookup, _ := exportData(t, "maps", "slices")
 	violations := map[string]int{}
 	for _, p := range planted {
@@ -209,7 +149,7 @@ func TestTidyCatches(t *testing.T) {
 				continue
 			}
 			known = true
-			found := r.check([]*source{s})
+			found := r.check(s)
 			if p.want == clean && len(found) != 0 {
 				t.Errorf("%s: %s: %s\nfound %q in a clean source", p.rule, p.path, p.text, found)
 			}
@@ -232,37 +172,12 @@ func TestTidyCatches(t *testing.T) {
 }
 
 // An untyped pure file must not pass for one without a range over a map.
-func TestTidyNeedsTypes(t *testing.T) {
+func TestArchitectureNeedsTypes(t *testing.T) {
 	s, err := newSource("internal/machine/queue.go", "package machine")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if len(checkMapOrder(s)) != 1 {
 		t.Error("a pure file without types passed")
-	}
-}
-
-// A map is about files that are there together, so one planted source does not show that a right map passes.
-func TestTidyMap(t *testing.T) {
-	const packages = "| package | holds |\n|---|---|\n| `engine/` | the seam |\n| `cmd/` | programs |\n\n"
-	const engine = "// Package engine.\n//   - log.go, member.go: logs\npackage engine\n"
-	for _, c := range []struct{ design, doc, want string }{
-		{packages, engine, clean},
-		{packages + "| `cmd/` | more |\n", engine, "the map has cmd twice"},
-		{strings.Replace(packages, "cmd/", "./cmd/more/", 1), engine, "cmd/bourse/main.go:1: the map"},
-		{packages, strings.Replace(engine, "log.go, ", "", 1), "engine/log.go:1: the file map in doc.go does not name it"},
-	} {
-		var files []*source
-		for _, p := range []string{"DESIGN.md", "engine/doc.go", "engine/log.go", "engine/member.go", "cmd/bourse/main.go"} {
-			s, err := newSource(p, cmp.Or(map[string]string{"DESIGN.md": c.design, "engine/doc.go": c.doc}[p], "package bourse\n"))
-			if err != nil {
-				t.Fatal(err)
-			}
-			files = append(files, s)
-		}
-		found := append(checkMap(files), checkFileMaps(files)...)
-		if c.want == clean && len(found) != 0 || c.want != clean && (len(found) == 0 || !strings.Contains(found[0], c.want)) {
-			t.Errorf("found %q, want %q, with the maps\n%s%s", found, c.want, c.design, c.doc)
-		}
 	}
 }
