@@ -18,7 +18,7 @@ import (
 func TestAbortHoldsTheGroupUntilTheHandlerReturns(t *testing.T) {
 	for name, transient := range map[string]bool{"durable": false, "transient": true} {
 		t.Run(name, func(t *testing.T) {
-			clock := newHandClock()
+			clock := newClock()
 			b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", Transient: transient})
 			began, aborted, cleanedUp := make(chan string, 2), make(chan struct{}), make(chan struct{})
 			working, stop := context.WithCancel(ctx)
@@ -51,7 +51,7 @@ func TestWhatEndsTheHoldOfAGroup(t *testing.T) {
 	type scene struct {
 		*testing.T
 		b     *bourse.Broker
-		clock *handClock
+		clock *bourse.TestClock
 		sub   *bourse.Subscription
 		d     *bourse.Delivery
 	}
@@ -61,11 +61,11 @@ func TestWhatEndsTheHoldOfAGroup(t *testing.T) {
 		"AckAndPublish": func(s scene) { require.ErrorIs(s, s.d.AckAndPublish(ctx), bourse.ErrStaleDelivery) },
 		"AckUpTo":       func(s scene) { require.NoError(s, s.sub.AckUpTo(s.d.Tag)) },
 		"Close":         func(s scene) { require.NoError(s, s.sub.Close()) },
-		"the deadline":  func(s scene) { s.clock.Advance(s, s.b, time.Second) },
+		"the deadline":  func(s scene) { advance(s, s.b, s.clock, time.Second) },
 	} {
 		for _, remove := range []string{"Abort", "Cancel"} {
 			t.Run(remove+", "+name, func(t *testing.T) {
-				clock := newHandClock()
+				clock := newClock()
 				b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: time.Minute})
 				mustEnqueue(t, b, bourse.Message{ID: "first", GroupID: "g"})
 				sub := consume(t, b, "q", 5)
@@ -74,7 +74,7 @@ func TestWhatEndsTheHoldOfAGroup(t *testing.T) {
 				removeJob(t, b, remove, "first")
 				mustEnqueue(t, b, bourse.Message{GroupID: "g"})
 				require.ErrorIs(t, d.Extend(time.Hour), bourse.ErrStaleDelivery)
-				clock.Advance(t, b, time.Minute-time.Second)
+				advance(t, b, clock, time.Minute-time.Second)
 				require.EqualValues(t, 1, stats(t, b, "q").Delivered)
 				end(scene{t, b, clock, sub, d})
 				barrier(t, b, clock)
@@ -88,7 +88,7 @@ func TestWhatEndsTheHoldOfAGroup(t *testing.T) {
 func TestAutoExtendKeepsTheHoldOfAGroup(t *testing.T) {
 	for _, remove := range []string{"Abort", "Cancel"} {
 		t.Run(remove, func(t *testing.T) {
-			clock := newHandClock()
+			clock := newClock()
 			b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: 6 * time.Second})
 			began, finish := make(chan context.Context, 2), make(chan struct{})
 			working, stop := context.WithCancel(ctx)
@@ -105,10 +105,10 @@ func TestAutoExtendKeepsTheHoldOfAGroup(t *testing.T) {
 			mustEnqueue(t, b, bourse.Message{ID: "second", GroupID: "g"})
 			first := <-began
 			removeJob(t, b, remove, "first")
-			clock.Advance(t, b, 59*time.Second)
+			advance(t, b, clock, 59*time.Second)
 			require.EqualValues(t, 1, stats(t, b, "q").Delivered, "two jobs of a group run at once")
 			require.Equal(t, map[string]error{"Abort": bourse.ErrAborted}[remove], context.Cause(first))
-			clock.Advance(t, b, 8*time.Second)
+			advance(t, b, clock, 8*time.Second)
 			require.EqualValues(t, 2, stats(t, b, "q").Delivered, "a handler that ignores its timeout holds the group for ever")
 			<-began
 			returned()
@@ -132,7 +132,7 @@ func removeJob(t *testing.T, b *bourse.Broker, call, id string) {
 
 // A job that is still in the buffer of its subscription has no handler to wait for.
 func TestAbortOfAPrefetchedJobFreesItsGroup(t *testing.T) {
-	b := open(t, bourse.Options{Clock: newHandClock()}, bourse.Queue{Name: "q"})
+	b := open(t, bourse.Options{Clock: newClock()}, bourse.Queue{Name: "q"})
 	sub := consume(t, b, "q", 5)
 	mustEnqueue(t, b, bourse.Message{ID: "first", GroupID: "g"})
 	mustEnqueue(t, b, bourse.Message{ID: "second", GroupID: "g"})

@@ -145,7 +145,7 @@ var layout = map[string]struct {
 	"internal/sim":        {tests: testModules},
 	"internal/patience":   {imports: testModules},
 	"internal/enginetest": {imports: append([]string{".", "storage", "internal/wire", "internal/invariant"}, testModules...)},
-	"internal/brokertest": {imports: append([]string{".", "storage", "internal/machine"}, testModules...)},
+	"internal/brokertest": {imports: append([]string{".", "storage", "internal/machine", "internal/clock"}, testModules...)},
 	"internal/jobtest":    {imports: append([]string{".", "flow"}, testModules...)},
 	"internal/flowtest":   {imports: []string{".", "flow"}},
 	"internal/suites":     {tests: append(testModules, ".", "flow", "storage", "remote", "internal/machine", "internal/invariant")},

@@ -131,7 +131,7 @@ func reject(t require.TestingT, b *bourse.Broker, queue, target, why string) *bo
 }
 
 func TestDeadLetterHistory(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Exchange{Name: "in"}, bourse.Exchange{Name: "dlx"},
 		bourse.Queue{Name: "work", DeadLetter: bourse.DeadLetter{Exchange: "dlx", RoutingKey: "again"}},
 		bourse.Queue{Name: "again", DeadLetter: bourse.DeadLetter{Exchange: "in", RoutingKey: "work"}},
@@ -149,11 +149,11 @@ func TestDeadLetterHistory(t *testing.T) {
 	require.Equal(t, []string{"dlx", "again"}, []string{d.Exchange, d.RoutingKey})
 	require.Equal(t, []int{1, 0}, []int{d.Deliveries, d.Failures}, "counters start anew")
 	require.NoError(t, d.Release(0))
-	clock.Advance(t, b, time.Minute)
+	advance(t, b, clock, time.Minute)
 	d = reject(t, b, "again", "work", "second")
 	require.Equal(t, []string{"again/rejected/1", "work/rejected/1"}, deaths(d))
 	require.NoError(t, d.Release(0))
-	clock.Advance(t, b, time.Minute)
+	advance(t, b, clock, time.Minute)
 	d = reject(t, b, "work", "again", "third")
 	require.Equal(t, []string{"work/rejected/2", "again/rejected/1"}, deaths(d), "counted, and moved to the front")
 	top := d.Deaths[0]

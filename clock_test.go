@@ -23,25 +23,23 @@ import (
 	"github.com/boursemq/bourse/internal/patience"
 )
 
-// wallClock is a handClock that can be corrected.
+// wallClock is a TestClock that is corrected without notice to the broker, as the clock of a computer is.
 type wallClock struct {
-	*handClock
+	*bourse.TestClock
 	by atomic.Int64
 }
 
-func newWallClock() *wallClock { return &wallClock{handClock: newHandClock()} }
+func newWallClock() *wallClock { return &wallClock{TestClock: newClock()} }
 
-func (c *wallClock) Now() time.Time { return c.handClock.Now().Add(time.Duration(c.by.Load())) }
-
-func (c *wallClock) Elapsed() time.Duration { return c.handClock.Now().Sub(time.Unix(0, 0)) }
+func (c *wallClock) Now() time.Time { return c.TestClock.Now().Add(time.Duration(c.by.Load())) }
 
 func (c *wallClock) set(by time.Duration) { c.by.Add(int64(by)) }
 
 // pass lets time elapse, from timer to timer.
 func (c *wallClock) pass(t require.TestingT, b *bourse.Broker, d time.Duration) {
 	c.settle(t, b)
-	limit := c.handClock.Now().Add(d)
-	for c.Step(limit) {
+	limit := c.TestClock.Now().Add(d)
+	for brokertest.Step(c.TestClock, limit) {
 		c.settle(t, b)
 	}
 	c.settle(t, b)
@@ -50,9 +48,9 @@ func (c *wallClock) pass(t require.TestingT, b *bourse.Broker, d time.Duration) 
 // settle is barrier for a clock that shows something else than elapses.
 func (c *wallClock) settle(t require.TestingT, b *bourse.Broker) {
 	for {
-		fired := c.Rest()
+		fired := brokertest.Rest(c.TestClock)
 		require.NoError(t, b.Declare(ctx))
-		busy := c.Rest() != fired || !b.Resting() || bourse.Asks(b)
+		busy := brokertest.Rest(c.TestClock) != fired || !b.Resting() || bourse.Asks(b)
 		for _, q := range b.Stats().Queues {
 			busy = busy || q.Dying > 0
 		}
@@ -63,6 +61,9 @@ func (c *wallClock) settle(t require.TestingT, b *bourse.Broker) {
 	}
 }
 
+// wallOnly hides the method Elapsed, so that a broker takes every change of c.Now as elapsed time.
+func wallOnly(c *bourse.TestClock) bourse.Clock { return struct{ bourse.Clock }{c} }
+
 var day = 24 * time.Hour
 
 // After a run with a clock three days ahead, or with one that had lost its time, all that waits for time goes on at once.
@@ -72,13 +73,13 @@ func TestClockWrongBefore(t *testing.T) {
 		wrong time.Duration
 	}{{"three days ahead", 3 * day}, {"a decade ahead", 3653 * day}, {"decades behind", -30 * 365 * day}} {
 		t.Run(row.name, func(t *testing.T) {
-			dir, wrong, right := t.TempDir(), newHandClock(), newHandClock()
+			dir, wrong, right := t.TempDir(), newClock(), newClock()
 			wrong.Set(wrong.Now().Add(row.wrong))
 			b := open(t, bourse.Options{Dir: dir, Clock: wrong}, bourse.Queue{Name: "q"}, bourse.Queue{Name: "ttl"},
 				bourse.Queue{Name: "loans", AckDeadline: time.Hour}, bourse.Queue{Name: "fires"},
 				bourse.Queue{Name: "rate", Rate: bourse.Rate{Deliveries: 1, Per: time.Hour}},
 				bourse.Schedule{Name: "hourly", Cron: "@hourly", Message: bourse.Message{RoutingKey: "fires"}})
-			wrong.Advance(t, b, 90*time.Minute)
+			advance(t, b, wrong, 90*time.Minute)
 			drain(t, b, "fires")
 			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Delay: time.Hour}))
 			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "ttl", TTL: day}))
@@ -91,22 +92,22 @@ func TestClockWrongBefore(t *testing.T) {
 				require.NoError(t, b.Close())
 				b = open(t, bourse.Options{Dir: dir, Clock: right, ScheduleWait: bourse.NoWait})
 			}
-			right.Advance(t, b, 0)
+			advance(t, b, right, 0)
 			drain(t, b, "fires") // of the present hour, if that was due
 			send(t, b, "loans", "a")
 			d := mustGet(t, b, "loans")
 			require.Equal(t, right.Now().UTC(), d.EnqueuedAt.UTC())
 			require.Equal(t, right.Now().Add(time.Hour).UTC(), d.Deadline().UTC())
-			right.Advance(t, b, time.Hour-1)
+			advance(t, b, right, time.Hour-1)
 			require.Equal(t, 1, holdsBack(t, b, "rate"))
 			require.Equal(t, []int{1, 0, 1}, []int{stats(t, b, "q").Delayed, int(stats(t, b, "loans").TimedOut), stats(t, b, "ttl").Ready})
-			right.Advance(t, b, 1)
+			advance(t, b, right, 1)
 			require.Equal(t, []int{1, 1, 1}, []int{stats(t, b, "q").Ready, int(stats(t, b, "loans").TimedOut), stats(t, b, "ttl").Ready})
 			require.Zero(t, holdsBack(t, b, "rate"))
 			require.Equal(t, []string{"hourly@2030-01-01T01:00:00Z"}, fires(t, b, "fires"))
-			right.Advance(t, b, 23*time.Hour-1)
+			advance(t, b, right, 23*time.Hour-1)
 			require.Equal(t, 1, stats(t, b, "ttl").Ready)
-			right.Advance(t, b, 1)
+			advance(t, b, right, 1)
 			require.Zero(t, stats(t, b, "ttl").Ready)
 		})
 	}
@@ -342,7 +343,7 @@ func TestClockIsLeftAlone(t *testing.T) {
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Delay: 200 * day, TTL: day}))
 	clock.settle(t, b)
 	rings := 0
-	for limit := clock.handClock.Now().Add(100 * day); clock.Step(limit); rings++ {
+	for limit := clock.TestClock.Now().Add(100 * day); brokertest.Step(clock.TestClock, limit); rings++ {
 		clock.settle(t, b)
 	}
 	require.Equal(t, 1, stats(t, b, "q").Ready)
@@ -356,8 +357,8 @@ func TestClockLooksWriteNothing(t *testing.T) {
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", DeliverAt: clock.Now().Add(30 * day)}))
 	clock.settle(t, b)
 	records := b.Stats().Storage.Records
-	for limit := clock.handClock.Now().Add(day); clock.Step(limit); {
-		clock.Rest()
+	for limit := clock.TestClock.Now().Add(day); brokertest.Step(clock.TestClock, limit); {
+		brokertest.Rest(clock.TestClock)
 	}
 	require.Equal(t, records, b.Stats().Storage.Records)
 }
@@ -470,9 +471,8 @@ func TestClockCountsDowntime(t *testing.T) {
 		"into 2025":          {time.Date(2024, 12, 31, 23, 30, 0, 0, time.UTC), 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			dir, far, clock := t.TempDir(), newHandClock(), newHandClock()
-			clock.Set(row.start)
-			far.Set(row.start.AddDate(row.years, 0, 0))
+			dir, far, clock := t.TempDir(), newWallClock(), bourse.NewTestClock(row.start)
+			far.set(row.start.AddDate(row.years, 0, 0).Sub(far.Now()))
 			require.NoError(t, open(t, bourse.Options{Dir: dir, Clock: clock}, bourse.Queue{Name: "q"}).Close())
 			if row.years > 0 {
 				require.NoError(t, open(t, bourse.Options{Dir: dir, Clock: far}).Close())
@@ -482,7 +482,7 @@ func TestClockCountsDowntime(t *testing.T) {
 			require.NoError(t, b.Close())
 			clock.Set(clock.Now().Add(2 * time.Hour))
 			b = open(t, bourse.Options{Dir: dir, Clock: clock})
-			clock.Advance(t, b, time.Second)
+			advance(t, b, clock, time.Second)
 			require.Equal(t, 1, stats(t, b, "q").Ready)
 		})
 	}

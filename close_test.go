@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -93,7 +94,7 @@ func TestSubscribeWhileClosing(t *testing.T) {
 // one before, and stayed until something else touched the queue.
 func TestManyDueAtOnce(t *testing.T) {
 	const n = 9000
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock},
 		bourse.Queue{Name: "q", MaxRetries: bourse.NoLimit, AckDeadline: time.Second, Retry: bourse.Backoff{Min: time.Second}})
 	ms := make([]bourse.Message, n)
@@ -108,10 +109,10 @@ func TestManyDueAtOnce(t *testing.T) {
 		require.NoError(t, err)
 		taken += len(batch)
 	}
-	clock.Advance(t, b, time.Second)
+	advance(t, b, clock, time.Second)
 	require.EqualValues(t, n, stats(t, b, "q").TimedOut)
 	require.Equal(t, n, stats(t, b, "q").Delayed)
-	clock.Advance(t, b, time.Second)
+	advance(t, b, clock, time.Second)
 	require.Equal(t, n, stats(t, b, "q").Unacked)
 }
 
@@ -345,7 +346,7 @@ var _ = []any{errors.Is, fmt.Sprint, new(sync.Mutex), synctest.Wait, time.Second
 // A message that cannot be read was the end of its batch: what NextBatch had taken behind it stayed on loan, unseen, until
 // its deadline, and AckUpTo settled it.
 func TestNextBatchAfterReadError(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Engine: unreadableEngine{onFS(t, new(storage.MemFS))}, Clock: clock}, bourse.Queue{Name: "q"})
 	send(t, b, "q", "1", "2", "unreadable", "4", "5", "6")
 	s := consume(t, b, "q", 6)
@@ -360,7 +361,7 @@ func TestNextBatchAfterReadError(t *testing.T) {
 	batch, err = s.NextBatch(ctx, 2)
 	require.NoError(t, err)
 	require.Equal(t, []string{"4", "5"}, bodies(batch))
-	clock.Advance(t, b, bourse.DefaultDeadline) // takes back what waits, and then what was returned and what cannot be read
+	advance(t, b, clock, bourse.DefaultDeadline) // takes back what waits, and then what was returned and what cannot be read
 	require.ErrorIs(t, batch[0].Ack(), bourse.ErrStaleDelivery)
 	for _, want := range []string{"6", "", "4", "5"} {
 		d, err := s.Next(ctx)
@@ -451,7 +452,7 @@ func (e *leadEngine) Open(ctx context.Context, shard uint64, m bourse.Machine) (
 
 // A tick that was refused on a full disk was never proposed again: what was due then waited until something else happened.
 func TestTickOnFullDisk(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	e := &fullEngine{Engine: onFS(t, new(storage.MemFS))}
 	b := open(t, bourse.Options{Engine: e, Clock: clock}, bourse.Queue{Name: "q"})
 	send(t, b, "q", "a")
@@ -460,11 +461,11 @@ func TestTickOnFullDisk(t *testing.T) {
 	require.NoError(t, d.NackAfter(time.Minute))
 	barrier(t, b, clock)
 	e.full.Store(true)
-	clock.Step(clock.Now().Add(time.Minute))
-	clock.Rest()
+	brokertest.Step(clock, clock.Now().Add(time.Minute))
+	brokertest.Rest(clock)
 	e.full.Store(false)
 	require.Equal(t, 1, stats(t, b, "q").Delayed)
-	clock.Advance(t, b, time.Second)
+	advance(t, b, clock, time.Second)
 	require.Equal(t, 1, stats(t, b, "q").Ready)
 }
 

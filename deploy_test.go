@@ -19,12 +19,12 @@ type deploys struct {
 	*testing.T
 	*bourse.Broker
 	dir   string
-	clock *handClock
+	clock *bourse.TestClock
 	log   bytes.Buffer
 }
 
 func newDeploys(t *testing.T) *deploys {
-	return &deploys{T: t, dir: t.TempDir(), clock: newHandClock()}
+	return &deploys{T: t, dir: t.TempDir(), clock: newClock()}
 }
 
 func (d *deploys) start(opts bourse.ReconcileOptions, ds ...bourse.Declaration) []bourse.Change {
@@ -58,7 +58,7 @@ func TestSettingsSwitchedOffAndOnAgain(t *testing.T) {
 			require.Zero(t, stats(t, d.Broker, "q").Duplicates, "Dedup is off")
 			put("comes meanwhile")
 			finish("ends meanwhile")
-			d.clock.Advance(t, d.Broker, 59*time.Minute)
+			advance(t, d.Broker, d.clock, 59*time.Minute)
 
 			d.start(bourse.ReconcileOptions{}, newer)
 			for id, want := range map[string]bourse.JobState{
@@ -99,12 +99,12 @@ func TestSwitchedOffMemoryRunsOut(t *testing.T) {
 	newer := bourse.Queue{Name: "q", Dedup: bourse.Dedup{Window: time.Hour}, Status: bourse.StatusMemory{Window: time.Hour}}
 	d.start(bourse.ReconcileOptions{}, newer)
 	d.start(bourse.ReconcileOptions{}, bourse.Queue{Name: "q"})
-	d.clock.Advance(t, d.Broker, 24*time.Hour-time.Second)
+	advance(t, d.Broker, d.clock, 24*time.Hour-time.Second)
 	mustEnqueue(t, d.Broker, bourse.Message{ID: "in time"})
-	d.clock.Advance(t, d.Broker, time.Second)
+	advance(t, d.Broker, d.clock, time.Second)
 	mustEnqueue(t, d.Broker, bourse.Message{ID: "too late"})
 	require.EqualValues(t, 1, stats(t, d.Broker, "q").IDs)
-	d.clock.Advance(t, d.Broker, 2*time.Hour)
+	advance(t, d.Broker, d.clock, 2*time.Hour)
 	require.Zero(t, stats(t, d.Broker, "q").IDs)
 
 	d.start(bourse.ReconcileOptions{}, newer)

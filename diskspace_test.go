@@ -28,7 +28,7 @@ func (c *crowdedFS) Free(string) (int64, error) {
 }
 
 func TestProgramStartsOnFullDisk(t *testing.T) {
-	fs, clock := &crowdedFS{FS: new(storage.MemFS)}, newHandClock()
+	fs, clock := &crowdedFS{FS: new(storage.MemFS)}, newClock()
 	start := func() *bourse.Broker {
 		e, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: fs, SegmentBytes: 64 << 10})
 		require.NoError(t, err)
@@ -44,7 +44,7 @@ func TestProgramStartsOnFullDisk(t *testing.T) {
 
 	expiring := brokertest.Program()[3]
 	for range 3 {
-		clock.Advance(t, b, 40*time.Minute)
+		advance(t, b, clock, 40*time.Minute)
 		require.NoError(t, b.Declare(ctx, expiring), "the queue has expired")
 	}
 	var err error

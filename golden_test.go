@@ -34,11 +34,11 @@ import (
 const goldenDir = "testdata/golden"
 
 // goldenBroker opens dir with a clock at the time when the directories were made.
-func goldenBroker(t *testing.T, dir string) (*bourse.Broker, *handClock) {
+func goldenBroker(t *testing.T, dir string) (*bourse.Broker, *bourse.TestClock) {
 	t.Helper()
 	e, err := bourse.NewLocalEngine(dir, bourse.LocalOptions{SegmentBytes: 4 << 10, CheckpointBytes: 5 << 10})
 	require.NoError(t, err)
-	clock := newHandClock()
+	clock := newClock()
 	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: e, Clock: clock})
 	require.NoError(t, err)
 	return b, clock
@@ -229,7 +229,7 @@ func drainGolden(t *testing.T, from string) string {
 	seen, err := inbox.Seen(ctx, mustGet(t, b, "inbox"))
 	require.NoError(t, err)
 	require.True(t, seen)
-	clock.Advance(t, b, 2*time.Minute)
+	advance(t, b, clock, 2*time.Minute)
 	for _, q := range b.Stats().Queues {
 		s, err := b.Subscribe(ctx, q.Name, bourse.SubscribeOptions{Prefetch: 1})
 		require.NoError(t, err)

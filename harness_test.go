@@ -16,31 +16,29 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-type (
-	handClock   = brokertest.Clock
-	lookContext = brokertest.LookContext
-)
+type lookContext = brokertest.LookContext
 
 var (
 	ctx = context.Background()
 
-	newHandClock = brokertest.NewClock
-	barrier      = brokertest.Barrier
-	noLeaks      = patience.NoLeaks
-	open         = brokertest.Open
-	onFS         = brokertest.OnFS
-	crashed      = brokertest.Crashed
-	send         = brokertest.Send
-	consume      = brokertest.Consume
-	next         = brokertest.Next
-	nothing      = brokertest.Nothing
-	drain        = brokertest.Drain
-	stats        = brokertest.Stats
-	openFault    = brokertest.OpenSmall
-	fillUp       = brokertest.FillUp
-	flip         = brokertest.Flip
-	stored       = brokertest.Stored
-	settled      = brokertest.Settled
+	newClock  = brokertest.NewClock
+	advance   = brokertest.Advance
+	barrier   = brokertest.Barrier
+	noLeaks   = patience.NoLeaks
+	open      = brokertest.Open
+	onFS      = brokertest.OnFS
+	crashed   = brokertest.Crashed
+	send      = brokertest.Send
+	consume   = brokertest.Consume
+	next      = brokertest.Next
+	nothing   = brokertest.Nothing
+	drain     = brokertest.Drain
+	stats     = brokertest.Stats
+	openFault = brokertest.OpenSmall
+	fillUp    = brokertest.FillUp
+	flip      = brokertest.Flip
+	stored    = brokertest.Stored
+	settled   = brokertest.Settled
 )
 
 func init() {

@@ -15,7 +15,7 @@ import (
 
 // Goal: Browse and Status say why a job that is still in its queue has failed last, whatever the failure and across restarts.
 func TestLastError(t *testing.T) {
-	fs, clock := &storage.MemFS{}, newHandClock()
+	fs, clock := &storage.MemFS{}, newClock()
 	b := open(t, bourse.Options{Engine: onFS(t, fs), Clock: clock}, bourse.Queue{
 		Name: "q", AckDeadline: time.Minute, Retry: bourse.Backoff{Min: time.Second, Max: time.Second, AtTail: true},
 		Status: bourse.StatusMemory{Window: time.Hour},
@@ -30,11 +30,11 @@ func TestLastError(t *testing.T) {
 		require.Equal(t, want, statusOf(t, b, id).LastError)
 	}
 	fail := func(text string) {
-		clock.Advance(t, b, time.Second)
+		advance(t, b, clock, time.Second)
 		h := func(context.Context, *bourse.Delivery) error { return errors.New(text) }
 		require.NoError(t, b.WorkOne(ctx, "q", h, bourse.WorkOptions{}))
 	}
-	take := func() *bourse.Delivery { clock.Advance(t, b, time.Second); return mustGet(t, b, "q") }
+	take := func() *bourse.Delivery { advance(t, b, clock, time.Second); return mustGet(t, b, "q") }
 	shows("")
 	fail("the server is down")
 	shows("the server is down")
@@ -49,7 +49,7 @@ func TestLastError(t *testing.T) {
 	b = open(t, bourse.Options{Engine: onFS(t, fs), Clock: clock})
 	shows(strings.Repeat("ü", 127))
 	take()
-	clock.Advance(t, b, time.Minute)
+	advance(t, b, clock, time.Minute)
 	shows("the ack deadline passed")
 	take()
 	mustEnqueue(t, b, bourse.Message{Delay: time.Hour}) // its fsync covers the delivery

@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/storage"
 )
@@ -28,7 +29,7 @@ import (
 type passing func(d time.Duration)
 
 // bothClocks runs test with the system's clock in a bubble and with one moved by hand.
-func bothClocks(t *testing.T, q bourse.Queue, test func(t *testing.T, b *bourse.Broker, clock *handClock, pass passing)) {
+func bothClocks(t *testing.T, q bourse.Queue, test func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock, pass passing)) {
 	t.Run("system", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b, err := bourse.NewBroker(ctx, bourse.Options{})
@@ -39,18 +40,18 @@ func bothClocks(t *testing.T, q bourse.Queue, test func(t *testing.T, b *bourse.
 		})
 	})
 	t.Run("by hand", func(t *testing.T) {
-		clock := newHandClock()
+		clock := newClock()
 		b := open(t, bourse.Options{Clock: clock}, q)
-		test(t, b, clock, func(d time.Duration) { clock.Advance(t, b, d) })
+		test(t, b, clock, func(d time.Duration) { advance(t, b, clock, d) })
 		require.NoError(t, b.Close())
 		// A handler that Work has left behind stops its own when it returns.
-		patience.Until(t, func() bool { return clock.Pending() == 0 }, "timers that outlive the broker")
+		patience.Until(t, func() bool { return brokertest.Pending(clock) == 0 }, "timers that outlive the broker")
 	})
 }
 
 func TestTimeDeadline(t *testing.T) {
 	bothClocks(t, bourse.Queue{Name: "q", AckDeadline: time.Minute, MaxRetries: 1}, func(t *testing.T, b *bourse.Broker,
-		_ *handClock, pass passing) {
+		_ *bourse.TestClock, pass passing) {
 		send(t, b, "q", "a", "b")
 		s := consume(t, b, "q", 2)
 		a, c := next(t, s), next(t, s)
@@ -73,7 +74,7 @@ func TestTimeDeadline(t *testing.T) {
 }
 
 func TestTimeExtend(t *testing.T) {
-	bothClocks(t, bourse.Queue{Name: "q", AckDeadline: time.Minute}, func(t *testing.T, b *bourse.Broker, _ *handClock, pass passing) {
+	bothClocks(t, bourse.Queue{Name: "q", AckDeadline: time.Minute}, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
 		send(t, b, "q", "a", "b")
 		s := consume(t, b, "q", 2)
 		a, c := next(t, s), next(t, s)
@@ -100,7 +101,7 @@ func TestTimeExtend(t *testing.T) {
 
 func TestTimeBackoff(t *testing.T) {
 	q := bourse.Queue{Name: "q", MaxRetries: 5, Retry: bourse.Backoff{Min: time.Second, Max: 5 * time.Second}}
-	bothClocks(t, q, func(t *testing.T, b *bourse.Broker, clock *handClock, pass passing) {
+	bothClocks(t, q, func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock, pass passing) {
 		send(t, b, "q", "a")
 		s := consume(t, b, "q", 1)
 		for i, pause := range []time.Duration{1, 2, 4, 5, 5} {
@@ -120,7 +121,7 @@ func TestTimeBackoff(t *testing.T) {
 
 func TestTimeDelays(t *testing.T) {
 	q := bourse.Queue{Name: "q", Retry: bourse.Backoff{Min: time.Hour}}
-	bothClocks(t, q, func(t *testing.T, b *bourse.Broker, clock *handClock, pass passing) {
+	bothClocks(t, q, func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock, pass passing) {
 		send(t, b, "q", "a", "b", "c", "d")
 		s := consume(t, b, "q", 4)
 		a, c, d, e := next(t, s), next(t, s), next(t, s), next(t, s)
@@ -151,7 +152,7 @@ func TestTimeDelays(t *testing.T) {
 
 // What comes back from a delay stands at its old place.
 func TestTimeDelayedAreEarly(t *testing.T) {
-	bothClocks(t, bourse.Queue{Name: "q", Priorities: 2}, func(t *testing.T, b *bourse.Broker, _ *handClock, pass passing) {
+	bothClocks(t, bourse.Queue{Name: "q", Priorities: 2}, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
 		send(t, b, "q", "1", "2", "3")
 		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Priority: 1, Body: []byte("high")}))
 		for _, after := range []time.Duration{3, 2, 1} { // high, 1 and 2
@@ -169,7 +170,7 @@ func TestTimeDelayedAreEarly(t *testing.T) {
 
 func TestTimeWorkTimeout(t *testing.T) {
 	bothClocks(t, bourse.Queue{Name: "q", AckDeadline: time.Hour, MaxRetries: bourse.NoRetry},
-		func(t *testing.T, b *bourse.Broker, clock *handClock, pass passing) {
+		func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock, pass passing) {
 			send(t, b, "q", "a")
 			started, causes, worked := make(chan struct{}), make(chan error, 1), make(chan error, 1)
 			stop, end := context.WithCancel(ctx)
@@ -197,7 +198,7 @@ func TestTimeWorkTimeout(t *testing.T) {
 func TestTimeWorkGrace(t *testing.T) {
 	for name, deaf := range map[string]bool{"heeds its ctx": false, "is deaf": true} {
 		t.Run(name, func(t *testing.T) {
-			bothClocks(t, bourse.Queue{Name: "q"}, func(t *testing.T, b *bourse.Broker, clock *handClock, pass passing) {
+			bothClocks(t, bourse.Queue{Name: "q"}, func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock, pass passing) {
 				send(t, b, "q", "a", "b", "c")
 				started, told, heard, worked := make(chan struct{}), make(chan struct{}), make(chan struct{}), make(chan error, 1)
 				stop, end := context.WithCancel(ctx)
@@ -213,7 +214,7 @@ func TestTimeWorkGrace(t *testing.T) {
 					}, bourse.WorkOptions{Grace: time.Minute, Prefetch: 2})
 				}()
 				timers := func(n int) { // that many are set: Work is as far as that
-					for clock != nil && clock.Pending() < n {
+					for clock != nil && brokertest.Pending(clock) < n {
 						barrier(t, b, clock)
 					}
 				}
@@ -259,7 +260,7 @@ func TestTimeHandlerContext(t *testing.T) {
 		"AutoExtend":     {bourse.WorkOptions{Timeout: time.Hour, AutoExtend: true}, time.Hour, time.Hour},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bothClocks(t, bourse.Queue{Name: "q", AckDeadline: 10 * time.Minute}, func(t *testing.T, b *bourse.Broker, clock *handClock,
+			bothClocks(t, bourse.Queue{Name: "q", AckDeadline: 10 * time.Minute}, func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock,
 				pass passing) {
 				type key struct{}
 				now := time.Now
@@ -312,46 +313,46 @@ func TestTimeHandlerContext(t *testing.T) {
 
 // A broker whose clock stands still neither polls nor sets timers one after the other.
 func TestTimeStandsStill(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: time.Minute})
-	require.Zero(t, clock.Pending())
+	require.Zero(t, brokertest.Pending(clock))
 	send(t, b, "q", "a", "b")
-	require.Zero(t, clock.Pending(), "ready messages wait for no time")
+	require.Zero(t, brokertest.Pending(clock), "ready messages wait for no time")
 	s := consume(t, b, "q", 2)
-	require.Equal(t, 1, clock.Pending(), "one timer, however many loans")
+	require.Equal(t, 1, brokertest.Pending(clock), "one timer, however many loans")
 	require.NoError(t, next(t, s).AckSync(ctx))
 	require.NoError(t, next(t, s).AckSync(ctx))
 	records := b.Stats().Storage.Records
-	for limit := clock.Now().Add(time.Hour); clock.Step(limit); {
-		clock.Rest()
+	for limit := clock.Now().Add(time.Hour); brokertest.Step(clock, limit); {
+		brokertest.Rest(clock)
 	}
 	barrier(t, b, clock)
-	require.Zero(t, clock.Pending(), "nothing is due any more")
+	require.Zero(t, brokertest.Pending(clock), "nothing is due any more")
 	require.LessOrEqual(t, b.Stats().Storage.Records-records, uint64(2), "one tick, and what the test asks itself")
 }
 
 // A clock that is set back makes nothing early, and does not stop the broker.
 func TestTimeSetBack(t *testing.T) {
-	clock := newHandClock()
-	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"})
+	clock := newClock()
+	b := open(t, bourse.Options{Clock: wallOnly(clock)}, bourse.Queue{Name: "q"})
 	send(t, b, "q", "a")
 	d, err := b.Get(ctx, "q")
 	require.NoError(t, err)
 	require.NoError(t, d.Release(time.Minute))
 	barrier(t, b, clock)
-	clock.Set(clock.Now().Add(-time.Hour))
+	brokertest.Skip(clock, -time.Hour)
 	send(t, b, "q", "b")
 	require.Equal(t, []string{"b"}, drain(t, b, "q"))
-	clock.Advance(t, b, time.Hour+time.Minute-1)
+	advance(t, b, clock, time.Hour+time.Minute-1)
 	_, err = b.Get(ctx, "q")
 	require.ErrorIs(t, err, bourse.ErrEmpty)
-	clock.Advance(t, b, 1)
+	advance(t, b, clock, 1)
 	require.Equal(t, []string{"a"}, drain(t, b, "q"))
 }
 
 // Delays go on over a restart by the time that has passed meanwhile.
 func TestTimeOverRestart(t *testing.T) {
-	clock, dir := newHandClock(), t.TempDir()
+	clock, dir := newClock(), t.TempDir()
 	b := open(t, bourse.Options{Clock: clock, Dir: dir}, bourse.Queue{Name: "q"})
 	send(t, b, "q", "a", "b")
 	for _, after := range []time.Duration{time.Minute, time.Hour} {
@@ -360,12 +361,12 @@ func TestTimeOverRestart(t *testing.T) {
 		require.NoError(t, d.Release(after))
 	}
 	require.NoError(t, b.Close())
-	clock.Step(clock.Now().Add(2 * time.Minute))
+	brokertest.Step(clock, clock.Now().Add(2*time.Minute))
 	b = open(t, bourse.Options{Clock: clock, Dir: dir})
 	require.Equal(t, []int{1, 1}, []int{stats(t, b, "q").Ready, stats(t, b, "q").Delayed}, "one was due while nobody looked")
-	clock.Advance(t, b, 58*time.Minute-1)
+	advance(t, b, clock, 58*time.Minute-1)
 	require.Equal(t, 1, stats(t, b, "q").Delayed)
-	clock.Advance(t, b, 1)
+	advance(t, b, clock, 1)
 	require.Equal(t, []string{"a", "b"}, drain(t, b, "q"))
 }
 
@@ -506,7 +507,7 @@ func TestAutoExtendOfWhatWaits(t *testing.T) {
 func TestAutoExtendIsCheap(t *testing.T) {
 	const n = 8
 	run := func(t *testing.T, auto bool) (timers int, records uint64) {
-		clock := newHandClock()
+		clock := newClock()
 		b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: time.Minute})
 		for range n {
 			send(t, b, "q", "a")
@@ -524,10 +525,10 @@ func TestAutoExtendIsCheap(t *testing.T) {
 		for range n {
 			<-started
 		}
-		for limit := clock.Now().Add(20*time.Second - 1); clock.Step(limit); {
-			clock.Rest()
+		for limit := clock.Now().Add(20*time.Second - 1); brokertest.Step(clock, limit); {
+			brokertest.Rest(clock)
 		}
-		timers = clock.Pending()
+		timers = brokertest.Pending(clock)
 		records = b.Stats().Storage.Records - before // the acks may share some
 		close(ended)
 		for stats(t, b, "q").Acked < n {
@@ -535,7 +536,7 @@ func TestAutoExtendIsCheap(t *testing.T) {
 		}
 		end()
 		require.NoError(t, <-worked)
-		require.Equal(t, 1, clock.Pending(), "but for the queue's")
+		require.Equal(t, 1, brokertest.Pending(clock), "but for the queue's")
 		return timers, records
 	}
 	timers, records := run(t, false)

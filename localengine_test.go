@@ -32,7 +32,7 @@ import (
 
 // waiter is a broker that is being opened.
 type waiter struct {
-	clock *handClock
+	clock *bourse.TestClock
 	told  atomic.Int32 // times that it was logged
 	done  chan struct{}
 	b     *bourse.Broker // set when done is closed, and so is err
@@ -40,7 +40,7 @@ type waiter struct {
 }
 
 func waitFor(ctx context.Context, dir string, most time.Duration) *waiter {
-	w := &waiter{clock: newHandClock(), done: make(chan struct{})}
+	w := &waiter{clock: newClock(), done: make(chan struct{})}
 	go func() { // ends with the wait
 		defer close(w.done)
 		w.b, w.err = bourse.NewBroker(ctx, bourse.Options{
@@ -63,7 +63,7 @@ func (w *waiter) rests(t *testing.T) (done bool) {
 			done = true
 		default:
 		}
-		return done || w.clock.Pending() > 0
+		return done || brokertest.Pending(w.clock) > 0
 	})
 	return done
 }
@@ -83,7 +83,7 @@ func TestDirWait(t *testing.T) {
 	w := waitFor(ctx, dir, most)
 	begun := w.clock.Now()
 	for !w.rests(t) {
-		w.clock.Step(begun.Add(time.Hour))
+		brokertest.Step(w.clock, begun.Add(time.Hour))
 	}
 	require.ErrorIs(t, w.err, bourse.ErrDirInUse)
 	require.Equal(t, most, w.clock.Now().Sub(begun))
@@ -95,17 +95,17 @@ func TestDirWait(t *testing.T) {
 	<-w.done
 	require.ErrorIs(t, w.err, bourse.ErrDirInUse)
 	require.ErrorIs(t, w.err, context.Canceled)
-	require.Zero(t, w.clock.Pending())
+	require.Zero(t, brokertest.Pending(w.clock))
 
 	w = waitFor(ctx, dir, time.Hour)
 	for range 100 {
 		require.False(t, w.rests(t))
-		w.clock.Step(w.clock.Now().Add(time.Hour))
+		brokertest.Step(w.clock, w.clock.Now().Add(time.Hour))
 	}
 	send(t, old, "q", "the last")
 	require.False(t, w.rests(t)) // before the Close, or its last try might still get the directory
 	require.NoError(t, old.Close())
-	w.clock.Step(w.clock.Now().Add(time.Hour))
+	brokertest.Step(w.clock, w.clock.Now().Add(time.Hour))
 	<-w.done
 	require.NoError(t, w.err)
 	require.Equal(t, []string{"the last"}, drain(t, w.b, "q"))

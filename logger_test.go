@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/storage"
 )
@@ -23,7 +24,7 @@ import (
 // Method: messages that die in every way, and a clock that tells how many more there were.
 
 func TestDeathsAreTold(t *testing.T) {
-	l, clock := new(logged), newHandClock()
+	l, clock := new(logged), newClock()
 	b := open(t, bourse.Options{Clock: clock, Logger: slog.New(slog.NewTextHandler(l, nil))},
 		bourse.Exchange{Name: "dead", Kind: bourse.Fanout}, bourse.Queue{Name: "graves"}, bourse.Binding{Exchange: "dead", Queue: "graves"},
 		bourse.Queue{Name: "mail", MaxRetries: 1, DeadLetter: bourse.DeadLetter{Exchange: "dead"}},
@@ -53,14 +54,14 @@ func TestDeathsAreTold(t *testing.T) {
 	require.NoError(t, get("mail").Reject("no such address"))
 	told(`"a message is dead-lettered" queue=mail id=m2 attempt=1 reason=rejected err="no such address"`)
 	put(bourse.Message{RoutingKey: "mail", ID: "m3", TTL: time.Second})
-	clock.Advance(t, b, time.Second)
+	advance(t, b, clock, time.Second)
 	told(`"a message is dead-lettered" queue=mail id=m3 attempt=0 reason=expired err=""`)
 	put(bourse.Message{RoutingKey: "kept", ID: "k1"})
 	put(bourse.Message{RoutingKey: "kept", ID: "k2"})
 	told(`"a message is dead-lettered" queue=kept id=k1 attempt=0 reason=maxlen err=""`)
 	put(bourse.Message{RoutingKey: "plain", ID: "p1"})
 	get("plain")
-	clock.Advance(t, b, time.Minute)
+	advance(t, b, clock, time.Minute)
 	told(`"a message is parked" queue=plain id=p1 attempt=1 reason=delivery_limit err="no verdict before the deadline"`)
 	put(bourse.Message{RoutingKey: "lost", ID: "l1"})
 	require.NoError(t, get("lost").Nack())
@@ -69,7 +70,7 @@ func TestDeathsAreTold(t *testing.T) {
 
 // A wave of deaths has a line for each of the first, then one a minute with how many more there were, and at last one at the end.
 func TestManyDeathsAreCounted(t *testing.T) {
-	l, clock := new(logged), newHandClock()
+	l, clock := new(logged), newClock()
 	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock, Logger: slog.New(slog.NewTextHandler(l, nil))})
 	require.NoError(t, err)
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}))
@@ -86,13 +87,13 @@ func TestManyDeathsAreCounted(t *testing.T) {
 	die(500)
 	lines := l.told(t, b)
 	require.Len(t, lines, alone)
-	clock.Advance(t, b, time.Minute)
+	advance(t, b, clock, time.Minute)
 	require.Equal(t, []string{fmt.Sprint(more, 500-alone)}, l.told(t, b))
 	die(7)
 	require.Empty(t, l.told(t, b))
-	clock.Advance(t, b, time.Minute)
+	advance(t, b, clock, time.Minute)
 	require.Equal(t, []string{more + "7"}, l.told(t, b))
-	clock.Advance(t, b, time.Minute+1)
+	advance(t, b, clock, time.Minute+1)
 	die(alone + 3)
 	require.Len(t, l.told(t, b), alone, "another wave")
 	require.NoError(t, b.Close())
@@ -101,7 +102,7 @@ func TestManyDeathsAreCounted(t *testing.T) {
 
 // A queue that does not pause loses in a moment what an outage of a moment fails. It is told once, with the cure.
 func TestQueueWithoutPauseIsTold(t *testing.T) {
-	l, clock := new(logged), newHandClock()
+	l, clock := new(logged), newClock()
 	limited := func(name string, retries int, retry bourse.Backoff) bourse.Queue {
 		return bourse.Queue{Name: name, MaxRetries: retries, Retry: retry}
 	}
@@ -112,13 +113,13 @@ func TestQueueWithoutPauseIsTold(t *testing.T) {
 		for range 6 {
 			send(t, b, queue, "x")
 			for stats(t, b, queue).Ready+stats(t, b, queue).Delayed > 0 {
-				clock.Advance(t, b, 1)
+				advance(t, b, clock, 1)
 				d, err := b.Get(ctx, queue)
 				require.NoError(t, err)
 				require.NoError(t, d.Nack())
 				barrier(t, b, clock)
 			}
-			clock.Advance(t, b, apart)
+			advance(t, b, clock, apart)
 		}
 		for _, line := range l.told(t, b) {
 			if !strings.Contains(line, " attempt=") {
@@ -136,14 +137,14 @@ func TestQueueWithoutPauseIsTold(t *testing.T) {
 }
 
 func TestMissedDeadlineIsTold(t *testing.T) {
-	l, clock := new(logged), newHandClock()
+	l, clock := new(logged), newClock()
 	b := open(t, bourse.Options{Clock: clock, Logger: slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{Level: slog.LevelDebug}))},
 		bourse.Queue{Name: "q", AckDeadline: time.Minute})
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", ID: "m1"}))
 	for i := range 2 {
 		d, err := b.Get(ctx, "q")
 		require.NoError(t, err)
-		clock.Advance(t, b, time.Minute)
+		advance(t, b, clock, time.Minute)
 		var lines []string
 		patience.Until(t, func() bool { lines = append(lines, l.told(t, b)...); return len(lines) > 0 })
 		require.Equal(t, []string{fmt.Sprintf(`level=DEBUG msg="a deadline was missed" queue=q id=m1 attempt=%d`, i+1)}, lines)
@@ -192,17 +193,17 @@ func TestUselessWorkIsTold(t *testing.T) {
 
 // A schedule that does nothing says so: once if no queue gets its message, and each time that it passes over what it has missed.
 func TestIdleScheduleIsTold(t *testing.T) {
-	l, clock := new(logged), newHandClock()
+	l, clock := new(logged), newClock()
 	opts := bourse.Options{Dir: t.TempDir(), Clock: clock, Logger: slog.New(slog.NewTextHandler(l, nil))}
 	b := open(t, opts, bourse.Queue{Name: "mail"},
 		bourse.Schedule{Name: "astray", Every: time.Hour, Message: bourse.Message{RoutingKey: "mial"}},
 		bourse.Schedule{Name: "right", Every: time.Hour, Message: bourse.Message{RoutingKey: "mail"}})
-	clock.Advance(t, b, 3*time.Hour)
+	advance(t, b, clock, 3*time.Hour)
 	const dropped = `level=WARN msg="the message of a schedule is dropped, since it is unroutable" `
 	require.Equal(t, []string{dropped + `schedule=astray exchange="" key=mial`}, l.told(t, b))
 	require.NoError(t, b.Delete(ctx, bourse.Schedule{Name: "astray"}))
 	require.NoError(t, b.Close())
-	for limit := clock.Now().Add(5*time.Hour + 2*time.Minute); clock.Step(limit); {
+	for limit := clock.Now().Add(5*time.Hour + 2*time.Minute); brokertest.Step(clock, limit); {
 	}
 	b = open(t, opts, bourse.Schedule{Name: "right", Every: time.Hour, Message: bourse.Message{RoutingKey: "mail"}})
 	barrier(t, b, clock)

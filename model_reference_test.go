@@ -17,7 +17,7 @@ import (
 )
 
 type reference struct {
-	clock     *handClock
+	clock     *bourse.TestClock
 	exchanges map[string]bourse.Exchange
 	bindings  []bourse.Binding
 	queues    []*refQueue // in order of declaration; the parking queue first
@@ -125,7 +125,7 @@ type refDeath struct {
 	reason string
 }
 
-func newReference(clock *handClock) *reference {
+func newReference(clock *bourse.TestClock) *reference {
 	r := &reference{clock: clock, exchanges: map[string]bourse.Exchange{}, consumers: map[int]*refConsumer{}}
 	r.addQueue(bourse.Queue{Name: bourse.ParkingQueue, MaxRetries: bourse.NoLimit})
 	return r
@@ -592,8 +592,7 @@ func (r *reference) pass(limit time.Time) {
 		if at.IsZero() {
 			return
 		}
-		r.clock = newHandClock()
-		r.clock.Set(at)
+		r.clock = bourse.NewTestClock(at)
 		due := slices.DeleteFunc(slices.Clone(r.queues), func(q *refQueue) bool { return !q.due().Equal(at) })
 		r.recall(at)
 		for _, q := range due {

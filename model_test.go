@@ -26,6 +26,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/storage"
 )
@@ -54,7 +55,7 @@ func TestModelAPI(t *testing.T) {
 // sequence is one sequence in progress.
 type sequence struct {
 	t     *rapid.T
-	clock *handClock
+	clock *bourse.TestClock
 	fs    *storage.MemFS
 	b     *bourse.Broker
 	ref   *reference
@@ -85,7 +86,7 @@ var (
 )
 
 func newSequence(t *rapid.T) *sequence {
-	s := &sequence{t: t, clock: newHandClock(), fs: new(storage.MemFS), subs: map[int]*bourse.Subscription{}, chosen: map[string]string{},
+	s := &sequence{t: t, clock: newClock(), fs: new(storage.MemFS), subs: map[int]*bourse.Subscription{}, chosen: map[string]string{},
 		epochs: map[string]uint64{}}
 	s.ref = newReference(s.clock)
 	s.openBroker()
@@ -568,7 +569,7 @@ func (s *sequence) purge() {
 // pass moves the clock, and both sides from one instant with something due to the next.
 func (s *sequence) pass(d time.Duration) {
 	limit := s.clock.Now().Add(d)
-	for s.clock.Step(limit) {
+	for brokertest.Step(s.clock, limit) {
 		barrier(s.t, s.b, s.clock)
 	}
 	s.ref.pass(limit)
@@ -591,7 +592,7 @@ func (s *sequence) crash() {
 func (s *sequence) reopened(lost bool) {
 	// Time passes only if there were no loans: who finds first that one is over, its deadline or the new session, is open.
 	if down := one(s.t, "down", []time.Duration{0, 0, time.Minute, 50 * time.Minute, 9 * time.Hour}); !s.ref.lends() {
-		s.clock.Step(s.clock.Now().Add(down))
+		brokertest.Step(s.clock, s.clock.Now().Add(down))
 	}
 	s.openBroker()
 	s.subs = map[int]*bourse.Subscription{}

@@ -113,7 +113,7 @@ func TestShardsLimitsAndNames(t *testing.T) {
 }
 
 func TestShardsByOneName(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	q := bourse.Queue{Name: "q", Shards: 4, Priorities: 2, Inbox: bourse.InboxMemory{Window: time.Hour}}
 	b := open(t, bourse.Options{Clock: clock}, q)
 	first, err := b.Arrivals(ctx, "q", "", 0)
@@ -123,7 +123,7 @@ func TestShardsByOneName(t *testing.T) {
 		id, err := b.Enqueue(ctx, "q", bourse.Message{ID: fmt.Sprint(i), Priority: uint8(i / 10), Transient: true})
 		require.NoError(t, err)
 		ids = append(ids, id)
-		clock.Advance(t, b, time.Second)
+		advance(t, b, clock, time.Second)
 	}
 	s := stats(t, b, "q")
 	require.Equal(t, []bourse.LevelStats{{Ready: 10, Oldest: 20 * time.Second}, {Ready: 10, Oldest: 10 * time.Second}}, s.Levels)
@@ -175,14 +175,14 @@ func TestShardsKeepAGeneratedID(t *testing.T) {
 
 // Of one id in several shards, Status shows a message before an outcome, and else the newest.
 func TestShardsStatusOfOneIDInMany(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", Shards: 3, Status: bourse.StatusMemory{Window: time.Hour}})
 	is := func(state bourse.JobState) {
 		t.Helper()
 		s, err := b.Status(ctx, "q", "id")
 		require.NoError(t, err)
 		require.Equal(t, state, s.State)
-		clock.Advance(t, b, time.Second)
+		advance(t, b, clock, time.Second)
 	}
 	put := func(shard int) {
 		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: bourse.ShardName("q", shard), ID: "id"}))
@@ -200,11 +200,11 @@ func TestShardsStatusOfOneIDInMany(t *testing.T) {
 
 // Dead letters that lead back to the queue go round no more than those of an ordinary one.
 func TestShardsDetectACycle(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	q := bourse.Queue{Name: "q", Shards: 2, TTL: time.Second, DeadLetter: bourse.DeadLetter{RoutingKey: "q"}}
 	b := open(t, bourse.Options{Clock: clock}, q)
 	send(t, b, "q", "a")
-	clock.Advance(t, b, time.Second)
+	advance(t, b, clock, time.Second)
 	require.Equal(t, bourse.ReasonCycle, mustGet(t, b, bourse.ParkingQueue).Deaths[0].Reason)
 }
 

@@ -69,7 +69,7 @@ func TestPublishWhatWasDelivered(t *testing.T) {
 }
 
 func (c circling) goRound(t *rapid.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, b.Close()) }()
@@ -87,7 +87,7 @@ func (c circling) goRound(t *rapid.T) {
 	c.first(&first)
 	require.NoError(t, b.Publish(ctx, first))
 	if c.dies {
-		clock.Advance(t, b, time.Hour)
+		advance(t, b, clock, time.Hour)
 		d, err := b.Get(ctx, "work")
 		require.NoError(t, err)
 		require.NoError(t, d.Reject("no"))
@@ -135,7 +135,7 @@ func (c circling) only(t *rapid.T, b *bourse.Broker) *bourse.Browsed {
 }
 
 // round looks at the message in one way, publishes it again by one call, and lets go of the first.
-func (c circling) round(t *rapid.T, b *bourse.Broker, clock *handClock) (again bourse.Message) {
+func (c circling) round(t *rapid.T, b *bourse.Broker, clock *bourse.TestClock) (again bourse.Message) {
 	change := func(m bourse.Message, keeps bool) bourse.Message {
 		if rapid.Bool().Draw(t, "later") {
 			m.Delay = one(t, "delay", []time.Duration{time.Nanosecond, time.Minute, time.Hour})
@@ -175,7 +175,7 @@ func (c circling) round(t *rapid.T, b *bourse.Broker, clock *handClock) (again b
 	if rapid.Bool().Draw(t, "promote") { // then its DeliverAt is still to come
 		require.NoError(t, b.Promote(ctx, m.Locator))
 	} else {
-		clock.Advance(t, b, time.Hour)
+		advance(t, b, clock, time.Hour)
 	}
 	switch way {
 	case "get":
@@ -201,7 +201,7 @@ func (c circling) round(t *rapid.T, b *bourse.Broker, clock *handClock) (again b
 // had the first as well, and where it did not die, it is one.
 func TestAckAndPublishTheDead(t *testing.T) {
 	for _, dedup := range []bourse.Dedup{{Window: 24 * time.Hour}, {UntilDone: true}} {
-		clock, fs := newHandClock(), new(storage.MemFS)
+		clock, fs := newClock(), new(storage.MemFS)
 		ds := []bourse.Declaration{
 			bourse.Queue{Name: "mail", Dedup: dedup, MaxMessages: 1, DeadLetter: bourse.DeadLetter{Exchange: "dead"}},
 			bourse.Queue{Name: "archive", Dedup: dedup}, bourse.Queue{Name: "failed"}, bourse.Exchange{Name: "dead", Kind: bourse.Fanout},
@@ -231,7 +231,7 @@ func TestAckAndPublishTheDead(t *testing.T) {
 				require.Equal(t, want, stats(t, b, queue).Ready, "%s in round %d of %+v", queue, round, dedup)
 			}
 			if dedup.Window != 0 {
-				clock.Advance(t, b, 2*time.Second)
+				advance(t, b, clock, 2*time.Second)
 			}
 		}
 	}
@@ -239,7 +239,7 @@ func TestAckAndPublishTheDead(t *testing.T) {
 
 // What a consumer puts back in the commit of its ack is no repetition of what it acks, and is remembered anew. All others with its id are.
 func TestAckAndPublishIsNoRepetition(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", Dedup: bourse.Dedup{Window: time.Hour}},
 		bourse.Queue{Name: "other", Dedup: bourse.Dedup{Window: time.Hour}})
 	job := bourse.Message{RoutingKey: "q", ID: "job", Body: []byte("first")}
@@ -253,7 +253,7 @@ func TestAckAndPublishIsNoRepetition(t *testing.T) {
 		require.Equal(t, duplicates, q.Duplicates, queue)
 	}
 	for round := range uint64(3) {
-		clock.Advance(t, b, 50*time.Minute)
+		advance(t, b, clock, 50*time.Minute)
 		d, err := b.Get(ctx, "q")
 		require.NoError(t, err)
 		require.NoError(t, b.Publish(ctx, job), "of a publisher who does not know whether it is there")

@@ -134,10 +134,10 @@ func TestReconcileLimitsAndRefusals(t *testing.T) {
 
 // As a Declare does, a Reconcile that changes nothing restarts the time of a queue that expires.
 func TestReconcileRenews(t *testing.T) {
-	clock, q := newHandClock(), bourse.Queue{Name: "q", Expires: time.Hour}
+	clock, q := newClock(), bourse.Queue{Name: "q", Expires: time.Hour}
 	b := open(t, bourse.Options{Clock: clock}, q)
 	for range 3 {
-		clock.Advance(t, b, 40*time.Minute)
+		advance(t, b, clock, 40*time.Minute)
 		require.Empty(t, reconcile(t, b, pruning, q))
 	}
 }

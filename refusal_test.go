@@ -75,7 +75,7 @@ var badHeaders = []struct {
 
 func TestRefusals(t *testing.T) {
 	const maxBody = 1000
-	clock := newHandClock()
+	clock := newClock()
 	base := []bourse.Declaration{
 		bourse.Exchange{Name: "direct"}, bourse.Exchange{Name: "topic", Kind: bourse.Topic, Alternate: "alt"},
 		bourse.Exchange{Name: "headers", Kind: bourse.HeadersMatch}, bourse.Exchange{Name: "hash", Kind: bourse.ConsistentHash},
@@ -614,7 +614,7 @@ func TestConsumerLimit(t *testing.T) {
 }
 
 func TestVerdictEdges(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: time.Minute}, bourse.Queue{Name: "gone"})
 	all := func(d *bourse.Delivery, is error) {
 		t.Helper()
@@ -655,7 +655,7 @@ func TestVerdictEdges(t *testing.T) {
 	require.ErrorIs(t, other.AckUpTo(5), bourse.ErrUnknownDelivery, "tags of another subscription")
 	require.Equal(t, 2, stats(t, b, "q").Unacked)
 
-	clock.Advance(t, b, time.Minute) // both loans are over, and one message each goes to s and other
+	advance(t, b, clock, time.Minute) // both loans are over, and one message each goes to s and other
 	all(five, bourse.ErrStaleDelivery)
 	all(again, bourse.ErrStaleDelivery)
 	require.EqualValues(t, 2, stats(t, b, "q").TimedOut)

@@ -67,7 +67,7 @@ func offDiskIn(t *testing.T, fs storage.FS, dir string) files {
 
 // wholeIn is the bodies of all messages, by queue. Each can be read.
 func wholeIn(t *testing.T, fs storage.FS, what string) map[string][]string {
-	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs), Clock: newHandClock()})
+	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs), Clock: newClock()})
 	require.NoError(t, err, what)
 	defer func() { require.NoError(t, b.Close(), what) }()
 	all := map[string][]string{}
@@ -373,7 +373,7 @@ type goldenMessage struct {
 
 // goldenMessages opens a copy of f, and fails if a message cannot be read.
 func goldenMessages(t *testing.T, f files, what string) (all []goldenMessage) {
-	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, f.Disk(t)), Clock: newHandClock()})
+	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, f.Disk(t)), Clock: newClock()})
 	require.NoError(t, err, what)
 	defer func() { require.NoError(t, b.Close(), what) }()
 	for _, q := range b.Stats().Queues {

@@ -47,13 +47,13 @@ func seen(t require.TestingT, b *bourse.Broker, queue string, states ...bourse.S
 // inAllStates is a broker with queue q: a and b are ready, c and d delayed, e and f unacked.
 type inAllStates struct {
 	*bourse.Broker
-	clock *handClock
+	clock *bourse.TestClock
 	sub   *bourse.Subscription
 	loans []*bourse.Delivery
 }
 
 func openInAllStates(t *testing.T) *inAllStates {
-	s := &inAllStates{clock: newHandClock()}
+	s := &inAllStates{clock: newClock()}
 	s.Broker = open(t, bourse.Options{Clock: s.clock}, bourse.Exchange{Name: "x"},
 		bourse.Queue{Name: "q", Priorities: 3, AckDeadline: 24 * time.Hour, DeadLetter: bourse.DeadLetter{Exchange: "x"}})
 	s.sub = consume(t, s.Broker, "q", 2)
@@ -107,7 +107,7 @@ func TestSemanticsBrowse(t *testing.T) {
 
 // Failures and deaths of what came back and of what died show.
 func TestSemanticsBrowseTheDead(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", TTL: time.Hour})
 	send(t, b, "q", "a", "b")
 	s := consume(t, b, "q", 2)
@@ -129,7 +129,7 @@ func TestSemanticsBrowseDying(t *testing.T) {
 	fs := newHeldFS()
 	engine, err := bourse.NewLocalEngine("data", bourse.LocalOptions{FS: fs})
 	require.NoError(t, err)
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Engine: engine, Clock: clock}, bourse.Queue{Name: "q"})
 	send(t, b, "q", "a")
 	s := consume(t, b, "q", 1)
@@ -153,7 +153,7 @@ func TestSemanticsBrowseDying(t *testing.T) {
 
 // A queue of many pages, levels and states is given whole, and again from every place.
 func TestSemanticsBrowsePages(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", Priorities: 5})
 	var ms []bourse.Message
 	for i := range 1500 {
@@ -279,7 +279,7 @@ func TestSemanticsCancel(t *testing.T) {
 	require.ErrorIs(t, s.loans[0].Extend(time.Hour), bourse.ErrStaleDelivery)
 	require.Equal(t, "b", string(next(t, s.sub).Body), "the consumer has room again")
 	require.NoError(t, s.loans[1].AckSync(ctx))
-	s.clock.Advance(t, s.Broker, 2*time.Hour)
+	advance(t, s.Broker, s.clock, 2*time.Hour)
 	require.Zero(t, stats(t, s.Broker, "q").Dead)
 	require.Empty(t, browsed(t, s.Broker, bourse.ParkingQueue, bourse.BrowseOptions{}))
 }
@@ -313,7 +313,7 @@ func TestSemanticsSetPriority(t *testing.T) {
 	require.NoError(t, s.SetPriority(ctx, a, 200))
 	require.NoError(t, s.SetPriority(ctx, s.where(t, "d"), 0))
 	require.ErrorIs(t, s.SetPriority(ctx, s.where(t, "e"), 2), bourse.ErrNotWaiting)
-	s.clock.Advance(t, s.Broker, time.Hour)
+	advance(t, s.Broker, s.clock, time.Hour)
 	require.Equal(t, "ready:a b c d unacked:e f ", seen(t, s.Broker, "q"))
 	require.NoError(t, s.loans[0].Ack())
 	d := next(t, s.sub)
@@ -417,7 +417,7 @@ func TestSemanticsPurge(t *testing.T) {
 	require.Equal(t, "unacked:e f ", seen(t, s.Broker, "q"))
 	require.NoError(t, s.loans[0].Release(0))
 	require.Equal(t, "e", string(next(t, s.sub).Body))
-	s.clock.Advance(t, s.Broker, 2*time.Hour)
+	advance(t, s.Broker, s.clock, 2*time.Hour)
 	require.Zero(t, stats(t, s.Broker, "q").Dead)
 }
 
@@ -554,7 +554,7 @@ func TestSemanticsReplayChoice(t *testing.T) {
 
 // Only what is ready or delayed goes; what has not died stays; what is named and on loan is skipped.
 func TestSemanticsReplayStates(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"})
 	die(t, b, "q", "1", "2", "3")
 	from := bourse.ParkingQueue
@@ -647,7 +647,7 @@ func TestSemanticsReplayUnknown(t *testing.T) {
 		inProcessOnly(t, "the cancel must come between two steps of the broker")
 		patient, giveUp := context.WithCancel(ctx)
 		var moving atomic.Bool
-		clock := watchedClock{newHandClock(), func() {
+		clock := watchedClock{newClock(), func() {
 			if moving.Load() {
 				giveUp()
 			}
@@ -667,13 +667,13 @@ func TestSemanticsReplayUnknown(t *testing.T) {
 
 // watchedClock calls look whenever somebody asks for the time.
 type watchedClock struct {
-	*handClock
+	*bourse.TestClock
 	look func()
 }
 
 func (c watchedClock) Now() time.Time {
 	c.look()
-	return c.handClock.Now()
+	return c.TestClock.Now()
 }
 
 // Rate spreads the moves evenly over the broker's time, whatever the number.

@@ -37,7 +37,7 @@ func standsBy(t require.TestingT, s *bourse.Subscription) {
 }
 
 func TestSemanticsActiveConsumer(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", SingleActiveConsumer: true})
 	require.Zero(t, stats(t, b, "q").Epoch)
 	first := listen(t, b, "q", bourse.SubscribeOptions{Prefetch: 2})
@@ -85,14 +85,14 @@ func TestSemanticsActiveConsumer(t *testing.T) {
 
 // A deadline that passes takes the message, not the place: the late delivery is stale, and the next one is of the same consumer.
 func TestSemanticsActiveMissesADeadline(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", SingleActiveConsumer: true, AckDeadline: time.Minute})
 	first := listen(t, b, "q", bourse.SubscribeOptions{Prefetch: 1})
 	second := listen(t, b, "q", bourse.SubscribeOptions{Prefetch: 1})
 	epoch := active(t, first)
 	send(t, b, "q", "a", "b")
 	late := next(t, first)
-	clock.Advance(t, b, time.Minute)
+	advance(t, b, clock, time.Minute)
 	again := next(t, first)
 	require.Equal(t, []int{2, 1}, []int{again.Deliveries, again.Failures})
 	require.ErrorIs(t, late.Ack(), bourse.ErrStaleDelivery)
@@ -167,7 +167,7 @@ func TestSemanticsActiveAndOthers(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			clock := newHandClock()
+			clock := newClock()
 			c.def.Name, c.def.SingleActiveConsumer = "q", true
 			b := open(t, bourse.Options{Clock: clock}, c.def)
 			first := listen(t, b, "q", bourse.SubscribeOptions{Prefetch: 2})
@@ -190,7 +190,7 @@ func TestSemanticsActiveAndOthers(t *testing.T) {
 
 // A paused queue has an active consumer, and gets another, and delivers to nobody.
 func TestSemanticsActivePause(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", SingleActiveConsumer: true})
 	require.NoError(t, b.Pause(ctx, "q"))
 	first := listen(t, b, "q", bourse.SubscribeOptions{Prefetch: 1})
@@ -574,7 +574,7 @@ func TestSemanticsUntakenGoesBack(t *testing.T) {
 		"annex":           {transient: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			clock := newHandClock()
+			clock := newClock()
 			c.queue.Name, c.queue.AckDeadline, c.queue.MaxRetries = "q", 3*time.Second, bourse.NoRetry
 			b := open(t, bourse.Options{Clock: clock}, c.queue)
 			s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{AutoAck: c.auto})
@@ -583,17 +583,17 @@ func TestSemanticsUntakenGoesBack(t *testing.T) {
 				require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Body: []byte(body), Transient: c.transient}))
 			}
 			require.Equal(t, "a", string(next(t, s).Body))
-			clock.Advance(t, b, 2*time.Second-1)
+			advance(t, b, clock, 2*time.Second-1)
 			require.Zero(t, stats(t, b, "q").Released)
 			other := consume(t, b, "q", 1)
-			clock.Advance(t, b, 1)
+			advance(t, b, clock, 1)
 			d := next(t, other)
 			require.Equal(t, []any{"b", 2, 0}, []any{string(d.Body), d.Deliveries, d.Failures})
 			require.NoError(t, d.Ack())
 			nothing(t, b, clock, s)
-			clock.Advance(t, b, time.Second-1)
+			advance(t, b, clock, time.Second-1)
 			require.Zero(t, stats(t, b, "q").Failed)
-			clock.Advance(t, b, 1)
+			advance(t, b, clock, 1)
 			q := stats(t, b, "q")
 			late := uint64(1) // what was taken
 			if c.auto {
@@ -608,12 +608,12 @@ func TestSemanticsUntakenGoesBack(t *testing.T) {
 // A process that was stopped for longer than the deadline comes too late for both, and still only what was taken has failed.
 func TestSemanticsUntakenAfterAStop(t *testing.T) {
 	inProcessOnly(t, "a server cannot know what its client has taken")
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: 3 * time.Second, MaxRetries: bourse.NoRetry})
 	s := consume(t, b, "q", 0)
 	send(t, b, "q", "a", "b", "c")
 	require.Equal(t, "a", string(next(t, s).Body))
-	clock.Jump(t, b, time.Minute)
+	brokertest.Jump(t, b, clock, time.Minute)
 	q := stats(t, b, "q")
 	require.Equal(t, []uint64{2, 1, 1}, []uint64{q.Released, q.Failed, q.Dead})
 	for _, body := range []string{"b", "c"} {
@@ -624,7 +624,7 @@ func TestSemanticsUntakenAfterAStop(t *testing.T) {
 
 // The deadline of each loan is that of when it was lent.
 func TestSemanticsUntakenAfterUpdate(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	def := bourse.Queue{Name: "q", AckDeadline: 30 * time.Second}
 	b := open(t, bourse.Options{Clock: clock}, def)
 	consume(t, b, "q", 1)
@@ -638,7 +638,7 @@ func TestSemanticsUntakenAfterUpdate(t *testing.T) {
 		after    time.Duration
 		released uint64
 	}{{2*time.Second - 1, 0}, {1, 1}, {18*time.Second - 1, 9}, {1, 11}} { // the short one every two seconds, and then the long one
-		clock.Advance(t, b, step.after)
+		advance(t, b, clock, step.after)
 		require.Equal(t, step.released, stats(t, b, "q").Released)
 	}
 	require.Zero(t, stats(t, b, "q").Failed)
@@ -682,7 +682,7 @@ func TestSemanticsSlowConsumerLosesNothing(t *testing.T) {
 // Who lets messages go back is sent less at a time, down to one, and all again once it has taken what it was sent.
 func TestSemanticsPrefetchFollowsTheConsumer(t *testing.T) {
 	inProcessOnly(t, "a client requeues its buffer, and keeps its prefetch")
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: 3 * time.Second, MaxRetries: bourse.NoRetry})
 	for i := range 300 {
 		send(t, b, "q", strconv.Itoa(i))
@@ -691,7 +691,7 @@ func TestSemanticsPrefetchFollowsTheConsumer(t *testing.T) {
 	for _, lent := range []int{256, 128, 64, 32, 16, 8, 4, 2, 1, 1} {
 		barrier(t, b, clock)
 		require.Equal(t, lent, stats(t, b, "q").Unacked)
-		clock.Advance(t, b, 2*time.Second)
+		advance(t, b, clock, 2*time.Second)
 	}
 	require.Equal(t, "0", string(next(t, s).Body))
 	nothing(t, b, clock, s)
@@ -737,18 +737,18 @@ func TestSemanticsWhoComesLateIsServed(t *testing.T) {
 
 // A timer is set only while something waits, and ends with the subscription.
 func TestSemanticsNothingRingsForNothing(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: 3 * time.Second})
 	s := consume(t, b, "q", 0)
 	send(t, b, "q", "a")
 	require.NoError(t, next(t, s).Ack())
-	clock.Advance(t, b, time.Minute)
-	require.Zero(t, clock.Pending())
+	advance(t, b, clock, time.Minute)
+	require.Zero(t, brokertest.Pending(clock))
 	send(t, b, "q", "b")
 	barrier(t, b, clock)
 	require.NoError(t, s.Close())
-	require.False(t, clock.Step(clock.Now().Add(2*time.Second)), "a timer for a subscription that is closed")
-	clock.Advance(t, b, time.Minute)
-	require.Zero(t, clock.Pending())
+	require.False(t, brokertest.Step(clock, clock.Now().Add(2*time.Second)), "a timer for a subscription that is closed")
+	advance(t, b, clock, time.Minute)
+	require.Zero(t, brokertest.Pending(clock))
 	require.EqualValues(t, 1, stats(t, b, "q").Released)
 }

@@ -31,7 +31,7 @@ type home struct {
 	transient, own bool
 }
 
-func (p home) options(t require.TestingT, clock *handClock, fs *storage.MemFS) bourse.Options {
+func (p home) options(t require.TestingT, clock *bourse.TestClock, fs *storage.MemFS) bourse.Options {
 	o := bourse.Options{Clock: clock, Engine: onFS(t, fs)}
 	if p.own {
 		o.Engine = brokertest.PerQueue(o.Engine)
@@ -122,19 +122,19 @@ func TestSemanticsExpires(t *testing.T) {
 	} {
 		for _, p := range homes {
 			t.Run(c.name+", "+p.name, func(t *testing.T) {
-				clock := newHandClock()
+				clock := newClock()
 				def := bourse.Queue{Name: "q", Expires: lease, Transient: p.transient}
 				b := open(t, p.options(t, clock, new(storage.MemFS)), bourse.Exchange{Name: "e"}, def)
-				clock.Advance(t, b, lease/2)
+				advance(t, b, clock, lease/2)
 				c.act(t, b, def)
 				if c.want == 0 {
-					clock.Advance(t, b, 5*lease)
+					advance(t, b, clock, 5*lease)
 					require.True(t, exists(b, "q"))
 					return
 				}
-				clock.Advance(t, b, c.want-lease/2-1)
+				advance(t, b, clock, c.want-lease/2-1)
 				require.True(t, exists(b, "q"))
-				clock.Advance(t, b, 1)
+				advance(t, b, clock, 1)
 				ends(t, b, "q")
 			})
 		}
@@ -145,7 +145,7 @@ func TestSemanticsExpires(t *testing.T) {
 func TestSemanticsExpiresAsDelete(t *testing.T) {
 	for _, p := range homes {
 		t.Run(p.name, func(t *testing.T) {
-			clock := newHandClock()
+			clock := newClock()
 			def := bourse.Queue{Name: "q", Expires: time.Second, Transient: p.transient}
 			bound := bourse.Binding{Exchange: "e", Queue: "q"}
 			b := open(t, p.options(t, clock, new(storage.MemFS)), bourse.Exchange{Name: "e", Kind: bourse.Fanout}, def, bound)
@@ -153,7 +153,7 @@ func TestSemanticsExpiresAsDelete(t *testing.T) {
 			require.NoError(t, b.Publish(ctx, bourse.Message{Exchange: "e", Delay: time.Hour}))
 			d, err := b.Get(ctx, "q")
 			require.NoError(t, err)
-			clock.Advance(t, b, time.Second)
+			advance(t, b, clock, time.Second)
 			ends(t, b, "q")
 			require.ErrorIs(t, b.Check(bound), bourse.ErrNotFound)
 			require.ErrorIs(t, b.Publish(ctx, bourse.Message{Exchange: "e", Mandatory: true}), bourse.ErrUnroutable)
@@ -165,9 +165,9 @@ func TestSemanticsExpiresAsDelete(t *testing.T) {
 			require.Zero(t, stats(t, b, bourse.ParkingQueue).Enqueued)
 			require.NoError(t, b.Declare(ctx, def))
 			require.Zero(t, stats(t, b, "q").Enqueued)
-			clock.Advance(t, b, time.Second-1)
+			advance(t, b, clock, time.Second-1)
 			require.True(t, exists(b, "q"))
-			clock.Advance(t, b, 1)
+			advance(t, b, clock, 1)
 			ends(t, b, "q")
 			require.Zero(t, b.Stats().Storage.References)
 		})
@@ -198,7 +198,7 @@ func TestSemanticsExpiresOverRestarts(t *testing.T) {
 		} {
 			t.Run(c.name+", "+p.name, func(t *testing.T) {
 				noLeaks(t)
-				clock, fs := newHandClock(), new(storage.MemFS)
+				clock, fs := newClock(), new(storage.MemFS)
 				b, err := bourse.NewBroker(ctx, p.options(t, clock, fs))
 				require.NoError(t, err)
 				require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q", Expires: lease}))
@@ -206,13 +206,13 @@ func TestSemanticsExpiresOverRestarts(t *testing.T) {
 				if c.attended {
 					consume(t, b, "q", 1)
 				}
-				clock.Advance(t, b, lease/2)
+				advance(t, b, clock, lease/2)
 				left := fs
 				if c.crash {
 					left = crashed(fs)
 				}
 				require.NoError(t, b.Close())
-				clock.Step(clock.Now().Add(c.down))
+				brokertest.Step(clock, clock.Now().Add(c.down))
 				b = open(t, p.options(t, clock, left))
 				b.Served(ctx) // the end of the last session has its time from the clock
 				if c.left == 0 {
@@ -222,9 +222,9 @@ func TestSemanticsExpiresOverRestarts(t *testing.T) {
 					require.Zero(t, stats(t, b, "q").Ready)
 					c.left = lease
 				}
-				clock.Advance(t, b, c.left-1)
+				advance(t, b, clock, c.left-1)
 				require.True(t, exists(b, "q"))
-				clock.Advance(t, b, 1)
+				advance(t, b, clock, 1)
 				ends(t, b, "q")
 			})
 		}
@@ -235,7 +235,7 @@ func TestSemanticsExpiresOverRestarts(t *testing.T) {
 func TestSemanticsExpiresOrIsUsed(t *testing.T) {
 	for _, p := range homes {
 		t.Run(p.name, func(t *testing.T) {
-			clock := newHandClock()
+			clock := newClock()
 			b := open(t, p.options(t, clock, new(storage.MemFS)))
 			used, gone := 0, 0
 			for i := range 60 {
@@ -244,7 +244,7 @@ func TestSemanticsExpiresOrIsUsed(t *testing.T) {
 				send(t, b, q, "m")
 				barrier(t, b, clock)
 				var both sync.WaitGroup
-				both.Go(func() { clock.Step(clock.Now().Add(time.Second)) }) // ends by itself
+				both.Go(func() { brokertest.Step(clock, clock.Now().Add(time.Second)) }) // ends by itself
 				s, err := b.Subscribe(ctx, q, bourse.SubscribeOptions{})
 				both.Wait()
 				if err != nil {
@@ -254,11 +254,11 @@ func TestSemanticsExpiresOrIsUsed(t *testing.T) {
 					continue
 				}
 				used++
-				clock.Advance(t, b, 3*time.Second)
+				advance(t, b, clock, 3*time.Second)
 				require.NoError(t, next(t, s).AckSync(ctx))
 				require.True(t, exists(b, q))
 				require.NoError(t, s.Close())
-				clock.Advance(t, b, time.Second)
+				advance(t, b, clock, time.Second)
 				ends(t, b, q)
 			}
 			t.Logf("%d used, %d gone", used, gone)
@@ -270,18 +270,18 @@ func TestSemanticsExpiresOrIsUsed(t *testing.T) {
 func TestSemanticsExpiresOrIsDeclared(t *testing.T) {
 	for _, p := range homes {
 		t.Run(p.name, func(t *testing.T) {
-			clock := newHandClock()
+			clock := newClock()
 			b := open(t, p.options(t, clock, new(storage.MemFS)))
 			for i := range 60 {
 				def := bourse.Queue{Name: fmt.Sprint("q", i), Expires: time.Second, Transient: p.transient}
 				require.NoError(t, b.Declare(ctx, def))
 				barrier(t, b, clock)
 				var both sync.WaitGroup
-				both.Go(func() { clock.Step(clock.Now().Add(time.Second)) }) // ends by itself
+				both.Go(func() { brokertest.Step(clock, clock.Now().Add(time.Second)) }) // ends by itself
 				declared := clock.Now()
 				require.NoError(t, b.Declare(ctx, def))
 				s, err := b.Subscribe(ctx, def.Name, bourse.SubscribeOptions{})
-				clock.Rest()
+				brokertest.Rest(clock)
 				both.Wait()
 				if err != nil && clock.Now().After(declared) { // its time went by in between
 					require.ErrorIs(t, err, bourse.ErrNotFound)
@@ -300,8 +300,8 @@ func TestSemanticsExpiresOrIsDeclared(t *testing.T) {
 func TestSemanticsAutoDelete(t *testing.T) {
 	def := bourse.Queue{Name: "q", Transient: true, AutoDelete: true}
 	bound := bourse.Binding{Exchange: "e", Queue: "q"}
-	start := func(t *testing.T) (*bourse.Broker, *handClock) {
-		clock := newHandClock()
+	start := func(t *testing.T) (*bourse.Broker, *bourse.TestClock) {
+		clock := newClock()
 		return open(t, bourse.Options{Clock: clock}, bourse.Exchange{Name: "e", Kind: bourse.Fanout}, def, bound), clock
 	}
 	t.Run("it stays before the first", func(t *testing.T) {
@@ -313,7 +313,7 @@ func TestSemanticsAutoDelete(t *testing.T) {
 		require.NoError(t, b.Declare(ctx, def, bound))
 		_, err = b.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: -1})
 		require.ErrorIs(t, err, bourse.ErrInvalid)
-		clock.Advance(t, b, 1000*time.Hour)
+		advance(t, b, clock, 1000*time.Hour)
 		require.True(t, exists(b, "q"))
 	})
 	t.Run("it goes when Close returns", func(t *testing.T) {
@@ -376,16 +376,16 @@ func TestSemanticsAutoDelete(t *testing.T) {
 		both := bourse.Queue{Name: "both", Transient: true, AutoDelete: true, Expires: time.Hour}
 		for range 2 {
 			require.NoError(t, b.Declare(ctx, both))
-			clock.Advance(t, b, time.Hour-1)
+			advance(t, b, clock, time.Hour-1)
 			s := consume(t, b, "both", 1)
-			clock.Advance(t, b, time.Hour)
+			advance(t, b, clock, time.Hour)
 			require.True(t, exists(b, "both"))
 			require.NoError(t, b.Declare(ctx, both))
 			require.NoError(t, s.Close())
 			require.False(t, exists(b, "both"))
 		}
 		require.NoError(t, b.Declare(ctx, both))
-		clock.Advance(t, b, time.Hour)
+		advance(t, b, clock, time.Hour)
 		ends(t, b, "both")
 	})
 	t.Run("it is fixed", func(t *testing.T) {
@@ -483,7 +483,7 @@ func TestSemanticsAutoDeletePublish(t *testing.T) {
 
 // A queue whose messages must not be lost with it: they expire first, in one step, and then it goes when it is empty.
 func TestSemanticsDeleteDeadLetters(t *testing.T) {
-	clock, fs := newHandClock(), new(storage.MemFS)
+	clock, fs := newClock(), new(storage.MemFS)
 	b := open(t, bourse.Options{Clock: clock, Engine: onFS(t, fs)}, bourse.Queue{Name: "dead"},
 		bourse.Exchange{Name: "dlx", Kind: bourse.Fanout}, bourse.Binding{Exchange: "dlx", Queue: "dead"})
 	def := bourse.Queue{Name: "q", Priorities: 2, DeadLetter: bourse.DeadLetter{Exchange: "dlx"}}
@@ -492,7 +492,7 @@ func TestSemanticsDeleteDeadLetters(t *testing.T) {
 	sendWith(t, b, "q", "memory", bourse.Message{Transient: true})
 	d, err := b.Get(ctx, "q")
 	require.NoError(t, err)
-	clock.Advance(t, b, time.Second)
+	advance(t, b, clock, time.Second)
 	def.TTL = 1
 	require.NoError(t, b.Update(ctx, def))
 	barrier(t, b, clock)
@@ -530,7 +530,7 @@ func TestSemanticsUpdateTTL(t *testing.T) {
 		{"not at all, with its own", 0, bourse.NoWait, 20 * s, 5 * s},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			clock := newHandClock()
+			clock := newClock()
 			b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", TTL: row.from})
 			m := bourse.Message{RoutingKey: "q", TTL: row.own}
 			require.NoError(t, b.Publish(ctx, m))
@@ -539,18 +539,18 @@ func TestSemanticsUpdateTTL(t *testing.T) {
 			require.NoError(t, b.Publish(ctx, m))
 			require.NoError(t, back.Release(0))
 			lent := next(t, c)
-			clock.Advance(t, b, 5*s) // Update comes after that
+			advance(t, b, clock, 5*s) // Update comes after that
 			require.NoError(t, b.Update(ctx, bourse.Queue{Name: "q", TTL: row.to}))
 			switch {
 			case row.want == 0:
-				clock.Advance(t, b, time.Hour)
+				advance(t, b, clock, time.Hour)
 				require.Equal(t, 1, stats(t, b, "q").Ready)
 				require.Zero(t, stats(t, b, "q").Expired)
 				return
 			case row.want > 5*s:
-				clock.Advance(t, b, row.want-5*s-1)
+				advance(t, b, clock, row.want-5*s-1)
 				require.Equal(t, 1, stats(t, b, "q").Ready)
-				clock.Advance(t, b, 1)
+				advance(t, b, clock, 1)
 			}
 			require.Zero(t, stats(t, b, "q").Ready)
 			require.EqualValues(t, 1, stats(t, b, "q").Expired)
@@ -564,7 +564,7 @@ func TestSemanticsUpdateTTL(t *testing.T) {
 
 // Messages of all kinds expire under the new TTL in the order of their arrival; what has its own time is among them.
 func TestSemanticsUpdateTTLOfMany(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", Priorities: 3})
 	const n = 300 // more than a block
 	start := clock.Now()
@@ -574,18 +574,18 @@ func TestSemanticsUpdateTTLOfMany(t *testing.T) {
 			m.TTL = time.Hour
 		}
 		require.NoError(t, b.Publish(ctx, m))
-		clock.Advance(t, b, time.Second)
+		advance(t, b, clock, time.Second)
 	}
 	require.NoError(t, b.Update(ctx, bourse.Queue{Name: "q", Priorities: 2, TTL: n * time.Second}))
 	for i := range n {
 		require.EqualValues(t, i+1, stats(t, b, "q").Expired, "at %v", clock.Now().Sub(start))
-		clock.Advance(t, b, time.Second)
+		advance(t, b, clock, time.Second)
 	}
 	require.Zero(t, stats(t, b, "q").Ready)
 }
 
 func TestSemanticsUpdateKeepsEverything(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	q := bourse.Queue{Name: "q", Priorities: 5, MaxRetries: bourse.NoLimit}
 	fs := &storage.MemFS{}
 	b := open(t, bourse.Options{Clock: clock, Engine: onFS(t, fs)}, q, bourse.Exchange{Name: "dead"},
@@ -607,7 +607,7 @@ func TestSemanticsUpdateKeepsEverything(t *testing.T) {
 	require.NoError(t, one.Ack()) // the loans hold
 	require.NoError(t, two.Nack())
 	require.Equal(t, clock.Now().Add(time.Minute).UnixNano(), next(t, c).Deadline().UnixNano(), "a new loan")
-	clock.Advance(t, b, time.Second) // the new pause
+	advance(t, b, clock, time.Second) // the new pause
 	require.Zero(t, stats(t, b, "q").Delayed)
 
 	for _, reopen := range []bool{false, true} {

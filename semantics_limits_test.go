@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/storage"
 )
@@ -68,7 +69,7 @@ func TestLengthRejects(t *testing.T) {
 
 // What is delayed counts, from its publish on.
 func TestLengthCountsDelayed(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", MaxMessages: 2})
 	later := bourse.Message{RoutingKey: "q", DeliverAt: clock.Now().Add(time.Hour)}
 	require.NoError(t, b.Publish(ctx, later))
@@ -140,7 +141,7 @@ func TestLengthDropsHead(t *testing.T) {
 
 // A message that a consumer takes at once needs no room, and one that comes back takes none.
 func TestLengthDropsHeadForPublishesOnly(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", MaxMessages: 1, Overflow: bourse.DropHead,
 		Retry: bourse.Backoff{Min: time.Minute}})
 	s := consume(t, b, "q", 3)
@@ -162,13 +163,13 @@ func TestLengthDropsHeadForPublishesOnly(t *testing.T) {
 
 // If nothing is ready the delayed message that is due last goes.
 func TestLengthDropsDelayed(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", MaxMessages: 2, Overflow: bourse.DropHead})
 	for i, after := range []time.Duration{3, 1, 4, 2} {
 		m := bourse.Message{RoutingKey: "q", Body: []byte(fmt.Sprint(i)), DeliverAt: clock.Now().Add(after * time.Hour)}
 		require.NoError(t, b.Publish(ctx, m))
 	}
-	clock.Advance(t, b, 5*time.Hour)
+	advance(t, b, clock, 5*time.Hour)
 	require.Equal(t, []string{"1", "3"}, drain(t, b, "q"))
 }
 
@@ -197,7 +198,7 @@ func TestLengthDeadLetters(t *testing.T) {
 // A dead letter whose target is full stays where it died, counts there and is brought again, at longer and longer
 // intervals. Others go on.
 func TestLengthOfDeadLetterQueue(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Exchange{Name: "dlx"}, bourse.Queue{Name: "narrow", MaxMessages: 1},
 		bourse.Queue{Name: "wide"}, bourse.Binding{Exchange: "dlx", Queue: "narrow", Key: "narrow"},
 		bourse.Binding{Exchange: "dlx", Queue: "wide", Key: "narrow"}, bourse.Binding{Exchange: "dlx", Queue: "wide", Key: "wide"},
@@ -211,7 +212,7 @@ func TestLengthOfDeadLetterQueue(t *testing.T) {
 	}
 	rest := func() {
 		for range 3 {
-			clock.Rest()
+			brokertest.Rest(clock)
 			require.NoError(t, b.Declare(ctx))
 		}
 	}
@@ -221,7 +222,7 @@ func TestLengthOfDeadLetterQueue(t *testing.T) {
 		}
 	}
 	retrySet := func(after time.Duration) func() bool {
-		return func() bool { return clock.DueBy(clock.Now().Add(after)) }
+		return func() bool { return brokertest.DueWithin(clock, after) }
 	}
 	send(t, b, "narrow", "x")
 	reject("narrow")
@@ -233,14 +234,14 @@ func TestLengthOfDeadLetterQueue(t *testing.T) {
 	send(t, b, "q", "y")
 	requireFull(t, publish(b, "q", "z"), 0, "q")
 
-	clock.Step(clock.Now().Add(time.Second))
+	brokertest.Step(clock, clock.Now().Add(time.Second))
 	waitFor(retrySet(2 * time.Second))
 	require.Equal(t, 1, stats(t, b, "q").Dying)
 	require.Equal(t, []string{"x"}, drain(t, b, "narrow"))
-	clock.Step(clock.Now().Add(2*time.Second - 1))
+	brokertest.Step(clock, clock.Now().Add(2*time.Second-1))
 	rest()
 	require.Equal(t, 1, stats(t, b, "q").Dying)
-	clock.Step(clock.Now().Add(1))
+	brokertest.Step(clock, clock.Now().Add(1))
 	waitFor(func() bool { return stats(t, b, "q").Dying == 0 })
 	require.Equal(t, 1, stats(t, b, "narrow").Ready)
 	require.Equal(t, 2, stats(t, b, "wide").Ready)
@@ -266,7 +267,7 @@ func TestLengthOfDeadLetterQueueThatDrops(t *testing.T) {
 func TestLengthOfLargeDeadLetter(t *testing.T) {
 	for _, overflow := range []bourse.Overflow{bourse.RejectPublish, bourse.DropHead, bourse.Block} {
 		t.Run(overflow.String(), func(t *testing.T) {
-			clock := newHandClock()
+			clock := newClock()
 			b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "dead", MaxBytes: 200, Overflow: overflow},
 				bourse.Exchange{Name: "dlx", Kind: bourse.Fanout}, bourse.Binding{Exchange: "dlx", Queue: "dead"},
 				bourse.Queue{Name: "q", DeadLetter: bourse.DeadLetter{Exchange: "dlx"}})
@@ -275,11 +276,11 @@ func TestLengthOfLargeDeadLetter(t *testing.T) {
 			d, err := b.Get(ctx, "q")
 			require.NoError(t, err)
 			require.NoError(t, d.Reject("no"))
-			for !clock.DueBy(clock.Now().Add(time.Second)) {
+			for !brokertest.DueWithin(clock, time.Second) {
 				require.NoError(t, b.Declare(ctx))
 			}
 			require.Equal(t, []string{"x"}, drain(t, b, "dead"))
-			clock.Step(clock.Now().Add(time.Second))
+			brokertest.Step(clock, clock.Now().Add(time.Second))
 			barrier(t, b, clock)
 			require.Equal(t, 1, stats(t, b, "dead").Ready)
 			require.Len(t, drain(t, b, "dead"), 1)
@@ -453,7 +454,7 @@ func TestTTLEffective(t *testing.T) {
 		{bourse.MaxDelay, bourse.MaxDelay - 1, bourse.MaxDelay - 1},
 	} {
 		t.Run(fmt.Sprintf("%v %v", c.queue, c.message), func(t *testing.T) {
-			bothClocks(t, bourse.Queue{Name: "q", TTL: c.queue}, func(t *testing.T, b *bourse.Broker, _ *handClock, pass passing) {
+			bothClocks(t, bourse.Queue{Name: "q", TTL: c.queue}, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
 				sendWith(t, b, "q", "m", bourse.Message{TTL: c.message})
 				pass(c.want - 1)
 				require.Equal(t, 1, stats(t, b, "q").Ready)
@@ -469,7 +470,7 @@ func TestTTLEffective(t *testing.T) {
 
 // A message on loan does not expire; what comes back keeps its time, and dies at once if that is over.
 func TestTTLOnLoan(t *testing.T) {
-	bothClocks(t, bourse.Queue{Name: "q", TTL: time.Minute}, func(t *testing.T, b *bourse.Broker, _ *handClock, pass passing) {
+	bothClocks(t, bourse.Queue{Name: "q", TTL: time.Minute}, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
 		send(t, b, "q", "early", "late", "acked")
 		s := consume(t, b, "q", 3)
 		early := next(t, s)
@@ -486,7 +487,7 @@ func TestTTLOnLoan(t *testing.T) {
 		pass(0)
 		require.Equal(t, []uint64{2, 2, 1}, []uint64{stats(t, b, "q").Expired, stats(t, b, "q").Discarded, stats(t, b, "q").Acked})
 	})
-	bothClocks(t, bourse.Queue{Name: "q", TTL: time.Minute}, func(t *testing.T, b *bourse.Broker, _ *handClock, pass passing) {
+	bothClocks(t, bourse.Queue{Name: "q", TTL: time.Minute}, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
 		send(t, b, "q", "m")
 		s := consume(t, b, "q", 1)
 		d := next(t, s)
@@ -510,7 +511,7 @@ func TestTTLNoWait(t *testing.T) {
 		"message": {bourse.Queue{Name: "q", TTL: time.Hour}, bourse.Message{TTL: bourse.NoWait}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bothClocks(t, def.queue, func(t *testing.T, b *bourse.Broker, _ *handClock, pass passing) {
+			bothClocks(t, def.queue, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
 				sendWith(t, b, "q", "nobody", def.message)
 				require.EqualValues(t, 1, stats(t, b, "q").Expired)
 				s := consume(t, b, "q", 1)
@@ -531,7 +532,7 @@ func TestTTLNoWait(t *testing.T) {
 // A message expires wherever it stands: behind those that stay, in any level, and without consumers.
 func TestTTLAnyPosition(t *testing.T) {
 	q := bourse.Queue{Name: "q", Priorities: 10}
-	bothClocks(t, q, func(t *testing.T, b *bourse.Broker, _ *handClock, pass passing) {
+	bothClocks(t, q, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
 		for i := range 300 {
 			m := bourse.Message{Priority: uint8(i % 10)}
 			if i%3 == 0 {
@@ -557,7 +558,7 @@ func TestTTLAnyPosition(t *testing.T) {
 // of that queue counts afresh.
 func TestTTLDeadLetter(t *testing.T) {
 	q := bourse.Queue{Name: "q", Priorities: 3, DeadLetter: bourse.DeadLetter{Exchange: "dead"}}
-	bothClocks(t, q, func(t *testing.T, b *bourse.Broker, _ *handClock, pass passing) {
+	bothClocks(t, q, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
 		require.NoError(t, b.Declare(ctx, bourse.Exchange{Name: "dead", Kind: bourse.Fanout}, bourse.Queue{Name: "d", TTL: time.Hour},
 			bourse.Binding{Exchange: "dead", Queue: "d"}))
 		sendWith(t, b, "q", "third", bourse.Message{TTL: 3 * time.Second, Priority: 2})
@@ -586,7 +587,7 @@ func TestTTLDeadLetter(t *testing.T) {
 
 // A delayed message is not ready before its time, and its TTL counts from then. It takes its place by its arrival.
 func TestDelay(t *testing.T) {
-	bothClocks(t, bourse.Queue{Name: "q", TTL: time.Minute}, func(t *testing.T, b *bourse.Broker, _ *handClock, pass passing) {
+	bothClocks(t, bourse.Queue{Name: "q", TTL: time.Minute}, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
 		s := consume(t, b, "q", 10)
 		sendWith(t, b, "q", "delayed", bourse.Message{Delay: time.Hour})
 		require.Equal(t, []int{0, 1, 0}, []int{stats(t, b, "q").Ready, stats(t, b, "q").Delayed, stats(t, b, "q").Unacked})
@@ -598,7 +599,7 @@ func TestDelay(t *testing.T) {
 		require.Zero(t, d.Delay)
 		require.NoError(t, d.Ack())
 	})
-	bothClocks(t, bourse.Queue{Name: "q", TTL: time.Minute}, func(t *testing.T, b *bourse.Broker, _ *handClock, pass passing) {
+	bothClocks(t, bourse.Queue{Name: "q", TTL: time.Minute}, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
 		sendWith(t, b, "q", "delayed", bourse.Message{Delay: time.Hour, TTL: 10 * time.Second})
 		pass(time.Hour - time.Second)
 		send(t, b, "q", "behind")
@@ -612,7 +613,7 @@ func TestDelay(t *testing.T) {
 		pass(1)
 		require.EqualValues(t, 1, stats(t, b, "q").Expired)
 	})
-	bothClocks(t, bourse.Queue{Name: "q"}, func(t *testing.T, b *bourse.Broker, _ *handClock, pass passing) {
+	bothClocks(t, bourse.Queue{Name: "q"}, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
 		sendWith(t, b, "q", "past", bourse.Message{DeliverAt: time.Unix(1, 0)})
 		require.Equal(t, 1, stats(t, b, "q").Ready)
 		sendWith(t, b, "q", "no wait", bourse.Message{Delay: time.Second, TTL: bourse.NoWait})
@@ -624,34 +625,34 @@ func TestDelay(t *testing.T) {
 // What is due while nothing runs happens once when the broker is opened again; nothing happens early.
 func TestDelayWhileDown(t *testing.T) {
 	fs := &storage.MemFS{}
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Engine: onFS(t, fs), Clock: clock}, bourse.Queue{Name: "q"})
 	sendWith(t, b, "q", "soon", bourse.Message{Delay: time.Minute})
 	sendWith(t, b, "q", "later", bourse.Message{Delay: 3 * time.Hour})
 	sendWith(t, b, "q", "expires", bourse.Message{TTL: time.Minute})
 	require.NoError(t, b.Close())
-	require.Zero(t, clock.Pending())
-	clock.Step(clock.Now().Add(2 * time.Hour))
+	require.Zero(t, brokertest.Pending(clock))
+	brokertest.Step(clock, clock.Now().Add(2*time.Hour))
 	b = open(t, bourse.Options{Engine: onFS(t, fs), Clock: clock})
 	barrier(t, b, clock)
 	require.Equal(t, []string{"soon"}, drain(t, b, "q"))
 	require.EqualValues(t, 1, stats(t, b, "q").Expired)
-	clock.Advance(t, b, time.Hour-1)
+	advance(t, b, clock, time.Hour-1)
 	require.Empty(t, drain(t, b, "q"))
-	clock.Advance(t, b, 1)
+	advance(t, b, clock, 1)
 	require.Equal(t, []string{"later"}, drain(t, b, "q"))
 }
 
 // A computer's clock that goes back holds the broker's still; it makes nothing early, and nothing later than it went back.
 func TestDelayClockBack(t *testing.T) {
-	clock := newHandClock()
-	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"})
+	clock := newClock()
+	b := open(t, bourse.Options{Clock: wallOnly(clock)}, bourse.Queue{Name: "q"})
 	sendWith(t, b, "q", "m", bourse.Message{Delay: time.Minute})
-	clock.Advance(t, b, 30*time.Second)
-	clock.Set(clock.Now().Add(-10 * time.Second))
-	clock.Advance(t, b, 40*time.Second-1)
+	advance(t, b, clock, 30*time.Second)
+	brokertest.Skip(clock, -10*time.Second)
+	advance(t, b, clock, 40*time.Second-1)
 	require.Equal(t, 1, stats(t, b, "q").Delayed)
-	clock.Advance(t, b, 1)
+	advance(t, b, clock, 1)
 	require.Equal(t, []string{"m"}, drain(t, b, "q"))
 }
 
@@ -662,7 +663,7 @@ func TestDelayMany(t *testing.T) {
 	if testing.Short() || invariant.Costly { // which looks at all that waits after each command
 		n = 2_000
 	}
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"})
 	rng := rand.New(rand.NewPCG(1, 1))
 	const longest = 7 * 30 * 24 * time.Hour
@@ -689,7 +690,7 @@ func TestDelayMany(t *testing.T) {
 	for seen < n {
 		pass := 12 * time.Hour
 		barrier(t, b, clock)
-		clock.Step(clock.Now().Add(pass))
+		brokertest.Step(clock, clock.Now().Add(pass))
 		barrier(t, b, clock)
 		now := clock.Now()
 		for range stats(t, b, "q").Unacked {

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/storage"
 )
@@ -18,7 +19,7 @@ import (
 // clock that is moved by hand. internal/machine has the arithmetic, and in testdata/scripts/rate*.txt the rules command by command.
 
 // perSecond is a broker with one queue q of that rate.
-func perSecond(t *testing.T, clock *handClock, r bourse.Rate, change ...func(*bourse.Queue)) *bourse.Broker {
+func perSecond(t *testing.T, clock *bourse.TestClock, r bourse.Rate, change ...func(*bourse.Queue)) *bourse.Broker {
 	q := bourse.Queue{Name: "q", Rate: r}
 	for _, c := range change {
 		c(&q)
@@ -27,7 +28,7 @@ func perSecond(t *testing.T, clock *handClock, r bourse.Rate, change ...func(*bo
 }
 
 // handedOut is how many deliveries the queue has made.
-func handedOut(t *testing.T, b *bourse.Broker, clock *handClock) int {
+func handedOut(t *testing.T, b *bourse.Broker, clock *bourse.TestClock) int {
 	barrier(t, b, clock)
 	return int(stats(t, b, "q").Delivered)
 }
@@ -40,15 +41,15 @@ func TestSemanticsRateCounts(t *testing.T) {
 		}
 	}
 	one := bourse.Rate{Deliveries: 1, Burst: 2}
-	for name, run := range map[string]func(t *testing.T, b *bourse.Broker, clock *handClock){
-		"one subscription": func(t *testing.T, b *bourse.Broker, _ *handClock) { consume(t, b, "q", 50); fill(t, b, 9) },
-		"several subscriptions": func(t *testing.T, b *bourse.Broker, _ *handClock) {
+	for name, run := range map[string]func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock){
+		"one subscription": func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock) { consume(t, b, "q", 50); fill(t, b, 9) },
+		"several subscriptions": func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock) {
 			fill(t, b, 9)
 			consume(t, b, "q", 2)
 			consume(t, b, "q", 2)
 			consume(t, b, "q", 2)
 		},
-		"get": func(t *testing.T, b *bourse.Broker, _ *handClock) {
+		"get": func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock) {
 			fill(t, b, 9)
 			consume(t, b, "q", 1)
 			_, err := b.Get(ctx, "q")
@@ -56,7 +57,7 @@ func TestSemanticsRateCounts(t *testing.T) {
 			_, err = b.Get(ctx, "q")
 			require.ErrorIs(t, err, bourse.ErrHeldBack)
 		},
-		"redelivery": func(t *testing.T, b *bourse.Broker, clock *handClock) {
+		"redelivery": func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock) {
 			s := consume(t, b, "q", 1)
 			fill(t, b, 1)
 			require.NoError(t, next(t, s).Nack())
@@ -64,7 +65,7 @@ func TestSemanticsRateCounts(t *testing.T) {
 			nothing(t, b, clock, s)
 			require.Equal(t, 1, stats(t, b, "q").Ready)
 		},
-		"auto ack": func(t *testing.T, b *bourse.Broker, _ *handClock) {
+		"auto ack": func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock) {
 			fill(t, b, 9)
 			s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: 1, AutoAck: true})
 			require.NoError(t, err)
@@ -74,19 +75,19 @@ func TestSemanticsRateCounts(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			clock := newHandClock()
+			clock := newClock()
 			b := perSecond(t, clock, one)
 			run(t, b, clock)
 			require.Equal(t, 2, handedOut(t, b, clock))
 			until := clock.Now().Add(time.Second)
 			require.True(t, stats(t, b, "q").HeldUntil.Equal(until))
-			clock.Advance(t, b, time.Second-1)
+			advance(t, b, clock, time.Second-1)
 			require.Equal(t, 2, handedOut(t, b, clock))
 			if name == "get" {
 				_, err := b.Get(ctx, "q")
 				require.ErrorIs(t, err, bourse.ErrHeldBack)
 			}
-			clock.Advance(t, b, 1)
+			advance(t, b, clock, 1)
 			if name == "get" {
 				require.Zero(t, stats(t, b, "q").HeldUntil)
 				_, err := b.Get(ctx, "q")
@@ -101,19 +102,19 @@ func TestSemanticsRateCounts(t *testing.T) {
 // What is next, and for whom, is as without a rate; pauses, deadlines and expiry go on.
 func TestSemanticsRateOnlyHoldsBack(t *testing.T) {
 	single := bourse.Rate{Deliveries: 1, Burst: 1}
-	bodies := func(t *testing.T, b *bourse.Broker, clock *handClock, n int) (got []string) {
+	bodies := func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock, n int) (got []string) {
 		s := consume(t, b, "q", 1)
 		for range n {
 			d := next(t, s)
 			got = append(got, string(d.Body))
 			require.NoError(t, d.Ack())
 			barrier(t, b, clock)
-			clock.Advance(t, b, time.Second)
+			advance(t, b, clock, time.Second)
 		}
 		return got
 	}
 	t.Run("priority and fairness", func(t *testing.T) {
-		clock := newHandClock()
+		clock := newClock()
 		b := perSecond(t, clock, single, func(q *bourse.Queue) { q.Priorities, q.Fairness.LowerOneIn = 3, 3 })
 		for _, p := range []uint8{0, 0, 1, 2, 2, 2} {
 			publishAt(t, b, "q", fmt.Sprint(p), p)
@@ -121,7 +122,7 @@ func TestSemanticsRateOnlyHoldsBack(t *testing.T) {
 		require.Equal(t, []string{"2", "2", "1", "2", "0", "0"}, bodies(t, b, clock, 6))
 	})
 	t.Run("groups", func(t *testing.T) {
-		clock := newHandClock()
+		clock := newClock()
 		b := perSecond(t, clock, single)
 		for _, m := range []string{"a1", "a2", "b1", "a3"} {
 			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Body: []byte(m), GroupID: m[:1]}))
@@ -129,7 +130,7 @@ func TestSemanticsRateOnlyHoldsBack(t *testing.T) {
 		require.Equal(t, []string{"a1", "b1", "a2", "a3"}, bodies(t, b, clock, 4))
 	})
 	t.Run("consumer priority", func(t *testing.T) {
-		clock := newHandClock()
+		clock := newClock()
 		b := perSecond(t, clock, single)
 		low := consume(t, b, "q", 5)
 		send(t, b, "q", "first", "second")
@@ -137,28 +138,28 @@ func TestSemanticsRateOnlyHoldsBack(t *testing.T) {
 		high, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: 5, Priority: 1})
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, high.Close()) })
-		clock.Advance(t, b, time.Second)
+		advance(t, b, clock, time.Second)
 		nothing(t, b, clock, low)
 		require.Equal(t, "second", string(next(t, high).Body))
 	})
 	t.Run("pause", func(t *testing.T) {
-		clock := newHandClock()
+		clock := newClock()
 		b := perSecond(t, clock, single)
 		s := consume(t, b, "q", 5)
 		send(t, b, "q", "first", "second")
 		next(t, s)
 		require.NoError(t, b.Pause(ctx, "q"))
-		clock.Advance(t, b, 10*time.Minute)
+		advance(t, b, clock, 10*time.Minute)
 		nothing(t, b, clock, s)
 		send(t, b, "q", "third")
 		require.NoError(t, b.Resume(ctx, "q"))
 		require.Equal(t, "second", string(next(t, s).Body))
 		nothing(t, b, clock, s) // ten minutes are no more than Burst
-		clock.Advance(t, b, time.Second)
+		advance(t, b, clock, time.Second)
 		require.Equal(t, "third", string(next(t, s).Body))
 	})
 	t.Run("expiry", func(t *testing.T) {
-		clock := newHandClock()
+		clock := newClock()
 		b := perSecond(t, clock, single)
 		s := consume(t, b, "q", 5)
 		for _, ttl := range []time.Duration{bourse.NoWait, bourse.NoWait, time.Second - 1, time.Second} {
@@ -166,52 +167,52 @@ func TestSemanticsRateOnlyHoldsBack(t *testing.T) {
 		}
 		next(t, s)
 		require.EqualValues(t, 1, stats(t, b, "q").Expired, "one that may not wait")
-		clock.Advance(t, b, time.Second)
+		advance(t, b, clock, time.Second)
 		require.EqualValues(t, 3, stats(t, b, "q").Expired, "due and allowed at one instant is too late")
 		nothing(t, b, clock, s)
 	})
 	t.Run("deadline", func(t *testing.T) {
-		clock := newHandClock()
+		clock := newClock()
 		hourly := bourse.Rate{Deliveries: 1, Per: time.Hour, Burst: 1}
 		b := perSecond(t, clock, hourly, func(q *bourse.Queue) { q.AckDeadline = time.Minute })
 		s := consume(t, b, "q", 5)
 		send(t, b, "q", "m")
 		d := next(t, s)
-		clock.Advance(t, b, time.Minute)
+		advance(t, b, clock, time.Minute)
 		require.EqualValues(t, 1, stats(t, b, "q").TimedOut)
 		require.ErrorIs(t, d.Ack(), bourse.ErrStaleDelivery)
 		nothing(t, b, clock, s)
-		clock.Advance(t, b, 59*time.Minute)
+		advance(t, b, clock, 59*time.Minute)
 		require.Equal(t, 2, next(t, s).Deliveries)
 	})
 }
 
 // A queue that holds nothing, or has nobody to give it to, sets no timer for its rate.
 func TestSemanticsRateWakesNobody(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := perSecond(t, clock, bourse.Rate{Deliveries: 1, Burst: 1})
 	send(t, b, "q", "a", "b")
 	d, err := b.Get(ctx, "q")
 	require.NoError(t, err)
 	require.NoError(t, d.AckSync(ctx))
-	clock.Advance(t, b, 31*time.Minute) // the deadline of the loan that is over
-	require.Zero(t, clock.Pending(), "one is ready, but nobody is there")
+	advance(t, b, clock, 31*time.Minute) // the deadline of the loan that is over
+	require.Zero(t, brokertest.Pending(clock), "one is ready, but nobody is there")
 	s := consume(t, b, "q", 1)
 	d = next(t, s)
 	require.NoError(t, d.AckSync(ctx))
-	clock.Advance(t, b, 31*time.Minute)
-	require.Zero(t, clock.Pending(), "a consumer is there, and nothing is ready")
+	advance(t, b, clock, 31*time.Minute)
+	require.Zero(t, brokertest.Pending(clock), "a consumer is there, and nothing is ready")
 	require.Zero(t, stats(t, b, "q").HeldUntil)
 }
 
 // The default is one second, and all of it at once.
 func TestSemanticsRateDefaults(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := perSecond(t, clock, bourse.Rate{Deliveries: 3})
 	send(t, b, "q", "1", "2", "3", "4", "5", "6", "7", "8")
 	consume(t, b, "q", 50)
 	require.Equal(t, 3, handedOut(t, b, clock))
-	clock.Advance(t, b, time.Second)
+	advance(t, b, clock, time.Second)
 	require.Equal(t, 6, handedOut(t, b, clock))
 }
 
@@ -220,7 +221,7 @@ func TestSemanticsRateOverARestart(t *testing.T) {
 	for _, crash := range []bool{false, true} {
 		t.Run(fmt.Sprint("crash ", crash), func(t *testing.T) {
 			noLeaks(t)
-			clock, fs := newHandClock(), new(storage.MemFS)
+			clock, fs := newClock(), new(storage.MemFS)
 			start := func() *bourse.Broker {
 				b, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs), Clock: clock})
 				require.NoError(t, err)
@@ -240,8 +241,8 @@ func TestSemanticsRateOverARestart(t *testing.T) {
 				}
 				require.NoError(t, b.Close())
 				fs = left
-				clock = newHandClock()
-				clock.Step(begin.Add(at))
+				clock = newClock()
+				brokertest.Step(clock, begin.Add(at))
 				b = start()
 				d, err := b.Get(ctx, "q")
 				if i < 3 {
@@ -259,7 +260,7 @@ func TestSemanticsRateOverARestart(t *testing.T) {
 
 // A changed rate goes on with what was left, in whole deliveries; one that is new begins full.
 func TestSemanticsRateUpdate(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	q := bourse.Queue{Name: "q"}
 	b := open(t, bourse.Options{Clock: clock}, q)
 	send(t, b, "q", make([]string, 60)...)
@@ -280,14 +281,14 @@ func TestSemanticsRateUpdate(t *testing.T) {
 	}
 	change(bourse.Rate{Deliveries: 5, Per: time.Second})
 	require.Equal(t, 5, left(), "new, so full")
-	clock.Advance(t, b, 500*time.Millisecond) // two and a half
+	advance(t, b, clock, 500*time.Millisecond) // two and a half
 	change(bourse.Rate{Deliveries: 1, Per: time.Minute, Burst: 9})
 	require.Equal(t, 2, left())
-	clock.Advance(t, b, time.Minute-1)
+	advance(t, b, clock, time.Minute-1)
 	require.Zero(t, left(), "the half is gone")
 	change(bourse.Rate{Deliveries: 1, Per: time.Second, Burst: 9})
 	require.Zero(t, left())
-	clock.Advance(t, b, 7*time.Second)
+	advance(t, b, clock, 7*time.Second)
 	q.MaxMessages = 100
 	require.NoError(t, b.Update(ctx, q), "another field")
 	change(bourse.Rate{Deliveries: 1, Per: time.Second, Burst: 3})
@@ -304,7 +305,7 @@ func TestSemanticsRateUpdate(t *testing.T) {
 	s := consume(t, b, "q", 1)
 	nothing(t, b, clock, s)
 	change(bourse.Rate{Deliveries: 1})
-	clock.Advance(t, b, time.Second)
+	advance(t, b, clock, time.Second)
 	next(t, s)
 }
 
@@ -369,7 +370,7 @@ func TestSemanticsAgingLongestWait(t *testing.T) {
 		for _, lowerOneIn := range []int{0, 4} {
 			t.Run(fmt.Sprint(levels, lowerOneIn), func(t *testing.T) {
 				aging := 2 * time.Second / time.Duration(levels)
-				clock := newHandClock()
+				clock := newClock()
 				b := open(t, bourse.Options{Clock: clock}, bourse.Queue{
 					Name: "q", Priorities: levels, Fairness: bourse.Fairness{Aging: aging, LowerOneIn: lowerOneIn},
 				})
@@ -392,7 +393,7 @@ func TestSemanticsAgingLongestWait(t *testing.T) {
 						}
 						require.LessOrEqual(t, clock.Now().Sub(start), most, "level %d", d.Priority)
 					}
-					clock.Step(clock.Now().Add(period))
+					brokertest.Step(clock, clock.Now().Add(period))
 				}
 			})
 		}
@@ -401,11 +402,11 @@ func TestSemanticsAgingLongestWait(t *testing.T) {
 
 // Strict priority is the default: a lower level waits as long as there is anything above it.
 func TestSemanticsStrictPriority(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", Priorities: 2})
 	publishAt(t, b, "q", "low", 0)
 	for range 50 {
-		clock.Step(clock.Now().Add(time.Hour))
+		brokertest.Step(clock, clock.Now().Add(time.Hour))
 		publishAt(t, b, "q", "high", 1)
 		require.Equal(t, "high", string(takeOne(t, b, "q").Body))
 	}
@@ -431,13 +432,13 @@ func TestSemanticsBump(t *testing.T) {
 }
 
 func TestSemanticsLevelStats(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", Priorities: 3}, bourse.Queue{Name: "flat"})
 	require.Equal(t, []bourse.LevelStats{{}, {}, {}}, stats(t, b, "q").Levels)
 	require.Nil(t, stats(t, b, "flat").Levels)
 	for i, level := range []uint8{0, 2, 0, 9} {
 		publishAt(t, b, "q", fmt.Sprint(i), level)
-		clock.Step(clock.Now().Add(time.Second))
+		brokertest.Step(clock, clock.Now().Add(time.Second))
 	}
 	require.Equal(t, []bourse.LevelStats{{2, 4 * time.Second}, {}, {2, 3 * time.Second}}, stats(t, b, "q").Levels)
 	s := consume(t, b, "q", 1)
@@ -448,7 +449,7 @@ func TestSemanticsLevelStats(t *testing.T) {
 	require.NoError(t, next(t, s).Ack())
 	barrier(t, b, clock)
 	require.Equal(t, []bourse.LevelStats{{}, {}, {}}, stats(t, b, "q").Levels, "the last is on loan, one is delayed")
-	clock.Advance(t, b, time.Minute)
+	advance(t, b, clock, time.Minute)
 	require.Equal(t, []bourse.LevelStats{{}, {}, {1, time.Minute + 3*time.Second}}, stats(t, b, "q").Levels, "since it arrived")
 	require.Equal(t, time.Minute+3*time.Second, stats(t, b, "q").Oldest)
 	_, err := b.Purge(ctx, "q")
@@ -458,13 +459,13 @@ func TestSemanticsLevelStats(t *testing.T) {
 
 // Oldest is of the message that is next, whichever level is served.
 func TestSemanticsOldestIsOfTheNext(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", Priorities: 2, Fairness: bourse.Fairness{Aging: time.Minute}})
 	publishAt(t, b, "q", "low", 0)
-	clock.Step(clock.Now().Add(30 * time.Second))
+	brokertest.Step(clock, clock.Now().Add(30*time.Second))
 	publishAt(t, b, "q", "high", 1)
 	require.Zero(t, stats(t, b, "q").Oldest)
-	clock.Advance(t, b, 30*time.Second)
+	advance(t, b, clock, 30*time.Second)
 	require.Equal(t, time.Minute, stats(t, b, "q").Oldest)
 }
 
@@ -534,7 +535,7 @@ func TestSemanticsGroups(t *testing.T) {
 			do: func(*bourse.Broker, *bourse.Delivery) error { return nil }, rest: time.Hour},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			clock := newHandClock()
+			clock := newClock()
 			row.q.Name = "q"
 			b := open(t, bourse.Options{Clock: clock}, row.q)
 			sendGroup(t, b, "a1", "a2", "a3")
@@ -552,7 +553,7 @@ func TestSemanticsGroups(t *testing.T) {
 			if row.rest == 0 {
 				return
 			}
-			clock.Advance(t, b, row.rest-1)
+			advance(t, b, clock, row.rest-1)
 			nothing(t, b, clock, s)
 			sendGroup(t, b, "b1", "-1")
 			other, bodies := nexts(t, s, 2)
@@ -560,7 +561,7 @@ func TestSemanticsGroups(t *testing.T) {
 			for _, d := range other {
 				require.NoError(t, d.AckSync(ctx))
 			}
-			clock.Advance(t, b, 1)
+			advance(t, b, clock, 1)
 			if row.at != "" {
 				require.Equal(t, row.at, string(next(t, s).Body))
 			}
@@ -608,7 +609,7 @@ func TestSemanticsGroupConcurrency(t *testing.T) {
 		{3, []string{"a1", "a2", "a3"}},
 		{bourse.NoLimit, []string{"a1", "a2", "a3", "a4", "a5"}},
 	} {
-		clock := newHandClock()
+		clock := newClock()
 		b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", GroupConcurrency: row.concurrency})
 		sendGroup(t, b, "a1", "a2", "a3", "a4", "a5")
 		s := consume(t, b, "q", 10)
@@ -627,14 +628,14 @@ func TestSemanticsGroupConcurrency(t *testing.T) {
 
 // A message that its publisher delayed holds nobody back, and is in its place once it is ready.
 func TestSemanticsGroupsDelayed(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"})
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", GroupID: "a", Delay: time.Minute, Body: []byte("a0")}))
 	sendGroup(t, b, "a1", "a2", "a3")
 	s := consume(t, b, "q", 10)
 	d := next(t, s)
 	require.Equal(t, "a1", string(d.Body))
-	clock.Advance(t, b, time.Minute)
+	advance(t, b, clock, time.Minute)
 	nothing(t, b, clock, s)
 	require.NoError(t, d.Ack())
 	require.Equal(t, "a0", string(next(t, s).Body))
@@ -642,7 +643,7 @@ func TestSemanticsGroupsDelayed(t *testing.T) {
 
 // The group goes with a dead message, and orders it where the dead are worked on.
 func TestSemanticsGroupsOfTheDead(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"})
 	sendGroup(t, b, "a1", "a2", "b1")
 	s := consume(t, b, "q", 10)
@@ -665,7 +666,7 @@ func TestSemanticsGroupsOfTheDead(t *testing.T) {
 
 // A restart keeps the order of groups, their turns, and what holds them back.
 func TestSemanticsGroupsRestart(t *testing.T) {
-	clock, dir := newHandClock(), t.TempDir()
+	clock, dir := newClock(), t.TempDir()
 	b := open(t, bourse.Options{Clock: clock, Dir: dir}, bourse.Queue{Name: "q"})
 	sendGroup(t, b, "a1", "a2", "b1", "b2")
 	d, err := b.Get(ctx, "q")
@@ -682,7 +683,7 @@ func TestSemanticsGroupsRestart(t *testing.T) {
 	d = next(t, s)
 	require.Equal(t, "b1 2", string(d.Body)+" "+string(rune('0'+d.Deliveries)))
 	nothing(t, b, clock, s)
-	clock.Advance(t, b, time.Minute)
+	advance(t, b, clock, time.Minute)
 	require.Equal(t, "a1", string(next(t, s).Body))
 	nothing(t, b, clock, s)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -37,7 +38,7 @@ func take(t require.TestingT, b *bourse.Broker, queue string) *bourse.Delivery {
 
 // Only Done makes a message seen: whatever else happens to it, it is new when it comes back.
 func TestSemanticsInboxSeen(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{
 		Name: "q", Inbox: bourse.InboxMemory{Window: time.Hour}, AckDeadline: time.Minute, MaxRetries: bourse.NoLimit,
 	})
@@ -46,7 +47,7 @@ func TestSemanticsInboxSeen(t *testing.T) {
 	for _, back := range []func(d *bourse.Delivery) error{
 		func(d *bourse.Delivery) error { return d.Nack() },
 		func(d *bourse.Delivery) error { return d.Release(0) },
-		func(*bourse.Delivery) error { clock.Advance(t, b, time.Minute); return nil },
+		func(*bourse.Delivery) error { advance(t, b, clock, time.Minute); return nil },
 	} {
 		d := take(t, b, "q")
 		require.False(t, hasSeen(t, inbox, d))
@@ -70,7 +71,7 @@ func TestSemanticsInboxSeen(t *testing.T) {
 
 // The window counts from the first Done.
 func TestSemanticsInboxWindow(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock},
 		bourse.Queue{Name: "q", Inbox: bourse.InboxMemory{Window: time.Hour}, AckDeadline: 2 * time.Hour})
 	inbox := inboxOf(t, b, "q")
@@ -79,11 +80,11 @@ func TestSemanticsInboxWindow(t *testing.T) {
 	}
 	first, second, third := take(t, b, "q"), take(t, b, "q"), take(t, b, "q")
 	require.NoError(t, inbox.Done(ctx, first))
-	clock.Advance(t, b, time.Minute)
+	advance(t, b, clock, time.Minute)
 	require.NoError(t, inbox.Done(ctx, second))
-	clock.Advance(t, b, 59*time.Minute-1)
+	advance(t, b, clock, 59*time.Minute-1)
 	require.True(t, hasSeen(t, inbox, third))
-	clock.Advance(t, b, 1)
+	advance(t, b, clock, 1)
 	require.False(t, hasSeen(t, inbox, third))
 	require.NoError(t, inbox.Done(ctx, third))
 	require.True(t, hasSeen(t, inbox, third))
@@ -92,7 +93,7 @@ func TestSemanticsInboxWindow(t *testing.T) {
 // A broker that dies after the work and before Done gives the message again, as new; one that dies after Done does not, and
 // knows it: it is never one without the other. That snapshots hold the inbox is for the scripts and the models.
 func TestSemanticsInboxCrash(t *testing.T) {
-	clock, fs := newHandClock(), new(storage.MemFS)
+	clock, fs := newClock(), new(storage.MemFS)
 	q := bourse.Queue{Name: "q", Inbox: bourse.InboxMemory{Window: time.Hour}}
 	b := open(t, bourse.Options{Clock: clock, Engine: onFS(t, fs)}, q)
 	reopen := func(crash bool) {
@@ -121,13 +122,13 @@ func TestSemanticsInboxCrash(t *testing.T) {
 
 // A delivery that was taken back records nothing: another consumer has the message.
 func TestSemanticsInboxStale(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock},
 		bourse.Queue{Name: "q", Inbox: bourse.InboxMemory{Window: time.Hour}, AckDeadline: time.Minute})
 	inbox := inboxOf(t, b, "q")
 	give(t, b, "q", "a", "")
 	slow := take(t, b, "q")
-	clock.Advance(t, b, time.Minute)
+	advance(t, b, clock, time.Minute)
 	require.ErrorIs(t, inbox.Done(ctx, slow), bourse.ErrStaleDelivery)
 	d := take(t, b, "q")
 	require.False(t, hasSeen(t, inbox, d))
@@ -136,7 +137,7 @@ func TestSemanticsInboxStale(t *testing.T) {
 
 // The id stays the same over dead letters: what died, and is brought back, is recognised.
 func TestSemanticsInboxDeadLetter(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock},
 		bourse.Exchange{Name: "dead", Kind: bourse.Fanout}, bourse.Exchange{Name: "back", Kind: bourse.Fanout},
 		bourse.Queue{Name: "q", Inbox: bourse.InboxMemory{Window: time.Hour}, DeadLetter: bourse.DeadLetter{Exchange: "dead"}},
@@ -160,7 +161,7 @@ func TestSemanticsInboxDeadLetter(t *testing.T) {
 
 // A replay goes back to the queue with the id that it always had, also one that the broker made, and past Dedup.
 func TestSemanticsInboxReplay(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{
 		Name: "q", Inbox: bourse.InboxMemory{Window: time.Hour}, Dedup: bourse.Dedup{Window: time.Hour, MaxIDs: 1},
 	})
@@ -185,7 +186,7 @@ func TestSemanticsInboxReplay(t *testing.T) {
 
 // Handle works on each message once.
 func TestSemanticsInboxHandle(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", Inbox: bourse.InboxMemory{Window: time.Hour}})
 	for _, id := range []string{"a", "b", "a", "fails once", "a", "b"} {
 		give(t, b, "q", id, id)
@@ -250,7 +251,7 @@ func TestSemanticsInboxRefuses(t *testing.T) {
 
 // Update changes what is remembered: the window counts from when a message was done, and without a window there is no inbox.
 func TestSemanticsInboxUpdate(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	q := bourse.Queue{Name: "q"}
 	b := open(t, bourse.Options{Clock: clock}, q)
 	window := func(d time.Duration) {
@@ -262,9 +263,9 @@ func TestSemanticsInboxUpdate(t *testing.T) {
 	send(t, b, "q", "x")
 	d := take(t, b, "q")
 	require.NoError(t, inbox.Done(ctx, d))
-	clock.Advance(t, b, 30*time.Minute)
+	advance(t, b, clock, 30*time.Minute)
 	window(2 * time.Hour)
-	clock.Advance(t, b, 89*time.Minute)
+	advance(t, b, clock, 89*time.Minute)
 	require.True(t, hasSeen(t, inbox, d))
 	window(time.Hour)
 	require.False(t, hasSeen(t, inbox, d))
@@ -286,7 +287,7 @@ func atomicTopology() []bourse.Declaration {
 }
 
 func TestSemanticsAtomicPublish(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	fs := &storage.MemFS{}
 	b := open(t, bourse.Options{Clock: clock, Engine: onFS(t, fs)}, atomicTopology()...)
 	large := bytes.Repeat([]byte("x"), 20_000) // not cut from a slab
@@ -302,7 +303,7 @@ func TestSemanticsAtomicPublish(t *testing.T) {
 	copy(body, "XXX") // it is the caller's again
 	require.EqualValues(t, 1, b.Stats().Unroutable)
 	require.EqualValues(t, 6, b.Stats().Published)
-	clock.Advance(t, b, time.Second)
+	advance(t, b, clock, time.Second)
 	require.EqualValues(t, 1, stats(t, b, "a").Expired)
 
 	fs = crashed(fs)
@@ -314,7 +315,7 @@ func TestSemanticsAtomicPublish(t *testing.T) {
 	require.EqualValues(t, 1, one.Headers["h"])
 	require.Len(t, one.ID, 32)
 	require.NoError(t, two.Reject("no"))
-	clock.Advance(t, b, time.Minute)
+	advance(t, b, clock, time.Minute)
 	require.Equal(t, "later", string(next(t, c).Body))
 	require.Equal(t, []string{"one", string(large)}, drain(t, b, "b"))
 	require.Equal(t, []string{"two"}, drain(t, b, bourse.ParkingQueue))
@@ -364,7 +365,7 @@ func refusedBundles() []struct {
 }
 
 func TestSemanticsAtomicRefusals(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, atomicTopology()...)
 	send(t, b, "a", "work")
 	d := next(t, consume(t, b, "a", 1))
@@ -399,7 +400,7 @@ func TestSemanticsAtomicRefusals(t *testing.T) {
 }
 
 func TestSemanticsAckAndPublish(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	fs := &storage.MemFS{}
 	b := open(t, bourse.Options{Clock: clock, Engine: onFS(t, fs)}, atomicTopology()...)
 	send(t, b, "a", "1", "2", "3", "4")
@@ -415,7 +416,7 @@ func TestSemanticsAckAndPublish(t *testing.T) {
 	// What it published is taken into account at once: 5 is above the others.
 	d = next(t, c)
 	require.Equal(t, "5", string(d.Body))
-	clock.Advance(t, b, time.Minute) // its deadline
+	advance(t, b, clock, time.Minute) // its deadline
 	require.ErrorIs(t, d.AckAndPublish(ctx, result), bourse.ErrStaleDelivery)
 	require.Equal(t, 1, stats(t, b, "b").Ready)
 	d = next(t, c)
@@ -446,7 +447,7 @@ func TestSemanticsAckAndPublish(t *testing.T) {
 
 // A consumer that lost its loan in the log, without knowing it, publishes nothing.
 func TestSemanticsAckAndPublishTooLate(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, atomicTopology()...)
 	send(t, b, "a", "1")
 	d, err := b.Get(ctx, "a")
@@ -534,16 +535,16 @@ func TestSemanticsDedupWindow(t *testing.T) {
 		}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			clock := newHandClock()
+			clock := newClock()
 			b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", Dedup: bourse.Dedup{Window: time.Hour}})
 			give(t, b, "q", "a", "first")
 			s := consume(t, b, "q", 1)
-			clock.Advance(t, b, time.Second)
+			advance(t, b, clock, time.Second)
 			row.between(t, b, s)
-			clock.Advance(t, b, time.Hour-time.Second-1)
+			advance(t, b, clock, time.Hour-time.Second-1)
 			give(t, b, "q", "a", "inside")
 			require.EqualValues(t, 1, stats(t, b, "q").Enqueued)
-			clock.Advance(t, b, 1)
+			advance(t, b, clock, 1)
 			give(t, b, "q", "a", "behind")
 			require.EqualValues(t, 2, stats(t, b, "q").Enqueued)
 			give(t, b, "q", "b", "another")
@@ -555,7 +556,7 @@ func TestSemanticsDedupWindow(t *testing.T) {
 func TestSemanticsDedupUntilDone(t *testing.T) {
 	type place struct {
 		b     *bourse.Broker
-		clock *handClock
+		clock *bourse.TestClock
 		s     *bourse.Subscription
 	}
 	nack := func(t *testing.T, _ place, d *bourse.Delivery) { require.NoError(t, d.Nack()) }
@@ -578,10 +579,10 @@ func TestSemanticsDedupUntilDone(t *testing.T) {
 		}, true},
 		{"release", func(t *testing.T, _ place, d *bourse.Delivery) { require.NoError(t, d.Release(time.Hour)) }, false},
 		{"its subscription ends", func(t *testing.T, in place, _ *bourse.Delivery) { require.NoError(t, in.s.Close()) }, false},
-		{"a missed deadline", func(t *testing.T, in place, _ *bourse.Delivery) { in.clock.Advance(t, in.b, time.Minute) }, false},
+		{"a missed deadline", func(t *testing.T, in place, _ *bourse.Delivery) { advance(t, in.b, in.clock, time.Minute) }, false},
 		{"its TTL is over", func(t *testing.T, in place, _ *bourse.Delivery) {
 			require.NoError(t, in.s.Close())
-			in.clock.Advance(t, in.b, 24*time.Hour)
+			advance(t, in.b, in.clock, 24*time.Hour)
 		}, true},
 		{"purge", func(t *testing.T, in place, d *bourse.Delivery) {
 			require.NoError(t, d.Release(time.Minute))
@@ -590,7 +591,7 @@ func TestSemanticsDedupUntilDone(t *testing.T) {
 		{"purge of the others", purge, false},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			in := place{clock: newHandClock()}
+			in := place{clock: newClock()}
 			in.b = open(t, bourse.Options{Clock: in.clock}, bourse.Queue{
 				Name: "q", Dedup: bourse.Dedup{UntilDone: true}, MaxRetries: 1, AckDeadline: time.Minute, TTL: 24 * time.Hour,
 			})
@@ -620,7 +621,7 @@ func TestSemanticsDedupDelete(t *testing.T) {
 // What is remembered survives a restart and a crash, for the rest of the window. That snapshots hold it is for the scripts and the models.
 func TestSemanticsDedupSurvives(t *testing.T) {
 	for _, crash := range []bool{false, true} {
-		clock, fs := newHandClock(), new(storage.MemFS)
+		clock, fs := newClock(), new(storage.MemFS)
 		ds := []bourse.Declaration{
 			bourse.Queue{Name: "window", Dedup: bourse.Dedup{Window: time.Hour}},
 			bourse.Queue{Name: "done", Dedup: bourse.Dedup{UntilDone: true, OnDuplicate: bourse.ReplaceWaiting}},
@@ -636,7 +637,7 @@ func TestSemanticsDedupSurvives(t *testing.T) {
 				fs = crashed(fs)
 			}
 			require.NoError(t, b.Close())
-			clock.Step(clock.Now().Add(10 * time.Minute))
+			brokertest.Step(clock, clock.Now().Add(10*time.Minute))
 			b = open(t, bourse.Options{Clock: clock, Engine: onFS(t, fs)}, ds...)
 			give(t, b, "window", "a", "again")
 			give(t, b, "done", "a", "latest")
@@ -645,7 +646,7 @@ func TestSemanticsDedupSurvives(t *testing.T) {
 		require.Equal(t, []string{"latest"}, drain(t, b, "done"))
 		require.EqualValues(t, 3, stats(t, b, "window").Duplicates)
 		require.EqualValues(t, 3, stats(t, b, "done").Duplicates)
-		clock.Advance(t, b, 30*time.Minute)
+		advance(t, b, clock, 30*time.Minute)
 		give(t, b, "window", "a", "behind")
 		give(t, b, "done", "a", "new")
 		require.Equal(t, []string{"behind"}, drain(t, b, "window"))
@@ -673,7 +674,7 @@ func TestSemanticsDedupUnknownOutcome(t *testing.T) {
 
 // A dead letter is not a repetition of the message that it was, and is not lost to one.
 func TestSemanticsDedupDeadLetter(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock},
 		bourse.Exchange{Name: "dead"},
 		bourse.Queue{Name: "q", Dedup: bourse.Dedup{UntilDone: true}, DeadLetter: bourse.DeadLetter{Exchange: "dead", RoutingKey: "k"}},

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/storage"
 )
@@ -33,33 +34,33 @@ func tailQueue(change ...func(*bourse.Queue)) bourse.Queue {
 
 func TestSemanticsTail(t *testing.T) {
 	tail, old := []string{"b", "c", "a"}, []string{"a", "b", "c"}
-	nack := func(_ *bourse.Broker, _ *handClock, d *bourse.Delivery) error { return d.Nack() }
+	nack := func(_ *bourse.Broker, _ *bourse.TestClock, d *bourse.Delivery) error { return d.Nack() }
 	for _, row := range []struct {
 		name   string
 		change func(*bourse.Queue)
 		group  string
-		do     func(b *bourse.Broker, clock *handClock, d *bourse.Delivery) error
+		do     func(b *bourse.Broker, clock *bourse.TestClock, d *bourse.Delivery) error
 		want   []string
 	}{
 		{name: "nack", do: nack, want: tail},
-		{name: "nack with a pause of its own", do: func(_ *bourse.Broker, _ *handClock, d *bourse.Delivery) error {
+		{name: "nack with a pause of its own", do: func(_ *bourse.Broker, _ *bourse.TestClock, d *bourse.Delivery) error {
 			return d.NackAfter(1)
 		}, want: tail},
-		{name: "nack without a pause", do: func(_ *bourse.Broker, _ *handClock, d *bourse.Delivery) error {
+		{name: "nack without a pause", do: func(_ *bourse.Broker, _ *bourse.TestClock, d *bourse.Delivery) error {
 			return d.NackAfter(0)
 		}, want: old},
 		{name: "nack where the policy has no pause", change: func(q *bourse.Queue) { q.Retry.Min, q.Retry.Max = 0, 0 }, do: nack, want: old},
-		{name: "release after a while", do: func(_ *bourse.Broker, _ *handClock, d *bourse.Delivery) error {
+		{name: "release after a while", do: func(_ *bourse.Broker, _ *bourse.TestClock, d *bourse.Delivery) error {
 			return d.Release(time.Second)
 		}, want: tail},
-		{name: "release", do: func(_ *bourse.Broker, _ *handClock, d *bourse.Delivery) error { return d.Release(0) }, want: old},
-		{name: "deadline", do: func(b *bourse.Broker, clock *handClock, _ *bourse.Delivery) error {
-			clock.Advance(t, b, time.Minute)
+		{name: "release", do: func(_ *bourse.Broker, _ *bourse.TestClock, d *bourse.Delivery) error { return d.Release(0) }, want: old},
+		{name: "deadline", do: func(b *bourse.Broker, clock *bourse.TestClock, _ *bourse.Delivery) error {
+			advance(t, b, clock, time.Minute)
 			return nil
 		}, want: tail},
 		{name: "a group", group: "g", do: nack, want: old},
 		{name: "without the option", change: func(q *bourse.Queue) { q.Retry.AtTail = false }, do: nack, want: old},
-		{name: "a promoted one", do: func(b *bourse.Broker, clock *handClock, d *bourse.Delivery) error {
+		{name: "a promoted one", do: func(b *bourse.Broker, clock *bourse.TestClock, d *bourse.Delivery) error {
 			if err := d.Nack(); err != nil {
 				return err
 			}
@@ -69,7 +70,7 @@ func TestSemanticsTail(t *testing.T) {
 		{name: "raised with each failure", change: func(q *bourse.Queue) { q.BumpOnRedelivery = true }, do: nack, want: old},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			clock := newHandClock()
+			clock := newClock()
 			q := tailQueue()
 			if row.change != nil {
 				row.change(&q)
@@ -85,7 +86,7 @@ func TestSemanticsTail(t *testing.T) {
 			require.NoError(t, b.Pause(ctx, "q"))
 			require.NoError(t, row.do(b, clock, d))
 			publish("c")
-			clock.Advance(t, b, time.Minute)
+			advance(t, b, clock, time.Minute)
 			require.NoError(t, s.Close())
 			require.NoError(t, b.Resume(ctx, "q"))
 			require.Equal(t, row.want, drain(t, b, "q"))
@@ -95,17 +96,17 @@ func TestSemanticsTail(t *testing.T) {
 
 // A delay that the publisher chose is no retry: the message has its place from its arrival.
 func TestSemanticsTailOfADelay(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, tailQueue())
 	require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Body: []byte("a"), Delay: time.Second}))
 	send(t, b, "q", "b")
-	clock.Advance(t, b, time.Second)
+	advance(t, b, clock, time.Second)
 	require.Equal(t, []string{"a", "b"}, drain(t, b, "q"))
 }
 
 // Several that are due at one command come in the order in which they are, and new ones behind them.
 func TestSemanticsTailInOrder(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, tailQueue())
 	s := consume(t, b, "q", 4)
 	send(t, b, "q", "a", "b", "c", "d")
@@ -115,14 +116,14 @@ func TestSemanticsTailInOrder(t *testing.T) {
 	barrier(t, b, clock)
 	require.NoError(t, s.Close())
 	require.NoError(t, b.Pause(ctx, "q"))
-	clock.Advance(t, b, 3*time.Second)
+	advance(t, b, clock, 3*time.Second)
 	send(t, b, "q", "e")
 	require.NoError(t, b.Resume(ctx, "q"))
 	require.Equal(t, []string{"b", "d", "c", "a", "e"}, drain(t, b, "q"))
 }
 
 // tailed is a broker in which message 1 has gone behind 2 and 3, twice, and where that was seen before, in between and after.
-func tailed(t *testing.T, clock *handClock, change ...func(*bourse.Queue)) (b *bourse.Broker, seen []bourse.Locator) {
+func tailed(t *testing.T, clock *bourse.TestClock, change ...func(*bourse.Queue)) (b *bourse.Broker, seen []bourse.Locator) {
 	b = open(t, bourse.Options{Clock: clock}, tailQueue(change...))
 	look := func() {
 		for _, m := range browsed(t, b, "q", bourse.BrowseOptions{}) {
@@ -146,7 +147,7 @@ func tailed(t *testing.T, clock *handClock, change ...func(*bourse.Queue)) (b *b
 }
 
 // drainOnce fails message a and releases the others, and waits until a is back.
-func drainOnce(t *testing.T, b *bourse.Broker, clock *handClock) (bodies []string) {
+func drainOnce(t *testing.T, b *bourse.Broker, clock *bourse.TestClock) (bodies []string) {
 	s := consume(t, b, "q", 3)
 	for range 3 {
 		d := next(t, s)
@@ -156,14 +157,14 @@ func drainOnce(t *testing.T, b *bourse.Broker, clock *handClock) (bodies []strin
 	}
 	barrier(t, b, clock)
 	require.NoError(t, s.Close())
-	clock.Advance(t, b, rest)
+	advance(t, b, clock, rest)
 	return bodies
 }
 
 // It is named by the number that it came with, wherever it was seen.
 func TestSemanticsTailKeepsItsNumber(t *testing.T) {
 	for i := range 4 {
-		clock := newHandClock()
+		clock := newClock()
 		b, seen := tailed(t, clock)
 		l := seen[i]
 		require.NoError(t, b.SetPriority(ctx, l, 1))
@@ -195,7 +196,7 @@ func TestSemanticsTailKeepsItsNumber(t *testing.T) {
 
 // Browse gives messages in the order in which they go, by pages too, and goes on behind one of them.
 func TestSemanticsTailInBrowse(t *testing.T) {
-	b, _ := tailed(t, newHandClock())
+	b, _ := tailed(t, newClock())
 	var seqs []uint64
 	var after bourse.Locator
 	for {
@@ -216,7 +217,7 @@ func TestSemanticsTailWithIDs(t *testing.T) {
 		"until done": {UntilDone: true, OnDuplicate: bourse.ReplaceWaiting},
 	} {
 		t.Run(name, func(t *testing.T) {
-			clock := newHandClock()
+			clock := newClock()
 			b, _ := tailed(t, clock, func(q *bourse.Queue) { q.Dedup = dedup })
 			again := func(body string) {
 				require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", ID: "x", Body: []byte(body)}))
@@ -232,7 +233,7 @@ func TestSemanticsTailWithIDs(t *testing.T) {
 			require.NoError(t, d.Nack())
 			again("resting")
 			require.Equal(t, 1, stats(t, b, "q").Delayed)
-			clock.Advance(t, b, time.Minute)
+			advance(t, b, clock, time.Minute)
 			d = next(t, s)
 			require.Equal(t, "resting", string(d.Body))
 			again("on loan")
@@ -249,7 +250,7 @@ func TestSemanticsTailWithIDs(t *testing.T) {
 // An update that makes duplicates replace what waits finds what has gone to the tail before.
 func TestSemanticsTailBeforeAnUpdate(t *testing.T) {
 	ignoring := func(q *bourse.Queue) { q.Dedup = bourse.Dedup{Window: time.Hour} }
-	b, _ := tailed(t, newHandClock(), ignoring)
+	b, _ := tailed(t, newClock(), ignoring)
 	require.NoError(t, b.Update(ctx, tailQueue(func(q *bourse.Queue) {
 		q.Dedup = bourse.Dedup{Window: time.Hour, OnDuplicate: bourse.ReplaceWaiting}
 	})))
@@ -266,7 +267,7 @@ func bitOf(b bool) int {
 
 // Arrival and TTL stay, and AckUpTo goes by tags.
 func TestSemanticsTailKeepsItsTimes(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	start := clock.Now()
 	b, _ := tailed(t, clock)
 	m, err := b.Find(ctx, "q", "x")
@@ -280,7 +281,7 @@ func TestSemanticsTailKeepsItsTimes(t *testing.T) {
 	next(t, s)
 	require.NoError(t, s.AckUpTo(0))
 	require.NoError(t, s.Close())
-	clock.Advance(t, b, time.Hour)
+	advance(t, b, clock, time.Hour)
 	require.EqualValues(t, 1, stats(t, b, "q").Expired)
 	require.EqualValues(t, 2, stats(t, b, "q").Acked)
 }
@@ -290,7 +291,7 @@ func TestSemanticsTailOverARestart(t *testing.T) {
 	for _, crash := range []bool{false, true} {
 		t.Run(fmt.Sprint("crash ", crash), func(t *testing.T) {
 			noLeaks(t)
-			clock, fs := newHandClock(), new(storage.MemFS)
+			clock, fs := newClock(), new(storage.MemFS)
 			start := func() *bourse.Broker {
 				b, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, fs), Clock: clock})
 				require.NoError(t, err)
@@ -306,7 +307,7 @@ func TestSemanticsTailOverARestart(t *testing.T) {
 				return d
 			}
 			require.NoError(t, take("a").Nack())
-			clock.Advance(t, b, rest)
+			advance(t, b, clock, rest)
 			require.NoError(t, take("b").Nack())
 			barrier(t, b, clock)
 			left := fs
@@ -316,10 +317,10 @@ func TestSemanticsTailOverARestart(t *testing.T) {
 			require.NoError(t, b.Close())
 			fs = left
 			b = start()
-			clock.Advance(t, b, rest)
+			advance(t, b, clock, rest)
 			require.NoError(t, b.Update(ctx, tailQueue(func(q *bourse.Queue) { q.Retry.AtTail = false })))
 			require.NoError(t, take("c").Nack())
-			clock.Advance(t, b, rest)
+			advance(t, b, clock, rest)
 			require.Equal(t, []string{"c", "a", "b"}, drain(t, b, "q"))
 			require.NoError(t, b.Close())
 		})
@@ -356,7 +357,7 @@ func TestSemanticsRetry(t *testing.T) {
 		}, []time.Duration{s, 0, 4 * s}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			clock := newHandClock()
+			clock := newClock()
 			row.q.Name, row.q.MaxRetries = "q", bourse.NoLimit
 			b := open(t, bourse.Options{Clock: clock}, row.q)
 			send(t, b, "q", "a")
@@ -366,10 +367,10 @@ func TestSemanticsRetry(t *testing.T) {
 				require.Equal(t, i, d.Failures)
 				require.NoError(t, row.fail(d))
 				if pause > 0 {
-					clock.Advance(t, b, pause-1)
+					advance(t, b, clock, pause-1)
 					nothing(t, b, clock, c)
 					require.Equal(t, 1, stats(t, b, "q").Delayed)
-					clock.Advance(t, b, 1)
+					advance(t, b, clock, 1)
 				}
 			}
 			next(t, c)
@@ -379,18 +380,18 @@ func TestSemanticsRetry(t *testing.T) {
 
 // A missed deadline rests as a nack does; what comes back without a failure does not.
 func TestSemanticsRetryByCause(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: time.Minute,
 		Retry: bourse.Backoff{Pauses: []time.Duration{time.Hour}}})
 	send(t, b, "q", "a")
 	c := consume(t, b, "q", 1)
 	require.NoError(t, next(t, c).Release(0))
 	next(t, c)
-	clock.Advance(t, b, time.Minute)
+	advance(t, b, clock, time.Minute)
 	require.Equal(t, 1, stats(t, b, "q").Delayed)
-	clock.Advance(t, b, time.Hour-1)
+	advance(t, b, clock, time.Hour-1)
 	nothing(t, b, clock, c)
-	clock.Advance(t, b, 1)
+	advance(t, b, clock, 1)
 	require.Equal(t, 1, next(t, c).Failures)
 }
 
@@ -398,7 +399,7 @@ func TestSemanticsRetryByCause(t *testing.T) {
 func TestSemanticsRetryJitter(t *testing.T) {
 	const n = 200
 	run := func() (at [n]time.Duration) {
-		clock := newHandClock()
+		clock := newClock()
 		b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q",
 			Retry: bourse.Backoff{Min: 10 * time.Second, Max: time.Minute, Jitter: 0.3}})
 		for range n {
@@ -411,7 +412,7 @@ func TestSemanticsRetryJitter(t *testing.T) {
 		}
 		barrier(t, b, clock)
 		for i := range n {
-			require.True(t, clock.Step(start.Add(time.Minute)))
+			require.True(t, brokertest.Step(clock, start.Add(time.Minute)))
 			barrier(t, b, clock)
 			at[i] = clock.Now().Sub(start)
 			require.NoError(t, next(t, c).Ack())
@@ -435,27 +436,27 @@ func TestSemanticsRetryJitter(t *testing.T) {
 
 // A message that rests uses no prefetch and no deadline, and goes on resting over a restart.
 func TestSemanticsRetryRests(t *testing.T) {
-	clock, dir := newHandClock(), t.TempDir()
+	clock, dir := newClock(), t.TempDir()
 	q := bourse.Queue{Name: "q", AckDeadline: time.Second, Retry: bourse.Backoff{Pauses: []time.Duration{time.Hour}}}
 	b := open(t, bourse.Options{Clock: clock, Dir: dir}, q)
 	send(t, b, "q", "a", "b")
 	c := consume(t, b, "q", 1)
 	require.NoError(t, next(t, c).Nack())
 	require.NoError(t, next(t, c).AckSync(ctx))
-	clock.Advance(t, b, time.Minute)
+	advance(t, b, clock, time.Minute)
 	require.Zero(t, stats(t, b, "q").TimedOut)
 	require.NoError(t, b.Close())
-	clock.Step(clock.Now().Add(30 * time.Minute))
+	brokertest.Step(clock, clock.Now().Add(30*time.Minute))
 	b = open(t, bourse.Options{Clock: clock, Dir: dir}, q)
-	clock.Advance(t, b, 29*time.Minute-1)
+	advance(t, b, clock, 29*time.Minute-1)
 	require.Equal(t, 1, stats(t, b, "q").Delayed)
-	clock.Advance(t, b, 1)
+	advance(t, b, clock, 1)
 	require.Equal(t, []string{"a"}, drain(t, b, "q"))
 }
 
 // A handler's error rests by the policy, RetryAfter by its own pause.
 func TestSemanticsRetryOfAHandler(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q",
 		Retry: bourse.Backoff{Pauses: []time.Duration{time.Minute, time.Hour}}})
 	send(t, b, "q", "a")
@@ -475,9 +476,9 @@ func TestSemanticsRetryOfAHandler(t *testing.T) {
 		for stats(t, b, "q").Delayed == 0 {
 			barrier(t, b, clock)
 		}
-		clock.Advance(t, b, pause-1)
+		advance(t, b, clock, pause-1)
 		require.Equal(t, 1, stats(t, b, "q").Delayed)
-		clock.Advance(t, b, 1)
+		advance(t, b, clock, 1)
 	}
 	require.Equal(t, 3, <-handled)
 	end()
@@ -644,7 +645,7 @@ func TestDeadLetterToAQueue(t *testing.T) {
 	def := bourse.Queue{Name: "times", TTL: 24 * time.Hour} // as golden_test.go has it
 	dir := t.TempDir()
 	copyDir(t, filepath.Join(goldenDir, "closed"), dir)
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Dir: dir, Clock: clock})
 	where := func(id string) (queue string) {
 		for _, q := range b.Stats().Queues {
@@ -690,7 +691,7 @@ func TestDeadLetterToAQueue(t *testing.T) {
 			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "times", ID: id + " rejected"}))
 			require.NoError(t, mustGet(t, b, "times").Reject("no"))
 			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "times", ID: id + " expired", TTL: time.Second}))
-			clock.Advance(t, b, 2*time.Second)
+			advance(t, b, clock, 2*time.Second)
 			require.Equal(t, []string{step.rejected, step.expired}, []string{where(id + " rejected"), where(id + " expired")}, "%+v", step)
 		}
 	}

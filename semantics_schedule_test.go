@@ -62,7 +62,7 @@ func schedule(t require.TestingT, b *bourse.Broker, name string) bourse.Schedule
 
 // The scheduler writes the first time of a schedule into the log a moment after Declare. Stats does not depend on that.
 func TestSemanticsScheduleHasANextAtOnce(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock})
 	bourse.StopScheduler(b)
 	require.NoError(t, b.Declare(ctx, bourse.Schedule{Name: "every", Every: time.Minute},
@@ -74,7 +74,7 @@ func TestSemanticsScheduleHasANextAtOnce(t *testing.T) {
 }
 
 func TestSemanticsScheduleFires(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	s := bourse.Schedule{Name: "s", Cron: "0 * * * *", Message: bourse.Message{
 		Exchange: "all", RoutingKey: "k", Priority: 3, TTL: time.Hour * 24, Headers: map[string]any{"a": "b"}, Body: []byte("body"),
 	}}
@@ -84,9 +84,9 @@ func TestSemanticsScheduleFires(t *testing.T) {
 	start := clock.Now()
 	barrier(t, b, clock)
 	require.Equal(t, bourse.ScheduleStats{Name: "s", Next: time.Unix(0, start.Add(time.Hour).UnixNano())}, schedule(t, b, "s"))
-	clock.Advance(t, b, time.Hour-1)
+	advance(t, b, clock, time.Hour-1)
 	require.Zero(t, stats(t, b, "one").Ready)
-	clock.Advance(t, b, 1)
+	advance(t, b, clock, 1)
 	d, err := b.Get(ctx, "one")
 	require.NoError(t, err)
 	require.True(t, d.Timestamp.Equal(start.Add(time.Hour)))
@@ -94,7 +94,7 @@ func TestSemanticsScheduleFires(t *testing.T) {
 		[]any{d.ID, d.Exchange, d.RoutingKey, d.Priority, d.TTL, d.Headers["a"], string(d.Body)})
 	require.NoError(t, d.Ack())
 	require.Equal(t, hours(1), fires(t, b, "two"))
-	clock.Advance(t, b, 3*time.Hour)
+	advance(t, b, clock, 3*time.Hour)
 	require.Equal(t, hours(2, 3, 4), fires(t, b, "one"))
 	require.Equal(t, hours(2, 3, 4), fires(t, b, "two"))
 	st := schedule(t, b, "s")
@@ -105,20 +105,20 @@ func TestSemanticsScheduleFires(t *testing.T) {
 	// Redeclared: nothing changes. Deleted: nothing fires.
 	require.NoError(t, b.Declare(ctx, s))
 	require.NoError(t, b.Check(s))
-	clock.Advance(t, b, 30*time.Minute)
+	advance(t, b, clock, 30*time.Minute)
 	require.NoError(t, b.Declare(ctx, s))
 	require.Equal(t, st, schedule(t, b, "s"))
 	require.NoError(t, b.Delete(ctx, bourse.Schedule{Name: "s"}, bourse.Schedule{Name: "never was"}))
 	require.ErrorIs(t, b.Check(s), bourse.ErrNotFound)
-	clock.Advance(t, b, 24*time.Hour)
+	advance(t, b, clock, 24*time.Hour)
 	require.Empty(t, fires(t, b, "one"))
 	require.Empty(t, b.Stats().Schedules)
-	require.Zero(t, clock.Pending())
+	require.Zero(t, brokertest.Pending(clock))
 }
 
 // A year of three schedules in a zone with summer time: each fires exactly at its times.
 func TestSemanticsScheduleOverAYear(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	zone, err := time.LoadLocation("America/New_York")
 	require.NoError(t, err)
 	to := func(queue string) bourse.Message { return bourse.Message{RoutingKey: queue} }
@@ -128,7 +128,7 @@ func TestSemanticsScheduleOverAYear(t *testing.T) {
 		bourse.Schedule{Name: "rate", Every: 17 * time.Hour, Message: to("rate")})
 	start := clock.Now()
 	end := start.AddDate(1, 0, 0)
-	clock.Advance(t, b, end.Sub(start))
+	advance(t, b, clock, end.Sub(start))
 
 	var want []string
 	for day := start; day.Before(end); day = day.AddDate(0, 0, 1) {
@@ -174,19 +174,19 @@ var policies = []struct {
 func TestSemanticsScheduleAfterADownTime(t *testing.T) {
 	for _, row := range policies {
 		t.Run(fmt.Sprint(row.policy, row.late), func(t *testing.T) {
-			clock, dir := newHandClock(), t.TempDir()
+			clock, dir := newClock(), t.TempDir()
 			s := bourse.Schedule{Name: "s", Every: time.Hour, CatchUp: row.policy, Message: bourse.Message{RoutingKey: "q"}}
 			b := open(t, bourse.Options{Clock: clock, Dir: dir}, bourse.Queue{Name: "q"}, s)
-			clock.Advance(t, b, 2*time.Hour+30*time.Minute)
+			advance(t, b, clock, 2*time.Hour+30*time.Minute)
 			require.Equal(t, hours(1, 2), fires(t, b, "q"))
 			require.NoError(t, b.Close())
-			clock.Step(clock.Now().Add(4*time.Hour + 30*time.Minute + row.late)) // nothing is set
+			brokertest.Step(clock, clock.Now().Add(4*time.Hour+30*time.Minute+row.late)) // nothing is set
 			b = open(t, bourse.Options{Clock: clock, Dir: dir}, s)
 			barrier(t, b, clock)
 			require.Equal(t, row.want, fires(t, b, "q"))
 			st := schedule(t, b, "s")
 			require.Equal(t, []uint64{2 + uint64(len(row.want)), row.skipped}, []uint64{st.Fired, st.Skipped})
-			clock.Advance(t, b, 2*time.Hour-row.late)
+			advance(t, b, clock, 2*time.Hour-row.late)
 			require.Equal(t, hours(8, 9), fires(t, b, "q"), "and on as before")
 			require.NoError(t, b.Close())
 		})
@@ -197,12 +197,12 @@ func TestSemanticsScheduleAfterADownTime(t *testing.T) {
 func TestSemanticsScheduleAfterAJump(t *testing.T) {
 	for _, row := range policies {
 		t.Run(fmt.Sprint(row.policy, row.late), func(t *testing.T) {
-			clock := newHandClock()
+			clock := newClock()
 			b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"}, bourse.Schedule{Name: "s", Cron: "@hourly",
 				CatchUp: row.policy, Message: bourse.Message{RoutingKey: "q"}})
-			clock.Advance(t, b, 2*time.Hour+30*time.Minute)
+			advance(t, b, clock, 2*time.Hour+30*time.Minute)
 			require.Equal(t, hours(1, 2), fires(t, b, "q"))
-			clock.Jump(t, b, 4*time.Hour+30*time.Minute+row.late)
+			brokertest.Jump(t, b, clock, 4*time.Hour+30*time.Minute+row.late)
 			require.Equal(t, row.want, fires(t, b, "q"))
 			require.Equal(t, row.skipped, schedule(t, b, "s").Skipped)
 		})
@@ -212,12 +212,12 @@ func TestSemanticsScheduleAfterAJump(t *testing.T) {
 // A year is missed by a schedule that makes up for all: the latest thousand come, and the rest is counted as far as it is.
 func TestSemanticsScheduleCatchesUpToALimit(t *testing.T) {
 	patience.OnlyLong(t)
-	clock, dir := newHandClock(), t.TempDir()
+	clock, dir := newClock(), t.TempDir()
 	s := bourse.Schedule{Name: "s", Cron: "0 * * * *", CatchUp: bourse.CatchUpAll, Message: bourse.Message{RoutingKey: "q"}}
 	b := open(t, bourse.Options{Clock: clock, Dir: dir}, bourse.Queue{Name: "q"}, s)
 	barrier(t, b, clock)
 	require.NoError(t, b.Close())
-	clock.Step(clock.Now().Add(365 * 24 * time.Hour))
+	brokertest.Step(clock, clock.Now().Add(365*24*time.Hour))
 	b = open(t, bourse.Options{Clock: clock, Dir: dir}, s)
 	barrier(t, b, clock)
 	ids := fires(t, b, "q")
@@ -228,33 +228,33 @@ func TestSemanticsScheduleCatchesUpToALimit(t *testing.T) {
 
 // A clock that is set back fires nothing twice: over a restart, or under a broker.
 func TestSemanticsScheduleSetBack(t *testing.T) {
-	clock, dir := newHandClock(), t.TempDir()
+	clock, dir := newClock(), t.TempDir()
 	s := bourse.Schedule{Name: "s", Cron: "@hourly", CatchUp: bourse.CatchUpAll, Message: bourse.Message{RoutingKey: "q"}}
-	b := open(t, bourse.Options{Clock: clock, Dir: dir}, bourse.Queue{Name: "q"}, s)
-	clock.Advance(t, b, 3*time.Hour)
+	b := open(t, bourse.Options{Clock: wallOnly(clock), Dir: dir}, bourse.Queue{Name: "q"}, s)
+	advance(t, b, clock, 3*time.Hour)
 	require.Equal(t, hours(1, 2, 3), fires(t, b, "q"))
 	require.NoError(t, b.Close())
-	clock.Step(clock.Now().Add(-150 * time.Minute))
-	b = open(t, bourse.Options{Clock: clock, Dir: dir}, s)
-	clock.Advance(t, b, 210*time.Minute-1)
+	brokertest.Skip(clock, -150*time.Minute)
+	b = open(t, bourse.Options{Clock: wallOnly(clock), Dir: dir}, s)
+	advance(t, b, clock, 210*time.Minute-1)
 	require.Empty(t, fires(t, b, "q"))
-	clock.Set(clock.Now().Add(-time.Hour))
-	clock.Advance(t, b, time.Hour)
+	brokertest.Skip(clock, -time.Hour)
+	advance(t, b, clock, time.Hour)
 	require.Empty(t, fires(t, b, "q"))
-	clock.Advance(t, b, 1)
+	advance(t, b, clock, 1)
 	require.Equal(t, hours(4), fires(t, b, "q"))
 }
 
 // A crash at any time fires nothing twice and forgets nothing.
 func TestSemanticsScheduleOverCrashes(t *testing.T) {
-	clock, fs := newHandClock(), newHeldFS()
+	clock, fs := newClock(), newHeldFS()
 	s := bourse.Schedule{Name: "s", Every: time.Hour, CatchUp: bourse.CatchUpAll, Message: bourse.Message{RoutingKey: "q"}}
 	b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock, Engine: onFS(t, fs)})
 	require.NoError(t, err)
 	require.NoError(t, b.Declare(ctx, bourse.Queue{Name: "q"}, s))
 	var want []int
 	for i := range 20 {
-		clock.Advance(t, b, time.Hour)
+		advance(t, b, clock, time.Hour)
 		want = append(want, i+1)
 		next, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock, Engine: onFS(t, crashed(fs.MemFS))})
 		require.NoError(t, err)
@@ -267,22 +267,22 @@ func TestSemanticsScheduleOverCrashes(t *testing.T) {
 
 // Fires that lead nowhere are counted, and the schedule goes on.
 func TestSemanticsScheduleUnroutable(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"},
 		bourse.Schedule{Name: "s", Every: time.Hour, Message: bourse.Message{Exchange: "later", RoutingKey: "k"}})
 	require.Equal(t, `exchange "later": no such exchange`, schedule(t, b, "s").NoRoute, "before the first run")
-	clock.Advance(t, b, time.Hour)
+	advance(t, b, clock, time.Hour)
 	require.NoError(t, b.Declare(ctx, bourse.Exchange{Name: "later"}))
 	require.Equal(t, `exchange "later": no binding leads to a queue for key "k"`, schedule(t, b, "s").NoRoute)
-	clock.Advance(t, b, time.Hour)
+	advance(t, b, clock, time.Hour)
 	st := schedule(t, b, "s")
 	require.Equal(t, []uint64{0, 2}, []uint64{st.Fired, st.Unroutable})
 	require.NoError(t, b.Declare(ctx, bourse.Binding{Exchange: "later", Queue: "q", Key: "k"}))
-	clock.Advance(t, b, time.Hour)
+	advance(t, b, clock, time.Hour)
 	require.Equal(t, hours(3), fires(t, b, "q"))
 	require.Empty(t, schedule(t, b, "s").NoRoute)
 	require.NoError(t, b.Delete(ctx, bourse.Queue{Name: "q"}))
-	clock.Advance(t, b, time.Hour)
+	advance(t, b, clock, time.Hour)
 	st = schedule(t, b, "s")
 	require.Equal(t, []uint64{1, 3}, []uint64{st.Fired, st.Unroutable})
 	require.Zero(t, b.Stats().Unroutable, "which is of publishes")
@@ -290,7 +290,7 @@ func TestSemanticsScheduleUnroutable(t *testing.T) {
 
 // Where each queue has a log of its own, a fire reaches all of them, under the one id.
 func TestSemanticsScheduleOverShards(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	local, err := bourse.NewLocalEngine("", bourse.LocalOptions{})
 	require.NoError(t, err)
 	b := open(t, bourse.Options{Clock: clock, Engine: brokertest.PerQueue(local)}, bourse.Queue{Name: "one"}, bourse.Queue{Name: "two"},
@@ -298,7 +298,7 @@ func TestSemanticsScheduleOverShards(t *testing.T) {
 		bourse.Binding{Exchange: "all", Queue: "two"},
 		bourse.Schedule{Name: "s", Every: time.Hour, Message: bourse.Message{Exchange: "all"}},
 		bourse.Schedule{Name: "none", Every: time.Hour, Message: bourse.Message{RoutingKey: "none"}})
-	clock.Advance(t, b, 3*time.Hour)
+	advance(t, b, clock, 3*time.Hour)
 	require.Equal(t, hours(1, 2, 3), fires(t, b, "one"))
 	require.Equal(t, hours(1, 2, 3), fires(t, b, "two"))
 	require.EqualValues(t, 3, schedule(t, b, "s").Fired)
@@ -307,13 +307,13 @@ func TestSemanticsScheduleOverShards(t *testing.T) {
 
 // Transient queues get their copy too, alone or beside others.
 func TestSemanticsScheduleToTransientQueues(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "kept"}, bourse.Queue{Name: "memory", Transient: true},
 		bourse.Exchange{Name: "all", Kind: bourse.Fanout}, bourse.Binding{Exchange: "all", Queue: "kept"},
 		bourse.Binding{Exchange: "all", Queue: "memory"},
 		bourse.Schedule{Name: "s", Every: time.Hour, Message: bourse.Message{Exchange: "all"}},
 		bourse.Schedule{Name: "r", Every: time.Hour, Message: bourse.Message{RoutingKey: "memory"}})
-	clock.Advance(t, b, 2*time.Hour)
+	advance(t, b, clock, 2*time.Hour)
 	require.Equal(t, hours(1, 2), fires(t, b, "kept"))
 	require.Len(t, fires(t, b, "memory"), 4)
 	for _, s := range b.Stats().Schedules {
@@ -437,12 +437,12 @@ func TestSemanticsUpdateSchedule(t *testing.T) {
 		{"once a year to daily", bourse.Schedule{Cron: "0 1 1 1 *"}, bourse.Schedule{Cron: "0 5 * * *"}, []int{300}},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			clock, fs := newHandClock(), newHeldFS()
+			clock, fs := newClock(), newHeldFS()
 			row.from.Name, row.from.Message = "s", to("old")
 			row.to.Name, row.to.Message = "s", to("new")
 			start := clock.Now()
 			b := open(t, bourse.Options{Clock: clock, Engine: onFS(t, fs)}, bourse.Queue{Name: "old"}, bourse.Queue{Name: "new"}, row.from)
-			clock.Advance(t, b, 150*time.Minute)
+			advance(t, b, clock, 150*time.Minute)
 			before, old := schedule(t, b, "s"), fires(t, b, "old")
 			require.Len(t, old, int(before.Fired))
 			require.NoError(t, b.Update(ctx, row.to))
@@ -459,7 +459,7 @@ func TestSemanticsUpdateSchedule(t *testing.T) {
 			barrier(t, next, clock)
 			require.Equal(t, after, schedule(t, next, "s"))
 			require.NoError(t, next.Close())
-			clock.Advance(t, b, 210*time.Minute)
+			advance(t, b, clock, 210*time.Minute)
 			require.Equal(t, minutes(start, row.want...), fires(t, b, "new"))
 			require.Empty(t, fires(t, b, "old"))
 			require.EqualValues(t, int(before.Fired)+len(row.want), schedule(t, b, "s").Fired)
@@ -642,7 +642,7 @@ func TestSemanticsScheduleRefused(t *testing.T) {
 
 // A line as it stands in a crontab is declared, and the same expression in another spelling is the same schedule.
 func TestSemanticsScheduleSpelling(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"})
 	s := bourse.Schedule{Name: "s", Cron: "\t0  3\t* * Sat-Sun\r\n", Message: bourse.Message{RoutingKey: "q"}}
 	ds := []bourse.Declaration{s}
@@ -659,6 +659,6 @@ func TestSemanticsScheduleSpelling(t *testing.T) {
 	require.ErrorIs(t, b.Declare(ctx, s), bourse.ErrPrecondition)
 	s.Cron = " \n"
 	require.ErrorIs(t, b.Declare(ctx, s), bourse.ErrInvalid)
-	clock.Advance(t, b, 7*24*time.Hour)
+	advance(t, b, clock, 7*24*time.Hour)
 	require.Equal(t, []string{"s@2030-01-05T03:00:00Z", "s@2030-01-06T03:00:00Z"}, fires(t, b, "q"))
 }

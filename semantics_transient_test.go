@@ -20,6 +20,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/storage"
 )
@@ -88,7 +89,7 @@ func TestTransientMessageIsGone(t *testing.T) {
 // Both kinds come in the order of level and arrival, whatever the prefetch, and never more of them than that are out.
 func TestTransientMessageMerged(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		clock := newHandClock()
+		clock := newClock()
 		b, err := bourse.NewBroker(ctx, bourse.Options{Clock: clock})
 		require.NoError(t, err)
 		defer func() { require.NoError(t, b.Close()) }()
@@ -100,7 +101,7 @@ func TestTransientMessageMerged(t *testing.T) {
 			for range n {
 				m := sent{rapid.IntRange(0, 2).Draw(t, "priority"), len(want)}
 				want = append(want, m)
-				clock.Step(clock.Now().Add(time.Millisecond))
+				brokertest.Step(clock, clock.Now().Add(time.Millisecond))
 				sendWith(t, b, "q", strconv.Itoa(m.number),
 					bourse.Message{Transient: rapid.Bool().Draw(t, "transient"), Priority: uint8(m.priority)})
 			}
@@ -218,7 +219,7 @@ func TestTransientMessageIsGivenBack(t *testing.T) {
 
 // What a consumer holds comes back when it goes: to its place, without a failure.
 func TestTransientMessageComesBack(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: time.Minute, MaxRetries: 1})
 	for _, body := range []string{"a", "b", "c"} {
 		sendWith(t, b, "q", body, inMemory)
@@ -232,7 +233,7 @@ func TestTransientMessageComesBack(t *testing.T) {
 	a = next(t, s)
 	require.Equal(t, []any{"a", 2, 0}, []any{string(a.Body), a.Deliveries, a.Failures})
 	nothing(t, b, clock, s)
-	clock.Advance(t, b, time.Minute)
+	advance(t, b, clock, time.Minute)
 	require.ErrorIs(t, a.Ack(), bourse.ErrStaleDelivery)
 	a = next(t, s)
 	require.Equal(t, []any{"a", 3, 1}, []any{string(a.Body), a.Deliveries, a.Failures})
@@ -245,7 +246,7 @@ func TestTransientMessageComesBack(t *testing.T) {
 
 // Time passes for them as for others.
 func TestTransientMessageTimes(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "dead"}, bourse.Queue{Name: "q"},
 		bourse.Exchange{Name: "dlx", Kind: bourse.Fanout}, bourse.Binding{Exchange: "dlx", Queue: "dead"})
 	require.NoError(t, b.Update(ctx, bourse.Queue{Name: "q", TTL: time.Hour, DeadLetter: bourse.DeadLetter{Exchange: "dlx"}}))
@@ -254,21 +255,21 @@ func TestTransientMessageTimes(t *testing.T) {
 	sendWith(t, b, "q", "late", bourse.Message{Transient: true, Delay: 2 * time.Hour})
 	q := stats(t, b, "q")
 	require.Equal(t, []int{2, 1, 3}, []int{q.Ready, q.Delayed, q.Transient})
-	clock.Advance(t, b, time.Second)
+	advance(t, b, clock, time.Second)
 	require.Equal(t, 1, stats(t, b, "q").Ready)
-	clock.Advance(t, b, time.Hour)
+	advance(t, b, clock, time.Hour)
 	require.Equal(t, []string{"short", "long"}, drain(t, b, "dead"))
-	clock.Advance(t, b, time.Hour)
+	advance(t, b, clock, time.Hour)
 	require.Equal(t, []string{"late"}, drain(t, b, "q"))
 }
 
 func TestTransientMessageGet(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", Priorities: 3})
 	for i, m := range []bourse.Message{
 		{Priority: 1}, {Transient: true, Priority: 1}, {Transient: true, Priority: 2}, {Priority: 2}, {Transient: true},
 	} {
-		clock.Step(clock.Now().Add(1))
+		brokertest.Step(clock, clock.Now().Add(1))
 		sendWith(t, b, "q", strconv.Itoa(i), m)
 	}
 	require.Equal(t, []string{"2", "3", "0", "1", "4"}, drain(t, b, "q"))
@@ -335,7 +336,7 @@ func TestTransientMessagePause(t *testing.T) {
 
 // A changed definition holds for them too.
 func TestTransientMessageUpdate(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", MaxRetries: 5, AckDeadline: time.Hour})
 	sendWith(t, b, "q", "m", inMemory)
 	require.NoError(t, b.Update(ctx, bourse.Queue{Name: "q", MaxRetries: bourse.NoRetry, AckDeadline: time.Minute, MaxMessages: 10}))
@@ -439,7 +440,7 @@ func TestTransientMessageAckAndPublish(t *testing.T) {
 
 // What waits for a handler for most of its deadline goes back, of both kinds.
 func TestTransientMessageWaits(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: time.Minute})
 	sendWith(t, b, "q", "a", inMemory)
 	sendWith(t, b, "q", "b", inMemory)
@@ -453,9 +454,9 @@ func TestTransientMessageWaits(t *testing.T) {
 		}, bourse.WorkOptions{Prefetch: 2, Concurrency: 1})
 	}()
 	<-begun
-	clock.Advance(t, b, 30*time.Second)
+	advance(t, b, clock, 30*time.Second)
 	require.Equal(t, 2, stats(t, b, "q").Unacked)
-	clock.Advance(t, b, 20*time.Second)
+	advance(t, b, clock, 20*time.Second)
 	q := stats(t, b, "q")
 	require.LessOrEqual(t, uint64(1), q.Released)
 	require.Zero(t, q.TimedOut)
@@ -466,7 +467,7 @@ func TestTransientMessageWaits(t *testing.T) {
 
 // Work extends both kinds while a handler runs.
 func TestTransientMessageWork(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", AckDeadline: time.Minute})
 	sendWith(t, b, "q", "a", inMemory)
 	sendWith(t, b, "q", "b", inMemory)
@@ -480,7 +481,7 @@ func TestTransientMessageWork(t *testing.T) {
 		}, bourse.WorkOptions{Prefetch: 2, Concurrency: 1, AutoExtend: true})
 	}()
 	require.Equal(t, "a", <-begun)
-	clock.Advance(t, b, 5*time.Minute)
+	advance(t, b, clock, 5*time.Minute)
 	q := stats(t, b, "q")
 	require.Equal(t, []int{2, 0}, []int{q.Unacked, int(q.TimedOut)})
 	sendWith(t, b, "q", "c", inMemory)

@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/invariant"
 	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/storage"
@@ -410,14 +411,14 @@ func TestDeadlineOvertakesAck(t *testing.T) {
 
 // What is due counts as ready for the next command, although the tick has not come yet.
 func TestDueBeforeTick(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"})
 	send(t, b, "q", "a")
 	d, err := b.Get(ctx, "q")
 	require.NoError(t, err)
 	require.NoError(t, d.Release(time.Minute))
 	barrier(t, b, clock)
-	clock.Set(clock.Now().Add(time.Minute))
+	brokertest.Skip(clock, time.Minute)
 	require.Equal(t, []string{"a"}, drain(t, b, "q"))
 }
 
@@ -425,7 +426,7 @@ func TestDueBeforeTick(t *testing.T) {
 // thing that would deliver is done on a paused queue. internal/machine/testdata/scripts/pause.txt has the rules command by command.
 
 func TestPauseStopsDeliveries(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	for name, c := range map[string]struct {
 		act   func(t *testing.T, b *bourse.Broker)
 		ready int
@@ -434,7 +435,7 @@ func TestPauseStopsDeliveries(t *testing.T) {
 		"subscribe": {func(t *testing.T, b *bourse.Broker) { send(t, b, "q", "new"); consume(t, b, "q", 5) }, 1},
 		"delay": {func(t *testing.T, b *bourse.Broker) {
 			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Delay: time.Second}))
-			clock.Advance(t, b, time.Second)
+			advance(t, b, clock, time.Second)
 		}, 1},
 		"dead letter": {func(t *testing.T, b *bourse.Broker) {
 			send(t, b, "source", "dead")
@@ -505,7 +506,7 @@ func TestPauseIsDurable(t *testing.T) {
 
 // A message that may not wait expires at a paused queue, and what expires in time does so.
 func TestPauseLetsExpire(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q"})
 	s := consume(t, b, "q", 5)
 	require.NoError(t, b.Pause(ctx, "q"))
@@ -513,7 +514,7 @@ func TestPauseLetsExpire(t *testing.T) {
 		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", TTL: ttl}))
 	}
 	require.EqualValues(t, 1, stats(t, b, "q").Expired)
-	clock.Advance(t, b, time.Second)
+	advance(t, b, clock, time.Second)
 	require.EqualValues(t, 2, stats(t, b, "q").Expired)
 	require.NoError(t, b.Resume(ctx, "q"))
 	nothing(t, b, clock, s)
@@ -617,7 +618,7 @@ func TestRestWritesNothing(t *testing.T) {
 		}
 		return nil
 	}}
-	clock := newHandClock()
+	clock := newClock()
 	b, err := bourse.NewBroker(ctx, bourse.Options{Engine: onFS(t, ffs), Clock: clock})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, b.Close()) }()
@@ -653,8 +654,8 @@ func TestRestWritesNothing(t *testing.T) {
 	look() // and all before it
 	records := look()
 	pass := func(d time.Duration) {
-		for limit := clock.Now().Add(d); clock.Step(limit); {
-			clock.Rest()
+		for limit := clock.Now().Add(d); brokertest.Step(clock, limit); {
+			brokertest.Rest(clock)
 		}
 		settled(func() int { return int(changes.Load()) })
 	}

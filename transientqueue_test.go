@@ -132,7 +132,7 @@ func TestTransientAsDurable(t *testing.T) {
 		Name: "q", Priorities: 4, MaxRetries: 1, Retry: bourse.Backoff{Min: time.Second}, AckDeadline: time.Minute, TTL: time.Hour,
 	}
 	script := func(t *testing.T, transient bool) (seen []string) {
-		clock := newHandClock()
+		clock := newClock()
 		def.Transient = transient
 		b := open(t, bourse.Options{Clock: clock}, def)
 		note := func(format string, args ...any) { seen = append(seen, fmt.Sprintf(format, args...)) }
@@ -153,10 +153,10 @@ func TestTransientAsDurable(t *testing.T) {
 		a, c = take(s), take(s)
 		require.NoError(t, a.Release(0))
 		require.NoError(t, c.Reject("no"))
-		clock.Advance(t, b, time.Second)
+		advance(t, b, clock, time.Second)
 		note("%d left", stats(t, b, "q").Ready)
 		require.NoError(t, s.Close())
-		clock.Advance(t, b, 20*time.Second)
+		advance(t, b, clock, 20*time.Second)
 		note("%q", drain(t, b, "q"))
 		q := stats(t, b, "q")
 		note("%+v", q)
@@ -240,13 +240,13 @@ func TestTransientRefusals(t *testing.T) {
 
 // A change of a transient queue reaches it as it does any other.
 func TestTransientUpdate(t *testing.T) {
-	clock := newHandClock()
+	clock := newClock()
 	b := open(t, bourse.Options{Clock: clock}, bourse.Queue{Name: "q", Transient: true, AckDeadline: time.Hour})
 	send(t, b, "q", "a", "b")
 	d, err := b.Get(ctx, "q")
 	require.NoError(t, err)
 	require.NoError(t, b.Update(ctx, bourse.Queue{Name: "q", Transient: true, TTL: time.Minute, MaxRetries: bourse.NoRetry}))
-	clock.Advance(t, b, time.Minute)
+	advance(t, b, clock, time.Minute)
 	require.EqualValues(t, 1, stats(t, b, "q").Expired)
 	require.NoError(t, d.Nack())
 	barrier(t, b, clock)

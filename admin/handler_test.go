@@ -145,19 +145,19 @@ func TestClosedBroker(t *testing.T) {
 func TestSamplingEnds(t *testing.T) {
 	clock := brokertest.NewClock()
 	b := brokertest.Open(t, bourse.Options{Clock: clock})
-	tick := func() { clock.Advance(t, b, 5*time.Second) }
+	tick := func() { brokertest.Advance(t, b, clock, 5*time.Second) }
 	tick()
-	idle := clock.Pending()
+	idle := brokertest.Pending(clock)
 	kept := admin.Handler(b, admin.Options{})
 	for range 10 {
 		admin.Handler(b, admin.Options{})
 	}
-	patience.Until(t, func() bool { runtime.GC(); tick(); return clock.Pending() <= idle+1 }, "handlers that nobody holds stop")
-	require.Equal(t, idle+1, clock.Pending())
+	patience.Until(t, func() bool { runtime.GC(); tick(); return brokertest.Pending(clock) <= idle+1 }, "handlers that nobody holds stop")
+	require.Equal(t, idle+1, brokertest.Pending(clock))
 	require.NoError(t, b.Close())
-	clock.Step(clock.Now().Add(5 * time.Second))
-	clock.Rest()
-	assert.Zero(t, clock.Pending())
+	brokertest.Step(clock, clock.Now().Add(5*time.Second))
+	brokertest.Rest(clock)
+	assert.Zero(t, brokertest.Pending(clock))
 	runtime.KeepAlive(kept)
 }
 

@@ -1,5 +1,5 @@
-// Package brokertest holds the helpers that tests of brokers share, so that no test sleeps or guesses. They are a clock that moves only
-// when a test moves it, a barrier that returns when everything proposed so far has happened, and calls that must succeed. Only tests
+// Package brokertest holds the helpers that tests of brokers share, so that no test sleeps or guesses. They are ways to move a TestClock
+// timer by timer, a barrier that returns when everything proposed so far has happened, and calls that must succeed. Only tests
 // import the package.
 package brokertest
 
@@ -25,14 +25,14 @@ var Resting = func(*bourse.Broker) bool { return true }
 // Barrier returns when b has finished everything that this goroutine requested and everything that the clock started. By then no message
 // is on the way to a dead-letter queue, and every schedule waits for its next time. Barrier calls Declare without declarations, because
 // the log orders that call after everything proposed before it.
-func Barrier(t require.TestingT, b *bourse.Broker, clock *Clock) {
+func Barrier(t require.TestingT, b *bourse.Broker, clock *bourse.TestClock) {
 	for {
 		fired := 0
 		if clock != nil {
-			fired = clock.Rest()
+			fired = Rest(clock)
 		}
 		require.NoError(t, b.Declare(ctx))
-		if clock != nil && clock.Rest() != fired {
+		if clock != nil && Rest(clock) != fired {
 			continue // timers fired meanwhile, and their commands are in the log after that Declare
 		}
 		dying := 0
@@ -48,7 +48,7 @@ func Barrier(t require.TestingT, b *bourse.Broker, clock *Clock) {
 
 // firing reports whether a schedule is due and still publishing. Without a clock it returns false: a synctest bubble waits for schedules
 // itself. A run that is held until the program declares its schedule does not count.
-func firing(b *bourse.Broker, clock *Clock) bool {
+func firing(b *bourse.Broker, clock *bourse.TestClock) bool {
 	due := func(s bourse.ScheduleStats) bool { return !s.Next.After(clock.Now()) && !s.Held }
 	return clock != nil && slices.ContainsFunc(b.Stats().Schedules, due)
 }
@@ -114,7 +114,7 @@ func Next(t require.TestingT, s *bourse.Subscription) *bourse.Delivery {
 }
 
 // Nothing checks that s has no delivery once all requested work is done.
-func Nothing(t require.TestingT, b *bourse.Broker, clock *Clock, s *bourse.Subscription) {
+func Nothing(t require.TestingT, b *bourse.Broker, clock *bourse.TestClock, s *bourse.Subscription) {
 	Barrier(t, b, clock)
 	_, err := s.Next(&LookContext{Context: ctx})
 	require.ErrorIs(t, err, context.Canceled)

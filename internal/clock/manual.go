@@ -122,7 +122,7 @@ func (c *Manual) step(limit time.Duration) bool {
 	}
 	t := c.timers[next]
 	c.timers = slices.Delete(c.timers, next, next+1)
-	c.elapsed = t.at
+	c.elapsed = max(c.elapsed, t.at) // after Skip a timer can be overdue
 	c.runLocked(t)
 	return true
 }

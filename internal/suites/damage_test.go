@@ -132,7 +132,7 @@ func TestUnreadableComesAgain(t *testing.T) {
 	for _, discard := range []bool{true, false} {
 		disk := &deafFS{MemFS: new(storage.MemFS)}
 		stored(t, disk, bourse.Queue{Name: "q", DeadLetter: bourse.DeadLetter{Discard: discard}}, "broken", "good")
-		clock := newHandClock()
+		clock := newClock()
 		b := open(t, bourse.Options{Engine: onFS(t, disk), Clock: clock})
 		s := consume(t, b, "q", 1)
 		broken := func() {
@@ -151,9 +151,9 @@ func TestUnreadableComesAgain(t *testing.T) {
 		d := next(t, s)
 		require.Equal(t, "good", string(d.Body))
 		require.NoError(t, d.Ack())
-		clock.Advance(t, b, bourse.DefaultDeadline-1)
+		advance(t, b, clock, bourse.DefaultDeadline-1)
 		nothing(t, b, clock, s)
-		clock.Advance(t, b, 1)
+		advance(t, b, clock, 1)
 		d = next(t, s)
 		require.Equal(t, []any{"broken", 2, 0}, []any{string(d.Body), d.Deliveries, d.Failures})
 		require.NoError(t, d.Ack())

@@ -17,28 +17,27 @@ import (
 // goldenDir has the directories that releases have left, see golden_test.go of the root package.
 const goldenDir = "../../testdata/golden"
 
-type handClock = brokertest.Clock
-
 var (
 	ctx = context.Background()
 
-	newHandClock = brokertest.NewClock
-	barrier      = brokertest.Barrier
-	noLeaks      = patience.NoLeaks
-	open         = brokertest.Open
-	onFS         = brokertest.OnFS
-	crashed      = brokertest.Crashed
-	send         = brokertest.Send
-	consume      = brokertest.Consume
-	next         = brokertest.Next
-	nothing      = brokertest.Nothing
-	drain        = brokertest.Drain
-	stats        = brokertest.Stats
-	openFault    = brokertest.OpenSmall
-	fillUp       = brokertest.FillUp
-	flip         = brokertest.Flip
-	stored       = brokertest.Stored
-	settled      = brokertest.Settled
+	newClock  = brokertest.NewClock
+	advance   = brokertest.Advance
+	barrier   = brokertest.Barrier
+	noLeaks   = patience.NoLeaks
+	open      = brokertest.Open
+	onFS      = brokertest.OnFS
+	crashed   = brokertest.Crashed
+	send      = brokertest.Send
+	consume   = brokertest.Consume
+	next      = brokertest.Next
+	nothing   = brokertest.Nothing
+	drain     = brokertest.Drain
+	stats     = brokertest.Stats
+	openFault = brokertest.OpenSmall
+	fillUp    = brokertest.FillUp
+	flip      = brokertest.Flip
+	stored    = brokertest.Stored
+	settled   = brokertest.Settled
 )
 
 func TestMain(m *testing.M) {

@@ -54,7 +54,7 @@ func (m countedMachine) Apply(bodies bourse.Bodies, entries []bourse.Entry) {
 type idleCase struct {
 	name  string
 	apart bool // each queue has a log of its own
-	do    func(t *testing.T, b *bourse.Broker, clock *handClock, i int)
+	do    func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock, i int)
 }
 
 // taken publishes a message and returns its delivery.
@@ -74,63 +74,65 @@ func waiting(t *testing.T, b *bourse.Broker, id string) bourse.Locator {
 }
 
 var idleCases = []idleCase{
-	{"ack", false, func(t *testing.T, b *bourse.Broker, _ *handClock, _ int) { require.NoError(t, taken(t, b, "q").Ack()) }},
-	{"ack, synced", false, func(t *testing.T, b *bourse.Broker, _ *handClock, _ int) {
+	{"ack", false, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, _ int) {
+		require.NoError(t, taken(t, b, "q").Ack())
+	}},
+	{"ack, synced", false, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, _ int) {
 		require.NoError(t, taken(t, b, "q").AckSync(ctx))
 	}},
-	{"back, extended", false, func(t *testing.T, b *bourse.Broker, _ *handClock, _ int) {
+	{"back, extended", false, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, _ int) {
 		d := taken(t, b, "q")
 		require.NoError(t, d.Extend(time.Minute))
 		require.NoError(t, d.NackAfter(0))
 		require.Len(t, drain(t, b, "q"), 1)
 	}},
-	{"ack up to", false, func(t *testing.T, b *bourse.Broker, _ *handClock, _ int) {
+	{"ack up to", false, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, _ int) {
 		s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{Prefetch: 1})
 		require.NoError(t, err)
 		send(t, b, "q", "one")
 		require.NoError(t, s.AckUpTo(next(t, s).Tag))
 		require.NoError(t, s.Close())
 	}},
-	{"dead letter", false, func(t *testing.T, b *bourse.Broker, clock *handClock, _ int) {
+	{"dead letter", false, func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock, _ int) {
 		require.NoError(t, taken(t, b, "dying").Reject("it is bad"))
 		barrier(t, b, clock)
 		require.Len(t, drain(t, b, "q"), 1)
 	}},
-	{"dead letter elsewhere", false, func(t *testing.T, b *bourse.Broker, clock *handClock, _ int) {
+	{"dead letter elsewhere", false, func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock, _ int) {
 		require.NoError(t, taken(t, b, "lost").Reject("it is bad"))
 		barrier(t, b, clock)
 		require.Len(t, drain(t, b, "fast"), 1)
 	}},
-	{"declare and delete", false, func(t *testing.T, b *bourse.Broker, _ *handClock, i int) {
+	{"declare and delete", false, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, i int) {
 		q := bourse.Queue{Name: fmt.Sprint("passing ", i)}
 		bound := bourse.Binding{Exchange: "all", Queue: q.Name}
 		require.NoError(t, b.Declare(ctx, q, bound))
 		require.NoError(t, b.Delete(ctx, bound))
 		require.NoError(t, b.Delete(ctx, q))
 	}},
-	{"auto-delete", false, func(t *testing.T, b *bourse.Broker, _ *handClock, i int) {
+	{"auto-delete", false, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, i int) {
 		q := bourse.Queue{Name: fmt.Sprint("passing ", i), Transient: true, AutoDelete: true}
 		require.NoError(t, b.Declare(ctx, q))
 		s, err := b.Subscribe(ctx, q.Name, bourse.SubscribeOptions{})
 		require.NoError(t, err)
 		require.NoError(t, s.Close())
 	}},
-	{"not taken", false, func(t *testing.T, b *bourse.Broker, clock *handClock, _ int) {
+	{"not taken", false, func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock, _ int) {
 		s, err := b.Subscribe(ctx, "q", bourse.SubscribeOptions{})
 		require.NoError(t, err)
 		send(t, b, "q", "one", "two")
-		clock.Advance(t, b, bourse.DefaultDeadline*2/3)
+		advance(t, b, clock, bourse.DefaultDeadline*2/3)
 		require.NoError(t, next(t, s).Ack())
 		require.NoError(t, next(t, s).Ack())
 		require.NoError(t, s.Close())
 	}},
-	{"purge", false, func(t *testing.T, b *bourse.Broker, _ *handClock, _ int) {
+	{"purge", false, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, _ int) {
 		send(t, b, "q", "one", "two")
 		n, err := b.Purge(ctx, "q")
 		require.NoError(t, err)
 		require.Equal(t, 2, n)
 	}},
-	{"promote, change, edit and cancel", false, func(t *testing.T, b *bourse.Broker, _ *handClock, i int) {
+	{"promote, change, edit and cancel", false, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, i int) {
 		id := fmt.Sprint("id ", i)
 		l := waiting(t, b, id)
 		require.NoError(t, b.SetPriority(ctx, l, 0))
@@ -139,22 +141,22 @@ var idleCases = []idleCase{
 		require.NoError(t, err)
 		require.NoError(t, b.Cancel(ctx, found.Locator))
 	}},
-	{"update", false, func(t *testing.T, b *bourse.Broker, _ *handClock, i int) {
+	{"update", false, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, i int) {
 		require.NoError(t, b.Update(ctx, bourse.Queue{Name: "changed", TTL: time.Hour + time.Duration(i%2)}))
 		require.NoError(t, b.Update(ctx, bourse.Queue{Name: "fast", Transient: true, TTL: time.Hour + time.Duration(i%2)}))
 	}},
-	{"update, each in its log", true, func(t *testing.T, b *bourse.Broker, _ *handClock, i int) {
+	{"update, each in its log", true, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, i int) {
 		require.NoError(t, b.Update(ctx, bourse.Queue{Name: "changed", TTL: time.Hour + time.Duration(i%2)}))
 	}},
-	{"reconcile", false, func(t *testing.T, b *bourse.Broker, _ *handClock, i int) {
+	{"reconcile", false, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, i int) {
 		_, err := b.Reconcile(ctx, bourse.ReconcileOptions{}, bourse.Queue{Name: "changed", TTL: time.Hour + time.Duration(i%2)})
 		require.NoError(t, err)
 	}},
-	{"pause and resume", false, func(t *testing.T, b *bourse.Broker, _ *handClock, _ int) {
+	{"pause and resume", false, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, _ int) {
 		require.NoError(t, b.Pause(ctx, "q"))
 		require.NoError(t, b.Resume(ctx, "q"))
 	}},
-	{"in one commit", false, func(t *testing.T, b *bourse.Broker, _ *handClock, _ int) {
+	{"in one commit", false, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, _ int) {
 		ms := []bourse.Message{{RoutingKey: "q", Body: []byte("a")}, {RoutingKey: "changed", Body: []byte("b")}}
 		require.NoError(t, b.PublishAtomic(ctx, ms))
 		d, err := b.Get(ctx, "q")
@@ -162,29 +164,29 @@ var idleCases = []idleCase{
 		require.NoError(t, d.AckAndPublish(ctx, ms[1]))
 		require.Len(t, drain(t, b, "changed"), 2)
 	}},
-	{"ids that are remembered", false, func(t *testing.T, b *bourse.Broker, clock *handClock, i int) {
+	{"ids that are remembered", false, func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock, i int) {
 		for range 2 {
 			require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "once", ID: fmt.Sprint("id ", i), Body: []byte("one")}))
 		}
 		require.Len(t, drain(t, b, "once"), 1)
 		if i%64 == 63 {
-			clock.Advance(t, b, 2*time.Minute)
+			advance(t, b, clock, 2*time.Minute)
 		}
 	}},
-	{"delay and expire", false, func(t *testing.T, b *bourse.Broker, clock *handClock, _ int) {
+	{"delay and expire", false, func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock, _ int) {
 		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Delay: time.Second, TTL: time.Minute, Body: []byte("late")}))
-		clock.Advance(t, b, 2*time.Minute)
+		advance(t, b, clock, 2*time.Minute)
 		require.Empty(t, drain(t, b, "q"))
 	}},
-	{"schedule", false, func(t *testing.T, b *bourse.Broker, clock *handClock, i int) {
+	{"schedule", false, func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock, i int) {
 		m := bourse.Message{RoutingKey: "q", Body: []byte("due")}
 		s := bourse.Schedule{Name: fmt.Sprint("each ", i), Every: time.Minute, Message: m}
 		require.NoError(t, b.Declare(ctx, s))
-		clock.Advance(t, b, time.Minute)
+		advance(t, b, clock, time.Minute)
 		require.Len(t, drain(t, b, "q"), 1)
 		require.NoError(t, b.Delete(ctx, s))
 	}},
-	{"wait for room", false, func(t *testing.T, b *bourse.Broker, _ *handClock, _ int) {
+	{"wait for room", false, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, _ int) {
 		send(t, b, "narrow", "one")
 		second := b.PublishAsync(ctx, bourse.Message{RoutingKey: "narrow", Body: []byte("two")})
 		d, err := b.Get(ctx, "narrow")
@@ -203,7 +205,7 @@ func TestIdleCommands(t *testing.T) {
 	all := new(kindCounts)
 	for _, c := range idleCases {
 		t.Run(c.name, func(t *testing.T) {
-			dir, clock, own := t.TempDir(), newHandClock(), new(kindCounts)
+			dir, clock, own := t.TempDir(), newClock(), new(kindCounts)
 			e, err := bourse.NewLocalEngine(dir, bourse.LocalOptions{
 				SegmentBytes: segment, CheckpointBytes: 4 << 20, CacheBytes: 256 << 10,
 			})
