@@ -90,7 +90,9 @@ func shrinkScattered(t *testing.T, every int) {
 }
 
 // What cannot be read stays where it is, and is said; the rest is copied.
-func TestShrinkDamage(t *testing.T) {
+func TestShrinkDamage(t *testing.T) { synctest.Test(t, shrinkDamaged) }
+
+func shrinkDamaged(t *testing.T) {
 	fs := &MemFS{}
 	a := newApp()
 	var broken atomic.Bool
@@ -105,10 +107,19 @@ func TestShrinkDamage(t *testing.T) {
 	}}
 	require.NoError(t, a.open("d", crashOptions(ffs), nil))
 	live := scattered(t, a, 1000, 10)
+	synctest.Wait() // for the compactor, so that Shrink finds these segments
+	wasteful := a.log.wasteful()
 	broken.Store(true)
 	require.ErrorIs(t, a.log.Shrink(func() error { return a.writeCheckpoint(1) }), syscall.EIO)
 	broken.Store(false)
 	require.NoError(t, errors.Join(a.wait(), a.check()))
+	synctest.Wait()
+	for _, s := range wasteful {
+		name := a.log.segmentName(s.number)
+		require.Equal(t, name == *target.Load(), s.live.Load() > 0, "whether %s still has records", name)
+	}
+	// The compactor's own copies and probes have left garbage at the end of the log. How much depends on the scheduler, see shrinkScattered.
+	require.ErrorIs(t, a.log.Shrink(func() error { return a.writeCheckpoint(1) }), syscall.EIO, "a second time")
 	require.NoError(t, a.log.Close())
 	after := segmentsIn(t, fs, "d")
 	require.LessOrEqual(t, after, live*5/4+live/10+3*testSegment)
