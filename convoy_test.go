@@ -23,6 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -513,6 +514,7 @@ func amongCallersWhoGiveUp(t *testing.T, prepare func(*bourse.Broker)) {
 	bourse.ConvoysAlways(b)
 	prepare(b)
 	outcomes := make([]error, callers*each)
+	rng := rand.New(rand.NewPCG(uint64(patience.Seed()), 0))
 	for round := range each {
 		var all sync.WaitGroup
 		shared, end := context.WithCancel(ctx)
@@ -527,8 +529,9 @@ func amongCallersWhoGiveUp(t *testing.T, prepare func(*bourse.Broker)) {
 				outcomes[n] = b.Publish(with, m)
 				clear(m.Body)
 			})
+			yields := rng.IntN(20)
 			all.Go(func() {
-				for range rand.IntN(20) {
+				for range yields {
 					runtime.Gosched()
 				}
 				if giveUp(); i == round {

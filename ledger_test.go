@@ -74,7 +74,8 @@ func TestTimeDeadline(t *testing.T) {
 }
 
 func TestTimeExtend(t *testing.T) {
-	bothClocks(t, bourse.Queue{Name: "q", AckDeadline: time.Minute}, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
+	q := bourse.Queue{Name: "q", AckDeadline: time.Minute}
+	bothClocks(t, q, func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock, pass passing) {
 		send(t, b, "q", "a", "b")
 		s := consume(t, b, "q", 2)
 		a, c := next(t, s), next(t, s)
@@ -260,8 +261,8 @@ func TestTimeHandlerContext(t *testing.T) {
 		"AutoExtend":     {bourse.WorkOptions{Timeout: time.Hour, AutoExtend: true}, time.Hour, time.Hour},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bothClocks(t, bourse.Queue{Name: "q", AckDeadline: 10 * time.Minute}, func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock,
-				pass passing) {
+			bothClocks(t, bourse.Queue{Name: "q", AckDeadline: 10 * time.Minute}, func(t *testing.T, b *bourse.Broker,
+				clock *bourse.TestClock, pass passing) {
 				type key struct{}
 				now := time.Now
 				if clock != nil {

@@ -33,6 +33,8 @@ import (
 
 var sequences = flag.Int("sequences", patience.Size(50, 150), "random sequences of calls in TestModelAPI")
 
+func init() { patience.SeedRapid() }
+
 func TestModelAPI(t *testing.T) {
 	noLeaks(t)
 	checks := flag.Lookup("rapid.checks")

@@ -31,7 +31,7 @@ import (
 
 var (
 	repairs    = flag.Int("repair.count", patience.Size(40, 150), "damaged directories that TestRepairDrawn repairs")
-	repairSeed = flag.Uint64("repair.seed", 0, "first seed of TestRepairDrawn; 0: a new one each time")
+	repairSeed = flag.Uint64("repair.seed", 0, "first seed of TestRepairDrawn; 0: that of patience.Seed")
 )
 
 type files = brokertest.Files
@@ -279,7 +279,7 @@ const nameLength = 6
 func TestRepairDrawn(t *testing.T) {
 	seed := *repairSeed
 	if seed == 0 {
-		seed = uint64(time.Now().UnixNano())
+		seed = uint64(patience.Seed())
 	}
 	refused, missing, again := 0, 0, 0
 	for n := 0; n < *repairs; seed++ {
@@ -392,7 +392,7 @@ func goldenMessages(t *testing.T, f files, what string) (all []goldenMessage) {
 func TestRepairGolden(t *testing.T) {
 	seed := *repairSeed
 	if seed == 0 {
-		seed = uint64(time.Now().UnixNano())
+		seed = uint64(patience.Seed())
 	}
 	counts, parked := map[string]int{}, 0
 	for n := 0; n < *repairs; seed++ {

@@ -20,7 +20,10 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
+	"github.com/boursemq/bourse/internal/patience"
 )
+
+func init() { patience.SeedRapid() }
 
 func TestNullResetsASetting(t *testing.T) {
 	f := newFixture(t, bourse.Queue{Name: "plain"})

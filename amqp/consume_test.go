@@ -19,6 +19,8 @@ import (
 	"github.com/boursemq/bourse/internal/patience"
 )
 
+func init() { patience.SeedRapid() }
+
 func TestAcksNacksAndRecover(t *testing.T) {
 	s := newSite(t, jobs)
 	p := s.connect()

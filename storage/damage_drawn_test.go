@@ -24,7 +24,7 @@ import (
 
 var (
 	damageOpens = flag.Int("damage.opens", patience.Size(600, 3000), "opens of TestDamageDrawn, at least so many")
-	damageSeed  = flag.Int64("damage.seed", 0, "first seed of TestDamageDrawn; 0: a new one each time")
+	damageSeed  = flag.Int64("damage.seed", 0, "first seed of TestDamageDrawn; 0: that of patience.Seed")
 )
 
 // damageEach is how often a directory is damaged.
@@ -264,7 +264,7 @@ func (g *ground) damage(t *testing.T, rng *rand.Rand) (fs *MemFS, kind, file, wh
 func TestDamageDrawn(t *testing.T) {
 	seed := *damageSeed
 	if seed == 0 {
-		seed = rand.Int63n(1 << 40)
+		seed = patience.Seed()
 	}
 	type count struct{ opens, noticed int }
 	counts := map[string]*count{}

@@ -102,7 +102,7 @@ func TestDamage(t *testing.T) {
 	if *damageOpens >= 10_000 {
 		step = 1
 	}
-	first := rand.Int63n(step)
+	first := patience.Seed() % step
 	for _, closed := range []bool{true, false} {
 		good, ops := golden(t, closed)
 		require.False(t, tryDamaged(t, good.Crash(CrashKept, nil), "", "no damage", ops, len(ops)))

@@ -15,10 +15,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/patience"
 )
 
 func TestShadowAsDisk(t *testing.T) {
-	seed := rand.Int63()
+	seed := patience.Seed()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewSource(seed))
 	original, copied := t.TempDir(), t.TempDir()
@@ -130,7 +132,7 @@ func picture(t *testing.T, dir string) (all []string) {
 
 // A log opened on a shadow is the log, and goes on; the directory stays as it was, byte for byte.
 func TestShadowOfALog(t *testing.T) {
-	dir, seed := t.TempDir(), rand.Int63()
+	dir, seed := t.TempDir(), patience.Seed()
 	t.Logf("seed %d", seed)
 	var ops []op
 	session := func(fs FS, seed int64) {

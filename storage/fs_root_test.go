@@ -19,6 +19,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/patience"
 )
 
 // strayings are the ways in which a path comes to mean another directory. Each begins in an empty directory, and says where the log
@@ -63,7 +65,7 @@ func TestLogStaysInItsDirectory(t *testing.T) {
 			if s.begin != nil {
 				s.begin(t)
 			}
-			seed := rand.Int63()
+			seed := patience.Seed()
 			t.Logf("seed %d", seed)
 			rng := rand.New(rand.NewSource(seed))
 			mine, theirs := newApp(), newApp()

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/patience"
 )
 
 // Goal: an owner of another kind than the broker can live on the log: one that keeps the logs of many groups, as a Raft
@@ -239,7 +241,7 @@ func (g *groupOwner) tails() (tails [groups]struct{ first, next uint64 }) {
 }
 
 func TestGroupsOfAnotherOwner(t *testing.T) {
-	seed := rand.Int63()
+	seed := patience.Seed()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewSource(seed))
 	fs := &MemFS{}

@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/patience"
 )
 
 // countFS counts the files that are open.
@@ -43,7 +45,7 @@ func (f *countFile) Close() error {
 }
 
 func TestFailedOpenClosesAll(t *testing.T) {
-	seed := rand.Int63()
+	seed := patience.Seed()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewSource(seed))
 	for range 2 {
@@ -85,7 +87,8 @@ func TestFailedOpenClosesWhatItCutTo(t *testing.T) {
 	require.NoError(t, l.Append(1, true, raw("a")))
 	c.wait(1)
 	first := l.segmentName(1)
-	left := fs.Crash(CrashKilled, rand.Intn)
+	rng := rand.New(rand.NewSource(patience.Seed()))
+	left := fs.Crash(CrashKilled, rng.Intn)
 	require.NoError(t, l.Close())
 	names, err := left.ReadDir("d")
 	require.NoError(t, err)
@@ -104,7 +107,7 @@ func TestFailedOpenClosesWhatItCutTo(t *testing.T) {
 	most := int64(0)
 	for n := 1; ; n++ {
 		var created atomic.Int64
-		ffs := &FaultFS{FS: left.Crash(CrashKilled, rand.Intn), Rule: func(op, name string, k int) error {
+		ffs := &FaultFS{FS: left.Crash(CrashKilled, rng.Intn), Rule: func(op, name string, k int) error {
 			if op == "create" && filepath.Ext(name) == filepath.Ext(first) {
 				created.Add(1)
 			}

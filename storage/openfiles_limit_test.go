@@ -148,10 +148,11 @@ func readers(t *testing.T, a *app) (stop func()) {
 	}
 	var stopped atomic.Bool
 	var all sync.WaitGroup
-	for range 2 * leastOpenSegments {
+	for reader := range int64(2 * leastOpenSegments) {
 		all.Go(func() {
+			rng := rand.New(rand.NewSource(patience.Seed() + reader))
 			for n := 0; n < 200 || !stopped.Load() && n < 2000; n++ {
-				i := rand.Intn(len(places))
+				i := rng.Intn(len(places))
 				b, err := a.log.Read(places[i], 0, nil)
 				if !assert.NoError(t, err) || !assert.Equal(t, op{id: uint64(3 + 3*i), size: 600}.AppendTo(nil), b) {
 					return

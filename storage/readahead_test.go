@@ -153,8 +153,9 @@ func TestRunsTellTheSystem(t *testing.T) {
 	}
 	f.segMu.Unlock()
 	f.mu.Unlock()
+	rng := rand.New(rand.NewSource(patience.Seed()))
 	for range 1000 {
-		f.check(t, rand.Intn(n))
+		f.check(t, rng.Intn(n))
 	}
 	for _, file := range files {
 		require.Empty(t, file.told)

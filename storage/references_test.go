@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/patience"
 )
 
 func TestSizeClass(t *testing.T) {
@@ -21,7 +23,7 @@ func TestSizeClass(t *testing.T) {
 }
 
 func TestRollFinds(t *testing.T) {
-	seed := rand.Int63()
+	seed := patience.Seed()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewSource(seed))
 	for range 300 {

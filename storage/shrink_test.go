@@ -118,7 +118,7 @@ func shrinkDamaged(t *testing.T) {
 		name := a.log.segmentName(s.number)
 		require.Equal(t, name == *target.Load(), s.live.Load() > 0, "whether %s still has records", name)
 	}
-	// The compactor's own copies and probes have left garbage at the end of the log. How much depends on the scheduler, see shrinkScattered.
+	// The compactor's own copies and probes have left garbage at the end of the log. How much depends on the scheduler.
 	require.ErrorIs(t, a.log.Shrink(func() error { return a.writeCheckpoint(1) }), syscall.EIO, "a second time")
 	require.NoError(t, a.log.Close())
 	after := segmentsIn(t, fs, "d")

@@ -9,6 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/boursemq/bourse/internal/patience"
 )
 
 // Goal: a tree is the sorted slice that it stands for, and Bytes is what it takes. Method: both in lock-step under random operations, with
@@ -18,6 +20,8 @@ type pair struct {
 	key   int
 	value string
 }
+
+func init() { patience.SeedRapid() }
 
 func afterKey(a, b pair) bool { return a.key > b.key }
 

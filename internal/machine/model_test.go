@@ -25,13 +25,15 @@ import (
 
 var (
 	commandsFlag = flag.Int("commands", patience.Size(9000, 30_000), "random commands to the machine, in step with a naive model")
-	walkSeed     = flag.Uint64("walk.seed", 0, "seed of the first random walk; 0: a new one each time")
+	walkSeed     = flag.Uint64("walk.seed", 0, "seed of the first random walk; 0: that of patience.Seed")
 )
+
+func init() { patience.SeedRapid() }
 
 func TestMachineModel(t *testing.T) {
 	seed := *walkSeed
 	if seed == 0 {
-		seed = rand.Uint64()
+		seed = uint64(patience.Seed())
 	}
 	commands := *commandsFlag
 	if testing.Short() {

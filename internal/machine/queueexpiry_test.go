@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -178,7 +179,7 @@ func (c *couple) step() {
 func TestLeaseOfOwnShard(t *testing.T) {
 	seed := *walkSeed
 	if seed == 0 {
-		seed = rand.Uint64()
+		seed = uint64(patience.Seed())
 	}
 	t.Logf("seed %d", seed)
 	ends, saved, leaves := 0, 0, 0

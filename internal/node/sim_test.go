@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"flag"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -34,7 +33,7 @@ import (
 var (
 	simSeeds = flag.Int("sim.seeds", patience.Size(100, 500), "seeds of TestSim")
 	simSteps = flag.Int("sim.steps", 500, "commands for each seed of TestSim")
-	seedFlag = flag.Uint64("seed", 0, "seed of the first random walk; 0: a new one each time")
+	seedFlag = flag.Uint64("seed", 0, "seed of the first random walk; 0: that of patience.Seed")
 )
 
 // simSystem is a machine as internal/sim knows it.
@@ -323,7 +322,7 @@ func (s *simSystem) Check() { s.m.Check() }
 func TestSim(t *testing.T) {
 	first := *seedFlag
 	if first == 0 {
-		first = rand.Uint64() >> 1
+		first = uint64(patience.Seed())
 	}
 	seeds := *simSeeds
 	if testing.Short() {

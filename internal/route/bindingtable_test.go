@@ -20,6 +20,8 @@ import (
 // Goal: a table routes by its definition, and changes without touching earlier values. Method: examples; and random changes in lock-step
 // with a model that keeps plain lists.
 
+func init() { patience.SeedRapid() }
+
 func TestFanoutTargetStaysWhileOneBindingLeadsThere(t *testing.T) {
 	top := declared(t, Exchange{Name: "e", Kind: Fanout}, queue{Name: "q"},
 		Binding{Exchange: "e", Queue: "q", Key: "1"}, Binding{Exchange: "e", Queue: "q", Key: "2"})

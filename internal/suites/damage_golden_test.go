@@ -13,7 +13,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -25,14 +24,14 @@ import (
 
 var (
 	brokenOpens = flag.Int("damage.brokers", patience.Size(60, 200), "damaged directories that TestDamageGolden opens")
-	brokenSeed  = flag.Uint64("damage.seed", 0, "first seed of TestDamageGolden; 0: a new one each time")
+	brokenSeed  = flag.Uint64("damage.seed", 0, "first seed of TestDamageGolden; 0: that of patience.Seed")
 )
 
 func TestDamageGolden(t *testing.T) {
 	noLeaks(t)
 	seed := *brokenSeed
 	if seed == 0 {
-		seed = uint64(time.Now().UnixNano())
+		seed = uint64(patience.Seed())
 	}
 	closed := brokertest.ReadFiles(t, filepath.Join(goldenDir, "closed"))
 	killed := brokertest.ReadFiles(t, filepath.Join(goldenDir, "killed"))

@@ -40,8 +40,12 @@ type disk struct {
 }
 
 // newDisk makes and mounts a disk: ext4, xfs, btrfs or tmpfs. It fails the test, or skips it if must is false, where that cannot be done.
+// Mounting needs root, so a test that nobody has asked for by its flag runs only with the build tag long.
 func newDisk(t *testing.T, kind string, bytes int64, must bool) *disk {
 	t.Helper()
+	if !must {
+		patience.OnlyLong(t)
+	}
 	diskMu.Lock()
 	defer diskMu.Unlock()
 	removeOldDisks()
@@ -196,6 +200,7 @@ func removeOldDisks() {
 
 // TestOldDisks: what a killed process has left is taken down.
 func TestOldDisks(t *testing.T) {
+	patience.OnlyLong(t)
 	if testing.Short() {
 		t.Skip("it mounts")
 	}

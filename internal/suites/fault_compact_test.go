@@ -23,9 +23,10 @@ func TestCompactFails(t *testing.T) {
 	if *faultPoints >= 1000 {
 		step = 1
 	}
+	rng := rand.New(rand.NewPCG(uint64(patience.Seed()), 0))
 	for _, fault := range []error{syscall.EIO, syscall.ENOSPC, syscall.EMFILE} {
 		for _, forever := range []bool{false, true} {
-			for n, reached := 1+rand.IntN(step), true; reached; n += step {
+			for n, reached := 1+rng.IntN(step), true; reached; n += step {
 				what := fmt.Sprintf("%v at call %d of Compact, for ever: %t", fault, n, forever)
 				fs := new(storage.MemFS)
 				armed, calls := false, 0

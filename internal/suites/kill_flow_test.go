@@ -27,7 +27,7 @@ import (
 
 var (
 	flowGraphs = flag.Int("flows", patience.Size(15, 120), "graphs of TestKillFlows")
-	flowSeed   = flag.Int64("flows.seed", 0, "seed of TestKillFlows; 0: from the clock")
+	flowSeed   = flag.Int64("flows.seed", 0, "seed of TestKillFlows; 0: that of patience.Seed")
 )
 
 const (
@@ -99,7 +99,7 @@ func (args flowArgs) liveAndDie(t *testing.T, rng *rand.Rand, replay string) (mo
 }
 
 func TestKillFlows(t *testing.T) {
-	seed, began := cmp.Or(*flowSeed, time.Now().UnixNano()), time.Now()
+	seed, began := cmp.Or(*flowSeed, patience.Seed()), time.Now()
 	replay := fmt.Sprintf("the same graphs: go test -run '^TestKillFlows$' ./internal/suites -flows %d -flows.seed %d", *flowGraphs, seed)
 	run := &flowtest.Run{Dir: t.TempDir(), Seed: uint64(seed), Graphs: *flowGraphs}
 	args, rng, points := flowArgs{Run: run, Dir: filepath.Join(t.TempDir(), "data")}, rand.New(rand.NewSource(seed)), 0

@@ -33,7 +33,7 @@ import (
 
 var (
 	kills    = flag.Int("kills", 10, "kills of TestKill")
-	killSeed = flag.Int64("kill-seed", 0, "seed of TestKill; 0: from the clock")
+	killSeed = flag.Int64("kill-seed", 0, "seed of TestKill; 0: that of patience.Seed")
 )
 
 // killKey is a message in a queue.
@@ -433,7 +433,7 @@ func (r *killRun) check(gen int) {
 func TestKill(t *testing.T) {
 	seed := *killSeed
 	if seed == 0 {
-		seed = time.Now().UnixNano()
+		seed = patience.Seed()
 	}
 	dir := filepath.Join(t.TempDir(), "data")
 	r := &killRun{

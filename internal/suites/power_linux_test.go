@@ -24,13 +24,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/storage"
 )
 
 var (
 	powerCuts = flag.Int("power.cuts", 0, "cuts of TestPower, which then must run; 0: a few, if it can")
 	powerFS   = flag.String("power.fs", "ext4", "file system of TestPower: ext4 or xfs")
-	powerSeed = flag.Int64("power.seed", 0, "seed of TestPower; 0: from the clock")
+	powerSeed = flag.Int64("power.seed", 0, "seed of TestPower; 0: that of patience.Seed")
 )
 
 // powerLanes disks are cut beside each other, since a cycle is mostly waiting.
@@ -100,7 +101,7 @@ func (r *powerRun) cycle(gen int) {
 func TestPower(t *testing.T) {
 	seed, cuts, must := *powerSeed, *powerCuts, *powerCuts > 0
 	if seed == 0 {
-		seed = time.Now().UnixNano()
+		seed = patience.Seed()
 	}
 	if !must {
 		if testing.Short() {

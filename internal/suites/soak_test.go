@@ -40,7 +40,7 @@ type vitals struct {
 }
 
 func TestSoak(t *testing.T) {
-	seed := rand.Int63()
+	seed := patience.Seed()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewSource(seed))
 	const segment = 1 << 20

@@ -10,11 +10,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/boursemq/bourse/internal/patience"
 )
 
 // Goal: what is appended is read back, and a Reader never panics, never reads past its input and never gives a count that its
 // input cannot hold. Method: a round trip of random values, every cut of an encoding, and a fuzz target that reads
 // arbitrary bytes by arbitrary methods.
+
+func init() { patience.SeedRapid() }
 
 func TestRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
