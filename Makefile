@@ -44,10 +44,11 @@ REMOTE_TESTS  = ^Test(Semantics|Active|Length|TTL|Delay|Poison|DeadLetterToAQueu
 
 # The race detector leaves these out, which would take most of its time. The first work on one goroutine, or on some that share nothing. The
 # others try with many clocks and damaged files what is tried anyway. So it is with whole packages: theirs is one goroutine, or a process.
-RACE_ALONE  = Tidy|Sim|SimRepeats|MachineModel|MachineScripts|TimetableOverAYear|CronDrawn|RateInEveryStretch|.*Oversize.*
+RACE_ALONE  = Sim|SimRepeats|MachineModel|MachineScripts|TimetableOverAYear|CronDrawn|RateInEveryStretch|.*Oversize.*
+RACE_SOURCE = Architecture.*|TreesAreCompiledOnce
 RACE_CLOCKS = Clock(Corrected|WrongBefore|FarOff|SetBackOverFires)|SemanticsSchedule(CatchesUpToALimit|AfterADownTime)
 RACE_FILES  = Repair.*|BackupOfDamage
-RACE_SKIP   = ^Test($(RACE_ALONE)|$(RACE_CLOCKS)|$(RACE_FILES))$$
+RACE_SKIP   = ^Test($(RACE_ALONE)|$(RACE_SOURCE)|$(RACE_CLOCKS)|$(RACE_FILES))$$
 RACE_WHOLE  = /(bench|cmd|examples|internal/(btree|cli|machine|sim|wire|zones))(/|$$)
 
 .PHONY: $(shell sed -n 's/^\([a-z0-9-]*\):.*/\1/p' Makefile)
