@@ -433,7 +433,7 @@ const plantedSeeds, plantedFirst = 200, 1
 var mistakes = []struct{ name, file, right, wrong string }{
 	{"a message that failed is lost", "internal/machine/requeue.go", "\tif pause <= 0 {\n\t\tq.insertReady(e)\n\t\treturn", "\tif pause <= 0 {\n\t\treturn"},
 	{"a message that failed comes back at the lowest level", "internal/machine/requeue.go", "\tif pause <= 0 {\n\t\tq.insertReady(e)", "\tif pause <= 0 {\n\t\te.Level = 0\n\t\tq.insertReady(e)"},
-	{"a returned message goes behind all others", "internal/machine/readyset.go", "Min(); next == nil || first.Seq < next.Seq {", "Min(); next == nil || first.Seq > next.Seq {"},
+	{"a returned message goes behind all others", "internal/machine/readyset.go", "returned); next == nil || first.Seq < next.Seq {", "returned); next == nil || first.Seq > next.Seq {"},
 	{"the lowest level goes first", "internal/machine/readyset.go", "return w*64 + bits.Len64(r.occupied[w]) - 1", "return w*64 + bits.TrailingZeros64(r.occupied[w])"},
 	{"a failure counts twice", "internal/machine/retrylimit.go", "\te.Failures++\n\tq.Count.Failed++\n\tif !q.spares", "\te.Failures += 2\n\tq.Count.Failed++\n\tif !q.spares"},
 	{"the retry limit is one too low", "internal/machine/retrypolicy.go", "failures > uint32(", "failures >= uint32("},
