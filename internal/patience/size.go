@@ -2,7 +2,7 @@ package patience
 
 import "testing"
 
-// Size returns how much a test should try: long with the build tag long, as in CI, and else short. A newcomer's first
+// Size returns how much a test should try: long with the build tag long, and else short. A newcomer's first
 // go test should not take more than two minutes.
 func Size(short, long int) int {
 	if isLong {
