@@ -57,6 +57,7 @@ func circlings() map[string]circling {
 }
 
 func TestPublishWhatWasDelivered(t *testing.T) {
+	patience.RapidChecks(t, 15)
 	for name, c := range circlings() {
 		if c.queue.Name == "" {
 			c.queue.Name = "q"

@@ -502,7 +502,7 @@ func TestRepairCutOff(t *testing.T) {
 			}
 		}
 		for n := 1; ; n++ {
-			if testing.Short() && n%8 > 0 || !invariant.Costly && n%4 > 0 {
+			if testing.Short() && n%8 > 0 || !invariant.Costly && n%patience.Size(12, 4) > 0 {
 				continue // all are tried where there is more time
 			}
 			disk := f.Disk(t)

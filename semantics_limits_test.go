@@ -19,6 +19,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -659,7 +660,7 @@ func TestDelayClockBack(t *testing.T) {
 // 100,000 delays from a second to seven months, on a clock moved by hand: none early, none late, each once.
 func TestDelayMany(t *testing.T) {
 	inProcessOnly(t, "a barrier does not wait for more deliveries than a connection carries at once")
-	n := 20_000
+	n := patience.Size(2_000, 20_000)
 	if testing.Short() || invariant.Costly { // which looks at all that waits after each command
 		n = 2_000
 	}

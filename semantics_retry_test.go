@@ -15,6 +15,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -588,7 +589,7 @@ type place struct{ works, concurrency, prefetch int }
 func (p place) places() int { return p.works * p.concurrency }
 
 func TestPoisonTakesOnePlace(t *testing.T) {
-	length := 100 * poisonJob
+	length := time.Duration(patience.Size(40, 100)) * poisonJob
 	if testing.Short() || invariant.Costly { // which looks at all that waits after each command
 		length = 40 * poisonJob
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/jobtest"
+	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/internal/remotetest"
 	"github.com/boursemq/bourse/remote"
 )
@@ -24,6 +25,7 @@ func TestJobs(t *testing.T) {
 		jobtest.Run(t, share(t, dir), share(t, dir))
 	})
 	t.Run("served by a process that does not own the directory", func(t *testing.T) {
+		patience.OnlyLong(t)
 		dir := t.TempDir()
 		share(t, dir)
 		jobtest.Run(t, remotetest.Dial(t, remotetest.Serve(t, share(t, dir), remote.ServerOptions{})))

@@ -98,7 +98,7 @@ func openMem(t *testing.T, fs *MemFS, name string) (File, int64) {
 }
 
 func TestDamage(t *testing.T) {
-	step := int64(19) // a byte of so many is damaged; each by make damage
+	step := int64(patience.Size(59, 19)) // a byte of so many is damaged; each by make damage
 	if *damageOpens >= 10_000 {
 		step = 1
 	}

@@ -10,13 +10,15 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/internal/patience"
 )
 
 // Goal: a directory that a log has made does not go with a power cut, whoever made how much of it. Method: the process is killed at each
 // call of the first open, and the next one at each of its own; another one goes on with what is there and confirms a record; then the
 // power is cut.
 func TestNewDirectoryIsThere(t *testing.T) {
-	for _, dir := range []string{"d", "a/b/d", "/a/b/c/d"} {
+	for _, dir := range []string{"a/b/d", "d", "/a/b/c/d"}[:patience.Size(1, 3)] {
 		images := 0
 		killed(t, dir, &MemFS{}, func(first *MemFS, at int) {
 			killed(t, dir, first, func(second *MemFS, again int) {

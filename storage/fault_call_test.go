@@ -134,9 +134,13 @@ func failAt(t *testing.T, seed int64, c callFault, n int, counts *faultCounts) (
 func TestEveryCallFails(t *testing.T) {
 	defer invariant.WatchLocks()()
 	counts := faultCounts{ops: map[string]int{}}
+	step := patience.Size(3, 1) // one call of so many fails
+	if *faultPoints >= 1000 {
+		step = 1
+	}
 	for seed := int64(0); counts.points < *faultPoints; seed++ {
-		for _, c := range callFaults {
-			for n, more := 1, true; more; n++ {
+		for i, c := range callFaults {
+			for n, more := 1+i%step, true; more; n += step {
 				patience.Within(fmt.Sprintf("seed %d, %s at call %d", seed, c.name, n), func() {
 					more = failAt(t, seed, c, n, &counts)
 				})

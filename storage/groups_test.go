@@ -248,7 +248,8 @@ func TestGroupsOfAnotherOwner(t *testing.T) {
 	var ops []groupOp
 	moved, cut := int64(0), 0
 	synced := uint64(0)
-	for round := range 300 {
+	rounds := patience.Size(120, 300)
+	for round := range rounds {
 		g := &groupOwner{}
 		require.NoError(t, g.open(fs, ops), "round %d", round)
 		require.GreaterOrEqual(t, g.last, synced, "round %d", round)
@@ -288,5 +289,5 @@ func TestGroupsOfAnotherOwner(t *testing.T) {
 	}
 	require.Positive(t, moved)
 	require.Positive(t, cut)
-	fmt.Printf("groups: %d operations, 300 rounds, %d records moved, %d operations cut off\n", len(ops), moved, cut)
+	fmt.Printf("groups: %d operations, %d rounds, %d records moved, %d operations cut off\n", len(ops), rounds, moved, cut)
 }

@@ -230,7 +230,7 @@ func TestRunsBackwards(t *testing.T) {
 
 // Many readers, each forward from its own place. So few that each has its run, or so many that none can have one for long.
 func TestRunsInterleaved(t *testing.T) {
-	for _, test := range []struct {
+	for i, test := range []struct {
 		readers, row, budget int
 		most                 float64 // reads of files, of all
 		wasted               float64 // bytes read ahead, of all that were read
@@ -245,6 +245,9 @@ func TestRunsInterleaved(t *testing.T) {
 		{readers: 1000, row: 1, budget: 0, most: 1.001, wasted: 0.5},
 	} {
 		t.Run(fmt.Sprintf("%d readers, %d at once, %d bytes", test.readers, test.row, test.budget), func(t *testing.T) {
+			if i%2 == 0 { // a plain run takes every other row
+				patience.OnlyLong(t)
+			}
 			const n = 40_000
 			f := fill(t, Options{AheadBytes: test.budget}, &MemFS{Volatile: true}, n, kilobyte)
 			each := n / test.readers

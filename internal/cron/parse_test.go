@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/patience"
 )
 
 // No text makes the parser panic or hang.
@@ -180,7 +181,8 @@ func TestCronRefused(t *testing.T) {
 
 // Drawn expressions run when a plain calendar says, which goes through all days and minutes.
 func TestCronDrawn(t *testing.T) {
-	const seed, expressions, most = 11, 3000, 60
+	const seed, most = 11, 60
+	expressions := patience.Size(500, 3000)
 	r := rand.New(rand.NewPCG(seed, 0))
 	ticks, none := 0, 0
 	for range expressions {

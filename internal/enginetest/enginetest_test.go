@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/patience"
 )
 
 // Goal: the suite accepts a right engine and notices every wrong one that we could think
@@ -38,6 +39,7 @@ func TestMemoryAlone(t *testing.T) {
 }
 
 func TestFaultsAreCaught(t *testing.T) {
+	patience.OnlyLong(t)
 	for f := none + 1; f < faults; f++ {
 		t.Run(f.String(), func(t *testing.T) {
 			t.Parallel()

@@ -15,6 +15,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/invariant"
+	"github.com/boursemq/bourse/internal/patience"
 )
 
 // Goal: what TestFlowSimulation is too small for, or does not judge exactly: limits, refusals, bounded work, time. Method: a flowWorld.
@@ -244,6 +245,7 @@ func TestAnEvictedStepEndsItsFlow(t *testing.T) {
 
 // Results beyond the limit of a flow are dropped, and ended flows beyond the limit of all are forgotten.
 func TestFlowMemoryIsBounded(t *testing.T) {
+	patience.OnlyLong(t)
 	if invariant.Costly {
 		t.Skip("tens of thousands of steps, walked after each of as many commands")
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/internal/wire"
 )
 
@@ -152,7 +153,7 @@ func TestMachinePacedReturnDoesNotFail(t *testing.T) {
 
 func TestMachinePacedReplicasAgree(t *testing.T) {
 	unfinished := 0
-	for seed := range uint64(max(*commandsFlag/10_000, 5)) {
+	for seed := range uint64(max(*commandsFlag/10_000, patience.Size(2, 5))) {
 		w := newWalker(t, seed)
 		w.open(false)
 		w.declare()

@@ -183,7 +183,8 @@ func TestLeaseOfOwnShard(t *testing.T) {
 	}
 	t.Logf("seed %d", seed)
 	ends, saved, leaves := 0, 0, 0
-	for walk := range uint64(300) {
+	walks := patience.Size(90, 300)
+	for walk := range uint64(walks) {
 		c := &couple{
 			t: t, rng: rand.New(rand.NewPCG(seed, walk)), now: Instant(1_700_000_000 * time.Second),
 			catalogue: NewMachine(RoleMetadata, NewTopology(TopologyLimits{})), def: Settings{Name: "q", Expires: 10 * time.Second},
@@ -215,9 +216,9 @@ func TestLeaseOfOwnShard(t *testing.T) {
 		require.NotEqual(t, id, c.id, "a queue that nobody uses is still there")
 		ends, saved, leaves = ends+c.ends, saved+c.saved, leaves+c.leaves
 	}
-	require.Greater(t, ends, 300)
-	require.Greater(t, saved, 100)
-	require.Greater(t, leaves, 100)
+	require.Greater(t, ends, walks)
+	require.Greater(t, saved, walks/3)
+	require.Greater(t, leaves, walks/3)
 }
 
 // A lifetime in a snapshot that no machine can have is refused.

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/patience"
 )
 
 // Goal: the promise of Rate, for any rate and any demand: no stretch of time sees more deliveries than it says, and a queue that always
@@ -52,7 +53,8 @@ func (r Rate) nth(n int) (at Instant, ok bool) {
 func TestRateInEveryStretch(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	total, held := 0, 0
-	for range 400 {
+	rates := patience.Size(100, 400)
+	for range rates {
 		r := anyRate(rng)
 		s := newSingle(t, Settings{Rate: r, MaxRetries: NoLimit, AckDeadline: MaxAckDeadline})
 		s.attach(1, 0)
@@ -105,8 +107,8 @@ func TestRateInEveryStretch(t *testing.T) {
 		}
 		total += len(times)
 	}
-	require.Greater(t, total, 10_000)
-	require.Greater(t, held, 1000)
+	require.Greater(t, total, 25*rates)
+	require.Greater(t, held, 5*rates/2)
 }
 
 // handed adds the time of each delivery of the last command.

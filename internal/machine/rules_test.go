@@ -12,6 +12,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/patience"
 )
 
 // Goal: the state that RulesJobs adds is the same on every replica, whether that has run through, was restored from a snapshot, or has
@@ -88,7 +89,7 @@ func (w *rulesWalk) command() []byte {
 
 func TestMachineRulesOnAllReplicas(t *testing.T) {
 	seen := map[string]int{}
-	for seed := range uint64(max(*commandsFlag/3000, 8)) {
+	for seed := range uint64(max(*commandsFlag/3000, patience.Size(3, 8))) {
 		fresh := func() *Machine {
 			m := NewMachine(RoleAll, NewTopology(TopologyLimits{}))
 			m.step = 2

@@ -1,6 +1,10 @@
 package patience
 
-import "testing"
+import (
+	"flag"
+	"strconv"
+	"testing"
+)
 
 // Size returns how much a test should try: long with the build tag long, and else short. A newcomer's first
 // go test should not take more than two minutes.
@@ -17,4 +21,23 @@ func OnlyLong(t testing.TB) {
 	if !isLong {
 		t.Skip("takes seconds: go test -tags long")
 	}
+}
+
+// RapidChecks makes rapid.Check try only short cases until the end of t, which must not be parallel. With the build tag long or the flag
+// -rapid.checks it does nothing.
+func RapidChecks(t testing.TB, short int) {
+	given := false
+	flag.Visit(func(f *flag.Flag) { given = given || f.Name == "rapid.checks" })
+	if isLong || given {
+		return
+	}
+	checks := flag.Lookup("rapid.checks").Value
+	before := checks.String()
+	set := func(value string) {
+		if err := checks.Set(value); err != nil {
+			t.Fatal(err)
+		}
+	}
+	set(strconv.Itoa(short))
+	t.Cleanup(func() { set(before) })
 }

@@ -26,13 +26,13 @@ import (
 	"github.com/boursemq/bourse/storage"
 )
 
-var faultPoints = flag.Int("faults.points", 100, "calls that TestFaultEveryCall makes fail, at least so many")
+var faultPoints = flag.Int("faults.points", patience.Size(50, 100), "calls that TestFaultEveryCall makes fail, at least so many")
 
 func TestFaultEveryCall(t *testing.T) {
 	defer invariant.WatchLocks()()
 	noLeaks(t)
 	points, ops := 0, map[string]int{}
-	step := patience.Size(11, 4) // one call of so many fails; each in make faults
+	step := patience.Size(29, 4) // one call of so many fails; each in make faults
 	if *faultPoints >= 1000 {
 		step = 1
 	}

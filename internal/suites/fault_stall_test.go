@@ -28,8 +28,12 @@ import (
 func TestFaultEveryCallStalls(t *testing.T) {
 	noLeaks(t)
 	points, ops := 0, map[string]int{}
+	step := patience.Size(7, 1) // one call of so many hangs
+	if *faultPoints >= 1000 {
+		step = 1
+	}
 	for seed := uint64(0); points < *faultPoints/4; seed++ {
-		for n := 1; ; n++ {
+		for n := 1 + int(seed)%step; ; n += step {
 			s := stallRun{what: fmt.Sprintf("seed %d, call %d hangs", seed, n), outcomes: map[string]error{}}
 			op := s.run(t, seed, n)
 			if op == "" {

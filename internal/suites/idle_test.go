@@ -13,13 +13,14 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/brokertest"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/patience"
 )
 
 // Goal: a queue that is idle but for one kind of command costs no more for many of them than for a few: the directory comes back to
 // its floor, and memory, goroutines and descriptors to where they were. Method: each kind alone, in a broker that keeps nothing in
 // between; which kinds came to the log is counted, so that none is left out. make idle runs more of them.
 
-var idleCommands = flag.Int("idle.commands", 0, "how many times TestIdleCommands does each thing; 0: some ninety times")
+var idleCommands = flag.Int("idle.commands", 0, "how many times TestIdleCommands does each thing; 0: a few dozen times")
 
 // kindCounts counts the commands of each kind that come out of an engine.
 type kindCounts struct {
@@ -200,7 +201,7 @@ var idleCases = []idleCase{
 func TestIdleCommands(t *testing.T) {
 	segment, n := 1<<20, *idleCommands
 	if n == 0 {
-		n = 90
+		n = patience.Size(30, 90)
 	}
 	all := new(kindCounts)
 	for _, c := range idleCases {

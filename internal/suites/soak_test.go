@@ -58,7 +58,10 @@ func TestSoak(t *testing.T) {
 		bourse.Queue{Name: "fast", Transient: true},
 		bourse.Queue{Name: "deep"},
 	)
-	n, least := 20_000, 3
+	n, least := patience.Size(4_000, 20_000), 3
+	if *soak > 0 {
+		n = 20_000
+	}
 	if testing.Short() || invariant.Costly { // which look at all that waits after each command
 		n, least = 1_000, 15
 	}
