@@ -1,6 +1,7 @@
 package flowtest
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -21,13 +22,20 @@ type Run struct {
 	Seed   uint64
 	Graphs int
 
+	// Pause is the time between two polls of the application. The default is short, which is costly while hours pass in virtual time.
+	Pause time.Duration
+	// Admit, if set, returns when a graph may be submitted, or when ctx has ended.
+	Admit func(ctx context.Context, graph int) `json:"-"`
+	// Dead, if set, reports whether the process counts as killed although its goroutines still run. It then records nothing.
+	Dead func() bool `json:"-"`
+
 	graphs sync.Map // by number
 }
 
 const (
-	handlers   = 8
-	submitters = 6 // and so many flows of one process run at once
-	pause      = 20 * time.Millisecond
+	handlers     = 8
+	submitters   = 6 // and so many flows of one process run at once
+	defaultPause = 20 * time.Millisecond
 )
 
 func (r *Run) graph(number int) *graph {
@@ -40,7 +48,13 @@ func (r *Run) graph(number int) *graph {
 }
 
 // repeat calls f until it returns true or ctx ends, and reports which.
-func repeat(ctx context.Context, f func() bool) bool {
+func repeat(ctx context.Context, f func() bool) bool { return repeatEvery(ctx, defaultPause, f) }
+
+func (r *Run) repeat(ctx context.Context, f func() bool) bool {
+	return repeatEvery(ctx, cmp.Or(r.Pause, defaultPause), f)
+}
+
+func repeatEvery(ctx context.Context, pause time.Duration, f func() bool) bool {
 	for ctx.Err() == nil {
 		if f() {
 			return true
@@ -70,13 +84,13 @@ func (r *Run) Serve(ctx context.Context, b *bourse.Broker, part, parts int) (sto
 	}
 	var all sync.WaitGroup
 	all.Go(func() { // it and the following end with ctx; stop waits for them
-		if !repeat(ctx, func() bool { return b.Declare(ctx, declarations()...) == nil }) {
+		if !r.repeat(ctx, func() bool { return b.Declare(ctx, declarations()...) == nil }) {
 			return
 		}
 		all.Go(func() { r.submitAll(ctx, b, part, parts) })
-		all.Go(func() { replayAll(ctx, b) })
+		all.Go(func() { r.replayAll(ctx, b) })
 		handle := func(ctx context.Context, d *bourse.Delivery) error { return r.handle(ctx, b, d) }
-		repeat(ctx, func() bool { // it fails if it begins without a quorum
+		r.repeat(ctx, func() bool { // it fails if it begins without a quorum
 			return b.WorkQueues(ctx, weights, handle, bourse.WorkOptions{Concurrency: handlers}) == nil
 		})
 	})
@@ -84,8 +98,8 @@ func (r *Run) Serve(ctx context.Context, b *bourse.Broker, part, parts int) (sto
 }
 
 // replayAll also replays the dead letters that no flow waits for. They run as plain jobs, and must change nothing in their flows.
-func replayAll(ctx context.Context, b *bourse.Broker) {
-	repeat(ctx, func() bool {
+func (r *Run) replayAll(ctx context.Context, b *bourse.Broker) {
+	r.repeat(ctx, func() bool {
 		if parked, _ := b.QueueStats(bourse.ParkingQueue); parked.Ready > 0 {
 			_, _ = b.Replay(ctx, bourse.ParkingQueue, bourse.ReplayOptions{}) // the next round repeats it
 		}
@@ -111,14 +125,17 @@ func (r *Run) submitAll(ctx context.Context, b *bourse.Broker, part, parts int) 
 	for range submitters {
 		all.Go(func() { // ends with the graphs or with ctx
 			for number := range left {
+				if r.Admit != nil {
+					r.Admit(ctx, number)
+				}
 				if ctx.Err() != nil {
 					return
 				}
 				g := r.graph(number)
 				if last[number] != submitted && last[number] != refused { // a confirmed flow is not repeated, which would hide its loss
-					repeat(ctx, func() bool { return r.submit(ctx, b, g) })
+					r.repeat(ctx, func() bool { return r.submit(ctx, b, g) })
 				}
-				repeat(ctx, func() bool { return r.await(ctx, b, g) })
+				r.repeat(ctx, func() bool { return r.await(ctx, b, g) })
 			}
 		})
 	}

@@ -60,6 +60,9 @@ func must(err error) {
 }
 
 func (r *Run) record(file string, e event) {
+	if r.Dead != nil && r.Dead() {
+		return
+	}
 	f, err := os.OpenFile(filepath.Join(r.Dir, file), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	must(err)
 	_, err = f.Write(e.line())
