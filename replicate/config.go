@@ -140,10 +140,6 @@ type Config struct {
 	seams seam.Seams // zero, except in tests
 }
 
-func init() {
-	seam.Install = func(config any, seams seam.Seams) { config.(*Config).seams = seams }
-}
-
 // Settings of the Raft library, which a test checks. Its own defaults are unlimited queues, no quorum check by the
 // leader, no PreVote, and 10 GB of files.
 const (

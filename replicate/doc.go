@@ -72,6 +72,7 @@
 //   - doc.go: this overview
 //   - config.go: Config, its validation, and the settings passed to Dragonboat
 //   - engine.go: Node, Start, and the opening and closing of groups
+//   - seams.go: what package internal/seam offers to tests
 //   - errors.go: translation of Dragonboat's errors
 //   - logger.go: the bridge from Dragonboat's logger to slog
 //   - suspend.go, suspend_linux.go, suspend_other.go: detection of system suspend, for leases

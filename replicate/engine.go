@@ -171,6 +171,7 @@ func startNode(cfg Config, host func(Config) config.NodeHostConfig, log raftlog.
 	n.changes.prepare(cfg)
 	n.departure.removed, n.departure.done = make(chan struct{}), make(chan struct{})
 	n.transport.resume(file)
+	installHooks(n)
 	for _, change := range prepare {
 		change(n)
 	}
@@ -289,6 +290,9 @@ func (l listener) LeaderUpdated(info raftio.LeaderInfo) {
 	log.reign.end()
 	log.mu.Unlock()
 	log.poke()
+	if hook := l.n.cfg.seams.Elected; hook != nil && info.LeaderID != 0 {
+		hook(info.ShardID, info.Term, l.n.nodeOf(info.LeaderID))
+	}
 	if t := l.n.transport; t != nil { // tests have none
 		t.roster.poke()
 	}

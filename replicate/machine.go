@@ -98,13 +98,14 @@ type observer interface {
 type replica struct {
 	shard   uint64
 	seen    observer
-	store   atomic.Pointer[bodies] // a log has other bodies each time that it gets a replica
-	damaged func(error)            // is told of a damaged file of bodies
-	laidOut func(*layout.Layout)   // is told of each new position.layout
-	lingers func() bool            // reports whether the machine may outlive the replica, and still read its bodies
-	closed  chan struct{}          // closed by Close; replaced by renew
-	bytes   atomic.Int64           // bytes of commands applied since the last snapshot
-	saved   atomic.Int64           // bytes of that snapshot
+	store   atomic.Pointer[bodies]                      // a log has other bodies each time that it gets a replica
+	damaged func(error)                                 // is told of a damaged file of bodies
+	laidOut func(*layout.Layout)                        // is told of each new position.layout
+	hook    func(group, index uint64, m bourse.Machine) // seam.Hooks.Applied
+	lingers func() bool                                 // reports whether the machine may outlive the replica, and still read its bodies
+	closed  chan struct{}                               // closed by Close; replaced by renew
+	bytes   atomic.Int64                                // bytes of commands applied since the last snapshot
+	saved   atomic.Int64                                // bytes of that snapshot
 
 	table  atomic.Pointer[membership.Table] // of position.members
 	tabled chan struct{}                    // is signalled when that changes; may be nil
@@ -256,6 +257,9 @@ func (r *replica) flush() {
 	}
 	if len(r.entries) > 0 {
 		r.machine.Apply(r.bodies().applying(r.entries), r.entries)
+		if r.hook != nil {
+			r.hook(r.shard, r.entries[len(r.entries)-1].Index, r.machine)
+		}
 	}
 	n, from := 0, 0
 	for _, s := range r.spans {

@@ -146,6 +146,7 @@ func newShardLog(n *Node, shard uint64, m bourse.Machine) *shardLog {
 	l.replica = newReplica(shard, m, l)
 	l.replica.damaged, l.replica.tabled = n.damaged, n.changes.wake
 	l.replica.laidOut, l.replica.lingers = n.laidOut, n.placed
+	l.replica.hook = n.cfg.seams.Applied
 	return l
 }
 

@@ -1,4 +1,5 @@
-// Package seam is how tests replace the network, the disk and the end of the process for a node. Programs cannot import it.
+// Package seam is how tests replace the network, the disk and the end of the process for a node, and how they watch it.
+// Programs cannot import it.
 package seam
 
 import (
@@ -6,6 +7,9 @@ import (
 	"net"
 	"net/netip"
 
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/layout"
+	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
 )
 
@@ -23,7 +27,45 @@ type Seams struct {
 
 	// Exit is called where the node would end its process, because it has found its data corrupt or stale.
 	Exit func(error)
+
+	Hooks
 }
 
-// Install stores seams in a *replicate.Config. Package replicate sets it, since it has no exported way to take them.
-var Install func(config any, seams Seams)
+// Hooks let a test watch a node. They run on the node's own goroutines, so they must not block. Each may be nil.
+type Hooks struct {
+	// Applied is called when the machine of a group has applied its commands up to an index, and before it applies the next.
+	Applied func(group, index uint64, m bourse.Machine)
+	// Elected is called when the node learns which node leads a group in a term.
+	Elected func(group, term, leader uint64)
+	// Proposing is called before the node proposes a member table.
+	Proposing func(*membership.Table)
+	// Promoting is called before the node gives a vote to a replica of a new member.
+	Promoting func(node uint64)
+	// Planning may change what the planner of replicas sees.
+	Planning func(*layout.Sight)
+	// Moving is called before each step in the move of a replica.
+	Moving func(membership.Step)
+}
+
+// State is what a test can learn about a node beyond its public methods.
+type State struct {
+	Replica  uint64            // its id in the metadata group, which changes when the node rejoins; 0: it has none yet
+	Table    *membership.Table // nil: the members are fixed, or the node has not joined yet
+	Groups   []Group           // the metadata group, and in a placed cluster all others
+	LogBytes int64             // written to its log since the start
+}
+
+// Group describes the replicas of a Raft group.
+type Group struct {
+	ID     uint64
+	Voters []uint64
+	Intact bool // no voter is known to have lost its replica
+}
+
+// Package replicate sets these functions, so that it needs no exported names for tests.
+var (
+	// Install stores seams in a *replicate.Config.
+	Install func(config any, seams Seams)
+	// Inspect returns the state of a *replicate.Node.
+	Inspect func(node any) State
+)

@@ -22,6 +22,7 @@ type Network struct {
 	names     map[string][]netip.Addr
 	listeners map[netip.AddrPort]*listener
 	cuts      map[route]bool
+	refusals  map[route]bool
 	delays    map[route]time.Duration
 	pipes     map[*pipe]bool
 	lastPort  uint16
@@ -36,6 +37,7 @@ func New() *Network {
 		names:     map[string][]netip.Addr{},
 		listeners: map[netip.AddrPort]*listener{},
 		cuts:      map[route]bool{},
+		refusals:  map[route]bool{},
 		delays:    map[route]time.Duration{},
 		pipes:     map[*pipe]bool{},
 	}
@@ -55,17 +57,35 @@ func (n *Network) change(f func()) {
 func (n *Network) Cut(from, to netip.Addr) { n.change(func() { n.cuts[route{from, to}] = true }) }
 
 // Restore undoes Cut.
-func (n *Network) Restore(from, to netip.Addr) { n.change(func() { delete(n.cuts, route{from, to}) }) }
+func (n *Network) Restore(from, to netip.Addr) {
+	n.change(func() {
+		delete(n.cuts, route{from, to})
+		delete(n.refusals, route{from, to})
+	})
+}
 
 // Delay adds to the latency from one machine to another. Zero undoes it.
 func (n *Network) Delay(from, to netip.Addr, extra time.Duration) {
 	n.change(func() { n.delays[route{from, to}] = extra })
 }
 
-// Heal undoes all cuts and delays.
+// Refuse makes a machine answer the attempts of another to connect as if its ports were closed. Restore undoes it.
+func (n *Network) Refuse(from, to netip.Addr) {
+	n.change(func() {
+		n.refusals[route{from, to}] = true
+		for p := range n.pipes {
+			if p.from.ip == from && p.to.ip == to || p.from.ip == to && p.to.ip == from {
+				p.reset = true
+			}
+		}
+	})
+}
+
+// Heal undoes all cuts, refusals and delays.
 func (n *Network) Heal() {
 	n.change(func() {
 		clear(n.cuts)
+		clear(n.refusals)
 		clear(n.delays)
 	})
 }
@@ -199,7 +219,7 @@ func (h *Host) connect(to netip.AddrPort) (net.Conn, error) {
 		return nil, net.ErrClosed
 	case n.cuts[route{h.ip, to.Addr()}] || n.cuts[route{to.Addr(), h.ip}]:
 		return nil, nil
-	case l == nil:
+	case l == nil || n.refusals[route{h.ip, to.Addr()}]:
 		return nil, syscall.ECONNREFUSED
 	}
 	n.lastPort++
