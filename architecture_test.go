@@ -180,8 +180,10 @@ var layout = map[string]struct {
 	"replicate/cmd":      {below: true, imports: []string{".", "internal/cli", "replicate"}, tests: []string{"engine", "remote"}},
 	// A module of its own: it needs the clients of the peers that we compare with.
 	"bench/peers": {below: true, imports: []string{".", "remote", "amqp", "replicate", "bench", "*"}},
-	// The fault loop asks the backend whether its process has opened a shared directory itself.
-	"replicate/internal/clientfaults": {tests: []string{".", "internal/backend", "remote", "replicate"}},
+	// The fault harness asks the backend whether its process has opened a shared directory itself.
+	"replicate/internal/faults": {below: true, imports: []string{
+		".", "storage", "engine", "remote", "amqp", "replicate", "internal/backend", "internal/admit", "internal/flowtest", "*",
+	}},
 	"replicate": {below: true, tests: []string{"admin", "flow", "remote"}, imports: []string{
 		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/machine",
 		"internal/export", "internal/split", "internal/clock", "*",
@@ -193,6 +195,7 @@ var layout = map[string]struct {
 var testOnly = []string{
 	"internal/sim", "internal/enginetest", "internal/brokertest", "internal/jobtest", "internal/patience", "internal/sample",
 	"internal/remotetest", "internal/resizetest", "internal/flowtest",
+	"replicate/internal/faults", "replicate/internal/simnet", "replicate/internal/bubble",
 }
 
 // Calls that have one home each, so that tests can put a clock and a disk of
@@ -225,7 +228,7 @@ func (s *source) dir() string { return path.Dir(s.path) }
 // several engines run it, what the tests of brokers share, or how tests of all packages wait.
 func (s *source) isTestCode() bool {
 	return s.isTest() || s.under("internal/enginetest", "internal/brokertest", "internal/jobtest", "internal/flowtest", "internal/patience",
-		"internal/sample")
+		"internal/sample", "replicate/internal/faults")
 }
 
 // under reports whether s lies in or below one of the folders.

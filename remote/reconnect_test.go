@@ -1,6 +1,6 @@
 package remote_test
 
-// Goal: what a client sees when its connection, its session or its server ends. Method: the site of harness_test.go. The fault loop in
+// Goal: what a client sees when its connection, its session or its server ends. Method: the site of harness_test.go. The fault harness in
 // module replicate does the same with real processes.
 
 import (

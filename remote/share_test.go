@@ -1,7 +1,7 @@
 package remote_test
 
 // Goal: a directory is shared, and survives a change of its owner. Method: several calls of Share in this process, each of which takes the
-// directory's lock as another process would. The fault loop in module replicate kills real owners.
+// directory's lock as another process would. The fault harness in module replicate kills real owners.
 
 import (
 	"context"

@@ -160,10 +160,7 @@ func testMutualTLS(t *testing.T) {
 	}
 }
 
-// faultIP is the address of a node of TestClusterFaults in its network namespace.
-func faultIP(node int) net.IP { return net.IPv4(10, 83, 71, byte(node)) }
-
-// ca issues certificates for 127.0.0.1, and for the addresses of TestClusterFaults.
+// ca issues certificates for 127.0.0.1.
 type ca struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
@@ -181,7 +178,7 @@ func certificate(t testing.TB, of *ca, isCA bool) (*x509.Certificate, *ecdsa.Pri
 		Subject:               pkix.Name{CommonName: "bourse test"},
 		NotBefore:             time.Now().Add(-time.Hour),
 		NotAfter:              time.Now().AddDate(1, 0, 0), // make cluster runs as long as it is asked to
-		IPAddresses:           []net.IP{net.IPv4(127, 0, 0, 1), faultIP(1), faultIP(2), faultIP(3)},
+		IPAddresses:           []net.IP{net.IPv4(127, 0, 0, 1)},
 		KeyUsage:              x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 		BasicConstraintsValid: true,

@@ -1,0 +1,62 @@
+package app
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/remote"
+	"github.com/boursemq/bourse/replicate/internal/faults/history"
+)
+
+// Each slot has a queue with one job that never ends. What a fault does to that job shows what it does to the jobs of a process: whether
+// their handlers go on, and how many failures they count.
+
+func (a *app) startLongJobs(ctx context.Context, slot int) {
+	for queue, handler := range map[string]bourse.Handler{heldQueue(slot): a.hold, Poison: a.die} {
+		a.running.Go(func() {
+			a.keepCalling(ctx, "Work on "+queue, func() error { return a.broker.Work(ctx, queue, handler, bourse.WorkOptions{Grace: grace}) })
+		})
+	}
+}
+
+// declare creates the queues and the long jobs.
+func (a *app) declare(ctx context.Context) error {
+	if err := a.broker.Declare(ctx, a.Plan.declarations()...); err != nil {
+		return err
+	}
+	for slot := range a.Plan.Slots {
+		if _, err := a.broker.Enqueue(ctx, heldQueue(slot), bourse.Message{ID: "held"}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (a *app) hold(ctx context.Context, d *bourse.Delivery) error {
+	a.held.Store(d)
+	a.emit(history.Event{Kind: history.Holds, Count: d.Deliveries, Failures: d.Failures})
+	<-ctx.Done()
+	cause := context.Cause(ctx)
+	a.emit(history.Event{Kind: history.Cancelled, Count: d.Deliveries, Text: cause.Error()})
+	if errors.Is(cause, remote.ErrDisconnected) || errors.Is(cause, bourse.ErrNoQuorum) {
+		late, cancel := context.WithTimeout(context.Background(), time.Second)
+		defer cancel()
+		a.checkRefused("the ack of a cancelled job", d.AckSync(late))
+	}
+	return ctx.Err()
+}
+
+func (a *app) checkRefused(what string, err error) {
+	if !errors.Is(err, bourse.ErrStaleDelivery) && !a.stopping.Load() {
+		a.wrongf("I6 %s has returned %v, want ErrStaleDelivery", what, err)
+	}
+}
+
+// die is the handler of a job that kills its process.
+func (a *app) die(ctx context.Context, _ *bourse.Delivery) error {
+	a.env.Exit(Exit{Reason: Poisoned})
+	<-ctx.Done()
+	return ctx.Err()
+}

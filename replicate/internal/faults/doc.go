@@ -1,0 +1,17 @@
+// Package faults is the fault harness. A run takes a set-up, draws workloads and queue settings, and inflicts one fault after the other.
+// After each fault everything must heal, and at the end the recorded history is judged. replicate/README.md says how to use it.
+//
+// Package world has the two worlds in which a run can take place, package app the program of its processes, and package history the
+// checkers. This package directs a run:
+//
+//	launch.go    each run is a process of its own, so that a crash names its seed and leaves a transcript
+//	setup.go     the set-ups, and the drawing of workloads and queue settings
+//	run.go       the loop over the faults, and the final check
+//	member.go    starting, ending and asking processes; their supervisor
+//	observer.go  the transcript, the history, and what follows from the events so far
+//	heal.go      what must hold after each fault
+//	table.go     all faults, and what each needs
+//	crash.go, network.go, disk.go, operator.go, resize.go   the faults
+//	certificate.go  certificates for nodes
+//	failover.go, memory.go, cost.go   measurements, which use the same processes
+package faults

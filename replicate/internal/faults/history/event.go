@@ -1,0 +1,116 @@
+// Package history holds what the processes of a fault run have seen, and judges it. It does no I/O. A finding begins with the number of
+// the invariant that it breaks; replicate/README.md lists them.
+package history
+
+import (
+	"fmt"
+	"time"
+)
+
+// Event is one thing that a process has done or seen. The events of one process are in their order.
+type Event struct {
+	At      time.Time
+	Process int // unique within a run
+	Member  int // stays the same when the process is restarted
+	Kind    Kind
+
+	Queue    string `json:",omitzero"`
+	Name     string `json:",omitzero"` // of a message, unless the kind says otherwise
+	Consumer int    `json:",omitzero"` // numbers the subscriptions of a process; 0: the end of this consumer is not reported
+	Count    int    `json:",omitzero"` // Delivery.Deliveries, unless the kind says otherwise; 0: unknown
+	Failures int    `json:",omitzero"`
+	Text     string `json:",omitzero"`
+}
+
+// Kind says what an event is about.
+type Kind string
+
+// The life of a message in one queue.
+const (
+	Tried     Kind = "tried"     // a publish begins; Text names the other message of its transaction, as "queue/name"
+	Confirmed Kind = "confirmed" // it was confirmed, perhaps after several attempts, or it is due for another reason
+	Refused   Kind = "refused"   // all attempts have failed with errors that rule out that it is stored
+	Got       Kind = "got"       // a consumer has the message
+	Fails     Kind = "fails"     // the consumer is about to nack or reject it
+	Acks      Kind = "acks"      // the consumer is about to ack it
+	Done      Kind = "done"      // the ack is durable
+	Found     Kind = "found"     // the message is in a queue that nobody consumes; Count is its shard
+)
+
+// Subscriptions and processes.
+const (
+	Subscribes   Kind = "subscribes"   // Subscribe is about to be called
+	Unsubscribed Kind = "unsubscribed" // the subscription has ended, or Subscribe has failed
+	Ended        Kind = "ended"        // the process has ended
+	Wrong        Kind = "wrong"        // the process has seen what must not be
+)
+
+// Rounds on queues that one process has to itself. The name of a message begins with that of its round.
+const (
+	Round   Kind = "round"   // the queues were deleted, and declared again
+	Stored  Kind = "stored"  // a publish was confirmed; Count is the priority
+	Full    Kind = "full"    // a publish was refused
+	Never   Kind = "never"   // a publish was confirmed that has expired, or is not due in this round
+	Came    Kind = "came"    // a delivery
+	Nacked  Kind = "nacked"  // the delivery got a nack
+	Waiting Kind = "waiting" // Count messages wait in a queue with RoundLength
+	Unacked Kind = "unacked" // a consumer with RoundPrefetch holds Count messages
+	Balance Kind = "balance" // Count is what has arrived, less what has gone and what is there
+	Drained Kind = "drained" // the queues are empty, no call has failed, and the session is the same
+)
+
+// The settings of the queues of a round.
+const (
+	RoundRetries  = 1
+	RoundLength   = 3
+	RoundPrefetch = 2
+)
+
+// Topology and replication.
+const (
+	Binds    Kind = "binds"    // the process begins to change its binding, the name
+	Bound    Kind = "bound"    // the call has returned; Count is 1 if the binding exists
+	Asks     Kind = "asks"     // a publish begins that needs the binding
+	Routed   Kind = "routed"   // Count is 1 if it has found the binding
+	Fired    Kind = "fired"    // the queue of the schedule has a message with this name
+	State    Kind = "state"    // the name is "group/index", and Count a hash of the machine there
+	Leads    Kind = "leads"    // the name is "group/term", and Count the leader
+	Rises    Kind = "rises"    // Count must never fall for this name and member
+	Opens    Kind = "opens"    // the node with this name is about to open its broker, and has no data until then
+	Promotes Kind = "promotes" // the node with this name is about to get a vote
+	Moves    Kind = "moves"    // a replica is about to be removed at the end of its move
+)
+
+// These steer the run. Check ignores them.
+const (
+	Served       Kind = "served"       // a call of the stream with this name has succeeded; At is when it began
+	CallFailed   Kind = "call-failed"  // or it has failed, with the error in Text
+	Holds        Kind = "holds"        // the handler of the process's long job has started
+	Cancelled    Kind = "cancelled"    // that handler was cancelled, with the cause in Text
+	Disconnected Kind = "disconnected" // an AMQP connection to the server with this name has ended
+	Owns         Kind = "owns"         // the process owns the shared directory
+	Log          Kind = "log"          // Text is a log record
+)
+
+// String returns the event as a line of a transcript.
+func (e Event) String() string {
+	line := fmt.Sprintf("%s m%d/p%d %s", e.At.Format("02 15:04:05.000"), e.Member, e.Process, e.Kind)
+	for _, text := range []string{e.Queue, e.Name} {
+		if text != "" {
+			line += " " + text
+		}
+	}
+	if e.Consumer != 0 {
+		line += fmt.Sprint(" consumer=", e.Consumer)
+	}
+	if e.Count != 0 {
+		line += fmt.Sprint(" count=", e.Count)
+	}
+	if e.Failures != 0 {
+		line += fmt.Sprint(" failures=", e.Failures)
+	}
+	if e.Text != "" {
+		line += " " + e.Text
+	}
+	return line
+}
