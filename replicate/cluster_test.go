@@ -306,8 +306,8 @@ func (c *cluster) host(cfg Config) config.NodeHostConfig {
 	return h
 }
 
-// tellState logs what the nodes are doing. A hang is seldom easy to repeat, so the first one has to show its cause. In real time, high terms
-// mean that the nodes were short of CPU.
+// tellState logs what the nodes are doing. A hang is seldom easy to repeat, so the first one has to show its cause. In real time, high
+// terms mean that the nodes were short of CPU.
 func (c *cluster) tellState() {
 	var b strings.Builder
 	for _, n := range c.nodes {

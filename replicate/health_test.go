@@ -260,10 +260,9 @@ func testHealthOfNodes(t *testing.T) {
 	}
 	missed, _ := b.at(0).QueueStats("missed")
 	held := &heldOpens{realNode: b.nodes[2], shard: missed.Shard, release: make(chan struct{})}
-	b.clocks[2] = &steppedClock{start: time.Now()}
 	var opening sync.WaitGroup
 	opening.Go(func() { // NewBroker waits for the group if it hears of it early enough
-		broker, err := bourse.NewBroker(ctxOf(t), bourse.Options{Engine: held, Clock: b.clocks[2]})
+		broker, err := bourse.NewBroker(ctxOf(t), bourse.Options{Engine: held})
 		if err != nil {
 			t.Error(err)
 		}
