@@ -128,6 +128,11 @@ func (s *smallDisks) publish(node int, queue string) error {
 // fill has sixteen publishers on each of the nodes send until they are refused, and returns how many messages were confirmed.
 func (s *smallDisks) fill(queue string, nodes ...int) int {
 	s.Helper()
+	// Nodes measure their disks ten times a second, and MinFreeDisk must cover what is written meanwhile. So a load that takes no time
+	// would overrun any limit.
+	network := networkOf(s.T)
+	network.slowDown()
+	defer network.Heal()
 	var confirmed atomic.Int64
 	errs := make([]error, 16*len(nodes))
 	together(len(errs), func(i int) {
