@@ -86,6 +86,7 @@ func (l *backlog) cut() {
 			continue
 		}
 		for _, log := range n.openLogs() {
+			l.ok(log.CatchUp(ctxOf(l.T))) // or a follower would keep the last entries
 			until(l, "a snapshot is taken", func() bool {
 				log.say(note{})
 				_, err := n.host.SyncRequestSnapshot(ctxOf(l.T), log.shard, dragonboat.SnapshotOption{OverrideCompactionOverhead: true})
