@@ -177,7 +177,7 @@ func certificate(t testing.TB, of *ca, isCA bool) (*x509.Certificate, *ecdsa.Pri
 		SerialNumber:          big.NewInt(1),
 		Subject:               pkix.Name{CommonName: "bourse test"},
 		NotBefore:             time.Now().Add(-time.Hour),
-		NotAfter:              time.Now().AddDate(1, 0, 0), // make cluster runs as long as it is asked to
+		NotAfter:              time.Now().AddDate(1, 0, 0),
 		IPAddresses:           []net.IP{net.IPv4(127, 0, 0, 1)},
 		KeyUsage:              x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
