@@ -235,6 +235,10 @@ func (d *consumer) Notify(e backend.Event, t backend.Ticket) {
 	}
 	c := d.s
 	c.mu.Lock()
+	if e == backend.Withdrew && !d.ready { // a snapshot can cause that while Attach runs; the client has no delivery yet
+		c.mu.Unlock()
+		return
+	}
 	full := len(c.outbox.events) >= maxEvents
 	if !full {
 		c.outbox.events = append(c.outbox.events, event{d, e, t})
@@ -248,7 +252,7 @@ func (d *consumer) Notify(e backend.Event, t backend.Ticket) {
 func (e *event) send() {
 	d := e.of
 	frame := protocol.Event{Consumer: d.id, What: e.what, Ticket: e.ticket}
-	if e.what == backend.Withdrew { // only a delivery that was sent is withdrawn, so d is ready
+	if e.what == backend.Withdrew { // Notify passes it on only if d is ready
 		frame.Why = d.Withdrawn(e.ticket)
 	}
 	d.s.link.End(frame.AppendTo(d.s.link.Begin(protocol.FrameEvent)))

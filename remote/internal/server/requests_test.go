@@ -247,3 +247,18 @@ func TestADeadlineStaysADeadline(t *testing.T) {
 	<-derived.Done()
 	require.ErrorIs(t, derived.Err(), context.DeadlineExceeded)
 }
+
+// A node that catches up from a snapshot tells all its consumers of withdrawals, also those whose Attach has not returned yet.
+func TestAWithdrawalBeforeTheConsumerIsAttached(t *testing.T) {
+	withRawClient(t, func(c *rawClient) {
+		synctest.Wait()
+		for _, session := range c.srv.sessions {
+			d, err := session.register(firstFreeID, 0)
+			require.NoError(c, err)
+			d.Notify(backend.Withdrew, backend.Ticket{})
+		}
+		synctest.Wait()
+		require.Len(c, c.b.Stats().Clients, 1)
+		require.Empty(c, c.end)
+	})
+}
