@@ -66,6 +66,7 @@ type Consumer struct {
 	alarm    machine.Instant    // guarded by Replica.mu: its time in Replica.alarms; machine.Never: it is not there
 	lastTag  uint64             // guarded by Replica.mu: of the last delivery that was sent
 	visitor  visitor
+	arrival  arrival // guarded by Replica.mu
 }
 
 // makeConsumer returns a consumer that is not registered yet. Its id is 0 if the node has just lost its session.
@@ -123,6 +124,7 @@ func (r *Replica) Attach(ctx context.Context, def machine.QueueDef, opts backend
 	if c.id == 0 {
 		return nil, backend.ErrCutOff
 	}
+	c.arrival = attaching
 	r.register(c)
 	r.paceFor(opts.Prefetch)
 	answer, pending, err := r.callUnlessStopped(ctx, attachment(&def), c.attachCommand().AppendTo)
@@ -130,8 +132,14 @@ func (r *Replica) Attach(ctx context.Context, def machine.QueueDef, opts backend
 		c.attachLater(pending)
 		return c, nil
 	}
-	for err == nil && answer.Code == machine.AnswerLater { // a DeleteIf is under way
-		if err = r.AwaitUnsealed(ctx, def.ID); err == nil {
+	accepted := false // by an earlier attempt
+	for err == nil && (answer.Code == machine.AnswerLater || answer.Code == machine.AnswerOK && !c.arrive()) {
+		if answer.Code == machine.AnswerLater { // a DeleteIf is under way
+			err = r.AwaitUnsealed(ctx, def.ID)
+		} else {
+			accepted = true
+		}
+		if err == nil {
 			answer, err = r.Call(ctx, attachment(&def), c.attachCommand().AppendTo)
 		}
 	}
@@ -155,8 +163,8 @@ func (r *Replica) Attach(ctx context.Context, def machine.QueueDef, opts backend
 			err = engine.ErrClosed
 		}
 	}
-	if errors.Is(err, engine.ErrUnknownOutcome) && !r.gone.Load() {
-		// The command may still be applied, so a detach has to follow it.
+	if (errors.Is(err, engine.ErrUnknownOutcome) || accepted && !errors.Is(err, engine.ErrNotFound)) && !r.gone.Load() {
+		// The command was or may still be applied, so a detach has to follow it.
 		go func() { _ = c.Close() }()
 		return nil, err
 	}

@@ -32,6 +32,7 @@
 //   - query.go, stats.go: reading the state of the machine; statistics
 //   - browse.go, arrivals.go: reading messages without consuming them; following new ones
 //   - progress.go, watch.go: the progress of a delivery; waiting for the end of a job
+//   - arrival.go: consumers whose attach overlaps with a snapshot or a change of hosts
 //   - stopped.go: calls that must not wait for a Raft group without a majority
 //   - renewals.go: one command that renews the leases of all nodes
 //   - guest.go, ask.go: a replica whose state is on other nodes; the questions that it asks them

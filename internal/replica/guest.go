@@ -107,7 +107,7 @@ func (r *Replica) Receive(encoded []byte) error {
 func (r *Replica) beginVisitLocked(n *news) {
 	for _, c := range r.consumers {
 		if _, exists := slices.BinarySearch(n.queues, c.queue.ID); !exists {
-			r.endLocked(c, engine.ErrQueueGone)
+			r.missQueueLocked(c)
 		}
 	}
 	for i := range n.holdings {

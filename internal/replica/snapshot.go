@@ -66,7 +66,7 @@ func (r *Replica) resyncLocked() {
 	for id, c := range r.consumers {
 		q := r.m.Queues[c.queue.ID]
 		if q == nil {
-			r.endLocked(c, engine.ErrQueueGone)
+			r.missQueueLocked(c)
 		}
 		if q == nil || !id.OfNode() || c.prefetch.Load() == 0 { // a Get takes its message from the answer
 			continue

@@ -1,0 +1,38 @@
+package replica
+
+import "github.com/boursemq/bourse/engine"
+
+// A snapshot, or the first news from a host, may lack the queue of a consumer. If the consumer was attached before, the queue has been
+// deleted. While its attach is under way, that state may just as well be older than the queue: a node that has started has seen no command
+// of the group yet, so it accepts a host that is still catching up.
+
+// arrival says how far the attach of a consumer has got.
+type arrival uint8
+
+const (
+	arrived   arrival = iota
+	attaching         // the answer has not been read yet
+	doubted           // likewise, and a state without the queue has come meanwhile
+)
+
+// missQueueLocked is called when a state that replaces the replica's lacks the queue of c.
+func (r *Replica) missQueueLocked(c *Consumer) {
+	if c.arrival == arrived {
+		r.endLocked(c, engine.ErrQueueGone)
+	} else {
+		c.arrival = doubted
+	}
+}
+
+// arrive is called when an attach has succeeded. It returns false if the queue may have been deleted since, in commands that this replica
+// has skipped. Another attach then tells.
+func (c *Consumer) arrive() bool {
+	c.Replica.mu.Lock()
+	defer c.Replica.mu.Unlock()
+	if c.arrival == doubted {
+		c.arrival = attaching
+		return false
+	}
+	c.arrival = arrived
+	return true
+}
