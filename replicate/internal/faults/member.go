@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -180,6 +181,9 @@ func (r *run) judgeExit(m *member, exit app.Exit) (restart bool) {
 	case exit.Reason == app.Replaced && r.current.outlasted:
 	case exit.Reason == app.BadData && m.mayEnd:
 		m.mayEnd = false
+	case exit.Reason == app.Refused && m.mayEnd && strings.Contains(exit.Text, "MEMBERS is corrupt. Empty the directory"):
+		m.mayEnd = false
+		r.empty(m)
 	case exit.Reason == app.Poisoned:
 		r.current.poisonings++
 	default:

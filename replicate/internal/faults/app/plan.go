@@ -68,7 +68,8 @@ func lasting(name, atomicSet string) bourse.Queue {
 
 func (p *Plan) declarations() []bourse.Declaration {
 	backlog := lasting(Backlog, "")
-	backlog.Dedup.UntilDone = true
+	backlog.Dedup.UntilDone = true // this and the status make each message take more memory
+	backlog.Status.Window = time.Second
 	all := []bourse.Declaration{
 		lasting(DeadLetters, ""), backlog, bourse.Queue{Name: PoisonDead},
 		bourse.Queue{Name: Poison, MaxRetries: PoisonRetries, DeadLetter: bourse.DeadLetter{RoutingKey: PoisonDead}},

@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -129,7 +130,7 @@ func (a *app) publishOnce(ctx context.Context, s stream, call int) {
 	}
 }
 
-// attempt returns the messages that were not confirmed, and the error of one of them.
+// attempt returns the messages that were not confirmed, and the error of the first.
 func (a *app) attempt(ctx context.Context, s stream, all []*publication) (open []*publication, failure error) {
 	var messages []bourse.Message
 	for _, p := range all {
@@ -143,7 +144,7 @@ func (a *app) attempt(ctx context.Context, s stream, all []*publication) (open [
 		a.expect(fmt.Sprint(s.method, " to ", s.targets), err)
 		all[i].maybe = all[i].maybe || errors.Is(err, bourse.ErrUnknownOutcome)
 		open = append(open, all[i])
-		failure = err
+		failure = cmp.Or(failure, err)
 	}
 	return open, failure
 }

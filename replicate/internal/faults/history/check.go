@@ -12,7 +12,7 @@ type Rules struct {
 	Queues map[string]QueueRules
 	// DurableDeliveries is true in a cluster. A single process may number two deliveries alike if it crashes between them.
 	DurableDeliveries bool
-	// ClockStepped means that durations cannot be judged, since a broker has started with a wrong clock.
+	// ClockStepped means that times cannot be judged, since a broker may have started with another clock than it had before.
 	ClockStepped bool
 }
 
@@ -45,7 +45,7 @@ func Check(events []Event, rules Rules) Result {
 	var r Result
 	checkMessages(&r, events, rules)
 	checkRounds(&r, events)
-	checkReplicas(&r, events)
+	checkReplicas(&r, events, rules)
 	checkRoutes(&r, events)
 	checkPromotions(&r, events)
 	for _, e := range events {

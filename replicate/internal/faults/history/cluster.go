@@ -3,7 +3,7 @@ package history
 import "slices"
 
 // checkReplicas judges what must be the same on all nodes, what must never go back, and what must happen once.
-func checkReplicas(r *Result, events []Event) {
+func checkReplicas(r *Result, events []Event, rules Rules) {
 	type key struct {
 		kind   Kind
 		name   string
@@ -32,7 +32,7 @@ func checkReplicas(r *Result, events []Event) {
 			r.wrongf(18, e, "the term has two leaders")
 		case e.Kind == Rises && e.Count < own.Count:
 			r.wrongf(18, e, "has gone back from %d to %d", own.Count, e.Count)
-		case e.Kind == Fired && again:
+		case e.Kind == Fired && again && !rules.ClockStepped: // a run is named after its time of day
 			r.wrongf(10, e, "the schedule has run twice")
 		case e.Kind == Fired:
 			r.Fires++
