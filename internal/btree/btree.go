@@ -119,6 +119,9 @@ func Get[T any](t *Tree[T], x T) (none T, _ bool) {
 	return bodyOf(t).descending.Get(x)
 }
 
+// Find is Get for a tree that is not nil. It is for routing, and small enough to be inlined as long as it does not call bodyOf.
+func Find[T any](t *Tree[T], x T) (T, bool) { return (*body[T])(unsafe.Pointer(t)).descending.Get(x) }
+
 // Has reports whether there is an element equal to x.
 func Has[T any](t *Tree[T], x T) bool { return t != nil && bodyOf(t).descending.Has(x) }
 

@@ -54,6 +54,9 @@ func requireEqual(t require.TestingT, want []pair, tree *Tree[pair], key int) {
 
 	at, has := Get(tree, pair{key: key})
 	require.Equal(t, found, has)
+	same, has := Find(tree, pair{key: key})
+	require.Equal(t, at, same)
+	require.Equal(t, found, has)
 	require.Equal(t, found, Has(tree, pair{key: key}))
 	first, ok := Min(tree)
 	last, _ := Max(tree)

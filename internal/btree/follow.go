@@ -34,7 +34,8 @@ func Follow[T any](t *Tree[T], add, remove func(T)) Walk {
 // Watch is Follow for the changes alone: its walk has nothing to pass.
 func Watch[T any](t *Tree[T], add, remove func(T)) Walk {
 	w := Follow(t, add, remove)
-	w.(*walk[T]).ended = true
+	walks := bodyOf(t).walks
+	walks[len(walks)-1].ended = true
 	return w
 }
 

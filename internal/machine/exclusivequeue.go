@@ -22,7 +22,7 @@ type owned struct {
 
 // Owner returns the session that a queue belongs to; 0 if it is not exclusive.
 func (t *Topology) Owner(id QueueID) SessionID {
-	o, _ := btree.Get(t.owners, owned{id: id})
+	o, _ := btree.Find(t.owners, owned{id: id})
 	return o.owner
 }
 

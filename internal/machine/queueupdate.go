@@ -85,7 +85,7 @@ func (t *Topology) putUpdated(def *QueueDef, change updated) {
 
 // Revision returns how often the settings of a queue were changed.
 func (t *Topology) Revision(id QueueID) uint64 {
-	change, _ := btree.Get(t.updated, updated{id: id})
+	change, _ := btree.Find(t.updated, updated{id: id})
 	return change.revision
 }
 
@@ -99,7 +99,7 @@ func (t *Topology) Changes(yield func(def QueueDef, revision uint64) bool) {
 
 // Declared returns the settings with which def was first declared.
 func (t *Topology) Declared(def QueueDef) Settings {
-	if change, ok := btree.Get(t.updated, updated{id: def.ID}); ok {
+	if change, ok := btree.Find(t.updated, updated{id: def.ID}); ok {
 		return change.declared
 	}
 	return def.Settings
@@ -107,7 +107,7 @@ func (t *Topology) Declared(def QueueDef) Settings {
 
 // appendRevision appends how often a queue was changed and, if it was, its first settings.
 func (t *Topology) appendRevision(dst []byte, id QueueID) []byte {
-	change, ok := btree.Get(t.updated, updated{id: id})
+	change, ok := btree.Find(t.updated, updated{id: id})
 	dst = wire.AppendUvarint(dst, change.revision)
 	if ok {
 		dst = change.declared.appendTo(dst)

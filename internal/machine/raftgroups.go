@@ -37,7 +37,7 @@ func OwnLog(id QueueID) uint64 { return uint64(id) + 1 }
 
 // Group returns the number of the group of a queue; 0: it is in none.
 func (t *Topology) Group(id QueueID) uint64 {
-	h, _ := btree.Get(t.homes, home{id: id})
+	h, _ := btree.Find(t.homes, home{id: id})
 	return h.group
 }
 

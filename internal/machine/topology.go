@@ -386,7 +386,7 @@ func (e *editor) removeQueue(name string) {
 		e.removeWhole(w)
 		return
 	}
-	q, ok := btree.Get(e.queueNames, named[*QueueDef]{name: name})
+	q, ok := btree.Find(e.queueNames, named[*QueueDef]{name: name})
 	if !ok {
 		return
 	}
@@ -413,7 +413,7 @@ func (t *Topology) put(q *QueueDef) {
 
 // Queue returns the queue of that name, and whether it exists.
 func (t *Topology) Queue(name string) (QueueDef, bool) {
-	q, ok := btree.Get(t.queueNames, named[*QueueDef]{name: name})
+	q, ok := btree.Find(t.queueNames, named[*QueueDef]{name: name})
 	if !ok {
 		return QueueDef{}, false
 	}
@@ -422,7 +422,7 @@ func (t *Topology) Queue(name string) (QueueDef, bool) {
 
 // QueueByID returns the queue with that id. False: it was deleted, even if there is another of its name.
 func (t *Topology) QueueByID(id QueueID) (QueueDef, bool) {
-	q, ok := btree.Get(t.queueIDs, numbered{id: id})
+	q, ok := btree.Find(t.queueIDs, numbered{id: id})
 	if !ok {
 		return QueueDef{}, false
 	}

@@ -15,7 +15,7 @@ func Seed() int64 {
 	given := os.Getenv("BOURSE_TEST_SEED")
 	switch {
 	case given == "fresh", given == "" && isLong:
-		return 1 + rand.Int64N(1<<40)
+		return 1 + rand.Int64N(1<<40) //nolint:forbidigo // this is the seed that the test prints
 	case given == "":
 		return 1
 	}

@@ -38,6 +38,9 @@ type named[V any] struct {
 	value V
 }
 
+// namedExchange is for functions in which a parameter hides the type exchange.
+type namedExchange = named[*exchange]
+
 func afterNamed[V any](a, b named[V]) bool { return a.name > b.name }
 
 // NewTable returns a table with the default exchange and without queues.
@@ -58,7 +61,7 @@ func (t *Table) clone() *Table {
 func (t *Table) put(ex *exchange) { btree.ReplaceOrInsert(t.exchanges, named[*exchange]{ex.Name, ex}) }
 
 func (t *Table) exchange(name string) (*exchange, bool) {
-	e, ok := btree.Get(t.exchanges, named[*exchange]{name: name})
+	e, ok := btree.Find(t.exchanges, named[*exchange]{name: name})
 	return e.value, ok
 }
 
@@ -70,7 +73,7 @@ func (t *Table) HasExchange(name string) bool {
 
 // Target returns the id that AddQueue has given a name; 0: none.
 func (t *Table) Target(name string) QueueID {
-	q, _ := btree.Get(t.queues, named[QueueID]{name: name})
+	q, _ := btree.Find(t.queues, named[QueueID]{name: name})
 	return q.value
 }
 
@@ -366,7 +369,7 @@ func (e *Editor) RemoveBinding(d Binding) {
 	if !ok {
 		return
 	}
-	b, ok := btree.Get(ex.bindings, newBinding(d, ex.Kind, 0))
+	b, ok := btree.Find(ex.bindings, newBinding(d, ex.Kind, 0))
 	if !ok {
 		return
 	}

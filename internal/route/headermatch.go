@@ -105,7 +105,7 @@ func newHeaderIndex() headerIndex {
 }
 
 func (x headerIndex) under(pair uint64) sortedList[*binding] {
-	l, _ := btree.Get(x.tree, listed{pair: pair})
+	l, _ := btree.Find(x.tree, listed{pair: pair})
 	return l.bindings
 }
 

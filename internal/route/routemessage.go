@@ -110,7 +110,7 @@ func (ex *exchange) add(b *binding) {
 	btree.ReplaceOrInsert(ex.bindings, b)
 	switch ex.Kind {
 	case Direct:
-		entry, _ := btree.Get(ex.direct, named[*targets]{name: b.Key})
+		entry, _ := btree.Find(ex.direct, named[*targets]{name: b.Key})
 		btree.ReplaceOrInsert(ex.direct, named[*targets]{b.Key, entry.value.with(b)})
 	case Topic:
 		ex.topic = ex.topic.with(b.Key, b)
@@ -128,7 +128,7 @@ func (ex *exchange) remove(b *binding) {
 	btree.Delete(ex.bindings, b)
 	switch ex.Kind {
 	case Direct:
-		entry, _ := btree.Get(ex.direct, named[*targets]{name: b.Key})
+		entry, _ := btree.Find(ex.direct, named[*targets]{name: b.Key})
 		if left := entry.value.without(b); left != nil {
 			btree.ReplaceOrInsert(ex.direct, named[*targets]{b.Key, left})
 		} else {
@@ -177,15 +177,16 @@ func (t *Table) Route(exchange, key string, headers map[string]any, dst []QueueI
 func (t *Table) RouteKeys(exchange, key string, more []string, headers map[string]any, dst []QueueID, published bool) ([]QueueID, error) {
 	if exchange == "" && len(key) <= MaxNameBytes && len(more) == 0 {
 		// The default exchange has no bindings and no alternate: most messages need no walk.
-		if q, ok := btree.Get(t.queues, named[QueueID]{name: key}); ok {
+		if q, ok := btree.Find(t.queues, named[QueueID]{name: key}); ok {
 			dst = append(dst, q.value)
 		}
 		return dst, nil
 	}
-	ex, ok := t.exchange(exchange)
+	entry, ok := btree.Find(t.exchanges, namedExchange{name: exchange}) // t.exchange would cost every message one more call
 	if !ok {
 		return dst, noExchange(exchange)
 	}
+	ex := entry.value
 	if published && ex.Internal {
 		return dst, engine.Invalid("Message.Exchange", "is %q, which is Internal; publish to an exchange that is bound to it", exchange)
 	}
@@ -278,12 +279,12 @@ func (w *walk) match(at int, ex *exchange, key string) {
 	switch ex.Kind {
 	case Direct:
 		if ex.Name == "" {
-			if q, ok := btree.Get(w.table.queues, named[QueueID]{name: key}); ok {
+			if q, ok := btree.Find(w.table.queues, named[QueueID]{name: key}); ok {
 				w.emitQueue(at, q.value)
 			}
 			return
 		}
-		entry, _ := btree.Get(ex.direct, named[*targets]{name: key})
+		entry, _ := btree.Find(ex.direct, named[*targets]{name: key})
 		w.emit(at, entry.value)
 	case Fanout:
 		w.emit(at, ex.fanout)

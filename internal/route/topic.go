@@ -95,7 +95,7 @@ func (e *wordEdges) len() int {
 // get returns the node behind the word, nil if there is none.
 func (e *wordEdges) get(word string) *topicNode {
 	if e.many != nil {
-		edge, _ := btree.Get(e.many, wordEdge{word: word})
+		edge, _ := btree.Find(e.many, wordEdge{word: word})
 		return edge.node
 	}
 	if i, ok := e.find(word); ok {
