@@ -234,6 +234,8 @@ func (r *Run) handle(ctx context.Context, b *bourse.Broker, d *bourse.Delivery) 
 	}
 	if impossible(err) {
 		r.complain(number, "%s: %v", name, err)
+	} else if errors.Is(err, bourse.ErrDiskFull) { // without a backoff the step would spin until there is room
+		return bourse.RetryAfter(err, cmp.Or(r.Pause, defaultPause))
 	} else if err != nil {
 		return err
 	}

@@ -48,6 +48,18 @@ func (a *app) hold(ctx context.Context, d *bourse.Delivery) error {
 	return ctx.Err()
 }
 
+// ackLate acks a delivery of the long job that this process has lost, and may not know of that yet. If its handler has returned, the
+// delivery is unknown.
+func (a *app) ackLate(delivery int) {
+	d := a.held.Load()
+	if d == nil || d.Deliveries != delivery {
+		return
+	}
+	if err := d.Ack(); !errors.Is(err, bourse.ErrUnknownDelivery) {
+		a.checkRefused("a late ack", err)
+	}
+}
+
 func (a *app) checkRefused(what string, err error) {
 	if !errors.Is(err, bourse.ErrStaleDelivery) && !a.stopping.Load() {
 		a.wrongf("I6 %s has returned %v, want ErrStaleDelivery", what, err)

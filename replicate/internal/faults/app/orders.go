@@ -93,9 +93,7 @@ func (a *app) takeOrders(ctx context.Context, orders <-chan Order, stop chan<- S
 		case StepClock:
 			a.clock.step.Add(int64(order.Duration))
 		case AckLate:
-			if d := a.held.Load(); d != nil && d.Deliveries == order.Count {
-				a.checkRefused("a late ack", d.Ack())
-			}
+			a.ackLate(order.Count)
 		case Stop:
 			select {
 			case stop <- order.Method:
