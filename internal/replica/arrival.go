@@ -1,6 +1,10 @@
 package replica
 
-import "github.com/boursemq/bourse/engine"
+import (
+	"errors"
+
+	"github.com/boursemq/bourse/engine"
+)
 
 // A snapshot, or the first news from a host, may lack the queue of a consumer. If the consumer was attached before, the queue has been
 // deleted. While its attach is under way, that state may just as well be older than the queue: a node that has started has seen no command
@@ -24,15 +28,22 @@ func (r *Replica) missQueueLocked(c *Consumer) {
 	}
 }
 
-// arrive is called when an attach has succeeded. It returns false if the queue may have been deleted since, in commands that this replica
-// has skipped. Another attach then tells.
-func (c *Consumer) arrive() bool {
-	c.Replica.mu.Lock()
-	defer c.Replica.mu.Unlock()
-	if c.arrival == doubted {
-		c.arrival = attaching
-		return false
-	}
+// arrive is called when an attach has been answered. If the queue is in doubt, it asks a state that is no older than that answer.
+func (c *Consumer) arrive() {
+	r := c.Replica
+	r.mu.Lock()
+	inDoubt := c.arrival == doubted
 	c.arrival = arrived
-	return true
+	r.mu.Unlock()
+	if !inDoubt {
+		return
+	}
+	go func() { // ends with the answer, or with the session of c
+		// Hosts of every release know this question, which fails for a queue that they lack.
+		if _, err := c.Seen(""); errors.Is(err, engine.ErrQueueGone) {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			r.endLocked(c, engine.ErrQueueGone)
+		}
+	}()
 }

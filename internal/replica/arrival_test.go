@@ -5,7 +5,9 @@ package replica
 
 import (
 	"context"
+	"fmt"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -26,37 +28,39 @@ func TestAStateFromBeforeTheQueue(t *testing.T) {
 		"host":     func(r *Replica) { r.beginVisitLocked(&news{}) },
 	}
 	for name, replace := range states {
-		for second, want := range map[uint64]error{machine.AnswerOK: nil, machine.AnswerGone: engine.ErrNotFound} {
-			r, log := newTestReplica(), askedLog{asked: make(chan engine.Proposal)}
-			r.env.Mode = attachingMode{}
-			r.Opened(log)
-			loseQueue := func() {
-				r.mu.Lock()
-				defer r.mu.Unlock()
-				replace(r)
-			}
-			var c *Consumer
-			result := make(chan error, 1)
-			go func() { // ends with the answers below
-				var err error
-				c, err = r.Attach(t.Context(), machine.QueueDef{ID: 7}, backend.AttachOptions{Prefetch: 1}, backend.Signal(nil))
-				result <- err
-			}()
-			first := <-log.asked
-			loseQueue()
-			first.Done(engine.Answer{Code: machine.AnswerOK}, nil)
-			select {
-			case again := <-log.asked:
-				again.Done(engine.Answer{Code: second}, nil)
-			case err := <-result:
-				t.Fatalf("%s: Attach has returned %v without asking again", name, err)
-			}
-			require.ErrorIs(t, <-result, want, name)
-			if want == nil {
-				require.NoError(t, c.Err(), name)
-				loseQueue()
-				require.ErrorIs(t, c.Err(), engine.ErrQueueGone, name)
-			}
+		for _, deleted := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, " deleted=", deleted), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { attachAcross(t, replace, deleted) })
+			})
 		}
 	}
+}
+
+func attachAcross(t *testing.T, replace func(*Replica), deleted bool) {
+	r, log := newTestReplica(), askedLog{asked: make(chan engine.Proposal)}
+	r.env.Mode = attachingMode{}
+	r.Opened(log)
+	def := machine.QueueDef{ID: 7}
+	loseQueue := func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.m.Queues, def.ID)
+		replace(r)
+	}
+	go func() { // ends with the answer
+		attach := <-log.asked
+		loseQueue()
+		if !deleted {
+			r.m.Queues[def.ID] = &machine.Queue{}
+		}
+		attach.Done(engine.Answer{Code: machine.AnswerOK}, nil)
+	}()
+	c, err := r.Attach(t.Context(), def, backend.AttachOptions{Prefetch: 1}, backend.Signal(nil))
+	require.NoError(t, err)
+	synctest.Wait()
+	if !deleted {
+		require.NoError(t, c.Err())
+		loseQueue()
+	}
+	require.ErrorIs(t, c.Err(), engine.ErrQueueGone)
 }

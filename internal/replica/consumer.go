@@ -132,20 +132,15 @@ func (r *Replica) Attach(ctx context.Context, def machine.QueueDef, opts backend
 		c.attachLater(pending)
 		return c, nil
 	}
-	accepted := false // by an earlier attempt
-	for err == nil && (answer.Code == machine.AnswerLater || answer.Code == machine.AnswerOK && !c.arrive()) {
-		if answer.Code == machine.AnswerLater { // a DeleteIf is under way
-			err = r.AwaitUnsealed(ctx, def.ID)
-		} else {
-			accepted = true
-		}
-		if err == nil {
+	for err == nil && answer.Code == machine.AnswerLater { // a DeleteIf is under way
+		if err = r.AwaitUnsealed(ctx, def.ID); err == nil {
 			answer, err = r.Call(ctx, attachment(&def), c.attachCommand().AppendTo)
 		}
 	}
 	if err == nil {
 		switch answer.Code {
 		case machine.AnswerOK:
+			c.arrive()
 			r.Finish(ctx, def.ID)
 			if r.env.Mode.Lifetime(c.id).Err() != nil { // the session ended meanwhile
 				r.unregister(c)
@@ -163,8 +158,8 @@ func (r *Replica) Attach(ctx context.Context, def machine.QueueDef, opts backend
 			err = engine.ErrClosed
 		}
 	}
-	if (errors.Is(err, engine.ErrUnknownOutcome) || accepted && !errors.Is(err, engine.ErrNotFound)) && !r.gone.Load() {
-		// The command was or may still be applied, so a detach has to follow it.
+	if errors.Is(err, engine.ErrUnknownOutcome) && !r.gone.Load() {
+		// The command may still be applied, so a detach has to follow it.
 		go func() { _ = c.Close() }()
 		return nil, err
 	}

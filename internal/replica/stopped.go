@@ -56,15 +56,17 @@ func (r *Replica) callUnlessStopped(ctx context.Context, how Durability, encode 
 	}
 }
 
-// attachLater takes a consumer of a stopped group for attached. If the group refuses it when it is back, or its queue is in doubt, the
-// consumer ends as one that was cut off, and its next attach gets the reason.
+// attachLater takes a consumer of a stopped group for attached. If the group refuses it when it is back, the consumer ends as one that was
+// cut off, and its next attach gets the reason.
 func (c *Consumer) attachLater(pending *PendingCall) {
 	c.announce()
 	go func() { // ends with the answer, which comes at the latest when the log is closed
 		<-pending.done
 		refused := pending.err == nil && pending.answer.Code != machine.AnswerOK
-		if refused || pending.err != nil && !errors.Is(pending.err, engine.ErrUnknownOutcome) || !c.arrive() {
+		if refused || pending.err != nil && !errors.Is(pending.err, engine.ErrUnknownOutcome) {
 			c.end(backend.ErrCutOff)
+			return
 		}
+		c.arrive()
 	}()
 }
