@@ -11,6 +11,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/replicate/internal/faults/app"
 	"github.com/boursemq/bourse/replicate/internal/faults/history"
+	"github.com/boursemq/bourse/replicate/internal/seam"
 )
 
 // episode is one fault, from its beginning until all has healed.
@@ -146,6 +147,10 @@ func (r *run) awaitSettled() {
 			if m.Role == engine.RoleVoter {
 				voters++
 			}
+		}
+		// A node that has rejoined is up, and has its vote back, some seconds before its replicas are rebuilt.
+		if slices.ContainsFunc(s.Inside.Groups, func(g seam.Group) bool { return g.ID != 1 && (!g.Intact || len(g.Voters)%2 == 0) }) {
+			return false
 		}
 		// A zone may come to have a majority of the voters, which is for an operator to change.
 		problem := slices.ContainsFunc(s.Cluster.Problems, func(p engine.Problem) bool { return p.Kind != "at_risk" || !r.has(zones) })
