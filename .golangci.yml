@@ -64,7 +64,7 @@ linters:
       - path: ^(storage/fs.*\.go|(bench|examples|cmd|replicate|internal/(cli|(engine|broker|job|flow)test|patience))/.*|.*_test\.go)$
         linters: [forbidigo]
         text: files are opened
-      - path: ^((bench|internal/(sim|sample|enginetest|brokertest|flowtest))/.*|(.*/)?[^/]*_test\.go)$
+      - path: ^((bench|replicate/internal/faults|internal/(sim|sample|enginetest|brokertest|flowtest))/.*|(.*/)?[^/]*_test\.go)$
         linters: [forbidigo]
         text: randomness is
       # Sockets go by the real clock and the real file system, and clients spread their reconnects at random.

@@ -563,7 +563,9 @@ func TestSimPlanted(t *testing.T) {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()
 			overlay := plant(t, m.file, m.right, m.wrong)
-			out, err := exec.Command("go", "test", "-vet=off", "-count=1", "-overlay", overlay, "-run", "^TestSim$",
+			// Compiling takes longer than finding the mistake, so the optimizer is off.
+			out, err := exec.Command("go", "test", "-vet=off", "-count=1", "-gcflags=github.com/boursemq/bourse/...=-N -l -dwarf=false",
+				"-overlay", overlay, "-run", "^TestSim$",
 				"-sim.seeds", strconv.Itoa(plantedSeeds), "-seed", strconv.Itoa(plantedFirst), ".").CombinedOutput()
 			found := simFound.FindSubmatch(out)
 			switch {
