@@ -84,6 +84,9 @@ linters:
       # Tests look at what they are about, and switch over what they have.
       - path: _test\.go$
         linters: [errcheck, exhaustive]
+      # The fault harness is a test too. Each of its parts takes a few of the many kinds of events and orders.
+      - path: ^replicate/internal/faults/
+        linters: [exhaustive]
       # A program that measures or shows something need not look at what closing brings.
       - path: ^(bench|examples)/
         linters: [errcheck]

@@ -24,7 +24,7 @@ EXECS     ?= 100000  # executions of all fuzz targets together, at least
 TARGETS   ?= 30      # fuzz targets, at least
 TIMES     ?= 10      # rounds of make flaky
 GRAPHS    ?= 120     # random flows under kill -9
-CLUSTERS  ?= 24      # runs of the fault harness in virtual time, about 10 CPU seconds each
+CLUSTERS  ?= 24      # runs of the fault harness in virtual time, about 25 CPU seconds each
 PASSES    ?= 1       # rounds of the fault harness through every real fault kind; needs root
 ROUNDS    ?= 500     # the leader of a queue is killed, and the next one shut down, so often; needs root
 RELEASED  ?= 979eacf # the commit from which a cluster is upgraded
@@ -32,6 +32,7 @@ RELEASED  ?= 979eacf # the commit from which a cluster is upgraded
 # These speed goals belong to suites that also judge losses. `make long` runs those suites without them.
 LEADERS_GOALS = -leaders.median 100ms -leaders.p99 400ms
 REPLACE_GOALS = -confirm.limit 1s
+BACKLOG_GOALS = -backlog.timed
 
 # Which tests make up a suite. A pattern that finds no test is an error, not a pass.
 KILL_TESTS    = ^TestKill
@@ -90,7 +91,8 @@ long: CLUSTERS  = 600
 long: PASSES    = 10
 long: LEADERS_GOALS =
 long: REPLACE_GOALS =
-long: invariants model sim remote fuzz soak idle space kill power full crash damage faults
+long: BACKLOG_GOALS =
+long: invariants model sim remote fuzz soak idle space backlog kill power full crash damage faults
 long: replicate cluster cluster-real cluster-damage cluster-backlog leaders members-replace placement backup-memory import-memory raftlog
 
 speed:            ## all speed goals, also after a missed one; needs root and an idle machine
@@ -170,7 +172,7 @@ replicate:        ## the tests of the cluster in full size and on disk
 cluster:          ## CLUSTERS runs of the fault harness with fresh seeds, in virtual time; SETUP=name restricts them to one set-up
 	cd replicate && ../.ci/suite ./internal/faults '^TestFreshSeeds$$' -timeout 0 -runs $(CLUSTERS) $(if $(SETUP),-setup $(SETUP)) -v
 
-cluster-real:     ## every fault kind of real processes, networks and disks in every set-up, PASSES times; needs root
+cluster-real:     ## every fault kind with real processes, networks and disks; further PASSES have each in every set-up; needs root
 	cd replicate && ../.ci/suite ./internal/faults '^TestEveryFault$$' -timeout 0 -processes -rounds $(PASSES) -v
 
 upgrade:          ## three processes of the release RELEASED are upgraded one by one under load; fails if the clone lacks that commit
@@ -280,7 +282,7 @@ growth:           ## fail if an operation gets slower where there are a hundred 
 	go run ./bench/cmd/growth -check
 
 backlog:          ## fail if BACKLOG messages of 1 KB that wait take too much memory, or an open that finds them too long
-	.ci/suite ./internal/suites '^TestBacklog$$' -backlog $(BACKLOG) -v
+	.ci/suite ./internal/suites '^TestBacklog$$' -backlog $(BACKLOG) $(BACKLOG_GOALS) -v
 
 unused:           ## fail if features that a queue does not use cost its messages anything
 	.ci/suite ./internal/machine '^TestUnused'

@@ -35,7 +35,10 @@ const (
 	backlogCapture = 100 * time.Millisecond // for what publishers wait for when a checkpoint begins
 )
 
-var backlog = flag.Int("backlog", 0, "messages of TestBacklog, which then has bounds; 0: a few, without bounds")
+var (
+	backlog      = flag.Int("backlog", 0, "messages of TestBacklog, which then has bounds for its memory; 0: a few, without bounds")
+	backlogTimed = flag.Bool("backlog.timed", false, "TestBacklog has a bound for the time to reopen too")
+)
 
 func TestBacklog(t *testing.T) {
 	n, bound := *backlog, *backlog > 0
@@ -85,7 +88,7 @@ func TestBacklog(t *testing.T) {
 	defer func() { _ = b.Close() }()
 	t.Logf("reopened in %v", took.Round(time.Millisecond))
 	within("reopened")
-	if bound {
+	if bound && *backlogTimed {
 		for range backlogOpens - 1 {
 			require.NoError(t, b.Close())
 			var again time.Duration

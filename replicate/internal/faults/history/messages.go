@@ -81,7 +81,6 @@ func (c *messageCheck) add(e Event) {
 		if s := c.subscriptions[consumer]; s != nil && e.Kind == Done {
 			c.noteGoodAck(s, m, e)
 		}
-	default:
 	}
 }
 

@@ -17,7 +17,6 @@ func checkRounds(r *Result, events []Event) {
 		case Drained:
 			r.Rounds++
 			checkRound(r, rounds[e.Process])
-		default:
 		}
 	}
 }
