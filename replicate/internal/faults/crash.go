@@ -101,14 +101,14 @@ func (r *run) cutPowerOfOne() { r.cutPower(r.anyBroker()) }
 func (r *run) cutPowerOfAll() { r.cutPower(r.brokers()...) }
 
 func (r *run) loseMajority() {
-	voters := r.nodes(r.current.statuses[r.members[0]].Inside.Groups[0].Voters...)
+	voters := r.nodes(r.current.statuses[r.brokers()[0]].Inside.Groups[0].Voters...)
 	r.bounce(pick(r, r.kill, r.stop), r.some(len(voters)/2+1, voters)...)
 }
 
 // stopQueue takes the majority from one queue. The queues that keep theirs must go on, as long as the voters keep theirs too.
 func (r *run) stopQueue() {
 	r.withoutChurn(func() {
-		r.current.stats = r.survey(r.members[0])
+		r.current.stats = r.survey(r.brokers()[0])
 		hosts := r.nodes(r.anyDrawnQueue().Nodes...)
 		victims := r.some(len(hosts)/2+1, hosts)
 		r.current.victims = victims
@@ -205,7 +205,7 @@ func (r *run) stepClock() {
 
 // poison publishes a job that kills each process that works on it. It must be dead-lettered after its last retry, wherever it ran.
 func (r *run) poison() {
-	judge := r.members[0]
+	judge := r.brokers()[0]
 	before := r.succeed(judge, app.Order{Verb: app.CountLeft, Queue: app.PoisonDead}).Count
 	r.call(judge, app.Order{Verb: app.Publish, Queue: app.Poison}) // the job may kill the process before it has its confirm
 	r.awaitCount(judge, app.PoisonDead, before+1)

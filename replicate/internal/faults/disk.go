@@ -33,7 +33,7 @@ func (r *run) storeSegments(m *member, segments int) (stored int, full bool) {
 
 func (r *run) drainBacklog() {
 	r.setMode(func(m *app.Mode) { m.Drain = true })
-	r.awaitCount(r.members[0], app.Backlog, 0)
+	r.awaitCount(r.brokers()[0], app.Backlog, 0)
 	r.setMode(func(m *app.Mode) { m.Drain = false })
 }
 
@@ -107,8 +107,8 @@ func (r *run) fillDisksWithBacklog() {
 // fillMemory stores a backlog until the memory limit blocks the publishers. Its consumers must then be able to free the memory.
 func (r *run) fillMemory() {
 	r.withoutChurn(func() {
-		r.current.stats = r.survey(r.members[0])
-		m := r.members[0]
+		r.current.stats = r.survey(r.brokers()[0])
+		m := r.brokers()[0]
 		if hosts := r.nodes(r.queueStats(app.Backlog).Nodes...); len(hosts) > 0 {
 			m = pick(r, hosts...)
 		} else if r.setUp.role == app.Shared {

@@ -27,7 +27,7 @@ func (r *run) destroy(draw func() []*member, f func(victims []*member)) {
 	r.withoutChurn(func() {
 		r.pauseMoves(1)
 		r.awaitNoMoves()
-		groups := r.status(r.members[0]).Inside.Groups
+		groups := r.status(r.brokers()[0]).Inside.Groups
 		needed := func(victims []*member) bool {
 			return slices.ContainsFunc(groups, func(g seam.Group) bool { return !r.keepsMajority(g, victims) })
 		}
