@@ -126,3 +126,21 @@ func TestACrashOfASingleProcessMayRepeatADeliveryNumber(t *testing.T) {
 		t.Errorf("without a crash: %q", wrong)
 	}
 }
+
+func TestAConsumerThatEndedBeforeADowntimeMayGetADeliveryAfterIt(t *testing.T) {
+	const ended, returned, published = 3, 4, 5 // indexes of events
+	wrongWithAnHourBefore := func(index int) []string {
+		events := parse(t, "2 ended - 0;4 subscribes q 0;1 tried q/a 0;4 got q/a 2")
+		events[returned].Member = events[ended].Member
+		for i := index; i < len(events); i++ {
+			events[i].At = events[i].At.Add(time.Hour)
+		}
+		return Check(events, Rules{DurableDeliveries: true}).Wrong
+	}
+	if wrong := wrongWithAnHourBefore(returned); len(wrong) > 0 {
+		t.Errorf("right after the return of its member: %q", wrong)
+	}
+	if wrong := wrongWithAnHourBefore(published); len(wrong) != 1 {
+		t.Errorf("an hour after the return of its member: %q", wrong)
+	}
+}

@@ -36,11 +36,13 @@ type messageCheck struct {
 	rules         Rules
 	messages      map[messageKey]message
 	subscriptions map[consumerKey]*subscription
-	ends          []time.Time // of processes
+	ends          []time.Time             // of processes
+	orphans       map[int][]*subscription // of the members that are down
 }
 
 func checkMessages(r *Result, events []Event, rules Rules) {
 	c := messageCheck{Result: r, rules: rules, messages: map[messageKey]message{}, subscriptions: map[consumerKey]*subscription{}}
+	c.orphans = map[int][]*subscription{}
 	for _, e := range events {
 		c.add(e)
 	}
@@ -62,6 +64,11 @@ func (c *messageCheck) add(e Event) {
 	switch e.Kind {
 	case Subscribes:
 		c.subscriptions[consumer] = &subscription{queue: e.Queue, good: e.At}
+		// While all members are down, no queue can notice that a consumer has ended.
+		for _, s := range c.orphans[e.Member] {
+			s.end = e.At
+		}
+		delete(c.orphans, e.Member)
 	case Unsubscribed:
 		c.subscriptions[consumer].end = e.At
 	case Ended:
@@ -69,6 +76,7 @@ func (c *messageCheck) add(e Event) {
 		for key, s := range c.subscriptions {
 			if key.process == e.Process && s.end.IsZero() {
 				s.end = e.At
+				c.orphans[e.Member] = append(c.orphans[e.Member], s)
 			}
 		}
 	case Tried, Confirmed, Refused, Got, Fails, Acks, Done, Found:
