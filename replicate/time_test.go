@@ -121,6 +121,39 @@ func TestTimeAfterAnOutage(t *testing.T) {
 	}
 }
 
+// Goal: a short outage counts in full if the same leader is elected again. Method: the network fails for a third of a lease, while a
+// delayed message waits. The leader steps down, and its last tick is committed only after the outage.
+func TestTimeAfterAReelection(t *testing.T) { simulate(t, testTimeAfterAReelection) }
+
+func testTimeAfterAReelection(t *testing.T) {
+	const outage, delay = 5 * time.Second, 30 * time.Second
+	b, ctx := startBrokersWith(t, firstStepsDown), ctxOf(t)
+	if err := b.at(0).Declare(ctx, bourse.Queue{Name: "q"}); err != nil {
+		t.Fatal(err)
+	}
+	passes(time.Minute) // so that the leader forgets the times that it has seen as a follower
+	if _, err := b.at(0).Enqueue(ctx, "q", bourse.Message{Delay: delay}); err != nil {
+		t.Fatal(err)
+	}
+	passes(time.Second - time.Duration(time.Now().Nanosecond()) - 10*time.Millisecond) // until just before a tick
+	due := time.Now().Add(delay)
+	networkOf(t).Cut(localhost, localhost)
+	passes(outage)
+	networkOf(t).Heal()
+	passes(time.Until(due))
+	if _, err := b.at(0).Get(ctx, "q"); err != nil {
+		t.Errorf("Get of a message that is due: %v", err)
+	}
+}
+
+// firstStepsDown is like firstLeads, but the leader steps down while it has no quorum.
+func firstStepsDown(n *Node) {
+	firstLeads(n)
+	if n.cfg.NodeID == 1 {
+		n.settings = n.cfg.replica
+	}
+}
+
 func sessionOf(b *bourse.Broker, node uint64) uint64 {
 	for _, n := range b.Stats().Cluster.Nodes {
 		if n.Node == node {

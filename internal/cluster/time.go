@@ -51,6 +51,10 @@ func (m *membership) Applied(state *machine.Machine, entries []engine.Entry, lea
 	if state.Shared && !leading {
 		m.env.Clock.Follow(state.Now-state.Ahead, m.ready.Load())
 	}
+	if state.Shared && leading {
+		// A deposed leader may first apply a tick that has waited for a quorum. As its only sample, that would set its time back.
+		m.env.Clock.Follow(m.env.Clock.Now(), false)
+	}
 	if state.Shared && m.listening.Load() {
 		changed = changed || !m.isLive() // for findTime
 		m.listen(entries, m.p.First.IsLeader() && !leading)
