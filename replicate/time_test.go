@@ -121,26 +121,31 @@ func TestTimeAfterAnOutage(t *testing.T) {
 	}
 }
 
-// Goal: a short outage counts in full if the same leader is elected again. Method: the network fails for a third of a lease, while a
-// delayed message waits. The leader steps down, and its last tick is committed only after the outage.
+// Goal: a short outage counts in full if the same leader is elected again. Method: the network fails for less than a lease, while a
+// delayed message waits. The leader steps down, and its last tick is committed only after the outage. Since a newer tick may be committed
+// with it, there are several outages.
 func TestTimeAfterAReelection(t *testing.T) { simulate(t, testTimeAfterAReelection) }
 
 func testTimeAfterAReelection(t *testing.T) {
-	const outage, delay = 5 * time.Second, 30 * time.Second
+	const outages, outage, calm = 6, 5 * time.Second, 21 * time.Second
+	const delay = outages*(calm+time.Second+outage) + calm
 	b, ctx := startBrokersWith(t, firstStepsDown), ctxOf(t)
 	if err := b.at(0).Declare(ctx, bourse.Queue{Name: "q"}); err != nil {
 		t.Fatal(err)
 	}
-	passes(time.Minute) // so that the leader forgets the times that it has seen as a follower
 	if _, err := b.at(0).Enqueue(ctx, "q", bourse.Message{Delay: delay}); err != nil {
 		t.Fatal(err)
 	}
-	passes(time.Second - time.Duration(time.Now().Nanosecond()) - 10*time.Millisecond) // until just before a tick
 	due := time.Now().Add(delay)
-	networkOf(t).Cut(localhost, localhost)
-	passes(outage)
-	networkOf(t).Heal()
-	passes(time.Until(due))
+	for range outages {
+		passes(calm) // so that the leader forgets the times that it has seen as a follower
+		nextTick := time.Now().Truncate(time.Second).Add(time.Second)
+		passes(time.Until(nextTick) - 10*time.Millisecond)
+		networkOf(t).Cut(localhost, localhost)
+		passes(outage)
+		networkOf(t).Heal()
+	}
+	passes(time.Until(due) + time.Second/2)
 	if _, err := b.at(0).Get(ctx, "q"); err != nil {
 		t.Errorf("Get of a message that is due: %v", err)
 	}
