@@ -176,7 +176,10 @@ func (a *app) hooks() seam.Hooks {
 		Proposing: a.checkOneChange,
 		Planning:  a.churn,
 		Elected: func(group, term, leader uint64) {
-			a.emit(history.Event{Kind: history.Leads, Name: fmt.Sprint(group, "/", term), Count: int(leader)})
+			// Only a leader's own word counts. A snapshot carries no term, so a follower takes even its deposed sender for the leader.
+			if node := a.node.Load(); node != nil && node.Node() == leader {
+				a.emit(history.Event{Kind: history.Leads, Name: fmt.Sprint(group, "/", term), Count: int(leader)})
+			}
 			a.reportRise("term", group, term)
 		},
 		Promoting: func(node uint64) { a.emit(history.Event{Kind: history.Promotes, Name: fmt.Sprint(node)}) },

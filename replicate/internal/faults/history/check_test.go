@@ -128,9 +128,9 @@ func TestACrashOfASingleProcessMayRepeatADeliveryNumber(t *testing.T) {
 }
 
 func TestAConsumerThatEndedBeforeADowntimeMayGetADeliveryAfterIt(t *testing.T) {
-	const ended, returned, published = 3, 4, 5 // indexes of events
+	const ended, returned, published = 4, 5, 6 // indexes of events
 	wrongWithAnHourBefore := func(index int) []string {
-		events := parse(t, "2 ended - 0;4 subscribes q 0;1 tried q/a 0;4 got q/a 2")
+		events := parse(t, "2 unsubscribed q 0;2 ended - 0;4 subscribes q 0;1 tried q/a 0;4 got q/a 2")
 		events[returned].Member = events[ended].Member
 		for i := index; i < len(events); i++ {
 			events[i].At = events[i].At.Add(time.Hour)

@@ -74,7 +74,8 @@ func (c *messageCheck) add(e Event) {
 	case Ended:
 		c.ends = append(c.ends, e.At)
 		for key, s := range c.subscriptions {
-			if key.process == e.Process && s.end.IsZero() {
+			// A subscription that was closed just before may have found no quorum to tell.
+			if key.process == e.Process && (s.end.IsZero() || e.At.Sub(s.end) < unnoticed) {
 				s.end = e.At
 				c.orphans[e.Member] = append(c.orphans[e.Member], s)
 			}
