@@ -91,6 +91,7 @@
 //   - compact.go: when to take a snapshot, and how much log to keep
 //   - shrink.go: Node.Compact
 //   - catchup.go: suppression of repeated sends to a lagging follower
+//   - heartbeat.go: heartbeats for non-voting replicas, which Dragonboat omits during reads
 //   - echo.go: avoids sending a batch back to the follower that proposed it
 //
 // Message bodies:

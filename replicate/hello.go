@@ -34,6 +34,7 @@ type hello struct {
 	Transfer transferReport `json:",omitzero"`
 	Zone     string         `json:",omitempty"` // Config.Zone
 	Leads    []ledGroup     `json:",omitempty"`
+	Beats    []heartbeat    `json:",omitempty"`
 
 	Refusal *refusal `json:",omitempty"` // in an answer: why the sender exchanges no Raft messages with the receiver
 }
@@ -82,6 +83,7 @@ func (t *transport) greeting(to uint64) hello {
 	if n := t.node; n != nil {
 		h.Features, h.Space, h.Loss, h.Progress = n.ownFeatures(), n.spaceReport(), n.lossReport(), n.progressReport()
 		h.Transfer, h.Zone, h.Leads = n.transferReport(), t.cfg.Zone, n.ledGroups()
+		h.Beats = n.heartbeatsFor(to)
 	}
 	return h
 }

@@ -146,6 +146,9 @@ func (c *inbound) greeted(text []byte) error {
 	if first {
 		t.retry(c.from)
 	}
+	if err := c.deliverHeartbeats(h.Beats); err != nil {
+		return err
+	}
 	answer.Refusal = c.refusal
 	return write(c.conn, c.in.encodeBytes(frameHello, answer.encode(), nil))
 }
