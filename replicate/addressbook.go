@@ -32,6 +32,7 @@ type addressBook struct {
 type savedAddresses struct {
 	Library map[uint64]string      `json:",omitempty"`
 	Offered map[uint64]string      `json:",omitempty"` // the library addresses of the member last asked to admit this node
+	Cluster uint64                 `json:",omitempty"` // the deployment id under which Offered was received
 	Moved   map[uint64]movedMember `json:",omitempty"`
 }
 
@@ -144,12 +145,15 @@ func (t *transport) noteOffer(h *hello) error {
 		offered = h.Library
 	}
 	t.book.mu.Lock()
-	known := maps.Equal(offered, t.book.saved.Offered)
+	known := maps.Equal(offered, t.book.saved.Offered) && t.book.saved.Cluster == t.host.DeploymentID
 	t.book.mu.Unlock()
 	if known {
 		return nil
 	}
-	return t.saveAddresses(func(s *savedAddresses) { s.Offered = offered })
+	return t.saveAddresses(func(s *savedAddresses) {
+		s.Offered = offered
+		s.Cluster = t.host.DeploymentID
+	})
 }
 
 // otherAddresses returns where else a member may be that does not answer: where it says that it is, where Config.Members has it, and

@@ -21,11 +21,21 @@ type settingError string
 func (e settingError) Error() string { return "bourse: " + string(e) }
 func (settingError) Unwrap() error   { return bourse.ErrForeignDir }
 
+// errOtherClusterName cannot show the right name, since the directory has only a hash of it.
+const errOtherClusterName = settingError("Config.Cluster is not the name with which this directory was created. The data is unharmed, " +
+	"so do not empty the directory: set Cluster to the name that the other members have, or correct Dir if it is another cluster's")
+
 func (n *Node) otherMembers() error {
-	book, formed := &n.transport.book, "other members"
+	book := &n.transport.book
 	book.mu.Lock()
 	defer book.mu.Unlock()
-	if names := book.saved.Library; names != nil {
+	return n.otherMembersThan(book.saved.Library)
+}
+
+// otherMembersThan takes the members that the cluster was formed with, or nil if they are not known.
+func (n *Node) otherMembersThan(names map[uint64]string) error {
+	formed := "other members"
+	if names != nil {
 		formed = fmt.Sprint("the ids ", slices.Sorted(maps.Keys(names)))
 	}
 	return settingError(fmt.Sprintf("Config.Members has the ids %v, but the cluster in this directory was formed with %s. The data is "+
@@ -47,9 +57,8 @@ func started(err error) error {
 	case errors.Is(err, os.ErrPermission): // its text may name the file LOCK
 	case has("lock directory", "lock data directory", "LOCK", "resource temporarily unavailable"):
 		return fmt.Errorf("%w: %w", bourse.ErrDirInUse, err)
-	case has("deployment ID"): // a hash of the name, so the name itself cannot be shown
-		return settingError("Config.Cluster is not the name with which this directory was created. The data is unharmed, so do not " +
-			"empty the directory: set Cluster to the name that the other members have, or correct Dir if it is another cluster's")
+	case has("deployment ID"):
+		return errOtherClusterName
 	case has("hostname changed", "not the owner", "incompatible", "logdb type", "hard settings"):
 		return fmt.Errorf("%w: %w", bourse.ErrForeignDir, err)
 	}

@@ -33,9 +33,20 @@ func (n *Node) nameMembers(hc *config.NodeHostConfig) error {
 	t.book.mu.Lock()
 	saved := t.book.saved
 	t.book.mu.Unlock()
-	names, begun := n.storedAddresses(hc.DeploymentID, saved.Library)
+	names, begun := n.storedAddresses(hc.DeploymentID, saved)
+	// Dragonboat compares the settings with what it has stored. For a replaced node it has no members, and at first no cluster name.
+	replaced := len(n.self.joined) > 0
+	if replaced && !begun && saved.Offered != nil {
+		if saved.Cluster != 0 && saved.Cluster != hc.DeploymentID {
+			return errOtherClusterName
+		}
+		names = saved.Offered
+	}
 	if names == nil {
 		names = t.agreedAddresses(saved.Offered)
+	}
+	if replaced && !sameIDs(names, n.members()) {
+		return n.otherMembersThan(names)
 	}
 	if sameIDs(names, n.members()) {
 		err := t.saveAddresses(func(s *savedAddresses) {
@@ -126,8 +137,8 @@ func (t *transport) otherLibrary(h *hello) *refusal {
 		"that differs from the majority, empty its Dir, and start it while the others run", h.Node, h.Library, t.cfg.NodeID, names)}
 }
 
-// storedAddresses returns the library addresses in the node's data, or else saved. begun says that the node has a replica.
-func (n *Node) storedAddresses(deployment uint64, saved map[uint64]string) (names map[uint64]string, begun bool) {
+// storedAddresses returns the library addresses in the node's data, or else the saved ones. begun says that the node has a replica.
+func (n *Node) storedAddresses(deployment uint64, saved savedAddresses) (names map[uint64]string, begun bool) {
 	if n.store == nil {
 		names = pebbleAddresses(n.cfg.Dir, deployment)
 		return names, names != nil
@@ -141,10 +152,19 @@ func (n *Node) storedAddresses(deployment uint64, saved map[uint64]string) (name
 	if len(replicas) == 0 {
 		return nil, false
 	}
-	for i := 0; saved == nil && i < len(replicas); i++ {
-		saved = n.cfg.joinedAddresses(n.store, replicas[i])
+	if sameIDs(saved.Library, n.members()) {
+		return saved.Library, true
 	}
-	return saved, true
+	// Earlier releases saved the Members of a replaced node unchecked, so its log and the member that admitted it count for more.
+	for _, id := range replicas {
+		if names := n.cfg.joinedAddresses(n.store, id); names != nil {
+			return names, true
+		}
+	}
+	if saved.Offered != nil {
+		return saved.Offered, true
+	}
+	return saved.Library, true
 }
 
 // joinedAddresses finds the addresses of all members in the snapshot or the first entries of a replica that Replace has added; nil: it

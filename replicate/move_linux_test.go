@@ -59,7 +59,7 @@ func testMembersMove(t *testing.T) {
 		l.whole(i)
 
 		want := fmt.Sprint(c.nodes[2].libraryAddresses())
-		found, _ := c.nodes[i].storedAddresses(0, nil) // as after Replace by an earlier release, which saves no addresses
+		found, _ := c.nodes[i].storedAddresses(0, savedAddresses{}) // as after Replace by an earlier release, which saves no addresses
 		l.equal(want+" "+want, c.nodes[i].libraryAddresses(), found)
 	}
 	l.ok(l.b.at(0).Declare(ctxOf(t), bourse.Queue{Name: "later"}))
