@@ -191,7 +191,8 @@ func (c census) majorityRemedy() string {
 	switch {
 	case c.joins:
 		return "Start the missing members with their volumes, or repair the network. If the data of a majority is lost for good, " +
-			"use bourse-node recover or replicate.Recover"
+			"use replicate.Recover, or bourse-node recover (to get it: git clone https://github.com/boursemq/bourse && " +
+			"go install -C bourse/replicate ./cmd/bourse-node)"
 	case down == 0:
 		return "All members answer; the other problems say why too few of them vote"
 	case c.voters()+down < c.seats():

@@ -144,7 +144,7 @@ func refuseNodeDir(dir string) error {
 		return nil
 	}
 	return fmt.Errorf("%s is the directory of a cluster node: reach a running node with -at, and use bourse-node for a stopped one "+
-		"(go install github.com/boursemq/bourse/replicate/cmd/bourse-node@latest)", dir)
+		"(to get it: git clone https://github.com/boursemq/bourse && go install -C bourse/replicate ./cmd/bourse-node)", dir)
 }
 
 // open opens the directory, which must exist, and runs f. Without an error it returns the status of f.

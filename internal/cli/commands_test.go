@@ -183,7 +183,7 @@ func TestNodeDirectoryNamesItsProgram(t *testing.T) {
 		} {
 			status, _, errs := bourseOn(args...)
 			require.Equal(t, unknown, status, args)
-			require.Contains(t, errs, "replicate/cmd/bourse-node", args)
+			require.Contains(t, errs, "go install -C bourse/replicate ./cmd/bourse-node", args)
 		}
 		require.Len(t, files(t, dir), 1)
 	}
