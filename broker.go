@@ -85,7 +85,7 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 func brokerOn(on backend.Backend, keeper *clock.Keeper, log *slog.Logger) *Broker {
 	b := &Broker{backend: on, clock: keeper, log: log, guard: guard.Guard{Log: log}, draining: make(chan struct{})}
 	b.workers = &pool.Workers{
-		Source: on, Clock: keeper, Log: log, Guard: b.guard, Draining: b.draining,
+		Source: on, Clock: keeper, Log: log, Guard: b.guard, Draining: b.draining, Closed: make(chan struct{}),
 		Open: b.open, HandlerTimes: b.handlerTimes, Read: b.readJob,
 	}
 	return b
@@ -131,14 +131,19 @@ func (b *Broker) open() error {
 
 // Shutdown closes the broker gracefully. A cluster node first transfers the leadership of its queues. Every Work stops taking deliveries
 // and gives its running handlers WorkOptions.Grace to finish. Shutdown then calls Close. If ctx ends first, it closes the broker
-// immediately, and the error matches ctx.Err().
+// immediately, and the error matches ctx.Err(). Shutdown also returns an error if a handler is still running after its grace period,
+// including one whose Work has lost its session or its queue. So nil means that all handlers have returned.
 //
-// A handler must call Shutdown in a new goroutine. Otherwise the two wait for each other until the grace period ends.
+// A handler must call Shutdown in a new goroutine. Otherwise the two wait for each other until the grace period ends, and Shutdown
+// returns an error.
 func (b *Broker) Shutdown(ctx context.Context) error {
 	b.drain()
 	var late error
 	select {
 	case <-b.workers.Done():
+		if n := b.workers.Leftovers(); n > 0 {
+			late = errorf("shutdown: handlers still run: %d ignore their cancelled contexts", n)
+		}
 	case <-ctx.Done():
 		late = errorf("shutdown: handlers still run: %w", ctx.Err())
 	}
@@ -163,6 +168,7 @@ func (b *Broker) Close() error {
 	}
 	b.closed = make(chan struct{})
 	b.closing.Store(true)
+	close(b.workers.Closed)
 	before := b.before
 	b.before = nil
 	b.mu.Unlock()

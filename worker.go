@@ -124,7 +124,8 @@ func RetryAfter(err error, pause time.Duration) error {
 // context.Canceled or the error of that ctx is not a failure either, unless it is wrapped in Reject or RetryAfter.
 //
 // If the subscription ends with its broker, queue or log, Work cancels the running handlers immediately and waits at most one second for
-// them. A cluster node that was cut off loses its deliveries, and Work resubscribes automatically.
+// them. A cluster node that was cut off, or a client whose session has ended, loses its deliveries, and Work resubscribes automatically.
+// Handlers that still run then count against opts.Concurrency until they return, and get opts.Grace when the Work stops.
 //
 // Work returns nil once all handlers have returned, or if ctx had already ended. Errors: ErrNotFound, ErrTooMany, an *InvalidError,
 // ErrClosed if the broker is closed before or during the call, ErrQueueGone, ErrStorage or ErrNotLeader. It also returns an error if

@@ -2,6 +2,8 @@
 // backend. It never runs more handlers than Concurrency, settles each delivery at most once, and does not count a failure for a handler
 // that stopped because its Work did.
 //
+// A call of Broker.Work has one Work for each session, one after the other. They share its slots, one for each handler.
+//
 // A Work has one lane, a consumer, for each queue or shard. A free handler gets its next job from the pool if the prefetch is the default,
 // from turns if the prefetch is explicit and there are several lanes, and otherwise from the only lane.
 //
@@ -14,6 +16,7 @@
 // Files:
 //   - workers.go: starting, restarting and draining the calls of Work of a broker
 //   - work.go: one Work, from subscribing to graceful shutdown
+//   - slots.go: Concurrency across sessions; handlers that outlive their Work
 //   - lane.go, receiver.go: one consumer and its events; blocking receives
 //   - handler.go, outcome.go: calling a handler and settling its delivery; what its error means
 //   - context.go: a handler's context and timeout

@@ -183,5 +183,16 @@ func (l *lane) standAside(meanwhile func()) (resumed <-chan struct{}) {
 	return done
 }
 
+// park requeues the buffer of l, and suspends its deliveries until wanted is closed. The result is that of standAside.
+func (l *lane) park(wanted <-chan struct{}) (resumed <-chan struct{}) {
+	return l.standAside(func() {
+		l.Consumer.GiveBack()
+		select {
+		case <-wanted:
+		case <-l.w.closing:
+		}
+	})
+}
+
 // retryPrefetch is the backoff after the log has refused to restore a prefetch.
 const retryPrefetch = time.Second

@@ -65,10 +65,10 @@ const (
 )
 
 func newPool(w *Work, lanes int, signal backend.Signal) *pool {
-	n := w.Concurrency
+	n := w.freeAtStart
 	p := &pool{w: w, signal: signal, initial: 1, more: make(chan struct{}, 1), free: n} // prefetch 0 would mean the consumer of Get
 	if lanes == 1 {
-		p.initial = int32(n)
+		p.initial = int32(max(n, 1))
 	}
 	return p
 }
@@ -187,6 +187,14 @@ func (p *pool) finished(c *credit, l *Lease) {
 	}
 	p.planLocked(c)
 	c.updateLocked()
+	p.unlock()
+}
+
+// addHandler counts one more free handler, in the place of a leftover that has returned.
+func (p *pool) addHandler() {
+	p.mu.Lock()
+	p.free++
+	p.planLocked(nil)
 	p.unlock()
 }
 

@@ -194,13 +194,7 @@ func (t *turns) parkWaiting() {
 // parkLocked requeues the buffer of l, and suspends its deliveries until a handler is free.
 func (t *turns) parkLocked(l *lane) {
 	wanted := make(chan struct{})
-	if resumed := l.standAside(func() {
-		l.Consumer.GiveBack()
-		select {
-		case <-wanted:
-		case <-t.w.closing:
-		}
-	}); resumed != nil {
+	if resumed := l.park(wanted); resumed != nil {
 		l.wanted, l.resumed, t.parked = wanted, resumed, append(t.parked, l)
 	}
 }

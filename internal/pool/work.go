@@ -13,7 +13,7 @@ import (
 	"github.com/boursemq/bourse/internal/invariant"
 )
 
-// Work is one running call of Broker.Work or its variants.
+// Work is one session of a call of Broker.Work or its variants: from subscribing until its consumers are closed.
 type Work struct {
 	*Workers
 	Assignment
@@ -22,6 +22,9 @@ type Work struct {
 	lanes  []*lane         // one per queue or shard
 	pool   *pool           // nil unless Pooled
 	turns  *turns          // nil if Pooled, or with a single lane
+
+	slots       *slots // shared with the earlier and later sessions
+	freeAtStart int    // the slots that no leftover had when this Work subscribed
 
 	intake     context.Context // ends when no more deliveries are to be taken
 	stopIntake context.CancelFunc
@@ -46,16 +49,16 @@ type Work struct {
 const returnTimeout = time.Second
 
 // run runs the handlers, and then stops in stages: it ends intake, waits for Grace, cancels the handlers, waits for returnTimeout, and
-// closes the consumers.
+// closes the consumers. The leftovers of earlier sessions are left to finish.
 func (w *Work) run() error {
-	defer w.remove()
 	defer w.unregister()
 	defer w.stopIntake()
 
 	var handlers sync.WaitGroup
 	var start func()
 	start = func() {
-		// The goroutine ends with intake or a consumer, once its handler has returned. One that calls runtime.Goexit is replaced.
+		// The goroutine ends with intake or a consumer, once its handler has returned. One that calls runtime.Goexit is replaced, and
+		// passes its slot on.
 		handlers.Go(func() {
 			returned := false
 			defer func() {
@@ -63,14 +66,22 @@ func (w *Work) run() error {
 					w.stopIntake()
 				} else if !returned {
 					start()
+					return
 				}
+				w.slots.release()
 			}()
 			w.loop()
 			returned = true
 		})
 	}
-	for range w.Concurrency {
+	for range w.freeAtStart {
+		w.slots.take(nil)
 		start()
+	}
+	if w.freeAtStart < w.Concurrency {
+		w.Log.Warn("handlers of a lost session ignore their cancelled contexts, and count against Concurrency until they return",
+			"queue", w.Queues[0].Name, "handlers", w.Concurrency-w.freeAtStart)
+		handlers.Go(func() { w.replaceLeftovers(start) }) // ends with intake
 	}
 	if w.pool != nil {
 		handlers.Go(w.pool.dispatch) // ends with intake
@@ -84,6 +95,9 @@ func (w *Work) run() error {
 	case <-w.intake.Done():
 	case <-w.Draining:
 	case <-w.canceled:
+	}
+	if w.askedToStop() {
+		w.slots.beginGrace(w.Clock.Own())
 	}
 	w.stopIntake()
 	for _, l := range w.lanes {
@@ -114,7 +128,8 @@ func (w *Work) run() error {
 	}
 	switch {
 	case stuck:
-		return errors.Join(w.Describe(errtext.Errorf("handlers still run: %w", cause)), closed)
+		w.slots.cause = cause
+		return errors.Join(w.stillRunning(), closed)
 	case lost == nil || !interrupted && w.ctx.Err() != nil:
 		return closed
 	case lostIn != nil:
@@ -232,6 +247,7 @@ func (w *Work) subscribe(ctx context.Context) error {
 		lanes += len(all[i])
 	}
 	signal := make(backend.Signal, 1)
+	w.freeAtStart = w.Concurrency - w.slots.inUse()
 	if w.Pooled {
 		w.pool = newPool(w, lanes, signal)
 	}

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -27,14 +28,17 @@ type Workers struct {
 	Log      *slog.Logger
 	Guard    guard.Guard
 	Draining chan struct{} // closed by Drain, under mu
+	Closed   chan struct{} // closed by the broker when Close begins
 
 	Open         func() error // ErrClosed once Close has begun
 	HandlerTimes func(machine.QueueID) *meter.Stopwatch
 	// Read reads the message of a delivery into j, and fails as backend.Receiver.Read does.
 	Read func(c backend.Consumer, d *backend.Delivery, j *Job) error
 
+	handlers atomic.Int64 // slots.total
+
 	mu   sync.Mutex    // guards below; leaf lock
-	n    int           // running calls of Work
+	n    int           // running calls of Work, and those whose leftovers have not had their Grace
 	idle chan struct{} // closed when n drops to 0; nil if nothing waits for that
 }
 
@@ -80,30 +84,41 @@ func quoted(queues []Weighted) string {
 }
 
 // KeepRunning runs w, which may be nil. It subscribes again after this node has lost its session, or its leadership (see Traits.Resumes).
-func (ws *Workers) KeepRunning(ctx context.Context, w *Work) (err error) {
+func (ws *Workers) KeepRunning(ctx context.Context, w *Work) error {
 	for w != nil {
-		if err = w.run(); !errors.Is(err, backend.ErrCutOff) && !(ws.Source.Traits().Resumes && errors.Is(err, engine.ErrNotLeader)) {
-			return err
+		err := w.run()
+		if !errors.Is(err, backend.ErrCutOff) && !(ws.Source.Traits().Resumes && errors.Is(err, engine.ErrNotLeader)) {
+			return w.finish(err)
 		}
-		for before := w; ; { // retry if the session is lost again while subscribing
-			w, err = ws.Start(ctx, before.Assignment)
-			if err != nil && isClosed(ws.Draining) {
-				return ws.Open() // nil during Shutdown, which ends this way on a node without a quorum
-			}
-			degraded := errors.Is(err, engine.ErrDiskFull) // the node recovers once it has disk space
-			if !errors.Is(err, backend.ErrCutOff) && !errors.Is(err, engine.ErrUnknownOutcome) && !degraded || before.ctx.Err() != nil {
-				break
-			}
-			if degraded {
-				backoff, end := ws.untilDraining(before.ctx)
-				stop := ws.Clock.AfterFunc(time.Second, end)
-				<-backoff.Done()
-				stop()
-				end()
-			}
+		next, err := ws.resubscribe(ctx, w)
+		if next == nil {
+			return w.finish(err)
+		}
+		w = next
+	}
+	return nil
+}
+
+// resubscribe returns the Work of the next session. It retries if that session is lost too while it subscribes.
+func (ws *Workers) resubscribe(ctx context.Context, before *Work) (*Work, error) {
+	for before.ctx.Err() == nil {
+		w, err := ws.newWork(ctx, before.ctx, before.Assignment, before.slots)
+		if err != nil && isClosed(ws.Draining) {
+			return nil, ws.Open() // nil during Shutdown, which ends this way on a node without a quorum
+		}
+		degraded := errors.Is(err, engine.ErrDiskFull) // the node recovers once it has disk space
+		if !errors.Is(err, backend.ErrCutOff) && !errors.Is(err, engine.ErrUnknownOutcome) && !degraded || before.ctx.Err() != nil {
+			return w, err
+		}
+		if degraded {
+			backoff, end := ws.untilDraining(before.ctx)
+			stop := ws.Clock.AfterFunc(time.Second, end)
+			<-backoff.Done()
+			stop()
+			end()
 		}
 	}
-	return err
+	return nil, nil
 }
 
 // untilDraining returns a context that also ends when the broker begins to shut down. In a cluster a call may wait for other nodes
@@ -132,8 +147,20 @@ func (ws *Workers) Start(ctx context.Context, a Assignment) (*Work, error) {
 	if !ws.add() {
 		return nil, a.Describe(engine.ErrClosed)
 	}
+	w, err := ws.newWork(ctx, safe, a, &slots{taken: make(chan struct{}, a.Concurrency), total: &ws.handlers})
+	if w == nil {
+		ws.remove()
+	}
+	return w, err
+}
+
+// newWork subscribes for one session. safe is ctx, shielded. If it ends, the result is nil and no error.
+func (ws *Workers) newWork(ctx, safe context.Context, a Assignment, shared *slots) (*Work, error) {
+	if isClosed(ws.Draining) {
+		return nil, a.Describe(engine.ErrClosed)
+	}
 	w := &Work{
-		Workers: ws, Assignment: a, ctx: safe, values: context.WithoutCancel(ctx),
+		Workers: ws, Assignment: a, ctx: safe, values: context.WithoutCancel(ctx), slots: shared,
 		canceled: make(chan struct{}), closing: make(chan struct{}),
 	}
 	w.intake, w.stopIntake = context.WithCancel(safe)
@@ -145,7 +172,6 @@ func (ws *Workers) Start(ctx context.Context, a Assignment) (*Work, error) {
 	}
 	if err != nil {
 		w.stopIntake()
-		ws.remove()
 		if ended := safe.Err(); ended != nil && errors.Is(err, ended) {
 			return nil, nil
 		}
@@ -167,6 +193,9 @@ func (ws *Workers) Done() <-chan struct{} {
 	}
 	return ws.idle
 }
+
+// Leftovers returns how many handlers still run. It is meant for after Done, since it also counts the idle handlers of a running Work.
+func (ws *Workers) Leftovers() int { return int(ws.handlers.Load()) }
 
 // add counts a running Work, unless the broker is draining.
 func (ws *Workers) add() bool {
@@ -211,7 +240,7 @@ func (ws *Workers) RunOnce(ctx context.Context, a Assignment) error {
 		one.Queues = []Weighted{{name, 1}}
 		w, err := ws.Start(ctx, one)
 		if w != nil {
-			err = w.run()
+			err = w.finish(w.run())
 		}
 		if err != nil || w != nil && w.handled {
 			return err

@@ -1,0 +1,130 @@
+package pool
+
+import (
+	"errors"
+	"math"
+	"sync/atomic"
+	"time"
+
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
+)
+
+// slots limits the handler goroutines of one call of Broker.Work. Each session of that call has a Work of its own, and they share the
+// slots. So a leftover, a handler that ignores the end of its session, counts against Concurrency until it returns.
+type slots struct {
+	taken chan struct{} // a semaphore with capacity Concurrency; fixed, like total
+	total *atomic.Int64 // the slots that are taken in the whole broker
+
+	// Owned by the goroutine that runs the Works, and afterwards by that of Work.finish.
+	cause     error // why the latest leftovers were canceled
+	stopping  bool  // the grace period has begun
+	stoppedAt machine.Instant
+}
+
+var errStillRunning = errors.New("handlers still run")
+
+func (s *slots) inUse() int { return len(s.taken) }
+
+// take waits for a free slot, and returns false if until is closed first. until may be nil.
+func (s *slots) take(until <-chan struct{}) bool {
+	select {
+	case s.taken <- struct{}{}:
+		s.total.Add(1)
+		return true
+	case <-until:
+		return false
+	}
+}
+
+func (s *slots) release() {
+	s.total.Add(-1)
+	<-s.taken
+}
+
+// awaitIdle waits until all slots are free, and returns false if one of the channels is closed first. Nothing may call take any more.
+func (s *slots) awaitIdle(until, orUntil <-chan struct{}) bool {
+	for range cap(s.taken) {
+		select {
+		case s.taken <- struct{}{}:
+			defer func() { <-s.taken }()
+		case <-until:
+			return false
+		case <-orUntil:
+			return false
+		}
+	}
+	return true
+}
+
+// beginGrace notes when the call was first asked to stop.
+func (s *slots) beginGrace(now machine.Instant) {
+	if !s.stopping {
+		s.stopping = true
+		s.stoppedAt = now
+	}
+}
+
+// replaceLeftovers calls start for each slot that a leftover frees, until intake ends.
+func (w *Work) replaceLeftovers(start func()) {
+	resume := make(chan struct{})
+	if w.freeAtStart == 0 && w.pool == nil { // prefetched messages would wait for a handler that may never return
+		for _, l := range w.lanes {
+			l.park(resume)
+		}
+	}
+	for n := w.freeAtStart; n < w.Concurrency && w.slots.take(w.intake.Done()); n++ {
+		if n == 0 {
+			close(resume)
+		}
+		if w.pool != nil {
+			w.pool.addHandler()
+		}
+		start()
+	}
+}
+
+// askedToStop reports whether the caller's context has ended, or the broker is shutting down.
+func (w *Work) askedToStop() bool { return w.ctx.Err() != nil || isClosed(w.Draining) }
+
+// awaitLeftovers gives the leftovers what remains of Grace and returnTimeout, unless the broker is closed.
+func (w *Work) awaitLeftovers() {
+	now := w.Clock.Own()
+	w.slots.beginGrace(now)
+	left := min(w.Grace, math.MaxInt64-returnTimeout) + returnTimeout - time.Duration(now-w.slots.stoppedAt)
+	if left <= 0 {
+		return
+	}
+	over := make(chan struct{})
+	stop := w.Clock.AfterFunc(left, func() { close(over) })
+	defer stop()
+	w.slots.awaitIdle(over, w.Closed)
+}
+
+// finish ends the call of Broker.Work whose last session was that of w, and adds to its result whether handlers still run.
+func (w *Work) finish(err error) error {
+	reported := errors.Is(err, errStillRunning)
+	if !reported && w.slots.inUse() > 0 && w.askedToStop() {
+		w.awaitLeftovers()
+	}
+	if w.slots.inUse() == 0 {
+		w.remove()
+		return err
+	}
+	if !reported {
+		err = errors.Join(err, w.stillRunning())
+	}
+	// The goroutine ends with the leftovers, or at the latest with the broker. Shutdown waits for it, so that it also gives Grace to the
+	// handlers of a Work that has lost its queue.
+	go func() {
+		defer w.remove()
+		if !w.slots.awaitIdle(w.Draining, nil) {
+			w.awaitLeftovers()
+		}
+	}()
+	return err
+}
+
+func (w *Work) stillRunning() error {
+	return w.Describe(errtext.Errorf("%w: %w", errStillRunning, w.slots.cause))
+}

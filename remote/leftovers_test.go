@@ -1,0 +1,153 @@
+package remote_test
+
+// Goal: a handler that ignores the end of its session still counts against Concurrency, and neither Work nor Shutdown forgets it.
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/brokertest"
+)
+
+// deafHandlers ignore their contexts. Each returns when it gets a value from finish.
+type deafHandlers struct {
+	running atomic.Int32
+	finish  chan struct{}
+}
+
+func newDeafHandlers(s *site) *deafHandlers {
+	h := &deafHandlers{finish: make(chan struct{})}
+	s.Cleanup(func() { close(h.finish) })
+	return h
+}
+
+func (h *deafHandlers) handle(context.Context, *bourse.Delivery) error {
+	h.running.Add(1)
+	defer h.running.Add(-1)
+	<-h.finish
+	return nil
+}
+
+// endSessions restarts the server, and lets its clients connect again.
+func (s *site) endSessions() {
+	require.NoError(s, s.srv.Shutdown(ctx))
+	s.serve()
+	brokertest.Elapse(5 * time.Second)
+}
+
+func TestHandlersOfALostSessionCountAgainstConcurrency(t *testing.T) {
+	for _, weights := range []map[string]int{{"q": 1}, {"q": 1, "other": 1}} {
+		for _, opts := range []bourse.WorkOptions{{Concurrency: 1}, {Concurrency: 3}, {Concurrency: 2, Prefetch: 4, AutoExtend: true}} {
+			t.Run(fmt.Sprintf("%d queues, %d handlers, prefetch %d", len(weights), opts.Concurrency, opts.Prefetch), func(t *testing.T) {
+				inBubble(t, func(s *site) {
+					s.start(brokertest.QueuesLike(bourse.Queue{AckDeadline: time.Hour}, "q", "other")...)
+					const jobs = 6
+					brokertest.Backlog(s.T, s.b, jobs, bourse.Message{}, "q")
+					h := newDeafHandlers(s)
+					c := s.client("c")
+					brokertest.StartQueues(s.T, c, weights, h.handle, opts)
+					brokertest.Elapse(time.Second)
+					for range 3 {
+						s.endSessions()
+						require.EqualValues(s, opts.Concurrency, h.running.Load())
+						require.Equal(s, jobs, brokertest.Stats(s, s.b, "q").Ready, "other consumers can have all jobs")
+						require.Len(s, s.b.Consumers("q"), 1, "the queue must not expire as unused")
+					}
+					for left := opts.Concurrency + jobs; left > 0; left-- {
+						require.EqualValues(s, min(left, opts.Concurrency), h.running.Load(), "each slot is used again")
+						h.finish <- struct{}{}
+						brokertest.Elapse(time.Second)
+					}
+					q := brokertest.Stats(s, s.b, "q")
+					require.Equal(s, []uint64{jobs, 0}, []uint64{q.Acked, q.Failed})
+					require.NoError(s, c.Shutdown(ctx))
+				})
+			})
+		}
+	}
+}
+
+func TestStoppingWaitsForHandlersOfALostSession(t *testing.T) {
+	const grace = time.Minute
+	losses := map[string]func(s *site){
+		"restart": (*site).endSessions,
+		"outage":  func(s *site) { s.cut(true) },
+		"deleted": func(s *site) { require.NoError(s, s.b.Delete(ctx, bourse.Queue{Name: "q"})) },
+		"deleted in an outage": func(s *site) {
+			heal := s.cut(true)
+			brokertest.Elapse(time.Minute)
+			require.NoError(s, s.b.Delete(ctx, bourse.Queue{Name: "q"}))
+			heal()
+		},
+	}
+	for name, lose := range losses {
+		for _, returns := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s, returns=%v", name, returns), func(t *testing.T) {
+				inBubble(t, func(s *site) {
+					s.start(bourse.Queue{Name: "q", AckDeadline: time.Hour})
+					brokertest.Send(s, s.b, "q", "job")
+					h := newDeafHandlers(s)
+					c := s.client("c")
+					w, err := c.StartWork(ctx, "q", h.handle, bourse.WorkOptions{Grace: grace})
+					require.NoError(s, err)
+					brokertest.Elapse(time.Second)
+					lose(s)
+					brokertest.Elapse(time.Hour / 2)
+					failed := w.Err() != nil
+					shut := make(chan error, 1)
+					go func() { shut <- c.Shutdown(ctx) }() // ends after the grace period; awaited below
+					brokertest.Elapse(grace - time.Second)
+					require.Empty(s, shut)
+					if returns {
+						h.finish <- struct{}{}
+						brokertest.Elapse(0)
+						require.Len(s, shut, 1)
+						require.NoError(s, <-shut)
+					} else {
+						brokertest.Elapse(2 * time.Second)
+						require.Len(s, shut, 1)
+						require.ErrorContains(s, <-shut, "handlers still run")
+					}
+					if returns && !failed {
+						require.NoError(s, w.Wait(ctx))
+					} else {
+						require.ErrorContains(s, w.Wait(ctx), "handlers still run")
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestWorkReportsHandlersOfALostSession(t *testing.T) {
+	for _, closes := range []bool{false, true} {
+		inBubble(t, func(s *site) {
+			s.start(bourse.Queue{Name: "q", AckDeadline: time.Hour})
+			brokertest.Send(s, s.b, "q", "job")
+			c := s.client("c")
+			working, stop := context.WithCancel(ctx)
+			defer stop()
+			w, err := c.StartWork(working, "q", newDeafHandlers(s).handle, bourse.WorkOptions{Grace: time.Minute})
+			require.NoError(s, err)
+			brokertest.Elapse(time.Second)
+			s.endSessions()
+			stop()
+			brokertest.Elapse(time.Minute / 2)
+			require.NoError(s, w.Err())
+			if closes {
+				require.NoError(s, c.Close())
+				brokertest.Elapse(0)
+			} else {
+				brokertest.Elapse(time.Minute)
+			}
+			require.ErrorContains(s, w.Err(), "handlers still run")
+			require.ErrorContains(s, c.Shutdown(ctx), "handlers still run")
+		})
+	}
+}
