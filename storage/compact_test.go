@@ -353,8 +353,10 @@ func TestLightLoadEndsProbing(t *testing.T) {
 		const segment = 1 << 20
 		var log atomic.Pointer[Log]
 		var probes atomic.Int64
+		filled := make(chan struct{})
 		fs := &FaultFS{FS: &MemFS{}, Rule: func(op, name string, _ int) error {
 			if l := log.Load(); l != nil && op == "sync" && filepath.Base(name) == formatName {
+				<-filled // a quarter of a segment that came later would rightly make the compactor count anew
 				if n := probes.Add(1); n%10 == 0 && n < 2*lightPauses {
 					return l.Append(1, false, raw("light"))
 				}
@@ -366,6 +368,8 @@ func TestLightLoadEndsProbing(t *testing.T) {
 		for range 5 { // one segment without references, which is too little for a checkpoint of a busy log
 			require.NoError(t, l.Append(1, true, raw(make([]byte, segment/weighEvery))))
 		}
+		synctest.Wait()
+		close(filled)
 		synctest.Wait()
 		require.Greater(t, probes.Load(), int64(restPauses))
 		require.Less(t, probes.Load(), int64(lightPauses+restPauses))
