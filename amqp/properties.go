@@ -39,8 +39,11 @@ func storedProperties(m *bourse.Message, p *frame.Properties) []byte {
 }
 
 // setProperties sets the fields of m that follow from the properties of a publish.
+//
+// The delivery mode does not set Message.Transient. RabbitMQ's quorum queues store every message, and its classic queues move a backlog to
+// disk, whereas a transient message stays in memory. So the queue alone decides whether a message is stored.
 func setProperties(m *bourse.Message, p *frame.Properties) error {
-	m.Transient, m.Priority = p.Number(frame.DeliveryMode) != 2, uint8(p.Number(frame.Priority))
+	m.Priority = uint8(p.Number(frame.Priority))
 	if isName(p[frame.MessageID]) {
 		m.ID = string(p[frame.MessageID])
 	}

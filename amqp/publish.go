@@ -170,15 +170,10 @@ func (ch *channel) publish(in *incoming) error {
 		p.returned = &returned{routingKey: m.RoutingKey, stored: m.Properties, body: m.Body}
 	}
 	c.mu.Lock()
-	// A confirm promises durability, whatever the delivery mode. And the broker keeps order only among messages of one kind, so a transient
-	// message behind a durable one is stored too, and a durable one waits for the transient ones.
-	m.Transient = m.Transient && !ch.confirming && (ch.transient || ch.pending == 0)
-	switching := ch.transient != m.Transient
-	for c.ctx.Err() == nil && (c.pending >= maxPending || c.pendingBytes >= maxPendingBytes || switching && ch.pending > 0) {
+	for c.ctx.Err() == nil && (c.pending >= maxPending || c.pendingBytes >= maxPendingBytes) {
 		c.changed.Wait()
 	}
 	c.mu.Unlock()
-	ch.transient = m.Transient
 
 	p.confirm = c.publish(m)
 	if err := p.confirm.Err(); err != nil { // what is known at once stops the publishes that follow

@@ -54,12 +54,8 @@ func TestConfirmedMeansDurable(t *testing.T) {
 func TestDeliveryModesKeepTheirOrder(t *testing.T) {
 	s := serveBroker(t, brokertest.Open(t, bourse.Options{Engine: brokertest.OnFS(t, new(storage.MemFS))}, jobs), Options{})
 	p := s.connect()
-	p.publish(method{RoutingKey: "jobs"}, frame.Properties{}, "in memory")
-	require.Equal(t, 1, p.ready("jobs"))
-	require.Equal(t, 1, brokertest.Stats(t, s.broker, "jobs").Transient)
 	consumer := s.connect()
 	consumer.consume(method{Queue: "jobs", NoAck: true})
-	consumer.delivered("in memory")
 	for i, body := range numbers(300) {
 		p.publish(method{RoutingKey: "jobs"}, frame.Properties{frame.DeliveryMode: {byte(1 + i/3%2)}}, body)
 	}

@@ -76,9 +76,6 @@ func (ch *channel) onTxCommit(*frame.Method) error {
 
 func (ch *channel) commitPublishes() error {
 	c, tx := ch.conn, ch.tx
-	for i := range tx.messages {
-		tx.messages[i].Transient = false // commit-ok is a confirm
-	}
 	if len(tx.messages) > 0 {
 		c.awaitRoom()
 	}
