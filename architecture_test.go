@@ -156,16 +156,18 @@ var layout = map[string]struct {
 	"remote": {below: true, tests: append([]string{"admin", "remote", "storage"}, testModules...), imports: []string{
 		".", "engine", "storage", "remote/internal", "internal/backend", "internal/machine", "internal/route", "internal/errtext",
 		"internal/wire", "internal/chans", "internal/clock", "internal/guard", "internal/logging", "internal/payload", "internal/codec",
+		"internal/credential",
 	}},
-	"amqp": {below: true, imports: []string{".", "amqp", "internal/clock", "internal/amqpnote"},
+	"amqp": {below: true, imports: []string{".", "amqp", "internal/clock", "internal/amqpnote", "internal/credential"},
 		tests: append([]string{"storage", "remote"}, testModules...)},
 	// A module of its own: it needs RabbitMQ's Go client.
 	"amqp/clienttest": {tests: []string{".", "amqp", "amqp/amqptest", "*"}},
 
 	"internal/amqpnote":   {},
+	"internal/credential": {imports: []string{"storage"}, tests: testModules},
 	"internal/remotetest": {imports: append([]string{".", "remote", "internal/backend"}, testModules...)},
 	"internal/resizetest": {imports: []string{".", "engine"}},
-	"internal/cli":        {imports: []string{".", "flow", "storage", "admin", "remote", "amqp"}, tests: testModules},
+	"internal/cli":        {imports: []string{".", "flow", "storage", "admin", "remote", "amqp", "internal/credential"}, tests: testModules},
 	"admin/internal":      {below: true, tests: append([]string{"admin/internal"}, testModules...)},
 	"boursetest":          {imports: []string{".", "flow"}, tests: testModules},
 	"admin/browsertest":   {tests: []string{".", "flow", "admin", "remote", "amqp", "*"}}, // a module of its own: it drives a browser
@@ -186,7 +188,7 @@ var layout = map[string]struct {
 	}},
 	"replicate": {below: true, tests: []string{"admin", "flow", "remote"}, imports: []string{
 		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/machine",
-		"internal/export", "internal/split", "internal/clock", "*",
+		"internal/export", "internal/split", "internal/clock", "internal/credential", "*",
 	}},
 }
 

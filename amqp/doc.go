@@ -16,6 +16,7 @@
 // # Files
 //
 //   - server.go, options.go, login.go: listeners, limits and shutdown; settings; credentials and permissions
+//   - clientcas.go: noticing a TLS listener that would accept the certificates of public CAs
 //   - handshake.go, connection.go, output.go: opening a connection; reading frames and closing; the write buffer and heartbeats
 //   - channel.go, errors.go: dispatching methods; reply codes and their texts
 //   - vhost.go: a broker, and the owners of its exclusive queues

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/credential"
 )
 
 var capabilities = strings.Fields(`publisher_confirms exchange_exchange_bindings basic.nack consumer_cancel_notify connection.blocked
@@ -79,6 +80,11 @@ func (c *connection) greet(login *Credentials) error {
 			if !errors.Is(err, io.EOF) && c.ctx.Err() == nil { // a probe only connects
 				c.log().Warn("a TLS handshake for AMQP failed", "err", err)
 			}
+			return errHangUp
+		}
+		if trustsSystemRoots(secured) {
+			c.server.warnOnce("AMQP clients with a certificate are refused, since the listener would accept one from any public CA",
+				"set ClientCAs in its tls.Config", resource{kind: "listener", name: c.socket.LocalAddr().String()})
 			return errHangUp
 		}
 		state := secured.ConnectionState()
@@ -169,7 +175,11 @@ func (c *connection) start(login *Credentials) error {
 	case m.Mechanism == "AMQPLAIN":
 		login.User, login.Password = field(m.Secret, "LOGIN").Text(), field(m.Secret, "PASSWORD").Text()
 	case m.Mechanism == "EXTERNAL" && certified:
-		login.User = login.TLS.VerifiedChains[0][0].Subject.CommonName
+		name, err := credential.ClientName(login.TLS.VerifiedChains[0][0])
+		if err != nil {
+			return c.refuseLogin(m.Mechanism, err)
+		}
+		login.User = name
 		return nil
 	}
 	if login.Password == "" {

@@ -7,12 +7,16 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
+	"strings"
+
+	"github.com/boursemq/bourse"
 )
 
 // Credentials are what a client presents to Options.Login.
 type Credentials struct {
 	// Mechanism is PLAIN, AMQPLAIN or EXTERNAL. EXTERNAL is offered only to a client whose certificate the listener has verified. User is
-	// then the certificate's common name, and Password is empty. With the other two, Password is never empty.
+	// then the certificate's common name, or else its first alternative name, such as "DNS:worker.example", and Password is empty. With the
+	// other two, Password is never empty.
 	Mechanism      string
 	User, Password string
 	VHost          string // as the client asked for it; it may not exist
@@ -21,7 +25,8 @@ type Credentials struct {
 }
 
 // Access holds the permissions of a connection, as predicates on the names of queues and exchanges. They mean what they do in RabbitMQ,
-// where the default exchange is named "amq.default". A nil predicate allows nothing. Connections call them concurrently.
+// where the default exchange is named "amq.default". A shard has the name of its queue. A nil predicate allows nothing. Connections call
+// them concurrently.
 type Access struct {
 	Configure func(name string) bool // declare and delete
 	Write     func(name string) bool // publish to an exchange; be the target of a binding
@@ -70,12 +75,23 @@ func (a *Access) allows(p permission, name string) bool {
 	return allow != nil && allow(name)
 }
 
+var shardPrefix = strings.TrimSuffix(bourse.ShardName("", 0), ".0")
+
+// declaredName returns the name that permissions apply to. A shard has those of its queue, or its name would be a way around them.
+func (r resource) declaredName() string {
+	rest, isShard := strings.CutPrefix(r.name, shardPrefix)
+	if dot := strings.LastIndexByte(rest, '.'); isShard && dot >= 0 && r.kind == "queue" {
+		return rest[:dot]
+	}
+	return r.name
+}
+
 // permit returns nil if the connection has the permission for r.
 func (c *connection) permit(p permission, r resource) error {
 	if r.kind == "exchange" && r.name == "" {
 		r.name = "amq.default"
 	}
-	if c.access.allows(p, r.name) {
+	if c.access.allows(p, r.declaredName()) {
 		return nil
 	}
 	return refuse(accessRefused, "%s access to %v refused for user '%s'", p, r, c.user)
@@ -83,7 +99,7 @@ func (c *connection) permit(p permission, r resource) error {
 
 // permitLook is permit for a passive declare, for which any permission is enough.
 func (c *connection) permitLook(r resource) error {
-	if c.access.allows(mayRead, r.name) || c.access.allows(mayWrite, r.name) {
+	if c.access.allows(mayRead, r.declaredName()) || c.access.allows(mayWrite, r.declaredName()) {
 		return nil
 	}
 	return c.permit(mayConfigure, r)

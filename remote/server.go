@@ -26,12 +26,13 @@ type ServerOptions struct {
 	// PreviousSecret keeps the tokens of an earlier Secret valid during a rotation.
 	PreviousSecret string
 	// TLS replaces the key that Secret gives the server, for programs with their own certificates. Only TLS 1.3 is used. Without Secret,
-	// ClientAuth must be tls.RequireAndVerifyClientCert, and a client's name is the common name of its certificate.
+	// ClientAuth must be tls.RequireAndVerifyClientCert, which needs ClientCAs. A client's name is then the common name of its certificate,
+	// or else its first alternative name with the type as a prefix: "URI:", "DNS:", "email:" or "IP:", in this order.
 	TLS *tls.Config
 
 	// Authorize reports whether a client may do something. Nil allows everything to every authenticated client. It is called concurrently
-	// and for every message, so it should be fast. A panic is logged, and refuses the access. A changed answer does not end running
-	// consumers: call Broker.Disconnect for that.
+	// and for every message, so it should be fast. A panic is logged, and refuses the access. It is asked again at least once per Lease:
+	// a refusal of Connect then ends the session, and one of Consume the consumers of that queue. Their messages are requeued.
 	Authorize func(Access) bool
 
 	// Lease is how long a client may be silent before its unacked messages are requeued, with one failure each: DefaultLease by default,
@@ -70,7 +71,7 @@ func (o *ServerOptions) config() (cfg server.Config, err error) {
 		}
 	}
 	if o.TLS != nil {
-		cfg.TLS, err = onlyTLS13("ServerOptions.TLS", o.TLS)
+		cfg.TLS, err = serverTLS(o.TLS, o.Secret != "")
 	} else if o.Secret != "" {
 		cfg.TLS, err = auth.ServerConfig(cfg.Secrets)
 	}
@@ -78,15 +79,6 @@ func (o *ServerOptions) config() (cfg server.Config, err error) {
 		cfg.TLS.DynamicRecordSizingDisabled = true // small records cost a system call each
 	}
 	return cfg, err
-}
-
-func onlyTLS13(field string, own *tls.Config) (*tls.Config, error) {
-	if own.MaxVersion != 0 && own.MaxVersion < tls.VersionTLS13 {
-		return nil, engine.Invalid(field, "has a MaxVersion below TLS 1.3")
-	}
-	own = own.Clone()
-	own.MinVersion = tls.VersionTLS13
-	return own, nil
 }
 
 // Server serves a broker to the clients of Dial. It is safe for concurrent use.
