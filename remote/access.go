@@ -12,18 +12,19 @@ const (
 	// message. It allows Status.
 	Publish Action = "publish"
 	// Consume is needed on a queue to subscribe, browse, purge, cancel, abort, promote, edit or replay, and on the source exchange of a
-	// binding. It allows Status.
+	// binding. Together with Configure it is needed to change the DeadLetter of a queue or the Alternate of an exchange that exists. It
+	// allows Status.
 	Consume Action = "consume"
 	// Configure is needed on a queue, exchange or schedule to declare, update or delete it, and on a queue to pause it.
 	Configure Action = "configure"
 	// Administer is needed for Backup, Compact, Disconnect, RemoveNode, SetVoters, Rebalance, PauseMoves, Stats.Clients, and Reconcile
-	// with Prune or Version.
+	// with Prune or Version; also for a flow whose queues were all deleted.
 	Administer Action = "administer"
 )
 
 // Access is a question for ServerOptions.Authorize. For Connect and Administer the last three fields are empty, and otherwise one is set.
 type Access struct {
-	Client string // the name in its token, or the common name of its certificate; empty on a Unix socket
+	Client string // the name in its token, or that of its certificate; empty only on a Unix socket
 	Action Action
 
 	Queue    string // for a shard, the name of its queue

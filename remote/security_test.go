@@ -163,6 +163,7 @@ func TestPermissions(t *testing.T) {
 	queue := func(a remote.Action, name string) remote.Access { return remote.Access{Action: a, Queue: name} }
 	exchange := func(a remote.Action, name string) remote.Access { return remote.Access{Action: a, Exchange: name} }
 	publish, consume, administer := queue(remote.Publish, "q"), queue(remote.Consume, "q"), remote.Access{Action: remote.Administer}
+	publishR := queue(remote.Publish, "r")
 	declare := func(d bourse.Declaration) func(*bourse.Broker, bourse.Locator) error {
 		return func(c *bourse.Broker, _ bourse.Locator) error { return c.Declare(ctx, d) }
 	}
@@ -207,8 +208,8 @@ func TestPermissions(t *testing.T) {
 		"delete": {needs{queue(remote.Configure, "q")}, func(c *bourse.Broker, _ bourse.Locator) error {
 			return c.Delete(ctx, bourse.Queue{Name: "q"})
 		}},
-		"update": {needs{queue(remote.Configure, "r"), publish}, func(c *bourse.Broker, _ bourse.Locator) error {
-			return c.Update(ctx, bourse.Queue{Name: "r", DeadLetter: bourse.DeadLetter{RoutingKey: "q"}})
+		"update": {needs{queue(remote.Configure, "q"), consume, publishR}, func(c *bourse.Broker, _ bourse.Locator) error {
+			return c.Update(ctx, bourse.Queue{Name: "q", DeadLetter: bourse.DeadLetter{RoutingKey: "r"}})
 		}},
 		"dead letters": {needs{queue(remote.Configure, "new"), exchange(remote.Publish, "x")},
 			declare(bourse.Queue{Name: "new", DeadLetter: bourse.DeadLetter{Exchange: "x"}})},

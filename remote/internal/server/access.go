@@ -1,8 +1,10 @@
 package server
 
 import (
+	"context"
 	"fmt"
 
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/route"
@@ -64,6 +66,13 @@ func (c *session) mayUse(action Action, queue string) error {
 	return c.checkLock(queue)
 }
 
+func (c *session) mayPublishOrConsume(queue string) error {
+	if c.may(Access{Action: Publish, Queue: queue}) == nil {
+		return nil
+	}
+	return c.may(Access{Action: Consume, Queue: queue})
+}
+
 func (c *session) mayPublish(m *machine.Message) error {
 	err := c.mayPublishTo(m.Exchange, m.RoutingKey)
 	for i := 0; err == nil && m.Exchange == "" && i < len(m.MoreKeys); i++ {
@@ -105,4 +114,51 @@ func (c *session) mayDeclare(d machine.Declaration, removes bool) error {
 		return err
 	}
 	return c.mayPublishTo(exchange, key)
+}
+
+// mayRedirect checks a call that updates what exists. Whoever changes where the dead letters of a queue go, or the unroutable messages of
+// an exchange, could read or drop those messages, and so needs Consume.
+func (c *session) mayRedirect(ctx context.Context, ds []machine.Declaration) error {
+	var t *machine.Topology
+	for _, d := range ds {
+		read := Access{Action: Consume}
+		switch d := d.(type) {
+		case machine.Settings:
+			read.Queue = d.Name
+		case route.Exchange:
+			read.Exchange = d.Name
+		default:
+			continue
+		}
+		denied := c.may(read)
+		if denied == nil {
+			continue
+		}
+		if t == nil {
+			// A node of a cluster may not know the latest declarations yet. A dry run makes it catch up.
+			if _, err := c.backend.Reconcile(ctx, backend.ReconcileOptions{DryRun: true}, nil); err != nil {
+				return err
+			}
+			t, _ = c.backend.Topology()
+		}
+		if field := redirectedField(t, d); field != "" {
+			return errtext.Errorf("change %s: %w", field, denied)
+		}
+	}
+	return nil
+}
+
+// redirectedField returns the field by which d would send the messages of an existing queue or exchange elsewhere, or "".
+func redirectedField(t *machine.Topology, d machine.Declaration) string {
+	switch d := d.(type) {
+	case machine.Settings:
+		if have, ok := t.Named(d.Name); ok && have.DeadLetter != d.WithDefaults().DeadLetter {
+			return "Queue.DeadLetter"
+		}
+	case route.Exchange:
+		if have, ok := t.Exchange(d.Name); ok && have.Alternate != d.Alternate {
+			return "Exchange.Alternate"
+		}
+	}
+	return ""
 }

@@ -179,6 +179,9 @@ func (c *session) update(ctx context.Context, a protocol.Declarations) error {
 			if err := c.mayDeclareAll(a.All, false); err != nil {
 				return err
 			}
+			if err := c.mayRedirect(ctx, a.All); err != nil {
+				return err
+			}
 			return c.backend.Update(ctx, a.All[0])
 		}
 	}
@@ -193,6 +196,9 @@ func (c *session) reconcile(ctx context.Context, a protocol.Reconciling) (done m
 		return done, err
 	}
 	err = c.declare(ctx, a.All, func(ctx context.Context) (err error) {
+		if err := c.mayRedirect(ctx, a.All); err != nil {
+			return err
+		}
 		done, err = c.backend.Reconcile(ctx, a.Options, slices.Clone(a.All))
 		return err
 	})

@@ -23,5 +23,5 @@
 //   - consumer.go, commands.go: sending deliveries and events; what a client may do with them
 //   - locate.go: telling a client whether this node is near its queue
 //   - backup.go: sending a backup in pieces
-//   - access.go: permissions
+//   - access.go, revoke.go: permissions; ending what has lost its permission
 package server

@@ -2,9 +2,14 @@ package server
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"sync"
 
+	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
 
@@ -19,29 +24,37 @@ func init() {
 	handle(protocol.Flow, largeResult, func(c *session, ctx context.Context, q backend.FlowQuery) (backend.FlowReport, error) {
 		return c.mayUseFlow(ctx, backend.FlowQuery{ID: q.ID, Steps: q.Steps}, false)
 	})
-	handle(protocol.WaitFlow, asWatch, func(c *session, ctx context.Context, q backend.FlowQuery) (backend.FlowReport, error) {
-		if report, err := c.mayUseFlow(ctx, backend.FlowQuery{ID: q.ID}, false); err != nil { // a refusal must not wait for the flow
-			return report, err
-		}
-		return c.mayUseFlow(ctx, backend.FlowQuery{ID: q.ID, Wait: true}, false)
-	})
+	handle(protocol.WaitFlow, asWatch, (*session).waitFlow)
 	handle(protocol.ListFlows, largeResult, func(c *session, ctx context.Context, q backend.FlowsQuery) (backend.FlowsPage, error) {
 		page, err := c.backend.ListFlows(ctx, q)
-		page.Flows = slices.DeleteFunc(page.Flows, func(f backend.FlowReport) bool { return c.mayUseQueues(f.Names, false) != nil })
+		access := c.flowAccess()
+		page.Flows = slices.DeleteFunc(page.Flows, func(f backend.FlowReport) bool { return access.check(f.Names, false) != nil })
 		return page, err
 	})
 }
 
+func (c *session) waitFlow(ctx context.Context, q backend.FlowQuery) (backend.FlowReport, error) {
+	before, err := c.mayUseFlow(ctx, backend.FlowQuery{ID: q.ID}, false) // a refusal must not wait for the flow
+	if err != nil {
+		return before, err
+	}
+	report, err := c.backend.Flow(ctx, backend.FlowQuery{ID: q.ID, Wait: true})
+	if err == nil {
+		names := report.Names
+		if report.Flow.Number == before.Flow.Number { // it may have ended because its queues were deleted
+			names = slices.Concat(before.Names, names)
+		}
+		err = c.flowAccess().check(names, false)
+	}
+	if err != nil {
+		return backend.FlowReport{}, err
+	}
+	return report, nil
+}
+
 func (c *session) addSteps(ctx context.Context, a backend.FlowAddition) error {
-	if c.Authorize != nil {
-		if err := c.mayPublishAll(a.Messages); err != nil {
-			return err
-		}
-		if have, err := c.backend.Flow(ctx, backend.FlowQuery{ID: a.Flow}); err == nil {
-			if err := c.mayUseQueues(have.Names, false); err != nil {
-				return err
-			}
-		}
+	if err := c.mayAddSteps(ctx, &a); err != nil {
+		return err
 	}
 	err := c.backend.AddSteps(ctx, a)
 	if err == nil {
@@ -54,7 +67,7 @@ func (c *session) addSteps(ctx context.Context, a backend.FlowAddition) error {
 func (c *session) mayUseFlow(ctx context.Context, q backend.FlowQuery, all bool) (backend.FlowReport, error) {
 	report, err := c.backend.Flow(ctx, q)
 	if err == nil {
-		err = c.mayUseQueues(report.Names, all)
+		err = c.flowAccess().check(report.Names, all)
 	}
 	if err != nil {
 		return backend.FlowReport{}, err
@@ -62,21 +75,100 @@ func (c *session) mayUseFlow(ctx context.Context, q backend.FlowQuery, all bool)
 	return report, nil
 }
 
-// mayUseQueues checks that the client may publish to or consume from one of the queues of a flow, or all of them. One is enough to read a
-// flow, since the worker of one step reads the results of steps in other queues.
-func (c *session) mayUseQueues(names []string, all bool) (denied error) {
-	for _, name := range slices.Compact(slices.Clone(names)) {
+// mayAddSteps checks the queues of the new steps, and that the client can be the submitter of the flow, or the handler of the parent step.
+func (c *session) mayAddSteps(ctx context.Context, a *backend.FlowAddition) error {
+	if c.Authorize == nil {
+		return nil
+	}
+	if err := c.mayPublishAll(a.Messages); err != nil {
+		return err
+	}
+	query := backend.FlowQuery{ID: a.Flow}
+	if a.Parent != "" {
+		query.Steps = &machine.StepQuery{Names: []string{a.Parent}}
+	}
+	have, err := c.backend.Flow(ctx, query)
+	switch {
+	case err != nil && (a.Parent != "" || !errors.Is(err, engine.ErrNotFound)):
+		return errtext.Errorf("flow %q: %w", a.Flow, err)
+	case a.Parent != "":
+		return c.mayRunStep(&have, a.Parent)
+	case len(have.Names) == 0 && len(a.Messages) > 0:
+		return nil
+	}
+	return c.newFlowAccess(func(queue string) error { return c.may(Access{Action: Publish, Queue: queue}) }).check(have.Names, false)
+}
+
+// mayRunStep checks that the client may consume from the queue of the only step in r.
+func (c *session) mayRunStep(r *backend.FlowReport, name string) error {
+	var queue string
+	if len(r.Page.Steps) > 0 {
+		if at := slices.Index(r.Flow.Queues, r.Page.Steps[0].Queue); at >= 0 {
+			queue = r.Names[at]
+		}
+	}
+	if queue != "" {
+		return c.may(Access{Action: Consume, Queue: queue})
+	}
+	if err := c.flowAccess().check(r.Names, false); err != nil {
+		return err
+	}
+	return errtext.Errorf("%w: step %q has ended, or its queue was deleted", engine.ErrPrecondition, name)
+}
+
+// flowAccess decides by the queues of a flow whether a client may use it. It remembers answers, so it serves one call.
+type flowAccess struct {
+	queue    func(name string) error
+	anyQueue func() error
+	orphaned func() error
+}
+
+// flowAccess admits those who may publish to a queue, or consume from it.
+func (c *session) flowAccess() flowAccess { return c.newFlowAccess(c.mayPublishOrConsume) }
+
+func (c *session) newFlowAccess(mayUse func(queue string) error) flowAccess {
+	return flowAccess{
+		queue:    remembered(mayUse),
+		anyQueue: sync.OnceValue(func() error { return c.mayUseAnyQueue(mayUse) }),
+		orphaned: sync.OnceValue(func() error { return c.may(Access{Action: Administer}) }),
+	}
+}
+
+// check returns nil if the client may use one of the queues of a flow, or all of them. One is enough to read a flow, since the worker of
+// one step reads the results of steps in other queues. The name of a deleted queue is not known any more, so it grants nothing.
+func (f flowAccess) check(names []string, all bool) (denied error) {
+	if len(names) == 0 { // an empty batch has no queue, but its submitter still starts it and waits for it
+		return f.anyQueue()
+	}
+	orphaned := true
+	for _, name := range names {
 		if name == "" {
 			continue
 		}
-		err := c.may(Access{Action: Publish, Queue: name})
-		if err != nil {
-			err = c.may(Access{Action: Consume, Queue: name})
+		orphaned = false
+		denied = f.queue(name)
+		if (denied != nil) == all {
+			return denied
 		}
-		if (err != nil) == all {
-			return err
-		}
-		denied = err
 	}
-	return denied
+	if !orphaned {
+		return denied
+	}
+	if err := f.orphaned(); err != nil {
+		return errtext.Errorf("the queues of the flow were deleted: %w", err)
+	}
+	return nil
+}
+
+func (c *session) mayUseAnyQueue(mayUse func(queue string) error) error {
+	if c.Authorize == nil {
+		return nil
+	}
+	t, _ := c.backend.Topology()
+	for def := range t.AllNamed {
+		if mayUse(def.Name) == nil {
+			return nil
+		}
+	}
+	return errtext.Errorf("%w: client %q may use no queue, and so no flow; see ServerOptions.Authorize", protocol.ErrDenied, c.who.Name)
 }

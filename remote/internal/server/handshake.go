@@ -17,6 +17,7 @@ import (
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/codec"
+	"github.com/boursemq/bourse/internal/credential"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/remote/internal/auth"
@@ -210,7 +211,7 @@ func readHello(from io.Reader) (hello protocol.Hello, err error) {
 }
 
 // authenticate returns the name of a client. secured is nil on a Unix socket, which relies on file permissions.
-func (s *Server) authenticate(hello *protocol.Hello, secured *link.Secured) (name string, _ error) {
+func (s *Server) authenticate(hello *protocol.Hello, secured *link.Secured) (name string, err error) {
 	switch {
 	case secured == nil:
 	case slices.ContainsFunc(s.Secrets, func(secret *auth.Secret) bool { return secret.Accepts(hello.Name, hello.Key) }):
@@ -220,7 +221,10 @@ func (s *Server) authenticate(hello *protocol.Hello, secured *link.Secured) (nam
 	case len(secured.ConnectionState().VerifiedChains) == 0:
 		return "", errtext.Errorf("%w: the client has no certificate that the server accepts", protocol.ErrDenied)
 	default:
-		name = secured.ConnectionState().VerifiedChains[0][0].Subject.CommonName
+		name, err = credential.ClientName(secured.ConnectionState().VerifiedChains[0][0])
+		if err != nil {
+			return "", errtext.Errorf("%w: %w", protocol.ErrDenied, err)
+		}
 	}
 	return name, s.permit(Access{Client: name, Action: Connect})
 }
@@ -259,6 +263,9 @@ func (s *Server) sessionFor(hello *protocol.Hello, conn *connection, local bool)
 	}
 	s.sessions[c.secret] = c
 	s.goroutines.Go(c.run) // ends with the session
+	if s.Authorize != nil {
+		s.goroutines.Go(c.keepAuthorized) // likewise
+	}
 	return c, nil
 }
 

@@ -20,6 +20,12 @@ func init() {
 	handleConsumer(protocol.Progress, true, progressing, (*consumer).progress)
 }
 
+// pendingWatch is request.pending for a Watch. It names the queue, whose permission reauthorize asks for again.
+type pendingWatch struct {
+	backend.Abandoner
+	queue string
+}
+
 // watch starts a Watch, and leaves its answer to the backend. So a client that waits for thousands of jobs has no goroutine here.
 func (c *session) watch(ctx context.Context, r *request, encoded []byte) {
 	answer := func(t backend.Tracked, err error) { r.finish(codec.Append(codec.Append(nil, err), t)) }
@@ -38,7 +44,8 @@ func (c *session) watch(ctx context.Context, r *request, encoded []byte) {
 	pending := c.backend.Watch(ctx, a.Queue, a.ID, answer)
 	c.mu.Lock()
 	why := r.cancelled
-	r.cancel, r.pending = nil, pending
+	r.cancel = nil
+	r.pending = pendingWatch{Abandoner: pending, queue: a.Queue}
 	c.mu.Unlock()
 	if why != nil {
 		pending.Abandon(why)
