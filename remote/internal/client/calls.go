@@ -162,7 +162,8 @@ func (c *Client) despiteRefusals(ctx context.Context, call func() error) error {
 // ask makes a call that only s can answer, and whose effects end with s.
 func ask[A, R any](ctx context.Context, s *session, call protocol.Call[A, R], args A) (R, error) {
 	r := newCall(call, args)
-	r.bound, r.query = s, true
+	r.bind(s)
+	r.query = true
 	return exchange[R](ctx, s.c, r, nil)
 }
 
@@ -173,10 +174,17 @@ func post[A, R any](s *session, call protocol.Call[A, R], args A) {
 
 func (c *Client) Resolve(ctx context.Context, queue string, check bool) (names []string, err error) {
 	err = c.despiteRefusals(ctx, func() (err error) {
-		names, err = query(ctx, c, protocol.Resolve, protocol.Resolving{Queue: queue, Check: check})
+		names, err = c.resolve(ctx, protocol.Resolving{Queue: queue, Check: check})
 		return err
 	})
 	return names, err
+}
+
+func (c *Client) resolve(ctx context.Context, args protocol.Resolving) ([]string, error) {
+	r := newCall(protocol.Resolve, args)
+	r.query = true
+	r.share = consuming // a Work begins with it
+	return exchange[[]string](ctx, c, r, nil)
 }
 
 func (c *Client) FindInbox(queue string) (machine.QueueID, int, error) {

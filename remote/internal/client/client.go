@@ -60,6 +60,7 @@ type Client struct {
 	consumerIDs  atomic.Uint64
 	topology     topologyCache
 	schedules    scheduleNames
+	shares       callShares
 
 	mu        sync.Mutex
 	session   *session // nil: there is none
@@ -85,6 +86,7 @@ func New(cfg Config) *Client {
 	c := &Client{
 		Config: cfg, guard: guard.Guard{Log: cfg.Log}, closing: make(chan struct{}), changed: make(chan struct{}),
 		trouble: errNotYet, since: time.Now(), requests: map[uint64]*request{}, reserved: map[protocol.Destination]protocol.Budget{},
+		shares: newCallShares(),
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.maxBodyBytes.Store(machine.MaxBodyBytes)

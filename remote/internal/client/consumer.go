@@ -73,7 +73,8 @@ func (s *session) unregister(d *consumer) {
 // create makes the call that creates d at the server. If the caller has left when that succeeds, d is closed again.
 func create[A, R any](ctx context.Context, d *consumer, call protocol.Call[A, R], args A) (R, error) {
 	r := newCall(call, args)
-	r.bound, r.query = d.s, true
+	r.bind(d.s)
+	r.query = true
 	return exchange[R](ctx, d.s.c, r, func(err error) {
 		if err == nil {
 			_ = d.Close()
@@ -326,7 +327,7 @@ func (d *consumer) Drain(ctx context.Context) error {
 		if _, stopped := chans.Await(ctx, d.Stop()); !stopped {
 			return ctx.Err()
 		}
-		err = d.wait(ctx, protocol.Drain)
+		err = d.awaitSettled(ctx)
 	}
 	switch {
 	case err == nil || d.drained.Load():
@@ -336,6 +337,15 @@ func (d *consumer) Drain(ctx context.Context) error {
 		return ctx.Err()
 	}
 	return cmp.Or(d.Err(), err)
+}
+
+// awaitSettled waits for acks, which must not wait behind it.
+func (d *consumer) awaitSettled(ctx context.Context) error {
+	r := newCall(protocol.Drain, protocol.Consumer{Consumer: d.id})
+	r.bound = d.s
+	r.query = true
+	r.share = draining
+	return errorOf(exchange[protocol.None](ctx, d.s.c, r, nil))
 }
 
 func (d *consumer) Close() error { return d.close(false) }

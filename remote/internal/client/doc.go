@@ -16,6 +16,7 @@
 //   - follow.go: moving to the leader of the queue that gets most publishes
 //   - session.go, lease.go: incoming frames, and the end of a session; renewing its lease
 //   - requests.go: sending, resending, cancelling and answering requests
+//   - budget.go: keeping calls that block from using up the budget that consumers need
 //   - publish.go: publishes and their stamps
 //   - calls.go: declarations, queries and maintenance
 //   - jobs.go: waiting for a job, its progress, and finished jobs

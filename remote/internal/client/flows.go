@@ -11,7 +11,11 @@ func (c *Client) AddSteps(ctx context.Context, a backend.FlowAddition) error {
 	if _, err := a.Check(int(c.maxBodyBytes.Load()), c.Clock); err != nil { // invalid headers have no encoding
 		return err
 	}
-	return errorOf(change(ctx, c, protocol.AddSteps, a))
+	r := newCall(protocol.AddSteps, a)
+	if a.Parent == "" { // the steps that a handler adds do not wait for memory
+		r.share = submitting
+	}
+	return errorOf(exchange[protocol.None](ctx, c, r, nil))
 }
 
 func (c *Client) CancelFlow(ctx context.Context, id string) error {

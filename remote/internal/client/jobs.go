@@ -50,7 +50,7 @@ func (c *Client) Finished(ctx context.Context, r backend.FinishedRequest) (backe
 
 func (d *consumer) SaveProgress(ctx context.Context, t backend.Ticket, p machine.Progress) error {
 	r := newCall(protocol.SaveProgress, protocol.Progressing{Consumer: d.id, Ticket: t, Progress: p})
-	r.bound = d.s
+	r.bind(d.s)
 	return staleIfLost(errorOf(exchange[protocol.None](ctx, d.s.c, r, nil)))
 }
 

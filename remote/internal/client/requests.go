@@ -29,6 +29,7 @@ const (
 type request struct {
 	id    uint64
 	class int
+	share share // of a call
 	bytes int
 	done  outcome
 
@@ -60,8 +61,20 @@ type outcome interface {
 
 // submit registers r and sends it if there is a session. It blocks while too many requests are unanswered.
 func (c *Client) submit(ctx context.Context, r *request) error {
+	if err := c.takeSlot(ctx, r); err != nil {
+		return err
+	}
+	err := c.register(ctx, r)
+	if err != nil {
+		c.shares.freeSlot(r)
+	}
+	return err
+}
+
+// register is submit for a request that has its slot.
+func (c *Client) register(ctx context.Context, r *request) error {
 	c.mu.Lock()
-	for !c.admitsLocked(r) && !c.isClosing() {
+	for !c.admitsLocked(r) && !c.isClosing() && (r.bound == nil || r.bound == c.session) {
 		room := c.roomLocked()
 		if c.mu.Unlock(); r.impatient {
 			return backend.ErrWouldBlock
@@ -99,14 +112,18 @@ func (c *Client) submit(ctx context.Context, r *request) error {
 	if r.reserved = r.class == publishing && !below(c.budgets[publishing], 2); r.reserved {
 		c.reserveLocked(r, (*protocol.Budget).Add)
 	}
-	if c.budgets[r.class].Add(r.bytes); s != nil && !s.holds {
+	if r.class == calling {
+		c.shares.countLocked(r, (*protocol.Budget).Add)
+	}
+	c.budgets[r.class].Add(r.bytes)
+	if s != nil && !s.holds {
 		s.sendLocked(r)
 		s.holds = r.last
 	}
 	return nil
 }
 
-// roomLocked returns a channel that is closed when the next request is forgotten.
+// roomLocked returns a channel that is closed when the next request is forgotten, or the session ends.
 func (c *Client) roomLocked() <-chan struct{} {
 	if c.room == nil {
 		c.room = make(chan struct{})
@@ -120,7 +137,7 @@ func (c *Client) admitsLocked(r *request) bool {
 	all := c.budgets[r.class]
 	switch r.class {
 	case calling:
-		return all.Admits(protocol.MaxCalls)
+		return all.Admits(protocol.MaxCalls) && c.shares.admitsLocked(r)
 	case watching:
 		return all.Admits(protocol.MaxWatches)
 	}
@@ -202,7 +219,16 @@ func (c *Client) forgetLocked(r *request) {
 	if r.releaseStamps(); r.reserved {
 		c.reserveLocked(r, (*protocol.Budget).Remove)
 	}
-	if c.budgets[r.class].Remove(r.bytes); c.room != nil {
+	if r.class == calling {
+		c.shares.countLocked(r, (*protocol.Budget).Remove)
+		c.shares.freeSlot(r)
+	}
+	c.budgets[r.class].Remove(r.bytes)
+	c.announceRoomLocked()
+}
+
+func (c *Client) announceRoomLocked() {
+	if c.room != nil {
 		close(c.room)
 		c.room = nil
 	}

@@ -240,6 +240,7 @@ func (c *Client) drop(s *session, how ending) {
 	}
 	violation := how.end != nil && how.end.Violation
 	failed := c.removeLocked(func(r *request) bool { return r.bound != nil || r.abandoned || violation })
+	c.announceRoomLocked() // the calls of its consumers must not wait for the next session
 	c.mu.Unlock()
 	lost := lostError{how.cause}
 	if had := s.endConsumers(lost); violation {

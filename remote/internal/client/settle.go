@@ -156,7 +156,7 @@ func settleAtServer[A, R any](ctx context.Context, d *consumer, t backend.Ticket
 		return result, err
 	}
 	r := newCall(call, args)
-	r.bound = d.s
+	r.bind(d.s)
 	result, err = exchange[R](ctx, d.s.c, r, nil)
 	err = staleIfLost(err)
 	d.mu.Lock()
