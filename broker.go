@@ -134,6 +134,9 @@ func (b *Broker) open() error {
 // immediately, and the error matches ctx.Err(). Shutdown also returns an error if a handler is still running after its grace period,
 // including one whose Work has lost its session or its queue. So nil means that all handlers have returned.
 //
+// A client of package remote also waits until ctx ends for the outcomes of PublishAsync, through an outage or backpressure. With a ctx that
+// can never end it waits only as long as Close does.
+//
 // A handler must call Shutdown in a new goroutine. Otherwise the two wait for each other until the grace period ends, and Shutdown
 // returns an error.
 func (b *Broker) Shutdown(ctx context.Context) error {
@@ -146,8 +149,21 @@ func (b *Broker) Shutdown(ctx context.Context) error {
 		}
 	case <-ctx.Done():
 		late = errorf("shutdown: handlers still run: %w", ctx.Err())
+		if b.workers.Leftovers() == 0 { // it may be waiting for a server, or for a quorum
+			late = errorf("shutdown: %w", ctx.Err())
+		}
 	}
-	return errors.Join(late, b.Close())
+	client, ok := b.backend.(backend.Flusher)
+	if !ok {
+		return errors.Join(late, b.Close())
+	}
+	client.Flush(ctx)
+	stop := client.LimitClose(ctx)
+	err := b.Close()
+	if cutShort := stop(); ctx.Err() != nil && (cutShort || err != nil) && !errors.Is(late, ctx.Err()) {
+		late = errors.Join(late, errorf("shutdown: the server has not confirmed everything: %w", ctx.Err()))
+	}
+	return errors.Join(late, err)
 }
 
 func (b *Broker) drain() {
@@ -158,6 +174,9 @@ func (b *Broker) drain() {
 // Close closes the broker immediately. It cancels the contexts of running handlers, but does not wait for them. Accepted publishes
 // complete, and those that are waiting for room fail with ErrClosed. Subscriptions end with ErrClosed, and their unacked messages are
 // requeued without counting a failure. Later calls return the result of the first.
+//
+// A client of package remote waits up to 5 seconds for its server. If it drops publishes that are still unconfirmed, it returns an error
+// with their number, which matches ErrUnknownOutcome if some of them may be stored. Their Confirms tell which they are.
 func (b *Broker) Close() error {
 	b.mu.Lock()
 	if closed := b.closed; closed != nil {

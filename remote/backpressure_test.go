@@ -5,6 +5,7 @@ package remote_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"testing"
@@ -60,13 +61,13 @@ func TestCloseFailsBlockedPublishesAsInOneProcess(t *testing.T) {
 		inBubble(t, func(s *site) {
 			s.broker.MemoryLimit = 8 << 20
 			s.start(q)
-			c := s.client("c")
+			c := s.failingClient("c")
 			var confirms []*bourse.Confirm
 			for range 14 {
 				confirms = append(confirms, c.PublishAsync(ctx, bourse.Message{RoutingKey: "q", Body: make([]byte, 1<<20)}))
 			}
 			synctest.Wait()
-			require.NoError(s, c.Close())
+			require.ErrorContains(s, c.Close(), fmt.Sprintf("dropped (%d)", 14-brokertest.Stats(s, s.b, "q").Ready))
 			for _, confirm := range confirms[brokertest.Stats(s, s.b, "q").Ready:] {
 				require.ErrorIs(s, confirm.Err(), bourse.ErrClosed)
 				require.NotErrorIs(s, confirm.Err(), bourse.ErrQueueFull)

@@ -130,9 +130,17 @@ func (s *site) dials() int {
 // client returns a client with that name, which is closed at the end.
 func (s *site) client(name string) *bourse.Broker {
 	s.Helper()
+	b := s.failingClient(name)
+	s.Cleanup(func() { require.NoError(s, b.Close()) })
+	return b
+}
+
+// failingClient is client for a test in which Close returns an error.
+func (s *site) failingClient(name string) *bourse.Broker {
+	s.Helper()
 	b, err := remote.Dial(ctx, "site:1", remote.Options{Token: remotetest.Token(s, name), Dialer: s.Dial})
 	require.NoError(s, err)
-	s.Cleanup(func() { require.NoError(s, b.Close()) })
+	s.Cleanup(func() { _ = b.Close() })
 	return b
 }
 

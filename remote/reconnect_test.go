@@ -328,9 +328,9 @@ func TestCloseCompletesPublishesAndAcks(t *testing.T) {
 
 func TestCloseWithoutAServerFailsItsPublishes(t *testing.T) {
 	inBubble(t, func(s *site) {
-		c := s.client("c")
+		c := s.failingClient("c")
 		confirm := c.PublishAsync(ctx, message("q", 0))
-		require.NoError(s, c.Close())
+		require.ErrorIs(s, c.Close(), remote.ErrDisconnected)
 		require.ErrorIs(s, confirm.Err(), bourse.ErrClosed)
 		require.ErrorIs(s, confirm.Err(), remote.ErrDisconnected)
 	})

@@ -1,6 +1,10 @@
 package backend
 
-import "github.com/boursemq/bourse/internal/machine"
+import (
+	"context"
+
+	"github.com/boursemq/bourse/internal/machine"
+)
 
 // Backend is the place where the queues of a broker live.
 type Backend interface {
@@ -18,6 +22,17 @@ type Backend interface {
 
 	// Close completes the accepted publishes, ends all consumers and requeues their deliveries without a failure. It is called once.
 	Close() error
+}
+
+// Flusher is implemented by a Backend that depends on another process to complete its publishes. Shutdown passes its context to it.
+type Flusher interface {
+	// Flush waits until the publishes and acks so far no longer need this process, or until ctx ends. If ctx can never end it does not wait, since
+	// the other process may never answer.
+	Flush(ctx context.Context)
+
+	// LimitClose makes Close give up soon after ctx has ended, also one that is running. stop removes the limit, and reports whether it
+	// has taken effect.
+	LimitClose(ctx context.Context) (stop func() (cutShort bool))
 }
 
 // Follower follows the declared exchanges, queues, bindings and schedules.

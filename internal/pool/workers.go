@@ -194,7 +194,7 @@ func (ws *Workers) Done() <-chan struct{} {
 	return ws.idle
 }
 
-// Leftovers returns how many handlers still run. It is meant for after Done, since it also counts the idle handlers of a running Work.
+// Leftovers returns how many handlers still run. It is meant for after Drain, since it also counts the idle handlers of a running Work.
 func (ws *Workers) Leftovers() int { return int(ws.handlers.Load()) }
 
 // add counts a running Work, unless the broker is draining.

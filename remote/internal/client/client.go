@@ -76,6 +76,7 @@ type Client struct {
 	room      chan struct{}                            // closed when a budget falls; nil if nothing waits for that
 	sender    *sender
 	tally     tally
+	dropped   droppedPublishes
 	announced bool // the log says that there is trouble
 }
 
@@ -157,38 +158,6 @@ func (c *Client) Health() backend.Health {
 	return h
 }
 
-func (*Client) HandOver() {}
-
 func (*Client) Traits() backend.Traits { return backend.Traits{Waits: true, Resumes: true} }
 
 func (c *Client) Servers() *backend.Servers { return &c.servers }
-
-// closeTimeout is how long Close tries to complete the accepted publishes.
-const closeTimeout = 5 * time.Second
-
-func (c *Client) Close() error {
-	c.mu.Lock()
-	close(c.closing)
-	s := c.session
-	failed := c.removeLocked(func(r *request) bool { return r.class == calling && !r.sent || r.class == watching })
-	c.mu.Unlock()
-	fail(failed, engine.ErrClosed)
-	if s != nil {
-		s.endConsumers(engine.ErrClosed) // first, so that every accepted ack precedes the bye
-		s.bye()
-	}
-	giveUp := time.AfterFunc(closeTimeout, c.cancel)
-	c.running.Wait()
-	giveUp.Stop()
-	c.cancel()
-	c.mu.Lock()
-	failed, trouble := c.removeLocked(func(*request) bool { return true }), c.trouble
-	c.mu.Unlock()
-	if len(failed) > 0 {
-		fail(failed, disconnected(trouble, engine.ErrClosed))
-	}
-	if c.Closed != nil {
-		return c.Closed()
-	}
-	return nil
-}

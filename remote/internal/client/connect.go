@@ -126,6 +126,7 @@ func (c *Client) failed(err error) (retryNow bool) {
 	c.announced = c.announced || announce
 	if c.trouble, c.refusal = err, nil; permanent {
 		c.refusal, failed = err, c.removeLocked(func(*request) bool { return true })
+		c.dropped.addLocked(err, failed...)
 	}
 	c.changeLocked()
 	c.mu.Unlock()

@@ -11,7 +11,8 @@
 // link's.
 //
 // Files:
-//   - client.go: the Client, its health, and closing it
+//   - client.go: the Client and its health
+//   - closing.go: Shutdown and Close, and the publishes that they drop
 //   - connect.go: finding a server, and the handshake
 //   - follow.go: moving to the leader of the queue that gets most publishes
 //   - session.go, lease.go: incoming frames, and the end of a session; renewing its lease

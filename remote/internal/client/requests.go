@@ -287,6 +287,9 @@ func (s *session) takeLocked(id uint64) *request {
 func (s *session) answer(id uint64, result []byte, err error) {
 	s.c.mu.Lock()
 	r := s.takeLocked(id)
+	if r != nil && err != nil {
+		s.cancelledByByeLocked(r, err)
+	}
 	s.c.mu.Unlock()
 	switch {
 	case r == nil:
