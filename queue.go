@@ -64,6 +64,10 @@ type Queue struct {
 	//
 	// A queue is in use while it has a subscription. Get, Declare and an Update that changes the queue restart the timer; publishes and
 	// unacked deliveries from Get do not. Downtime counts, but if a crash ended the subscriptions the timer starts at recovery.
+	//
+	// Dead letters that were due before the queue expired leave it first, also after downtime; the queue stays until they have. A dead
+	// letter or a run of a schedule that comes late, as after downtime, restarts the timer of the queues that it may reach, unless they had
+	// expired when it was due. A queue that is deleted with messages in it is logged.
 	Expires time.Duration
 	// AutoDelete deletes the queue, as Delete does, when its last subscription ends, before Subscription.Close returns. Work counts as a
 	// subscription and Get does not, and a queue that never had one stays. It must be Transient, as unacked messages are deleted too.

@@ -31,11 +31,15 @@ const (
 	// FeatureAMQP adds what package amqp needs: properties and further keys of messages, exclusive and cancelled consumers, notes, the
 	// flags of exchanges, the queue settings that came with them, and DeleteIf for transient queues.
 	FeatureAMQP Feature = "amqp"
+	// FeatureTimers lets the timers that became due during downtime take effect in the order of their times.
+	FeatureTimers Feature = "timers"
 )
 
 // Features returns the features that this build of the broker supports, oldest first.
 func Features() []Feature {
-	return []Feature{FeatureAnyNode, FeatureJobRules, FeatureClients, FeatureDeleteIf, FeatureWorkflows, FeaturePlacement, FeatureAMQP}
+	return []Feature{
+		FeatureAnyNode, FeatureJobRules, FeatureClients, FeatureDeleteIf, FeatureWorkflows, FeaturePlacement, FeatureAMQP, FeatureTimers,
+	}
 }
 
 // Upgrader is a Member that knows which features the other members support. With any other Member the broker enables only FeatureAnyNode,

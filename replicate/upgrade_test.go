@@ -127,7 +127,7 @@ func testFeatureWaitsForTheLastMember(t *testing.T) {
 	b.close(t, 2)
 	c.ok(versioned())
 	c.declare(deduplicating(c.r))
-	c.equal("1 [any_node job_rules clients delete_if workflows placement amqp]", c.stored(c.r, func() {}), b.nodes[0].Features())
+	c.equal("1 [any_node job_rules clients delete_if workflows placement amqp timers]", c.stored(c.r, func() {}), b.nodes[0].Features())
 }
 
 // An earlier release could not apply any of these commands.
@@ -210,7 +210,9 @@ func testRequiredFeaturesOutlastARestart(t *testing.T) {
 			t.Errorf("a member with the hello %+v gets %+v", h, r)
 		}
 	}
-	later := &hello{Node: 3, Features: []string{"any_node", "job_rules", "clients", "delete_if", "workflows", "placement", "amqp", "later"}}
+	later := &hello{Node: 3, Features: []string{
+		"any_node", "job_rules", "clients", "delete_if", "workflows", "placement", "amqp", "timers", "later",
+	}}
 	c.equal("<nil> true", n.transport.judgeFeatures(3, later), n.transport.hasFeatures(3))
 
 	// This release is the earlier one.

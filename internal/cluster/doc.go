@@ -2,7 +2,8 @@
 // routes by a topology only when the replicas of all its queues are open on this node.
 //
 // Its goroutines are Placement.run, the expirer and, in a cluster, membership.run. The lock order is the first replica or the base of an
-// overlay, overlays.mu, an overlay or a transient queue, and last one of the leaves Placement.mu, membership.mu and Background.mu.
+// overlay, overlays.mu, an overlay or a transient queue, and last one of the leaves Placement.mu, membership.mu, Latecomers.mu and
+// Background.mu.
 //
 //   - mode.go, single.go, membership.go: the Mode interface, and its implementations for one process and for a cluster node
 //   - session.go: a node's session, its lease and its consumers
@@ -20,6 +21,7 @@
 //   - seals.go: DeleteIf across Raft groups
 //   - updates.go: bringing changed settings to a queue's replica
 //   - expirer.go, background.go: Expires and AutoDelete across replicas, and the task queue for such work
+//   - latecomers.go: keeping queues for the messages that were due before they expired
 //   - overlay.go, transient.go: replicas in memory, for transient messages and for transient queues
 //   - leaderonly.go, ungrouped.go: only for old clusters and third-party engines
 package cluster

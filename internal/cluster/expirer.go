@@ -56,6 +56,15 @@ func (e *expirer) retire(ctx context.Context, id machine.QueueID) error {
 	if err != nil || life.Ending == machine.EndsNot {
 		return err
 	}
+	if life.Ending == machine.EndsUnused {
+		if life.Owes { // under earlier rules it ends before its dead letters have left
+			e.env.Clock.AfterFunc(retireBackoff, func() { e.Add(id) })
+			return nil
+		}
+		if kept, err := e.p.Latecomers.keep(ctx, id, life); kept || err != nil {
+			return err
+		}
+	}
 	how := replica.Freeing
 	if def, ok := e.env.Routes.Load().QueueByID(id); ok && def.Transient {
 		how = replica.Passing

@@ -32,6 +32,7 @@ type Placement struct {
 	done     chan struct{}   // closed when run has returned
 	follower engine.Follower // the log of First if other nodes have it too, else nil; set by Start
 
+	Latecomers      Latecomers
 	transientQueues transientQueues
 	overlays        overlays       // of the durable queues
 	closing         sync.WaitGroup // replicas of transient queues and overlays that are being closed
@@ -59,6 +60,8 @@ func NewPlacement(env *replica.Env, e engine.Engine, rerouted func()) *Placement
 		moved: make(chan struct{}), signal: make(chan struct{}, 1),
 	}
 	p.placer, _ = e.(engine.Placer)
+	p.Latecomers.p = p
+	p.Latecomers.opened = env.Clock.Own()
 	p.Mode, p.Expirer = modeOf(p), newExpirer(p)
 	env.Mode, env.On.Declared, env.On.Ending, env.On.Led = p.Mode, p.changed, p.Expirer.Add, p.wake
 	env.On.Retire, env.On.Stopped = p.Expirer.retire, p.stopped

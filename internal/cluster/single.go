@@ -25,10 +25,15 @@ func (*single) awaitServing(ctx context.Context, r *replica.Replica) error { ret
 
 func (*single) SetRules(r *replica.Replica) { r.SetRules(machine.RulesLatest) }
 
-// Leave returns to the first rules, so that an earlier release can open a directory after a clean shutdown.
+// Leave returns to the first rules, so that an earlier release can open a directory after a clean shutdown. It does not while
+// those rules would delete dead letters.
 func (*single) Leave(r *replica.Replica) {
 	r.EndSession()
-	r.SetRules(machine.RulesFirst)
+	owes := false
+	r.Look(func(state *machine.Machine) { owes = state.OwesAfterExpiry() })
+	if !owes {
+		r.SetRules(machine.RulesFirst)
+	}
 }
 
 func (*single) Need(context.Context, engine.Feature, string) error { return nil }

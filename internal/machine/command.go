@@ -579,6 +579,7 @@ const (
 	EffectHold                           // the delivery that was just withdrawn holds its message group until the consumer settles it
 	EffectParcel                         // send the parcel for the queue with the id Seq, if there is one
 	EffectFlowEnd                        // the flow with the number Seq has ended
+	EffectDeleted                        // the queue with the name Note was deleted with Seq messages; Tag is its Ending
 )
 
 // ForConsumer reports whether an effect is for the broker that has the consumer.
@@ -587,14 +588,14 @@ func (k EffectKind) ForConsumer() bool {
 	case EffectDeliver, EffectWithdraw, EffectGone, EffectActive, EffectRecall, EffectAbort, EffectHold:
 		return true
 	case EffectForward, EffectFree, EffectWake, EffectTopology, EffectFire, EffectRetire, EffectMembers, EffectPlaced,
-		EffectParcel, EffectFlowEnd:
+		EffectParcel, EffectFlowEnd, EffectDeleted:
 	}
 	return false
 }
 
 func (k EffectKind) String() string {
 	names := [...]string{"", "deliver", "withdraw", "gone", "forward", "free", "wake", "topology", "fire", "active", "retire", "recall",
-		"members", "placed", "abort", "hold", "parcel", "flow ended"}
+		"members", "placed", "abort", "hold", "parcel", "flow ended", "deleted"}
 	if int(k) < len(names) {
 		return names[k]
 	}
@@ -617,7 +618,7 @@ type Effect struct {
 	Deliveries uint32
 	Failures   uint32
 	At         Instant // deliver: deadline; forward: death; wake: when
-	Arrived    Instant
+	Arrived    Instant // forward: when the death was due
 	Note       string
 }
 

@@ -35,6 +35,7 @@ func (m *Machine) cancelConsumer(r *wire.Reader, out []Effect) []Effect {
 	switch {
 	case !q.Def.DeleteOnCancel || q.attended() || q.lifetime.ending != EndsNot:
 	case m.Role.Declares():
+		q.lifetime.ending = EndsLeft // for the log
 		return m.dismiss(q.Def, out)
 	default:
 		q.lifetime.ending, out = EndsLeft, append(out, q.retireEffect())

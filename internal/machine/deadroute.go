@@ -1,6 +1,9 @@
 package machine
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // AsDeadLetter returns m with the exchange and the keys that it has as a dead letter of this queue.
 func (d *Settings) AsDeadLetter(m Message) Message {
@@ -13,8 +16,8 @@ func (d *Settings) AsDeadLetter(m Message) Message {
 
 // RouteDead finds the queues for the dead letter of a forward effect, makes m that dead letter, and adds the death to its history. offset
 // is the Clock.Offset of its machine. The message is parked if the dead-letter exchange does not exist, matches no queue, or leads into a
-// cycle: parkReason is then ReasonUnroutable or ReasonCycle.
-func (t *Topology) RouteDead(def QueueDef, e *Effect, offset Instant, m *Message, had []Death) (
+// cycle: parkReason is then ReasonUnroutable or ReasonCycle. The queues in expired count as deleted.
+func (t *Topology) RouteDead(def QueueDef, e *Effect, offset Instant, m *Message, had []Death, expired ...QueueID) (
 	targets []QueueID, deaths []Death, parkReason string,
 ) {
 	death := Death{
@@ -33,6 +36,7 @@ func (t *Topology) RouteDead(def QueueDef, e *Effect, offset Instant, m *Message
 	}
 	dead := def.AsDeadLetter(*m)
 	found, err := t.RouteMessage(&dead)
+	found = slices.DeleteFunc(found, func(id QueueID) bool { return slices.Contains(expired, id) })
 	if err != nil || len(found) == 0 {
 		parkReason, found = ReasonUnroutable, nil
 	}

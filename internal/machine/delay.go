@@ -60,9 +60,10 @@ func (q *Queue) rested(e Entry) {
 
 // endDelays makes the delayed messages ready whose time has come. Its steps are long, since priorities count only within one.
 func (q *Queue) endDelays() {
+	until := q.horizon()
 	for n := 0; n < min(4*q.most(), stepLimit) && btree.Len(q.delayed) > 0; n++ {
 		d, _ := btree.Min(q.delayed)
-		if d.at > q.now {
+		if d.at > until {
 			break
 		}
 		btree.DeleteMin(q.delayed)

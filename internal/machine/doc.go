@@ -108,6 +108,7 @@
 //   - snapshotsections.go: the parts of a queue that a snapshot has only if they are used
 //   - rules.go: versions of the machine's behaviour, and the command that switches between them
 //   - timers.go, clockcorrection.go: when a queue needs a tick; elapsed time and wall clock corrections
+//   - downtime.go: the order of timers that are late, and which queues a late message may reach
 //   - pacing.go: bounds on the work of one command, and which queue a tick serves next
 //   - memoryaccounting.go: what counts against Options.MemoryLimit
 //   - repairgaps.go: applying a log with missing commands, for Repair

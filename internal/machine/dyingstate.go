@@ -70,7 +70,7 @@ func (q *Queue) kill(e Entry, reason DeathReason, note string, out []Effect) []E
 func (q *Queue) forwardEffect(d dying) Effect {
 	return Effect{
 		Kind: EffectForward, Queue: q.Def.ID, Seq: d.Seq, Ref: d.Ref, Part: d.Part, Size: d.Size,
-		Failures: d.Failures, Reason: d.reason, Note: d.note, At: d.at,
+		Failures: d.Failures, Reason: d.reason, Note: d.note, At: d.at, Arrived: q.dueOf(d),
 	}
 }
 
@@ -88,6 +88,13 @@ func (q *Queue) moved(seq uint64, where wire.Reader, out []Effect) (bool, []Effe
 	q.Count.Moved++
 	q.concludeDead(d, where)
 	return true, q.gone(d.Entry, out)
+}
+
+// armAfterMove sets the timer of a queue that a dead letter has left, for the outcome of that or for the end of the queue.
+func (m *Machine) armAfterMove(q *Queue) {
+	if q.status != nil || q.lifetime.begun {
+		m.arm(q)
+	}
 }
 
 // IsDying reports whether the message with a seq is dead and still here.
@@ -120,7 +127,7 @@ func (m *Machine) move(ref engine.Ref, size int, r *wire.Reader, out []Effect) (
 	res, out := m.enqueue(ref, size, r, arrivesDecided, out)
 	if res.Kept > 0 {
 		_, out = source.moved(seq, where, out)
-		m.armOutcomes(source)
+		m.armAfterMove(source)
 	}
 	return res, out
 }

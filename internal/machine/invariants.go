@@ -155,7 +155,7 @@ func (q *Queue) checkExpiry(once map[uint64]bool, optionals int) {
 	}
 	btree.Ascend(q.ready.grouped, list)
 	invariant.Check(listed == btree.Len(q.expiring), "queue 7: %d listed, %d expire", btree.Len(q.expiring), listed)
-	if next, _, ok := q.nextExpiry(); ok && next.at <= q.now {
+	if next, _, ok := q.nextExpiry(); ok && next.at <= q.horizon() {
 		invariant.Check(q.timer != 0 && q.timer <= q.now, "queue 8: message %d expired at %d, now is %d", next.seq, next.at, q.now)
 	}
 }

@@ -253,7 +253,7 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 		mustDecode(kind, r.Done())
 		if q := m.at(id); q != nil {
 			_, out = q.moved(seq, where, out)
-			m.armOutcomes(q)
+			m.armAfterMove(q)
 		}
 	case CmdChange:
 		res, out = m.change(ref, len(cmd), &r, out)
@@ -478,7 +478,11 @@ func (m *Machine) take(c Take, out []Effect) (engine.Answer, []Effect) {
 	if holder == nil || holder.back.leaves() {
 		return engine.Answer{Code: AnswerStale}, m.touch(q, out) // what became due above goes to other consumers
 	}
+	revived := q.horizon() < q.now
 	q.use()
+	if revived {
+		out = q.expire(out)
+	}
 	if q.heldBack() || q.Def.RefusesGet() {
 		return engine.Answer{Code: AnswerHeld}, m.touch(q, out)
 	}
@@ -506,6 +510,7 @@ func (m *Machine) open(lost bool, out []Effect) []Effect {
 			m.Topology, out = next, append(out, Effect{Kind: EffectTopology})
 		}
 	}
+	m.keepAwaited(m.Now)
 	for _, q := range m.Order {
 		q = m.at(q.Def.ID)
 		out = q.detachAll(func(c ConsumerID) bool { return !c.OfNode() }, lost, out)

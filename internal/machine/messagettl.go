@@ -157,9 +157,10 @@ func (q *Queue) expireReady(out []Effect) []Effect {
 	if q.spares || q.Def.TTL == 0 && btree.Len(q.expiring) == 0 {
 		return out
 	}
+	until := q.horizon()
 	for range q.most() {
 		next, _, ok := q.nextExpiry()
-		if !ok || next.at > q.now {
+		if !ok || next.at > until {
 			break
 		}
 		e, _ := q.takeReady(next.level, next.seq)

@@ -49,6 +49,9 @@ func (m *Machine) purge(q *Queue, out []Effect) (uint64, []Effect) {
 
 // drop frees all messages of q, which is deleted, and tells its consumers.
 func (m *Machine) drop(q *Queue, out []Effect) []Effect {
+	if q.Size() > 0 {
+		out = append(out, m.Deletion(q))
+	}
 	q.unprepare()
 	q.flows = nil                                         // its flows learn of the deletion as a whole, see loseDeleted
 	if q.Size() == 0 || q.Size()+len(out) <= m.atOnce() { // one command may delete thousands of queues
@@ -61,6 +64,20 @@ func (m *Machine) drop(q *Queue, out []Effect) []Effect {
 		ready: q.ready, delayed: q.delayed, dying: q.dying, ledger: q.ledger, durable: !q.Def.Transient, since: m.Now,
 	})
 	return out
+}
+
+// Deletion returns the EffectDeleted for q.
+func (m *Machine) Deletion(q *Queue) Effect {
+	why := q.lifetime.ending
+	if why == EndsNot && m.Role == RoleAll && q.expired(m.Now) {
+		why = EndsUnused
+	}
+	return Effect{Kind: EffectDeleted, Queue: q.Def.ID, Seq: uint64(q.Size()), Tag: uint64(why), Note: q.Def.Name}
+}
+
+// Cause says why the queue of an EffectDeleted went.
+func (e *Effect) Cause() string {
+	return [...]string{EndsNot: "deleted", EndsUnused: "expired", EndsLeft: "its last consumer left"}[e.Tag]
 }
 
 // clear leaves q as if each message that was ready or delayed had gone by itself. It costs by the number of unacked and dying

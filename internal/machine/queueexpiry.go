@@ -78,12 +78,27 @@ func (q *Queue) attended() bool {
 	return slices.ContainsFunc(q.roster.all, (*consumer).counts)
 }
 
-// lifetimeEnd returns when the lifetime of q is over; 0 while it does not run.
-func (q *Queue) lifetimeEnd() Instant {
-	if !q.lifetime.begun || q.lifetime.ending != EndsNot || q.attended() {
+// UnusedUntil returns when the lifetime of q is or was over; 0 while it does not run.
+func (q *Queue) UnusedUntil() Instant {
+	if !q.lifetime.begun || q.attended() {
 		return 0
 	}
 	return q.lifetime.since + Instant(q.Def.Expires)
+}
+
+// expired reports whether the lifetime of q is over.
+func (q *Queue) expired(now Instant) bool {
+	end := q.UnusedUntil()
+	return end != 0 && end <= now
+}
+
+// lifetimeEnd returns when q is to be deleted; 0 while its lifetime does not run, or it waits for its dead letters to leave. A use keeps a
+// queue that waits.
+func (q *Queue) lifetimeEnd() Instant {
+	if !q.lifetime.begun || q.lifetime.ending != EndsNot || q.rules >= RulesTimers && btree.Len(q.dying) > 0 {
+		return 0
+	}
+	return q.UnusedUntil()
 }
 
 // sweep deletes the queues whose lifetime is over. Each command to which that matters begins with it, so the result does not depend on
@@ -91,6 +106,9 @@ func (q *Queue) lifetimeEnd() Instant {
 func (m *Machine) sweep(out []Effect) []Effect {
 	if first, ok := btree.Min(m.timers); !ok || first.at > m.Now {
 		return out
+	}
+	if m.runsLate() {
+		m.keepAwaited(m.Now - Late)
 	}
 	var over []*Queue
 	for t := range m.dueTimers {
@@ -103,6 +121,13 @@ func (m *Machine) sweep(out []Effect) []Effect {
 	for _, q := range over {
 		if m.pace.spent() {
 			break
+		}
+		if m.rules >= RulesTimers && q.Owes(m.Now) {
+			out = m.touch(m.at(q.Def.ID), out)
+			if q.Owes(m.Now) {
+				m.pace.left -= dismissWork
+				continue
+			}
 		}
 		m.pace.left -= dismissWork + min(q.Size(), stepLimit)
 		if m.Role.Declares() {
@@ -163,6 +188,7 @@ func (m *Machine) renewed(ds []Declaration, had, next *Topology, out []Effect) (
 		}
 		if q := m.at(def.ID); q != nil {
 			q.renew()
+			m.arm(q) // its messages may be due in the new lifetime
 			continue
 		}
 		if next == had {

@@ -194,6 +194,7 @@ func (s *Salvager) renew() {
 		if q.lifetime.begun {
 			q.lifetime.since = s.M.Now
 			q.now = s.M.Now
+			s.M.arm(q)
 		}
 	}
 }
@@ -232,7 +233,7 @@ func (s *Salvager) bring(kind CommandKind, ref engine.Ref, cmd []byte, r wire.Re
 			q.untrack(p)
 			out = q.cancel(p, out) // its death is in the missing range
 		}
-		m.armOutcomes(q)
+		m.armAfterMove(q)
 		return kept, out
 	case CmdFire:
 		c := DecodeFire(&r)

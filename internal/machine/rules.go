@@ -38,16 +38,18 @@ const (
 	RulesPlacement
 	// RulesAMQP changes no command. It says that all replicas know what engine.FeatureAMQP lists.
 	RulesAMQP
+	// RulesTimers lets timers that are late take effect in the order of their times (downtime.go).
+	RulesTimers
 
 	// RulesLatest is the highest version that this release knows.
-	RulesLatest = RulesAMQP
+	RulesLatest = RulesTimers
 )
 
 // featureOfRules has the feature that all members of a cluster need for each version. A new version gets a new engine.Feature.
 var featureOfRules = [RulesLatest + 1]engine.Feature{
 	RulesFirst: engine.FeatureAnyNode, RulesJobs: engine.FeatureJobRules, RulesClients: engine.FeatureClients,
 	RulesSeals: engine.FeatureDeleteIf, RulesWorkflows: engine.FeatureWorkflows, RulesPlacement: engine.FeaturePlacement,
-	RulesAMQP: engine.FeatureAMQP,
+	RulesAMQP: engine.FeatureAMQP, RulesTimers: engine.FeatureTimers,
 }
 
 // RulesOf returns the highest version that needs no other features than these.
@@ -89,6 +91,9 @@ func (m *Machine) SetRules(r Rules) {
 	for _, q := range m.Order {
 		q.rules = r
 		abandon(&q.prepared.update) // what an update keeps depends on the rules
+		if q.lifetime.begun {
+			m.arm(q) // and so does what is due
+		}
 	}
 }
 

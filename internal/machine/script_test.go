@@ -584,6 +584,8 @@ func (s *script) effects(out []Effect) {
 			}
 		case EffectTopology:
 			s.say("topology")
+		case EffectDeleted:
+			s.say("deleted %s with %d messages: %s", e.Note, e.Seq, e.Cause())
 		case EffectActive:
 			s.say("active %s epoch %d.%d", s.consumerName(e.Consumer), e.Seq>>32, uint32(e.Seq))
 		case EffectFire:

@@ -115,17 +115,7 @@ func (q *Queue) due() Instant {
 	if q.eviction.levels > 0 || q.unfinished() {
 		return q.now
 	}
-	at := Instant(0)
-	if s := q.ledger.nextDeadline(); s != noSlot {
-		at = q.ledger.slots[s].deadline
-	}
-	if btree.Len(q.delayed) > 0 {
-		d, _ := btree.Min(q.delayed)
-		at = earlier(at, d.at)
-	}
-	if x, _, ok := q.nextExpiry(); ok {
-		at = earlier(at, x.at)
-	}
+	at := q.messagesDue()
 	if q.holds != nil {
 		h, _ := btree.Min(q.holds.byEnd)
 		at = earlier(at, h.deadline)

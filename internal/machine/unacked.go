@@ -230,9 +230,10 @@ func (l *ledger) nextDeadline() SlotID {
 
 // missDeadlines fails the deliveries that are past their deadline.
 func (q *Queue) missDeadlines(out []Effect) []Effect {
+	until := q.horizon()
 	for range q.most() {
 		s := q.ledger.nextDeadline()
-		if s == noSlot || q.ledger.slots[s].deadline > q.now {
+		if s == noSlot || q.ledger.slots[s].deadline > until {
 			break
 		}
 		ln := q.ledger.slots[s]
@@ -242,13 +243,14 @@ func (q *Queue) missDeadlines(out []Effect) []Effect {
 		}
 		q.work++
 		missed := Effect{Kind: EffectWithdraw, Queue: q.Def.ID, Consumer: holder.id, Tag: ln.tag}
+		deadline := ln.deadline
 		e := q.ledger.end(s)
 		missed.Seq, missed.Ref, missed.Part, missed.Size, missed.Failures = e.Seq, e.Ref, e.Part, e.Size, e.Failures+1
 		out = append(out, missed)
 		q.roster.fix(holder)
 		q.Count.TimedOut++
 		q.noteError(&e, ErrorDeadline)
-		out = q.fail(e, q.retryPause(&e), "no verdict before the deadline", out)
+		out = q.missDeadline(e, deadline, out)
 	}
 	return out
 }

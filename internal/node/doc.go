@@ -29,7 +29,7 @@
 //   - deleteif.go: a deletion with conditions, of queues in other logs
 //   - redeclare.go: declarations on a full disk
 //   - purgepause.go: Purge and Pause
-//   - forwarder.go, deathlog.go: moving dead letters; logging them
+//   - forwarder.go, deadorder.go, deathlog.go: moving dead letters; their order after downtime; logging them
 //   - replay.go: moving dead letters back
 //   - editmessage.go: cancelling, promoting and editing a message
 //   - scheduler.go, schedulewait.go: running schedules; holding them back after a start

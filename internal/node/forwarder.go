@@ -18,7 +18,8 @@ import (
 // dying state until the move is in the log.
 type forwarder struct {
 	cluster.Background[forwardTask]
-	node *Node
+	node  *Node
+	order deadOrder
 
 	parked atomic.Uint64 // see Stats.Parked
 	warned logging.Once[parkCause]
@@ -42,6 +43,9 @@ type forwardTask struct {
 	tries  int               // failed attempts
 	missed bool              // its targets were deleted, which this node's topology may not show yet
 	copied []machine.QueueID // targets in other replicas that already hold the message
+
+	expected bool            // Latecomers.Expect has prepared its targets
+	release  machine.Instant // if not 0, the task is only a round of deadOrder
 }
 
 // move is the engine.Proposal that moves one dead letter.
@@ -169,8 +173,52 @@ func (m *move) isUnroutable(t *machine.Topology) bool {
 }
 
 // route finds the queues for the dead letter and adds this death to its history.
-func (m *move) route(t *machine.Topology, def machine.QueueDef) {
-	m.targets, m.deaths, m.parkReason = t.RouteDead(def, &m.task.Effect, machine.Instant(m.source.Offset.Load()), &m.message, m.deaths)
+func (m *move) route(t *machine.Topology, def machine.QueueDef, expired ...machine.QueueID) {
+	offset := machine.Instant(m.source.Offset.Load())
+	m.targets, m.deaths, m.parkReason = t.RouteDead(def, &m.task.Effect, offset, &m.message, m.deaths, expired...)
+}
+
+// routeToLiving is route without the queues that have expired and still exist, since they would take the dead letter with them.
+func (m *move) routeToLiving(t *machine.Topology, def machine.QueueDef) error {
+	n := m.forwarder.node
+	message, had := m.message, m.deaths
+	var expired []machine.QueueID
+	for {
+		m.route(t, def, expired...)
+		if !m.task.expected {
+			if err := n.Placement.Latecomers.Expect(m.forwarder.Ctx, t, m.targets, m.source.BrokerTime(m.task.Arrived)); err != nil {
+				return err
+			}
+		}
+		more, err := m.expiredTargets(t)
+		if err != nil {
+			return err
+		}
+		if len(more) == 0 {
+			m.task.expected = true
+			return nil
+		}
+		expired = append(expired, more...)
+		t = n.Routes.Load() // if they are deleted by now, an alternate exchange may get the dead letter
+		m.message = message
+		m.deaths = had
+	}
+}
+
+func (m *move) expiredTargets(t *machine.Topology) (expired []machine.QueueID, _ error) {
+	for _, id := range m.targets {
+		if def, _ := t.QueueByID(id); def.Expires == 0 || slices.Contains(m.task.copied, id) {
+			continue
+		}
+		over, err := m.forwarder.node.Placement.Latecomers.Expired(m.forwarder.Ctx, id)
+		if err != nil {
+			return nil, err
+		}
+		if over {
+			expired = append(expired, id)
+		}
+	}
+	return expired, nil
 }
 
 // logMissedDeadline reads the message only to log its id. The machine has already requeued or dead-lettered it.
@@ -246,7 +294,10 @@ func (f *forwarder) forward(task *forwardTask) {
 		}
 		t = f.node.Routes.Load()
 	}
-	m.route(t, def)
+	if err := m.routeToLiving(t, def); err != nil {
+		f.retryLater(&m.task, err)
+		return
+	}
 	m.warnIfParked(def)
 	for _, id := range m.targets {
 		if f.node.Placement.Of(id) != m.source {

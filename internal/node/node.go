@@ -74,6 +74,7 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Node, error) {
 	n.routeCache.seed = maphash.MakeSeed()
 	n.forwarder = &forwarder{node: n}
 	n.forwarder.Init()
+	n.forwarder.order.forwarder = n.forwarder
 	n.scheduler = &scheduler{node: n, copied: make(map[string]copies)}
 	n.scheduler.Init()
 	n.deaths.node = n
@@ -95,8 +96,8 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Node, error) {
 	n.convoys.start(n)
 	n.courier.start()
 	n.scheduler.wait.start(n.scheduler)
-	go n.forwarder.Run(n.forwarder.forward) // Close stops it and waits
-	go n.scheduler.Run(n.scheduler.runDue)  // likewise
+	go n.forwarder.Run(n.forwarder.order.take) // Close stops it and waits
+	go n.scheduler.Run(n.scheduler.runDue)     // likewise
 	n.unregister = n.Clock.Register(clock.Follower{CatchUp: n.catchUp, Corrected: n.keepTime})
 	return n, nil
 }

@@ -166,6 +166,11 @@ func (r *scheduleRun) route(a *machine.ScheduleState) error {
 		}
 		return nil
 	}
+	if n.scheduler.blockedBy(a) == "" { // a run that a full queue refuses again and again must not keep that queue
+		if err := n.Placement.Latecomers.Expect(r.scheduler.Ctx, n.Routes.Load(), targets, r.command.Fire-r.ahead); err != nil {
+			return err
+		}
+	}
 	if len(r.scheduler.copied) > machine.MaxSchedules {
 		clear(r.scheduler.copied) // most of these schedules no longer exist
 	}

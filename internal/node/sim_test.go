@@ -268,7 +268,7 @@ func (s *simSystem) effects(out *sim.Outcome) {
 			continue
 		case machine.EffectActive:
 			kind = sim.Active
-		case machine.EffectTopology:
+		case machine.EffectTopology, machine.EffectDeleted:
 			continue
 		}
 		out.Effects = append(out.Effects, simEffect(e, kind))
@@ -449,11 +449,11 @@ var mistakes = []struct{ name, file, right, wrong string }{
 	{"a tag is used again", "internal/machine/unacked.go", "\tc.lastTag++\n", "\tc.lastTag = uint64(c.outstanding) + 1\n"},
 	{"another's tag can be acked", "internal/machine/unacked.go", "ln == nil || ln.holder.id != id || ln.tag != tag", "ln == nil || ln.tag != tag"},
 	{"an ack up to a tag takes one more", "internal/machine/acknack.go", "q.ledger.slots[c.oldest].tag <= tag {", "q.ledger.slots[c.oldest].tag <= tag+1 {"},
-	{"a deadline passes late", "internal/machine/unacked.go", "q.ledger.slots[s].deadline > q.now {", "q.ledger.slots[s].deadline >= q.now {"},
-	{"a deadline passes early", "internal/machine/unacked.go", "q.ledger.slots[s].deadline > q.now {", "q.ledger.slots[s].deadline > q.now+1e9 {"},
+	{"a deadline passes late", "internal/machine/unacked.go", "q.ledger.slots[s].deadline > until {", "q.ledger.slots[s].deadline >= until {"},
+	{"a deadline passes early", "internal/machine/unacked.go", "q.ledger.slots[s].deadline > until {", "q.ledger.slots[s].deadline > until+1e9 {"},
 	{"an extension does nothing", "internal/machine/acknack.go", "q.ledger.extend(s, q.now+Instant(by))", "_ = by"},
-	{"a delay ends early", "internal/machine/delay.go", "\t\tif d.at > q.now {\n", "\t\tif d.at > q.now+1e9 {\n"},
-	{"a TTL passes late", "internal/machine/messagettl.go", "if !ok || next.at > q.now {", "if !ok || next.at >= q.now {"},
+	{"a delay ends early", "internal/machine/delay.go", "\t\tif d.at > until {\n", "\t\tif d.at > until+1e9 {\n"},
+	{"a TTL passes late", "internal/machine/messagettl.go", "if !ok || next.at > until {", "if !ok || next.at >= until {"},
 	{"a returned message does not expire", "internal/machine/messagettl.go", "if at := q.expiry(e); at != 0 {", "if at := q.expiry(e); at != 0 && e.Deliveries == 0 {"},
 	{"what must not wait waits", "internal/machine/messagettl.go", "\tfor _, x := range q.lapsing {\n", "\tfor _, x := range q.lapsing[:0] {\n"},
 	{"a timer is not moved forward", "internal/machine/timers.go", "if due == 0 || q.timer != 0 && q.timer <= due {", "if due == 0 || q.timer != 0 {"},

@@ -95,12 +95,15 @@ func (r *Replica) runLocked(bodies engine.Bodies, effects []machine.Effect) {
 		case e.Kind == machine.EffectFlowEnd:
 			r.flowWaits.wake(e.Seq)
 			continue
+		case e.Kind == machine.EffectDeleted:
+			r.logDeletion(e, e.Cause())
+			continue
 		case r.Log == nil || !r.leading && !(e.Kind.ForConsumer() && e.Consumer.OfNode()): // leadLocked makes the machine order it again
 			continue
 		}
 		switch e.Kind {
 		case machine.EffectFree, machine.EffectTopology, machine.EffectRetire, machine.EffectMembers, machine.EffectPlaced,
-			machine.EffectFlowEnd: // handled above
+			machine.EffectFlowEnd, machine.EffectDeleted: // handled above
 		case machine.EffectParcel:
 			r.env.On.Parcel(e.Queue, machine.QueueID(e.Seq))
 		case machine.EffectDeliver, machine.EffectActive, machine.EffectWithdraw, machine.EffectAbort, machine.EffectHold,

@@ -22,6 +22,7 @@
 //   - backpressure.go: publishes that wait for room in a full queue
 //   - memory.go: reporting to the memory limit
 //   - transfer.go: moving messages to another replica
+//   - overdue.go, deletionlog.go: what is left to do after downtime; logging queues that are deleted with messages
 //   - flows.go: waiting for the end of a flow; sending its parcels to another replica
 //   - consumer.go, detach.go: attaching a consumer; stopping, draining and closing it
 //   - buffer.go, get.go, read.go: prefetched deliveries; single ones for Get; reading their messages

@@ -70,14 +70,28 @@ type Life struct {
 	Revision uint64 // of its definition in the replica
 	Ending   machine.Ending
 	Sealed   bool // by a DeleteIf
+	Owes     bool // dead letters have yet to leave it
+
+	// Used and Until are the start and the end of its lifetime, on the broker's clock. They are 0 while that does not run.
+	Used, Until machine.Instant
 }
 
 var askLife = newQuestion("life", func(r *Replica, _ context.Context, id machine.QueueID) (l Life, _ error) {
-	if !r.inQueue(id, func(q *machine.Queue) { l = Life{q.Revision, q.Ending(), q.Sealed()} }) && r.IsGroup {
+	if !r.inQueue(id, func(q *machine.Queue) { l = r.lifeLocked(q) }) && r.IsGroup {
 		l.Ending = machine.EndsLeft // the metadata group on the asking node may not know yet
 	}
 	return l, nil
 })
+
+func (r *Replica) lifeLocked(q *machine.Queue) Life {
+	l := Life{Revision: q.Revision, Ending: q.Ending(), Sealed: q.Sealed()}
+	if until := q.UnusedUntil(); until != 0 {
+		l.Until = until - r.m.Ahead
+		l.Used = l.Until - machine.Instant(q.Def.Expires)
+		l.Owes = q.Owes(until)
+	}
+	return l
+}
 
 // Life returns the Life of a queue. r may be nil.
 func (r *Replica) Life(ctx context.Context, id machine.QueueID) (Life, error) {

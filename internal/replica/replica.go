@@ -129,6 +129,7 @@ func (r *Replica) Alone() bool { return r.InMemory || r.env.Mode.Alone() }
 func (r *Replica) Close(why error) error {
 	r.gone.Store(errors.Is(why, engine.ErrQueueGone))
 	r.mu.Lock()
+	r.logClosedLocked(why)
 	r.timer.tick = 0
 	r.setTimerLocked()
 	r.serveLocked(why)

@@ -34,6 +34,7 @@
 //   - exchangesettings.go: validation, defaults, comparison and encoding of exchanges and bindings
 //   - topic.go, headermatch.go, consistenthash.go: topic, headers and consistent-hash exchanges
 //   - alternate.go: alternate exchanges
+//   - reach.go: all queues to which an exchange may route
 //   - headers.go, headerlimits.go: header types, encoding and comparison; header validation
 //   - names.go: validation of names and keys; routing limits
 //   - sortedlist.go: a copy-on-write sorted list

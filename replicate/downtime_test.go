@@ -1,0 +1,71 @@
+package replicate
+
+import (
+	"log/slog"
+	"reflect"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/brokertest"
+)
+
+// Goal: after all nodes were down, timers take effect in the order in which they were due, although the queues are in different Raft
+// groups with different leaders. Method: the cases of a single process, all in one cluster that crashes and starts with later clocks.
+func TestDowntimeKeepsTheOrderOfTimers(t *testing.T) { simulate(t, testDowntimeKeepsTheOrderOfTimers) }
+
+func testDowntimeKeepsTheOrderOfTimers(t *testing.T) {
+	b, ctx, cases := startBrokers(t), ctxOf(t), brokertest.DowntimeCases()
+	for i := range cases {
+		cases[i].Prepare(ctx, t, b.at(i%3))
+	}
+	passes(time.Second)
+	for i := range b.nodes { // its broker takes half a lease to close, so the next start gets a copy of the directory
+		t.Cleanup(b.drop(i))
+		synctest.Wait()
+		b.cfgs[i].Dir = copyOfDir(t, b.cfgs[i].Dir)
+	}
+	clear(b.nodes)
+	require.NoError(t, b.start())
+	var log logText
+	together(len(b.nodes), func(i int) {
+		b.clocks[i] = &steppedClock{start: time.Now()}
+		b.clocks[i].by.Store(int64(brokertest.DowntimeLength))
+		var err error
+		b.all[i], err = bourse.NewBroker(ctx, bourse.Options{
+			Engine: b.nodes[i], Clock: b.clocks[i], ScheduleWait: bourse.NoWait, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+		})
+		assert.NoError(t, err)
+	})
+	check := func(later bool) {
+		for _, c := range cases {
+			if later != (c.Then != 0) {
+				continue
+			}
+			var have map[string][]string
+			var gone []string
+			for range 30 {
+				have, gone = c.Result(b.at(0))
+				if reflect.DeepEqual(c.Want, have) && reflect.DeepEqual(c.Gone, gone) {
+					break
+				}
+				passes(time.Second)
+			}
+			assert.Equal(t, c.Want, have, c.Name)
+			assert.Equal(t, c.Gone, gone, c.Name)
+		}
+	}
+	check(false)
+	for range 2 { // each is longer than a TTL in the chains
+		for _, clock := range b.clocks {
+			clock.skip(150 * time.Second)
+		}
+		passes(3 * time.Second)
+	}
+	check(true)
+	assert.True(t, log.has(`msg="a queue is deleted with messages in it" queue=b count=2 reason=expired`))
+}
