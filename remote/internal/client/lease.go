@@ -23,6 +23,9 @@ func (s *session) expiry() ending {
 	return ending{cause: errtext.Errorf("the lease of %v was not renewed in time", s.lease)}
 }
 
+// silence is why the client hangs up. The error of the reader would only say that the connection is closed.
+func (s *session) silence() error { return errtext.Errorf("%s: the server does not answer", s.target) }
+
 // tick pings the server, gives up a silent connection, and ends the session with its lease.
 func (s *session) tick() {
 	c := s.c
@@ -47,6 +50,7 @@ func (s *session) tick() {
 		s.renew(now)
 	case !s.resumable || c.trouble != nil:
 	case s.link.Silence() > s.maxSilence() && time.Since(s.conn.sent) > s.maxSilence():
+		c.troubleLocked(s.silence())
 		hangUp(s.conn.Conn)
 	case overdue && s.link.Silence() < s.lease/3 && !s.probing.Swap(true):
 		go s.probe(s.conn.target) // ends within attemptTimeout or with Close; nothing waits for it

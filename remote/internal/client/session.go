@@ -82,6 +82,9 @@ func (c *Client) use(conn *connection) (next *connection) {
 			}
 		case <-giveUp:
 			giveUp = nil
+			c.mu.Lock()
+			c.troubleLocked(s.silence())
+			c.mu.Unlock()
 			hangUp(conn.Conn)
 		case err := <-read:
 			c.interrupted(s, conn, err)
