@@ -75,7 +75,7 @@ var layout = map[string]struct {
 		tests: slices.Concat([]string{"internal/replica", "internal/wire", "internal/invariant"}, testModules, linkedModules),
 		imports: []string{
 			"engine", "storage", "internal/machine", "internal/route", "internal/errtext", "internal/logging", "internal/backend",
-			"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/payload", "internal/pool",
+			"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/payload", "internal/pool", "internal/outbound",
 			"internal/node", "internal/admit", "internal/local", "internal/repair", // only to open a backend, see checkBackend
 		}},
 	"internal/pool": {tests: append([]string{".", "storage"}, testModules...), imports: []string{
@@ -98,13 +98,14 @@ var layout = map[string]struct {
 	"internal/replica": {tests: append([]string{"internal/route"}, testModules...), imports: []string{
 		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/invariant", "internal/backend",
 		"internal/chans", "internal/guard", "internal/clock", "internal/meter", "internal/admit", "internal/local", "internal/payload",
-		"internal/codec", "internal/btree",
+		"internal/codec", "internal/btree", "internal/outbound",
 	}},
 	"internal/codec": {imports: []string{
 		"engine", "storage", "internal/machine", "internal/route", "internal/errtext", "internal/wire", "internal/backend",
 	}},
 	"internal/backend": {tests: testModules, imports: []string{
 		"engine", "internal/machine", "internal/errtext", "internal/chans", "internal/payload", "internal/clock", "internal/route",
+		"internal/outbound",
 	}},
 	"internal/repair": {tests: append([]string{"."}, testModules...), imports: []string{
 		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/local", "internal/payload",
@@ -116,6 +117,7 @@ var layout = map[string]struct {
 		"engine", "storage", "internal/machine", "internal/errtext", "internal/wire", "internal/invariant", "internal/logging",
 		"internal/backend", "internal/chans", "internal/clock", "internal/admit",
 	}},
+	"internal/outbound": {tests: testModules, imports: []string{"internal/chans", "internal/clock"}},
 	"internal/admit": {tests: testModules, imports: []string{
 		"engine", "internal/machine", "internal/errtext", "internal/backend", "internal/chans",
 	}},
@@ -151,14 +153,15 @@ var layout = map[string]struct {
 	"internal/suites":     {tests: append(testModules, ".", "flow", "storage", "remote", "internal/machine", "internal/invariant")},
 	"flow": {imports: []string{".", "engine", "internal/backend", "internal/machine", "internal/errtext", "internal/clock"},
 		tests: append(testModules, "boursetest", "remote", "storage")},
-	"admin": {imports: []string{".", "flow", "amqp", "engine", "internal/route", "internal/backend", "internal/amqpnote", "admin/internal"},
-		tests: append(testModules, "storage", "remote", "internal/machine")},
+	"admin": {tests: append(testModules, "storage", "remote", "internal/machine"), imports: []string{
+		".", "flow", "amqp", "engine", "internal/route", "internal/backend", "internal/amqpnote", "internal/outbound", "admin/internal",
+	}},
 	"remote": {below: true, tests: append([]string{"admin", "remote", "storage"}, testModules...), imports: []string{
 		".", "engine", "storage", "remote/internal", "internal/backend", "internal/machine", "internal/route", "internal/errtext",
 		"internal/wire", "internal/chans", "internal/clock", "internal/guard", "internal/logging", "internal/payload", "internal/codec",
-		"internal/credential",
+		"internal/credential", "internal/outbound",
 	}},
-	"amqp": {below: true, imports: []string{".", "amqp", "internal/clock", "internal/amqpnote", "internal/credential"},
+	"amqp": {below: true, imports: []string{".", "amqp", "internal/clock", "internal/amqpnote", "internal/credential", "internal/outbound"},
 		tests: append([]string{"storage", "remote"}, testModules...)},
 	// A module of its own: it needs RabbitMQ's Go client.
 	"amqp/clienttest": {tests: []string{".", "amqp", "amqp/amqptest", "*"}},
@@ -186,7 +189,7 @@ var layout = map[string]struct {
 	"replicate/internal/faults": {below: true, imports: []string{
 		".", "storage", "engine", "remote", "amqp", "replicate", "internal/backend", "internal/admit", "internal/flowtest", "*",
 	}},
-	"replicate": {below: true, tests: []string{"admin", "flow", "remote"}, imports: []string{
+	"replicate": {below: true, tests: []string{"admin", "flow", "remote", "internal/outbound"}, imports: []string{
 		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/machine",
 		"internal/export", "internal/split", "internal/clock", "internal/credential", "*",
 	}},

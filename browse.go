@@ -218,7 +218,7 @@ type Arrivals struct {
 // consumed between two calls are therefore listed too, as StateUnacked without a Holder, except transient messages and in a cluster.
 //
 // Publishers and consumers never wait for the caller, so it can miss messages: those beyond limit or 64 MiB, those that are no longer
-// readable, and others that have left the queue.
+// readable, and others that have left the queue. A server returns fewer large messages while it is short of memory for them.
 //
 // Errors: ErrNotFound, ErrQueueGone, ErrLocked, ErrClosed, an *InvalidError or ctx.Err().
 func (b *Broker) Arrivals(ctx context.Context, queue, after string, limit int) (Arrivals, error) {

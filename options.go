@@ -49,6 +49,9 @@ type Options struct {
 	//
 	// Acks, deliveries, dead-lettering and other operations that free memory never block. Neither do AckAndPublish, schedules and Replay,
 	// which may exceed the limit. A handler that publishes does block, while it holds its delivery: ack first, or use AckAndPublish.
+	//
+	// Large bodies that are being sent to clients of packages amqp, remote and admin take up to a further quarter of the limit, plus one
+	// body, however many clients there are. Deliveries in this process are the program's own memory.
 	MemoryLimit int64
 
 	// ScheduleWait is how long stored schedules are held after a start, so that a new release can change or remove a schedule before its

@@ -9,6 +9,7 @@ import (
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/outbound"
 	"github.com/boursemq/bourse/internal/pool"
 )
 
@@ -79,8 +80,10 @@ func (s *Subscription) Next(ctx context.Context) (*Delivery, error) {
 		var d *Delivery
 		in := borrowSpace()
 		got, err := s.from.Consumer.Take(in.taken[:0], 1)
-		if len(got) > 0 {
+		if len(got) > 0 && got[0].Size < outbound.Large {
 			d, err = s.deliver(in, &got[0])
+		} else if len(got) > 0 {
+			d, err = s.deliverLarge(ctx, in, got)
 		}
 		in.giveBack()
 		switch {
@@ -151,6 +154,20 @@ func (s *Subscription) deliver(in *space, got *backend.Delivery) (*Delivery, err
 		err = ErrClosed
 	}
 	return nil, err
+}
+
+// deliverLarge is deliver for one large message. If the caller is a server, it waits for room in the budget of package outbound.
+func (s *Subscription) deliverLarge(ctx context.Context, in *space, got []backend.Delivery) (*Delivery, error) {
+	ctx = s.b.guard.Shield(ctx) // a panic in ctx would leave the message unacked, with nobody to settle it
+	if err := backend.ReserveBody(ctx, s.from.Consumer, &got[0]); err != nil {
+		s.from.Consumer.PutBack(got)
+		return nil, err
+	}
+	d, err := s.deliver(in, &got[0])
+	if d != nil {
+		backend.NoteBody(ctx, s.from.Consumer, &got[0], d.Body)
+	}
+	return d, err
 }
 
 // handOver records that deliveries up to tag were returned to the caller.
@@ -251,7 +268,14 @@ func (b *Broker) Get(ctx context.Context, queue string) (*Delivery, error) {
 		in := borrowSpace()
 		defer in.giveBack()
 		in.taken[0] = got
-		if d, err = b.read(in, c, &in.taken[0]); errors.Is(err, ErrQueueGone) {
+		err = backend.ReadPulled(b.guard.Shield(ctx), c, &in.taken[0], func() (body []byte, err error) {
+			d, err = b.read(in, c, &in.taken[0])
+			if err != nil {
+				return nil, err
+			}
+			return d.Body, nil
+		})
+		if errors.Is(err, ErrQueueGone) {
 			err = ErrNotFound // it was deleted meanwhile
 		}
 	}

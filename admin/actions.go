@@ -252,7 +252,7 @@ func (s *server) promoteMessage(r *request) (any, error) { return r.changeMessag
 
 func (s *server) replayMessage(r *request) (any, error) {
 	r.refuse(r.checked())
-	m, err := s.peek(r)
+	m, err := s.peek(r.ctx, r)
 	switch {
 	case err != nil:
 		return nil, err

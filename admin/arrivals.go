@@ -9,14 +9,15 @@ func (s *server) listArrivals(r *request) (any, error) {
 	if r.wrong != nil {
 		return nil, r.wrong
 	}
-	a, err := s.b.Arrivals(r.ctx, r.name, r.query.Get("after"), limit)
+	var answer messageAnswer
+	a, err := s.b.Arrivals(answer.context(r), r.name, r.query.Get("after"), limit)
 	list := []*messageJSON{}
 	for _, m := range a.Messages {
-		list = append(list, messageToJSON(m, nil, s.clock.Now(), preview))
+		list = append(list, answer.add(m, nil, s.clock.Now(), preview))
 	}
-	return struct {
+	return answer.finish(struct {
 		Messages []*messageJSON `json:"messages"`
 		Missed   uint64         `json:"missed"`
 		Next     string         `json:"next"`
-	}{list, a.Missed, a.Next}, err
+	}{list, a.Missed, a.Next}, err)
 }

@@ -3,8 +3,10 @@ package admin
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/base64"
 	"fmt"
+	"io"
 	"net/http"
 	"slices"
 	"time"
@@ -12,6 +14,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/internal/outbound"
 )
 
 // Limits of looking at messages.
@@ -146,7 +149,9 @@ type scanJSON struct {
 }
 
 // scan calls found for the messages that match the filter of r, until that has no more room or a limit of scans is reached.
-func (s *server) scan(r *request, found func(m *bourse.Browsed, unreadable error, now time.Time) (room bool)) (scanJSON, error) {
+func (s *server) scan(
+	ctx context.Context, r *request, found func(m *bourse.Browsed, unreadable error, now time.Time) (room bool),
+) (scanJSON, error) {
 	var opts bourse.BrowseOptions
 	if r.query.Has("after") {
 		opts.After = r.locator("after", r.query.Get("after"))
@@ -158,7 +163,7 @@ func (s *server) scan(r *request, found func(m *bourse.Browsed, unreadable error
 	opts.States, opts.Since = f.states, f.since
 	j, room, read := scanJSON{Now: timeJSON(f.now), Mark: markToJSON(f.until)}, true, 0
 	var last bourse.Locator
-	for m, err := range s.b.Browse(r.ctx, r.name, opts) {
+	for m, err := range s.b.Browse(ctx, r.name, opts) {
 		if m == nil {
 			return j, err
 		}
@@ -203,14 +208,15 @@ func (r *request) locator(field, token string) bourse.Locator {
 func (s *server) listMessages(r *request) (any, error) {
 	limit, preview := r.number("limit", defaultLimit, 1, maxMessagesLimit), r.number("preview", listPreviewBytes, 0, bourse.MaxBodyBytes)
 	list := []*messageJSON{}
-	scanned, err := s.scan(r, func(m *bourse.Browsed, unreadable error, now time.Time) bool {
-		list = append(list, messageToJSON(m, unreadable, now, preview))
+	var answer messageAnswer
+	scanned, err := s.scan(answer.context(r), r, func(m *bourse.Browsed, unreadable error, now time.Time) bool {
+		list = append(list, answer.add(m, unreadable, now, preview))
 		return len(list) < limit
 	})
-	return struct {
+	return answer.finish(struct {
 		scanJSON
 		Messages []*messageJSON `json:"messages"`
-	}{scanned, list}, err
+	}{scanned, list}, err)
 }
 
 func (s *server) getSummary(r *request) (any, error) {
@@ -220,7 +226,9 @@ func (s *server) getSummary(r *request) (any, error) {
 	}
 	matched, counts := 0, map[causeJSON]int{}
 	selects, selected := r.flag("select"), newSelection()
-	scanned, err := s.scan(r, func(m *bourse.Browsed, _ error, _ time.Time) bool {
+	var account outbound.Account
+	defer account.Release()
+	scanned, err := s.scan(outbound.WithAccount(r.ctx, &account), r, func(m *bourse.Browsed, _ error, _ time.Time) bool {
 		if matched++; selects {
 			selected.add(m)
 		}
@@ -254,32 +262,41 @@ func (s *server) getSummary(r *request) (any, error) {
 }
 
 // peek is Broker.Peek for the message in the path.
-func (s *server) peek(r *request) (*bourse.Browsed, error) {
+func (s *server) peek(ctx context.Context, r *request) (*bourse.Browsed, error) {
 	l := r.locator("ref", r.ref)
 	if r.wrong != nil {
 		return nil, r.wrong
 	}
-	return s.b.Peek(r.ctx, l)
+	return s.b.Peek(ctx, l)
 }
 
 func (s *server) getMessage(r *request) (any, error) {
 	preview := r.number("preview", wholePreviewBytes, 0, bourse.MaxBodyBytes)
-	m, err := s.peek(r)
+	var answer messageAnswer
+	m, err := s.peek(answer.context(r), r)
 	if m == nil {
-		return nil, err
+		return answer.finish(nil, err)
 	}
-	return messageToJSON(m, err, s.clock.Now(), preview), nil
+	return answer.finish(answer.add(m, err, s.clock.Now(), preview), nil)
 }
 
 // getBody sends a body so that a browser saves it, whatever it holds. Nothing of the publisher's gets into a header.
 func (s *server) getBody(r *request) (any, error) {
-	m, err := s.peek(r)
+	var account outbound.Account
+	defer account.Release()
+	m, err := s.peek(outbound.WithAccount(r.ctx, &account), r)
 	if err != nil {
 		return nil, err
 	}
+	var content io.ReadSeeker = bytes.NewReader(m.Body)
+	large, seq := account.Claim(m.Body), m.Seq
+	if large != nil {
+		content = io.NewSectionReader(large, 0, int64(large.Len()))
+	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		defer large.Release()
 		w.Header().Set("Content-Type", "application/octet-stream")
-		w.Header().Set("Content-Disposition", fmt.Sprintf(`attachment; filename="message-%d.bin"`, m.Seq))
-		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(m.Body))
+		w.Header().Set("Content-Disposition", fmt.Sprintf(`attachment; filename="message-%d.bin"`, seq))
+		http.ServeContent(w, r, "", time.Time{}, content)
 	}), nil
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/outbound"
 )
 
 // maxPasses bounds an action on a queue whose messages never stop changing state.
@@ -49,7 +50,9 @@ func (s *server) selectedRemain(ctx context.Context, queue string, f *filter) (b
 		)
 		for i, l := range f.selected.locators(queue, word) {
 			lookups.Go(func() {
-				switch m, err := s.b.Peek(ctx, l); {
+				var account outbound.Account
+				defer account.Release()
+				switch m, err := s.b.Peek(outbound.WithAccount(ctx, &account), l); {
 				case m != nil:
 					remains[i] = f.selected.has(m) && f.matches(m, err == nil) && (err == nil || !f.readableOnly)
 				case !errors.Is(err, bourse.ErrNotFound) && !errors.Is(err, bourse.ErrQueueGone):

@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/outbound"
 )
 
 const (
@@ -208,49 +209,46 @@ func (ch *channel) onGet(m *frame.Method) error {
 	}
 	ctx, cancel := c.call()
 	defer cancel()
-	d, err := c.broker.Get(ctx, q.Name)
+	var account outbound.Account
+	defer account.Release()
+	d, err := c.broker.Get(outbound.WithAccount(ctx, &account), q.Name)
 	if isAny(err, bourse.ErrEmpty, bourse.ErrHeldBack) {
 		ch.send(&frame.Method{ID: frame.BasicGetEmpty})
 		return nil
 	} else if err != nil {
 		return r.explain(err)
 	}
-	properties, err := ch.propertiesOf(d)
+	out, err := ch.prepare(d, &account)
 	if err != nil {
 		return err
 	}
+	account.Release()
 	stats, _ := c.broker.QueueStats(q.Name)
 	c.mu.Lock()
 	open := ch.openLocked()
 	if open {
-		ch.deliverLocked(&frame.Method{ID: frame.BasicGetOk, Messages: count32(stats.Ready)}, d, properties, nil, m.NoAck)
+		ch.deliverLocked(&frame.Method{ID: frame.BasicGetOk, Messages: count32(stats.Ready)}, &out, nil, m.NoAck)
 	}
 	c.mu.Unlock()
 	if !open {
-		_ = d.Release(0) // an error means that the broker has done it
+		out.requeue()
 	}
 	return nil
 }
 
 func count32(n int) uint32 { return uint32(min(int64(n), math.MaxUint32)) }
 
-// propertiesOf returns the encoded properties of d. They cannot span frames, so a delivery whose properties do not fit fails.
-func (ch *channel) propertiesOf(d *bourse.Delivery) ([]byte, error) {
-	properties := encodeProperties(&d.Message, visibleDeaths(d))
-	if limit := ch.conn.frameMax; len(properties)+frame.HeaderOverhead > limit {
-		_ = d.Nack() // an error means that the broker has requeued it
-		return nil, refuse(contentTooLarge, "a message has properties of %d bytes, which exceed frame_max %d", len(properties), limit)
-	}
-	return properties, nil
-}
-
 // deliverLocked completes and sends m, which is basic.deliver or basic.get-ok, and records the delivery.
-func (ch *channel) deliverLocked(m *frame.Method, d *bourse.Delivery, properties []byte, from *source, noAck bool) {
-	c := ch.conn
+func (ch *channel) deliverLocked(m *frame.Method, out *outgoing, from *source, noAck bool) {
+	c, d := ch.conn, out.delivery
 	ch.ledger.lastTag++
 	m.DeliveryTag, m.Redelivered, m.Exchange, m.RoutingKey = ch.ledger.lastTag, d.Redelivered(), d.Exchange, d.RoutingKey
 	offset := c.out.queued
-	c.out.appendContentLocked(ch.id, m, properties, d.Body, c.frameMax)
+	if out.body == nil {
+		c.out.appendContentLocked(ch.id, m, out.properties, d.Body, c.frameMax)
+	} else {
+		c.out.appendLargeContentLocked(ch.id, m, out.properties, out.body, c.frameMax)
+	}
 	d.Message, d.Deaths = bourse.Message{Transient: d.Transient}, nil // the client may hold the delivery for days
 	if noAck {
 		c.out.batch.noAck = append(c.out.batch.noAck, d)

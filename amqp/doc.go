@@ -23,6 +23,7 @@
 //   - exchanges.go, queues.go, arguments.go, note.go: declarations; their arguments; what the broker has no setting for
 //   - publish.go, blocked.go, confirms.go, transaction.go: assembling messages; waiting for room; confirms and returns; tx
 //   - consume.go, pump.go, ledger.go, acks.go: consumers and get; delivering within the prefetch; unacked deliveries; settling them
+//   - outgoing.go: a delivery on its way to the write buffer, with a large body in the broker's budget
 //   - properties.go, headers.go: how properties are stored, and how headers and x-death are converted
 //   - timers.go: timeouts
 package amqp

@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/outbound"
 )
 
 const (
@@ -38,15 +39,22 @@ type output struct {
 type batch struct {
 	bytes      []byte
 	large      []insertion
+	bodies     []*outbound.Body   // to release once they are written
 	noAck      []*bourse.Delivery // to ack once they are written
 	replyBytes int
 }
 
-// insertion is a piece of a body that belongs before batch.bytes[at].
+// insertion is a piece of a body that belongs before batch.bytes[at]. It is body, or else size bytes of from.
 type insertion struct {
 	at   int
 	body []byte
+
+	from         *outbound.Body
+	offset, size int
 }
+
+// stages hold the pieces of an outbound.Body during a write, so that a client that does not read keeps only these in memory.
+var stages = sync.Pool{New: func() any { return new([frameMax]byte) }}
 
 // batches are pooled, so that an idle connection has no write buffer.
 var batches = sync.Pool{New: func() any { return new(batch) }}
@@ -90,12 +98,32 @@ func (o *output) appendContentLocked(channel uint16, m *frame.Method, properties
 		if len(piece) < largeBodyBytes {
 			b.bytes = append(b.bytes, piece...)
 		} else {
-			b.large = append(b.large, insertion{len(b.bytes), piece})
+			b.large = append(b.large, insertion{at: len(b.bytes), body: piece})
 			n += len(piece)
 		}
 		b.bytes = append(b.bytes, frame.End)
 	}
-	if n += len(b.bytes); m.ID == frame.BasicDeliver {
+	o.countContentLocked(m, n+len(b.bytes))
+}
+
+// appendLargeContentLocked is appendContentLocked for a body that the writer reads piece by piece, and then releases.
+func (o *output) appendLargeContentLocked(channel uint16, m *frame.Method, properties []byte, body *outbound.Body, frameMax int) {
+	b := o.openLocked()
+	before := len(b.bytes)
+	b.bytes = frame.AppendHeader(m.Append(b.bytes, channel), channel, uint64(body.Len()), properties)
+	for offset := 0; offset < body.Len(); {
+		size := min(body.Len()-offset, frameMax-frame.Overhead)
+		b.bytes = frame.AppendHead(b.bytes, frame.TypeBody, channel, size)
+		b.large = append(b.large, insertion{at: len(b.bytes), from: body, offset: offset, size: size})
+		b.bytes = append(b.bytes, frame.End)
+		offset += size
+	}
+	b.bodies = append(b.bodies, body)
+	o.countContentLocked(m, len(b.bytes)-before+body.Len())
+}
+
+func (o *output) countContentLocked(m *frame.Method, n int) {
+	if m.ID == frame.BasicDeliver {
 		o.queued += uint64(n)
 	} else {
 		o.countReplyLocked(n)
@@ -131,6 +159,9 @@ func (c *connection) write() {
 		if ok = ok && c.writeBatch(b); !ok {
 			c.abort()
 		}
+		for _, body := range b.bodies {
+			body.Release()
+		}
 		for _, d := range b.noAck { // an error means that the broker has already ended the delivery
 			if ok {
 				_ = d.Ack()
@@ -161,13 +192,14 @@ func (c *connection) writeBatch(b *batch) bool {
 	patience := cmp.Or(missedHeartbeats*c.heartbeat, stallTimeout)
 	c.mu.Unlock()
 	var pieces net.Buffers
+	var stage []byte // the part that is in use
 	size, ok := 0, true
 	flush := func() {
 		if ok = ok && c.socket.SetWriteDeadline(c.timers.now().Add(patience)) == nil; ok {
 			_, err := pieces.WriteTo(c.socket)
 			ok = err == nil
 		}
-		pieces, size = nil, 0
+		pieces, stage, size = nil, stage[:0], 0
 	}
 	add := func(all []byte) {
 		for len(all) > 0 {
@@ -178,11 +210,33 @@ func (c *connection) writeBatch(b *batch) bool {
 			}
 		}
 	}
+	if len(b.bodies) > 0 {
+		memory, _ := stages.Get().(*[frameMax]byte) // the pool holds nothing else
+		defer stages.Put(memory)
+		stage = memory[:0]
+	}
 	from := 0
 	for _, large := range b.large {
 		add(b.bytes[from:large.at])
-		add(large.body)
 		from = large.at
+		if large.from == nil {
+			add(large.body)
+			continue
+		}
+		if len(stage)+large.size > cap(stage) {
+			flush()
+		}
+		if !ok {
+			return false
+		}
+		stage = stage[:len(stage)+large.size]
+		piece := stage[len(stage)-large.size:]
+		if _, err := large.from.ReadAt(piece, int64(large.offset)); err != nil {
+			// A message cannot be left unfinished. The client never gets this close, which keeps its deliveries from counting a failure.
+			c.close(&exception{code: connectionForced, words: "a message was removed while it was being sent", cause: err}, 0)
+			return false
+		}
+		add(piece)
 	}
 	if add(b.bytes[from:]); size > 0 {
 		flush()

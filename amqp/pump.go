@@ -6,6 +6,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/outbound"
 )
 
 // source is one subscription of a consumer. Closing a subscription requeues its deliveries, while those of an AMQP consumer outlive its
@@ -76,40 +77,45 @@ func (s *source) pump() {
 	}
 }
 
-// forward sends deliveries while turnLocked returns true. It takes them one by one, so that at most one body is in memory beyond the write
-// buffer.
+// forward sends deliveries while turnLocked returns true. It takes them one by one, so that at most one body waits beyond the write buffer.
+// A large one is read within the broker's budget, which can drop it while it waits.
 func (s *source) forward(ctx context.Context, turnLocked func() bool) {
 	k, ch := s.consumer, s.consumer.channel
 	c := ch.conn
 	m := frame.Method{ID: frame.BasicDeliver, ConsumerTag: k.tag}
+	var account outbound.Account
+	ctx = outbound.WithAccount(ctx, &account)
 	c.mu.Lock()
 	for turnLocked() {
 		c.mu.Unlock()
-		d, properties, ok := s.next(ctx)
+		out, ok := s.next(ctx, &account)
+		account.Release()
 		if !ok {
 			return
 		}
 		c.mu.Lock()
 		if !turnLocked() && (!k.cancelled || !s.hasTurnLocked()) { // another pump may have used the room meanwhile
 			c.mu.Unlock()
-			_ = d.Release(0) // an error means that the broker has done it
+			out.requeue()
 			return
 		}
-		ch.deliverLocked(&m, d, properties, s, k.noAck)
+		ch.deliverLocked(&m, &out, s, k.noAck)
 	}
 	c.mu.Unlock()
 }
 
-// next returns false if no delivery follows.
-func (s *source) next(ctx context.Context) (d *bourse.Delivery, properties []byte, ok bool) {
+// next returns false if no delivery follows. account is that of ctx.
+func (s *source) next(ctx context.Context, account *outbound.Account) (out outgoing, ok bool) {
 	ch := s.consumer.channel
 	for {
 		d, err := s.subscription.Next(ctx)
 		if err == nil {
-			if properties, err = ch.propertiesOf(d); err == nil {
-				return d, properties, true
+			out, err = ch.prepare(d, account)
+			if err == nil {
+				return out, true
 			}
 		}
+		account.Release()
 		switch {
 		case ctx.Err() != nil || s.subscription.Err() != nil:
 		case errors.Is(err, bourse.ErrStorage): // the broker deals with the message, and the next one may be intact
@@ -120,7 +126,7 @@ func (s *source) next(ctx context.Context) (d *bourse.Delivery, properties []byt
 		default:
 			ch.fail(err, 0)
 		}
-		return nil, nil, false
+		return outgoing{}, false
 	}
 }
 

@@ -45,6 +45,8 @@ type cluster struct {
 	prepare func(*Node) // is called before a node starts
 	hasty   bool        // start does not wait for the cluster to form
 
+	memoryLimit int64 // of the brokers of try
+
 	mu        sync.Mutex
 	instances []*instance
 }
@@ -181,7 +183,7 @@ func (c *cluster) try(cfg Config) (*instance, error) {
 	if err != nil {
 		return nil, err
 	}
-	broker, err := bourse.NewBroker(context.Background(), bourse.Options{Engine: node})
+	broker, err := bourse.NewBroker(context.Background(), bourse.Options{Engine: node, MemoryLimit: c.memoryLimit})
 	if err != nil {
 		return nil, errors.Join(err, node.Close())
 	}

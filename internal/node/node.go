@@ -71,6 +71,7 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Node, error) {
 	n := &Node{opts: opts, engine: e, instance: replica.RandomID(), pullers: pullers{all: make(map[pullerKey]*puller)}}
 	n.Clock, n.Log, n.Guard, n.Compresses = opts.Clock, opts.Log, guard.Guard{Log: opts.Log}, opts.Compress
 	n.Gate.Init(opts.MaxPending, opts.MaxPendingBytes, opts.MemoryLimit)
+	n.Bodies.Init(opts.MemoryLimit)
 	n.routeCache.seed = maphash.MakeSeed()
 	n.forwarder = &forwarder{node: n}
 	n.forwarder.Init()

@@ -1,6 +1,8 @@
 package payload
 
 import (
+	"slices"
+	"strings"
 	"sync"
 
 	"github.com/boursemq/bourse/engine"
@@ -154,7 +156,23 @@ func fill(m *machine.Message, cmd []byte, env *machine.Envelope) (deaths []machi
 			return nil, err
 		}
 	}
-	return deaths, env.Message(cmd, m)
+	err = env.Message(cmd, m)
+	if len(m.Body) >= leastDetached {
+		detach(m)
+	}
+	return deaths, err
+}
+
+// leastDetached is the size of a body from which copying the rest of its message costs nothing in comparison.
+const leastDetached = 16 << 10
+
+// detach copies the fields that point into the memory of the body. Otherwise an unacked delivery would keep its body by its ID.
+func detach(m *machine.Message) {
+	m.ID = strings.Clone(m.ID)
+	m.Exchange = strings.Clone(m.Exchange)
+	m.RoutingKey = strings.Clone(m.RoutingKey)
+	m.GroupID = strings.Clone(m.GroupID)
+	m.Properties = slices.Clip(slices.Clone(m.Properties))
 }
 
 // transactionBuffers holds buffers for reading a whole transaction when only one of its parts is needed.

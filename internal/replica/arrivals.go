@@ -2,11 +2,13 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"time"
 
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/outbound"
 )
 
 // arrivals has the queues that callers of Arrivals follow. It is guarded by Replica.mu.
@@ -53,8 +55,15 @@ var askArrivals = newQuestion("arrivals", func(r *Replica, ctx context.Context, 
 		if err := ctx.Err(); err != nil {
 			return a, err
 		}
-		if m, ok := r.arrival(req.Queue, seq); ok {
-			a.Messages, bytes = append(a.Messages, m), bytes+len(m.Message.Body)
+		m, ok, err := r.arrival(ctx, req.Queue, seq)
+		if errors.Is(err, outbound.ErrFull) { // the older ones are missed
+			break
+		} else if err != nil {
+			return a, err
+		}
+		if ok {
+			a.Messages = append(a.Messages, m)
+			bytes += len(m.Message.Body)
 		}
 	}
 	return a, nil
@@ -62,7 +71,16 @@ var askArrivals = newQuestion("arrivals", func(r *Replica, ctx context.Context, 
 
 // Arrivals returns the newest messages of a queue, also some that have left it.
 func (r *Replica) Arrivals(ctx context.Context, req ArrivalsRequest) (Arrivals, error) {
-	return askArrivals.ask(ctx, r, req)
+	// After ErrFull other shards have used the room, and this one still has to report its position.
+	if err := r.reserveAtGuest(ctx); err != nil && !errors.Is(err, outbound.ErrFull) {
+		return Arrivals{}, err
+	}
+	if r.IsGuest() && outbound.AccountOf(ctx) != nil {
+		req.Bytes = min(req.Bytes, guessedBytes)
+	}
+	a, err := askArrivals.ask(ctx, r, req)
+	r.noteBodies(ctx, a.Messages...)
+	return a, err
 }
 
 // follow returns the position of a queue, and records its deliveries for the next followFor.
@@ -112,10 +130,16 @@ func (r *Replica) noteDeliveriesLocked(effects []machine.Effect) {
 type Arrived struct{ Seq, Count uint64 }
 
 // arrival returns the message with a seq. One that has left the queue is returned as it was at its first delivery, if follow recorded it.
-func (r *Replica) arrival(id machine.QueueID, seq uint64) (backend.Browsed, bool) {
-	m, err := r.locate(id, machine.Position{Seq: seq})
-	if err == nil && r.fill(&m) && m.Err == nil {
-		return m, true
+// The error is that of reserve.
+func (r *Replica) arrival(ctx context.Context, id machine.QueueID, seq uint64) (m backend.Browsed, ok bool, err error) {
+	read := func() bool {
+		err = r.reserve(ctx, m.Entry.Size)
+		ok = err == nil && r.fill(&m) && m.Err == nil
+		return ok || err != nil
+	}
+	m, missing := r.locate(id, machine.Position{Seq: seq})
+	if missing == nil && read() {
+		return m, ok, err
 	}
 	m = backend.Browsed{Item: machine.Item{Position: machine.Position{Seq: seq}}, QueueID: id}
 	r.mu.Lock()
@@ -126,6 +150,8 @@ func (r *Replica) arrival(id machine.QueueID, seq uint64) (backend.Browsed, bool
 		m.Shard = q.Def.ShardName()
 	}
 	r.mu.Unlock()
-	ok := m.Entry.Seq == seq && r.fill(&m) && m.Err == nil
-	return m, ok
+	if m.Entry.Seq == seq {
+		read()
+	}
+	return m, ok, err
 }

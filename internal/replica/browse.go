@@ -3,26 +3,36 @@ package replica
 import (
 	"cmp"
 	"context"
+	"errors"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/outbound"
 )
 
 // Browse appends the messages after req.Cursor to page, and returns the next cursor.
 func (r *Replica) Browse(
 	ctx context.Context, req *backend.BrowseRequest, page []backend.Browsed,
 ) ([]backend.Browsed, backend.Cursor, error) {
+	account, before := outbound.AccountOf(ctx), len(page)
+	account.Release()                             // the caller is done with the previous page
 	if moves := r.moves.Load(); !isGuest(moves) { // without a copy of the page
-		if page, next, err := r.browse(req, page); r.moves.Load() == moves {
+		if page, next, err := r.browse(ctx, req, page); r.moves.Load() == moves {
+			r.noteBodies(ctx, page[before:]...)
 			return page, next, err
 		}
+		account.Release()
+	}
+	if err := r.reserveAtGuest(ctx); err != nil {
+		return page, req.Cursor, err
 	}
 	got, err := askPage.ask(ctx, r, *req)
 	if err != nil {
 		return page, req.Cursor, err
 	}
+	r.noteBodies(ctx, got.Messages...)
 	return append(page, got.Messages...), got.Next, nil
 }
 
@@ -31,13 +41,15 @@ type browsePage struct {
 	Next     backend.Cursor
 }
 
-var askPage = newQuestion("browse", func(r *Replica, _ context.Context, req backend.BrowseRequest) (p browsePage, err error) {
-	p.Messages, p.Next, err = r.browse(&req, nil)
+var askPage = newQuestion("browse", func(r *Replica, ctx context.Context, req backend.BrowseRequest) (p browsePage, err error) {
+	p.Messages, p.Next, err = r.browse(ctx, &req, nil)
 	return p, err
 })
 
-// browse reads the bodies outside the lock.
-func (r *Replica) browse(req *backend.BrowseRequest, page []backend.Browsed) ([]backend.Browsed, backend.Cursor, error) {
+// browse reads the bodies outside the lock. A page ends early if the account of ctx has no room for its next message.
+func (r *Replica) browse(
+	ctx context.Context, req *backend.BrowseRequest, page []backend.Browsed,
+) ([]backend.Browsed, backend.Cursor, error) {
 	cur, before := req.Cursor, len(page)
 	items := make([]machine.Item, 0, machine.BrowsePage)
 	var since uint64
@@ -54,6 +66,12 @@ func (r *Replica) browse(req *backend.BrowseRequest, page []backend.Browsed) ([]
 		item := &items[i]
 		if item.Entry.Seq >= cur.End || item.Position.Number() <= since {
 			continue
+		}
+		if err := r.reserve(ctx, item.Entry.Size); errors.Is(err, outbound.ErrFull) {
+			cur.After = items[i-1].Position // the first reservation of a page waits instead
+			break
+		} else if err != nil {
+			return page[:before], req.Cursor, err
 		}
 		page = append(page, backend.Browsed{Item: *item, QueueID: cur.QueueID, Offset: offset})
 		if !r.fill(&page[len(page)-1]) {
@@ -76,8 +94,15 @@ type peek struct {
 var askMessage = newQuestion("peek", func(r *Replica, ctx context.Context, a peek) (backend.Browsed, error) {
 	for {
 		m, err := r.locate(a.Queue, a.Position)
-		if err != nil || !a.Content || r.fill(&m) {
+		if err != nil || !a.Content {
 			return m, err
+		}
+		outbound.AccountOf(ctx).Release() // so that it can wait
+		if err := r.reserve(ctx, m.Entry.Size); err != nil {
+			return backend.Browsed{}, err
+		}
+		if r.fill(&m) {
+			return m, nil
 		}
 		if err := cmp.Or(r.env.CheckOpen(), ctx.Err()); err != nil {
 			return backend.Browsed{}, err
@@ -87,7 +112,13 @@ var askMessage = newQuestion("peek", func(r *Replica, ctx context.Context, a pee
 
 // Peek returns the message that was at p as it is now.
 func (r *Replica) Peek(ctx context.Context, id machine.QueueID, p machine.Position) (backend.Browsed, error) {
-	return askMessage.ask(ctx, r, peek{id, p, true})
+	outbound.AccountOf(ctx).Release()
+	if err := r.reserveAtGuest(ctx); err != nil {
+		return backend.Browsed{}, err
+	}
+	m, err := askMessage.ask(ctx, r, peek{id, p, true})
+	r.noteBodies(ctx, m)
+	return m, err
 }
 
 // Locate is Peek without the content.

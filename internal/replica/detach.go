@@ -58,7 +58,9 @@ func (c *Consumer) endLocked(why error) {
 	}
 	c.ended = why
 	c.marked.Store(true)
-	c.buffer, c.first, c.visitor.messages = nil, 0, nil
+	c.buffer = nil
+	c.first = 0
+	c.visitor.messages.clear(&c.env.Bodies)
 }
 
 // end makes Next return err from now on, unless the consumer has already ended.

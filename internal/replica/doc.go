@@ -26,6 +26,7 @@
 //   - flows.go: waiting for the end of a flow; sending its parcels to another replica
 //   - consumer.go, detach.go: attaching a consumer; stopping, draining and closing it
 //   - buffer.go, get.go, read.go: prefetched deliveries; single ones for Get; reading their messages
+//   - largebodies.go, readahead.go: the memory limits of messages that servers send, and of those that guests get from their hosts
 //   - settle.go, acks.go: ack, nack, reject and extend; batching of acks
 //   - prefetch.go, backlog.go: how a pool sets the prefetch, and what it asks about the queue
 //   - recall.go, withdraw.go: requeuing deliveries that sit in the buffer; deliveries that the queue has ended

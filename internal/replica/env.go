@@ -21,6 +21,7 @@ type Env struct {
 	Log        *slog.Logger
 	Guard      guard.Guard
 	Gate       admit.Gate
+	Bodies     Bodies
 	Meters     meters
 	Compresses bool  // bodies that go to a log on disk
 	LostLog    error // ends consumers when their log has failed or is led elsewhere

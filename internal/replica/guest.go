@@ -3,12 +3,12 @@ package replica
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/outbound"
 )
 
 // A guest is a replica whose state is on other nodes, see engine.Placer. Its consumers are those of its node's session, and it proposes the
@@ -55,6 +55,11 @@ func (r *Replica) Host() {
 	}
 	r.moves.Add(1)
 	r.heard = nil
+	for _, c := range r.consumers { // from now on they read the log
+		c.mu.Lock()
+		c.visitor.messages.clear(&r.env.Bodies)
+		c.mu.Unlock()
+	}
 	r.copyClockLocked()
 	r.announceLocked()
 	r.resyncLocked()
@@ -66,7 +71,7 @@ type visitor struct {
 	upTo  uint64          // the last tag at the last change of hosts,
 	alive map[uint64]bool // and those up to it that were unacked then
 
-	messages map[uint64][]byte // by tag, those that have come and were not read; guarded by Consumer.mu
+	messages readAhead // guarded by Consumer.mu
 }
 
 // Receive implements engine.Sharer.
@@ -87,6 +92,9 @@ func (r *Replica) Receive(encoded []byte) error {
 	if n.first {
 		r.beginVisitLocked(&n)
 	}
+	// A message keeps all of encoded in memory, so a consumer that does not read would also keep the messages of the others.
+	shared := len(encoded) > leastAheadBytes &&
+		slices.ContainsFunc(n.effects, func(e machine.Effect) bool { return e.Consumer != n.effects[0].Consumer })
 	for i := range n.effects {
 		e := &n.effects[i]
 		switch c := r.consumers[e.Consumer]; {
@@ -94,6 +102,9 @@ func (r *Replica) Receive(encoded []byte) error {
 		case e.Kind != machine.EffectDeliver:
 			r.dispatchLocked(c, e)
 		case e.Tag > c.lastTag:
+			if shared {
+				n.messages[i] = slices.Clone(n.messages[i])
+			}
 			c.keepMessage(e.Tag, n.messages[i])
 			r.deliverLocked(c, e, n.clock.Ahead, n.now)
 		}
@@ -130,17 +141,18 @@ func (c *Consumer) keepMessage(tag uint64, stored []byte) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.ended != nil { // nothing would give the memory back
+		return
+	}
 	v := &c.visitor
-	if v.messages == nil {
-		v.messages = map[uint64][]byte{}
+	if unacked := v.view.unacked; len(v.messages.byTag) > 2*unacked+8 {
+		for kept := range v.messages.byTag {
+			if _, buffered := c.findLocked(kept); !buffered && kept+uint64(unacked) < tag {
+				v.messages.take(&c.env.Bodies, kept)
+			}
+		}
 	}
-	if unacked := v.view.unacked; len(v.messages) > 2*unacked+8 {
-		maps.DeleteFunc(v.messages, func(kept uint64, _ []byte) bool {
-			_, buffered := c.findLocked(kept)
-			return !buffered && kept+uint64(unacked) < tag
-		})
-	}
-	v.messages[tag] = stored
+	v.messages.put(&c.env.Bodies, tag, stored)
 }
 
 // place is where a log has a message.
@@ -148,9 +160,6 @@ type place struct {
 	Ref  engine.Ref
 	Part uint8
 }
-
-// fetchedBytes is how much a guest reads ahead when it has to ask for a message.
-const fetchedBytes = 1 << 20
 
 // askMessages returns the stored messages, as far as they can be read. The error is that of the first.
 var askMessages = newQuestion("messages", func(r *Replica, _ context.Context, places []place) (all [][]byte, _ error) {
@@ -164,28 +173,41 @@ var askMessages = newQuestion("messages", func(r *Replica, _ context.Context, pl
 	return all, nil
 })
 
+// fetch asks a host for stored messages that have about that many bytes.
+func (r *Replica) fetch(ctx context.Context, places []place, bytes int64) ([][]byte, error) {
+	if bytes >= outbound.Large {
+		room, err := r.env.Bodies.fetching.Reserve(ctx, bytes)
+		if err != nil {
+			return nil, err
+		}
+		defer room.Release()
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer r.env.Clock.AfterFunc(5*glanceLimit, cancel)() // the context of the call that reads cannot end this wait
+	return askMessages.ask(ctx, r, places)
+}
+
 // storedMessage returns the message of a delivery at a guest.
 func (c *Consumer) storedMessage(d *backend.Delivery) ([]byte, error) {
 	c.mu.Lock()
-	v := &c.visitor
-	if stored, ok := v.messages[d.Tag]; ok {
-		delete(v.messages, d.Tag)
+	ahead, bodies := &c.visitor.messages, &c.env.Bodies
+	if stored := ahead.take(bodies, d.Tag); stored != nil {
 		c.mu.Unlock()
 		return stored, nil
 	}
 	places, tags, bytes := []place{{d.Ref, d.Part}}, []uint64{d.Tag}, int64(d.Size)
-	for i := c.first; i < len(c.buffer) && bytes+int64(c.buffer[i].Size) <= fetchedBytes; i++ {
+	limit := min(fetchedBytes, bytes+ahead.room(bodies))
+	for i := c.first; i < len(c.buffer) && bytes+int64(c.buffer[i].Size) <= limit; i++ {
 		next := &c.buffer[i]
-		if bytes += int64(next.Size); v.messages[next.Tag] == nil {
+		bytes += int64(next.Size)
+		if ahead.byTag[next.Tag] == nil {
 			places, tags = append(places, place{next.Ref, next.Part}), append(tags, next.Tag)
 		}
 	}
 	c.mu.Unlock()
 
-	ctx, cancel := context.WithCancel(c.env.Mode.Lifetime(c.id))
-	defer cancel()
-	defer c.env.Clock.AfterFunc(5*glanceLimit, cancel)() // the caller's context cannot end this wait
-	all, err := askMessages.ask(ctx, c.Replica, places)
+	all, err := c.Replica.fetch(c.env.Mode.Lifetime(c.id), places, bytes)
 	if errors.Is(err, engine.ErrNoQuorum) { // the message is intact, so it must not wait for its deadline
 		c.Requeue(d.Ticket)
 		c.withdraw(d.Tag, backend.ByDeadline)
@@ -195,13 +217,8 @@ func (c *Consumer) storedMessage(d *backend.Delivery) ([]byte, error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for i := 1; i < min(len(all), len(tags)); i++ {
-		if len(all[i]) > 0 {
-			if v.messages == nil {
-				v.messages = map[uint64][]byte{}
-			}
-			v.messages[tags[i]] = all[i]
-		}
+	for i := 1; i < min(len(all), len(tags)) && c.ended == nil; i++ {
+		ahead.put(bodies, tags[i], all[i])
 	}
 	return all[0], nil
 }

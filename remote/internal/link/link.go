@@ -44,6 +44,10 @@ type Link struct {
 	// KeepAlive, if set before the first Run, makes the link acknowledge bytes that arrive when it has written nothing for that long.
 	// Otherwise a peer that sends a large frame over a slow connection would hear nothing.
 	KeepAlive time.Duration
+	// Broken must be set before EndWith is used. Flush calls it if a body cannot be read, so that the stream cannot continue.
+	Broken func(error)
+
+	chunks []chunk // the stream before base, as far as it is not acknowledged; owned by the goroutine of Flush
 
 	wake  func() // fixed, like began
 	began time.Time
@@ -105,6 +109,9 @@ func (l *Link) Rest() {
 	l.idle.Store(true)
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.acked < l.base {
+		return
+	}
 	if rest := l.out[l.acked-l.base:]; cap(l.out) > idleBytes && len(rest) < cap(l.out)/64 {
 		l.out, l.base = append([]byte(nil), rest...), l.acked
 	}
@@ -112,13 +119,14 @@ func (l *Link) Rest() {
 
 // Flush writes the queued frames, if there is a connection. After a failed write it waits for the next one.
 func (l *Link) Flush() {
+	l.releaseChunks()
 	l.mu.Lock()
 	conn := l.conn
 	if conn == nil {
 		l.mu.Unlock()
 		return
 	}
-	if done := int(l.acked - l.base); done > 0 && done >= len(l.out)/2 {
+	if done := int(max(l.acked, l.base) - l.base); done > 0 && done >= len(l.out)/2 {
 		l.out, l.base = l.out[:copy(l.out, l.out[done:])], l.acked
 	}
 	if got := l.received.Load(); l.owes.Swap(false) || got-l.told >= ackBytes || got > l.told && l.written < l.endLocked() {
@@ -126,16 +134,23 @@ func (l *Link) Flush() {
 		l.out, l.told = Finish(binary.AppendUvarint(AppendHeader(l.out, kindAck), got), start), got
 		l.backlog.Add(int64(len(l.out) - start))
 	}
-	b := l.out[l.written-l.base:]
-	l.written += uint64(len(b))
+	from, inChunks := l.written, l.written < l.base
+	b := l.out[max(from, l.base)-l.base:]
+	l.written = l.endLocked()
 	l.mu.Unlock()
-	if len(b) == 0 {
+	if len(b) == 0 && !inChunks {
 		return
 	}
 	if l.KeepAlive > 0 {
 		l.wrote.Store(l.heard.Load()) // near enough, and no call of the clock
 	}
-	if _, err := conn.Write(b); err != nil {
+	var err error
+	if inChunks {
+		err = l.writeChunks(conn, from, b)
+	} else {
+		_, err = conn.Write(b)
+	}
+	if err != nil {
 		l.detach(conn)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/outbound"
 	"github.com/boursemq/bourse/remote/internal/link"
 	"github.com/boursemq/bourse/remote/internal/protocol"
 )
@@ -123,7 +124,11 @@ func (c *session) runCall(ctx context.Context, r *request, h handler, args []byt
 		c.watch(ctx, r, args)
 		return
 	}
+	var account *outbound.Account
 	if h.order == largeResult {
+		account = &outbound.Account{Copies: answerCopies}
+		defer account.Release()
+		ctx = outbound.WithAccount(ctx, account)
 		select {
 		case c.queries <- struct{}{}:
 			r.sent = func() { <-c.queries }
@@ -136,6 +141,9 @@ func (c *session) runCall(ctx context.Context, r *request, h handler, args []byt
 	if err != nil {
 		c.violated(err)
 		return
+	}
+	if account != nil {
+		answer, r.parts = account.Split(answer)
 	}
 	r.finish(answer)
 }
@@ -308,6 +316,7 @@ func (c *session) replay(ctx context.Context, a protocol.Replaying) ([]backend.R
 	if len(a.Moves) > maxMoves {
 		return nil, engine.Invalid("Moves", "has %d, the limit is %d", len(a.Moves), maxMoves)
 	}
+	ctx = outbound.WithAccount(ctx, nil) // the answer has no bodies
 	outcomes := make([]backend.ReplayOutcome, len(a.Moves))
 	var moves []backend.Revision
 	var places []int
@@ -350,7 +359,13 @@ func (c *session) arrivals(ctx context.Context, a protocol.Following) (found bac
 	if err = c.mayUse(Consume, a.Queue); err != nil {
 		return found, err
 	}
-	return c.backend.Arrivals(ctx, a.Queue, a.After, a.Limit)
+	found, err = c.backend.Arrivals(ctx, a.Queue, a.After, a.Limit)
+	var bodies [][]byte
+	for i := range found.Messages {
+		bodies = append(bodies, found.Messages[i].Message.Body)
+	}
+	outbound.AccountOf(ctx).Arrange(bodies)
+	return found, err
 }
 
 // mayTrack admits publishers too, who want to know what became of their jobs.

@@ -163,7 +163,10 @@ func init() {
 			return protocol.None{}, d.close(a.Lost)
 		})
 	handleWait(protocol.CatchUp, func(d *consumer, _ context.Context) error { d.CatchUp(); return nil })
-	handleWait(protocol.AwaitSteps, func(d *consumer, _ context.Context) error { d.AwaitSteps(); return nil })
+	handleWait(protocol.AwaitSteps, func(d *consumer, ctx context.Context) error {
+		d.AwaitSteps()
+		return d.awaitSent(ctx)
+	})
 	handleWait(protocol.Stop, func(d *consumer, _ context.Context) error { <-d.Stop(); return nil })
 	handleWait(protocol.Cancel, func(d *consumer, ctx context.Context) error { return d.Cancel(ctx) })
 	handleConsumer(protocol.Resize, false, func(a protocol.Resizing) uint64 { return a.Consumer }, (*consumer).resize)

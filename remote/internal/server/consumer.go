@@ -14,6 +14,7 @@ import (
 	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/outbound"
 	"github.com/boursemq/bourse/internal/payload"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/remote/internal/link"
@@ -26,7 +27,8 @@ type consumer struct {
 	id     uint64
 	credit bool // the client controls the prefetch
 
-	backend.Consumer // fixed once ready is set, like the next two
+	backend.Consumer                    // fixed once ready is set, like the next three
+	bodies           backend.BodySource // the same consumer; nil if the backend is in another process
 	info             backend.ConsumerInfo
 	pulled           *backend.Ticket // the only delivery, for a Get; all clients share the backend's consumer
 	ready            bool            // guarded by session.mu
@@ -39,6 +41,8 @@ type consumer struct {
 	prefetch   [2]atomic.Int32  // with credit, of the queue and of its overlay
 	lastTag    [2]atomic.Uint64 // likewise, of the last delivery that was sent
 
+	sent atomic.Pointer[chan struct{}] // see awaitSent
+
 	// attaching orders StandAside before the close. A prefetch is an attach command, which would bring the consumer back.
 	attaching sync.Mutex
 
@@ -49,6 +53,8 @@ type consumer struct {
 	polling  atomic.Bool
 	told     bool // of its end
 	stopped  bool // it gets no more deliveries; a further Take would only wake it again
+
+	awaitedBytes int64 // the size of the delivery for which it is in session.waiting; else 0
 }
 
 // side is 1 for the overlay of a queue, and otherwise 0.
@@ -140,6 +146,7 @@ func (c *session) attach(ctx context.Context, a protocol.Attaching) (info backen
 		return info, err
 	}
 	d.info = d.Info()
+	d.bodies, _ = d.Consumer.(backend.BodySource)
 	d.settings = d.info.Queue.Settings
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -158,7 +165,10 @@ func (c *session) get(ctx context.Context, a protocol.Getting) (got protocol.Got
 	var m machine.Message
 	var details backend.Details
 	if d.Consumer, d.taken[0], err = c.backend.Get(ctx, a.Queue); err == nil {
-		details, err = d.Read(&d.taken[0], new(payload.Slab), &m)
+		err = backend.ReadPulled(ctx, d.Consumer, &d.taken[0], func() (body []byte, err error) {
+			details, err = d.Read(&d.taken[0], new(payload.Slab), &m)
+			return m.Body, err
+		})
 	}
 	if err != nil {
 		c.unregister(d)
@@ -264,13 +274,16 @@ const roundBytes = 64 << 10
 // send sends the deliveries of d that fit, and then its state.
 func (d *consumer) send() {
 	d.dirty.Store(false)
+	if sent := d.sent.Load(); sent != nil {
+		defer d.reportSent(sent)
+	}
 	if d.closed.Load() || d.told {
 		return
 	}
 	c, answered := d.s, d.answered.Swap(false)
 	d.sendEpoch()
 	slab, _ := slabs.Get().(*payload.Slab) // the pool holds nothing else
-	for sent := 0; !d.stopped && d.untaken.Load() < protocol.ConsumerWindow; {
+	for sent := 0; !d.stopped && d.awaitedBytes == 0 && d.untaken.Load() < protocol.ConsumerWindow; {
 		if sent >= roundBytes || sent > 0 && c.link.Backlog() >= maxBacklog {
 			d.Wake()
 			break
@@ -280,7 +293,11 @@ func (d *consumer) send() {
 		if len(got) == 0 {
 			break
 		}
-		sent += d.deliver(&got[0], slab)
+		if got[0].Size >= outbound.Large && d.bodies != nil {
+			sent += d.deliverLarge(got, slab)
+		} else {
+			sent += d.deliver(&got[0], slab)
+		}
 		slab.Rewind() // the link has a copy; fewer collections matter, since each scans the stacks of all clients
 	}
 	slabs.Put(slab)
@@ -305,8 +322,18 @@ func (d *consumer) deliver(got *backend.Delivery, slab *payload.Slab) (bytes int
 	}
 	d.lastTag[side(got.Overlay)].Store(max(got.Tag, d.lastTag[side(got.Overlay)].Load()))
 	c, headers := d.s, codec.EncodeHeaders(m.Headers)
+	var large *outbound.Body
+	if len(m.Body) >= outbound.Large && d.bodies != nil {
+		large = d.bodies.Budget().Keep(m.Body, d.bodies.Reloader(got))
+		m.Body = nil // it is the end of the frame
+	}
 	b := wire.AppendUvarint(c.link.Begin(protocol.FrameDelivery), d.id)
-	bytes = c.link.End(protocol.AppendDelivery(b, got, details.Tag, protocol.Content{Deaths: details.Deaths, Err: err}, &m, headers))
+	b = protocol.AppendDelivery(b, got, details.Tag, protocol.Content{Deaths: details.Deaths, Err: err}, &m, headers)
+	if large == nil {
+		bytes = c.link.End(b)
+	} else {
+		bytes = c.link.EndWith(b, outbound.Part{Body: large})
+	}
 	d.untaken.Add(int64(bytes - link.HeaderBytes))
 	c.delivered.Add(1)
 	return bytes

@@ -12,6 +12,7 @@ import (
 	"github.com/boursemq/bourse/internal/chans"
 	"github.com/boursemq/bourse/internal/codec"
 	"github.com/boursemq/bourse/internal/machine"
+	"github.com/boursemq/bourse/internal/outbound"
 	"github.com/boursemq/bourse/internal/wire"
 	"github.com/boursemq/bourse/remote/internal/link"
 	"github.com/boursemq/bourse/remote/internal/protocol"
@@ -37,6 +38,7 @@ type session struct {
 
 	published, delivered atomic.Uint64
 	topology             *machine.Topology // the one whose settings the consumers have; owned by the sender
+	waiting              waitingLine
 	publisher            publisher
 
 	mu        sync.Mutex
@@ -78,8 +80,9 @@ type request struct {
 	id     uint64
 	class  int
 	bytes  int
-	answer []byte // error and result; nil for a stored publish
-	sent   func() // called when the answer has left the outbox; may be nil
+	answer []byte          // error and result; nil for a stored publish
+	parts  []outbound.Part // the rest of an answer that has large bodies
+	sent   func()          // called when the answer has left the outbox; may be nil
 
 	cancel    func(why error) // guarded by session.mu, like the fields below; nil: not possible now
 	pending   backend.Abandoner
@@ -94,6 +97,7 @@ func newSession(s *Server, conn *connection, local bool, who backend.ClientStats
 		requests: map[uint64]*request{}, consumers: map[uint64]*consumer{}, inboxes: map[machine.QueueID]backend.Consumer{},
 	}
 	c.link = link.New(c.notify)
+	c.link.Broken = c.bodyGone
 	c.link.KeepAlive = s.Lease / 4 // longer than between two pings
 	c.calling, c.abort = context.WithCancel(context.Background())
 	return c
@@ -246,6 +250,7 @@ func (c *session) run() {
 			c.link.Flush()
 		case <-c.over:
 			c.finishSession(&spare)
+			c.releaseBodies()
 			return
 		}
 	}
@@ -288,9 +293,11 @@ func (c *session) send(spare *outbox) {
 	for i := range box.events { // they concern deliveries of earlier rounds
 		box.events[i].send()
 	}
+	c.serveWaiting() // before small deliveries fill the link
 	for _, d := range box.dirty {
 		d.send()
 	}
+	c.serveWaiting() // for those that have just got in line
 	c.sendAnswers(box.answers)
 	if box.ping != nil {
 		pong := protocol.Pong{Sent: *box.ping, Now: c.clock.Now(), Health: c.backend.Health()}
@@ -308,7 +315,7 @@ func (c *session) send(spare *outbox) {
 func (c *session) sendAnswers(all []*request) {
 	for len(all) > 0 {
 		if r := all[0]; r.answer != nil {
-			c.link.End(append(wire.AppendUvarint(c.link.Begin(protocol.FrameAnswer), r.id), r.answer...))
+			c.link.EndWith(append(wire.AppendUvarint(c.link.Begin(protocol.FrameAnswer), r.id), r.answer...), r.parts...)
 			if all = all[1:]; r.sent != nil {
 				r.sent()
 			}

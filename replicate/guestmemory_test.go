@@ -1,0 +1,66 @@
+package replicate
+
+// Goal: consumers at a guest that do not read take a bounded amount of its memory, and get their messages later. Method: the heap of a
+// simulated cluster, before and after they subscribe.
+
+import (
+	"bytes"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/outbound"
+)
+
+// It does not run in parallel with other tests, since they share the heap.
+func TestGuestsBoundWhatTheyReadAhead(t *testing.T) { inBubble(t, testGuestsBoundWhatTheyReadAhead) }
+
+func testGuestsBoundWhatTheyReadAhead(t *testing.T) {
+	const consumers, size = 16, 1 << 20
+	c := newJoinCluster(t, 3, 3)
+	c.base.Replicas, c.base.Groups = 1, 1
+	c.memoryLimit = 8 << 20
+	all, queues, ctx := c.launch(), queueNames(consumers), ctxOf(t)
+	declarations := []bourse.Declaration{bourse.Exchange{Name: "all", Kind: bourse.Fanout}}
+	for _, name := range queues {
+		declarations = append(declarations, bourse.Queue{Name: name, AtomicSet: "all"}, bourse.Binding{Exchange: "all", Queue: name})
+	}
+	c.ok(all[0].broker.Declare(ctx, declarations...))
+	c.ok(all[0].broker.PauseMoves(ctx, true))
+	c.settle(all...)
+	_, guests := hostsAndGuests(all, c.nodesOf(all[0], queues[0]))
+	guest, body := guests[0].broker, brokertest.Noise(0, size)
+	c.ok(guest.Publish(ctx, bourse.Message{Exchange: "all", Body: body}))
+
+	growth := brokertest.HeapGrowth()
+	var subs []*bourse.Subscription
+	for _, name := range queues {
+		subs = append(subs, brokertest.Consume(t, guest, name, 1))
+	}
+	require.Less(t, growth(), int64(consumers*size/2))
+
+	// As a server does: each body is dropped for the later ones, and comes from the host again.
+	var kept []*outbound.Body
+	for _, sub := range subs[:4] {
+		var account outbound.Account
+		d, err := sub.Next(outbound.WithAccount(ctx, &account))
+		c.ok(err)
+		kept = append(kept, account.Claim(d.Body))
+		account.Release()
+	}
+	var account outbound.Account
+	for m, err := range guest.Browse(outbound.WithAccount(ctx, &account), queues[0], bourse.BrowseOptions{}) {
+		c.ok(err)
+		kept = append(kept, account.Claim(m.Body))
+	}
+	account.Release()
+	require.Len(t, kept, 5)
+	for _, k := range kept {
+		got := make([]byte, size)
+		_, err := k.ReadAt(got, 0)
+		c.ok(err)
+		require.True(t, bytes.Equal(body, got))
+	}
+}
