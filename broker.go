@@ -28,6 +28,7 @@ type Broker struct {
 	guard    guard.Guard
 	workers  *pool.Workers
 	draining chan struct{} // closed when Work must stop
+	newDir   bool          // see backend.Parts
 
 	closing  atomic.Bool
 	deadEnds atomic.Pointer[deadEnds]
@@ -54,6 +55,7 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 		return nil, errorf("open: %w", err)
 	}
 	defer logging.Flush(opts.Logger)
+	newDir := opts.Engine == nil && opts.Dir != "" && !local.HasLog(opts.Dir)
 	e := opts.Engine
 	if own, ok := e.(statsEngine); ok {
 		e = own.Engine
@@ -75,6 +77,7 @@ func NewBroker(ctx context.Context, opts Options) (*Broker, error) {
 		return nil, errorf("open: %w", errors.Join(err, e.Close()))
 	}
 	b := brokerOn(n, keeper, opts.Logger)
+	b.newDir = newDir
 	if member, ok := e.(engine.Resizer); ok {
 		member.OnRemoval(b.Shutdown)
 	}
@@ -99,7 +102,7 @@ func init() {
 	}
 	backend.PartsOf = func(broker any) backend.Parts {
 		b, _ := broker.(*Broker)
-		return backend.Parts{Backend: b.backend, Clock: b.clock, Log: b.log, BeforeClose: b.beforeClose}
+		return backend.Parts{Backend: b.backend, Clock: b.clock, Log: b.log, NewDir: b.newDir, BeforeClose: b.beforeClose}
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/credential"
 	"github.com/boursemq/bourse/internal/errtext"
 	"github.com/boursemq/bourse/remote/internal/auth"
 	"github.com/boursemq/bourse/remote/internal/server"
@@ -22,6 +23,9 @@ const DefaultLease = 10 * time.Second
 type ServerOptions struct {
 	// Secret is what the server's TLS key and the tokens of its clients are derived from. It has at least 32 random bytes, such as the
 	// output of `bourse secret`, and is the same on all nodes of a cluster. It may be replicate.Config.Secret. Clients never get it.
+	//
+	// A text that is a secret only by mistake, such as a path or a line with BOURSE_SECRET=, is refused if the broker has just created
+	// its Options.Dir. Otherwise it is used as it is, with a warning, so that its tokens stay valid.
 	Secret string
 	// PreviousSecret keeps the tokens of an earlier Secret valid during a rotation.
 	PreviousSecret string
@@ -81,6 +85,17 @@ func (o *ServerOptions) config() (cfg server.Config, err error) {
 	return cfg, err
 }
 
+// checkMistakes refuses a secret that is probably not the intended one, unless tokens may have been made from it already.
+func (o *ServerOptions) checkMistakes(of backend.Parts) error {
+	mistake := credential.Mistake(o.Secret)
+	if mistake != nil && of.NewDir {
+		return engine.Invalid("ServerOptions.Secret", "%s", credential.Refusal(mistake))
+	}
+	credential.Warn(of.Log, "ServerOptions.Secret", mistake)
+	credential.Warn(of.Log, "ServerOptions.PreviousSecret", credential.Mistake(o.PreviousSecret))
+	return nil
+}
+
 // Server serves a broker to the clients of Dial. It is safe for concurrent use.
 type Server struct{ s *server.Server }
 
@@ -94,6 +109,9 @@ func NewServer(b *bourse.Broker, opts ServerOptions) (*Server, error) {
 		err = engine.Invalid("broker", "is nil")
 	}
 	var s *server.Server
+	if err == nil {
+		err = opts.checkMistakes(backend.PartsOf(b))
+	}
 	if err == nil {
 		s, err = server.New(backend.PartsOf(b), cfg)
 	}

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/boursemq/bourse/internal/credential"
 	"github.com/boursemq/bourse/replicate/internal/mtls"
 )
 
@@ -41,6 +42,9 @@ func (c Config) checkTLS() error {
 			return invalid(s.field, "%v", err)
 		}
 	}
+	if err := c.checkMistakes(); err != nil {
+		return err
+	}
 	switch noFiles := c.CAFile+c.CertFile+c.KeyFile == ""; {
 	case c.Secret == "" && c.PreviousSecret != "":
 		return invalid("Secret", "is empty, but PreviousSecret is set")
@@ -62,6 +66,18 @@ func (c Config) checkTLS() error {
 		err = fileError(credentials.Check())
 	}
 	return err
+}
+
+// checkMistakes refuses a secret that is probably not the intended one, unless the node has run before. A previous secret is never
+// refused, since a rotation is the way out.
+func (c Config) checkMistakes() error {
+	mistake := credential.ClusterMistake(c.Secret)
+	if mistake != nil && !isNodeDir(c.Dir) && !exists(c.Dir, rejoinFolder) {
+		return invalid("Secret", "%s", credential.Refusal(mistake))
+	}
+	credential.Warn(c.Logger, "Config.Secret", mistake)
+	credential.Warn(c.Logger, "Config.PreviousSecret", credential.ClusterMistake(c.PreviousSecret))
+	return nil
 }
 
 // certHost returns the name that the certificate of the member with an address must have.

@@ -118,6 +118,8 @@ type Parts struct {
 	Backend Backend
 	Clock   *clock.Keeper
 	Log     *slog.Logger
+	// NewDir says that NewBroker has begun the log in Options.Dir, so that no client can depend on an earlier run.
+	NewDir bool
 	// BeforeClose registers a function that Close calls before it closes the backend. ok is false if Close has already begun.
 	BeforeClose func(f func()) (remove func(), ok bool)
 }

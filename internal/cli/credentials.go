@@ -7,11 +7,9 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"strings"
-	"unicode/utf16"
-	"unicode/utf8"
+	"path/filepath"
 
-	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/credential"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -47,10 +45,14 @@ func (c *call) origin(s source) string {
 
 const maxCredentialBytes = 64 << 10
 
-// credential returns "" if there is none. Its errors do not repeat the file name, which may be the credential by mistake.
+// credential returns the content of a source as it is, or "" if there is none. Its errors do not repeat the file name, which may be the
+// credential by mistake.
 func (c *call) credential(s source) (string, error) {
 	if !c.given(s.option) {
-		return decoded(os.Getenv(s.variable)), nil
+		if text := os.Getenv(s.variable); !credential.IsBlank(text) {
+			return text, nil
+		}
+		return "", nil
 	}
 	if text, ok := c.credentials[s]; ok {
 		return text, nil
@@ -62,8 +64,8 @@ func (c *call) credential(s source) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("cannot read the file of -%s: %w", s.option, err)
 	}
-	text := decoded(string(content))
-	if text == "" {
+	text := string(content)
+	if credential.IsBlank(text) {
 		return "", fmt.Errorf("the file of -%s is empty", s.option)
 	}
 	if c.credentials == nil {
@@ -73,34 +75,32 @@ func (c *call) credential(s source) (string, error) {
 	return text, nil
 }
 
-// decoded removes what editors and shells add to text: a byte order mark, surrounding white space, and the UTF-16 of Windows
-// PowerShell. A secret of raw random bytes stays as it is.
-func decoded(text string) string {
-	const space = " \t\r\n"
-	if wide, ok := strings.CutPrefix(text, "\xff\xfe"); ok && len(wide)%2 == 0 && strings.Count(wide, "\x00") > len(wide)/4 {
-		units := make([]uint16, len(wide)/2)
-		for i := range units {
-			units[i] = uint16(wide[2*i]) | uint16(wide[2*i+1])<<8
-		}
-		text = string(utf16.Decode(units))
-	}
-	if !utf8.ValidString(text) {
-		return text
-	}
-	return strings.Trim(strings.TrimPrefix(text, "\ufeff"), space)
-}
-
 // secret is credential for a secret, which it validates.
 func (c *call) secret(s source) (string, error) {
-	secret, err := c.credential(s)
+	content, err := c.credential(s)
+	secret := credential.SecretInFile(content)
 	if err != nil || secret == "" {
 		return "", err
 	}
-	_, err = remote.NewToken(secret, "any")
-	if invalid, ok := errors.AsType[*bourse.InvalidError](err); ok {
-		err = fmt.Errorf("the secret in %s %s", c.origin(s), invalid.Reason)
+	if err := credential.CheckServerSecret(secret); err != nil {
+		return "", fmt.Errorf("the secret in %s %w", c.origin(s), err)
 	}
-	return secret, err
+	return secret, nil
+}
+
+// refuseMistake refuses a secret that is probably not the intended one, before dir is created. For a directory that exists, the server
+// warns.
+func (c *call) refuseMistake(secret, dir string) error {
+	mistake := credential.Mistake(secret)
+	if mistake == nil {
+		return nil
+	}
+	for _, name := range []string{"FORMAT", "raft+log", "dragonboat.ds", "replaced+rejoin"} {
+		if _, err := os.Lstat(filepath.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+	}
+	return fmt.Errorf("the secret in %s %s", c.origin(secretSource), credential.Refusal(mistake))
 }
 
 func printSecret(c *call) error {
@@ -127,6 +127,10 @@ func printToken(c *call) error {
 	token, err := remote.NewToken(secret, c.args[0])
 	if err != nil {
 		return err
+	}
+	if mistake := credential.Mistake(secret); mistake != nil {
+		c.note("warning: the secret in %s %v. The token is valid only at a server that has the same mistake",
+			c.origin(secretSource), mistake)
 	}
 	return c.say("%s", token)
 }

@@ -3,16 +3,16 @@ package cli
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
-	"strings"
 	"time"
-	"unicode"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/admin"
 	"github.com/boursemq/bourse/amqp"
+	"github.com/boursemq/bourse/internal/credential"
 )
 
 // amqpStopTimeout is how long AMQP consumers may take to settle their deliveries after a signal.
@@ -71,23 +71,13 @@ func (a *amqpConfig) readLogins(c *call) error {
 	if err != nil {
 		return err
 	}
+	logins, err := credential.Logins(text)
+	if bad, ok := errors.AsType[*credential.LoginError](err); ok {
+		return fmt.Errorf("login %d in %s %s", bad.Number, c.origin(amqpLoginsSource), bad.Reason)
+	}
 	a.passwords = map[string]string{}
-	for line := range strings.Lines(text) {
-		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
-			continue
-		}
-		user, password, _ := strings.Cut(line, ":")
-		switch user, password = strings.TrimSpace(user), strings.TrimSpace(password); {
-		case strings.Contains(password, " #"):
-			return fmt.Errorf("login %d in %s ends with a comment, which needs its own line", len(a.passwords)+1,
-				c.origin(amqpLoginsSource))
-		case user == "" || password == "" || strings.ContainsFunc(line, unicode.IsControl):
-			return fmt.Errorf("login %d in %s is not USER:PASSWORD", len(a.passwords)+1, c.origin(amqpLoginsSource))
-		case a.passwords[user] != "":
-			return fmt.Errorf("login %d in %s repeats a user", len(a.passwords)+1, c.origin(amqpLoginsSource))
-		default:
-			a.passwords[user] = password
-		}
+	for _, login := range logins {
+		a.passwords[login.User] = login.Password
 	}
 	if len(a.passwords) == 0 {
 		return fmt.Errorf("-amqp needs lines of USER:PASSWORD in %v", amqpLoginsSource)

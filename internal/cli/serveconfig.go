@@ -6,11 +6,10 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"strings"
 	"time"
-	"unicode"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/credential"
 	"github.com/boursemq/bourse/remote"
 )
 
@@ -114,6 +113,9 @@ func (cfg *serveConfig) readListen(c *call, address string) (err error) {
 	if cfg.server.Secret, err = c.secret(secretSource); err != nil {
 		return err
 	}
+	if err := c.refuseMistake(cfg.server.Secret, cfg.broker.Dir); err != nil {
+		return err
+	}
 	if cfg.server.PreviousSecret, err = c.secret(previousSource); err != nil {
 		return err
 	}
@@ -139,16 +141,21 @@ func (cfg *serveConfig) readHTTP(c *call, address string, noUI bool) (err error)
 		cfg.whyNoUI = "-no-ui is set"
 		return err
 	}
-	if cfg.login, err = c.credential(loginSource); err != nil {
+	text, err := c.credential(loginSource)
+	if err != nil {
 		return err
 	}
-	switch user, password, _ := strings.Cut(cfg.login, ":"); {
-	case cfg.login == "" && c.given("http"):
+	switch logins, err := credential.Logins(text); {
+	case text == "" && c.given("http"):
 		return fmt.Errorf("-http needs USER:PASSWORD in %v, or -no-ui to serve only metrics and probes", loginSource)
-	case cfg.login == "":
+	case text == "":
 		cfg.whyNoUI = "there is no login in " + loginSource.String()
-	case user == "" || password == "" || strings.ContainsFunc(cfg.login, unicode.IsControl):
-		return fmt.Errorf("%s must hold one line USER:PASSWORD, in which neither is empty", c.origin(loginSource))
+	case err != nil:
+		return fmt.Errorf("%s must hold one line USER:PASSWORD, but %w", c.origin(loginSource), err)
+	case len(logins) != 1:
+		return fmt.Errorf("%s must hold one line USER:PASSWORD, and has %d", c.origin(loginSource), len(logins))
+	default:
+		cfg.login = logins[0].User + ":" + logins[0].Password
 	}
 	return nil
 }
@@ -175,7 +182,7 @@ func certified(option, certFile, keyFile string) (*tls.Config, error) {
 		if err != nil {
 			return nil, err
 		}
-		pem[i] = []byte(decoded(string(content)))
+		pem[i] = credential.PEM(content)
 	}
 	pair, err := tls.X509KeyPair(pem[0], pem[1])
 	if err != nil {

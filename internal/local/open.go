@@ -77,6 +77,12 @@ func RefuseNodeDir(dir string) error {
 	return nil
 }
 
+// HasLog reports whether a broker has run in dir before.
+func HasLog(dir string) bool {
+	names, _ := storage.OS.ReadDir(dir) // the caller's next step reports an error
+	return slices.Contains(names, "FORMAT")
+}
+
 // retired reports whether replicate.Import has taken its last step in dir. After a crash before that step the directory is still usable.
 func retired(dir string) bool {
 	const format = "bourse log, format 9999\n"

@@ -34,14 +34,14 @@ import (
 	"time"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/boursemq/bourse/internal/credential"
 )
 
 const (
-	minSecretBytes = 32
-	maxNameBytes   = 255
-	tokenPrefix    = "bourse1_"
-	byteOrderMark  = "\xef\xbb\xbf"
-	keyBytes       = sha256.Size
+	maxNameBytes = 255
+	tokenPrefix  = credential.TokenPrefix
+	keyBytes     = sha256.Size
 )
 
 // ErrOtherServer means that the server's key is not the one in the token.
@@ -54,30 +54,12 @@ type Secret struct {
 	tokens []byte
 }
 
-// stripped drops white space and a byte order mark, which files, shells and editors add, and the quotes that docker's --env-file keeps.
-func stripped(text string) []byte {
-	b := slices.DeleteFunc([]byte(strings.TrimPrefix(text, byteOrderMark)), func(b byte) bool {
-		return strings.IndexByte(" \t\r\n", b) >= 0
-	})
-	if n := len(b); n >= 2 && b[0] == b[n-1] && (b[0] == '"' || b[0] == '\'') {
-		return b[1 : n-1]
-	}
-	return b
-}
-
 // NewSecret returns an error if text cannot be a secret. The error never contains text.
 func NewSecret(text string) (*Secret, error) {
-	material := stripped(text)
-	size := len(text) // raw random bytes may contain white space
-	if utf8.ValidString(text) {
-		size = len(material)
+	if err := credential.CheckServerSecret(text); err != nil {
+		return nil, err
 	}
-	switch {
-	case strings.HasPrefix(string(material), tokenPrefix):
-		return nil, errors.New("is a client's token, not the secret that tokens are made from")
-	case size < minSecretBytes: // a handshake allows offline guessing
-		return nil, fmt.Errorf("has %d bytes, and needs at least %d random ones; make one with `bourse secret`", size, minSecretBytes)
-	}
+	material := credential.ServerMaterial(text)
 	derived, err := hkdf.Key(sha256.New, material, nil, "bourse remote secret 1", ed25519.SeedSize+keyBytes)
 	if err != nil {
 		return nil, err
@@ -119,7 +101,7 @@ type Token struct {
 
 // ParseToken reads what Secret.Token returned. The error never contains text.
 func ParseToken(text string) (*Token, error) {
-	encoded, ok := strings.CutPrefix(string(stripped(text)), tokenPrefix)
+	encoded, ok := strings.CutPrefix(credential.Token(text), tokenPrefix)
 	if !ok {
 		return nil, fmt.Errorf("does not begin with %q; make a token from the secret with remote.NewToken or `bourse token`", tokenPrefix)
 	}

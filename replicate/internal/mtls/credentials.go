@@ -11,6 +11,8 @@ import (
 	"sync"
 	"time"
 	"weak"
+
+	"github.com/boursemq/bourse/internal/credential"
 )
 
 // Options are the credentials of a node.
@@ -108,7 +110,7 @@ func (c *Credentials) readPairLocked() error {
 		return nil
 	}
 	pair := new(keyPair)
-	if pair.Certificate, err = tls.X509KeyPair(cert, key); err != nil {
+	if pair.Certificate, err = tls.X509KeyPair(credential.PEM(cert), credential.PEM(key)); err != nil {
 		return &FileError{"CertFile", fmt.Errorf("with KeyFile: %w; CertFile must begin with the certificate of the node, "+
 			"and KeyFile must have its unencrypted key, both in PEM", err)}
 	}
@@ -132,7 +134,7 @@ func (c *Credentials) readRootsLocked() error {
 		return nil
 	}
 	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(text) {
+	if !roots.AppendCertsFromPEM(credential.PEM(text)) {
 		return &FileError{"CAFile", errors.New("has no certificate in PEM")}
 	}
 	c.files.roots, c.caText = roots, text

@@ -10,20 +10,10 @@ import (
 	"crypto/x509/pkix"
 	"encoding/hex"
 	"errors"
-	"fmt"
 	"math/big"
-	"os"
-	"path/filepath"
-	"strings"
 	"time"
-	"unicode/utf8"
-)
 
-const (
-	minSecretBytes = 32
-	whiteSpace     = " \t\r\n"
-	byteOrderMark  = "\xef\xbb\xbf"
-	makeSecret     = "make one with `openssl rand -base64 32`"
+	"github.com/boursemq/bourse/internal/credential"
 )
 
 // secret is what a node derives from a shared secret. The derivation is part of the protocol, and must never change.
@@ -34,30 +24,10 @@ type secret struct {
 }
 
 // CheckSecret returns why text cannot be a secret. The error never contains text.
-func CheckSecret(text string) error {
-	size := len(text) // raw random bytes may begin or end with white space
-	if utf8.ValidString(text) {
-		size = len(strings.Trim(strings.TrimPrefix(text, byteOrderMark), whiteSpace))
-	}
-	if size < minSecretBytes {
-		return fmt.Errorf("has %d bytes, and needs at least %d random ones; %s", size, minSecretBytes, makeSecret)
-	}
-	if filepath.IsAbs(text) {
-		if _, err := os.Stat(text); err == nil {
-			return errors.New("is the path of a file; set it to the content of that file")
-		}
-	}
-	return nil
-}
+func CheckSecret(text string) error { return credential.CheckClusterSecret(text) }
 
-// newSecret ignores white space, since files, shells and editors add and change line ends.
 func newSecret(text string) (secret, error) {
-	var material []byte
-	for _, b := range []byte(strings.TrimPrefix(text, byteOrderMark)) {
-		if strings.IndexByte(whiteSpace, b) < 0 {
-			material = append(material, b)
-		}
-	}
+	material := credential.ClusterMaterial(text)
 	derived, err := hkdf.Key(sha256.New, material, nil, "bourse cluster secret 1", ed25519.SeedSize+8)
 	if err != nil {
 		return secret{}, err

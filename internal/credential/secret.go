@@ -1,0 +1,169 @@
+package credential
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/boursemq/bourse/storage"
+)
+
+// Keys are derived from the results of SecretInFile, ServerMaterial and ClusterMaterial, so these must never change: tokens would become
+// invalid, and nodes of two releases would refuse each other. That is why a secret with a mistake is reported, and not repaired.
+
+// minSecretBytes is needed because a recorded handshake allows offline guessing.
+const minSecretBytes = 32
+
+const makeSecret = "make one with `bourse secret` or `openssl rand -base64 32`"
+
+// SecretInFile returns the secret in a file or a variable of the CLI. It removes a byte order mark, surrounding white space, and the UTF-16
+// of Windows PowerShell. Raw random bytes stay as they are.
+func SecretInFile(content string) string {
+	if wide, ok := strings.CutPrefix(content, littleEndian); ok && len(wide)%2 == 0 && isUTF16(wide) {
+		content = fromUTF16(wide, binary.LittleEndian)
+	}
+	if !utf8.ValidString(content) {
+		return content
+	}
+	return trimmed(content)
+}
+
+func trimmed(secret string) string {
+	return strings.Trim(strings.TrimPrefix(secret, byteOrderMark), whiteSpace)
+}
+
+// ClusterMaterial returns what the keys of a cluster are derived from: the secret without white space and a byte order mark.
+func ClusterMaterial(secret string) []byte {
+	return []byte(withoutSpace(strings.TrimPrefix(secret, byteOrderMark)))
+}
+
+// ServerMaterial returns what a server's key and its tokens are derived from. Unlike ClusterMaterial, it has no enclosing quotes.
+func ServerMaterial(secret string) []byte { return []byte(unquoted(string(ClusterMaterial(secret)))) }
+
+// CheckServerSecret returns why no server can use secret.
+func CheckServerSecret(secret string) error {
+	material := string(ServerMaterial(secret))
+	if strings.HasPrefix(material, TokenPrefix) {
+		return errToken
+	}
+	return checkSize(secret, material)
+}
+
+// CheckClusterSecret returns why no node can use secret.
+func CheckClusterSecret(secret string) error {
+	if filepath.IsAbs(secret) && isFile(secret) {
+		return errPath
+	}
+	return checkSize(secret, trimmed(secret))
+}
+
+func checkSize(secret, text string) error {
+	size := len(secret) // raw random bytes may contain white space
+	if utf8.ValidString(secret) {
+		size = len(text)
+	}
+	switch {
+	case size >= minSecretBytes:
+		return nil
+	case isPath(text):
+		return errPath
+	}
+	return fmt.Errorf("has %d bytes, and needs at least %d random ones; %s", size, minSecretBytes, makeSecret)
+}
+
+var (
+	errToken = errors.New("is a client's token, not the secret that tokens are made from")
+	errPath  = errors.New("is the path of a file; pass the content of that file")
+
+	// generated matches what `bourse secret` and openssl print. A random password with symbols has no such long run without them.
+	generated = regexp.MustCompile(`^(?:[0-9a-fA-F]{32,}|[\w+/-]{43,})$`)
+	encoded   = regexp.MustCompile(`^[\w+/-]+={0,2}$`)
+	hexKey    = regexp.MustCompile(`^[0-9a-fA-F]{64,}$`)
+	comment   = regexp.MustCompile(`(?m)^\s*#.*[\r\n]|[\r\n]\s*#|(?:^|\s)#\s`)
+	keyword   = regexp.MustCompile(`(?i)bourse|secret|token|password`)
+	variable  = regexp.MustCompile(`^(?:\$\(.*\)|\$\{.*\}|\{\{.*\}\}|\$[A-Z_]+|%[A-Z_]+%)$`)
+	// In base64, which can begin with a slash, there are capital letters, and no dots, dashes or underscores beside slashes.
+	path = regexp.MustCompile(`^(?:(?:~|\.\.?)/[\w./-]+|/[a-z0-9/]+|/[\w./-]*[._-][\w./-]*|[A-Za-z]:\\[\w.\\ -]+)$`)
+)
+
+// Mistake returns why secret is probably not what its owner means, or nil. Keys can be derived from it all the same, and earlier releases
+// have done so. So the caller refuses it for a new directory, and only warns for one that exists.
+func Mistake(secret string) error {
+	text := strings.Trim(unquoted(trimmed(secret)), whiteSpace)
+	name := assignment.FindStringSubmatch(text)
+	switch {
+	case secret == "":
+		return nil
+	case isUTF16(secret):
+		return errors.New("is in UTF-16; save it as UTF-8")
+	case strings.Contains(text, TokenPrefix):
+		return errToken
+	case isPath(text):
+		return errPath
+	case variable.MatchString(text):
+		return errors.New("is a variable or a command that was not expanded; pass its value")
+	case name != nil && keyword.MatchString(name[1]) && !encoded.MatchString(text):
+		return errors.New("begins with the name of a variable; keep only what follows the =")
+	case utf8.ValidString(text) && comment.MatchString(text):
+		return errors.New("has a comment; keep only the secret")
+	case slices.ContainsFunc(strings.FieldsFunc(text, isSeparator), generated.MatchString) && !isOneValue(text):
+		return errors.New("has other text or invisible characters beside the random value; keep only that value")
+	}
+	return nil
+}
+
+// ClusterMistake is Mistake for the secret of a cluster, whose keys also depend on quotes.
+func ClusterMistake(secret string) error {
+	if err := Mistake(secret); err != nil {
+		return err
+	}
+	if text := trimmed(secret); utf8.ValidString(text) && unquoted(text) != text {
+		return errors.New("is in quotes, which would count as a part of it; remove them")
+	}
+	return nil
+}
+
+func isSeparator(r rune) bool {
+	return r <= ' ' || r > '~' || strings.ContainsRune("=:,;#\"'`<>[]{}()\\", r)
+}
+
+// isOneValue reports whether text is one value in hexadecimal or base64, which may be wrapped.
+func isOneValue(text string) bool {
+	words := strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(whiteSpace, r) })
+	if !encoded.MatchString(strings.Join(words, "")) {
+		return false
+	}
+	// Tools wrap lines at one width, and hexadecimal at 60 columns. So a short first line is a title, and a whole key is not continued.
+	longer := func(word string) bool { return len(word) > len(words[0]) }
+	return len(words) == 1 || !hexKey.MatchString(words[0]) && !slices.ContainsFunc(words, longer)
+}
+
+func isPath(text string) bool { return path.MatchString(text) || isFile(text) }
+
+// isFile does not open the file, which would block if it is a pipe.
+func isFile(name string) bool {
+	names, _ := storage.OS.ReadDir(filepath.Dir(name)) // usually there is no such directory
+	return slices.Contains(names, filepath.Base(name))
+}
+
+// Refusal is the reason why a secret with a mistake is refused for a new directory. It may be meant for a node that joins a cluster, or
+// for clients that have their tokens, so it says how those go on.
+func Refusal(mistake error) string {
+	return mistake.Error() + ". If tokens or other nodes already depend on this very text, pass it as the previous secret beside a new one"
+}
+
+// Warn logs a mistake, unless that is nil, in a secret that stays in use. field names the secret.
+func Warn(log *slog.Logger, field string, mistake error) {
+	if mistake == nil {
+		return
+	}
+	what, _, _ := strings.Cut(mistake.Error(), "; ") // the remedy for a new directory would lock out clients and nodes here
+	log.Warn("a secret is probably not the intended one, and is used as it is", "field", field, "err", what,
+		"cure", "rotate to a new secret; correcting this one would change its keys")
+}

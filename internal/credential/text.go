@@ -1,0 +1,89 @@
+package credential
+
+import (
+	"encoding/binary"
+	"regexp"
+	"strings"
+	"unicode/utf16"
+)
+
+const (
+	whiteSpace    = " \t\r\n"
+	byteOrderMark = "\ufeff"
+	littleEndian  = "\xff\xfe"
+	bigEndian     = "\xfe\xff"
+)
+
+// isUTF16 reports whether content is mostly ASCII in UTF-16. Random bytes never have that many zeros.
+func isUTF16(content string) bool { return strings.Count(content, "\x00") > len(content)/4 }
+
+func fromUTF16(content string, order binary.ByteOrder) string {
+	raw := []byte(content)
+	units := make([]uint16, len(raw)/2)
+	for i := range units {
+		units[i] = order.Uint16(raw[2*i:])
+	}
+	return string(utf16.Decode(units))
+}
+
+// decoded returns content without UTF-16 and byte order marks. Files that were concatenated have such marks in the middle too.
+func decoded(content string) string {
+	if isUTF16(content) && len(content)%2 == 0 {
+		var order binary.ByteOrder = binary.LittleEndian
+		if strings.HasPrefix(content, bigEndian) || content[0] == 0 {
+			order = binary.BigEndian
+		}
+		content = fromUTF16(content, order)
+	}
+	return strings.ReplaceAll(content, byteOrderMark, "")
+}
+
+// IsBlank reports whether a file or a variable has nothing but white space.
+func IsBlank(content string) bool { return strings.Trim(decoded(content), whiteSpace) == "" }
+
+// lines returns the trimmed lines of text that are neither empty nor comments.
+func lines(text string) (all []string) {
+	for line := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == '\n' || r == '\r' }) {
+		line = strings.TrimSpace(line)
+		if line != "" && line[0] != '#' {
+			all = append(all, line)
+		}
+	}
+	return all
+}
+
+// unquoted removes one pair of the quotes that a shell would remove, and that docker's --env-file keeps.
+func unquoted(text string) string {
+	if n := len(text); n >= 2 && text[0] == text[n-1] && (text[0] == '"' || text[0] == '\'') {
+		return text[1 : n-1]
+	}
+	return text
+}
+
+// withoutSpace works on bytes, since a secret need not be text.
+func withoutSpace(text string) string {
+	var b strings.Builder
+	for i := range len(text) {
+		if strings.IndexByte(whiteSpace, text[i]) < 0 {
+			b.WriteByte(text[i])
+		}
+	}
+	return b.String()
+}
+
+// PEM returns the content of a PEM file as package pem needs it, which would silently skip a block after a byte order mark.
+func PEM(content []byte) []byte {
+	return []byte(strings.TrimLeft(decoded(string(content)), whiteSpace))
+}
+
+// TokenPrefix begins every token.
+const TokenPrefix = "bourse1_"
+
+// assignment matches the beginning of a line that sets a variable, in an env file or a shell.
+var assignment = regexp.MustCompile(`^(?i:export\s+|set\s+|\$env:)?([\w.-]+)\s*=`)
+
+// Token returns the token in a file or a variable. It can be lenient, because a token has a checksum.
+func Token(content string) string {
+	text := strings.Join(lines(decoded(content)), "\n")
+	return unquoted(withoutSpace(assignment.ReplaceAllString(text, "")))
+}

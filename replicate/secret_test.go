@@ -1,0 +1,54 @@
+package replicate
+
+// Goal: a text that is a secret only by mistake is refused for a new directory, and only logged for one that exists.
+
+import (
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/logging"
+	serving "github.com/boursemq/bourse/remote"
+)
+
+func TestAMistakenSecret(t *testing.T) {
+	token, err := serving.NewToken(testSecret, "worker")
+	require.NoError(t, err)
+	for says, secret := range map[string]string{
+		"a client's token":   token,
+		"name of a variable": "BOURSE_SECRET=" + testSecret,
+		"comment":            "# production\n" + testSecret,
+		"quotes":             `"` + testSecret + `"`,
+		"UTF-16":             "\xff\xfe" + strings.Join(strings.Split(testSecret, ""), "\x00") + "\x00",
+	} {
+		cfg := good(t)
+		cfg.InsecureLoopback = false
+		warns := func() {
+			var log strings.Builder
+			cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+			complete, err := cfg.complete()
+			require.NoError(t, err)
+			logging.Flush(complete.Logger)
+			require.Contains(t, log.String(), says)
+			require.NotContains(t, log.String(), testSecret)
+		}
+		cfg.Secret = secret
+		_, err := cfg.complete()
+		require.ErrorIs(t, err, bourse.ErrInvalid)
+		require.ErrorContains(t, err, says)
+
+		cfg.Secret = otherSecret
+		cfg.PreviousSecret = secret
+		warns()
+
+		require.NoError(t, os.Mkdir(filepath.Join(cfg.Dir, logFolder), 0o700))
+		cfg.Secret = secret
+		cfg.PreviousSecret = ""
+		warns()
+	}
+}
