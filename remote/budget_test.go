@@ -98,3 +98,21 @@ func TestCallsThatWaitForAServerHoldUpNoStoppingWork(t *testing.T) {
 		require.NoError(s, w.Wait(s.within(time.Minute)))
 	})
 }
+
+func TestReadsOfAStalledQueueHoldUpNoGet(t *testing.T) {
+	inBubble(t, func(s *site) {
+		s.stall()
+		s.start(brokertest.QueuesLike(bourse.Queue{}, "q", "stalled")...)
+		brokertest.Send(s, s.b, "q", "job")
+		c := s.client("c")
+		for range 20 {
+			go c.Get(ctx, "stalled")           // ends with the test
+			go brokertest.Browse(c, "stalled") // likewise
+		}
+		synctest.Wait()
+		soon := s.within(2 * time.Second)
+		d, err := c.Get(soon, "q")
+		require.NoError(s, err)
+		require.NoError(s, d.AckSync(soon))
+	})
+}

@@ -23,6 +23,7 @@ import (
 type handler struct {
 	run   func(ctx context.Context, c *session, args []byte) ([]byte, error)
 	order order
+	queue func(args []byte) string // see queueOf; only for largeResult
 }
 
 // order says what a call waits for before it runs.
@@ -37,20 +38,21 @@ const (
 	largeResult
 	// asPublish waits for earlier publishes however long they are blocked, and counts as one.
 	asPublish
-	// asWatch is afterPublishes for the calls that wait for the end of a job or a flow, which have a budget of their own.
+	// asWatch is afterPublishes for the calls that wait for the end of a job, a flow or a drain, which have a budget of their own.
 	asWatch
 )
 
-const (
-	maxQueries = 4
-	// publisherPatience is how long a call waits for a publisher that makes no progress.
-	publisherPatience = 100 * time.Millisecond
-)
+// publisherPatience is how long a call waits for a publisher that makes no progress.
+const publisherPatience = 100 * time.Millisecond
 
 var handlers = map[string]handler{}
 
 func handle[A, R any](call protocol.Call[A, R], order order, f func(*session, context.Context, A) (R, error)) {
-	handlers[call.Name] = handler{order: order, run: func(ctx context.Context, c *session, encoded []byte) ([]byte, error) {
+	queue := func(encoded []byte) string {
+		args, _ := codec.DecodeArguments[A](encoded) // run reports the error
+		return queueOf(args)
+	}
+	handlers[call.Name] = handler{order: order, queue: queue, run: func(ctx context.Context, c *session, encoded []byte) ([]byte, error) {
 		var result R
 		args, err := codec.DecodeArguments[A](encoded)
 		switch {
@@ -129,13 +131,13 @@ func (c *session) runCall(ctx context.Context, r *request, h handler, args []byt
 		account = &outbound.Account{Copies: answerCopies}
 		defer account.Release()
 		ctx = outbound.WithAccount(ctx, account)
-		select {
-		case c.queries <- struct{}{}:
-			r.sent = func() { <-c.queries }
-		case <-ctx.Done():
-			r.finish(codec.Append(nil, ctx.Err()))
+		built, sent, err := c.results.take(ctx, h.queue(args))
+		if err != nil {
+			r.finish(codec.Append(nil, err))
 			return
 		}
+		defer built()
+		r.sent = sent
 	}
 	answer, err := h.run(ctx, c, args)
 	if err != nil {

@@ -31,7 +31,7 @@ type session struct {
 	wake    chan struct{} // capacity 1: the sender has work
 	over    chan struct{} // closed when the session has nothing more to send, see wind
 	gone    chan struct{} // closed when its consumers and exclusive queues have ended
-	queries chan struct{} // semaphore of the calls with large results
+	results *resultSlots
 	calling context.Context
 	abort   context.CancelFunc // ends calling
 	workers sync.WaitGroup     // the publisher and the calls; added to under mu while ending is nil
@@ -93,7 +93,7 @@ type request struct {
 func newSession(s *Server, conn *connection, local bool, who backend.ClientStats) *session {
 	c := &session{
 		Server: s, secret: rand.Text(), who: who, local: local, conn: conn, connected: true,
-		wake: make(chan struct{}, 1), over: make(chan struct{}), gone: make(chan struct{}), queries: make(chan struct{}, maxQueries),
+		wake: make(chan struct{}, 1), over: make(chan struct{}), gone: make(chan struct{}), results: newResultSlots(),
 		requests: map[uint64]*request{}, consumers: map[uint64]*consumer{}, inboxes: map[machine.QueueID]backend.Consumer{},
 	}
 	c.link = link.New(c.notify)
