@@ -136,6 +136,13 @@ func (g *guest) close() error {
 	return nil
 }
 
+// relock makes an idle owner write to its log, which then creates a deleted lock file again. Only that file keeps earlier releases out.
+func relock(b *bourse.Broker) {
+	ctx, cancel := context.WithTimeout(context.Background(), socketCheckInterval)
+	defer cancel()
+	_ = b.Declare(ctx) // the listener calls again
+}
+
 // own opens the directory, and serves it until the broker is closed.
 func own(ctx context.Context, opts bourse.Options) (*bourse.Broker, error) {
 	b, err := bourse.NewBroker(ctx, opts)
@@ -145,7 +152,7 @@ func own(ctx context.Context, opts bourse.Options) (*bourse.Broker, error) {
 	srv, err := NewServer(b, ServerOptions{})
 	var l net.Listener
 	if err == nil {
-		l, err = listenIn(opts.Dir)
+		l, err = listenIn(opts.Dir, func() { relock(b) })
 	}
 	if err != nil {
 		return nil, errors.Join(errtext.Errorf("open %s: %w", opts.Dir, err), b.Close())

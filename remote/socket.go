@@ -15,6 +15,8 @@ import (
 const (
 	// socketName is the socket of a shared directory. Package storage does not take it for data.
 	socketName = "bourse.sock"
+	// lockName is the lock file of package storage.
+	lockName = "LOCK"
 	// maxSocketPath is what all systems allow.
 	maxSocketPath = 100
 )
@@ -69,8 +71,9 @@ const socketCheckInterval = 500 * time.Millisecond
 
 // socketListener keeps a socket in a directory whose lock this process holds, and removes it when it is closed.
 type socketListener struct {
-	dir  *sharedDir // fixed, like root
-	root *os.Root
+	dir    *sharedDir // fixed, like root and relock
+	root   *os.Root
+	relock func() // makes the owner create its lock file again
 
 	mu     sync.Mutex // guards below; leaf lock
 	inner  *net.UnixListener
@@ -78,12 +81,12 @@ type socketListener struct {
 }
 
 // listenIn creates the socket of a directory. Any socket that is there belongs to a dead owner.
-func listenIn(path string) (net.Listener, error) {
+func listenIn(path string, relock func()) (net.Listener, error) {
 	dir, err := openSharedDir(path)
 	if err != nil {
 		return nil, err
 	}
-	l := &socketListener{dir: dir}
+	l := &socketListener{dir: dir, relock: relock}
 	if l.root, err = os.OpenRoot(dir.real); err != nil {
 		dir.close()
 		return nil, err
@@ -144,6 +147,9 @@ func (l *socketListener) Accept() (net.Conn, error) {
 		_ = inner.SetDeadline(time.Now().Add(socketCheckInterval)) // if it is closed, Accept says so
 		if conn, err := inner.Accept(); !errors.Is(err, os.ErrDeadlineExceeded) {
 			return conn, err
+		}
+		if _, err := l.root.Lstat(lockName); errors.Is(err, fs.ErrNotExist) {
+			l.relock()
 		}
 		if err := l.replaceIfDeleted(); err != nil {
 			return nil, err

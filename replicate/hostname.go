@@ -79,7 +79,7 @@ func lockNodeDir(dir string) (unlock func(), _ error) {
 		}
 		held = append(held, lock)
 	}
-	if exists(dir, logFolder, libraryLock) {
+	if exists(dir, logFolder, libraryLock) || exists(dir, logFolder, logFormatFile) {
 		lock, err := storage.OS.Lock(filepath.Join(dir, logFolder, libraryLock))
 		if err != nil {
 			unlock()

@@ -121,7 +121,7 @@ func formerMembers(dir string, record identity.Record) map[uint64]string {
 
 // discard moves the data of a removed node aside. The file that says so goes last, so that the next start completes an interrupted call.
 func discard(dir string) error {
-	lock, err := lockLibrary(filepath.Join(dir, libraryLock))
+	lock, err := lockUnused(dir)
 	if err != nil {
 		return started(err)
 	}

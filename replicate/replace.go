@@ -22,6 +22,7 @@ import (
 	"github.com/boursemq/bourse/replicate/internal/identity"
 	"github.com/boursemq/bourse/replicate/internal/membership"
 	"github.com/boursemq/bourse/replicate/internal/raftlog"
+	"github.com/boursemq/bourse/storage"
 )
 
 // A node that has lost data must not vote under its old replica id, since it has forgotten what it promised. So another member removes that
@@ -66,7 +67,7 @@ func replace(ctx context.Context, cfg Config) error {
 	if err := mkdirNode(cfg.Dir); err != nil {
 		return storeError(err)
 	}
-	lock, err := lockLibrary(filepath.Join(cfg.Dir, libraryLock))
+	lock, err := lockUnused(cfg.Dir)
 	if err != nil {
 		return started(err)
 	}
@@ -124,6 +125,18 @@ const (
 	libraryLock = "LOCK"
 	interrupted = "Replace was interrupted"
 )
+
+// lockUnused is lockLibrary for a caller that is about to move a node's data. The library's lock file may have been deleted under a running
+// node, so the lock of the log must be free too.
+func lockUnused(dir string) (io.Closer, error) {
+	free, err := storage.Shadow().Lock(filepath.Join(dir, logFolder, logLockFile))
+	if errors.Is(err, storage.ErrLocked) {
+		return nil, err
+	} else if err == nil {
+		_ = free.Close()
+	}
+	return lockLibrary(filepath.Join(dir, libraryLock))
+}
 
 // nodeData returns the names of what a node keeps in its directory. Files of others are not among them.
 func nodeData(dir string) (names []string, _ error) {

@@ -31,7 +31,7 @@
 // # Directory
 //
 //	FORMAT                  text: "bourse log, format 1"
-//	LOCK                    locked while the log is open; names the last process that opened it
+//	LOCK                    locked with the directory while the log is open; names the last process that opened it
 //	reserve                 disk space set aside for recovering from a full disk
 //	0000000000000012.log    segments (record.go); some are preallocated and empty
 //	0000000000004711.ckpt   the checkpoint up to that sequence number (checkpoint.go)
@@ -124,7 +124,8 @@
 //   - emptydir.go: files that an "empty" directory may contain, such as lost+found
 //   - errors.go: errors
 //   - fs.go, fs_root.go: the FS interface and its OS implementation; access through a directory handle
-//   - fs_lock.go, fs_owner.go: the directory lock; ownership and permissions of files
+//   - fs_lock.go, fs_dirlock.go: locking a file; the lock of a directory, which outlasts its file
+//   - fs_owner.go: ownership and permissions of files
 //   - fs_readonly.go: Shadow, a view that never writes to disk
 //   - fs_unix.go, fs_windows.go: opening and locking files on each platform
 //   - fs_linux.go, fs_other.go: fdatasync, fallocate and read-ahead hints, and their portable fallbacks

@@ -14,7 +14,7 @@ var litter = []string{
 	"lost+found", ".snapshot", ".snapshots", ".zfs", "aquota.user", "aquota.group", "System Volume Information",
 	".nfs*", ".fuse_hidden*", // files that were removed while they were open
 	unfinishedPrefix + "*", // left by a crash while a file was being created, see fs_owner.go
-	"bourse.sock",          // where the owner of a shared directory listens, see package remote
+	socketName,
 	// trash
 	".Trash", ".Trash-*", ".Trashes", "$RECYCLE.BIN", "#recycle", "@Recycle",
 	// file managers

@@ -34,7 +34,7 @@ type FS interface {
 	// Free returns the bytes available to unprivileged users in the file system of dir, or errors.ErrUnsupported if that is unknown.
 	Free(dir string) (int64, error)
 	// Lock locks the named file, creating it if needed, until the result is closed. It returns ErrLocked if the file is already locked,
-	// even by this process.
+	// even by this process. OS locks the directory along with a file named LOCK, so that deleting the file does not end the lock.
 	Lock(name string) (io.Closer, error)
 }
 
@@ -247,12 +247,14 @@ func (osFS) Free(dir string) (int64, error) {
 	return free, err
 }
 
-func (osFS) Lock(name string) (io.Closer, error) {
+func (osFS) Lock(name string) (io.Closer, error) { return lockWithDir(osFS{}, name) }
+
+func (osFS) lockAlone(name string) (io.Closer, error) {
 	if r, err := following(name); err != nil {
 		return nil, err
 	} else if r != nil {
 		defer func() { _ = r.Close() }()
-		return r.Lock(name)
+		return r.lockAlone(name)
 	}
 	return locked(private(openFile(name, os.O_RDWR|os.O_CREATE)))
 }

@@ -175,11 +175,22 @@ func (s *shadowFS) SyncDir(string) error { return nil }
 func (s *shadowFS) Free(dir string) (int64, error) { return s.disk.Free(dir) }
 
 func (s *shadowFS) Lock(name string) (io.Closer, error) {
+	guard, err := guardDir(s.disk, name, true)
+	if errors.Is(err, fs.ErrNotExist) {
+		return closers{}, nil
+	} else if err != nil {
+		return nil, err
+	}
 	f, err := s.disk.openRead(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		return io.NopCloser(nil), nil // the log was never open
+		return guard, nil // the log was never open, or the file was deleted
 	}
-	return lockedShared(f, err)
+	file, err := lockedShared(f, err)
+	if err != nil {
+		_ = guard.Close()
+		return nil, err
+	}
+	return closers{file, guard}, nil
 }
 
 func (f *shadowFile) Size() (int64, error) {

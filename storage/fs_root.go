@@ -176,7 +176,9 @@ func (r *osRoot) SyncDir(dir string) error {
 
 func (r *osRoot) Free(string) (int64, error) { return freeBytesOf(r.self) }
 
-func (r *osRoot) Lock(name string) (io.Closer, error) {
+func (r *osRoot) Lock(name string) (io.Closer, error) { return lockWithDir(r, name) }
+
+func (r *osRoot) lockAlone(name string) (io.Closer, error) {
 	a, follows, err := r.access()
 	switch {
 	case err != nil:

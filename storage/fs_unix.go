@@ -4,8 +4,11 @@ package storage
 
 import (
 	"errors"
+	"fmt"
+	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"syscall"
 )
 
@@ -81,6 +84,65 @@ func lockError(err error) error {
 		return syscall.EWOULDBLOCK
 	}
 	return err
+}
+
+// guardDir locks the directory of the lock file at name. If the file system cannot lock a directory, the lock of the file has to do.
+func guardDir(disk readable, name string, shared bool) (io.Closer, error) {
+	dir, err := disk.openRead(filepath.Dir(name) + "/.") // the path of the directory may end in a symbolic link
+	if err != nil {
+		return nil, err
+	}
+	inUse := isLocked(tryLock(dir, shared))
+	_, err = disk.lstat(name)
+	deleted := errors.Is(err, fs.ErrNotExist)
+	switch {
+	case deleted && (inUse || listens(dir, filepath.Dir(name))):
+		err = fmt.Errorf("%s: %w; its file %s is missing, but a process still has it open", filepath.Dir(name), ErrLocked, lockName)
+	case inUse:
+		err = fmt.Errorf("%s: %w%s", name, ErrLocked, lastOwner(disk, name))
+	default:
+		return lock{dir}, nil
+	}
+	_ = lock{dir}.Close()
+	return nil, err
+}
+
+// listens reports whether a process listens on the socket of a directory, which is open as dir. Linux has a path to that which fits into a
+// socket address however long the real one is.
+func listens(dir *os.File, path string) bool {
+	syscall.ForkLock.RLock()
+	socket, err := syscall.Socket(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
+	if err == nil {
+		syscall.CloseOnExec(socket)
+	}
+	syscall.ForkLock.RUnlock()
+	if err != nil {
+		return false
+	}
+	defer func() { _ = syscall.Close(socket) }()
+	if syscall.SetNonblock(socket, true) != nil {
+		return false
+	}
+	for _, at := range []string{path, fmt.Sprintf("/proc/self/fd/%d", dir.Fd())} {
+		err := syscall.Connect(socket, &syscall.SockaddrUnix{Name: filepath.Join(at, socketName)})
+		if err == nil || errors.Is(err, syscall.EAGAIN) { // its backlog is full
+			return true
+		}
+	}
+	return false
+}
+
+// fileState changes when a file is deleted or renamed. The zero value is that of no file.
+type fileState struct {
+	stat syscall.Stat_t
+	ok   bool
+}
+
+// stateOf allocates nothing, unlike Stat.
+func stateOf(f *os.File) (s fileState) {
+	_ = syscall.Fstat(int(f.Fd()), &s.stat) // after an error the state differs from that of any file
+	s.ok = true
+	return s
 }
 
 func unlock(f *os.File) { _ = syscall.Flock(int(f.Fd()), syscall.LOCK_UN) }

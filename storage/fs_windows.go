@@ -2,6 +2,7 @@ package storage
 
 import (
 	"errors"
+	"io"
 	"io/fs"
 	"math"
 	"os"
@@ -105,6 +106,22 @@ func tryLock(f *os.File, shared bool) error {
 	}
 	return nil
 }
+
+// guardDir has nothing to lock, since Windows cannot lock a directory. A writer keeps the lock file from being deleted or renamed instead,
+// as any file that os.OpenFile has opened.
+func guardDir(_ readable, name string, shared bool) (io.Closer, error) {
+	if s, err := os.Lstat(name); !shared && (err != nil || s.Mode().IsRegular()) {
+		if f, err := os.OpenFile(name, os.O_RDONLY|os.O_CREATE, 0o600); err == nil {
+			return f, nil
+		}
+	}
+	return closers{}, nil // locking the file reports what is wrong with it
+}
+
+// fileState is the same for all files, since a lock file keeps its name.
+type fileState struct{}
+
+func stateOf(*os.File) fileState { return fileState{} }
 
 func unlock(f *os.File) {
 	at := &syscall.Overlapped{OffsetHigh: behindAll}

@@ -61,6 +61,9 @@ func (l *Log) write() {
 		b.sync = b.sync || l.closing
 		if len(b.pieces) == 0 && !b.poked {
 			l.mu.Unlock()
+			if err == nil {
+				err = l.verifyLock()
+			}
 			l.seal(err)
 			return
 		}
@@ -68,6 +71,9 @@ func (l *Log) write() {
 		l.mu.Unlock()
 		for _, u := range b.unsealed {
 			u.sealer.Seal(u.data)
+		}
+		if err == nil {
+			err = l.verifyLock()
 		}
 		if err == nil && len(b.pieces) > 0 {
 			if err = l.flush(b); err != nil {
@@ -206,6 +212,10 @@ func (l *Log) syncTo(s *segment, sequence uint64) error {
 	if err := s.file.Sync(); err != nil {
 		l.syncErr = l.fail(err)
 		return l.syncErr
+	}
+	if err := l.verifyLock(); err != nil {
+		l.syncErr = err
+		return err
 	}
 	l.counts.syncs.Add(1)
 	l.synced.Store(covers)
