@@ -2,7 +2,8 @@
 // on a client library. The tests need Linux.
 //
 //	make amqp-clients-short   a cluster, jobs between Go and Python, and the example; needs Debian's python3-pika
-//	make amqp-clients         also the scenarios of eight client libraries, on one process, on a cluster and on RabbitMQ
+//	make amqp-clients         also the scenarios of eight client libraries, on one process, on a cluster and on RabbitMQ; Symfony
+//	                          across a downtime
 //
 // A scenario is a script in testdata that prints what it observes. Every broker must produce the transcript that lies beside the script.
 // The transcripts are recorded from RabbitMQ, with the flag -record.
