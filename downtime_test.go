@@ -16,6 +16,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/patience"
 	"github.com/boursemq/bourse/storage"
 )
 
@@ -81,11 +82,14 @@ func TestQueueOutlastsItsDeadLetters(t *testing.T) {
 			send(t, b, "work", "in the way")
 			send(t, b, "q", "m")
 			passes := func(d time.Duration) {
-				for limit := clock.Now().Add(d); brokertest.Step(clock, limit); {
-					brokertest.Rest(clock)
+				for range d / time.Second {
+					clock.Advance(time.Second)
+					require.NoError(t, b.Declare(ctx)) // the work of the timers goes on meanwhile
 				}
-				brokertest.Rest(clock)
 			}
+			barrier(t, b, clock)
+			passes(time.Second)
+			patience.Until(t, func() bool { return stats(t, b, "q").Dying == 1 })
 			passes(20 * time.Second)
 			if !p.transient {
 				require.NoError(t, b.Close())
@@ -121,7 +125,10 @@ func TestDeletionWithMessagesIsLogged(t *testing.T) {
 	remove := func(t *testing.T, b *bourse.Broker, _ *bourse.TestClock) {
 		require.NoError(t, b.Delete(ctx, bourse.Queue{Name: "q"}, bourse.Queue{Name: "empty"}))
 	}
-	wait := func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock) { advance(t, b, clock, time.Minute) }
+	wait := func(t *testing.T, b *bourse.Broker, clock *bourse.TestClock) {
+		advance(t, b, clock, time.Minute)
+		ends(t, b, "q")
+	}
 	for name, c := range map[string]struct {
 		queue  bourse.Queue
 		end    func(*testing.T, *bourse.Broker, *bourse.TestClock)
@@ -152,6 +159,33 @@ func TestDeletionWithMessagesIsLogged(t *testing.T) {
 			lines := slices.DeleteFunc(l.since(), func(line string) bool { return !strings.Contains(line, "is deleted") })
 			want := fmt.Sprintf(`level=WARN msg="a queue is deleted with messages in it" queue=q count=2 reason=%s`, c.reason)
 			require.Equal(t, []string{want}, lines)
+		})
+	}
+}
+
+// A consumer rejects its last message and leaves at once, which deletes the queue.
+func TestLastConsumerLeavesDeadLetters(t *testing.T) {
+	for name, q := range map[string]bourse.Queue{
+		"AutoDelete": {Transient: true, AutoDelete: true}, "DeleteOnCancel": {DeleteOnCancel: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			const rounds = 20
+			b := open(t, bourse.Options{Clock: newClock(), Engine: onFS(t, new(storage.MemFS))}, bourse.Queue{Name: "dead"})
+			q.Name = "q"
+			q.DeadLetter.RoutingKey = "dead"
+			for range rounds {
+				require.NoError(t, b.Declare(ctx, q))
+				send(t, b, "q", "m")
+				s := consume(t, b, "q", 1)
+				require.NoError(t, next(t, s).Reject("no"))
+				if q.DeleteOnCancel {
+					require.NoError(t, s.Cancel(ctx))
+				}
+				_ = s.Close() // the queue may be gone already
+				require.False(t, exists(b, "q"))
+			}
+			barrier(t, b, nil)
+			require.Equal(t, rounds, len(drain(t, b, "dead")))
 		})
 	}
 }

@@ -71,6 +71,7 @@ type Queue struct {
 	Expires time.Duration
 	// AutoDelete deletes the queue, as Delete does, when its last subscription ends, before Subscription.Close returns. Work counts as a
 	// subscription and Get does not, and a queue that never had one stays. It must be Transient, as unacked messages are deleted too.
+	// Dead letters get up to 2 seconds to leave for DeadLetter first, also with DeleteOnCancel.
 	AutoDelete bool
 	// Exclusive reserves the queue for the Broker that declares it. Other brokers on the same Engine may publish to it, but get ErrLocked
 	// if they consume, inspect, declare, check, bind, change, purge, pause or delete it.

@@ -69,3 +69,19 @@ func testDowntimeKeepsTheOrderOfTimers(t *testing.T) {
 	check(true)
 	assert.True(t, log.has(`msg="a queue is deleted with messages in it" queue=b count=2 reason=expired`))
 }
+
+// Goal: a message that the last consumer has rejected reaches its dead-letter queue, whichever node leads the queue that goes.
+func TestLastConsumerLeavesDeadLetters(t *testing.T) { simulate(t, testLastConsumerLeavesDeadLetters) }
+
+func testLastConsumerLeavesDeadLetters(t *testing.T) {
+	b, ctx := startBrokers(t), ctxOf(t)
+	q := bourse.Queue{Name: "q", Transient: true, AutoDelete: true, DeadLetter: bourse.DeadLetter{RoutingKey: "dead"}}
+	for i := range 3 {
+		require.NoError(t, b.at(i).Declare(ctx, q, bourse.Queue{Name: "dead"}))
+		brokertest.Send(t, b.at(i), "q", "m")
+		s := brokertest.Consume(t, b.at(i), "q", 1)
+		require.NoError(t, brokertest.Next(t, s).Reject("no"))
+		require.NoError(t, s.Close())
+		require.Equal(t, []string{"m"}, brokertest.Drain(t, b.at(i), "dead"))
+	}
+}

@@ -97,6 +97,9 @@ func (m *Machine) armAfterMove(q *Queue) {
 	}
 }
 
+// HasDying reports whether dead letters have yet to leave q.
+func (q *Queue) HasDying() bool { return btree.Len(q.dying) > 0 }
+
 // IsDying reports whether the message with a seq is dead and still here.
 func (q *Queue) IsDying(seq uint64) bool {
 	_, dies := q.dyingMessage(seq)

@@ -38,6 +38,8 @@ const (
 func (o *deadOrder) take(task *forwardTask) {
 	f := o.forwarder
 	switch {
+	case task.reached != nil:
+		close(task.reached)
 	case task.release != 0:
 		o.round(task.release)
 	case task.Kind != machine.EffectForward || task.tries > 0 || task.missed:

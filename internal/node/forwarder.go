@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"sync/atomic"
@@ -46,6 +47,7 @@ type forwardTask struct {
 
 	expected bool            // Latecomers.Expect has prepared its targets
 	release  machine.Instant // if not 0, the task is only a round of deadOrder
+	reached  chan struct{}   // if not nil, the task is only to close it, see flush
 }
 
 // move is the engine.Proposal that moves one dead letter.
@@ -228,6 +230,17 @@ func (m *move) logMissedDeadline(def machine.QueueDef) {
 		id = m.message.ID
 	}
 	m.forwarder.node.Log.Debug("a deadline was missed", "queue", def.Name, "id", id, "attempt", m.task.Failures)
+}
+
+// flush returns when the tasks so far have been run once.
+func (f *forwarder) flush(ctx context.Context) {
+	reached := make(chan struct{})
+	f.Add(forwardTask{reached: reached})
+	select {
+	case <-reached:
+	case <-ctx.Done():
+	case <-f.Ctx.Done():
+	}
 }
 
 // refused retries a task that the log has refused, unless the machine will request it again.

@@ -83,6 +83,7 @@ func Open(ctx context.Context, e engine.Engine, opts Options) (*Node, error) {
 	n.On.Dropped = func(def machine.QueueDef, e *machine.Effect) {
 		n.deaths.died("a message is dropped, since its queue discards dead letters", def, "", e)
 	}
+	n.On.Forward = n.forwarder.flush
 	n.On.Due = n.scheduler.Add
 	n.courier = newCourier(n)
 	n.On.Parcel = n.courier.order

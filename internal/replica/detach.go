@@ -119,6 +119,9 @@ func (c *Consumer) Cancel(ctx context.Context) error {
 	if err := c.until(ctx, c.Stop()); err != nil {
 		return err
 	}
+	if c.queue.EndsWithConsumers() {
+		c.awaitDeadLetters(ctx)
+	}
 	how := Passing
 	if c.queue.SingleActiveConsumer { // see attachment
 		how = Freeing
@@ -249,6 +252,9 @@ func (c *Consumer) close(failed bool) error {
 		return nil // the consumer is already gone, with its queue, its broker or its log
 	}
 	life := c.env.Mode.Lifetime(c.id)
+	if c.queue.AutoDelete {
+		c.awaitDeadLetters(life)
+	}
 	detach := machine.Detach{Queue: c.queue.ID, Consumer: c.id, Failed: failed}
 	_, pending, err := c.Replica.callUnlessStopped(life, attachment(&c.queue), detach.AppendTo)
 	if pending != nil { // the group applies it when it is back, or removes the consumer with the session

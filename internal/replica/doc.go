@@ -25,6 +25,7 @@
 //   - overdue.go, deletionlog.go: what is left to do after downtime; logging queues that are deleted with messages
 //   - flows.go: waiting for the end of a flow; sending its parcels to another replica
 //   - consumer.go, detach.go: attaching a consumer; stopping, draining and closing it
+//   - lastletters.go: letting dead letters leave a queue that goes with its consumer
 //   - buffer.go, get.go, read.go: prefetched deliveries; single ones for Get; reading their messages
 //   - largebodies.go, readahead.go: the memory limits of messages that servers send, and of those that guests get from their hosts
 //   - settle.go, acks.go: ack, nack, reject and extend; batching of acks

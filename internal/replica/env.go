@@ -33,7 +33,8 @@ type Env struct {
 	Closing atomic.Bool
 }
 
-// events pass on the work that a replica cannot do itself. All but Deposed and Retire are called under its lock, and must not block.
+// events pass on the work that a replica cannot do itself. All but Deposed, Retire and Forward are called under its lock, and must not
+// block.
 type events struct {
 	Declared func(*machine.Topology)                 // the declarations have changed
 	Ending   func(machine.QueueID)                   // a queue has expired or lost its last consumer
@@ -47,6 +48,8 @@ type events struct {
 
 	// Retire deletes a queue that is ending, and waits for that.
 	Retire func(context.Context, machine.QueueID) error
+	// Forward returns when each dead letter so far has been proposed to its targets, or has been put off.
+	Forward func(context.Context)
 	// Stopped serves Replica.stopped, and takes no lock of a replica. It may be nil.
 	Stopped func(*Replica) (is, may bool)
 }
