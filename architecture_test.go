@@ -155,25 +155,31 @@ var layout = map[string]struct {
 		tests: append(testModules, "boursetest", "remote", "storage")},
 	"admin": {tests: append(testModules, "storage", "remote", "internal/machine"), imports: []string{
 		".", "flow", "amqp", "engine", "internal/route", "internal/backend", "internal/amqpnote", "internal/outbound", "admin/internal",
+		"internal/amqpuser",
 	}},
-	"remote": {below: true, tests: append([]string{"admin", "remote", "storage"}, testModules...), imports: []string{
+	"remote": {below: true, tests: append([]string{"admin", "amqp", "flow", "remote", "storage"}, testModules...), imports: []string{
 		".", "engine", "storage", "remote/internal", "internal/backend", "internal/machine", "internal/route", "internal/errtext",
 		"internal/wire", "internal/chans", "internal/clock", "internal/guard", "internal/logging", "internal/payload", "internal/codec",
-		"internal/credential", "internal/outbound",
+		"internal/credential", "internal/outbound", "internal/accept", "internal/amqpuser",
 	}},
-	"amqp": {below: true, imports: []string{".", "amqp", "internal/clock", "internal/amqpnote", "internal/credential", "internal/outbound"},
-		tests: append([]string{"storage", "remote"}, testModules...)},
+	"amqp": {below: true, tests: append([]string{"storage", "remote", "internal/amqpuser"}, testModules...), imports: []string{
+		".", "amqp", "internal/clock", "internal/amqpnote", "internal/credential", "internal/outbound", "internal/accept",
+	}},
 	// A module of its own: it needs RabbitMQ's Go client.
 	"amqp/clienttest": {tests: []string{".", "amqp", "amqp/amqptest", "*"}},
 
+	"internal/accept":     {imports: []string{"internal/clock"}},
 	"internal/amqpnote":   {},
+	"internal/amqpuser":   {},
 	"internal/credential": {imports: []string{"storage"}, tests: testModules},
 	"internal/remotetest": {imports: append([]string{".", "remote", "internal/backend"}, testModules...)},
 	"internal/resizetest": {imports: []string{".", "engine"}},
-	"internal/cli":        {imports: []string{".", "flow", "storage", "admin", "remote", "amqp", "internal/credential"}, tests: testModules},
-	"admin/internal":      {below: true, tests: append([]string{"admin/internal"}, testModules...)},
-	"boursetest":          {imports: []string{".", "flow"}, tests: testModules},
-	"admin/browsertest":   {tests: []string{".", "flow", "admin", "remote", "amqp", "*"}}, // a module of its own: it drives a browser
+	"internal/cli": {tests: testModules, imports: []string{
+		".", "flow", "storage", "admin", "remote", "amqp", "internal/credential", "internal/accept",
+	}},
+	"admin/internal":    {below: true, tests: append([]string{"admin/internal"}, testModules...)},
+	"boursetest":        {imports: []string{".", "flow"}, tests: testModules},
+	"admin/browsertest": {tests: []string{".", "flow", "admin", "remote", "amqp", "*"}}, // a module of its own: it drives a browser
 	"examples": {below: true, imports: []string{".", "flow", "admin", "remote", "amqp", "replicate"},
 		tests: append(testModules, "boursetest")},
 	"cmd":                {below: true, imports: []string{"internal/cli"}},

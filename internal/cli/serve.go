@@ -92,10 +92,7 @@ func (c *call) serve(open func(bourse.Options) (Served, error)) error {
 	if err != nil {
 		return errors.Join(err, b.Close())
 	}
-	site := &http.Server{
-		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: time.Minute, MaxHeaderBytes: 256 << 10,
-		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn),
-	}
+	site := newHTTPServer(log)
 	if web != nil {
 		l := web
 		if site.Handler = routes(c.ctx, b, cfg.amqp.server, cfg.login); cfg.tls != nil {

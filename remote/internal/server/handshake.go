@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -29,67 +28,11 @@ const (
 	// maxHandshakes bounds the memory that strangers can make the server use.
 	maxHandshakes    = 256
 	handshakeTimeout = 10 * time.Second
-	// slowHandshake is the age at which a handshake must give way to a new one, so that idle connections cannot lock clients out.
-	slowHandshake = time.Second
 	// relayTimeout is how long a new client waits for a cluster to agree on the feature that it needs. It then tries again.
 	relayTimeout = 2 * time.Second
 	// replaceTimeout bounds the wait for the end of a client's previous session, which only a cluster without a quorum makes long.
 	replaceTimeout = 1500 * time.Millisecond
 )
-
-// handshakes are the connections that have not authenticated yet.
-type handshakes struct {
-	slots chan struct{}
-
-	mu  sync.Mutex   // guards all; leaf lock
-	all []*handshake // oldest first
-}
-
-type handshake struct {
-	conn  net.Conn
-	began time.Time
-}
-
-// begin waits for a slot, and returns the function that frees it.
-func (hs *handshakes) begin(conn net.Conn) (end func()) {
-	for admitted := false; !admitted; {
-		select {
-		case hs.slots <- struct{}{}:
-			admitted = true
-		default:
-			admitted = hs.makeRoom()
-		}
-	}
-	h := &handshake{conn, time.Now()}
-	hs.mu.Lock()
-	defer hs.mu.Unlock()
-	hs.all = append(hs.all, h)
-	return func() {
-		hs.mu.Lock()
-		defer hs.mu.Unlock()
-		hs.all = slices.DeleteFunc(hs.all, func(other *handshake) bool { return other == h })
-		<-hs.slots
-	}
-}
-
-// makeRoom ends the oldest handshake if it is slow, and waits briefly for a slot.
-func (hs *handshakes) makeRoom() (admitted bool) {
-	var slow net.Conn
-	hs.mu.Lock()
-	if len(hs.all) > 0 && time.Since(hs.all[0].began) >= slowHandshake {
-		slow, hs.all = hs.all[0].conn, hs.all[1:]
-	}
-	hs.mu.Unlock()
-	if slow != nil {
-		_ = slow.Close()
-	}
-	select {
-	case hs.slots <- struct{}{}:
-		return true
-	case <-time.After(slowHandshake / 10):
-		return false
-	}
-}
 
 // connection is an authenticated connection of a session.
 type connection struct {
@@ -99,10 +42,14 @@ type connection struct {
 }
 
 func (s *Server) accept(raw net.Conn, local bool) {
-	end := s.handshakes.begin(raw)
+	slot := s.handshakes.Begin(s.ctx.Done(), func() { _ = raw.Close() })
+	if slot == nil {
+		_ = raw.Close()
+		return
+	}
 	// The goroutine ends with the handshake. The reader gets a new one, because TLS has left this one with a large stack.
 	s.goroutines.Go(func() {
-		defer end()
+		defer slot.End()
 		defer context.AfterFunc(s.ctx, func() { _ = raw.SetDeadline(time.Now()) })()
 		conn := &connection{ReadWriter: raw, raw: raw, done: make(chan struct{})}
 		if err := s.greet(conn, local); err != nil {
@@ -112,11 +59,10 @@ func (s *Server) accept(raw net.Conn, local bool) {
 	})
 }
 
-// warnOfRefusal logs at most once a second, since anybody can cause it. A port probe is not worth a record.
+// warnOfRefusal logs why a handshake has failed. A port probe is not worth a record.
 func (s *Server) warnOfRefusal(conn net.Conn, err error) {
-	now, next := time.Now().UnixNano(), s.nextWarning.Load()
-	if !errors.Is(err, io.EOF) && s.ctx.Err() == nil && now >= next && s.nextWarning.CompareAndSwap(next, now+int64(time.Second)) {
-		s.log.Warn("a connection was refused", "address", addressOf(conn), "err", err)
+	if !errors.Is(err, io.EOF) && s.ctx.Err() == nil {
+		s.refusals.Warn("a connection was refused", "address", addressOf(conn), "err", err)
 	}
 }
 

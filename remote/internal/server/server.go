@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse/engine"
+	"github.com/boursemq/bourse/internal/accept"
 	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/clock"
 	"github.com/boursemq/bourse/internal/errtext"
@@ -42,12 +43,12 @@ type Server struct {
 	done    chan struct{} // closed when all goroutines have ended
 
 	goroutines   sync.WaitGroup // added to under mu while ctx is live, or by one of them
-	handshakes   handshakes
+	handshakes   *accept.Handshakes
+	refusals     *accept.Refusals
 	maxBodyBytes atomic.Int64  // 0 until the backend can relay
 	node         atomic.Uint64 // of the cluster; 0 until place needs it
 	topology     topologyCache
 	exclusive    chan struct{} // capacity 1: held while an exclusive queue is declared or deleted
-	nextWarning  atomic.Int64  // see warnOfRefusal
 
 	mu       sync.Mutex
 	sessions map[string]*session // by secret
@@ -60,7 +61,8 @@ func New(of backend.Parts, cfg Config) (*Server, error) {
 		done: make(chan struct{}), exclusive: make(chan struct{}, 1), sessions: map[string]*session{},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.handshakes.slots = make(chan struct{}, maxHandshakes)
+	s.handshakes = accept.NewHandshakes(maxHandshakes)
+	s.refusals = accept.NewRefusals(of.Log)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	remove, ok := of.BeforeClose(func() {

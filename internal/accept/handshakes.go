@@ -1,0 +1,114 @@
+// Package accept protects a listener from peers that have not logged in. It limits how many of them there are (Handshakes), and how much
+// they can write to the log (Refusals). Both follow the system clock, as sockets do.
+package accept
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/boursemq/bourse/internal/clock"
+)
+
+// SlowHandshake is the age at which a handshake must give way to a new one, so that idle sockets cannot lock clients out.
+const SlowHandshake = time.Second
+
+// Handshakes limits the connections that have not logged in yet. It is safe for concurrent use.
+type Handshakes struct {
+	clock *clock.Keeper // fixed, like slots
+	slots chan struct{} // a semaphore
+
+	mu  sync.Mutex   // guards all, and the fields of its elements; leaf lock
+	all []*Handshake // oldest first; without those that have had to give way
+}
+
+// Handshake is the slot of one connection.
+type Handshake struct {
+	of    *Handshakes // fixed, like abort
+	abort func()
+
+	began  time.Duration // by the monotonic clock
+	paused bool
+}
+
+// NewHandshakes returns a limit of that many connections.
+func NewHandshakes(limit int) *Handshakes {
+	return &Handshakes{clock: clock.New(nil, nil), slots: make(chan struct{}, limit)}
+}
+
+// Begin waits for a slot, so that a burst of reconnects queues up in the listener's backlog and is not refused. It returns nil if stop is
+// closed first. abort is called if the connection has to give way. It must not block, and must lead to a call of End.
+func (hs *Handshakes) Begin(stop <-chan struct{}, abort func()) *Handshake {
+	if !hs.acquire(stop) {
+		return nil
+	}
+	h := &Handshake{of: hs, abort: abort, began: hs.now()}
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	hs.all = append(hs.all, h)
+	return h
+}
+
+func (hs *Handshakes) now() time.Duration { return time.Duration(hs.clock.Own()) }
+
+func (hs *Handshakes) acquire(stop <-chan struct{}) bool {
+	select {
+	case hs.slots <- struct{}{}:
+		return true
+	default:
+	}
+	for {
+		hs.abortSlow()
+		again := make(chan struct{})
+		cancel := hs.clock.AfterFunc(SlowHandshake/10, func() { close(again) })
+		select {
+		case hs.slots <- struct{}{}:
+			cancel()
+			return true
+		case <-stop:
+			cancel()
+			return false
+		case <-again:
+		}
+	}
+}
+
+// abortSlow ends the oldest handshake that is slow, if there is one.
+func (hs *Handshakes) abortSlow() {
+	now := hs.now()
+	hs.mu.Lock()
+	i := slices.IndexFunc(hs.all, func(h *Handshake) bool { return !h.paused && now-h.began >= SlowHandshake })
+	if i < 0 {
+		hs.mu.Unlock()
+		return
+	}
+	slow := hs.all[i]
+	hs.all = slices.Delete(hs.all, i, i+1)
+	hs.mu.Unlock()
+	slow.abort()
+}
+
+// Pause stops the age of h while the client waits for the server. Otherwise a server with slow logins would abort each one for the next.
+func (h *Handshake) Pause() (resume func()) {
+	hs := h.of
+	since := hs.now()
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	h.paused = true
+	return func() {
+		took := hs.now() - since
+		hs.mu.Lock()
+		defer hs.mu.Unlock()
+		h.began += took
+		h.paused = false
+	}
+}
+
+// End frees the slot. It must be called once.
+func (h *Handshake) End() {
+	hs := h.of
+	hs.mu.Lock()
+	hs.all = slices.DeleteFunc(hs.all, func(other *Handshake) bool { return other == h })
+	hs.mu.Unlock()
+	<-hs.slots
+}
