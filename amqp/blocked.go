@@ -15,6 +15,9 @@ import (
 // cluster may have room in some of its Raft groups only.
 const diskRetry = 250 * time.Millisecond
 
+// errBudget is the reason for a block that comes from the server's budget, and not from the broker.
+var errBudget = errors.New("the budget for unfinished messages is used up")
+
 // publish passes m to the broker once there is room for it.
 func (c *connection) publish(m *bourse.Message) *bourse.Confirm {
 	confirm, err := c.broker.TryPublish(c.ctx, *m)
@@ -49,12 +52,13 @@ func (c *connection) awaitRoom() {
 func (c *connection) block(why error) (unblock func()) {
 	reason := "a queue is full"
 	switch {
-	case errors.Is(why, bourse.ErrMemoryFull):
+	case isAny(why, bourse.ErrMemoryFull, errBudget):
 		reason = "low on memory"
 	case errors.Is(why, bourse.ErrDiskFull):
 		reason = "low on disk"
 	}
 	set := func(blocked bool, m *frame.Method) {
+		c.brokerFull.Store(blocked && isAny(why, bourse.ErrMemoryFull, bourse.ErrDiskFull))
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.blocked = blocked; c.client.blockedNotify && !c.closing {

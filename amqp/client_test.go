@@ -52,10 +52,21 @@ func serveOn(t testing.TB, b *bourse.Broker, opts Options, l net.Listener) *site
 	t.Cleanup(func() {
 		patience.Within("Shutdown", func() { server.Shutdown(ended) })
 		require.NoError(t, <-served)
-		require.Zero(t, server.reserved.Load(), "all reserved memory is given back")
+		require.Zero(t, charged(server), "all reserved memory is given back")
 		require.Empty(t, server.vhosts["/"].owners)
 	})
 	return &site{t, b, server, l.Addr().String()}
+}
+
+// charged returns what the connections have of the budget, beyond their free bytes.
+func charged(s *Server) int64 {
+	b := s.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.overdrawn != nil {
+		return b.shared + b.overdrawn.charged
+	}
+	return b.shared
 }
 
 // until waits until the queue has these numbers of ready and unacked messages.

@@ -12,10 +12,12 @@ import (
 	"runtime/debug"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/accept"
 )
 
 // The ways in which reading ends, other than with an exception.
@@ -35,6 +37,7 @@ type connection struct {
 	socket net.Conn
 	name   string
 	since  time.Time
+	slot   *accept.Handshake // among the connections that have not logged in
 	// ctx ends when the connection starts to close, and delivering ends then or with Shutdown.
 	ctx, delivering        context.Context
 	cancel, stopDelivering context.CancelFunc
@@ -45,6 +48,7 @@ type connection struct {
 	access     Access
 	client     client
 	secure     bool
+	opened     bool // the handshake has succeeded
 	channelMax uint16
 	frameMax   int
 	heartbeat  time.Duration // 0: none; set under mu, for the writer
@@ -52,10 +56,11 @@ type connection struct {
 	in       *bufio.Reader // this group is owned by the reader
 	large    []byte        // for a frame that does not fit into in
 	method   frame.Method  // the last method read
-	reserved int64         // this connection's part of Server.reserved
+	account  account
 	tornDown bool
 
 	goroutines sync.WaitGroup // the writer, and the confirmers of the channels
+	brokerFull atomic.Bool    // the reader waits for the broker's memory or disk
 
 	mu           sync.Mutex // guards below, and the shared fields of channels, consumers and sources
 	changed      sync.Cond  // confirms are done, output is written, deliveries are settled, or ctx has ended
@@ -78,6 +83,7 @@ func newConnection(s *Server, socket net.Conn) *connection {
 		server: s, timers: s.timers, socket: socket, name: fmt.Sprintf("%v -> %v", socket.RemoteAddr(), socket.LocalAddr()),
 		since: s.timers.now(), frameMax: handshakeFrameMax, channels: map[uint16]*channel{},
 	}
+	c.account.conn = c
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.delivering, c.stopDelivering = context.WithCancel(c.ctx)
 	c.in, c.changed.L, c.out.ready.L = bufio.NewReaderSize(timedReader{c}, readBufferBytes), &c.mu, &c.mu
@@ -106,10 +112,10 @@ func (c *connection) serve() {
 	c.goroutines.Go(c.write) // ends with abort; awaited below
 	err := guarded(c.handshake)
 	if err == nil {
-		<-c.server.handshakes
+		c.slot.End()
 		err = guarded(c.readFrames)
 	} else {
-		defer func() { <-c.server.handshakes }() // a refused client counts until it is gone
+		defer c.slot.End() // a refused client counts until it is gone
 	}
 	for !isAny(err, errGoodbye, errHangUp, errLost, errUnreadable) {
 		e := exceptionOf(err)
@@ -304,9 +310,22 @@ func (c *connection) close(e *exception, failed frame.ID) {
 		c.beginClosingLocked()
 	}
 	c.mu.Unlock()
-	if first && (e.code != connectionForced || e.cause != nil && !errors.Is(e.cause, bourse.ErrClosed)) {
-		c.log().Warn("closing an AMQP connection", "user", c.user, "reason", e.Error(), "err", e.cause)
+	const message = "closing an AMQP connection"
+	switch {
+	case !first:
+	case e.code == connectionForced && (e.cause == nil || errors.Is(e.cause, bourse.ErrClosed)):
+	case c.opened:
+		c.log().Warn(message, "user", accept.Clip(c.user), "reason", e.Error(), "err", e.cause)
+	case e.code == internalError: // as an Attr, the stack of a panic is not clipped
+		c.logRefusal(message, "user", c.user, "reason", e.Error(), slog.Any("err", e.cause))
+	default:
+		c.logRefusal(message, "user", c.user, "reason", e.Error(), "err", e.cause)
 	}
+}
+
+// logRefusal logs a warning about a client that has not logged in.
+func (c *connection) logRefusal(message string, args ...any) {
+	c.server.refusals.Warn(message, append([]any{"connection", c.name}, args...)...)
 }
 
 // beginClosingLocked ends all waits and deliveries, and limits the time that the client may take from now on.
@@ -370,27 +389,6 @@ func (c *connection) tearDown(lost bool) {
 		ch.tearDown(lost)
 	}
 	c.vhost.deleteQueuesOf(c)
-}
-
-// reserve accounts for n more bytes of unfinished bodies and open transactions, before they are allocated.
-func (c *connection) reserve(n int64) error {
-	extra := int64(max(0, c.server.opts.MaxBodyBytes-bourse.DefaultBodyBytes))
-	if c.reserved+n > connectionBudgetBytes+extra {
-		return refuse(contentTooLarge, "the unfinished messages and transactions of this connection exceed %d bytes",
-			connectionBudgetBytes+extra)
-	}
-	if c.server.reserved.Add(n) > serverBudgetBytes+extra {
-		c.server.reserved.Add(-n)
-		return refuse(contentTooLarge, "the unfinished messages and transactions of all connections exceed %d bytes; retry later",
-			serverBudgetBytes+extra)
-	}
-	c.reserved += n
-	return nil
-}
-
-func (c *connection) unreserve(n int64) {
-	c.reserved -= n
-	c.server.reserved.Add(-n)
 }
 
 func (c *connection) describe() Connection {

@@ -374,12 +374,18 @@ func TestStalledClientIsDropped(t *testing.T) {
 func TestHandshakesAreLimited(t *testing.T) {
 	inBubble(t, func(t *testing.T, s *site, l *pipes) {
 		start := time.Now()
-		for range maxHandshakes {
+		first := newPeer(t, l.dial())
+		for range maxHandshakes - 1 {
 			newPeer(t, l.dial())
 			brokertest.Elapse(time.Microsecond)
 		}
 		newPeer(t, l.dial()).open(hello{})
-		require.Equal(t, handshakeTimeout, time.Since(start), "it got the place of the first silent client")
+		first.ends()
+		require.InDelta(t, 1, time.Since(start).Seconds(), 0.1, "it got the place of the first silent client")
+
+		start = time.Now()
+		newPeer(t, l.dial()).ends()
+		require.Equal(t, handshakeTimeout, time.Since(start), "a silent client is closed even if nobody needs its place")
 	})
 }
 

@@ -78,7 +78,7 @@ func (c *connection) greet(login *Credentials) error {
 	if secured, ok := c.socket.(*tls.Conn); ok {
 		if err := secured.HandshakeContext(c.ctx); err != nil {
 			if !errors.Is(err, io.EOF) && c.ctx.Err() == nil { // a probe only connects
-				c.log().Warn("a TLS handshake for AMQP failed", "err", err)
+				c.logRefusal("a TLS handshake for AMQP failed", "err", err)
 			}
 			return errHangUp
 		}
@@ -90,7 +90,7 @@ func (c *connection) greet(login *Credentials) error {
 		state := secured.ConnectionState()
 		login.TLS = &state
 	} else if !c.server.opts.AllowPlaintext && !isLocal(login.Peer) {
-		c.log().Warn("refused an AMQP connection without TLS", "cure", "TLS, or Options.AllowPlaintext")
+		c.logRefusal("refused an AMQP connection without TLS", "cure", "TLS, or Options.AllowPlaintext")
 		return errHangUp
 	}
 	var header [len(frame.Protocol)]byte
@@ -190,7 +190,7 @@ func (c *connection) start(login *Credentials) error {
 
 func (c *connection) refuseLogin(mechanism string, cause error) error {
 	if !c.client.loginNotify {
-		c.log().Warn("refused an AMQP login", "user", c.user, "err", cause)
+		c.logRefusal("refused an AMQP login", "user", c.user, "err", cause)
 		return errHangUp
 	}
 	return &exception{code: accessRefused, words: "Login was refused using authentication mechanism " + mechanism, cause: cause}
@@ -198,6 +198,13 @@ func (c *connection) refuseLogin(mechanism string, cause error) error {
 
 func (c *connection) login(login Credentials) (err error) {
 	c.user = login.User
+	defer c.slot.Pause()()
+	select {
+	case c.server.logins <- struct{}{}:
+		defer func() { <-c.server.logins }()
+	case <-c.ctx.Done():
+		return errHangUp
+	}
 	if c.access, err = c.server.opts.Login(c.ctx, login); err != nil {
 		return c.refuseLogin(login.Mechanism, err)
 	}

@@ -30,7 +30,7 @@ type Options struct {
 	// Product and Version are what the server tells clients about itself. The defaults are "bourse" and its version.
 	Product, Version string
 	// Logger receives refused logins, protocol errors, and arguments that have no effect. Nil disables logging. Its handler is called on
-	// the goroutines of connections.
+	// the goroutines of connections. Of the refusals before a login, it gets ten at once and then one a second.
 	Logger *slog.Logger
 
 	// Heartbeat is the interval that the server proposes, in whole seconds: 60 s by default. The client decides.
@@ -46,7 +46,8 @@ const (
 	channelMax = 2047
 	frameMax   = 128 << 10
 
-	maxHandshakes     = 128 // connections that have not logged in yet
+	maxHandshakes     = 1024 // connections that have not logged in yet
+	maxLogins         = 128  // concurrent calls of Options.Login
 	handshakeFrameMax = 8 << 10
 	handshakeTimeout  = 10 * time.Second
 	closeTimeout      = 5 * time.Second        // for the answer to connection.close
@@ -56,9 +57,13 @@ const (
 	stallTimeout      = time.Minute            // for a write, without heartbeats
 	missedHeartbeats  = 3
 
-	// Unfinished bodies and open transactions. Both limits grow by MaxBodyBytes if that is above its default.
-	connectionBudgetBytes = 64 << 20
-	serverBudgetBytes     = 256 << 20
+	// Unfinished messages and open transactions; see budget. The last two sizes grow by what MaxBodyBytes exceeds its default.
+	freeBudgetBytes       = 256 << 10
+	sharedBudgetBytes     = 256 << 20
+	connectionBudgetBytes = 512 << 20
+	transactionBytes      = 64 << 20
+	briefWait             = time.Second      // for the budget, without connection.blocked
+	overdraftTimeout      = 30 * time.Second // for a connection that keeps the others waiting
 
 	// Unconfirmed publishes of a connection, beyond which it is not read.
 	maxPending      = 4096

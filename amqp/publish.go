@@ -14,8 +14,13 @@ type incoming struct {
 	want     frame.Type // the next frame; 0: a method
 	message  bourse.Message
 	size     int // of the body, as announced
+	received int
+	pieces   [][]byte // of a body that spans frames
 	reserved int64
 }
+
+// minPieceBytes is the least that is allocated for a piece of a body, so that tiny frames do not cost more than is reserved for them.
+const minPieceBytes = 512
 
 // messageBytes is about what a message takes in memory besides its properties and body, and headerBytes what each header adds.
 const (
@@ -51,8 +56,12 @@ func (ch *channel) onContent(t frame.Type, payload []byte) (err error) {
 	default:
 		err = ch.onBody(payload)
 	}
-	if err != nil || len(in.message.Body) < in.size {
+	if err != nil || in.received < in.size {
 		return err
+	}
+	if in.pieces != nil {
+		in.message.Body = bytes.Join(in.pieces, nil)
+		in.pieces = nil
 	}
 	if ch.tx != nil {
 		ch.tx.messages = append(ch.tx.messages, in.message)
@@ -94,7 +103,11 @@ func (ch *channel) onHeader(payload []byte) error {
 	}
 	// The properties are stored once, and most headers a second time. A header or a key takes three bytes at least.
 	const mostParts = bourse.MaxHeaders + bourse.MaxMoreKeys
-	if err := ch.reserve(messageBytes + 2*len(encoded) + headerBytes*min(len(p[frame.Headers])/3, mostParts)); err != nil {
+	overhead := messageBytes + 2*len(encoded) + headerBytes*min(len(p[frame.Headers])/3, mostParts)
+	if limit := c.server.budget.limits.transaction; ch.tx != nil && ch.tx.reserved+int64(overhead)+int64(size) > limit {
+		return refuse(contentTooLarge, "the messages of this transaction exceed %d bytes; commit more often", limit)
+	}
+	if err := ch.reserve(overhead); err != nil {
 		return err
 	}
 	changed, err := ch.readRouting(&in.message, &p)
@@ -139,26 +152,27 @@ func (ch *channel) readRouting(m *bourse.Message, p *frame.Properties) (changed 
 	return true, nil
 }
 
-// onBody appends to the body, which grows with what has arrived and not by its announced size.
+// onBody keeps a piece of the body. Memory is reserved for what has arrived, and not by the announced size.
 func (ch *channel) onBody(payload []byte) error {
 	in := &ch.incoming
-	body := in.message.Body
-	need := len(body) + len(payload)
-	if need > in.size {
+	missing := in.size - in.received
+	if len(payload) > missing {
 		return refuse(frameError, "the body is longer than the %d bytes that its header announced", in.size)
 	}
-	if need > cap(body) {
-		room := min(max(need, 2*cap(body)), in.size)
-		if err := ch.reserve(room - cap(body)); err != nil {
-			return err
-		}
-		if len(payload) == in.size {
-			in.message.Body = bytes.Clone(payload) // which does not zero the memory first
-			return nil
-		}
-		body = append(make([]byte, 0, room), body...)
+	in.received += len(payload)
+	if last := len(in.pieces) - 1; last >= 0 && len(payload) <= cap(in.pieces[last])-len(in.pieces[last]) {
+		in.pieces[last] = append(in.pieces[last], payload...)
+		return nil
 	}
-	in.message.Body = append(body, payload...)
+	room := min(max(len(payload), minPieceBytes), missing)
+	if err := ch.reserve(room); err != nil {
+		return err
+	}
+	if len(payload) == in.size {
+		in.message.Body = bytes.Clone(payload) // which does not zero the memory first
+		return nil
+	}
+	in.pieces = append(in.pieces, append(make([]byte, 0, room), payload...))
 	return nil
 }
 

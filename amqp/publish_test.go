@@ -150,20 +150,15 @@ func TestMemoryGrowsWithWhatArrives(t *testing.T) {
 		announcing.write(frame.Append(nil, frame.TypeBody, announcing.channel, []byte("only this")))
 	}
 	p.quiet()
-	require.Less(t, s.server.reserved.Load(), int64(200<<10))
+	require.Zero(t, charged(s.server))
 
 	p.call(method{ID: frame.TxSelect}, frame.TxSelectOk)
 	message := p.encode(method{RoutingKey: "jobs"}, persistent, strings.Repeat("x", 1<<20))
-	for range connectionBudgetBytes >> 20 {
+	for range transactionBytes >> 20 {
 		p.write(message)
 	}
-	p.closed(contentTooLarge, "of this connection exceed")
-	require.Less(t, s.server.reserved.Load(), int64(200<<10))
-
-	s.server.reserved.Add(serverBudgetBytes) // as other connections would
-	p.enqueue("jobs", "x")
-	p.closed(contentTooLarge, "of all connections exceed")
-	s.server.reserved.Add(-serverBudgetBytes)
+	p.closed(contentTooLarge, "of this transaction exceed")
+	require.Zero(t, charged(s.server))
 	require.Zero(t, p.ready("jobs"))
 }
 

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/accept"
 )
 
 // Server serves brokers to AMQP clients. It is safe for concurrent use.
@@ -20,11 +21,13 @@ type Server struct {
 	opts       Options // this group of fields is fixed after NewServer
 	timers     timers
 	vhosts     map[string]*vhost
-	handshakes chan struct{}   // a semaphore for connections that have not logged in
+	handshakes *accept.Handshakes
+	logins     chan struct{} // a semaphore for calls of Options.Login
+	refusals   *accept.Refusals
+	budget     *budget
 	running    context.Context // ends when Shutdown begins
 	stop       context.CancelFunc
 
-	reserved   atomic.Int64   // bytes of unfinished bodies and open transactions
 	goroutines sync.WaitGroup // of all connections, and the monitor; grows only under mu while running
 
 	mu          sync.Mutex // guards below; leaf lock
@@ -46,7 +49,8 @@ func NewServer(b *bourse.Broker, opts Options) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{
-		opts: opts, timers: newTimers(), vhosts: map[string]*vhost{}, handshakes: make(chan struct{}, maxHandshakes),
+		opts: opts, timers: newTimers(), vhosts: map[string]*vhost{}, budget: newBudget(opts.MaxBodyBytes),
+		handshakes: accept.NewHandshakes(maxHandshakes), logins: make(chan struct{}, maxLogins), refusals: accept.NewRefusals(opts.Logger),
 		listeners: map[*net.Listener]bool{}, connections: map[*connection]bool{}, warned: map[string]bool{},
 	}
 	s.running, s.stop = context.WithCancel(context.Background())
@@ -96,14 +100,10 @@ func (s *Server) addListener(l *net.Listener) bool {
 	return true
 }
 
-// admit starts a connection. It waits while too many others are in their handshake, so that a burst of reconnects queues up in the
-// listener's backlog and is not refused.
+// admit starts a connection. It waits while too many others are in their handshake.
 func (s *Server) admit(socket net.Conn) {
-	select {
-	case s.handshakes <- struct{}{}:
-	case <-s.running.Done():
-	}
 	c := newConnection(s, socket)
+	c.slot = s.handshakes.Begin(s.running.Done(), c.abort) // nil only if the server is no longer running
 	s.mu.Lock()
 	running := s.running.Err() == nil
 	if running {
@@ -131,6 +131,7 @@ func (s *Server) open(c *connection) error {
 		return refuse(notAllowed, "connection refused: the limit of %d connections is reached", s.opts.MaxConnections)
 	}
 	s.connections[c] = true
+	c.opened = true
 	s.opened++
 	return nil
 }
@@ -202,10 +203,16 @@ const (
 	slowTicks       = 20 // for what is due every five seconds
 )
 
-// monitor watches for what no call reports to an idle connection: that the broker is closed or has lost its cluster, and that an exclusive
-// queue has expired.
+const stalledWords = "other publishers have waited too long for the memory that the unfinished messages and transactions of this " +
+	"connection hold; commit sooner"
+
+// monitor watches for what no call reports to an idle connection: that the broker is closed or has lost its cluster, that an exclusive
+// queue has expired, and that others wait for the connection's memory.
 func (s *Server) monitor() {
 	for tick := 1; s.timers.pause(s.running, monitorInterval); tick++ {
+		if c := s.budget.stalled(monitorInterval); c != nil {
+			c.close(&exception{code: resourceError, words: stalledWords}, 0)
+		}
 		trouble := map[*vhost]error{}
 		for _, v := range s.vhosts {
 			if trouble[v] = v.trouble(); trouble[v] == nil && tick%slowTicks == 0 {
