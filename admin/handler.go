@@ -24,6 +24,9 @@ type Options struct {
 	CrossOrigin *http.CrossOriginProtection
 	// AMQP, if not nil, is the server whose connections the handler lists and closes, in all its virtual hosts.
 	AMQP AMQPServer
+	// Impersonate allows a publish or a schedule to have the AMQP property user-id, with any name. By default such a request gets status
+	// 403, because AMQP consumers trust that property to name the publisher.
+	Impersonate bool
 }
 
 // Handler returns the web UI and the JSON API for b. It has no authentication, so wrap it in your own:

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/amqpuser"
 )
 
 // publishJSON is a bourse.Message on its way to the broker.
@@ -95,9 +96,18 @@ func (r *request) message() (bourse.Message, error) {
 	return j.message()
 }
 
+// checkUserID refuses the AMQP property user-id. AMQP consumers take it for the verified name of the publisher, which is not known here.
+func (s *server) checkUserID(m *bourse.Message) error {
+	if user, claims := amqpuser.Of(m.Properties); claims && !s.opts.Impersonate {
+		return refusal("denied", "properties_base64 has the AMQP user-id %q, which this handler cannot verify; "+
+			"leave it out, publish over AMQP, or set admin.Options.Impersonate", user)
+	}
+	return nil
+}
+
 func (s *server) publishMessage(r *request) (any, error) {
 	m, err := r.message()
-	if err != nil {
+	if err := cmp.Or(err, s.checkUserID(&m)); err != nil {
 		return nil, err
 	}
 	if m.Exchange == "" && m.RoutingKey == "" && len(m.MoreKeys) == 0 {
@@ -112,6 +122,7 @@ func (s *server) publishMessage(r *request) (any, error) {
 
 func (s *server) enqueueMessage(r *request) (any, error) {
 	m, err := r.message()
+	err = cmp.Or(err, s.checkUserID(&m))
 	switch {
 	case err != nil:
 		return nil, err

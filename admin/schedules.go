@@ -94,6 +94,9 @@ func (s *server) putSchedule(r *request) (any, error) {
 		e.Field, e.Message = "message."+e.Field, "message."+e.Message
 		return nil, e
 	}
+	if err := s.checkUserID(&m); err != nil {
+		return nil, err
+	}
 	d := bourse.Schedule{
 		Name: r.name, Cron: j.Cron, Every: time.Duration(j.Every), TimeZone: j.TimeZone, CatchUp: bourse.CatchUp(catchUp), Message: m,
 	}

@@ -20,9 +20,13 @@ const (
 	// Administer is needed for Backup, Compact, Disconnect, RemoveNode, SetVoters, Rebalance, PauseMoves, Stats.Clients, and Reconcile
 	// with Prune or Version; also for a flow whose queues were all deleted.
 	Administer Action = "administer"
+	// Impersonate is needed to publish, schedule or edit a message whose AMQP property user-id is not the client's name. It is for relays,
+	// such as an AMQP listener on a broker from this package.
+	Impersonate Action = "impersonate"
 )
 
-// Access is a question for ServerOptions.Authorize. For Connect and Administer the last three fields are empty, and otherwise one is set.
+// Access is a question for ServerOptions.Authorize. For Connect, Administer and Impersonate the last three fields are empty, and otherwise
+// one is set.
 type Access struct {
 	Client string // the name in its token, or that of its certificate; empty only on a Unix socket
 	Action Action

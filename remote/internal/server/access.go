@@ -16,11 +16,12 @@ type Action string
 
 // The values of Action.
 const (
-	Connect    Action = "connect"
-	Publish    Action = "publish"
-	Consume    Action = "consume"
-	Configure  Action = "configure"
-	Administer Action = "administer"
+	Connect     Action = "connect"
+	Publish     Action = "publish"
+	Consume     Action = "consume"
+	Configure   Action = "configure"
+	Administer  Action = "administer"
+	Impersonate Action = "impersonate"
 )
 
 // Access is remote.Access.
@@ -46,7 +47,7 @@ func (s *Server) permit(a Access) error {
 		what += fmt.Sprintf("%s exchange %.255q", preposition, a.Exchange)
 	case a.Schedule != "":
 		what += fmt.Sprintf(" schedule %.255q", a.Schedule)
-	case a.Action != Connect && a.Action != Administer:
+	case a.Action != Connect && a.Action != Administer && a.Action != Impersonate:
 		what += fmt.Sprintf("%s queue %.255q", preposition, a.Queue)
 	}
 	return errtext.Errorf("%w: client %q may not %s; see ServerOptions.Authorize", protocol.ErrDenied, a.Client, what)
@@ -78,7 +79,10 @@ func (c *session) mayPublish(m *machine.Message) error {
 	for i := 0; err == nil && m.Exchange == "" && i < len(m.MoreKeys); i++ {
 		err = c.mayPublishTo("", m.MoreKeys[i])
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return c.mayAuthor(m)
 }
 
 func (c *session) mayPublishTo(exchange, key string) error {
@@ -106,6 +110,11 @@ func (c *session) mayDeclare(d machine.Declaration, removes bool) error {
 	case route.Exchange:
 		own, exchange = Access{Action: Configure, Exchange: d.Name}, d.Alternate
 	case machine.Schedule:
+		if !removes {
+			if err := c.mayAuthor(&d.Message); err != nil {
+				return err
+			}
+		}
 		own, exchange, key = Access{Action: Configure, Schedule: d.Name}, d.Message.Exchange, d.Message.RoutingKey
 	case route.Binding: // removing it changes what its target gets, too
 		own, exchange, key, removes = Access{Action: Consume, Exchange: d.Exchange}, d.Destination, d.Queue, false

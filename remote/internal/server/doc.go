@@ -24,4 +24,5 @@
 //   - locate.go: telling a client whether this node is near its queue
 //   - backup.go: sending a backup in pieces
 //   - access.go, revoke.go: permissions; ending what has lost its permission
+//   - userid.go: the AMQP user-id of a message
 package server

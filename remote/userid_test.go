@@ -1,0 +1,57 @@
+package remote_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/amqp"
+	"github.com/boursemq/bourse/flow"
+	"github.com/boursemq/bourse/remote"
+)
+
+// Each way to write a message needs the client's own name as its AMQP user-id, or the permission Impersonate.
+func TestUserIDIsChecked(t *testing.T) {
+	for name, write := range map[string]func(s *site, c *bourse.Broker, m bourse.Message) error{
+		"publish": func(_ *site, c *bourse.Broker, m bourse.Message) error { return c.Publish(ctx, m) },
+		"transaction": func(_ *site, c *bourse.Broker, m bourse.Message) error {
+			return c.PublishAtomic(ctx, []bourse.Message{{RoutingKey: "q"}, m})
+		},
+		"ack and publish": func(s *site, c *bourse.Broker, m bourse.Message) error {
+			require.NoError(s, s.b.Publish(ctx, bourse.Message{RoutingKey: "q"}))
+			d, err := c.Get(ctx, "q")
+			require.NoError(s, err)
+			return d.AckAndPublish(ctx, m)
+		},
+		"schedule": func(_ *site, c *bourse.Broker, m bourse.Message) error {
+			_, err := c.Reconcile(ctx, bourse.ReconcileOptions{}, bourse.Schedule{Name: "s", Every: time.Hour, Message: m})
+			return err
+		},
+		"flow": func(_ *site, c *bourse.Broker, m bourse.Message) error {
+			kind := bourse.Kind[int]{Name: "job", Queue: "q", Defaults: bourse.Message{Properties: m.Properties}}
+			_, err := flow.Start(ctx, c, flow.Flow{Steps: []flow.Step{flow.NewStep("a", kind, 1)}})
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(s *site) {
+				s.opts.Authorize = func(a remote.Access) bool { return a.Action != remote.Impersonate || a.Client == "relay" }
+				s.start(bourse.Queue{Name: "q"})
+				as := func(user string) bourse.Message {
+					m, err := amqp.WithProperties(bourse.Message{RoutingKey: "q"}, amqp.Properties{UserID: user, AppID: "app"})
+					require.NoError(s, err)
+					return m
+				}
+				ann := s.client("ann")
+				err := write(s, ann, as("bob"))
+				require.ErrorIs(s, err, remote.ErrDenied)
+				require.ErrorContains(s, err, `user-id "bob"`)
+				require.NoError(s, write(s, ann, as("ann")))
+				require.NoError(s, write(s, ann, as("")))
+				require.NoError(s, write(s, s.client("relay"), as("bob")))
+			})
+		})
+	}
+}
