@@ -62,14 +62,15 @@ func lockWithDir(disk lockable, name string) (io.Closer, error) {
 }
 
 func (d *dirLock) lockFileLocked() error {
-	locked, err := d.disk.lockAlone(d.name)
+	closer, err := d.disk.lockAlone(d.name)
 	if err != nil {
 		return err
 	}
 	if d.file.File != nil {
 		_ = d.file.Close()
 	}
-	d.file, _ = locked.(lock) // lockAlone returns nothing else
+	file, _ := closer.(lock) // lockAlone returns nothing else
+	d.file = file
 	d.known = fileState{}
 	return nil
 }
