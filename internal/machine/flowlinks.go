@@ -86,14 +86,28 @@ func (q *Queue) stepDied(e *Entry, reason DeathReason, note string, dropped bool
 	q.endStep(e, kind, cmp.Or(ClipNote(note), reason.String()))
 }
 
-func (q *Queue) unlink(number uint64, kind noticeKind, text string) {
-	l := &q.flows.links
-	var x link
+// find returns the link of the message with a number, if that is a step.
+func (l *links) find(number uint64) (x link, ok bool) {
 	btree.DescendLessOrEqual(l.byNumber, link{first: number}, func(found link) bool { x = found; return false })
 	d := number - x.first
-	if d >= linkSpan || x.live&(1<<d) == 0 {
+	return x, d < linkSpan && x.live&(1<<d) != 0
+}
+
+func (q *Queue) isStep(e Entry) bool {
+	if !q.HasSteps() {
+		return false
+	}
+	_, ok := q.flows.links.find(q.number(e))
+	return ok
+}
+
+func (q *Queue) unlink(number uint64, kind noticeKind, text string) {
+	l := &q.flows.links
+	x, ok := l.find(number)
+	if !ok {
 		return
 	}
+	d := number - x.first
 	if x.live &^= 1 << d; x.live != 0 {
 		btree.ReplaceOrInsert(l.byNumber, x)
 	} else {

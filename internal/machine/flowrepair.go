@@ -7,6 +7,21 @@ import (
 	"github.com/boursemq/bourse/internal/wire"
 )
 
+// requeueSteps ends the unacked deliveries of steps where a gap begins. The gap may hold steps that they have added, so their acks must not
+// release what waits for those. They run again instead, and add the missing steps again.
+func (s *Salvager) requeueSteps() {
+	for _, q := range s.M.Order {
+		q = s.M.at(q.Def.ID)
+		for slot, ln := range q.ledger.slots {
+			if ln != nil && q.isStep(ln.Entry) {
+				q.settle(Settle{Consumer: ln.holder.id, Tag: ln.tag, Slot: SlotID(slot), Verdict: VerdictRelease}, nil)
+			}
+		}
+		q.roster.stop()
+		s.M.arm(q)
+	}
+}
+
 // bringSteps takes in a CmdFlowAdd behind a gap. If its flow cannot have the steps, for example because the steps before them are missing,
 // their messages are parked: they must be neither lost nor run too early.
 func (s *Salvager) bringSteps(ref engine.Ref, cmd []byte, r wire.Reader, out []Effect) (int, []Effect) {

@@ -19,6 +19,7 @@ import (
 //   - Nothing is delivered, and nothing dies of its age, its failures or a limit.
 //   - A command removes a message only if it is certain which one it means: by a verdict on a delivery from before, or with its queue. An
 //     ack of all deliveries up to a tag is no such verdict, since some of them may have gone back.
+//   - No step of a flow ends by a verdict, since steps that it has added may be missing.
 //   - Each message that a command brings is taken in, whatever a limit or a deduplication says. That includes messages that were edited
 //     or replayed.
 //
@@ -59,6 +60,7 @@ func (s *Salvager) Begin() {
 	}
 	s.spare()
 	_ = s.M.unpace(nil) // nothing dies now, so nothing is freed
+	s.requeueSteps()
 }
 
 // spare keeps all queues from delivering, and from ending messages by themselves. It is not known which messages would have been delivered,
@@ -219,9 +221,12 @@ func (s *Salvager) bring(kind CommandKind, ref engine.Ref, cmd []byte, r wire.Re
 		if q == nil {
 			break
 		}
-		p, _, waits := q.search(seq)
+		p, e, waits := q.search(seq)
 		if !waits {
 			break // it was moved before, or a verdict on a later delivery was taken for one on this message
+		}
+		if q.isStep(e) { // it runs again, since its flow would take its removal for a cancel
+			return 0, out
 		}
 		kept, out = s.take(ref, 0, uint32(len(cmd)), r, out)
 		if p, _, waits = q.search(seq); !waits {
