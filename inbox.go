@@ -2,6 +2,8 @@ package bourse
 
 import (
 	"context"
+	"crypto/sha256"
+	"fmt"
 	"time"
 
 	"github.com/boursemq/bourse/engine"
@@ -32,6 +34,8 @@ type InboxMemory struct {
 //   - Seen does not know about work in progress, so two messages with one ID can be processed concurrently. Dedup.UntilDone keeps the
 //     second out of the queue.
 //
+// The step of a flow is not taken for the step of an earlier flow that had the same Flow.ID.
+//
 // All consumers of a queue share its inbox. An Inbox is safe for concurrent use.
 type Inbox struct {
 	b    *Broker
@@ -55,7 +59,7 @@ func (i *Inbox) Seen(ctx context.Context, d *Delivery) (bool, error) {
 	if err := i.check(ctx, d); err != nil {
 		return false, d.describe("look up", err)
 	}
-	seen, err := d.lease.Consumer.Seen(d.ID)
+	seen, err := d.lease.Consumer.Seen(inboxKey(d))
 	return seen, d.describe("look up", err)
 }
 
@@ -66,7 +70,15 @@ func (i *Inbox) Done(ctx context.Context, d *Delivery) error {
 	if err := i.check(ctx, d); err != nil {
 		return d.describe("end", err)
 	}
-	return d.settleSync(ctx, "end", machine.VerdictDone, d.ID)
+	return d.settleSync(ctx, "end", machine.VerdictDone, inboxKey(d))
+}
+
+// inboxKey returns what an inbox remembers of d. A later flow with the same ID has steps with the same IDs, so their run counts too.
+func inboxKey(d *Delivery) string {
+	if _, _, ok := machine.StepOf(d.ID, d.Headers); !ok {
+		return d.ID
+	}
+	return fmt.Sprintf("\x00step %x of run %x", sha256.Sum256([]byte(d.ID)), machine.RunOf(d.Headers))
 }
 
 // check returns the reason why d cannot be used with this inbox, or nil.
