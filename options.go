@@ -44,6 +44,8 @@ type Options struct {
 	// an Engine. The default is 512 MiB, enough for a backlog of nine million plain messages or seven million requeued ones, and the
 	// minimum is 8 MiB. "Memory" in docs/running.md has the cost per message, and Stats.Memory the current usage.
 	//
+	// Ended flows and the done steps of running flows come on top, within flow.MaxEndedBytes and flow.MaxDoneBytes.
+	//
 	// The broker applies backpressure when messages use about 6/7 of the limit. Blocked publishers resume, in order, once consumers have
 	// freed 1/8 of the limit. If the context of a publish ends first, the error is ErrMemoryFull.
 	//

@@ -23,8 +23,10 @@ type Stats struct {
 	LogDropped uint64
 	Storage    StorageStats // of the local log; zero with another Engine
 	Memory     MemoryStats
-	Cluster    ClusterStats  // zero for a single process
-	Clients    []ClientStats // processes that are connected through package remote, oldest first; in a cluster, to this node
+	// Pinned lists what takes at least 1/16 of Options.MemoryLimit and cannot be freed by consumers, largest first.
+	Pinned  []PinnedMemory
+	Cluster ClusterStats  // zero for a single process
+	Clients []ClientStats // processes that are connected through package remote, oldest first; in a cluster, to this node
 }
 
 // Stats returns a snapshot of the broker. It briefly blocks each queue, so call it every few seconds rather than for each message.
@@ -36,6 +38,7 @@ func (b *Broker) Stats() Stats {
 		Published: s.Published, Unroutable: s.Unroutable, Pending: s.Pending, Parked: s.Parked,
 		LogDropped: s.LogDropped + logging.Dropped(b.log),
 		Storage:    StorageStats(s.Storage), Memory: MemoryStats(s.Memory), Cluster: clusterStatsOf(&s.Cluster),
+		Pinned:  convertEach(s.Pinned, func(p *backend.PinnedMemory) PinnedMemory { return PinnedMemory(*p) }),
 		Clients: convertEach(s.Clients, clientStatsOf),
 	}
 }
@@ -89,12 +92,22 @@ type MemoryStats struct {
 	Used      int64 // the sum of the next six fields
 	Waiting   int64 // index entries of queued messages, without their bodies
 	Transient int64 // the bodies of transient messages
-	IDs       int64 // IDs for Queue.Dedup and Queue.Inbox, and outcomes for Queue.Status
+	IDs       int64 // IDs for Queue.Dedup and Queue.Inbox, outcomes for Queue.Status, and flows with their done steps
 	Pending   int64 // unconfirmed publishes
 	Cached    int64 // recent records of the local log
 	ReadAhead int64 // read-ahead buffers of the local log
 	Full      bool  // backpressure: publishers block until usage falls
 	Waiters   int   // publishes that are blocked by the memory limit or Options.MaxPending, with nothing stored yet
+}
+
+// PinnedMemory is a use of Options.MemoryLimit that consumers cannot free.
+type PinnedMemory struct {
+	// Use is "flows" for running flows without their done steps, "delayed" for messages that wait for a time, "dedup", "inbox" or "status"
+	// for what those settings remember, or "group_rates" for the rate limits of message groups. Later releases may add others.
+	Use   string
+	Bytes int64  // in all queues of this process
+	Queue string // the queue that has the most of it; "" for flows
+	Flow  string // for flows, the ID of the largest among the oldest 8,192; "" for a client without the permission Administer
 }
 
 // ClusterStats is one node's view of its cluster. It involves no network call, so a partitioned node reports what it last heard.

@@ -33,12 +33,16 @@ const (
 	FeatureAMQP Feature = "amqp"
 	// FeatureTimers lets the timers that became due during downtime take effect in the order of their times.
 	FeatureTimers Feature = "timers"
+	// FeatureFlowChecks compares a repeated flow with the stored one, limits the memory of done steps, and keeps an outage from counting
+	// against the time of an open batch.
+	FeatureFlowChecks Feature = "flow_checks"
 )
 
 // Features returns the features that this build of the broker supports, oldest first.
 func Features() []Feature {
 	return []Feature{
 		FeatureAnyNode, FeatureJobRules, FeatureClients, FeatureDeleteIf, FeatureWorkflows, FeaturePlacement, FeatureAMQP, FeatureTimers,
+		FeatureFlowChecks,
 	}
 }
 

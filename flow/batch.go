@@ -3,17 +3,23 @@ package flow
 import (
 	"context"
 	"strconv"
+	"time"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
 )
 
 // Batch submits a flow of independent jobs as a stream, so that they need not be in memory together. The jobs are steps named "1", "2" and
 // so on, and run as soon as they are stored. The callbacks run after Close, when all jobs have ended.
 //
 // A call that fails has not added its job, and may be repeated. After a crash, add the same jobs in the same order to a new Batch with the
-// same Flow.ID: those that were stored are skipped. A flow that gets no jobs for OpenTimeout before Close is cancelled.
+// same Flow.ID: those that were stored are skipped. If a job, a callback or a setting differs from what is stored, or jobs are missing at
+// Close, the call that sends them fails with bourse.ErrPrecondition. Start says what is compared.
+//
+// A flow that gets no jobs for OpenTimeout before Close is cancelled. That time starts again after an outage of the broker, and does not
+// run while a call waits for room.
 //
 // A Batch is for one goroutine.
 type Batch struct {
@@ -21,7 +27,11 @@ type Batch struct {
 	id     string
 	jobs   int
 	closed bool
+	since  machine.Instant // the last flush, or the first Add; 0: neither has happened
 }
+
+// flushInterval is how long Add lets jobs gather.
+const flushInterval = machine.Instant(time.Second)
 
 // NewBatch returns a Batch with the settings and callbacks of f, which must have no Steps. It stores nothing yet.
 func NewBatch(b *bourse.Broker, f Flow) (*Batch, error) {
@@ -39,8 +49,8 @@ func NewBatch(b *bourse.Broker, f Flow) (*Batch, error) {
 // ID returns the ID of the flow.
 func (b *Batch) ID() string { return b.id }
 
-// Add adds a job to a buffer, which it stores first if it holds 4,096 jobs or 4 MiB. Errors are those of Start, and bourse.ErrTooMany
-// beyond MaxSteps.
+// Add adds a job to a buffer. It stores the buffer first if that holds 4,096 jobs or 4 MiB, or was last stored a second ago. Errors are
+// those of Start, and bourse.ErrTooMany beyond MaxSteps.
 func (b *Batch) Add(ctx context.Context, job Job) error {
 	step := Step{Name: strconv.Itoa(b.jobs + 1), Job: job}
 	err := b.s.check(&step)
@@ -50,8 +60,10 @@ func (b *Batch) Add(ctx context.Context, job Job) error {
 		err = engine.Invalid("Batch", "is closed")
 	case b.s.next.Before+len(b.s.next.Steps) == MaxSteps:
 		err = errtext.Errorf("%w: a flow has at most %d steps with its callbacks", bourse.ErrTooMany, MaxSteps)
-	case b.s.full(&step):
-		err = b.s.send(ctx, false)
+	case b.since == 0 && !b.s.full(&step):
+		b.since = b.s.Clock.Own()
+	case b.s.full(&step) || b.s.Clock.Own()-b.since >= flushInterval:
+		err = b.flush(ctx)
 	}
 	if err == nil {
 		b.s.add(&step)
@@ -60,8 +72,16 @@ func (b *Batch) Add(ctx context.Context, job Job) error {
 	return b.describe(err)
 }
 
-// Flush stores the buffered jobs, and restarts OpenTimeout. Call it if jobs arrive slowly.
-func (b *Batch) Flush(ctx context.Context) error { return b.describe(b.s.send(ctx, b.closed)) }
+// Flush stores the buffered jobs, and restarts OpenTimeout. Call it if the next job may be long in coming.
+func (b *Batch) Flush(ctx context.Context) error { return b.describe(b.flush(ctx)) }
+
+func (b *Batch) flush(ctx context.Context) error {
+	err := b.s.send(ctx, b.closed)
+	if err == nil {
+		b.since = b.s.Clock.Own()
+	}
+	return err
+}
 
 // Close stores the buffered jobs and says that there are no more. A batch without jobs runs its callbacks at once. Do not call Close if the
 // source of the jobs has failed, or the flow would succeed without the rest: call Cancel, or submit the batch again.

@@ -28,10 +28,15 @@ const (
 	MaxResultBytes = 64 << 20
 	// MaxEndedBytes limits the memory of all flows that have ended. Beyond it, the flow whose retention ends first is forgotten early.
 	MaxEndedBytes = 128 << 20
+	// MaxDoneBytes limits the memory of the done steps of all running flows, with their results, unless Options.MemoryLimit is higher: then
+	// that is the limit. Beyond it, the flow that has been stuck for longest forgets its done steps and goes on; see Status.Forgotten.
+	// Neither ended flows nor done steps count against Options.MemoryLimit.
+	MaxDoneBytes = 128 << 20
 
 	DefaultRetention = 24 * time.Hour
 	MaxRetention     = 90 * 24 * time.Hour
-	// OpenTimeout is how long a flow waits for further steps from an interrupted Start or an unclosed Batch. It is then cancelled.
+	// OpenTimeout is how long a flow waits for further steps from an interrupted Start or an unclosed Batch. It is then cancelled. The
+	// time starts again after an outage of the broker.
 	OpenTimeout = time.Hour
 )
 
@@ -141,8 +146,12 @@ func Chain(steps ...Step) []Step {
 // Start stores a flow durably, releases the steps that wait for nothing, and returns the flow's ID.
 //
 // Nothing is stored after an *bourse.InvalidError, which a cycle or an unknown name in After causes, after bourse.ErrNotFound for a queue
-// that does not exist, or after ErrQueueFull. ErrPrecondition means that a flow with other steps, arguments or settings has the ID. Like
-// Publish, Start blocks while Options.MemoryLimit is reached.
+// that does not exist, or after ErrQueueFull. Like Publish, Start blocks while Options.MemoryLimit is reached. A repeat of steps that are
+// stored needs room neither there nor in their queues.
+//
+// ErrPrecondition means that a flow with other steps, arguments or settings has the ID. All that is stored of a job is compared, except
+// what differs between two attempts: trace headers, values of type time.Time, and a Delay, TTL or Timeout that is not a whole number of
+// milliseconds, since it was computed. Of steps that an earlier release has stored, less is known.
 //
 // A flow of up to 255 steps and 4 MiB is stored in one commit. A larger one takes several, and its first steps may run meanwhile. If the
 // error matches bourse.ErrUnknownOutcome, some or all steps may be stored, and the ID is returned too: call Start again with that ID.
@@ -169,7 +178,7 @@ func Start(ctx context.Context, b *bourse.Broker, f Flow) (id string, err error)
 // the steps that wait for the running step then wait for them too. After can name only steps that the same step has added.
 //
 // Steps that an earlier attempt has added stay, and are skipped if they are added again. So give them names that do not depend on the
-// attempt. The callbacks cannot add steps.
+// attempt. If such a step differs, the stored one stays, and a warning is logged. The callbacks cannot add steps.
 //
 // Errors are those of Start, and those of Delivery.Ack if d has ended. ErrPrecondition means that the step has ended, that its flow is
 // being cancelled, or that d is a dead letter or a copy of the step.

@@ -7,25 +7,29 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/internal/errtext"
+	"github.com/boursemq/bourse/internal/machine"
 )
 
 var (
 	// ErrNoResult means that a step has not succeeded, or has set no result.
 	ErrNoResult = errors.New("bourse: the step has no result")
-	// ErrResultDropped means that the results of a flow have exceeded MaxResultBytes.
-	ErrResultDropped = errors.New("bourse: the result was dropped, since the results of a flow are limited to 64 MiB")
+	// ErrResultDropped means that the results of a flow have exceeded MaxResultBytes, or that the flow has forgotten them; see
+	// MaxDoneBytes.
+	ErrResultDropped = errors.New("bourse: the result was dropped, since the results of a flow are limited to 64 MiB, " +
+		"and those of all running flows are limited too")
 )
 
 // Result returns the result of another step of the flow that d belongs to. It decodes JSON, as bourse.WithResult stores it; for another
 // encoding use Steps. The queues of a flow need no Queue.Status for results.
 //
-// Errors: ErrNoResult, ErrResultDropped, bourse.ErrNotFound if the flow has no such step, and those of json.Unmarshal.
+// Errors: ErrNoResult, ErrResultDropped, bourse.ErrNotFound if the flow has no such step or its retention is over, and those of
+// json.Unmarshal.
 func Result[R any](ctx context.Context, b *bourse.Broker, d *bourse.Delivery, step string) (r R, err error) {
-	id, _, err := stepOf(d)
+	f, err := flowOf(b, d)
 	if err != nil {
 		return r, err
 	}
-	s, err := findStep(ctx, b, id, step)
+	s, err := f.find(ctx, step)
 	if err == nil {
 		err = s.Decode(&r)
 	}
@@ -36,7 +40,7 @@ func Result[R any](ctx context.Context, b *bourse.Broker, d *bourse.Delivery, st
 // That includes the steps which those have added, so after a dynamic fan-out the fan-in gets the results of the added steps. Steps without
 // a result are left out. All other results must decode as R. Errors are those of Result.
 func Results[R any](ctx context.Context, b *bourse.Broker, d *bourse.Delivery) (map[string]R, error) {
-	id, name, err := stepOf(d)
+	f, err := flowOf(b, d)
 	if err != nil {
 		return nil, err
 	}
@@ -51,10 +55,14 @@ func Results[R any](ctx context.Context, b *bourse.Broker, d *bourse.Delivery) (
 		results[s.Name] = r
 		return nil
 	}
-	if name == OnSuccess || name == OnEnd {
-		err = eachStep(ctx, b, id, StepOptions{}, take)
+	complete := false
+	if f.step == OnSuccess || f.step == OnEnd {
+		err = f.each(ctx, StepOptions{}, take)
 	} else {
-		err = eachBefore(ctx, b, id, name, take)
+		complete, err = f.eachBefore(ctx, take)
+	}
+	if err == nil && !complete && f.status.LostResults {
+		err = errtext.Errorf("results of flow %q, which has forgotten %d done steps: %w", f.id, f.status.Forgotten, ErrResultDropped)
 	}
 	if err != nil {
 		return nil, err
@@ -62,24 +70,57 @@ func Results[R any](ctx context.Context, b *bourse.Broker, d *bourse.Delivery) (
 	return results, nil
 }
 
-// eachBefore visits the steps in the After of a step, and all that they have added.
-func eachBefore(ctx context.Context, b *bourse.Broker, id, name string, visit func(*StepStatus) error) error {
-	self, err := findStep(ctx, b, id, name)
-	if err != nil || len(self.After) == 0 {
-		return err
+// ownFlow reads the steps of the flow that a delivery belongs to.
+type ownFlow struct {
+	b        *bourse.Broker
+	id, step string
+	run      int64
+	status   machine.FlowStatus // as of the last page
+}
+
+func flowOf(b *bourse.Broker, d *bourse.Delivery) (*ownFlow, error) {
+	id, step, err := stepOf(d)
+	return &ownFlow{b: b, id: id, step: step, run: machine.RunOf(d.Headers)}, err
+}
+
+// page is Steps. A replayed dead letter can outlive its flow, and must not read a later flow with the same ID.
+func (f *ownFlow) page(ctx context.Context, opts StepOptions) (StepPage, error) {
+	r, err := stepReport(ctx, f.b, f.id, opts)
+	if err != nil {
+		return StepPage{}, err
+	}
+	if f.run != 0 && r.Flow.Run != f.run {
+		return StepPage{}, errtext.Errorf("the flow of step %q was forgotten, and a later flow has its ID %q: %w", f.step, f.id,
+			bourse.ErrNotFound)
+	}
+	f.status = r.Flow
+	return pageOf(&r), nil
+}
+
+// eachBefore visits the steps in the After of the delivery's step, and all that they have added. complete is false if some of them may have
+// been forgotten.
+func (f *ownFlow) eachBefore(ctx context.Context, visit func(*StepStatus) error) (complete bool, err error) {
+	self, err := f.find(ctx, f.step)
+	if err != nil {
+		return false, err
+	}
+	if len(self.After) == 0 {
+		return !self.partial, nil
 	}
 	var parents []string
+	seen := 0
 	visitAll := func(s *StepStatus) error {
+		seen++
 		if s.adds {
 			parents = append(parents, s.Name)
 		}
 		return visit(s)
 	}
-	if err := eachStep(ctx, b, id, StepOptions{Names: self.After}, visitAll); err != nil || len(parents) == 0 {
-		return err
+	if err := f.each(ctx, StepOptions{Names: self.After}, visitAll); err != nil || len(parents) == 0 {
+		return !self.partial && seen == len(self.After), err
 	}
 	added := map[string][]StepStatus{} // one pass for all parents, since each would scan the whole flow
-	err = eachStep(ctx, b, id, StepOptions{}, func(s *StepStatus) error {
+	err = f.each(ctx, StepOptions{}, func(s *StepStatus) error {
 		if s.AddedBy != "" {
 			added[s.AddedBy] = append(added[s.AddedBy], *s)
 		}
@@ -90,29 +131,37 @@ func eachBefore(ctx context.Context, b *bourse.Broker, id, name string, visit fu
 			err = visitAll(&added[parents[i]][j])
 		}
 	}
-	return err
+	return f.status.Forgotten == 0, err
 }
 
-func eachStep(ctx context.Context, b *bourse.Broker, id string, opts StepOptions, visit func(*StepStatus) error) error {
+func (f *ownFlow) each(ctx context.Context, opts StepOptions, visit func(*StepStatus) error) error {
 	for {
-		page, err := Steps(ctx, b, id, opts)
+		page, err := f.page(ctx, opts)
 		for i := 0; i < len(page.Steps) && err == nil; i++ {
 			err = visit(&page.Steps[i])
 		}
-		if opts.After = page.Next; err != nil || page.Next == "" {
+		if err != nil || page.Next == "" {
 			return err
 		}
+		opts.After = page.Next
 	}
 }
 
-func findStep(ctx context.Context, b *bourse.Broker, id, name string) (*StepStatus, error) {
-	page, err := Steps(ctx, b, id, StepOptions{Names: []string{name}})
-	if err != nil {
+func (f *ownFlow) find(ctx context.Context, name string) (*StepStatus, error) {
+	page, err := f.page(ctx, StepOptions{Names: []string{name}})
+	switch {
+	case err != nil:
 		return nil, err
-	} else if len(page.Steps) == 0 {
-		return nil, errtext.Errorf("step %.255q of flow %q: %w", name, id, bourse.ErrNotFound)
+	case len(page.Steps) > 0:
+		return &page.Steps[0], nil
+	case f.status.LostResults:
+		err = ErrResultDropped
+	case f.status.Forgotten > 0:
+		err = ErrNoResult
+	default:
+		err = bourse.ErrNotFound
 	}
-	return &page.Steps[0], nil
+	return nil, errtext.Errorf("step %.255q of flow %q: %w", name, f.id, err)
 }
 
 // Decode unmarshals the JSON result of s into v. Errors: ErrNoResult, ErrResultDropped, and those of json.Unmarshal.

@@ -49,17 +49,19 @@ var stepStates = []StepState{
 
 // Status is a snapshot of a flow. It can be marshalled to JSON as it is.
 type Status struct {
-	ID       string    `json:"id"`
-	Name     string    `json:"name,omitzero"`
-	State    State     `json:"state"`
-	OnDead   Policy    `json:"on_dead"`
-	Open     bool      `json:"open,omitzero"`     // more steps are expected, from an unclosed Batch or an interrupted Start
-	Stopping bool      `json:"stopping,omitzero"` // its steps are being cancelled
-	Counts   Counts    `json:"counts"`
-	Queues   []string  `json:"queues,omitzero"` // the existing queues of its steps, sorted
-	Started  time.Time `json:"started"`
-	Ended    time.Time `json:"ended,omitzero"`
-	Expires  time.Time `json:"expires,omitzero"` // when its retention is over
+	ID       string `json:"id"`
+	Name     string `json:"name,omitzero"`
+	State    State  `json:"state"`
+	OnDead   Policy `json:"on_dead"`
+	Open     bool   `json:"open,omitzero"`     // more steps are expected, from an unclosed Batch or an interrupted Start
+	Stopping bool   `json:"stopping,omitzero"` // its steps are being cancelled
+	Counts   Counts `json:"counts"`
+	// Forgotten counts the done steps that Steps no longer lists, and whose results are gone; see MaxDoneBytes. Counts includes them.
+	Forgotten int       `json:"forgotten,omitzero"`
+	Queues    []string  `json:"queues,omitzero"` // the existing queues of its steps, sorted
+	Started   time.Time `json:"started"`
+	Ended     time.Time `json:"ended,omitzero"`
+	Expires   time.Time `json:"expires,omitzero"` // when its retention is over
 }
 
 // Counts counts the steps of a flow by StepState, without the callbacks.
@@ -76,7 +78,8 @@ func statusOf(r *backend.FlowReport) Status {
 	f := &r.Flow
 	s := Status{
 		ID: f.ID, Name: f.Name, State: states[min(int(f.State), len(states)-1)], OnDead: Policy(f.Policy), Open: f.Open,
-		Stopping: f.Stopping, Started: clock.WallTime(f.Began, r.Offset), Ended: clock.WallTime(f.Ended, r.Offset),
+		Forgotten: f.Forgotten,
+		Stopping:  f.Stopping, Started: clock.WallTime(f.Began, r.Offset), Ended: clock.WallTime(f.Ended, r.Offset),
 		Queues: slices.Compact(slices.DeleteFunc(slices.Sorted(slices.Values(r.Names)), func(name string) bool { return name == "" })),
 	}
 	if f.Ended != 0 {
@@ -192,9 +195,10 @@ type StepStatus struct {
 	// Result is what the handler has set, see bourse.Delivery.SetResult. In JSON it is "result" if it is valid JSON, and otherwise
 	// "result_base64".
 	Result        []byte `json:"result_base64,omitzero"`
-	ResultDropped bool   `json:"result_dropped,omitzero"` // see MaxResultBytes
+	ResultDropped bool   `json:"result_dropped,omitzero"` // see MaxResultBytes and MaxDoneBytes
 
-	adds bool
+	adds    bool
+	partial bool // After lacks steps that were forgotten
 }
 
 // stepFields is StepStatus without its methods.
@@ -242,6 +246,14 @@ type StepPage struct {
 
 // Steps returns a page of the steps of a flow, including its callbacks. The error is bourse.ErrNotFound if there is no such flow.
 func Steps(ctx context.Context, b *bourse.Broker, id string, opts StepOptions) (StepPage, error) {
+	r, err := stepReport(ctx, b, id, opts)
+	if err != nil {
+		return StepPage{}, err
+	}
+	return pageOf(&r), nil
+}
+
+func stepReport(ctx context.Context, b *bourse.Broker, id string, opts StepOptions) (backend.FlowReport, error) {
 	q := machine.StepQuery{Names: opts.Names, Parent: opts.AddedBy}
 	var err error
 	if q.States, err = maskOf("StepOptions.State", stepStates, opts.State); err == nil {
@@ -254,10 +266,10 @@ func Steps(ctx context.Context, b *bourse.Broker, id string, opts StepOptions) (
 		var r backend.FlowReport
 		r, err = backend.PartsOf(b).Backend.Flow(ctx, backend.FlowQuery{ID: id, Steps: &q})
 		if q.From = r.Page.Next; err == nil && (len(r.Page.Steps) > 0 || q.From == 0) {
-			return pageOf(&r), nil
+			return r, nil
 		}
 	}
-	return StepPage{}, errtext.Errorf("steps of flow %.255q: %w", id, err)
+	return backend.FlowReport{}, errtext.Errorf("steps of flow %.255q: %w", id, err)
 }
 
 func pageOf(r *backend.FlowReport) StepPage {
@@ -265,7 +277,7 @@ func pageOf(r *backend.FlowReport) StepPage {
 	for i, s := range r.Page.Steps {
 		step := StepStatus{
 			Name: s.Name, State: stepStates[min(int(s.State), len(stepStates)-1)], Kind: s.Kind, JobID: machine.StepID(r.Flow.ID, s.Name),
-			After: s.After, AddedBy: s.Parent, Order: s.Order, adds: s.Adds,
+			After: s.After, AddedBy: s.Parent, Order: s.Order, adds: s.Adds, partial: s.Partial,
 		}
 		if at := slices.Index(r.Flow.Queues, s.Queue); at >= 0 && at < len(r.Names) {
 			step.Queue = r.Names[at]

@@ -90,6 +90,9 @@ func (s *submission) send(ctx context.Context, last bool) error {
 	if s.next.Parent == "" {
 		s.next.Before += len(s.next.Steps)
 	}
+	if s.next.Parent == "" && !s.next.Resumes && !last {
+		s.pinRun(ctx)
+	}
 	room := len(s.next.Steps) // the next call is likely to be as large
 	if last {
 		room = 0
@@ -97,6 +100,14 @@ func (s *submission) send(ctx context.Context, last bool) error {
 	s.next.Steps, s.next.Messages = make([]machine.NewStep, 0, room), make([]machine.Message, 0, room)
 	s.bytes, s.stored = 0, true
 	return nil
+}
+
+// pinRun keeps the further steps out of a later flow with the same ID. If the flow cannot be read, the next call tries again.
+func (s *submission) pinRun(ctx context.Context) {
+	if r, err := s.Backend.Flow(ctx, backend.FlowQuery{ID: s.next.Flow}); err == nil {
+		s.next.Run = r.Flow.Run
+		s.next.Resumes = true
+	}
 }
 
 // sendGraph checks all steps, and sends them so that each follows those that it waits for.
@@ -131,7 +142,8 @@ func (s *submission) sendGraph(ctx context.Context, steps []Step) error {
 	if err == nil {
 		err = s.send(ctx, true)
 	}
-	if err != nil && s.stored && !errors.Is(err, bourse.ErrUnknownOutcome) {
+	refused := s.next.Parent == "" && errors.Is(err, bourse.ErrPrecondition) // another try would not help
+	if err != nil && s.stored && !refused {
 		return backend.HalfDone(err)
 	}
 	return err

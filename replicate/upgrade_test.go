@@ -127,7 +127,8 @@ func testFeatureWaitsForTheLastMember(t *testing.T) {
 	b.close(t, 2)
 	c.ok(versioned())
 	c.declare(deduplicating(c.r))
-	c.equal("1 [any_node job_rules clients delete_if workflows placement amqp timers]", c.stored(c.r, func() {}), b.nodes[0].Features())
+	c.equal("1 [any_node job_rules clients delete_if workflows placement amqp timers flow_checks]",
+		c.stored(c.r, func() {}), b.nodes[0].Features())
 }
 
 // An earlier release could not apply any of these commands.
@@ -211,7 +212,7 @@ func testRequiredFeaturesOutlastARestart(t *testing.T) {
 		}
 	}
 	later := &hello{Node: 3, Features: []string{
-		"any_node", "job_rules", "clients", "delete_if", "workflows", "placement", "amqp", "timers", "later",
+		"any_node", "job_rules", "clients", "delete_if", "workflows", "placement", "amqp", "timers", "flow_checks", "later",
 	}}
 	c.equal("<nil> true", n.transport.judgeFeatures(3, later), n.transport.hasFeatures(3))
 

@@ -25,6 +25,7 @@ type memoryLimit struct {
 	messages atomic.Int64 // entries of messages in the machines; see machine.Weight
 	ids      atomic.Int64 // remembered ids in the machines
 	outcomes atomic.Int64 // the share of ids that is for Queue.Status and for generated ids
+	done     atomic.Int64 // the share of ids that is for ended flows and done steps
 	warned   atomic.Bool  // that outcomes take more than their half
 	bodies   atomic.Int64 // held by memory logs
 	full     atomic.Bool  // usage has reached high, and is not below low yet
@@ -52,8 +53,10 @@ func (m *memoryLimit) open(limit int64) {
 }
 
 // remembered returns how much of ids counts toward the limit. Outcomes may stay for months and generated ids for days, and would block all
-// publishers for that long, so they count only up to half of the limit.
-func (m *memoryLimit) remembered() int64 { return m.ids.Load() - max(m.outcomes.Load()-m.limit/2, 0) }
+// publishers for that long, so they count only up to half of the limit. What is done of flows has limits of its own, and does not count.
+func (m *memoryLimit) remembered() int64 {
+	return max(m.ids.Load()-m.done.Load()-max(m.outcomes.Load()-m.limit/2, 0), 0)
+}
 
 // surelyAdmits reports whether admits would certainly return true for this load or a smaller one. It changes nothing.
 func (m *memoryLimit) surelyAdmits(count, bytes int64) bool {
@@ -86,13 +89,19 @@ func (g *Gate) AddWeight(change machine.Weight) {
 	if change.Messages != 0 {
 		g.memory.messages.Add(change.Messages)
 	}
+	if change.Done > 0 { // before ids, and after it if it falls, so that no publisher sees done steps count
+		g.memory.done.Add(change.Done)
+	}
 	if change.IDs != 0 {
 		g.memory.ids.Add(change.IDs)
+	}
+	if change.Done < 0 {
+		g.memory.done.Add(change.Done)
 	}
 	if change.Outcomes != 0 {
 		g.memory.outcomes.Add(change.Outcomes)
 	}
-	if change.Messages < 0 || change.IDs < 0 {
+	if change.Messages < 0 || change.IDs < 0 || change.Done > change.IDs {
 		g.admitWaiters()
 	}
 }

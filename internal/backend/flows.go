@@ -2,6 +2,7 @@ package backend
 
 import (
 	"context"
+	"log/slog"
 
 	"github.com/boursemq/bourse/engine"
 	"github.com/boursemq/bourse/internal/errtext"
@@ -23,7 +24,7 @@ type Flows interface {
 // FlowAddition is stored in one commit if Atomic is set and it is within the limits of a transaction, and else in several.
 type FlowAddition struct {
 	machine.FlowAddition
-	Messages []machine.Message // RoutingKey names the queue; the backend sets the id and the flow's headers, and Run for a submitter
+	Messages []machine.Message // RoutingKey names the queue; the backend sets the id and the flow's headers, and Run unless it Resumes
 	Atomic   bool
 }
 
@@ -80,6 +81,12 @@ func (a *FlowAddition) Check(maxBodyBytes int, clock machine.WallClock) (bytes i
 	return bytes, FitsAtomic(a.Messages, bytes)
 }
 
+// LogDifferentSteps warns that a retried step has added count steps, of which one is named, that differ from those of an earlier attempt.
+func LogDifferentSteps(log *slog.Logger, a *machine.FlowAddition, step string, count int) {
+	log.Warn("a retried step has added steps that differ from the stored ones, which stay", "flow", a.Flow, "parent", a.Parent,
+		"step", step, "count", count)
+}
+
 // CheckStepMessage returns an *InvalidError if m cannot be the message of a step.
 func CheckStepMessage(m *machine.Message, maxBodyBytes int, clock machine.WallClock) error {
 	switch {
@@ -103,3 +110,6 @@ func CheckStepQueue(def *machine.QueueDef, step string) error {
 	}
 	return nil
 }
+
+// WholeName returns the name by which a flow knows a queue: for a shard that of its queue.
+func WholeName(queue string) string { return machine.WholeName(queue) }

@@ -16,8 +16,16 @@ type Stats struct {
 	LogDropped                    uint64 // log lines dropped by the engine's own logger
 	Storage                       StorageStats
 	Memory                        MemoryStats
+	Pinned                        []PinnedMemory
 	Cluster                       ClusterStats
 	Clients                       []ClientStats
+}
+
+// PinnedMemory is bourse.PinnedMemory.
+type PinnedMemory struct {
+	Use         string
+	Bytes       int64
+	Queue, Flow string
 }
 
 // QueueStats is the source of bourse.QueueStats. A queue with shards has only Name and Shards.

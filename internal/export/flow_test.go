@@ -33,7 +33,7 @@ func TestAlignEveryCutOfAFlow(t *testing.T) {
 	add := func(parent, name string) []byte {
 		a := machine.FlowAddition{Flow: "f", Parent: parent, Close: parent == "", Steps: []machine.NewStep{{Name: name}}}
 		a.Retention = time.Hour
-		return a.AppendTo(nil, at, parts)
+		return a.AppendTo(nil, at, nil, parts)
 	}
 	lead := machine.AppendLead(nil, at, machine.Clock{}, time.Minute)
 	logs[home] = [][]byte{lead, add("", "parent")}

@@ -258,9 +258,9 @@ func TestAnswerErrorRoundTrip(t *testing.T) {
 
 func TestEffectNames(t *testing.T) {
 	var names []string
-	for kind := EffectDeliver; kind <= EffectDeleted+1; kind++ {
+	for kind := EffectDeliver; kind <= EffectFlowWarning+1; kind++ {
 		names = append(names, kind.String())
 	}
 	require.Equal(t, "[deliver withdraw gone forward free wake topology fire active retire recall members placed abort hold parcel "+
-		"flow ended deleted unknown]", fmt.Sprint(names))
+		"flow ended deleted flow warning unknown]", fmt.Sprint(names))
 }

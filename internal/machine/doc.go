@@ -110,7 +110,7 @@
 //   - timers.go, clockcorrection.go: when a queue needs a tick; elapsed time and wall clock corrections
 //   - downtime.go: the order of timers that are late, and which queues a late message may reach
 //   - pacing.go: bounds on the work of one command, and which queue a tick serves next
-//   - memoryaccounting.go: what counts against Options.MemoryLimit
+//   - memoryaccounting.go, pinnedmemory.go: what counts against Options.MemoryLimit; the part of it that consumers cannot free
 //   - repairgaps.go: applying a log with missing commands, for Repair
 //   - invariants.go: consistency checks for tests
 //   - doc.go: this overview
@@ -165,6 +165,9 @@
 //   - flowcommand.go: limits, and the commands that add steps and cancel flows
 //   - flowgraph.go: the steps of all flows, what they wait for, and what the end of a step releases
 //   - flowchores.go: the bounded work of flows after each command; retention
+//   - flowrepeat.go: fingerprints of steps, and comparing an addition with its flow
+//   - flowtrim.go: the limit on the done steps of running flows
+//   - flowoutage.go: the time of open flows across an outage
 //   - flowlinks.go: which messages of a queue are steps
 //   - flowpost.go: notices between the flows and the queues; parcels between Raft groups
 //   - flowquery.go, flowsnapshot.go, flowrepair.go: status; encoding and invariants; flows in a log with gaps

@@ -55,11 +55,12 @@ func (q *Queue) flowsDue() (at Instant) {
 		return q.now
 	}
 	if g := q.flows.graph; g != nil {
-		open, _ := btree.Min(g.opens)
-		end, _ := btree.Min(g.ends)
-		if at = earlier(open.at, end.at); g.overfull() {
+		if g.overfull() || g.mustTrim() {
 			return q.now
 		}
+		open, _ := g.firstOpen()
+		end, _ := btree.Min(g.ends)
+		at = earlier(open.at, end.at)
 	}
 	return at
 }
@@ -128,6 +129,7 @@ const (
 	choreStop                           // cancel the steps of a flow that are not in a queue, from a key on
 	choreLose                           // cancel the steps of all flows in a deleted queue, from a step on
 	choreForget                         // remove the steps of a flow whose retention is over
+	choreTrim                           // forget the done steps of a running flow, from a key on
 )
 
 type chore struct {
@@ -164,6 +166,8 @@ func (g *graph) doChore() (did int) {
 			more = g.loseNext(&c)
 		case choreForget:
 			more = g.forgetNext(c.at)
+		case choreTrim:
+			more = exists && g.trimNext(&f, &c.at)
 		}
 	}
 	if exists && c.kind != choreLose {
@@ -239,25 +243,31 @@ func (g *graph) forgetNext(at stepID) bool {
 		btree.Delete(g.steps, s)
 		btree.Delete(g.texts, stepText{stepID: s.stepID})
 	}
+	if btree.Len(g.flows)+btree.Len(g.steps) == 0 {
+		g.broker = FlowBroker{} // so that earlier releases can read the snapshot again
+	}
 	return ok
 }
 
 // overfull reports whether an ended flow has to be forgotten early. A single one always fits.
 func (g *graph) overfull() bool { return g.ended > MaxEndedFlowBytes && btree.Len(g.ends) > 1 }
 
-// expireFlows cancels the flows whose submitters have gone away, and forgets those whose retention is over.
+// expireFlows cancels the flows whose submitters have gone away, trims running flows, and forgets those whose retention is over.
 func (q *Queue) expireFlows() {
 	g := q.flows.graph
 	if g == nil {
 		return
 	}
 	for range flowQuantum {
-		open, isOpen := btree.Min(g.opens)
+		open, isOpen := g.firstOpen()
 		end, hasEnded := btree.Min(g.ends)
 		switch {
 		case isOpen && open.at <= q.now:
 			f, _ := btree.Get(g.flows, flow{number: open.flow})
+			g.effects = append(g.effects, Effect{Kind: EffectFlowWarning, Note: f.id, Tag: uint64(FlowAbandoned)})
 			g.cancel(f.key)
+		case g.mustTrim():
+			g.startTrim()
 		case hasEnded && (end.at <= q.now || g.overfull()):
 			f, _ := btree.Delete(g.flows, flow{number: end.flow})
 			btree.Delete(g.ends, end)
@@ -284,8 +294,8 @@ func (s *flowState) weight() (w Weight) {
 	if g := s.graph; g != nil {
 		w.Messages += btree.Bytes(g.held) + btree.Bytes(g.edges)
 		w.IDs = btree.Bytes(g.flows) + btree.Bytes(g.keys) + btree.Bytes(g.opens) + btree.Bytes(g.ends) +
-			btree.Bytes(g.steps) + btree.Bytes(g.texts)
-		w.Outcomes = min(g.ended, w.IDs)
+			btree.Bytes(g.steps) + btree.Bytes(g.texts) + btree.Bytes(g.running.holders)
+		w.Done = max(w.IDs-g.running.needed, 0)
 	}
 	return w
 }

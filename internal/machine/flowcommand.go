@@ -19,6 +19,7 @@ const (
 	MaxStepAfter       = 4096 // of one step, and of all steps in one command
 	MaxFlowResultBytes = 64 << 20
 	MaxEndedFlowBytes  = 128 << 20
+	MinDoneStepBytes   = 128 << 20 // FlowBroker.MaxDoneBytes is this or the memory limit, whichever is more
 	FlowOpenTimeout    = time.Hour
 )
 
@@ -164,12 +165,13 @@ func (s *NewStep) Check() *engine.InvalidError {
 }
 
 // AppendTo appends a CmdFlowAdd, for the replica of ParkingQueue. parts has a message for each step, encoded as an enqueue to one queue
-// without header. The answer is AnswerOK, AnswerTargetGone, AnswerError, or AnswerStale if Run does not fit the flow that has the id now.
+// without header. The answer is AnswerOK, AnswerTargetGone, AnswerError, or AnswerStale if Run or StepChecks.Sum does not fit the
+// flow that has the id now.
 //
 //	head      length and bytes: flow, name, policy, retention, parent, digest, run, resumes, before, close, count; then for each step
-//	          name, kind, delay, count, and the names that it comes after
+//	          name, kind, delay, count, and the names that it comes after; then the StepChecks, unless checks is nil
 //	messages  as in a transaction
-func (a *FlowAddition) AppendTo(dst []byte, at Instant, parts [][]byte) []byte {
+func (a *FlowAddition) AppendTo(dst []byte, at Instant, checks *StepChecks, parts [][]byte) []byte {
 	head := append(wire.AppendString(wire.AppendString(make([]byte, 0, 512), a.Flow), a.Name), byte(a.Policy))
 	head = wire.AppendString(wire.AppendUvarint(head, uint64(a.Retention)), a.Parent)
 	head = wire.AppendBool(wire.AppendVarint(wire.AppendUvarint(head, a.Digest), a.Run), a.Resumes)
@@ -182,6 +184,9 @@ func (a *FlowAddition) AppendTo(dst []byte, at Instant, parts [][]byte) []byte {
 			head = wire.AppendString(head, name)
 		}
 	}
+	if checks != nil {
+		head = checks.appendTo(head)
+	}
 	return appendParts(wire.AppendBytes(AppendHeader(dst, CmdFlowAdd, at), head), parts)
 }
 
@@ -193,7 +198,7 @@ func appendParts(dst []byte, parts [][]byte) []byte {
 	return dst
 }
 
-func decodeFlowAddition(ref engine.Ref, r *wire.Reader) (a FlowAddition, messages []stepMessage) {
+func decodeFlowAddition(ref engine.Ref, r *wire.Reader) (a checkedAddition, messages []stepMessage) {
 	head := wire.NewReader(r.Bytes())
 	a.Flow, a.Name, a.Policy = head.String(), head.String(), FlowPolicy(head.Byte())
 	a.Retention, a.Parent, a.Digest = time.Duration(head.Uvarint()), head.String(), head.Uvarint()
@@ -211,6 +216,9 @@ func decodeFlowAddition(ref engine.Ref, r *wire.Reader) (a FlowAddition, message
 			s.After = append(s.After, head.String())
 		}
 		edges += len(s.After)
+	}
+	if head.Len() > 0 {
+		a.checks = decodeStepChecks(&head, len(a.Steps))
 	}
 	messages = decodeStepMessages(ref, r)
 	if head.Done() != nil || len(messages) != len(a.Steps) || edges > MaxStepAfter || a.Check() != nil {

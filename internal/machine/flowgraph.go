@@ -20,6 +20,7 @@ import (
 //  2. Exactly the waiting steps are held, each for as many edges as lead to it.
 //  3. A flow is in opens while it is open, and in ends once it has ended. All steps of an ended flow have ended.
 //  4. The outbox of a queue counts the steps of that queue which have not ended.
+//  5. running has the sums and the holders of the flows that have not ended.
 type graph struct {
 	home  *Queue
 	last  uint64 // the number of the newest flow
@@ -28,6 +29,10 @@ type graph struct {
 	opens *btree.Tree[flowTimer]
 	ends  *btree.Tree[flowTimer]
 	ended int64 // the bytes of the flows in ends
+
+	broker  FlowBroker // the zero value until a command has StepChecks, and when no flow is left
+	resumed Instant    // the end of the last outage during which a flow was open, see flowoutage.go; 0 if no flow is open
+	running runningFlows
 
 	steps  *btree.Tree[step]
 	held   *btree.Tree[heldStep]
@@ -68,7 +73,9 @@ type flow struct {
 	unfinished uint32             // those of them that are not complete, without the callbacks until flowCalling
 	queues     []QueueID          // of its steps; replaced, never changed
 	bytes      int64
-	results    int64 // the share of bytes that is texts
+	results    int64  // the share of bytes that is texts
+	sum        uint64 // of the fingerprints of the steps without a parent
+	trimState
 }
 
 // What counts against MaxEndedFlowBytes, beside the strings. They decide what is forgotten, so they are part of the format.
@@ -101,6 +108,9 @@ const (
 
 func (s StepState) final() bool { return s >= StepDone }
 
+// Ran reports whether a step has certainly left its queue, so that the outcome there is its own.
+func (s StepState) Ran() bool { return s == StepDone || s == StepDead }
+
 // stepID is the beginning of the key of each tree of steps.
 type stepID struct {
 	flow uint64
@@ -112,11 +122,12 @@ func (a stepID) before(b stepID) bool { return a.flow < b.flow || a.flow == b.fl
 // step is kept small, since a batch has a million.
 type step struct {
 	stepID
-	queue QueueID
-	about *stepAbout // nil for a numbered step without parent and dependencies
-	open  uint32     // steps that it has added and that are not complete
-	state StepState
-	adds  bool // it has added steps
+	queue       QueueID
+	fingerprint uint64     // see Fingerprint
+	about       *stepAbout // nil for a numbered step without parent and dependencies
+	open        uint32     // steps that it has added and that are not complete
+	state       StepState
+	adds        bool // it has added steps
 }
 
 func (s *step) complete() bool { return s.state.final() && s.open == 0 }
@@ -185,7 +196,7 @@ var (
 func newGraph(home *Queue) *graph {
 	return &graph{
 		home: home, flows: newFlows(), keys: newIDKeys(), opens: newFlowTimers(), ends: newFlowTimers(),
-		steps: newSteps(), held: newHeldSteps(), texts: newStepTexts(), edges: newEdges(),
+		steps: newSteps(), held: newHeldSteps(), texts: newStepTexts(), edges: newEdges(), running: runningFlows{holders: newHolders()},
 	}
 }
 
@@ -223,7 +234,7 @@ func (g *graph) step(f *flow, key StepKey) (step, bool) {
 }
 
 // addSteps carries out all of an addition or nothing.
-func (m *Machine) addSteps(a *FlowAddition, messages []stepMessage, out []Effect) (res Applied, _ []Effect) {
+func (m *Machine) addSteps(a *checkedAddition, messages []stepMessage, out []Effect) (res Applied, _ []Effect) {
 	home := m.at(ParkingID)
 	if home == nil || m.Role == RoleAll && slices.ContainsFunc(messages, func(s stepMessage) bool { return m.Queues[s.queue] == nil }) {
 		res.Answer.Code = AnswerTargetGone
@@ -234,7 +245,7 @@ func (m *Machine) addSteps(a *FlowAddition, messages []stepMessage, out []Effect
 	}
 	g := m.graph()
 	f, exists := g.find(KeyOf([]byte(a.Flow)))
-	if exists && f.run != a.Run || !exists && a.Resumes {
+	if exists && f.run != a.Run || !exists && a.Resumes || a.stale(&f) {
 		res.Answer.Code = AnswerStale
 		return res, out
 	}
@@ -242,13 +253,16 @@ func (m *Machine) addSteps(a *FlowAddition, messages []stepMessage, out []Effect
 		f = flow{number: g.last + 1, key: runKey(a.Flow, a.Run), id: a.Flow, run: a.Run, FlowSettings: a.FlowSettings, began: m.Now}
 		f.bytes = int64(flowBytes + len(f.id) + len(f.Name))
 	}
-	fresh, err := g.admit(&f, exists, a, messages)
+	fresh, err := g.admit(&f, exists, &a.FlowAddition, messages)
 	if err != nil {
 		return Applied{Answer: engine.Answer{Code: AnswerError, Data: appendError(nil, err)}}, out
 	}
 	if !exists {
 		g.last++
 		g.index(&f)
+	}
+	if a.checks != nil {
+		g.broker = a.checks.Broker
 	}
 	var parent step
 	if a.Parent != "" {
@@ -257,7 +271,7 @@ func (m *Machine) addSteps(a *FlowAddition, messages []stepMessage, out []Effect
 		btree.ReplaceOrInsert(g.steps, parent)
 	}
 	for _, i := range fresh {
-		g.insert(&f, &a.Steps[i], messages[i], parent.key)
+		g.insert(&f, &a.Steps[i], messages[i], parent.key, a.fingerprint(i))
 	}
 	if a.Parent == "" && f.phase == flowOpen {
 		btree.Delete(g.opens, f.timer())
@@ -294,7 +308,7 @@ func (g *graph) admit(f *flow, exists bool, a *FlowAddition, messages []stepMess
 			return nil, engine.Invalid("Steps", "cannot be added by %s; start another flow", a.Parent)
 		}
 	case f.FlowSettings != a.FlowSettings:
-		return nil, errtext.Errorf("%w: a flow with other steps, arguments or settings has this ID; use another ID", engine.ErrPrecondition)
+		return nil, errOtherSettings
 	case f.phase == flowOpen && int(f.submitted) < a.Before:
 		return nil, errtext.Errorf("%w: earlier steps were not stored; start the flow again with the same ID", engine.ErrPrecondition)
 	}
@@ -313,8 +327,7 @@ func (g *graph) admit(f *flow, exists bool, a *FlowAddition, messages []stepMess
 		case ok:
 			continue
 		case parent == 0 && f.phase != flowOpen:
-			return nil, errtext.Errorf("%w: a flow with this ID has no step %q, and was closed or cancelled; use another ID",
-				engine.ErrPrecondition, s.Name)
+			return nil, errFlowClosed(s.Name)
 		case key.isCallback() && (parent != 0 || len(s.After) > 0):
 			return nil, engine.Invalid("Step.Name", "is %q, which is reserved", s.Name)
 		}
@@ -347,8 +360,8 @@ func (g *graph) highestNumber(f *flow) (key StepKey) {
 }
 
 // insert adds a step that admit has accepted, and releases it if it has nothing to wait for.
-func (g *graph) insert(f *flow, n *NewStep, message stepMessage, parent StepKey) {
-	s := step{stepID: stepID{f.number, stepKeyOf(n.Name)}, queue: message.queue}
+func (g *graph) insert(f *flow, n *NewStep, message stepMessage, parent StepKey, fingerprint uint64) {
+	s := step{stepID: stepID{f.number, stepKeyOf(n.Name)}, queue: message.queue, fingerprint: fingerprint}
 	h := heldStep{stepID: s.stepID, stepMessage: message}
 	wait := func(from StepKey, inner bool) {
 		_, twice := btree.ReplaceOrInsert(g.edges, edge{stepID{f.number, from}, s.key, f.added, inner})
@@ -367,6 +380,7 @@ func (g *graph) insert(f *flow, n *NewStep, message stepMessage, parent StepKey)
 		wait(parent, true)
 	} else {
 		f.submitted++
+		f.sum += fingerprint
 	}
 	if !s.key.isCallback() {
 		f.counts[StepWaiting]++
@@ -463,6 +477,9 @@ func (g *graph) end(f *flow, s step, state StepState, text string) {
 		g.setText(f, &s, text)
 	}
 	g.home.outboxTo(s.queue).users--
+	if state == StepDone {
+		g.noteDone(f, &s)
+	}
 	if state == StepFailed || state == StepCancelled {
 		if f.failed = true; f.Policy != FlowContinues {
 			g.stop(f)
@@ -488,6 +505,7 @@ func (g *graph) complete(f *flow, s *step) {
 	parent, _ := g.step(f, s.parent())
 	parent.open--
 	if btree.ReplaceOrInsert(g.steps, parent); parent.complete() {
+		g.noteComplete(f, &parent)
 		g.do(chore{kind: choreComplete, at: parent.stepID}) // and not now, since the chain of parents may be long
 	}
 }
@@ -557,7 +575,11 @@ func (g *graph) store(f *flow) {
 		g.effects = append(g.effects, Effect{Kind: EffectFlowEnd, Seq: f.number})
 	}
 	g.recent = *f
-	btree.ReplaceOrInsert(g.flows, *f)
+	before, _ := btree.ReplaceOrInsert(g.flows, *f)
+	g.running.replace(&before, f)
+	if g.resumed != 0 && btree.Len(g.opens) == 0 {
+		g.resumed = 0
+	}
 }
 
 // lose begins to cancel the steps of a queue that was deleted.

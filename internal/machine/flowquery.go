@@ -29,6 +29,8 @@ type FlowStatus struct {
 	Began, Ended Instant
 	Counts       []int // by StepState, without the callbacks
 	Queues       []QueueID
+	Forgotten    int  // done steps that are no longer listed, see flowtrim.go
+	LostResults  bool // some of them had a result
 }
 
 // StepStatus describes a step.
@@ -41,7 +43,8 @@ type StepStatus struct {
 	Adds       bool // it is the parent of other steps
 	After      []string
 	Text       string // the result, or why it has ended
-	Dropped    bool   // the text did not fit into MaxFlowResultBytes
+	Dropped    bool   // the text did not fit into MaxFlowResultBytes, or was forgotten
+	Partial    bool   // After leaves out steps that were forgotten
 }
 
 // StepQuery selects the steps of a flow.
@@ -72,12 +75,15 @@ func (q *Queue) graph() *graph {
 	return q.flows.graph
 }
 
+// HadFlows reports whether a flow was ever started. q is ParkingQueue.
+func (q *Queue) HadFlows() bool { return q.graph() != nil }
+
 func (f *flow) over(now Instant) bool { return f.phase == flowEnded && f.timer().at <= now }
 
 func (f *flow) status() FlowStatus {
 	s := FlowStatus{
 		Number: f.number, ID: f.id, FlowSettings: f.FlowSettings, Open: f.phase == flowOpen, Stopping: f.stopping, Began: f.began,
-		Counts: make([]int, stepStates), Queues: f.queues, Run: f.run,
+		Counts: make([]int, stepStates), Queues: f.queues, Run: f.run, Forgotten: int(f.forgotten), LostResults: f.lostResults,
 	}
 	for state, n := range f.counts {
 		s.Counts[state] = int(n)
@@ -183,14 +189,20 @@ func (g *graph) stepStatus(s *step) StepStatus {
 		return status
 	}
 	nameOf := func(key StepKey) string {
-		other, _ := btree.Get(g.steps, step{stepID: stepID{s.flow, key}})
-		return other.name()
+		if other, ok := btree.Get(g.steps, step{stepID: stepID{s.flow, key}}); ok {
+			return other.name()
+		}
+		return ""
 	}
 	if status.Kind, status.Order = s.about.kind, int(s.about.order)+1; s.about.parent != 0 {
 		status.Parent = nameOf(s.about.parent)
 	}
 	for _, key := range s.about.after {
-		status.After = append(status.After, nameOf(key))
+		if name := nameOf(key); name != "" {
+			status.After = append(status.After, name)
+		} else {
+			status.Partial = true
+		}
 	}
 	return status
 }

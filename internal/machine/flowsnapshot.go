@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"math"
 	"math/bits"
 	"slices"
 	"time"
@@ -25,7 +26,22 @@ import (
 //	edges     flow, from, inner, order, to
 //	chores    kind, flow, key, queue
 //
+// If graph.checked, last is preceded by checkedGraph, broker and resumed. Each flow then ends with its sum and its trimState, and each step
+// with its fingerprint.
+//
 // The other counts follow from the steps and the edges.
+
+// checkedGraph is no number of a flow.
+const checkedGraph = math.MaxUint64
+
+// checked reports whether g has state that came with RulesFlowChecks.
+func (g *graph) checked() bool { return g.broker != FlowBroker{} || g.resumed != 0 }
+
+// hasCheckedFlows reports whether the snapshot needs checkedLayout.
+func (m *Machine) hasCheckedFlows() bool {
+	q := m.Queues[ParkingID]
+	return q != nil && q.graph() != nil && q.graph().checked()
+}
 
 func (q *Queue) hasFlows() bool { return q.flows != nil }
 
@@ -66,7 +82,7 @@ func (q *Queue) viewFlows() func(*sectionWriter) {
 	if now := s.graph; now != nil {
 		g = &graph{
 			last: now.last, flows: btree.Clone(now.flows), steps: btree.Clone(now.steps), held: btree.Clone(now.held),
-			texts: btree.Clone(now.texts), edges: btree.Clone(now.edges), chores: now.chores,
+			texts: btree.Clone(now.texts), edges: btree.Clone(now.edges), chores: now.chores, broker: now.broker, resumed: now.resumed,
 		}
 	}
 	return func(w *sectionWriter) {
@@ -113,13 +129,21 @@ func (a stepID) appendTo(dst []byte) []byte { return appendNumbers(dst, a.flow, 
 func decodeStepID(r *wire.Reader) stepID { return stepID{r.Uvarint(), StepKey(r.Uvarint())} }
 
 func (g *graph) write(w *sectionWriter) {
+	checked := g.checked()
+	if checked {
+		*w.buf = wire.AppendVarint(g.broker.appendTo(wire.AppendUvarint(*w.buf, checkedGraph)), int64(g.resumed))
+	}
 	*w.buf = wire.AppendUvarint(*w.buf, g.last)
 	writeTree(w, g.flows, func(b []byte, f flow) []byte {
 		b = append(wire.AppendString(wire.AppendString(wire.AppendUvarint(b, f.number), f.id), f.Name), byte(f.Policy))
 		b = wire.AppendVarint(wire.AppendUvarint(wire.AppendVarint(b, int64(f.Retention)), f.Digest), f.run)
 		b = wire.AppendVarint(wire.AppendVarint(b, int64(f.began)), int64(f.at))
 		b = appendNumbers(append(b, byte(f.phase)), bit(f.stopping), bit(f.cancelled), bit(f.failed), uint64(f.unfinished))
-		return AppendTargets(b, f.queues)
+		b = AppendTargets(b, f.queues)
+		if checked {
+			b = f.trimState.appendTo(wire.AppendUint64(b, f.sum))
+		}
+		return b
 	})
 	writeTree(w, g.steps, func(b []byte, s step) []byte {
 		b = appendNumbers(s.appendTo(b), uint64(s.queue), uint64(s.state), uint64(s.open), bit(s.adds), bit(s.about != nil))
@@ -129,6 +153,9 @@ func (g *graph) write(w *sectionWriter) {
 			for _, key := range a.after {
 				b = wire.AppendUvarint(b, uint64(key))
 			}
+		}
+		if checked {
+			b = wire.AppendUint64(b, s.fingerprint)
 		}
 		return b
 	})
@@ -207,11 +234,24 @@ func (l *links) decode(r *wire.Reader, next uint64) {
 
 func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 	g.last = r.Uvarint()
+	checked := g.last == checkedGraph
+	if checked {
+		g.broker = decodeFlowBroker(r)
+		g.resumed = Instant(r.Varint())
+		g.last = r.Uvarint()
+	}
+	if checked != g.checked() || g.last == checkedGraph {
+		r.Fail()
+	}
 	readTree(r, g.flows, func(a, b flow) bool { return a.number < b.number }, func() (flow, bool) {
 		f := flow{number: r.Uvarint(), id: r.String()}
 		f.FlowSettings = FlowSettings{r.String(), FlowPolicy(r.Byte()), time.Duration(r.Varint()), r.Uvarint()}
 		f.run, f.began, f.at, f.phase = r.Varint(), Instant(r.Varint()), Instant(r.Varint()), flowPhase(r.Byte())
 		f.stopping, f.cancelled, f.failed, f.unfinished, f.queues = r.Bool(), r.Bool(), r.Bool(), decodeUint32(r), decodeIDList(r)
+		if checked {
+			f.sum = r.Uint64()
+			f.trimState = decodeTrimState(r)
+		}
 		f.key, f.bytes = runKey(f.id, f.run), int64(flowBytes+len(f.id)+len(f.Name))
 		valid := (&FlowAddition{Flow: f.id, FlowSettings: f.FlowSettings}).Check() == nil
 		return f, valid && g.index(&f) && f.number > 0 && f.number <= g.last && f.phase <= flowEnded
@@ -223,6 +263,9 @@ func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 			for range r.Count(1) {
 				s.about.after = append(s.about.after, StepKey(r.Uvarint()))
 			}
+		}
+		if checked {
+			s.fingerprint = r.Uint64()
 		}
 		return s, s.state < stepStates && s.queue > ParkingID
 	})
@@ -247,7 +290,7 @@ func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 	})
 	for range r.Count(4) {
 		c := chore{choreKind(r.Byte()), decodeStepID(r), QueueID(r.Uvarint())}
-		if g.do(c); c.kind < chorePass || c.kind > choreForget {
+		if g.do(c); c.kind < chorePass || c.kind > choreTrim {
 			r.Fail()
 		}
 	}
@@ -255,7 +298,11 @@ func (g *graph) decode(r *wire.Reader, keep func(engine.Ref)) {
 
 // recount returns f with the counts that follow from its steps, and tells unended the queue of each step that has not ended.
 func (g *graph) recount(f flow, unended func(QueueID)) (_ flow, valid bool) {
-	f.counts, f.added, f.submitted, f.results = [stepStates]uint32{}, 0, 0, 0
+	f.counts = [stepStates]uint32{StepDone: f.forgotten}
+	f.added = f.forgotten
+	f.submitted = f.forgottenSubmitted
+	f.results = 0
+	f.done = 0
 	f.bytes, valid = int64(flowBytes+len(f.id)+len(f.Name)), true
 	btree.AscendGreaterOrEqual(g.steps, step{stepID: stepID{flow: f.number}}, func(s step) bool {
 		if s.flow != f.number {
@@ -263,11 +310,12 @@ func (g *graph) recount(f flow, unended func(QueueID)) (_ flow, valid bool) {
 		}
 		f.counts[s.state] += uint32(bit(!s.key.isCallback()))
 		f.added, f.submitted, f.bytes = f.added+1, f.submitted+uint32(bit(s.parent() == 0)), f.bytes+int64(stepBytes+s.about.bytes())
+		f.done += g.doneBytes(&s)
 		if !s.state.final() {
 			unended(s.queue)
 		}
 		valid = (s.state.final() || f.phase != flowEnded) && (s.state != StepWaiting || btree.Has(g.held, heldStep{stepID: s.stepID})) &&
-			(s.parent() == 0 || btree.Has(g.steps, step{stepID: stepID{s.flow, s.parent()}}))
+			(s.parent() == 0 || f.forgotten > 0 && s.complete() || btree.Has(g.steps, step{stepID: stepID{s.flow, s.parent()}}))
 		return valid
 	})
 	btree.AscendGreaterOrEqual(g.texts, stepText{stepID: stepID{flow: f.number}}, func(t stepText) bool {
@@ -293,6 +341,7 @@ func (g *graph) derive() (valid bool) {
 		if btree.ReplaceOrInsert(g.flows, f); !ok {
 			return false
 		}
+		g.running.replace(&flow{}, &f)
 		if f.phase == flowOpen {
 			btree.ReplaceOrInsert(g.opens, f.timer())
 		} else if f.phase == flowEnded {
@@ -339,7 +388,8 @@ func (q *Queue) stepRefs(yield func(engine.Ref)) {
 func (q *Queue) shiftFlows(move func(...*Instant)) {
 	if g := q.graph(); g != nil {
 		g.recent = flow{}
-		rewriteTree(&g.flows, newFlows, func(f *flow) { move(&f.began, &f.at) })
+		rewriteTree(&g.flows, newFlows, func(f *flow) { move(&f.began, &f.at, &f.progressed) })
+		move(&g.resumed)
 	}
 }
 
@@ -375,10 +425,12 @@ func (q *Queue) checkFlows() {
 func (g *graph) check() {
 	users, waits := map[QueueID]uint32{}, map[stepID]uint32{} // for look-up only
 	opens, ends, ended := 0, 0, int64(0)
+	running := runningFlows{holders: newHolders()}
 	for f := range btree.All(g.flows) {
 		want, valid := g.recount(f, func(id QueueID) { users[id]++ })
 		invariant.Check(valid && want.counts == f.counts && want.added == f.added && want.submitted == f.submitted &&
-			want.bytes == f.bytes && want.results == f.results, "graph 1: %+v, counted %+v", f, want)
+			want.bytes == f.bytes && want.results == f.results && want.done == f.done, "graph 1: %+v, counted %+v", f, want)
+		running.replace(&flow{}, &f)
 		if f.phase == flowOpen {
 			opens += int(bit(btree.Has(g.opens, f.timer())))
 		} else if f.phase == flowEnded {
@@ -387,6 +439,8 @@ func (g *graph) check() {
 	}
 	invariant.Check(opens == btree.Len(g.opens) && ends == btree.Len(g.ends) && ended == g.ended &&
 		btree.Len(g.keys) == 2*btree.Len(g.flows), "graph 3")
+	invariant.Check(running.needed == g.running.needed && running.done == g.running.done &&
+		slices.Equal(slices.Collect(btree.All(running.holders)), slices.Collect(btree.All(g.running.holders))), "graph 5")
 	for e := range btree.All(g.edges) {
 		waits[stepID{e.from.flow, e.to}]++
 	}

@@ -129,6 +129,10 @@ var errOtherRun = errors.New("another run")
 
 // add proposes steps. queues has the queue of each.
 func (w *flowWorld) add(a FlowAddition, queues []QueueID, template Message) error {
+	return w.addWith(a, nil, queues, template)
+}
+
+func (w *flowWorld) addWith(a FlowAddition, checks *StepChecks, queues []QueueID, template Message) error {
 	if a.Retention == 0 && a.Parent == "" {
 		a.Retention = 24 * time.Hour
 	}
@@ -137,7 +141,7 @@ func (w *flowWorld) add(a FlowAddition, queues []QueueID, template Message) erro
 		template.ID, template.Headers = StepID(a.Flow, s.Name), map[string]any{FlowHeader: a.Flow, FlowRunHeader: a.Run}
 		parts = append(parts, AppendMessage(AppendTargets(nil, queues[i%len(queues):][:1]), &template, MessageID{}, nil))
 	}
-	switch answer := w.at(ParkingID, a.AppendTo(nil, w.now, parts)); answer.Code {
+	switch answer := w.at(ParkingID, a.AppendTo(nil, w.now, checks, parts)); answer.Code {
 	case AnswerError:
 		return DecodeError(answer.Data)
 	case AnswerTargetGone:

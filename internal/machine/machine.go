@@ -146,7 +146,11 @@ func (m *Machine) Apply(ref engine.Ref, cmd []byte, out []Effect) (Applied, []Ef
 	case CmdLead:
 		m.Ahead = ledAhead(r)
 	}
+	before := m.Now
 	m.Now = max(m.Now, at+m.Ahead)
+	if m.Now-before > outageGap {
+		m.resumeLateFlows()
+	}
 	m.pace.left = m.pace.step
 	var res Applied
 	switch kind {
@@ -502,6 +506,7 @@ func (m *Machine) take(c Take, out []Effect) (engine.Answer, []Effect) {
 // lost, each message has failed once more.
 func (m *Machine) open(lost bool, out []Effect) []Effect {
 	m.session++
+	m.resumeFlows()
 	if !m.Shared {
 		out = m.unpace(out)
 	}

@@ -11,16 +11,17 @@ type Weight struct {
 	Messages int64 // of messages; it is free again when they are gone
 	IDs      int64 // of the ids and outcomes that queues remember, which no consumer can free
 	Outcomes int64 // the share of IDs that is for outcomes and generated ids, which must not stop publishers by themselves
+	Done     int64 // the share of IDs that is for ended flows and done steps, which have their own limits and never stop publishers
 }
 
 // Plus returns the sum of w and o.
 func (w Weight) Plus(o Weight) Weight {
-	return Weight{w.Messages + o.Messages, w.IDs + o.IDs, w.Outcomes + o.Outcomes}
+	return Weight{w.Messages + o.Messages, w.IDs + o.IDs, w.Outcomes + o.Outcomes, w.Done + o.Done}
 }
 
 // Minus returns w less o.
 func (w Weight) Minus(o Weight) Weight {
-	return Weight{w.Messages - o.Messages, w.IDs - o.IDs, w.Outcomes - o.Outcomes}
+	return Weight{w.Messages - o.Messages, w.IDs - o.IDs, w.Outcomes - o.Outcomes, w.Done - o.Done}
 }
 
 // What counts, in bytes. Trees say themselves what they take.

@@ -40,16 +40,18 @@ const (
 	RulesAMQP
 	// RulesTimers lets timers that are late take effect in the order of their times (downtime.go).
 	RulesTimers
+	// RulesFlowChecks restarts the time of open flows after an outage (flowoutage.go), and says that all replicas can read StepChecks.
+	RulesFlowChecks
 
 	// RulesLatest is the highest version that this release knows.
-	RulesLatest = RulesTimers
+	RulesLatest = RulesFlowChecks
 )
 
 // featureOfRules has the feature that all members of a cluster need for each version. A new version gets a new engine.Feature.
 var featureOfRules = [RulesLatest + 1]engine.Feature{
 	RulesFirst: engine.FeatureAnyNode, RulesJobs: engine.FeatureJobRules, RulesClients: engine.FeatureClients,
 	RulesSeals: engine.FeatureDeleteIf, RulesWorkflows: engine.FeatureWorkflows, RulesPlacement: engine.FeaturePlacement,
-	RulesAMQP: engine.FeatureAMQP, RulesTimers: engine.FeatureTimers,
+	RulesAMQP: engine.FeatureAMQP, RulesTimers: engine.FeatureTimers, RulesFlowChecks: engine.FeatureFlowChecks,
 }
 
 // RulesOf returns the highest version that needs no other features than these.
@@ -117,10 +119,13 @@ const (
 	sectionsLayout = 3 // a byte says whether they do, and each queue ends with its sections, see snapshotsections.go
 	jobsLayout     = 4 // likewise, and each queue has a jobsView
 	carriedLayout  = 5 // the same, and a message may have properties or further keys
+	checkedLayout  = 6 // as jobsLayout, a byte says whether it is carriedLayout too, and the flows are checked, see graph.checked
 )
 
 func (m *Machine) appendRules(dst []byte, sectioned, jobs bool) []byte {
 	switch {
+	case m.hasCheckedFlows():
+		dst = wire.AppendBool(wire.AppendBool(append(dst, checkedLayout, byte(m.rules)), bool(m.carried)), m.senders.used)
 	case bool(m.carried):
 		dst = wire.AppendBool(append(dst, carriedLayout, byte(m.rules)), m.senders.used)
 	case jobs:
@@ -140,11 +145,14 @@ func (m *Machine) appendRules(dst []byte, sectioned, jobs bool) []byte {
 
 func (m *Machine) readRules(r *wire.Reader) error {
 	layout, rules := r.Byte(), Rules(r.Byte())
-	if r.Err() == nil && (layout < ruledLayout || layout > carriedLayout || rules > RulesLatest) {
+	if r.Err() == nil && (layout < ruledLayout || layout > checkedLayout || rules > RulesLatest) {
 		return errtext.Errorf("%w: snapshot of layout %d with rules %d, this binary reads layouts up to %d and rules up to %d",
-			engine.ErrForeignDir, layout, rules, carriedLayout, RulesLatest)
+			engine.ErrForeignDir, layout, rules, checkedLayout, RulesLatest)
 	}
 	m.rules, m.readsSections, m.readsJobs, m.carried = rules, layout >= sectionsLayout, layout >= jobsLayout, layout == carriedLayout
+	if layout == checkedLayout {
+		m.carried = carried(r.Bool())
+	}
 	if layout == sendersLayout || m.readsSections && r.Bool() {
 		m.senders.decode(r)
 	}

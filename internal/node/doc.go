@@ -34,6 +34,8 @@
 //   - editmessage.go: cancelling, promoting and editing a message
 //   - scheduler.go, schedulewait.go: running schedules; holding them back after a start
 //   - browse.go, arrivals.go, status.go: Browse and Peek; the latest messages of a queue; the status of a message id
+//   - flowaddition.go: one call that adds steps: leaving out the stored ones, and keeping the flow open while it waits
+//   - pinnedmemory.go: the memory that consumers cannot free, for Stats
 //   - flows.go, flowcourier.go: the calls of package flow; carrying its parcels between Raft groups
 //   - finished.go: the outcomes of a queue, across its shards
 //   - stats.go: statistics, metrics and health

@@ -37,47 +37,26 @@ func (n *Node) AddSteps(ctx context.Context, a backend.FlowAddition) error {
 	if err == nil && n.Mode.AnyNode() {
 		err = n.Placement.Current(ctx) // no queue refuses a step, so one for a queue that was recreated would be cancelled
 	}
-	if err == nil {
-		err = home.AwaitOutboxes(ctx)
-	}
-	if err == nil { // like AckAndPublish, a step must not wait for the memory that only its own end can free
-		err = n.Gate.Acquire(n.Guard.Shield(ctx), bytes, a.Parent != "")
-	}
 	if err != nil {
+		return err
+	}
+	x := n.newAddition(&a, home)
+	if err := x.begin(ctx); err != nil {
+		return err
+	}
+	if err := x.admit(ctx, bytes); err != nil {
 		return err
 	}
 	defer n.Gate.Release(bytes)
 	began := n.Now()
-	for err = errOtherRun; errors.Is(err, errOtherRun); {
-		if err = chooseRun(ctx, &a, home); err != nil {
-			break
-		}
-		var parts [][]byte
-		if parts, err = n.encodeSteps(ctx, &a, home); err == nil {
-			err = n.proposeSteps(ctx, &a, parts, home)
-		}
-		if errors.Is(err, errOtherRun) && a.Parent != "" {
-			err = errtext.Errorf("%w: the flow of step %q has ended", engine.ErrPrecondition, a.Parent)
-		}
-	}
+	err = x.store(ctx)
 	n.countAtomic(len(a.Steps), began, err)
 	return err
 }
 
-// chooseRun sets the run of a submitter's steps: that of the flow with their ID, or a new one.
-func chooseRun(ctx context.Context, a *backend.FlowAddition, home *replica.Replica) error {
-	if a.Resumes = a.Parent != ""; a.Resumes {
-		return nil
-	}
-	run, err := home.FlowRun(ctx, a.Flow)
-	if a.Run, a.Resumes = int64(replica.RandomID()>>1), run != nil; a.Resumes {
-		a.Run = *run
-	}
-	return err
-}
-
-// errOtherRun means that a flow with the ID was started or forgotten after the steps were encoded. This node has applied that by now.
-var errOtherRun = errors.New("the steps are for another run of the flow")
+// errFlowChanged means that a flow with the ID was started, extended or forgotten after the steps were compared with it. This node has
+// applied that by now.
+var errFlowChanged = errors.New("the flow has changed")
 
 // encodeSteps routes and encodes the messages. It refuses them all if a queue is missing or full.
 func (n *Node) encodeSteps(ctx context.Context, a *backend.FlowAddition, home *replica.Replica) ([][]byte, error) {
@@ -139,9 +118,12 @@ func (n *Node) takesSteps(ctx context.Context, t *machine.Topology, id machine.Q
 	return errtext.Errorf("step %q: queue %q: %w", step, def.WholeName(), backend.ErrQueueFull)
 }
 
-// proposeSteps proposes all commands before it waits for the first, so that they share an fsync.
-func (n *Node) proposeSteps(ctx context.Context, a *backend.FlowAddition, parts [][]byte, home *replica.Replica) (err error) {
+// proposeSteps proposes all commands before it waits for the first, so that they share an fsync. checks may be nil.
+func (n *Node) proposeSteps(
+	ctx context.Context, a *backend.FlowAddition, checks *machine.StepChecks, parts [][]byte, home *replica.Replica,
+) (err error) {
 	var calls []*replica.PendingCall
+	var earlier uint64 // the sum of the fingerprints in the commands so far
 	for from, to := 0, 0; err == nil && (to < len(parts) || len(calls) == 0); from = to {
 		to = commandEnd(a, parts, from)
 		piece, messages := a.FlowAddition, parts[from:to]
@@ -149,8 +131,15 @@ func (n *Node) proposeSteps(ctx context.Context, a *backend.FlowAddition, parts 
 		if a.Parent == "" {
 			piece.Before += from
 		}
+		var own *machine.StepChecks
+		if checks != nil {
+			own = &machine.StepChecks{Sum: checks.Sum + earlier, Fingerprints: checks.Fingerprints[from:to], Broker: checks.Broker}
+			for _, fingerprint := range own.Fingerprints {
+				earlier += fingerprint
+			}
+		}
 		var call *replica.PendingCall
-		encode := func(dst []byte, at machine.Instant) []byte { return piece.AppendTo(dst, at, messages) }
+		encode := func(dst []byte, at machine.Instant) []byte { return piece.AppendTo(dst, at, own, messages) }
 		if call, err = home.Begin(ctx, replica.Durably, encode); err == nil {
 			calls = append(calls, call)
 		}
@@ -166,7 +155,7 @@ func (n *Node) proposeSteps(ctx context.Context, a *backend.FlowAddition, parts 
 		case answer.Code == machine.AnswerTargetGone:
 			failed = engine.ErrQueueGone
 		case answer.Code == machine.AnswerStale:
-			failed = errOtherRun
+			failed = errFlowChanged
 		}
 		first, stored = cmp.Or(first, failed), stored || failed == nil || errors.Is(failed, engine.ErrUnknownOutcome)
 	}

@@ -27,6 +27,7 @@ func (n *Node) Stats() backend.Stats {
 	out.Clients = n.servers.Clients()
 	m := &out.Memory
 	m.Used = m.Waiting + m.Transient + m.IDs + m.Pending + m.Cached + m.ReadAhead
+	out.Pinned = n.pinnedMemory(m)
 	t := n.Routes.Load()
 	if out.Cluster.Replicas != 0 {
 		n.refreshStats(t.Queues)

@@ -2,8 +2,10 @@ package node
 
 import (
 	"context"
+	"strings"
 
 	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
 	"github.com/boursemq/bourse/internal/replica"
 )
 
@@ -44,7 +46,22 @@ func (n *Node) track(ctx context.Context, queue, id string) (best backend.Tracke
 		}
 	}
 	best.KnowsAll = knowsAll && n.Placement.Overlay(best.QueueID) == nil
+	if best.Found && best.Fate != 0 && n.ofEarlierFlow(ctx, id, best.At+best.Offset) {
+		best.Found = false
+	}
 	return best, holder, nil
+}
+
+// ofEarlierFlow reports whether a job that has ended at a wall-clock time has the ID of a step whose flow began after that. The outcome is
+// then that of an earlier flow with the same ID. If the flows cannot be read, it stands.
+func (n *Node) ofEarlierFlow(ctx context.Context, id string, ended machine.Instant) bool {
+	flow, step, ok := strings.Cut(id, "/")
+	home := n.Placement.Of(machine.ParkingID)
+	if !ok || home == nil || !home.MayHaveFlows() || home.Current(ctx) != nil {
+		return false
+	}
+	r, err := home.Flow(ctx, backend.FlowQuery{ID: flow, Steps: &machine.StepQuery{Names: []string{step}}})
+	return err == nil && len(r.Page.Steps) > 0 && ended < r.Flow.Began+r.Offset && !r.Page.Steps[0].State.Ran()
 }
 
 // supersedes reports whether t takes precedence over other: a message in the queue over a recorded outcome, and otherwise the later one.

@@ -104,6 +104,8 @@ func (r *Replica) runLocked(bodies engine.Bodies, effects []machine.Effect) {
 		switch e.Kind {
 		case machine.EffectFree, machine.EffectTopology, machine.EffectRetire, machine.EffectMembers, machine.EffectPlaced,
 			machine.EffectFlowEnd, machine.EffectDeleted: // handled above
+		case machine.EffectFlowWarning:
+			r.warnOfFlow(e)
 		case machine.EffectParcel:
 			r.env.On.Parcel(e.Queue, machine.QueueID(e.Seq))
 		case machine.EffectDeliver, machine.EffectActive, machine.EffectWithdraw, machine.EffectAbort, machine.EffectHold,

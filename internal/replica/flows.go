@@ -88,7 +88,10 @@ var askFlow = newQuestion("flow", func(r *Replica, ctx context.Context, q backen
 	found := false
 	err := r.awaitFlows(ctx, func(home *machine.Queue) (uint64, bool) {
 		report.Offset = r.m.Offset
-		if report.Flow, found = home.Flow(q.ID, r.nowLocked()); found && !q.Wait && q.Steps != nil {
+		awaited := report.Flow.Number
+		report.Flow, found = home.Flow(q.ID, r.nowLocked())
+		found = found && (awaited == 0 || awaited == report.Flow.Number) // otherwise it was forgotten, and a later flow has its ID
+		if found && !q.Wait && q.Steps != nil {
 			report.Page = home.Steps(report.Flow.Number, q.Steps)
 		}
 		return report.Flow.Number, q.Wait && found && report.Flow.State == machine.FlowRunning
@@ -134,6 +137,35 @@ func (r *Replica) FlowRun(ctx context.Context, id string) (*int64, error) {
 	return askFlowRun.ask(ctx, r, id)
 }
 
+// stepsToCompare has the arguments of machine.Queue.Compare.
+type stepsToCompare struct {
+	Addition     *machine.FlowAddition
+	Fingerprints []uint64
+}
+
+var askCompare = newQuestion("compareSteps", func(r *Replica, _ context.Context, a stepsToCompare) (c machine.Comparison, err error) {
+	r.inFlows(func(flows *machine.Queue, now, _ machine.Instant) {
+		c, err = flows.Compare(a.Addition, a.Fingerprints, now)
+	})
+	return c, err
+})
+
+// CompareSteps compares an addition with its flow. It needs machine.RulesFlowChecks.
+func (r *Replica) CompareSteps(ctx context.Context, a *machine.FlowAddition, fingerprints []uint64) (machine.Comparison, error) {
+	return askCompare.ask(ctx, r, stepsToCompare{a, fingerprints})
+}
+
+// warnOfFlow logs a machine.EffectFlowWarning.
+func (r *Replica) warnOfFlow(e *machine.Effect) {
+	switch machine.FlowWarning(e.Tag) {
+	case machine.FlowAbandoned:
+		r.env.Log.Warn("a flow is cancelled, since it was neither extended nor closed for an hour", "flow", e.Note)
+	case machine.FlowTrimmed:
+		r.env.Log.Warn("a running flow forgets its done steps and their results, since those of all running flows exceed their limit",
+			"flow", e.Note, "cure", "replay or cancel the flows that are stuck, or raise Options.MemoryLimit")
+	}
+}
+
 // Destinations returns the queues that have steps of flows, at the leader.
 func (r *Replica) Destinations() (all []machine.QueueID) {
 	r.inQueue(machine.ParkingID, func(q *machine.Queue) { all = q.Destinations() })
@@ -148,6 +180,13 @@ var askOutboxes = newQuestion("outboxes", func(r *Replica, ctx context.Context, 
 func (r *Replica) AwaitOutboxes(ctx context.Context) error {
 	_, err := askOutboxes.ask(ctx, r, none{})
 	return err
+}
+
+// MayHaveFlows reports whether a flow was ever started, or this node cannot tell.
+func (r *Replica) MayHaveFlows() bool {
+	had := r.IsGuest()
+	r.inQueue(machine.ParkingID, func(q *machine.Queue) { had = had || q.HadFlows() })
+	return had
 }
 
 func (r *Replica) hasSteps(id machine.QueueID) (has bool) {

@@ -11,11 +11,11 @@ func (r *Replica) weighLocked(change machine.Weight) {
 		r.weight = r.weight.Plus(change)
 		r.env.Gate.AddWeight(change)
 	}
+	if lasting := change.Outcomes + change.Done; lasting != 0 && !r.InMemory {
+		r.env.Mode.Foresee(lasting)
+	}
 	if change.Outcomes == 0 {
 		return
-	}
-	if !r.InMemory {
-		r.env.Mode.Foresee(change.Outcomes)
 	}
 	if limit, first := r.env.Gate.OutcomesExceed(); first {
 		r.env.Log.Warn("the outcomes of jobs and generated ids take more than half of the memory limit, and the rest comes on top of it",

@@ -202,6 +202,9 @@ func init() {
 		stats := c.backend.Stats()
 		if c.may(Access{Action: Administer}) != nil {
 			stats.Clients = nil
+			for i := range stats.Pinned {
+				stats.Pinned[i].Flow = ""
+			}
 		}
 		return stats, nil
 	})

@@ -1,0 +1,165 @@
+package machine
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/boursemq/bourse/internal/btree"
+	"github.com/boursemq/bourse/internal/wire"
+)
+
+// A flow can run for months, for example while it waits for a replay, and no consumer can free its done steps. So those do not count
+// against the memory limit. They have a limit of their own, FlowBroker.MaxDoneBytes. Beyond it a flow is trimmed: it forgets its done steps
+// and their results, keeps their count, and goes on.
+
+// trimState is the part of a flow that trimming needs.
+type trimState struct {
+	done               int64   // the share of bytes that a trim would free; follows from the steps
+	progressed         Instant // when a step was last done, rounded down to progressUnit; 0: unknown
+	forgotten          uint32  // done steps that were removed
+	forgottenSubmitted uint32  // those of them without a parent
+	lostResults        bool    // one of them had a result
+	trimming           bool    // a choreTrim is under way
+}
+
+// progressUnit keeps a busy flow from moving among the holders with each ack.
+const progressUnit = Instant(time.Minute)
+
+// largeHolderBytes separates the flows that are worth trimming from those that would lose their results for little gain.
+const largeHolderBytes = 64 << 10
+
+func (t *trimState) appendTo(dst []byte) []byte {
+	dst = wire.AppendVarint(dst, int64(t.progressed))
+	return appendNumbers(dst, uint64(t.forgotten), uint64(t.forgottenSubmitted), bit(t.lostResults), bit(t.trimming))
+}
+
+func decodeTrimState(r *wire.Reader) trimState {
+	return trimState{
+		progressed: Instant(r.Varint()), forgotten: decodeUint32(r), forgottenSubmitted: decodeUint32(r), lostResults: r.Bool(),
+		trimming: r.Bool(),
+	}
+}
+
+// runningFlows sums up the flows that have not ended. It follows from them.
+type runningFlows struct {
+	needed  int64               // their bytes that no trim frees, which count against the memory limit
+	done    int64               // the bytes that trimming the holders would free
+	holders *btree.Tree[holder] // those that can be trimmed, in the order in which they are
+}
+
+// holder is a flow with done steps. Large ones come first, and among them the one that has been stuck for longest.
+type holder struct {
+	small      bool
+	progressed Instant
+	flow       uint64
+}
+
+var newHolders = btree.Maker(func(a, b holder) bool {
+	return cmp.Or(cmp.Compare(bit(b.small), bit(a.small)), cmp.Compare(b.progressed, a.progressed), cmp.Compare(b.flow, a.flow)) < 0
+}, nil)
+
+// share returns what f adds to runningFlows. The holder is the zero value if f cannot be trimmed.
+func (f *flow) share() (needed, done int64, h holder) {
+	if f.phase == flowEnded {
+		return 0, 0, h
+	}
+	unfinishedStart := f.phase == flowOpen && f.Digest != 0 // its remaining steps may name the done ones
+	if f.done == 0 || f.trimming || unfinishedStart {
+		return f.bytes - f.done, 0, h
+	}
+	return f.bytes - f.done, f.done, holder{small: f.done < largeHolderBytes, progressed: f.progressed, flow: f.number}
+}
+
+// replace follows the change of a flow. before is the zero value for a new one.
+func (r *runningFlows) replace(before, after *flow) {
+	hadNeeded, hadDone, was := before.share()
+	needed, done, is := after.share()
+	r.needed += needed - hadNeeded
+	r.done += done - hadDone
+	if was != is && was != (holder{}) {
+		btree.Delete(r.holders, was)
+	}
+	if was != is && is != (holder{}) {
+		btree.ReplaceOrInsert(r.holders, is)
+	}
+}
+
+// doneBytes returns what a trim would free of s. A step whose added steps are not complete loses only its result.
+func (g *graph) doneBytes(s *step) (n int64) {
+	if s.state != StepDone || s.key.isCallback() {
+		return 0
+	}
+	t, hasText := btree.Get(g.texts, stepText{stepID: s.stepID})
+	if s.open > 0 {
+		return int64(len(t.text))
+	}
+	return int64(stepBytes+s.about.bytes()+len(t.text)) + textBytes*int64(bit(hasText))
+}
+
+// noteDone counts a step that has just succeeded.
+func (g *graph) noteDone(f *flow, s *step) {
+	f.done += g.doneBytes(s)
+	if g.broker.MaxDoneBytes > 0 {
+		f.progressed = g.home.now - g.home.now%progressUnit
+	}
+}
+
+// noteComplete counts an ended step whose last added step has just become complete.
+func (g *graph) noteComplete(f *flow, s *step) {
+	before := *s
+	before.open = 1
+	f.done += g.doneBytes(s) - g.doneBytes(&before)
+}
+
+func (g *graph) mustTrim() bool {
+	return g.broker.MaxDoneBytes > 0 && g.running.done > g.broker.MaxDoneBytes
+}
+
+func (g *graph) startTrim() {
+	h, _ := btree.Min(g.running.holders)
+	f, _ := btree.Get(g.flows, flow{number: h.flow})
+	f.trimming = true
+	g.store(&f)
+	g.do(chore{kind: choreTrim, at: stepID{flow: f.number}})
+	g.effects = append(g.effects, Effect{Kind: EffectFlowWarning, Note: f.id, Tag: uint64(FlowTrimmed)})
+}
+
+// trimNext trims the first step of f from at on, and reports whether more may follow. It leaves a flow alone that has ended meanwhile.
+func (g *graph) trimNext(f *flow, at *stepID) bool {
+	s, ok := g.next(at)
+	if !ok || s.flow != f.number || f.phase == flowEnded {
+		f.trimming = false
+		return false
+	}
+	g.trimStep(f, &s)
+	f.trimming = at.flow == f.number
+	return f.trimming
+}
+
+func (g *graph) trimStep(f *flow, s *step) {
+	freed := g.doneBytes(s)
+	if freed == 0 || s.adds && slices.Contains(g.chores, chore{kind: choreComplete, at: s.stepID}) {
+		return
+	}
+	f.done -= freed
+	f.bytes -= freed
+	t, hadText := btree.Delete(g.texts, stepText{stepID: s.stepID})
+	f.results -= int64(len(t.text))
+	if s.open > 0 {
+		btree.ReplaceOrInsert(g.texts, stepText{stepID: s.stepID})
+		return
+	}
+	btree.Delete(g.steps, *s)
+	f.forgotten++
+	f.forgottenSubmitted += uint32(bit(s.parent() == 0))
+	f.lostResults = f.lostResults || hadText
+}
+
+// FlowWarning is the Tag of an EffectFlowWarning.
+type FlowWarning uint8
+
+const (
+	FlowAbandoned FlowWarning = iota // it is cancelled, since it was neither extended nor closed for FlowOpenTimeout
+	FlowTrimmed
+)

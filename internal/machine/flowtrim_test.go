@@ -1,0 +1,193 @@
+package machine
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse/engine"
+)
+
+// Goal: what came with RulesFlowChecks, where only a machine can show it: small limits, races of submitters, and the first command after an
+// outage. Method: a flowWorld with twins.
+
+// addChecked does what a node does. The fingerprint of a step is salt plus its position.
+func (w *flowWorld) addChecked(a FlowAddition, queue []QueueID, broker FlowBroker, salt uint64) error {
+	if a.Parent == "" {
+		a.Retention = 24 * time.Hour
+	}
+	var all []uint64
+	for i := range a.Steps {
+		all = append(all, salt+uint64(a.Before+i))
+	}
+	c, err := w.queue(ParkingID).Compare(&a, all, w.now)
+	if err != nil {
+		return err
+	}
+	checks, given := &StepChecks{Sum: c.Sum, Broker: broker}, a.Steps
+	a.Steps = nil
+	for _, i := range c.New {
+		a.Steps = append(a.Steps, given[i])
+		checks.Fingerprints = append(checks.Fingerprints, all[i])
+	}
+	return w.addWith(a, checks, queue, Message{})
+}
+
+func numbered1To(n int) (steps []NewStep) {
+	for i := range n {
+		steps = append(steps, NewStep{Name: strconv.Itoa(i + 1)})
+	}
+	return steps
+}
+
+// Each night leaves a stuck batch. The one that has been stuck for longest is trimmed, and a small flow is spared although it is older.
+func TestDoneStepsAreBounded(t *testing.T) {
+	const jobs = 200
+	w, q := newStepWorld(t, Settings{})
+	w.twins = true
+	broker, result := FlowBroker{MaxDoneBytes: 500 << 10}, strings.Repeat("x", 1<<10)
+	w.attach(q[0], 1)
+	night := func(id string, steps []NewStep) {
+		require.NoError(t, w.addChecked(FlowAddition{Flow: id, Close: true, Steps: steps}, q, broker, 1))
+		first := w.held[0]
+		w.held = nil
+		w.settle(first, VerdictReject, "")
+		w.ackAll(result)
+		w.check()
+		w.now += Instant(time.Hour)
+	}
+	night("small", stepsOf("dies", "a", "b:a,dies"))
+	for i := range 5 {
+		night(strconv.Itoa(i), numbered1To(jobs))
+		weight := w.queue(ParkingID).Weight()
+		require.Less(t, weight.IDs, broker.MaxDoneBytes*5/4)
+		require.Less(t, weight.IDs-weight.Done, int64(4<<10), "that counts against the memory limit")
+	}
+	for id, forgotten := range map[string]int{"small": 0, "0": jobs - 1, "1": jobs - 1, "2": jobs - 1, "3": 0, "4": 0} {
+		f := w.flow(id)
+		require.Equal(t, []any{forgotten, forgotten > 0}, []any{f.Forgotten, f.LostResults}, id)
+	}
+	require.Len(t, w.steps("0", StepQuery{}), 1)
+	repeat := FlowAddition{Flow: "0", Close: true, Steps: numbered1To(jobs)}
+	require.ErrorContains(t, w.addChecked(repeat, q, broker, 1), "forgotten", "its jobs must not run again")
+
+	for w.replay(func(*Message) {}) {
+		w.ackAll("")
+	}
+	require.Equal(t, []any{FlowDone, jobs}, []any{w.flow("0").State, w.flow("0").Counts[StepDone]})
+	w.check()
+	w.requireForgotten()
+	require.False(t, w.groups[0].m.hasCheckedFlows(), "earlier releases can read the snapshot again")
+}
+
+// With a limit of one byte every done step is forgotten at once, and the graph still runs in order.
+func TestATrimmedFlowGoesOn(t *testing.T) {
+	w, q := newStepWorld(t, Settings{})
+	w.twins = true
+	broker := FlowBroker{MaxDoneBytes: 1}
+	w.attach(q[0], 1)
+	start := FlowAddition{Flow: "f", FlowSettings: FlowSettings{Digest: 1}, Close: true, Steps: stepsOf(StepOnEnd, "a", "b:a", "c:a,b")}
+	require.NoError(t, w.addChecked(start, q, broker, 1))
+	var ran []string
+	for len(w.held) > 0 {
+		e := w.held[0]
+		w.held = w.held[1:]
+		m, _ := w.read(e.Ref, e.Part)
+		name := strings.TrimPrefix(m.ID, "f/")
+		ran = append(ran, name)
+		if name == "b" || name == "b1" {
+			require.NoError(t, w.addChecked(FlowAddition{Flow: "f", Parent: name, Steps: stepsOf(name+"1", name+"2")}, q, broker, 1))
+		}
+		if name == "c" {
+			require.True(t, w.steps("f", StepQuery{})["c"].Partial)
+		}
+		w.settle(e, VerdictAck, "result")
+		w.check()
+		w.rest()
+		require.NoError(t, w.addChecked(start, q, broker, 1), "a repeat")
+		w.check()
+	}
+	require.Equal(t, []string{"a", "b", "b1", "b2", "b11", "b12", "c", StepOnEnd}, ran)
+	require.Equal(t, []any{FlowDone, 7}, []any{w.flow("f").State, w.flow("f").Forgotten})
+	w.requireForgotten()
+}
+
+// Two submitters have both found no flow. The second command of the loser would fit behind the first of the winner.
+func TestSubmittersDoNotInterleave(t *testing.T) {
+	w, q := newStepWorld(t, Settings{})
+	command := func(name string, before int, sum, fingerprint uint64) error {
+		a := FlowAddition{Flow: "f", Before: before, Steps: stepsOf(name)}
+		checks := &StepChecks{Sum: sum, Fingerprints: []uint64{fingerprint}, Broker: FlowBroker{MaxDoneBytes: MinDoneStepBytes}}
+		return w.addWith(a, checks, q, Message{})
+	}
+	require.NoError(t, command("1", 0, 0, 11))
+	require.ErrorIs(t, command("1", 0, 0, 21), errOtherRun)
+	require.ErrorIs(t, command("2", 1, 21, 23), errOtherRun)
+	require.NoError(t, command("2", 1, 11, 13))
+}
+
+func TestStepsOfAnEarlierReleaseAreNotCompared(t *testing.T) {
+	w, q := newStepWorld(t, Settings{})
+	broker := FlowBroker{MaxDoneBytes: MinDoneStepBytes}
+	require.NoError(t, w.add(FlowAddition{Flow: "f", Steps: numbered1To(2)}, q, Message{}))
+	require.NoError(t, w.addChecked(FlowAddition{Flow: "f", Steps: numbered1To(3)}, q, broker, 1))
+	w.adopt([]uint64{1}, [][]byte{w.groups[0].m.AppendTo(nil)})
+	require.NoError(t, w.addChecked(FlowAddition{Flow: "f", Steps: numbered1To(2)}, q, broker, 7))
+	require.ErrorIs(t, w.addChecked(FlowAddition{Flow: "f", Steps: numbered1To(3)}, q, broker, 7), engine.ErrPrecondition)
+}
+
+// Fingerprints are stored, so they must never change.
+func TestGoldenFingerprint(t *testing.T) {
+	s := NewStep{Name: "a", After: []string{"c", "b"}, Delay: time.Second}
+	m := Message{
+		RoutingKey: "q", Priority: 1, GroupID: "g", TTL: time.Minute, Timeout: time.Hour, MaxRetries: 3, Retry: &Backoff{Min: time.Second},
+		Headers: map[string]any{KindHeader: "k", "n": 1}, Properties: []byte("p"), Body: []byte("body"),
+	}
+	small := Fingerprint(&s, &m)
+	m.Body = slices.Repeat(m.Body, 100)
+	require.Equal(t, []uint64{0x395ba2c7eff206a5, 0xd5d1d9643b60d87d}, []uint64{small, Fingerprint(&s, &m)})
+}
+
+func TestAnOutageRestartsTheTimeOfOpenFlows(t *testing.T) {
+	open := func(w *flowWorld) []byte { return AppendOpen(nil, w.now, true) }
+	purge := func(w *flowWorld) []byte { return AppendPurge(nil, w.now, ParkingID) }
+	for name, c := range map[string]struct {
+		rules            Rules
+		shared, realTime bool
+		first            func(*flowWorld) []byte
+		survives         bool
+	}{
+		"a start":                   {rules: RulesLatest, first: open, survives: true},
+		"a start in an old log":     {rules: RulesFlowChecks - 1, shared: true, first: open},
+		"a command before the lead": {rules: RulesLatest, shared: true, first: purge, survives: true},
+		"a suspended process":       {rules: RulesLatest, realTime: true, first: purge, survives: true},
+		"the clock of a test":       {rules: RulesLatest, first: purge},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w, q := newStepWorld(t, Settings{})
+			w.apply(w.groups[0], c.rules.AppendTo(nil, 0))
+			if c.shared {
+				w.apply(w.groups[0], AppendLead(nil, w.now, Clock{}, time.Second))
+			}
+			a := FlowAddition{Flow: "f", Steps: numbered1To(1)}
+			if c.realTime {
+				require.NoError(t, w.addChecked(a, q, FlowBroker{MaxDoneBytes: MinDoneStepBytes, RealTime: true}, 1))
+			} else {
+				require.NoError(t, w.add(a, q, Message{}))
+			}
+			w.now += Instant(FlowOpenTimeout + time.Minute)
+			w.apply(w.groups[0], c.first(w))
+			w.adopt([]uint64{1}, [][]byte{w.groups[0].m.AppendTo(nil)})
+			w.now += Instant(FlowOpenTimeout - 1)
+			w.rest()
+			require.Equal(t, c.survives, w.flow("f").Open)
+			w.now++
+			w.rest()
+			require.Equal(t, FlowCancelled, w.flow("f").State)
+		})
+	}
+}

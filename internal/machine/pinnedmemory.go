@@ -1,0 +1,53 @@
+package machine
+
+import "github.com/boursemq/bourse/internal/btree"
+
+// PinnedUse is a use of memory that counts against the memory limit, and that no consumer can free.
+type PinnedUse uint8
+
+const (
+	PinnedFlows   PinnedUse = iota // running flows, without their done steps and the steps in queues
+	PinnedDelayed                  // messages that wait for a time
+	PinnedDedup
+	PinnedInbox
+	PinnedStatus
+	PinnedRates // the token buckets of message groups
+	PinnedUses
+)
+
+// Pinned returns the bytes that q has for each use. With inMemory the bodies of its messages count.
+func (q *Queue) Pinned(inMemory bool) (bytes [PinnedUses]int64) {
+	flows := q.flows.weight()
+	if q.graph() != nil {
+		bytes[PinnedFlows] = flows.Messages + flows.IDs - flows.Done
+	}
+	if n := btree.Len(q.delayed); n > 0 {
+		own := btree.Bytes(q.delayed)
+		shared := q.Weight().Messages - own - q.ready.memory() - q.ledger.memory() - btree.Bytes(q.dying)
+		if q.graph() != nil {
+			shared -= flows.Messages
+		}
+		bytes[PinnedDelayed] = own + shared/int64(q.Size())*int64(n) + q.delayedBytes*int64(bit(inMemory))
+	}
+	bytes[PinnedDedup] = q.ids.memory()
+	bytes[PinnedInbox] = q.inbox.memory()
+	bytes[PinnedStatus] = q.status.weight().IDs
+	bytes[PinnedRates] = q.buckets.memory()
+	return bytes
+}
+
+// LargestFlow returns the id of the running flow that pins the most memory, among the flowScan oldest flows. q is ParkingQueue.
+func (q *Queue) LargestFlow() (id string) {
+	seen, most := 0, int64(0)
+	for f := range btree.All(q.graph().flows) {
+		if needed, _, _ := f.share(); needed > most {
+			most = needed
+			id = f.id
+		}
+		seen++
+		if seen == flowScan {
+			break
+		}
+	}
+	return id
+}
