@@ -38,6 +38,7 @@
 //   - browse.go: message lists, summaries and body downloads
 //   - jobs.go: jobs by their id: status, progress, waiting and abort; the list of finished jobs
 //   - flows.go: the flows of package flow, and their steps
+//   - flowimpact.go: what a removal of messages would do to flows
 //   - arrivals.go: tailing a queue
 //   - filter.go, textsearch.go: message filters and text search
 //   - actions.go: pause, purge, single-message changes and bulk actions

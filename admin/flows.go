@@ -22,6 +22,7 @@ type flowJSON struct {
 	Ended    timeJSON    `json:"ended,omitzero"`
 	Expires  timeJSON    `json:"expires,omitzero"`
 
+	Forgotten        int      `json:"forgotten,omitempty"`
 	DeadLetterQueues []string `json:"dead_letter_queues,omitempty"` // only of one flow, and if it has dead steps
 }
 
@@ -29,6 +30,7 @@ func flowToJSON(s *flow.Status) *flowJSON {
 	return &flowJSON{
 		ID: s.ID, Name: s.Name, State: string(s.State), OnDead: s.OnDead.String(), Open: s.Open, Stopping: s.Stopping, Counts: s.Counts,
 		Queues: append([]string{}, s.Queues...), Started: timeJSON(s.Started), Ended: timeJSON(s.Ended), Expires: timeJSON(s.Expires),
+		Forgotten: s.Forgotten,
 	}
 }
 
@@ -92,18 +94,18 @@ func (s *server) getFlow(r *request) (any, error) {
 	}
 	j := flowToJSON(&status)
 	if status.Counts.Dead > 0 {
-		j.DeadLetterQueues = s.deadLetterQueuesOf(status.Queues)
+		j.DeadLetterQueues = deadLetterQueuesOf(status.Queues, s.b.DeadLetterQueues())
 	}
 	return j, err
 }
 
-// deadLetterQueuesOf returns the queues to which queues send their dead letters.
-func (s *server) deadLetterQueuesOf(queues []string) (found []string) {
+// deadLetterQueuesOf returns the queues to which queues send their dead letters. all is the result of Broker.DeadLetterQueues.
+func deadLetterQueuesOf(queues []string, all map[string][]string) (found []string) {
 	routed := map[string]bool{}
 	for _, queue := range queues {
 		routed[queue] = false
 	}
-	for target, sources := range s.b.DeadLetterQueues() {
+	for target, sources := range all {
 		for _, source := range sources {
 			if _, ours := routed[source]; ours {
 				routed[source], found = true, append(found, target)

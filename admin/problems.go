@@ -53,6 +53,7 @@ const (
 	problemScheduleWaiting
 	problemScheduleUnroutable
 	problemNoConsumers // the first that is only a warning
+	problemMemoryPinned
 	problemAtPrefetch
 	problemPaused
 	problemUnroutable
@@ -60,7 +61,7 @@ const (
 
 var problemKindsInJSON = []string{
 	"disk_full", "memory_full", "no_leader", "dead_letters", "dying", "queue_full", "schedule_waiting", "schedule_unroutable",
-	"no_consumers", "at_prefetch", "paused", "unroutable",
+	"no_consumers", "memory_pinned", "at_prefetch", "paused", "unroutable",
 }
 
 func (k problemKind) MarshalText() ([]byte, error) { return []byte(problemKindsInJSON[k]), nil }
@@ -104,6 +105,8 @@ type problemJSON struct {
 	Text     string      `json:"text"`
 	Queue    string      `json:"queue,omitempty"`
 	Schedule string      `json:"schedule,omitempty"`
+	Flow     string      `json:"flow,omitempty"`
+	Use      string      `json:"use,omitempty"`
 	Count    int64       `json:"count,omitempty"`
 	Age      millis      `json:"age_ms,omitempty"`
 	Node     uint64      `json:"node,string,omitempty"`
@@ -148,7 +151,7 @@ func (s *snapshot) problems() (list []problemJSON, counts map[string]int) {
 			if p.Severity = "error"; p.kind >= problemNoConsumers {
 				p.Severity = "warning"
 			}
-			if p.Queue != "" {
+			if p.Text == "" {
 				p.Text = fmt.Sprintf(problemTexts[p.kind], p.Queue, messagesInWords(p.Count))
 			}
 			list = append(list, p)
@@ -203,6 +206,7 @@ func (s *snapshot) brokerProblems(add func(problemJSON)) {
 	if st.Memory.Full {
 		add(problemJSON{kind: problemMemoryFull, Text: "Options.MemoryLimit is reached, so publishers are blocked."})
 	}
+	pinnedProblems(st, add)
 	if st.Cluster.Node != 0 && st.Cluster.Leader == 0 {
 		add(problemJSON{kind: problemNoLeader, Text: "This node knows no leader of the metadata group, so its data may be stale."})
 	}
@@ -219,5 +223,42 @@ func (s *snapshot) brokerProblems(add func(problemJSON)) {
 	if n := int64(st.Unroutable); n > 0 {
 		add(problemJSON{kind: problemUnroutable, Count: n, Text: "Since the broker started, it has dropped " + messagesInWords(n) +
 			" as unroutable."})
+	}
+}
+
+// pinnedTexts say, for each bourse.PinnedMemory.Use, what takes the memory and what frees it.
+var pinnedTexts = map[string]struct{ what, remedy string }{
+	"flows":       {"Running flows and their waiting steps", "Replay the dead steps of the flows that are stuck, or cancel those flows"},
+	"delayed":     {"Delayed messages", "Promote or cancel them"},
+	"dedup":       {"The IDs that Queue.Dedup remembers", "Lower Dedup.Window or Dedup.MaxIDs"},
+	"inbox":       {"The IDs that Queue.Inbox remembers", "Lower InboxMemory.Window or InboxMemory.MaxIDs"},
+	"status":      {"The outcomes that Queue.Status remembers", "Lower StatusMemory.Window or StatusMemory.MaxBytes"},
+	"group_rates": {"The rate limits of message groups", "Use fewer groups or a shorter period"},
+}
+
+// pinnedProblems names what consumers cannot free, once that takes half of the memory limit or publishers are blocked.
+func pinnedProblems(st *bourse.Stats, add func(problemJSON)) {
+	var total int64
+	for _, p := range st.Pinned {
+		total += p.Bytes
+	}
+	if !st.Memory.Full && total < st.Memory.Limit/2 {
+		return
+	}
+	for _, p := range st.Pinned {
+		texts, known := pinnedTexts[p.Use]
+		if !known { // the server is newer
+			texts.what = fmt.Sprintf("The entries of %q", p.Use)
+			texts.remedy = "Reduce them"
+		}
+		var largest string
+		if p.Queue != "" {
+			largest = fmt.Sprintf("; queue %q has the most", p.Queue)
+		} else if p.Flow != "" {
+			largest = fmt.Sprintf("; flow %q has the most", p.Flow)
+		}
+		text := fmt.Sprintf("%s take %d %% of Options.MemoryLimit, which consumers cannot free%s. %s, or raise the limit.",
+			texts.what, p.Bytes*100/max(st.Memory.Limit, 1), largest, texts.remedy)
+		add(problemJSON{kind: problemMemoryPinned, Use: p.Use, Queue: p.Queue, Flow: p.Flow, Count: p.Bytes, Text: text})
 	}
 }

@@ -64,6 +64,7 @@ var routes = []route{
 	{"POST", "queues/{name}/messages", "", (*server).enqueueMessage},
 	{"GET", "queues/{name}/messages", filterParams + " after limit preview", (*server).listMessages},
 	{"GET", "queues/{name}/summary", filterParams + " after select", (*server).getSummary},
+	{"GET", "queues/{name}/flows", filterParams + " after step scope", (*server).getFlowImpacts},
 	{"GET", "queues/{name}/arrivals", "after limit preview", (*server).listArrivals},
 	{"POST", "queues/{name}/cancel", filterParams + " limit all", (*server).cancelMatching},
 	{"POST", "queues/{name}/abort", filterParams + " limit all", (*server).abortMatching},

@@ -5,6 +5,7 @@ import { send } from "./api.js";
 import { ask, wholeNumber } from "./dialog.js";
 import { h } from "./dom.js";
 import { duration, number, plural, reason, text } from "./format.js";
+import { findImpact, impactWarning } from "./impact.js";
 import { notify } from "./notices.js";
 import { facts } from "./parts.js";
 import { selectAll } from "./search.js";
@@ -55,7 +56,7 @@ export function conditions(filter) {
 export async function askForAll(verb, name, filter, alternative) {
   const { label, effect, danger, fields, only } = verbs[verb];
   const scope = facts([["Queue", text(name)], ...conditions(filter).map(([, ...pair]) => pair)]);
-  const { signal, update } = ask({ title: "Counting the messages…", content: scope, danger, alternative });
+  const { signal, update } = ask({ title: "Counting the messages…", content: [scope, alternative?.warning], danger, alternative });
   const progress = (soFar) => update({ title: `Counting the messages… ${number(soFar)} so far` });
   const counted = { ...filter, ...only?.(filter) };
   try {
@@ -68,18 +69,20 @@ export async function askForAll(verb, name, filter, alternative) {
     // that a consumer has taken since is not cancelled: its handler would run on regardless.
     const wasWaiting = [counted.state].flat().every((state) => waiting.includes(state));
     const state = verb !== "promote" && wasWaiting ? waiting : null;
+    const warning = danger && impactWarning(await findImpact(name, counted, signal));
     const confirm = `${label} ${plural(selected.matched, "message")}`;
     const run = ({ rate }) => void carryOut(verb, { name, state, rate: wholeNumber("rate", rate) }, selected);
-    update({ title: `${confirm}?`, content: [scope, h("p", null, effect)], confirm, fields, run });
+    update({ title: `${confirm}?`, content: [scope, h("p", null, effect), warning], confirm, fields, run });
   } catch (failure) {
     update({ title: "The messages cannot be counted", failure });
   }
 }
 
 // askToPurge also offers Broker.Purge, which takes one step however long the backlog is.
-export function askToPurge(name) {
+export async function askToPurge(name) {
   askForAll("purge", name, {}, {
     label: "Purge without counting",
+    warning: impactWarning(await findImpact(name, { scope: "messages" })),
     async run() {
       const { purged } = await send("POST", "queues/-/purge", { name });
       return `Purged ${plural(purged, "message")}.`;

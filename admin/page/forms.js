@@ -5,6 +5,7 @@ import { get, send } from "./api.js";
 import { ask, durationOf, invalid, wholeNumber, withHeaders } from "./dialog.js";
 import { h } from "./dom.js";
 import { plural, text } from "./format.js";
+import { findImpact, impactWarning } from "./impact.js";
 import { notifyFailure } from "./notices.js";
 import { session } from "./session.js";
 
@@ -105,16 +106,17 @@ export function askToBind(given) {
   });
 }
 
-function askToDestroy(title, effect, confirm, run) {
-  return ask({ title, content: h("p", null, effect), confirm, danger: true, run });
+function askToDestroy(title, effect, confirm, run, warning) {
+  return ask({ title, content: [h("p", null, effect), warning], confirm, danger: true, run });
 }
 
-export function askToAbort(id, abort) {
+export async function askToAbort(name, id, abort) {
+  const warning = id.includes("/") && impactWarning(await findImpact(name, { step: id }));
   const effect = [text(id), " is permanently deleted, and is not dead-lettered. If it is running, its handler is stopped."];
   askToDestroy("Abort 1 job?", effect, "Abort 1 job", async () => {
     await abort();
     return "Aborted 1 job.";
-  });
+  }, warning);
 }
 
 export function askToUnbind(binding) {
@@ -127,7 +129,7 @@ export function askToUnbind(binding) {
 
 // askToDelete asks with figures that it fetches itself, since the view may be frozen. If more has arrived by the time of the
 // confirmation, it deletes nothing and asks again. The second confirmation is final: a busy queue could never be deleted otherwise.
-async function askToDelete({ title, confirm, look, effect, hasGrown, run }) {
+async function askToDelete({ title, confirm, look, effect, warning, hasGrown, run }) {
   let seen, warned = false;
   try {
     seen = await look();
@@ -139,20 +141,22 @@ async function askToDelete({ title, confirm, look, effect, hasGrown, run }) {
     const now = await look();
     if (warned || !hasGrown(seen, now)) return run(warned ? null : now);
     warned = true;
-    update({ content: h("p", null, effect(now)) });
+    update({ content: [h("p", null, effect(now)), warning?.(now)] });
     throw invalid("", "More was added while this dialog was open, so nothing was deleted. Confirm again to delete it anyway.");
-  });
+  }, warning?.(seen));
 }
 
 export function askToDeleteQueue(name) {
   askToDelete({
     title: ["Delete the queue ", text(name), "?"],
     confirm: "Delete queue",
-    look: async () => (await get("queues/-", { name })).queue,
+    look: async () => ({ impact: await findImpact(name, { scope: "queue" }), ...(await get("queues/-", { name })).queue }),
+    warning: ({ impact }) => impactWarning(impact),
     effect: ({ messages, consumers, stale }) => (stale
       ? "It is permanently deleted, with its bindings and all its messages. Their number is unknown, since none of its nodes has answered."
       : `It is permanently deleted, with ${plural(messages, "message")} and its bindings. It has ${plural(consumers, "consumer")}.`),
-    hasGrown: (seen, now) => now.messages > seen.messages || (now.messages > 0 && now.totals.published !== seen.totals.published),
+    hasGrown: (seen, now) => now.messages > seen.messages || (now.messages > 0 && now.totals.published !== seen.totals.published) ||
+      now.impact.flows.some(({ id }) => !seen.impact.flows.some((flow) => flow.id === id)),
     async run(checked) {
       // A cluster refuses the condition until all its members are upgraded.
       const conditional = checked?.messages === 0 && !session.overview.cluster;

@@ -5,6 +5,7 @@ import { inWords, verbs } from "./bulk.js";
 import { ask } from "./dialog.js";
 import { h } from "./dom.js";
 import { number, plural, text } from "./format.js";
+import { findImpactOn, impactWarning } from "./impact.js";
 import { notify } from "./notices.js";
 import { change, quiet } from "./parts.js";
 import { session } from "./session.js";
@@ -73,15 +74,17 @@ export class Ticks {
     ];
   }
 
-  #ask(verb, messages) {
+  async #ask(verb, messages) {
     const { label, effect, danger } = verbs[verb];
     const confirm = `${label} ${plural(messages.length, "message")}`;
+    const warning = danger && impactWarning(await findImpactOn(this.#queue, messages));
     ask({
       title: `${confirm}?`,
       content: [
         h("ul.chosen", null, messages.slice(0, mostNamed).map((m) => h("li.clip", null, text(nameOf(m)))),
           messages.length > mostNamed && h("li", null, quiet(`and ${number(messages.length - mostNamed)} more`))),
         h("p", null, effect, verb === "cancel" && " Running handlers are not stopped."),
+        warning,
       ],
       confirm,
       danger,

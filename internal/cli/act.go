@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/boursemq/bourse"
 )
@@ -37,6 +38,8 @@ if -id or -seq matches nothing.
 
 ` + filterHelp
 
+const removalHelp = yesHelp + actionHelp
+
 func replay(c *call) error { return c.act("replayed", c.flags.Int("rate", 0, "")) }
 
 func cancel(c *call) error { return c.act("cancelled", nil) }
@@ -44,21 +47,26 @@ func cancel(c *call) error { return c.act("cancelled", nil) }
 const abortHelp = `Like cancel, but a handler that is running the job is stopped. With ID the command removes one job, and finds it
 without a scan if the queue has Queue.Status.
 
-` + actionHelp
+` + removalHelp
 
 func abort(c *call) error { return c.act("aborted", nil) }
 
 // abortByID is abort with an ID.
-func (c *call) abortByID(queue, id string) error {
+func (c *call) abortByID(queue, id string, yes bool) error {
 	check := func(api *client) (bool, error) {
-		if !api.offline {
+		if api.offline {
+			n, _, err := api.matching(queue, "", url.Values{"id": {id}}, false, false)
+			if err != nil {
+				return false, err
+			}
+			if n == 0 {
+				return false, fmt.Errorf("no message of %s matches", plain(queue))
+			}
+		}
+		if !strings.Contains(id, "/") { // it is no step
 			return true, nil
 		}
-		n, _, err := api.matching(queue, "", url.Values{"id": {id}}, false, false)
-		if err == nil && n == 0 {
-			err = fmt.Errorf("no message of %s matches", plain(queue))
-		}
-		return true, err
+		return true, c.confirmFlows(api, queue, url.Values{"step": {id}}, yes)
 	}
 	return c.changing(check, func(api *client) error {
 		if err := api.call(http.MethodPost, "/queues/-/jobs/-/abort", ofJob(queue, id), nil, nil); err != nil {
@@ -72,7 +80,10 @@ func (c *call) abortByID(queue, id string) error {
 func (c *call) act(done string, rate *int) error {
 	filter, all, seq := c.filterFlags(), c.flags.Bool("all", false, ""), c.flags.Uint64("seq", 0, "")
 	limit, dry := c.flags.Int("limit", 0, ""), c.flags.Bool("dry-run", false, "")
-	least, most := 1, 1
+	least, most, yes := 1, 1, false
+	if rate == nil {
+		c.flags.BoolVar(&yes, "yes", false, "")
+	}
 	if rate != nil {
 		least = 0
 	} else if c.name == "abort" {
@@ -85,7 +96,7 @@ func (c *call) act(done string, rate *int) error {
 		if len(filter) > 0 || slices.ContainsFunc([]string{"all", "seq", "limit", "dry-run"}, c.given) {
 			return errors.New("ID cannot be combined with a filter or another option of abort; use -id instead")
 		}
-		return c.abortByID(c.args[0], c.args[1])
+		return c.abortByID(c.args[0], c.args[1], yes)
 	}
 	queue := append(c.args, bourse.ParkingQueue)[0]
 	one, err := c.oneBySeq(*seq, filter)
@@ -117,6 +128,15 @@ func (c *call) act(done string, rate *int) error {
 		n, mark, err := api.matching(queue, one, filter, rate != nil, *dry)
 		if n == 0 && err == nil && !api.offline { // in a running program, a scan can miss a message that changes its state
 			n, mark, err = api.matching(queue, one, filter, rate != nil, *dry)
+		}
+		if err == nil && n > 0 && rate == nil {
+			removed := filter
+			if one != "" {
+				removed, err = api.stepQuery(queue, one)
+			}
+			if err == nil {
+				err = c.confirmFlows(api, queue, removed, yes || *dry)
+			}
 		}
 		switch {
 		case err != nil:
@@ -235,13 +255,16 @@ func (api *client) queue(name string) (queueRow, error) {
 }
 
 func purge(c *call) error {
-	all := c.flags.Bool("all", false, "")
+	all, yes := c.flags.Bool("all", false, ""), c.flags.Bool("yes", false, "")
 	if err := c.target(1, 1); err != nil {
 		return err
 	}
 	queue := c.args[0]
 	check := func(api *client) (bool, error) {
 		q, err := api.queue(queue)
+		if err == nil {
+			err = c.confirmFlows(api, queue, url.Values{"state": {"ready", "delayed"}}, *yes || !*all)
+		}
 		if err == nil && !*all {
 			err = fmt.Errorf("this would permanently delete %s of %s: pass -all, which also deletes later arrivals",
 				counted(q.Ready+q.Delayed, "message"), plain(queue))

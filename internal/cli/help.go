@@ -26,7 +26,7 @@ var verbs = []verb{
 		"The old files are first copied to a subdirectory named damaged-1, or the next free number. This doubles the disk\n" +
 			"usage; delete the copy when you no longer need it. A single flipped bit is corrected. Unreadable messages are\n" +
 			"removed. If acks were lost, it is not always known which messages they belonged to, so some messages are\n" +
-			"redelivered. A directory without corruption is not changed.\n" +
+			"redelivered. A flow that has lost the message of a step ends as failed. A directory without corruption is not changed.\n" +
 			"The exit status is 0 if nothing is lost, 1 if something is, and 2 if the directory was not repaired.\n"},
 	{"backup", "DIR TO", "writes a backup of DIR to the file TO, or to bourse-backup.tar if TO is a directory", ""},
 	{"restore", "FROM DIR", "creates DIR, which must be empty or not exist, from a backup", ""},
@@ -38,9 +38,9 @@ var verbs = []verb{
 	{"finished", "[options] DIR QUEUE", "lists the jobs that have finished, with their results", finishedHelp},
 	{"replay", "FILTER|-all [options] DIR [QUEUE]", "moves dead letters from QUEUE, default bourse.parked, back to their source queues",
 		"  -rate N   messages per second; default: unlimited\n" + actionHelp},
-	{"cancel", "FILTER|-all [options] DIR QUEUE", "permanently deletes messages, in any state", actionHelp},
+	{"cancel", "FILTER|-all [options] DIR QUEUE", "permanently deletes messages, in any state", removalHelp},
 	{"abort", "[FILTER|-all] [options] DIR QUEUE [ID]", "permanently deletes jobs, and stops their handlers", abortHelp},
-	{"purge", "-all DIR QUEUE", "permanently deletes all ready and delayed messages", ""},
+	{"purge", "-all [-yes] DIR QUEUE", "permanently deletes all ready and delayed messages", yesHelp},
 	{"pause", "DIR QUEUE", "pauses the deliveries of a queue; this survives restarts", ""},
 	{"resume", "DIR QUEUE", "resumes the deliveries of a paused queue", ""},
 	{"publish", "[options] DIR QUEUE [BODY]", "publishes a message", publishHelp},

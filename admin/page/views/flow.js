@@ -71,6 +71,7 @@ export function flowView({ flow: id = "", state, after }, signal) {
         actions: flow.state === "running" && change("Cancel flow", cancel, "danger"),
       }),
       isHeld(flow) && heldBanner(flow),
+      flow.forgotten > 0 && h("p.banner", null, `To save memory, the flow has forgotten ${plural(flow.forgotten, "done step")}.`),
       tiles([
         { label: "Steps", value: number(counts.total), link: only(), note: flow.open && "more are expected" },
         ...Object.entries(states).map(([to, label]) =>

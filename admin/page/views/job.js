@@ -42,7 +42,7 @@ export function jobView({ name = "", job: id = "", flow, step: stepName }, signa
     return null;
   }
 
-  const abort = () => askToAbort(id, () => send("POST", "queues/-/jobs/-/abort", { name, job: id }));
+  const abort = () => askToAbort(name, id, () => send("POST", "queues/-/jobs/-/abort", { name, job: id }));
   const messageIn = (queue, label) => h("a.button", { key: label, href: href("queue", { name: queue, id }) }, label);
 
   function unknown() {

@@ -7,6 +7,7 @@ import { ask, parseHeaders, withHeaders } from "../dialog.js";
 import { h } from "../dom.js";
 import { bytes, duration, lastError, limit, moment, number, plural, reason, retryPause, text, visibleLines } from "../format.js";
 import { askToAbort } from "../forms.js";
+import { findImpactOn, impactWarning } from "../impact.js";
 import { perform } from "../notices.js";
 import { change, exchangeLink, facts, heading, kindLink, panel, queueLink, quiet, shardLink } from "../parts.js";
 import { session } from "../session.js";
@@ -48,10 +49,13 @@ export function messageView({ name = "", ref = "" }, signal) {
     return "The message is ready now.";
   });
 
-  const cancel = () => ask({
+  const cancel = async () => ask({
     title: "Cancel 1 message?",
-    content: h("p", null, text(message.message_id), " is permanently deleted, and is not dead-lettered.",
-      message.state === "unacked" && " Its running handler is not stopped."),
+    content: [
+      h("p", null, text(message.message_id), " is permanently deleted, and is not dead-lettered.",
+        message.state === "unacked" && " Its running handler is not stopped."),
+      impactWarning(await findImpactOn(name, [message])),
+    ],
     confirm: "Cancel 1 message",
     danger: true,
     async run() {
@@ -61,7 +65,7 @@ export function messageView({ name = "", ref = "" }, signal) {
     },
   });
 
-  const abort = () => askToAbort(message.message_id, async () => {
+  const abort = () => askToAbort(name, message.message_id, async () => {
     await send("POST", `${path}/abort`, { name });
     go("queue", { name });
   });

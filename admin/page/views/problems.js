@@ -30,6 +30,7 @@ export const kinds = {
   other: { label: "other", title: (p) => `Node ${p.reporter} reports a problem` },
   disk_full: { label: "disk full", title: (p) => (p.node ? `The disk of node ${p.node} is full` : "The disk is full") },
   memory_full: { label: "memory full", title: () => "The memory limit is reached" },
+  memory_pinned: { label: "memory pinned", title: () => "Memory is taken that consumers cannot free" },
   no_leader: {
     label: "no leader", tone: "error", title: (p, queue) => (queue ? [queue, " has no leader"] : "The cluster has no leader"),
     advice: () => "Electing a leader needs a majority of the nodes. Until then, the data shown here may be stale.",
@@ -62,8 +63,9 @@ export const problemBadges = (queue) => [
   queue.stale && badge("stale figures", "warning"),
 ];
 
-function placeOf({ kind, queue, reporter }) {
+function placeOf({ kind, queue, flow, reporter }) {
   if (reporter) return href("cluster");
+  if (flow) return href("flow", { flow });
   if (queue) return href("queue", { name: queue, tab: kinds[kind]?.tab, state: kind === "dying" ? "dying" : null });
   const view = { no_leader: "cluster", schedule_waiting: "schedules", schedule_unroutable: "schedules", unroutable: "exchanges" }[kind];
   return view ? href(view) : href("queues", { sort: "bytes" });
@@ -71,9 +73,9 @@ function placeOf({ kind, queue, reporter }) {
 
 // problemRow shows one problem, and details below it. In the view that explains it, it has no link.
 export function problemRow(problem, details, { linked = true } = {}) {
-  const { kind, severity, queue, schedule, node } = problem;
+  const { kind, severity, queue, schedule, node, use } = problem;
   const title = kinds[kind]?.title(problem, queue && queueLink(queue)) ?? kind;
-  return h("li.problem", { key: JSON.stringify([kind, queue, schedule, node, kind === "other" && problem.text]), class: severity },
+  return h("li.problem", { key: JSON.stringify([kind, queue, schedule, node, use, kind === "other" && problem.text]), class: severity },
     h("span.mark", { role: "img", "aria-label": severity }, "!"),
     h("div", null, h("h3", null, title), h("p", null, kinds[kind]?.advice?.(problem) || text(problem.text))),
     linked && h("a.button", { href: placeOf(problem) }, "Inspect"),

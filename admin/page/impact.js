@@ -1,0 +1,38 @@
+// What a removal would do to flows. Each dialog that removes messages says that before it can be confirmed.
+
+import { get } from "./api.js";
+import { h } from "./dom.js";
+import { plural, text } from "./format.js";
+
+const mostNamed = 5; // flows in a dialog
+
+// findImpact takes the parameters of queues/-/flows. It does not fail: an operator may have to remove messages while flows are unreadable.
+export async function findImpact(name, params, signal) {
+  const flows = new Map();
+  let unchecked = false;
+  try {
+    for (let part = {}; ;) {
+      part = await get("queues/-/flows", { name, ...params, after: part.next, until: part.mark }, signal);
+      for (const flow of part.flows) if (!flows.has(flow.id) || flow.effect === "cancels") flows.set(flow.id, flow);
+      unchecked ||= Boolean(part.unchecked);
+      if (!part.next) return { flows: [...flows.values()], unchecked };
+    }
+  } catch (failure) {
+    return { flows: [...flows.values()], unchecked, failure };
+  }
+}
+
+// findImpactOn takes messages as the API lists them.
+export async function findImpactOn(name, messages) {
+  const role = (m) => JSON.stringify([m.flow, m.state === "dying" || m.deaths?.[0]?.queue, m.step === "OnSuccess" || m.step === "OnEnd"]);
+  const step = [...new Map(messages.filter((m) => m.flow).map((m) => [role(m), m.message_id])).values()];
+  return step.length > 0 ? findImpact(name, { step }) : { flows: [] };
+}
+
+export function impactWarning({ flows, unchecked, failure }) {
+  const lines = flows.slice(0, mostNamed).map((flow) => text(flow.text));
+  if (flows.length > mostNamed) lines.push(`This also cancels, fails or blocks ${plural(flows.length - mostNamed, "more flow")}.`);
+  if (unchecked) lines.push("This may end further flows. There are too many to check them all.");
+  if (failure) lines.push(["It is unknown whether this ends a flow: ", text(failure.message)]);
+  return lines.map((line) => h("p.banner.error", null, h("span", null, line)));
+}

@@ -1,0 +1,73 @@
+package cli
+
+import (
+	"errors"
+	"net/url"
+)
+
+// mostNamedFlows is how many flows a warning names.
+const mostNamedFlows = 10
+
+const yesHelp = `  -yes      do not ask on a terminal if this ends a flow; the warning is printed in any case
+`
+
+// warnOfFlows says what removing the messages that query selects would do to flows. It reports whether it has said anything.
+func (c *call) warnOfFlows(api *client, queue string, query url.Values) (warned bool, _ error) {
+	query = ofQueue(queue, query)
+	effects, unchecked := map[string]string{}, false
+	for {
+		var page struct {
+			Flows      []struct{ ID, Effect, Text string }
+			Unchecked  bool
+			Next, Mark string
+		}
+		err := api.getKnown("/queues/-/flows", query, "flows", &page)
+		if _, refused := errors.AsType[*refusal](err); refused { // by an older release, or while the flows have no leader
+			c.note("warning: it is unknown whether this ends a flow: %v", err)
+			return true, nil
+		}
+		if err != nil {
+			return false, err
+		}
+		for _, f := range page.Flows {
+			if had, known := effects[f.ID]; known && (had == f.Effect || f.Effect != "cancels") {
+				continue
+			}
+			effects[f.ID] = f.Effect
+			if len(effects) <= mostNamedFlows {
+				c.note("warning: %s", f.Text)
+			}
+		}
+		unchecked = unchecked || page.Unchecked
+		if page.Next == "" {
+			break
+		}
+		query.Set("after", page.Next)
+		query.Set("until", page.Mark)
+	}
+	if more := len(effects) - mostNamedFlows; more > 0 {
+		c.note("warning: This also cancels, fails or blocks %s.", counted(more, "more flow"))
+	}
+	if unchecked {
+		c.note("warning: This may end further flows. There are too many to check them all.")
+	}
+	return len(effects) > 0 || unchecked, nil
+}
+
+// confirmFlows is warnOfFlows before a removal. A person at a terminal has to confirm a warning, and a script goes on.
+func (c *call) confirmFlows(api *client, queue string, query url.Values, yes bool) error {
+	warned, err := c.warnOfFlows(api, queue, query)
+	if warned && !yes && isTerminal(c.in) && isTerminal(c.errs) && !(Call{c}).Confirmed("yes") {
+		return errors.New("nothing was changed")
+	}
+	return err
+}
+
+// stepQuery returns the query of warnOfFlows for the message at a path.
+func (api *client) stepQuery(queue, path string) (url.Values, error) {
+	var m struct {
+		ID string `json:"message_id"`
+	}
+	err := api.getKnown(path, ofQueue(queue, url.Values{"preview": {"0"}}), "seq", &m)
+	return url.Values{"step": {m.ID}}, err
+}
