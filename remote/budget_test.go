@@ -45,8 +45,8 @@ func TestDrainsHoldUpNoAck(t *testing.T) {
 		synctest.Wait()
 		for _, d := range held {
 			require.NoError(s, d.AckSync(soon))
-		}
-		for range many {
+			synctest.Wait()
+			require.Len(s, drained, 1, "nor does a Drain wait behind the others")
 			require.NoError(s, <-drained)
 		}
 	})

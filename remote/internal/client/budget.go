@@ -27,7 +27,7 @@ const (
 	consuming
 	// submitting calls add steps to a flow from outside, and block at the memory limit.
 	submitting
-	// draining calls wait for acks.
+	// draining calls wait for acks. Only a server without protocol.WatchDrain gets them.
 	draining
 )
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -341,10 +342,15 @@ func (d *consumer) Drain(ctx context.Context) error {
 
 // awaitSettled waits for acks, which must not wait behind it.
 func (d *consumer) awaitSettled(ctx context.Context) error {
-	r := newCall(protocol.Drain, protocol.Consumer{Consumer: d.id})
+	r := newCall(protocol.WatchDrain, protocol.Consumer{Consumer: d.id})
 	r.bound = d.s
 	r.query = true
-	r.share = draining
+	if slices.Contains(d.s.features, r.call) {
+		r.class = watching
+	} else {
+		r.call = protocol.Drain.Name
+		r.share = draining
+	}
 	return errorOf(exchange[protocol.None](ctx, d.s.c, r, nil))
 }
 

@@ -87,6 +87,7 @@ var (
 	Cancel        = newCall[Consumer, None]("cancel")
 	Resize        = newCall[Resizing, None]("resize")
 	Drain         = newCall[Consumer, None]("drain")
+	WatchDrain    = newCall[Consumer, None]("watchDrain") // Drain; counts against MaxWatches
 	Close         = newCall[Closing, None]("close")
 )
 

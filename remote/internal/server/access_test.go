@@ -296,6 +296,7 @@ func permissionCases() []permissionCase {
 		ofConsumer(protocol.Stop, one),
 		ofConsumer(protocol.Cancel, one),
 		ofConsumer(protocol.Drain, one),
+		ofConsumer(protocol.WatchDrain, one),
 		ofConsumer(protocol.Close, protocol.Closing{Consumer: 1}),
 	}
 }

@@ -171,6 +171,7 @@ func init() {
 	handleWait(protocol.Cancel, func(d *consumer, ctx context.Context) error { return d.Cancel(ctx) })
 	handleConsumer(protocol.Resize, false, func(a protocol.Resizing) uint64 { return a.Consumer }, (*consumer).resize)
 	handleWait(protocol.Drain, func(d *consumer, ctx context.Context) error { return d.Drain(ctx) })
+	handlers[protocol.WatchDrain.Name] = handler{order: asWatch, run: handlers[protocol.Drain.Name].run}
 }
 
 func (d *consumer) settle(ctx context.Context, a protocol.Settling) (bool, error) {

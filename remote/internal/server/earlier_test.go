@@ -1,0 +1,59 @@
+package server
+
+// Goal: a client of this release works with a server that lacks a later call.
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/brokertest"
+	"github.com/boursemq/bourse/internal/clock"
+	"github.com/boursemq/bourse/remote/internal/client"
+	"github.com/boursemq/bourse/remote/internal/protocol"
+)
+
+func TestDrainsHoldUpNoAckWithoutWatchDrain(t *testing.T) {
+	all := features
+	defer func() { features = all }()
+	features = slices.DeleteFunc(slices.Clone(all), func(name string) bool { return name == protocol.WatchDrain.Name })
+	brokertest.Bubble(t, bourse.Options{}, []bourse.Declaration{bourse.Queue{Name: "q"}}, func(t *testing.T, b *bourse.Broker) {
+		srv, err := New(backend.PartsOf(b), Config{Lease: time.Minute, MaxClients: 1})
+		require.NoError(t, err)
+		targets := []client.Target{{Dial: func(context.Context) (net.Conn, error) {
+			near, far := net.Pipe()
+			srv.accept(far, true)
+			return near, nil
+		}}}
+		log := slog.New(slog.DiscardHandler)
+		cfg := client.Config{
+			Targets:    func(context.Context) ([]client.Target, error) { return targets, nil },
+			MaxBackoff: time.Second, Clock: clock.New(nil, log), Log: log,
+		}
+		c := backend.NewBroker(client.New(cfg), cfg.Clock, log).(*bourse.Broker)
+		defer func() { require.NoError(t, c.Close()) }()
+
+		brokertest.Send(t, c, "q", "job")
+		sub := brokertest.Consume(t, c, "q", 1)
+		d := brokertest.Next(t, sub)
+		drained := make(chan error, protocol.MaxCalls+1)
+		for range cap(drained) {
+			go func() { drained <- sub.Drain(t.Context()) }() // ends with the ack; awaited below
+		}
+		synctest.Wait()
+		soon, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		require.NoError(t, d.AckSync(soon))
+		for range cap(drained) {
+			require.NoError(t, <-drained)
+		}
+	})
+}
