@@ -147,6 +147,11 @@ func (ch *channel) onQueueDelete(m *frame.Method) error {
 	if err != nil {
 		return err
 	}
+	if m.IfEmpty && !m.NoWait { // the client may have got a no-ack delivery that the writer has not acked yet
+		c.mu.Lock()
+		c.flushLocked()
+		c.mu.Unlock()
+	}
 	n, err := c.deleteQueue(r.name, bourse.DeleteOnly{IfUnused: m.IfUnused, IfEmpty: m.IfEmpty})
 	if err != nil && !errors.Is(err, bourse.ErrNotFound) {
 		return r.explain(err)
