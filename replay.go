@@ -65,6 +65,10 @@ func (b *Broker) Replay(ctx context.Context, from string, opts ReplayOptions) (R
 	return r.done, err
 }
 
+// replayWindowBytes limits the bodies in flight, which are in memory here and on the server of a client. The move that reaches it is the
+// last.
+const replayWindowBytes = 8 << 20
+
 // instant is a time on the broker's monotonic clock.
 type instant = machine.Instant
 
@@ -75,6 +79,7 @@ type replay struct {
 	rest  []string // IDs not found yet
 	start instant
 	tried int // moves proposed so far
+	bytes int // of the bodies in waiting
 	done  Replayed
 
 	waiting []*Browsed            // moves in flight, oldest first; at most replayWindow
@@ -175,6 +180,7 @@ func (r *replay) all(ctx context.Context, from string) error {
 			return err
 		}
 		r.tried++
+		r.bytes += len(m.Body)
 		r.waiting = append(r.waiting, m)
 		r.moves <- backend.Revision{Locator: m.Locator.plain(), Ref: m.ref, Message: *m.Message.plain(), Deaths: history(m.Deaths)}
 	}
@@ -254,13 +260,16 @@ func (r *replay) send(ctx context.Context) {
 // mustSettle reports whether a result is available, or is needed before the next move because of the window or the limit.
 func (r *replay) mustSettle() bool {
 	n := len(r.waiting)
-	return len(r.results) > 0 || n == replayWindow || n > 0 && r.opts.Limit > 0 && r.done.Moved+n >= r.opts.Limit
+	return len(r.results) > 0 || n == replayWindow || r.bytes >= replayWindowBytes ||
+		n > 0 && r.opts.Limit > 0 && r.done.Moved+n >= r.opts.Limit
 }
 
 // settle waits for the result of the oldest move in flight, and counts it.
 func (r *replay) settle() error {
 	m, result := r.waiting[0], <-r.results
+	r.waiting[0] = nil
 	r.waiting = r.waiting[1:]
+	r.bytes -= len(m.Body)
 	switch {
 	case result.Moved:
 		r.done.Moved++
