@@ -62,6 +62,9 @@ func ReadDefinitions(r io.Reader, vhost string) (Definitions, error) {
 // start; an object that already exists must have equal settings. Unlike ReadDefinitions, it also imports bindings whose source or
 // destination exists in b but not in the file. An object that already has what DefinitionsOptions.AMQP would import keeps that.
 //
+// A new queue without a consumer timeout gets bourse.MaxAckDeadline, like one that an AMQP client declares. ReadDefinitions leaves the
+// default, since its result may be declared over existing queues.
+//
 // It returns the errors of ReadDefinitions and Broker.Declare.
 func ImportDefinitions(ctx context.Context, b *bourse.Broker, r io.Reader, vhost string) (Definitions, error) {
 	return DefinitionsOptions{VHost: vhost}.Import(ctx, b, r)
@@ -75,6 +78,7 @@ type DefinitionsOptions struct {
 	// AMQP keeps the settings that the listener of package amqp compares when a client declares an object again: the flags of exchanges,
 	// the type x-delayed-message, Queue.DeleteOnCancel, Queue.AllowGet, DeadLetter.EmptyKey and DeadLetter.DefaultExchange. The Note of an
 	// object names the settings that come from a policy, which the listener does not compare. A cluster needs the feature amqp for these.
+	// Read then also gives bourse.MaxAckDeadline to the queues without a consumer timeout.
 	//
 	// An object that exists without these settings stays as it is, and is listed in Omissions. A file from WriteDefinitions keeps its
 	// flags and notes without this option too.

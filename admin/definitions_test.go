@@ -103,7 +103,7 @@ func TestDefinitionsOfRealNodes(t *testing.T) {
 func checkRabbitFiles(t *testing.T, dir, version string) {
 	file := readFile(t, filepath.Join(dir, "rabbitmqctl.json"))
 	b, d := imported(t, file, "shop")
-	require.NoError(t, b.Check(
+	require.NoError(t, b.Check(asImported(
 		bourse.Queue{Name: "billing", MaxRetries: 5, Replicas: 1, DeadLetter: bourse.DeadLetter{Exchange: "dead", RoutingKey: "billing"}},
 		bourse.Queue{Name: "mail", Priorities: 10, TTL: time.Hour, Expires: 24 * time.Hour, MaxBytes: 1e6, Overflow: bourse.DropHead},
 		bourse.Queue{Name: "session", Transient: true, AutoDelete: true, SingleActiveConsumer: true},
@@ -112,7 +112,7 @@ func checkRabbitFiles(t *testing.T, dir, version string) {
 		bourse.Binding{Exchange: "shards", Queue: "shard.2", Weight: 3},
 		bourse.Binding{Exchange: "by-customer", Queue: "shard.1", Weight: 25},
 		bourse.Binding{Exchange: "by-customer", Queue: "shard.2", Weight: 100},
-	))
+	)...))
 	listed := []string{
 		"binding inner -> trail", "exchange by-customer hash-header", "exchange by-customer weights", "exchange lottery",
 		"exchange passing durable", "exchange passing auto_delete", "queue mail expires",
@@ -126,11 +126,12 @@ func checkRabbitFiles(t *testing.T, dir, version string) {
 	}
 	if version[0] == '3' {
 		listed = append(listed, "policy mirror ha-mode")
-		require.NoError(t, b.Check(bourse.Queue{Name: "once", MaxRetries: bourse.NoRetry}))
+		require.NoError(t, b.Check(asImported(bourse.Queue{Name: "once", MaxRetries: bourse.NoRetry})...))
 	} else {
 		listed = append(listed, "policy quorum-only pattern", "queues priorities")
-		require.NoError(t, b.Check(bourse.Queue{Name: "once", MaxRetries: bourse.NoRetry, MaxMessages: 8, Overflow: bourse.DropHead},
-			bourse.Queue{Name: "slow", MaxRetries: bourse.NoLimit, AckDeadline: 2 * time.Hour}))
+		require.NoError(t, b.Check(asImported(
+			bourse.Queue{Name: "once", MaxRetries: bourse.NoRetry, MaxMessages: 8, Overflow: bourse.DropHead},
+			bourse.Queue{Name: "slow", MaxRetries: bourse.NoLimit, AckDeadline: 2 * time.Hour})...))
 	}
 	require.ElementsMatch(t, listed, slices.DeleteFunc(omitted(t, d.Omissions), func(s string) bool {
 		return strings.HasPrefix(s, "global parameter ")
@@ -153,7 +154,7 @@ func checkRabbitFiles(t *testing.T, dir, version string) {
 	require.ElementsMatch(t, b.Declarations(), other.Declarations())
 	root, _ := imported(t, file, "/")
 	require.Len(t, root.Declarations(), 1)
-	require.NoError(t, root.Check(bourse.Queue{Name: "hello", MaxMessages: 1, Overflow: bourse.DropHead}))
+	require.NoError(t, root.Check(asImported(bourse.Queue{Name: "hello", MaxMessages: 1, Overflow: bourse.DropHead})...))
 	_, err = admin.ReadDefinitions(bytes.NewReader(file), "")
 	require.ErrorContains(t, err, `choose one of ["/" "shop"]`)
 	_, err = admin.ReadDefinitions(bytes.NewReader(file), "shpo")
@@ -173,7 +174,7 @@ func TestDefinitionsFromWindows(t *testing.T) {
 		wide(binary.LittleEndian, text), wide(binary.BigEndian, text),
 	} {
 		_, d := imported(t, file, "")
-		require.Equal(t, []bourse.Declaration{bourse.Queue{Name: "Größe 🐇"}}, d.Declarations)
+		require.Equal(t, asImported(bourse.Queue{Name: "Größe 🐇"}), d.Declarations)
 	}
 }
 
@@ -265,7 +266,7 @@ func TestDefinitionsNearest(t *testing.T) {
 		{"source":"h","destination":"tie","destination_type":"queue","routing_key":"5"},
 		{"source":"amq.match","destination":"tie","destination_type":"queue","arguments":{"there":null,"big":9007199254740993}},
 		{"source":"amq.rabbitmq.trace","destination":"tie","destination_type":"queue"}]}`), "")
-	require.Equal(t, []bourse.Declaration{
+	require.Equal(t, asImported(
 		bourse.Exchange{Name: "later", Kind: bourse.Topic}, bourse.Exchange{Name: "h", Kind: bourse.ConsistentHash},
 		bourse.Exchange{Name: "amq.match", Kind: bourse.HeadersMatch}, bourse.Exchange{Name: "amq.fanout", Kind: bourse.Fanout},
 		bourse.Queue{Name: "tie", MaxMessages: 3, Overflow: bourse.DropHead}, bourse.Queue{Name: "kept"},
@@ -273,7 +274,7 @@ func TestDefinitionsNearest(t *testing.T) {
 		bourse.Queue{Name: "own", DeadLetter: bourse.DeadLetter{Exchange: "amq.fanout"}},
 		bourse.Binding{Exchange: "h", Queue: "tie", Weight: 2},
 		bourse.Binding{Exchange: "amq.match", Queue: "tie", Headers: map[string]any{"there": nil, "big": int64(9007199254740993)}},
-	}, d.Declarations)
+	), d.Declarations)
 	require.ElementsMatch(t, []string{
 		"exchange later type", "exchange h internal",
 		"queue tie policy", "queue \x1b[2J", "queue amq.gen-x", "queue kept auto_delete", "queue zero max-length",
@@ -356,11 +357,11 @@ func TestDefinitionsExported(t *testing.T) {
 	b := declaredBroker(t)
 	d := importForAMQP(t, b, string(asRabbitReads(t, file.Bytes())))
 	require.Equal(t, "shop", d.VHost)
-	require.NoError(t, b.Check(all[0], all[1], all[6], all[7], all[8], all[9], all[11], all[13], all[23], all[24],
+	require.NoError(t, b.Check(asImported(all[0], all[1], all[6], all[7], all[8], all[9], all[11], all[13], all[23], all[24],
 		bourse.Queue{Name: "cancelled", DeleteOnCancel: true, SingleActiveConsumer: true, AllowGet: true,
 			DeadLetter: bourse.DeadLetter{DefaultExchange: true, EmptyKey: true}},
 		bourse.Queue{Name: "other", Priorities: 4, MaxMessages: 5, TTL: time.Millisecond},
-		bourse.Queue{Name: "passing", DeleteOnCancel: true}, bourse.Binding{Exchange: "hash", Queue: "same", Weight: 5}))
+		bourse.Queue{Name: "passing", DeleteOnCancel: true}, bourse.Binding{Exchange: "hash", Queue: "same", Weight: 5})...))
 	require.Len(t, d.Declarations, 15)
 }
 

@@ -69,8 +69,11 @@ func TestDefinitionsDefaultIsThatOfEarlierReleases(t *testing.T) {
 		require.Equal(t, o.Kind == "queue" || o.Kind == "exchange", strings.Contains(o.Reason, "the option amqp"), o)
 	}
 	b, f := declaredBroker(t), newFixture(t)
-	require.Equal(t, read, importInto(t, b, flagsFile))
-	require.Equal(t, flagsEarlier, importInto(t, b, flagsFile).Declarations)
+	require.Equal(t, flagsEarlier, importInto(t, declaredBroker(t, flagsEarlier...), flagsFile).Declarations)
+	require.Equal(t, read.Omissions, importInto(t, b, flagsFile).Omissions)
+	for range 2 {
+		require.Equal(t, asImported(flagsEarlier...), importInto(t, b, flagsFile).Declarations)
+	}
 	f.ok("POST /definitions " + flagsFile)
 	require.Equal(t, b.Declarations(), f.b.Declarations())
 }
@@ -81,7 +84,7 @@ func TestDefinitionsFlags(t *testing.T) {
 	b, f := declaredBroker(t), newFixture(t)
 	first, again := importForAMQP(t, b, flagsFile), importForAMQP(t, b, flagsFile)
 	for _, d := range []admin.Definitions{read, first, again, importInto(t, b, flagsFile)} {
-		require.Equal(t, []bourse.Declaration{
+		require.Equal(t, asImported(
 			bourse.Exchange{Name: "flags", Kind: bourse.Fanout, Transient: true, AutoDelete: true, Internal: true},
 			bourse.Exchange{Name: "later", Kind: bourse.Topic, Note: delayedNote},
 			bourse.Exchange{Name: "ruled", Alternate: "flags", Note: `{"policy":["alternate-exchange"]}`},
@@ -91,7 +94,7 @@ func TestDefinitionsFlags(t *testing.T) {
 			bourse.Queue{Name: "key", DeadLetter: bourse.DeadLetter{Exchange: "flags", EmptyKey: true}},
 			bourse.Queue{Name: "quorum", SingleActiveConsumer: true},
 			bourse.Queue{Name: "ruled", MaxMessages: 1, Overflow: bourse.DropHead, Note: `{"policy":["x-max-length","x-overflow"]}`},
-		}, d.Declarations)
+		), d.Declarations)
 		require.Equal(t, []string{"exchange flags durable", "exchange later type", "queues priorities", "policy p pattern",
 			"policy q pattern"}, notesOf(t, d))
 	}
@@ -107,7 +110,8 @@ func TestDefinitionsFlags(t *testing.T) {
 func TestDefinitionsFlagsKeepEarlierImports(t *testing.T) {
 	f := newFixture(t, flagsEarlier...)
 	before := f.b.Declarations()
-	require.Equal(t, flagsLeftOut, notesOf(t, importForAMQP(t, f.b, flagsFile)))
+	aboutTimeout := func(note string) bool { return strings.HasSuffix(note, " consumer-timeout") }
+	require.Equal(t, flagsLeftOut, slices.DeleteFunc(notesOf(t, importForAMQP(t, f.b, flagsFile)), aboutTimeout))
 	f.ok("POST /definitions?dry_run=true&amqp=true " + flagsFile)
 	importForAMQP(t, f.b, `{"metadata":{"default_queue_type":"stream"},`+flagsFile[1:])
 	require.Equal(t, before, f.b.Declarations())
@@ -148,15 +152,15 @@ func TestDefinitionsFlagsDuringAnUpgrade(t *testing.T) {
 	f := newFixtureWith(t, bourse.Options{Engine: upgrading{&placer{Resizer: resizetest.New(t)}}})
 	_, err := forAMQP.Import(f.ctx, f.b, strings.NewReader(flagsFile))
 	require.ErrorIs(t, err, bourse.ErrOldMember)
-	require.Equal(t, flagsEarlier, importInto(t, f.b, flagsFile).Declarations)
-	require.Equal(t, []bourse.Declaration{bourse.Queue{Name: "q"}},
+	require.Equal(t, asImported(flagsEarlier...), importInto(t, f.b, flagsFile).Declarations)
+	require.Equal(t, asImported(bourse.Queue{Name: "q"}),
 		importInto(t, f.b, `{"queues":[{"name":"q","durable":false}]}`).Declarations)
 }
 
 func TestDefinitionsTransientInACluster(t *testing.T) {
 	f, _ := newPlacedFixture(t)
 	d := importForAMQP(t, f.b, `{"exchanges":[{"name":"e","type":"direct","durable":false}],"queues":[{"name":"q","durable":false}]}`)
-	require.Equal(t, []bourse.Declaration{bourse.Exchange{Name: "e", Transient: true}, bourse.Queue{Name: "q", Note: `{"durable":false}`}},
+	require.Equal(t, asImported(bourse.Exchange{Name: "e", Transient: true}, bourse.Queue{Name: "q", Note: `{"durable":false}`}),
 		d.Declarations)
 	require.Equal(t, []string{"queue q durable"}, notesOf(t, d))
 }

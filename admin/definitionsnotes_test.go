@@ -33,7 +33,7 @@ func TestDefinitionsWithCommentsAndTrailingCommas(t *testing.T) {
 		{"name": "a//b /*c*/,]", /* "durable": false, */ "arguments": {"x-max-priority": 3,},}, // the only one
 		// {"name": "old"},
 	],}`)
-	require.Equal(t, []bourse.Declaration{bourse.Queue{Name: "a//b /*c*/,]", Priorities: 4}}, d.Declarations)
+	require.Equal(t, asImported(bourse.Queue{Name: "a//b /*c*/,]", Priorities: 4}), d.Declarations)
 	require.Empty(t, notesOf(t, d))
 }
 
@@ -63,10 +63,10 @@ func classicByPolicy(name string) bourse.Queue {
 
 func TestDefinitionsDefaultQueueType(t *testing.T) {
 	const host = `"vhosts":[{"name":"typed","metadata":{"default_queue_type":"quorum"}}]`
-	want := []bourse.Declaration{
+	want := asImported(
 		bourse.Queue{Name: "plain", MaxMessages: 2, Overflow: bourse.DropHead, MaxRetries: 3},
 		classicByPolicy("named"), classicByPolicy("auto"), classicByPolicy("transient"),
-	}
+	)
 	for _, spelling := range []string{
 		host,
 		`"vhosts":[{"name":"typed","default_queue_type":"quorum","metadata":{"default_queue_type":"undefined"}}]`,
@@ -109,7 +109,7 @@ func TestDefinitionsQuorumPriorities(t *testing.T) {
 	} {
 		d := importInto(t, declaredBroker(t), fmt.Sprintf(
 			`{"rabbit_version":%q,"queues":[{"name":"q","arguments":{"x-queue-type":"quorum"%s}}]}`, c.version, c.arguments))
-		require.Equal(t, []bourse.Declaration{bourse.Queue{Name: "q", Priorities: c.levels}}, d.Declarations)
+		require.Equal(t, asImported(bourse.Queue{Name: "q", Priorities: c.levels}), d.Declarations)
 		require.Equal(t, c.noted, slices.Contains(notesOf(t, d), "queues priorities"), "%+v", c)
 	}
 }

@@ -103,6 +103,9 @@ func (c *rabbitImport) plainQueue(t rabbitTable, s *rabbitSettings, typ string) 
 	q := c.queueSettings(t, s, typ)
 	// An export has AllowGet in its exactField. Those of earlier releases have none, and their queues did not allow Get.
 	q.AllowGet = q.SingleActiveConsumer && typ == "classic" && !c.exported
+	if q.AckDeadline == 0 {
+		c.defaultTimeout(&q, t)
+	}
 	if !c.amqp {
 		return q
 	}
@@ -112,6 +115,28 @@ func (c *rabbitImport) plainQueue(t rabbitTable, s *rabbitSettings, typ string) 
 	}
 	q.Note = said.String()
 	return q
+}
+
+// defaultTimeout gives a queue without a consumer timeout that of a queue which an AMQP client declares. RabbitMQ's is in its configuration
+// and not in the file, and users of Celery raise it there. Earlier releases left it at bourse.DefaultDeadline, and the same file must still
+// import over their queues.
+func (c *rabbitImport) defaultTimeout(q *bourse.Queue, t rabbitTable) {
+	if c.into.b == nil && !c.amqp {
+		return // Go programs declare the result of ReadDefinitions over queues that it cannot see
+	}
+	if c.exported { // an export leaves out the default of a queue from Go, and has any other value in its exactField
+		exact, err := decodeExactQueue(q.Name, t.values[exactField])
+		if err != nil || exact.AckDeadline != bourse.MaxAckDeadline {
+			return
+		}
+	}
+	switch have, exists := c.into.queues[q.Name]; {
+	case !exists, have.AckDeadline == bourse.MaxAckDeadline:
+		q.AckDeadline = bourse.MaxAckDeadline
+	case c.amqp && cmp.Or(have.AckDeadline, bourse.DefaultDeadline) == bourse.DefaultDeadline && amqpnote.Parse(have.Note).Type == "":
+		c.omit("queue", q.Name, "consumer-timeout", "the queue exists with a timeout of 30 minutes, and a new one would get 7 days; "+
+			"update its AckDeadline to change that")
+	}
 }
 
 // fitQueue is fitExchange for a queue. DeadLetter can be updated, so each of its flags may exist by itself.

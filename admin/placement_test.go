@@ -183,15 +183,16 @@ func TestReplicasInDefinitions(t *testing.T) {
 		notes := fmt.Sprint(f.ok(`POST /definitions {"queues":[` + strings.Join(entries, ",") + `]}`))
 		require.Contains(t, notes, "exists with the default number of replicas")
 		require.Contains(t, notes, "imported as 3")
-		require.NoError(t, f.b.Check(bourse.Queue{Name: "old"}, bourse.Queue{Name: "one", Replicas: 1},
-			bourse.Queue{Name: "even", Replicas: 3}, bourse.Queue{Name: "many"}))
+		require.NoError(t, f.b.Check(bourse.Queue{Name: "old"}))
+		require.NoError(t, f.b.Check(asImported(bourse.Queue{Name: "one", Replicas: 1},
+			bourse.Queue{Name: "even", Replicas: 3}, bourse.Queue{Name: "many"})...))
 	}
 
 	classic := bourse.Queue{Name: "classic", Priorities: 2, Replicas: 3}
 	require.NoError(t, f.b.Declare(f.ctx, classic))
 	other := newFixture(t)
 	other.ok("POST /definitions " + f.serve("GET /definitions").Body.String())
-	require.NoError(t, other.b.Check(classic, bourse.Queue{Name: "one", Replicas: 1}))
+	require.NoError(t, other.b.Check(classic, bourse.Queue{Name: "one", Replicas: 1, AckDeadline: bourse.MaxAckDeadline}))
 }
 
 // The totals of a stale queue may be zero. Their return must not look like traffic.
