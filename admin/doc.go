@@ -40,6 +40,7 @@
 //   - flows.go: the flows of package flow, and their steps
 //   - flowimpact.go: what a removal of messages would do to flows
 //   - arrivals.go: tailing a queue
+//   - largebodies.go: answers whose large bodies are written piece by piece
 //   - filter.go, textsearch.go: message filters and text search
 //   - actions.go: pause, purge, single-message changes and bulk actions
 //   - passes.go: repeats a bulk action until no matching message is left

@@ -21,6 +21,7 @@
 //   - flows.go: the calls of package flow
 //   - declare.go: calls on the topology, and exclusive queues
 //   - consumer.go, commands.go: sending deliveries and events; what a client may do with them
+//   - largebodies.go: deliveries that wait for room in the broker's budget for large bodies
 //   - locate.go: telling a client whether this node is near its queue
 //   - backup.go: sending a backup in pieces
 //   - access.go, revoke.go: permissions; ending what has lost its permission
