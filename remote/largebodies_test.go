@@ -172,3 +172,33 @@ func TestLargeAndSmallDeliveriesKeepTheirOrderAcrossBrokenConnections(t *testing
 		require.Greater(s, cuts, 3)
 	})
 }
+
+func TestADroppedBodyThatIsGoneEndsItsSession(t *testing.T) {
+	inBubble(t, func(s *site) {
+		s.broker.MemoryLimit = 8 << 20
+		s.start(bourse.Queue{Name: "brief", Transient: true}, bourse.Queue{Name: "other"}, bourse.Queue{Name: "jobs"})
+		body, resume := string(brokertest.Noise(0, 2*largeBytes)), make(chan struct{})
+		stalled := s.stallingClient(resume)
+		brokertest.Send(s, s.b, "jobs", "small")
+		_, err := stalled.Get(ctx, "jobs")
+		require.NoError(s, err)
+		sub := brokertest.Consume(s, stalled, "brief", 1)
+		brokertest.Send(s, s.b, "brief", body)
+		brokertest.Send(s, s.b, "other", body)
+		synctest.Wait()
+		_, err = s.client("reading").Get(ctx, "other")
+		require.NoError(s, err)
+		for held := range s.b.Browse(ctx, "brief", bourse.BrowseOptions{}) {
+			require.NoError(s, s.b.AbortMessage(ctx, held.Locator))
+		}
+		brokertest.Elapse(time.Second)
+		close(resume)
+
+		_, err = sub.Next(ctx)
+		require.Error(s, err, "no part of a message is delivered")
+		brokertest.Elapse(time.Second)
+		d, err := stalled.Get(ctx, "jobs")
+		require.NoError(s, err, "the client has a new session")
+		require.Zero(s, d.Failures)
+	})
+}
