@@ -164,6 +164,7 @@ var layout = map[string]struct {
 	}},
 	"amqp": {below: true, tests: append([]string{"storage", "remote", "internal/amqpuser"}, testModules...), imports: []string{
 		".", "amqp", "internal/clock", "internal/amqpnote", "internal/credential", "internal/outbound", "internal/accept",
+		"internal/backend", "internal/machine", // for the ack deadline of a delivery
 	}},
 	// A module of its own: it needs RabbitMQ's Go client.
 	"amqp/clienttest": {tests: []string{".", "amqp", "amqp/amqptest", "*"}},

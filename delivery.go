@@ -33,6 +33,13 @@ type Delivery struct {
 	lease pool.Lease
 }
 
+func init() {
+	backend.UnackedOf = func(delivery any) backend.Unacked {
+		d, _ := delivery.(*Delivery)
+		return backend.Unacked{Consumer: d.lease.Consumer, Ticket: d.lease.Ticket, Deadline: d.lease.Deadline()}
+	}
+}
+
 // describe adds the operation and the delivery to a non-nil err.
 func (d *Delivery) describe(op string, err error) error {
 	if err == nil {

@@ -2,11 +2,14 @@ package amqp
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/backend"
+	"github.com/boursemq/bourse/internal/machine"
 )
 
 // channel is an AMQP channel.
@@ -31,6 +34,7 @@ type channel struct {
 	sources   map[*source]bool // all that are not closed, including those of cancelled consumers
 	replies   *consumer        // the consumer of direct replies
 	ledger    ledger
+	timeout   consumerTimeout
 	shared    int       // the prefetch of all consumers together; 0: no limit
 	consumed  int       // unacked deliveries of consumers
 	waiting   []*source // pumps that wait for an ack
@@ -42,6 +46,7 @@ type channel struct {
 func newChannel(c *connection, id uint16) *channel {
 	ch := &channel{conn: c, id: id, consumers: map[string]*consumer{}, sources: map[*source]bool{}}
 	ch.toConfirm.L = &c.mu
+	ch.timeout = consumerTimeout{clock: backend.PartsOf(c.broker).Clock, due: machine.Never}
 	return ch
 }
 
@@ -193,13 +198,14 @@ func (ch *channel) silence() (wasOpen bool) {
 
 func (ch *channel) silenceLocked() (wasOpen bool) {
 	wasOpen, ch.closing = !ch.closing, true
+	ch.timeout.stopLocked()
 	for s := range ch.sources {
 		s.stop()
 	}
 	return wasOpen
 }
 
-// fail closes the channel or the connection from a goroutine other than the reader, which tears the channel down with its next frame.
+// fail closes the channel or the connection from a goroutine other than the reader.
 func (ch *channel) fail(err error, failed frame.ID) {
 	e := exceptionOf(err)
 	if e.code == internalError && !errors.Is(err, bourse.ErrStorage) { // a client of package remote has lost its session
@@ -211,8 +217,54 @@ func (ch *channel) fail(err error, failed frame.ID) {
 	}
 	ch.conn.mu.Lock()
 	defer ch.conn.mu.Unlock()
+	ch.failLocked(e, failed, nil)
+}
+
+// failLocked sends channel.close, unless that has happened, and requeues what the channel holds. The reader would do that only with the
+// channel's next frame, which a client that hangs never sends. report runs without the lock, and may be nil.
+func (ch *channel) failLocked(e *exception, failed frame.ID, report func()) {
 	ch.sendLocked(e.method(frame.ChannelClose, failed))
-	ch.silenceLocked()
+	if !ch.silenceLocked() {
+		return
+	}
+	var sources []*source
+	for s := range ch.sources {
+		sources = append(sources, s)
+	}
+	// It ends with the answers of the broker. tearDown waits for it, and only after it has silenced the channel.
+	ch.pumps.Go(func() {
+		ch.abandon(sources)
+		if report != nil {
+			report()
+		}
+	})
+}
+
+// abandon is the part of tearDown that needs nothing which the reader owns. Only overdue deliveries count a failure.
+func (ch *channel) abandon(sources []*source) {
+	for _, s := range sources {
+		<-s.done
+	}
+	c := ch.conn
+	c.mu.Lock()
+	all := slices.Clone(ch.ledger.entries)
+	ch.takeLocked(ch.ledger.upTo(nil, 0)) // those of an open transaction stay until the reader rolls it back
+	c.mu.Unlock()
+	now := ch.timeout.clock.Now()
+	for _, u := range all {
+		if u.delivery == nil {
+			continue
+		}
+		if inBroker := backend.UnackedOf(u.delivery); inBroker.Overdue(now) {
+			inBroker.Fail()
+		} else if !u.held && (u.source == nil || u.source.consumer.endsQueue) {
+			_ = u.delivery.Release(0) // if the broker has failed, it requeues at its next start
+		}
+	}
+	for _, s := range sources {
+		s.leave()
+		s.close()
+	}
 }
 
 // tearDown ends the consumers, requeues all unacked deliveries, and drops what is uncommitted. If the client is lost, the deliveries that

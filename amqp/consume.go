@@ -7,6 +7,7 @@ import (
 
 	"github.com/boursemq/bourse"
 	"github.com/boursemq/bourse/amqp/internal/frame"
+	"github.com/boursemq/bourse/internal/backend"
 	"github.com/boursemq/bourse/internal/outbound"
 )
 
@@ -225,6 +226,7 @@ func (ch *channel) onGet(m *frame.Method) error {
 	account.Release()
 	stats, _ := c.broker.QueueStats(q.Name)
 	c.mu.Lock()
+	ch.checkRedeliveryLocked(d)
 	open := ch.openLocked()
 	if open {
 		ch.deliverLocked(&frame.Method{ID: frame.BasicGetOk, Messages: count32(stats.Ready)}, &out, nil, m.NoAck)
@@ -255,6 +257,7 @@ func (ch *channel) deliverLocked(m *frame.Method, out *outgoing, from *source, n
 		return
 	}
 	ch.ledger.entries = append(ch.ledger.entries, unacked{tag: m.DeliveryTag, delivery: d, source: from, offset: offset})
+	ch.watchDeadlineLocked(backend.UnackedOf(d).Deadline)
 	c.unacked++
 	if from != nil {
 		from.unacked++

@@ -11,7 +11,7 @@
 //
 // A connection has a reader, which executes all methods in order, and a writer. A channel that publishes adds a goroutine that awaits its
 // confirms, and each subscription of a consumer adds a pump. One mutex per connection guards what they share. It is never held during a
-// call of the broker or of the socket, and no other lock is taken under it.
+// call of the broker or of the socket that can wait. Under it, only the consumer timeout takes other locks: the clock's and a consumer's.
 //
 // # Files
 //
@@ -24,6 +24,7 @@
 //   - publish.go, blocked.go, confirms.go, transaction.go: assembling messages; waiting for room; confirms and returns; tx
 //   - consume.go, pump.go, ledger.go, acks.go: consumers and get; delivering within the prefetch; unacked deliveries; settling them
 //   - outgoing.go: a delivery on its way to the write buffer, with a large body in the broker's budget
+//   - consumertimeout.go: closing a channel whose delivery has missed its ack deadline
 //   - properties.go, headers.go: how properties are stored, and how headers and x-death are converted
 //   - timers.go: timeouts
 package amqp

@@ -20,6 +20,7 @@ type source struct {
 	done         chan struct{} // closed when the pump has ended
 
 	retired bool // owned by the reader
+	behind  bool // owned by the pump: it has waited, so the next deliveries may have waited too
 	unacked int  // guarded by connection.mu
 }
 
@@ -94,14 +95,44 @@ func (s *source) forward(ctx context.Context, turnLocked func() bool) {
 			return
 		}
 		c.mu.Lock()
-		if !turnLocked() && (!k.cancelled || !s.hasTurnLocked()) { // another pump may have used the room meanwhile
-			c.mu.Unlock()
-			out.requeue()
+		s.behind = s.behind || out.body != nil // it may have waited for the budget
+		turn, alive := s.awaitSendLocked(out.delivery, turnLocked)
+		if turn && alive {
+			ch.deliverLocked(&m, &out, s, k.noAck)
+			continue
+		}
+		c.mu.Unlock()
+		out.requeue()
+		if !turn {
 			return
 		}
-		ch.deliverLocked(&m, &out, s, k.noAck)
+		c.mu.Lock()
 	}
 	c.mu.Unlock()
+}
+
+// awaitSendLocked waits for the turn again, since another pump may have used the room while d was read. It releases the lock meanwhile.
+// alive is false if d has missed its deadline during a wait.
+func (s *source) awaitSendLocked(d *bourse.Delivery, turnLocked func() bool) (turn, alive bool) {
+	k, ch := s.consumer, s.consumer.channel
+	for restarted := false; ; restarted = true {
+		if !turnLocked() && (!k.cancelled || !s.hasTurnLocked()) {
+			return false, true
+		}
+		if !s.behind || k.noAck || !ch.hasWaited(d) {
+			s.behind = restarted
+			ch.checkRedeliveryLocked(d)
+			return ch.openLocked(), true
+		}
+		s.behind = false
+		ch.conn.mu.Unlock()
+		alive = ch.restartTimeout(d)
+		ch.conn.mu.Lock()
+		if !alive {
+			s.behind = true
+			return true, false
+		}
+	}
 }
 
 // next returns false if no delivery follows. account is that of ctx.
@@ -154,6 +185,7 @@ func (s *source) awaitTurnLocked() bool {
 		default:
 			return true
 		}
+		s.behind = true
 		c.mu.Unlock()
 		alive := true
 		select {
@@ -237,7 +269,11 @@ func (s *source) finish(n int) {
 // to leave, so the queue survives that.
 func (s *source) leave() {
 	k := s.consumer
-	if c := k.channel.conn; k.endsQueue && !s.retired && c.server.running.Err() == nil && s.subscription.Err() == nil {
+	c := k.channel.conn
+	c.mu.Lock()
+	cancelled := k.cancelled
+	c.mu.Unlock()
+	if k.endsQueue && !cancelled && c.server.running.Err() == nil && s.subscription.Err() == nil {
 		c.vhost.cleanUp(c.vhost.queue(k.queue), s.subscription.Cancel)
 	}
 }

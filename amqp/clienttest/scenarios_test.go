@@ -52,6 +52,7 @@ func TestScenarios(t *testing.T) {
 				"nestjs":         {"node", "nestjs_scenario.cjs"},
 				"celery_classic": {condaPython, "celery_scenario.py", "classic"},
 				"celery_quorum":  {condaPython, "celery_scenario.py", "quorum"},
+				"celery_timeout": {condaPython, "celery_timeout_scenario.py"},
 			} {
 				t.Run(name, func(t *testing.T) {
 					t.Parallel()
@@ -116,6 +117,7 @@ func startRabbitMQ(t *testing.T) (url string) {
 			"RABBITMQ_CONFIG_FILE=" + dir + "/rabbitmq.conf", "RABBITMQ_ADVANCED_CONFIG_FILE=" + dir + "/none.config",
 			"RABBITMQ_CONF_ENV_FILE=" + dir + "/none", "RABBITMQ_ENABLED_PLUGINS_FILE=" + dir + "/plugins",
 			"RABBITMQ_MNESIA_BASE=" + dir, "RABBITMQ_LOG_BASE=" + dir,
+			"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-rabbit channel_tick_interval 500", // how often it checks consumer timeouts
 			"RABBITMQ_ALLOW_INPUT=1", // makes the script exec the virtual machine
 		}
 		return start(t, name, cmd)

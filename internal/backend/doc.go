@@ -20,6 +20,7 @@
 //   - propose.go, confirm.go: publishes and declarations; the outcome of an asynchronous publish
 //   - consume.go: consumers, deliveries, acks and events
 //   - largebodies.go: reading a large delivery for a server, within the budget of package outbound
+//   - unacked.go: the ack deadline of a delivery, for the AMQP listener
 //   - query.go, stats.go: browsing and status; statistics and health
 //   - maintain.go: changing single messages, replaying dead letters, backup and compaction, changing the members
 //   - jobs.go: what became of a publish; waiting for a job; finished jobs
