@@ -26,8 +26,8 @@ type Backend interface {
 
 // Flusher is implemented by a Backend that depends on another process to complete its publishes. Shutdown passes its context to it.
 type Flusher interface {
-	// Flush waits until the publishes and acks so far no longer need this process, or until ctx ends. If ctx can never end it does not wait, since
-	// the other process may never answer.
+	// Flush waits until the publishes and acks so far no longer need this process, or until ctx ends. If ctx can never end it does not
+	// wait, since the other process may never answer.
 	Flush(ctx context.Context)
 
 	// LimitClose makes Close give up soon after ctx has ended, also one that is running. stop removes the limit, and reports whether it

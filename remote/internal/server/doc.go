@@ -17,6 +17,7 @@
 //   - session.go, ending.go: reading and sending frames; how a session ends
 //   - publish.go: the publisher
 //   - calls.go: running calls, and those on queues and messages
+//   - results.go: limiting the calls with large results
 //   - jobs.go: waiting for a job, its progress, and finished jobs
 //   - flows.go: the calls of package flow
 //   - declare.go: calls on the topology, and exclusive queues
