@@ -49,12 +49,12 @@ func TestLimitsAreThoseOfTheMachine(t *testing.T) {
 		machine.MaxFlowSteps, machine.MaxStepAfter, machine.MaxFlowQueues, machine.MaxFlowIDBytes, machine.MaxStepNameBytes,
 		machine.MaxFlowResultBytes, machine.MaxEndedFlowBytes, machine.MaxStatusWindow, machine.FlowOpenTimeout, machine.FlowHeader,
 		machine.StepOnSuccess, machine.StepOnEnd, int(machine.FlowWaits), int(machine.FlowCancels), int(machine.FlowContinues),
-		backend.MaxStepBodyBytes,
+		backend.MaxStepBodyBytes, machine.MinDoneStepBytes,
 	}, []any{
 		flow.MaxSteps, flow.MaxAfter, flow.MaxQueues, flow.MaxIDBytes, flow.MaxStepNameBytes,
 		flow.MaxResultBytes, flow.MaxEndedBytes, flow.MaxRetention, flow.OpenTimeout, flow.Header,
 		flow.OnSuccess, flow.OnEnd, int(flow.WaitForReplay), int(flow.CancelRest), int(flow.Continue),
-		flow.MaxBodyBytes,
+		flow.MaxBodyBytes, flow.MaxDoneBytes,
 	})
 }
 

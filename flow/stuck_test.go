@@ -164,6 +164,40 @@ func TestDoneStepsBlockNoPublisher(t *testing.T) {
 	})
 }
 
+// Three stuck batches exceed MaxDoneBytes. The first forgets its results, and its callback is told so.
+func TestForgottenResultsAreAnError(t *testing.T) {
+	patience.OnlyLong(t)
+	const jobs = flow.MaxDoneBytes * 2 / 5 / bourse.MaxResultBytes
+	opts, queues := bourse.Options{MemoryLimit: 8 << 20}, []bourse.Declaration{bourse.Queue{Name: "q"}, bourse.Queue{Name: "calls"}}
+	brokertest.Bubble(t, opts, queues, func(t *testing.T, b *bourse.Broker) {
+		ctx, result := t.Context(), fmt.Appendf(nil, "%q", strings.Repeat("x", bourse.MaxResultBytes-2))
+		_, err := b.StartWork(ctx, "q", func(_ context.Context, d *bourse.Delivery) error {
+			if strings.HasSuffix(d.ID, "/1") && len(d.Deaths) == 0 {
+				return bourse.Reject(errors.New("no such address"))
+			}
+			return d.SetResult(result)
+		}, bourse.WorkOptions{Prefetch: 64})
+		require.NoError(t, err)
+		for _, id := range []string{"first", "second", "third"} {
+			require.NoError(t, newBatch(t, b, flow.Flow{ID: id, OnSuccess: inQueue("calls").Job}, jobs).Close(ctx))
+			brokertest.Elapse(24 * time.Hour)
+		}
+		require.Less(t, b.Stats().Memory.IDs, int64(flow.MaxDoneBytes))
+		require.Equal(t, jobs-1, statusOf(t, b, "first").Forgotten)
+		for id, want := range map[string]error{"first": flow.ErrResultDropped, "second": nil} {
+			_, err = b.Replay(ctx, bourse.ParkingQueue, bourse.ReplayOptions{IDs: []string{id + "/1"}})
+			require.NoError(t, err)
+			synctest.Wait()
+			d, err := b.Get(ctx, "calls")
+			require.NoError(t, err)
+			_, err = flow.Results[string](ctx, b, d)
+			require.ErrorIs(t, err, want)
+			_, err = flow.Result[string](ctx, b, d, "2")
+			require.ErrorIs(t, err, want)
+		}
+	})
+}
+
 func TestARetriedAddLogsADifference(t *testing.T) {
 	ctx, log := t.Context(), &logged{}
 	b := brokertest.Open(t, bourse.Options{Logger: log.logger()}, bourse.Queue{Name: "q"})

@@ -562,25 +562,26 @@ func IsDuplicate(a engine.Answer) bool { return a.Code == AnswerOK && len(a.Data
 type EffectKind byte
 
 const (
-	EffectDeliver     EffectKind = iota + 1 // hand the message to the consumer
-	EffectWithdraw                          // the delivery was taken back from the consumer; with Ref: since it missed its deadline
-	EffectGone                              // the consumer's queue was deleted
-	EffectForward                           // forward the dying message to its dead-letter queues
-	EffectFree                              // this queue does not refer to the message any more; with Reason: it died and is dropped
-	EffectWake                              // propose a tick no earlier than At; this replaces the last wake; At 0: none
-	EffectTopology                          // the topology has changed
-	EffectFire                              // say what the schedule with the id Seq does at At; At 0: say when it runs first
-	EffectActive                            // the consumer is the active one from now on, with the epoch Seq
-	EffectRetire                            // propose to the metadata group that the queue retires
-	EffectRecall                            // the consumer's deliveries from Tag on were taken back; Seq: by how much its prefetch was lowered
-	EffectMembers                           // a session of a node has begun or ended, or a node has said by what it routes
-	EffectPlaced                            // queues may have come into the Raft group, or left it
-	EffectAbort                             // the handler of the delivery that was just withdrawn is to stop
-	EffectHold                              // the delivery that was just withdrawn holds its message group until the consumer settles it
-	EffectParcel                            // send the parcel for the queue with the id Seq, if there is one
-	EffectFlowEnd                           // the flow with the number Seq has ended
-	EffectDeleted                           // the queue with the name Note was deleted with Seq messages; Tag is its Ending
-	EffectFlowWarning                       // log the FlowWarning in Tag, about the flow with the id Note
+	EffectDeliver  EffectKind = iota + 1 // hand the message to the consumer
+	EffectWithdraw                       // the delivery was taken back from the consumer; with Ref: since it missed its deadline
+	EffectGone                           // the consumer's queue was deleted
+	EffectForward                        // forward the dying message to its dead-letter queues
+	EffectFree                           // this queue does not refer to the message any more; with Reason: it died and is dropped
+	EffectWake                           // propose a tick no earlier than At; this replaces the last wake; At 0: none
+	EffectTopology                       // the topology has changed
+	EffectFire                           // say what the schedule with the id Seq does at At; At 0: say when it runs first
+	EffectActive                         // the consumer is the active one from now on, with the epoch Seq
+	EffectRetire                         // propose to the metadata group that the queue retires
+	EffectRecall                         // the consumer's deliveries from Tag on were taken back; Seq: by how much its prefetch was lowered
+	EffectMembers                        // a session of a node has begun or ended, or a node has said by what it routes
+	EffectPlaced                         // queues may have come into the Raft group, or left it
+	EffectAbort                          // the handler of the delivery that was just withdrawn is to stop
+	EffectHold                           // the delivery that was just withdrawn holds its message group until the consumer settles it
+	EffectParcel                         // send the parcel for the queue with the id Seq, if there is one
+	EffectFlowEnd                        // the flow with the number Seq has ended
+	EffectDeleted                        // the queue with the name Note was deleted with Seq messages; Tag is its Ending
+
+	EffectFlowWarning // log the FlowWarning in Tag, about the flow with the id Note
 )
 
 // ForConsumer reports whether an effect is for the broker that has the consumer.
