@@ -1,6 +1,7 @@
 package remote_test
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -33,6 +34,15 @@ func TestUserIDIsChecked(t *testing.T) {
 			kind := bourse.Kind[int]{Name: "job", Queue: "q", Defaults: bourse.Message{Properties: m.Properties}}
 			_, err := flow.Start(ctx, c, flow.Flow{Steps: []flow.Step{flow.NewStep("a", kind, 1)}})
 			return err
+		},
+		"edit": func(s *site, c *bourse.Broker, m bourse.Message) error {
+			id, err := s.b.Enqueue(ctx, "q", m)
+			found, missing := s.b.Find(ctx, "q", id)
+			require.NoError(s, errors.Join(err, missing))
+			return c.Edit(ctx, found.Locator, func(m *bourse.Message) error {
+				m.Body = []byte("never said")
+				return nil
+			})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

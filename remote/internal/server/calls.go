@@ -309,6 +309,9 @@ func (c *session) replace(ctx context.Context, a protocol.Replacing) (bool, erro
 	if err = cmp.Or(err, now.Err); err != nil || now.Entry.Ref != a.Ref {
 		return false, err
 	}
+	if err := c.mayAuthor(&now.Message); err != nil { // the new content would appear under the old user-id
+		return false, err
+	}
 	r := revisionOf(a.Locator, &now)
 	r.Message.Body, r.Message.Headers, r.Message.Timestamp = a.Message.Body, a.Message.Headers, a.Message.Timestamp
 	return c.backend.Replace(ctx, r)
