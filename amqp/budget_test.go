@@ -26,6 +26,9 @@ type scaledSite struct {
 
 func withScaledBudget(t *testing.T, opts bourse.Options, f func(t *testing.T, s scaledSite)) {
 	unit := patience.Size(32<<10, 1<<20)
+	if opts.MemoryLimit != 0 { // a message above that limit would wait until the queue is empty
+		unit = 32 << 10
+	}
 	synctest.Test(t, func(t *testing.T) {
 		b, err := bourse.NewBroker(ctx, opts)
 		require.NoError(t, err)
@@ -43,7 +46,7 @@ func withScaledBudget(t *testing.T, opts bourse.Options, f func(t *testing.T, s 
 
 func (s scaledSite) connect() *peer {
 	p := newPeer(s.t, s.pipes.dial()).open(hello{})
-	p.socket.SetDeadline(time.Time{}) // the bubble reports a hang
+	p.socket.SetDeadline(time.Now().Add(15 * time.Minute)) // longer than any test lets pass
 	return p
 }
 
