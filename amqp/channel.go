@@ -23,7 +23,6 @@ type channel struct {
 	prefetch   int      // for consumers that start later; 0: no limit
 	confirming bool
 	published  uint64          // publishes since confirm.select
-	transient  bool            // the last publish was Message.Transient
 	tx         *transaction    // nil unless tx.select was called
 	unsettled  map[string]bool // queues that may not have applied a nack or a reject yet
 	confirmer  bool            // it has been started

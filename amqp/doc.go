@@ -21,6 +21,7 @@
 //   - channel.go, errors.go: dispatching methods; reply codes and their texts
 //   - vhost.go: a broker, and the owners of its exclusive queues
 //   - exchanges.go, queues.go, arguments.go, note.go: declarations; their arguments; what the broker has no setting for
+//   - budget.go: the memory of unfinished messages and open transactions
 //   - publish.go, blocked.go, confirms.go, transaction.go: assembling messages; waiting for room; confirms and returns; tx
 //   - consume.go, pump.go, ledger.go, acks.go: consumers and get; delivering within the prefetch; unacked deliveries; settling them
 //   - outgoing.go: a delivery on its way to the write buffer, with a large body in the broker's budget
