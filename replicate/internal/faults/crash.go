@@ -69,18 +69,19 @@ func (r *run) restartInTurn() {
 // downtime ends all processes. In virtual time days can then pass at no cost.
 func (r *run) downtime() {
 	longest := pick(r, 2*lease, 2*replaceAfter, 2*time.Hour, 48*time.Hour)
-	switch {
-	case r.has(real):
+	if r.has(real) {
 		longest = 2 * lease
-	case r.plan.Graphs > 0: // an hour of downtime deletes a batch that is still open, and a day the flows that have ended
-		longest = min(longest, 2*replaceAfter)
 	}
+	r.allDownFor(r.skippable(longest/2 + r.draw(longest/2)))
+}
+
+func (r *run) allDownFor(d time.Duration) {
 	if r.oneIn(2) {
 		r.kill(r.members...)
 	} else {
 		r.stopAll()
 	}
-	r.last(longest/2 + r.draw(longest/2))
+	r.last(d)
 	r.startShuffled(r.members)
 }
 
@@ -190,10 +191,7 @@ func (r *run) suspend(m *member) {
 
 // stepClock sets the wall clock of a broker until its next start.
 func (r *run) stepClock() {
-	step := pick(r, 7*time.Second, time.Hour, -time.Hour, 24*time.Hour)
-	if r.plan.Graphs > 0 { // at the next start the step may count as downtime
-		step = max(min(step, 5*time.Minute), -5*time.Minute)
-	}
+	step := r.skippable(pick(r, 7*time.Second, time.Hour, -time.Hour, 24*time.Hour)) // at the next start it may count as downtime
 	m := r.anyBroker()
 	r.sayf("step the clock of %v by %v", m, step)
 	r.clockStepped = true

@@ -120,6 +120,9 @@ func (r *run) fillMemory() {
 		if !r.survey(m).Memory.Full {
 			r.failf("%d messages have not filled the memory of %v: %s", reply.Count, m, reply.Err)
 		}
+		if r.has(clients | flows) {
+			r.succeed(r.anyClient(), app.Order{Verb: app.BlockStarts})
+		}
 		r.disturb()
 		r.last(r.drawDuration())
 		for _, m := range r.brokers() {

@@ -178,7 +178,7 @@ func TestEveryFault(t *testing.T) {
 	for round := range *rounds {
 		done := map[string]bool{}
 		for _, s := range setUps {
-			has := s.traitsIn(true) | lowMemory
+			has := s.traitsIn(true) | lowMemory | flows
 			if s.traits.has(cluster) {
 				has |= powerCuts
 			}

@@ -41,11 +41,14 @@ type run struct {
 
 	thaw         func() // nil unless a volume is frozen
 	clockStepped bool
+	skipped      time.Duration // by downtime and clock steps; see skippable
 	outcome      outcome
+
+	doneStepBytes int64 // of the stuck batches so far, which come on top of the memory limit
 }
 
 // numbering has the last numbers that were given out.
-type numbering struct{ member, process, order int }
+type numbering struct{ member, process, order, batch int }
 
 func newRun(s spec, w world.World) *run {
 	setUp, _ := findSetUp(s.SetUp) // launch was given a known one

@@ -30,6 +30,7 @@ const (
 	network                      // it has several machines
 	lowMemory                    // the memory limit is the lowest possible
 	powerCuts                    // its checkers can bear a power cut
+	flows                        // it runs flows
 )
 
 func (t traits) has(needs traits) bool { return t&needs == needs }
@@ -126,13 +127,18 @@ func (r *run) drawPlan() {
 		p.Graphs = graphsPerFault * max(r.Faults, 1)
 		p.FlowDir = filepath.Join(r.Dir, "flows")
 		must(os.Mkdir(p.FlowDir, 0o700))
+		r.traits |= flows
 	}
 	// A single process may number two deliveries alike after a power cut, which the oracle of flows takes for a second release.
 	if r.has(cluster) || p.Graphs == 0 {
 		r.traits |= powerCuts
 	}
-	r.plan = p
 	r.churns = r.has(zones) && often()
+	if often() {
+		p.DelayTTL = pick(r, time.Second, 4*time.Second)
+	}
+	p.Stubborn = often()
+	r.plan = p
 }
 
 // drawQueue draws the settings of a queue. Whatever dies in it goes to the queue app.DeadLetters, so that every message is accounted for.
@@ -165,7 +171,7 @@ func (r *run) drawQueue(number int) app.Queue {
 		q.MaxMessages = 100
 		q.Overflow = pick(r, bourse.RejectPublish, bourse.Block, bourse.DeadLetterHead)
 	}
-	// Expires is never due. After a longer downtime the queue is deleted before its expired messages are dead-lettered, which loses them.
+	// This is never due, since it would rightly delete the backlog. The queue app.DelayQueue does expire.
 	if q.Shards == 0 && r.oneIn(3) {
 		q.Expires = bourse.MaxDelay
 	}

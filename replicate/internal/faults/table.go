@@ -39,6 +39,9 @@ var faults = []fault{
 	{name: "pause a client", needs: real | clients, run: (*run).pauseClient, alone: true},
 	{name: "clock", run: (*run).stepClock},
 	{name: "poison", run: (*run).poison, alone: true},
+	{name: "open batch", needs: virtual | flows, run: (*run).holdBatchOpen},
+	{name: "stuck batch", needs: lowMemory | flows, run: (*run).stickBatch},
+	{name: "wide fan-out", run: (*run).fanOutWidely, alone: true},
 
 	{name: "cut", needs: network, run: (*run).cutOne},
 	{name: "cut a client", needs: clients, run: (*run).cutClient},

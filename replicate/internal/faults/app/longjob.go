@@ -3,6 +3,7 @@ package app
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/boursemq/bourse"
@@ -14,10 +15,33 @@ import (
 // their handlers go on, and how many failures they count.
 
 func (a *app) startLongJobs(ctx context.Context, slot int) {
-	for queue, handler := range map[string]bourse.Handler{heldQueue(slot): a.hold, Poison: a.die} {
-		a.running.Go(func() {
-			a.keepCalling(ctx, "Work on "+queue, func() error { return a.broker.Work(ctx, queue, handler, bourse.WorkOptions{Grace: grace}) })
+	work := func(queue string, handler func() bourse.Handler) {
+		a.keepCalling(ctx, "Work on "+queue, func() error {
+			return a.broker.Work(ctx, queue, handler(), bourse.WorkOptions{Concurrency: 1, Grace: grace})
 		})
+	}
+	a.running.Go(func() { work(heldQueue(slot), func() bourse.Handler { return a.newHolder(ctx) }) })
+	a.running.Go(func() { work(Poison, func() bourse.Handler { return a.die }) })
+}
+
+// stubbornFor is how long the handler of Plan.Stubborn outlives its context. A new session takes less.
+const stubbornFor = 5 * time.Second
+
+// newHolder returns the handler of the long job for one call of Work, which must never run it twice at once.
+func (a *app) newHolder(process context.Context) bourse.Handler {
+	var running atomic.Int32
+	return func(ctx context.Context, d *bourse.Delivery) error {
+		if running.Add(1) > 1 {
+			a.wrongf("I11 the long job runs twice at once, with a Concurrency of 1")
+		}
+		defer running.Add(-1)
+		err := a.hold(ctx, d)
+		for end := time.Now().Add(stubbornFor); a.Plan.Stubborn && time.Now().Before(end); {
+			if a.stopping.Load() || !sleep(process, retryPause) {
+				break
+			}
+		}
+		return err
 	}
 }
 

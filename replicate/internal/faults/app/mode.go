@@ -126,6 +126,10 @@ func (a *app) startWorkloads(ctx context.Context) {
 		}
 		if a.Plan.Graphs > 0 {
 			a.running.Go(func() { a.runFlows(ctx, slot) })
+			a.running.Go(func() { a.runTasks(ctx) })
+		}
+		if a.Plan.DelayTTL > 0 {
+			a.startDelays(ctx)
 		}
 	})
 }

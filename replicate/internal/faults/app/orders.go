@@ -55,6 +55,13 @@ const (
 	CountLeft  Verb = "count left"  // Reply.Count is the number of messages in Queue
 	ReadKept   Verb = "read kept"   // report the messages of the queues that nobody consumes
 	CheckFlows Verb = "check flows" // Reply.Count is the number of their steps
+
+	OpenBatch   Verb = "open batch"   // number Count; with a Duration, add all its jobs over that time
+	CloseBatch  Verb = "close batch"  // number Count, and wait until it is done
+	StickBatch  Verb = "stick batch"  // number Count, with large results and a dead step
+	CancelBatch Verb = "cancel batch" // number Count
+	BlockStarts Verb = "block starts" // of flows, while the memory is full
+	FanOut      Verb = "fan out"      // one large message
 )
 
 // Reply is the outcome of an order.
@@ -160,10 +167,25 @@ func (a *app) obey(ctx context.Context, order Order, reply *Reply) (err error) {
 		var s bourse.QueueStats
 		s, err = b.CurrentStats(ctx, order.Queue)
 		reply.Count = s.Ready + s.Unacked + s.Delayed + s.Dying
+		if order.Queue == DelayQueue && errors.Is(err, bourse.ErrNotFound) {
+			err = nil
+		}
 	case ReadKept:
 		err = errors.Join(a.readKept(ctx), a.readFires(ctx))
 	case CheckFlows:
 		reply.Count, err = a.checkFlows(ctx)
+	case OpenBatch:
+		err = a.openBatch(ctx, order)
+	case CloseBatch:
+		err = a.closeBatch(ctx, order.Count)
+	case StickBatch:
+		err = a.stickBatch(ctx, order.Count)
+	case CancelBatch:
+		err = a.cancelBatch(ctx, order.Count)
+	case BlockStarts:
+		err = a.blockStarts(ctx)
+	case FanOut:
+		err = a.fanOut(ctx, order)
 	default:
 		reply.Count, err = a.measure(ctx, order)
 	}

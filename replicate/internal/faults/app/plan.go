@@ -28,6 +28,9 @@ type Plan struct {
 	FlowDir string        // for their journal
 	Pace    time.Duration // between two calls of a publisher; default: the load of a run does not grow with its processes
 
+	DelayTTL time.Duration // of the queue DelayQueue; 0: there is none
+	Stubborn bool          // the handler of the long job goes on for a while after its context has ended
+
 	Measures bool // nothing runs but the orders of measure.go
 }
 
@@ -96,6 +99,9 @@ func (p *Plan) declarations() []bourse.Declaration {
 	if p.Rounds {
 		all = append(all, roundDeclarations...)
 	}
+	if p.Graphs > 0 {
+		all = append(all, stepQueues()...)
+	}
 	return all
 }
 
@@ -103,7 +109,7 @@ var fanOutQueues = []string{kept, copies, jobs}
 
 // Consumed reports whether consumers take the messages of a queue all the time.
 func (p *Plan) Consumed(queue string) bool {
-	return queue == jobs || queue == amqpWork || queue == DeadLetters || strings.HasPrefix(queue, DrawnPrefix)
+	return queue == jobs || queue == amqpWork || queue == DeadLetters || queue == DelayQueue || strings.HasPrefix(queue, DrawnPrefix)
 }
 
 // DrawnPrefix begins the names of Plan.Queues.
@@ -123,7 +129,7 @@ func (p *Plan) unconsumed() map[string]int {
 
 // Rules returns what the checker needs to know about the queues.
 func (p *Plan) Rules() map[string]history.QueueRules {
-	all := map[string]history.QueueRules{}
+	all := map[string]history.QueueRules{DelayQueue: {DeadLetters: DeadLetters}}
 	for _, q := range p.Queues {
 		all[q.Name] = history.QueueRules{DeadLetters: DeadLetters, MaxRetries: q.MaxRetries, Delay: q.Delay}
 	}

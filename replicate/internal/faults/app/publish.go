@@ -57,6 +57,9 @@ func (p *Plan) StreamNames() []string {
 	if p.AMQP {
 		names = append(names, amqpWork)
 	}
+	if p.DelayTTL > 0 {
+		names = append(names, DelayQueue)
+	}
 	return names
 }
 
