@@ -5,8 +5,10 @@ package bourse_test
 
 import (
 	"bytes"
+	"context"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -83,8 +85,11 @@ func TestAwaitRoomOnAFullDisk(t *testing.T) {
 		fs.SetCapacity(fs.Used() + 1<<20)
 		brokertest.FillUp(t, b, 0)
 		require.ErrorIs(t, b.AwaitRoom(new(brokertest.LookContext)), bourse.ErrDiskFull)
+		synctest.Wait() // so that only AwaitRoom can notice the space that another program frees
 		fs.SetCapacity(0)
-		require.NoError(t, b.AwaitRoom(ctx))
+		limited, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		require.NoError(t, b.AwaitRoom(limited))
 		require.NoError(t, b.Publish(ctx, bourse.Message{RoutingKey: "q", Body: bytes.Repeat([]byte("x"), 4000)}))
 	})
 }

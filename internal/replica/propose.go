@@ -158,7 +158,7 @@ const spaceCheck = 100 * time.Millisecond
 func (r *Replica) AwaitSpace(ctx context.Context) error {
 	for r.Scarce() {
 		if r.Local != nil {
-			r.Local.Reclaim()
+			r.Local.Store().Reclaim()
 		}
 		again := make(chan struct{})
 		stop := r.env.Clock.AfterFunc(spaceCheck, func() { close(again) })
