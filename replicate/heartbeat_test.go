@@ -6,7 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/boursemq/bourse"
+	"github.com/boursemq/bourse/replicate/internal/membership"
 )
 
 // readAllTheTime keeps a linearizable read pending in every group that a node leads, until the end of the test.
@@ -56,4 +59,31 @@ func testASpareCatchesUpBesideSteadyReads(t *testing.T) {
 	spare = c.run(spare.cfg)
 	until(t, "the spare knows all leaders and has caught up", func() bool { return spare.node.progressReport().CaughtUp })
 	c.take(spare, "jobs", 3)
+}
+
+func TestAMoveEndsBesideSteadyReads(t *testing.T) { simulate(t, testAMoveEndsBesideSteadyReads) }
+
+// The target of the move drops Raft messages for a moment, so it misses the leader's first entries.
+func testAMoveEndsBesideSteadyReads(t *testing.T) {
+	c := newJoinCluster(t, 5, 3)
+	c.base.Replicas = 3
+	c.base.KeepLeaders = true
+	var nodes sync.Map // by id
+	c.prepare = func(n *Node) {
+		nodes.Store(n.cfg.NodeID, n)
+		n.placing.stepping = func(step membership.Step) {
+			found, _ := nodes.Load(step.Node)
+			if target, ok := found.(*Node); ok && step.Action == membership.Add {
+				target.transport.attached.Store(false)
+				time.AfterFunc(n.cfg.election()/2, func() { target.transport.attached.Store(true) })
+			}
+		}
+	}
+	all := c.launch()
+	c.declareAll(all[0], 3, "jobs")
+	c.settle(all...)
+	networkOf(t).slowDown()
+	readAllTheTime(t, all)
+	c.ok(all[0].broker.Update(ctxOf(t), bourse.Queue{Name: "jobs", Replicas: 5}))
+	require.Len(t, c.nodesOf(all[0], "jobs"), 5)
 }
