@@ -20,9 +20,9 @@ import (
 type share byte
 
 const (
-	// ordinary calls never wait for consumers, and some free memory, such as Purge. They can wait for a Raft group without a quorum, which
-	// must not stop the consumers of other groups.
-	ordinary share = iota
+	// The zero value is for ordinary calls. They never wait for consumers, and some free memory, such as Purge. They can wait for a Raft
+	// group without a quorum, which must not stop the consumers of other groups.
+	_ share = iota
 	// consuming calls start or end a consumer, or concern one of its deliveries.
 	consuming
 	// submitting calls add steps to a flow from outside, and block at the memory limit.
