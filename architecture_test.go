@@ -194,7 +194,7 @@ var layout = map[string]struct {
 	"bench/peers": {below: true, imports: []string{".", "remote", "amqp", "replicate", "bench", "*"}},
 	// The fault harness asks the backend whether its process has opened a shared directory itself.
 	"replicate/internal/faults": {below: true, imports: []string{
-		".", "storage", "engine", "remote", "amqp", "replicate", "internal/backend", "internal/admit", "internal/flowtest", "*",
+		".", "storage", "engine", "remote", "amqp", "replicate", "internal/backend", "internal/admit", "internal/flowtest", "flow", "*",
 	}},
 	"replicate": {below: true, tests: []string{"admin", "flow", "remote", "internal/outbound"}, imports: []string{
 		".", "storage", "engine", "replicate", "internal/wire", "internal/invariant", "internal/logging", "internal/machine",
