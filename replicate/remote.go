@@ -105,6 +105,9 @@ func (t *transport) meet(h *hello, via *tie, dialed string) *refusal {
 	if mine != nil && restarted && !answers && v.contact == contactUp {
 		return mine // a second process, while the member answers
 	}
+	if t.node != nil && h.Space.Full && (restarted || !v.hello.Space.Full) {
+		defer signal(t.node.space.kick) // once the hello is stored, so that publishes are refused at once
+	}
 	via.start, via.pending = h.Start, false
 	address, arrived := v.address, mine == nil && r.accepted != h.Start
 	if mine == nil {

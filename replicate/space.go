@@ -88,6 +88,7 @@ type space struct {
 
 	state                   atomic.Pointer[spaceState]
 	spent                   atomic.Int64 // bytes that this node has proposed
+	arrived                 atomic.Int64 // bytes of entries from other nodes since the last measurement
 	publishLimit, moveLimit atomic.Int64 // up to which spent such proposals are accepted
 
 	measuring sync.Mutex // held during a measurement; guards probe and heard; taken before Node.mu and shardLog.mu
@@ -172,6 +173,14 @@ func (s *space) nextMeasurement() <-chan struct{} {
 	return s.measured
 }
 
+// arrive counts entries of other nodes, and measures early if they take much of the headroom. A guest stores none of its entries, so only
+// this node's report can stop it before the reserve is gone.
+func (s *space) arrive(bytes int) {
+	if s.arrived.Add(int64(bytes)) > max(s.now().Headroom/4, s.segment/16) {
+		signal(s.kick)
+	}
+}
+
 // usage is what the groups of a node hold.
 type usage struct {
 	pending   int64 // bytes that this node has proposed and not applied yet
@@ -221,6 +230,7 @@ func (n *Node) measureSpace() *spaceState {
 	s := &n.space
 	s.measuring.Lock()
 	defer s.measuring.Unlock()
+	s.arrived.Store(0)
 	// In this order, so that a proposal which moves on meanwhile counts twice and never not at all.
 	spent, logs := s.spent.Load(), n.openLogs()
 	u := n.usage(logs)

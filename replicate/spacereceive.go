@@ -99,6 +99,7 @@ func (s *space) take(entries []pb.Entry) int {
 			return i
 		}
 		s.credit, s.unwritten = s.credit-cost, s.unwritten+cost
+		s.arrive(len(entries[i].Cmd))
 	}
 	return len(entries)
 }

@@ -98,6 +98,7 @@ func (l *shardLog) serveGuests(held bool) {
 
 // proposeForGuest has no result: the guest sends again what it does not see applied.
 func (l *shardLog) proposeForGuest(entry []byte) {
+	l.node.space.arrive(len(entry))
 	_, _ = l.node.propose(l.session, entry, l.node.timeout())
 }
 

@@ -93,7 +93,9 @@ func (r *run) fillDisksWithBacklog() {
 			m.volume.Fill(room * int64(r.world.SegmentBytes()))
 		}
 		stored, full := r.storeSegments(r.anyMember(), 10*room)
-		if !full || stored < room/4 {
+		// The reserve must be left for the acks. After earlier faults, their garbage makes room too.
+		overshot := stored >= room && len(r.outcome.Faults) == 0
+		if !full || stored < room/4 || overshot {
 			r.failf("with room for %d segments, %d were stored; ErrDiskFull: %v", room, stored, full)
 		}
 		r.disturb()
