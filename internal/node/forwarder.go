@@ -35,7 +35,7 @@ type parkCause struct {
 // A move is retried with exponential backoff if a target is full or the log refuses it, for example on a full disk.
 const (
 	minMoveBackoff = time.Second
-	maxMoveBackoff = 32 * time.Second
+	maxMoveBackoff = 16 * time.Second
 )
 
 // forwardTask is a forward effect with the progress made so far. It may also be a withdraw effect, which is only logged.
