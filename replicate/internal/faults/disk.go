@@ -95,7 +95,9 @@ func (r *run) fillDisksWithBacklog() {
 		stored, full := r.storeSegments(r.anyMember(), 10*room)
 		// The reserve must be left for the acks. After earlier faults, their garbage makes room too.
 		overshot := stored >= room && len(r.outcome.Faults) == 0
-		if !full || stored < room/4 || overshot {
+		// The watermark leaves room for a checkpoint as large as the last, which may have held a stuck batch.
+		wasted := stored < room/4 && r.outcome.Faults["stuck batch"] == 0
+		if !full || wasted || overshot {
 			r.failf("with room for %d segments, %d were stored; ErrDiskFull: %v", room, stored, full)
 		}
 		r.disturb()

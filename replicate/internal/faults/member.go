@@ -311,7 +311,7 @@ func (r *run) survey(m *member) *bourse.Stats {
 		}
 		return stats != nil
 	})
-	if stats.Memory.Used-r.doneStepBytes > stats.Memory.Limit {
+	if stats.Memory.Used-stats.Memory.DoneSteps > stats.Memory.Limit {
 		r.failf("%v is beyond its memory limit: %+v", m, stats.Memory)
 	}
 	return stats

@@ -43,8 +43,6 @@ type run struct {
 	clockStepped bool
 	skipped      time.Duration // by downtime and clock steps; see skippable
 	outcome      outcome
-
-	doneStepBytes int64 // of the stuck batches so far, which come on top of the memory limit
 }
 
 // numbering has the last numbers that were given out.

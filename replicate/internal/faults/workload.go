@@ -42,7 +42,6 @@ func (r *run) holdBatchOpen() {
 // stickBatch leaves a batch running whose done steps exceed the memory limit. All processes must go on publishing beside it.
 func (r *run) stickBatch() {
 	r.numbering.batch++
-	r.doneStepBytes += r.plan.StuckBatchBytes()
 	r.succeed(r.anyWorker(), app.Order{Verb: app.StickBatch, Count: r.numbering.batch})
 	r.disturb()
 	r.awaitService(r.members, time.Now())

@@ -52,11 +52,11 @@ func (a *app) runTasks(ctx context.Context) {
 	})
 }
 
-func batchID(number int) string { return fmt.Sprint("batch", number) }
+func batchOf(number int) flow.Flow { return flow.Flow{ID: fmt.Sprint("batch", number)} }
 
 // addTasks returns a batch with so many jobs, between which it pauses. It leaves it to Add when they are stored.
-func (a *app) addTasks(ctx context.Context, number, jobs int, pause time.Duration, taskOf func(int) task) (*flow.Batch, error) {
-	batch, err := flow.NewBatch(a.broker, flow.Flow{ID: batchID(number)})
+func (a *app) addTasks(ctx context.Context, f flow.Flow, jobs int, pause time.Duration, taskOf func(int) task) (*flow.Batch, error) {
+	batch, err := flow.NewBatch(a.broker, f)
 	for i := 0; i < jobs && err == nil; i++ {
 		err = batch.Add(ctx, flow.NewJob(taskKind, taskOf(i)))
 		if i == 0 && err == nil {
@@ -72,14 +72,14 @@ func plainTask(i int) task { return task{Number: i} }
 // openBatch stores the first jobs of a batch. With a duration it is a slow loop, which takes that long and then closes the batch.
 func (a *app) openBatch(ctx context.Context, order Order) error {
 	if order.Duration > 0 {
-		batch, err := a.addTasks(ctx, order.Count, 2*storedJobs, order.Duration/(2*storedJobs), plainTask)
+		batch, err := a.addTasks(ctx, batchOf(order.Count), 2*storedJobs, order.Duration/(2*storedJobs), plainTask)
 		if err != nil {
 			return err
 		}
 		return batch.Close(ctx)
 	}
 	return retry(ctx, func() error {
-		batch, err := a.addTasks(ctx, order.Count, storedJobs, 0, plainTask)
+		batch, err := a.addTasks(ctx, batchOf(order.Count), storedJobs, 0, plainTask)
 		if err != nil {
 			return err
 		}
@@ -91,7 +91,7 @@ func (a *app) openBatch(ctx context.Context, order Order) error {
 func (a *app) closeBatch(ctx context.Context, number int) error {
 	var status flow.Status
 	err := retry(ctx, func() error {
-		batch, err := a.addTasks(ctx, number, 2*storedJobs, 0, plainTask)
+		batch, err := a.addTasks(ctx, batchOf(number), 2*storedJobs, 0, plainTask)
 		if err == nil {
 			err = batch.Close(ctx)
 		}
@@ -106,20 +106,14 @@ func (a *app) closeBatch(ctx context.Context, number int) error {
 	return err
 }
 
-func (p *Plan) stuckJobs() int { return int(p.MemoryLimit/resultBytes) + 10 }
-
-// StuckBatchBytes is at most what the done steps of one stuck batch take.
-func (p *Plan) StuckBatchBytes() int64 {
-	const stepBytes = 100
-	return int64(p.stuckJobs()) * (bourse.MaxResultBytes + stepBytes)
-}
-
 // stickBatch runs a batch whose results exceed the memory limit, and which one rejected job keeps from ending.
 func (a *app) stickBatch(ctx context.Context, number int) error {
-	jobs := a.Plan.stuckJobs()
+	jobs := int(a.Plan.MemoryLimit/resultBytes) + 10
+	f := batchOf(number)
+	f.Retention = time.Second // its results would make every later snapshot large
 	taskOf := func(i int) task { return task{Number: i, ResultBytes: resultBytes, Rejects: i == 0} }
 	err := retry(ctx, func() error {
-		batch, err := a.addTasks(ctx, number, jobs, 0, taskOf)
+		batch, err := a.addTasks(ctx, f, jobs, 0, taskOf)
 		if err != nil {
 			return err
 		}
@@ -129,7 +123,7 @@ func (a *app) stickBatch(ctx context.Context, number int) error {
 		return err
 	}
 	return retry(ctx, func() error {
-		status, err := flow.Get(ctx, a.broker, batchID(number))
+		status, err := flow.Get(ctx, a.broker, f.ID)
 		if err == nil && status.Counts != (flow.Counts{Total: jobs, Done: jobs - 1, Dead: 1}) {
 			return fmt.Errorf("the batch stays at %+v", status.Counts)
 		}
@@ -138,7 +132,13 @@ func (a *app) stickBatch(ctx context.Context, number int) error {
 }
 
 func (a *app) cancelBatch(ctx context.Context, number int) error {
-	return retry(ctx, func() error { return flow.Cancel(ctx, a.broker, batchID(number)) })
+	return retry(ctx, func() error {
+		err := flow.Cancel(ctx, a.broker, batchOf(number).ID)
+		if errors.Is(err, bourse.ErrNotFound) { // an attempt with an unknown outcome has succeeded
+			return nil
+		}
+		return err
+	})
 }
 
 // blockStarts starts many flows while the memory is full. The long job must still be able to save its progress.

@@ -3,6 +3,7 @@ package app
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -17,7 +18,11 @@ import (
 func (a *app) startLongJobs(ctx context.Context, slot int) {
 	work := func(queue string, handler func() bourse.Handler) {
 		a.keepCalling(ctx, "Work on "+queue, func() error {
-			return a.broker.Work(ctx, queue, handler(), bourse.WorkOptions{Concurrency: 1, Grace: grace})
+			err := a.broker.Work(ctx, queue, handler(), bourse.WorkOptions{Concurrency: 1, Grace: grace})
+			if a.Plan.Stubborn && strings.Contains(errorText(err), "handlers still run") { // a node that is removed shuts its broker down
+				return nil
+			}
+			return err
 		})
 	}
 	a.running.Go(func() { work(heldQueue(slot), func() bourse.Handler { return a.newHolder(ctx) }) })
