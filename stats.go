@@ -98,6 +98,9 @@ type MemoryStats struct {
 	ReadAhead int64 // read-ahead buffers of the local log
 	Full      bool  // backpressure: publishers block until usage falls
 	Waiters   int   // publishes that are blocked by the memory limit or Options.MaxPending, with nothing stored yet
+
+	// DoneSteps is the part of IDs, and so of Used, that ended flows and the done steps of running ones take. It comes on top of Limit.
+	DoneSteps int64
 }
 
 // PinnedMemory is a use of Options.MemoryLimit that consumers cannot free.

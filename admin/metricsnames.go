@@ -142,7 +142,7 @@ func (t *metricText) memory(m *bourse.MemoryStats) {
 	t.family("memory_used_bytes", "gauge", "Memory that counts against the limit, by use.")
 	t.sample("", float64(m.Waiting), `use="messages"`)
 	t.sample("", float64(m.Transient), `use="transient"`)
-	t.sample("", float64(m.IDs), `use="ids"`)
+	t.sample("", float64(m.IDs-m.DoneSteps), `use="ids"`)
 	t.sample("", float64(m.Pending), `use="unconfirmed"`)
 	t.sample("", float64(m.Cached), `use="cache"`)
 	t.sample("", float64(m.ReadAhead), `use="read_ahead"`)

@@ -147,7 +147,7 @@ func TestDoneStepsBlockNoPublisher(t *testing.T) {
 		require.NoError(t, err)
 		batch := newBatch(t, b, flow.Flow{ID: "f"}, jobs)
 		synctest.Wait()
-		require.Greater(t, b.Stats().Memory.IDs, int64(8<<20))
+		require.Greater(t, b.Stats().Memory.DoneSteps, int64(8<<20))
 		require.NoError(t, batch.Add(ctx, flow.NewJob(number, jobs)))
 		require.NoError(t, batch.Close(ctx))
 		for range 5 { // most of the limit is still free

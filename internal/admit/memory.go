@@ -127,6 +127,6 @@ func (g *Gate) Usage() backend.MemoryStats {
 	m, pending := &g.memory, g.Pending()
 	return backend.MemoryStats{
 		Limit: m.limit, Waiting: m.messages.Load(), Transient: m.bodies.Load(), IDs: m.ids.Load(),
-		Pending: pending.bytes() + pendingBytes*pending.Count(), Full: m.full.Load(), Waiters: g.waiting(),
+		Pending: pending.bytes() + pendingBytes*pending.Count(), Full: m.full.Load(), Waiters: g.waiting(), DoneSteps: m.done.Load(),
 	}
 }

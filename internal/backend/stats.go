@@ -113,6 +113,7 @@ type MemoryStats struct {
 	Limit, Used, Waiting, Transient, IDs, Pending, Cached, ReadAhead int64
 	Full                                                             bool
 	Waiters                                                          int
+	DoneSteps                                                        int64
 }
 
 // StorageStats is bourse.StorageStats.
