@@ -41,7 +41,7 @@ func TestDowntimeKeepsTheOrderOfTimers(t *testing.T) {
 					brokertest.Skip(clock, brokertest.DowntimeLength)
 					b = open(t, bourse.Options{Clock: clock, Engine: onFS(t, fs), ScheduleWait: bourse.NoWait})
 				}
-				advance(t, b, clock, c.Then)
+				clock.Advance(c.Then)
 				have, gone := c.Result(b)
 				require.Equal(t, c.Want, have)
 				require.Equal(t, c.Gone, gone)
