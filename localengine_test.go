@@ -240,8 +240,11 @@ func TestCompact(t *testing.T) {
 	stay := brokertest.Leave(t, b, 600, 3)
 	var published []string
 	stop := make(chan struct{})
+	publishing := make(chan struct{})
+	began := sync.OnceFunc(func() { close(publishing) })
 	var all sync.WaitGroup
 	all.Go(func() { // ends by stop
+		defer began()
 		for i := 0; ; i++ {
 			select {
 			case <-stop:
@@ -254,8 +257,10 @@ func TestCompact(t *testing.T) {
 				return
 			}
 			published = append(published, id)
+			began()
 		}
 	})
+	<-publishing
 	for range 2 { // two at once
 		all.Go(func() {
 			for range 3 {

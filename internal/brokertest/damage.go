@@ -30,8 +30,12 @@ func ReadFiles(t *testing.T, dir string) Files {
 	require.NoError(t, err)
 	all := Files{}
 	for _, e := range entries {
-		all[e.Name()], err = os.ReadFile(filepath.Join(dir, e.Name()))
+		content, err := os.ReadFile(filepath.Join(dir, e.Name()))
+		if os.IsNotExist(err) && filepath.Ext(e.Name()) == ".tmp" { // an open broker has renamed it meanwhile
+			continue
+		}
 		require.NoError(t, err)
+		all[e.Name()] = content
 	}
 	delete(all, "reserve") // it holds nothing
 	return all
