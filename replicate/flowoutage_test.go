@@ -37,7 +37,8 @@ func TestOpenBatchSurvivesAnOutage(t *testing.T) {
 			b.clocks[i] = &steppedClock{start: time.Now()}
 			b.clocks[i].by.Store(int64(flow.OpenTimeout + time.Minute))
 			var err error
-			if b.all[i], err = bourse.NewBroker(ctxOf(t), bourse.Options{Engine: n, Clock: b.clocks[i]}); err != nil {
+			b.all[i], err = bourse.NewBroker(ctxOf(t), bourse.Options{Engine: n, Clock: b.clocks[i]})
+			if err != nil {
 				t.Fatal(err)
 			}
 		}

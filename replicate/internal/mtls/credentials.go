@@ -110,7 +110,8 @@ func (c *Credentials) readPairLocked() error {
 		return nil
 	}
 	pair := new(keyPair)
-	if pair.Certificate, err = tls.X509KeyPair(credential.PEM(cert), credential.PEM(key)); err != nil {
+	pair.Certificate, err = tls.X509KeyPair(credential.PEM(cert), credential.PEM(key))
+	if err != nil {
 		return &FileError{"CertFile", fmt.Errorf("with KeyFile: %w; CertFile must begin with the certificate of the node, "+
 			"and KeyFile must have its unencrypted key, both in PEM", err)}
 	}
